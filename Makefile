@@ -19,7 +19,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned
 
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
-  deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test
+  release-integration deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test
 
 demo: build  ## a simulated DGX: eight GPUs offered, two handed out, one lost and back
 	@$(BIN)/ndp-sim run --profile dgx-h100
@@ -96,6 +96,9 @@ release-test: build build/promtool  ## what is shipped: size, needs, system call
 	tests/setup-venv.sh
 	build/venv/bin/python -m pytest -q tests/release
 
+release-integration: build  ## the integration tests with the shipped programs, which GCC compiles
+	NDP_BIN_DIR=$(CURDIR)/$(BIN) tests/run-python.sh
+
 page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chromium)
 	tools/install-deps.sh page
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
@@ -115,7 +118,7 @@ tsan: deps  ## ThreadSanitizer over the modules below deviceplugin
 	for module in $(TSAN_MODULES); do build/tsan/bin/$${module}_test --gtest_brief=1 || exit 1; done
 
 fuzz: deps
-	tools/install-deps.sh fuzz
+	tools/install-deps.sh dev
 	fuzz/run.sh
 
 format:
@@ -137,12 +140,13 @@ build/arm64/build.ninja: deps
 	tools/install-deps.sh arm64
 	@test -f $@ || cmake --preset arm64
 
-# In CI with AddressSanitizer and UBSan, which double the time.
+# With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
 build/dev/build.ninja: deps
+	@tools/install-deps.sh dev
 	@test -f $@ || cmake --preset dev $${CI:+-DNDP_SANITIZE=address,undefined}
 
 build/%/build.ninja: deps
-	@test -f $@ || cmake --preset $*
+	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}
 
 clean:
 	rm -rf build

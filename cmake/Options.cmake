@@ -4,6 +4,10 @@ target_compile_options(ndp_options INTERFACE
   -Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast -Wcast-qual
   -Woverloaded-virtual -Wimplicit-fallthrough -Wno-missing-field-initializers
   -ffunction-sections -fdata-sections -ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
+if(CMAKE_CXX_COMPILER_ID STREQUAL Clang)
+  # Clang 19 warns about a deprecated function inside std::stable_sort of GCC 12's library.
+  target_compile_options(ndp_options INTERFACE -Wthread-safety -Wno-deprecated-declarations)
+endif()
 
 option(NDP_WERROR "Treat warnings as errors" OFF)
 if(NDP_WERROR)
@@ -42,7 +46,8 @@ target_link_options(ndp_options INTERFACE -Wl,--gc-sections)
 
 find_program(CCACHE ccache)
 if(CCACHE)
-  # ccache needs this for precompiled headers.
+  # ccache needs both for precompiled headers.
+  target_compile_options(ndp_options INTERFACE "$<$<CXX_COMPILER_ID:Clang>:SHELL:-Xclang -fno-pch-timestamp>")
   set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime
       ${CCACHE})
   set(CMAKE_C_COMPILER_LAUNCHER ${CCACHE})

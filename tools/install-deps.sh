@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [build|arm64|lint|fuzz|release|e2e|page]
+# Usage: tools/install-deps.sh [build|dev|arm64|lint|release|e2e|page]
 #
 # arm64 also makes build/arm64-libraries: the -dev packages for arm64 that are installed here for
 # this machine, since most cannot be installed for two architectures at once.
@@ -19,8 +19,8 @@ case "${1:-build}" in
     dpkg-query --admindir="$sysroot/var/lib/dpkg" -W "${libraries[@]}" >/dev/null 2>&1 ||
       "$(dirname "$0")/unpack-debs.sh" arm64 "$sysroot" "${libraries[@]}"
     ;;
+  dev) packages=(clang-19 libclang-rt-19-dev mold) ;;
   lint) packages=(clang-19 clang-tidy-19 clang-format-19) ;;
-  fuzz) packages=(clang-19 libclang-rt-19-dev) ;;
   release) packages=(strace binutils groff-base) ;;
   page) packages=(chromium chromium-driver fonts-dejavu-core) ;;
   e2e) packages=(runc busybox-static iproute2 openssl gcc libc6-dev) ;;

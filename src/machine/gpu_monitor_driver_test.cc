@@ -133,7 +133,10 @@ TEST_F(GpuMonitorTest, AGpuWhoseCallHangsIsNotProbedInABusyLoop) {
   bool over = false;
   const auto timer = loop_->After(200ms, [&] { over = true; });
   int rounds = 0;
-  for (; !over; ++rounds) loop_->RunOnce();
+  while (!over) {
+    loop_->RunOnce();
+    ++rounds;
+  }
   EXPECT_LT(rounds, 20);
   machine_.Edit(kB, [](auto& gpu) { gpu.hang = false; });
 }

@@ -51,7 +51,8 @@ struct QueryWorker::Shared {
     return std::ranges::any_of(out, [&](const auto& entry) { return entry.second.key == key; });
   }
   auto NextRunnable() NDP_REQUIRES(mutex) {
-    return std::ranges::find_if(queue, [this](const Item& item) { return !KeyIsOut(item.key); });
+    return std::ranges::find_if(
+        queue, [this](const Item& item) NDP_REQUIRES(mutex) { return !KeyIsOut(item.key); });
   }
 };
 
