@@ -10,6 +10,7 @@
 
 #include "app/app.h"
 #include "base/log.h"
+#include "deviceplugin/grpc_runtime.h"
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "os/folder_watcher.h"
@@ -70,6 +71,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
   log::Init(loaded->settings.log);
   log::Info("starting", {{"version", version}, {"settings", ChangedSettings(*loaded)}});
 
+  const std::jthread grpc_start = deviceplugin::StartGrpc();
   const SystemClock clock;
   App app(*std::move(loaded),
           {.loop = **loop, .clock = clock, .inputs = inputs, .version = version});

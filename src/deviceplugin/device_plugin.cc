@@ -71,7 +71,7 @@ bool HasForeignSocket(const std::filesystem::path& folder) {
 
 }  // namespace
 
-DevicePlugin::DevicePlugin(Deps deps) : deps_(std::move(deps)), warm_up_(WarmUp()) {}
+DevicePlugin::DevicePlugin(Deps deps) : deps_(std::move(deps)) {}
 
 void DevicePlugin::Stop() { servers_.clear(); }
 

@@ -9,7 +9,6 @@
 #include <optional>
 #include <set>
 #include <string>
-#include <thread>
 
 #include "base/clock.h"
 #include "base/metrics.h"
@@ -69,7 +68,6 @@ class DevicePlugin {
   void Retire(const std::string& name);
 
   Deps deps_;
-  std::jthread warm_up_;  // initialises gRPC while the driver is opened
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
   std::set<std::string> retiring_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why

@@ -15,7 +15,7 @@
 namespace ndp::deviceplugin {
 namespace {
 
-// Without keepalive pings and their timer (see Service::Build).
+// Without keepalive pings and their timer (see StartGrpc).
 std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int most_bytes = 4 << 20) {
   grpc::ChannelArguments arguments;
   arguments.SetInt(GRPC_ARG_KEEPALIVE_TIME_MS, std::numeric_limits<int>::max());
@@ -56,16 +56,34 @@ class Call final : public RegisterCall {
   std::unique_ptr<grpc::ClientAsyncResponseReader<v1beta1::Empty>> reader_;
 };
 
-constexpr Duration kPodResourcesDeadline = std::chrono::seconds(10);
+constexpr std::chrono::seconds kPodResourcesDeadline(10);
 // The kubelet's own limit for this API (16 MiB); a node with many pods exceeds gRPC's 4 MiB.
 constexpr int kMostBytes = 16 << 20;
 
+// Waits for the only call of `queue`, and cancels it if it takes too long. A deadline of the call
+// would not work (see StartGrpc).
+Status AwaitCall(grpc::CompletionQueue& queue, grpc::ClientContext& context) {
+  const gpr_timespec deadline =
+      gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC),
+                   gpr_time_from_seconds(kPodResourcesDeadline.count(), GPR_TIMESPAN));
+  void* tag = nullptr;
+  bool ok = false;
+  if (queue.AsyncNext(&tag, &ok, deadline) == grpc::CompletionQueue::GOT_EVENT) return {};
+  context.TryCancel();
+  queue.Next(&tag, &ok);
+  return Error(Code::kDeadlineExceeded, "the kubelet has not answered");
+}
+
 Result<resources::PodDevices> List(os::UniqueFd kubelet) {
+  grpc::CompletionQueue queue;
   const auto stub = v1::PodResourcesLister::NewStub(KubeletChannel(std::move(kubelet), kMostBytes));
   grpc::ClientContext context;
-  context.set_deadline(std::chrono::system_clock::now() + kPodResourcesDeadline);
   v1::ListPodResourcesResponse reply;
-  NDP_TRY(FromGrpc(stub->List(&context, {}, &reply)).Context("list pod resources"));
+  grpc::Status status;
+  const auto call = stub->AsyncList(&context, {}, &queue);
+  call->Finish(&reply, &status, &reply);
+  NDP_TRY(AwaitCall(queue, context));
+  NDP_TRY(FromGrpc(status));
   resources::PodDevices held;
   for (const v1::PodResources& pod : reply.pod_resources()) {
     const std::string name = pod.namespace_() + "/" + pod.name();
@@ -132,9 +150,9 @@ void ListPodDevices(const std::filesystem::path& plugin_folder,
                     std::move_only_function<void(Result<resources::PodDevices>)> done) {
   auto kubelet = os::ConnectUnix(plugin_folder.parent_path() / "pod-resources" / "kubelet.sock");
   if (!kubelet.ok()) return done(kubelet.error());
-  // Rare and short, so a thread is simpler than a completion queue.
+  // Rare and short, so each call has its own thread.
   std::thread([kubelet = *std::move(kubelet), done = std::move(done)]() mutable {
-    done(List(std::move(kubelet)));
+    done(List(std::move(kubelet)).Context("list pod resources"));
     // Nothing else needs the code and the memory of this call.
     os::GiveBackStartMemory();
   }).detach();

@@ -29,7 +29,7 @@ class RegisterCall : public Tag {
   };
   // The kubelet connects to our socket before it answers, and tries that for up to 10 s. A shorter
   // deadline would register twice. The caller must cancel the call then: a deadline of gRPC's would
-  // need a timer (see Service::Build).
+  // need a timer (see StartGrpc).
   static constexpr Duration kDeadline = std::chrono::seconds(15);
 
   using Done = std::move_only_function<void(Status)>;

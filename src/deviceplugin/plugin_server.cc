@@ -1,7 +1,6 @@
 #include "deviceplugin/plugin_server.h"
 
 #include <fmt/format.h>
-#include <grpc/support/log.h>
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>
 #include <grpcpp/server_posix.h>
@@ -10,14 +9,12 @@
 #include <future>
 #include <limits>
 #include <map>
-#include <mutex>
 #include <random>
 #include <set>
 #include <string_view>
 #include <utility>
 #include <vector>
 
-#include "base/log.h"
 #include "device_plugin.grpc.pb.h"
 #include "deviceplugin/allocate.h"
 #include "deviceplugin/kubelet_client.h"
@@ -270,9 +267,8 @@ std::unique_ptr<grpc::ServerCompletionQueue> Service::Build() {
   grpc::ServerBuilder builder;
   // Bandwidth probes are useless on a unix socket, and cost wake-ups and some µs a call (measured).
   builder.AddChannelArgument(GRPC_ARG_HTTP2_BDP_PROBE, 0);
-  // Every timer makes the idle process wake up more often: gRPC checks its timers once a second in
-  // up to 32 groups, all at the same moment, until a timer fires in one of them. So no keepalive
-  // pings, and no timers for the deadlines of clients, because all calls are answered at once.
+  // gRPC's timers are off (see StartGrpc). Deadlines of clients need none, because all calls are
+  // answered at once.
   builder.AddChannelArgument(GRPC_ARG_KEEPALIVE_TIME_MS, std::numeric_limits<int>::max());
   builder.AddChannelArgument(GRPC_ARG_ENABLE_DEADLINE_CHECKS, 0);
   builder.AddChannelArgument(GRPC_ARG_ENABLE_CHANNELZ, 0);
@@ -423,29 +419,6 @@ grpc::Status Service::PreStart(const v1beta1::PreStartContainerRequest& /*reques
   return grpc::Status::OK;
 }
 
-namespace {
-
-// gRPC reports the mistakes of clients (garbage on a socket) as errors. Operators do not need them.
-void LogForGrpc(gpr_log_func_args* args) { log::Debug("grpc", {{"message", args->message}}); }
-
-// Once per process. gRPC stays initialised, so that later servers start faster.
-void InitGrpc() {
-  static std::once_flag once;
-  std::call_once(once, [] {
-    gpr_set_log_function(LogForGrpc);
-    grpc_init();
-  });
-}
-
-std::unique_ptr<Service> MakeService(std::shared_ptr<const ResourceView> view, const Clock& clock,
-                                     ServerMetrics& metrics,
-                                     std::function<void(ServerEvent)> on_event) {
-  InitGrpc();
-  return std::make_unique<Service>(std::move(view), clock, metrics, std::move(on_event));
-}
-
-}  // namespace
-
 ServerMetrics::ServerMetrics(metrics::Registry& registry, const std::string& resource)
     : allocations(registry.AddCounter("ndp_allocations_total", "Allocate calls answered.",
                                       {{"resource", resource}})),
@@ -470,12 +443,10 @@ ServerMetrics::ServerMetrics(metrics::Registry& registry, const std::string& res
                                              "Registrations whose stream ended.",
                                              {{"resource", resource}})) {}
 
-std::jthread WarmUp() { return std::jthread(InitGrpc); }
-
 PluginServer::PluginServer(std::shared_ptr<const ResourceView> view, const Clock& clock,
                            ServerMetrics& metrics, std::function<void(ServerEvent)> on_event)
     : view_(std::move(view)),
-      service_(MakeService(view_, clock, metrics, std::move(on_event))),
+      service_(std::make_unique<Service>(view_, clock, metrics, std::move(on_event))),
       queue_(std::make_unique<Queue>(service_->Build())) {
   queue_->Post([service = service_.get(), queue = queue_.get()] { service->Serve(*queue); });
 }

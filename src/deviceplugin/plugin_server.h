@@ -9,7 +9,6 @@
 #include <functional>
 #include <memory>
 #include <string>
-#include <thread>
 #include <variant>
 
 #include "base/clock.h"
@@ -60,10 +59,6 @@ struct ServerMetrics {
   metrics::Counter& registrations;
   metrics::Counter& registrations_lost;
 };
-
-// Initialises gRPC on a thread of its own, so that the first server does not have to wait for it.
-// Optional, any thread.
-[[nodiscard]] std::jthread WarmUp();
 
 class PluginServer {
  public:
