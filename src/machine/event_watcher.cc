@@ -7,8 +7,10 @@
 
 namespace ndp::machine {
 namespace {
-// In a storm the loop gets the events this often. The first one comes at once.
+// In a storm the loop gets the events this often.
 constexpr Duration kPause = std::chrono::milliseconds(3);
+// So many events in a row are not a storm yet, and come at once. GPUs often fail together.
+constexpr int kBurst = 32;
 // How many events a stopped thread still reads, so that a storm cannot keep the session open.
 constexpr int kMostLeft = 4096;
 // Different events in a batch. A real GPU has a few.
@@ -116,15 +118,15 @@ Duration EventWatcher::Overdue() {
 void EventWatcher::Drain(const std::shared_ptr<Run>& run) {
   waiting_.push_back(run);
   const MonoTime now = clock_.Now();
-  if (last_drain_ && now - *last_drain_ < kPause) {
-    drain_timer_ = loop_.After(*last_drain_ + kPause - now, [this] { DrainWaiting(); });
+  if (now < next_drain_) {
+    drain_timer_ = loop_.After(next_drain_ - now, [this] { DrainWaiting(); });
   } else {
     DrainWaiting();
   }
 }
 
 void EventWatcher::DrainWaiting() {
-  last_drain_ = clock_.Now();
+  next_drain_ = std::max(next_drain_, clock_.Now() - kBurst * kPause) + kPause;
   for (const std::shared_ptr<Run>& run : std::exchange(waiting_, {})) {
     if (run->owner == nullptr) continue;
     const auto events = run->batch.Take();

@@ -124,7 +124,7 @@ class EventWatcher {
   std::weak_ptr<Run> seen_run_;                // of the last Overdue
   std::uint64_t seen_calls_ = 0;
   MonoTime seen_since_{};
-  std::optional<MonoTime> last_drain_;
+  MonoTime next_drain_ = MonoTime::min();  // not before this time
   os::EventLoop::Handle drain_timer_;
 };
 

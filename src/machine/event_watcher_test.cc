@@ -48,7 +48,7 @@ class EventWatcherTest : public testing::Test {
   }
   bool Until(const std::function<bool()>& condition) { return RunUntil(*loop_, condition); }
 
-  SystemClock clock_;
+  ManualClock clock_;
   FakeMachine machine_;
   std::unique_ptr<os::EventLoop> loop_;
   std::vector<std::uint64_t> xids_;
@@ -65,6 +65,25 @@ TEST_F(EventWatcherTest, BringsEventsToTheLoop) {
   machine_.RaiseXid(kSecond, 31);
   EXPECT_TRUE(Until([&] { return xids_.size() == 2; }));
   EXPECT_THAT(xids_, ElementsAre(79, 31));
+}
+
+// The clock stands still. An event that has to wait needs a second turn of the loop.
+TEST_F(EventWatcherTest, OnlyTheEventsOfAStormWait) {
+  Start({kFirst});
+  const auto comes_at_once = [&] {
+    xids_.clear();
+    machine_.RaiseXid(kFirst, 79);
+    loop_->RunOnce();
+    return !xids_.empty();
+  };
+  int at_once = 0;
+  while (at_once < 100 && comes_at_once()) ++at_once;
+  EXPECT_GE(at_once, 16) << "one for each GPU of the largest machine";
+  EXPECT_LT(at_once, 100);
+  EXPECT_TRUE(Until([&] { return !xids_.empty(); }));
+
+  clock_.Advance(1s);
+  EXPECT_TRUE(comes_at_once());
 }
 
 TEST_F(EventWatcherTest, WaitsThatReturnEarlyAreFollowedByAPause) {

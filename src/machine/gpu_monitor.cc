@@ -183,6 +183,7 @@ void GpuMonitor::LetGo() {
   for (auto& [uuid, gpu] : gpus_) {
     gpu->probing = false;
     gpu->reading_action = false;
+    gpu->first_read.Cancel();
     gpu->second_read.Cancel();
   }
   probe_timer_.Cancel();
