@@ -14,9 +14,11 @@
 namespace ndp::app {
 namespace {
 
-// For changes without an event. Each poll wakes a thread for each resource, and on an idle node
-// that is most of what wakes the program.
+// For changes without an event.
 constexpr Duration kPoll = std::chrono::seconds(20);
+// To record the status takes longer than the rest of an update, and one fault causes several
+// updates. So it is done once, after them.
+constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
 
 }  // namespace
 
@@ -87,7 +89,12 @@ void App::Update() {
   SaveConfig();
   conditions_.Report("program", ProgramConditions());
   // Before the GPUs have been checked, faults would seem to have ended.
-  if (machine_.state() == nullptr) return;
+  if (machine_.state() == nullptr || record_timer_) return;
+  record_timer_ = deps_.loop.After(kRecordDelay, [this] { RecordStatus(); });
+}
+
+void App::RecordStatus() {
+  record_timer_.Cancel();
   toolkit_version_ = cdi::ToolkitVersion(os::HostFs(settings().common.driver_root_ctr_path));
   const doc::Value status =
       status::StatusDocument(StatusInputs(), deps_.clock.Wall(), /*details=*/false);
@@ -190,6 +197,7 @@ bool App::SocketFolderIsDeleted() const {
 
 void App::Stop(int code) {
   if (std::exchange(stopping_, true)) return;
+  record_timer_.Cancel();
   device_plugin_.Stop();
   web_.reset();
   control_.reset();
@@ -204,6 +212,11 @@ Status App::Ready() const {
     if (!error->empty()) return Error(Code::kUnavailable, "invalid configuration: " + *error);
   }
   return device_plugin_.Ready();
+}
+
+doc::Value App::CurrentStatus(bool details) {
+  if (record_timer_) RecordStatus();
+  return status::StatusDocument(StatusInputs(), deps_.clock.Wall(), details);
 }
 
 status::StatusInputs App::StatusInputs() const {

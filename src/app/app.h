@@ -56,12 +56,15 @@ class App {
   void Update();
   void UpdateDevices();
   void BuildResources();
+  // Adds to the recent changes, and writes node.json.
+  void RecordStatus();
   // Whether only a new start of the program can help.
   bool MustEnd() const;
   void Poll();
   bool SocketFolderIsDeleted() const;
   void Stop(int code);
   Status Ready() const;
+  doc::Value CurrentStatus(bool details);
   status::StatusInputs StatusInputs() const;
 
   // app_agent.cc: what `ndp-kube agent` tells the cluster about this node.
@@ -137,6 +140,7 @@ class App {
   std::unique_ptr<os::FileWatch> config_watch_;
   std::vector<os::EventLoop::Handle> signals_;
   os::EventLoop::Handle poll_timer_;
+  os::EventLoop::Handle record_timer_;  // set while the last update is not recorded
 };
 
 }  // namespace ndp::app

@@ -33,10 +33,7 @@ Result<std::unique_ptr<status::HttpServer>> App::OpenWeb(const config::ListenAdd
              status::UpdateGauges(StatusInputs(), metrics_);
              return metrics_.Text();
            },
-       .status =
-           [this](bool details) {
-             return status::StatusDocument(StatusInputs(), deps_.clock.Wall(), details);
-           }});
+       .status = [this](bool details) { return CurrentStatus(details); }});
 }
 
 Status App::MoveWeb(const config::ListenAddress& to) {
@@ -85,8 +82,7 @@ void App::OnRequest(const ControlRequest& request, const Answer& answer) {
   };
   switch (request.command) {
     case Command::kStatus: {
-      doc::Value document =
-          status::StatusDocument(StatusInputs(), deps_.clock.Wall(), /*details=*/false);
+      doc::Value document = CurrentStatus(/*details=*/false);
       document.Set("settings", config::ToJson(loaded_));
       document.Set("ok", true);
       return answer(std::move(document));
