@@ -1,6 +1,3 @@
 if(NDP_TESTS)
   add_subdirectory(contract)
 endif()
-if(NDP_BENCH)
-  add_subdirectory(bench/bare)
-endif()

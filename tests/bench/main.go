@@ -23,7 +23,6 @@ func main() {
 	ndp := flag.String("ndp", "", "the plugin (ndp)")
 	sim := flag.String("sim", "", "the simulator (ndp-sim)")
 	other := flag.String("other", "", "another device plugin program to compare with")
-	flag.StringVar(&b.bare, "bare", "", "a gRPC server that does nothing, for the idle figures")
 	flag.StringVar(&b.micro, "micro", "", "folder with the results of the micro benchmarks")
 	only := flag.String("only", "", "comma list of parts to measure; see -list")
 	list := flag.Bool("list", false, "name the parts and end")
@@ -88,9 +87,6 @@ func (b *bench) run(ctx context.Context, ndp, sim, other string, parts []part) e
 		b.subjects = append(b.subjects, subject{"other", other, func(m machine) []string {
 			return []string{"--driver-root-ctr-path", m.root()}
 		}})
-	}
-	if b.bare == "" {
-		fmt.Println("no bare gRPC server was built: the idle figures stand alone")
 	}
 	for _, s := range b.subjects {
 		b.table.subjects = append(b.table.subjects, s.name)

@@ -21,7 +21,6 @@ const (
 type bench struct {
 	sim      string // ndp-sim
 	dir      string // where the machines are
-	bare     string // a gRPC server that does nothing; may be empty
 	micro    string // results of the micro benchmarks; may be empty
 	subjects []subject
 	table    table

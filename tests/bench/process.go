@@ -77,29 +77,23 @@ func activityOf(pid int) (activity, error) {
 	return sum, nil
 }
 
-// idle watches processes for a while and returns wake-ups per second and the share of one
+// idle watches a process for a while and returns wake-ups per second and the share of one
 // processor, in percent.
-func idle(ctx context.Context, pids []int, span time.Duration) (perSecond, percent []float64,
-	err error) {
-	before := make([]activity, len(pids))
-	for i, pid := range pids {
-		if before[i], err = activityOf(pid); err != nil {
-			return nil, nil, err
-		}
+func idle(ctx context.Context, pid int, span time.Duration) (perSecond, percent float64, err error) {
+	before, err := activityOf(pid)
+	if err != nil {
+		return 0, 0, err
 	}
 	begin := time.Now()
 	if err := pause(ctx, span); err != nil {
-		return nil, nil, err
+		return 0, 0, err
 	}
 	seconds := time.Since(begin).Seconds()
-	for i, pid := range pids {
-		after, err := activityOf(pid)
-		if err != nil {
-			return nil, nil, err
-		}
-		switches := after.voluntarySwitches - before[i].voluntarySwitches
-		perSecond = append(perSecond, float64(switches)/seconds)
-		percent = append(percent, 100*(after.cpu-before[i].cpu).Seconds()/seconds)
+	after, err := activityOf(pid)
+	if err != nil {
+		return 0, 0, err
 	}
+	perSecond = float64(after.voluntarySwitches-before.voluntarySwitches) / seconds
+	percent = 100 * (after.cpu - before.cpu).Seconds() / seconds
 	return perSecond, percent, nil
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"path/filepath"
 	"time"
 )
 
@@ -28,42 +27,26 @@ func (b *bench) migIdlePart() part {
 		"--mig-strategy=mixed")
 }
 
-// restPart measures what a subject does while nothing happens, beside a gRPC server that does
-// nothing at all.
+// restPart measures what a subject does while nothing happens.
 func (b *bench) restPart(name, what, layout, resource string, devices int, args ...string) part {
-	switches := newRow(what+": voluntary context switches a second", "1/s", "<= bare + 0.5")
-	bare := newRow("  bare: a gRPC server that does nothing, at the same time", "1/s", "")
+	switches := newRow(what+": voluntary context switches a second", "1/s", "<= 0.6")
 	share := newRow("  share of one processor", "%", "<= 0.1")
-	return part{name, afterStart + idleSpan + patience, []*row{switches, bare, share},
+	return part{name, afterStart + idleSpan + patience, []*row{switches, share},
 		b.onMachine(name, layout, func(ctx context.Context, m machine, s subject) error {
 			v, err := serve(ctx, m, s, resource, devices, args...)
 			if err != nil {
 				return err
 			}
 			defer v.end()
-			pids := []int{v.pid()}
-			if b.bare != "" {
-				server, err := subject{"bare", b.bare, func(m machine) []string {
-					return []string{filepath.Join(m.dir, "bare.sock")}
-				}}.start(m)
-				if err != nil {
-					return err
-				}
-				defer func() { _, _ = server.stop() }()
-				pids = append(pids, server.cmd.Process.Pid)
-			}
 			if err := pause(ctx, afterStart); err != nil {
 				return err
 			}
-			rates, shares, err := idle(ctx, pids, idleSpan)
+			perSecond, percent, err := idle(ctx, v.pid(), idleSpan)
 			if err != nil {
 				return v.explain(err)
 			}
-			switches.set(s, rates[0])
-			share.set(s, shares[0])
-			if len(rates) > 1 {
-				bare.set(s, rates[1])
-			}
+			switches.set(s, perSecond)
+			share.set(s, percent)
 			return nil
 		})}
 }

@@ -24,8 +24,7 @@ unshare --mount --pid --fork true 2>/dev/null ||
   skip "it needs root and the right to make mount and process namespaces"
 
 bin=$(realpath -m ../../build/release/bin)
-ndp=${NDP_BIN:-$bin/ndp} sim=${NDP_SIM_BIN:-$bin/ndp-sim} bare=${NDP_BARE_BIN:-$bin/bare_server}
-[[ -x "$bare" ]] || bare=
+ndp=${NDP_BIN:-$bin/ndp} sim=${NDP_SIM_BIN:-$bin/ndp-sim}
 for program in "$ndp" "$sim"; do
   if [[ ! -f "$program" || ! -x "$program" ]]; then
     echo "bench: $program is not there or no program; make build makes it" >&2
@@ -57,5 +56,4 @@ exec unshare --mount --pid --fork --kill-child --mount-proc bash -euc '
   fi
   mount -t tmpfs tmpfs /var/lib/kubelet
   mount -t tmpfs tmpfs /run
-  exec "$@"' bench "$client" -ndp "$ndp" -sim "$sim" -other "$other" -bare "$bare" \
-  -micro "$results" "$@"
+  exec "$@"' bench "$client" -ndp "$ndp" -sim "$sim" -other "$other" -micro "$results" "$@"
