@@ -1,4 +1,4 @@
-ndp_library(NAME app LAYER 8
+ndp_library(NAME app LAYER 8 COLD
   SRCS app.cc app_agent.cc app_config.cc app_control.cc run.cc
   HDRS app.h run.h
   DEPS base os doc config machine resources labels mps cdi deviceplugin status
