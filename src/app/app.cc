@@ -90,6 +90,8 @@ void App::Update() {
   conditions_.Report("program", ProgramConditions());
   // Before the GPUs have been checked, faults would seem to have ended.
   if (machine_.state() == nullptr || record_timer_) return;
+  // The first record is the state at the start, with which later ones are compared.
+  if (changes_.empty()) return RecordStatus();
   record_timer_ = deps_.loop.After(kRecordDelay, [this] { RecordStatus(); });
 }
 

@@ -20,6 +20,7 @@ class RecentChanges {
   // For the status document, the newest first: [{"time": …, "index": 5, "text": "XID 79: …"}].
   // A change of a GPU has its `index`, and its UUID in `gpu`.
   doc::Value List() const;
+  bool empty() const { return changes_.empty(); }
 
  private:
   // Something that is true now. It has changed if `value` is another one.
