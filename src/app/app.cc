@@ -14,10 +14,10 @@
 namespace ndp::app {
 namespace {
 
-// For changes without an event.
+// The poll finds changes that cause no event.
 constexpr Duration kPoll = std::chrono::seconds(20);
-// To record the status takes longer than the rest of an update, and one fault causes several
-// updates. So it is done once, after them.
+// Recording the status takes longer than the rest of an update, and one fault causes several
+// updates. The delay lets them share one recording.
 constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
 
 }  // namespace

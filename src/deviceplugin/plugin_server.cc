@@ -267,7 +267,7 @@ std::unique_ptr<grpc::ServerCompletionQueue> Service::Build() {
   grpc::ServerBuilder builder;
   // Bandwidth probes are useless on a unix socket, and cost wake-ups and some µs a call (measured).
   builder.AddChannelArgument(GRPC_ARG_HTTP2_BDP_PROBE, 0);
-  // gRPC's timers are off (see StartGrpc). Deadlines of clients need none, because all calls are
+  // gRPC's timers are off (see StartGrpc), so no keepalive pings or deadline checks. All calls are
   // answered at once.
   builder.AddChannelArgument(GRPC_ARG_KEEPALIVE_TIME_MS, std::numeric_limits<int>::max());
   builder.AddChannelArgument(GRPC_ARG_ENABLE_DEADLINE_CHECKS, 0);

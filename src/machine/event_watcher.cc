@@ -9,7 +9,7 @@ namespace ndp::machine {
 namespace {
 // In a storm the loop gets the events this often.
 constexpr Duration kPause = std::chrono::milliseconds(3);
-// So many events in a row are not a storm yet, and come at once. GPUs often fail together.
+// About this many events in a row are passed on without a pause, because GPUs often fail together.
 constexpr int kBurst = 32;
 // How many events a stopped thread still reads, so that a storm cannot keep the session open.
 constexpr int kMostLeft = 4096;

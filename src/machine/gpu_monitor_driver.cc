@@ -22,7 +22,7 @@ constexpr config::Health::Checks kNoChecks{.lost = false,
                                            .fabric = false,
                                            .compute_mode = false};
 constexpr Duration kLostGpuPause = std::chrono::milliseconds(50);
-// Not at once: the query starts a thread, and the kubelet should get its list first.
+// Reading the recovery action starts a thread. Wait a moment, so the kubelet gets its list first.
 constexpr Duration kFirstActionRead = std::chrono::milliseconds(1);
 // Limits for metrics and log, in case a broken driver reports random XIDs.
 constexpr std::size_t kMostXidCounters = 512;

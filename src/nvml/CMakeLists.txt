@@ -5,7 +5,7 @@ ndp_library(NAME nvml LAYER 2
   LINK Threads::Threads ${CMAKE_DL_LIBS}
   TESTS library_test.cc query_worker_test.cc)
 if(TARGET nvml_test)
-  # Without sanitizers, as the real one is.
+  # Without sanitizers, like the real library.
   add_library(old_nvml MODULE ${CMAKE_SOURCE_DIR}/testing/old_nvml.cc)
   add_dependencies(nvml_test old_nvml)
   set_source_files_properties(library_test.cc PROPERTIES
