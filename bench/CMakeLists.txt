@@ -1,4 +1,4 @@
-# Micro benchmarks; `make bench` runs them. Each prints the limit it is held to.
+# Micro benchmarks; `make bench` runs them. Each prints its target.
 if(NOT NDP_BENCH)
   return()
 endif()

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # `make bench`: the micro benchmarks of single functions, then the whole program on simulated nodes
 # (tests/bench), which prints one table of all. OTHER=<program> adds another device plugin to it.
-# What each line means: docs/performance.md.
+# docs/performance.md explains the lines.
 set -euo pipefail
 export OTHER=${OTHER:+$(realpath -m "$OTHER")}
 cd "$(dirname "$0")/.."
 
-# Each takes some ten seconds; the limit is for a machine that is busy with something else.
+# Each takes about ten seconds. The limit allows for a busy machine.
 readonly limit_s=90
 results=build/bench
 mkdir -p "$results"

@@ -9,12 +9,12 @@ const (
 	runs           = 5
 	callsPerRun    = 2000
 	preferredCalls = 200
-	warmUpCalls    = 1000 // also what resident memory is measured after
+	warmUpCalls    = 1000 // memory is measured after this many calls
 	countedCalls   = 1000
 	countedPrefers = 50
 )
 
-// callsPart measures requests over the socket, what they have the driver do, and what is resident
+// callsPart measures requests over the socket, the driver calls they cause, and resident memory
 // after them.
 func (b *bench) callsPart() part {
 	options := newRow("GetDevicePluginOptions (does nothing)", "us", "")
@@ -46,7 +46,7 @@ func (b *bench) callsPart() part {
 		if _, err := medianCall(kinds[0].call, warmUpCalls); err != nil {
 			return v.explain(err)
 		}
-		// A node serves for months: its memory and its calls are those after the start is over.
+		// A node serves for months, so measure after start-up has finished.
 		if err := pause(ctx, 2*settlingTime); err != nil {
 			return err
 		}

@@ -8,8 +8,8 @@ import (
 
 const faults = 100
 
-// faultPart measures from the fault to the list that says so. A process sees each GPU fail once;
-// then a fresh one takes over, since not every subject ever lets a GPU recover.
+// faultPart measures the time from a fault to the list that reports it. Each GPU fails once, then a
+// new process takes over, because some plugins never let a GPU recover.
 func (b *bench) faultPart() part {
 	reaction := newRow("fault to Unhealthy at the kubelet, median of 100", "ms", "<= 20")
 	own := newRow("  of that, the start of ndp-sim (upper bound)", "ms", "")
@@ -29,7 +29,7 @@ func (b *bench) faultPart() part {
 		})}
 }
 
-// faultOfEach has at most `count` GPUs of a healthy machine fail, one after the other.
+// faultOfEach makes at most `count` GPUs of a healthy machine fail, one after the other.
 func faultOfEach(ctx context.Context, m machine, s subject, count int) (spans,
 	sim []time.Duration, err error) {
 	if _, err := m.run(ctx, "clear"); err != nil {
@@ -40,7 +40,7 @@ func faultOfEach(ctx context.Context, m machine, s subject, count int) (spans,
 		return nil, nil, err
 	}
 	defer v.end()
-	// Events before a program has registered for them are lost.
+	// Events are lost until the program has registered for them.
 	if err := pause(ctx, settlingTime/2); err != nil {
 		return nil, nil, err
 	}

@@ -19,11 +19,11 @@ const pluginDir = "/var/lib/kubelet/device-plugins"
 // dialLimit is how long a kubelet waits for the connection, within Register.
 const dialLimit = 10 * time.Second
 
-// kubelet does what a kubelet does with plugins and nothing more: it cleans its folder, serves
-// Registration, dials back from within Register and reads the lists.
+// kubelet is a minimal kubelet. It cleans its directory, serves Registration, connects to the
+// plugin during Register and reads the lists.
 type kubelet struct {
 	server  *grpc.Server
-	started time.Time // when kubelet.sock was there
+	started time.Time // when kubelet.sock appeared
 	ended   context.Context
 	end     context.CancelFunc
 
@@ -138,14 +138,14 @@ func (k *kubelet) read(resource string, plugin pluginapi.DevicePluginClient) {
 	}
 }
 
-// plugin is the newest that has registered for a resource.
+// plugin returns the plugin that registered last for a resource.
 func (k *kubelet) plugin(resource string) pluginapi.DevicePluginClient {
 	k.mutex.Lock()
 	defer k.mutex.Unlock()
 	return k.plugins[resource]
 }
 
-// waitRegistered returns when the next Register call arrived.
+// waitRegistered waits for the next Register call and returns its time.
 func (k *kubelet) waitRegistered(ctx context.Context) (time.Time, error) {
 	select {
 	case at := <-k.registered:
@@ -157,7 +157,7 @@ func (k *kubelet) waitRegistered(ctx context.Context) (time.Time, error) {
 	}
 }
 
-// waitHealthy returns the first list of a resource with so many healthy devices.
+// waitHealthy returns the first list of a resource with the given number of healthy devices.
 func (k *kubelet) waitHealthy(ctx context.Context, resource string, count int) (list, error) {
 	timeout := time.After(patience)
 	seen := "there was none"

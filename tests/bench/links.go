@@ -11,14 +11,14 @@ const (
 	preferLimit = 10 * time.Second
 )
 
-// What tells how GPUs are linked. On some hosts each of these takes most of a second.
+// The NVML functions that report GPU links. On some hosts each call takes most of a second.
 var linkFunctions = []string{
 	"nvmlDeviceGetTopologyCommonAncestor", "nvmlDeviceGetNvLinkState",
 	"nvmlDeviceGetNvLinkRemotePciInfo_v2", "nvmlDeviceGetNvLinkRemoteDeviceType",
 }
 
-// slowLinksPart measures start and preferred allocation where reading the links takes minutes. The
-// requests come while it is under way.
+// slowLinksPart measures start and preferred allocation on a node that needs minutes to read the
+// links. The requests arrive during that time.
 func (b *bench) slowLinksPart() part {
 	start := newRow("600 ms in each link query: exec to Register received", "ms",
 		"<= 12, as without")

@@ -33,7 +33,7 @@ func (b *bench) onMachine(name, layout string,
 	}
 }
 
-// newMachine makes a DGX H100; where there is a layout, every GPU of it is sliced so.
+// newMachine makes a DGX H100. If a MIG layout is given, every GPU gets it.
 func (b *bench) newMachine(ctx context.Context, name, layout string) (machine, error) {
 	m := machine{b.sim, filepath.Join(b.dir, name)}
 	if _, err := m.run(ctx, "up", "--profile", "dgx-h100"); err != nil {
@@ -72,7 +72,7 @@ func (m machine) run(ctx context.Context, command string, args ...string) ([]byt
 	return output, nil
 }
 
-// nvmlCalls is how often the machine's driver library was called so far, by whomever.
+// nvmlCalls returns the number of NVML calls so far, by all processes.
 func (m machine) nvmlCalls(ctx context.Context) (int64, error) {
 	text, err := m.run(ctx, "calls", "--json")
 	if err != nil {
@@ -89,9 +89,8 @@ func (m machine) nvmlCalls(ctx context.Context) (int64, error) {
 	return sum, nil
 }
 
-// nvmlCallsDuring counts the calls of the driver's library while something is done: the least of
-// five times, since what a plugin does by itself now and then (polls, waits for events) falls into
-// some of them, and what it does for a request into all.
+// nvmlCallsDuring counts the NVML calls during an action. It returns the minimum of five runs, to
+// leave out the plugin's background calls (polls, waits for events).
 func (m machine) nvmlCallsDuring(ctx context.Context, do func() error) (float64, error) {
 	var least int64
 	for time := range 5 {

@@ -1,9 +1,9 @@
-// Command bench measures a device plugin as its node feels it: how soon a pod can be admitted, how
-// long each admission waits for it, and what it costs while nothing happens.
+// Command bench measures a device plugin from the node's point of view: how soon a pod can be
+// admitted, how long each admission waits for it, and what it costs while nothing happens.
 //
 // It plays the kubelet's part with the kubelet's own API package, on simulated nodes, and drives
 // any device plugin program the same way; run.sh makes the private folders for it. It never fails
-// on a number. What each line means is told in docs/performance.md.
+// on a number. docs/performance.md explains the lines.
 package main
 
 import (
@@ -24,8 +24,8 @@ func main() {
 	sim := flag.String("sim", "", "the simulator (ndp-sim)")
 	other := flag.String("other", "", "another device plugin program to compare with")
 	flag.StringVar(&b.micro, "micro", "", "folder with the results of the micro benchmarks")
-	only := flag.String("only", "", "comma list of parts to measure; see -list")
-	list := flag.Bool("list", false, "name the parts and end")
+	only := flag.String("only", "", "comma-separated parts to measure; see -list")
+	list := flag.Bool("list", false, "list the parts and exit")
 	flag.Parse()
 	parts := b.parts()
 	if *list {
@@ -43,7 +43,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench: -only:", err)
 		os.Exit(2)
 	}
-	// Whoever ends it early gets what there is.
+	// If the run is interrupted, print the results so far.
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	if err := b.run(ctx, *ndp, *sim, *other, parts); err != nil {
@@ -101,7 +101,7 @@ func (b *bench) run(ctx context.Context, ndp, sim, other string, parts []part) e
 		}
 	}
 	b.table.print(os.Stdout)
-	fmt.Printf("measured in %.0f s; docs/performance.md tells what each line means\n",
+	fmt.Printf("measured in %.0f s; docs/performance.md explains the lines\n",
 		time.Since(begin).Seconds())
 	return context.Cause(ctx)
 }

@@ -20,8 +20,8 @@ type microResult struct {
 	Error string  `json:"error_message"`
 }
 
-// slowest returns the longest time of the lines whose name matches, in milliseconds; what is taken
-// for the time is chosen by the caller.
+// slowest returns the longest time of the lines whose name matches, in milliseconds. The caller
+// chooses which time to use.
 func (b *bench) slowest(program, pattern string, of func(microResult) float64) (float64, error) {
 	if b.micro == "" {
 		return 0, errors.New("the micro benchmarks have not been run (make bench runs them)")
@@ -63,7 +63,7 @@ type microLine struct {
 	of      func(microResult) float64
 }
 
-// microPart takes lines from the micro benchmarks, which know our functions only.
+// microPart takes lines from the micro benchmarks, which measure only ndp.
 func (b *bench) microPart(name, program string, lines ...microLine) part {
 	var rows []*row
 	for _, line := range lines {
@@ -96,7 +96,7 @@ func (b *bench) policyPart() part {
 			"^Replicas/replicas:7000/size:8/", byClock})
 }
 
-// replicaPolicy is the time of the policy function alone, as replicasPart asks it.
+// replicaPolicy is the time of the policy function alone, for the request of replicasPart.
 func (b *bench) replicaPolicy() (float64, error) {
 	return b.slowest("preferred_bench", "^Replicas/replicas:7000/size:8/packed:0/cold:0/", byClock)
 }

@@ -47,7 +47,7 @@ func (b *bench) migMemoryPart() part {
 		})}
 }
 
-// repartitionPart slices one GPU of eight anew while the plugin runs, so that a device of one
+// repartitionPart repartitions one of eight GPUs while the plugin runs, so that a device of one
 // resource becomes three of another, and counts the lists that the kubelet gets.
 func (b *bench) repartitionPart() part {
 	changed := newRow("one GPU re-partitioned: lists for each changed resource", "",
@@ -94,11 +94,11 @@ func (b *bench) repartitionPart() part {
 		})}
 }
 
-// change is how a resource came to its new devices.
+// change records the lists that a resource got after a repartition.
 type change struct {
 	first   int       // lists up to the one with all new devices healthy
 	more    int       // lists from there to the end
-	changed time.Time // when the former was complete
+	changed time.Time // when all new devices were healthy
 	done    bool      // the old ids have gone
 }
 
@@ -112,8 +112,8 @@ func (k *kubelet) drainLists() {
 	}
 }
 
-// follow counts lists until every resource has so many devices, all healthy, and no list has come
-// for a while.
+// follow counts lists until every resource has the given number of devices, all healthy, and no
+// list has come for a while.
 func (k *kubelet) follow(ctx context.Context, healthy map[string]int) (map[string]*change, error) {
 	seen := map[string]*change{}
 	quiet := func() bool {

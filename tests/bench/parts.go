@@ -13,7 +13,7 @@ const (
 	gpu  = "nvidia.com/gpu"
 	// Anything slower than this is a failure, not a measurement.
 	patience = 30 * time.Second
-	// Whatever a start has set going has ended by then.
+	// All start-up work has ended by then.
 	settlingTime = time.Second
 )
 
@@ -26,8 +26,8 @@ type bench struct {
 	table    table
 }
 
-// part is a group of lines that are measured together, one subject after the other. What it has
-// not measured within its limit stays open, and the next part goes on.
+// part is a group of lines that are measured together, one subject after the other. If it reaches
+// its time limit, its remaining lines stay empty and the next part starts.
 type part struct {
 	name    string
 	limit   time.Duration // for one subject
@@ -43,14 +43,14 @@ func (b *bench) parts() []part {
 	}
 }
 
-// measure never fails: what went wrong is noted beside the lines that have no value for it.
+// measure never fails. It notes errors beside the lines that have no value.
 func (b *bench) measure(ctx context.Context, p part, s subject) {
 	if ctx.Err() != nil {
-		p.fail(s, errors.New("was ended before this"))
+		p.fail(s, errors.New("interrupted before this part"))
 		return
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, p.limit,
-		fmt.Errorf("not done within the %v that this part has", p.limit))
+		fmt.Errorf("this part timed out after %v", p.limit))
 	defer cancel()
 	begin := time.Now()
 	err := p.measure(limited, s)

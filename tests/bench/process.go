@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// residentBytes adds up what a process has resident, without the pages of the simulated driver
-// library and of the simulator's state: on a real node those are the driver's.
+// residentBytes returns the resident memory of a process. It leaves out the simulated driver
+// library and the simulator's state, because on a real node that memory is the driver's.
 func residentBytes(pid int, simulator string) (int64, error) {
 	file, err := os.Open(fmt.Sprintf("/proc/%d/smaps", pid))
 	if err != nil {
@@ -38,7 +38,7 @@ func residentBytes(pid int, simulator string) (int64, error) {
 	return total, nil
 }
 
-// activity is what the scheduler knows of all threads of a process.
+// activity is the sum of the scheduler's counters for all threads of a process.
 type activity struct {
 	voluntarySwitches int64
 	cpu               time.Duration

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// stopLimit is what a program has from SIGTERM to its end, before it is killed.
+// stopLimit is how long a program may take to exit after SIGTERM. Then it is killed.
 const stopLimit = 10 * time.Second
 
-// subject is a program that is measured: how it is called, not a running one.
+// subject is a program to measure, and how to start it.
 type subject struct {
 	name string
 	path string
@@ -75,7 +75,7 @@ func (r *running) lastWords() string {
 	n, _ := r.log.ReadAt(text, max(0, size-int64(len(text))))
 	said := strings.TrimSpace(string(text[:n]))
 	if said == "" {
-		return "; the program has said nothing"
+		return "; the program's log is empty"
 	}
 	lines := strings.Split(said, "\n")
 	return "\n  | " + strings.Join(lines[max(0, len(lines)-3):], "\n  | ")

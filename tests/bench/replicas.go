@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	manyReplicas  = 7000 // about the most of 8 GPUs that a message to the kubelet holds
+	manyReplicas  = 7000 // for 8 GPUs, about the most that fit in a message
 	replicasAsked = 8
 	replicaCalls  = 15
 )
@@ -20,8 +20,8 @@ sharing:
     - {name: %s, replicas: %d}
 `
 
-// replicasPart has the kubelet ask for some of as many replicas as a list can have. The ids alone
-// are a message of 2.6 MB, which the policy function is only a part of.
+// replicasPart measures preferred allocation from the largest possible list of replicas. The ids
+// alone make a message of 2.6 MB, so the policy function is only a part of the time.
 func (b *bench) replicasPart() part {
 	whole := newRow("preferred 8 of 8 x 7,000 replicas, over the socket", "ms", "")
 	message := newRow("  of that, the message (all but the policy function above)", "ms", "")

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// idleSpan holds one poll and one rescan of the default 30 s each.
+// idleSpan covers one poll and one rescan of the default 30 s each.
 const idleSpan = 30 * time.Second
 
 // afterStart is how long a start goes on after the registration: links are read, memory is given

@@ -27,12 +27,12 @@ bin=$(realpath -m ../../build/release/bin)
 ndp=${NDP_BIN:-$bin/ndp} sim=${NDP_SIM_BIN:-$bin/ndp-sim}
 for program in "$ndp" "$sim"; do
   if [[ ! -f "$program" || ! -x "$program" ]]; then
-    echo "bench: $program is not there or no program; make build makes it" >&2
+    echo "bench: $program is missing or not executable; run make build" >&2
     exit 1
   fi
 done
 if [[ -n "$other" && ( ! -f "$other" || ! -x "$other" ) ]]; then
-  echo "bench: OTHER: $other is not there or no program; give another device plugin's" >&2
+  echo "bench: OTHER: $other is missing or not executable; expected a device plugin" >&2
   exit 1
 fi
 
@@ -47,8 +47,8 @@ if ((rc != 0)); then
   exit 1
 fi
 
-# Plugins have the kubelet's folder built in, so the run gets a private one, and private process
-# ids: nothing that it starts outlives it.
+# Plugins have the kubelet's directory built in, so the run mounts a private one. It also gets its
+# own PID namespace, so that no process outlives it.
 exec unshare --mount --pid --fork --kill-child --mount-proc bash -euc '
   if [[ ! -d /var/lib/kubelet ]]; then
     mount -t tmpfs tmpfs /var/lib

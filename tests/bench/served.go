@@ -10,14 +10,14 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// served is a subject beside a kubelet of its own.
+// served is a running subject with its own kubelet.
 type served struct {
 	kubelet *kubelet
 	program *running
 	first   list // of the resource that was waited for, with all devices
 }
 
-// forget removes what a program remembers of an earlier one's faults.
+// forget removes the faults that an earlier process has saved.
 func forget() error {
 	entries, err := os.ReadDir(pluginDir)
 	if err != nil {
@@ -50,7 +50,7 @@ func begin(m machine, s subject, args ...string) (*served, error) {
 	return &served{kubelet: k, program: r}, nil
 }
 
-// serve also waits until so many devices of a resource are listed as healthy.
+// serve is like begin, but waits until the given number of devices is listed as healthy.
 func serve(ctx context.Context, m machine, s subject, resource string, healthy int,
 	args ...string) (*served, error) {
 	v, err := begin(m, s, args...)
@@ -77,7 +77,7 @@ func (v *served) end() {
 	v.kubelet.stop()
 }
 
-// explain adds what the program said last.
+// explain adds the end of the program's log to an error.
 func (v *served) explain(err error) error {
 	if err == nil {
 		return nil

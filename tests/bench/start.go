@@ -93,7 +93,7 @@ func kubeletRestarts(ctx context.Context, m machine, s subject) (register, list 
 	return register, list, nil
 }
 
-// kubeletStartsLate has the plugin up before there is any kubelet, as after a reboot.
+// kubeletStartsLate starts the plugin before the kubelet, as after a reboot.
 func kubeletStartsLate(ctx context.Context, m machine, s subject) (time.Duration, error) {
 	if err := forget(); err != nil {
 		return 0, err

@@ -13,10 +13,10 @@ import (
 type row struct {
 	what   string
 	unit   string
-	want   string // for the first subject; empty where nothing is promised
+	want   string // for the first subject; empty if there is no target
 	values map[string]float64
 	failed map[string]bool
-	notes  []string // why values are missing, or what else is to be said; printed below the table
+	notes  []string // printed below the table, e.g. why values are missing
 }
 
 type table struct {

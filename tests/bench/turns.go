@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// turnsPart has two plugins answer beside one kubelet, a run of calls each in turn: the machine's
-// changes of pace, which are larger than what is compared, meet both alike.
+// turnsPart runs two plugins with one kubelet and alternates between them. The machine's speed
+// varies more than the plugins differ, and this way it affects both equally.
 func (b *bench) turnsPart() part {
 	allocate := newRow("Allocate of one GPU, five runs in turn with the other's", "us", "<= 0.8 x other")
 	return part{"turns", 60 * time.Second, []*row{allocate}, func(ctx context.Context, s subject) error {
@@ -61,7 +61,7 @@ func (b *bench) turnsPart() part {
 	}}
 }
 
-// inTurn calls one and the other, so many times each, and returns the median of each.
+// inTurn alternates between two calls and returns the median time of each.
 func inTurn(one, other func() error, count int) (time.Duration, time.Duration, error) {
 	var spans [2][]time.Duration
 	for range count {

@@ -16,7 +16,7 @@ import (
 const updates = 7
 
 // updatePart measures a rolling update as kubelets up to 1.36 see it: when one of two instances
-// ends, they take the other one's connection for its, and have no GPU until that has registered
+// ends, they close the other one's connection by mistake, and have no GPU until it has registered
 // again. (1.37 keeps instances apart; there is no gap.)
 func (b *bench) updatePart() part {
 	rows := []*row{
@@ -54,14 +54,14 @@ func (b *bench) updatePart() part {
 		})}
 }
 
-// oldKubelet is ndp-sim's stand-in with the manners of 1.34, in the folder that plugins know.
+// oldKubelet is ndp-sim's kubelet, behaving like 1.34, in the default plugin directory.
 type oldKubelet struct {
 	cmd    *exec.Cmd
 	events chan nodeEvent
 	last   nodeEvent
 }
 
-// nodeEvent is what the stand-in tells: a registration, or what the node offers from now on.
+// nodeEvent is an event from the stand-in: a registration, or a change of the node's offer.
 type nodeEvent struct {
 	Microseconds int64  `json:"us"`
 	Event        string `json:"event"`
@@ -105,7 +105,7 @@ func (k *oldKubelet) stop() {
 	_ = k.cmd.Wait()
 }
 
-// wait reads on until an event is the one that is waited for; it is then the last one.
+// wait reads events up to and including the first one that matches.
 func (k *oldKubelet) wait(ctx context.Context, what string, is func(e nodeEvent) bool) error {
 	timeout := time.After(patience)
 	for {
@@ -131,8 +131,8 @@ func (k *oldKubelet) waitOffered(ctx context.Context, full bool) error {
 	})
 }
 
-// update has a second instance begin and one of the two end, again and again, and returns how long
-// the node then had less than all GPUs.
+// update repeatedly starts a second instance and ends one of the two. It returns how long the node
+// then offered fewer than all GPUs.
 func (k *oldKubelet) update(ctx context.Context, m machine, s subject,
 	end func(older, newer *running) (*running, error)) ([]time.Duration, error) {
 	serving, err := s.start(m)

@@ -16,8 +16,8 @@ const (
 	watchedSeconds = 15
 )
 
-// watchedPart measures what Prometheus and open status pages cost. A second with them and a second
-// without take turns, because the machine's pace changes more than what is compared.
+// watchedPart measures the cost of Prometheus and open status pages. It alternates between a second
+// with them and a second without, because the machine's speed varies more than that cost.
 func (b *bench) watchedPart() part {
 	ratio := newRow("Allocate with ten open pages and scrapes, divided by without", "", "< 1.05")
 	resident := newRow("  resident then, with MIG, replicas, CDI and labels", "MiB", "<= 12")
