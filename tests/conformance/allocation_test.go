@@ -151,7 +151,7 @@ func TestPodsShareTheNodeUntilItIsFull(t *testing.T) {
 	})
 }
 
-// What an init container held goes to the next container without a new choice.
+// The next container reuses the devices of an init container.
 func TestInitContainerHandsItsDevicesOn(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
@@ -165,7 +165,7 @@ func TestInitContainerHandsItsDevicesOn(t *testing.T) {
 	})
 }
 
-// Where GPUs differ in how they are linked, the kubelet allocates what the plugin prefers.
+// If the links between GPUs differ, the kubelet allocates the GPUs that the plugin prefers.
 func TestKubeletAllocatesThePreferredSet(t *testing.T) {
 	onNode(t, "dgx1-v100", func(n *node) {
 		k := n.startKubelet()

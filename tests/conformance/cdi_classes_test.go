@@ -12,7 +12,7 @@ import (
 
 const cdiVendor = "k8s.device-plugin.nvidia.com/"
 
-// contentOf is what a container gets of one class of addClasses' machine.
+// contentOf returns what a container gets from one of the classes that addClasses adds.
 func contentOf(class, root string) container {
 	node := func(path string, major, minor int64, mode, gid uint32) string {
 		return nodeLine(path, "c", major, minor, mode, gid, "rwm")
@@ -22,7 +22,7 @@ func contentOf(class, root string) container {
 	}
 	void := []string{"NVIDIA_VISIBLE_DEVICES=void"}
 	return map[string]container{
-		// The file has no numbers of it: the reader looks at the node.
+		// The file has no device numbers for it, so the CDI library reads them from the node.
 		"imex-channel=0": {Nodes: []string{node("/dev/nvidia-caps-imex-channels/channel0", 237, 0, 0o666, 0)}},
 		"gdrcopy=all":    {Nodes: []string{node("/dev/gdrdrv", 235, 0, 0o666, 0)}, Env: void},
 		"gds=all": {
@@ -40,8 +40,8 @@ func contentOf(class, root string) container {
 	}[class]
 }
 
-// What Allocate names besides GPUs resolves as well, whichever way GPUs are named, and gives the
-// container what the class is for.
+// The CDI names of the other classes resolve too, however GPUs are named, and the container gets
+// the files of each class.
 func TestCDIDevicesOfEveryClass(t *testing.T) {
 	for _, naming := range []string{"uuid", "index"} {
 		t.Run(naming, func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestCDIDevicesOfEveryClass(t *testing.T) {
 				checkContainer(t, n, inject(t, gpus), held)
 				whole := containerOf(t, inject(t, gpus))
 				for _, name := range names[len(gpus):] {
-					// Alone it gives its own, and nothing of the others.
+					// One class alone brings nothing from the others.
 					alone := contentOf(strings.TrimPrefix(name, cdiVendor), root)
 					alone.Other = whole.Other
 					containerOf(t, inject(t, []string{name})).check(t, name, alone)

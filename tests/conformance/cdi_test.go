@@ -77,7 +77,7 @@ func inject(t *testing.T, names []string) *oci.Spec {
 	return spec
 }
 
-// checkContainer looks at what the devices became in the container's specification.
+// checkContainer checks the injected devices in the container's specification.
 func checkContainer(t *testing.T, n *node, spec *oci.Spec, gpus []gpu) {
 	t.Helper()
 	var nodes []string
@@ -100,7 +100,7 @@ func checkContainer(t *testing.T, n *node, spec *oci.Spec, gpus []gpu) {
 		if _, err := os.Stat(mount.Source); err != nil {
 			t.Errorf("mount of a file that is not there: %v", err)
 		}
-		// Vulkan's files are looked for in /etc by the loader, wherever the driver keeps them.
+		// Vulkan's loader looks for its files in /etc, wherever the driver keeps them.
 		inContainer := strings.TrimPrefix(mount.Source, n.driverRoot())
 		if rest, found := strings.CutPrefix(inContainer, "/usr/share/vulkan/"); found {
 			inContainer = "/etc/vulkan/" + rest
@@ -177,7 +177,7 @@ func TestCDIDevicesThroughAnnotations(t *testing.T) {
 				t.Errorf("two containers have the annotation key %s", annotation.Name)
 			}
 			keys[annotation.Name] = true
-			// What a runtime that reads annotations makes of it.
+			// Do the same as a runtime that reads annotations.
 			_, names, err := cdi.ParseAnnotations(map[string]string{annotation.Name: annotation.Value})
 			must(t, err)
 			if want := qualified(uuids(gpus)); !slices.Equal(names, want) {

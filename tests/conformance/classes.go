@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// classArgs turns every class on that is not of GPUs.
+// classArgs enables all device classes other than GPUs.
 var classArgs = []string{"--gds-enabled", "--mofed-enabled", "--gdrcopy-enabled", "--imex-channel-ids=0"}
 
 // addNodes makes character devices.
@@ -21,8 +21,8 @@ func addNodes(t *testing.T, root string, major, minor uint32, mode uint32, names
 	}
 }
 
-// addClasses gives a machine what the classes gdrcopy, mofed and gds are made of. Of IMEX channels
-// the simulator knows.
+// addClasses adds the files of the classes gdrcopy, mofed and gds to a machine. The simulator
+// itself provides IMEX channels.
 func addClasses(t *testing.T, root string) {
 	t.Helper()
 	addNodes(t, root, 235, 0, 0o666, "gdrdrv")

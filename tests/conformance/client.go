@@ -12,7 +12,7 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// client asks a plugin directly, for what the kubelet would not tell.
+// client calls a plugin directly, for answers that the kubelet does not expose.
 type client struct {
 	t   *testing.T
 	api pluginapi.DevicePluginClient

@@ -10,15 +10,15 @@ import (
 	oci "github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// container is what a container's specification gives it: all that CDI can put there, in lines that
-// can be compared. Sorted, apart from what the order matters for.
+// container holds everything that CDI can add to a container's specification, as lines that can be
+// compared. They are sorted unless their order matters.
 type container struct {
-	Nodes  []string // the node in the container, and what the control group lets it do with it
+	Nodes  []string // the node in the container, and its cgroup permissions
 	Mounts []string
 	Hooks  []string // in order
 	Env    []string // in order
 	Groups []uint32
-	Other  string // of the specification, what is none of these
+	Other  string // the rest of the specification
 }
 
 func (c *container) sort() {
@@ -43,7 +43,7 @@ func hookLine(when, path string, args, env []string) string {
 	return fmt.Sprintf("%s %s %q %q", when, path, args, env)
 }
 
-// containerOf reads a specification. It takes out what it has read: the rest must be empty.
+// containerOf reads a specification and removes the fields it has read. The rest must be empty.
 func containerOf(t *testing.T, spec *oci.Spec) container {
 	t.Helper()
 	var c container
@@ -51,7 +51,7 @@ func containerOf(t *testing.T, spec *oci.Spec) container {
 	if spec.Linux.Resources != nil {
 		for _, rule := range spec.Linux.Resources.Devices {
 			if !rule.Allow || rule.Major == nil || rule.Minor == nil {
-				t.Errorf("a rule of the control group that is none for one device: %+v", rule)
+				t.Errorf("a cgroup rule is not for a single device: %+v", rule)
 				continue
 			}
 			access[fmt.Sprint(rule.Type, *rule.Major, ":", *rule.Minor)] = rule.Access

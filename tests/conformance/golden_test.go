@@ -13,8 +13,7 @@ import (
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 )
 
-// The golden files as this test reads them: every field that is in one of them, and no other, so that
-// none goes unchecked.
+// The format of the golden files. It has exactly the fields that they use, so all are checked.
 type goldenEdits struct {
 	Env   []string `json:"env"`
 	Nodes []struct {
@@ -52,7 +51,7 @@ type goldenSpec struct {
 	Edits goldenEdits `json:"containerEdits"`
 }
 
-// addTo says what a container gets by these edits.
+// addTo adds the expected result of these edits to a container.
 func (e goldenEdits) addTo(c *container) {
 	for _, node := range e.Nodes {
 		access := node.Permissions
@@ -74,8 +73,8 @@ func (e goldenEdits) addTo(c *container) {
 	c.Groups = slices.Compact(c.Groups)
 }
 
-// A golden machine's nodes are not on this host, so each is said to be a character device with a
-// number: without that the reader looks at the host's.
+// The device nodes of a golden file do not exist on this host. Give each a type and a number, or
+// the CDI library would look for it on the host.
 func withNumbers(t *testing.T, text []byte) []byte {
 	t.Helper()
 	var document map[string]any
@@ -99,8 +98,8 @@ func withNumbers(t *testing.T, text []byte) []byte {
 	return out
 }
 
-// Every golden file passes the published schema, is taken by the CDI project's reader, and each of
-// its devices, injected, gives the container all that the file says, and nothing else.
+// Every golden file passes the published schema and loads in the CDI library. Each of its devices
+// gives a container exactly what the file says.
 func TestGoldenSpecsAreTakenByIndependentReaders(t *testing.T) {
 	files, err := filepath.Glob("../golden/cdi/*.json")
 	must(t, err)

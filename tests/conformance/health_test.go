@@ -8,7 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// quickRecovery lets a GPU come back within a test's patience.
+// quickRecovery lets a GPU recover before a test times out.
 const quickRecovery = `version: v1
 health:
   recovery:
@@ -115,7 +115,7 @@ func TestPodStatusShowsTheUnhealthyGPU(t *testing.T) {
 	})
 }
 
-// DP_DISABLE_HEALTHCHECKS=all is a promise that nothing turns unhealthy.
+// With DP_DISABLE_HEALTHCHECKS=all, no device turns unhealthy.
 func TestHealthChecksCanBeTurnedOff(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()

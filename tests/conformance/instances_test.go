@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// gap watches the node's offer all the time and adds up for how long it was not full.
+// gap measures how long the node offers fewer than all devices.
 type gap struct {
 	stop   chan struct{}
 	done   sync.WaitGroup
@@ -37,9 +37,9 @@ func (k *kubelet) watchForGaps(resource string, full int64) *gap {
 	return g
 }
 
-// check ends the watch. 1.37 keeps two instances side by side, so there the hand-over must not be
-// seen at all; before, the older stream's end takes the newer one's connection with it, and the
-// newer registers again.
+// check ends the watch. Kubelet 1.37 keeps two instances side by side, so it must show no gap.
+// Older kubelets close the new connection when the old stream ends, and the new instance registers
+// again.
 func (g *gap) check(t *testing.T) {
 	t.Helper()
 	close(g.stop)
@@ -76,7 +76,7 @@ func TestSecondInstanceTakesOver(t *testing.T) {
 			successor.mustRun()
 			old = successor
 		}
-		n.waitForSockets(1) // the killed one's went when the next one started
+		n.waitForSockets(1) // the next instance removed the killed one's socket
 	})
 }
 
@@ -88,8 +88,7 @@ func (n *node) waitForSockets(count int) {
 	})
 }
 
-// An update that is taken back, or whose pod is killed: the newer instance goes, the older one
-// serves on.
+// An update is rolled back, or its pod is killed. The older instance keeps serving.
 func TestNewerInstanceEndsFirst(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
@@ -107,13 +106,13 @@ func TestNewerInstanceEndsFirst(t *testing.T) {
 	})
 }
 
-// The last list of an instance that has ended stays in force on 1.37 until somebody sends another.
+// Kubelet 1.37 keeps the last list of an ended instance until another instance sends one.
 func TestListOfAnEndedInstanceIsReplaced(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
 		old := n.startPlugin()
 		k.waitFor(gpuResource, 8, 8)
-		// Another configuration: this one looks away from faults, so it has no reason to send.
+		// This instance ignores faults, so it has no reason to send a list.
 		k.startAnother("DP_DISABLE_HEALTHCHECKS=all")
 		n.sim("fault", "--gpu", "3", "--xid", "79")
 		if keepsInstancesSideBySide {
@@ -125,7 +124,7 @@ func TestListOfAnEndedInstanceIsReplaced(t *testing.T) {
 	})
 }
 
-// Three at once, restarted in turn with the kubelet in between: in the end somebody serves.
+// Three instances and the kubelet restart in turn. In the end an instance must serve.
 func TestInstancesAndKubeletInAnyOrder(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()

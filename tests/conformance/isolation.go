@@ -27,11 +27,11 @@ const (
 
 var (
 	skipLine = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)\n--- SKIP`)
-	// The frame that go test puts round a test; the parent's own is enough.
+	// The lines that go test prints around a test. The parent process prints its own.
 	frameLine = regexp.MustCompile(`(?m)^(=== .*|\s*--- (PASS|FAIL): .*|FAIL|PASS|exit status .*)\n`)
 )
 
-// runTests is TestMain's body: it tells the processes of single tests from the one that starts them.
+// runTests is TestMain's body. It runs in the parent and in the process of each test.
 func runTests(m *testing.M) int {
 	if os.Getenv(isolatedTest) != "" {
 		if err := enterPrivateFolders(); err != nil {
@@ -43,7 +43,7 @@ func runTests(m *testing.M) int {
 }
 
 // inOwnProcess runs body in a fresh process of this test program that has its own mounts and
-// process ids. With the process ends everything that was started or mounted in it.
+// process ids. Its children and mounts end with it.
 func inOwnProcess(t *testing.T, body func()) {
 	t.Helper()
 	if os.Getenv(isolatedTest) == t.Name() {
@@ -81,7 +81,7 @@ func inOwnProcess(t *testing.T, body func()) {
 // a plugin write to. /run holds the default place of CDI files.
 func enterPrivateFolders() error {
 	if _, err := os.Stat(kubeletRoot); err != nil {
-		// No folder of the host may be made only to serve as a mount point.
+		// Do not create mount points on the host.
 		if err := mountTmpfs(filepath.Dir(kubeletRoot)); err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func enterPrivateFolders() error {
 			return err
 		}
 	}
-	// The process ids changed with the namespace, so the old /proc would name strangers.
+	// The process ids changed with the namespace, so the old /proc would show the wrong processes.
 	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc: %w", err)
 	}

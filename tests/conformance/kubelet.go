@@ -41,7 +41,7 @@ func (n *node) startKubeletWith(topologyPolicy string) *kubelet {
 	return k
 }
 
-// start begins with an empty memory apart from what the checkpoint in the plugin folder says.
+// start starts the kubelet with no state except the checkpoint in the plugin directory.
 func (k *kubelet) start(running []*v1.Pod) {
 	k.n.t.Helper()
 	manager, err := newDeviceManager([]int{0, 1}, k.policy)
@@ -63,10 +63,10 @@ func (k *kubelet) stop() {
 	must(k.n.t, k.manager.stop())
 }
 
-// die ends the kubelet as its process would end: nobody can register any more when the plugin hears
-// of it. The device manager's own Stop lets go of its plugins first and serves registrations a
-// moment longer, and a plugin that comes in that moment is held by a manager that lives on in this
-// process, where a dead kubelet's connections would have ended.
+// die ends the kubelet as if its process had exited: registration stops before the plugin notices.
+// The device manager's own Stop disconnects plugins first and accepts registrations a moment
+// longer. A plugin that registered then would stay connected to the stopped manager, which still
+// exists in this process.
 func (k *kubelet) die() {
 	k.n.t.Helper()
 	if err := os.Remove(filepath.Join(pluginDir, "kubelet.sock")); !errors.Is(err, fs.ErrNotExist) {
@@ -145,7 +145,7 @@ func sortedIDs(devices devicemanager.DeviceInstances) []string {
 	return ids
 }
 
-// offer is what the node's status says of one resource.
+// offer holds the counts of one resource in the node's status.
 type offer struct {
 	known                 bool
 	capacity, allocatable int64
@@ -190,7 +190,7 @@ func (k *kubelet) staysAt(span time.Duration, resource string, capacity, allocat
 	})
 }
 
-// streamsEnded counts the plugins that any kubelet of this test has seen go.
+// streamsEnded counts the plugin streams that have ended, for all kubelets of this test.
 func (n *node) streamsEnded() int {
 	n.t.Helper()
 	klog.Flush()
@@ -203,7 +203,7 @@ func (n *node) streamsEnded() int {
 func (k *kubelet) startAnother(args ...string) *plugin {
 	k.n.t.Helper()
 	p := k.n.startPlugin(args...)
-	// The older instance may send a list meanwhile, so its own word counts first.
+	// The older instance may send a list meanwhile, so check the new instance itself first.
 	eventually(k.n.t, patience, "another instance is registered", func() (bool, string) {
 		log, err := os.ReadFile(p.logFile)
 		return err == nil && strings.Contains(string(log), " registered resource="), string(log)
@@ -212,16 +212,16 @@ func (k *kubelet) startAnother(args ...string) *plugin {
 	return p
 }
 
-// noFailedRegistration checks that the kubelet never dialled a socket in vain: each time costs the
-// node ten seconds.
+// noFailedRegistration checks that the kubelet never failed to connect to a plugin's socket. Each
+// failure costs the node ten seconds.
 func (k *kubelet) noFailedRegistration() {
 	k.n.t.Helper()
 	klog.Flush()
 	log, err := os.ReadFile(k.n.klog)
 	must(k.n.t, err)
 	for line := range strings.Lines(string(log)) {
-		// A kubelet that is stopped while it dials has not dialled in vain.
-		// Nor has one that lets go of the client itself meanwhile.
+		// It is not a failure if the kubelet is stopped, or closes the client itself, while it
+		// connects.
 		canceled := strings.Contains(line, "context canceled") ||
 			strings.Contains(line, "the client connection is closing")
 		if strings.Contains(line, "Error connecting to device plugin client") && !canceled {
@@ -256,7 +256,7 @@ type allSourcesReady struct{}
 func (allSourcesReady) AddSource(string) {}
 func (allSourcesReady) AllReady() bool   { return true }
 
-// withoutCrash runs what once crashed the kubelet, and fails with the panic's text.
+// withoutCrash runs code that used to crash the kubelet. A panic fails the test.
 func withoutCrash(t *testing.T, what string, run func()) {
 	t.Helper()
 	defer func() {

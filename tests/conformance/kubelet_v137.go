@@ -84,9 +84,9 @@ func (m deviceManager) updateResourceStatus(pod *v1.Pod, status *v1.PodStatus) {
 	m.devices.UpdateAllocatedResourcesStatus(klog.Background(), pod, status)
 }
 
-// machineNodes makes NUMA nodes of the type that the device manager takes. That type is of another
-// module in each kubelet; naming it here would put both modules, and their ideas of everybody
-// else's versions, into both go.mod files.
+// machineNodes makes NUMA nodes for the device manager. Each kubelet takes that type from a
+// different module. Naming it here would add both modules and their requirements to both go.mod
+// files.
 func machineNodes[Node any](
 	_ func(klog.Logger, []Node, topologymanager.Store) (*devicemanager.ManagerImpl, error), ids []int,
 ) []Node {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// partition puts one GPU into MIG mode and lays it out, while nobody has a session open.
+// partition enables MIG on one GPU and applies a layout. No driver session may be open.
 func (n *node) partition(gpu int, profiles string) {
 	n.t.Helper()
 	n.sim("mig", "--gpu", fmt.Sprint(gpu), "--mode", "on")
@@ -47,11 +47,11 @@ func TestMIGSingle(t *testing.T) {
 			}
 			return
 		}
-		t.Errorf("the pod holds %s, which is no MIG device of this machine", id)
+		t.Errorf("the pod holds %s, which is not a MIG device of this machine", id)
 	})
 }
 
-// A layout that is not uniform offers nothing under the single name, and comes in when it is.
+// With the strategy single, nothing is offered until the layout is uniform.
 func TestMIGSingleWaitsForAUniformLayout(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		for i := range 8 {
@@ -118,7 +118,7 @@ func TestRepartitionWhileRunning(t *testing.T) {
 		k.options(full)
 
 		k.end(all, full)
-		// The kubelet writes down what pods hold only when it allocates or gets a list.
+		// The kubelet writes its checkpoint only when it allocates or gets a list.
 		k.mustAdmit(newPod("next", gpuResource, 1))
 		k.waitForWithin(retirement, small, 7, 7)
 	})

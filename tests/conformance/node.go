@@ -90,7 +90,7 @@ func (n *node) driverRoot() string { return filepath.Join(n.dir, "root") }
 func (n *node) write(name, text string) string {
 	n.t.Helper()
 	path := filepath.Join(n.dir, name)
-	// Replaced by rename, as a mounted ConfigMap is: nobody reads half a file.
+	// Replace by rename, like a mounted ConfigMap, so that the plugin never reads half a file.
 	must(n.t, os.WriteFile(path+".new", []byte(text), 0o644))
 	must(n.t, os.Rename(path+".new", path))
 	return path

@@ -73,8 +73,8 @@ func TestSingleNUMANodePolicyFindsFourGPUsTwice(t *testing.T) {
 	})
 }
 
-// A GPU that a pod holds leaves the machine. Were its id to leave the list as well, the kubelet
-// would crash at each later admission of that pod (a nil dereference).
+// A GPU that a pod holds leaves the machine. If its id left the list too, the kubelet would crash
+// at each later admission of that pod (a nil dereference).
 func TestKubeletRestartWithAHeldGPUGone(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubeletWith("best-effort")
@@ -92,7 +92,7 @@ func TestKubeletRestartWithAHeldGPUGone(t *testing.T) {
 	})
 }
 
-// The plugin, too, starts anew and cannot find the GPU: the kubelet's checkpoint tells of it.
+// The plugin restarts too. It cannot find the GPU, but reads its id from the kubelet's checkpoint.
 func TestKubeletAndPluginRestartWithAHeldGPUGone(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubeletWith("single-numa-node")

@@ -20,8 +20,8 @@ import (
 
 const gpuFile = "k8s.device-plugin.nvidia.com-gpu.json"
 
-// difference is a deliberate one between NVIDIA's file and ours. change makes ours of theirs, and
-// says whether there was anything to change: a difference that is none must not stay listed.
+// difference is a deliberate difference between NVIDIA's file and ours. change turns their file
+// into ours and reports whether it changed anything, so that outdated entries are noticed.
 type difference struct {
 	reason string
 	change func(theirs *specs.Spec) bool
@@ -32,18 +32,18 @@ type comparison struct {
 	t          *testing.T
 	n          *node
 	host       string // the machine's root
-	driverRoot string // where both programs see the driver's
+	driverRoot string // where both programs see the driver root
 	args       []string
-	chroot     bool // both programs have the machine's root as theirs
+	chroot     bool // both programs see the machine's root as /
 	env        []string
-	theirArgs  []string          // for NVIDIA's generator, where it needs others
-	want       map[string][]byte // NVIDIA's files, where they were made before
-	files      map[string][]byte // ours, after same
+	theirArgs  []string          // for NVIDIA's generator, if it needs different ones
+	want       map[string][]byte // NVIDIA's files, if they were made earlier
+	files      map[string][]byte // our files; set by same()
 }
 
 func (n *node) newComparison(t *testing.T, args ...string) *comparison {
 	t.Helper()
-	// Of nodes that could not be made, which NVIDIA's generator does not read.
+	// This lists the nodes that could not be made. NVIDIA's generator does not read it.
 	if err := os.Remove(filepath.Join(n.driverRoot(), "dev.list")); !os.IsNotExist(err) {
 		must(t, err)
 	}
@@ -55,7 +55,8 @@ func (n *node) onPlainHost(t *testing.T, args ...string) *comparison {
 	t.Helper()
 	c := n.newComparison(t, args...)
 	c.chroot = true
-	// Programs want a /proc that knows them. What the driver adds to it is the machine's still.
+	// The programs need a real /proc. The driver's files in it still come from the simulated
+	// machine.
 	proc, driver := filepath.Join(c.host, "proc"), filepath.Join(c.host, "proc/driver")
 	aside := filepath.Join(n.dir, "proc-driver")
 	must(t, os.MkdirAll(aside, 0o755))
@@ -71,7 +72,8 @@ func (n *node) onPlainHost(t *testing.T, args ...string) *comparison {
 	return c
 }
 
-// same fails unless both write the same files, but for the differences. It returns our file of GPUs.
+// same fails unless both write the same files, except for the given differences. It returns our
+// file of GPUs.
 func (c *comparison) same(differences ...difference) *specs.Spec {
 	c.t.Helper()
 	theirs := c.want
@@ -110,7 +112,7 @@ func (c *comparison) same(differences ...difference) *specs.Spec {
 	return c.parse(gpuFile, ours[gpuFile])
 }
 
-// theirsFails checks that NVIDIA's generator gives up, with these words, where ours does not.
+// theirsFails checks that NVIDIA's generator fails with this message in a case that ours handles.
 func (c *comparison) theirsFails(words string) {
 	c.t.Helper()
 	if _, err := c.theirs(); err == nil || !strings.Contains(err.Error(), words) {
@@ -147,7 +149,7 @@ func (c *comparison) options(folder string, args []string) []string {
 		"--cdi-spec-dir=" + folder}, args...)
 }
 
-// fromRoot is a path as a process sees it that has the machine's root as its own.
+// fromRoot returns a path as seen after a chroot to the machine's root.
 func (c *comparison) fromRoot(path string) string {
 	inside, err := filepath.Rel(c.host, path)
 	must(c.t, err)
@@ -194,7 +196,7 @@ func (c *comparison) ours() map[string][]byte {
 	var messages bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &messages, &messages
 	must(c.t, cmd.Start())
-	c.t.Cleanup(func() { _ = cmd.Process.Kill() }) // of no effect after its end
+	c.t.Cleanup(func() { _ = cmd.Process.Kill() }) // no effect if it has already ended
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	file := filepath.Join(folder, gpuFile)
@@ -207,7 +209,7 @@ func (c *comparison) ours() map[string][]byte {
 		_, err := os.Stat(file)
 		return err == nil, fmt.Sprint(err, "; it says: ", messages.String())
 	})
-	// What it was about to write when the signal came is written too.
+	// The plugin finishes pending writes after the signal.
 	must(c.t, cmd.Process.Signal(syscall.SIGTERM))
 	must(c.t, <-ended)
 	return c.read(folder)
@@ -217,7 +219,7 @@ func (c *comparison) command(path string, args []string) *exec.Cmd {
 	c.t.Helper()
 	cmd := exec.Command(path, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
-	// Both look for programs and for data along these.
+	// Both programs search these paths for executables and data.
 	cmd.Env = append(os.Environ(), "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
 		"XDG_DATA_DIRS=/usr/local/share:/usr/share")
 	cmd.Env = append(cmd.Env, c.env...)

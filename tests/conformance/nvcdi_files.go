@@ -46,7 +46,7 @@ func furnish(t *testing.T, root string) {
 	} {
 		must(t, os.Symlink(target, filepath.Join(root, libraries, link)))
 	}
-	// One that is a library, by whose SONAME the link beside it goes.
+	// A real library, because its SONAME gives the name of the link beside it.
 	opencl, err := os.ReadFile(filepath.Join(root, libraries, "libnvidia-opencl.so."+version))
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(root, libraries, "libGLX_nvidia_next.so."+version), opencl, 0o755))

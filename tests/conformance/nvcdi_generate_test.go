@@ -27,7 +27,7 @@ func (c *comparison) generate(program, format string) string {
 	return string(text)
 }
 
-// readAny makes JSON of a file in either format, by the reader that runtimes have.
+// readAny converts a YAML or JSON file to JSON, with the library that runtimes use.
 func (c *comparison) readAny(text string) []byte {
 	c.t.Helper()
 	spec, err := cdi.ParseSpec([]byte(text))
@@ -49,7 +49,7 @@ func (c *comparison) sameGenerated(format string) {
 	}
 }
 
-// `ndp cdi generate` is what `nvidia-ctk cdi generate` is to people without a plugin.
+// `ndp cdi generate` can replace `nvidia-ctk cdi generate`.
 func TestNVIDIAsGenerateCommand(t *testing.T) {
 	onNode(t, "dgx-a100", func(n *node) {
 		furnish(t, n.driverRoot())

@@ -13,7 +13,7 @@ import (
 
 const csvFolder = "etc/nvidia-container-runtime/host-files-for-container.d"
 
-// deviceNamed is the difference of the one device's name.
+// deviceNamed is a difference in the name of the only device.
 func deviceNamed(reason, name string) difference {
 	return difference{reason, func(theirs *specs.Spec) bool {
 		theirs.Devices[0].Name = name
@@ -66,7 +66,7 @@ func TestNVIDIAsSpecOfThor(t *testing.T) {
 		t.Run("generate", func(t *testing.T) {
 			n.onPlainHost(t, "--device-name-strategy=index").sameGenerated("json")
 		})
-		// Asked to be taken for a GPU like any other: NVIDIA's file is of CSV files all the same, and
+		// Even when told to treat it as a normal GPU, NVIDIA's generator uses the CSV files and
 		// names no UUID.
 		t.Run("as a GPU", func(t *testing.T) {
 			c := n.onPlainHost(t, "--device-discovery-strategy=nvml")
@@ -77,7 +77,7 @@ func TestNVIDIAsSpecOfThor(t *testing.T) {
 	})
 }
 
-// An Orin, whose NVML tells no PCI address of its GPU, with a discrete GPU beside it.
+// An Orin, whose NVML reports no PCI address for its GPU, with a discrete GPU beside it.
 func TestNVIDIAsSpecOfTegraWithADiscreteGPU(t *testing.T) {
 	const orin = `{description: Orin with a card, platform: tegra, driver: "540.4.0", cuda: "12.6", gpus: [
   {name: Orin (nvgpu), memoryMiB: 61440, computeCapability: "8.7", architecture: 7, pciId: 0x229A10DE, pci: ["00:00"]},
@@ -105,7 +105,8 @@ func TestNVIDIAsSpecOfTegraWithADiscreteGPU(t *testing.T) {
 func TestNVIDIAsSpecOfWSL(t *testing.T) {
 	onNode(t, "wsl", func(n *node) {
 		root := n.driverRoot()
-		// The stand-in for Windows' library that the unit tests have, and the store that it names.
+		// NVIDIA's generator asks libdxcore for the driver store. Build a stand-in, and the store
+		// that it names.
 		library := filepath.Join(root, "usr/lib/wsl/lib/libdxcore.so")
 		build := exec.Command("c++", "-shared", "-fPIC", "-o", library, "../../testing/fake_dxcore.cc")
 		if output, err := build.CombinedOutput(); err != nil {

@@ -17,8 +17,9 @@ import (
 	"testing"
 )
 
-// compareDisarranged does random things to a machine, again and again from the same start, and compares
-// what both programs make of it, if NVIDIA's generator makes anything. NDP_RANDOM_ROOTS says how often.
+// compareDisarranged changes a machine at random and compares the output of both programs, unless
+// NVIDIA's generator fails. Each round starts from the same machine. NDP_RANDOM_ROOTS sets the
+// number of rounds.
 func compareDisarranged(t *testing.T, n *node, parts, args []string, disarrange func(random *rand.Rand)) {
 	t.Helper()
 	rounds := 30
@@ -61,8 +62,8 @@ func compareDisarranged(t *testing.T, n *node, parts, args []string, disarrange 
 	}
 }
 
-// Driver roots as no distribution makes them: files missing, doubled, linked to each other, folders
-// in their places.
+// Broken driver roots: files are missing, duplicated, linked to each other or replaced by
+// directories.
 func TestNVIDIAsSpecOfDisarrangedDriverRoots(t *testing.T) {
 	onNode(t, "a30", func(n *node) {
 		furnish(t, n.driverRoot())
@@ -72,7 +73,7 @@ func TestNVIDIAsSpecOfDisarrangedDriverRoots(t *testing.T) {
 	})
 }
 
-// Device nodes that are none, of other groups and modes, or missing; links to the wrong ones.
+// Device nodes are missing or have the wrong type, group or mode. Links lead to the wrong nodes.
 func TestNVIDIAsSpecOfDisarrangedDevices(t *testing.T) {
 	onNode(t, "gb200", func(n *node) {
 		addClasses(t, n.driverRoot())
@@ -81,8 +82,8 @@ func TestNVIDIAsSpecOfDisarrangedDevices(t *testing.T) {
 	})
 }
 
-// disarrangeNodes leaves the nodes of GPUs, without which a device is not in our file, and those of
-// IMEX channels.
+// disarrangeNodes does not touch the nodes of IMEX channels and GPUs. Our file leaves out a GPU
+// that has no node.
 func disarrangeNodes(t *testing.T, root string, random *rand.Rand) {
 	t.Helper()
 	var nodes, links []string
@@ -137,7 +138,7 @@ func disarrangeNodes(t *testing.T, root string, random *rand.Rand) {
 	}
 }
 
-// disarrangeFiles leaves the library that both programs need.
+// disarrangeFiles does not touch the library that both programs need.
 func disarrangeFiles(t *testing.T, root string, random *rand.Rand) {
 	t.Helper()
 	var files, folders []string
@@ -185,8 +186,8 @@ func disarrangeFiles(t *testing.T, root string, random *rand.Rand) {
 			must(t, os.Remove(file))
 			must(t, os.Mkdir(file, 0o755))
 		case 2:
-			// Not to a socket: two mounts of different options at one place are in no order that NVIDIA's
-			// generator promises.
+			// Do not link to a socket. NVIDIA's generator has no fixed order for two mounts with
+			// different options at one path.
 			must(t, os.Remove(file))
 			if target := pick(files); !strings.Contains(target, "/run/") {
 				link(target, file)
@@ -214,7 +215,7 @@ func disarrangeFiles(t *testing.T, root string, random *rand.Rand) {
 	}
 }
 
-// CSV files of a Tegra that name anything: patterns, links to links, the same thing twice.
+// Tegra CSV files with unusual entries: patterns, links to links, duplicates.
 func TestNVIDIAsSpecOfDisarrangedTegras(t *testing.T) {
 	onNode(t, "jetson", func(n *node) {
 		compareDisarranged(t, n, []string{"usr", "etc", "dev"},

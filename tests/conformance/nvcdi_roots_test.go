@@ -37,7 +37,7 @@ func TestNVIDIAsSpecOfADriverContainer(t *testing.T) {
 						return changed
 					}})
 		})
-		// Last, for it changes the machine.
+		// Last, because it changes the machine.
 		t.Run("links out of the root", func(t *testing.T) {
 			c := compare(t)
 			var err error
@@ -119,7 +119,7 @@ func TestNVIDIAsSpecByTheLoadersCache(t *testing.T) {
 	})
 }
 
-// Where distributions put the driver, apart from Debian's folder for libraries of one machine kind.
+// The places where distributions put the driver, other than Debian's multiarch directory.
 func TestNVIDIAsSpecOfDistributions(t *testing.T) {
 	const multiarch = "usr/lib/x86_64-linux-gnu"
 	move := func(t *testing.T, root, from, to string) {
@@ -166,7 +166,8 @@ func TestNVIDIAsSpecOfDistributions(t *testing.T) {
 				root := n.driverRoot()
 				arrange(t, root)
 				n.onPlainHost(t).same()
-				// Seen from elsewhere, absolute links lead NVIDIA's generator astray.
+				// NVIDIA's generator resolves absolute links wrongly if the driver root is not at
+				// /.
 				if name != "Debian's alternatives" {
 					n.newComparison(t).same(linksUnderTheRoot(root))
 				}

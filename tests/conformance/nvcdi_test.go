@@ -37,8 +37,8 @@ func inHookArgs(reason, old, new string) difference {
 	}}
 }
 
-// linksUnderTheRoot is the difference that every file has whose GPUs have DRM nodes, unless the
-// plugin sees the driver's root at /.
+// linksUnderTheRoot is a difference in every file with DRM nodes, unless the plugin sees the driver
+// root at /.
 func linksUnderTheRoot(root string) difference {
 	return inHookArgs("NVIDIA's links of /dev/dri/by-path carry the path by which the plugin sees the dev root",
 		"::"+root+"/dev/dri/", "::/dev/dri/")
@@ -163,7 +163,7 @@ func TestNVIDIAsSpecsOfEveryClass(t *testing.T) {
 	})
 }
 
-// withoutDevices is the difference of devices that NVIDIA's file of the whole machine still had.
+// withoutDevices is a difference: these devices are only in NVIDIA's file.
 func withoutDevices(reason string, names ...string) difference {
 	return difference{reason, func(theirs *specs.Spec) bool {
 		before := len(theirs.Devices)
@@ -173,8 +173,8 @@ func withoutDevices(reason string, names ...string) difference {
 	}}
 }
 
-// What ends NVIDIA's generator, or gives a container a device that it cannot open, costs us the one
-// device: it is not in the file, and Unhealthy with the reason.
+// In these cases NVIDIA's generator fails, or lists a device that a container cannot open. ndp
+// leaves only that device out of the file, and marks it Unhealthy with the reason.
 func TestNVIDIAsSpecWithBadDevices(t *testing.T) {
 	onNode(t, "dgx-a100", func(n *node) {
 		n.partition(0, "3g.20gb*2")
@@ -219,8 +219,8 @@ func TestNVIDIAsSpecWithBadDevices(t *testing.T) {
 	})
 }
 
-// Where no device is usable NVIDIA's generator ends; ours goes on without a file, as the integration
-// tests show.
+// If no device is usable, NVIDIA's generator fails. ndp keeps running without a file, as the
+// integration tests show.
 func TestNVIDIAsGeneratorEndsWithoutDevices(t *testing.T) {
 	onNode(t, "a30", func(n *node) {
 		for _, gpu := range n.gpus() {

@@ -36,8 +36,8 @@ func (n *node) library() string {
 	return ""
 }
 
-// session opens NVML, lets use run, and closes it again: an open session keeps GPUs from being
-// reset or re-partitioned.
+// session opens NVML, calls use, and closes it again: an open session keeps GPUs from being reset
+// or re-partitioned.
 func (n *node) session(use func(library nvml.Interface)) {
 	n.t.Helper()
 	library := nvml.New(nvml.WithLibraryPath(n.library()))
@@ -126,7 +126,7 @@ func (n *node) readMigDevices(device nvml.Device) []string {
 	return ids
 }
 
-// numaNode reads what the simulated kernel says of a GPU's PCI device.
+// numaNode reads a GPU's NUMA node from the simulated sysfs.
 func (n *node) numaNode(g gpu) int64 {
 	n.t.Helper()
 	// sysfs writes the domain with four digits, NVML with eight.

@@ -7,7 +7,7 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// migLayout is a partition and what NVIDIA's MIG user guide says of the devices in it.
+// migLayout is a partition, and its devices according to NVIDIA's MIG user guide.
 type migLayout struct {
 	profiles string
 	devices  []migDevice
@@ -68,8 +68,8 @@ var migLayouts = map[string]migLayout{
 	}},
 }
 
-// checkMIG partitions the last GPU that can be, and compares its MIG devices with the table and with
-// what ndp-sim says; the GPUs beside it stay whole.
+// checkMIG partitions the last GPU that supports MIG, and compares its MIG devices with the table
+// and with ndp-sim's output. The other GPUs stay whole.
 func (n *node) checkMIG(p *profile) {
 	n.t.Helper()
 	chosen := -1

@@ -11,7 +11,7 @@ import (
 
 var uuidForm = regexp.MustCompile(`^GPU-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-// NVIDIA's own Go bindings see every machine that the simulator plays as its profile describes it.
+// NVIDIA's own Go bindings see every simulated machine as its profile describes it.
 func TestGoBindingsSeeEveryProfile(t *testing.T) {
 	for _, name := range allProfiles(t) {
 		t.Run(name, func(t *testing.T) {
@@ -215,7 +215,7 @@ func (n *node) checkTopology(devices []nvml.Device, p *profile) {
 		case p.Fabric == nil && fabric.State != nvml.GPU_FABRIC_STATE_NOT_SUPPORTED,
 			p.Fabric != nil && (fabric.State != nvml.GPU_FABRIC_STATE_COMPLETED ||
 				fabric.CliqueId != p.Fabric.Clique):
-			n.t.Errorf("GPU %d says of its fabric %+v, the profile %+v", i, fabric, p.Fabric)
+			n.t.Errorf("GPU %d reports the fabric %+v, want %+v", i, fabric, p.Fabric)
 		}
 	}
 }

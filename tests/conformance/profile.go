@@ -45,7 +45,7 @@ type profileGPU struct {
 	numa  int64
 }
 
-// allProfiles asks ndp-sim which machines it can play.
+// allProfiles asks ndp-sim which machines it can simulate.
 func allProfiles(t *testing.T) []string {
 	t.Helper()
 	output, err := exec.Command(program("NDP_SIM_BIN", "ndp-sim"), "profiles").Output()
@@ -99,7 +99,7 @@ func (p *profile) linksBetween(a, b int) int {
 	return 0
 }
 
-// simStatus is what `ndp-sim status` says of each GPU.
+// simStatus is one GPU as `ndp-sim status` reports it.
 type simStatus struct {
 	UUID  string
 	Minor int

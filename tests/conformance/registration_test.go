@@ -26,7 +26,7 @@ func TestNodeOffersEveryGPU(t *testing.T) {
 	})
 }
 
-// A socket path belongs to one registration, so its name must tell more than the resource.
+// Each registration has its own socket, so the name must contain more than the resource.
 func TestSocketPathBelongsToOneRegistration(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
@@ -65,7 +65,7 @@ func TestKubeletStartsAfterThePlugin(t *testing.T) {
 	})
 }
 
-// The kubelet's start falls into every moment of the plugin's.
+// The kubelet starts at different moments of the plugin's start.
 func TestKubeletStartsWhileThePluginRegisters(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		for _, delay := range []time.Duration{0, 2, 5, 8, 12, 20, 40} {
@@ -102,7 +102,7 @@ func TestKubeletRestartsAgainAndAgain(t *testing.T) {
 	})
 }
 
-// Garbage on the plugin's socket is somebody's mistake, not a reason to lose the registration.
+// Garbage on the plugin's socket must not end the registration.
 func TestGarbageOnTheSocketIsIgnored(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()

@@ -52,8 +52,8 @@ func common(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(id string) bool { return !slices.Contains(b, id) })
 }
 
-// A plugin that crashes and is back before the kubelet has noticed: were its socket path the same,
-// kubelet 1.37 would refuse it for ever and go on advertising what nobody serves.
+// A plugin crashes and is back before the kubelet notices. If it used the same socket path, kubelet
+// 1.37 would refuse it forever and keep advertising the dead plugin's devices.
 func TestPluginKilledAndStartedAtOnce(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
@@ -78,11 +78,10 @@ func TestPluginKilledAndStartedAtOnce(t *testing.T) {
 	})
 }
 
-// staysUsable waits until all eight GPUs are offered for good, and checks that somebody serves
-// them.
+// staysUsable waits until all eight GPUs stay offered, and checks that a plugin serves them.
 func (k *kubelet) staysUsable(podName string) {
 	k.n.t.Helper()
-	// Right after a kill the old list may still be in force, so a look is not enough.
+	// Right after a kill the old list may still be in force, so one check is not enough.
 	time.Sleep(settled)
 	k.waitFor(gpuResource, 8, 8)
 	k.staysAt(settled, gpuResource, 8, 8)
@@ -104,7 +103,7 @@ func TestKubeletRestartKeepsWhatPodsHold(t *testing.T) {
 		k.restart()
 		k.waitFor(gpuResource, 8, 8)
 		for _, pod := range k.activePods() {
-			k.mustAdmit(pod) // a kubelet that starts admits its pods anew
+			k.mustAdmit(pod) // a kubelet that starts admits its pods again
 			if now := k.devicesOf(pod, gpuResource); !slices.Equal(now, held[pod.Name]) {
 				t.Errorf("pod %s held %q before and %q after", pod.Name, held[pod.Name], now)
 			}

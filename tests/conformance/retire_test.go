@@ -15,7 +15,7 @@ resources: { gpus: [ { pattern: "*H100*", name: h100 } ] }
 // The kubelet must have had an id as Unhealthy for ten seconds before it may go.
 const retirement = 10*time.Second + patience
 
-// A full GPU that vanishes is lost, not gone: the node says eight, and seven can be used.
+// A full GPU that disappears stays in the list: capacity is eight, allocatable is seven.
 func TestVanishedGPUStaysListed(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()
@@ -40,7 +40,7 @@ func TestHeldResourceIsNotRetired(t *testing.T) {
 
 		n.write("config.yaml", renamed)
 		p.signal(syscall.SIGHUP)
-		k.waitFor("nvidia.com/h100", 8, 6) // what the pod holds is not offered under another name
+		k.waitFor("nvidia.com/h100", 8, 6) // the pod's GPUs are not offered under another name
 		eventually(t, patience, "no nvidia.com/gpu can be allocated", func() (bool, string) {
 			now := k.offer(gpuResource)
 			return now.known && now.allocatable == 0, now.String()
@@ -52,7 +52,7 @@ func TestHeldResourceIsNotRetired(t *testing.T) {
 		k.options(pod)
 
 		k.end(pod)
-		// The kubelet writes down what pods hold only when it allocates or gets a list.
+		// The kubelet writes its checkpoint only when it allocates or gets a list.
 		k.end(other)
 		k.mustAdmit(newPod("next", "nvidia.com/h100", 1))
 		k.waitForWithin(retirement, gpuResource, 0, 0)
@@ -76,7 +76,7 @@ func TestResourceThatNobodyHoldsIsRetired(t *testing.T) {
 	})
 }
 
-// A configuration that does not resolve leaves everything as it was.
+// An invalid configuration changes nothing.
 func TestBrokenConfigurationChangesNothing(t *testing.T) {
 	onNode(t, "dgx-h100", func(n *node) {
 		k := n.startKubelet()

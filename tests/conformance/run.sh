@@ -34,7 +34,7 @@ bin=$(realpath -m ../../build/release/bin)
 export NDP_BIN=${NDP_BIN:-$bin/ndp} NDP_SIM_BIN=${NDP_SIM_BIN:-$bin/ndp-sim}
 for program in "$NDP_BIN" "$NDP_SIM_BIN"; do
   if [[ ! -x "$program" ]]; then
-    echo "conformance: $program is not there; make build makes it" >&2
+    echo "conformance: $program is missing; run make build" >&2
     exit 1
   fi
 done
@@ -45,8 +45,8 @@ export CGO_CFLAGS="${CGO_CFLAGS:--O2 -g} -Wno-deprecated-declarations"
 output=$(mktemp)
 programs=$(mktemp -d)
 trap 'rm -rf "$output" "$programs"' EXIT
-# The published schema is in an older module, NVIDIA's generator in one with other requirements:
-# programs of their own.
+# These are separate programs: the published schema is in an older module, and NVIDIA's generator
+# has other requirements.
 go build -C cdischema -o "$programs/" .
 go build -C nvcdi -ldflags='-s -w' -o "$programs/" . tool
 export NDP_CDI_SCHEMA="$programs/cdischema" NDP_NVCDI="$programs/nvcdi"

@@ -35,7 +35,7 @@ func differingAt(at string, a, b any) []string {
 	listA, isListA := a.([]any)
 	listB, isListB := b.([]any)
 	if isListA && isListB {
-		// Entries are told apart by what they are, not by their places.
+		// Entries are matched by content, not by position.
 		objectA, objectB = labelled(listA), labelled(listB)
 	} else if !isObjectA || !isObjectB {
 		return []string{oneSided(at, a, "-"), oneSided(at, b, "+")}
@@ -76,7 +76,7 @@ func labelled(list []any) map[string]any {
 	for _, entry := range list {
 		label := fmt.Sprint(entry)
 		if object, ok := entry.(map[string]any); ok {
-			// Of a device, a mount, a node; hooks have none of these in common with another.
+			// These keys identify a device, a mount or a node. They do not match hooks.
 			for _, key := range []string{"name", "containerPath", "path"} {
 				if text, ok := object[key].(string); ok && object["hookName"] == nil {
 					label = text

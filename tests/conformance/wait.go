@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// patience is how long a state may take that is expected to come at once. Generous: the tests say
-// what happens, the benchmark says how fast.
+// patience is the timeout for a state that should come at once. It is generous, because the
+// benchmark measures speed and these tests do not.
 const patience = 30 * time.Second
 
-// eventually waits until look says that it is satisfied; on failure it shows what look saw last.
+// eventually waits until look returns true. On failure it shows look's last result.
 func eventually(t *testing.T, limit time.Duration, what string, look func() (bool, string)) {
 	t.Helper()
 	deadline := time.Now().Add(limit)
@@ -25,7 +25,7 @@ func eventually(t *testing.T, limit time.Duration, what string, look func() (boo
 	}
 }
 
-// throughout fails as soon as look is not satisfied during the whole span.
+// throughout fails if look returns false at any time during the span.
 func throughout(t *testing.T, span time.Duration, what string, look func() (bool, string)) {
 	t.Helper()
 	for end := time.Now().Add(span); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {

@@ -3,9 +3,9 @@
 // It is a module of its own, so that the toolkit and the kubelet of the conformance tests need not
 // agree on versions.
 //
-// The generator looks below / for sysfs, for MIG minors and, where the driver root has no /dev, for
-// device nodes. Those of the machine at -host-root are bound there, so the program wants mounts of
-// its own (the caller unshares them).
+// The generator looks below / for sysfs and MIG minors, and for device nodes if the driver root has
+// no /dev. This program bind-mounts them there from -host-root, so the caller must give it its own
+// mount namespace.
 package main
 
 import (
@@ -210,7 +210,7 @@ func (c channels) GetSpec(...string) (spec.Interface, error) {
 	return spec.New(spec.WithVendor(vendor), spec.WithClass("imex-channel"), spec.WithDeviceSpecs(devices))
 }
 
-// write moves the paths from where this process sees them to where the host has them.
+// write converts this process's paths to host paths and writes the file.
 func write(o options, generator nvcdi.SpecGenerator) error {
 	generated, err := generator.GetSpec()
 	if err != nil {

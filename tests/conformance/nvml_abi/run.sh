@@ -17,7 +17,7 @@ tr '\n' ' ' <"$root/src/nvml/library.cc" | grep -oE 'Bind\(h, *\w+, *\{[^}]*\}' 
     for name in $names; do echo "FUNCTION($member, $name);"; done
   done >"$work/functions.inc"
 
-# A member that is missing here is loaded in another way, which this script has to learn.
+# If a member is missing here, it is loaded in a new way. Add that way to this script.
 for member in $(sed -nE 's/^  Function<.*> (\w+);$/\1/p' "$root/src/nvml/library.h"); do
   grep -q "^FUNCTION($member," "$work/functions.inc" ||
     { echo "nvml_abi: Library::$member: no Bind(h, $member, …) in library.cc" >&2; exit 1; }
