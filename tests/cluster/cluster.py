@@ -21,9 +21,10 @@ HELM = ROOT / "build/chart/helm"
 CHART = ROOT / "deploy/chart"
 IMAGES = ROOT / "build/image"
 DEBIAN = ROOT / "build/e2e/debian/usr/bin"
-# The tests have a network of their own: no address and no port of it can be taken.
+# The tests have their own network namespace, so all addresses and ports are free.
 API = "https://127.0.0.1"
-# Of the Service `kubernetes`, by which pods find the API server. There is no kube-proxy: the address is the host's.
+# The address of the Service `kubernetes`, by which pods find the API server. There is no kube-proxy: the address is the
+# host's.
 API_SERVICE = "10.96.0.1"
 ETCD = "http://127.0.0.1:2379"
 NODE_ADDRESS = "10.88.0.1"
@@ -137,7 +138,7 @@ class Cluster(RealNode):
         return path
 
     def use_kubelet(self, version: str) -> None:
-        """Changes the kubelet's version; the node is then as new."""
+        """Changes the kubelet's version and resets the node."""
         if version == self.kubelet_version:
             return
         if self.kubelet is not None:
@@ -174,7 +175,7 @@ class Cluster(RealNode):
 
     # -- the plugin -------------------------------------------------------------------------------
     def helm(self, *args: str, ok: bool = True) -> str:
-        """What it says; it must succeed, or fail if not `ok`."""
+        """Returns the command's output. It must succeed, or fail if not `ok`."""
         env = {"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.dir), "PATH": "/usr/bin:/bin"}
         done = subprocess.run([str(HELM), *args, "--namespace", "kube-system"], env=env, capture_output=True,
                               text=True, timeout=300, check=False)
@@ -193,7 +194,7 @@ class Cluster(RealNode):
                 if pod["metadata"]["ownerReferences"][0]["name"] == daemonset]
 
     def rolled_out(self, daemonset: str = OURS, gpus: int = 16) -> None:
-        """Waits until the newest pod of the plugin is the only one, and the node offers so many GPUs."""
+        """Waits until the newest pod of the plugin is the only one, and the node offers this many GPUs."""
 
         def done() -> bool:
             plugin = self.api("GET", f"{DAEMONSETS}/{daemonset}")
@@ -218,7 +219,7 @@ class Cluster(RealNode):
         assert before == [(pod.container_status()["containerID"], pod.gpu_nodes()) for pod in pods]
 
     def clean(self) -> None:
-        """Between tests: no pods, no plugins and nothing of theirs."""
+        """Removes all pods, plugins and their files between tests."""
         self.pods.clear()
         self.api("DELETE", PODS)
         eventually(lambda: not self.names(PODS), "the pods are gone", 180)

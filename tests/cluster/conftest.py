@@ -1,4 +1,4 @@
-"""One cluster for all tests; what a test installs and runs on it is removed behind it."""
+"""One cluster for all tests. It is cleaned up after each test."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""What many nodes cost one API server. Run it by hand (about 12 minutes):
+"""Measures the load of many nodes on one API server. Run it by hand (about 12 minutes):
 
   tests/e2e/run.sh tests/cluster/measure_agents.py -s
 
@@ -35,7 +35,7 @@ class ApiServer(Cluster):
         self.start_control_plane()
 
     def requests(self) -> dict[str, float]:
-        """How many there were since its start, by verb and type."""
+        """The number of requests since the server started, by verb and type."""
         request = urllib.request.Request(API + "/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
         with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
             text = answer.read().decode()

@@ -1,4 +1,4 @@
-"""What `ndp-kube agent` does with a real API server: node labels, configuration by node label, events."""
+"""`ndp-kube agent` with a real API server: node labels, configuration by node label, events."""
 
 import contextlib
 import json

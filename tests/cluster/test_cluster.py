@@ -1,4 +1,4 @@
-"""What people do with the chart and the image, on a cluster."""
+"""Common uses of the chart and the image, on a cluster."""
 
 import os
 import pathlib
@@ -13,7 +13,7 @@ from simnode import BIN, GPU, eventually
 
 HOOK = f"cdi.nvidiaHookPath={PROGRAMS}/nvidia-cdi-hook"
 
-# A folder `deployments` of NVIDIA's device plugin, from a checkout: its manifest and chart are used then.
+# The directory `deployments` in a checkout of NVIDIA's device plugin. If set, its manifest and chart are used.
 NVIDIA_DEPLOYMENTS = os.environ.get("NVIDIA_DEPLOYMENTS", "")
 NVIDIAS = "nvidia-device-plugin-daemonset"
 
@@ -168,7 +168,7 @@ class Load:
         eventually(lambda: name in self.pods("Succeeded", "Failed"), f"{name} has ended", 180)
 
     def rejected(self) -> list[str]:
-        """Ends it; returns what was said of the pods that did not run."""
+        """Stops, and returns the messages of the pods that did not run."""
         self.stop.set()
         self.thread.join()
         eventually(lambda: not self.pods("Pending", "Running"), "all pods have ended", 180)

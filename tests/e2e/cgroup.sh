@@ -16,12 +16,12 @@ make() {
       cat "$root/$file" >"$root$name/$file"
     fi
   done
-  # Version 2: controllers are handed down one by one.
+  # Version 2: controllers are enabled one by one for child groups.
   if [[ -s "$root/cgroup.controllers" ]]; then
     for controller in $(cat "$root/cgroup.controllers"); do
       for file in "$root" "$root$name"; do
         echo "+$controller" >"$file/cgroup.subtree_control" ||
-          echo "cgroup.sh: cannot hand down $controller in $file" >&2
+          echo "cgroup.sh: cannot enable $controller in $file" >&2
       done
     done
   fi
@@ -33,7 +33,7 @@ remove() {
     [[ -d "$root$name" ]] || return 0
     find "$root$name" -depth -type d -exec rmdir {} + 2>/dev/null || true
     [[ -d "$root$name" ]] || return 0
-    # Processes that were killed a moment ago may still be on their way out.
+    # Processes that were killed a moment ago may still be exiting.
     sleep 0.1
   done
   echo "cgroup.sh: $root$name cannot be removed; in it: $(find "$root$name" -name cgroup.procs -exec cat {} + | tr '\n' ' ')" >&2

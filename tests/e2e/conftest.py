@@ -43,7 +43,7 @@ def node(machine: RealNode, request: pytest.FixtureRequest) -> Iterator[RealNode
 
 @pytest.fixture(scope="session")
 def plain(machine: RealNode) -> View:
-    """A container that asked for nothing: whatever others have beyond it came from the plugin."""
+    """A container without GPUs. Anything extra in other containers came from the plugin."""
     pod = machine.pod("plain").running()
     machine.pods.remove(pod)  # it stays
     return pod.view()

@@ -85,7 +85,7 @@ class View:
 
 
 class Added:
-    """What a container has that one without GPUs has not."""
+    """The difference between a container and one without GPUs."""
 
     def __init__(self, view: View, plain: View) -> None:
         def new(kind: str) -> dict:

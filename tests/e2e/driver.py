@@ -1,4 +1,4 @@
-"""What a container with GPUs must see, worked out from the simulated machine, not from our files."""
+"""The expected contents of a container with GPUs. Derived from the simulated machine, not from our CDI files."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CONTROL = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"]
 DECOYS = ["etc/shadow", "usr/bin/bash", "usr/bin/nvidia-installer", "{lib}/libm.so.6", "{lib}/libcuda.so.535.1.1",
           "lib/firmware/nvidia/535.1.1/gsp_ga10x.bin", "run/secret"]
 
-# What NVIDIA's hooks write: the loader's search path and cache, and the display driver's profile.
+# Files that NVIDIA's hooks write: the loader's search path and cache, and the display driver's profile.
 HOOKS_FILES = {"/etc/ld.so.cache", "/etc/ld.so.conf", "/etc/ld.so.conf.d/00-nvcr-N.conf", "/etc/ld.so.conf.d/zz-nvcr-N.conf",
                "/etc/nvidia/nvidia-application-profiles-rc.d/10-container.conf"}
 
@@ -65,7 +65,7 @@ class DriverRoot:
 
     # -- files ------------------------------------------------------------------------------------
     def mounts(self) -> dict[str, str]:
-        """Where each file of the driver is in a container, and where below the driver root."""
+        """The path of each driver file in a container, and its path below the driver root."""
         found = {}
         for folder in ["usr", "lib/firmware", "etc", "run"]:
             for path in sorted((self.root / folder).rglob("*")):
@@ -96,7 +96,7 @@ LIST_FOLDER = "/var/run/nvidia-container-devices/"
 
 def check_driver(root: DriverRoot, added: Added, nodes: Nodes, gpus: list[dict[str, Any]],
                  more: Iterable[str] = ()) -> None:
-    """That CDI brought these device nodes, the whole driver and the mounts `more`, and nothing else."""
+    """Checks that CDI brought these device nodes, the whole driver and the mounts `more`, and nothing else."""
     mounts = {path for path in added.mounts if not path.startswith(LIST_FOLDER)}
     same("mounts", dict.fromkeys(mounts), dict.fromkeys([*root.mounts(), *more]))
     same("device nodes", added.nodes, root.control_nodes() | nodes)
@@ -108,7 +108,7 @@ def check_driver(root: DriverRoot, added: Added, nodes: Nodes, gpus: list[dict[s
 
 
 def same(what: str, seen: dict[str, Any], wanted: dict[str, Any]) -> None:
-    """Equality that says what is different, of dictionaries with hundreds of entries."""
+    """Compares large dictionaries and shows only the differences."""
     extra = {key: value for key, value in seen.items() if key not in wanted or wanted[key] != value}
     lacking = {key: value for key, value in wanted.items() if key not in seen or seen[key] != value}
     assert not extra and not lacking, f"{what} of the container: not asked for: {extra}; missing: {lacking}"

@@ -1,6 +1,6 @@
-"""The container image of the tests, made from what Debian has: busybox and a small C program.
+"""The container image of the tests: Debian's busybox and a small C program.
 
-No registry is asked. The image also plays the sandbox ("pause") container.
+It needs no registry, and is also the image of the sandbox ("pause") container.
 """
 
 import hashlib

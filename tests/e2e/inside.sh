@@ -7,10 +7,10 @@ cd "$(dirname "$0")/../.."
 private() { mount -t tmpfs -o mode=0755 ndp-e2e "$1"; }
 
 private "$NDP_E2E_DIR"
-# Over their parents, so that no folder of the host is made only to serve as a mount point.
+# Mount over the parent directories, so that no mount point is created on the host.
 for folder in /run /var/lib /var/log; do private "$folder"; done
 mkdir -p /var/lib/kubelet/device-plugins
-# A kubelet sets these for the whole host; it is shown that they are set already.
+# A kubelet would set these for the whole host. Make them look as if they were set already.
 setting() {
   local file=$NDP_E2E_DIR/settings/${1//\//.}
   mkdir -p "${file%/*}"
@@ -26,7 +26,7 @@ setting kernel/keys/root_maxbytes 25000000
 hostname e2e
 ip link set lo up
 
-# Not exec: this shell reaps what loses its parent, and whatever still runs ends with it.
+# No exec: this shell reaps orphans, and all remaining processes end with it.
 status=0
 build/venv/bin/python -m pytest -q --durations=8 "$@" || status=$?
 exit "$status"

@@ -1,7 +1,6 @@
 """A node with a real kubelet and a real containerd on a simulated machine.
 
-What the plugin's side needs (the simulator, starting and stopping plugins) is the integration
-tests' own; what differs is that the kubelet and the containers are real.
+The code for the simulator and for starting and stopping plugins comes from the integration tests.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = ROOT / "build/e2e/bin"
 KUBELET_ROOT = pathlib.Path("/var/lib/kubelet")
 CONTAINERD = "/run/containerd/containerd.sock"
-# Ports of the tests' own network namespace: nobody else can have taken them.
+# The tests have their own network namespace, so these ports are free.
 READ_ONLY_PORT = 10255
-# A container start takes two seconds here; a machine that is busy, more.
+# A container starts in about two seconds, but takes longer on a busy machine.
 POD_LIMIT_S = 180.0
 
 
@@ -96,7 +95,7 @@ class Pod:
         id = self.container_status(name)["containerID"].removeprefix("containerd://")
         state = pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io") / id
         pid = int((state / "init.pid").read_text())
-        # "Running" is said a moment before the runtime's process becomes the container's.
+        # The kubelet reports "Running" a moment before the runtime starts the container's command.
         comm = pathlib.Path(f"/proc/{pid}/comm")
         eventually(lambda: not comm.read_text().startswith("runc"), f"pod {self.name} runs its own program")
         return container.View(id, pid)
@@ -107,7 +106,7 @@ class Pod:
             self.gone()
 
     def gone(self) -> None:
-        """Waits until the kubelet has let go of the pod and its devices."""
+        """Waits until the kubelet has released the pod and its devices."""
 
         def is_gone() -> bool:
             return all(pod["metadata"]["name"] != self.full_name for pod in self.node.kubelet_pods())
@@ -203,17 +202,17 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
         self.ctr("images", "import", "--local", "--snapshotter", self.snapshotter, str(archive))
 
     def stop_containerd(self) -> None:
-        """Containers live on."""
+        """Containers keep running."""
         assert self.containerd is not None
         self.containerd.terminate()
         self.containerd.wait(30)
 
     @contextlib.contextmanager
     def toolkit(self) -> Iterator[None]:
-        """Meanwhile NVIDIA's container runtime is the default one, as on most nodes of today."""
+        """Makes NVIDIA's container runtime the default for a while, as it is on most nodes."""
         self.stop_containerd()
         self.start_containerd("nvidia")
-        # It reads these of the host itself, wherever the driver is.
+        # It reads these from the host itself, wherever the driver is.
         root = self.dir / "root"
         for mount in [["--bind", str(root / "sys/bus/pci/devices"), "/sys/bus/pci/devices"],
                       ["-t", "tmpfs", "ndp-e2e", "/proc/driver"]]:
@@ -244,7 +243,7 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
             "containerRuntimeEndpoint": f"unix://{CONTAINERD}",
             "volumePluginDir": str(self.dir / "volume-plugins"),
             "resolvConf": "", "localStorageCapacityIsolation": False,
-            # A container that ends a second time is otherwise made anew only after 10 s.
+            # Otherwise a container that ends a second time restarts only after 10 s.
             **({"crashLoopBackOff": {"maxContainerRestartPeriod": "1s"}} if newest else {}),
             "imageGCHighThresholdPercent": 100,
             "evictionHard": {f"{what}.{how}": "0%" for what, how in [
@@ -288,13 +287,13 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
         self.sim("mig", "--gpu", str(gpu), "--profiles", profiles)
 
     def advertised(self) -> dict[str, list[str]]:
-        """What the kubelet last wrote down of each resource's healthy devices."""
+        """The healthy devices of each resource, from the kubelet's checkpoint."""
         data = json.loads((self.kubelet_dir / "kubelet_internal_checkpoint").read_text())["Data"]
         return {name: sorted(ids) for name, ids in (data["RegisteredDevices"] or {}).items()}
 
     # -- what tests do ----------------------------------------------------------------------------
     def machine_args(self, roots: list[str] | None = None) -> list[str]:
-        """What a plugin must be told of this machine."""
+        """The options that a plugin needs on this machine."""
         return [f"--nvidia-cdi-hook-path={PROGRAMS / 'nvidia-cdi-hook'}",
                 *(roots or [f"--driver-root={self.dir / 'root'}"])]
 
@@ -316,7 +315,7 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
 
     def pod(self, name: str, limits: dict[str, int] | None = None, **spec: Any) -> Pod:
         """A static pod whose container `main` asks for `limits` and then sleeps."""
-        # A static pod's uid follows from its file: the same one twice would be the same pod.
+        # A static pod's uid is derived from its file, so two equal files would be the same pod.
         self.made += 1
         pod = self.pod_type(self, f"{name}-{self.made}", {
             "hostNetwork": True, "terminationGracePeriodSeconds": 1,

@@ -31,7 +31,7 @@ tools/install-deps.sh e2e
 export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/release/bin}"
 for program in ndp ndp-sim; do
   if [[ ! -x "$NDP_BIN_DIR/$program" ]]; then
-    echo "e2e: $NDP_BIN_DIR/$program is not there; make build makes it" >&2
+    echo "e2e: $NDP_BIN_DIR/$program is missing; run make build" >&2
     exit 1
   fi
 done
@@ -40,7 +40,7 @@ tests/e2e/programs.sh
 tests/setup-venv.sh
 [[ "${1:-}" == tests/* ]] || set -- tests/e2e "$@"
 
-# What a run left that was killed outright: its process id is in the names.
+# Clean up after runs that were killed. The names contain their process ids.
 for folder in /tmp/ndp-e2e.*; do
   owner=$(cut -d. -f2 <<<"$folder")
   if [[ -d "$folder" ]] && ! grep -qs e2e/run.sh "/proc/$owner/cmdline"; then
@@ -63,7 +63,7 @@ trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 tests/e2e/cgroup.sh make "$NDP_E2E_CGROUP"
-# In the background, for bash runs traps only when no child is waited for in the foreground.
+# In the background, because bash does not run traps while it waits for a foreground child.
 setpriv --pdeathsig KILL unshare --mount --pid --net --uts --ipc --fork --kill-child --mount-proc \
   tests/e2e/inside.sh "$@" &
 tests=$!

@@ -1,4 +1,4 @@
-"""What is not a GPU but is asked for with one: GDRCopy, GPUDirect Storage, InfiniBand, IMEX."""
+"""Devices that come with a GPU: GDRCopy, GPUDirect Storage, InfiniBand, IMEX."""
 
 import os
 import stat
@@ -8,7 +8,7 @@ from container import Added
 from driver import check_driver
 from simnode import GPU
 
-# As the drivers name them; the numbers are free ones.
+# The drivers' real names, with unused device numbers.
 NODES = {
     "gdrcopy": ["/dev/gdrdrv"],
     "gds": ["/dev/nvidia-fs0", "/dev/nvidia-fs1"],
@@ -26,7 +26,7 @@ def devices(node):
         file.parent.mkdir(exist_ok=True)
         os.mknod(file, stat.S_IFCHR | 0o666, os.makedev(240, minor))
         made.append(file)
-    # Files that GPUDirect Storage needs besides, and nobody else gets.
+    # Extra files that only GPUDirect Storage brings.
     files = [node.dir / "root/etc/cufile.json", node.dir / "root/run/udev/c240:0"]
     for file in files:
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""What programs in a container can do with what they were given."""
+"""Programs in a container can use the devices and libraries that it was given."""
 
 import pytest
 from realnode import main_container
@@ -16,14 +16,14 @@ def test_libraries_load_by_their_names(node, pod):
     names = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-ptxjitcompiler.so.1"]
     loaded = node.run_in(pod, "/bin/load", *names)
     assert loaded.split() == [f"{folder}/{name}" for name in names]
-    # By the loader's cache, which NVIDIA's hook wrote into this container alone.
+    # Found through the loader's cache, which NVIDIA's hook wrote into this container alone.
     cache = pod.view().library_cache
     for name in names:
         assert cache[name] == f"{folder}/{name}"
 
 
 def test_only_the_own_gpu_can_be_opened(node, pod):
-    """Making the node of another GPU oneself does not help: the kernel refuses to open it."""
+    """A container can create the node of another GPU, but the kernel refuses to open it."""
     (own,) = node.held(pod)
     other = next(gpu for gpu in node.gpus() if gpu["uuid"] != own["uuid"])
     script = "mknod /tmp/own c 195 $0; mknod /tmp/other c 195 $1; cat /tmp/own; cat /tmp/other; true"

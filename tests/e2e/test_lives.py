@@ -1,4 +1,4 @@
-"""Pods live on through restarts of the plugin and the kubelet, and through faults."""
+"""Pods survive faults, and restarts of the plugin and the kubelet."""
 
 from container import Added
 from driver import check_driver
@@ -14,7 +14,7 @@ def check_has(node, plain, pod, gpu) -> None:
 
 
 def test_a_restart_of_the_plugin(node, plain):
-    """The container stays, and one that is made anew gets the same GPU, even with no plugin there."""
+    """The container keeps running. If it restarts, it gets the same GPU, even while no plugin runs."""
     plugin = node.plugin(CDI)
     pod = node.pod("lives", {GPU: 1}).running()
     (gpu,) = node.held(pod)
@@ -40,14 +40,14 @@ def test_a_crash_of_the_plugin(node):
 
 
 def lost_the_race(pod):
-    """Whether the kubelet has refused it since it looked before it had any list."""
+    """Whether the kubelet rejected the pod because it had no device list yet."""
     status = pod.status()
     return status.get("phase") == "Failed" and "no healthy devices present" in status.get("message", "")
 
 
 def test_a_restart_of_the_kubelet(node, plain):
-    """With a finished init container too, which makes the kubelet look at its devices again: milliseconds after it has
-    made its socket. On a busy machine that can be before anybody has registered, so it may be tried again."""
+    """A finished init container makes the kubelet check the pod's devices again, milliseconds after it creates its
+    socket. On a busy machine the plugin may not have registered by then, so the test may try again."""
     node.plugin(CDI)
     init = main_container({GPU: 1}, "init") | {"command": ["/bin/true"]}
     for tries_left in (2, 1, 0):
@@ -89,7 +89,7 @@ def test_a_fault_shows_in_the_pod(node):
 
 
 def test_a_rename_of_the_resource(node, plain):
-    """What runs under the old name goes on and is made anew; its GPU is not handed out under the new one."""
+    """A pod with the old resource name keeps running and can restart. Its GPU is not offered under the new name."""
     node.plugin(CDI, "--enable-resource-naming", config={})
     pod = node.pod("old-name", {GPU: 1}).running()
     (gpu,) = node.held(pod)

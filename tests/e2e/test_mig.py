@@ -41,7 +41,7 @@ def test_slices_of_several_kinds_and_a_whole_gpu_in_one_container(sliced, plain)
 
 
 def test_pods_live_through_a_repartition(sliced, plain):
-    """Free slices become others; the slice in use stays, and so does what runs on it."""
+    """Free slices are repartitioned. The slice in use and its container stay."""
     sliced.plugin(*MIXED)
     pod = sliced.pod("stays", {HALF: 1}).running()
     whole = sliced.pod("whole", {GPU: 1}).running()
@@ -57,7 +57,7 @@ def test_pods_live_through_a_repartition(sliced, plain):
 
     assert [it.container_status()["containerID"] for it in (pod, whole)] == before
     assert pod.resource_health(HALF) == {held["uuid"]: "Healthy"}
-    # Made anew from the names of its old Allocate.
+    # The container restarts with the names from its old Allocate response.
     sliced.kill(pod)
     pod.restarted(1)
     ((gpu, again),) = sliced.held_mig(pod, HALF)

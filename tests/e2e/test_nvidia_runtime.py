@@ -1,7 +1,7 @@
-"""Where NVIDIA's container runtime is the default one, as on most nodes of today.
+"""NVIDIA's container runtime is the default, as on most nodes.
 
-It reads NVIDIA_VISIBLE_DEVICES, or the mounts of `volume-mounts`, and injects what they name, by
-NVIDIA's own code from the driver.
+It reads NVIDIA_VISIBLE_DEVICES, or the mounts of `volume-mounts`, and injects what they name, by NVIDIA's own code from
+the driver.
 """
 
 from collections.abc import Iterator

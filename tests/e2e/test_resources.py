@@ -51,7 +51,7 @@ def test_names_by_index(node, plain):
     {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}},
 ], ids=["renamed", "shared"])
 def test_a_node_whose_jobs_have_ended_can_be_changed(node, config):
-    """The kubelet does not write down that they ended before the next pod comes; it says so when asked."""
+    """The checkpoint keeps ended pods until the next pod comes, but the pod resources API is up to date."""
     node.plugin(CDI, "--enable-resource-naming", config={})
     node.pod("job", {GPU: 8}).running().remove()
     node.write_config(config)

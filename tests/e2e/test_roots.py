@@ -1,4 +1,4 @@
-"""Drivers and device nodes that the plugin sees elsewhere than the container runtime does."""
+"""The plugin and the container runtime see the driver and device nodes at different paths."""
 
 import pathlib
 import subprocess

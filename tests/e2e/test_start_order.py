@@ -1,4 +1,4 @@
-"""A static pod that is there when the kubelet starts is not lost when the plugin was there first."""
+"""If the plugin starts before the kubelet, an existing static pod is not rejected."""
 
 import pytest
 from simnode import GPU, eventually

@@ -19,10 +19,10 @@ STRATEGIES = [
 
 
 def check_listed(node, added: Added, strategies: list[str], ids: list[str]) -> None:
-    """What tells NVIDIA's own runtime which devices to inject."""
+    """The settings that tell NVIDIA's runtime which devices to inject."""
     cdi = any(strategy.startswith("cdi-") for strategy in strategies)
     if cdi:
-        # A name beats the ids, so that NVIDIA's runtime does not inject the GPUs once more.
+        # CDI names replace the ids, so that NVIDIA's runtime does not inject the GPUs once more.
         assert added.env == {"NVIDIA_VISIBLE_DEVICES": "void",
                              "NVIDIA_CTK_LIBCUDA_DIR": node.driver.inside(node.driver.libraries)}
     elif "volume-mounts" in strategies:
