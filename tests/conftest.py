@@ -1,4 +1,4 @@
-"""For all tests written in Python: which of them come first."""
+"""Sets the order of all Python tests."""
 
 
 def pytest_configure(config):
@@ -6,7 +6,7 @@ def pytest_configure(config):
 
 
 def pytest_collection_modifyitems(items):
-    """Long waits begin early, spread over the workers: at the end all others would wait for them."""
+    """Start slow tests early and spread them over the workers, so that they do not delay the end."""
     waits = [item for item in items if item.get_closest_marker("long")]
     others = [item for item in items if not item.get_closest_marker("long")]
     items.clear()

@@ -32,7 +32,7 @@ done
 
 printf '%s\n' "${programs[@]}" | xargs -P "${JOBS:-$(nproc)}" -I{} bash -c 'run {}'
 status=$?
-# In pytest's words, which .ci/count.py adds up.
+# In pytest's format, which .ci/count.py adds up.
 cd passed && awk -v seconds="$SECONDS" '
   /^\[  PASSED  \] [0-9]+ test/ { passed += $4 }
   /^\[  FAILED  \] .* ms\)$/ { failed++ }

@@ -1,4 +1,4 @@
-"""What is built for arm64 (Jetson, Thor, GH200, GB200), on any machine."""
+"""Tests the arm64 build (Jetson, Thor, GH200, GB200) on any machine."""
 
 import subprocess
 

@@ -93,7 +93,7 @@ def env(pod_spec, name="nvidia-device-plugin-ctr"):
 
 
 def volumes(pod_spec, name):
-    """What a container mounts, by the place where it does."""
+    """A container's mounts, by mount path."""
     found = {each.pop("name"): each for each in copy.deepcopy(pod_spec["volumes"])}
     return {each["mountPath"]: found[each["name"]] for each in container(pod_spec, name)["volumeMounts"]}
 

@@ -13,8 +13,7 @@ from conftest import IMAGES, ROOT
 BUILD = [str(ROOT / "deploy/image/build.py"), "amd64=build/release", "arm64=build/arm64"]
 PROGRAMS = ["ndp", "ndp-kube"]
 
-# What the GPU Operator's start script asks of the image: a shell, these commands, and a working
-# directory that can be written.
+# The GPU Operator's start script needs a shell, these commands and a writable working directory.
 START = """#!/bin/sh
 until [ -f /run/nvidia/validations/driver-ready ]; do sleep 1; done
 set -o allexport
@@ -102,7 +101,7 @@ def test_lists_every_package_with_its_licence(image):
 
 
 def test_lists_every_library_that_is_compiled_in(image):
-    """By the commands that link the programs; headers without a library are not seen."""
+    """Reads the link commands, so it misses header-only libraries."""
     if image.arch == "arm64":
         pytest.skip("linked from the same libraries")
     link = "".join(

@@ -1,4 +1,4 @@
-"""Fixtures of the integration tests; what they are made of is in simnode.py."""
+"""Fixtures of the integration tests. Their code is in simnode.py."""
 
 from simnode import node, pytest_runtest_makereport
 

@@ -59,7 +59,7 @@ class FakeApi:
         threading.Thread(target=self.server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
 
     def stop(self) -> None:
-        """All connections end, and nobody listens until `start`. The objects stay."""
+        """Closes all connections and stops listening until `start`. The objects stay."""
         self.server.shutdown()
         self.server.server_close()
         for connection in list(self.connections):

@@ -12,7 +12,7 @@ from simnode import BIN, GPU, LIMIT_S, eventually
 
 
 class Mps:
-    """The program, and what uses it."""
+    """The program and its clients."""
 
     def __init__(self, node, config="config.yaml"):
         self.node = node
@@ -76,7 +76,7 @@ class Mps:
         (self.node.root / ".ndp-sim/mps").write_text(words)
 
     def close(self):
-        """Also what a killed program has left."""
+        """Also cleans up after a killed program."""
         if self.process and self.process.poll() is None:
             self.process.kill()
             self.process.wait()

@@ -34,7 +34,7 @@ import yaml
 
 BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", pathlib.Path(__file__).parents[2] / "build/dev/bin"))
 GPU = "nvidia.com/gpu"
-# Sanitized builds on a busy machine are slow; a state that never comes costs this once.
+# Sanitized builds on a busy machine are slow; only a failing test waits this long.
 LIMIT_S = 60.0
 
 
@@ -109,7 +109,7 @@ class Plugin:
         return json.loads(text)
 
     def conditions(self, *words: str, **fields: Any) -> list[dict[str, Any]]:
-        """What is wrong now and has these words and fields, most important first."""
+        """The current conditions that have these words and fields, most important first."""
         return [found for found in self.status()["conditions"]
                 if all(found.get(key) == value for key, value in fields.items()) and has_words(found, words)]
 
@@ -176,7 +176,7 @@ class Plugin:
 
 
 def open_files(plugin: Plugin) -> list[str]:
-    """What its descriptors are of; one that is closed meanwhile is passed over."""
+    """The targets of its file descriptors. Skips any that are closed meanwhile."""
     found = []
     for fd in os.listdir(f"/proc/{plugin.process.pid}/fd"):
         with contextlib.suppress(OSError):
@@ -186,7 +186,7 @@ def open_files(plugin: Plugin) -> list[str]:
 
 class Node:
     def __init__(self, folder: pathlib.Path, root: pathlib.Path | None = None) -> None:
-        """`root`: of another node's machine, for one more kubelet and its plugin on it."""
+        """`root`: another node's machine, to run one more kubelet and plugin on it."""
         self.dir = folder
         self.root = root or folder / "root"
         self.kubelet_dir = folder / "kubelet"
@@ -244,7 +244,7 @@ class Node:
         return json.loads(self.sim("calls", "--json"))["calls"]
 
     def uuid(self, gpu: int) -> str:
-        """Of the GPU with that number at the start; it keeps its number."""
+        """The UUID of the GPU that had this index at the start."""
         if gpu >= len(self.uuids):
             self.uuids = [entry["uuid"] for entry in self.gpus()]
         return self.uuids[gpu]
@@ -254,7 +254,7 @@ class Node:
         self.sim("fault", "--gpu", str(gpu), "--xid", str(xid), *args)
 
     def ndp(self, *args: str, ok: bool = True) -> str:
-        """A command to the running instances, which must succeed or fail; what it prints."""
+        """Sends a command to the running instances, checks its exit status and returns its output."""
         done = subprocess.run(
             [str(BIN / "ndp"), *args, f"--kubelet-socket={self.kubelet_dir / 'kubelet.sock'}"],
             capture_output=True, text=True, timeout=60, check=False,
@@ -289,7 +289,7 @@ class Node:
         return self.do("status")["resources"]
 
     def events(self, event: str, **wanted: Any) -> list[dict[str, Any]]:
-        """What the stand-in has reported of this kind, oldest first."""
+        """The stand-in's events of this kind, oldest first."""
         found = []
         for line in (self.dir / "kubelet.log").read_text().split("\n")[:-1]:  # the last is being written
             entry = json.loads(line) if line.startswith("{") else {}
@@ -311,7 +311,7 @@ class Node:
         return event["us"] / 1e6
 
     def wait_for(self, resource: str = GPU, **wanted: int) -> dict[str, Any]:
-        """Waits until the kubelet counts so: capacity=, allocatable=, endpoints=."""
+        """Waits until the kubelet has these counts: capacity=, allocatable=, endpoints=."""
         return self.do("wait", resource=resource, timeout_ms=int(LIMIT_S * 1000), **wanted)
 
     def allocate(self, count: int, resource: str = GPU, **fields: Any) -> dict[str, Any]:
@@ -328,7 +328,7 @@ class Node:
         return plugin
 
     def write_config(self, config: dict[str, Any] | str) -> pathlib.Path:
-        """By rename, as editors and kubelets do."""
+        """Replaces the file by rename, as editors and kubelets do."""
         path = self.dir / "config.yaml"
         text = config if isinstance(config, str) else yaml.safe_dump({"version": "v1"} | config)
         (self.dir / "config.new").write_text(text)
@@ -344,16 +344,16 @@ class Node:
         return started
 
     def until_called(self, function: str, times: int = 1) -> None:
-        """Until clients have called this NVML function so often from now on."""
+        """Waits until clients have made this many more calls of the NVML function."""
         wanted = self.calls().get(function, 0) + times
         eventually(lambda: self.calls().get(function, 0) >= wanted, f"{function} is called", pause=0.1)
 
     def await_events(self) -> None:
-        """Until the driver's events are waited for: earlier ones are lost, as on real nodes."""
+        """Waits until the plugin listens for driver events. Earlier events are lost, as on real nodes."""
         eventually(lambda: self.calls().get("nvmlEventSetWait_v2"), "events are waited for", pause=0.05)
 
     def until_heard(self, gpu: int) -> None:
-        """Sends an XID until it counts: while a new session is opened, events are lost."""
+        """Sends an XID until the plugin notices it. Events are lost while a new session is opened."""
 
         def heard() -> bool:
             self.xid(gpu, 79)
@@ -390,7 +390,7 @@ LASTING = quick(recovery={"holdOff": "1h"})
 
 @pytest.fixture
 def node(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Node]:
-    # Unix socket paths are short: pytest's folders are not.
+    # pytest's directories are too long for the path of a Unix socket.
     import tempfile
 
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ndp-"))

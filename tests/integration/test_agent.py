@@ -47,7 +47,7 @@ class Agent:
         return self.log_file.read_text()
 
     def write(self, labels=None, faults=None):
-        """What the plugin says of the node. `faults`: GPU, reason and pods of each."""
+        """Writes the plugin's node.json. `faults`: GPU, reason and pods of each."""
         if labels is not None:
             self.report["labels"] = {f"nvidia.com/{name}": value for name, value in labels.items()}
         if faults is not None:

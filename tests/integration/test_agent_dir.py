@@ -9,7 +9,7 @@ from simnode import GPU, LASTING, eventually, signal
 
 
 def node_file(node):
-    """What the cluster gets to know, by the plugin."""
+    """The node as the plugin reports it to the cluster."""
     return json.loads((node.dir / "agent/node.json").read_text())
 
 

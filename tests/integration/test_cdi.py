@@ -1,4 +1,4 @@
-"""CDI in the running plugin: what is on disk follows what is offered, and problems do not end the program."""
+"""CDI in the running plugin: the files follow the offered devices, and problems do not end the program."""
 
 import fcntl
 import json

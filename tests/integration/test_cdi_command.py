@@ -38,7 +38,7 @@ def test_the_plugin_writes_the_same_and_so_do_both_formats(node):
     written = node.dir / "etc/cdi/spec.json"
     assert json.loads(written.read_text()) == node.cdi()
     assert written.parent.stat().st_mode & 0o777 == 0o755
-    # As /dev/stdout is, which a program that replaces the file would take from the machine.
+    # Like /dev/stdout, which must be written to and not replaced.
     (node.dir / "stdout").symlink_to("/proc/self/fd/1")
     assert yaml.safe_load(generate(node, *options, "--output=stdout").stdout) == node.cdi()
 

@@ -28,7 +28,7 @@ def start(tmp_path):
 
 
 def until(demo, *words):
-    """Reads what it shows up to the line with these words; all of it."""
+    """Returns the output up to the line with these words."""
     shown = ""
     for line in demo.stdout:
         shown += line
@@ -38,7 +38,7 @@ def until(demo, *words):
 
 
 def processes(tmp_path):
-    """The processes that have to do with the folder."""
+    """The processes that use the folder."""
     found = []
     for entry in pathlib.Path("/proc").glob("[0-9]*"):
         try:
@@ -72,7 +72,7 @@ def test_a_node_is_shown_from_its_start_to_its_end(start, tmp_path, profile):
     assert_nothing_is_left(tmp_path)
 
 
-# In the words of what it starts: the plugin's command line, an answer, and what `ndp status` says.
+# It shows the plugin's real command line, an answer, and the output of `ndp status`.
 @pytest.mark.parametrize(("at", "how"), [("--kubelet-socket", signal.SIGINT), ("NVIDIA_VISIBLE_DEVICES", signal.SIGTERM),
                                          ("Xid79", signal.SIGHUP)])
 def test_a_signal_at_any_time_ends_all_of_it(start, tmp_path, at, how):
@@ -99,7 +99,7 @@ def test_a_kept_node_can_be_played_with_until_a_signal_ends_it(start, tmp_path):
     assert_nothing_is_left(tmp_path)
 
 
-# What hangs has a child of its own, which must end too.
+# The hanging program has a child, which must end too.
 @pytest.mark.parametrize(("text", "at", "programs"), [
     ("sleep 1000.1 $0 & wait", "--kubelet-socket", 1),
     ('if [ $1 = status ]; then sleep 1000.1 & wait; fi; exec {ndp} "$@"', "NVIDIA_VISIBLE_DEVICES", 2)])

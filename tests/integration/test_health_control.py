@@ -1,4 +1,4 @@
-"""What operators ask of running plugins: ndp health clear, release, resume. Fences have a file of their own."""
+"""Commands for running plugins: ndp health clear, release, resume. Fences have a file of their own."""
 
 import json
 import stat

@@ -78,7 +78,7 @@ def test_gpus_whose_events_cannot_be_watched_are_polled(node):
 
 @pytest.mark.long
 def test_events_are_heard_while_sessions_change_and_one_gpu_hangs(node):
-    # Only events tell of a fault.
+    # Only events report a fault.
     plugin = node.serve(config=quick(watchdog="2s", polling={"interval": "1h"}))
     node.await_events()
     plugin.signal(signal.SIGHUP)

@@ -13,7 +13,7 @@ def test_a_fault_comes_back_after_hold_off_and_probes(node):
     node.await_events()
     for relapses in range(3):
         node.xid(1, 61)
-        # By what the kubelet was sent: a short state may be over before anybody asks for it.
+        # Uses the lists that the kubelet got, because polling could miss a short state.
         eventually(lambda: len(node.lists()) == 3 + 2 * relapses, "gone and back")
         *_, before, gone, back = node.lists()
         assert [entry["healthy"] for entry in (before, gone, back)] == [8, 7, 8]
@@ -240,5 +240,5 @@ def test_with_health_checks_off_only_a_gpu_that_cannot_be_used_is_unhealthy(node
     node.wait_for(capacity=8, allocatable=5)
     assert node.unhealthy() == {node.uuid(2), node.uuid(3), node.uuid(4)}
     assert "nvmlEventSetWait_v2" not in node.calls()
-    node.write_config(quick(polling={"enabled": True}))  # the file has the last word about polls
+    node.write_config(quick(polling={"enabled": True}))  # for polls, the file has priority
     plugin.until_unhealthy(node.uuid(1), "RowRemapFailed")

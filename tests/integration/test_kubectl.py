@@ -94,7 +94,7 @@ def test_why(fleet):
     assert "no container asks for a GPU" in fleet.run("why", "ml/none")
     assert "default/first: there is no such pod" in fleet.run("why", "first", status=1)
 
-    # Without some rights it answers from the rest.
+    # If some permissions are missing, it answers with the data that it can read.
     fleet.api.refuse = {"/proxy/": 403, "/events": 403}
     answer = fleet.run("why", "ml/first")
     assert "ml/first: it runs on node n1" in answer

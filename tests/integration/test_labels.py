@@ -9,7 +9,7 @@ import pytest
 from fakeapi import NFD, FakeApi
 from simnode import BIN, LIMIT_S, eventually
 
-# What NVIDIA's program v0.20.0 writes on the same simulated machines.
+# The labels that NVIDIA's program v0.20.0 writes on the same simulated machines.
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden/labels"
 
 

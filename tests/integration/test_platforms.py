@@ -32,7 +32,7 @@ def until_given(node, id, key):
 
 
 def container_paths(node):
-    """Where containers find the files that all devices bring."""
+    """The container paths of the files that all devices share."""
     return [mount["containerPath"] for mount in node.cdi()["containerEdits"]["mounts"]]
 
 

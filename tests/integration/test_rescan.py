@@ -51,7 +51,7 @@ def test_gpus_that_cannot_be_read_at_first_do_not_hide_the_others(node):
     node.sim("function --gpu 0 --function nvmlDeviceGetUUID --error unknown")
     node.sim("gpu --gpu 1 --state lost")
     node.sim("gpu --gpu 2 --state hung")
-    # This one tells nothing but its UUID, and that is enough.
+    # This one reports only its UUID, and that is enough.
     for function in ("Name", "MinorNumber", "CudaComputeCapability", "Brand", "Architecture", "AddressingMode", "MigMode",
                      "GpuFabricInfoV", "PciInfo_v3", "SupportedEventTypes", "TopologyCommonAncestor"):
         node.sim(f"function --gpu 3 --function nvmlDeviceGet{function} --error 999")

@@ -40,7 +40,7 @@ def test_the_kubelet_stand_in_serves_one_folder_and_many_clients(node):
     assert code == 1 and json.loads(answer)["error"]
     second = run("kubelet", "--dir", node.dir)
     assert second.returncode == 1 and str(node.dir) in second.stderr
-    # What a killed one has left does not stop the next one.
+    # Files left by a killed stand-in do not stop the next one.
     node.kubelet.kill()
     node.kubelet.wait()
     node.start_kubelet("1.34")

@@ -1,4 +1,4 @@
-"""What people see on a node: ndp status, topology and doctor."""
+"""Commands that inspect a node: ndp status, topology and doctor."""
 
 import json
 import subprocess

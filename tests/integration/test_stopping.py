@@ -1,7 +1,7 @@
-"""SIGTERM ends the plugin with status 0 and without its sockets, whatever it is doing.
+"""SIGTERM ends the plugin with status 0 and removes its sockets, whatever it is doing.
 
-Two seconds are the rule, and the soak tests hold the release build to it. A sanitized program on a
-busy machine gets more.
+The limit is two seconds; the soak tests check that with the release build. A sanitized program on a busy machine gets
+more time.
 """
 
 import os

@@ -60,7 +60,7 @@ def test_each_strategy_with_either_name_of_a_device(node):
 
 
 def test_auto_finds_out_whether_a_runtime_brings_the_driver(node):
-    """By what the plugin's own container was given."""
+    """The choice depends on what the plugin's own container was given."""
     node.up("dgx-h100", "--gpus", "2")
     node.remove_device("/dev/nvidia-uvm")
     node.start_kubelet()

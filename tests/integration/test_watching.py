@@ -1,4 +1,4 @@
-"""Folders are watched, so what happens in them counts at once. If they cannot be watched, they are polled."""
+"""Folders are watched, so changes are noticed at once. If they cannot be watched, they are polled."""
 
 import shutil
 import subprocess

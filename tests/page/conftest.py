@@ -51,5 +51,5 @@ def serve(node, browser):
 
     yield start
     browser.get("about:blank")
-    # Also what the strict Content-Security-Policy refuses.
+    # This includes violations of the strict Content-Security-Policy.
     assert browser.get_log("browser") == []

@@ -16,7 +16,7 @@ def text(browser, selector="main"):
 
 
 def problems(browser):
-    """What axe finds: missing names and roles, too little contrast and so on."""
+    """Problems that axe finds: missing names and roles, too little contrast and so on."""
     browser.execute_script(AXE)
     found = browser.execute_async_script("axe.run().then(arguments[0])")
     return [(each["id"], [node["html"][:200] for node in each["nodes"]]) for each in found["violations"]]

@@ -1,6 +1,6 @@
 """A simulated machine per test, used through NVIDIA's own Python bindings.
 
-The program under test lies in the folder that NDP_BIN_DIR names (build/dev/bin by default).
+The program under test is in the folder that NDP_BIN_DIR names (build/dev/bin by default).
 """
 
 import json
@@ -58,10 +58,9 @@ class Machine:
     def client(self, code):
         """Runs Python code in a process of its own, with the machine's driver on the library path.
 
-        NVML is initialised around it. `sim("fault", "--gpu", 3, ...)` changes the machine under the
-        open session, `tried(call, *arguments)` is the call's result or its error's number. Whatever
-        the code leaves in `result` comes back. A process each, since a library that has been loaded
-        under a name stays loaded.
+        NVML is initialised around it. `sim("fault", "--gpu", 3, ...)` changes the machine under the open session,
+        `tried(call, *arguments)` is the call's result or its error's number. Returns the code's variable `result`. Each
+        call needs a new process, because a loaded library stays loaded.
         """
         program = (PROLOGUE.format(program=str(self.program), dir=str(self.dir)) +
                    "pynvml.nvmlInit()\n" + textwrap.dedent(code) +

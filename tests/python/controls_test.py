@@ -1,7 +1,6 @@
-"""What each control of ndp-sim does to a client whose session is open.
+"""The effect of each ndp-sim control on a client with an open session.
 
-A client sees a change as soon as the command that made it has returned: every look here follows its
-command at once.
+A client sees a change as soon as the command has returned, so these tests never wait.
 """
 
 import pytest
@@ -14,7 +13,7 @@ def error(number):
     return {"error": number}
 
 
-# What health checks read of a GPU, in one go.
+# All values that health checks read from a GPU.
 READ = """
 def read(index):
     handle = gpu(index)

@@ -44,7 +44,7 @@ for handle in handles:
 
 
 def gpus_of(profile):
-    """What the profile's text says, one entry per GPU, its NUMA node last."""
+    """The GPUs of the profile, one entry each, with the NUMA node last."""
     return [(gpu, address, numa) for gpu in profile["gpus"]
             for address, numa in zip(gpu["pci"], gpu.get("numa", [-1] * len(gpu["pci"])))]
 

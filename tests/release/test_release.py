@@ -1,4 +1,4 @@
-"""What is shipped: its size, what it needs, its names, and where `make install` puts it."""
+"""The release: its size, dependencies and program names, and where `make install` puts it."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""What the shipped program asks of the kernel, as strace sees it."""
+"""The system calls of the release build, as strace sees them."""
 
 import contextlib
 import pathlib
@@ -12,14 +12,14 @@ from simnode import BIN, GPU, Node, eventually
 # Sockets, waiting for them, the clock, and memory.
 ON_A_CALL = {"recvmsg", "sendmsg", "epoll_wait", "epoll_ctl", "epoll_pwait2", "timerfd_settime", "restart_syscall",
              "clock_nanosleep", "brk", "mmap", "mprotect", "munmap", "madvise"}  # fmt: skip
-# Wake-ups between threads; what they are made on is looked at.
+# Wake-ups between threads. The test checks which descriptors they use.
 ON_EVENTS = {"read", "write"}
 CALLS = 500
 
 
 @contextlib.contextmanager
 def traced(pid: int, out: pathlib.Path):
-    """Every system call of a running program and its threads into `out`."""
+    """Writes every system call of a running program and its threads into `out`."""
     strace = subprocess.Popen(["strace", "-f", "-y", "-o", str(out), "-p", str(pid)],
                               stderr=subprocess.PIPE, text=True)  # fmt: skip
     assert strace.stderr is not None
@@ -40,7 +40,7 @@ def system_calls(trace: pathlib.Path) -> dict[str, list[tuple[str, str]]]:
 
 
 def serving_threads(trace: pathlib.Path) -> dict[str, list[tuple[str, str]]]:
-    """Those that answered."""
+    """The threads that answered."""
     return {thread: calls for thread, calls in system_calls(trace).items()
             if sum(name == "sendmsg" for name, _ in calls) > CALLS // 10}  # fmt: skip
 
@@ -71,15 +71,14 @@ def test_a_call_touches_no_file_and_waits_for_no_lock(node, tmp_path, call, opti
     calls = [entry for thread in threads.values() for entry in thread]
     assert sum(name == "sendmsg" for name, _ in calls) >= CALLS
     waits = [line for name, line in calls if name == "futex" and "_WAIT" in line]
-    # gRPC's timer thread and the one that serves meet now and then. A lock of ours would be met on
-    # every call by whatever holds it.
+    # Allow a rare wait inside gRPC. A lock of ours would cause waits on many more calls.
     assert len(waits) <= CALLS // 100, waits[:5]
     others = [line for name, line in calls
               if name not in ON_A_CALL | {"futex"} and not (name in ON_EVENTS and "anon_inode" in line)]  # fmt: skip
     assert not others, others[:5]
 
 
-# The first calls of some kind: of malloc before main, of the loop, of threads, of gRPC.
+# The first system calls of each phase: malloc before main, the loop, threads, gRPC.
 FIRST_OF_A_KIND = ["getrandom", "eventfd2", "epoll_create1", "signalfd4", "timerfd_create", "inotify_init1",
                    "clone3", "socket", "bind", "listen", "accept4", "write", "rt_sigprocmask"]  # fmt: skip
 

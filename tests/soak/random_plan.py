@@ -1,7 +1,7 @@
-"""What one random round does: a machine, its configuration and a list of steps.
+"""The plan of one random round: a machine, its configuration and a list of steps.
 
-Everything follows from the seed, and nothing here touches a node. A step is data: what is printed
-when a round fails is what was done, in words that can be typed again.
+The seed decides everything, and nothing here touches a node. Steps are data, so a failed round can print them in a form
+that can be typed again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FUNCTIONS = [
     "nvmlInitWithFlags", "nvmlShutdown", "nvmlDeviceGetCount_v2", "nvmlDeviceGetMemoryInfo",
     "nvmlDeviceGetUUID", "nvmlEventSetWait_v2", "nvmlDeviceRegisterEvents",
 ]  # fmt: skip
-# What an operator does about all of it, in any order.
+# The operator's repairs, in any order.
 REPAIRS = ["repair_machine", "repair_kubelet", "leave_one_instance", "restore_config", "resume"]
 
 
@@ -59,7 +59,7 @@ MACHINES = [
     ),
 ]  # fmt: skip
 
-# A fault that lasts meets more of the steps after it.
+# A fault that lasts overlaps with more of the steps after it.
 LASTING_FAULTS = {"health": {"recovery": {"holdOff": "1h"}}}
 LIST_STRATEGIES = [
     ["envvar"], ["volume-mounts"], ["cdi-cri"], ["envvar", "cdi-annotations", "cdi-cri"],
@@ -106,10 +106,10 @@ def make_plan(seed: int) -> Plan:
             "deviceIDStrategy": rng.choice(["uuid", "index"]),
         },
     }
-    # What takes a device off the list costs the ten seconds for which the kubelet must have had it
-    # as Unhealthy. So only some rounds do that.
+    # A device leaves the list only after the kubelet has had it as Unhealthy for ten seconds. That is slow, so only
+    # some rounds remove devices.
     slow = rng.random() < 0.15
-    # Most trouble comes to the same GPU, so that one fault meets another.
+    # Most faults hit the same GPU, so that they overlap.
     favourite = rng.randrange(machine.gpus)
     steps = [_step(rng, number, machine, favourite, slow) for number in range(rng.randint(*STEPS))]
     return Plan(
@@ -143,7 +143,7 @@ def _step(rng: random.Random, number: int, machine: Machine, favourite: int, slo
         (3, "sim", "driver back"),
         (1, "sim", upgrade),
         (2, "sim", f"gpu --order {order}; {upgrade}"),
-        # What people and Kubernetes do.
+        # Actions of operators and Kubernetes.
         (6, "ndp", {"command": "release"}),
         (1, "ndp", {"command": "release", "for": "500ms"}),
         (5, "ndp", {"command": "resume"}),

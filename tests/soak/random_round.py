@@ -1,5 +1,4 @@
-"""Plays a plan on a simulated node, puts everything right, and compares what the node offers with
-what a plugin offers that has seen nothing of it."""
+"""Runs a plan on a simulated node, repairs everything, and compares the node's offer with that of a fresh plugin."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ from simnode import GPU, Node, Plugin, eventually, quick
 
 # Makes a GPU Unhealthy, and the GPU comes back by itself.
 XID = 61
-# Without polls only an event tells of a fault.
+# Without polls only an event reports a fault.
 EVENTS_ALONE = quick(polling={"interval": "1h"})
 
 
@@ -30,7 +29,7 @@ class Round:
         self.good_config = merged(plan.config, EVENTS_ALONE)
         self.node = Node(folder)
         self.fresh = Node(folder / "fresh", root=self.node.root)
-        self.told: list[str] = []  # what was done, and what came of it
+        self.told: list[str] = []  # each step and its result
         self.ended: list[Plugin] = []  # by us
         self.clients: list[socket.socket] = []  # of `ndp` commands that may not be answered yet
         self.mps_program = Mps(self.node, "mps.yaml") if plan.machine.uses_mps else None
@@ -71,7 +70,7 @@ class Round:
         self.fresh.close()
         self.node.close()
 
-    # -- steps. They return what was refused, which is no failure of the round ---------------------
+    # -- steps. They return any refusal, which does not fail the round -----------------------------
     def sim(self, commands: str) -> str:
         answers = [self.node.sim(command, ok=False).strip() for command in commands.split("; ")]
         return "; ".join(filter(None, answers))
@@ -152,7 +151,7 @@ class Round:
         for plugin in self.instances:
             status = plugin.process.poll()
             if status and "nonsense" in plugin.log():
-                self.ended.append(plugin)  # right: this is a configuration to refuse
+                self.ended.append(plugin)  # expected: this configuration is invalid
             else:
                 assert status is None, f"{plugin.log_path.name}: the plugin has ended: {status}"
         if self.mps_program:
@@ -284,7 +283,7 @@ def devices(node: Node) -> dict[str, list[dict[str, Any]]]:
 
 
 def offer(node: Node) -> dict[str, Any]:
-    """All that pods may get to see of a plugin."""
+    """Everything from a plugin that pods can see."""
     file = node.cdi() or {"devices": []}
     entries = {f"{file.get('kind')}={device['name']}": device for device in file["devices"]}
     resources, cdi = {}, {}

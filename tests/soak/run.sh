@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Restarts, reloads and driver sessions by the hundred, the largest list, and how fast the plugin
-# stops, against the release build.
+# Tests the release build with hundreds of restarts, reloads and driver sessions, and with the
+# largest list. Also checks how fast the plugin stops.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/release/bin}"

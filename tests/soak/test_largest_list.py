@@ -15,7 +15,7 @@ def test_the_largest_list_that_fits_reaches_the_kubelet_and_the_next_one_is_refu
         return node.start_plugin(config={"sharing": sharing})
 
     def until(**wanted):
-        # Megabytes at each step: slow on a busy machine, so more patience than elsewhere.
+        # Each step moves megabytes, which is slow on a busy machine. So the timeout is longer.
         eventually(lambda: node.ask("wait", resource=GPU, timeout_ms=10_000, **wanted)["ok"], f"{wanted}", 120)
 
     node.up("dgx-h100", "--gpus", "2")

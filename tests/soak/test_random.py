@@ -30,7 +30,7 @@ LOGS = pathlib.Path(__file__).parents[2] / "build/soak"
 
 
 def failure_of(plan: Plan) -> str:
-    """What is wrong after these steps; empty if nothing is."""
+    """The failure after these steps; empty if there is none."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ndp-"))  # unix socket paths are short
     played = Round(folder, plan)
     try:

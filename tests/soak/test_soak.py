@@ -20,17 +20,17 @@ from simnode import GPU, Plugin, eventually, node, quick  # noqa: E402, F401
 
 ROUNDS = int(os.environ.get("NDP_SOAK_ROUNDS", "500"))
 DRIVERS = int(os.environ.get("NDP_SOAK_DRIVERS", "20"))
-# gRPC makes its threads with the first calls of each kind: the baseline is taken after rounds of the
-# very work that is then repeated, and from there the numbers must be the same again.
+# Some resources are created on first use. So the baseline is taken after a few rounds of the same work, and the numbers
+# must not grow from there.
 WARM_UP = 20
 DRIVER_WARM_UP = 4
-# The allocator keeps some of what it has had: over 500 rounds this is 2 KiB a round, and one leaked
-# snapshot, list or connection is more than that.
+# The allocator keeps some freed memory. Over 500 rounds this allows 2 KiB a round, which is less than one leaked
+# snapshot, list or connection.
 MEMORY_KIB = 1024
 
 
 class Footprint:
-    """What the process has, by kind, so that a difference says what grew."""
+    """The resources of the process by kind, so that a difference shows which one grew."""
 
     def __init__(self, node, plugin: Plugin) -> None:  # noqa: F811
         proc = pathlib.Path(f"/proc/{plugin.process.pid}")
@@ -42,7 +42,7 @@ class Footprint:
         self.driver = sorted((s["references"], s["eventSets"]) for s in sessions)
 
     def grown(self, before: "Footprint") -> dict:
-        """Empty if nothing is more than it was."""
+        """Empty if nothing has grown."""
         more = {
             "threads": self.threads - before.threads,
             "descriptors": self.descriptors - before.descriptors,
