@@ -88,10 +88,10 @@ E2E := tests/e2e tests/cluster
 e2e: native-image build/chart/helm  ## real containers, and a whole cluster with the image and the chart (needs Go and root)
 	@failed=; for tests in $(E2E); do tests/e2e/run.sh $$tests || failed=1; done; test -z "$$failed"
 
-bench: build  ## figures and ratios, never a verdict; OTHER=<binary> adds a second column
+bench: build  ## measurements; a bad number does not fail it; OTHER=<binary> adds a second column
 	bench/run.sh
 
-release-test: build build/promtool  ## what is shipped: size, needs, system calls, metrics, where it is installed
+release-test: build build/promtool  ## the release: size, dependencies, system calls, metrics, where it is installed
 	tools/install-deps.sh release
 	tests/setup-venv.sh
 	build/venv/bin/python -m pytest -q tests/release

@@ -9,11 +9,10 @@ import pathlib
 import re
 import sys
 
-# pytest: "3 failed, 12 passed in 4.0s", and tests/run-unit.sh says it in the same words;
-# go test -v: "--- PASS: TestName".
+# pytest: "3 failed, 12 passed in 4.0s", and tests/run-unit.sh prints the same format; go test -v: "--- PASS: TestName".
 PYTEST = re.compile(r"^(?:=+ )?\d+ (?:passed|failed|error).*\bin [\d.]+s.*$", re.MULTILINE)
 GO = re.compile(r"^\s*--- (PASS|FAIL|SKIP): ", re.MULTILINE)
-# What failed, by name: pytest's summary, GoogleTest's and go's.
+# The names of failed tests, from pytest, GoogleTest and go test.
 FAILED = re.compile(r"^(?:(?:FAILED|ERROR) (\S+\.py\S*)|\[  FAILED  \] (\w+\.[\w/]+)|\s*--- FAIL: (\S+))", re.MULTILINE)
 
 
@@ -46,7 +45,7 @@ def main() -> int:
         if second.exists():
             again = second.read_text(errors="replace")
             passed_again, still_bad = count(again)
-            # It may have run all of its tests or only those that had failed.
+            # The second run may have had all tests, or only those that had failed.
             good, bad = max(good + bad - still_bad, passed_again), still_bad
             if log.stem not in stages:
                 flaky += sorted(failures(text)) or [log.stem]

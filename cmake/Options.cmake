@@ -46,7 +46,7 @@ target_link_options(ndp_options INTERFACE -Wl,--gc-sections)
 
 find_program(CCACHE ccache)
 if(CCACHE)
-  # ccache needs both for precompiled headers.
+  # ccache needs this option and CCACHE_SLOPPINESS for precompiled headers.
   target_compile_options(ndp_options INTERFACE "$<$<CXX_COMPILER_ID:Clang>:SHELL:-Xclang -fno-pch-timestamp>")
   set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime
       ${CCACHE})

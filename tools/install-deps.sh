@@ -2,8 +2,8 @@
 # Installs the Debian packages that building and testing need, if any is missing.
 # Usage: tools/install-deps.sh [build|dev|arm64|lint|release|e2e|page]
 #
-# arm64 also makes build/arm64-libraries: the -dev packages for arm64 that are installed here for
-# this machine, since most cannot be installed for two architectures at once.
+# arm64 also unpacks the arm64 versions of the -dev packages into build/arm64-libraries, because
+# most cannot be installed for two architectures at once.
 set -euo pipefail
 
 libraries=(libgrpc++-dev libgrpc-dev libprotobuf-dev libc-ares-dev libre2-dev libabsl-dev

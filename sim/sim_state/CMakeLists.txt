@@ -1,4 +1,4 @@
-# What ndp-sim and the simulated library share.
+# Code that ndp-sim and the simulated library share.
 ndp_library(NAME sim_state LAYER 2
   SRCS mig.cc state.cc
   HDRS functions.h mig.h state.h
