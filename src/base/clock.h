@@ -24,21 +24,6 @@ class SystemClock final : public Clock {
   WallTime Wall() const override;
 };
 
-// For tests: the time changes only by Advance. Not thread-safe.
-class ManualClock final : public Clock {
- public:
-  MonoTime Now() const override { return now_; }
-  WallTime Wall() const override { return wall_; }
-  void Advance(Duration by) {
-    now_ += by;
-    wall_ += by;
-  }
-
- private:
-  MonoTime now_{std::chrono::hours(1)};
-  WallTime wall_{std::chrono::hours(24 * 365 * 50)};
-};
-
 // RFC 3339 in UTC with milliseconds: 2026-11-29T23:28:01.250Z.
 std::string FormatWallTime(WallTime time);
 

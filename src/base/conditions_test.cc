@@ -2,6 +2,7 @@
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include "testing/manual_clock.h"
 
 namespace ndp {
 namespace {

@@ -1,6 +1,7 @@
 #include "base/log.h"
 
 #include <gtest/gtest.h>
+#include "testing/manual_clock.h"
 
 namespace ndp::log {
 namespace {

@@ -6,6 +6,7 @@
 #include "doc/json.h"
 #include "os/file.h"
 #include "testing/cdi_nodes.h"
+#include "testing/manual_clock.h"
 #include "testing/run_until.h"
 
 namespace ndp::cdi {

@@ -7,6 +7,7 @@
 #include <map>
 
 #include "testing/cdi_nodes.h"
+#include "testing/manual_clock.h"
 
 namespace ndp::cdi {
 namespace {

@@ -5,6 +5,7 @@
 
 #include "os/unix_socket.h"
 #include "resources/build.h"
+#include "testing/manual_clock.h"
 #include "testing/result_matchers.h"
 #include "testing/temp_dir.h"
 #include "testing/test_machine.h"

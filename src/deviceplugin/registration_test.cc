@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "deviceplugin/socket_name.h"
+#include "testing/manual_clock.h"
 
 namespace ndp::deviceplugin {
 namespace {

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "kube/fake_api_server.h"
+#include "testing/manual_clock.h"
 #include "testing/run_until.h"
 #include "testing/temp_dir.h"
 

@@ -11,6 +11,7 @@
 #include <set>
 
 #include "testing/fake_driver.h"
+#include "testing/manual_clock.h"
 #include "testing/result_matchers.h"
 #include "testing/temp_dir.h"
 

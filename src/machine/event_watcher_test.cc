@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "testing/fake_driver.h"
+#include "testing/manual_clock.h"
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
 

@@ -159,7 +159,6 @@ struct HealthSample {
 enum class ComputeMode { kDefault = 0, kExclusiveProcess = 3 };
 
 // Event types (bits).
-inline constexpr std::uint64_t kEventSingleBitEcc = 0x1;
 inline constexpr std::uint64_t kEventDoubleBitEcc = 0x2;
 inline constexpr std::uint64_t kEventXid = 0x8;
 inline constexpr std::uint64_t kEventMigConfigChange = 0x100;

@@ -13,7 +13,7 @@ namespace {
 namespace fs = std::filesystem;
 using namespace std::chrono_literals;
 
-constexpr std::uint64_t kWanted = kEventXid | kEventSingleBitEcc | kEventDoubleBitEcc;
+constexpr std::uint64_t kWanted = kEventXid | kEventDoubleBitEcc;
 
 struct Machine {
   std::string name;

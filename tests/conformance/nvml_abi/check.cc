@@ -253,7 +253,6 @@ NUMBER(nvml::kUnknown, NVML_ERROR_UNKNOWN);
 NUMBER(nvml::ComputeMode::kDefault, NVML_COMPUTEMODE_DEFAULT);
 NUMBER(nvml::ComputeMode::kExclusiveProcess, NVML_COMPUTEMODE_EXCLUSIVE_PROCESS);
 
-NUMBER(nvml::kEventSingleBitEcc, nvmlEventTypeSingleBitEccError);
 NUMBER(nvml::kEventDoubleBitEcc, nvmlEventTypeDoubleBitEccError);
 NUMBER(nvml::kEventXid, nvmlEventTypeXidCriticalError);
 NUMBER(nvml::kEventMigConfigChange, nvmlEventMigConfigChange);
