@@ -22,7 +22,7 @@ struct Setting {
 const std::vector<Setting>& Settings();
 
 // The options of all sub-commands.
-struct Options {
+struct SimOptions {
   std::string dir, gpu;
   bool json = false;
   // up, run
@@ -55,22 +55,22 @@ struct Options {
 };
 
 // kInvalidArgument is exit status 2, any other error 1.
-Status Up(const Options& options);
-Status ShowProfiles(const Options& options);
-Status ShowStatus(const Options& options);
-Status ShowCalls(const Options& options);
-Status ShowSessions(const Options& options);
-Status SendFault(const Options& options);
-Status ChangeGpu(const Options& options);
-Status ChangeFunction(const Options& options);
-Status Set(const Options& options);
-Status ResetGpu(const Options& options);
-Status ClearFaults(const Options& options);
-Status ChangeMig(const Options& options);
-Status ChangeDriver(const Options& options);
-Status Boot(const Options& options);
-Status RunKubelet(const Options& options);
-Status ControlKubelet(const Options& options);
-Status RunDemo(const Options& options);
+Status Up(const SimOptions& options);
+Status ShowProfiles(const SimOptions& options);
+Status ShowStatus(const SimOptions& options);
+Status ShowCalls(const SimOptions& options);
+Status ShowSessions(const SimOptions& options);
+Status SendFault(const SimOptions& options);
+Status ChangeGpu(const SimOptions& options);
+Status ChangeFunction(const SimOptions& options);
+Status Set(const SimOptions& options);
+Status ResetGpu(const SimOptions& options);
+Status ClearFaults(const SimOptions& options);
+Status ChangeMig(const SimOptions& options);
+Status ChangeDriver(const SimOptions& options);
+Status Boot(const SimOptions& options);
+Status RunKubelet(const SimOptions& options);
+Status ControlKubelet(const SimOptions& options);
+Status RunDemo(const SimOptions& options);
 
 }  // namespace ndp::sim

@@ -305,11 +305,11 @@ void ShowLog(const Folder& folder, const fs::path& log) {
 
 }  // namespace
 
-Status RunDemo(const Options& given) {
+Status RunDemo(const SimOptions& given) {
   // Before there is something to clean up.
   os::BlockSignals({SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGPIPE});
   NDP_TRY(const fs::path plugin, FindPlugin(given.plugin));
-  Options options = given;
+  SimOptions options = given;
   Folder folder;
   if (options.dir.empty()) {
     options.dir = (fs::temp_directory_path() / "ndp-sim-XXXXXX").string();

@@ -15,7 +15,7 @@
 
 namespace ndp::sim {
 
-Result<Kubelet::Options> KubeletOptions(const Options& options) {
+Result<Kubelet::Options> KubeletOptions(const SimOptions& options) {
   const std::filesystem::path dir = options.dir;
   Kubelet::Options kubelet{.folder = dir / "kubelet",
                            .pod_resources = dir / "pod-resources" / kKubeletSocket,
@@ -38,7 +38,7 @@ Result<os::FileLock> LockKubeletFolder(const std::filesystem::path& dir) {
                            dir.string()));
 }
 
-Status RunKubelet(const Options& options) {
+Status RunKubelet(const SimOptions& options) {
   NDP_TRY(Kubelet::Options kubelet_options, KubeletOptions(options));
   if (!options.no_machine) NDP_TRY(CheckMachine(options.dir).Context("--dir"));
   NDP_TRY(const os::FileLock lock, LockKubeletFolder(options.dir));
@@ -61,7 +61,7 @@ Status RunKubelet(const Options& options) {
   _exit(0);  // commands may still be running
 }
 
-Status ControlKubelet(const Options& options) {
+Status ControlKubelet(const SimOptions& options) {
   auto answer = SendCommand(std::filesystem::path(options.dir) / "kubelet", options.command);
   if (!answer.ok()) {
     if (answer.error().code() == Code::kInvalidArgument) return std::move(answer).error();

@@ -10,7 +10,7 @@
 
 namespace ndp::sim {
 
-Result<Kubelet::Options> KubeletOptions(const Options& options);
+Result<Kubelet::Options> KubeletOptions(const SimOptions& options);
 
 // Only one kubelet stand-in at a time may use D/kubelet. The lock ends with its process.
 Result<os::FileLock> LockKubeletFolder(const std::filesystem::path& dir);

@@ -31,13 +31,13 @@ Error Invalid(fmt::format_string<Args...> text, Args&&... args) {
   return {Code::kInvalidArgument, fmt::format(text, std::forward<Args>(args)...)};
 }
 
-Status Print(const doc::Value& value, const Options& options) {
+Status Print(const doc::Value& value, const SimOptions& options) {
   fmt::print("{}\n", options.json ? doc::ToJson(value) : doc::ToYaml(value));
   return {};
 }
 
 // Nothing if --gpu was not given.
-Result<std::optional<unsigned>> SlotOf(const Simulation& simulation, const Options& options) {
+Result<std::optional<unsigned>> SlotOf(const Simulation& simulation, const SimOptions& options) {
   if (options.gpu.empty()) return std::optional<unsigned>();
   NDP_TRY(const unsigned slot, simulation.FindGpu(options.gpu));
   return std::optional(slot);
@@ -75,14 +75,14 @@ doc::Value Describe(const Machine& machine, unsigned slot) {
 
 }  // namespace
 
-Status Up(const Options& options) {
+Status Up(const SimOptions& options) {
   NDP_TRY(const Simulation simulation, Simulation::Up(options.dir, options.profile));
   fmt::print("{}: {} is up, driver root {}\n", options.dir, options.profile.profile,
              simulation.driver_root().string());
   return {};
 }
 
-Status ShowProfiles(const Options&) {
+Status ShowProfiles(const SimOptions&) {
   for (const auto& [name, yaml] : BuiltInProfiles()) {
     NDP_TRY(const doc::Value profile, doc::ParseYaml(yaml));
     fmt::print("{:<18} {}\n", name, profile.TextAt("description"));
@@ -90,7 +90,7 @@ Status ShowProfiles(const Options&) {
   return {};
 }
 
-Status ShowStatus(const Options& options) {
+Status ShowStatus(const SimOptions& options) {
   NDP_TRY(const Simulation simulation, Simulation::Open(options.dir));
   const Machine& machine = simulation.machine();
   doc::Value gpus = doc::Value::List();
@@ -105,7 +105,7 @@ Status ShowStatus(const Options& options) {
                options);
 }
 
-Status ShowCalls(const Options& options) {
+Status ShowCalls(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   doc::Value calls = doc::Value::Map();
   for (std::size_t i = 0; i < kFunctions.size(); ++i) {
@@ -115,7 +115,7 @@ Status ShowCalls(const Options& options) {
   return Print(Object({{"calls", std::move(calls)}}), options);
 }
 
-Status ShowSessions(const Options& options) {
+Status ShowSessions(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   return Print(Array(simulation.state().Sessions(),
                      [](const Client* client) {
@@ -127,7 +127,7 @@ Status ShowSessions(const Options& options) {
                options);
 }
 
-Status SendFault(const Options& options) {
+Status SendFault(const SimOptions& options) {
   Event event{.type = kXidEvent,
               .data = options.xid.value_or(0),
               .gpu_instance = options.gi,
@@ -144,7 +144,7 @@ Status SendFault(const Options& options) {
   return SendEvents(simulation, options.gpu, event, options.count);
 }
 
-Status ChangeGpu(const Options& options) {
+Status ChangeGpu(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   if (!options.order.empty()) {
     std::vector<unsigned> slots;
@@ -192,7 +192,7 @@ Status ChangeGpu(const Options& options) {
   });
 }
 
-Status ChangeFunction(const Options& options) {
+Status ChangeFunction(const SimOptions& options) {
   Rule rule{.function = options.function == "all" ? -1 : FindFunction(options.function)};
   if (rule.function < 0 && options.function != "all") {
     const auto nearest = Nearest(options.function, kFunctions);
@@ -275,7 +275,7 @@ const std::vector<Setting>& Settings() {
   return settings;
 }
 
-Status Set(const Options& options) {
+Status Set(const SimOptions& options) {
   const auto given = [](const auto& value) { return value.has_value(); };
   if (std::ranges::none_of(options.settings, given)) {
     return Invalid("nothing to set; --help shows what there is");
@@ -292,20 +292,20 @@ Status Set(const Options& options) {
   });
 }
 
-Status ResetGpu(const Options& options) {
+Status ResetGpu(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const unsigned slot, simulation.FindGpu(options.gpu));
   NDP_TRY(simulation.CheckUnused());
   return simulation.Change([&](Machine& machine) { Reset(machine.gpus[slot]); });
 }
 
-Status ClearFaults(const Options& options) {
+Status ClearFaults(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const auto slot, SlotOf(simulation, options));
   return Clear(simulation, slot);
 }
 
-Status ChangeMig(const Options& options) {
+Status ChangeMig(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const unsigned slot, simulation.FindGpu(options.gpu));
   if (simulation.machine().gpus[slot].mig_model < 0) {
@@ -340,7 +340,7 @@ Status ChangeMig(const Options& options) {
   });
 }
 
-Status ChangeDriver(const Options& options) {
+Status ChangeDriver(const SimOptions& options) {
   if (options.action == "upgrade" && !IsDriverVersion(options.version)) {
     return Invalid("--version {}: must be a version such as 575.57.08", options.version);
   }
@@ -360,7 +360,7 @@ Status ChangeDriver(const Options& options) {
   });
 }
 
-Status Boot(const Options& options) {
+Status Boot(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   return simulation.Change([&](Machine& machine) {
     SetText(machine.boot_id, NewBootId());

@@ -62,7 +62,7 @@ class Program {
   }
 
  private:
-  CLI::App* Add(const char* name, const char* help, Status (*run)(const Options&)) {
+  CLI::App* Add(const char* name, const char* help, Status (*run)(const SimOptions&)) {
     CLI::App* command = app_.add_subcommand(name, help);
     command->callback([this, name, run] {
       const Status status = run(o_);
@@ -73,7 +73,7 @@ class Program {
     return command;
   }
   // A command that needs --dir.
-  CLI::App* AddIn(const char* name, const char* help, Status (*run)(const Options&)) {
+  CLI::App* AddIn(const char* name, const char* help, Status (*run)(const SimOptions&)) {
     CLI::App* command = Add(name, help, run);
     command->add_option("--dir", o_.dir, kDir)->required();
     return command;
@@ -193,7 +193,7 @@ class Program {
 
   CLI::App app_{"Plays a GPU node: driver, faults, MIG, kubelet. A folder is a machine.",
                 "ndp-sim"};
-  Options o_;
+  SimOptions o_;
   int exit_status_ = 0;
 };
 

@@ -66,7 +66,7 @@ void App::Start() {
   }
   const std::string& sockets = settings().plugin.socket_dir;
   deviceplugin::RemoveDeadSockets(sockets);
-  cdi_files_.set_another_serves(deviceplugin::AnyoneServes(sockets));
+  cdi_files_.set_another_serves(deviceplugin::AnyInstanceServes(sockets));
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   machine_.Start();
   WatchConfig();

@@ -62,7 +62,7 @@ Status App::MoveWeb(const config::ListenAddress& to) {
 // Also if the folder has been removed and created again.
 void App::OpenControlSocket() {
   control_error_.clear();
-  if (control_ != nullptr && control_->PutBack().ok()) return;
+  if (control_ != nullptr && control_->Restore().ok()) return;
   control_.reset();
   auto opened = status::ControlServer::Open(
       deps_.loop, settings().plugin.socket_dir,

@@ -21,7 +21,7 @@ namespace ndp::app {
 namespace {
 
 // About thirty for the program, ten for each resource, and some to spare.
-constexpr std::uint64_t kLeastFiles = 64;
+constexpr std::uint64_t kMinFiles = 64;
 // `ndp-kube agent` asks the API server before it makes the configuration file.
 constexpr Duration kAgentPatience = std::chrono::seconds(10);
 
@@ -52,7 +52,7 @@ bool AwaitFile(os::EventLoop& loop, const std::filesystem::path& file) {
 }  // namespace
 
 Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) {
-  if (const Status files = os::RaiseFileLimit(kLeastFiles); !files.ok()) return files.error();
+  if (const Status files = os::RaiseFileLimit(kMinFiles); !files.ok()) return files.error();
   auto loop = os::EventLoop::Create();
   if (!loop) return loop.error();
   auto loaded = config::Load(inputs);

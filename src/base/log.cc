@@ -94,7 +94,7 @@ bool Enabled(Level level) {
 
 }  // namespace
 
-void Init(const Options& options) {
+void Init(const LogOptions& options) {
   g_format = options.format;
   g_verbosity = options.verbosity;
 }

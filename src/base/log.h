@@ -40,14 +40,14 @@ struct Field {
   bool is_json = false;  // needs no quotes in JSON
 };
 
-struct Options {
+struct LogOptions {
   Format format = Format::kText;
   // As --v of NVIDIA's plugin. 0: warnings and errors; from 1 on also info; from 4 on also debug.
   int verbosity = 2;
 };
 
 // Call it before the first thread starts, and after a reload.
-void Init(const Options& options);
+void Init(const LogOptions& options);
 
 void Write(Level level, std::string_view message, std::initializer_list<Field> fields = {});
 

@@ -9,12 +9,12 @@
 namespace ndp {
 
 std::string OneLine(std::string_view text) {
-  constexpr std::size_t kMost = 4096;
+  constexpr std::size_t kMaxBytes = 4096;
   constexpr std::size_t kEnd = 512;
-  if (text.size() > kMost) {
+  if (text.size() > kMaxBytes) {
     // Never cut a UTF-8 character in two.
     const auto begins = [text](std::size_t at) { return (text[at] & 0xC0) != 0x80; };
-    std::size_t head = kMost - kEnd;
+    std::size_t head = kMaxBytes - kEnd;
     while (head > 0 && !begins(head)) --head;
     std::size_t tail = text.size() - kEnd;
     while (tail < text.size() && !begins(tail)) ++tail;

@@ -73,8 +73,8 @@ const Spec* Built::Find(std::string_view device_class) const {
   return found == specs.end() ? nullptr : &*found;
 }
 
-Built Build(const Options& options, const machine::MachineState& machine, const os::HostFs& driver,
-            const os::HostFs& host) {
+Built Build(const CdiOptions& options, const machine::MachineState& machine,
+            const os::HostFs& driver, const os::HostFs& host) {
   const Discovery discovery(options, driver, host);
   Built built;
   const auto add = [&](std::string_view device_class, std::vector<Device> devices, Edits common) {

@@ -28,7 +28,7 @@ struct Built {
 };
 
 // `driver`: the driver root as this process sees it. `host`: where /sys and /proc are.
-Built Build(const Options& options, const machine::MachineState& machine, const os::HostFs& driver,
-            const os::HostFs& host);
+Built Build(const CdiOptions& options, const machine::MachineState& machine,
+            const os::HostFs& driver, const os::HostFs& host);
 
 }  // namespace ndp::cdi

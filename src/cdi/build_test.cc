@@ -31,7 +31,7 @@ class BuildTest : public testing::Test {
   }
 
   CdiNode node_;
-  Options options_;
+  CdiOptions options_;
 };
 
 TEST_F(BuildTest, WithoutGpusThereIsNoSpecAndNoTrouble) {

@@ -58,7 +58,7 @@ std::vector<SpecFile> ReadFolder(const std::filesystem::path& folder) {
 
 // Removes our files of classes that the configuration has turned off.
 void RemoveDisabled(const std::filesystem::path& folder, const std::vector<SpecFile>& files,
-                    const Options& options, const ExtraClasses& extras) {
+                    const CdiOptions& options, const ExtraClasses& extras) {
   for (const std::string_view device_class : {kImexClass, kGdrCopyClass, kGdsClass, kMofedClass}) {
     const bool enabled =
         device_class == kImexClass ? !options.imex_channels.empty() : extras.contains(device_class);

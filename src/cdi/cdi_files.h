@@ -62,7 +62,7 @@ class CdiFiles {
   bool another_serves_ = false;
   struct Basis {  // what built_ depends on
     std::shared_ptr<const machine::MachineState> machine;
-    Options options;
+    CdiOptions options;
     ExtraClasses extras;
     std::string folder;
     bool operator==(const Basis&) const = default;

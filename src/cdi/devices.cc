@@ -109,7 +109,7 @@ std::string DeviceName(Naming naming, const machine::Gpu& gpu, const machine::Mi
 }
 
 ExtraClasses DiscoverExtraClasses(const Discovery& discovery) {
-  const Options& options = discovery.options();
+  const CdiOptions& options = discovery.options();
   ExtraClasses classes;
   if (options.gdrcopy) AddExistingNodes(discovery, {"/dev/gdrdrv"}, classes[kGdrCopyClass]);
   if (options.gds) {

@@ -8,7 +8,7 @@ namespace ndp::cdi {
 namespace {
 
 // The group that a process must be in to open the node, if not everybody may read and write it.
-void AddGroup(const Options& options, const DeviceNode& node, Edits& edits) {
+void AddGroup(const CdiOptions& options, const DeviceNode& node, Edits& edits) {
   if (options.has(config::CdiFeature::kNoAdditionalGidsForDeviceNodes)) return;
   constexpr unsigned kAllReadWrite = 06;
   const bool for_all = (node.file_mode & kAllReadWrite) == kAllReadWrite;
@@ -44,7 +44,7 @@ void AddMount(const Discovery& discovery, std::string_view path, Edits& edits,
 
 Status AddDeviceNode(const Discovery& discovery, const std::string& path, Edits& edits) {
   NDP_TRY(const os::DeviceNode found, discovery.devices().Device(path));
-  const Options& options = discovery.options();
+  const CdiOptions& options = discovery.options();
   DeviceNode node{.path = path,
                   .host_path = JoinPath(options.dev_root, path),
                   .major = found.major,
@@ -83,7 +83,7 @@ std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_vie
 
 void AddHook(const Discovery& discovery, std::string_view name, std::vector<std::string> args,
              Edits& edits) {
-  const Options& options = discovery.options();
+  const CdiOptions& options = discovery.options();
   if (options.disable_all_hooks || options.disabled_hooks.contains(std::string(name))) return;
   Hook hook{.path = options.hook_path, .args = {std::string(BaseName(options.hook_path))}};
   // nvidia-ctk has more sub-commands than hooks.

@@ -18,13 +18,13 @@ class Discovery {
  public:
   // All arguments must outlive it. Device nodes are in the driver root if that has a /dev,
   // otherwise on the host.
-  Discovery(const Options& options, const os::HostFs& driver, const os::HostFs& host)
+  Discovery(const CdiOptions& options, const os::HostFs& driver, const os::HostFs& host)
       : options_(options),
         driver_(driver),
         host_(host),
         devices_(driver_.IsDirectory("/dev") ? driver : host) {}
 
-  const Options& options() const { return options_; }
+  const CdiOptions& options() const { return options_; }
   const DriverRoot& driver() const { return driver_; }
   const os::HostFs& host() const { return host_; }        // /sys and /proc
   const os::HostFs& devices() const { return devices_; }  // /dev
@@ -34,7 +34,7 @@ class Discovery {
   const std::vector<std::string>& warnings() const { return driver_.notes(); }
 
  private:
-  const Options& options_;
+  const CdiOptions& options_;
   DriverRoot driver_;
   const os::HostFs& host_;
   const os::HostFs& devices_;

@@ -35,7 +35,7 @@ class DriverAccessFinder {
 
   struct Basis {  // what mounts_ and conditions_ depend on
     std::shared_ptr<const machine::MachineState> machine;
-    Options options;
+    CdiOptions options;
     ExtraClasses extras;
     bool operator==(const Basis&) const = default;
   };

@@ -24,7 +24,7 @@ Result<machine::MachineState> ScanMachine(const os::HostFs& driver_root, const o
 }  // namespace
 
 Result<Built> GenerateSpec(GenerateOptions options) {
-  Options& cdi = options.cdi;
+  CdiOptions& cdi = options.cdi;
   if (!IsValidName(cdi.vendor, /*of_device=*/false) ||
       !IsValidName(cdi.gpu_class, /*of_device=*/false)) {
     return Error(Code::kInvalidArgument,

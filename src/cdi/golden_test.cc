@@ -71,7 +71,7 @@ class GoldenTest : public testing::Test {
   }
 
   CdiNode node_;
-  Options options_;
+  CdiOptions options_;
 };
 
 TEST_F(GoldenTest, A100WithMigAndDrmNodes) {

@@ -33,7 +33,7 @@ class LibrariesTest : public testing::Test {
   }
 
   FakeNode node_;
-  Options options_;
+  CdiOptions options_;
   std::optional<Discovery> discovery_;
 };
 

@@ -27,7 +27,7 @@ Environment ProcessEnvironment() {
   return environment;
 }
 
-Options OptionsFrom(const config::Settings& settings) {
+CdiOptions OptionsFrom(const config::Settings& settings) {
   const config::Common& common = settings.common;
   const config::Plugin& plugin = settings.plugin;
   const bool by_index = plugin.device_id_strategy == config::DeviceIdStrategy::kIndex;

@@ -30,7 +30,7 @@ struct Environment {
 };
 Environment ProcessEnvironment();
 
-struct Options {
+struct CdiOptions {
   std::string vendor = std::string(kVendor);
   std::string gpu_class = std::string(kGpuClass);
   Naming naming = Naming::kUuid;
@@ -58,10 +58,10 @@ struct Options {
   Environment environment;
 
   bool has(config::CdiFeature feature) const { return features.contains(feature); }
-  bool operator==(const Options&) const = default;
+  bool operator==(const CdiOptions&) const = default;
 };
 
 // For the device plugin.
-Options OptionsFrom(const config::Settings& settings);
+CdiOptions OptionsFrom(const config::Settings& settings);
 
 }  // namespace ndp::cdi

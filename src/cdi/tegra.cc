@@ -138,7 +138,7 @@ Result<Device> DiscreteGpu(const Discovery& discovery, const machine::Gpu& gpu,
 
 Result<GpuClass> DiscoverTegra(const Discovery& discovery, const machine::MachineState& machine) {
   NDP_TRY(const CsvEntries entries, ReadCsv(discovery));
-  const Options& options = discovery.options();
+  const CdiOptions& options = discovery.options();
   const std::vector<std::string> nodes = FindDevices(discovery, entries.devices);
   const bool several =
       machine.gpus.size() > 1 && !options.has(config::CdiFeature::kDisableMultipleCsvDevices);

@@ -349,7 +349,7 @@ class Examination {
 std::string KernelMessages() {
   constexpr int kReadAll = 3;
   constexpr int kSize = 10;
-  constexpr std::size_t kMostLines = 200;
+  constexpr std::size_t kMaxLines = 200;
   const int size = klogctl(kSize, nullptr, 0);
   std::string text(static_cast<std::size_t>(std::max(size, 0)), '\0');
   const int got = size > 0 ? klogctl(kReadAll, text.data(), size) : -1;
@@ -359,7 +359,7 @@ std::string KernelMessages() {
     if (line.contains("NVRM") || line.contains("nvidia")) lines.push_back(line);
   }
   if (lines.empty()) return "none\n";
-  const std::size_t skipped = lines.size() - std::min(lines.size(), kMostLines);
+  const std::size_t skipped = lines.size() - std::min(lines.size(), kMaxLines);
   return fmt::format("{}\n",
                      fmt::join(lines.begin() + static_cast<long>(skipped), lines.end(), "\n"));
 }

@@ -94,7 +94,7 @@ int RunTopology(const std::string& name, const std::vector<std::string>& args) {
   if (!answers.ok()) return Fail(name, answers.error());
   if (!count.empty()) {
     const auto number = ParseUnsigned(count);
-    if (!number || *number == 0 || *number > status::kMostDevices) {
+    if (!number || *number == 0 || *number > status::kMaxDevices) {
       return RefuseArguments(name, fmt::format("--request: \"{}\" is not a number above 0", count));
     }
     request.count = static_cast<int>(*number);

@@ -149,7 +149,7 @@ void Node::FailType(std::string_view expected) const {
   Fail(fmt::format("expected {}, got {}", expected, got));
 }
 
-void Node::FailBoth(const Where& first, const Where& second, std::string_view message) const {
+void Node::FailBoth(const Location& first, const Location& second, std::string_view message) const {
   errors_->Add(fmt::format("{} and {} {}", first.Text(), second.Text(), message));
 }
 

@@ -41,7 +41,7 @@ class Node {
   // False if the key is absent or null.
   bool set() const { return !value_->is_null(); }
   const doc::Value& value() const { return *value_; }
-  const Where& where() const { return where_; }
+  const Location& where() const { return where_; }
 
   // The node at a path such as flags.plugin.mpsRoot below this one.
   Node At(std::string_view path) const;
@@ -55,12 +55,12 @@ class Node {
   // `…: expected <what>, got a list`.
   void FailType(std::string_view expected) const;
   // `<first place> and <second place> <message>`.
-  void FailBoth(const Where& first, const Where& second, std::string_view message) const;
+  void FailBoth(const Location& first, const Location& second, std::string_view message) const;
 
  private:
   const doc::Value* value_;
   FirstError* errors_;
-  Where where_;
+  Location where_;
 };
 
 }  // namespace ndp::config

@@ -134,7 +134,7 @@ class Loader {
     Texts warnings;
     const Status set = option.bind.set(texts, loaded_.settings, warnings);
     const std::string where =
-        origin.source == Source::kFile ? Where{origin.name, origin.line}.Text() : origin.name;
+        origin.source == Source::kFile ? Location{origin.name, origin.line}.Text() : origin.name;
     if (!set.ok()) Refuse(origin, fmt::format("{}: {}", where, set.error().message()));
     for (const std::string& warning : warnings) {
       loaded_.warnings.push_back(fmt::format("{}: {}", where, warning));

@@ -134,7 +134,7 @@ Devices ReadDevices(const Node& section) {
 std::map<std::uint64_t, XidClass> ReadMovedXids(const Node& section) {
   constexpr std::int64_t kMaxXid = 65535;
   std::map<std::uint64_t, XidClass> moved;
-  std::map<std::int64_t, Where> seen;
+  std::map<std::int64_t, Location> seen;
   for (std::string_view name : AllNames<XidClass>()) {
     for (const Node& item : section.At(name).Items()) {
       const std::int64_t xid = item.Int();

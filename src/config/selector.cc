@@ -32,7 +32,7 @@ std::optional<int> ParseIndex(std::string_view text) {
 
 }  // namespace
 
-std::string Where::Text() const {
+std::string Location::Text() const {
   return line > 0 ? fmt::format("{} (line {})", key_path, line) : key_path;
 }
 

@@ -14,13 +14,13 @@
 namespace ndp::config {
 
 // Where something was written in the configuration, for messages.
-struct Where {
+struct Location {
   std::string key_path;  // sharing.timeSlicing.resources[1]
   int line = 0;          // 0: not from a file
 
   // `sharing.timeSlicing.resources[1] (line 14)`.
   std::string Text() const;
-  bool operator==(const Where&) const = default;
+  bool operator==(const Location&) const = default;
 };
 
 struct GpuIndex {
@@ -52,7 +52,7 @@ using Condition = std::variant<GpuIndex, MigIndex, DeviceUuid, PciBusId, NamePat
 
 // Selects the devices for which every condition is true; there is at least one.
 struct DeviceSelector {
-  Where where;
+  Location where;
   std::vector<Condition> conditions;
   std::string Text() const;  // for messages: `GPU-5f3a…`, `name "*A100*" and at least 40Gi`
   bool operator==(const DeviceSelector&) const = default;

@@ -38,7 +38,7 @@ TEST(SelectorTextTest, SaysWhatItSelectsAndWhere) {
                                 .conditions = {NamePattern{"*A100*"}, MinMemory{40ULL << 30}}};
   EXPECT_EQ(selector.Text(), "name \"*A100*\" and at least 40Gi");
   EXPECT_EQ(selector.where.Text(), "devices.include[0] (line 3)");
-  EXPECT_EQ((Where{.key_path = "sharing", .line = 0}).Text(), "sharing");
+  EXPECT_EQ((Location{.key_path = "sharing", .line = 0}).Text(), "sharing");
 }
 
 }  // namespace

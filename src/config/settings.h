@@ -3,7 +3,7 @@
 //
 // Plain data. A Settings is never changed once it is loaded, so any thread may read it. Some checks
 // need the machine (device counts, selectors that match nothing). They are made in `resources`,
-// which gets a `Where` with each entry, so that its messages can name key path and line.
+// which gets a `Location` with each entry, so that its messages can name key path and line.
 #pragma once
 
 #include <cstdint>
@@ -89,11 +89,11 @@ struct DeviceList {
 using SharedDevices = std::variant<AllDevices, DeviceCount, DeviceList>;
 
 struct SharedResource {
-  Where where;
+  Location where;
   std::string name;        // with its prefix: nvidia.com/gpu
   std::string offered_as;  // after `rename` or `.shared`; the same as `name` if neither applies
   SharedDevices devices;   // AllDevices unless enable-resource-naming is on
-  Where devices_where;     // of the `devices` key; `where` if absent
+  Location devices_where;  // of the `devices` key; `where` if absent
   int replicas = 1;        // 1: not shared
   // MPS only: what each share may use. Default: an equal part of the GPU.
   std::optional<std::uint64_t> memory_limit;  // bytes
@@ -117,7 +117,7 @@ struct Sharing {
 // `resources`: a device whose name matches is offered as `resource`. The first match counts. A
 // device that matches nothing keeps its default name. Empty unless enable-resource-naming is on.
 struct NameRule {
-  Where where;
+  Location where;
   std::string pattern;   // WildcardMatch: of the product name, or the MIG profile
   std::string resource;  // with its prefix: nvidia.com/a100
   bool operator==(const NameRule&) const = default;
@@ -283,7 +283,7 @@ struct Settings {
   Gfd gfd;
   Cluster cluster;
   ConfigManager manager;
-  log::Options log;
+  log::LogOptions log;
 };
 
 }  // namespace ndp::config

@@ -154,7 +154,7 @@ void Merge(std::vector<SharedResource>& resources, const SharedResource& entry,
   const auto same = std::ranges::find(resources, entry.name, &SharedResource::name);
   if (same == resources.end()) return resources.push_back(entry);
   if (entry.replicas > same->replicas) {
-    const Where first = same->where;
+    const Location first = same->where;
     *same = entry;
     same->where = first;
   }

@@ -65,7 +65,7 @@ Value WithoutOrigins(const Value& value) {
 std::string Origin::Text() const {
   if (source == Source::kFlag) return fmt::format("flag {}", name);
   if (source == Source::kEnvironment) return fmt::format("environment {}", name);
-  return source == Source::kFile ? fmt::format("file: {}", Where{name, line}.Text()) : "default";
+  return source == Source::kFile ? fmt::format("file: {}", Location{name, line}.Text()) : "default";
 }
 
 // "{strategy: mps, resources: {name: nvidia.com/gpu, replicas: 4}}".

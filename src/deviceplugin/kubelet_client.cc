@@ -16,11 +16,11 @@ namespace ndp::deviceplugin {
 namespace {
 
 // Without keepalive pings and their timer (see StartGrpc).
-std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int most_bytes = 4 << 20) {
+std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_bytes = 4 << 20) {
   grpc::ChannelArguments arguments;
   arguments.SetInt(GRPC_ARG_KEEPALIVE_TIME_MS, std::numeric_limits<int>::max());
   arguments.SetInt(GRPC_ARG_HTTP2_BDP_PROBE, 0);
-  arguments.SetMaxReceiveMessageSize(most_bytes);
+  arguments.SetMaxReceiveMessageSize(max_bytes);
   return grpc::CreateCustomInsecureChannelFromFd("kubelet", kubelet.Release(), arguments);
 }
 
@@ -58,7 +58,7 @@ class Call final : public RegisterCall {
 
 constexpr std::chrono::seconds kPodResourcesDeadline(10);
 // The kubelet's own limit for this API (16 MiB); a node with many pods exceeds gRPC's 4 MiB.
-constexpr int kMostBytes = 16 << 20;
+constexpr int kMaxBytes = 16 << 20;
 
 // Waits for the only call of `queue`, and cancels it if it takes too long. A deadline of the call
 // would not work (see StartGrpc).
@@ -76,7 +76,7 @@ Status AwaitCall(grpc::CompletionQueue& queue, grpc::ClientContext& context) {
 
 Result<resources::PodDevices> List(os::UniqueFd kubelet) {
   grpc::CompletionQueue queue;
-  const auto stub = v1::PodResourcesLister::NewStub(KubeletChannel(std::move(kubelet), kMostBytes));
+  const auto stub = v1::PodResourcesLister::NewStub(KubeletChannel(std::move(kubelet), kMaxBytes));
   grpc::ClientContext context;
   v1::ListPodResourcesResponse reply;
   grpc::Status status;

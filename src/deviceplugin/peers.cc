@@ -13,7 +13,7 @@ namespace ndp::deviceplugin {
 namespace {
 
 // Until the next probe, if a peer closes our connections.
-constexpr int kMostConnections = 3;
+constexpr int kMaxConnections = 3;
 
 }  // namespace
 
@@ -65,7 +65,7 @@ bool Peers::Connect(const std::string& socket, Peer& peer) {
   if (peer.fd) return true;
   auto connection = os::ConnectUnix(folder_ / socket);
   if (!connection.ok()) return os::SomebodyListens(connection);
-  if (peer.connections++ >= kMostConnections) return true;
+  if (peer.connections++ >= kMaxConnections) return true;
   peer.fd = *std::move(connection);
   peer.watch = loop_.Watch(peer.fd.get(), os::EventLoop::Ready::kRead,
                            [this, socket] { OnReadable(socket); });

@@ -203,7 +203,7 @@ void ResourceServer::Settle(bool changed) {
 
 Status ResourceServer::EnsureSocket(const std::string& endpoint) {
   const auto at = listeners_.find(endpoint);
-  if (at != listeners_.end()) return at->second->PutBack();
+  if (at != listeners_.end()) return at->second->Restore();
   NDP_TRY(auto listener,
           os::UnixListener::Open(deps_.loop, {.path = options_.socket_dir / endpoint},
                                  [this, endpoint](os::UniqueFd connection) {
@@ -258,7 +258,7 @@ bool AnyoneListens(const std::filesystem::path& folder,
   });
 }
 
-bool AnyoneServes(const std::filesystem::path& socket_dir) {
+bool AnyInstanceServes(const std::filesystem::path& socket_dir) {
   return AnyoneListens(socket_dir, IsPluginSocket);
 }
 

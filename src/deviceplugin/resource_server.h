@@ -129,6 +129,6 @@ bool AnyoneListens(const std::filesystem::path& folder,
 
 // Whether another instance of this program or of NVIDIA's serves a resource. Call it before the
 // first server starts.
-bool AnyoneServes(const std::filesystem::path& socket_dir);
+bool AnyInstanceServes(const std::filesystem::path& socket_dir);
 
 }  // namespace ndp::deviceplugin

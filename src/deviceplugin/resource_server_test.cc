@@ -297,10 +297,10 @@ TEST_F(ResourceServerTest, TellsDeadSocketsFromLivingOnes) {
   EXPECT_EQ(RemoveDeadSockets(dir_ / "missing"), 0U);
 
   idle.reset();
-  EXPECT_TRUE(AnyoneServes(dir_.path())) << "the busy one";
+  EXPECT_TRUE(AnyInstanceServes(dir_.path())) << "the busy one";
   std::filesystem::remove(dir_ / "nvidia-gpu-00000004.sock");
-  EXPECT_FALSE(AnyoneServes(dir_.path()));
-  EXPECT_FALSE(AnyoneServes(dir_ / "missing"));
+  EXPECT_FALSE(AnyInstanceServes(dir_.path()));
+  EXPECT_FALSE(AnyInstanceServes(dir_ / "missing"));
 }
 
 }  // namespace

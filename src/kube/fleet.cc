@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
 // More healthy nodes are summed up by model.
-constexpr std::size_t kMostHealthyRows = 30;
+constexpr std::size_t kMaxHealthyRows = 30;
 
 // "8", or "2k".
 std::int64_t Quantity(std::string_view text) {
@@ -62,7 +62,7 @@ struct Row {
 // Healthy nodes become one row for each model if there are too many.
 std::vector<Row> Rows(const std::vector<NodeGpus>& nodes, bool all) {
   const auto healthy = std::ranges::count_if(nodes, std::not_fn(&NodeGpus::needs_attention));
-  const bool sum_up = !all && healthy > static_cast<std::ptrdiff_t>(kMostHealthyRows);
+  const bool sum_up = !all && healthy > static_cast<std::ptrdiff_t>(kMaxHealthyRows);
   std::vector<Row> rows;
   std::map<std::string, std::pair<int, Row>> sums;
   for (const NodeGpus& node : nodes) {

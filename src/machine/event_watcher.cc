@@ -12,9 +12,9 @@ constexpr Duration kPause = std::chrono::milliseconds(3);
 // About this many events in a row are passed on without a pause, because GPUs often fail together.
 constexpr int kBurst = 32;
 // How many events a stopped thread still reads, so that a storm cannot keep the session open.
-constexpr int kMostLeft = 4096;
+constexpr int kMaxEventsAfterStop = 4096;
 // Different events in a batch. A real GPU has a few.
-constexpr std::size_t kMostEvents = 1024;
+constexpr std::size_t kMaxEvents = 1024;
 // Some drivers return from a wait at once although nothing has happened. After a few such returns
 // the thread pauses, because it would need a whole processor.
 constexpr int kEarlyReturns = 3;
@@ -32,7 +32,7 @@ bool EventBatch::Add(const nvml::Event& event) {
                 event.compute_instance};
   if (const auto at = at_.find(key); at != at_.end()) {
     ++events_[at->second].count;
-  } else if (events_.size() >= kMostEvents) {
+  } else if (events_.size() >= kMaxEvents) {
     ++dropped_;
   } else {
     at_.emplace(key, events_.size());
@@ -194,7 +194,7 @@ void EventWatcher::Watch(const std::shared_ptr<Run>& run, std::shared_ptr<nvml::
   if (none) return end();
 
   int early = 0;  // early returns in a row
-  for (int left = 0; left < kMostLeft;) {
+  for (int left = 0; left < kMaxEventsAfterStop;) {
     const bool leaving = run->stop;
     left += leaving ? 1 : 0;
     // Not clock_, because this thread may outlive it.

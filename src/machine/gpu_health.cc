@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 constexpr Duration kLongestHoldOff = 1h;
 constexpr Duration kRelapseWindow = 24h;
 // A storm of different XIDs must not use more and more memory. Later ones only count.
-constexpr std::size_t kMostFaults = 32;
+constexpr std::size_t kMaxFaults = 32;
 // The time between single calls to a GPU that has hung grows up to this number of hold-offs.
 constexpr int kCautiousGrowth = 10;
 
@@ -197,7 +197,7 @@ void GpuHealth::AddFault(Fault fault, bool lasting) {
   record_.awaits_reset = record_.awaits_reset || fault.needs_reset;
   if (same != record_.faults.end()) {
     same->condition.count += fault.condition.count;
-  } else if (record_.faults.size() >= kMostFaults) {
+  } else if (record_.faults.size() >= kMaxFaults) {
     Condition& last = record_.faults.back().condition;
     last.count += fault.condition.count;
     last.target = {};

@@ -16,8 +16,8 @@ constexpr Duration kSavePause = std::chrono::seconds(1);
 constexpr Duration kSaveRetry = std::chrono::seconds(10);
 // Another instance locks the state file only for a moment, unless it was stopped meanwhile.
 constexpr Duration kLockRetry = std::chrono::milliseconds(200);
-constexpr int kMostLockTries = 25;
-constexpr int kMostDoublings = 5;  // of the pause between refreshes
+constexpr int kMaxLockTries = 25;
+constexpr int kMaxDoublings = 5;  // of the pause between refreshes
 constexpr std::string_view kBootId = "/proc/sys/kernel/random/boot_id";
 constexpr std::string_view kModule = "/sys/module/nvidia";
 
@@ -118,7 +118,7 @@ GpuMonitor::Gpu* GpuMonitor::Find(std::string_view name) {
 
 void GpuMonitor::OnScan(const MachineState& found, std::shared_ptr<nvml::Driver> driver) {
   const bool new_session = driver != driver_;
-  if (new_session) LetGo();
+  if (new_session) DropDriver();
   driver_ = std::move(driver);
   CheckModule();
   UpdatePresence(found);
@@ -169,11 +169,11 @@ void GpuMonitor::UpdatePresence(const MachineState& found) {
 }
 
 void GpuMonitor::OnDriverFailed(const std::string& why) {
-  LetGo();
+  DropDriver();
   SetDriverTrouble(why);
 }
 
-void GpuMonitor::LetGo() {
+void GpuMonitor::DropDriver() {
   ++session_;
   watcher_.Stop();
   watched_.clear();
@@ -224,10 +224,10 @@ void GpuMonitor::AskForRefresh(const std::string& why) {
   if (refresh_timer_) return;
   // The pause is for the case that every new session fails.
   const MonoTime now = deps_.clock.Now();
-  const Duration pause = timing_.refresh_pause * (1 << std::min(refreshes_++, kMostDoublings));
+  const Duration pause = timing_.refresh_pause * (1 << std::min(refreshes_++, kMaxDoublings));
   const Duration wait =
       last_refresh_ ? std::max<Duration>(*last_refresh_ + pause - now, {}) : Duration();
-  // Never at once: a refresh calls LetGo, and our caller may be in a loop over the GPUs.
+  // Never at once: a refresh calls DropDriver, and our caller may be in a loop over the GPUs.
   refresh_timer_ = deps_.loop.After(wait, [this, why] {
     refresh_timer_.Cancel();
     last_refresh_ = deps_.clock.Now();
@@ -444,7 +444,7 @@ void GpuMonitor::Save() {
   } else {
     error = stored.error().message();
     const bool locked = stored.error().code() == Code::kUnavailable;
-    if (locked && ++lock_tries_ < kMostLockTries) return later(kLockRetry);
+    if (locked && ++lock_tries_ < kMaxLockTries) return later(kLockRetry);
     later(kSaveRetry);
   }
   if (new_fences) ArmFenceTimer();

@@ -74,7 +74,7 @@ class GpuMonitor {
   void OnDriverFailed(const std::string& why);
   // Drops all references to the driver, so that its session can close. The event thread drops its
   // own after its slice.
-  void LetGo();
+  void DropDriver();
   // From the QueryWorker: a call with this key hangs, or has returned.
   void OnSetAside(const std::string& key, bool set_aside);
   // UUIDs of the GPUs that the configuration excludes. They are not watched.

@@ -25,7 +25,7 @@ constexpr Duration kLostGpuPause = std::chrono::milliseconds(50);
 // Reading the recovery action starts a thread. Wait a moment, so the kubelet gets its list first.
 constexpr Duration kFirstActionRead = std::chrono::milliseconds(1);
 // Limits for metrics and log, in case a broken driver reports random XIDs.
-constexpr std::size_t kMostXidCounters = 512;
+constexpr std::size_t kMaxXidCounters = 512;
 constexpr std::uint64_t kUnknownXids = 1000;
 
 // The MIG devices that an event names; empty for the whole GPU.
@@ -177,7 +177,7 @@ void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidCl
   }
   const bool counted =
       counted_xids_.contains({gpu, what.data}) ||
-      (counted_xids_.size() < kMostXidCounters && counted_xids_.emplace(gpu, what.data).second);
+      (counted_xids_.size() < kMaxXidCounters && counted_xids_.emplace(gpu, what.data).second);
   deps_.metrics
       .AddCounter("ndp_xid_events_total", "XID events by GPU, number and the class it has here.",
                   {{"gpu", gpu},

@@ -254,7 +254,7 @@ TEST_F(GpuMonitorTest, LetGoDropsTheDriverAndKeepsTheFaults) {
   Start();
   machine_.RaiseXid(kA, 79);
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
-  monitor_->LetGo();
+  monitor_->DropDriver();
   driver_.reset();
   EXPECT_TRUE(Until([&] { return machine_.open_sessions() == 0; }));
   EXPECT_FALSE(Healthy("GPU-a"));

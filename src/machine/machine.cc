@@ -19,7 +19,7 @@ constexpr Duration kDevicesSettle = 100ms;
 // The kubelet's first requests must not wait for link queries.
 constexpr Duration kLinksDelay = 200ms;
 // On a busy node a working driver may not answer for some seconds.
-constexpr Duration kLeastSilence = 10s;
+constexpr Duration kMinSilence = 10s;
 
 // The folder whose /dev has the device nodes. A driver container has its own.
 os::HostFs DevicesRoot(const config::Common& common) {
@@ -38,7 +38,7 @@ DriverSession::Times SessionTimes(const config::Settings& settings) {
   const config::Health::Polling& polling = settings.health.polling;
   const Duration interval = polling.enabled ? std::min(polling.interval, rescan) : rescan;
   return {.rescan_interval = rescan,
-          .longest_silence = std::max({2 * interval, settings.health.watchdog, kLeastSilence}),
+          .longest_silence = std::max({2 * interval, settings.health.watchdog, kMinSilence}),
           .watchdog = settings.health.watchdog};
 }
 
@@ -107,7 +107,7 @@ Machine::Machine(Deps deps, const config::Settings& settings)
                       Publish();
                     },
                 .failed = [this](const Error& why) { OnDriverFailed(why); },
-                .closing = [this] { monitor_.LetGo(); },
+                .closing = [this] { monitor_.DropDriver(); },
                 .links =
                     [this](std::shared_ptr<const Links> links) {
                       log::Info("GPU links read", {{"pairs", links->pairs.size() / 2}});

@@ -64,10 +64,10 @@ Status MakeFolders(const std::filesystem::path& folder) {
 // "2 clients: 4711 (python3 in trainer-0), 4712 (python3 in trainer-1)". A pod's name is the host
 // name of its containers.
 std::string Describe(const std::vector<std::string>& clients) {
-  constexpr std::size_t kMost = 5;
+  constexpr std::size_t kMaxShown = 5;
   std::vector<std::string> texts;
   for (const std::string& pid : clients) {
-    if (texts.size() == kMost) {
+    if (texts.size() == kMaxShown) {
       texts.emplace_back("…");
       break;
     }

@@ -140,7 +140,7 @@ void UnixListener::Accept() {
   }
 }
 
-Status UnixListener::PutBack() {
+Status UnixListener::Restore() {
   if (Intact()) return {};
   NDP_TRY(UnixSocketFile file,
           UnixSocketFile::Open(options_.path, options_.mode).Context("put the socket back"));

@@ -61,7 +61,7 @@ class UnixListener {
   const std::filesystem::path& path() const { return options_.path; }
   bool Intact() const { return file_.Intact(); }
   // Creates the file again if it is not Intact. Accepted connections stay open.
-  Status PutBack();
+  Status Restore();
   void LeaveFile() { file_.LeaveFile(); }
 
  private:

@@ -65,7 +65,7 @@ TEST_F(UnixSocketTest, ARemovedFileIsPutBackAndOldConnectionsLive) {
   std::filesystem::remove(dir_ / "s");
   EXPECT_FALSE(listener->Intact());
 
-  EXPECT_THAT(listener->PutBack(), IsOk());
+  EXPECT_THAT(listener->Restore(), IsOk());
   EXPECT_TRUE(listener->Intact());
   EXPECT_EQ(accepted_.size(), 2U) << "the connection that still waited is handed out";
   const auto after = ConnectUnix(dir_ / "s");
@@ -79,7 +79,7 @@ TEST_F(UnixSocketTest, ARemovedFileIsPutBackAndOldConnectionsLive) {
 TEST_F(UnixSocketTest, PuttingBackAnIntactFileChangesNothing) {
   const auto listener = Open();
   const auto before = Identify(dir_ / "s");
-  EXPECT_THAT(listener->PutBack(), IsOk());
+  EXPECT_THAT(listener->Restore(), IsOk());
   EXPECT_EQ(*Identify(dir_ / "s"), *before);
 }
 

@@ -27,7 +27,7 @@ constexpr std::string_view kFolder = ".ndp";
 // A configuration file has at most 4 MiB, and JSON writes a line end or a quote as two characters.
 constexpr std::size_t kLongestRequest = 9 << 20;
 constexpr std::size_t kLongestAnswer = 4 << 20;
-constexpr std::size_t kMostConnections = 16;
+constexpr std::size_t kMaxConnections = 16;
 constexpr Duration kRequestTime = std::chrono::seconds(5);
 constexpr int kReaderPatienceMs = 500;  // the event loop waits
 
@@ -90,7 +90,7 @@ Result<ControlRequest> ParseControlRequest(std::string_view line) {
   }
   if (request.command == Command::kPrefer) {
     const auto count = ParseUnsigned(document.TextAt("count"));
-    if (!count || *count == 0 || *count > kMostDevices) {
+    if (!count || *count == 0 || *count > kMaxDevices) {
       return Error(Code::kInvalidArgument, "prefer: count: give a whole number above 0");
     }
     request.count = static_cast<int>(*count);
@@ -169,12 +169,12 @@ Result<std::unique_ptr<ControlServer>> ControlServer::Open(
 }
 
 void ControlServer::Accept(os::UniqueFd fd) {
-  if (connections_.size() >= kMostConnections) {
+  if (connections_.size() >= kMaxConnections) {
     return SendAnswer(
         fd.get(), ControlError(Error(
                       Code::kUnavailable,
                       fmt::format("{} clients are being answered already: try again in a moment",
-                                  kMostConnections))));
+                                  kMaxConnections))));
   }
   auto connection = std::make_shared<Connection>();
   connection->fd = std::move(fd);

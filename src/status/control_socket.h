@@ -32,7 +32,7 @@
 
 namespace ndp::status {
 
-inline constexpr std::uint64_t kMostDevices = 1 << 20;  // of one request
+inline constexpr std::uint64_t kMaxDevices = 1 << 20;  // of one request
 
 struct ControlRequest {
   enum class Command { kStatus, kPrefer, kDiff, kClear, kFence, kUnfence, kRelease, kResume };
@@ -70,7 +70,7 @@ class ControlServer {
 
   const std::filesystem::path& path() const { return listener_->path(); }
   // Creates the socket again if it was removed.
-  Status PutBack() { return listener_->PutBack(); }
+  Status Restore() { return listener_->Restore(); }
 
  private:
   struct Connection;

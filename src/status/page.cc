@@ -329,9 +329,9 @@ class Page {
 
   // A bar with the MIG devices or shares of the GPU.
   void AddParts(const doc::Value& gpu, std::int64_t parts, std::int64_t in_use) {
-    constexpr std::int64_t kMostShares = 16;  // that can be told apart
+    constexpr std::int64_t kMaxShares = 16;  // that can be told apart
     const std::vector<doc::Value>& migs = gpu.At("migDevices").items();
-    if (migs.empty() && (parts < 2 || parts > kMostShares)) return;
+    if (migs.empty() && (parts < 2 || parts > kMaxShares)) return;
     Add("<span class=\"parts\" aria-hidden=\"true\">");
     for (const doc::Value& mig : migs) {
       const std::string profile = mig.TextAt("profile");

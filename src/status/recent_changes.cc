@@ -106,7 +106,7 @@ void RecentChanges::Add(Change change) {
   if (change.text.empty()) return;
   const auto later = std::ranges::upper_bound(changes_, change.time, {}, &Change::time);
   changes_.insert(later, std::move(change));
-  if (changes_.size() > kMost) changes_.erase(changes_.begin());
+  if (changes_.size() > kMaxChanges) changes_.erase(changes_.begin());
 }
 
 doc::Value RecentChanges::List() const {

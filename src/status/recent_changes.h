@@ -12,7 +12,7 @@ namespace ndp::status {
 
 class RecentChanges {
  public:
-  static constexpr std::size_t kMost = 50;
+  static constexpr std::size_t kMaxChanges = 50;
 
   // Call it when the status may have changed, but not before the GPUs are known.
   void Update(const doc::Value& status);

@@ -64,7 +64,7 @@ TEST_F(RecentChangesTest, OnlyTheNewestAreKept) {
   for (int i = 0; i < 200; ++i) {
     Update(std::to_string(1000 + i), "\"driver\":{\"version\":\"" + std::to_string(i) + "\"}");
   }
-  EXPECT_THAT(Lines(), SizeIs(RecentChanges::kMost));
+  EXPECT_THAT(Lines(), SizeIs(RecentChanges::kMaxChanges));
   EXPECT_EQ(Lines().front(), "1199  driver 199");
 }
 

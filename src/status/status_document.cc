@@ -18,7 +18,7 @@ namespace ndp::status {
 namespace {
 
 // With more replicas, the list of a resource would cost megabytes and block the loop.
-constexpr std::size_t kMostListedDevices = 1000;
+constexpr std::size_t kMaxListedDevices = 1000;
 
 doc::Value Driver(const StatusInputs& in, const machine::MachineState& machine) {
   const machine::DriverSession& session = in.machine.session();
@@ -281,7 +281,7 @@ doc::Value Resource(const deviceplugin::ResourceServer& server, std::size_t in_u
   registration.Set("registrations", state.registrations);
   registration.Set("losses", state.losses);
   registration.Set("streams", server.streams());
-  if (!details || server.view()->devices().size() > kMostListedDevices) return out;
+  if (!details || server.view()->devices().size() > kMaxListedDevices) return out;
   doc::Value& devices = out.Set("devices", doc::Value::List());
   for (const deviceplugin::ListedDevice& device : server.view()->devices()) {
     doc::Value entry = doc::Value::Map();

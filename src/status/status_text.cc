@@ -29,7 +29,7 @@ struct Row {
 // the columns `may_cut` are cut, the widest first.
 void AddTable(const std::vector<Row>& rows, const std::vector<std::size_t>& may_cut, bool colour,
               std::string& out) {
-  constexpr std::size_t kLeastWidth = 8;
+  constexpr std::size_t kMinWidth = 8;
   std::vector<std::size_t> widths;
   for (std::size_t i = 0; i < rows.front().cells.size(); ++i) {
     std::size_t width = 0;
@@ -41,7 +41,7 @@ void AddTable(const std::vector<Row>& rows, const std::vector<std::size_t>& may_
   for (const std::size_t width : widths) total += width == 0 ? 0 : width + 2;
   for (; total > kColumns + 2 && !may_cut.empty(); --total) {
     std::size_t& widest = widths[std::ranges::max(may_cut, {}, [&](auto i) { return widths[i]; })];
-    if (widest <= kLeastWidth) break;
+    if (widest <= kMinWidth) break;
     --widest;
   }
   for (const Row& row : rows) {
@@ -131,10 +131,10 @@ void AddConditions(const doc::Value& document, std::string_view subject,
 
 // The newest ones; `uuid`: only those of this GPU, or empty for all.
 void AddChanges(const doc::Value& document, std::string_view uuid, std::string& out) {
-  constexpr int kMost = 10;
+  constexpr int kMaxShown = 10;
   int shown = 0;
   for (const doc::Value& change : document.At("recentChanges").items()) {
-    if ((!uuid.empty() && change.TextAt("gpu") != uuid) || shown == kMost) continue;
+    if ((!uuid.empty() && change.TextAt("gpu") != uuid) || shown == kMaxShown) continue;
     if (shown++ == 0) out += "\nrecent changes:\n";
     const std::string gpu = change.TextAt("index");
     out += Wrap(fmt::format("  {:15}{}{}", Ago(document, change.TextAt("time")),
