@@ -1,7 +1,7 @@
 // Time from a machine to its CDI file on disk.
 //
 // Limit: 30 ms for 8 GPUs with 7 MIG devices each and 60 driver libraries, if everything is read
-// again. The library folder also has what a full Debian has there.
+// again. The library directory also has what a full Debian has there.
 #include <benchmark/benchmark.h>
 #include <fmt/format.h>
 #include <sys/stat.h>
@@ -27,17 +27,17 @@ constexpr int kOtherLibraries = 2000;
 
 void FillNode(CdiNode& node) {
   FillEightH100(node);
-  const std::string folder = "/usr/lib/x86_64-linux-gnu";
+  const std::string directory = "/usr/lib/x86_64-linux-gnu";
   for (int i = 9; i < kLibraries; ++i) {
-    node.files.Library(folder, fmt::format("libnvidia-part{}.so.550.54.15", i),
+    node.files.Library(directory, fmt::format("libnvidia-part{}.so.550.54.15", i),
                        fmt::format("libnvidia-part{}.so.1", i));
   }
   std::vector<std::string> names;
   for (int i = 0; i < kOtherLibraries; ++i) names.push_back(fmt::format("libother{}.so.1", i));
   std::vector<std::string> paths;
   for (const std::string& name : names) {
-    node.files.Library(folder, name + ".2", name);
-    paths.push_back(folder + "/" + name);
+    node.files.Library(directory, name + ".2", name);
+    paths.push_back(directory + "/" + name);
   }
   std::vector<LdCacheLine> cache;
   for (std::size_t i = 0; i < names.size(); ++i) cache.push_back({names[i], paths[i]});

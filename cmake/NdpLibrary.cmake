@@ -89,7 +89,7 @@ function(ndp_library)
     set(scope INTERFACE)
   endif()
   add_library(ndp::${A_NAME} ALIAS ndp_${A_NAME})
-  # A module's headers are included as "module/header.h" from its parent folder.
+  # A module's headers are included as "module/header.h" from its parent directory.
   cmake_path(GET CMAKE_CURRENT_SOURCE_DIR PARENT_PATH parent)
   target_include_directories(ndp_${A_NAME} ${scope} ${parent})
   target_link_libraries(ndp_${A_NAME} ${scope} ${dep_targets} ndp_options)

@@ -60,9 +60,9 @@ inline void AddNvidiaNodes(FakeNode& files, unsigned gpus) {
 
 // A driver as its installer puts it on Debian: libraries, configuration, firmware, programs.
 inline void AddDriver(const FakeNode& files, std::string_view version) {
-  const std::string folder = "/usr/lib/x86_64-linux-gnu";
+  const std::string directory = "/usr/lib/x86_64-linux-gnu";
   const auto library = [&](std::string_view name, std::string_view suffix) {
-    files.Library(folder, fmt::format("{}.so.{}", name, version),
+    files.Library(directory, fmt::format("{}.so.{}", name, version),
                   fmt::format("{}.so.{}", name, suffix));
   };
   library("libGLX_nvidia", "0");
@@ -73,11 +73,11 @@ inline void AddDriver(const FakeNode& files, std::string_view version) {
   library("libnvidia-nvvm", "4");
   library("libnvidia-opencl", "1");
   library("libnvidia-ptxjitcompiler", "1");
-  files.Library(folder + "/vdpau", fmt::format("libvdpau_nvidia.so.{}", version),
+  files.Library(directory + "/vdpau", fmt::format("libvdpau_nvidia.so.{}", version),
                 "libvdpau_nvidia.so.1");
-  files.Link(folder + "/libcuda.so", "libcuda.so.1");
-  files.Link(folder + "/libnvidia-ml.so", "libnvidia-ml.so.1");
-  files.Library(folder, "libnvidia-egl-gbm.so.1.1.2", "libnvidia-egl-gbm.so.1");
+  files.Link(directory + "/libcuda.so", "libcuda.so.1");
+  files.Link(directory + "/libnvidia-ml.so", "libnvidia-ml.so.1");
+  files.Library(directory, "libnvidia-egl-gbm.so.1.1.2", "libnvidia-egl-gbm.so.1");
   files.File("/usr/share/glvnd/egl_vendor.d/10_nvidia.json");
   files.File("/usr/share/egl/egl_external_platform.d/15_nvidia_gbm.json");
   files.File("/usr/share/vulkan/icd.d/nvidia_icd.json");
@@ -142,7 +142,7 @@ inline void FillTegra(CdiNode& node) {
   files.Library("/usr/lib/aarch64-linux-gnu/nvidia", "libcuda.so.1.1", "libcuda.so.1");
   files.Link("/usr/lib/aarch64-linux-gnu/nvidia/libcuda.so", "libcuda.so.1.1");
   files.Link("/usr/lib/aarch64-linux-gnu/libcuda.so", "nvidia/libcuda.so");
-  files.Folder("/usr/share/vulkan");
+  files.Directory("/usr/share/vulkan");
 }
 
 inline void FillWsl(CdiNode& node) {

@@ -1,5 +1,5 @@
-// A machine's files in a folder of the test's own: a driver's libraries, device nodes (dev.list),
-// /sys. The driver root and the host are one folder unless a test makes two.
+// A machine's files in a directory of the test's own: a driver's libraries, device nodes
+// (dev.list), /sys. The driver root and the host are one directory unless a test makes two.
 //
 //   FakeNode node;
 //   node.Library("/usr/lib64", "libcuda.so.570.86.15", "libcuda.so.1");
@@ -31,23 +31,23 @@ class FakeNode {
     File(path);
     EXPECT_EQ(chmod(Path(path).c_str(), 0755), 0);
   }
-  void Folder(std::string_view path) const { std::filesystem::create_directories(Path(path)); }
+  void Directory(std::string_view path) const { std::filesystem::create_directories(Path(path)); }
   void Link(std::string_view path, std::string_view target) const {
     std::filesystem::create_directories(Path(path).parent_path());
     std::filesystem::create_symlink(target, Path(path));
   }
 
   // A library with its SONAME link beside it, unless the two names are one.
-  void Library(std::string_view folder, std::string_view name, std::string_view soname) const {
-    File(fmt::format("{}/{}", folder, name), ElfFile(soname));
-    if (soname != name) Link(fmt::format("{}/{}", folder, soname), name);
+  void Library(std::string_view directory, std::string_view name, std::string_view soname) const {
+    File(fmt::format("{}/{}", directory, name), ElfFile(soname));
+    if (soname != name) Link(fmt::format("{}/{}", directory, soname), name);
   }
 
   void Device(std::string_view path, unsigned major, unsigned minor, unsigned mode = 0666,
               unsigned gid = 0) {
     devices_ += fmt::format("{} c {} {} {:04o} {}\n", path, major, minor, mode, gid);
     File("/dev.list", devices_);
-    Folder("/dev");
+    Directory("/dev");
   }
 
   void RemoveDevice(std::string_view path) {
@@ -64,7 +64,7 @@ class FakeNode {
     const unsigned minors[] = {card, 127 + card};
     const unsigned groups[] = {44, 109};
     for (int i = 0; i < 2; ++i) {
-      Folder(fmt::format("/sys/bus/pci/devices/{}/drm/{}", bus_id, names[i]));
+      Directory(fmt::format("/sys/bus/pci/devices/{}/drm/{}", bus_id, names[i]));
       Device(fmt::format("/dev/dri/{}", names[i]), 226, minors[i], 0660, groups[i]);
       Link(fmt::format("/dev/dri/by-path/pci-{}-{}", bus_id, kinds[i]), "../" + names[i]);
     }

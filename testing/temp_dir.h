@@ -1,4 +1,4 @@
-// A folder of a test's own, removed with it.
+// A directory of a test's own, removed with it.
 //
 //   TempDir dir;
 //   dir.Write("proc/version", "Linux");
@@ -32,7 +32,7 @@ class TempDir {
   const std::filesystem::path& path() const { return path_; }
   std::filesystem::path operator/(std::string_view name) const { return path_ / name; }
 
-  // Makes the folders on the way.
+  // Makes the directories on the way.
   std::filesystem::path Write(std::string_view name, std::string_view content) const {
     const std::filesystem::path file = path_ / name;
     std::filesystem::create_directories(file.parent_path());

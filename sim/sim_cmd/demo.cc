@@ -19,7 +19,7 @@
 #include "base/text.h"
 #include "os/event_loop.h"
 #include "os/process.h"
-#include "sim_cmd/kubelet_folder.h"
+#include "sim_cmd/kubelet_directory.h"
 #include "sim_kubelet/commands.h"
 #include "sim_machine/controls.h"
 
@@ -250,15 +250,15 @@ Status Demo::StopPlugin() {
   return {};
 }
 
-// Removes a temporary folder at its end.
-struct Folder {
+// Removes a temporary directory at its end.
+struct Directory {
   fs::path path;
   bool temporary = false;
   void Remove() {
     std::error_code ignored;
     if (temporary) fs::remove_all(path, ignored);
   }
-  ~Folder() { Remove(); }
+  ~Directory() { Remove(); }
 };
 
 fs::path OwnProgram() {
@@ -279,8 +279,8 @@ Result<fs::path> FindPlugin(const std::string& given) {
 std::string CommandName() {
   const fs::path program = OwnProgram();
   const char* path = std::getenv("PATH");  // NOLINT(concurrency-mt-unsafe)
-  for (const std::string_view folder : Split(path != nullptr ? path : "", ':')) {
-    const fs::path found = fs::path(folder) / program.filename();
+  for (const std::string_view directory : Split(path != nullptr ? path : "", ':')) {
+    const fs::path found = fs::path(directory) / program.filename();
     std::error_code error;
     if (access(found.c_str(), X_OK) != 0) continue;
     return fs::equivalent(found, program, error) ? program.filename() : program;
@@ -288,8 +288,8 @@ std::string CommandName() {
   return program;
 }
 
-void ShowLog(const Folder& folder, const fs::path& log) {
-  if (!folder.temporary) {
+void ShowLog(const Directory& directory, const fs::path& log) {
+  if (!directory.temporary) {
     fmt::print(stderr, "The plugin's log is {}\n", log.string());
     return;
   }
@@ -310,29 +310,29 @@ Status RunDemo(const SimOptions& given) {
   os::BlockSignals({SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGPIPE});
   NDP_TRY(const fs::path plugin, FindPlugin(given.plugin));
   SimOptions options = given;
-  Folder folder;
+  Directory directory;
   if (options.dir.empty()) {
     options.dir = (fs::temp_directory_path() / "ndp-sim-XXXXXX").string();
     if (mkdtemp(options.dir.data()) == nullptr) return ErrnoError(errno, "create " + options.dir);
-    folder.temporary = true;
+    directory.temporary = true;
   }
-  options.dir = folder.path = fs::absolute(options.dir);
+  options.dir = directory.path = fs::absolute(options.dir);
   NDP_TRY(const Kubelet::Options kubelet, KubeletOptions(options));
-  NDP_TRY(const os::FileLock lock, LockKubeletFolder(folder.path));
+  NDP_TRY(const os::FileLock lock, LockKubeletDirectory(directory.path));
   int gpus = 0;
   {
-    NDP_TRY(const Simulation simulation, Simulation::Up(folder.path, options.profile));
+    NDP_TRY(const Simulation simulation, Simulation::Up(directory.path, options.profile));
     gpus = static_cast<int>(simulation.machine().gpu_count);
     if (simulation.machine().platform != Platform::kNvml || gpus == 0) {
       return Error(Code::kInvalidArgument, "--profile " + options.profile.profile +
                                                ": this demo needs a machine with GPUs and NVML");
     }
   }
-  Say("\n== A machine: {} ({} GPUs), simulated in the folder {}", options.profile.profile, gpus,
-      folder.path.string());
+  Say("\n== A machine: {} ({} GPUs), simulated in the directory {}", options.profile.profile, gpus,
+      directory.path.string());
 
   NDP_TRY(auto loop, os::EventLoop::Create());
-  Demo demo(folder.path, plugin, kubelet, std::move(loop));
+  Demo demo(directory.path, plugin, kubelet, std::move(loop));
   Status status = demo.Play(gpus);
   const std::string sim = CommandName();
   if (status.ok() && options.keep) {
@@ -343,7 +343,7 @@ Status RunDemo(const SimOptions& given) {
         "\n   {0} fault --dir {1} --gpu 3 --xid 79\n"
         "   {2} status --kubelet-socket {1}/kubelet/{3}\n"
         "   {0} clear --dir {1}",
-        sim, folder.path.string(), plugin.string(), kKubeletSocket);
+        sim, directory.path.string(), plugin.string(), kKubeletSocket);
     demo.Stay();
   } else if (status.ok()) {
     status = demo.StopPlugin();
@@ -354,9 +354,9 @@ Status RunDemo(const SimOptions& given) {
         options.keep ? "" : " To play with such a node: " + sim + " run --keep");
   } else {
     fmt::print(stderr, "ndp-sim run: {}\n", status.error().message());
-    if (!demo.interrupted()) ShowLog(folder, demo.log());
+    if (!demo.interrupted()) ShowLog(directory, demo.log());
   }
-  folder.Remove();
+  directory.Remove();
   std::fflush(stdout);
   _exit(status.ok() ? 0 : 1);  // commands may still be running
 }

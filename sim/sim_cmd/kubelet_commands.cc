@@ -9,7 +9,7 @@
 #include "os/file.h"
 #include "os/process.h"
 #include "sim_cmd/commands.h"
-#include "sim_cmd/kubelet_folder.h"
+#include "sim_cmd/kubelet_directory.h"
 #include "sim_kubelet/commands.h"
 #include "sim_machine/simulation.h"
 
@@ -17,7 +17,7 @@ namespace ndp::sim {
 
 Result<Kubelet::Options> KubeletOptions(const SimOptions& options) {
   const std::filesystem::path dir = options.dir;
-  Kubelet::Options kubelet{.folder = dir / "kubelet",
+  Kubelet::Options kubelet{.directory = dir / "kubelet",
                            .pod_resources = dir / "pod-resources" / kKubeletSocket,
                            .topology_policy = options.topology_policy};
   if (options.like == "1.34") {
@@ -28,9 +28,9 @@ Result<Kubelet::Options> KubeletOptions(const SimOptions& options) {
   return kubelet;
 }
 
-Result<os::FileLock> LockKubeletFolder(const std::filesystem::path& dir) {
-  NDP_TRY(os::MakeFolder(dir / "kubelet"));
-  auto lock = os::FileLock::OfFolder(dir / "kubelet");
+Result<os::FileLock> LockKubeletDirectory(const std::filesystem::path& dir) {
+  NDP_TRY(os::MakeDirectory(dir / "kubelet"));
+  auto lock = os::FileLock::OfDirectory(dir / "kubelet");
   if (lock.ok() || lock.error().code() != Code::kUnavailable) return lock;
   return Error(Code::kUnavailable,
                fmt::format("{0}: a kubelet stand-in is running here already (ndp-sim kubelet-ctl "
@@ -41,7 +41,7 @@ Result<os::FileLock> LockKubeletFolder(const std::filesystem::path& dir) {
 Status RunKubelet(const SimOptions& options) {
   NDP_TRY(Kubelet::Options kubelet_options, KubeletOptions(options));
   if (!options.no_machine) NDP_TRY(CheckMachine(options.dir).Context("--dir"));
-  NDP_TRY(const os::FileLock lock, LockKubeletFolder(options.dir));
+  NDP_TRY(const os::FileLock lock, LockKubeletDirectory(options.dir));
   os::BlockSignals({SIGTERM, SIGINT, SIGPIPE});
   kubelet_options.on_event = [](const doc::Value& event) {
     fmt::print("{}\n", doc::ToJson(event));
@@ -49,7 +49,7 @@ Status RunKubelet(const SimOptions& options) {
   };
   Kubelet kubelet(kubelet_options);
   NDP_TRY(kubelet.Start());
-  NDP_TRY(const auto commands, ServeCommands(kubelet_options.folder, kubelet));
+  NDP_TRY(const auto commands, ServeCommands(kubelet_options.directory, kubelet));
   sigset_t end;
   sigemptyset(&end);
   sigaddset(&end, SIGTERM);
@@ -57,7 +57,7 @@ Status RunKubelet(const SimOptions& options) {
   int signal = 0;
   sigwait(&end, &signal);
   kubelet.Stop();
-  std::filesystem::remove(kubelet_options.folder / kControlSocket);
+  std::filesystem::remove(kubelet_options.directory / kControlSocket);
   _exit(0);  // commands may still be running
 }
 

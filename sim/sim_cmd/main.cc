@@ -11,7 +11,7 @@
 namespace ndp::sim {
 namespace {
 
-constexpr const char* kDir = "Folder of the machine";
+constexpr const char* kDir = "Directory of the machine";
 constexpr const char* kGpu =
     "The GPU: its number when the machine was made (its minor number), its UUID or its PCI bus ID";
 
@@ -175,7 +175,7 @@ class Program {
     kubelet->add_flag("--topology-policy", o_.topology_policy,
                       "Crash where a kubelet with a topology policy does");
     kubelet->add_flag("--no-machine", o_.no_machine,
-                      "The folder needs no simulated machine: for a plugin with real GPUs");
+                      "The directory needs no simulated machine: for a plugin with real GPUs");
     CLI::App* ctl = AddIn("kubelet-ctl", "Send a command to `ndp-sim kubelet`", ControlKubelet);
     ctl->add_option("command", o_.command, "A JSON object, or only a name such as status")
         ->required();
@@ -185,13 +185,13 @@ class Program {
         Add("run", "Show a node with the plugin, a pod, a fault and a recovery", RunDemo);
     o_.profile.profile = "dgx-h100";
     run->add_option("--profile", o_.profile.profile, "The machine (default dgx-h100)");
-    run->add_option("--dir", o_.dir, "Its folder (default: a temporary one)");
+    run->add_option("--dir", o_.dir, "Its directory (default: a temporary one)");
     run->add_option("--like", o_.like, kLike);
     run->add_option("--plugin", o_.plugin, "The program ndp (default: the one beside this one)");
     run->add_flag("--keep", o_.keep, "Keep the node up at the end, until ^C");
   }
 
-  CLI::App app_{"Plays a GPU node: driver, faults, MIG, kubelet. A folder is a machine.",
+  CLI::App app_{"Plays a GPU node: driver, faults, MIG, kubelet. A directory is a machine.",
                 "ndp-sim"};
   SimOptions o_;
   int exit_status_ = 0;

@@ -335,20 +335,21 @@ std::string CommandHelp() {
   return help;
 }
 
-Result<std::unique_ptr<Listener>> ServeCommands(const std::filesystem::path& folder,
+Result<std::unique_ptr<Listener>> ServeCommands(const std::filesystem::path& directory,
                                                 Kubelet& kubelet) {
-  return Listener::Open(folder / kControlSocket, [&kubelet](os::UniqueFd connection) {
+  return Listener::Open(directory / kControlSocket, [&kubelet](os::UniqueFd connection) {
     std::thread([&kubelet, lines = std::make_shared<Lines>(std::move(connection))] {
       for (std::string line; !(line = lines->Read()).empty();) lines->Write(Run(kubelet, line));
     }).detach();
   });
 }
 
-Result<std::string> SendCommand(const std::filesystem::path& folder, const std::string& command) {
+Result<std::string> SendCommand(const std::filesystem::path& directory,
+                                const std::string& command) {
   const std::string json =
       command.starts_with('{') ? command : doc::ToJson(Object({{"command", command}}));
   NDP_TRY([[maybe_unused]] const Parsed parsed, Parse(json));
-  NDP_TRY(os::UniqueFd connection, os::ConnectUnix(folder / kControlSocket));
+  NDP_TRY(os::UniqueFd connection, os::ConnectUnix(directory / kControlSocket));
   Lines lines(std::move(connection));
   lines.Write(json);
   const std::string answer = lines.Read();

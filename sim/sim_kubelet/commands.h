@@ -18,13 +18,13 @@ namespace ndp::sim {
 // All commands with their fields.
 std::string CommandHelp();
 
-// Serves kControlSocket in the kubelet's folder. Each connection has a thread, which may live as
+// Serves kControlSocket in the kubelet's directory. Each connection has a thread, which may live as
 // long as the process.
-Result<std::unique_ptr<Listener>> ServeCommands(const std::filesystem::path& folder,
+Result<std::unique_ptr<Listener>> ServeCommands(const std::filesystem::path& directory,
                                                 Kubelet& kubelet);
 
 // Sends one command, a JSON object or only its name. kInvalidArgument: it is not sent. Returns the
 // answer.
-Result<std::string> SendCommand(const std::filesystem::path& folder, const std::string& command);
+Result<std::string> SendCommand(const std::filesystem::path& directory, const std::string& command);
 
 }  // namespace ndp::sim

@@ -94,7 +94,7 @@ struct Kubelet::Server {
     server->Shutdown(std::chrono::system_clock::now());
   }
   Status Listen(const std::filesystem::path& path) {
-    NDP_TRY(os::MakeFolder(path.parent_path()));
+    NDP_TRY(os::MakeDirectory(path.parent_path()));
     NDP_TRY(auto listener, Listener::Open(path, [this](os::UniqueFd connection) {
               grpc::AddInsecureChannelFromFd(server.get(), connection.Release());
             }));
@@ -136,9 +136,9 @@ Kubelet::~Kubelet() { Stop(); }
 Status Kubelet::Start() {
   const std::lock_guard one(lifecycle_);
   if (server_) return Error(Code::kInvalidArgument, "the kubelet is running");
-  NDP_TRY(os::MakeFolder(options_.folder));
+  NDP_TRY(os::MakeDirectory(options_.directory));
   std::error_code ignored;
-  for (const auto& entry : std::filesystem::directory_iterator(options_.folder)) {
+  for (const auto& entry : std::filesystem::directory_iterator(options_.directory)) {
     if (entry.is_socket(ignored) && entry.path().filename() != kControlSocket) {
       std::filesystem::remove(entry.path(), ignored);
     }
@@ -150,7 +150,7 @@ Status Kubelet::Start() {
   }
   auto server = std::make_unique<Server>(*this);
   if (!options_.pod_resources.empty()) NDP_TRY(server->Listen(options_.pod_resources));
-  NDP_TRY(server->Listen(options_.folder / kKubeletSocket));
+  NDP_TRY(server->Listen(options_.directory / kKubeletSocket));
   server_ = std::move(server);
   const std::lock_guard lock(mutex_);
   Log("listening", {});
@@ -181,7 +181,7 @@ void Kubelet::Stop(bool leave_socket) {
 
 void Kubelet::RemoveCheckpoint() const {
   std::error_code ignored;
-  std::filesystem::remove(options_.folder / kCheckpoint, ignored);
+  std::filesystem::remove(options_.directory / kCheckpoint, ignored);
 }
 
 Kubelet::State Kubelet::state() const {
@@ -236,10 +236,10 @@ Status Kubelet::Register(const v1beta1::RegisterRequest& request) {
 
 Status Kubelet::Connect(const std::string& name, const std::string& socket, Lock& lock) {
   const MonoTime end = Now() + kDialLimit;
-  auto plugin = PluginConnection::Open(options_.folder / socket);
+  auto plugin = PluginConnection::Open(options_.directory / socket);
   while (!plugin.ok() && state_.running && Now() < end) {
     changed_.wait_for(lock, kDialPause);
-    plugin = PluginConnection::Open(options_.folder / socket);
+    plugin = PluginConnection::Open(options_.directory / socket);
   }
   if (!plugin.ok()) return std::move(plugin).error().WithContext("failed to dial device plugin");
   if (!state_.running) return Error(Code::kUnavailable, "the kubelet is stopping");
@@ -325,7 +325,7 @@ Status Kubelet::OpenStream(const std::string& resource, const std::string& name)
   if (old != state_.streams.end() && old->second.open) {
     return Error(Code::kInvalidArgument, name + " is open");
   }
-  NDP_TRY(auto plugin, PluginConnection::Open(options_.folder / endpoint.plugin->socket));
+  NDP_TRY(auto plugin, PluginConnection::Open(options_.directory / endpoint.plugin->socket));
   Stream& stream = state_.streams[name] = {.plugin = plugin, .devices = {}};
   connections_.push_back(plugin);
   readers_.emplace_back([this, plugin = std::move(plugin), &stream] {
@@ -536,14 +536,14 @@ void Kubelet::WriteCheckpoint() const {
   });
   const doc::Value data = Object({{"PodDeviceEntries", pods}, {"RegisteredDevices", registered}});
   const auto written =
-      os::AtomicWriteFile(options_.folder / kCheckpoint,
+      os::AtomicWriteFile(options_.directory / kCheckpoint,
                           doc::ToJson(Object({{"Data", data}, {"Checksum", 1}})), {.mode = 0600});
   if (!written.ok()) Log("checkpoint-unwritable", {{"error", written.error().message()}});
 }
 
 void Kubelet::ReadCheckpoint() {
-  const os::HostFs folder(std::filesystem::absolute(options_.folder));
-  const auto text = folder.Read(std::string("/") + kCheckpoint);
+  const os::HostFs directory(std::filesystem::absolute(options_.directory));
+  const auto text = directory.Read(std::string("/") + kCheckpoint);
   const auto file = text.ok() ? doc::ParseJson(*text) : Result<doc::Value>(text.error());
   const doc::Value* data = file.ok() ? file->Find("Data") : nullptr;
   if (data == nullptr) return;

@@ -1,8 +1,8 @@
 // A stand-in for the kubelet's device manager, on a real socket. Plugins register with it. It dials
 // back, reads their lists and asks them for devices, as a real kubelet does.
 //
-//   sim::Kubelet kubelet({.folder = dir.path(), .version = sim::Kubelet::Version::k134});
-//   ASSERT_THAT(kubelet.Start(), IsOk());  // first removes all sockets in the folder
+//   sim::Kubelet kubelet({.directory = dir.path(), .version = sim::Kubelet::Version::k134});
+//   ASSERT_THAT(kubelet.Start(), IsOk());  // first removes all sockets in the directory
 //   ...                                    // a plugin registers at dir/kubelet.sock
 //   ASSERT_TRUE(kubelet.WaitUntil([](const auto& now) { return now.Healthy(kGpu) == 2; }));
 //   EXPECT_THAT(kubelet.Allocate(kGpu, {{"GPU-0"}}), IsOk());
@@ -45,7 +45,7 @@ class Kubelet {
     k137,  // both are kept; the newest is asked
   };
   struct Options {
-    std::filesystem::path folder;  // of kubelet.sock
+    std::filesystem::path directory;  // of kubelet.sock
     Version version = Version::k137;
     std::filesystem::path pod_resources = {};  // socket of the pod resources API; empty: none
     // With a topology policy, a kubelet crashes if a pod holds a device that is not in the list.

@@ -22,8 +22,8 @@ constexpr const char* kGpu = "nvidia.com/gpu";
 
 class Plugin final : public v1beta1::DevicePlugin::Service {
  public:
-  Plugin(std::filesystem::path folder, std::string socket)
-      : folder_(std::move(folder)), socket_(std::move(socket)) {
+  Plugin(std::filesystem::path directory, std::string socket)
+      : directory_(std::move(directory)), socket_(std::move(socket)) {
     grpc::ServerBuilder builder;
     builder.RegisterService(this);
     server_ = builder.BuildAndStart();
@@ -32,13 +32,13 @@ class Plugin final : public v1beta1::DevicePlugin::Service {
   ~Plugin() override { End(); }
 
   void Listen() {
-    listener_ = Listener::Open(folder_ / socket_, [this](os::UniqueFd fd) {
+    listener_ = Listener::Open(directory_ / socket_, [this](os::UniqueFd fd) {
                   grpc::AddInsecureChannelFromFd(server_.get(), fd.Release());
                 }).value();
   }
   // Returns the error's text.
   std::string Register(const std::string& resource = kGpu, const std::string& version = "v1beta1") {
-    auto fd = os::ConnectUnix(folder_ / kKubeletSocket);
+    auto fd = os::ConnectUnix(directory_ / kKubeletSocket);
     if (!fd.ok()) return fd.error().message();
     const auto stub =
         v1beta1::Registration::NewStub(grpc::CreateInsecureChannelFromFd("kubelet", fd->Release()));
@@ -108,7 +108,7 @@ class Plugin final : public v1beta1::DevicePlugin::Service {
     return grpc::Status::OK;
   }
 
-  const std::filesystem::path folder_;
+  const std::filesystem::path directory_;
   const std::string socket_;
   std::mutex mutex_;
   std::condition_variable changed_;
@@ -139,7 +139,7 @@ class KubeletTest : public testing::Test {
   }
 
   TempDir dir_;
-  Kubelet kubelet_{{.folder = dir_.path(), .topology_policy = true}};
+  Kubelet kubelet_{{.directory = dir_.path(), .topology_policy = true}};
   std::unique_ptr<Plugin> plugin_;
 };
 
@@ -206,7 +206,7 @@ TEST_F(KubeletTest, ASecondPluginIsKeptBesideTheFirstOrReplacesIt) {
   for (const auto version : {Kubelet::Version::k134, Kubelet::Version::k137}) {
     const bool both = version == Kubelet::Version::k137;
     const TempDir dir;
-    Kubelet kubelet({.folder = dir.path(), .version = version});
+    Kubelet kubelet({.directory = dir.path(), .version = version});
     ASSERT_THAT(kubelet.Start(), IsOk());
     Plugin older(dir.path(), "a.sock");
     Plugin newer(dir.path(), "b.sock");

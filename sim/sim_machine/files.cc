@@ -73,10 +73,10 @@ constexpr std::string_view kPrograms[] = {"nvidia-smi",          "nvidia-debugdu
                                           "nvidia-imex",         "nvidia-imex-ctl"};
 
 #if defined(__aarch64__)
-constexpr char kLibraryFolder[] = "usr/lib/aarch64-linux-gnu";
+constexpr char kLibraryDirectory[] = "usr/lib/aarch64-linux-gnu";
 constexpr Elf64_Half kElfMachine = EM_AARCH64;
 #else
-constexpr char kLibraryFolder[] = "usr/lib/x86_64-linux-gnu";
+constexpr char kLibraryDirectory[] = "usr/lib/x86_64-linux-gnu";
 constexpr Elf64_Half kElfMachine = EM_X86_64;
 #endif
 
@@ -160,7 +160,7 @@ void AddDevice(Files& files, const std::string& root, const std::string& path, u
 
 void AddPackage(Files& files, const Machine& machine, const std::string& root) {
   const std::string version = machine.driver_version;
-  const std::string libraries = root + (machine.gke ? "lib64" : kLibraryFolder) + "/";
+  const std::string libraries = root + (machine.gke ? "lib64" : kLibraryDirectory) + "/";
   for (const Library& library : kLibraries) {
     const std::string path = libraries + std::string(library.name);
     const std::string name = path.substr(path.rfind('/') + 1);
@@ -214,8 +214,8 @@ void AddPackage(Files& files, const Machine& machine, const std::string& root) {
 void AddModule(Files& files, const Machine& machine) {
   files["proc/driver/nvidia/version"] = Text(
       fmt::format("NVRM version: NVIDIA UNIX x86_64 Kernel Module  {}\n", machine.driver_version));
-  // The kernel makes a new folder whenever the module is loaded.
-  files["sys/module/nvidia"] = {.kind = Kind::kFolder,
+  // The kernel makes a new directory whenever the module is loaded.
+  files["sys/module/nvidia"] = {.kind = Kind::kDirectory,
                                 .text = std::to_string(machine.driver_loads)};
   std::string minors = "config 1\nmonitor 2\n";
   for (unsigned i = 0; i < machine.gpu_count; ++i) {
@@ -234,11 +234,11 @@ void AddModule(Files& files, const Machine& machine) {
     }
     for (const MigDevice& mig : gpu.mig) {
       if (!mig.used) continue;
-      const std::string folder =
+      const std::string directory =
           fmt::format("proc/driver/nvidia/capabilities/gpu{}/mig/gi{}", slot, mig.gpu_instance);
       const unsigned minor = InstanceMinor(slot, mig.gpu_instance);
-      files[folder + "/access"] = Text(fmt::format("DeviceFileMinor: {}\n", minor));
-      files[fmt::format("{}/ci{}/access", folder, mig.compute_instance)] =
+      files[directory + "/access"] = Text(fmt::format("DeviceFileMinor: {}\n", minor));
+      files[fmt::format("{}/ci{}/access", directory, mig.compute_instance)] =
           Text(fmt::format("DeviceFileMinor: {}\n", minor + 1 + mig.compute_instance));
     }
   }
@@ -316,12 +316,12 @@ void AddWsl(Files& files) {
 // A file of the simulator beside this program, or where `make install` puts it.
 Result<std::string> OwnFile(const std::string& name) {
   std::error_code error;
-  const fs::path folder = fs::read_symlink("/proc/self/exe", error).parent_path();
-  std::ifstream file(folder / name, std::ios::binary);
-  if (!file) file.open(folder / "../lib/ndp-sim" / name, std::ios::binary);
+  const fs::path directory = fs::read_symlink("/proc/self/exe", error).parent_path();
+  std::ifstream file(directory / name, std::ios::binary);
+  if (!file) file.open(directory / "../lib/ndp-sim" / name, std::ios::binary);
   if (!file) {
     return Error(Code::kNotFound,
-                 fmt::format("no {} in {} or ../lib/ndp-sim", name, folder.string()));
+                 fmt::format("no {} in {} or ../lib/ndp-sim", name, directory.string()));
   }
   return std::string(std::istreambuf_iterator<char>(file), {});
 }
@@ -354,7 +354,7 @@ Status MakeDevice(const fs::path& path, const File& file) {
 }
 
 Status Write(const fs::path& path, const File& file) {
-  NDP_TRY(os::MakeFolder(path.parent_path()));
+  NDP_TRY(os::MakeDirectory(path.parent_path()));
   const auto write = [&](std::string_view text) -> Status {
     NDP_TRY([[maybe_unused]] const bool written,
             os::AtomicWriteFile(path, text, {.mode = file.mode}));
@@ -369,8 +369,8 @@ Status Write(const fs::path& path, const File& file) {
       fs::create_symlink(file.text, fresh, error);
       if (!error) fs::rename(fresh, path, error);
       break;
-    case Kind::kFolder:
-      if (file.text.empty()) return os::MakeFolder(path);
+    case Kind::kDirectory:
+      if (file.text.empty()) return os::MakeDirectory(path);
       // The new one is made first, so that its inode is another one.
       fs::create_directory(fresh, error);
       if (!error) fs::remove_all(path, error);
@@ -407,15 +407,15 @@ Files FilesOf(const Machine& machine) {
   for (unsigned i = 0; i < machine.gpu_count; ++i) {
     const unsigned slot = machine.order[i];
     const Gpu& gpu = machine.gpus[slot];
-    const std::string folder = "sys/bus/pci/devices/" + PciId(gpu.pci);
-    files[folder + "/numa_node"] = Text(fmt::format("{}\n", gpu.numa_node));
-    files[fmt::format("{}/drm/card{}", folder, slot + 1)] = {.kind = Kind::kFolder};
-    files[fmt::format("{}/drm/renderD{}", folder, slot + 128)] = {.kind = Kind::kFolder};
+    const std::string directory = "sys/bus/pci/devices/" + PciId(gpu.pci);
+    files[directory + "/numa_node"] = Text(fmt::format("{}\n", gpu.numa_node));
+    files[fmt::format("{}/drm/card{}", directory, slot + 1)] = {.kind = Kind::kDirectory};
+    files[fmt::format("{}/drm/renderD{}", directory, slot + 128)] = {.kind = Kind::kDirectory};
   }
   std::string root = machine.driver_root;
   if (!root.empty()) root += "/";
   const std::string dev_root = machine.gke ? "" : root;  // GKE's installer brings no /dev
-  files[dev_root + "dev"] = {.kind = Kind::kFolder};
+  files[dev_root + "dev"] = {.kind = Kind::kDirectory};
   files[dev_root + "dev.list"] = Text("", 0644);
   if (machine.driver_installed) AddPackage(files, machine, root);
   if (machine.driver_loaded) {
@@ -433,7 +433,7 @@ Status ReplaceFiles(const fs::path& root, const Files& before, const Files& afte
     if (after.contains(name)) continue;
     fs::path path = name;
     fs::remove_all(root / path, ignored);
-    // The folders that were made for it go too, if they are empty.
+    // The directories that were made for it go too, if they are empty.
     do {
       path = path.parent_path();
     } while (!path.empty() && !after.contains(path) && fs::remove(root / path, ignored));

@@ -17,9 +17,9 @@ namespace ndp::sim {
 struct File {
   enum class Kind {
     kText,
-    kLink,    // `text` is the target
-    kFolder,  // made again if `text` changes
-    kSocket,  // no process listens
+    kLink,       // `text` is the target
+    kDirectory,  // made again if `text` changes
+    kSocket,     // no process listens
     kDevice,
     kLibrary,     // the simulated libnvidia-ml.so.1 without the functions in `text`
     kMpsControl,  // the stand-in for nvidia-cuda-mps-control

@@ -46,7 +46,7 @@ Result<Simulation> Simulation::Up(const fs::path& dir, const ProfileOptions& pro
       if (entry.path() != state.parent_path()) fs::remove_all(entry.path(), ignored);
     }
   }
-  NDP_TRY(os::MakeFolder(state.parent_path()));
+  NDP_TRY(os::MakeDirectory(state.parent_path()));
   // Any user's process may be a client, as with the driver's device nodes.
   const std::string_view bytes(reinterpret_cast<const char*>(content.get()), sizeof *content);
   NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(state, bytes, {.mode = 0666}));

@@ -1,5 +1,5 @@
-// One simulated machine on disk. Its folder D has the machine's root, D/root, with the state file
-// in it. Other ndp-sim processes wait as long as a Simulation exists.
+// One simulated machine on disk. Its directory D has the machine's root, D/root, with the state
+// file in it. Other ndp-sim processes wait as long as a Simulation exists.
 #pragma once
 
 #include <filesystem>
@@ -53,7 +53,7 @@ class Simulation {
 
 std::string NewBootId();
 
-// Fails if there is no machine in the folder.
+// Fails if there is no machine in the directory.
 Status CheckMachine(const std::filesystem::path& dir);
 
 }  // namespace ndp::sim

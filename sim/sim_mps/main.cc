@@ -40,9 +40,10 @@ fs::path PipeDirectory() { return Variable("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvid
 // Whether the machine's file has the word.
 bool Has(const std::string& word) {
   std::error_code error;
-  for (fs::path folder = fs::read_symlink("/proc/self/exe", error); folder.has_relative_path();) {
-    folder = folder.parent_path();
-    std::ifstream file(folder / ".ndp-sim/mps");
+  for (fs::path directory = fs::read_symlink("/proc/self/exe", error);
+       directory.has_relative_path();) {
+    directory = directory.parent_path();
+    std::ifstream file(directory / ".ndp-sim/mps");
     for (std::string found; file >> found;) {
       if (found == word) return true;
     }

@@ -51,10 +51,10 @@ std::string OwnPath() {
 
 // The state file is in the machine's root, and the library somewhere below that. In a container the
 // machine's root can be /.
-std::shared_ptr<StateFile> FindState(std::filesystem::path folder) {
-  for (;; folder = folder.parent_path()) {
-    if (auto state = StateFile::Open(folder / kStatePath); state.ok()) return *std::move(state);
-    if (!folder.has_relative_path()) return nullptr;
+std::shared_ptr<StateFile> FindState(std::filesystem::path directory) {
+  for (;; directory = directory.parent_path()) {
+    if (auto state = StateFile::Open(directory / kStatePath); state.ok()) return *std::move(state);
+    if (!directory.has_relative_path()) return nullptr;
   }
 }
 
@@ -75,7 +75,7 @@ Library::Library() : path_(OwnPath()) {}
 Return Library::Init(unsigned function, unsigned flags) {
   {
     const std::lock_guard lock(mutex_);
-    // Another machine may have been made in the same folder.
+    // Another machine may have been made in the same directory.
     if (references_ == 0) state_ = FindState(std::filesystem::path(path_).parent_path());
     if (state_ == nullptr) return kDriverNotLoaded;
   }

@@ -124,7 +124,7 @@ struct Machine {
   char boot_id[40] = {};
   Platform platform = Platform::kNvml;
   char driver_root[64] = {};  // "run/nvidia/driver"; empty: the machine's root
-  bool gke = false;           // the driver has the folders of GKE's installer
+  bool gke = false;           // the driver has the directories of GKE's installer
   bool driver_installed = true;
   bool driver_loaded = true;
   unsigned driver_loads = 1;           // a session ends when the driver is loaded again
@@ -243,7 +243,7 @@ class StateFile {
   bool writable_;
 };
 
-// Waits until no other process has the file or folder locked.
+// Waits until no other process has the file or directory locked.
 Result<os::UniqueFd> LockFile(const std::filesystem::path& path);
 
 std::int64_t MonotonicNs();

@@ -27,10 +27,10 @@ App::App(config::Loaded loaded, Deps deps)
       deps_(std::move(deps)),
       conditions_(deps_.clock, {"fence", "driver", "gpu", "resources", "pods", "devices",
                                 "driver-files", "cdi", "program"}),
-      folders_(deps_.loop),
+      directories_(deps_.loop),
       machine_({.loop = deps_.loop,
                 .clock = deps_.clock,
-                .folders = folders_,
+                .directories = directories_,
                 .metrics = metrics_,
                 .changed = [this] { RequestUpdate(); }},
                settings()),
@@ -40,10 +40,12 @@ App::App(config::Loaded loaded, Deps deps)
             deviceplugin::ListPodDevices(settings().plugin.socket_dir, std::move(answer));
           },
           [this] { RequestUpdate(); }),
-      cdi_files_({.loop = deps_.loop, .folders = folders_, .changed = [this] { RequestUpdate(); }}),
+      cdi_files_({.loop = deps_.loop,
+                  .directories = directories_,
+                  .changed = [this] { RequestUpdate(); }}),
       device_plugin_({.loop = deps_.loop,
                       .clock = deps_.clock,
-                      .folders = folders_,
+                      .directories = directories_,
                       .metrics = metrics_,
                       .changed = [this] { RequestUpdate(); }}) {}
 
@@ -180,21 +182,21 @@ void App::Poll() {
   if (!web_error_.empty() && MoveWeb(settings().web.listen_address).ok()) {
     log::Info("the status server has started");
   }
-  if (SocketFolderIsDeleted()) {
+  if (SocketDirectoryIsDeleted()) {
     log::Error(
         "the kubelet's directory was deleted on the host, and this container still has the old "
         "one; exiting, so that a new container gets the new one",
-        {{"folder", settings().plugin.socket_dir}});
+        {{"directory", settings().plugin.socket_dir}});
     return Stop(EXIT_FAILURE);
   }
   device_plugin_.Poll();
   RequestUpdate();
 }
 
-// A mount of a deleted folder stays empty for ever.
-bool App::SocketFolderIsDeleted() const {
-  struct stat folder{};
-  return stat(settings().plugin.socket_dir.c_str(), &folder) == 0 && folder.st_nlink == 0;
+// A mount of a deleted directory stays empty for ever.
+bool App::SocketDirectoryIsDeleted() const {
+  struct stat directory{};
+  return stat(settings().plugin.socket_dir.c_str(), &directory) == 0 && directory.st_nlink == 0;
 }
 
 void App::Stop(int code) {

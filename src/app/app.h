@@ -22,9 +22,9 @@
 #include "doc/value.h"
 #include "labels/labels.h"
 #include "machine/machine.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file_watch.h"
-#include "os/folder_watcher.h"
 #include "resources/inputs.h"
 #include "resources/pod_devices_reader.h"
 #include "status/control_socket.h"
@@ -61,7 +61,7 @@ class App {
   // Whether only a new start of the program can help.
   bool MustEnd() const;
   void Poll();
-  bool SocketFolderIsDeleted() const;
+  bool SocketDirectoryIsDeleted() const;
   void Stop(int code);
   Status Ready() const;
   doc::Value CurrentStatus(bool details);
@@ -106,7 +106,7 @@ class App {
   Deps deps_;
   metrics::Registry metrics_;
   Conditions conditions_;
-  os::FolderWatcher folders_;
+  os::DirectoryWatcher directories_;
   machine::Machine machine_;
   resources::PodDevicesReader pod_devices_;
   resources::Resources resources_;

@@ -18,10 +18,10 @@ void App::UpdateLabels() {
 }
 
 void App::WriteNodeFile(const doc::Value& status) {
-  const std::string& folder = settings().cluster.agent_dir;
-  if (folder.empty()) return;
-  const auto written =
-      os::AtomicWriteFile(folder + "/node.json", doc::ToJson(status::NodeDocument(status)) + "\n");
+  const std::string& directory = settings().cluster.agent_dir;
+  if (directory.empty()) return;
+  const auto written = os::AtomicWriteFile(directory + "/node.json",
+                                           doc::ToJson(status::NodeDocument(status)) + "\n");
   const std::string error = written.ok() ? "" : written.error().message();
   if (std::exchange(node_file_error_, error) != error) RequestUpdate();
 }

@@ -27,7 +27,7 @@ void App::WatchConfig() {
   const std::string& file = settings().common.config_file;
   if (file.empty()) return;
   config_watch_ = std::make_unique<os::FileWatch>(
-      deps_.loop, folders_, file, [this] { Reload("the configuration file has changed"); },
+      deps_.loop, directories_, file, [this] { Reload("the configuration file has changed"); },
       [this] { return config::ReadText(settings(), deps_.inputs); });
   // It may have changed after it was read and before it was watched.
   const auto now = config::Load(deps_.inputs);
@@ -100,7 +100,7 @@ Status App::UseSavedConfig(const Error& why) {
 void App::SaveConfig() {
   const std::string file = config::SavedFile(settings());
   std::error_code error;
-  // The folder may have been made again, or a new node uses the agent's default. MPS needs the
+  // The directory may have been made again, or a new node uses the agent's default. MPS needs the
   // file.
   const bool lost = !config_is_new_ && !std::filesystem::exists(file, error);
   const bool accepted = config_to_save_ && loaded_.file_error.empty();
@@ -152,10 +152,10 @@ std::vector<Condition> App::ProgramConditions() const {
          .message = "the cluster gets no labels or events from this node: " + node_file_error_,
          .next_step = "make the directory --agent-dir writable, or leave the option out"});
   }
-  if (!folders_.trouble().empty()) {
+  if (!directories_.trouble().empty()) {
     conditions.push_back(
-        {.reason = "FoldersPolled",
-         .message = "directories cannot be watched, only polled: " + folders_.trouble(),
+        {.reason = "DirectoriesPolled",
+         .message = "directories cannot be watched, only polled: " + directories_.trouble(),
          .next_step = "raise fs.inotify.max_user_instances and max_user_watches"});
   }
   return conditions;

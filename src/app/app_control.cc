@@ -59,7 +59,7 @@ Status App::MoveWeb(const config::ListenAddress& to) {
   return {};
 }
 
-// Also if the folder has been removed and created again.
+// Also if the directory has been removed and created again.
 void App::OpenControlSocket() {
   control_error_.clear();
   if (control_ != nullptr && control_->Restore().ok()) return;

@@ -11,9 +11,9 @@
 #include "app/app.h"
 #include "base/log.h"
 #include "deviceplugin/grpc_runtime.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
-#include "os/folder_watcher.h"
 #include "os/memory.h"
 #include "os/process.h"
 
@@ -43,8 +43,9 @@ bool AwaitFile(os::EventLoop& loop, const std::filesystem::path& file) {
   for (const int signal : {SIGTERM, SIGINT, SIGQUIT}) {
     handles.push_back(loop.OnSignal(signal, [&] { ended = true; }));
   }
-  os::FolderWatcher folders(loop);
-  const auto watch = folders.Watch(file.parent_path(), [](os::FolderChange, std::string_view) {});
+  os::DirectoryWatcher directories(loop);
+  const auto watch =
+      directories.Watch(file.parent_path(), [](os::DirectoryChange, std::string_view) {});
   while (!expired && !ended && !os::Identify(file).ok()) loop.RunOnce();
   return !ended;
 }

@@ -29,7 +29,7 @@ std::string AbsoluteFrom(std::string_view path) {
   if (path.empty() || path.starts_with('/')) return std::string(path);
   std::error_code ec;
   const std::filesystem::path here = std::filesystem::current_path(ec);
-  // The folder was removed. Opening the path will fail and say so.
+  // The directory was removed. Opening the path will fail and say so.
   if (ec) return std::string(path);
   return CleanPath((here / path).string());
 }

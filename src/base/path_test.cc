@@ -13,7 +13,7 @@ TEST(PathTest, CleaningEndsAtTheRoot) {
   EXPECT_EQ(CleanPath(""), "/");
 }
 
-TEST(PathTest, ARelativePathIsTakenFromTheFolderOfTheProcess) {
+TEST(PathTest, ARelativePathIsTakenFromTheDirectoryOfTheProcess) {
   const std::string here = std::filesystem::current_path().string();
   EXPECT_EQ(AbsoluteFrom("node/root"), here + "/node/root");
   EXPECT_EQ(AbsoluteFrom("./node//root/"), here + "/node/root");

@@ -23,7 +23,7 @@ Result<Edits> CommonEdits(const Discovery& discovery, std::string_view driver_ve
   Edits edits;
   AddControlNodes(discovery, edits);
   edits.Append(DiscoverGraphics(discovery, locator, driver));
-  edits.env.push_back(fmt::format("NVIDIA_CTK_LIBCUDA_DIR={}", Join(driver.folders, ":")));
+  edits.env.push_back(fmt::format("NVIDIA_CTK_LIBCUDA_DIR={}", Join(driver.directories, ":")));
   for (const std::string& file : driver.files) AddMount(discovery, file, edits);
   AddSymlinkHook(discovery, LibraryLinks(discovery, driver.files), edits);
   AddHook(discovery, "enable-cuda-compat",

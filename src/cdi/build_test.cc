@@ -136,14 +136,14 @@ TEST_F(BuildTest, GraphicsSlicesGetTheirGpusDrmNodes) {
   EXPECT_EQ(mig->edits.hooks.size(), 1U);
 }
 
-// The usual folders of X come before those below a second library folder.
+// The usual directories of X come before those below a second library directory.
 TEST_F(BuildTest, TheFirstXorgModuleInNvidiasOrderIsTaken) {
   FillEightH100(node_);
   node_.files.File("/usr/lib64/libnvidia-more.so.550.54.15", ElfFile("libnvidia-more.so.1"));
-  const std::vector<std::string> folders = {
+  const std::vector<std::string> directories = {
       "/usr/lib64/xorg/modules/drivers", "/usr/lib/xorg/modules/drivers",
       "/usr/lib/x86_64-linux-gnu/nvidia/xorg", "/usr/lib/x86_64-linux-gnu/xorg/modules/drivers"};
-  for (auto last = folders.rbegin(); last != folders.rend(); ++last) {
+  for (auto last = directories.rbegin(); last != directories.rend(); ++last) {
     const std::string path = *last + "/nvidia_drv.so";
     node_.files.File(path);
     const Built built = Run();
@@ -159,15 +159,16 @@ TEST_F(BuildTest, TheFirstXorgModuleInNvidiasOrderIsTaken) {
 // another one.
 TEST_F(BuildTest, GraphicsLinksAreInTheOrderOfFiles) {
   FillEightH100(node_);
-  const std::string folder = "/usr/lib/x86_64-linux-gnu";
+  const std::string directory = "/usr/lib/x86_64-linux-gnu";
   const std::string producer = "libnvidia-vulkan-producer.so.550.54.15";
-  node_.files.File(fmt::format("{}/{}", folder, producer));
-  node_.files.Link(folder + "/libnvidia-egl-gbm.so.9.9", producer);
+  node_.files.File(fmt::format("{}/{}", directory, producer));
+  node_.files.Link(directory + "/libnvidia-egl-gbm.so.9.9", producer);
   const Built built = Run();
   const std::vector<std::string>& args = built.Find("gpu")->edits.hooks.at(0).args;
   ASSERT_GE(args.size(), 7U);
-  EXPECT_EQ(args[4], fmt::format("{}::{}/libnvidia-vulkan-producer.so", producer, folder));
-  EXPECT_EQ(args[6], fmt::format("../libnvidia-allocator.so.1::{}/gbm/nvidia-drm_gbm.so", folder));
+  EXPECT_EQ(args[4], fmt::format("{}::{}/libnvidia-vulkan-producer.so", producer, directory));
+  EXPECT_EQ(args[6],
+            fmt::format("../libnvidia-allocator.so.1::{}/gbm/nvidia-drm_gbm.so", directory));
 }
 
 TEST_F(BuildTest, AByPathLinkToAnotherGpusNodeIsNotTaken) {
@@ -240,7 +241,7 @@ TEST_F(BuildTest, TegraHasOneIdWhateverItsName) {
 TEST_F(BuildTest, TegraEntriesMayBePatterns) {
   FillTegra(node_);
   const std::string csv = "/etc/nvidia-container-runtime/host-files-for-container.d/";
-  node_.files.Folder("/dev/dri");
+  node_.files.Directory("/dev/dri");
   node_.files.File(csv + "devices.csv", "dev, nvmap\ndev, /dev/*/card*\n");
   node_.files.File(csv + "drivers.csv",
                    "lib, /usr/lib/*/nvidia/*.so.1.1\nsym, /usr/lib/*/libcuda.so\n"

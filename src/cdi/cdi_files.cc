@@ -32,15 +32,15 @@ using namespace std::chrono_literals;
 constexpr Duration kLockPause = 10ms;
 constexpr int kLockTries = 20;
 
-std::filesystem::path FileOf(const std::filesystem::path& folder, std::string kind) {
+std::filesystem::path FileOf(const std::filesystem::path& directory, std::string kind) {
   std::ranges::replace(kind, '/', '-');
-  return folder / (kind + ".json");
+  return directory / (kind + ".json");
 }
 
-// The files in the folder that can be about our devices, as runtimes read them.
-std::vector<SpecFile> ReadFolder(const std::filesystem::path& folder) {
+// The files in the directory that can be about our devices, as runtimes read them.
+std::vector<SpecFile> ReadDirectory(const std::filesystem::path& directory) {
   std::vector<SpecFile> found;
-  const os::HostFs files(folder);
+  const os::HostFs files(directory);
   for (const std::string& name : files.List("/").value_or({})) {
     if (!name.ends_with(".json") && !name.ends_with(".yaml")) continue;
     const auto text = files.Read(name);
@@ -50,20 +50,20 @@ std::vector<SpecFile> ReadFolder(const std::filesystem::path& folder) {
     if (!document.ok()) document = doc::ParseYaml(*text);
     if (!document.ok()) continue;
     if (std::string kind = document->TextAt("kind"); !kind.empty()) {
-      found.push_back({folder / name, std::move(kind), *std::move(document)});
+      found.push_back({directory / name, std::move(kind), *std::move(document)});
     }
   }
   return found;
 }
 
 // Removes our files of classes that the configuration has turned off.
-void RemoveDisabled(const std::filesystem::path& folder, const std::vector<SpecFile>& files,
+void RemoveDisabled(const std::filesystem::path& directory, const std::vector<SpecFile>& files,
                     const CdiOptions& options, const ExtraClasses& extras) {
   for (const std::string_view device_class : {kImexClass, kGdrCopyClass, kGdsClass, kMofedClass}) {
     const bool enabled =
         device_class == kImexClass ? !options.imex_channels.empty() : extras.contains(device_class);
     const std::string kind = fmt::format("{}/{}", kVendor, device_class);
-    const auto file = std::ranges::find(files, FileOf(folder, kind), &SpecFile::path);
+    const auto file = std::ranges::find(files, FileOf(directory, kind), &SpecFile::path);
     std::error_code error;
     if (enabled || file == files.end() || file->kind != kind) continue;
     if (std::filesystem::remove(file->path, error)) {
@@ -87,21 +87,23 @@ const Names* CdiFiles::Update(const resources::Inputs& in) {
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   const os::HostFs host(settings.common.host_root);
   Basis basis{
-      .machine = in.machine, .options = OptionsFrom(settings), .folder = settings.cdi.spec_dir};
+      .machine = in.machine, .options = OptionsFrom(settings), .directory = settings.cdi.spec_dir};
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
-  if (watch_ == nullptr || basis.folder != basis_.folder) {
-    watch_ = deps_.folders.Watch(basis.folder, [this](os::FolderChange, std::string_view name) {
-      if (name.starts_with('.')) return;  // our own temporary files
-      folder_changed_ = true;
-      deps_.changed();
-    });
+  if (watch_ == nullptr || basis.directory != basis_.directory) {
+    watch_ = deps_.directories.Watch(basis.directory,
+                                     [this](os::DirectoryChange, std::string_view name) {
+                                       if (name.starts_with('.'))
+                                         return;  // our own temporary files
+                                       directory_changed_ = true;
+                                       deps_.changed();
+                                     });
   }
   if (basis != basis_ || !built_.gpu_trouble.empty()) {
     built_ = Build(basis.options, *in.machine, driver, host);
     basis_ = std::move(basis);
     written_ = false;
   }
-  if ((!written_ || folder_changed_) && !WriteAll(in)) return nullptr;
+  if ((!written_ || directory_changed_) && !WriteAll(in)) return nullptr;
   Report(in);
   return &names_;
 }
@@ -110,17 +112,17 @@ const Names* CdiFiles::Update(const resources::Inputs& in) {
 bool CdiFiles::WriteAll(const resources::Inputs& in) {
   // Instances write in turn, so that none overwrites what another one has just written. If one
   // never releases the lock, we write anyway. It will see that, and add its names again.
-  const std::filesystem::path folder = basis_.folder;
-  const auto lock = os::FileLock::OfFolder(folder);
+  const std::filesystem::path directory = basis_.directory;
+  const auto lock = os::FileLock::OfDirectory(directory);
   if (!lock.ok() && lock.error().code() == Code::kUnavailable && ++lock_tries_ < kLockTries) {
     lock_timer_ = deps_.loop.After(kLockPause, deps_.changed);
     return false;
   }
   lock_tries_ = 0;
-  const std::vector<SpecFile> files = ReadFolder(folder);
+  const std::vector<SpecFile> files = ReadDirectory(directory);
   // Later, containers may have got their names from us.
   if (own_names_.empty() && !another_serves_) {
-    RemoveDisabled(folder, files, basis_.options, basis_.extras);
+    RemoveDisabled(directory, files, basis_.options, basis_.extras);
   }
   names_ = {};
   troubles_.clear();
@@ -133,7 +135,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
   }
   bool complete = true;
   for (const Spec& spec : built_.specs) {
-    const std::filesystem::path file = FileOf(folder, spec.kind);
+    const std::filesystem::path file = FileOf(directory, spec.kind);
     const auto found = std::ranges::find(files, file, &SpecFile::path);
     const SpecFile* before = found != files.end() ? &*found : nullptr;
     const bool resolves = before != nullptr && before->kind == spec.kind &&
@@ -167,7 +169,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
     AddNames(spec, file, files);
   }
   written_ = complete;
-  folder_changed_ = false;
+  directory_changed_ = false;
   return true;
 }
 
@@ -203,7 +205,7 @@ Status CdiFiles::Write(const Spec& spec, const std::filesystem::path& file, cons
                    std::max(document.TextAt("cdiVersion"), before->document.TextAt("cdiVersion")));
     }
   }
-  NDP_TRY(os::MakeFolder(file.parent_path()));
+  NDP_TRY(os::MakeDirectory(file.parent_path()));
   auto written = os::AtomicWriteFile(file, DocumentToJson(document), {.mode = 0644});
   if (!written.ok()) return std::move(written).error();
   own_names_[spec.kind] = std::move(own);

@@ -18,8 +18,8 @@
 #include "cdi/build.h"
 #include "cdi/devices.h"
 #include "cdi/options.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 #include "resources/inputs.h"
 
 namespace ndp::cdi {
@@ -36,7 +36,7 @@ class CdiFiles {
  public:
   struct Deps {
     os::EventLoop& loop;
-    os::FolderWatcher& folders;
+    os::DirectoryWatcher& directories;
     std::function<void()> changed;  // another Update is wanted
   };
   explicit CdiFiles(Deps deps) : deps_(std::move(deps)) {}
@@ -64,7 +64,7 @@ class CdiFiles {
     std::shared_ptr<const machine::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
-    std::string folder;
+    std::string directory;
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;
@@ -73,8 +73,8 @@ class CdiFiles {
   // By kind: the device names that we have written. Others belong to another instance.
   std::map<std::string, std::set<std::string>> own_names_;
 
-  std::unique_ptr<os::FolderWatch> watch_;
-  bool folder_changed_ = false;
+  std::unique_ptr<os::DirectoryWatch> watch_;
+  bool directory_changed_ = false;
   int lock_tries_ = 0;
   os::EventLoop::Handle lock_timer_;
 

@@ -36,8 +36,8 @@ class CdiFilesTest : public testing::Test {
   }
 
   std::unique_ptr<CdiFiles> Instance() {
-    return std::make_unique<CdiFiles>(
-        CdiFiles::Deps{.loop = *loop_, .folders = folders_, .changed = [this] { ++changes_; }});
+    return std::make_unique<CdiFiles>(CdiFiles::Deps{
+        .loop = *loop_, .directories = directories_, .changed = [this] { ++changes_; }});
   }
   const Names* Update(CdiFiles& files) {
     node_.ReadDeviceNodes();
@@ -59,7 +59,7 @@ class CdiFilesTest : public testing::Test {
     EXPECT_NE(names, nullptr);
     return names != nullptr ? *names : Names();
   }
-  // Until the folder's changes have been seen.
+  // Until the directory's changes have been seen.
   void AwaitChange() {
     const int before = changes_;
     ASSERT_TRUE(RunUntil(*loop_, [&] { return changes_ > before; }));
@@ -87,7 +87,7 @@ class CdiFilesTest : public testing::Test {
   ManualClock clock_;
   Conditions conditions_{clock_, {"cdi"}};
   std::unique_ptr<os::EventLoop> loop_ = *os::EventLoop::Create();
-  os::FolderWatcher folders_{*loop_};
+  os::DirectoryWatcher directories_{*loop_};
   int changes_ = 0;
   std::unique_ptr<CdiFiles> files_ = Instance();
 };
@@ -123,7 +123,7 @@ TEST_F(CdiFilesTest, ExtrasAreThoseThatExist) {
   EXPECT_THAT(Problems(), IsEmpty());
 }
 
-TEST_F(CdiFilesTest, AFolderThatCannotBeWrittenBlocksAllDevicesOnlyIfCdiIsTheOnlyStrategy) {
+TEST_F(CdiFilesTest, ADirectoryThatCannotBeWrittenBlocksAllDevicesOnlyIfCdiIsTheOnlyStrategy) {
   FillEightH100(node_);
   temp_.Write("cdi", "a file");
   EXPECT_THAT(Update().devices, IsEmpty());
@@ -284,7 +284,7 @@ TEST_F(CdiFilesTest, InstancesWriteInTurn) {
   FillEightH100(node_);
   std::filesystem::create_directory(temp_ / "cdi");
   {
-    const auto lock = os::FileLock::OfFolder(temp_ / "cdi");
+    const auto lock = os::FileLock::OfDirectory(temp_ / "cdi");
     EXPECT_EQ(Update(*files_), nullptr);
     EXPECT_THAT(OnDisk(), IsEmpty());
     AwaitChange();
@@ -292,7 +292,7 @@ TEST_F(CdiFilesTest, InstancesWriteInTurn) {
   EXPECT_NE(Update(*files_), nullptr);
   EXPECT_THAT(OnDisk(), SizeIs(8));
 
-  const auto hangs = os::FileLock::OfFolder(temp_ / "cdi");
+  const auto hangs = os::FileLock::OfDirectory(temp_ / "cdi");
   node_.machine.gpus.pop_back();
   int tries = 1;
   while (Update(*files_) == nullptr && tries < 100) ++tries;

@@ -69,13 +69,13 @@ void AddControlNodes(const Discovery& discovery, Edits& edits) {
       {"/dev/nvidia-modeset", "/dev/nvidia-uvm-tools", "/dev/nvidia-uvm", "/dev/nvidiactl"}, edits);
 }
 
-std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_view folder,
+std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_view directory,
                                      std::string_view pattern) {
-  if (!pattern.contains('*')) return {JoinPath(folder, pattern)};
+  if (!pattern.contains('*')) return {JoinPath(directory, pattern)};
   std::vector<std::string> found;
-  for (const std::string& name : discovery.devices().Devices(folder)) {
+  for (const std::string& name : discovery.devices().Devices(directory)) {
     if (WildcardMatch(pattern, name) && IsPrintablePath(name)) {
-      found.push_back(JoinPath(folder, name));
+      found.push_back(JoinPath(directory, name));
     }
   }
   return found;
@@ -104,16 +104,16 @@ std::string SymlinkArg(std::string_view target, std::string_view path) {
 
 void AddLdcacheHook(const Discovery& discovery, const std::vector<std::string>& files,
                     Edits& edits) {
-  std::vector<std::string> folders;
+  std::vector<std::string> directories;
   for (const std::string& file : files) {
     const std::string_view name = BaseName(file);
     if (!name.starts_with("lib") || name.size() < 4) continue;
     const std::string_view rest = name.substr(4);  // "lib" needs one more character
     if (WildcardMatch("*.so", rest) || WildcardMatch("*.so.*", rest)) {
-      AppendOnce(folders, std::string(ParentPath(file)));
+      AppendOnce(directories, std::string(ParentPath(file)));
     }
   }
-  AddListHook(discovery, "update-ldcache", "--folder", folders, edits);
+  AddListHook(discovery, "update-ldcache", "--folder", directories, edits);
 }
 
 }  // namespace ndp::cdi

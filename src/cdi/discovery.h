@@ -53,8 +53,8 @@ void AddExistingNodes(const Discovery& discovery, const std::vector<std::string>
                       Edits& edits);
 // The nodes that every container with a GPU needs.
 void AddControlNodes(const Discovery& discovery, Edits& edits);
-// Character devices in `folder`, by name. A pattern without `*` is not looked up.
-std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_view folder,
+// Character devices in `directory`, by name. A pattern without `*` is not looked up.
+std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_view directory,
                                      std::string_view pattern);
 
 // Hooks: what NVIDIA's hook program (nvidia-cdi-hook or nvidia-ctk) does in a container just before
@@ -65,7 +65,7 @@ void AddHook(const Discovery& discovery, std::string_view name, std::vector<std:
 void AddSymlinkHook(const Discovery& discovery, const std::vector<std::string>& links,
                     Edits& edits);
 std::string SymlinkArg(std::string_view target, std::string_view path);
-// Tells the container's loader in which folders the libraries among `files` are.
+// Tells the container's loader in which directories the libraries among `files` are.
 void AddLdcacheHook(const Discovery& discovery, const std::vector<std::string>& files,
                     Edits& edits);
 

@@ -19,9 +19,9 @@ using machine::Platform;
 
 constexpr std::string_view kDriverMounts = config::Name(DeviceListStrategy::kDriverMounts);
 
-// Debian's loader searches the first folder without a cache, Red Hat's the second. We do not know
-// which one the image has.
-constexpr const char* kLoaderFolders[] = {
+// Debian's loader searches the first directory without a cache, Red Hat's the second. We do not
+// know which one the image has.
+constexpr const char* kLoaderDirectories[] = {
 #if defined(__aarch64__)
     "/usr/lib/aarch64-linux-gnu",
 #else
@@ -36,23 +36,24 @@ void AddOnce(Mount mount, std::vector<Mount>& mounts) {
   }
 }
 
-// False for a library in a folder of its own, such as vdpau.
+// False for a library in a directory of its own, such as vdpau.
 bool IsBesideLibraries(const DriverLibraries& driver, std::string_view file) {
-  return std::ranges::find(driver.folders, ParentPath(file)) != driver.folders.end();
+  return std::ranges::find(driver.directories, ParentPath(file)) != driver.directories.end();
 }
 
 void AddLibrary(const Discovery& discovery, const DriverLibraries& driver, const std::string& file,
                 std::vector<Mount>& mounts) {
-  const std::string_view folder = IsBesideLibraries(driver, file) ? "" : BaseName(ParentPath(file));
+  const std::string_view directory =
+      IsBesideLibraries(driver, file) ? "" : BaseName(ParentPath(file));
   const std::vector<std::string> names = LibraryNames(discovery, file);
   // After a driver update a container may start again with its old mounts. The host's link leads to
   // the new driver.
   const std::string link = JoinPath(ParentPath(file), names.front());
   const std::string host_path =
       HostPath(discovery, discovery.driver().Resolve(link) == file ? link : file);
-  for (const char* loader : kLoaderFolders) {
+  for (const char* loader : kLoaderDirectories) {
     for (const std::string& name : names) {
-      AddOnce({host_path, JoinPath(JoinPath(loader, folder), name)}, mounts);
+      AddOnce({host_path, JoinPath(JoinPath(loader, directory), name)}, mounts);
     }
   }
 }
@@ -72,8 +73,8 @@ Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
           DiscoverLibraries(discovery, locator, machine.driver.driver_version));
   std::vector<Mount> mounts;
   for (const std::string& file : driver.files) AddLibrary(discovery, driver, file, mounts);
-  // The sockets of the driver's daemons are left out. Runtimes create a folder for a mount whose
-  // source is missing, and after a reboot a daemon would find that folder instead of its socket.
+  // The sockets of the driver's daemons are left out. Runtimes create a directory for a mount whose
+  // source is missing, and after a reboot a daemon would find that directory instead of its socket.
   Edits others = DiscoverGraphics(discovery, locator, driver);
   AddFirmware(discovery, driver.version, others);
   for (Mount& mount : others.mounts) {
@@ -101,8 +102,8 @@ std::string ReasonForRuntime(const machine::MachineState& machine, const os::Hos
                        machine::PlatformName(machine.platform));
   }
   const std::string mounts = host.Read("/proc/self/mountinfo").value_or("");
-  const std::filesystem::path host_folders[] = {driver.root(), host.root()};
-  const std::string library = machine::InjectedLibrary(mounts, host_folders);
+  const std::filesystem::path host_directories[] = {driver.root(), host.root()};
+  const std::string library = machine::InjectedLibrary(mounts, host_directories);
   if (library.empty()) return "";
   return fmt::format("a container runtime has put the driver into the plugin's container: {}",
                      library);
@@ -130,9 +131,10 @@ std::pair<std::string, std::string> ChooseStrategy(const resources::Inputs& in,
 
 std::string ToolkitVersion(const os::HostFs& root) {
   constexpr std::string_view kLibrary = "libnvidia-container.so.";
-  for (const char* folder :
+  for (const char* directory :
        {"local/nvidia/toolkit", "lib/x86_64-linux-gnu", "lib/aarch64-linux-gnu", "lib64"}) {
-    const std::string link = fmt::format("{}/usr/{}/{}1", root.root().native(), folder, kLibrary);
+    const std::string link =
+        fmt::format("{}/usr/{}/{}1", root.root().native(), directory, kLibrary);
     std::error_code missing;
     const std::string name = std::filesystem::read_symlink(link, missing).filename();
     if (name.starts_with(kLibrary)) return name.substr(kLibrary.size());

@@ -24,11 +24,11 @@ using testing::Not;
 using testing::Pair;
 
 #if defined(__aarch64__)
-const std::string kDebianFolder = "/usr/lib/aarch64-linux-gnu/";
+const std::string kDebianDirectory = "/usr/lib/aarch64-linux-gnu/";
 #else
-const std::string kDebianFolder = "/usr/lib/x86_64-linux-gnu/";
+const std::string kDebianDirectory = "/usr/lib/x86_64-linux-gnu/";
 #endif
-const std::string kRedHatFolder = "/usr/lib64/";
+const std::string kRedHatDirectory = "/usr/lib64/";
 
 class DriverAccessTest : public testing::Test {
  protected:
@@ -83,14 +83,14 @@ class DriverAccessTest : public testing::Test {
 TEST_F(DriverAccessTest, LibrariesHaveTheNamesThatProgramsOpenWhereBothLoadersLook) {
   AddDriver(node_.files, "570.1");
   const auto mounts = Mounts();
-  for (const std::string& folder : {kDebianFolder, kRedHatFolder}) {
+  for (const std::string& directory : {kDebianDirectory, kRedHatDirectory}) {
     for (const char* name :
          {"libcuda.so.1", "libcuda.so", "libnvidia-ml.so.1", "libnvidia-ml.so",
           "libnvidia-nvvm.so.4", "libnvidia-gpucomp.so.570.1", "libGLX_indirect.so.0",
           "libnvidia-egl-gbm.so.1", "vdpau/libvdpau_nvidia.so.1"}) {
-      EXPECT_THAT(mounts, Contains(Key(folder + name)));
+      EXPECT_THAT(mounts, Contains(Key(directory + name)));
     }
-    EXPECT_THAT(mounts, Not(Contains(Key(folder + "libcuda.so.570.1"))))
+    EXPECT_THAT(mounts, Not(Contains(Key(directory + "libcuda.so.570.1"))))
         << "no program asks for it";
   }
 }
@@ -104,10 +104,11 @@ TEST_F(DriverAccessTest, HostPathsAreTheHostsLinksIfTheyLeadToTheLibrary) {
   std::filesystem::remove(node_.files.Path(host + "libnvidia-opencl.so.1"));
   node_.files.Link(host + "libnvidia-opencl.so.1", "libcuda.so.535.9");
   const auto mounts = Mounts();
-  EXPECT_EQ(mounts.at(kRedHatFolder + "libcuda.so.1"), host + "libcuda.so.1");
-  EXPECT_EQ(mounts.at(kRedHatFolder + "libcuda.so"), host + "libcuda.so.1");
-  EXPECT_EQ(mounts.at(kRedHatFolder + "libnvoptix.so.570.1"), host + "libnvoptix.so.570.1");
-  EXPECT_EQ(mounts.at(kRedHatFolder + "libnvidia-opencl.so.1"), host + "libnvidia-opencl.so.570.1");
+  EXPECT_EQ(mounts.at(kRedHatDirectory + "libcuda.so.1"), host + "libcuda.so.1");
+  EXPECT_EQ(mounts.at(kRedHatDirectory + "libcuda.so"), host + "libcuda.so.1");
+  EXPECT_EQ(mounts.at(kRedHatDirectory + "libnvoptix.so.570.1"), host + "libnvoptix.so.570.1");
+  EXPECT_EQ(mounts.at(kRedHatDirectory + "libnvidia-opencl.so.1"),
+            host + "libnvidia-opencl.so.570.1");
 }
 
 TEST_F(DriverAccessTest, OtherFilesAreWhereCdiPutsThemAndProgramsInUsrBin) {
@@ -124,7 +125,7 @@ TEST_F(DriverAccessTest, OtherFilesAreWhereCdiPutsThemAndProgramsInUsrBin) {
            Pair("/lib/firmware/nvidia/570.1/gsp_ga10x.bin",
                 "/lib/firmware/nvidia/570.1/gsp_ga10x.bin")}));
   EXPECT_THAT(mounts, Not(Contains(Key(HasSubstr("socket")))))
-      << "a runtime would make a folder in its place while the daemon is down";
+      << "a runtime would make a directory in its place while the daemon is down";
 }
 
 TEST_F(DriverAccessTest, HostPathsAreBelowTheDriverRootOfTheHost) {
@@ -140,7 +141,7 @@ TEST_F(DriverAccessTest, ASonameThatIsAPathIsIgnored) {
   AddDriver(node_.files, "570.1");
   node_.files.File("/usr/lib/x86_64-linux-gnu/libevil.so.570.1", ElfFile("../../etc/passwd"));
   EXPECT_THAT(Mounts(), AllOf(Not(Contains(Key(HasSubstr("passwd")))),
-                              Contains(Key(kRedHatFolder + "libevil.so.570.1"))));
+                              Contains(Key(kRedHatDirectory + "libevil.so.570.1"))));
 }
 
 TEST_F(DriverAccessTest, ExtraClassesBringTheirNodesAndFiles) {
@@ -166,7 +167,7 @@ TEST_F(DriverAccessTest, TheSameMountsAreTheSameObject) {
   std::filesystem::remove_all(node_.files.Path("/usr/lib"));
   AddDriver(node_.files, "575.1");
   node_.machine.driver.driver_version = "575.1";
-  EXPECT_THAT(Mounts(), Contains(Key(kRedHatFolder + "libnvidia-gpucomp.so.575.1")));
+  EXPECT_THAT(Mounts(), Contains(Key(kRedHatDirectory + "libnvidia-gpucomp.so.575.1")));
 }
 
 TEST_F(DriverAccessTest, MissingFilesBlockAllDevicesUntilTheyAreThere) {

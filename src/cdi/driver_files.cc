@@ -15,37 +15,37 @@ constexpr std::string_view kAllocator = "libnvidia-allocator.so";
 constexpr std::string_view kVulkanProducer = "libnvidia-vulkan-producer.so";
 constexpr std::string_view kGlxServer = "libglxserver_nvidia.so";
 
-// The path of `name` in the first folder that has it; empty if none has.
-std::string FindFirst(const Discovery& discovery, const Paths& folders, std::string_view name) {
-  for (const std::string& folder : folders) {
-    std::string path = JoinPath(folder, name);
+// The path of `name` in the first directory that has it; empty if none has.
+std::string FindFirst(const Discovery& discovery, const Paths& directories, std::string_view name) {
+  for (const std::string& directory : directories) {
+    std::string path = JoinPath(directory, name);
     if (discovery.driver().IsFile(path)) return path;
   }
   return "";
 }
 
 // Where the kernel looks for firmware (Documentation/driver-api/firmware/fw_search_path.rst).
-Paths FirmwareFolders(const Discovery& discovery) {
-  Paths folders;
+Paths FirmwareDirectories(const Discovery& discovery) {
+  Paths directories;
   const auto custom = discovery.host().Read("/sys/module/firmware_class/parameters/path");
   if (custom.ok()) {
-    const std::string_view folder = Trim(*custom);
-    if (!folder.empty() && IsPrintablePath(folder)) folders.emplace_back(folder);
+    const std::string_view directory = Trim(*custom);
+    if (!directory.empty() && IsPrintablePath(directory)) directories.emplace_back(directory);
   } else if (custom.error().code() != Code::kNotFound) {
     discovery.Warn(fmt::format("read the kernel's firmware path: {}", custom.error().message()));
   }
   for (const std::string_view base : {"/lib/firmware/updates", "/lib/firmware"}) {
     const std::string& release = discovery.options().environment.kernel_release;
-    if (!release.empty()) folders.push_back(JoinPath(base, release));
-    folders.emplace_back(base);
+    if (!release.empty()) directories.push_back(JoinPath(base, release));
+    directories.emplace_back(base);
   }
-  return folders;
+  return directories;
 }
 
-Paths ConfigFolders(const Discovery& discovery) {
-  Paths folders = discovery.options().environment.data_dirs;
-  folders.insert(folders.begin(), "/etc");
-  return folders;
+Paths ConfigDirectories(const Discovery& discovery) {
+  Paths directories = discovery.options().environment.data_dirs;
+  directories.insert(directories.begin(), "/etc");
+  return directories;
 }
 
 void AddConfigFiles(const Discovery& discovery, Edits& edits) {
@@ -55,8 +55,8 @@ void AddConfigFiles(const Discovery& discovery, Edits& edits) {
         "egl/egl_external_platform.d/09_nvidia_wayland2.json", "nvidia/nvoptix.bin",
         "X11/xorg.conf.d/10-nvidia.conf", "X11/xorg.conf.d/nvidia-drm-outputclass.conf",
         "OpenCL/vendors/nvidia.icd"}) {
-    for (const std::string& folder : ConfigFolders(discovery)) {
-      const std::string path = JoinPath(folder, name);
+    for (const std::string& directory : ConfigDirectories(discovery)) {
+      const std::string path = JoinPath(directory, name);
       if (discovery.driver().IsFile(path)) AddMount(discovery, path, edits);
     }
   }
@@ -64,8 +64,8 @@ void AddConfigFiles(const Discovery& discovery, Edits& edits) {
 
 // These are always below /etc in the container.
 void AddVulkanFiles(const Discovery& discovery, Edits& edits) {
-  Paths folders = ConfigFolders(discovery);
-  folders.emplace_back("/");  // GKE's driver root
+  Paths directories = ConfigDirectories(discovery);
+  directories.emplace_back("/");  // GKE's driver root
   for (const std::string_view name :
        {"vulkan/icd.d/nvidia_icd.json", "vulkan/icd.d/nvidia_layers.json",
         "vulkan/implicit_layer.d/nvidia_layers.json",
@@ -75,30 +75,30 @@ void AddVulkanFiles(const Discovery& discovery, Edits& edits) {
         "vulkan/icd.d/nvidia_icd.x86_64.json"
 #endif
        }) {
-    const std::string path = FindFirst(discovery, folders, name);
+    const std::string path = FindFirst(discovery, directories, name);
     if (!path.empty()) AddMount(discovery, path, edits, JoinPath("/etc", name));
   }
 }
 
-Paths XorgFolders(const Paths& library_folders) {
-  Paths folders;
-  const auto add = [&folders](std::string_view base) {
+Paths XorgDirectories(const Paths& library_directories) {
+  Paths directories;
+  const auto add = [&directories](std::string_view base) {
     for (const std::string_view modules :
          {"modules/drivers", "modules/extensions", "modules/updates/drivers",
           "modules/updates/extensions"}) {
-      folders.push_back(JoinPath(base, modules));
+      directories.push_back(JoinPath(base, modules));
     }
   };
-  // NVIDIA's order: the usual folders come before those of a second library folder.
-  for (const std::string& folder : library_folders) {
-    folders.push_back(JoinPath(folder, "nvidia/xorg"));
-    add(JoinPath(folder, "xorg"));
+  // NVIDIA's order: the usual directories come before those of a second library directory.
+  for (const std::string& directory : library_directories) {
+    directories.push_back(JoinPath(directory, "nvidia/xorg"));
+    add(JoinPath(directory, "xorg"));
     for (const std::string_view base :
          {"/usr/lib/xorg", "/usr/lib64/xorg", "/usr/X11R6/lib", "/usr/X11R6/lib64"}) {
       add(base);
     }
   }
-  return folders;
+  return directories;
 }
 
 // In NVIDIA's order, each once.
@@ -113,10 +113,10 @@ Paths GraphicsLibraries(const Discovery& discovery, LibraryLocator& locator,
         fmt::format("{}.{}", kVulkanProducer, driver.version)}) {
     for (std::string& file : locator.Find(pattern)) AppendOnce(files, std::move(file));
   }
-  const Paths folders = XorgFolders(driver.folders);
+  const Paths directories = XorgDirectories(driver.directories);
   for (const std::string& name :
        {std::string("nvidia_drv.so"), fmt::format("{}.{}", kGlxServer, driver.version)}) {
-    std::string path = FindFirst(discovery, folders, name);
+    std::string path = FindFirst(discovery, directories, name);
     if (!path.empty()) AppendOnce(files, std::move(path));
   }
   return files;
@@ -134,25 +134,25 @@ void AddSockets(const Discovery& discovery, Edits& edits) {
 }
 
 void AddFirmware(const Discovery& discovery, std::string_view driver_version, Edits& edits) {
-  for (const std::string& folder : FirmwareFolders(discovery)) {
+  for (const std::string& directory : FirmwareDirectories(discovery)) {
     for (const std::string& file :
-         discovery.driver().Glob(fmt::format("{}/nvidia/{}/gsp*.bin", folder, driver_version))) {
+         discovery.driver().Glob(fmt::format("{}/nvidia/{}/gsp*.bin", directory, driver_version))) {
       AddMount(discovery, file, edits);
     }
   }
 }
 
 void AddPrograms(const Discovery& discovery, Edits& edits) {
-  Paths folders = discovery.options().environment.path;
-  for (const char* folder :
+  Paths directories = discovery.options().environment.path;
+  for (const char* directory :
        {"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}) {
-    AppendOnce(folders, folder);
+    AppendOnce(directories, directory);
   }
   for (const std::string_view program :
        {"nvidia-smi", "nvidia-debugdump", "nvidia-persistenced", "nvidia-cuda-mps-control",
         "nvidia-cuda-mps-server", "nvidia-imex", "nvidia-imex-ctl"}) {
-    for (const std::string& folder : folders) {
-      const std::string path = JoinPath(folder, program);
+    for (const std::string& directory : directories) {
+      const std::string path = JoinPath(directory, program);
       if (!discovery.driver().IsExecutable(path)) continue;
       AddMount(discovery, path, edits);
       break;

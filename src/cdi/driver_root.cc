@@ -96,17 +96,18 @@ std::optional<std::string> DriverRoot::Walk(std::string_view path, bool* leaves)
   return real;
 }
 
-std::optional<std::string> DriverRoot::ResolveFolder(std::string_view folder) const {
-  if (const auto known = folders_.find(folder); known != folders_.end()) return known->second;
-  return folders_.emplace(folder, Walk(folder)).first->second;
+std::optional<std::string> DriverRoot::ResolveDirectory(std::string_view directory) const {
+  if (const auto known = directories_.find(directory); known != directories_.end())
+    return known->second;
+  return directories_.emplace(directory, Walk(directory)).first->second;
 }
 
 std::optional<std::string> DriverRoot::Resolve(std::string_view path) const {
   std::string clean = CleanPath(path);
   if (clean == "/") return clean;
-  const auto folder = ResolveFolder(ParentPath(clean));
-  if (!folder) return std::nullopt;
-  return Walk(JoinPath(*folder, BaseName(clean)));
+  const auto directory = ResolveDirectory(ParentPath(clean));
+  if (!directory) return std::nullopt;
+  return Walk(JoinPath(*directory, BaseName(clean)));
 }
 
 std::string DriverRoot::Followable(std::string_view path) const {
@@ -118,9 +119,9 @@ std::string DriverRoot::Followable(std::string_view path) const {
 
 std::optional<std::string> DriverRoot::ReadLink(std::string_view path) const {
   const std::string clean = CleanPath(path);
-  const auto folder = ResolveFolder(ParentPath(clean));
-  if (!folder) return std::nullopt;
-  return ReadLinkAt(FileOf(JoinPath(*folder, BaseName(clean))));
+  const auto directory = ResolveDirectory(ParentPath(clean));
+  if (!directory) return std::nullopt;
+  return ReadLinkAt(FileOf(JoinPath(*directory, BaseName(clean))));
 }
 
 std::vector<std::string> DriverRoot::LinkChain(std::string_view path) const {
@@ -151,11 +152,11 @@ bool DriverRoot::IsExecutable(std::string_view path) const {
   return !S_ISDIR(mode) && (mode & 0111) != 0;
 }
 
-const std::vector<std::string>& DriverRoot::List(const std::string& real_folder) const {
-  auto known = listings_.find(real_folder);
+const std::vector<std::string>& DriverRoot::List(const std::string& real_directory) const {
+  auto known = listings_.find(real_directory);
   if (known == listings_.end()) {
-    // A folder that cannot be read counts as empty.
-    known = listings_.emplace(real_folder, fs_.List(real_folder).value_or({})).first;
+    // A directory that cannot be read counts as empty.
+    known = listings_.emplace(real_directory, fs_.List(real_directory).value_or({})).first;
   }
   return known->second;
 }
@@ -166,12 +167,12 @@ std::vector<std::string> DriverRoot::Match(std::string_view pattern) const {
   for (const std::string_view part : Split(clean, '/')) {
     if (part.empty()) continue;
     std::vector<std::string> next;
-    for (const std::string& folder : found) {
+    for (const std::string& directory : found) {
       if (!part.contains('*')) {
-        next.push_back(JoinPath(folder, part));
+        next.push_back(JoinPath(directory, part));
         continue;
       }
-      const auto real = ResolveFolder(folder);
+      const auto real = ResolveDirectory(directory);
       if (!real) continue;
       for (const std::string& name : List(*real)) {
         if (!WildcardMatch(part, name) || !IsPrintablePath(name)) continue;
@@ -180,7 +181,7 @@ std::vector<std::string> DriverRoot::Match(std::string_view pattern) const {
           break;
         }
         ++matches_;
-        next.push_back(JoinPath(folder, name));
+        next.push_back(JoinPath(directory, name));
       }
     }
     found = std::move(next);

@@ -1,4 +1,4 @@
-// The driver's files below a root folder, seen as a process with that root would see them: no
+// The driver's files below a root directory, seen as a process with that root would see them: no
 // symbolic link leads out of it. Also what we do with paths as text. One thread.
 #pragma once
 
@@ -30,7 +30,7 @@ void AppendOnce(std::vector<std::string>& to, std::string text);
 
 class DriverRoot {
  public:
-  // `fs` must outlive it. It remembers what folders contain, so use a new object for each pass.
+  // `fs` must outlive it. It remembers what directories contain, so use a new object for each pass.
   explicit DriverRoot(const os::HostFs& fs);
 
   const os::HostFs& fs() const { return fs_; }
@@ -72,14 +72,14 @@ class DriverRoot {
   std::string FileOf(std::string_view clean) const { return prefix_ + std::string(clean); }
   mode_t ModeOf(std::string_view path) const;  // 0 if nothing is there
   Result<std::string> ResolveRegular(std::string_view path) const;
-  std::optional<std::string> ResolveFolder(std::string_view folder) const;
-  const std::vector<std::string>& List(const std::string& real_folder) const;
+  std::optional<std::string> ResolveDirectory(std::string_view directory) const;
+  const std::vector<std::string>& List(const std::string& real_directory) const;
   // `leaves`: set if a link leads out of the root when it is followed from outside.
   std::optional<std::string> Walk(std::string_view path, bool* leaves = nullptr) const;
 
   const os::HostFs& fs_;
   std::string prefix_;  // the root without a slash at its end
-  mutable std::map<std::string, std::optional<std::string>, std::less<>> folders_;
+  mutable std::map<std::string, std::optional<std::string>, std::less<>> directories_;
   mutable std::map<std::string, std::vector<std::string>> listings_;  // by real path
   mutable std::vector<std::string> notes_;
   mutable std::size_t matches_ = 0;

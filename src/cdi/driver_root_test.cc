@@ -76,9 +76,9 @@ TEST(PathsTest, OnlyUtf8WithoutControlCharactersIsPrintable) {
 }
 
 TEST_F(DriverRootTest, PatternsMatchInAnyPart) {
-  node_.Folder("/usr/lib/a/nvidia");
-  node_.Folder("/usr/lib/b/nvidia/x");
-  node_.Folder("/usr/lib/c/other");
+  node_.Directory("/usr/lib/a/nvidia");
+  node_.Directory("/usr/lib/b/nvidia/x");
+  node_.Directory("/usr/lib/c/other");
   node_.File("/usr/lib/d");
   node_.Link("/usr/lib/e", "a");
   EXPECT_THAT(root_.Match("/usr/*/b/nvidia/*"), ElementsAre("/usr/lib/b/nvidia/x"));
@@ -89,7 +89,7 @@ TEST_F(DriverRootTest, PatternsMatchInAnyPart) {
   EXPECT_THAT(root_.Match("/"), ElementsAre("/"));
 }
 
-// Links to the folder itself: each part of the pattern multiplies the matches by 18.
+// Links to the directory itself: each part of the pattern multiplies the matches by 18.
 TEST_F(DriverRootTest, PatternsThatWouldTakeMinutesEnd) {
   for (int i = 0; i < 18; ++i) node_.Link(fmt::format("/{}", i), ".");
   EXPECT_EQ(root_.Match("/*/*/*").size(), 5000U - 18 - 18 * 18);
@@ -107,7 +107,7 @@ TEST_F(DriverRootTest, LoopsEnd) {
   EXPECT_LE(root_.LinkChain("/a").size(), 50U);
 }
 
-TEST_F(DriverRootTest, ReadsLinksBelowLinkedFolders) {
+TEST_F(DriverRootTest, ReadsLinksBelowLinkedDirectories) {
   node_.Link("/usr/lib64/libcuda.so.1", "libcuda.so.570");
   node_.Link("/lib64", "usr/lib64");
   EXPECT_THAT(root_.ReadLink("/lib64/libcuda.so.1"), Optional(std::string("libcuda.so.570")));
@@ -118,7 +118,7 @@ TEST_F(DriverRootTest, ReadsLinksBelowLinkedFolders) {
 TEST_F(DriverRootTest, GlobSortsAndTakesOnlyFiles) {
   node_.File("/lib/b.so.1");
   node_.File("/lib/.a.so.1");
-  node_.Folder("/lib/folder.so.1");
+  node_.Directory("/lib/directory.so.1");
   node_.Link("/lib/c.so.1", "b.so.1");
   node_.Link("/lib/broken.so.1", "nothing");
   EXPECT_THAT(root_.Glob("/lib/*.so.1"), ElementsAre("/lib/.a.so.1", "/lib/b.so.1", "/lib/c.so.1"));

@@ -12,7 +12,7 @@
 namespace ndp::cdi {
 namespace {
 
-constexpr std::array<std::string_view, 11> kSearchFolders = {
+constexpr std::array<std::string_view, 11> kSearchDirectories = {
     "/",
     "/usr/lib64",
     "/usr/lib/x86_64-linux-gnu",
@@ -40,10 +40,11 @@ constexpr std::array<std::string_view, 11> kExplicitLibraries = {"libEGL.so",
 
 constexpr std::size_t kMaxFollowed = 1000;
 
-std::vector<std::string> FindIn(const DriverRoot& root, const auto& folders,
+std::vector<std::string> FindIn(const DriverRoot& root, const auto& directories,
                                 std::string_view pattern) {
   std::vector<std::string> patterns;
-  for (const std::string_view folder : folders) patterns.push_back(JoinPath(folder, pattern));
+  for (const std::string_view directory : directories)
+    patterns.push_back(JoinPath(directory, pattern));
   return root.FindFiles(patterns);
 }
 
@@ -81,9 +82,9 @@ std::string_view WithoutVersion(std::string_view name) {
 
 // Links that do not follow from a library's SONAME: programs open libcuda.so, and GLVND looks for
 // libGLX_indirect.so.0.
-std::optional<std::string> WellKnownLink(std::string_view folder, std::string_view name) {
+std::optional<std::string> WellKnownLink(std::string_view directory, std::string_view name) {
   const auto link = [&](std::string_view target, std::string_view as) {
-    return SymlinkArg(target, JoinPath(folder, as));
+    return SymlinkArg(target, JoinPath(directory, as));
   };
   if (WildcardMatch("libcuda.so.*.*", name)) return link("libcuda.so.1", "libcuda.so");
   if (WildcardMatch("libGLX_nvidia.so.*.*", name)) return link(name, "libGLX_indirect.so.0");
@@ -102,7 +103,7 @@ std::optional<std::string> SonameOf(const Discovery& discovery, const std::strin
     return std::nullopt;
   }
   std::string soname = read->value_or(std::string(BaseName(file)));
-  // A link must stay in the library's folder.
+  // A link must stay in the library's directory.
   if (soname.contains('/') || !IsPrintablePath(soname)) {
     discovery.Warn(fmt::format("no links for library {}: its SONAME is not a file name", file));
     return std::nullopt;
@@ -165,7 +166,7 @@ std::vector<std::string> LibraryLocator::FindInCache(std::string_view pattern) {
 }
 
 std::vector<std::string> LibraryLocator::Find(std::string_view pattern) {
-  std::vector<std::string> found = FindIn(root_, kSearchFolders, pattern);
+  std::vector<std::string> found = FindIn(root_, kSearchDirectories, pattern);
   return found.empty() ? FindInCache(pattern) : found;
 }
 
@@ -179,19 +180,20 @@ Result<DriverLibraries> DiscoverLibraries(const Discovery& discovery, LibraryLoc
   DriverLibraries libraries;
   NDP_TRY(libraries.version, FindVersion(root, locator, version));
   for (const std::string& file : locator.Find(fmt::format("lib*.so.{}", libraries.version))) {
-    AppendOnce(libraries.folders, std::string(ParentPath(file)));
+    AppendOnce(libraries.directories, std::string(ParentPath(file)));
   }
-  const auto add = [&](const std::vector<std::string>& folders, std::string_view pattern) {
-    for (std::string& file : FindIn(root, folders, pattern)) {
+  const auto add = [&](const std::vector<std::string>& directories, std::string_view pattern) {
+    for (std::string& file : FindIn(root, directories, pattern)) {
       AppendOnce(libraries.files, std::move(file));
     }
   };
-  std::vector<std::string> folders = libraries.folders;
-  for (const std::string& folder : libraries.folders) folders.push_back(JoinPath(folder, "vdpau"));
-  add(folders, fmt::format("*.so.{}", libraries.version));
-  add(libraries.folders, "libnvidia-nvvm70.so.*");  // of older drivers; has its own version
+  std::vector<std::string> directories = libraries.directories;
+  for (const std::string& directory : libraries.directories)
+    directories.push_back(JoinPath(directory, "vdpau"));
+  add(directories, fmt::format("*.so.{}", libraries.version));
+  add(libraries.directories, "libnvidia-nvvm70.so.*");  // of older drivers; has its own version
   if (discovery.options().has(config::CdiFeature::kEnableExplicitDriverLibraries)) {
-    for (const std::string_view name : kExplicitLibraries) add(libraries.folders, name);
+    for (const std::string_view name : kExplicitLibraries) add(libraries.directories, name);
   }
   return libraries;
 }

@@ -11,8 +11,8 @@
 
 namespace ndp::cdi {
 
-// Finds libraries by a pattern for their name: in the usual folders, or if these have none, in the
-// loader's cache. Returns real files, each once.
+// Finds libraries by a pattern for their name: in the usual directories, or if these have none, in
+// the loader's cache. Returns real files, each once.
 class LibraryLocator {
  public:
   explicit LibraryLocator(const DriverRoot& root) : root_(root) {}
@@ -30,8 +30,8 @@ class LibraryLocator {
 
 struct DriverLibraries {
   std::string version;
-  std::vector<std::string> folders;  // that have libraries of this version
-  std::vector<std::string> files;    // what containers need, in the order found
+  std::vector<std::string> directories;  // that have libraries of this version
+  std::vector<std::string> files;        // what containers need, in the order found
 };
 
 // `version` is the one that the driver reports. If it is empty, the name of libcuda or libnvidia-ml

@@ -44,7 +44,7 @@ TEST_F(LibrariesTest, EveryLibraryOfTheVersionIsTaken) {
   node_.File("/usr/lib/x86_64-linux-gnu/libother.so.1");
   auto found = Discover("570.1");
   ASSERT_THAT(found, IsOk());
-  EXPECT_THAT(found->folders, ElementsAre(kDebian));
+  EXPECT_THAT(found->directories, ElementsAre(kDebian));
   EXPECT_THAT(found->files, ElementsAre("/usr/lib/x86_64-linux-gnu/libcuda.so.570.1",
                                         "/usr/lib/x86_64-linux-gnu/libnvidia-ml.so.570.1",
                                         "/usr/lib/x86_64-linux-gnu/nvoptix.so.570.1"));
@@ -53,7 +53,7 @@ TEST_F(LibrariesTest, EveryLibraryOfTheVersionIsTaken) {
 TEST_F(LibrariesTest, AMergedUsrCountsOnce) {
   node_.Library(kDebian, "libcuda.so.570.1", "libcuda.so.1");
   node_.Link("/lib", "usr/lib");
-  EXPECT_THAT(Discover("570.1")->folders, ElementsAre(kDebian));
+  EXPECT_THAT(Discover("570.1")->directories, ElementsAre(kDebian));
 }
 
 TEST_F(LibrariesTest, VdpauAndLegacyNvvmBelongToIt) {
@@ -153,7 +153,7 @@ TEST_F(LibrariesTest, ASonameCannotPlaceALinkElsewhere) {
   EXPECT_THAT(discovery_->warnings(), ElementsAre(HasSubstr("libevil")));
 }
 
-TEST_F(LibrariesTest, TheLoadersCacheGetsTheFoldersOfLibraries) {
+TEST_F(LibrariesTest, TheLoadersCacheGetsTheDirectoriesOfLibraries) {
   discovery_.emplace(options_, node_.fs(), node_.fs());
   Edits edits;
   AddLdcacheHook(*discovery_, {"/b/lib.so", "/c/x.so", "/e/libz.sox"}, edits);

@@ -42,7 +42,7 @@ void DropRepeats(Edits& edits, const Edits& common) {
 
 bool IsDigit(char c) { return c >= '0' && c <= '9'; }
 
-// Folders come before what is in them, so that mounts do not hide each other.
+// Directories come before what is in them, so that mounts do not hide each other.
 bool PathLess(const std::string& a, const std::string& b) {
   const auto slashes_a = std::ranges::count(a, '/');
   const auto slashes_b = std::ranges::count(b, '/');

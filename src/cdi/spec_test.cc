@@ -50,7 +50,7 @@ TEST(SpecTest, DevicesLoseWhatIsCommonUnlessNothingWouldBeLeft) {
   EXPECT_EQ(spec.devices[1].edits.device_nodes.size(), 1U);
 }
 
-TEST(SpecTest, FoldersComeBeforeWhatIsInThem) {
+TEST(SpecTest, DirectoriesComeBeforeWhatIsInThem) {
   Spec spec;
   spec.edits.mounts = {{"/a/z/c", "/a/z/c"}, {"/b/z", "/b/z"}, {"/c", "/c"}};
   spec.devices = {{.name = "b"}, {.name = "a"}};

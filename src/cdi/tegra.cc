@@ -10,16 +10,18 @@
 namespace ndp::cdi {
 namespace {
 
-constexpr std::string_view kCsvFolder = "/etc/nvidia-container-runtime/host-files-for-container.d";
+constexpr std::string_view kCsvDirectory =
+    "/etc/nvidia-container-runtime/host-files-for-container.d";
 
 // From the driver root, or else from the host.
 Result<CsvEntries> ReadCsv(const Discovery& discovery) {
   const DriverRoot host(discovery.host());
-  const DriverRoot& root = discovery.driver().IsDirectory(kCsvFolder) ? discovery.driver() : host;
+  const DriverRoot& root =
+      discovery.driver().IsDirectory(kCsvDirectory) ? discovery.driver() : host;
   CsvEntries entries;
   bool any = false;
   for (const std::string_view name : {"devices.csv", "drivers.csv", "l4t.csv"}) {
-    const std::string path = JoinPath(kCsvFolder, name);
+    const std::string path = JoinPath(kCsvDirectory, name);
     const auto text = root.Read(path);
     if (!text.ok()) {
       if (text.error().code() != Code::kNotFound) discovery.Warn(text.error().message());
@@ -38,7 +40,7 @@ Result<CsvEntries> ReadCsv(const Discovery& discovery) {
       Code::kNotFound,
       fmt::format("no CSV file in {}: install the package nvidia-container-csv of NVIDIA's "
                   "container runtime for Tegra",
-                  kCsvFolder));
+                  kCsvDirectory));
 }
 
 // The patterns may also be names in /dev.
@@ -48,8 +50,8 @@ std::vector<std::string> FindDevices(const Discovery& discovery,
   std::vector<std::string> found;
   for (const std::string& pattern : patterns) {
     for (const std::string& path : {pattern, "/dev" + pattern}) {
-      for (const std::string& folder : devices.Match(ParentPath(path))) {
-        for (std::string& node : GlobDevices(discovery, folder, BaseName(path))) {
+      for (const std::string& directory : devices.Match(ParentPath(path))) {
+        for (std::string& node : GlobDevices(discovery, directory, BaseName(path))) {
           AppendOnce(found, std::move(node));
         }
       }
@@ -90,9 +92,9 @@ Edits TegraCommonEdits(const Discovery& discovery, const machine::MachineState& 
                        const CsvEntries& entries) {
   const DriverRoot& root = discovery.driver();
   std::vector<std::string> mounted;
-  for (const std::string& pattern : entries.folders) {
-    for (std::string& folder : root.Match(pattern)) {
-      if (root.IsDirectory(folder)) AppendOnce(mounted, std::move(folder));
+  for (const std::string& pattern : entries.directories) {
+    for (std::string& directory : root.Match(pattern)) {
+      if (root.IsDirectory(directory)) AppendOnce(mounted, std::move(directory));
     }
   }
   const std::vector<std::string> libraries = root.FindFiles(entries.libraries);
@@ -166,7 +168,7 @@ std::vector<int> ParseCsv(std::string_view text, CsvEntries& out) {
     const std::string_view type = Trim(line.substr(0, comma));
     const std::string_view path = Trim(line.substr(std::min(comma + 1, line.size())));
     std::vector<std::string>* list = type == "dev"   ? &out.devices
-                                     : type == "dir" ? &out.folders
+                                     : type == "dir" ? &out.directories
                                      : type == "lib" ? &out.libraries
                                      : type == "sym" ? &out.links
                                                      : nullptr;

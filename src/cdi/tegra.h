@@ -14,10 +14,10 @@ Result<GpuClass> DiscoverTegra(const Discovery& discovery, const machine::Machin
 
 // Paths, which may have `*` in any part.
 struct CsvEntries {
-  std::vector<std::string> devices;    // dev
-  std::vector<std::string> folders;    // dir
-  std::vector<std::string> libraries;  // lib: any file
-  std::vector<std::string> links;      // sym
+  std::vector<std::string> devices;      // dev
+  std::vector<std::string> directories;  // dir
+  std::vector<std::string> libraries;    // lib: any file
+  std::vector<std::string> links;        // sym
   bool operator==(const CsvEntries&) const = default;
 };
 

@@ -22,7 +22,7 @@ TEST(TegraCsvTest, SortsEntriesByType) {
                        entries),
               IsEmpty());
   EXPECT_EQ(entries, (CsvEntries{.devices = {"/dev/nvhost-gpu"},
-                                 .folders = {"/lib/firmware/tegra19x"},
+                                 .directories = {"/lib/firmware/tegra19x"},
                                  .libraries = {"/usr/lib/libcuda.so.1.1"},
                                  .links = {"/usr/lib/libcuda.so"}}));
 }

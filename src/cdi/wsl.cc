@@ -18,7 +18,7 @@ constexpr std::array<std::string_view, 8> kStoreFiles = {"libcuda.so.1.1",
                                                          "nvcubins.bin",
                                                          "nvidia-smi"};
 
-// Windows keeps each version of a driver in its own folder, and may keep old ones.
+// Windows keeps each version of a driver in its own directory, and may keep old ones.
 Result<std::string> NewestStore(const DriverRoot& root) {
   constexpr std::string_view kLibraries = "/usr/lib/wsl/drivers/*/libcuda.so.1.1";
   std::pair newest(std::filesystem::file_time_type::min(), std::string());

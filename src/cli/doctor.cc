@@ -123,9 +123,9 @@ class Examination {
     int count = 0;
     constexpr std::string_view kDevices = "/sys/bus/pci/devices";
     for (const std::string& device : host_.List(kDevices).value_or({})) {
-      const std::string folder = fmt::format("{}/{}", kDevices, device);
-      const std::string vendor = host_.Read(folder + "/vendor").value_or("");
-      const std::string device_class = host_.Read(folder + "/class").value_or("");
+      const std::string directory = fmt::format("{}/{}", kDevices, device);
+      const std::string vendor = host_.Read(directory + "/vendor").value_or("");
+      const std::string device_class = host_.Read(directory + "/class").value_or("");
       if (vendor.starts_with("0x10de") && device_class.starts_with("0x03")) ++count;
     }
     return count;
@@ -282,20 +282,20 @@ class Examination {
     const doc::Value settings =
         status_.is_null() ? config::ToJson(loaded_) : status_.At("settings");
     const std::string hook = settings.At("nvidia-cdi-hook-path").TextAt("value");
-    const std::string folder = settings.At("cdi-spec-dir").TextAt("value");
+    const std::string directory = settings.At("cdi-spec-dir").TextAt("value");
     const bool no_hooks = std::ranges::count(settings.At("cdi-disable-hooks").At("value").items(),
                                              doc::Value("all")) > 0;
-    const auto files = os::HostFs(folder).List("/").value_or({});
+    const auto files = os::HostFs(directory).List("/").value_or({});
     const auto ours = std::ranges::count_if(
         files, [](const std::string& file) { return file.starts_with(cdi::kVendor); });
     if (ours == 0) {
-      Add(Level::kFailure, what, fmt::format("{} has no file of the plugin", folder),
+      Add(Level::kFailure, what, fmt::format("{} has no file of the plugin", directory),
           "start the plugin, and see `ndp status`");
     } else if (!no_hooks && !runtime_socket_.empty() && FirstOnHost({hook}).empty()) {
       Add(Level::kFailure, what, fmt::format("the hook program {} is missing", hook),
           "install nvidia-container-toolkit-base, or set --nvidia-cdi-hook-path");
     } else {
-      Add(Level::kFine, what, fmt::format("{} files in {}", ours, folder));
+      Add(Level::kFine, what, fmt::format("{} files in {}", ours, directory));
     }
   }
 
@@ -414,17 +414,17 @@ std::string UsersOfNode(const std::string& node, const std::vector<os::HostFs>& 
   bool hidden = false;
   for (const std::string& pid : root->List("/proc").value_or({})) {
     if (!ParseUnsigned(pid)) continue;
-    const std::string folder = "/proc/" + pid;
-    const auto fds = root->List(folder + "/fd");
+    const std::string directory = "/proc/" + pid;
+    const auto fds = root->List(directory + "/fd");
     if (!fds.ok() && fds.error().code() == Code::kPermissionDenied) hidden = true;
     for (const std::string& fd : fds.value_or({})) {
       std::error_code error;
-      const std::string link = fmt::format("{}/fd/{}", folder, fd);
+      const std::string link = fmt::format("{}/fd/{}", directory, fd);
       const std::filesystem::path file = std::filesystem::read_symlink(root->Path(link), error);
       if (error == std::errc::permission_denied) hidden = true;
       if (file != node) continue;
       users.push_back(
-          fmt::format("{} ({})", Trim(root->Read(folder + "/comm").value_or("?")), pid));
+          fmt::format("{} ({})", Trim(root->Read(directory + "/comm").value_or("?")), pid));
       break;
     }
   }

@@ -24,9 +24,9 @@ constexpr std::uint64_t kFiles = 16384;
 // The shared memory of the control daemons and their clients. Its own file system, so that its size
 // is limited.
 Status MountShm(const std::filesystem::path& root) {
-  const std::string folder = root / "shm";
-  NDP_TRY(os::MakeFolder(folder));
-  NDP_TRY(const os::FileIdentity inside, os::Identify(folder));
+  const std::string directory = root / "shm";
+  NDP_TRY(os::MakeDirectory(directory));
+  NDP_TRY(const os::FileIdentity inside, os::Identify(directory));
   NDP_TRY(const os::FileIdentity outside, os::Identify(root / "."));
   // Already mounted. Running pods would not see a new one, and could not use MPS any more.
   if (inside.device != outside.device) return {};
@@ -38,10 +38,10 @@ Status MountShm(const std::filesystem::path& root) {
   sysinfo(&info);
   const std::uint64_t half = std::uint64_t{info.totalram} * info.mem_unit / 2;
   const std::string size = fmt::format("size={}k", half > 0 ? half >> 10 : 65536);
-  if (mount("shm", folder.c_str(), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RELATIME,
+  if (mount("shm", directory.c_str(), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RELATIME,
             size.c_str()) != 0) {
     return ErrnoError(errno,
-                      fmt::format("mount a tmpfs at {} (needs a privileged container)", folder));
+                      fmt::format("mount a tmpfs at {} (needs a privileged container)", directory));
   }
   return {};
 }

@@ -194,10 +194,10 @@ Result<std::string> ReadConfigFile(const std::string& path) {
 }
 
 bool IsFromAgent(const Settings& settings) {
-  const std::string& folder = settings.cluster.agent_dir;
+  const std::string& directory = settings.cluster.agent_dir;
   const std::filesystem::path file = AbsoluteFrom(settings.common.config_file);
-  return !folder.empty() &&
-         CleanPath(file.parent_path().string()) == CleanPath(AbsoluteFrom(folder));
+  return !directory.empty() &&
+         CleanPath(file.parent_path().string()) == CleanPath(AbsoluteFrom(directory));
 }
 
 Result<std::string> ReadText(const Settings& settings, const Inputs& inputs) {
@@ -212,10 +212,12 @@ Result<std::string> ReadText(const Settings& settings, const Inputs& inputs) {
   if (error) return missing("expected a link from `ndp-kube agent`; see its log");
   // The agent has fewer rights than we have. So it must not choose any other file of the host, or
   // write one itself: only the name counts if we know the directory.
-  const std::string& folder = settings.manager.config_file_srcdir;
+  const std::string& directory = settings.manager.config_file_srcdir;
   const std::string name = link.filename().string();
   const bool none = link == "/dev/null";  // as NVIDIA's config-manager writes it
-  auto text = inputs.read_file(none ? link.string() : folder.empty() ? file : folder + "/" + name);
+  auto text = inputs.read_file(none                ? link.string()
+                               : directory.empty() ? file
+                                                   : directory + "/" + name);
   if (!text.ok() && text.error().code() == Code::kNotFound) {
     return missing(fmt::format(
         "the node's label or the default names the configuration \"{}\", which does not exist",

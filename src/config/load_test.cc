@@ -328,7 +328,7 @@ TEST(LoadTest, DerivedValuesFollowWhatTheyAreDerivedFrom) {
   EXPECT_EQ(other.health.state_file, "");
 }
 
-TEST(LoadTest, RootsOfDevAreFoldersToAppendTo) {
+TEST(LoadTest, RootsOfDevAreDirectoriesToAppendTo) {
   const auto dev_root = [](const std::string& flags) {
     return MustLoad(From("flags: {" + flags + "}")).settings.common.dev_root;
   };

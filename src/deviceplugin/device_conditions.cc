@@ -23,14 +23,15 @@ constexpr int kExclusiveThread = 1;
 constexpr int kProhibited = 2;
 constexpr int kExclusiveProcess = 3;
 
-void CheckSocketFolder(const Inputs& in, std::vector<Condition>& conditions) {
-  const std::string& folder = in.settings.plugin.socket_dir;
+void CheckSocketDirectory(const Inputs& in, std::vector<Condition>& conditions) {
+  const std::string& directory = in.settings.plugin.socket_dir;
   std::error_code error;
-  if (std::filesystem::is_directory(folder, error)) return;
-  conditions.push_back({.reason = "SocketFolderMissing",
-                        .message = fmt::format("the kubelet's directory {} is {}; waiting", folder,
-                                               error ? error.message() : "not a directory"),
-                        .next_step = "start the kubelet, and mount its device-plugins directory"});
+  if (std::filesystem::is_directory(directory, error)) return;
+  conditions.push_back(
+      {.reason = "SocketDirectoryMissing",
+       .message = fmt::format("the kubelet's directory {} is {}; waiting", directory,
+                              error ? error.message() : "not a directory"),
+       .next_step = "start the kubelet, and mount its device-plugins directory"});
 }
 
 void CheckIndices(const Inputs& in, std::vector<Condition>& conditions) {
@@ -151,7 +152,7 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
 std::vector<Condition> FindDeviceConditions(const Inputs& in, const cdi::DriverAccess& access,
                                             bool sees_nodes) {
   std::vector<Condition> conditions;
-  CheckSocketFolder(in, conditions);
+  CheckSocketDirectory(in, conditions);
   CheckIndices(in, conditions);
   CheckImexChannels(in, conditions);
   const config::Plugin& settings = in.settings.plugin;

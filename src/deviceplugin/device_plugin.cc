@@ -57,14 +57,14 @@ AllocateOptions OptionsOf(const Inputs& in, const resources::Resource& resource,
   return options;
 }
 
-bool IsServedByPeer(const std::filesystem::path& folder, const std::string& resource) {
-  return AnyoneListens(folder,
+bool IsServedByPeer(const std::filesystem::path& directory, const std::string& resource) {
+  return AnyoneListens(directory,
                        [&](const std::string& name) { return ServesResource(name, resource); });
 }
 
-// Whether a device plugin listens in the folder that is neither this program nor NVIDIA's.
-bool HasForeignSocket(const std::filesystem::path& folder) {
-  return AnyoneListens(folder, [](const std::string& name) {
+// Whether a device plugin listens in the directory that is neither this program nor NVIDIA's.
+bool HasForeignSocket(const std::filesystem::path& directory) {
+  return AnyoneListens(directory, [](const std::string& name) {
     return name != "kubelet.sock" && !IsPluginSocket(name);
   });
 }
@@ -82,7 +82,7 @@ void DevicePlugin::Poll() {
 void DevicePlugin::Update(const Inputs& in, const cdi::Names& names,
                           const cdi::DriverAccess& access) {
   const config::Plugin& settings = in.settings.plugin;
-  WatchFolders(in);
+  WatchDirectories(in);
   if (std::exchange(scored_, in.machine) != in.machine) {
     auto scores = resources::ScoresOf(*in.machine);
     // The same scores stay the same object, because resources are compared by it.
@@ -116,26 +116,26 @@ void DevicePlugin::Update(const Inputs& in, const cdi::Names& names,
   }
 }
 
-void DevicePlugin::WatchFolders(const Inputs& in) {
+void DevicePlugin::WatchDirectories(const Inputs& in) {
   if (socket_watch_ == nullptr) {
-    socket_watch_ = deps_.folders.Watch(
-        in.settings.plugin.socket_dir, [this](os::FolderChange change, std::string_view name) {
-          for (auto& [resource, server] : servers_) server->OnFolderEvent(change, name);
+    socket_watch_ = deps_.directories.Watch(
+        in.settings.plugin.socket_dir, [this](os::DirectoryChange change, std::string_view name) {
+          for (auto& [resource, server] : servers_) server->OnDirectoryEvent(change, name);
           // A kubelet that starts removes our own socket. An update would delay the registration.
           const bool ours = std::ranges::any_of(servers_, [name](const auto& server) {
             return server.second->state().endpoint == name;
           });
           const bool peer_ended =
-              change == os::FolderChange::kVanished && IsPluginSocket(name) && !ours;
-          if (name == kCheckpoint || peer_ended || change == os::FolderChange::kLookAgain) {
+              change == os::DirectoryChange::kVanished && IsPluginSocket(name) && !ours;
+          if (name == kCheckpoint || peer_ended || change == os::DirectoryChange::kLookAgain) {
             deps_.changed();
           }
         });
   }
-  const auto watch_mps = [this](const std::filesystem::path& folder) {
-    auto& watch = mps_watches_[folder];
+  const auto watch_mps = [this](const std::filesystem::path& directory) {
+    auto& watch = mps_watches_[directory];
     if (watch != nullptr) return;
-    watch = deps_.folders.Watch(folder, [this](os::FolderChange, std::string_view name) {
+    watch = deps_.directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
       if (name.empty() || mps::IsStatusFile(name)) deps_.changed();
     });
   };
@@ -170,17 +170,17 @@ std::vector<resources::Resource> DevicePlugin::ResourcesOf(const Inputs& in) con
 
 // If two plugins register the same resource with ids of different forms, each list replaces that of
 // the other, and pods get devices that one of them does not know.
-void DevicePlugin::FindOtherPlugins(const std::string& folder,
+void DevicePlugin::FindOtherPlugins(const std::string& directory,
                                     const std::vector<resources::Resource>& resources,
                                     std::vector<Condition>& conditions) {
   refused_.clear();
   for (const resources::Resource& resource : resources) {
     if (servers_.contains(resource.name)) continue;
-    const auto checkpoint = os::HostFs(folder).Read(kCheckpoint);
+    const auto checkpoint = os::HostFs(directory).Read(kCheckpoint);
     if (!checkpoint.ok()) return;
     const std::string id = resources::ForeignDevice(*checkpoint, resource.name);
     // After a plugin has ended, the checkpoint still has its devices for some minutes.
-    if (id.empty() || !HasForeignSocket(folder)) continue;
+    if (id.empty() || !HasForeignSocket(directory)) continue;
     std::string why =
         fmt::format("another device plugin offers {} here, with other ids ({})", resource.name, id);
     conditions.push_back(

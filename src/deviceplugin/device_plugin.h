@@ -16,8 +16,8 @@
 #include "cdi/cdi_files.h"
 #include "cdi/driver_access.h"
 #include "deviceplugin/resource_server.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 #include "resources/inputs.h"
 
 namespace ndp::deviceplugin {
@@ -27,7 +27,7 @@ class DevicePlugin {
   struct Deps {
     os::EventLoop& loop;
     const Clock& clock;
-    os::FolderWatcher& folders;
+    os::DirectoryWatcher& directories;
     metrics::Registry& metrics;
     std::function<void()> changed;  // another Update is wanted
   };
@@ -55,10 +55,10 @@ class DevicePlugin {
   void Ping(const std::function<void()>& done);
 
  private:
-  void WatchFolders(const resources::Inputs& in);
+  void WatchDirectories(const resources::Inputs& in);
   // The resources to serve: also those that are not offered any more, without devices.
   std::vector<resources::Resource> ResourcesOf(const resources::Inputs& in) const;
-  void FindOtherPlugins(const std::string& folder,
+  void FindOtherPlugins(const std::string& directory,
                         const std::vector<resources::Resource>& resources,
                         std::vector<Condition>& conditions);
   // What the kubelet gets for this resource now.
@@ -77,8 +77,8 @@ class DevicePlugin {
   std::shared_ptr<const machine::MachineState> scored_;  // what scores_ are made of
   std::shared_ptr<const resources::PairScores> scores_;
 
-  std::unique_ptr<os::FolderWatch> socket_watch_;  // null before Update
-  std::map<std::filesystem::path, std::unique_ptr<os::FolderWatch>> mps_watches_;
+  std::unique_ptr<os::DirectoryWatch> socket_watch_;  // null before Update
+  std::map<std::filesystem::path, std::unique_ptr<os::DirectoryWatch>> mps_watches_;
   std::optional<MonoTime> next_leave_;  // when an id may be removed from its list
   os::EventLoop::Handle leave_timer_;
 };

@@ -69,10 +69,12 @@ class DevicePluginTest : public testing::Test {
   Conditions conditions_{clock_, {"gpu", "devices"}};
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
-  os::FolderWatcher folders_{*loop_};
-  DevicePlugin plugin_{
-      {.loop = *loop_, .clock = clock_, .folders = folders_, .metrics = metrics_, .changed = [] {
-       }}};
+  os::DirectoryWatcher directories_{*loop_};
+  DevicePlugin plugin_{{.loop = *loop_,
+                        .clock = clock_,
+                        .directories = directories_,
+                        .metrics = metrics_,
+                        .changed = [] {}}};
 };
 
 TEST_F(DevicePluginTest, IsNotReadyBeforeItKnowsTheResources) {

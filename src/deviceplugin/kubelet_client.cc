@@ -146,9 +146,9 @@ RegisterCall* RegisterCall::Start(Queue& queue, os::UniqueFd kubelet, const Requ
   return new Call(queue, std::move(kubelet), request, std::move(done));
 }
 
-void ListPodDevices(const std::filesystem::path& plugin_folder,
+void ListPodDevices(const std::filesystem::path& plugin_directory,
                     std::move_only_function<void(Result<resources::PodDevices>)> done) {
-  auto kubelet = os::ConnectUnix(plugin_folder.parent_path() / "pod-resources" / "kubelet.sock");
+  auto kubelet = os::ConnectUnix(plugin_directory.parent_path() / "pod-resources" / "kubelet.sock");
   if (!kubelet.ok()) return done(kubelet.error());
   // Rare and short, so each call has its own thread.
   std::thread([kubelet = *std::move(kubelet), done = std::move(done)]() mutable {

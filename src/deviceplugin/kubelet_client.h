@@ -39,10 +39,10 @@ class RegisterCall : public Tag {
   virtual void Cancel() = 0;
 };
 
-// Asks the kubelet's pod resources API which devices pods hold. Its socket is in a folder beside
-// `plugin_folder`. Any thread; `done` is called once, on any thread. The question also makes the
+// Asks the kubelet's pod resources API which devices pods hold. Its socket is in a directory beside
+// `plugin_directory`. Any thread; `done` is called once, on any thread. The question also makes the
 // kubelet forget what ended pods held, which it otherwise does only when a pod asks for a device.
-void ListPodDevices(const std::filesystem::path& plugin_folder,
+void ListPodDevices(const std::filesystem::path& plugin_directory,
                     std::move_only_function<void(Result<resources::PodDevices>)> done);
 
 }  // namespace ndp::deviceplugin

@@ -17,12 +17,12 @@ constexpr int kMaxConnections = 3;
 
 }  // namespace
 
-Peers::Peers(os::EventLoop& loop, std::filesystem::path folder, Duration probe,
+Peers::Peers(os::EventLoop& loop, std::filesystem::path directory, Duration probe,
              std::function<void(WallTime)> ended)
-    : loop_(loop), folder_(std::move(folder)), probe_(probe), ended_(std::move(ended)) {}
+    : loop_(loop), directory_(std::move(directory)), probe_(probe), ended_(std::move(ended)) {}
 
 void Peers::Appeared(const std::string& socket) {
-  const auto identity = os::Identify(folder_ / socket);
+  const auto identity = os::Identify(directory_ / socket);
   if (!identity.ok()) return;
   peers_.erase(socket);
   Peer& peer = peers_[socket];
@@ -63,7 +63,7 @@ void Peers::ArmProbe() {
 
 bool Peers::Connect(const std::string& socket, Peer& peer) {
   if (peer.fd) return true;
-  auto connection = os::ConnectUnix(folder_ / socket);
+  auto connection = os::ConnectUnix(directory_ / socket);
   if (!connection.ok()) return os::SomebodyListens(connection);
   if (peer.connections++ >= kMaxConnections) return true;
   peer.fd = *std::move(connection);

@@ -1,4 +1,4 @@
-// Other instances that serve the same resource, found by their sockets in the kubelet's folder.
+// Other instances that serve the same resource, found by their sockets in the kubelet's directory.
 //
 // Kubelet 1.37 keeps the last list of an instance that has ended, and older ones send requests only
 // to the newest registration. So the instance that is left must know at once when a peer ends. A
@@ -22,7 +22,7 @@ class Peers {
  public:
   // `ended`: a peer has ended, and its socket had been made at that time. `probe`: interval between
   // checks, for peers that close our connection.
-  Peers(os::EventLoop& loop, std::filesystem::path folder, Duration probe,
+  Peers(os::EventLoop& loop, std::filesystem::path directory, Duration probe,
         std::function<void(WallTime made)> ended);
   Peers(const Peers&) = delete;
   Peers& operator=(const Peers&) = delete;
@@ -47,7 +47,7 @@ class Peers {
   void ArmProbe();
 
   os::EventLoop& loop_;
-  const std::filesystem::path folder_;
+  const std::filesystem::path directory_;
   const Duration probe_;
   const std::function<void(WallTime)> ended_;
   std::map<std::string, Peer> peers_;

@@ -10,7 +10,7 @@ namespace ndp::deviceplugin {
 namespace {
 
 // That is a condition already.
-bool IsFolderMissing(const Error& error) { return error.code() == Code::kNotFound; }
+bool IsDirectoryMissing(const Error& error) { return error.code() == Code::kNotFound; }
 
 }  // namespace
 
@@ -28,7 +28,7 @@ void Registration::Attempt() {
   phase_ = Phase::kConnecting;
   if (current_.empty()) NewEndpoint();
   if (const Status made = host_.EnsureSocket(current_); !made.ok()) {
-    return ConnectLater(made.error(), IsFolderMissing(made.error()));
+    return ConnectLater(made.error(), IsDirectoryMissing(made.error()));
   }
   if (!options_.with_kubelet) {
     connect_delay_ = kFirstConnectDelay;
@@ -199,7 +199,7 @@ void Registration::CheckSockets() {
   for (const auto& [name, endpoint] : endpoints_) {
     const Status made = host_.EnsureSocket(name);
     if (made.ok()) continue;
-    OnFailure(made.error(), IsFolderMissing(made.error()));
+    OnFailure(made.error(), IsDirectoryMissing(made.error()));
     repair_at_ = clock_.Now() + repair_delay_;
   }
   repair_delay_ =

@@ -3,8 +3,8 @@
 //
 // It follows from how kubelets behave:
 // - During Register the kubelet connects to our socket. So serve first, then register.
-// - A kubelet that starts removes all sockets in its folder, and then creates kubelet.sock. It may
-//   do so while it tries to connect to our socket. So we put a removed socket back at once.
+// - A kubelet that starts removes all sockets in its directory, and then creates kubelet.sock. It
+//   may do so while it tries to connect to our socket. So we put a removed socket back at once.
 // - Kubelet 1.37 refuses a socket path that it believes to be connected, perhaps for ever. So each
 //   Register uses a new path. The old one is served until its streams end.
 // - If the kubelet's stream ends, the resource is not registered any more, even if kubelet.sock is
@@ -32,7 +32,8 @@ class Registration {
   class Host {
    public:
     virtual ~Host() = default;
-    // Makes sure that we listen at a socket with this file name. kNotFound: the folder is missing.
+    // Makes sure that we listen at a socket with this file name. kNotFound: the directory is
+    // missing.
     virtual Status EnsureSocket(const std::string& endpoint) = 0;
     // Stops listening and removes the file. Connections stay open.
     virtual void RemoveSocket(const std::string& endpoint) = 0;
@@ -74,7 +75,7 @@ class Registration {
   Registration(Host& host, const Clock& clock, Options options);
 
   void Start();
-  // A file was removed from the folder. Names of other files are ignored.
+  // A file was removed from the directory. Names of other files are ignored.
   void OnSocketVanished(const std::string& endpoint);
   // The identity of the kubelet's socket now. Called when it may have changed.
   void OnKubeletSocket(const os::FileIdentity& identity);

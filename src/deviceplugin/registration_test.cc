@@ -16,11 +16,11 @@ using namespace std::chrono_literals;
 
 const Status kOk;
 
-// The folder and the kubelet.
+// The directory and the kubelet.
 class FakeHost final : public Registration::Host {
  public:
   Status EnsureSocket(const std::string& endpoint) override {
-    if (!folder) return Error(Code::kNotFound, "no such folder");
+    if (!directory) return Error(Code::kNotFound, "no such directory");
     if (!files.contains(endpoint)) ++made;
     files.insert(endpoint);
     return {};
@@ -38,7 +38,7 @@ class FakeHost final : public Registration::Host {
   void CancelRegister(const std::string& endpoint) override { cancelled.push_back(endpoint); }
   void Resend() override { ++resends; }
 
-  bool folder = true;
+  bool directory = true;
   std::optional<os::FileIdentity> kubelet;
   std::set<std::string> files;
   std::vector<std::string> registers;
@@ -181,14 +181,14 @@ TEST_F(RegistrationTest, TriesAgainInAMillisecondWhenTheKubeletDoesNotListenYet)
   EXPECT_THAT(host_.registers, SizeIs(1));
 }
 
-TEST_F(RegistrationTest, WaitsForAMissingFolder) {
-  host_.folder = false;
+TEST_F(RegistrationTest, WaitsForAMissingDirectory) {
+  host_.directory = false;
   host_.kubelet = Inode(7);
   registration_.Start();
   Advance(10s);
   EXPECT_EQ(host_.connects, 0) << "nothing is served, so nothing is registered";
-  EXPECT_EQ(registration_.state().last_error, "no such folder");
-  host_.folder = true;
+  EXPECT_EQ(registration_.state().last_error, "no such directory");
+  host_.directory = true;
   Advance(Registration::kLongestDelay);
   EXPECT_THAT(host_.registers, SizeIs(1));
 }
@@ -261,7 +261,7 @@ TEST_F(RegistrationTest, AStreamOutweighsADeadlineOfRegister) {
   EXPECT_THAT(host_.registers, SizeIs(1));
 }
 
-// The kubelet empties its folder, and then makes its socket.
+// The kubelet empties its directory, and then makes its socket.
 TEST_F(RegistrationTest, AKubeletRestartRegistersAtOnceAndOldStreamsAreServedUntilTheyEnd) {
   const std::string first = Up();
   host_.files.clear();
@@ -297,9 +297,9 @@ TEST_F(RegistrationTest, ARemovedSocketIsFoundBeforeRegisterAndByThePoll) {
 TEST_F(RegistrationTest, APutBackThatFailsIsTriedAgain) {
   const std::string first = Up();
   host_.files.clear();
-  host_.folder = false;
+  host_.directory = false;
   registration_.OnSocketVanished(first);
-  host_.folder = true;
+  host_.directory = true;
   Advance(1ms);
   EXPECT_THAT(host_.files, ElementsAre(first));
 }

@@ -15,10 +15,10 @@ namespace {
 // enough.
 constexpr std::size_t kVersionsKept = 8;
 
-std::vector<std::string> FileNames(const std::filesystem::path& folder) {
+std::vector<std::string> FileNames(const std::filesystem::path& directory) {
   std::vector<std::string> names;
   std::error_code error;
-  for (std::filesystem::directory_iterator at(folder, error), end; !error && at != end;
+  for (std::filesystem::directory_iterator at(directory, error), end; !error && at != end;
        at.increment(error)) {
     names.push_back(at->path().filename().string());
   }
@@ -133,11 +133,11 @@ void ResourceServer::OnServerEvent(const ServerEvent& event) {
   Settle(changed);
 }
 
-void ResourceServer::OnFolderEvent(os::FolderChange change, std::string_view name) {
-  if (change == os::FolderChange::kLookAgain) return Poll();
-  if (change == os::FolderChange::kWritten) return;
+void ResourceServer::OnDirectoryEvent(os::DirectoryChange change, std::string_view name) {
+  if (change == os::DirectoryChange::kLookAgain) return Poll();
+  if (change == os::DirectoryChange::kWritten) return;
   const bool appeared =
-      change == os::FolderChange::kCreated || change == os::FolderChange::kMovedIn;
+      change == os::DirectoryChange::kCreated || change == os::DirectoryChange::kMovedIn;
   const std::string file(name);
   if (file == options_.kubelet_socket.filename()) {
     if (appeared) CheckKubeletSocket();
@@ -249,12 +249,12 @@ std::size_t RemoveDeadSockets(const std::filesystem::path& socket_dir) {
   return removed;
 }
 
-bool AnyoneListens(const std::filesystem::path& folder,
+bool AnyoneListens(const std::filesystem::path& directory,
                    const std::function<bool(const std::string& name)>& matches) {
-  return std::ranges::any_of(FileNames(folder), [&](const std::string& name) {
+  return std::ranges::any_of(FileNames(directory), [&](const std::string& name) {
     std::error_code error;
-    return matches(name) && std::filesystem::is_socket(folder / name, error) &&
-           os::SomebodyListens(os::ConnectUnix(folder / name));
+    return matches(name) && std::filesystem::is_socket(directory / name, error) &&
+           os::SomebodyListens(os::ConnectUnix(directory / name));
   });
 }
 

@@ -2,7 +2,7 @@
 //
 //   auto server = ResourceServer::Start(view, {.socket_dir = …, .kubelet_socket = …}, deps);
 //   server->Update(next_view);                       // if something has changed
-//   server->OnFolderEvent(change, name);             // for each change in socket_dir
+//   server->OnDirectoryEvent(change, name);             // for each change in socket_dir
 //   server->Retire([] { … });                        // when no pod holds any of it
 //
 // The destructor ends the streams without a further list and removes the sockets, as is right after
@@ -26,8 +26,8 @@
 #include "deviceplugin/plugin_server.h"
 #include "deviceplugin/registration.h"
 #include "deviceplugin/resource_view.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 #include "os/unix_socket.h"
 
 namespace ndp::deviceplugin {
@@ -41,7 +41,7 @@ class ResourceServer final : private Registration::Host {
   };
   struct Options {
     std::filesystem::path socket_dir;      // for our sockets
-    std::filesystem::path kubelet_socket;  // in the same folder; empty: do not register
+    std::filesystem::path kubelet_socket;  // in the same directory; empty: do not register
     // state() or unhealthy() have changed. Must not destroy the server.
     std::function<void()> on_change = [] {};
     Duration register_within = RegisterCall::kDeadline;
@@ -63,7 +63,7 @@ class ResourceServer final : private Registration::Host {
   // Sends an empty list and ends the streams. Then calls `done`, which may destroy the server.
   void Retire(std::function<void()> done);
 
-  void OnFolderEvent(os::FolderChange change, std::string_view name);
+  void OnDirectoryEvent(os::DirectoryChange change, std::string_view name);
   // Looks for changes without an event. A few times a minute is enough.
   void Poll();
   // Calls back on the loop when the server's thread has answered, also if the server is destroyed
@@ -123,8 +123,8 @@ class ResourceServer final : private Registration::Host {
 // Call it before the first server starts.
 std::size_t RemoveDeadSockets(const std::filesystem::path& socket_dir);
 
-// Whether a program listens on a socket of the folder whose file name `matches`.
-bool AnyoneListens(const std::filesystem::path& folder,
+// Whether a program listens on a socket of the directory whose file name `matches`.
+bool AnyoneListens(const std::filesystem::path& directory,
                    const std::function<bool(const std::string& name)>& matches);
 
 // Whether another instance of this program or of NVIDIA's serves a resource. Call it before the

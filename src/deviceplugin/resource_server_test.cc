@@ -1,4 +1,4 @@
-// A resource's server and a kubelet, over real sockets in a temporary folder.
+// A resource's server and a kubelet, over real sockets in a temporary directory.
 #include "deviceplugin/resource_server.h"
 
 #include <gmock/gmock.h>
@@ -59,7 +59,7 @@ class ResourceServerTest : public ::testing::Test {
         [&] { return server_->state().registered && kubelet_.state().Healthy(kGpu) == healthy; });
   }
 
-  // Another program that listens in the same folder.
+  // Another program that listens in the same directory.
   std::unique_ptr<os::UnixListener> Listen(const char* name, os::UnixListener::Accepted accepted) {
     return os::UnixListener::Open(*loop_, {.path = dir_ / name}, std::move(accepted)).value();
   }
@@ -76,15 +76,15 @@ class ResourceServerTest : public ::testing::Test {
   SystemClock clock_;
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
-  sim::Kubelet kubelet_{{.folder = dir_.path(),
+  sim::Kubelet kubelet_{{.directory = dir_.path(),
                          .on_event = [loop = loop_->poster()](const auto&) { loop.Post([] {}); }}};
   ResourceServer::Options options_{.socket_dir = dir_.path(),
                                    .kubelet_socket = dir_ / sim::kKubeletSocket};
   std::unique_ptr<ResourceServer> server_;
-  os::FolderWatcher folders_{*loop_};
-  std::unique_ptr<os::FolderWatch> watch_ =
-      folders_.Watch(dir_.path(), [this](os::FolderChange change, std::string_view name) {
-        if (server_) server_->OnFolderEvent(change, name);
+  os::DirectoryWatcher directories_{*loop_};
+  std::unique_ptr<os::DirectoryWatch> watch_ =
+      directories_.Watch(dir_.path(), [this](os::DirectoryChange change, std::string_view name) {
+        if (server_) server_->OnDirectoryEvent(change, name);
       });
 };
 

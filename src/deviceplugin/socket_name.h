@@ -1,4 +1,4 @@
-// File names of device plugins' sockets in the kubelet's folder. Pure, any thread.
+// File names of device plugins' sockets in the kubelet's directory. Pure, any thread.
 //
 //   nvidia-gpu-5f3a90c1.sock   for one registration of nvidia.com/gpu by this program
 //   nvidia-gpu.sock            NVIDIA's plugin, and this one if it does not register

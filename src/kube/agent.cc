@@ -26,14 +26,14 @@ class Agent {
         node_file_(program.settings.cluster.agent_dir + "/node.json"),
         feature_(program.loop, program.api, program.settings.cluster),
         faults_(program.loop, program.clock, program.api, program.settings.cluster),
-        folders_(program.loop),
-        node_file_watch_(program.loop, folders_, node_file_, [this] { OnNodeFileChange(); }) {
+        directories_(program.loop),
+        node_file_watch_(program.loop, directories_, node_file_, [this] { OnNodeFileChange(); }) {
     const config::ConfigManager& manager = program.settings.manager;
     if (!manager.config_file_srcdir.empty()) {
-      const std::filesystem::path folder = program.settings.cluster.agent_dir;
+      const std::filesystem::path directory = program.settings.cluster.agent_dir;
       // Link to a missing file too: the plugin then reports that it is missing.
       config_.emplace(program.loop, manager,
-                      NodeConfig::Place{.link = folder / "config.yaml", .may_dangle = true},
+                      NodeConfig::Place{.link = directory / "config.yaml", .may_dangle = true},
                       [](const Result<bool>& changed) {
                         if (changed.ok()) return;
                         log::Warning("cannot choose a configuration; keeping the current one",
@@ -101,7 +101,7 @@ class Agent {
   Backoff changes_{std::chrono::seconds(10)};
   MonoTime last_read_;
   os::EventLoop::Handle pause_;
-  os::FolderWatcher folders_;
+  os::DirectoryWatcher directories_;
   os::FileWatch node_file_watch_;
 };
 

@@ -19,10 +19,10 @@ namespace {
 
 bool HasValue(const doc::Value& map, std::string_view key) { return !map.At(key).is_null(); }
 
-// A part of a kubeconfig. Its paths are relative to the folder of its file.
+// A part of a kubeconfig. Its paths are relative to the directory of its file.
 struct Part {
   doc::Value value;
-  std::filesystem::path folder;
+  std::filesystem::path directory;
 };
 
 // kind: "context", "cluster" or "user". A kubeconfig has a list of each: `contexts` has maps with
@@ -32,7 +32,7 @@ Result<Part> FindNamed(const std::vector<Part>& configs, const std::string& kind
   for (const Part& config : configs) {
     for (const doc::Value& item : config.value.At(kind + "s").items()) {
       if (item.TextAt("name") == name && HasValue(item, kind)) {
-        return Part{.value = item.At(kind), .folder = config.folder};
+        return Part{.value = item.At(kind), .directory = config.directory};
       }
     }
   }
@@ -65,7 +65,7 @@ std::string FromBase64(std::string text) {
 
 // What `<key>-data` has, or else the file that `key` names. Empty if there is neither.
 Result<std::string> ReadPem(const doc::Value& map, const std::string& key,
-                            const std::filesystem::path& folder) {
+                            const std::filesystem::path& directory) {
   std::string pem;
   if (const std::string data = map.TextAt(key + "-data"); !data.empty()) {
     pem = FromBase64(data);
@@ -73,7 +73,7 @@ Result<std::string> ReadPem(const doc::Value& map, const std::string& key,
       return Error(Code::kInvalidArgument, key + "-data: expected PEM in base64");
     }
   } else if (const std::string file = map.TextAt(key); !file.empty()) {
-    NDP_TRY(pem, os::HostFs().Read((folder / file).string()).Context(key));
+    NDP_TRY(pem, os::HostFs().Read((directory / file).string()).Context(key));
     if (!pem.contains("-----BEGIN ")) {
       return Error(Code::kInvalidArgument, fmt::format("{}: expected PEM in {}", key, file));
     }
@@ -103,20 +103,20 @@ Status ParseServer(const std::string& url, ApiAccess& access) {
 }
 
 Status ReadUser(const Part& user, const Part& cluster, bool run_exec, ApiAccess& access) {
-  const auto& [value, folder] = user;
+  const auto& [value, directory] = user;
   NDP_TRY(RefuseKeys(value, {"auth-provider", "username", "as"},
                      "use a token or a client certificate"));
   if (HasValue(value, "exec")) {
     if (!run_exec) NDP_TRY(RefuseKeys(value, {"exec"}, "use a token or a client certificate"));
-    NDP_TRY(const doc::Value login, RunExecCredential(value.At("exec"), cluster.value, folder));
+    NDP_TRY(const doc::Value login, RunExecCredential(value.At("exec"), cluster.value, directory));
     access.token = login.TextAt("token");
     access.certificate = login.TextAt("clientCertificateData");
     access.key = login.TextAt("clientKeyData");
   } else {
     access.token = value.TextAt("token");
-    if (HasValue(value, "tokenFile")) access.token_file = folder / value.TextAt("tokenFile");
-    NDP_TRY(access.certificate, ReadPem(value, "client-certificate", folder));
-    NDP_TRY(access.key, ReadPem(value, "client-key", folder));
+    if (HasValue(value, "tokenFile")) access.token_file = directory / value.TextAt("tokenFile");
+    NDP_TRY(access.certificate, ReadPem(value, "client-certificate", directory));
+    NDP_TRY(access.key, ReadPem(value, "client-key", directory));
   }
   if (access.certificate.empty() != access.key.empty()) {
     return Error(Code::kInvalidArgument, "client-certificate and client-key need each other");
@@ -135,7 +135,7 @@ Result<ApiAccess> ReadContext(const std::vector<Part>& configs, const Kubeconfig
   }
   NDP_TRY(const Part context, FindNamed(configs, "context", name));
   NDP_TRY(const Part cluster, FindNamed(configs, "cluster", context.value.TextAt("cluster")));
-  const auto& [value, folder] = cluster;
+  const auto& [value, directory] = cluster;
   NDP_TRY(RefuseKeys(value, {"proxy-url"}, "the API server must be reachable without a proxy"));
 
   ApiAccess access;
@@ -143,10 +143,10 @@ Result<ApiAccess> ReadContext(const std::vector<Part>& configs, const Kubeconfig
   access.server_name = value.TextAt("tls-server-name");
   access.insecure = value.TextAt("insecure-skip-tls-verify") == "true";
   access.name_space = context.value.TextAt("namespace");
-  NDP_TRY(access.ca, ReadPem(value, "certificate-authority", folder));
+  NDP_TRY(access.ca, ReadPem(value, "certificate-authority", directory));
   if (!HasValue(value, "certificate-authority-data") && !access.ca.empty()) {
     access.ca.clear();
-    access.ca_file = folder / value.TextAt("certificate-authority");
+    access.ca_file = directory / value.TextAt("certificate-authority");
   }
   if (HasValue(context.value, "user")) {
     NDP_TRY(const Part user, FindNamed(configs, "user", context.value.TextAt("user")));
@@ -163,8 +163,8 @@ std::string ApiAccess::address() const {
 
 Result<ApiAccess> AccessOfPod(
     const std::function<std::optional<std::string>(const std::string& variable)>& env,
-    const std::filesystem::path& folder) {
-  ApiAccess access{.ca_file = folder / "ca.crt", .token_file = folder / "token"};
+    const std::filesystem::path& directory) {
+  ApiAccess access{.ca_file = directory / "ca.crt", .token_file = directory / "token"};
   access.host = env("KUBERNETES_SERVICE_HOST").value_or("");
   const std::string port = env("KUBERNETES_SERVICE_PORT").value_or("");
   if (access.host.empty() || port.empty()) {
@@ -200,7 +200,7 @@ Result<ApiAccess> AccessOfKubeconfig(const KubeconfigChoice& choice) {
       continue;
     }
     NDP_TRY(doc::Value config, doc::ParseYaml(*text).Context(path.string()));
-    configs.push_back({.value = std::move(config), .folder = path.parent_path()});
+    configs.push_back({.value = std::move(config), .directory = path.parent_path()});
     names += (names.empty() ? "" : ", ") + path.string();
   }
   if (configs.empty()) {

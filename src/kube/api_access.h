@@ -33,7 +33,7 @@ struct ApiAccess {
 // mounts.
 Result<ApiAccess> AccessOfPod(
     const std::function<std::optional<std::string>(const std::string& variable)>& env,
-    const std::filesystem::path& folder = "/var/run/secrets/kubernetes.io/serviceaccount");
+    const std::filesystem::path& directory = "/var/run/secrets/kubernetes.io/serviceaccount");
 
 struct KubeconfigChoice {
   // As with kubectl, the first file that has a name or a value counts, and a missing file does not

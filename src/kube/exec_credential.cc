@@ -56,7 +56,7 @@ Result<std::string> Output(const os::SpawnOptions& options) {
 }  // namespace
 
 Result<doc::Value> RunExecCredential(const doc::Value& exec, const doc::Value& cluster,
-                                     const std::filesystem::path& folder) {
+                                     const std::filesystem::path& directory) {
   const std::string version = exec.TextAt("apiVersion");
   if (version != "client.authentication.k8s.io/v1" &&
       version != "client.authentication.k8s.io/v1beta1") {
@@ -67,7 +67,7 @@ Result<doc::Value> RunExecCredential(const doc::Value& exec, const doc::Value& c
   }
   const bool interactive = exec.TextAt("interactiveMode") != "Never" && isatty(STDIN_FILENO) == 1;
   std::string command = exec.TextAt("command");
-  if (command.contains('/')) command = (folder / command).string();
+  if (command.contains('/')) command = (directory / command).string();
   std::vector<std::string> argv = {command};
   for (const doc::Value& argument : exec.At("args").items()) argv.push_back(argument.Text());
   std::vector<std::string> environment;

@@ -11,8 +11,8 @@ namespace ndp::kube {
 // Runs the command and waits for it. It can ask questions on the terminal. Returns what it prints
 // about the user: `token`, or `clientCertificateData` and `clientKeyData`.
 //
-// `exec` and `cluster` are those of the kubeconfig, and `folder` is its directory.
+// `exec` and `cluster` are those of the kubeconfig, and `directory` is its directory.
 Result<doc::Value> RunExecCredential(const doc::Value& exec, const doc::Value& cluster,
-                                     const std::filesystem::path& folder);
+                                     const std::filesystem::path& directory);
 
 }  // namespace ndp::kube

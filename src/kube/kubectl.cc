@@ -92,9 +92,9 @@ PodFacts ReadFacts(Cluster& cluster, doc::Value pod) {
 }
 
 int ExplainOne(Cluster& cluster, const std::string& name_space, const std::string& name) {
-  const std::string folder = "/api/v1/namespaces/" + name_space;
+  const std::string directory = "/api/v1/namespaces/" + name_space;
   const std::string subject = fmt::format("{}/{}", name_space, name);
-  ApiResponse pod = cluster.Get(fmt::format("{}/pods/{}", folder, name));
+  ApiResponse pod = cluster.Get(fmt::format("{}/pods/{}", directory, name));
   if (pod.ok()) {
     const PodFacts facts = ReadFacts(cluster, std::move(pod.body));
     std::fputs(AnswerText(subject, ExplainPod(facts), facts.unknown, TerminalWidth()).c_str(),
@@ -102,7 +102,7 @@ int ExplainOne(Cluster& cluster, const std::string& name_space, const std::strin
     return cli::kOk;
   }
   if (pod.status != 404) return cli::Fail(kName, Error(Code::kUnavailable, pod.error));
-  const ApiResponse events = cluster.Get(folder + "/events?fieldSelector=type%3DWarning");
+  const ApiResponse events = cluster.Get(directory + "/events?fieldSelector=type%3DWarning");
   const Answer answer = ExplainMissingPod(name, events.body.At("items").items());
   std::fputs(AnswerText(subject, answer, {}, TerminalWidth()).c_str(), stdout);
   return cli::kFailed;

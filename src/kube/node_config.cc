@@ -17,28 +17,28 @@ constexpr Duration kRetry = std::chrono::seconds(5);
 
 Result<std::filesystem::path> ChooseConfig(const config::ConfigManager& options,
                                            const std::string& label) {
-  const std::filesystem::path folder = options.config_file_srcdir;
-  if (!label.empty()) return folder / label;
-  if (!options.default_config.empty()) return folder / options.default_config;
-  const os::HostFs files(folder);
+  const std::filesystem::path directory = options.config_file_srcdir;
+  if (!label.empty()) return directory / label;
+  if (!options.default_config.empty()) return directory / options.default_config;
+  const os::HostFs files(directory);
   NDP_TRY(std::vector<std::string> names, files.List("/"));
-  // A ConfigMap's volume has its real files in folders with such names.
+  // A ConfigMap's volume has its real files in directories with such names.
   std::erase_if(names, [&files](const std::string& name) {
     return name.starts_with("..") || files.IsDirectory(name);
   });
   for (const config::FallbackStrategy strategy : options.fallback_strategies) {
     if (strategy == config::FallbackStrategy::kEmpty) return "/dev/null";
     if (strategy == config::FallbackStrategy::kSingle && names.size() == 1)
-      return folder / names[0];
+      return directory / names[0];
     if (strategy == config::FallbackStrategy::kNamed &&
         std::ranges::binary_search(names, "default")) {
-      return folder / "default";
+      return directory / "default";
     }
   }
   return Error(Code::kNotFound,
                fmt::format("the node has no label {}, and neither --default-config nor "
                            "--fallback-strategies gives a file in {}",
-                           options.node_label, folder.string()));
+                           options.node_label, directory.string()));
 }
 
 NodeConfig::NodeConfig(os::EventLoop& loop, config::ConfigManager options, Place place, Done done)
@@ -46,16 +46,16 @@ NodeConfig::NodeConfig(os::EventLoop& loop, config::ConfigManager options, Place
       place_(std::move(place)),
       done_(std::move(done)),
       loop_(loop),
-      folders_(loop),
-      watch_(
-          folders_.Watch(options_.config_file_srcdir, [this](os::FolderChange, std::string_view) {
-            // Files are changed in several steps.
-            if (settle_) return;
-            settle_ = loop_.After(std::chrono::milliseconds(50), [this] {
-              settle_.Cancel();
-              Update();
-            });
-          })) {}
+      directories_(loop),
+      watch_(directories_.Watch(options_.config_file_srcdir,
+                                [this](os::DirectoryChange, std::string_view) {
+                                  // Files are changed in several steps.
+                                  if (settle_) return;
+                                  settle_ = loop_.After(std::chrono::milliseconds(50), [this] {
+                                    settle_.Cancel();
+                                    Update();
+                                  });
+                                })) {}
 
 void NodeConfig::SetLabel(const std::string& label) {
   if (std::exchange(label_, label) == label) return;

@@ -9,8 +9,8 @@
 
 #include "base/result.h"
 #include "config/settings.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 
 namespace ndp::kube {
 
@@ -20,7 +20,7 @@ Result<std::filesystem::path> ChooseConfig(const config::ConfigManager& options,
                                            const std::string& label);
 
 // Replaces the link when another file is chosen, and also when the content of the file has changed,
-// so that others need to watch only the link's folder.
+// so that others need to watch only the link's directory.
 class NodeConfig {
  public:
   struct Place {
@@ -47,10 +47,10 @@ class NodeConfig {
   std::optional<std::string> content_;  // of the file, when the link was replaced
   std::string error_;                   // that was reported last
   os::EventLoop& loop_;
-  os::FolderWatcher folders_;
+  os::DirectoryWatcher directories_;
   os::EventLoop::Handle settle_;
   os::EventLoop::Handle retry_;
-  std::unique_ptr<os::FolderWatch> watch_;
+  std::unique_ptr<os::DirectoryWatch> watch_;
 };
 
 }  // namespace ndp::kube

@@ -15,7 +15,7 @@ using ::testing::HasSubstr;
 TEST(ChooseConfig, LabelThenDefaultThenFallbacks) {
   TempDir dir;
   dir.Write("..data/default", "");
-  dir.Write("folder/file", "");
+  dir.Write("directory/file", "");
   dir.Write("one", "");
   config::ConfigManager options{.config_file_srcdir = dir.path(),
                                 .fallback_strategies = {kNamed, kSingle, kEmpty}};

@@ -338,10 +338,10 @@ class Labeller {
 
 std::vector<PciDevice> ReadPciDevices(const os::HostFs& host) {
   std::vector<PciDevice> devices;
-  const std::string folder = "/sys/bus/pci/devices/";
-  for (const std::string& address : host.List(folder).value_or({})) {
+  const std::string directory = "/sys/bus/pci/devices/";
+  for (const std::string& address : host.List(directory).value_or({})) {
     const auto read = [&](std::string_view file) {
-      return host.Read(fmt::format("{}{}/{}", folder, address, file)).value_or("");
+      return host.Read(fmt::format("{}{}/{}", directory, address, file)).value_or("");
     };
     if (Trim(read("vendor")) != "0x10de") continue;
     devices.push_back({.address = address,

@@ -64,18 +64,18 @@ machine::MachineState ReadVfioGpus(const os::HostFs& host) {
   machine.platform = machine::Platform::kNvml;  // which has one device for each GPU
   machine.driver.driver_version = kUnknownVersion;
   for (const PciDevice& device : ReadPciDevices(host)) {
-    const std::string folder = "/sys/bus/pci/devices/" + device.address;
+    const std::string directory = "/sys/bus/pci/devices/" + device.address;
     std::error_code unbound;
-    const auto driver = std::filesystem::read_symlink(host.Path(folder + "/driver"), unbound);
+    const auto driver = std::filesystem::read_symlink(host.Path(directory + "/driver"), unbound);
     const bool is_gpu = device.pci_class == kGraphicsClass || device.pci_class == kComputeClass;
-    const bool is_virtual = host.Exists(folder + "/physfn");
+    const bool is_virtual = host.Exists(directory + "/physfn");
     if (!is_gpu || is_virtual || driver.filename() != "vfio-pci") continue;
     machine::Gpu gpu;
     gpu.index = static_cast<unsigned>(machine.gpus.size());
     gpu.uuid = gpu.pci_bus_id = device.address;
     gpu.name =
-        PciName(host, ParseHex(Trim(host.Read(folder + "/device").value_or(""))).value_or(0));
-    gpu.memory_bytes = AddressableBytes(host.Read(folder + "/resource").value_or(""));
+        PciName(host, ParseHex(Trim(host.Read(directory + "/device").value_or(""))).value_or(0));
+    gpu.memory_bytes = AddressableBytes(host.Read(directory + "/resource").value_or(""));
     machine.gpus.push_back(std::move(gpu));
   }
   return machine;

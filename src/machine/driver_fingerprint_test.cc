@@ -12,7 +12,7 @@ namespace {
 class DriverFingerprintTest : public testing::Test {
  protected:
   DriverFingerprintTest() {
-    node_.Folder("/proc/driver/nvidia/capabilities/gpu0/mig/gi1/ci0");
+    node_.Directory("/proc/driver/nvidia/capabilities/gpu0/mig/gi1/ci0");
     node_.File("/lib.so", "1");
     node_.Device("/dev/nvidia0", 195, 0);
     before_ = Read();
@@ -35,7 +35,7 @@ TEST_F(DriverFingerprintTest, AComputeInstanceThatGoes) {
 }
 
 TEST_F(DriverFingerprintTest, AGpuInstanceThatComes) {
-  node_.Folder("/proc/driver/nvidia/capabilities/gpu0/mig/gi2");
+  node_.Directory("/proc/driver/nvidia/capabilities/gpu0/mig/gi2");
   EXPECT_EQ(Changed(), "MIG instances");
 }
 
@@ -54,11 +54,11 @@ TEST_F(DriverFingerprintTest, OnlyNvidiasDeviceNodes) {
 
 TEST_F(DriverFingerprintTest, ANewGpuComesBeforeWhatComesWithIt) {
   node_.Device("/dev/nvidia3", 195, 3);
-  node_.Folder("/proc/driver/nvidia/capabilities/gpu3/mig");
+  node_.Directory("/proc/driver/nvidia/capabilities/gpu3/mig");
   EXPECT_EQ(Changed(), "GPUs");
   EXPECT_FALSE(before_.SameGpus(Read()));
   const DriverFingerprint with_node = Read();
-  node_.Folder("/proc/driver/nvidia/gpus/0000:1b:00.0");
+  node_.Directory("/proc/driver/nvidia/gpus/0000:1b:00.0");
   EXPECT_FALSE(with_node.SameGpus(Read()));
 }
 

@@ -21,7 +21,7 @@ constexpr int kMaxDoublings = 5;  // of the pause between refreshes
 constexpr std::string_view kBootId = "/proc/sys/kernel/random/boot_id";
 constexpr std::string_view kModule = "/sys/module/nvidia";
 
-// The folder has a new inode if the module was loaded again.
+// The directory has a new inode if the module was loaded again.
 std::string ModuleIdentity(const os::HostFs& host) {
   const auto identity = os::Identify(host.Path(kModule));
   return identity.ok() ? fmt::format("{}:{}", identity->device, identity->inode) : std::string();
@@ -420,7 +420,7 @@ void GpuMonitor::Save() {
   if (!state_file_) return;
   MonoTime latest = saved_until_.value_or(MonoTime());
   for (const auto& [uuid, gpu] : gpus_) latest = std::max(latest, gpu->health.record().updated);
-  // The kubelet's folder, where the file usually is, may have been deleted and made again.
+  // The kubelet's directory, where the file usually is, may have been deleted and made again.
   std::error_code error_code;
   const bool lost = (latest != MonoTime() || !saved_.fences.empty()) &&
                     !std::filesystem::exists(settings_.state_file, error_code);

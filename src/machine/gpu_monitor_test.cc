@@ -145,7 +145,7 @@ TEST_F(GpuMonitorTest, AFenceEndsWhenItsTimeIsOver) {
 }
 
 TEST_F(GpuMonitorTest, AFenceThatCannotBeSavedIsRefused) {
-  settings_.state_file = "/nonexistent-folder/state";
+  settings_.state_file = "/nonexistent-directory/state";
   Start();
   EXPECT_FALSE(monitor_->SetFence("0", {.reason = "x"}).ok());
   EXPECT_THAT(monitor_->SetFence("7", {.reason = "x"}),

@@ -22,9 +22,9 @@ std::string_view TypeAt(std::string_view mountinfo, std::string_view path) {
   return type;
 }
 
-bool Under(const std::filesystem::path& path, const std::filesystem::path& folder) {
+bool Under(const std::filesystem::path& path, const std::filesystem::path& directory) {
   const std::filesystem::path relative =
-      path.lexically_normal().lexically_relative((folder / "").lexically_normal().parent_path());
+      path.lexically_normal().lexically_relative((directory / "").lexically_normal().parent_path());
   return !relative.empty() && *relative.begin() != "..";
 }
 
@@ -43,14 +43,14 @@ bool DriverIsInjected(const InjectionInputs& in) {
 }
 
 std::string InjectedLibrary(std::string_view mountinfo,
-                            std::span<const std::filesystem::path> host_folders) {
+                            std::span<const std::filesystem::path> host_directories) {
   for (std::string_view line : Split(mountinfo, '\n')) {
     if (line.find("/libnvidia-ml.so") == std::string_view::npos) continue;
     const std::vector<std::string_view> fields = Split(line, ' ');
     if (fields.size() < 5) continue;
     const std::filesystem::path place = fields[4];
-    const bool hosts = std::ranges::any_of(host_folders, [&place](const auto& folder) {
-      return folder != "/" && Under(place, folder);
+    const bool hosts = std::ranges::any_of(host_directories, [&place](const auto& directory) {
+      return directory != "/" && Under(place, directory);
     });
     if (place.filename().string().starts_with("libnvidia-ml.so") && !hosts) return place.string();
   }

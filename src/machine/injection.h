@@ -21,8 +21,8 @@ struct InjectionInputs {
 bool DriverIsInjected(const InjectionInputs& in);
 
 // Where a container runtime has mounted the driver's library into our container; empty if nowhere.
-// Mounts under `host_folders` belong to the host.
+// Mounts under `host_directories` belong to the host.
 std::string InjectedLibrary(std::string_view mountinfo,
-                            std::span<const std::filesystem::path> host_folders);
+                            std::span<const std::filesystem::path> host_directories);
 
 }  // namespace ndp::machine

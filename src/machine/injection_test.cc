@@ -39,25 +39,25 @@ TEST(InjectionTest, AMountedDriverRootNeedsTheHostsDeviceNodesToo) {
   EXPECT_FALSE(Injected(kPod, kInRoot, "/driver-root", "/driver-root")) << "its own /dev is used";
 }
 
-TEST(InjectionTest, ANeighbouringFolderIsNotTheDriverRoot) {
+TEST(InjectionTest, ANeighbouringDirectoryIsNotTheDriverRoot) {
   EXPECT_TRUE(Injected(kPodWithHostDev, "/driver-root-old/libnvidia-ml.so.570"));
   EXPECT_FALSE(Injected(kPodWithHostDev, kInRoot, "/driver-root/"));
 }
 
 TEST(InjectionTest, ARuntimesMountOfTheDriversLibraryIsFound) {
-  const std::filesystem::path folders[] = {"/driver-root", "/"};
+  const std::filesystem::path directories[] = {"/driver-root", "/"};
   const std::string library =
       "710 700 259:1 /usr/lib64/libnvidia-ml.so.570 /usr/lib64/libnvidia-ml.so.570 ro,nosuid - "
       "ext4 "
       "/dev/root rw\n";
-  EXPECT_EQ(InjectedLibrary(std::string(kPod) + library, folders),
+  EXPECT_EQ(InjectedLibrary(std::string(kPod) + library, directories),
             "/usr/lib64/libnvidia-ml.so.570");
-  EXPECT_EQ(InjectedLibrary(kPodWithHostDev, folders), "");
-  EXPECT_EQ(InjectedLibrary("", folders), "");
+  EXPECT_EQ(InjectedLibrary(kPodWithHostDev, directories), "");
+  EXPECT_EQ(InjectedLibrary("", directories), "");
   EXPECT_EQ(
       InjectedLibrary("7 7 8:1 / /driver-root/run/c/libnvidia-ml.so.1 ro - ext4 a rw\n"
                       "7 7 8:1 /libnvidia-ml.so.1 /usr/lib/x ro - ext4 a rw\n/libnvidia-ml.so",
-                      folders),
+                      directories),
       "")
       << "a mount that the host has, one at another name, a broken line";
 }

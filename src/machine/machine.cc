@@ -21,7 +21,7 @@ constexpr Duration kLinksDelay = 200ms;
 // On a busy node a working driver may not answer for some seconds.
 constexpr Duration kMinSilence = 10s;
 
-// The folder whose /dev has the device nodes. A driver container has its own.
+// The directory whose /dev has the device nodes. A driver container has its own.
 os::HostFs DevicesRoot(const config::Common& common) {
   os::HostFs driver(common.driver_root_ctr_path);
   return driver.IsDirectory("/dev") ? driver : os::HostFs(common.host_root);
@@ -150,12 +150,12 @@ void Machine::FindDeviceNodes() {
   devices_ = root;
   nodes_read_in_.reset();
   device_watches_.clear();
-  for (const char* folder : {"/dev", "/dev/nvidia-caps", "/dev/nvidia-caps-imex-channels"}) {
-    device_watches_.push_back(deps_.folders.Watch(
-        devices_.Path(folder), [this](os::FolderChange change, std::string_view name) {
+  for (const char* directory : {"/dev", "/dev/nvidia-caps", "/dev/nvidia-caps-imex-channels"}) {
+    device_watches_.push_back(deps_.directories.Watch(
+        devices_.Path(directory), [this](os::DirectoryChange change, std::string_view name) {
           const bool ours = name.starts_with("nvidia") || name.starts_with("channel") ||
-                            change == os::FolderChange::kLookAgain;
-          if (!ours || change == os::FolderChange::kWritten || devices_settle_) return;
+                            change == os::DirectoryChange::kLookAgain;
+          if (!ours || change == os::DirectoryChange::kWritten || devices_settle_) return;
           devices_settle_ = deps_.loop.After(kDevicesSettle, [this] {
             devices_settle_.Cancel();
             // At once, because a new session takes seconds.

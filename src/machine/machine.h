@@ -19,8 +19,8 @@
 #include "machine/platform.h"
 #include "nvml/dl_driver.h"
 #include "nvml/query_worker.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 #include "os/host_fs.h"
 
 namespace ndp::machine {
@@ -30,7 +30,7 @@ class Machine {
   struct Deps {
     os::EventLoop& loop;
     const Clock& clock;
-    os::FolderWatcher& folders;
+    os::DirectoryWatcher& directories;
     metrics::Registry& metrics;
     // The results of state or Report may have changed.
     std::function<void()> changed;
@@ -68,7 +68,7 @@ class Machine {
   }
 
  private:
-  // Finds the folder with the device nodes, and watches it.
+  // Finds the directory with the device nodes, and watches it.
   void FindDeviceNodes();
   void OnScanned(const std::shared_ptr<nvml::Driver>& driver, MachineState found);
   void OnDriverFailed(const Error& why);
@@ -95,7 +95,7 @@ class Machine {
   GpuMonitor monitor_;
   DriverSession session_;
 
-  std::vector<std::unique_ptr<os::FolderWatch>> device_watches_;
+  std::vector<std::unique_ptr<os::DirectoryWatch>> device_watches_;
   os::EventLoop::Handle devices_settle_;
   os::EventLoop::Handle links_timer_;
 };

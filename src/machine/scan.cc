@@ -126,13 +126,13 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
 
 std::set<std::string, std::less<>> ReadDeviceNodes(const os::HostFs& devices) {
   std::set<std::string, std::less<>> nodes;
-  constexpr std::pair<const char*, const char*> kFolders[] = {
+  constexpr std::pair<const char*, const char*> kDirectories[] = {
       {"/dev", "nvidia"},
       {"/dev/nvidia-caps", "nvidia-cap"},
       {"/dev/nvidia-caps-imex-channels", "channel"}};
-  for (const auto& [folder, prefix] : kFolders) {
-    for (const std::string& name : devices.Devices(folder, prefix)) {
-      nodes.insert(fmt::format("{}/{}", folder, name));
+  for (const auto& [directory, prefix] : kDirectories) {
+    for (const std::string& name : devices.Devices(directory, prefix)) {
+      nodes.insert(fmt::format("{}/{}", directory, name));
     }
   }
   return nodes;

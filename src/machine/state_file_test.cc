@@ -148,8 +148,8 @@ TEST(StateFileTest, WhileAnotherInstanceWritesItIsUnavailable) {
   EXPECT_THAT(file.Store({.boot_id = "b", .module = {}}), IsError(Code::kUnavailable));
 }
 
-TEST(StateFileTest, AMissingFolderIsAnErrorOnlyOnWriting) {
-  const StateFile file("/nonexistent-folder/f", "b");
+TEST(StateFileTest, AMissingDirectoryIsAnErrorOnlyOnWriting) {
+  const StateFile file("/nonexistent-directory/f", "b");
   EXPECT_THAT(file.Load(), IsOk());
   EXPECT_FALSE(file.Store({.boot_id = "b", .module = {}}).ok());
 }

@@ -47,13 +47,13 @@ std::vector<std::string> Environment(std::vector<std::string> changed) {
   return changed;
 }
 
-Status MakeFolders(const std::filesystem::path& folder) {
-  for (const char* name : {"pipe", "log"}) NDP_TRY(os::MakeFolder(folder / name));
+Status MakeDirectories(const std::filesystem::path& directory) {
+  for (const char* name : {"pipe", "log"}) NDP_TRY(os::MakeDirectory(directory / name));
   std::error_code ignored;
   if (!std::filesystem::exists("/sys/fs/selinux", ignored)) return {};
   // Otherwise SELinux keeps containers out of it.
   constexpr std::string_view kLabel = "system_u:object_r:container_file_t:s0";
-  const std::string pipe = folder / "pipe";
+  const std::string pipe = directory / "pipe";
   if (setxattr(pipe.c_str(), "security.selinux", kLabel.data(), kLabel.size() + 1, 0) != 0 &&
       errno != ENOTSUP) {
     return ErrnoError(errno, "set the SELinux label of " + pipe);
@@ -85,8 +85,8 @@ std::string Describe(const std::vector<std::string>& clients) {
 
 bool ControlProgramExists() {
   const std::string path = config::ProcessEnv("PATH").value_or("/bin:/usr/bin");
-  return std::ranges::any_of(Split(path, ':'), [](std::string_view folder) {
-    return access((std::filesystem::path(folder) / kProgram).c_str(), X_OK) == 0;
+  return std::ranges::any_of(Split(path, ':'), [](std::string_view directory) {
+    return access((std::filesystem::path(directory) / kProgram).c_str(), X_OK) == 0;
   });
 }
 
@@ -158,7 +158,7 @@ void Daemon::Launch() {
   silent_since_.reset();
   waits_for_.clear();
   last_line_.clear();
-  if (const Status made = MakeFolders(deps_.folder); !made.ok()) {
+  if (const Status made = MakeDirectories(deps_.directory); !made.ok()) {
     return Withhold(made.error().message(), "mount the MPS directory writable");
   }
   int ends[2];
@@ -171,7 +171,7 @@ void Daemon::Launch() {
   if (multi_user_known_ && spec_.multi_user) argv.emplace_back("-multiuser-server");
   auto child = os::Spawn(deps_.loop,
                          {.argv = std::move(argv),
-                          .environment = Environment(EnvironmentOf(spec_, deps_.folder)),
+                          .environment = Environment(EnvironmentOf(spec_, deps_.directory)),
                           .stdout_fd = theirs.get(),
                           .stderr_fd = theirs.get(),
                           .own_group = true},
@@ -222,7 +222,7 @@ void Daemon::OnLogLine(std::string_view line) {
     // Its clients are gone, too. The control daemon starts a new one for the next client.
     return Withhold("an MPS server has failed: " + last_line_,
                     fmt::format("look at {}, and for XID errors of its GPUs",
-                                (deps_.folder / "log/server.log").string()));
+                                (deps_.directory / "log/server.log").string()));
   }
   if (line.contains("FAULT") || line.contains("fatal")) Check();
 }
@@ -340,7 +340,7 @@ void Daemon::Ask(const std::string& commands, Duration limit,
   auto child = os::Spawn(
       deps_.loop,
       {.argv = {kProgram},
-       .environment = Environment(EnvironmentOf(spec_, deps_.folder)),
+       .environment = Environment(EnvironmentOf(spec_, deps_.directory)),
        .stdin_fd = input.get(),
        .stdout_fd = output.get(),
        .stderr_fd = output.get()},

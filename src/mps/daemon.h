@@ -31,8 +31,8 @@ class Daemon {
   struct Deps {
     os::EventLoop& loop;
     const Clock& clock;
-    std::filesystem::path folder;   // of the resource
-    std::function<void()> changed;  // ready, ended or problems may have another result
+    std::filesystem::path directory;  // of the resource
+    std::function<void()> changed;    // ready, ended or problems may have another result
     // The control daemon must be started again, so Update is wanted: the GPUs may have changed.
     std::function<void()> restart;
   };

@@ -51,7 +51,7 @@ std::vector<Spec> SpecsOf(const machine::MachineState& machine,
   return specs;
 }
 
-std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& folder) {
+std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& directory) {
   std::vector<std::string> uuids;
   std::vector<std::string> limits;
   for (const SpecGpu& gpu : spec.gpus) {
@@ -59,8 +59,8 @@ std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& fold
     if (gpu.memory_mib > 0) limits.push_back(fmt::format("{}={}M", gpu.uuid, gpu.memory_mib));
   }
   std::vector<std::string> environment = {
-      fmt::format("CUDA_MPS_PIPE_DIRECTORY={}/pipe", folder),
-      fmt::format("CUDA_MPS_LOG_DIRECTORY={}/log", folder),
+      fmt::format("CUDA_MPS_PIPE_DIRECTORY={}/pipe", directory),
+      fmt::format("CUDA_MPS_LOG_DIRECTORY={}/log", directory),
       fmt::format("CUDA_VISIBLE_DEVICES={}", fmt::join(uuids, ",")),
       fmt::format("CUDA_MPS_ACTIVE_THREAD_PERCENTAGE={}", spec.percent)};
   if (!limits.empty()) {

@@ -36,9 +36,9 @@ struct Spec {
 std::vector<Spec> SpecsOf(const machine::MachineState& machine,
                           const resources::Resources& resources);
 
-// "KEY=value". `folder`: that of the resource. The limits are here too, for clients that come
+// "KEY=value". `directory`: that of the resource. The limits are here too, for clients that come
 // before the first command.
-std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& folder);
+std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& directory);
 
 // Sets the limits for new clients, also those of the servers that run (PIDs).
 std::string LimitCommands(const Spec& spec, const std::vector<std::string>& servers);

@@ -45,19 +45,19 @@ Condition NotReady(const fs::path& root, bool started, bool runs) {
 }
 
 // One line per problem. Add fields only at the end: the two programs can differ in version.
-Status WriteProblems(const fs::path& folder, const std::vector<Condition>& problems) {
+Status WriteProblems(const fs::path& directory, const std::vector<Condition>& problems) {
   std::string text;
   for (const Condition& problem : problems) {
     text += fmt::format("{}\t{}\t{}\t{}\t{}\n", problem.blocks ? "blocks" : "warns", problem.reason,
                         OneLine(problem.message), OneLine(problem.next_step), problem.target.gpu);
   }
-  NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(folder / kStatus, text));
+  NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(directory / kStatus, text));
   return {};
 }
 
-std::vector<Condition> ReadProblems(const fs::path& folder) {
+std::vector<Condition> ReadProblems(const fs::path& directory) {
   std::vector<Condition> problems;
-  const std::string text = os::HostFs(folder).Read(kStatus).value_or("");
+  const std::string text = os::HostFs(directory).Read(kStatus).value_or("");
   for (const std::string_view line : Split(text, '\n')) {
     const auto parts = Split(line, '\t');
     if (parts.size() < 4) continue;
@@ -73,7 +73,7 @@ std::vector<Condition> ReadProblems(const fs::path& folder) {
 }  // namespace
 
 Result<os::FileLock> LockRoot(const fs::path& root) {
-  NDP_TRY(os::MakeFolder(root));
+  NDP_TRY(os::MakeDirectory(root));
   NDP_TRY(os::FileLock lock, os::FileLock::Acquire(root / kLock));
   // A killed program has left its status, and the plugin would take it for ours.
   const os::HostFs files(root);
@@ -89,14 +89,14 @@ bool ProgramRuns(const fs::path& root) { return os::IsLocked(root / kLock); }
 
 Status WriteStatus(const fs::path& root, const Spec& spec, bool ready,
                    const std::vector<Condition>& problems) {
-  const fs::path folder = root / spec.resource;
-  if (!ready) Remove(folder / kStarted);
-  NDP_TRY(os::MakeFolder(folder));
-  NDP_TRY(WriteProblems(folder, problems));
+  const fs::path directory = root / spec.resource;
+  if (!ready) Remove(directory / kStarted);
+  NDP_TRY(os::MakeDirectory(directory));
+  NDP_TRY(WriteProblems(directory, problems));
   if (!ready) return {};
   std::string gpus;
   for (const SpecGpu& gpu : spec.gpus) gpus += gpu.uuid + "\n";
-  NDP_TRY([[maybe_unused]] const bool started, os::AtomicWriteFile(folder / kStarted, gpus));
+  NDP_TRY([[maybe_unused]] const bool started, os::AtomicWriteFile(directory / kStarted, gpus));
   return {};
 }
 

@@ -78,7 +78,7 @@ Supervisor::Supervisor(config::Loaded loaded, Deps deps)
                 scanning_ = false;
                 Scan();
               }),
-      folders_(deps_.loop) {}
+      directories_(deps_.loop) {}
 
 void Supervisor::Start() {
   for (const int signal : {SIGTERM, SIGINT, SIGQUIT}) {
@@ -87,7 +87,7 @@ void Supervisor::Start() {
   signals_.push_back(deps_.loop.OnSignal(SIGHUP, [this] { Reload("SIGHUP"); }));
   if (const std::string& file = loaded_.settings.common.config_file; !file.empty()) {
     config_watch_ = std::make_unique<os::FileWatch>(
-        deps_.loop, folders_, file, [this] { Reload("the configuration file has changed"); });
+        deps_.loop, directories_, file, [this] { Reload("the configuration file has changed"); });
     // It may have changed after it was read and before it was watched.
     if (auto now = config::Load(deps_.inputs); now.ok()) loaded_ = *std::move(now);
   }
@@ -174,7 +174,7 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
       daemon = std::make_unique<Daemon>(spec,
                                         Daemon::Deps{.loop = deps_.loop,
                                                      .clock = deps_.clock,
-                                                     .folder = root_ / spec.resource,
+                                                     .directory = root_ / spec.resource,
                                                      .changed = [this] { RequestPublish(); },
                                                      .restart = [this] { Scan(); }},
                                         Times());

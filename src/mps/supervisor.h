@@ -20,10 +20,10 @@
 #include "mps/daemon.h"
 #include "mps/spec.h"
 #include "nvml/query_worker.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "os/file_watch.h"
-#include "os/folder_watcher.h"
 
 namespace ndp::mps {
 
@@ -77,7 +77,7 @@ class Supervisor {
   std::string config_error_, scan_error_, mode_error_;
   bool idle_ = false;  // no resource is shared by MPS
 
-  os::FolderWatcher folders_;
+  os::DirectoryWatcher directories_;
   std::unique_ptr<os::FileWatch> config_watch_;
   std::vector<os::EventLoop::Handle> signals_;
 };

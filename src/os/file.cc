@@ -111,23 +111,23 @@ Status WriteNamedFile(const std::filesystem::path& path, std::string_view conten
   // For a directory the rename fails.
   const bool replaceable = S_ISREG(info.st_mode) || S_ISDIR(info.st_mode);
   if (exists && (!replaceable || IsOnProc(file))) return WriteInto(file, content);
-  NDP_TRY(MakeFolder(file.parent_path()));
+  NDP_TRY(MakeDirectory(file.parent_path()));
   auto written = AtomicWriteFile(file, content);
   if (!written.ok()) return std::move(written).error();
   return {};
 }
 
-Status MakeFolder(const std::filesystem::path& folder) {
+Status MakeDirectory(const std::filesystem::path& directory) {
   std::error_code ec;
-  if (folder.empty() || std::filesystem::is_directory(folder, ec)) return {};
-  if (folder.parent_path() != folder) NDP_TRY(MakeFolder(folder.parent_path()));
-  if (folder.filename().empty()) return {};  // "a/" is "a"
-  if (mkdir(folder.c_str(), 0755) != 0) {
+  if (directory.empty() || std::filesystem::is_directory(directory, ec)) return {};
+  if (directory.parent_path() != directory) NDP_TRY(MakeDirectory(directory.parent_path()));
+  if (directory.filename().empty()) return {};  // "a/" is "a"
+  if (mkdir(directory.c_str(), 0755) != 0) {
     const int why = errno;
-    if (why == EEXIST && std::filesystem::is_directory(folder, ec)) return {};
-    return ErrnoError(why, "create directory " + folder.string());
+    if (why == EEXIST && std::filesystem::is_directory(directory, ec)) return {};
+    return ErrnoError(why, "create directory " + directory.string());
   }
-  if (chmod(folder.c_str(), 0755) != 0) return ErrnoError(errno, "chmod " + folder.string());
+  if (chmod(directory.c_str(), 0755) != 0) return ErrnoError(errno, "chmod " + directory.string());
   return {};
 }
 
@@ -138,10 +138,10 @@ Result<FileLock> FileLock::Acquire(const std::filesystem::path& path) {
   return FileLock(std::move(fd));
 }
 
-Result<FileLock> FileLock::OfFolder(const std::filesystem::path& folder) {
-  UniqueFd fd(open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  if (!fd) return ErrnoError(errno, "lock " + folder.string());
-  NDP_TRY(LockNow(fd.get(), folder));
+Result<FileLock> FileLock::OfDirectory(const std::filesystem::path& directory) {
+  UniqueFd fd(open(directory.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (!fd) return ErrnoError(errno, "lock " + directory.string());
+  NDP_TRY(LockNow(fd.get(), directory));
   return FileLock(std::move(fd));
 }
 

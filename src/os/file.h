@@ -20,27 +20,27 @@ struct WriteOptions {
 
 // Replaces the file in one step, so that readers see either the old or the new content. Does
 // nothing if the file already has this content and mode. Returns whether it was written. The
-// temporary file is ".name.pid" in the same folder.
+// temporary file is ".name.pid" in the same directory.
 Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view content,
                              WriteOptions options = {});
 
 // Writes a file that a person has named, which may be /dev/stdout. Follows links. Writes into
 // devices, pipes and open files instead of replacing them: to replace /dev/null would break the
-// machine. Replaces a regular file as AtomicWriteFile does, and creates its folder. Blocks while a
-// pipe has no reader.
+// machine. Replaces a regular file as AtomicWriteFile does, and creates its directory. Blocks while
+// a pipe has no reader.
 Status WriteNamedFile(const std::filesystem::path& path, std::string_view content);
 
-// Creates the folder and its parents if they are missing, all with mode 0755, whatever the umask
+// Creates the directory and its parents if they are missing, all with mode 0755, whatever the umask
 // is.
-Status MakeFolder(const std::filesystem::path& folder);
+Status MakeDirectory(const std::filesystem::path& directory);
 
 // The lock lasts until this is destroyed. The file stays.
 class FileLock {
  public:
   // Both fail at once with kUnavailable if another process, or another FileLock, holds the lock.
   static Result<FileLock> Acquire(const std::filesystem::path& path);
-  // Locks the folder itself, without a file.
-  static Result<FileLock> OfFolder(const std::filesystem::path& folder);
+  // Locks the directory itself, without a file.
+  static Result<FileLock> OfDirectory(const std::filesystem::path& directory);
 
  private:
   explicit FileLock(UniqueFd fd) : fd_(std::move(fd)) {}

@@ -42,28 +42,28 @@ TEST(AtomicWriteFileTest, SameContentIsLeftUntouched) {
   EXPECT_EQ(dir.Read("f"), "next");
 }
 
-TEST(MakeFolderTest, NewFoldersAreReadableForAllWhateverTheUmaskIs) {
+TEST(MakeDirectoryTest, NewDirectoriesAreReadableForAllWhateverTheUmaskIs) {
   const TempDir dir;
   const mode_t before = umask(077);
-  EXPECT_THAT(MakeFolder(dir / "etc/cdi/"), IsOk());
+  EXPECT_THAT(MakeDirectory(dir / "etc/cdi/"), IsOk());
   umask(before);
   EXPECT_EQ(ModeOf(dir / "etc"), 0755U);
   EXPECT_EQ(ModeOf(dir / "etc/cdi"), 0755U);
 }
 
-TEST(MakeFolderTest, AnExistingFolderStaysAsItIs) {
+TEST(MakeDirectoryTest, AnExistingDirectoryStaysAsItIs) {
   const TempDir dir;
   std::filesystem::create_directories(dir / "etc/cdi");
   ASSERT_EQ(chmod((dir / "etc/cdi").c_str(), 0700), 0);
-  EXPECT_THAT(MakeFolder(dir / "etc/cdi"), IsOk());
+  EXPECT_THAT(MakeDirectory(dir / "etc/cdi"), IsOk());
   EXPECT_EQ(ModeOf(dir / "etc/cdi"), 0700U);
 }
 
-TEST(MakeFolderTest, AFileInTheWayIsNamed) {
+TEST(MakeDirectoryTest, AFileInTheWayIsNamed) {
   const TempDir dir;
   ASSERT_THAT(AtomicWriteFile(dir / "etc", "x"), IsOkAnd(true));
   EXPECT_THAT(
-      MakeFolder(dir / "etc/cdi"),
+      MakeDirectory(dir / "etc/cdi"),
       IsErrorThat(Code::kInternal, HasSubstr("create directory " + (dir / "etc").string())));
 }
 
@@ -131,17 +131,17 @@ TEST(FileLockTest, OneHolderAtATime) {
   EXPECT_THAT(FileLock::Acquire(dir / "lock"), IsOk());
 }
 
-TEST(FileLockTest, AFolderIsLockedWithoutAFile) {
+TEST(FileLockTest, ADirectoryIsLockedWithoutAFile) {
   const TempDir dir;
   {
-    const auto first = FileLock::OfFolder(dir.path());
+    const auto first = FileLock::OfDirectory(dir.path());
     ASSERT_THAT(first, IsOk());
     EXPECT_TRUE(std::filesystem::is_empty(dir.path()));
-    EXPECT_THAT(FileLock::OfFolder(dir.path()),
+    EXPECT_THAT(FileLock::OfDirectory(dir.path()),
                 IsErrorThat(Code::kUnavailable, HasSubstr("held by another")));
   }
-  EXPECT_THAT(FileLock::OfFolder(dir.path()), IsOk());
-  EXPECT_THAT(FileLock::OfFolder(dir / "none"), IsError(Code::kNotFound));
+  EXPECT_THAT(FileLock::OfDirectory(dir.path()), IsOk());
+  EXPECT_THAT(FileLock::OfDirectory(dir / "none"), IsError(Code::kNotFound));
 }
 
 TEST(IdentifyTest, AReplacedFileIsAnother) {

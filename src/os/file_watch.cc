@@ -5,22 +5,23 @@
 namespace ndp::os {
 namespace {
 
-// Editors and kubelets change a folder in several steps.
+// Editors and kubelets change a directory in several steps.
 constexpr Duration kSettle = std::chrono::milliseconds(50);
 
 }  // namespace
 
-FileWatch::FileWatch(EventLoop& loop, FolderWatcher& folders, std::filesystem::path file,
+FileWatch::FileWatch(EventLoop& loop, DirectoryWatcher& directories, std::filesystem::path file,
                      std::function<void()> changed, Read read)
     : loop_(loop),
       file_(std::move(file)),
       changed_(std::move(changed)),
       read_(std::move(read)),
       content_(Content()) {
-  const auto folder = file_.parent_path();
-  watch_ = folders.Watch(folder.empty() ? "." : folder, [this](FolderChange, std::string_view) {
-    if (!settle_) settle_ = loop_.After(kSettle, [this] { Compare(); });
-  });
+  const auto directory = file_.parent_path();
+  watch_ = directories.Watch(directory.empty() ? "." : directory,
+                             [this](DirectoryChange, std::string_view) {
+                               if (!settle_) settle_ = loop_.After(kSettle, [this] { Compare(); });
+                             });
 }
 
 std::optional<std::string> FileWatch::Content() const {

@@ -1,6 +1,6 @@
-// Calls back when the content of one file changes. It watches the folder and compares the content,
-// because files are replaced by a rename, and those of a ConfigMap by a changed link to a folder.
-// Loop thread only.
+// Calls back when the content of one file changes. It watches the directory and compares the
+// content, because files are replaced by a rename, and those of a ConfigMap by a changed link to a
+// directory. Loop thread only.
 #pragma once
 
 #include <filesystem>
@@ -10,8 +10,8 @@
 #include <string>
 
 #include "base/result.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
-#include "os/folder_watcher.h"
 
 namespace ndp::os {
 
@@ -19,7 +19,7 @@ class FileWatch {
  public:
   using Read = std::function<Result<std::string>()>;
   // `read` gets the content, if the file cannot simply be opened.
-  FileWatch(EventLoop& loop, FolderWatcher& folders, std::filesystem::path file,
+  FileWatch(EventLoop& loop, DirectoryWatcher& directories, std::filesystem::path file,
             std::function<void()> changed, Read read = nullptr);
   // Call this when you read the file for another reason: then only later changes count.
   void Update() { content_ = Content(); }
@@ -34,7 +34,7 @@ class FileWatch {
   const Read read_;
   std::optional<std::string> content_;
   EventLoop::Handle settle_;
-  std::unique_ptr<FolderWatch> watch_;
+  std::unique_ptr<DirectoryWatch> watch_;
 };
 
 }  // namespace ndp::os

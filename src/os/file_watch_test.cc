@@ -12,19 +12,19 @@ using namespace std::chrono_literals;
 class FileWatchTest : public testing::Test {
  protected:
   FileWatchTest()
-      : folder_(fs::path(testing::TempDir()) /
-                testing::UnitTest::GetInstance()->current_test_info()->name()) {
-    fs::remove_all(folder_);
-    fs::create_directories(folder_);
+      : directory_(fs::path(testing::TempDir()) /
+                   testing::UnitTest::GetInstance()->current_test_info()->name()) {
+    fs::remove_all(directory_);
+    fs::create_directories(directory_);
   }
-  ~FileWatchTest() override { fs::remove_all(folder_); }
+  ~FileWatchTest() override { fs::remove_all(directory_); }
 
   void Write(const fs::path& path, const std::string& text) { std::ofstream(path) << text; }
 
   // Counts the callbacks until the first one, or for the time `most`.
   int RunUntilChanged(const fs::path& file, const std::function<void()>& act, Duration most = 5s) {
     int changes = 0;
-    const FileWatch watch(*loop_, folders_, file, [&] {
+    const FileWatch watch(*loop_, directories_, file, [&] {
       ++changes;
       loop_->Stop();
     });
@@ -34,61 +34,62 @@ class FileWatchTest : public testing::Test {
     return changes;
   }
 
-  fs::path folder_;
+  fs::path directory_;
   std::unique_ptr<EventLoop> loop_ = *EventLoop::Create();
-  FolderWatcher folders_{*loop_};
+  DirectoryWatcher directories_{*loop_};
 };
 
 TEST_F(FileWatchTest, SeesARename) {
-  Write(folder_ / "a.yaml", "old");
-  EXPECT_EQ(RunUntilChanged(folder_ / "a.yaml",
+  Write(directory_ / "a.yaml", "old");
+  EXPECT_EQ(RunUntilChanged(directory_ / "a.yaml",
                             [&] {
-                              Write(folder_ / "new", "new");
-                              fs::rename(folder_ / "new", folder_ / "a.yaml");
+                              Write(directory_ / "new", "new");
+                              fs::rename(directory_ / "new", directory_ / "a.yaml");
                             }),
             1);
 }
 
-TEST_F(FileWatchTest, SeesASwappedConfigMapFolder) {
-  fs::create_directories(folder_ / "..1");
-  fs::create_directories(folder_ / "..2");
-  Write(folder_ / "..1/config.yaml", "old");
-  Write(folder_ / "..2/config.yaml", "new");
-  fs::create_directory_symlink("..1", folder_ / "..data");
-  fs::create_symlink("..data/config.yaml", folder_ / "config.yaml");
-  EXPECT_EQ(RunUntilChanged(folder_ / "config.yaml",
+TEST_F(FileWatchTest, SeesASwappedConfigMapDirectory) {
+  fs::create_directories(directory_ / "..1");
+  fs::create_directories(directory_ / "..2");
+  Write(directory_ / "..1/config.yaml", "old");
+  Write(directory_ / "..2/config.yaml", "new");
+  fs::create_directory_symlink("..1", directory_ / "..data");
+  fs::create_symlink("..data/config.yaml", directory_ / "config.yaml");
+  EXPECT_EQ(RunUntilChanged(directory_ / "config.yaml",
                             [&] {
-                              fs::create_directory_symlink("..2", folder_ / "..tmp");
-                              fs::rename(folder_ / "..tmp", folder_ / "..data");
+                              fs::create_directory_symlink("..2", directory_ / "..tmp");
+                              fs::rename(directory_ / "..tmp", directory_ / "..data");
                             }),
             1);
 }
 
 TEST_F(FileWatchTest, TheSameContentIsNotAChange) {
-  Write(folder_ / "a.yaml", "same");
-  EXPECT_EQ(
-      RunUntilChanged(folder_ / "a.yaml", [&] { Write(folder_ / "a.yaml", "same"); }, 200ms), 0);
+  Write(directory_ / "a.yaml", "same");
+  EXPECT_EQ(RunUntilChanged(
+                directory_ / "a.yaml", [&] { Write(directory_ / "a.yaml", "same"); }, 200ms),
+            0);
 }
 
 // SIGHUP reads the new file, and the old one is back before the watch compares them.
 TEST_F(FileWatchTest, AfterAnUpdateTheOldContentIsAChange) {
-  Write(folder_ / "a.yaml", "old");
+  Write(directory_ / "a.yaml", "old");
   int changes = 0;
-  FileWatch watch(*loop_, folders_, folder_ / "a.yaml", [&] {
+  FileWatch watch(*loop_, directories_, directory_ / "a.yaml", [&] {
     ++changes;
     loop_->Stop();
   });
-  Write(folder_ / "a.yaml", "new");
+  Write(directory_ / "a.yaml", "new");
   watch.Update();
-  Write(folder_ / "a.yaml", "old");
+  Write(directory_ / "a.yaml", "old");
   const auto limit = loop_->After(5s, [&] { loop_->Stop(); });
   loop_->Run();
   EXPECT_EQ(changes, 1);
 }
 
 TEST_F(FileWatchTest, AFileThatAppearsOrGoesIsAChange) {
-  EXPECT_EQ(RunUntilChanged(folder_ / "a.yaml", [&] { Write(folder_ / "a.yaml", "x"); }), 1);
-  EXPECT_EQ(RunUntilChanged(folder_ / "a.yaml", [&] { fs::remove(folder_ / "a.yaml"); }), 1);
+  EXPECT_EQ(RunUntilChanged(directory_ / "a.yaml", [&] { Write(directory_ / "a.yaml", "x"); }), 1);
+  EXPECT_EQ(RunUntilChanged(directory_ / "a.yaml", [&] { fs::remove(directory_ / "a.yaml"); }), 1);
 }
 
 }  // namespace

@@ -87,15 +87,15 @@ Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const
 }
 
 Result<std::vector<std::string>> HostFs::List(std::string_view path) const {
-  const std::filesystem::path folder = Path(path);
+  const std::filesystem::path directory = Path(path);
   std::error_code error;
   std::vector<std::string> names;
-  std::filesystem::directory_iterator entry(folder, error);
+  std::filesystem::directory_iterator entry(directory, error);
   while (!error && entry != std::filesystem::directory_iterator()) {
     names.push_back(entry->path().filename().string());
     entry.increment(error);
   }
-  if (error) return ErrnoError(error.value(), "list " + folder.string());
+  if (error) return ErrnoError(error.value(), "list " + directory.string());
   std::ranges::sort(names);
   return names;
 }
@@ -137,10 +137,11 @@ Result<DeviceNode> HostFs::Device(std::string_view path) const {
   return Error(Code::kInvalidArgument, file + " is not a character device");
 }
 
-std::vector<std::string> HostFs::Devices(std::string_view folder, std::string_view prefix) const {
-  std::vector<std::string> names = List(folder).value_or({});
+std::vector<std::string> HostFs::Devices(std::string_view directory,
+                                         std::string_view prefix) const {
+  std::vector<std::string> names = List(directory).value_or({});
   if (root_ != "/") {
-    const std::string parent = "/" + Path(folder).lexically_relative(root_).string();
+    const std::string parent = "/" + Path(directory).lexically_relative(root_).string();
     const std::string list = Read("/dev.list").value_or("");
     for (std::string_view line : Split(list, '\n')) {
       const std::filesystem::path path(NextField(line));
@@ -150,13 +151,13 @@ std::vector<std::string> HostFs::Devices(std::string_view folder, std::string_vi
   std::erase_if(names, [&](const std::string& name) { return !name.starts_with(prefix); });
   std::ranges::sort(names);
   names.erase(std::ranges::unique(names).begin(), names.end());
-  const std::string directory = Path(folder).string();
+  const std::string under_root = Path(directory).string();
   std::erase_if(names, [&](const std::string& name) {
     // Device() would do, but it reads `dev.list` each time.
     struct stat info{};
-    const std::string file = fmt::format("{}/{}", directory, name);
+    const std::string file = fmt::format("{}/{}", under_root, name);
     if (lstat(file.c_str(), &info) == 0 && S_ISCHR(info.st_mode)) return false;
-    return root_ == "/" || !Device(fmt::format("{}/{}", folder, name)).ok();
+    return root_ == "/" || !Device(fmt::format("{}/{}", directory, name)).ok();
   });
   return names;
 }

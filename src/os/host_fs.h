@@ -1,5 +1,5 @@
-// Reads the host's files under a root folder, such as "/" or "/host", or a test's folder. All paths
-// are absolute and relative to that root. Any thread.
+// Reads the host's files under a root directory, such as "/" or "/host", or a test's directory. All
+// paths are absolute and relative to that root. Any thread.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +30,7 @@ class HostFs {
 
   // The whole file. kInvalidArgument if it is larger than `limit`.
   Result<std::string> Read(std::string_view path, std::size_t limit = 4 << 20) const;
-  // The names in a folder, sorted.
+  // The names in a directory, sorted.
   Result<std::vector<std::string>> List(std::string_view path) const;
   bool Exists(std::string_view path) const;
   bool IsDirectory(std::string_view path) const;
@@ -39,8 +39,8 @@ class HostFs {
   // create device nodes. So under a root other than "/", a file `dev.list` in the root can list
   // them, in lines "path c major minor mode-octal gid".
   Result<DeviceNode> Device(std::string_view path) const;
-  // The names of the character devices in a folder, also those in `dev.list`, sorted.
-  std::vector<std::string> Devices(std::string_view folder, std::string_view prefix = "") const;
+  // The names of the character devices in a directory, also those in `dev.list`, sorted.
+  std::vector<std::string> Devices(std::string_view directory, std::string_view prefix = "") const;
 
  private:
   std::filesystem::path root_;

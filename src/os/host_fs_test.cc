@@ -80,7 +80,7 @@ TEST_F(HostFsTest, AFileThatIsNotADeviceIsInvalid) {
   EXPECT_THAT(fs_.Device("/dev/nvidia0"), IsError(Code::kInvalidArgument));
 }
 
-TEST_F(HostFsTest, ListsTheDevicesOfAFolder) {
+TEST_F(HostFsTest, ListsTheDevicesOfADirectory) {
   dir_.Write("dev/plain", "");
   dir_.Write("dev.list",
              "/dev/nvidia1 c 195 1 0666 0\n/dev/nvidia0 c 195 0 0666 0\n/dev/dri/card0 c 226 0 "

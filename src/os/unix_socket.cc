@@ -20,10 +20,10 @@ namespace {
 
 constexpr int kBacklog = 128;
 
-// sun_path has room for 107 characters. A longer path goes through a descriptor of its folder.
+// sun_path has room for 107 characters. A longer path goes through a descriptor of its directory.
 struct Address {
   sockaddr_un name{};
-  UniqueFd folder;
+  UniqueFd directory;
 
   const sockaddr* get() const { return reinterpret_cast<const sockaddr*>(&name); }
 };
@@ -33,9 +33,11 @@ Result<Address> AddressOf(const std::filesystem::path& path) {
   address.name.sun_family = AF_UNIX;
   std::string text = path.string();
   if (text.size() >= sizeof address.name.sun_path) {
-    address.folder.Reset(open(path.parent_path().c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
-    if (!address.folder) return ErrnoError(errno, "open directory " + path.parent_path().string());
-    text = "/proc/self/fd/" + std::to_string(address.folder.get()) + "/" + path.filename().string();
+    address.directory.Reset(open(path.parent_path().c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
+    if (!address.directory)
+      return ErrnoError(errno, "open directory " + path.parent_path().string());
+    text =
+        "/proc/self/fd/" + std::to_string(address.directory.get()) + "/" + path.filename().string();
   }
   if (text.empty() || text.size() >= sizeof address.name.sun_path) {
     return Error(Code::kInvalidArgument, "'" + path.string() + "' cannot be the path of a socket");
@@ -166,8 +168,8 @@ Result<UniqueFd> ConnectUnix(const std::filesystem::path& path) {
     const Error error = ErrnoError(errno, context);
     std::error_code ec;
     const auto status = std::filesystem::status(path, ec);
-    // If the socket was missing, a container runtime may have created a folder to mount there. The
-    // kernel answers "connection refused" for that too.
+    // If the socket was missing, a container runtime may have created a directory to mount there.
+    // The kernel answers "connection refused" for that too.
     if (!std::filesystem::exists(status) || std::filesystem::is_socket(status)) return error;
     return Error(error.code(),
                  context + ": " +

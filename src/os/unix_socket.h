@@ -18,7 +18,7 @@ namespace ndp::os {
 // clients that see it can connect. Replaces an existing file.
 class UnixSocketFile {
  public:
-  // kNotFound if the folder is missing.
+  // kNotFound if the directory is missing.
   static Result<UnixSocketFile> Open(const std::filesystem::path& path, mode_t mode);
   UnixSocketFile(UnixSocketFile&&) = default;
   UnixSocketFile& operator=(UnixSocketFile&& other) noexcept;

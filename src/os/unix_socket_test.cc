@@ -113,10 +113,10 @@ TEST_F(UnixSocketTest, AcceptingMayDestroyTheListener) {
 }
 
 TEST_F(UnixSocketTest, PathsBeyond107CharactersWork) {
-  const std::string folder(120, 'd');
-  std::filesystem::create_directory(dir_ / folder);
-  const auto listener = Open(folder + "/s");
-  const auto client = ConnectUnix(dir_ / (folder + "/s"));
+  const std::string directory(120, 'd');
+  std::filesystem::create_directory(dir_ / directory);
+  const auto listener = Open(directory + "/s");
+  const auto client = ConnectUnix(dir_ / (directory + "/s"));
   ASSERT_THAT(client, IsOk());
   EXPECT_TRUE(RunUntilAccepted(1));
 }

@@ -34,7 +34,7 @@ class PodDevices {
   std::map<std::string, PodsById, std::less<>> by_resource_;
 };
 
-// Reads the text of kubelet_internal_checkpoint in the kubelet's plugin folder. Only the kubelet
+// Reads the text of kubelet_internal_checkpoint in the kubelet's plugin directory. Only the kubelet
 // can compute the checksum, so it is not checked. kInvalidArgument: the text is something else.
 Result<PodDevices> ParseCheckpoint(std::string_view json);
 

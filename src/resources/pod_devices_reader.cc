@@ -11,8 +11,8 @@ PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<v
                                    Duration ask_every)
     : loop_(loop), ask_(std::move(ask)), changed_(std::move(changed)), ask_every_(ask_every) {}
 
-const PodDevices& PodDevicesReader::Read(const std::filesystem::path& folder) {
-  file_ = folder / "kubelet_internal_checkpoint";
+const PodDevices& PodDevicesReader::Read(const std::filesystem::path& directory) {
+  file_ = directory / "kubelet_internal_checkpoint";
   // Before it is read: if it is replaced in between, the next Read notices.
   struct stat file = {};
   const bool there = ::stat(file_.c_str(), &file) == 0;

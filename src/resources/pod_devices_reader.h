@@ -42,8 +42,8 @@ class PodDevicesReader {
   PodDevicesReader(const PodDevicesReader&) = delete;
   PodDevicesReader& operator=(const PodDevicesReader&) = delete;
 
-  // Reads the checkpoint in the kubelet's plugin folder, if it has changed.
-  const PodDevices& Read(const std::filesystem::path& folder);
+  // Reads the checkpoint in the kubelet's plugin directory, if it has changed.
+  const PodDevices& Read(const std::filesystem::path& directory);
   // What Read returned last.
   const PodDevices& held() const { return held_; }
   // Like held(), without pods that the kubelet no longer lists. For display only: a kubelet that

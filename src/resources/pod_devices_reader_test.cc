@@ -22,24 +22,24 @@ constexpr const char* kGpu = "nvidia.com/gpu";
 class PodDevicesReaderTest : public testing::Test {
  protected:
   PodDevicesReaderTest()
-      : folder_(fs::path(testing::TempDir()) /
-                testing::UnitTest::GetInstance()->current_test_info()->name()),
+      : directory_(fs::path(testing::TempDir()) /
+                   testing::UnitTest::GetInstance()->current_test_info()->name()),
         loop_(*os::EventLoop::Create()),
         reader_(
             *loop_,
             [this](PodDevicesReader::Answer answer) { asked_.push_back(std::move(answer)); },
             [this] { ++changes_; }, 1ms) {
-    fs::remove_all(folder_);
-    fs::create_directories(folder_);
+    fs::remove_all(directory_);
+    fs::create_directories(directory_);
   }
-  ~PodDevicesReaderTest() override { fs::remove_all(folder_); }
+  ~PodDevicesReaderTest() override { fs::remove_all(directory_); }
 
   // As the kubelet does: a new file each time.
   void Write(const std::string& id, const std::string& pod = "") {
-    std::ofstream(folder_ / "new")
+    std::ofstream(directory_ / "new")
         << R"({"Data":{"PodDeviceEntries":[{"PodUID":")" << pod
         << R"(","ResourceName":"nvidia.com/gpu","DeviceIDs":{"0":[")" << id << R"("]}}]}})";
-    fs::rename(folder_ / "new", folder_ / "kubelet_internal_checkpoint");
+    fs::rename(directory_ / "new", directory_ / "kubelet_internal_checkpoint");
   }
 
   // Answers the next question, and runs the loop until that has been noticed.
@@ -60,14 +60,14 @@ class PodDevicesReaderTest : public testing::Test {
     AnswerNext(held);
   }
 
-  const PodDevices& Held() { return reader_.Read(folder_); }
+  const PodDevices& Held() { return reader_.Read(directory_); }
   static PodDevices Held(const std::string& id) {
     PodDevices held;
     held.Add(kGpu, id);
     return held;
   }
 
-  fs::path folder_;
+  fs::path directory_;
   std::unique_ptr<os::EventLoop> loop_;
   std::vector<PodDevicesReader::Answer> asked_;
   int changes_ = 0;
@@ -75,25 +75,25 @@ class PodDevicesReaderTest : public testing::Test {
 };
 
 TEST_F(PodDevicesReaderTest, NothingIsHeldBeforeTheKubeletHasWritten) {
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   EXPECT_THAT(Held().ResourceNames(), IsEmpty());
 }
 
 // A pod that is being admitted is written down before the API lists it.
 TEST_F(PodDevicesReaderTest, AnEndedPodsDevicesAreFreeAfterTwoAnswersWithoutThem) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   AnswerNextWhenAllowed(PodDevices());
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
   AnswerNextWhenAllowed(PodDevices());
   EXPECT_FALSE(Held().Holds(kGpu, "GPU-0"));
-  reader_.Read(folder_);  // the file still says so
+  reader_.Read(directory_);  // the file still says so
   EXPECT_FALSE(Held().Holds(kGpu, "GPU-0"));
 }
 
 TEST_F(PodDevicesReaderTest, WhatOneOfTwoAnswersHasIsHeld) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   AnswerNextWhenAllowed(PodDevices());
   AnswerNextWhenAllowed(Held("GPU-0"));
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
@@ -102,7 +102,7 @@ TEST_F(PodDevicesReaderTest, WhatOneOfTwoAnswersHasIsHeld) {
 // Held by a pod that is younger than the file: the kubelet writes it down before it starts.
 TEST_F(PodDevicesReaderTest, AnAnswerAddsNothing) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   AnswerNextWhenAllowed(Held("GPU-9"));
   AnswerNextWhenAllowed(Held("GPU-9"));
   EXPECT_THAT(Held().ResourceNames(), IsEmpty());
@@ -110,17 +110,17 @@ TEST_F(PodDevicesReaderTest, AnAnswerAddsNothing) {
 
 TEST_F(PodDevicesReaderTest, ANewFileCountsUntilTheKubeletHasAnsweredAgain) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   AnswerNextWhenAllowed(PodDevices());
   AnswerNextWhenAllowed(PodDevices());
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
 }
 
 TEST_F(PodDevicesReaderTest, AnAnswerOlderThanTheFileIsNotUsed) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   AnswerNextWhenAllowed(PodDevices());
   while (asked_.empty()) {
     reader_.AskWhile(true);
@@ -133,7 +133,7 @@ TEST_F(PodDevicesReaderTest, AnAnswerOlderThanTheFileIsNotUsed) {
 
 TEST_F(PodDevicesReaderTest, IfTheKubeletCannotBeAskedTheFileCounts) {
   Write("GPU-0");
-  reader_.Read(folder_);
+  reader_.Read(directory_);
   for (int i = 0; i < 3; ++i) AnswerNextWhenAllowed(Error(Code::kNotFound, "no such file"));
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
 }
@@ -167,15 +167,15 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
 
 TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   Write("GPU-0");
-  reader_.Read(folder_);
-  std::ofstream(folder_ / "kubelet_internal_checkpoint") << "{";
-  reader_.Read(folder_);
+  reader_.Read(directory_);
+  std::ofstream(directory_ / "kubelet_internal_checkpoint") << "{";
+  reader_.Read(directory_);
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
   ASSERT_EQ(reader_.conditions().size(), 1U);
   EXPECT_EQ(reader_.conditions()[0].reason, "CheckpointUnreadable");
 
-  fs::remove(folder_ / "kubelet_internal_checkpoint");
-  const auto socket = os::UnixSocketFile::Open(folder_ / "kubelet_internal_checkpoint", 0600);
+  fs::remove(directory_ / "kubelet_internal_checkpoint");
+  const auto socket = os::UnixSocketFile::Open(directory_ / "kubelet_internal_checkpoint", 0600);
   ASSERT_THAT(socket, IsOk());  // it cannot be opened as a file, not even by root
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
   EXPECT_EQ(reader_.conditions().size(), 1U);

@@ -23,7 +23,7 @@ namespace {
 
 using Command = ControlRequest::Command;
 
-constexpr std::string_view kFolder = ".ndp";
+constexpr std::string_view kDirectory = ".ndp";
 // A configuration file has at most 4 MiB, and JSON writes a line end or a quote as two characters.
 constexpr std::size_t kLongestRequest = 9 << 20;
 constexpr std::size_t kLongestAnswer = 4 << 20;
@@ -145,11 +145,11 @@ ControlServer::~ControlServer() {
 }
 
 Result<std::unique_ptr<ControlServer>> ControlServer::Open(
-    os::EventLoop& loop, const std::filesystem::path& socket_folder, Handler handler) {
-  const std::filesystem::path folder = socket_folder / kFolder;
-  if (mkdir(folder.c_str(), 0700) != 0 && errno != EEXIST)
-    return ErrnoError(errno, folder.string());
-  NDP_TRY(const auto sockets, ControlSockets(socket_folder));
+    os::EventLoop& loop, const std::filesystem::path& socket_directory, Handler handler) {
+  const std::filesystem::path directory = socket_directory / kDirectory;
+  if (mkdir(directory.c_str(), 0700) != 0 && errno != EEXIST)
+    return ErrnoError(errno, directory.string());
+  NDP_TRY(const auto sockets, ControlSockets(socket_directory));
   for (const std::filesystem::path& path : sockets) {
     const auto living = os::ConnectUnix(path);
     if (!living.ok() && living.error().code() == Code::kUnavailable) {
@@ -160,7 +160,7 @@ Result<std::unique_ptr<ControlServer>> ControlServer::Open(
   std::unique_ptr<ControlServer> server(new ControlServer(loop, std::move(handler)));
   // Two pods may have the same process id.
   std::random_device random;
-  const auto path = folder / fmt::format("{}-{:08x}.sock", getpid(), random());
+  const auto path = directory / fmt::format("{}-{:08x}.sock", getpid(), random());
   NDP_TRY(server->listener_, os::UnixListener::Open(loop, {.path = path, .mode = 0600},
                                                     [raw = server.get()](os::UniqueFd fd) {
                                                       raw->Accept(std::move(fd));
@@ -223,13 +223,13 @@ void ControlServer::Drop(const std::shared_ptr<Connection>& connection) {
 }
 
 Result<std::vector<std::filesystem::path>> ControlSockets(
-    const std::filesystem::path& socket_folder) {
+    const std::filesystem::path& socket_directory) {
   std::set<std::pair<std::filesystem::file_time_type, std::filesystem::path>, std::greater<>> found;
-  const std::filesystem::path folder = socket_folder / kFolder;
+  const std::filesystem::path directory = socket_directory / kDirectory;
   std::error_code error;
-  std::filesystem::directory_iterator entries(folder, error);
+  std::filesystem::directory_iterator entries(directory, error);
   if (error == std::errc::permission_denied) {
-    return ErrnoError(EACCES, folder.string() + ": run it as the user of the plugin (root)");
+    return ErrnoError(EACCES, directory.string() + ": run it as the user of the plugin (root)");
   }
   for (; !error && entries != std::filesystem::directory_iterator(); entries.increment(error)) {
     std::error_code gone;

@@ -1,6 +1,6 @@
 // How `ndp status`, `ndp config` and so on talk to running instances. Each instance has a unix
-// socket in the folder `.ndp/` beside the kubelet's socket (mode 0600; the folder has 0700). A
-// client sends one line of JSON and gets one back:
+// socket in the directory `.ndp/` beside the kubelet's socket (mode 0600; the directory has 0700).
+// A client sends one line of JSON and gets one back:
 //
 //   {"command":"fence","gpu":"3","reason":"RMA 4711","for":"2h0m0s"}  →
 //   {"ok":true,"gpus":["GPU-…"]}
@@ -60,9 +60,9 @@ class ControlServer {
   using Answer = std::function<void(doc::Value)>;
   using Handler = std::function<void(const ControlRequest&, Answer)>;
 
-  // Creates a socket in `<socket folder>/.ndp/`, and removes those of killed instances.
+  // Creates a socket in `<socket directory>/.ndp/`, and removes those of killed instances.
   static Result<std::unique_ptr<ControlServer>> Open(os::EventLoop& loop,
-                                                     const std::filesystem::path& socket_folder,
+                                                     const std::filesystem::path& socket_directory,
                                                      Handler handler);
   ~ControlServer();
   ControlServer(const ControlServer&) = delete;
@@ -86,9 +86,9 @@ class ControlServer {
 };
 
 // The sockets of all instances, the newest first, also of killed ones. Empty if there is no such
-// folder. An error if this user may not read it.
+// directory. An error if this user may not read it.
 Result<std::vector<std::filesystem::path>> ControlSockets(
-    const std::filesystem::path& socket_folder);
+    const std::filesystem::path& socket_directory);
 
 // Sends a request to one instance and waits for the answer, at most `limit`. For the command line.
 // kUnavailable: the instance has ended.

@@ -68,7 +68,7 @@ Result<Listening> ListenTcp(const config::ListenAddress& address) {
 
 Result<Listening> Listen(const config::ListenAddress& address) {
   if (!address.unix_path.empty()) {
-    // For everybody who can access the folder, such as metrics scrapers.
+    // For everybody who can access the directory, such as metrics scrapers.
     NDP_TRY(auto file, os::UnixSocketFile::Open(address.unix_path, 0666));
     return Listening{.tcp = {}, .unix_socket = std::move(file), .port = 0};
   }

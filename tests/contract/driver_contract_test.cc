@@ -20,7 +20,7 @@ struct Machine {
   fs::path driver_root;
 };
 
-// The machines of this run: the folders that NDP_CONTRACT_ROOTS lists ("name=root:…", made by
+// The machines of this run: the directories that NDP_CONTRACT_ROOTS lists ("name=root:…", made by
 // tests/contract/run.sh), and the real driver.
 std::vector<Machine> Machines() {
   std::vector<Machine> machines;

@@ -107,7 +107,7 @@ def test_the_kubelets_folder_may_be_wrong_and_come_late(node):
     node.up("dgx-h100", "--gpus", "1")
     node.kubelet_dir.write_text("a file in its place")
     plugin = node.start_plugin("--rescan-interval=100ms")
-    eventually(lambda: plugin.conditions(reason="SocketFolderMissing"), "the folder is missed")
+    eventually(lambda: plugin.conditions(reason="SocketDirectoryMissing"), "the folder is missed")
     node.kubelet_dir.unlink()
     # A pod that mounts the socket makes a folder of that name if the kubelet is not there yet.
     (node.kubelet_dir / "kubelet.sock").mkdir(parents=True)

@@ -62,7 +62,7 @@ def test_without_inotify_folders_are_polled_until_it_works_again(node, no_inotif
     node.start_kubelet("1.34")
     plugin = node.start_plugin("--rescan-interval=1h", config={})
     node.wait_for(capacity=2, allocatable=2)
-    assert plugin.conditions(reason="FoldersPolled")
+    assert plugin.conditions(reason="DirectoriesPolled")
     before = len(node.events("register"))
     node.do("restart")
     eventually(lambda: len(node.events("register")) > before, "it registers with the new kubelet")
@@ -72,4 +72,4 @@ def test_without_inotify_folders_are_polled_until_it_works_again(node, no_inotif
     node.write_config({"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}})
     no_inotify(plugin)
     node.wait_for(allocatable=6)  # found by the poll that makes it work again
-    eventually(lambda: not plugin.conditions(reason="FoldersPolled"), "the folders are watched again")
+    eventually(lambda: not plugin.conditions(reason="DirectoriesPolled"), "the folders are watched again")

@@ -6,7 +6,7 @@ metadata:
 automountServiceAccountToken: false
 {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
 ---
-# OpenShift: lets the pods use host folders and run privileged.
+# OpenShift: lets the pods use host directories and run privileged.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:

@@ -13,6 +13,6 @@ namespace ndp::sim {
 Result<Kubelet::Options> KubeletOptions(const SimOptions& options);
 
 // Only one kubelet stand-in at a time may use D/kubelet. The lock ends with its process.
-Result<os::FileLock> LockKubeletFolder(const std::filesystem::path& dir);
+Result<os::FileLock> LockKubeletDirectory(const std::filesystem::path& dir);
 
 }  // namespace ndp::sim

@@ -1,4 +1,4 @@
-#include "os/folder_watcher.h"
+#include "os/directory_watcher.h"
 
 #include <sys/inotify.h>
 #include <unistd.h>
@@ -14,46 +14,48 @@
 namespace ndp::os {
 namespace {
 
-// Always the same events, because a folder can be watched both for itself and as the parent of
+// Always the same events, because a directory can be watched both for itself and as the parent of
 // another one.
 constexpr std::uint32_t kEvents = IN_CREATE | IN_MOVED_TO | IN_DELETE | IN_MOVED_FROM |
                                   IN_CLOSE_WRITE | IN_DELETE_SELF | IN_MOVE_SELF | IN_ONLYDIR;
 
-FolderChange ToChange(std::uint32_t mask) {
-  if ((mask & IN_CREATE) != 0) return FolderChange::kCreated;
-  if ((mask & IN_MOVED_TO) != 0) return FolderChange::kMovedIn;
-  if ((mask & (IN_DELETE | IN_MOVED_FROM)) != 0) return FolderChange::kVanished;
-  return FolderChange::kWritten;
+DirectoryChange ToChange(std::uint32_t mask) {
+  if ((mask & IN_CREATE) != 0) return DirectoryChange::kCreated;
+  if ((mask & IN_MOVED_TO) != 0) return DirectoryChange::kMovedIn;
+  if ((mask & (IN_DELETE | IN_MOVED_FROM)) != 0) return DirectoryChange::kVanished;
+  return DirectoryChange::kWritten;
 }
 
-std::filesystem::path Clean(const std::filesystem::path& folder) {
-  const auto clean = std::filesystem::absolute(folder).lexically_normal();
+std::filesystem::path Clean(const std::filesystem::path& directory) {
+  const auto clean = std::filesystem::absolute(directory).lexically_normal();
   return clean.has_filename() ? clean : clean.parent_path();  // a trailing slash
 }
 
 }  // namespace
 
-FolderWatch::FolderWatch(FolderWatcher& watcher, std::filesystem::path folder, Callback callback)
+DirectoryWatch::DirectoryWatch(DirectoryWatcher& watcher, std::filesystem::path directory,
+                               Callback callback)
     : watcher_(watcher),
-      folder_(std::move(folder)),
+      directory_(std::move(directory)),
       callback_(std::make_shared<const Callback>(std::move(callback))) {}
 
-FolderWatch::~FolderWatch() {
+DirectoryWatch::~DirectoryWatch() {
   watcher_.watches_.erase(id_);
   watcher_.RemoveUnused(watch_);
   watcher_.RemoveUnused(parent_);
 }
 
-std::unique_ptr<FolderWatch> FolderWatcher::Watch(const std::filesystem::path& folder,
-                                                  FolderWatch::Callback callback) {
-  std::unique_ptr<FolderWatch> watch(new FolderWatch(*this, Clean(folder), std::move(callback)));
+std::unique_ptr<DirectoryWatch> DirectoryWatcher::Watch(const std::filesystem::path& directory,
+                                                        DirectoryWatch::Callback callback) {
+  std::unique_ptr<DirectoryWatch> watch(
+      new DirectoryWatch(*this, Clean(directory), std::move(callback)));
   watch->id_ = ++last_id_;
   watches_.emplace(watch->id_, watch.get());
   Begin(*watch);
   return watch;
 }
 
-void FolderWatcher::Begin(FolderWatch& watch) {
+void DirectoryWatcher::Begin(DirectoryWatch& watch) {
   int error = 0;
   if (!fd_) {
     fd_.Reset(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
@@ -69,18 +71,18 @@ void FolderWatcher::Begin(FolderWatch& watch) {
   }
   watch.failed_ = error != 0;
   if (error == 0) return;
-  trouble_ = "inotify: " + ErrnoError(error, "watch " + watch.folder_.string()).message();
+  trouble_ = "inotify: " + ErrnoError(error, "watch " + watch.directory_.string()).message();
   // The kernel's error texts for these limits are misleading.
   if (error == EMFILE) trouble_ += " (fs.inotify.max_user_instances, or the limit of open files)";
   if (error == ENOSPC) trouble_ += " (fs.inotify.max_user_watches)";
   if (!poll_timer_) poll_timer_ = loop_.Every(poll_, [this] { Poll(); });
 }
 
-int FolderWatcher::Add(const std::filesystem::path& folder) {
-  return inotify_add_watch(fd_.get(), folder.c_str(), kEvents);
+int DirectoryWatcher::Add(const std::filesystem::path& directory) {
+  return inotify_add_watch(fd_.get(), directory.c_str(), kEvents);
 }
 
-void FolderWatcher::RemoveUnused(int id) {
+void DirectoryWatcher::RemoveUnused(int id) {
   if (id < 0) return;
   const bool used = std::ranges::any_of(watches_, [id](const auto& entry) {
     return entry.second->watch_ == id || entry.second->parent_ == id;
@@ -88,10 +90,10 @@ void FolderWatcher::RemoveUnused(int id) {
   if (!used) inotify_rm_watch(fd_.get(), id);
 }
 
-// Watches the folder, or its nearest ancestor that exists. Sets errno if that fails.
-void FolderWatcher::Arm(FolderWatch& watch) {
+// Watches the directory, or its nearest ancestor that exists. Sets errno if that fails.
+void DirectoryWatcher::Arm(DirectoryWatch& watch) {
   while (true) {
-    std::filesystem::path target = watch.folder_;
+    std::filesystem::path target = watch.directory_;
     std::filesystem::path missing;
     int id = -1;
     while (true) {
@@ -102,26 +104,26 @@ void FolderWatcher::Arm(FolderWatch& watch) {
     const int error = errno;
     const std::pair old(std::exchange(watch.watch_, id), std::exchange(watch.parent_, -1));
     watch.watching_ = id >= 0 && missing.empty();
-    // A folder reports its removal only when nothing uses it any more, and a socket that was bound
-    // in it does. Its parent always reports it.
-    if (watch.watching_ && watch.folder_ != watch.folder_.root_path()) {
-      watch.parent_ = Add(watch.folder_.parent_path());
+    // A directory reports its removal only when nothing uses it any more, and a socket that was
+    // bound in it does. Its parent always reports it.
+    if (watch.watching_ && watch.directory_ != watch.directory_.root_path()) {
+      watch.parent_ = Add(watch.directory_.parent_path());
     }
     RemoveUnused(old.first);
     RemoveUnused(old.second);
     errno = error;
-    // The missing folder may have appeared in the meantime.
+    // The missing directory may have appeared in the meantime.
     std::error_code ignored;
     if (id < 0 || missing.empty() || !std::filesystem::is_directory(missing, ignored)) return;
   }
 }
 
-bool FolderWatcher::Handle(FolderWatch& watch, int id, std::uint32_t mask, const char* name) {
+bool DirectoryWatcher::Handle(DirectoryWatch& watch, int id, std::uint32_t mask, const char* name) {
   const bool gone = (mask & (IN_DELETE_SELF | IN_MOVE_SELF | IN_IGNORED | IN_UNMOUNT)) != 0;
   if (id == watch.parent_) {
     if ((mask & IN_IGNORED) != 0) watch.parent_ = -1;
-    const bool folder_went = (mask & (IN_DELETE | IN_MOVED_FROM)) != 0;
-    if (!folder_went || watch.folder_.filename() != name) return false;
+    const bool directory_went = (mask & (IN_DELETE | IN_MOVED_FROM)) != 0;
+    if (!directory_went || watch.directory_.filename() != name) return false;
     Begin(watch);
     return true;
   }
@@ -136,7 +138,7 @@ bool FolderWatcher::Handle(FolderWatch& watch, int id, std::uint32_t mask, const
   return before || watch.watching_;
 }
 
-void FolderWatcher::Read() {
+void DirectoryWatcher::Read() {
   alignas(inotify_event) char buffer[16 * 1024];
   const ssize_t size = read(fd_.get(), buffer, sizeof buffer);
   std::vector<std::uint64_t> look_again;  // a callback may end any watch
@@ -161,11 +163,11 @@ void FolderWatcher::Read() {
     const auto watch = watches_.find(id);
     if (watch == watches_.end()) continue;
     const auto callback = watch->second->callback_;
-    (*callback)(FolderChange::kLookAgain, {});
+    (*callback)(DirectoryChange::kLookAgain, {});
   }
 }
 
-void FolderWatcher::Poll() {
+void DirectoryWatcher::Poll() {
   std::vector<std::uint64_t> polled;
   for (const auto& [id, watch] : watches_) {
     if (watch->failed_) polled.push_back(id);
@@ -176,7 +178,7 @@ void FolderWatcher::Poll() {
     if (watch == watches_.end()) continue;
     Begin(*watch->second);
     const auto callback = watch->second->callback_;
-    (*callback)(FolderChange::kLookAgain, {});
+    (*callback)(DirectoryChange::kLookAgain, {});
   }
   if (trouble_.empty()) poll_timer_.Cancel();
 }

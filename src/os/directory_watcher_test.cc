@@ -1,4 +1,4 @@
-#include "os/folder_watcher.h"
+#include "os/directory_watcher.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
@@ -17,15 +17,16 @@
 namespace ndp::os {
 namespace {
 
-using Change = FolderChange;
+using Change = DirectoryChange;
 
 constexpr Duration kPoll = std::chrono::milliseconds(2);
 
-class FolderWatcherTest : public testing::Test {
+class DirectoryWatcherTest : public testing::Test {
  protected:
-  std::unique_ptr<FolderWatch> Open(const std::filesystem::path& folder) {
-    return watcher_.Watch(
-        folder, [this](Change change, std::string_view name) { seen_.emplace_back(change, name); });
+  std::unique_ptr<DirectoryWatch> Open(const std::filesystem::path& directory) {
+    return watcher_.Watch(directory, [this](Change change, std::string_view name) {
+      seen_.emplace_back(change, name);
+    });
   }
   // Whether the change comes; forgets what came before it.
   bool Sees(Change change, const std::string& name = "") {
@@ -37,11 +38,11 @@ class FolderWatcherTest : public testing::Test {
 
   TempDir dir_;
   std::unique_ptr<EventLoop> loop_ = EventLoop::Create().value();
-  FolderWatcher watcher_{*loop_, kPoll};
+  DirectoryWatcher watcher_{*loop_, kPoll};
   std::vector<std::pair<Change, std::string>> seen_;
 };
 
-TEST_F(FolderWatcherTest, ReportsFilesThatComeAreWrittenAndGo) {
+TEST_F(DirectoryWatcherTest, ReportsFilesThatComeAreWrittenAndGo) {
   const auto watch = Open(dir_.path());
   dir_.Write("a", "x");
   EXPECT_TRUE(Sees(Change::kWritten, "a"));
@@ -51,7 +52,7 @@ TEST_F(FolderWatcherTest, ReportsFilesThatComeAreWrittenAndGo) {
   EXPECT_TRUE(Sees(Change::kVanished, "b"));
 }
 
-TEST_F(FolderWatcherTest, AMissingFolderIsWatchedWhenItAppears) {
+TEST_F(DirectoryWatcherTest, AMissingDirectoryIsWatchedWhenItAppears) {
   const auto watch = Open(dir_ / "x/y/");
   std::filesystem::create_directories(dir_ / "x/y");
   EXPECT_TRUE(Sees(Change::kLookAgain));
@@ -59,7 +60,7 @@ TEST_F(FolderWatcherTest, AMissingFolderIsWatchedWhenItAppears) {
   EXPECT_TRUE(Sees(Change::kCreated, "a"));
 }
 
-TEST_F(FolderWatcherTest, AFolderThatIsRemovedAndMadeAgainIsWatchedAgain) {
+TEST_F(DirectoryWatcherTest, ADirectoryThatIsRemovedAndMadeAgainIsWatchedAgain) {
   std::filesystem::create_directory(dir_ / "x");
   const auto watch = Open(dir_ / "x");
   for (int round = 0; round < 2; ++round) {
@@ -72,7 +73,7 @@ TEST_F(FolderWatcherTest, AFolderThatIsRemovedAndMadeAgainIsWatchedAgain) {
   }
 }
 
-TEST_F(FolderWatcherTest, TheRemovalOfAFolderWithABoundSocketIsSeen) {
+TEST_F(DirectoryWatcherTest, TheRemovalOfADirectoryWithABoundSocketIsSeen) {
   std::filesystem::create_directory(dir_ / "x");
   auto socket = UnixSocketFile::Open(dir_ / "x/s", 0600);
   ASSERT_TRUE(socket.ok());
@@ -85,7 +86,7 @@ TEST_F(FolderWatcherTest, TheRemovalOfAFolderWithABoundSocketIsSeen) {
   EXPECT_TRUE(Sees(Change::kCreated, "a"));
 }
 
-TEST_F(FolderWatcherTest, AFolderThatIsReplacedByAnotherIsFollowed) {
+TEST_F(DirectoryWatcherTest, ADirectoryThatIsReplacedByAnotherIsFollowed) {
   std::filesystem::create_directory(dir_ / "x");
   std::filesystem::create_directory(dir_ / "new");
   const auto watch = Open(dir_ / "x");
@@ -97,7 +98,7 @@ TEST_F(FolderWatcherTest, AFolderThatIsReplacedByAnotherIsFollowed) {
   EXPECT_TRUE(Sees(Change::kCreated, "b"));
 }
 
-TEST_F(FolderWatcherTest, AFolderAndOneInItAreWatchedBesideEachOther) {
+TEST_F(DirectoryWatcherTest, ADirectoryAndOneInItAreWatchedBesideEachOther) {
   std::filesystem::create_directory(dir_ / "x");
   const auto outer = Open(dir_.path());
   auto inner = Open(dir_ / "x");
@@ -110,8 +111,8 @@ TEST_F(FolderWatcherTest, AFolderAndOneInItAreWatchedBesideEachOther) {
   EXPECT_TRUE(Sees(Change::kCreated, "c")) << "the end of one watch does not end the other";
 }
 
-TEST_F(FolderWatcherTest, TheCallbackMayDestroyTheWatch) {
-  std::unique_ptr<FolderWatch> watch;
+TEST_F(DirectoryWatcherTest, TheCallbackMayDestroyTheWatch) {
+  std::unique_ptr<DirectoryWatch> watch;
   bool called = false;
   watch = watcher_.Watch(dir_.path(), [&](Change, std::string_view) {
     watch.reset();
@@ -141,8 +142,8 @@ class NoDescriptors {
   rlimit before_{};
 };
 
-TEST_F(FolderWatcherTest, WithoutInotifyItAsksToLookAgainUntilItWorks) {
-  std::unique_ptr<FolderWatch> watch;
+TEST_F(DirectoryWatcherTest, WithoutInotifyItAsksToLookAgainUntilItWorks) {
+  std::unique_ptr<DirectoryWatch> watch;
   {
     const NoDescriptors none;
     watch = Open(dir_.path());
@@ -160,8 +161,8 @@ TEST_F(FolderWatcherTest, WithoutInotifyItAsksToLookAgainUntilItWorks) {
   EXPECT_TRUE(Sees(Change::kWritten, "a"));
 }
 
-TEST_F(FolderWatcherTest, APollMayDestroyTheWatch) {
-  std::unique_ptr<FolderWatch> watch;
+TEST_F(DirectoryWatcherTest, APollMayDestroyTheWatch) {
+  std::unique_ptr<DirectoryWatch> watch;
   const NoDescriptors none;
   watch = watcher_.Watch(dir_.path(), [&](Change, std::string_view) { watch.reset(); });
   EXPECT_TRUE(RunUntil(*loop_, [&] { return watch == nullptr; }));
