@@ -206,7 +206,7 @@ func (k *kubelet) startAnother(args ...string) *plugin {
 	// The older instance may send a list meanwhile, so check the new instance itself first.
 	eventually(k.n.t, patience, "another instance is registered", func() (bool, string) {
 		log, err := os.ReadFile(p.logFile)
-		return err == nil && strings.Contains(string(log), " registered resource="), string(log)
+		return err == nil && strings.Contains(string(log), " endpoint="), string(log)
 	})
 	time.Sleep(settled / 4) // its first list is on the way
 	return p

@@ -64,6 +64,16 @@ def has_words(condition: dict[str, Any], words: tuple[str, ...]) -> bool:
     return all(word in f"{condition['reason']}: {condition['message']}" for word in words)
 
 
+def logged(log: str, **fields: Any) -> list[str]:
+    """The lines of a log that have these fields. Each value may be a part of the field."""
+
+    def matches(line: str) -> bool:
+        found = dict(re.findall(r'(\w+)=("(?:\\.|[^"\\])*"|\S+)', line))
+        return all(key in found and str(part) in found[key] for key, part in fields.items())
+
+    return list(filter(matches, log.splitlines()))
+
+
 class UnixHttp(http.client.HTTPConnection):
     def __init__(self, path: pathlib.Path) -> None:
         super().__init__("ndp", timeout=10)

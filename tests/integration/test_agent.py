@@ -6,7 +6,7 @@ import time
 
 import pytest
 from fakeapi import NFD, FakeApi
-from simnode import BIN, LIMIT_S, eventually
+from simnode import BIN, LIMIT_S, eventually, logged
 
 NODE = "/api/v1/nodes/n1"
 FEATURE = f"{NFD}/gpu/nodefeatures/nvidia-features-for-n1"
@@ -199,7 +199,7 @@ def test_a_link_that_could_not_be_made_is_made_later(agent):
     agent.link.mkdir()
     agent.api.put(NODE, labels={CONFIG: "a"})
     agent.start()
-    eventually(lambda: "keeping the current one" in agent.log(), "it has tried")
+    eventually(lambda: logged(agent.log(), error=agent.link), "it has tried")
     agent.link.rmdir()
     agent.until_linked("a")
 
@@ -216,7 +216,7 @@ def test_an_answer_that_is_not_an_object_does_no_harm(agent):
     agent.api.objects[FEATURE] = {}
     agent.write()
     agent.start()
-    eventually(lambda: "does not answer with an object" in agent.log(), "it is told")
+    eventually(lambda: logged(agent.log(), error="object"), "it is told")
     del agent.api.objects[FEATURE]
     agent.until_published(**{"gpu.count": "8"})
 
@@ -235,9 +235,9 @@ def test_what_happens_while_the_api_server_is_away_is_sent_later(agent):
     agent.start()
     agent.until_published(**{"gpu.count": "8"})
     agent.api.stop()
-    eventually(lambda: "trying again" in agent.log(), "it has noticed")
+    eventually(lambda: logged(agent.log(), error="Connection refused"), "it has noticed")
     agent.write(labels={"gpu.count": "7"}, faults=[(2, "Xid79")])
-    eventually(lambda: "events about faults are not sent" in agent.log(), "it has tried")
+    eventually(lambda: len(logged(agent.log(), error="Connection refused")) >= 3, "labels and events have failed too")
     agent.write(labels={"gpu.count": "6"}, faults=[(2, "Xid79"), (3, "Xid79")])
     agent.api.put(NODE, labels={CONFIG: "a"})
     agent.api.start()
@@ -253,7 +253,7 @@ def test_without_a_right_all_else_works(agent):
     agent.start()
     agent.until_event("n1", "Xid79", 1, "Warning", "GPU 2: Xid79 happened. Next step: reset it")
     eventually(lambda: agent.api.requests.count(f"GET {FEATURE}") > 1, "it tries again")
-    assert agent.log().count("labels are not published") == 1
+    assert len(logged(agent.log(), error="/nodefeatures")) == 1
     agent.api.refuse = {}
     agent.until_published(**{"gpu.count": "8"})
 
@@ -277,7 +277,7 @@ def test_without_node_feature_discovery_it_says_what_to_install(agent):
     agent.api.refuse = {"/nodefeatures": 404}
     agent.write()
     agent.start()
-    eventually(lambda: "install Node Feature Discovery" in agent.log(), "it is told")
+    eventually(lambda: logged(agent.log(), error="Node Feature Discovery"), "it is told")
 
     # Each time its labels appear, the agent tries at once. Growing delays would not allow so many tries.
     for _ in range(12):

@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import pytest
-from simnode import GPU, LASTING, eventually, signal
+from simnode import GPU, LASTING, eventually, logged, signal
 
 
 def node_file(node):
@@ -131,10 +131,10 @@ def test_the_agent_chooses_the_configuration(node):
         return eventually(lambda: plugin.conditions(words, reason="ConfigInvalid"), f"refused: {words}")
 
     plugin = run()
-    eventually(lambda: "waiting for `ndp-kube agent`" in plugin.log(), "it waits")
+    eventually(lambda: logged(plugin.log(), file=link), "it waits")
     assert plugin.stop() == 0
     plugin = run()
-    eventually(lambda: "waiting for `ndp-kube agent`" in plugin.log(), "it waits")
+    eventually(lambda: logged(plugin.log(), file=link), "it waits")
     choose("two")
     node.wait_for(capacity=8, allocatable=8)
     choose("three")

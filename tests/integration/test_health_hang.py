@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from simnode import GPU, eventually, quick, signal
+from simnode import GPU, eventually, logged, quick, signal
 
 
 @pytest.mark.long
@@ -82,7 +82,7 @@ def test_events_are_heard_while_sessions_change_and_one_gpu_hangs(node):
     plugin = node.serve(config=quick(watchdog="2s", polling={"interval": "1h"}))
     node.await_events()
     plugin.signal(signal.SIGHUP)
-    eventually(lambda: "refreshed" in plugin.log(), "the old session is about to close")
+    eventually(lambda: logged(plugin.log(), why="SIGHUP"), "the old session is about to close")
     node.xid("0,1,2", 79)  # the first one ends the wait for events
     for gpu in (0, 1, 2):
         plugin.until_unhealthy(node.uuid(gpu), "Xid79")

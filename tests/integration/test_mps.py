@@ -8,7 +8,7 @@ import time
 
 import pytest
 from simmps import Mps
-from simnode import BIN, GPU, LIMIT_S, eventually, quick
+from simnode import BIN, GPU, LIMIT_S, eventually, logged, quick
 
 SHARED = f"{GPU}.shared"
 
@@ -268,7 +268,7 @@ def test_it_leaves_the_driver_alone_on_a_node_without_mps(node, daemon):
 def test_sigterm_waits_for_clients(node, daemon):
     node.up("dgx-h100", "--gpus", "1")
     daemon.start()  # before there is a configuration
-    eventually(lambda: "waiting for the configuration" in daemon.log_path.read_text(), "it waits")
+    eventually(lambda: logged(daemon.log_path.read_text(), error="config"), "it waits")
     plugin = daemon.start_plugin(mps(failRequestsGreaterThanOne=False), capacity=4)
     node.wait_for(allocatable=4)
     envs = node.allocate(3)["response"]["envs"]  # all shares are on one GPU

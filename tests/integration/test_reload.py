@@ -3,7 +3,7 @@
 import json
 import subprocess
 
-from simnode import BIN, GPU, eventually, signal
+from simnode import BIN, GPU, eventually, logged, signal
 
 NAMING = "--enable-resource-naming"
 
@@ -58,7 +58,7 @@ def test_a_file_that_changes_while_the_plugin_starts(node):
     node.up("dgx-h100", "--gpus", "1")
     for _ in range(3):
         plugin = node.start_plugin(config={"rescanInterval": "20s"})
-        while "starting" not in plugin.log():
+        while not logged(plugin.log(), version="ndp"):
             pass
         node.write_config({"rescanInterval": "21s"})
         until_interval(plugin, "21s")

@@ -6,7 +6,7 @@ more time.
 
 import os
 
-from simnode import GPU, eventually, signal
+from simnode import GPU, eventually, logged, signal
 
 SOON_S = float(os.environ.get("NDP_STOP_WITHIN_S", "4"))
 
@@ -28,7 +28,7 @@ def until_it_hangs(node, function, make_it_call):
 def test_before_it_serves(node):
     node.up("dgx-h100", "--gpus", "2")
     plugin = node.start_plugin()
-    eventually(lambda: "starting" in plugin.log(), "it has started")
+    eventually(lambda: logged(plugin.log(), version="ndp"), "it has started")
     stop(node, plugin)
     for function in ("nvmlInitWithFlags", "nvmlDeviceGetCount_v2", "nvmlDeviceGetUUID"):
         stop(node, until_it_hangs(node, function, node.start_plugin))

@@ -16,7 +16,7 @@ import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
 
-from simnode import GPU, Plugin, eventually, node, quick  # noqa: E402, F401
+from simnode import F401, GPU, Plugin, eventually, logged, node, quick  # noqa: E402
 
 ROUNDS = int(os.environ.get("NDP_SOAK_ROUNDS", "500"))
 DRIVERS = int(os.environ.get("NDP_SOAK_DRIVERS", "20"))
@@ -118,9 +118,9 @@ def reload_config(node, plugin: Plugin, i: int) -> None:  # noqa: F811
     })
     eventually(lambda: plugin.status()["settings"]["rescan-interval"]["value"] == wanted, "the reload is in force")
     if i % 10 == 0:
-        opened = plugin.log().count("driver session opened")
+        opened = len(logged(plugin.log(), library="libnvidia-ml"))
         plugin.signal(signal.SIGHUP)
-        eventually(lambda: plugin.log().count("driver session opened") > opened, "a new session is open")
+        eventually(lambda: len(logged(plugin.log(), library="libnvidia-ml")) > opened, "a new session is open")
 
 
 def test_reloads(node):  # noqa: F811
