@@ -96,7 +96,7 @@ def test_a_rename_of_the_resource(node, plain):
     container = pod.container_status()["containerID"]
     node.write_config({"resources": {"gpus": [{"pattern": "*H100*", "name": "hopper"}]}})
     eventually(lambda: len(node.advertised().get("nvidia.com/hopper", [])) == 7, "seven GPUs have the new name")
-    assert node.advertised()[GPU] == []
+    eventually(lambda: node.advertised()[GPU] == [], "no GPU has the old name")
     assert gpu["uuid"] not in node.advertised()["nvidia.com/hopper"]
     new = node.pod("new-name", {"nvidia.com/hopper": 2}).running()
     assert gpu not in node.held(new, "nvidia.com/hopper")
