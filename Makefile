@@ -19,7 +19,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned
 
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
-  release-integration deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test
+  release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test
 
 demo: build  ## a simulated DGX: eight GPUs offered, two handed out, one lost and back
 	@$(BIN)/ndp-sim run --profile dgx-h100
@@ -30,7 +30,7 @@ check: build/dev/build.ninja  ## after each change: the unit tests it can break,
 	tests/run-python.sh $(CHECKS:%=tests/integration/%)
 
 # Integration tests mostly wait, so the unit tests are compiled and run meanwhile.
-test: build/dev/build.ninja  ## every test that needs nothing but Debian's packages
+test: build/dev/build.ninja  ## every test that needs no GPU, no Go and no root
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-kube ndp-sim
 	nice $(MAKE) unit >build/unit.log 2>&1 & tests/run-python.sh; integration=$$?; \
 	  wait $$!; unit=$$?; cat build/unit.log; exit $$((integration || unit))
@@ -101,6 +101,8 @@ release-integration: build  ## the integration tests with the shipped programs, 
 
 page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chromium)
 	tools/install-deps.sh page
+	tests/setup-venv.sh
+	build/venv/bin/pip install --quiet --disable-pip-version-check -r tests/page/requirements.txt
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
 	NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
 
@@ -117,8 +119,7 @@ tsan: deps  ## ThreadSanitizer over the modules below deviceplugin
 	cmake --build --preset tsan -j $(JOBS) --target $(TSAN_MODULES:%=%_test)
 	for module in $(TSAN_MODULES); do build/tsan/bin/$${module}_test --gtest_brief=1 || exit 1; done
 
-fuzz: deps
-	tools/install-deps.sh dev
+fuzz: dev-deps
 	fuzz/run.sh
 
 format:
@@ -136,14 +137,17 @@ tidy:  ## clang-tidy over what changed since BASE (.ci/tidy-base; BASE=all for t
 deps:
 	@tools/install-deps.sh
 
+dev-deps:
+	@tools/install-deps.sh dev
+
 build/arm64/build.ninja: deps
 	tools/install-deps.sh arm64
 	@test -f $@ || cmake --preset arm64
 
 # With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
-build/dev/build.ninja: deps
-	@tools/install-deps.sh dev
-	@test -f $@ || cmake --preset dev $${CI:+-DNDP_SANITIZE=address,undefined}
+build/dev/build.ninja: dev-deps
+	@cmp -s CMakePresets.json $(@D)/presets.json || { \
+	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined} && cp CMakePresets.json $(@D)/presets.json; }
 
 build/%/build.ninja: deps
 	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}

@@ -20,11 +20,20 @@ run() {
 }
 export -f run
 
+# Whether the program, or a file that it reads, has changed since it passed.
+changed() {
+  local inputs=("bin/$1" bin/libnvidia-ml.so.1)
+  case $1 in
+    cdi_test) inputs+=(../../tests/golden) ;;
+    config_test) inputs+=(../../docs) ;;
+    contract_test) inputs+=(bin/ndp-sim ../../tests/contract) ;;
+  esac
+  [ ! -f "passed/$1" ] || [ -n "$(find "${inputs[@]}" -newer "passed/$1" -print -quit)" ]
+}
+
 programs=()
 for name in $(ninja -t targets all | sed -n 's,^bin/\(\w*_test\): .*,\1,p'); do
-  # Some load the simulated driver.
-  if [ "${1:-}" != --changed ] || [ ! "passed/$name" -nt "bin/$name" ] ||
-    [ ! "passed/$name" -nt bin/libnvidia-ml.so.1 ]; then
+  if [ "${1:-}" != --changed ] || changed "$name"; then
     programs+=("$name")
   fi
 done
@@ -32,6 +41,9 @@ done
 
 printf '%s\n' "${programs[@]}" | xargs -P "${JOBS:-$(nproc)}" -I{} bash -c 'run {}'
 status=$?
+for name in "${programs[@]}"; do
+  sed -nE "s|^\[  FAILED  \] ([^ ,]+).* ms\)$|failed: build/dev/bin/$name --gtest_filter=\1|p" "passed/$name.log"
+done
 # In pytest's format, which .ci/count.py adds up.
 cd passed && awk -v seconds="$SECONDS" '
   /^\[  PASSED  \] [0-9]+ test/ { passed += $4 }

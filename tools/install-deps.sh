@@ -19,7 +19,7 @@ case "${1:-build}" in
     dpkg-query --admindir="$sysroot/var/lib/dpkg" -W "${libraries[@]}" >/dev/null 2>&1 ||
       "$(dirname "$0")/unpack-debs.sh" arm64 "$sysroot" "${libraries[@]}"
     ;;
-  dev) packages=(clang-19 libclang-rt-19-dev mold) ;;
+  dev) packages+=(clang-19 libclang-rt-19-dev llvm-19 mold) ;;
   lint) packages=(clang-19 clang-tidy-19 clang-format-19) ;;
   release) packages=(strace binutils groff-base) ;;
   page) packages=(chromium chromium-driver fonts-dejavu-core) ;;
@@ -39,7 +39,7 @@ if ! command -v apt-get >/dev/null; then
 fi
 if [ "$(id -u)" -ne 0 ]; then
   echo "These packages are missing. Install them as root, then run this again:" >&2
-  echo "  sudo apt-get install ${missing[*]}" >&2
+  echo "  sudo apt-get update && sudo apt-get install --no-install-recommends ${missing[*]}" >&2
   exit 1
 fi
 echo "installing: ${missing[*]}"
