@@ -77,7 +77,7 @@ void BM_SnapshotToFile(benchmark::State& state) {
   FillNode(node);
   MakeRealNodes(node);
   TempDir out;
-  Options options;
+  CdiOptions options;
   options.environment = {
       .path = {"/usr/bin"}, .data_dirs = {"/usr/share"}, .kernel_release = "6.1"};
   for (auto _ : state) {
