@@ -8,6 +8,8 @@
 #include <cstdint>
 #include <string_view>
 
+#include "os/host_fs.h"
+
 namespace ndp::os {
 namespace {
 
@@ -31,10 +33,16 @@ int GiveBackObject(dl_phdr_info* info, std::size_t /*size*/, void* sum) {
   return 0;
 }
 
+bool HasDebugger() {
+  const auto status = HostFs("/").Read("/proc/self/status");
+  return status.ok() && !status->contains("TracerPid:\t0\n");
+}
+
 }  // namespace
 
 std::size_t GiveBackStartMemory() {
   ::malloc_trim(0);
+  if (HasDebugger()) return 0;
   std::size_t sum = 0;
   ::dl_iterate_phdr(GiveBackObject, &sum);
   return sum;
