@@ -201,7 +201,7 @@ bool App::SocketDirectoryIsDeleted() const {
 
 void App::Stop(int code) {
   if (std::exchange(stopping_, true)) return;
-  record_timer_.Cancel();
+  if (record_timer_) RecordStatus();
   device_plugin_.Stop();
   web_.reset();
   control_.reset();

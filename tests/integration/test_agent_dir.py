@@ -165,3 +165,14 @@ def test_the_agent_chooses_the_configuration(node):
     choose("four")
     node.wait_for(capacity=16, allocatable=16)
     assert not plugin.conditions(reason="ConfigInvalid")
+
+
+def test_a_change_right_before_the_end_is_in_the_file(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    plugin = start(node)
+    node.wait_for(allocatable=2)
+    node.ndp("health", "fence", "0", "--reason=test")
+    node.wait_for(allocatable=1)
+    assert plugin.stop() == 0
+    assert "Fenced" in [each["reason"] for each in node_file(node)["conditions"]]
