@@ -8,7 +8,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/log.h"
 #include "device_plugin.pb.h"
 
 namespace ndp::deviceplugin {
@@ -156,9 +155,12 @@ void FillList(const ResourceView& view, v1beta1::ListAndWatchResponse& list) {
   }
 }
 
-Status Allocate(const ResourceView& view, std::span<const std::string_view> ids,
-                std::mt19937_64& random, ContainerAllocateResponse& answer) {
-  if (ids.empty()) return {};
+Result<std::vector<std::string>> Allocate(const ResourceView& view,
+                                          std::span<const std::string_view> ids,
+                                          std::mt19937_64& random,
+                                          ContainerAllocateResponse& answer) {
+  std::vector<std::string> unhealthy;
+  if (ids.empty()) return unhealthy;
   const AllocateOptions& options = view.resource().options;
   NDP_TRY(const Units units, FindUnits(view, ids));
   if (options.ids_by_index && !options.indices_valid) {
@@ -176,10 +178,7 @@ Status Allocate(const ResourceView& view, std::span<const std::string_view> ids,
                    fmt::format("{}: {} has no CDI entry, so the container would start without it",
                                view.name(), unit->uuid));
     }
-    if (!unit->healthy) {
-      log::Warning("allocated a device that is listed Unhealthy",
-                   {{"resource", view.name()}, {"device", unit->uuid}});
-    }
+    if (!unit->healthy) unhealthy.push_back(unit->uuid);
   }
 
   auto& envs = *answer.mutable_envs();
@@ -192,13 +191,13 @@ Status Allocate(const ResourceView& view, std::span<const std::string_view> ids,
   if (!options.mps_root.empty() && mps != units.end()) {
     AddMps(view, **mps, std::set(ids.begin(), ids.end()).size(), answer);
   }
-  if (only_cdi) return {};
+  if (only_cdi) return unhealthy;
 
   AddVisibleDevices(options, units, answer);
   if (options.envvar && !options.imex_channels.empty()) {
     envs["NVIDIA_IMEX_CHANNELS"] = fmt::format("{}", fmt::join(options.imex_channels, ","));
   }
-  if (!options.pass_device_specs) return {};
+  if (!options.pass_device_specs) return unhealthy;
   for (const Unit* unit : units) {
     for (const std::string& node : unit->device_nodes) AddDeviceNode(options, node, answer);
   }
@@ -206,7 +205,7 @@ Status Allocate(const ResourceView& view, std::span<const std::string_view> ids,
   for (const int channel : options.imex_channels) {
     AddDeviceNode(options, ImexChannelNode(channel), answer);
   }
-  return {};
+  return unhealthy;
 }
 
 }  // namespace ndp::deviceplugin

@@ -3,7 +3,9 @@
 
 #include <random>
 #include <span>
+#include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 #include "deviceplugin/resource_view.h"
@@ -24,8 +26,10 @@ void FillList(const ResourceView& view, v1beta1::ListAndWatchResponse& list);
 // kNotFound: the resource does not have an id. kInvalidArgument: more replicas than the settings
 // allow. kUnavailable: the container would get no GPU or the wrong one. An Unhealthy device is
 // handed out: the kubelet picks Healthy ones, so it has just failed, and a refusal would reject the
-// pod permanently.
-Status Allocate(const ResourceView& view, std::span<const std::string_view> ids,
-                std::mt19937_64& random, v1beta1::ContainerAllocateResponse& answer);
+// pod permanently. Returns the UUIDs of such devices.
+Result<std::vector<std::string>> Allocate(const ResourceView& view,
+                                          std::span<const std::string_view> ids,
+                                          std::mt19937_64& random,
+                                          v1beta1::ContainerAllocateResponse& answer);
 
 }  // namespace ndp::deviceplugin

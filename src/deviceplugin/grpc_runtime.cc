@@ -6,6 +6,7 @@
 
 #include <memory>
 #include <mutex>
+#include <string_view>
 #include <utility>
 
 #include "base/log.h"
@@ -64,7 +65,11 @@ class LazyEventEngine final : public engine::EventEngine {
 };
 
 // gRPC reports the mistakes of clients (garbage on a socket) as errors. Operators do not need them.
-void LogForGrpc(gpr_log_func_args* args) { log::Debug("grpc", {{"message", args->message}}); }
+// A failed assertion ends the program, so it must be visible.
+void LogForGrpc(gpr_log_func_args* args) {
+  const bool fatal = std::string_view(args->message).starts_with("assertion failed");
+  log::Write(fatal ? log::Level::kError : log::Level::kDebug, "grpc", {{"message", args->message}});
+}
 
 }  // namespace
 

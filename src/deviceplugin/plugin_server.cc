@@ -4,6 +4,8 @@
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>
 #include <grpcpp/server_posix.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
 
 #include <atomic>
 #include <future>
@@ -46,14 +48,24 @@ class Service {
   void Retire(std::uint64_t version);
   void Register(os::UniqueFd kubelet, const std::string& endpoint);
   void CancelRegister(const std::string& endpoint);
-  // Ends all streams without a further list, and takes no new call.
+  // Ends all streams without a further list, ends all connections, and takes no new call.
   void Stop();
+  // Waits until every call is deleted. For the owner's thread, after the server was shut down.
+  void AwaitCalls() const;
 
  private:
   using AsyncService = v1beta1::DevicePlugin::AsyncService;
   template <typename Request, typename Response>
   class UnaryCall;
   class ListCall;
+  class CountedCall;
+
+  // gRPC owns the descriptor, and does not tell us when it closes it.
+  struct Connection {
+    std::string endpoint;
+    int fd = -1;
+    ino_t inode = 0;
+  };
 
   void RequestOptions();
   void RequestPreferred();
@@ -89,13 +101,20 @@ class Service {
   std::set<ListCall*> streams_;
   std::map<std::string, RegisterCall*> registers_;
   // By gRPC's name of the connection, "fd:7". The numbers are used again.
-  std::map<std::string, std::string> endpoints_;
+  std::map<std::string, Connection> connections_;
+  std::atomic<int> calls_ = 0;
 };
 
 namespace {
 
 std::vector<std::string_view> Views(const google::protobuf::RepeatedPtrField<std::string>& texts) {
   return {texts.begin(), texts.end()};
+}
+
+// 0 if the descriptor is closed or is not a socket.
+ino_t SocketInode(int fd) {
+  struct stat info{};
+  return ::fstat(fd, &info) == 0 && S_ISSOCK(info.st_mode) ? info.st_ino : 0;
 }
 
 // An operation that ends with a call of a member function.
@@ -112,9 +131,23 @@ class MemberTag final : public Tag {
 
 }  // namespace
 
+// The base of all calls, for AwaitCalls.
+class Service::CountedCall {
+ public:
+  explicit CountedCall(Service& service) : calls_(service.calls_) { ++calls_; }
+  ~CountedCall() {
+    if (--calls_ == 0) calls_.notify_one();
+  }
+  CountedCall(const CountedCall&) = delete;
+  CountedCall& operator=(const CountedCall&) = delete;
+
+ private:
+  std::atomic<int>& calls_;
+};
+
 // One call, from its request to its answer. Deletes itself.
 template <typename Request, typename Response>
-class Service::UnaryCall final : public Tag {
+class Service::UnaryCall final : public Tag, CountedCall {
  public:
   using Accept = void (AsyncService::*)(grpc::ServerContext*, Request*,
                                         grpc::ServerAsyncResponseWriter<Response>*,
@@ -124,7 +157,7 @@ class Service::UnaryCall final : public Tag {
   using Again = void (Service::*)();
 
   UnaryCall(Service& service, Accept accept, Answer answer, Again again)
-      : service_(service), answer_(answer), again_(again) {
+      : CountedCall(service), service_(service), answer_(answer), again_(again) {
     auto* queue = service.queue_->get();
     (service.async_.*accept)(&context_, &request_, &writer_, queue, queue, this);
   }
@@ -157,9 +190,9 @@ class Service::UnaryCall final : public Tag {
 };
 
 // One stream of device lists. Deletes itself.
-class Service::ListCall final {
+class Service::ListCall final : CountedCall {
  public:
-  explicit ListCall(Service& service) : service_(service) {
+  explicit ListCall(Service& service) : CountedCall(service), service_(service) {
     context_.AsyncNotifyWhenDone(&done_);
     auto* queue = service.queue_->get();
     service.async_.RequestListAndWatch(&context_, &request_, &writer_, queue, queue, &started_);
@@ -290,13 +323,14 @@ void Service::Serve(Queue& queue) {
 
 void Service::Adopt(os::UniqueFd connection, std::string endpoint) {
   if (stopping_) return;
-  endpoints_.insert_or_assign(fmt::format("fd:{}", connection.get()), std::move(endpoint));
+  const int fd = connection.get();
+  connections_[fmt::format("fd:{}", fd)] = {std::move(endpoint), fd, SocketInode(fd)};
   grpc::AddInsecureChannelFromFd(server_.get(), connection.Release());
 }
 
 std::string Service::EndpointOf(const std::string& peer) const {
-  const auto at = endpoints_.find(peer);
-  return at == endpoints_.end() ? std::string() : at->second;
+  const auto at = connections_.find(peer);
+  return at == connections_.end() ? std::string() : at->second.endpoint;
 }
 
 void Service::Show(std::shared_ptr<const ResourceView> view, std::uint64_t version) {
@@ -331,6 +365,15 @@ void Service::Stop() {
   stopping_ = true;
   for (ListCall* stream : streams_) stream->EndNow();
   for (const auto& [endpoint, call] : registers_) call->Cancel();
+  // gRPC would wait for ever to finish a write to a client that does not read. Clients can still
+  // read what has been sent. Only the loop opens sockets, and it waits for us now.
+  for (const auto& [name, connection] : connections_) {
+    if (SocketInode(connection.fd) == connection.inode) ::shutdown(connection.fd, SHUT_RDWR);
+  }
+}
+
+void Service::AwaitCalls() const {
+  while (const int calls = calls_.load()) calls_.wait(calls);
 }
 
 void Service::Register(os::UniqueFd kubelet, const std::string& endpoint) {
@@ -402,12 +445,13 @@ grpc::Status Service::Allocate(const v1beta1::AllocateRequest& request,
                                v1beta1::AllocateResponse& response) {
   const MonoTime start = clock_.Now();
   for (const auto& container : request.container_requests()) {
-    const Status answered = deviceplugin::Allocate(*view_, Views(container.devices_ids()), random_,
-                                                   *response.add_container_responses());
-    if (!answered.ok()) {
+    const auto unhealthy = deviceplugin::Allocate(*view_, Views(container.devices_ids()), random_,
+                                                  *response.add_container_responses());
+    if (!unhealthy.ok()) {
       metrics_.allocation_errors.Increment();
-      return ToGrpc(answered.error().WithContext("allocate"));
+      return ToGrpc(unhealthy.error().WithContext("allocate"));
     }
+    for (const std::string& uuid : *unhealthy) on_event_(UnhealthyAllocated{uuid});
   }
   metrics_.allocations.Increment();
   metrics_.allocation_seconds.Observe(std::chrono::duration<double>(clock_.Now() - start).count());
@@ -458,8 +502,9 @@ PluginServer::~PluginServer() {
     stopped.set_value();
   });
   stopped.get_future().wait();
-  // No new operation can start now. Shutdown cancels the others.
+  // Shutdown cancels the calls. They still need the queue to finish.
   service_->server().Shutdown(std::chrono::system_clock::now());
+  service_->AwaitCalls();
   queue_.reset();
 }
 

@@ -42,8 +42,13 @@ struct Registered {
 };
 // After Retire: no stream is left.
 struct Retired {};
+// The owner logs this, because a write to the log can block.
+struct UnhealthyAllocated {
+  std::string uuid;
+};
 
-using ServerEvent = std::variant<StreamOpened, StreamEnded, ListSent, Registered, Retired>;
+using ServerEvent =
+    std::variant<StreamOpened, StreamEnded, ListSent, Registered, Retired, UnhealthyAllocated>;
 
 // Counters of one resource's server. Thread-safe.
 struct ServerMetrics {

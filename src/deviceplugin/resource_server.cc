@@ -127,6 +127,9 @@ void ResourceServer::OnServerEvent(const ServerEvent& event) {
         expired && !registered->result.ok()
             ? Error(Code::kDeadlineExceeded, "register: the kubelet has not answered")
             : registered->result);
+  } else if (const auto* device = std::get_if<UnhealthyAllocated>(&event)) {
+    return log::Warning("allocated a device that is listed Unhealthy",
+                        {{"resource", resource()}, {"device", device->uuid}});
   } else if (std::holds_alternative<Retired>(event)) {
     return FinishRetiring();
   }

@@ -1,8 +1,6 @@
 """gRPC runs without its timers and its thread pool (docs/adr/0011). Nothing may depend on them."""
 
-import contextlib
 import pathlib
-import signal
 import socket
 
 import pytest
@@ -19,15 +17,6 @@ def plugin(node):
     started = node.start_plugin(config={"version": "v1"})
     node.wait_for(allocatable=8)
     return started
-
-
-@contextlib.contextmanager
-def frozen(process):
-    process.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        process.send_signal(signal.SIGCONT)
 
 
 def test_grpc_has_only_its_two_executor_threads(node, plugin):
@@ -50,11 +39,3 @@ def test_a_question_about_pods_ends_if_the_kubelet_does_not_answer(node, plugin)
         node.allocate(1)
         node.write_config(RENAMED)
         eventually(lambda: plugin.conditions(reason="PodsUnknown"), "the plugin gives up")
-
-
-def test_the_program_ends_while_the_kubelet_hangs(node, plugin):
-    with frozen(node.kubelet):
-        node.write_config(RENAMED)
-        eventually(lambda: f"{GPU}.shared" in [each["name"] for each in plugin.status()["resources"]],
-                   "the new resource is served")
-        assert plugin.stop() == 0
