@@ -183,7 +183,6 @@ void GpuMonitor::DropDriver() {
   for (auto& [uuid, gpu] : gpus_) {
     gpu->probing = false;
     gpu->reading_action = false;
-    gpu->first_read.Cancel();
     gpu->second_read.Cancel();
   }
   probe_timer_.Cancel();

@@ -114,7 +114,6 @@ class GpuMonitor {
     std::optional<int> last_compute_mode;
     bool needs_imex_recovery = false;
     std::string not_watched;           // why its events cannot be watched
-    os::EventLoop::Handle first_read;  // of the recovery action after an event
     os::EventLoop::Handle second_read;
     bool usable() const { return present && !excluded && !seen.pci_bus_id.empty(); }
   };

@@ -22,8 +22,6 @@ constexpr config::Health::Checks kNoChecks{.lost = false,
                                            .fabric = false,
                                            .compute_mode = false};
 constexpr Duration kLostGpuPause = std::chrono::milliseconds(50);
-// Reading the recovery action starts a thread. Wait a moment, so the kubelet gets its list first.
-constexpr Duration kFirstActionRead = std::chrono::milliseconds(1);
 // Limits for metrics and log, in case a broken driver reports random XIDs.
 constexpr std::size_t kMaxXidCounters = 512;
 constexpr std::uint64_t kUnknownXids = 1000;
@@ -151,15 +149,12 @@ void GpuMonitor::OnEvent(const EventCount& event) {
     StartProbe(*gpu, Why::kPoll);
   }
   // Events do not have the recovery action, and the driver may set it late.
-  const auto read_action = [this, gpu](Duration delay, os::EventLoop::Handle& timer) {
-    if (timer) return;
-    timer = deps_.loop.After(delay, [this, gpu, &timer] {
-      timer.Cancel();
-      ReadAction(*gpu);
-    });
-  };
-  read_action(kFirstActionRead, gpu->first_read);
-  read_action(timing_.second_action_read, gpu->second_read);
+  ReadAction(*gpu);
+  if (gpu->second_read) return;
+  gpu->second_read = deps_.loop.After(timing_.second_action_read, [this, gpu] {
+    gpu->second_read.Cancel();
+    ReadAction(*gpu);
+  });
 }
 
 void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidClass xid_class) {
