@@ -16,7 +16,7 @@ import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
 
-from simnode import F401, GPU, Plugin, eventually, logged, node, quick  # noqa: E402
+from simnode import GPU, Plugin, eventually, logged, node, quick  # noqa: E402, F401
 
 ROUNDS = int(os.environ.get("NDP_SOAK_ROUNDS", "500"))
 DRIVERS = int(os.environ.get("NDP_SOAK_DRIVERS", "20"))
