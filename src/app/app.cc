@@ -201,6 +201,7 @@ bool App::SocketDirectoryIsDeleted() const {
 
 void App::Stop(int code) {
   if (std::exchange(stopping_, true)) return;
+  machine_.SaveHealth();
   if (record_timer_) RecordStatus();
   device_plugin_.Stop();
   web_.reset();

@@ -414,6 +414,11 @@ SavedState GpuMonitor::StateToSave() const {
   return state;
 }
 
+void GpuMonitor::SaveNow() {
+  last_save_.reset();
+  Save();
+}
+
 void GpuMonitor::Save() {
   save_timer_.Cancel();
   if (!state_file_) return;

@@ -75,6 +75,8 @@ class GpuMonitor {
   // Drops all references to the driver, so that its session can close. The event thread drops its
   // own after its slice.
   void DropDriver();
+  // Writes changes that wait for their turn to the state file.
+  void SaveNow();
   // From the QueryWorker: a call with this key hangs, or has returned.
   void OnSetAside(const std::string& key, bool set_aside);
   // UUIDs of the GPUs that the configuration excludes. They are not watched.
@@ -113,7 +115,7 @@ class GpuMonitor {
     std::optional<int> compute_mode;       // after two equal polls; the default after one
     std::optional<int> last_compute_mode;
     bool needs_imex_recovery = false;
-    std::string not_watched;           // why its events cannot be watched
+    std::string not_watched;  // why its events cannot be watched
     os::EventLoop::Handle second_read;
     bool usable() const { return present && !excluded && !seen.pci_bus_id.empty(); }
   };

@@ -40,6 +40,8 @@ class Machine {
   Machine& operator=(const Machine&) = delete;
 
   void Start();
+  // Call it before the program ends, or the next one misses the latest faults and recoveries.
+  void SaveHealth() { monitor_.SaveNow(); }
   void Configure(const config::Settings& settings);
   // Opens a new driver session.
   void Refresh(const std::string& why) { session_.Refresh(why); }

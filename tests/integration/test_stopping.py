@@ -70,3 +70,16 @@ def test_while_it_serves(node):
     stop(node, plugin)
     node.wait_for(capacity=2, allocatable=0)
     assert len(node.lists()) == lists
+
+
+def test_faults_of_the_last_second_are_saved(node):
+    """The state file is written at most once a second, so the second fault has to wait for it."""
+    plugin = node.serve()
+    node.await_events()
+    for gpu in (0, 1):
+        node.xid(gpu, 79)
+        node.wait_for(allocatable=7 - gpu)
+    assert plugin.stop() == 0
+    plugin = node.start_plugin()
+    faults = eventually(lambda: plugin.conditions(reason="Xid79"), "it has read the state file")
+    assert {fault["gpu"] for fault in faults} == {node.uuid(0), node.uuid(1)}
