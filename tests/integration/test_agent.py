@@ -216,7 +216,7 @@ def test_an_answer_that_is_not_an_object_does_no_harm(agent):
     agent.api.objects[FEATURE] = {}
     agent.write()
     agent.start()
-    eventually(lambda: logged(agent.log(), error="object"), "it is told")
+    eventually(lambda: logged(agent.log(), error="object"), "the agent logs the error")
     del agent.api.objects[FEATURE]
     agent.until_published(**{"gpu.count": "8"})
 
@@ -277,7 +277,7 @@ def test_without_node_feature_discovery_it_says_what_to_install(agent):
     agent.api.refuse = {"/nodefeatures": 404}
     agent.write()
     agent.start()
-    eventually(lambda: logged(agent.log(), error="Node Feature Discovery"), "it is told")
+    eventually(lambda: logged(agent.log(), error="Node Feature Discovery"), "the agent logs the error")
 
     # Each time its labels appear, the agent tries at once. Growing delays would not allow so many tries.
     for _ in range(12):
