@@ -1,4 +1,4 @@
-// A health file is refused, or can be stored and read again without a loss.
+// A health file can be stored and read again without a loss.
 #include <cstddef>
 #include <cstdint>
 #include <string_view>
@@ -11,8 +11,6 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   const auto document = ndp::doc::ParseJson(text);
   if (!document) return 0;
   const auto state = ndp::machine::FromDoc(*document);
-  if (!state) return 0;
-  const auto again = ndp::machine::FromDoc(ndp::machine::ToDoc(*state));
-  NDP_CHECK(again.ok() && *again == *state);
+  NDP_CHECK(ndp::machine::FromDoc(ndp::machine::ToDoc(state)) == state);
   return 0;
 }

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <chrono>
+#include <optional>
 #include <string>
 
 namespace ndp {
@@ -26,5 +27,6 @@ class SystemClock final : public Clock {
 
 // RFC 3339 in UTC with milliseconds: 2026-11-29T23:28:01.250Z.
 std::string FormatWallTime(WallTime time);
+std::optional<WallTime> ParseWallTime(const std::string& time);
 
 }  // namespace ndp

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <cctype>
 
+#include "doc/fields.h"
 #include "doc/json.h"
 #include "doc/yaml.h"
 
@@ -76,74 +77,60 @@ std::string MinimumVersion(const Spec& spec) {
   return version;
 }
 
-Value ToValue(const DeviceNode& node);
-Value ToValue(const Hook& hook);
-Value ToValue(const Mount& mount);
-Value ToValue(const std::string& text) { return text; }
-Value ToValue(unsigned number) { return number; }
-
-template <typename T>
-Value ToValue(const std::vector<T>& entries) {
-  Value list = Value::List();
-  for (const T& entry : entries) list.Append(ToValue(entry));
-  return list;
-}
-
-Value ToValue(const std::map<std::string, std::string>& texts) {
-  Value map = Value::Map();
-  for (const auto& [key, text] : texts) map.Set(key, text);
-  return map;
-}
-
-template <typename T>
-void SetUnlessEmpty(Value& map, std::string_view key, const T& value) {
-  if (value != T()) map.Set(key, ToValue(value));
-}
-
-Value ToValue(const DeviceNode& node) {
-  Value out = Value::Map();
-  out.Set("path", node.path);
-  SetUnlessEmpty(out, "hostPath", node.host_path);
-  SetUnlessEmpty(out, "major", node.major);
-  SetUnlessEmpty(out, "minor", node.minor);
-  SetUnlessEmpty(out, "fileMode", node.file_mode);
-  SetUnlessEmpty(out, "permissions", node.permissions);
-  SetUnlessEmpty(out, "gid", node.gid);
-  return out;
-}
-
-Value ToValue(const Hook& hook) {
-  Value out = Value::Map();
-  out.Set("hookName", hook.in_host_namespace ? "createRuntime" : "createContainer");
-  out.Set("path", hook.path);
-  out.Set("args", ToValue(hook.args));
-  out.Set("env", std::vector<Value>{"NVIDIA_CTK_DEBUG=false"});
-  return out;
-}
-
-Value ToValue(const Mount& mount) {
-  Value out = Value::Map();
-  out.Set("hostPath", mount.host_path);
-  out.Set("containerPath", mount.container_path);
-  if (mount.host_path == "/dev/null") {  // only its name in the container matters
-    out.Set("options", std::vector<Value>{"ro", "nosuid", "nodev", "bind"});
-    return out;
+struct SpecFormat {
+  template <typename T>
+  static void IfAny(auto& io, std::string_view key, const T& value) {
+    io(key, value, value != T());
   }
-  out.Set("options", mount.socket
-                         ? std::vector<Value>{"nosuid", "nodev", "rbind", "rprivate", "noexec"}
-                         : std::vector<Value>{"ro", "nosuid", "nodev", "rbind", "rprivate"});
-  return out;
-}
 
-Value ToValue(const Edits& edits) {
-  Value out = Value::Map();
-  SetUnlessEmpty(out, "env", edits.env);
-  SetUnlessEmpty(out, "deviceNodes", edits.device_nodes);
-  SetUnlessEmpty(out, "hooks", edits.hooks);
-  SetUnlessEmpty(out, "mounts", edits.mounts);
-  SetUnlessEmpty(out, "additionalGids", edits.additional_gids);
-  return out;
-}
+  static void Fields(auto& io, const DeviceNode& node) {
+    io("path", node.path);
+    IfAny(io, "hostPath", node.host_path);
+    IfAny(io, "major", node.major);
+    IfAny(io, "minor", node.minor);
+    IfAny(io, "fileMode", node.file_mode);
+    IfAny(io, "permissions", node.permissions);
+    IfAny(io, "gid", node.gid);
+  }
+
+  static void Fields(auto& io, const Hook& hook) {
+    io("hookName", hook.in_host_namespace ? "createRuntime" : "createContainer");
+    io("path", hook.path);
+    io("args", hook.args);
+    io("env", doc::Names{"NVIDIA_CTK_DEBUG=false"});
+  }
+
+  static void Fields(auto& io, const Mount& mount) {
+    io("hostPath", mount.host_path);
+    io("containerPath", mount.container_path);
+    if (mount.host_path == "/dev/null") {  // only its name in the container matters
+      return io("options", doc::Names{"ro", "nosuid", "nodev", "bind"});
+    }
+    io("options", mount.socket ? doc::Names{"nosuid", "nodev", "rbind", "rprivate", "noexec"}
+                               : doc::Names{"ro", "nosuid", "nodev", "rbind", "rprivate"});
+  }
+
+  static void Fields(auto& io, const Edits& edits) {
+    IfAny(io, "env", edits.env);
+    IfAny(io, "deviceNodes", edits.device_nodes);
+    IfAny(io, "hooks", edits.hooks);
+    IfAny(io, "mounts", edits.mounts);
+    IfAny(io, "additionalGids", edits.additional_gids);
+  }
+
+  static void Fields(auto& io, const Device& device) {
+    io("name", device.name);
+    IfAny(io, "annotations", device.annotations);
+    io("containerEdits", device.edits);
+  }
+
+  static void Fields(auto& io, const Spec& spec) {
+    io("cdiVersion", MinimumVersion(spec));
+    io("kind", spec.kind);
+    io("devices", spec.devices);
+    io("containerEdits", spec.edits);
+  }
+};
 
 }  // namespace
 
@@ -186,21 +173,7 @@ void Simplify(Spec& spec) {
   std::ranges::stable_sort(spec.devices, {}, &Device::name);
 }
 
-Value ToDocument(const Spec& spec) {
-  Value out = Value::Map();
-  out.Set("cdiVersion", MinimumVersion(spec));
-  out.Set("kind", spec.kind);
-  Value& devices = out.Set("devices", Value::List());
-  for (const Device& device : spec.devices) {
-    Value entry = Value::Map();
-    entry.Set("name", device.name);
-    SetUnlessEmpty(entry, "annotations", device.annotations);
-    entry.Set("containerEdits", ToValue(device.edits));
-    devices.Append(std::move(entry));
-  }
-  out.Set("containerEdits", ToValue(spec.edits));
-  return out;
-}
+Value ToDocument(const Spec& spec) { return doc::Write(SpecFormat(), spec); }
 
 std::string DocumentToJson(const Value& document) {
   std::string escaped;

@@ -109,8 +109,7 @@ Result<doc::Value> AskOne(const std::string& kubelet_socket, const ControlReques
 
 Result<std::vector<doc::Value>> AskStatus(const std::string& kubelet_socket) {
   NDP_TRY(auto answers, AskAll(kubelet_socket, {}));
-  std::ranges::stable_partition(
-      answers, [](const doc::Value& status) { return !status.At("resources").items().empty(); });
+  std::ranges::stable_partition(answers, report::HasResources);
   return answers;
 }
 

@@ -7,6 +7,7 @@
 
 #include "cli/command.h"
 #include "config/load.h"
+#include "doc/fields.h"
 #include "doc/json.h"
 #include "machine/links.h"
 #include "machine/platform.h"
@@ -21,72 +22,60 @@ namespace {
 
 using doc::Value;
 
+struct InventoryFormat {
+  static void Fields(auto& io, const machine::MigDevice& mig) {
+    io("slot", mig.slot);
+    io("uuid", mig.uuid);
+    io("profile", mig.profile);
+    io("gpuInstance", mig.gpu_instance);
+    io("computeInstance", mig.compute_instance);
+    io("gpuInstanceProfile", mig.gpu_instance_profile);
+    if (mig.attributes) {
+      io("memoryMiB", mig.attributes->memory_mib);
+      io("multiprocessors", mig.attributes->multiprocessors);
+      io("gpuInstanceSlices", mig.attributes->gpu_instance_slices);
+      io("computeInstanceSlices", mig.attributes->compute_instance_slices);
+    }
+    io("deviceNodes", mig.device_nodes);
+    io("trouble", mig.trouble, !mig.trouble.empty());
+  }
+
+  static void Fields(auto& io, const nvml::NvLink& link) {
+    io("link", link.link);
+    io("end", link.end);
+    io("remote", link.remote_pci_bus_id);
+  }
+};
+
 // Values that the driver does not know are left out.
-void SetIfKnown(Value& out, std::string_view key, const auto& value) {
-  if (value) out.Set(key, *value);
-}
-
-Value ListOf(const auto& items, const auto& to_value) {
-  Value list = Value::List();
-  for (const auto& item : items) list.Append(to_value(item));
-  return list;
-}
-
-Value MigDocument(const machine::MigDevice& mig) {
-  Value out = Value::Map();
-  out.Set("slot", mig.slot);
-  out.Set("uuid", mig.uuid);
-  out.Set("profile", mig.profile);
-  out.Set("gpuInstance", mig.gpu_instance);
-  out.Set("computeInstance", mig.compute_instance);
-  SetIfKnown(out, "gpuInstanceProfile", mig.gpu_instance_profile);
-  if (mig.attributes) {
-    out.Set("memoryMiB", mig.attributes->memory_mib);
-    out.Set("multiprocessors", mig.attributes->multiprocessors);
-    out.Set("gpuInstanceSlices", mig.attributes->gpu_instance_slices);
-    out.Set("computeInstanceSlices", mig.attributes->compute_instance_slices);
-  }
-  out.Set("deviceNodes", ListOf(mig.device_nodes, [](const std::string& node) { return node; }));
-  if (!mig.trouble.empty()) out.Set("trouble", mig.trouble);
-  return out;
-}
-
 Value GpuDocument(nvml::Driver& driver, const machine::Gpu& gpu, const machine::GpuLinks& links) {
-  Value out = Value::Map();
-  out.Set("index", gpu.index);
-  out.Set("uuid", gpu.uuid);
-  out.Set("pciBusId", gpu.pci_bus_id);
-  out.Set("name", gpu.model());
-  SetIfKnown(out, "minor", gpu.minor);
-  SetIfKnown(out, "memoryBytes", gpu.memory_bytes);
+  doc::Writer<InventoryFormat> io;
+  io("index", gpu.index);
+  io("uuid", gpu.uuid);
+  io("pciBusId", gpu.pci_bus_id);
+  io("name", gpu.model());
+  io("minor", gpu.minor);
+  io("memoryBytes", gpu.memory_bytes);
   if (const auto& capability = gpu.compute_capability) {
-    out.Set("computeCapability", fmt::format("{}.{}", capability->first, capability->second));
+    io("computeCapability", fmt::format("{}.{}", capability->first, capability->second));
   }
-  SetIfKnown(out, "brand", gpu.brand);
-  SetIfKnown(out, "architecture", gpu.architecture);
-  SetIfKnown(out, "addressingMode", gpu.addressing_mode);
-  SetIfKnown(out, "numaNode", gpu.numa_node);
+  io("brand", gpu.brand);
+  io("architecture", gpu.architecture);
+  io("addressingMode", gpu.addressing_mode);
+  io("numaNode", gpu.numa_node);
   if (gpu.mig_mode) {
-    out.Set("migCurrent", gpu.mig_mode->current);
-    out.Set("migPending", gpu.mig_mode->pending);
-    out.Set("migSlots", gpu.mig_slots);
+    io("migCurrent", gpu.mig_mode->current);
+    io("migPending", gpu.mig_mode->pending);
+    io("migSlots", gpu.mig_slots);
   }
-  if (gpu.mig_failure) out.Set("migFailure", gpu.mig_failure->Message());
-  out.Set("mig", ListOf(gpu.mig, MigDocument));
-  out.Set("nvlinks", ListOf(links.nvlinks, [](const nvml::NvLink& link) {
-            Value entry = Value::Map();
-            entry.Set("link", link.link);
-            entry.Set("end", static_cast<int>(link.end));
-            entry.Set("remote", link.remote_pci_bus_id);
-            return entry;
-          }));
-  out.Set("commonAncestors", ListOf(links.ancestors, [](int level) { return level; }));
-  if (const auto sample = driver.Sample(gpu.pci_bus_id)) {
-    out.Set("health", machine::SampleDocument(*sample, driver.Counters(gpu.pci_bus_id)));
-  } else {
-    out.Set("health", Value::Map()).Set("failure", sample.error().Message());
-  }
-  return out;
+  if (gpu.mig_failure) io("migFailure", gpu.mig_failure->Message());
+  io("mig", gpu.mig);
+  io("nvlinks", links.nvlinks);
+  io("commonAncestors", links.ancestors);
+  const auto sample = driver.Sample(gpu.pci_bus_id);
+  io("health", sample ? machine::SampleDocument(*sample, driver.Counters(gpu.pci_bus_id))
+                      : doc::MapOf({{"failure", sample.error().Message()}}));
+  return io.map;
 }
 
 Result<Value> ReadInventory(const std::string& driver_root, const os::HostFs& host) {
@@ -108,7 +97,8 @@ Result<Value> ReadInventory(const std::string& driver_root, const os::HostFs& ho
   for (std::size_t i = 0; i < state.gpus.size(); ++i) {
     gpus.Append(GpuDocument(*driver, state.gpus[i], ReadGpuLinks(*driver, targets, i)));
   }
-  out.Set("unreadableGpus", ListOf(state.unreadable, [](const auto& gpu) { return gpu.reason; }));
+  Value& unreadable = out.Set("unreadableGpus", Value::List());
+  for (const machine::UnreadableGpu& gpu : state.unreadable) unreadable.Append(gpu.reason);
   return out;
 }
 

@@ -1,6 +1,6 @@
 ndp_library(NAME doc LAYER 1 COLD
   SRCS json.cc json_filter.cc value.cc yaml.cc
-  HDRS json.h json_filter.h value.h yaml.h
+  HDRS fields.h json.h json_filter.h value.h yaml.h
   DEPS base
   LINK ndp_yaml
-  TESTS json_filter_test.cc json_test.cc value_test.cc yaml_test.cc)
+  TESTS fields_test.cc json_filter_test.cc json_test.cc value_test.cc yaml_test.cc)

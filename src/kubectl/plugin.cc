@@ -49,13 +49,7 @@ std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
 
 Result<report::NodeReport> ReportIn(kube::ApiResponse answer) {
   if (!answer.ok()) return Error(Code::kUnavailable, answer.error);
-  // What is wrong is worth showing even without a list of GPUs.
-  doc::Value& json = answer.body;
-  if (json.At("gpus").is_null() &&
-      (json.At("conditions").is_list() || json.Find("summary") != nullptr)) {
-    json.Set("gpus", doc::Value::List());
-  }
-  return report::FromJson(json);
+  return report::FromPartialJson(std::move(answer.body));
 }
 
 }  // namespace

@@ -74,10 +74,10 @@ bool RanBefore(const PodFacts& facts) {
   // Events last an hour, and a rejection keeps only the start time of the old status. A new pod is
   // rejected at its start time, but the clocks of node and API server may differ.
   constexpr Duration kClockError = std::chrono::minutes(5);
-  const auto started = report::ParseTime(facts.pod.At("status").TextAt("startTime"));
+  const auto started = ParseWallTime(facts.pod.At("status").TextAt("startTime"));
   const auto& writers = facts.pod.At("metadata").At("managedFields").items();
   return started && std::ranges::any_of(writers, [&](const doc::Value& writer) {
-           const auto written = report::ParseTime(writer.TextAt("time"));
+           const auto written = ParseWallTime(writer.TextAt("time"));
            return writer.At("fieldsV1").At("f:status").Find("f:reason") != nullptr && written &&
                   *written > *started + kClockError;
          });

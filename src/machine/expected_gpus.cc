@@ -7,9 +7,8 @@
 #include <utility>
 
 #include "base/log.h"
-#include "base/text.h"
 #include "machine/advice.h"
-#include "machine/state_file.h"
+#include "machine/stored_file.h"
 
 namespace ndp::machine {
 namespace {
@@ -72,7 +71,7 @@ MachineState AsThePluginExpects(const config::Settings& settings, const MachineS
 }
 
 ExpectedGpus::ExpectedGpus(std::filesystem::path file, const os::HostFs& host)
-    : file_(std::move(file)), boot_id_(Trim(host.Read(kBootId).value_or(""))) {
+    : file_(std::move(file)), boot_id_(ReadBootId(host)) {
   if (file_.empty()) return;
   if (auto saved = LoadGpus(file_)) {
     saved_ = *std::move(saved);

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "machine/stored_file.h"
 #include "os/file.h"
 
 namespace ndp::machine {

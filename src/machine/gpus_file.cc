@@ -1,138 +1,89 @@
 #include "machine/gpus_file.h"
 
 #include <algorithm>
-#include <type_traits>
 
-#include "doc/json.h"
-#include "machine/state_file.h"
-#include "os/file.h"
-#include "os/host_fs.h"
+#include "doc/fields.h"
+#include "machine/stored_file.h"
 
 namespace ndp::machine {
 namespace {
 
-constexpr std::int64_t kGpusVersion = 1;
+struct GpusFormat {
+  static doc::Names NamesOf(Platform) { return {"unknown", "nvml", "tegra", "wsl"}; }
 
-// The keys of each struct, for reading and for writing.
-template <typename T>
-void EachField(T& it, const auto& field) {
-  using Type = std::remove_const_t<T>;
-  if constexpr (std::is_same_v<Type, SavedGpus>) {
-    field("boot", it.boot_id);
-    field("platform", it.machine.platform);
-    field("driverVersion", it.machine.driver.driver_version);
-    field("cudaVersion", it.machine.driver.cuda_version);
-    field("gpus", it.machine.gpus);
-    field("accepted", it.accepted);
-  } else if constexpr (std::is_same_v<Type, Gpu>) {
-    field("uuid", it.uuid);
-    field("index", it.index);
-    field("firstIndex", it.first_index);
-    field("pciBusId", it.pci_bus_id);
-    field("present", it.present);
-    field("name", it.name);
-    field("memoryBytes", it.memory_bytes);
-    field("computeCapability", it.compute_capability);
-    field("addressingMode", it.addressing_mode);
-    field("numaNode", it.numa_node);
-    field("minor", it.minor);
-    field("deviceNodes", it.device_nodes);
-    field("fabric", it.fabric);
-    field("migMode", it.mig_mode);
-    field("migDevices", it.mig);
-  } else if constexpr (std::is_same_v<Type, MigDevice>) {
-    field("uuid", it.uuid);
-    field("slot", it.slot);
-    field("gpuInstance", it.gpu_instance);
-    field("computeInstance", it.compute_instance);
-    field("profile", it.profile);
-    field("deviceNodes", it.device_nodes);
-    field("trouble", it.trouble);
-    field("attributes", it.attributes);
-  } else if constexpr (std::is_same_v<Type, nvml::MigAttributes>) {
-    field("multiprocessors", it.multiprocessors);
-    field("copyEngines", it.copy_engines);
-    field("decoders", it.decoders);
-    field("encoders", it.encoders);
-    field("jpegEngines", it.jpeg_engines);
-    field("ofaEngines", it.ofa_engines);
-    field("gpuInstanceSlices", it.gpu_instance_slices);
-    field("computeInstanceSlices", it.compute_instance_slices);
-    field("memoryMiB", it.memory_mib);
-  } else if constexpr (std::is_same_v<Type, nvml::Fabric>) {
-    field("state", it.state);
-    field("status", it.status);
-    field("cluster", it.cluster_uuid);
-    field("clique", it.clique);
-  } else if constexpr (std::is_same_v<Type, nvml::MigMode>) {
-    field("current", it.current);
-    field("pending", it.pending);
-  } else {
-    static_assert(std::is_same_v<Type, std::pair<int, int>>);
-    field("major", it.first);
-    field("minor", it.second);
+  static void Fields(auto& io, doc::Is<SavedGpus> auto& it) {
+    io("boot", it.boot_id);
+    io("platform", it.machine.platform);
+    io("driverVersion", it.machine.driver.driver_version);
+    io("cudaVersion", it.machine.driver.cuda_version);
+    io("gpus", it.machine.gpus);
+    io("accepted", it.accepted);
   }
-}
 
-template <typename T>
-doc::Value Encode(const T& it) {
-  if constexpr (std::is_integral_v<T> || std::is_same_v<T, std::string>) {
-    return it;
-  } else if constexpr (std::is_same_v<T, Platform>) {
-    return PlatformName(it);
-  } else if constexpr (std::is_enum_v<T>) {
-    return static_cast<int>(it);  // NVML's number
-  } else if constexpr (requires { it.has_value(); }) {
-    return it ? Encode(*it) : doc::Value();
-  } else if constexpr (requires { it.begin(); }) {
-    doc::Value list = doc::Value::List();
-    for (const auto& item : it) list.Append(Encode(item));
-    return list;
-  } else {
-    doc::Value map = doc::Value::Map();
-    EachField(it, [&](std::string_view key, const auto& field) { map.Set(key, Encode(field)); });
-    return map;
+  static void Fields(auto& io, doc::Is<Gpu> auto& it) {
+    io("uuid", it.uuid);
+    io("index", it.index);
+    io("firstIndex", it.first_index);
+    io("pciBusId", it.pci_bus_id);
+    io("present", it.present);
+    io("name", it.name);
+    io("memoryBytes", it.memory_bytes);
+    io("computeCapability", it.compute_capability);
+    io("addressingMode", it.addressing_mode);
+    io("numaNode", it.numa_node);
+    io("minor", it.minor);
+    io("deviceNodes", it.device_nodes);
+    io("fabric", it.fabric);
+    io("migMode", it.mig_mode);
+    io("migDevices", it.mig);
   }
-}
 
-// A value that is missing keeps its default.
-template <typename T>
-void Decode(const doc::Value& value, T& it) {
-  if (value.is_null()) return;
-  if constexpr (std::is_same_v<T, std::string>) {
-    it = value.Text();
-  } else if constexpr (std::is_same_v<T, bool>) {
-    it = value.AsBool().value_or(it);
-  } else if constexpr (std::is_same_v<T, Platform>) {
-    for (const Platform each : {Platform::kNvml, Platform::kTegra, Platform::kWsl}) {
-      if (PlatformName(each) == value.Text()) it = each;
-    }
-  } else if constexpr (std::is_integral_v<T> || std::is_enum_v<T>) {
-    it = static_cast<T>(value.AsInt().value_or(0));
-  } else if constexpr (requires { it.has_value(); }) {
-    Decode(value, it.emplace());
-  } else if constexpr (requires { it.clear(); }) {
-    for (const doc::Value& item : value.items()) {
-      typename T::value_type one;
-      Decode(item, one);
-      it.insert(it.end(), std::move(one));
-    }
-  } else if constexpr (requires { it.size(); }) {
-    const std::size_t size = std::min(it.size(), value.items().size());
-    for (std::size_t i = 0; i < size; ++i) Decode(value.items()[i], it[i]);
-  } else {
-    EachField(it, [&](std::string_view key, auto& field) { Decode(value.At(key), field); });
+  static void Fields(auto& io, doc::Is<MigDevice> auto& it) {
+    io("uuid", it.uuid);
+    io("slot", it.slot);
+    io("gpuInstance", it.gpu_instance);
+    io("computeInstance", it.compute_instance);
+    io("profile", it.profile);
+    io("deviceNodes", it.device_nodes);
+    io("trouble", it.trouble);
+    io("attributes", it.attributes);
   }
-}
+
+  static void Fields(auto& io, doc::Is<nvml::MigAttributes> auto& it) {
+    io("multiprocessors", it.multiprocessors);
+    io("copyEngines", it.copy_engines);
+    io("decoders", it.decoders);
+    io("encoders", it.encoders);
+    io("jpegEngines", it.jpeg_engines);
+    io("ofaEngines", it.ofa_engines);
+    io("gpuInstanceSlices", it.gpu_instance_slices);
+    io("computeInstanceSlices", it.compute_instance_slices);
+    io("memoryMiB", it.memory_mib);
+  }
+
+  static void Fields(auto& io, doc::Is<nvml::Fabric> auto& it) {
+    io("state", it.state);
+    io("status", it.status);
+    io("cluster", it.cluster_uuid);
+    io("clique", it.clique);
+  }
+
+  static void Fields(auto& io, doc::Is<nvml::MigMode> auto& it) {
+    io("current", it.current);
+    io("pending", it.pending);
+  }
+
+  static void Fields(auto& io, doc::Is<std::pair<int, int>> auto& it) {
+    io("major", it.first);
+    io("minor", it.second);
+  }
+};
 
 }  // namespace
 
 Result<SavedGpus> LoadGpus(const std::filesystem::path& path) {
-  NDP_TRY(const std::string text, os::HostFs().Read(path.string()));
-  NDP_TRY(const doc::Value document, doc::ParseJson(text).Context(path.string()));
-  NDP_TRY(CheckVersion(document, kGpusVersion).Context(path.string()));
-  SavedGpus saved;
-  Decode(document, saved);
+  NDP_TRY(const doc::Value document, ReadStoredFile(path));
+  auto saved = doc::Read<SavedGpus>(GpusFormat(), document);
   // UUIDs become device IDs, which the kubelet needs to be different.
   std::set<std::string> uuids = {""};
   const auto is_distinct = [&](const auto& device) { return uuids.insert(device.uuid).second; };
@@ -146,13 +97,7 @@ Result<SavedGpus> LoadGpus(const std::filesystem::path& path) {
 Status StoreGpus(const std::filesystem::path& path, const SavedGpus& gpus) {
   // Two instances may have the same process ID, and so the same temporary file.
   NDP_TRY(const os::FileLock lock, os::FileLock::Acquire(path.string() + ".lock"));
-  const auto file = LoadGpus(path);
-  if (!file.ok() && file.error().code() == Code::kUnsupported) return file.error();
-  doc::Value document = Encode(gpus);
-  document.Set("version", kGpusVersion);
-  const auto written = os::AtomicWriteFile(path, doc::ToJson(document) + "\n");
-  if (!written.ok()) return written.error();
-  return {};
+  return WriteStoredFile(path, doc::Write(GpusFormat(), gpus));
 }
 
 }  // namespace ndp::machine

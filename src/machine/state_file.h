@@ -14,7 +14,6 @@
 
 namespace ndp::machine {
 
-inline constexpr std::string_view kBootId = "/proc/sys/kernel/random/boot_id";
 inline constexpr char kStateNotSavedNextStep[] =
     "make the directory of health.stateFile writable; if a later release has written the file, use "
     "that release or remove the file";
@@ -42,12 +41,9 @@ struct SavedState {
   bool operator==(const SavedState&) const = default;
 };
 
-// Of a stored document. kUnsupported: it has another version, so it must not be overwritten.
-Status CheckVersion(const doc::Value& document, std::int64_t version);
-
 doc::Value ToDoc(const SavedState& state);
 // Version 1 has two formats, and this reads both.
-Result<SavedState> FromDoc(const doc::Value& document);
+SavedState FromDoc(const doc::Value& document);
 
 // The later record and the later fence of each GPU, without records of another boot.
 SavedState Merge(const SavedState& file, const SavedState& ours);

@@ -58,9 +58,7 @@ TEST(SavedStateTest, EverythingComesBack) {
   const auto text = doc::ToJson(ToDoc(state));
   const auto document = doc::ParseJson(text);
   ASSERT_THAT(document, IsOk());
-  const auto back = FromDoc(*document);
-  ASSERT_THAT(back, IsOk());
-  EXPECT_TRUE(*back == state) << text;
+  EXPECT_TRUE(FromDoc(*document) == state) << text;
 }
 
 TEST(FenceTest, HoldsUntilItsTimeOrUntilItIsLifted) {
@@ -79,13 +77,16 @@ TEST(MergeTest, TheLaterFenceCountsAlsoIfItIsLifted) {
   EXPECT_TRUE(Merge(fenced, lifted).fences.at("GPU-a").lifted);
 }
 
-TEST(SavedStateTest, AnotherDocumentIsRefused) {
-  EXPECT_THAT(FromDoc(doc::Value(3)), IsError(Code::kInvalidArgument));
-  EXPECT_THAT(FromDoc(doc::Value::Map()),
-              IsErrorThat(Code::kInvalidArgument, HasSubstr("no version")));
-  const auto odd = doc::ParseJson(R"({"version":1,"boot":"b","gpus":{"GPU-a":3,"GPU-b":{}}})");
-  ASSERT_THAT(odd, IsOk());
-  const auto state = FromDoc(*odd);
+TEST(StateFileTest, AnotherDocumentIsRefused) {
+  const TempDir dir;
+  const auto load = [&dir](std::string_view text) {
+    dir.Write("f", text);
+    return StateFile(dir / "f", "b").Load();
+  };
+  EXPECT_THAT(load("3"), IsError(Code::kInvalidArgument));
+  EXPECT_THAT(load("{}"), IsErrorThat(Code::kInvalidArgument, HasSubstr("no version")));
+  EXPECT_THAT(load(R"({"version":2})"), IsErrorThat(Code::kUnsupported, HasSubstr("version 2")));
+  const auto state = load(R"({"version":1,"boot":"b","gpus":{"GPU-a":3,"GPU-b":{}}})");
   ASSERT_THAT(state, IsOk());
   EXPECT_THAT(state->gpus, ElementsAre(Key("GPU-b")));
 }

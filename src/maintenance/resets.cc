@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "machine/degradation.h"
+#include "machine/stored_file.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -84,8 +85,7 @@ Resets::Resets(Deps deps, const config::Settings& settings)
     : deps_(std::move(deps)),
       rounds_(settings.plugin.socket_dir),
       file_(rounds_.directory(),
-            std::string(
-                Trim(os::HostFs(settings.common.host_root).Read(machine::kBootId).value_or("")))) {}
+            std::string(machine::ReadBootId(os::HostFs(settings.common.host_root)))) {}
 
 void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
                     std::vector<Condition>& conditions) {

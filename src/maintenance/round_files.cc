@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <random>
 
+#include "doc/fields.h"
 #include "doc/json.h"
 #include "os/host_fs.h"
 
@@ -15,37 +16,22 @@ constexpr char kRoundLock[] = "lock";
 constexpr char kRoundFile[] = "round.json";
 constexpr char kReadyPrefix[] = "ready-";
 
-doc::Value RoundToDoc(const Round& round) {
-  std::vector<doc::Value> changes;
-  for (const Round::Change& change : round.changes) {
-    std::vector<doc::Value> targets;
-    for (const Target& target : change.targets) {
-      doc::Value& part = targets.emplace_back(doc::Value::Map());
-      if (target.gpu_instance) part.Set("gpuInstance", *target.gpu_instance);
-      if (target.compute_instance) part.Set("computeInstance", *target.compute_instance);
-    }
-    changes.push_back(
-        doc::MapOf({{"gpu", change.gpu}, {"what", change.what}, {"targets", targets}}));
+struct RoundFormat {
+  static void Fields(auto& io, doc::Is<Target> auto& target) {
+    io("gpuInstance", target.gpu_instance);
+    io("computeInstance", target.compute_instance);
   }
-  return doc::MapOf({{"id", round.id},
-                     {"changes", changes},
-                     {"deadline", round.deadline.time_since_epoch().count()}});
-}
-
-Round RoundFromDoc(const doc::Value& json) {
-  Round round{.id = json.TextAt("id"),
-              .deadline = MonoTime(Duration(json.At("deadline").AsInt().value_or(0)))};
-  for (const doc::Value& entry : json.At("changes").items()) {
-    Round::Change change{.gpu = entry.TextAt("gpu"), .what = entry.TextAt("what")};
-    for (const doc::Value& part : entry.At("targets").items()) {
-      change.targets.push_back({.gpu = change.gpu,
-                                .gpu_instance = part.At("gpuInstance").AsInt(),
-                                .compute_instance = part.At("computeInstance").AsInt()});
-    }
-    round.changes.push_back(std::move(change));
+  static void Fields(auto& io, doc::Is<Round::Change> auto& change) {
+    io("gpu", change.gpu);
+    io("what", change.what);
+    io("targets", change.targets);
   }
-  return round;
-}
+  static void Fields(auto& io, doc::Is<Round> auto& round) {
+    io("id", round.id);
+    io("changes", round.changes);
+    io("deadline", round.deadline);
+  }
+};
 
 }  // namespace
 
@@ -57,13 +43,19 @@ std::string RandomId() {
 std::optional<Round> RoundFiles::Current() const {
   if (!os::IsLocked(directory_ / kRoundLock)) return std::nullopt;
   const auto json = doc::ParseJson(os::HostFs(directory_).Read(kRoundFile).value_or(""));
-  return json.ok() ? std::optional(RoundFromDoc(*json)) : std::nullopt;
+  if (!json.ok()) return std::nullopt;
+  auto round = doc::Read<Round>(RoundFormat(), *json);
+  for (Round::Change& change : round.changes) {
+    for (Target& target : change.targets) target.gpu = change.gpu;
+  }
+  return round;
 }
 
 Status RoundFiles::Lead(const Round& round) {
   NDP_TRY(os::MakeDirectory(directory_));
   NDP_TRY(os::FileLock lock, os::FileLock::Acquire(directory_ / kRoundLock));
-  NDP_TRY(os::AtomicWriteFile(directory_ / kRoundFile, doc::ToJson(RoundToDoc(round)) + "\n"));
+  NDP_TRY(os::AtomicWriteFile(directory_ / kRoundFile,
+                              doc::ToJson(doc::Write(RoundFormat(), round)) + "\n"));
   lead_ = std::move(lock);
   return {};
 }

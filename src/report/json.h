@@ -19,6 +19,10 @@ doc::Value ToJson(const NodeReport& report, const GpuReport& gpu);
 // missing ones and unknown names of enums get defaults. kInvalidArgument names a key whose value is
 // of the wrong kind.
 Result<NodeReport> FromJson(const doc::Value& json);
+// For people, a summary or conditions are worth showing even without a list of GPUs.
+Result<NodeReport> FromPartialJson(doc::Value json);
+// Also of a report that FromJson refuses.
+bool HasResources(const doc::Value& json);
 
 // Smaller documents. What cannot be read is left out.
 doc::Value ToJson(const UseReport& use);

@@ -24,7 +24,7 @@ TEST(ReportJson, ReadsWhatItWrites) {
                          .numa_node = 0});
   ConditionReport& condition = report.conditions.emplace_back();
   condition.cause = Cause::kTransition;
-  condition.since = ParseTime("2026-11-29T23:28:01.250Z");
+  condition.since = ParseWallTime("2026-11-29T23:28:01.250Z");
   condition.pod_names = {{"uid", "team/train"}};
   const auto read = FromJson(ToJson(report));
   ASSERT_TRUE(read.ok());

@@ -1,10 +1,8 @@
 #include "report/node_report.h"
 
 #include <algorithm>
-#include <ctime>
 
 #include "base/result.h"
-#include "base/text.h"
 
 namespace ndp::report {
 namespace {
@@ -33,16 +31,6 @@ constexpr StateInfo kStates[] = {
 };
 
 }  // namespace
-
-std::optional<WallTime> ParseTime(const Time& time) {
-  std::tm parts{};
-  const char* rest = strptime(time.c_str(), "%Y-%m-%dT%H:%M:%S", &parts);
-  // A WallTime ends in the year 2262.
-  if (rest == nullptr || parts.tm_year < 70 || parts.tm_year > 361) return std::nullopt;
-  const auto millis = ParseUnsigned(*rest == '.' ? std::string_view(rest).substr(1, 3) : "");
-  return WallTime(std::chrono::seconds(timegm(&parts)) +
-                  std::chrono::milliseconds(millis.value_or(0)));
-}
 
 const StateInfo& InfoOf(GpuState state) {
   const auto* info = std::ranges::find(kStates, state, &StateInfo::state);

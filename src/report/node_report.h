@@ -18,7 +18,6 @@ namespace ndp::report {
 // As FormatWallTime writes it, so later times sort last. Empty: none.
 using Time = std::string;
 inline Time TimeOf(std::optional<WallTime> time) { return time ? FormatWallTime(*time) : ""; }
-std::optional<WallTime> ParseTime(const Time& time);
 
 enum class Health { kHealthy, kUnhealthy };
 // How many of a GPU's devices are Healthy in the kubelet's lists. kNone also if it has no device.

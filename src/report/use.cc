@@ -19,8 +19,8 @@ std::string ShortTime(std::chrono::seconds time) {
 }  // namespace
 
 std::optional<std::chrono::seconds> Age(const NodeReport& node, const Time& since) {
-  const auto now = ParseTime(node.time);
-  const auto then = ParseTime(since);
+  const auto now = ParseWallTime(node.time);
+  const auto then = ParseWallTime(since);
   if (!now || !then) return std::nullopt;
   return std::chrono::floor<std::chrono::seconds>(*now - std::min(*now, *then));
 }

@@ -62,7 +62,7 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
       node.driver.released_since.empty() ? 0 : 1);
   set("ndp_kernel_log_up", "Whether the kernel log is read.",
       !node.gpus.empty() && node.driver.kernel_log_error.empty() ? 1 : 0);
-  const auto answered = report::ParseTime(node.driver.last_answer);
+  const auto answered = ParseWallTime(node.driver.last_answer);
   set("ndp_driver_last_answer_timestamp_seconds",
       "When the driver last answered, as Unix time; 0 before its first answer.",
       answered ? std::chrono::duration<double>(answered->time_since_epoch()).count() : 0);

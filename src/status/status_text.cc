@@ -80,8 +80,8 @@ void AddTable(std::vector<Row> rows, const std::vector<std::size_t>& may_cut, bo
 }  // namespace
 
 std::string Ago(const NodeReport& node, const std::string& then) {
-  const auto now = report::ParseTime(node.time);
-  const auto from = report::ParseTime(then);
+  const auto now = ParseWallTime(node.time);
+  const auto from = ParseWallTime(then);
   if (!now || !from) return then;
   constexpr std::pair<int, std::string_view> kUnits[] = {
       {86400, "days"}, {3600, "hours"}, {60, "minutes"}, {1, "seconds"}};
