@@ -12,13 +12,8 @@ namespace {
 using status::ControlRequest;
 using Answer = status::ControlServer::Answer;
 
-doc::Value WithOk(doc::Value answer) {
-  answer.Set("ok", true);
-  return answer;
-}
-
-doc::Value Ok(const std::vector<std::string>& gpus = {}) {
-  return doc::MapOf({{"ok", true}, {"gpus", std::vector<doc::Value>(gpus.begin(), gpus.end())}});
+doc::Value GpusAnswer(const std::vector<std::string>& gpus = {}) {
+  return doc::MapOf({{"gpus", std::vector<doc::Value>(gpus.begin(), gpus.end())}});
 }
 
 }  // namespace
@@ -76,22 +71,21 @@ void App::OnRequest(const ControlRequest& request, const Answer& answer) {
   using Command = ControlRequest::Command;
   const auto fence = [&](machine::Fence with) {
     const auto gpu = machine_.SetFence(request.gpu, std::move(with));
-    answer(gpu.ok() ? Ok({*gpu}) : status::ControlError(gpu.error()));
+    return gpu.ok() ? answer(GpusAnswer({*gpu})) : answer(gpu.error());
   };
   switch (request.command) {
     case Command::kStatus:
-      return answer(WithOk(StatusJson(Audience::kNode)));
+      return answer(StatusJson(Audience::kNode));
     case Command::kPrefer: {
       const auto preview =
           device_plugin_.Preview(pod_devices_.held(), request.resource, request.count);
-      return answer(preview.ok() ? WithOk(report::ToJson(*preview))
-                                 : status::ControlError(preview.error()));
+      return preview.ok() ? answer(report::ToJson(*preview)) : answer(preview.error());
     }
     case Command::kDiff:
       return RequestDiff(request, answer);
     case Command::kClear: {
       const auto cleared = machine_.Clear(request.gpu);
-      return answer(cleared.ok() ? Ok(*cleared) : status::ControlError(cleared.error()));
+      return cleared.ok() ? answer(GpusAnswer(*cleared)) : answer(cleared.error());
     }
     case Command::kFence: {
       machine::Fence with{.reason = OneLine(request.reason)};
@@ -105,7 +99,7 @@ void App::OnRequest(const ControlRequest& request, const Answer& answer) {
     case Command::kResetProgress:
     case Command::kResetCancel:
       if (const Status taken = OnResetRequest(request, answer); !taken.ok()) {
-        answer(status::ControlError(taken.error()));
+        answer(taken.error());
       }
       return;
     case Command::kRelease:
@@ -114,7 +108,7 @@ void App::OnRequest(const ControlRequest& request, const Answer& answer) {
       machine_.Resume();
       journal_.SaveRelease(std::nullopt);
       RequestUpdate();
-      return answer(Ok());
+      return answer(GpusAnswer());
   }
 }
 
@@ -130,9 +124,9 @@ void App::Release(std::optional<Duration> for_time, const Answer& answer) {
   };
   machine_.Release(for_time, [this, save, answer](const Status& closed) {
     save();  // the operator's time begins now
-    doc::Value done = Ok();
-    done.Set("mps", settings().sharing.strategy == config::SharingStrategy::kMps);
-    answer(closed.ok() ? std::move(done) : status::ControlError(closed.error()));
+    if (!closed.ok()) return answer(closed.error());
+    answer(doc::MapOf({{"gpus", doc::Value::List()},
+                       {"mps", settings().sharing.strategy == config::SharingStrategy::kMps}}));
   });
   save();  // closing takes seconds, and another instance may start meanwhile
 }

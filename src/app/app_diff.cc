@@ -50,10 +50,7 @@ void App::RequestDiff(const status::ControlRequest& file,
 void App::AnswerDiffs(bool at_once) {
   const auto is_unread = [](const machine::Gpu& gpu) { return gpu.mig_mode && !gpu.mig_setup; };
   if (diffs_.empty() || (!at_once && std::ranges::any_of(ledger_.machine->gpus, is_unread))) return;
-  for (const auto& [file, answer] : std::exchange(diffs_, {})) {
-    auto changes = DiffConfig(file);
-    answer(changes.ok() ? *std::move(changes) : status::ControlError(changes.error()));
-  }
+  for (const auto& [file, answer] : std::exchange(diffs_, {})) answer(DiffConfig(file));
   machine_.ReadMigSetups(settings().mig.on());
   diff_timer_.Cancel();
 }
@@ -63,7 +60,6 @@ Result<doc::Value> App::DiffConfig(const status::ControlRequest& file) const {
   auto& [next, offered] = preview;
   std::vector<doc::Value> warnings(next.warnings.begin(), next.warnings.end());
   doc::Value answer = doc::Value::Map();
-  answer.Set("ok", true);
   if (IsHandedOver(settings())) answer.Set("settingsFromPod", true);
   if (offered && next.settings.mig.on()) {
     machine::MachineState selected = *ledger_.machine;

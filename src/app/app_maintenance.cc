@@ -65,8 +65,7 @@ Status App::OnResetRequest(const status::ControlRequest& request,
   const maintenance::ResetInputs in = ResetInputs();
   NDP_TRY(const machine::Gpu* gpu, maintenance::FindGpuToReset(*ledger_.machine, request.gpu));
   const std::string name = "GPU " + std::to_string(gpu->index);
-  doc::Value reply = doc::MapOf({{"ok", true},
-                                 {"gpu", gpu->uuid},
+  doc::Value reply = doc::MapOf({{"gpu", gpu->uuid},
                                  {"index", gpu->index},
                                  {"losesMig", !gpu->mig.empty() && !in.restores_mig(*gpu)},
                                  {"restoresMig", !gpu->mig.empty() && in.restores_mig(*gpu)}});

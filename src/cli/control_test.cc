@@ -29,11 +29,10 @@ class ControlCommandTest : public testing::Test {
           requests_.push_back(request);
           const std::optional<Error>& error = errors.at(next++);
           doc::Value ok = doc::Value::Map();
-          ok.Set("ok", true);
           ok.Set("version", version);
           ok.Set("gpus", std::vector<doc::Value>{"GPU-5f3a"});
           ok.Set("resources", resources);
-          answer(error ? status::ControlError(*error) : ok);
+          answer(error ? Result<doc::Value>(*error) : ok);
         });
     ASSERT_THAT(server, IsOk());
     instances_.push_back(*std::move(server));

@@ -31,20 +31,10 @@ constexpr std::size_t kMaxConnections = 16;
 constexpr Duration kRequestTime = std::chrono::seconds(5);
 constexpr int kReaderPatienceMs = 500;  // the event loop waits
 
-constexpr std::array<std::pair<std::string_view, Command>, 12> kCommands = {{
-    {"status", Command::kStatus},
-    {"prefer", Command::kPrefer},
-    {"diff", Command::kDiff},
-    {"clear", Command::kClear},
-    {"fence", Command::kFence},
-    {"unfence", Command::kUnfence},
-    {"release", Command::kRelease},
-    {"resume", Command::kResume},
-    {"reset", Command::kReset},
-    {"reset-plan", Command::kResetPlan},
-    {"reset-progress", Command::kResetProgress},
-    {"reset-cancel", Command::kResetCancel},
-}};
+// In the order of Command.
+constexpr std::string_view kCommandNames[] = {
+    "status",  "prefer", "diff",  "clear",      "fence",          "unfence",
+    "release", "resume", "reset", "reset-plan", "reset-progress", "reset-cancel"};
 
 // Nearly every line fits into the buffer of the socket. `patience`: how long the reader may do
 // nothing. If this fails, the connection has ended, so reading from it fails too.
@@ -63,7 +53,13 @@ void Send(int fd, std::string_view line, int patience_ms) {
   }
 }
 
-void SendAnswer(int fd, const doc::Value& answer) {
+void SendAnswer(int fd, const Result<doc::Value>& result) {
+  doc::Value answer = result.value_or(doc::Value::Map());
+  answer.Set("ok", result.ok());
+  if (!result.ok()) {
+    answer.Set("error", result.error().message());
+    if (result.error().code() == Code::kUnavailable) answer.Set("retry", true);
+  }
   Send(fd, doc::ToJson(answer) + "\n", kReaderPatienceMs);
 }
 
@@ -72,12 +68,11 @@ void SendAnswer(int fd, const doc::Value& answer) {
 Result<ControlRequest> ParseControlRequest(std::string_view line) {
   NDP_TRY(const doc::Value document, doc::ParseJson(line).Context("request"));
   const std::string name = document.TextAt("command");
-  const auto found =
-      std::ranges::find(kCommands, name, [](const auto& each) { return each.first; });
-  if (found == kCommands.end()) {
+  const auto* found = std::ranges::find(kCommandNames, name);
+  if (found == std::end(kCommandNames)) {
     return Error(Code::kInvalidArgument, fmt::format("unknown command '{}'", name));
   }
-  ControlRequest request{.command = found->second,
+  ControlRequest request{.command = static_cast<Command>(found - kCommandNames),
                          .gpu = document.TextAt("gpu"),
                          .reason = document.TextAt("reason"),
                          .resource = document.TextAt("resource"),
@@ -110,10 +105,7 @@ Result<ControlRequest> ParseControlRequest(std::string_view line) {
 }
 
 std::string ControlRequestLine(const ControlRequest& request) {
-  doc::Value line = doc::Value::Map();
-  for (const auto& [name, command] : kCommands) {
-    if (command == request.command) line.Set("command", name);
-  }
+  doc::Value line = doc::MapOf({{"command", kCommandNames[std::to_underlying(request.command)]}});
   if (!request.gpu.empty()) line.Set("gpu", request.gpu);
   if (!request.reason.empty()) line.Set("reason", request.reason);
   if (request.for_time) line.Set("for", FormatDuration(*request.for_time));
@@ -122,14 +114,6 @@ std::string ControlRequestLine(const ControlRequest& request) {
   if (!request.file.empty()) line.Set("file", request.file);
   if (!request.text.empty()) line.Set("text", request.text);
   return doc::ToJson(line) + "\n";
-}
-
-doc::Value ControlError(const Error& error) {
-  doc::Value answer = doc::Value::Map();
-  answer.Set("ok", false);
-  answer.Set("error", error.message());
-  if (error.code() == Code::kUnavailable) answer.Set("retry", true);
-  return answer;
 }
 
 // One client: its request so far, then its answer.
@@ -175,10 +159,9 @@ Result<std::unique_ptr<ControlServer>> ControlServer::Open(
 void ControlServer::Accept(os::UniqueFd fd) {
   if (connections_.size() >= kMaxConnections) {
     return SendAnswer(
-        fd.get(), ControlError(Error(
-                      Code::kUnavailable,
-                      fmt::format("{} clients are being answered already: try again in a moment",
-                                  kMaxConnections))));
+        fd.get(), Error(Code::kUnavailable,
+                        fmt::format("{} clients are being answered already: try again in a moment",
+                                    kMaxConnections)));
   }
   auto connection = std::make_shared<Connection>();
   connection->fd = std::move(fd);
@@ -203,18 +186,16 @@ void ControlServer::OnReadable(const std::shared_ptr<Connection>& connection) {
   }
   keep->asked = true;
   keep->limit.Cancel();
-  const auto request = ParseControlRequest(std::string_view(keep->text).substr(0, end));
-  if (!request.ok()) {
-    SendAnswer(keep->fd.get(), ControlError(request.error()));
-    return Drop(keep);
-  }
   // The client and this server may have gone when the answer comes.
-  handler_(*request, [this, weak = std::weak_ptr<Connection>(keep)](const doc::Value& answer) {
+  const auto answer = [this, weak = std::weak_ptr(keep)](const Result<doc::Value>& result) {
     const auto client = weak.lock();
     if (client == nullptr || !client->fd) return;
-    SendAnswer(client->fd.get(), answer);
+    SendAnswer(client->fd.get(), result);
     Drop(client);
-  });
+  };
+  const auto request = ParseControlRequest(std::string_view(keep->text).substr(0, end));
+  if (!request.ok()) return answer(request.error());
+  handler_(*request, answer);
 }
 
 void ControlServer::Drop(const std::shared_ptr<Connection>& connection) {

@@ -64,13 +64,11 @@ struct ControlRequest {
 Result<ControlRequest> ParseControlRequest(std::string_view line);
 std::string ControlRequestLine(const ControlRequest& request);
 
-// {"ok":false,"error":"…"}, and "retry":true if the same request may work in a moment.
-doc::Value ControlError(const Error& error);
-
 class ControlServer {
  public:
-  // Call it once, at once or later. The client may have gone by then.
-  using Answer = std::function<void(doc::Value)>;
+  // Call it once, at once or later. The client may have gone by then. A map gets "ok":true. An
+  // error is sent as {"ok":false,"error":"…"}, with "retry":true for kUnavailable.
+  using Answer = std::function<void(const Result<doc::Value>&)>;
   using Handler = std::function<void(const ControlRequest&, Answer)>;
 
   // Creates a socket in `<socket directory>/.ndp/`, and removes those of killed instances.

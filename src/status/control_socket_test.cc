@@ -66,9 +66,7 @@ class ControlTest : public testing::Test {
             answer_ = answer;
             return;
           }
-          doc::Value ok = doc::Value::Map();
-          ok.Set("ok", true);
-          answer(ok);
+          answer(doc::Value::Map());
         });
     EXPECT_THAT(server, IsOk());
     return server.ok() ? *std::move(server) : nullptr;
@@ -137,7 +135,7 @@ TEST_F(ControlTest, AnAnswerMayComeLater) {
   later_ = true;
   const auto server = Open();
   const auto timer = loop_->Every(5ms, [&] {
-    if (answer_) std::exchange(answer_, nullptr)(ControlError(Error(Code::kInternal, "x")));
+    if (answer_) std::exchange(answer_, nullptr)(Error(Code::kInternal, "x"));
   });
   const auto answer = AskAside(server->path(), {.command = Command::kRelease});
   ASSERT_THAT(answer, IsOk());
