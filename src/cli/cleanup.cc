@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <future>
 
 #include "app/handover.h"
@@ -89,16 +90,16 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");
   }));
   return remove_if(options.plugin_directory, [](const std::string& name, const auto& path) {
-    if (name == cdi::kCudaLinksDirectory || name == ".ndp" || name == ".ndp-config" ||
-        name == ".ndp-health" || name == ".ndp-health.lock") {
-      return true;
-    }
-    if (name == ".ndp-mig" || name == ".ndp-degraded") return true;
-    if (name == ".ndp-gpus" || name == ".ndp-gpus.lock") return true;
-    if (name == app::kReleaseFile || name == app::kChangesFile) return true;
-    if (name == maintenance::kMaintenanceDirectory) return true;
-    if (name == app::kSpareDirectory || name == app::kSpareMark) return true;
-    if (name == app::kServiceDirectory) return true;
+    constexpr std::string_view kOthers[] = {".ndp",
+                                            ".ndp-health.lock",
+                                            ".ndp-gpus.lock",
+                                            cdi::kCudaLinksDirectory,
+                                            maintenance::kMaintenanceDirectory,
+                                            app::kReleaseFile,
+                                            app::kSpareDirectory,
+                                            app::kSpareMark,
+                                            app::kServiceDirectory};
+    if (app::HasSpare(name) || std::ranges::count(kOthers, name) > 0) return true;
     // A socket that answers belongs to another device plugin.
     return deviceplugin::IsPluginSocket(name) && !os::SomebodyListens(os::ConnectUnix(path));
   });

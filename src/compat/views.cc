@@ -22,11 +22,6 @@ struct Verdict {
   std::vector<doc::Value> warnings;
 };
 
-const ConditionReport* FindReason(const NodeReport& node, std::string_view reason) {
-  const auto found = std::ranges::find(node.conditions, reason, &Condition::reason);
-  return found == node.conditions.end() ? nullptr : &*found;
-}
-
 // Other conditions withhold devices that work.
 bool IsAboutHealth(const ConditionReport& condition) {
   const std::string& reason = condition.reason;
@@ -107,7 +102,7 @@ void AddVerdict(const Verdict& verdict, doc::Value& to) {
 }
 
 doc::Value DriverAndDevices(const NodeReport& node, const std::vector<Verdict>& verdicts) {
-  const Condition* trouble = FindReason(node, kDriverUnavailable);
+  const Condition* trouble = node.FindCondition(kDriverUnavailable);
   doc::Value driver = doc::MapOf({{"available", trouble == nullptr}});
   if (trouble != nullptr) {
     driver.Set("reason", trouble->message);
@@ -252,7 +247,7 @@ std::string HealthText(const NodeReport& node) {
   if (const std::string& since = node.driver.released_since; !since.empty()) {
     line(fmt::format("released since {}: no GPU is watched until ndp resume", since));
   }
-  if (const Condition* trouble = FindReason(node, kDriverUnavailable)) {
+  if (const Condition* trouble = node.FindCondition(kDriverUnavailable)) {
     line(fmt::format("driver: not available since {}: {}", SinceText(*trouble), trouble->message));
   }
   for (const auto& [device, index, pci, why, warnings] : Verdicts(node)) {

@@ -48,8 +48,9 @@ std::string GpuReport::StateText() const {
   return state == GpuState::kUnhealthy && !reason.empty() ? text + " (" + reason + ")" : text;
 }
 
-bool NodeReport::HasCondition(std::string_view reason) const {
-  return std::ranges::find(conditions, reason, &Condition::reason) != conditions.end();
+const ConditionReport* NodeReport::FindCondition(std::string_view reason) const {
+  const auto found = std::ranges::find(conditions, reason, &Condition::reason);
+  return found == conditions.end() ? nullptr : &*found;
 }
 
 }  // namespace ndp::report

@@ -116,6 +116,7 @@ struct GpuReport {
 
   // "needs a reset", "Unhealthy (ComputeProhibited)"
   std::string StateText() const;
+  bool only_degraded() const { return degraded && state == GpuState::kAvailable; }
 };
 
 struct UnreadableReport {
@@ -198,7 +199,9 @@ struct NodeReport {
   std::vector<Change> recent_changes;  // the newest first
   doc::Value settings;                 // as `ndp config show` prints them; null if left out
 
-  bool HasCondition(std::string_view reason) const;
+  // The first one with this reason; null if there is none.
+  const ConditionReport* FindCondition(std::string_view reason) const;
+  bool HasCondition(std::string_view reason) const { return FindCondition(reason) != nullptr; }
 };
 
 // What a pod would get now.

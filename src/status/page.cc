@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/text.h"
 #include "page_assets.h"
 #include "report/use.h"
 #include "status/status_text.h"
@@ -20,24 +21,11 @@ namespace ndp::status {
 namespace {
 
 std::string Escape(std::string_view text) {
+  constexpr std::string_view kSpecial = "&<>\"";
+  constexpr std::string_view kEntities[] = {"&amp;", "&lt;", "&gt;", "&quot;"};
   std::string out;
-  for (const char c : text) {
-    switch (c) {
-      case '&':
-        out += "&amp;";
-        break;
-      case '<':
-        out += "&lt;";
-        break;
-      case '>':
-        out += "&gt;";
-        break;
-      case '"':
-        out += "&quot;";
-        break;
-      default:
-        out += c;
-    }
+  for (const char& c : text) {
+    out += kSpecial.contains(c) ? kEntities[kSpecial.find(c)] : std::string_view(&c, 1);
   }
   return out;
 }
@@ -48,16 +36,12 @@ std::string_view ClassOf(Tone tone) {
   return kClasses[static_cast<std::size_t>(tone)];
 }
 
-bool IsOnlyDegraded(const GpuReport& gpu) {
-  return gpu.degraded && gpu.state == GpuState::kAvailable;
-}
-
 std::string_view ClassOf(const GpuReport& gpu) {
-  return ClassOf(IsOnlyDegraded(gpu) ? Tone::kWarn : report::InfoOf(gpu.state).tone);
+  return ClassOf(gpu.only_degraded() ? Tone::kWarn : report::InfoOf(gpu.state).tone);
 }
 
 std::string Headline(const GpuReport& gpu) {
-  return IsOnlyDegraded(gpu) ? "degraded" : gpu.StateText();
+  return gpu.only_degraded() ? "degraded" : gpu.StateText();
 }
 
 // The number of devices that the GPU is offered as.
@@ -247,10 +231,7 @@ class Page {
   void AddSubject(const std::vector<std::string>& subjects, bool gpu) {
     const std::string& first = subjects.front();
     const std::string_view kind = !gpu ? "" : subjects.size() > 1 ? "GPUs " : "GPU ";
-    if (!first.empty()) {
-      Add("<strong class=\"state\">{}{}</strong> ", kind,
-          fmt::format("{}", fmt::join(subjects, ", ")));
-    }
+    if (!first.empty()) Add("<strong class=\"state\">{}{}</strong> ", kind, Join(subjects, ", "));
   }
 
   // Where the middle of a GPU is in the picture.
@@ -546,7 +527,7 @@ class Page {
       parts.push_back(fmt::format("{} link{} to GPU{} {}", count, count == 1 ? "" : "s",
                                   to.size() == 1 ? "" : "s", fmt::join(to, ", ")));
     }
-    return fmt::format("{}", fmt::join(parts, "; "));
+    return Join(parts, "; ");
   }
 
   // In rem, as in page.css.

@@ -232,7 +232,7 @@ void AddResource(const report::ResourceReport& resource, const Conditions& condi
 
 // "needs a reset (Xid79)"
 std::string StateOf(const GpuReport& gpu) {
-  if (gpu.degraded && gpu.state == GpuState::kAvailable) return "degraded";
+  if (gpu.only_degraded()) return "degraded";
   const bool says_why = gpu.reason.empty() || gpu.state == GpuState::kUnreadable ||
                         gpu.state == GpuState::kFenced || gpu.state == GpuState::kUnhealthy;
   return says_why ? gpu.StateText() : fmt::format("{} ({})", gpu.StateText(), gpu.reason);
@@ -242,11 +242,9 @@ std::string StateOf(const GpuReport& gpu) {
 std::string OfferedText(const GpuReport& gpu) {
   std::vector<std::string> parts;
   for (const auto& [resource, count] : gpu.offered) {
-    const std::string_view name = resource;
-    parts.push_back(fmt::format("{} × {}", count,
-                                name.starts_with("nvidia.com/")
-                                    ? name.substr(std::string_view("nvidia.com/").size())
-                                    : name));
+    constexpr std::string_view kDomain = "nvidia.com/";
+    const std::string name = resource.substr(resource.starts_with(kDomain) ? kDomain.size() : 0);
+    parts.push_back(fmt::format("{} × {}", count, name));
   }
   return Join(parts, ", ");
 }
