@@ -112,20 +112,22 @@ std::string FormatLine(Format format, Level level, WallTime time, std::string_vi
 }
 
 bool RateLimit::Allow(const std::string& cause, std::uint64_t* dropped) {
+  constexpr Duration kWindow = std::chrono::minutes(1);
+  constexpr int kLinesPerWindow = 10;
   const MonoTime now = clock_.Now();
   auto [at, fresh] = causes_.try_emplace(cause, State{.start = now});
   State& state = at->second;
   // Many causes contain numbers and never come again, so forget old ones.
   if (fresh) {
     std::erase_if(causes_, [&](const auto& cause_state) {
-      return now - cause_state.second.start >= 2 * window_;
+      return now - cause_state.second.start >= 2 * kWindow;
     });
   }
-  if (!fresh && now - state.start >= window_) {
+  if (!fresh && now - state.start >= kWindow) {
     state.start = now;
     state.used = 0;
   }
-  if (state.used >= per_window_) {
+  if (state.used >= kLinesPerWindow) {
     ++state.dropped;
     return false;
   }

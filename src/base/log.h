@@ -68,12 +68,10 @@ inline void Error(std::string_view message, std::initializer_list<Field> fields 
 std::string FormatLine(Format format, Level level, WallTime time, std::string_view message,
                        std::initializer_list<Field> fields);
 
-// Allows at most `per_window` lines for one cause in a window of time. Not thread-safe.
+// Allows at most ten lines a minute for one cause. Not thread-safe.
 class RateLimit {
  public:
-  explicit RateLimit(const Clock& clock, int per_window = 10,
-                     Duration window = std::chrono::minutes(1))
-      : clock_(clock), per_window_(per_window), window_(window) {}
+  explicit RateLimit(const Clock& clock) : clock_(clock) {}
 
   // Whether to log now. If so, sets `dropped` to the number of lines that were refused since the
   // last one that was allowed.
@@ -86,8 +84,6 @@ class RateLimit {
     std::uint64_t dropped = 0;
   };
   const Clock& clock_;
-  int per_window_;
-  Duration window_;
   std::map<std::string, State> causes_;
 };
 

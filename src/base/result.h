@@ -55,8 +55,6 @@ std::ostream& operator<<(std::ostream& out, const Error& error);
 template <typename T = void>
 class [[nodiscard]] Result {
  public:
-  using Value = T;
-
   Result(T value) : state_(std::move(value)) {}                       // NOLINT
   Result(Error error) : state_(std::unexpected(std::move(error))) {}  // NOLINT
   template <typename U>
@@ -99,8 +97,6 @@ class [[nodiscard]] Result {
 template <>
 class [[nodiscard]] Result<void> {
  public:
-  using Value = void;
-
   Result() = default;
   Result(Error error) : error_(std::move(error)) {}  // NOLINT
 
