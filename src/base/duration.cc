@@ -2,6 +2,7 @@
 
 #include <fmt/core.h>
 
+#include <algorithm>
 #include <cmath>
 #include <cstdint>
 #include <limits>
@@ -63,14 +64,9 @@ Result<Duration> ParseDuration(std::string_view text) {
     }
     if (!digits) return Bad(text);
     rest.remove_prefix(i);
-    const Unit* unit = nullptr;
-    for (const Unit& u : kUnits) {
-      if (rest.starts_with(u.name)) {
-        unit = &u;
-        break;
-      }
-    }
-    if (unit == nullptr) return Bad(text);
+    const Unit* unit = std::ranges::find_if(
+        kUnits, [rest](const Unit& each) { return rest.starts_with(each.name); });
+    if (unit == std::end(kUnits)) return Bad(text);
     rest.remove_prefix(unit->name.size());
     total += value * unit->nanos;
   }

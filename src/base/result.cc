@@ -31,15 +31,8 @@ std::string_view CodeName(Code code) {
 
 }  // namespace
 
-Error Error::WithContext(std::string_view context) const& {
-  return Error(*this).WithContext(context);
-}
-
-Error Error::WithContext(std::string_view context) && {
-  std::string text;
-  text.reserve(context.size() + 2 + message_.size());
-  text.append(context).append(": ").append(message_);
-  return {code_, std::move(text)};
+Error Error::WithContext(std::string_view context) const {
+  return {code_, std::string(context) + ": " + message_};
 }
 
 Error ErrnoError(int errno_value, std::string_view what) {

@@ -37,8 +37,7 @@ class Error {
   const std::string& message() const { return message_; }
 
   // "context: message".
-  Error WithContext(std::string_view context) const&;
-  Error WithContext(std::string_view context) &&;
+  Error WithContext(std::string_view context) const;
 
   bool operator==(const Error&) const = default;
 
@@ -87,7 +86,7 @@ class [[nodiscard]] Result {
 
   Result Context(std::string_view context) && {
     if (ok()) return std::move(*this);
-    return Result(std::move(state_.error()).WithContext(context));
+    return error().WithContext(context);
   }
 
  private:
@@ -107,7 +106,7 @@ class [[nodiscard]] Result<void> {
 
   Result Context(std::string_view context) && {
     if (ok()) return {};
-    return Result(std::move(*error_).WithContext(context));
+    return error().WithContext(context);
   }
 
  private:

@@ -103,8 +103,7 @@ Result<std::shared_ptr<nvml::Driver>> PlatformLoader::Open() {
                                DetectPlatform(evidence) != Platform::kUnknown);
   if (can_do_without) return std::shared_ptr<nvml::Driver>(std::make_shared<NoNvml>());
   if (!absent) return opened;
-  return std::move(opened).error().WithContext(
-      "this system has neither NVML nor the files of WSL or Tegra");
+  return opened.error().WithContext("this system has neither NVML nor the files of WSL or Tegra");
 }
 
 Platform PlatformLoader::PlatformOf(const ScanResult& scan) const {

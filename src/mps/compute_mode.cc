@@ -18,8 +18,7 @@ Status Remember(const std::filesystem::path& file, const std::set<std::string>& 
     std::filesystem::remove(file, ignored);
     return {};
   }
-  NDP_TRY([[maybe_unused]] const bool written,
-          os::AtomicWriteFile(file, fmt::format("{}\n", fmt::join(gpus, "\n")), {.sync = true}));
+  NDP_TRY(os::AtomicWriteFile(file, fmt::format("{}\n", fmt::join(gpus, "\n")), {.sync = true}));
   return {};
 }
 

@@ -52,7 +52,7 @@ Status WriteProblems(const fs::path& directory, const std::vector<Condition>& pr
     text += fmt::format("{}\t{}\t{}\t{}\t{}\n", problem.blocks ? "blocks" : "warns", problem.reason,
                         OneLine(problem.message), OneLine(problem.next_step), problem.target.gpu);
   }
-  NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(directory / kStatus, text));
+  NDP_TRY(os::AtomicWriteFile(directory / kStatus, text));
   return {};
 }
 
@@ -103,7 +103,7 @@ Status WriteStatus(const fs::path& root, const Spec& spec, bool ready,
   if (!ready) return {};
   std::string gpus;
   for (const SpecGpu& gpu : spec.gpus) gpus += gpu.uuid + "\n";
-  NDP_TRY([[maybe_unused]] const bool started, os::AtomicWriteFile(directory / kStarted, gpus));
+  NDP_TRY(os::AtomicWriteFile(directory / kStarted, gpus));
   return {};
 }
 
@@ -159,7 +159,7 @@ Status WriteInstalled(const fs::path& root, bool installed) {
     Remove(root / kNotInstalled);
     return {};
   }
-  NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(root / kNotInstalled, ""));
+  NDP_TRY(os::AtomicWriteFile(root / kNotInstalled, ""));
   return {};
 }
 

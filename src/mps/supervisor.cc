@@ -59,8 +59,7 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
 Status CheckFit(const config::Settings& settings, machine::MachineState machine) {
   if (machine.gpus.empty()) return {};
   machine::ApplySelection(settings.devices, machine);
-  NDP_TRY([[maybe_unused]] const auto built,
-          resources::Build(settings, machine, {.loading = true}));
+  NDP_TRY(resources::Build(settings, machine, {.loading = true}));
   return {};
 }
 

@@ -71,7 +71,7 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
   auto library = Library::Load(file);
   if (!library) {
     if (file.is_absolute()) return std::move(library).error();
-    return std::move(library).error().WithContext(fmt::format(
+    return library.error().WithContext(fmt::format(
         "no NVIDIA driver library found below {}, by its ld.so.cache, its ld.so.conf or in "
         "the usual directories; --driver-root-ctr-path must be the driver's root directory",
         root.string()));

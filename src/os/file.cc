@@ -74,10 +74,7 @@ Status WriteInto(const std::filesystem::path& path, std::string_view content) {
   const std::string context = "write into " + path.string();
   UniqueFd fd(open(path.c_str(), O_WRONLY | O_APPEND | O_CLOEXEC | O_NOCTTY));
   if (!fd) return ErrnoError(errno, context);
-  if (auto status = WriteAll(fd.get(), content); !status.ok()) {
-    return std::move(status).error().WithContext(context);
-  }
-  return {};
+  return WriteAll(fd.get(), content).Context(context);
 }
 
 }  // namespace
@@ -91,7 +88,7 @@ Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view
   unlink(temporary.c_str());  // left by an earlier process with our id
   if (auto status = WriteNew(temporary, content, options); !status.ok()) {
     unlink(temporary.c_str());
-    return std::move(status).error().WithContext(context);
+    return status.error().WithContext(context);
   }
   if (rename(temporary.c_str(), path.c_str()) != 0) {
     const Error error = ErrnoError(errno, context + ": rename into place");
@@ -112,8 +109,7 @@ Status WriteNamedFile(const std::filesystem::path& path, std::string_view conten
   const bool replaceable = S_ISREG(info.st_mode) || S_ISDIR(info.st_mode);
   if (exists && (!replaceable || IsOnProc(file))) return WriteInto(file, content);
   NDP_TRY(MakeDirectory(file.parent_path()));
-  auto written = AtomicWriteFile(file, content);
-  if (!written.ok()) return std::move(written).error();
+  NDP_TRY(AtomicWriteFile(file, content));
   return {};
 }
 
