@@ -24,17 +24,6 @@ timeval ToTimeval(Duration duration) {
 
 }  // namespace
 
-struct EventLoop::Base {
-  event_base* events = nullptr;
-
-  Base() = default;
-  Base(const Base&) = delete;
-  Base& operator=(const Base&) = delete;
-  ~Base() {
-    if (events != nullptr) event_base_free(events);
-  }
-};
-
 struct EventLoop::Poster::Shared {
   UniqueFd wake;
   Mutex mutex;
@@ -44,18 +33,11 @@ struct EventLoop::Poster::Shared {
 
 // Keeps the base alive, because a handle may be destroyed after the loop.
 struct EventLoop::Handle::State : std::enable_shared_from_this<State> {
-  std::shared_ptr<Base> base;
+  std::shared_ptr<event_base> base;
   event* registration = nullptr;
   UniqueFd fd;  // a signal's
   Task task;
 
-  void Register(int descriptor, short what, const timeval* timeout) {
-    registration = event_new(
-        base->events, descriptor, what,
-        [](evutil_socket_t, short, void* self) { static_cast<State*>(self)->Fire(); }, this);
-    NDP_CHECK(registration != nullptr);
-    NDP_CHECK(event_add(registration, timeout) == 0);
-  }
   void Fire() {
     // The task may destroy its handle, but the task itself must live until it returns.
     auto keep = shared_from_this();
@@ -89,12 +71,11 @@ Result<std::unique_ptr<EventLoop>> EventLoop::Create() {
   // eventfd. NO_CACHE_TIME: a delay counts from the call, not from the last wake-up.
   event_config_set_flag(config, EVENT_BASE_FLAG_PRECISE_TIMER | EVENT_BASE_FLAG_NOLOCK |
                                     EVENT_BASE_FLAG_NO_CACHE_TIME);
-  auto base = std::make_shared<Base>();
-  base->events = event_base_new_with_config(config);
+  event_base* base = event_base_new_with_config(config);
   event_config_free(config);
-  if (base->events == nullptr) return ErrnoError(errno, "create event loop");
+  if (base == nullptr) return ErrnoError(errno, "create event loop");
 
-  std::unique_ptr<EventLoop> loop(new EventLoop(std::move(base)));
+  std::unique_ptr<EventLoop> loop(new EventLoop({base, event_base_free}));
   loop->shared_->wake.Reset(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC));
   if (!loop->shared_->wake) return ErrnoError(errno, "create event loop: eventfd");
   loop->wake_ =
@@ -102,7 +83,7 @@ Result<std::unique_ptr<EventLoop>> EventLoop::Create() {
   return loop;
 }
 
-EventLoop::EventLoop(std::shared_ptr<Base> base)
+EventLoop::EventLoop(std::shared_ptr<event_base> base)
     : base_(std::move(base)), shared_(std::make_shared<Poster::Shared>()) {}
 
 EventLoop::~EventLoop() {
@@ -141,56 +122,55 @@ void EventLoop::Drain() {
 EventLoop::Poster EventLoop::poster() const { return Poster(shared_); }
 void EventLoop::Post(Task task) { poster().Post(std::move(task)); }
 
-EventLoop::Handle EventLoop::After(Duration delay, Task task) {
+EventLoop::Handle EventLoop::Register(int fd, short what, std::optional<Duration> timeout,
+                                      Task task) {
   auto state = std::make_shared<Handle::State>();
   state->base = base_;
   state->task = std::move(task);
-  const timeval timeout = ToTimeval(delay);
-  state->Register(-1, 0, &timeout);
+  state->registration = event_new(
+      base_.get(), fd, what,
+      [](evutil_socket_t, short, void* self) { static_cast<Handle::State*>(self)->Fire(); },
+      state.get());
+  NDP_CHECK(state->registration != nullptr);
+  const timeval time = ToTimeval(timeout.value_or(Duration()));
+  NDP_CHECK(event_add(state->registration, timeout ? &time : nullptr) == 0);
   return Handle(std::move(state));
+}
+
+EventLoop::Handle EventLoop::After(Duration delay, Task task) {
+  return Register(-1, 0, delay, std::move(task));
 }
 
 EventLoop::Handle EventLoop::Every(Duration period, std::function<void()> callback) {
-  auto state = std::make_shared<Handle::State>();
-  state->base = base_;
-  state->task = std::move(callback);
-  const timeval timeout = ToTimeval(period);
-  state->Register(-1, EV_PERSIST, &timeout);
-  return Handle(std::move(state));
+  return Register(-1, EV_PERSIST, period, std::move(callback));
 }
 
 EventLoop::Handle EventLoop::Watch(int fd, Ready ready, std::function<void()> callback) {
-  auto state = std::make_shared<Handle::State>();
-  state->base = base_;
-  state->task = std::move(callback);
-  state->Register(fd, static_cast<short>((ready == Ready::kRead ? EV_READ : EV_WRITE) | EV_PERSIST),
-                  nullptr);
-  return Handle(std::move(state));
+  const auto what = static_cast<short>((ready == Ready::kRead ? EV_READ : EV_WRITE) | EV_PERSIST);
+  return Register(fd, what, std::nullopt, std::move(callback));
 }
 
 EventLoop::Handle EventLoop::OnSignal(int signal, std::function<void()> callback) {
   sigset_t set;
   sigemptyset(&set);
   sigaddset(&set, signal);
-  auto state = std::make_shared<Handle::State>();
-  state->base = base_;
-  state->fd.Reset(signalfd(-1, &set, SFD_NONBLOCK | SFD_CLOEXEC));
-  NDP_CHECK(static_cast<bool>(state->fd));
-  state->task = [fd = state->fd.get(), callback = std::move(callback)] {
+  const int fd = signalfd(-1, &set, SFD_NONBLOCK | SFD_CLOEXEC);
+  NDP_CHECK(fd >= 0);
+  Handle handle = Watch(fd, Ready::kRead, [fd, callback = std::move(callback)] {
     signalfd_siginfo info{};
     if (read(fd, &info, sizeof info) == sizeof info) callback();
-  };
-  state->Register(state->fd.get(), EV_READ | EV_PERSIST, nullptr);
-  return Handle(std::move(state));
+  });
+  handle.state_->fd.Reset(fd);
+  return handle;
 }
 
-void EventLoop::Run() { event_base_loop(base_->events, 0); }
-void EventLoop::RunOnce() { event_base_loop(base_->events, EVLOOP_ONCE); }
+void EventLoop::Run() { event_base_loop(base_.get(), 0); }
+void EventLoop::RunOnce() { event_base_loop(base_.get(), EVLOOP_ONCE); }
 
 void EventLoop::Stop() {
-  Post([base = base_] { event_base_loopbreak(base->events); });
+  Post([base = base_] { event_base_loopbreak(base.get()); });
 }
 
-void* EventLoop::native() { return base_->events; }
+void* EventLoop::native() { return base_.get(); }
 
 }  // namespace ndp::os

@@ -4,9 +4,12 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 
 #include "base/clock.h"
 #include "base/result.h"
+
+struct event_base;
 
 namespace ndp::os {
 
@@ -75,11 +78,12 @@ class EventLoop {
   void* native();
 
  private:
-  struct Base;
-  explicit EventLoop(std::shared_ptr<Base> base);
+  explicit EventLoop(std::shared_ptr<event_base> base);
+  // `what`: libevent's flags.
+  Handle Register(int fd, short what, std::optional<Duration> timeout, Task task);
   void Drain();
 
-  std::shared_ptr<Base> base_;
+  std::shared_ptr<event_base> base_;
   std::shared_ptr<Poster::Shared> shared_;
   Handle wake_;
 };
