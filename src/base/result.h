@@ -115,6 +115,16 @@ class [[nodiscard]] Result<void> {
 
 using Status = Result<void>;
 
+// What NDP_TRY returns. It also takes a std::expected, such as a reply of the driver.
+template <typename T>
+Error ErrorOf(Result<T>&& failed) {
+  return std::move(failed).error();
+}
+template <typename T, typename E>
+std::unexpected<E> ErrorOf(std::expected<T, E>&& failed) {
+  return std::unexpected(std::move(failed).error());
+}
+
 }  // namespace ndp
 
 #define NDP_CONCAT_INNER(a, b) a##b
@@ -122,14 +132,14 @@ using Status = Result<void>;
 
 // NDP_TRY(declaration, expression) returns the error to the caller, or declares the value.
 // NDP_TRY(expression) is for a Status.
-#define NDP_TRY_2(declaration, expression)                    \
-  auto NDP_CONCAT(ndp_try_, __LINE__) = (expression);         \
-  if (!NDP_CONCAT(ndp_try_, __LINE__).ok())                   \
-    return std::move(NDP_CONCAT(ndp_try_, __LINE__)).error(); \
+#define NDP_TRY_2(declaration, expression)                            \
+  auto NDP_CONCAT(ndp_try_, __LINE__) = (expression);                 \
+  if (!NDP_CONCAT(ndp_try_, __LINE__))                                \
+    return ::ndp::ErrorOf(std::move(NDP_CONCAT(ndp_try_, __LINE__))); \
   declaration = *std::move(NDP_CONCAT(ndp_try_, __LINE__))
-#define NDP_TRY_1(expression)                                                          \
-  do {                                                                                 \
-    if (auto ndp_try = (expression); !ndp_try.ok()) return std::move(ndp_try).error(); \
+#define NDP_TRY_1(expression)                                                             \
+  do {                                                                                    \
+    if (auto ndp_try = (expression); !ndp_try) return ::ndp::ErrorOf(std::move(ndp_try)); \
   } while (false)
 #define NDP_TRY_PICK(a, b, name, ...) name
 #define NDP_TRY(...) NDP_TRY_PICK(__VA_ARGS__, NDP_TRY_2, NDP_TRY_1)(__VA_ARGS__)

@@ -31,6 +31,15 @@ TEST(ResultTest, TryPassesValuesAndErrorsOn) {
   EXPECT_THAT(CheckEven(1), IsError(Code::kInvalidArgument));
 }
 
+TEST(ResultTest, TryAlsoTakesAnExpected) {
+  const auto text = [](const std::expected<int, char>& number) -> std::expected<std::string, char> {
+    NDP_TRY(const int value, number);
+    return std::to_string(value);
+  };
+  EXPECT_EQ(text(4).value(), "4");
+  EXPECT_EQ(text(std::unexpected('x')).error(), 'x');
+}
+
 TEST(ResultTest, HoldsMoveOnlyValues) {
   Result<std::unique_ptr<int>> result = std::make_unique<int>(3);
   auto taken = *std::move(result);

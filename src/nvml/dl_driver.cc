@@ -91,7 +91,7 @@ Reply<std::shared_ptr<DlDriver>> DlDriver::Start(std::shared_ptr<const Library> 
   if (!started && started.error().status == kFunctionNotFound) {
     started = library->Call(library->init);
   }
-  if (!started) return std::unexpected(started.error());
+  NDP_TRY(started);
   return std::shared_ptr<DlDriver>(new DlDriver(std::move(library)));
 }
 
@@ -100,9 +100,7 @@ DlDriver::~DlDriver() { (void)library_->Call(library_->shutdown); }
 Reply<DriverInfo> DlDriver::Info() {
   std::array<char, 96> buffer{};
   DriverInfo info;
-  if (auto got = lib().Call(lib().system_driver_version, buffer.data(), 80U); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().system_driver_version, buffer.data(), 80U));
   info.driver_version = Text(buffer);
   buffer.fill('\0');
   if (lib().Call(lib().system_nvml_version, buffer.data(), 80U)) info.nvml_version = Text(buffer);
@@ -112,33 +110,27 @@ Reply<DriverInfo> DlDriver::Info() {
 
 Reply<unsigned> DlDriver::DeviceCount() {
   unsigned count = 0;
-  if (auto got = lib().Call(lib().device_count, &count); !got) return std::unexpected(got.error());
+  NDP_TRY(lib().Call(lib().device_count, &count));
   return count;
 }
 
 Reply<abi::Device> DlDriver::Find(const std::string& pci_bus_id) const {
   abi::Device device = nullptr;
-  Reply<> got;
   if (pci_bus_id.starts_with('#')) {
     const auto index = static_cast<unsigned>(ParseUnsigned(pci_bus_id.substr(1)).value_or(~0U));
-    got = lib().Call(lib().device_by_index, index, &device);
+    NDP_TRY(lib().Call(lib().device_by_index, index, &device));
   } else {
-    got = lib().Call(lib().device_by_pci, pci_bus_id.c_str(), &device);
+    NDP_TRY(lib().Call(lib().device_by_pci, pci_bus_id.c_str(), &device));
   }
-  if (!got) return std::unexpected(got.error());
   return device;
 }
 
 Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
   abi::Device device = nullptr;
-  if (auto got = lib().Call(lib().device_by_index, index, &device); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_by_index, index, &device));
   Gpu gpu{.index = index};
   std::array<char, 97> buffer{};
-  if (auto got = lib().Call(lib().device_uuid, device, buffer.data(), 96U); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_uuid, device, buffer.data(), 96U));
   gpu.uuid = Text(buffer);
   abi::PciInfo pci{};
   if (auto got = lib().Call(lib().device_pci, device, &pci); got) {
@@ -173,16 +165,11 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
 }
 
 Reply<Driver::Identity> DlDriver::Identify(const std::string& pci_bus_id) {
-  auto device = Find(pci_bus_id);
-  if (!device) return std::unexpected(device.error());
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   std::array<char, 97> buffer{};
-  if (auto got = lib().Call(lib().device_uuid, *device, buffer.data(), 96U); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_uuid, device, buffer.data(), 96U));
   Identity identity{.index = 0, .uuid = Text(buffer)};
-  if (auto got = lib().Call(lib().device_index, *device, &identity.index); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_index, device, &identity.index));
   return identity;
 }
 
@@ -209,21 +196,16 @@ std::optional<Fabric> DlDriver::ReadFabric(abi::Device device, unsigned* health)
 }
 
 Reply<std::uint64_t> DlDriver::UsedMemory(const std::string& pci_bus_id) {
-  auto device = Find(pci_bus_id);
-  if (!device) return std::unexpected(device.error());
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   abi::Memory memory{};
-  if (auto got = lib().Call(lib().device_memory, *device, &memory); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_memory, device, &memory));
   return memory.used;
 }
 
 Reply<int> DlDriver::RecoveryAction(abi::Device device) const {
   abi::FieldValue field{};
   field.field_id = abi::kFieldRecoveryAction;
-  if (auto got = lib().Call(lib().field_values, device, 1, &field); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().field_values, device, 1, &field));
   if (field.nvml_return != kSuccess) {
     return std::unexpected(
         Failure{field.nvml_return, "nvmlDeviceGetFieldValues", "field 230 (recovery action)"});
@@ -241,21 +223,17 @@ Reply<int> DlDriver::RecoveryAction(abi::Device device) const {
 }
 
 Reply<int> DlDriver::RecoveryAction(const std::string& pci_bus_id) {
-  auto device = Find(pci_bus_id);
-  if (!device) return std::unexpected(device.error());
-  return RecoveryAction(*device);
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
+  return RecoveryAction(device);
 }
 
 Reply<> DlDriver::SetComputeMode(const std::string& pci_bus_id, ComputeMode mode) {
-  auto device = Find(pci_bus_id);
-  if (!device) return std::unexpected(device.error());
-  return lib().Call(lib().set_compute_mode, *device, static_cast<int>(mode));
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
+  return lib().Call(lib().set_compute_mode, device, static_cast<int>(mode));
 }
 
 Reply<HealthSample> DlDriver::Sample(const std::string& pci_bus_id) {
-  auto found = Find(pci_bus_id);
-  if (!found) return std::unexpected(found.error());
-  const abi::Device device = *found;
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   HealthSample sample;
   // Values that are not supported stay empty. Other failures are kept.
   const auto keep = [&sample](const auto& reply) {
@@ -307,14 +285,10 @@ GpuCounters DlDriver::Counters(const std::string& pci_bus_id) {
 }
 
 Reply<int> DlDriver::CommonAncestor(const std::string& a, const std::string& b) {
-  auto first = Find(a);
-  if (!first) return std::unexpected(first.error());
-  auto second = Find(b);
-  if (!second) return std::unexpected(second.error());
+  NDP_TRY(const abi::Device first, Find(a));
+  NDP_TRY(const abi::Device second, Find(b));
   int level = 0;
-  if (auto got = lib().Call(lib().common_ancestor, *first, *second, &level); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().common_ancestor, first, second, &level));
   return level;
 }
 
@@ -335,12 +309,11 @@ NvLinkCount DlDriver::CountLinks(const std::string& pci_bus_id, NvLinkCount so_f
 }
 
 Reply<std::vector<NvLink>> DlDriver::ActiveLinks(const std::string& pci_bus_id) {
-  auto device = Find(pci_bus_id);
-  if (!device) return std::unexpected(device.error());
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   std::vector<NvLink> links;
   for (unsigned link = 0; link < kMaxLinks; ++link) {
     int active = 0;
-    if (auto got = lib().Call(lib().nvlink_state, *device, link, &active); !got) {
+    if (auto got = lib().Call(lib().nvlink_state, device, link, &active); !got) {
       if (got.error().lost()) return std::unexpected(got.error());
       // It means past the last link. Any link before that may be one that the model lacks.
       if (got.error().status == kInvalidArgument) break;
@@ -349,9 +322,9 @@ Reply<std::vector<NvLink>> DlDriver::ActiveLinks(const std::string& pci_bus_id) 
     if (active == 0) continue;
     NvLink out{.link = link};
     int type = abi::kLinkToUnknown;
-    if (lib().Call(lib().nvlink_remote_type, *device, link, &type)) out.end = EndOf(type);
+    if (lib().Call(lib().nvlink_remote_type, device, link, &type)) out.end = EndOf(type);
     abi::PciInfo pci{};
-    if (lib().Call(lib().nvlink_remote_pci, *device, link, &pci)) {
+    if (lib().Call(lib().nvlink_remote_pci, device, link, &pci)) {
       pci.bus_id[sizeof pci.bus_id - 1] = '\0';
       out.remote_pci_bus_id = NormalizePciBusId(pci.bus_id).value_or("");
     }

@@ -42,17 +42,11 @@ Reply<MigDevice> DlDriver::ReadMigDevice(
     std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const {
   MigDevice out{.slot = slot};
   std::array<char, 97> buffer{};
-  if (auto got = lib().Call(lib().device_uuid, mig, buffer.data(), 96U); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().device_uuid, mig, buffer.data(), 96U));
   buffer.back() = '\0';
   out.uuid = buffer.data();
-  if (auto got = lib().Call(lib().mig_gpu_instance_id, mig, &out.gpu_instance); !got) {
-    return std::unexpected(got.error());
-  }
-  if (auto got = lib().Call(lib().mig_compute_instance_id, mig, &out.compute_instance); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().mig_gpu_instance_id, mig, &out.gpu_instance));
+  NDP_TRY(lib().Call(lib().mig_compute_instance_id, mig, &out.compute_instance));
   abi::Attributes a{};
   if (lib().Call(lib().mig_attributes, mig, &a)) {
     out.attributes = MigAttributes{.multiprocessors = a.multiprocessors,
@@ -74,13 +68,9 @@ Reply<unsigned> DlDriver::ReadMigProfile(
     abi::Device gpu, unsigned gpu_instance,
     std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const {
   abi::GpuInstance instance = nullptr;
-  if (auto got = lib().Call(lib().gpu_instance_by_id, gpu, gpu_instance, &instance); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().gpu_instance_by_id, gpu, gpu_instance, &instance));
   abi::GpuInstanceInfo info{};
-  if (auto got = lib().Call(lib().gpu_instance_info, instance, &info); !got) {
-    return std::unexpected(got.error());
-  }
+  NDP_TRY(lib().Call(lib().gpu_instance_info, instance, &info));
   if (profile_numbers.empty()) {
     for (unsigned number = 0; number < abi::kGpuInstanceProfiles; ++number) {
       abi::GpuInstanceProfileInfo profile{};

@@ -6,12 +6,6 @@
 
 #include "nvml/dl_driver.h"
 
-// NDP_TRY for a Reply.
-#define NDP_TRY_REPLY(expression)                                                        \
-  do {                                                                                   \
-    if (const auto& reply = (expression); !reply) return std::unexpected(reply.error()); \
-  } while (false)
-
 namespace ndp::nvml {
 namespace {
 
@@ -29,7 +23,7 @@ Reply<std::vector<Item>> ListOfProfile(const Library& lib,
                                        Parent parent, unsigned profile_id) {
   std::vector<Item> items(kListRoom);
   unsigned count = kListRoom;
-  NDP_TRY_REPLY(lib.Call(function, parent, profile_id, items.data(), &count));
+  NDP_TRY(lib.Call(function, parent, profile_id, items.data(), &count));
   items.resize(std::min<std::size_t>(count, kListRoom));
   return items;
 }
@@ -42,7 +36,7 @@ Reply<std::vector<abi::ComputeInstanceProfileInfo>> ComputeProfiles(const Librar
     const auto got = lib.Call(lib.compute_instance_profile_info, instance, number,
                               abi::kSharedEngines, &profile);
     if (!got && IsNoSuchProfile(got.error())) continue;
-    NDP_TRY_REPLY(got);
+    NDP_TRY(got);
     profiles.push_back(profile);
   }
   return profiles;
@@ -55,30 +49,26 @@ struct ComputeInstance {
 
 Reply<std::vector<ComputeInstance>> ComputeInstances(const Library& lib,
                                                      abi::GpuInstance instance) {
-  const auto profiles = ComputeProfiles(lib, instance);
-  NDP_TRY_REPLY(profiles);
+  NDP_TRY(const auto profiles, ComputeProfiles(lib, instance));
   std::vector<ComputeInstance> all;
-  for (const abi::ComputeInstanceProfileInfo& profile : *profiles) {
-    const auto handles = ListOfProfile(lib, lib.compute_instances, instance, profile.id);
-    NDP_TRY_REPLY(handles);
-    for (const abi::ComputeInstance handle : *handles) all.push_back({handle, profile.slices});
+  for (const abi::ComputeInstanceProfileInfo& profile : profiles) {
+    NDP_TRY(const auto handles, ListOfProfile(lib, lib.compute_instances, instance, profile.id));
+    for (const abi::ComputeInstance handle : handles) all.push_back({handle, profile.slices});
   }
   return all;
 }
 
 Reply<> AddGpuInstances(const Library& lib, abi::Device device, unsigned profile_id,
                         std::vector<GpuInstance>& out) {
-  const auto handles = ListOfProfile(lib, lib.gpu_instances, device, profile_id);
-  NDP_TRY_REPLY(handles);
-  for (const abi::GpuInstance handle : *handles) {
+  NDP_TRY(const auto handles, ListOfProfile(lib, lib.gpu_instances, device, profile_id));
+  for (const abi::GpuInstance handle : handles) {
     abi::GpuInstanceInfo info{};
-    NDP_TRY_REPLY(lib.Call(lib.gpu_instance_info, handle, &info));
-    const auto parts = ComputeInstances(lib, handle);
-    NDP_TRY_REPLY(parts);
+    NDP_TRY(lib.Call(lib.gpu_instance_info, handle, &info));
+    NDP_TRY(const auto parts, ComputeInstances(lib, handle));
     GpuInstance instance{.id = info.id,
                          .profile_id = info.profile_id,
                          .placement = {info.placement_start, info.placement_size}};
-    for (const ComputeInstance& part : *parts) instance.compute_slices.push_back(part.slices);
+    for (const ComputeInstance& part : parts) instance.compute_slices.push_back(part.slices);
     std::ranges::sort(instance.compute_slices, std::greater());
     out.push_back(std::move(instance));
   }
@@ -93,10 +83,10 @@ Reply<MigSetup> DlDriver::ReadMigSetup(abi::Device device, bool enabled) const {
     abi::GpuInstanceProfileInfo info{};
     const auto got = lib().Call(lib().gpu_instance_profile_info, device, number, &info);
     if (!got && IsNoSuchProfile(got.error())) continue;
-    NDP_TRY_REPLY(got);
+    NDP_TRY(got);
     const auto placements = ListOfProfile(lib(), lib().gpu_instance_placements, device, info.id);
     if (!placements && !enabled && IsNoSuchProfile(placements.error())) return MigSetup();
-    NDP_TRY_REPLY(placements);
+    NDP_TRY(placements);
     GpuInstanceProfile profile{.number = number,
                                .id = info.id,
                                .max_instances = info.instance_count,
@@ -106,36 +96,32 @@ Reply<MigSetup> DlDriver::ReadMigSetup(abi::Device device, bool enabled) const {
                                .memory_mib = info.memory_mib};
     for (const auto& [start, size] : *placements) profile.placements.push_back({start, size});
     setup.profiles.push_back(std::move(profile));
-    if (enabled) NDP_TRY_REPLY(AddGpuInstances(lib(), device, info.id, setup.instances));
+    if (enabled) NDP_TRY(AddGpuInstances(lib(), device, info.id, setup.instances));
   }
   std::ranges::sort(setup.instances, {}, [](const auto& each) { return each.placement.start; });
   return setup;
 }
 
 Reply<> DlDriver::SetMigMode(const std::string& pci_bus_id, bool enabled) {
-  const auto device = Find(pci_bus_id);
-  NDP_TRY_REPLY(device);
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   int activation = kSuccess;
-  NDP_TRY_REPLY(lib().Call(lib().set_mig_mode, *device, enabled ? 1U : 0U, &activation));
+  NDP_TRY(lib().Call(lib().set_mig_mode, device, enabled ? 1U : 0U, &activation));
   if (activation == kSuccess) return {};
   return std::unexpected(Failure{activation, lib().set_mig_mode.name, lib().ErrorText(activation)});
 }
 
 Reply<> DlDriver::CreateGpuInstance(const std::string& pci_bus_id, const GpuInstance& instance) {
-  const auto device = Find(pci_bus_id);
-  NDP_TRY_REPLY(device);
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   const abi::Placement placement{instance.placement.start, instance.placement.size};
   abi::GpuInstance handle = nullptr;
-  NDP_TRY_REPLY(
-      lib().Call(lib().create_gpu_instance, *device, instance.profile_id, &placement, &handle));
-  const auto profiles = ComputeProfiles(lib(), handle);
-  NDP_TRY_REPLY(profiles);
+  NDP_TRY(lib().Call(lib().create_gpu_instance, device, instance.profile_id, &placement, &handle));
+  NDP_TRY(const auto profiles, ComputeProfiles(lib(), handle));
   for (const unsigned slices : instance.compute_slices) {
     // Two profiles can have the same slices. The larger one uses all of a 1g.20gb, for example.
     // It could leave no room for other compute instances, so those get the first, as in mig-parted.
     const bool alone = instance.compute_slices.size() == 1;
     const abi::ComputeInstanceProfileInfo* best = nullptr;
-    for (const abi::ComputeInstanceProfileInfo& profile : *profiles) {
+    for (const abi::ComputeInstanceProfileInfo& profile : profiles) {
       if (profile.slices != slices) continue;
       if (best == nullptr || (alone && profile.multiprocessors > best->multiprocessors)) {
         best = &profile;
@@ -146,24 +132,20 @@ Reply<> DlDriver::CreateGpuInstance(const std::string& pci_bus_id, const GpuInst
                                      fmt::format("no profile has {} slices", slices)});
     }
     abi::ComputeInstance created = nullptr;
-    NDP_TRY_REPLY(lib().Call(lib().create_compute_instance, handle, best->id, &created));
+    NDP_TRY(lib().Call(lib().create_compute_instance, handle, best->id, &created));
   }
   return {};
 }
 
 Reply<> DlDriver::DestroyGpuInstance(const std::string& pci_bus_id, unsigned id) {
-  const auto device = Find(pci_bus_id);
-  NDP_TRY_REPLY(device);
+  NDP_TRY(const abi::Device device, Find(pci_bus_id));
   abi::GpuInstance handle = nullptr;
-  NDP_TRY_REPLY(lib().Call(lib().gpu_instance_by_id, *device, id, &handle));
-  const auto parts = ComputeInstances(lib(), handle);
-  NDP_TRY_REPLY(parts);
-  for (const ComputeInstance& part : *parts) {
-    NDP_TRY_REPLY(lib().Call(lib().destroy_compute_instance, part.handle));
+  NDP_TRY(lib().Call(lib().gpu_instance_by_id, device, id, &handle));
+  NDP_TRY(const auto parts, ComputeInstances(lib(), handle));
+  for (const ComputeInstance& part : parts) {
+    NDP_TRY(lib().Call(lib().destroy_compute_instance, part.handle));
   }
   return lib().Call(lib().destroy_gpu_instance, handle);
 }
 
 }  // namespace ndp::nvml
-
-#undef NDP_TRY_REPLY

@@ -13,27 +13,24 @@ class DlEventSource final : public EventSource {
   ~DlEventSource() override { (void)lib().Call(lib().event_set_free, set_); }
 
   Reply<std::uint64_t> Register(const std::string& pci_bus_id, std::uint64_t wanted) override {
-    auto device = driver_->Find(pci_bus_id);
-    if (!device) return std::unexpected(device.error());
+    NDP_TRY(const abi::Device device, driver_->Find(pci_bus_id));
     std::uint64_t supported = 0;
-    if (auto got = lib().Call(lib().supported_event_types, *device, &supported); !got) {
-      return std::unexpected(got.error());
-    }
+    NDP_TRY(lib().Call(lib().supported_event_types, device, &supported));
     std::uint64_t mask = wanted & supported;
     if (mask == 0) {
       return std::unexpected(Failure{kNotSupported, lib().supported_event_types.name,
                                      "the GPU has none of the wanted event types"});
     }
-    auto got = lib().Call(lib().register_events, *device, mask, set_);
+    auto got = lib().Call(lib().register_events, device, mask, set_);
     const bool refused =
         !got && (got.error().unsupported() || got.error().status == kInvalidArgument);
     if (refused && (mask & kEventXid) != 0) {
       // If the driver refuses one type, it registers none.
       mask = kEventXid;
-      got = lib().Call(lib().register_events, *device, mask, set_);
+      got = lib().Call(lib().register_events, device, mask, set_);
     }
-    if (!got) return std::unexpected(got.error());
-    gpus_[*device] = pci_bus_id;
+    NDP_TRY(got);
+    gpus_[device] = pci_bus_id;
     return mask;
   }
 
@@ -68,8 +65,7 @@ class DlEventSource final : public EventSource {
 
 Reply<std::unique_ptr<EventSource>> DlDriver::OpenEvents() {
   abi::EventSet set = nullptr;
-  if (auto got = lib().Call(lib().event_set_create, &set); !got)
-    return std::unexpected(got.error());
+  NDP_TRY(lib().Call(lib().event_set_create, &set));
   return std::make_unique<DlEventSource>(shared_from_this(), set);
 }
 
