@@ -2,19 +2,10 @@
 
 #include <fmt/format.h>
 
-#include <array>
-
 #include "base/text.h"
 
 namespace ndp::nvml {
 namespace {
-
-// In case the driver has not terminated the text.
-template <std::size_t N>
-std::string Text(std::array<char, N>& buffer) {
-  buffer.back() = '\0';
-  return buffer.data();
-}
 
 // Nullopt if the call fails.
 template <typename T, typename... Params, typename... Args>
@@ -98,12 +89,9 @@ Reply<std::shared_ptr<DlDriver>> DlDriver::Start(std::shared_ptr<const Library> 
 DlDriver::~DlDriver() { (void)library_->Call(library_->shutdown); }
 
 Reply<DriverInfo> DlDriver::Info() {
-  std::array<char, 96> buffer{};
   DriverInfo info;
-  NDP_TRY(lib().Call(lib().system_driver_version, buffer.data(), 80U));
-  info.driver_version = Text(buffer);
-  buffer.fill('\0');
-  if (lib().Call(lib().system_nvml_version, buffer.data(), 80U)) info.nvml_version = Text(buffer);
+  NDP_TRY(info.driver_version, lib().CallForText(lib().system_driver_version));
+  info.nvml_version = lib().CallForText(lib().system_nvml_version).value_or("");
   info.cuda_version = Optional<int>(lib(), lib().system_cuda_version).value_or(0);
   return info;
 }
@@ -129,9 +117,7 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
   abi::Device device = nullptr;
   NDP_TRY(lib().Call(lib().device_by_index, index, &device));
   Gpu gpu{.index = index};
-  std::array<char, 97> buffer{};
-  NDP_TRY(lib().Call(lib().device_uuid, device, buffer.data(), 96U));
-  gpu.uuid = Text(buffer);
+  NDP_TRY(gpu.uuid, lib().CallForText(lib().device_uuid, device));
   abi::PciInfo pci{};
   if (auto got = lib().Call(lib().device_pci, device, &pci); got) {
     pci.bus_id[sizeof pci.bus_id - 1] = '\0';
@@ -142,8 +128,7 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
     return std::unexpected(got.error());
   }
   if (gpu.pci_bus_id.empty()) gpu.pci_bus_id = fmt::format("#{}", index);
-  buffer.fill('\0');
-  if (lib().Call(lib().device_name, device, buffer.data(), 96U)) gpu.name = Text(buffer);
+  if (const auto name = lib().CallForText(lib().device_name, device)) gpu.name = *name;
   gpu.minor = Optional<unsigned>(lib(), lib().device_minor, device);
   if (auto memory = Optional<abi::Memory>(lib(), lib().device_memory, device)) {
     gpu.memory_bytes = memory->total;
@@ -166,9 +151,8 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
 
 Reply<Driver::Identity> DlDriver::Identify(const std::string& pci_bus_id) {
   NDP_TRY(const abi::Device device, Find(pci_bus_id));
-  std::array<char, 97> buffer{};
-  NDP_TRY(lib().Call(lib().device_uuid, device, buffer.data(), 96U));
-  Identity identity{.index = 0, .uuid = Text(buffer)};
+  Identity identity;
+  NDP_TRY(identity.uuid, lib().CallForText(lib().device_uuid, device));
   NDP_TRY(lib().Call(lib().device_index, device, &identity.index));
   return identity;
 }

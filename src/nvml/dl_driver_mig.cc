@@ -1,8 +1,6 @@
 // Reads the MIG devices of a GPU.
 #include <fmt/format.h>
 
-#include <array>
-
 #include "nvml/dl_driver.h"
 
 namespace ndp::nvml {
@@ -41,10 +39,7 @@ Reply<MigDevice> DlDriver::ReadMigDevice(
     abi::Device gpu, abi::Device mig, unsigned slot,
     std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const {
   MigDevice out{.slot = slot};
-  std::array<char, 97> buffer{};
-  NDP_TRY(lib().Call(lib().device_uuid, mig, buffer.data(), 96U));
-  buffer.back() = '\0';
-  out.uuid = buffer.data();
+  NDP_TRY(out.uuid, lib().CallForText(lib().device_uuid, mig));
   NDP_TRY(lib().Call(lib().mig_gpu_instance_id, mig, &out.gpu_instance));
   NDP_TRY(lib().Call(lib().mig_compute_instance_id, mig, &out.compute_instance));
   abi::Attributes a{};

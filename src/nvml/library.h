@@ -2,6 +2,7 @@
 // never closed during a call.
 #pragma once
 
+#include <array>
 #include <filesystem>
 #include <memory>
 #include <string>
@@ -37,6 +38,15 @@ class Library {
     const int status = function.address(args...);
     if (status == kSuccess) return {};
     return std::unexpected(Failure{status, function.name, ErrorText(status)});
+  }
+
+  // For a function whose last parameters are a buffer and its size.
+  template <typename... Params, typename... Args>
+  Reply<std::string> CallForText(const Function<Params...>& function, Args... args) const {
+    constexpr unsigned kSize = 96;
+    std::array<char, kSize + 1> buffer{};  // in case the driver does not terminate the text
+    NDP_TRY(Call(function, args..., buffer.data(), kSize));
+    return buffer.data();
   }
 
   Function<> init;
