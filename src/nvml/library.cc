@@ -6,7 +6,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <initializer_list>
 #include <map>
 #include <mutex>
 
@@ -50,18 +49,6 @@ void* OpenFile(const fs::path& file) {
   return handle;
 }
 
-template <typename F>
-void Bind(void* handle, F& function, std::initializer_list<const char*> names) {
-  function.name = *names.begin();
-  for (const char* name : names) {
-    if (void* address = ::dlsym(handle, name); address != nullptr) {
-      function.name = name;
-      function.address = reinterpret_cast<decltype(function.address)>(address);
-      return;
-    }
-  }
-}
-
 }  // namespace
 
 std::string Failure::Message() const { return fmt::format("{}: {} ({})", call, text, status); }
@@ -69,99 +56,29 @@ std::string Failure::Message() const { return fmt::format("{}: {} ({})", call, t
 Error Failure::ToError() const { return {Code::kUnavailable, Message()}; }
 
 Result<std::shared_ptr<const Library>> Library::Load(const fs::path& file) {
-  std::shared_ptr<Library> library(new Library(file));
-  library->handle_ = OpenFile(file);
-  if (library->handle_ == nullptr) {
+  void* handle = OpenFile(file);
+  if (handle == nullptr) {
     const char* why = ::dlerror();
     return Error(Code::kNotFound,
                  fmt::format("load {}: {}", file.string(), why != nullptr ? why : "failed"));
   }
-  library->Resolve();
+  std::shared_ptr<const Library> library(new Library(file, handle));
   if (library->init.address == nullptr) {
     return Error(Code::kUnsupported, fmt::format("load {}: it has no nvmlInit", file.string()));
   }
-  return std::shared_ptr<const Library>(std::move(library));
+  return library;
 }
 
-Library::~Library() {
-  if (handle_ != nullptr) ::dlclose(handle_);
-}
+Library::Library(fs::path file, void* handle)
+    : file_(std::move(file)),
+      handle_(handle),
+      error_string_(reinterpret_cast<const char* (*)(int)>(::dlsym(handle, "nvmlErrorString"))) {}
+
+Library::~Library() { ::dlclose(handle_); }
 
 std::string Library::ErrorText(int status) const {
   const char* text = error_string_ != nullptr ? error_string_(status) : nullptr;
   return text != nullptr ? text : "error";
-}
-
-void Library::Resolve() {
-  void* h = handle_;
-  error_string_ = reinterpret_cast<const char* (*)(int)>(::dlsym(h, "nvmlErrorString"));
-  Bind(h, init, {"nvmlInit_v2", "nvmlInit"});
-  Bind(h, init_with_flags, {"nvmlInitWithFlags"});
-  Bind(h, shutdown, {"nvmlShutdown"});
-  Bind(h, system_driver_version, {"nvmlSystemGetDriverVersion"});
-  Bind(h, system_nvml_version, {"nvmlSystemGetNVMLVersion"});
-  // The _v2 function fails unless our own loader finds libcuda.
-  Bind(h, system_cuda_version,
-       {"nvmlSystemGetCudaDriverVersion", "nvmlSystemGetCudaDriverVersion_v2"});
-  Bind(h, device_count, {"nvmlDeviceGetCount_v2", "nvmlDeviceGetCount"});
-  Bind(h, device_by_index, {"nvmlDeviceGetHandleByIndex_v2", "nvmlDeviceGetHandleByIndex"});
-  Bind(h, device_by_pci, {"nvmlDeviceGetHandleByPciBusId_v2", "nvmlDeviceGetHandleByPciBusId"});
-  Bind(h, device_name, {"nvmlDeviceGetName"});
-  Bind(h, device_uuid, {"nvmlDeviceGetUUID"});
-  Bind(h, device_index, {"nvmlDeviceGetIndex"});
-  Bind(h, device_minor, {"nvmlDeviceGetMinorNumber"});
-  Bind(h, device_pci, {"nvmlDeviceGetPciInfo_v3"});
-  Bind(h, device_memory, {"nvmlDeviceGetMemoryInfo"});
-  Bind(h, device_compute_capability, {"nvmlDeviceGetCudaComputeCapability"});
-  Bind(h, device_brand, {"nvmlDeviceGetBrand"});
-  Bind(h, device_architecture, {"nvmlDeviceGetArchitecture"});
-  Bind(h, device_addressing_mode, {"nvmlDeviceGetAddressingMode"});
-  Bind(h, device_compute_mode, {"nvmlDeviceGetComputeMode"});
-  Bind(h, set_compute_mode, {"nvmlDeviceSetComputeMode"});
-  Bind(h, device_mig_mode, {"nvmlDeviceGetMigMode"});
-  Bind(h, device_max_mig, {"nvmlDeviceGetMaxMigDeviceCount"});
-  Bind(h, device_mig_by_index, {"nvmlDeviceGetMigDeviceHandleByIndex"});
-  Bind(h, mig_gpu_instance_id, {"nvmlDeviceGetGpuInstanceId"});
-  Bind(h, mig_compute_instance_id, {"nvmlDeviceGetComputeInstanceId"});
-  Bind(h, mig_attributes, {"nvmlDeviceGetAttributes_v2", "nvmlDeviceGetAttributes"});
-  Bind(h, gpu_instance_profile_info, {"nvmlDeviceGetGpuInstanceProfileInfo"});
-  Bind(h, gpu_instance_by_id, {"nvmlDeviceGetGpuInstanceById"});
-  Bind(h, gpu_instance_info, {"nvmlGpuInstanceGetInfo"});
-  Bind(h, set_mig_mode, {"nvmlDeviceSetMigMode"});
-  Bind(h, gpu_instance_placements, {"nvmlDeviceGetGpuInstancePossiblePlacements_v2"});
-  Bind(h, gpu_instances, {"nvmlDeviceGetGpuInstances"});
-  Bind(h, create_gpu_instance, {"nvmlDeviceCreateGpuInstanceWithPlacement"});
-  Bind(h, destroy_gpu_instance, {"nvmlGpuInstanceDestroy"});
-  Bind(h, compute_instances, {"nvmlGpuInstanceGetComputeInstances"});
-  Bind(h, create_compute_instance, {"nvmlGpuInstanceCreateComputeInstance"});
-  Bind(h, destroy_compute_instance, {"nvmlComputeInstanceDestroy"});
-  Bind(h, compute_instance_profile_info, {"nvmlGpuInstanceGetComputeInstanceProfileInfo"});
-  Bind(h, common_ancestor, {"nvmlDeviceGetTopologyCommonAncestor"});
-  Bind(h, nvlink_state, {"nvmlDeviceGetNvLinkState"});
-  Bind(h, nvlink_remote_pci, {"nvmlDeviceGetNvLinkRemotePciInfo_v2"});
-  Bind(h, nvlink_remote_type, {"nvmlDeviceGetNvLinkRemoteDeviceType"});
-  Bind(h, event_set_create, {"nvmlEventSetCreate"});
-  Bind(h, event_set_free, {"nvmlEventSetFree"});
-  Bind(h, supported_event_types, {"nvmlDeviceGetSupportedEventTypes"});
-  Bind(h, register_events, {"nvmlDeviceRegisterEvents"});
-  // The older function does not set the instances in the event.
-  Bind(h, event_set_wait, {"nvmlEventSetWait_v2", "nvmlEventSetWait"});
-  Bind(h, remapped_rows, {"nvmlDeviceGetRemappedRows"});
-  Bind(h, retired_pages_pending, {"nvmlDeviceGetRetiredPagesPendingStatus"});
-  Bind(h, total_ecc_errors, {"nvmlDeviceGetTotalEccErrors"});
-  Bind(h, pcie_replay_counter, {"nvmlDeviceGetPcieReplayCounter"});
-  Bind(h, total_energy, {"nvmlDeviceGetTotalEnergyConsumption"});
-  Bind(h, utilization, {"nvmlDeviceGetUtilizationRates"});
-  Bind(h, device_memory_v2, {"nvmlDeviceGetMemoryInfo_v2"});
-  Bind(h, power_usage, {"nvmlDeviceGetPowerUsage"});
-  Bind(h, clock_reasons,
-       {"nvmlDeviceGetCurrentClocksEventReasons", "nvmlDeviceGetCurrentClocksThrottleReasons"});
-  Bind(h, unrepairable_memory, {"nvmlDeviceGetUnrepairableMemoryFlag_v1"});
-  Bind(h, temperature, {"nvmlDeviceGetTemperature"});
-  Bind(h, temperature_threshold, {"nvmlDeviceGetTemperatureThreshold"});
-  Bind(h, field_values, {"nvmlDeviceGetFieldValues"});
-  Bind(h, fabric_info, {"nvmlDeviceGetGpuFabricInfo"});
-  Bind(h, fabric_info_v, {"nvmlDeviceGetGpuFabricInfoV"});
 }
 
 fs::path FindLibrary(const fs::path& driver_root) {

@@ -2,6 +2,8 @@
 // never closed during a call.
 #pragma once
 
+#include <dlfcn.h>
+
 #include <array>
 #include <filesystem>
 #include <memory>
@@ -16,8 +18,17 @@ namespace ndp::nvml {
 // If the library does not have the function, a call fails with kFunctionNotFound.
 template <typename... Args>
 struct Function {
-  const char* name = "";
-  int (*address)(Args...) = nullptr;
+  // `fallback`: another name, for a library that lacks the first one.
+  Function(void* library, const char* first, const char* fallback = nullptr) : name(first) {
+    if (fallback != nullptr && ::dlsym(library, first) == nullptr &&
+        ::dlsym(library, fallback) != nullptr) {
+      name = fallback;
+    }
+    address = reinterpret_cast<int (*)(Args...)>(::dlsym(library, name));
+  }
+
+  const char* name;
+  int (*address)(Args...);
 };
 
 class Library {
@@ -49,78 +60,110 @@ class Library {
     return buffer.data();
   }
 
-  Function<> init;
-  Function<unsigned> init_with_flags;
-  Function<> shutdown;
-  Function<char*, unsigned> system_driver_version;
-  Function<char*, unsigned> system_nvml_version;
-  Function<int*> system_cuda_version;
-  Function<unsigned*> device_count;
-  Function<unsigned, abi::Device*> device_by_index;
-  Function<const char*, abi::Device*> device_by_pci;
-  Function<abi::Device, char*, unsigned> device_name;
-  Function<abi::Device, char*, unsigned> device_uuid;
-  Function<abi::Device, unsigned*> device_index;
-  Function<abi::Device, unsigned*> device_minor;
-  Function<abi::Device, abi::PciInfo*> device_pci;
-  Function<abi::Device, abi::Memory*> device_memory;
-  Function<abi::Device, int*, int*> device_compute_capability;
-  Function<abi::Device, unsigned*> device_brand;
-  Function<abi::Device, unsigned*> device_architecture;
-  Function<abi::Device, abi::AddressingMode*> device_addressing_mode;
-  Function<abi::Device, int*> device_compute_mode;
-  Function<abi::Device, int> set_compute_mode;
-  Function<abi::Device, unsigned*, unsigned*> device_mig_mode;
-  Function<abi::Device, unsigned*> device_max_mig;
-  Function<abi::Device, unsigned, abi::Device*> device_mig_by_index;
-  Function<abi::Device, unsigned*> mig_gpu_instance_id;
-  Function<abi::Device, unsigned*> mig_compute_instance_id;
-  Function<abi::Device, abi::Attributes*> mig_attributes;
-  Function<abi::Device, unsigned, abi::GpuInstanceProfileInfo*> gpu_instance_profile_info;
-  Function<abi::Device, unsigned, abi::GpuInstance*> gpu_instance_by_id;
-  Function<abi::GpuInstance, abi::GpuInstanceInfo*> gpu_instance_info;
-  Function<abi::Device, unsigned, int*> set_mig_mode;
-  Function<abi::Device, unsigned, abi::Placement*, unsigned*> gpu_instance_placements;
-  Function<abi::Device, unsigned, abi::GpuInstance*, unsigned*> gpu_instances;
-  Function<abi::Device, unsigned, const abi::Placement*, abi::GpuInstance*> create_gpu_instance;
-  Function<abi::GpuInstance> destroy_gpu_instance;
-  Function<abi::GpuInstance, unsigned, abi::ComputeInstance*, unsigned*> compute_instances;
-  Function<abi::GpuInstance, unsigned, abi::ComputeInstance*> create_compute_instance;
-  Function<abi::ComputeInstance> destroy_compute_instance;
-  Function<abi::GpuInstance, unsigned, unsigned, abi::ComputeInstanceProfileInfo*>
-      compute_instance_profile_info;
-  Function<abi::Device, abi::Device, int*> common_ancestor;
-  Function<abi::Device, unsigned, int*> nvlink_state;
-  Function<abi::Device, unsigned, abi::PciInfo*> nvlink_remote_pci;
-  Function<abi::Device, unsigned, int*> nvlink_remote_type;
-  Function<abi::EventSet*> event_set_create;
-  Function<abi::EventSet> event_set_free;
-  Function<abi::Device, std::uint64_t*> supported_event_types;
-  Function<abi::Device, std::uint64_t, abi::EventSet> register_events;
-  Function<abi::EventSet, abi::EventData*, unsigned> event_set_wait;
-  Function<abi::Device, unsigned*, unsigned*, unsigned*, unsigned*> remapped_rows;
-  Function<abi::Device, int*> retired_pages_pending;
-  Function<abi::Device, int, int, std::uint64_t*> total_ecc_errors;
-  Function<abi::Device, unsigned*> pcie_replay_counter;
-  Function<abi::Device, std::uint64_t*> total_energy;
-  Function<abi::Device, abi::Utilization*> utilization;
-  Function<abi::Device, abi::MemoryV2*> device_memory_v2;
-  Function<abi::Device, unsigned*> power_usage;
-  Function<abi::Device, std::uint64_t*> clock_reasons;
-  Function<abi::Device, abi::UnrepairableMemory*> unrepairable_memory;
-  Function<abi::Device, int, unsigned*> temperature;
-  Function<abi::Device, int, unsigned*> temperature_threshold;
-  Function<abi::Device, int, abi::FieldValue*> field_values;
-  Function<abi::Device, abi::FabricInfo*> fabric_info;
-  Function<abi::Device, abi::FabricInfoV2*> fabric_info_v;
-
  private:
-  explicit Library(std::filesystem::path file) : file_(std::move(file)) {}
-  void Resolve();
+  Library(std::filesystem::path file, void* handle);
 
   std::filesystem::path file_;
-  void* handle_ = nullptr;
-  const char* (*error_string_)(int) = nullptr;
+  void* handle_;  // must come before the functions, which are looked up in it
+  const char* (*error_string_)(int);
+
+ public:
+  Function<> init{handle_, "nvmlInit_v2", "nvmlInit"};
+  Function<unsigned> init_with_flags{handle_, "nvmlInitWithFlags"};
+  Function<> shutdown{handle_, "nvmlShutdown"};
+  Function<char*, unsigned> system_driver_version{handle_, "nvmlSystemGetDriverVersion"};
+  Function<char*, unsigned> system_nvml_version{handle_, "nvmlSystemGetNVMLVersion"};
+  // The _v2 function fails unless our own loader finds libcuda.
+  Function<int*> system_cuda_version{handle_, "nvmlSystemGetCudaDriverVersion",
+                                     "nvmlSystemGetCudaDriverVersion_v2"};
+  Function<unsigned*> device_count{handle_, "nvmlDeviceGetCount_v2", "nvmlDeviceGetCount"};
+  Function<unsigned, abi::Device*> device_by_index{handle_, "nvmlDeviceGetHandleByIndex_v2",
+                                                   "nvmlDeviceGetHandleByIndex"};
+  Function<const char*, abi::Device*> device_by_pci{handle_, "nvmlDeviceGetHandleByPciBusId_v2",
+                                                    "nvmlDeviceGetHandleByPciBusId"};
+  Function<abi::Device, char*, unsigned> device_name{handle_, "nvmlDeviceGetName"};
+  Function<abi::Device, char*, unsigned> device_uuid{handle_, "nvmlDeviceGetUUID"};
+  Function<abi::Device, unsigned*> device_index{handle_, "nvmlDeviceGetIndex"};
+  Function<abi::Device, unsigned*> device_minor{handle_, "nvmlDeviceGetMinorNumber"};
+  Function<abi::Device, abi::PciInfo*> device_pci{handle_, "nvmlDeviceGetPciInfo_v3"};
+  Function<abi::Device, abi::Memory*> device_memory{handle_, "nvmlDeviceGetMemoryInfo"};
+  Function<abi::Device, int*, int*> device_compute_capability{handle_,
+                                                              "nvmlDeviceGetCudaComputeCapability"};
+  Function<abi::Device, unsigned*> device_brand{handle_, "nvmlDeviceGetBrand"};
+  Function<abi::Device, unsigned*> device_architecture{handle_, "nvmlDeviceGetArchitecture"};
+  Function<abi::Device, abi::AddressingMode*> device_addressing_mode{handle_,
+                                                                     "nvmlDeviceGetAddressingMode"};
+  Function<abi::Device, int*> device_compute_mode{handle_, "nvmlDeviceGetComputeMode"};
+  Function<abi::Device, int> set_compute_mode{handle_, "nvmlDeviceSetComputeMode"};
+  Function<abi::Device, unsigned*, unsigned*> device_mig_mode{handle_, "nvmlDeviceGetMigMode"};
+  Function<abi::Device, unsigned*> device_max_mig{handle_, "nvmlDeviceGetMaxMigDeviceCount"};
+  Function<abi::Device, unsigned, abi::Device*> device_mig_by_index{
+      handle_, "nvmlDeviceGetMigDeviceHandleByIndex"};
+  Function<abi::Device, unsigned*> mig_gpu_instance_id{handle_, "nvmlDeviceGetGpuInstanceId"};
+  Function<abi::Device, unsigned*> mig_compute_instance_id{handle_,
+                                                           "nvmlDeviceGetComputeInstanceId"};
+  Function<abi::Device, abi::Attributes*> mig_attributes{handle_, "nvmlDeviceGetAttributes_v2",
+                                                         "nvmlDeviceGetAttributes"};
+  Function<abi::Device, unsigned, abi::GpuInstanceProfileInfo*> gpu_instance_profile_info{
+      handle_, "nvmlDeviceGetGpuInstanceProfileInfo"};
+  Function<abi::Device, unsigned, abi::GpuInstance*> gpu_instance_by_id{
+      handle_, "nvmlDeviceGetGpuInstanceById"};
+  Function<abi::GpuInstance, abi::GpuInstanceInfo*> gpu_instance_info{handle_,
+                                                                      "nvmlGpuInstanceGetInfo"};
+  Function<abi::Device, unsigned, int*> set_mig_mode{handle_, "nvmlDeviceSetMigMode"};
+  Function<abi::Device, unsigned, abi::Placement*, unsigned*> gpu_instance_placements{
+      handle_, "nvmlDeviceGetGpuInstancePossiblePlacements_v2"};
+  Function<abi::Device, unsigned, abi::GpuInstance*, unsigned*> gpu_instances{
+      handle_, "nvmlDeviceGetGpuInstances"};
+  Function<abi::Device, unsigned, const abi::Placement*, abi::GpuInstance*> create_gpu_instance{
+      handle_, "nvmlDeviceCreateGpuInstanceWithPlacement"};
+  Function<abi::GpuInstance> destroy_gpu_instance{handle_, "nvmlGpuInstanceDestroy"};
+  Function<abi::GpuInstance, unsigned, abi::ComputeInstance*, unsigned*> compute_instances{
+      handle_, "nvmlGpuInstanceGetComputeInstances"};
+  Function<abi::GpuInstance, unsigned, abi::ComputeInstance*> create_compute_instance{
+      handle_, "nvmlGpuInstanceCreateComputeInstance"};
+  Function<abi::ComputeInstance> destroy_compute_instance{handle_, "nvmlComputeInstanceDestroy"};
+  Function<abi::GpuInstance, unsigned, unsigned, abi::ComputeInstanceProfileInfo*>
+      compute_instance_profile_info{handle_, "nvmlGpuInstanceGetComputeInstanceProfileInfo"};
+  Function<abi::Device, abi::Device, int*> common_ancestor{handle_,
+                                                           "nvmlDeviceGetTopologyCommonAncestor"};
+  Function<abi::Device, unsigned, int*> nvlink_state{handle_, "nvmlDeviceGetNvLinkState"};
+  Function<abi::Device, unsigned, abi::PciInfo*> nvlink_remote_pci{
+      handle_, "nvmlDeviceGetNvLinkRemotePciInfo_v2"};
+  Function<abi::Device, unsigned, int*> nvlink_remote_type{handle_,
+                                                           "nvmlDeviceGetNvLinkRemoteDeviceType"};
+  Function<abi::EventSet*> event_set_create{handle_, "nvmlEventSetCreate"};
+  Function<abi::EventSet> event_set_free{handle_, "nvmlEventSetFree"};
+  Function<abi::Device, std::uint64_t*> supported_event_types{handle_,
+                                                              "nvmlDeviceGetSupportedEventTypes"};
+  Function<abi::Device, std::uint64_t, abi::EventSet> register_events{handle_,
+                                                                      "nvmlDeviceRegisterEvents"};
+  // The older function does not set the instances in the event.
+  Function<abi::EventSet, abi::EventData*, unsigned> event_set_wait{handle_, "nvmlEventSetWait_v2",
+                                                                    "nvmlEventSetWait"};
+  Function<abi::Device, unsigned*, unsigned*, unsigned*, unsigned*> remapped_rows{
+      handle_, "nvmlDeviceGetRemappedRows"};
+  Function<abi::Device, int*> retired_pages_pending{handle_,
+                                                    "nvmlDeviceGetRetiredPagesPendingStatus"};
+  Function<abi::Device, int, int, std::uint64_t*> total_ecc_errors{handle_,
+                                                                   "nvmlDeviceGetTotalEccErrors"};
+  Function<abi::Device, unsigned*> pcie_replay_counter{handle_, "nvmlDeviceGetPcieReplayCounter"};
+  Function<abi::Device, std::uint64_t*> total_energy{handle_,
+                                                     "nvmlDeviceGetTotalEnergyConsumption"};
+  Function<abi::Device, abi::Utilization*> utilization{handle_, "nvmlDeviceGetUtilizationRates"};
+  Function<abi::Device, abi::MemoryV2*> device_memory_v2{handle_, "nvmlDeviceGetMemoryInfo_v2"};
+  Function<abi::Device, unsigned*> power_usage{handle_, "nvmlDeviceGetPowerUsage"};
+  Function<abi::Device, std::uint64_t*> clock_reasons{handle_,
+                                                      "nvmlDeviceGetCurrentClocksEventReasons",
+                                                      "nvmlDeviceGetCurrentClocksThrottleReasons"};
+  Function<abi::Device, abi::UnrepairableMemory*> unrepairable_memory{
+      handle_, "nvmlDeviceGetUnrepairableMemoryFlag_v1"};
+  Function<abi::Device, int, unsigned*> temperature{handle_, "nvmlDeviceGetTemperature"};
+  Function<abi::Device, int, unsigned*> temperature_threshold{handle_,
+                                                              "nvmlDeviceGetTemperatureThreshold"};
+  Function<abi::Device, int, abi::FieldValue*> field_values{handle_, "nvmlDeviceGetFieldValues"};
+  Function<abi::Device, abi::FabricInfo*> fabric_info{handle_, "nvmlDeviceGetGpuFabricInfo"};
+  Function<abi::Device, abi::FabricInfoV2*> fabric_info_v{handle_, "nvmlDeviceGetGpuFabricInfoV"};
 };
 
 // The real file of libnvidia-ml.so.1 below the root, or else the plain name, for the search of our

@@ -11,17 +11,17 @@ header=$(go -C nvcdi list -m -f '{{.Dir}}' github.com/NVIDIA/go-nvml)/gen/nvml
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# Bind(h, device_count, {"nvmlDeviceGetCount_v2", "nvmlDeviceGetCount"}); becomes a line for each name.
-tr '\n' ' ' <"$root/src/nvml/library.cc" | grep -oE 'Bind\(h, *\w+, *\{[^}]*\}' |
-  sed -E 's/Bind\(h, *(\w+), *\{/\1 /; s/[",}]/ /g' |
+# device_count{handle_, "nvmlDeviceGetCount_v2", "nvmlDeviceGetCount"} becomes a line for each name.
+tr '\n' ' ' <"$root/src/nvml/library.h" >"$work/library"
+grep -oE '\w+\{ *handle_,[^}]*\}' "$work/library" | sed -E 's/\{ *handle_//; s/[",}]/ /g' |
   while read -r member names; do
     for name in $names; do echo "FUNCTION($member, $name);"; done
   done >"$work/functions.inc"
 
 # If a member is missing here, it is loaded in a new way. Add that way to this script.
-for member in $(sed -nE 's/^  Function<.*> (\w+);$/\1/p' "$root/src/nvml/library.h"); do
+for member in $(grep -oE 'Function<[^>]*> +\w+' "$work/library" | grep -oE '\w+$'); do
   grep -q "^FUNCTION($member," "$work/functions.inc" ||
-    { echo "nvml_abi: Library::$member: no Bind(h, $member, …) in library.cc" >&2; exit 1; }
+    { echo "nvml_abi: Library::$member: no {handle_, \"name\"} in library.h" >&2; exit 1; }
 done
 
 "${CXX:-c++}" -std=c++23 -fsyntax-only -Wno-deprecated-declarations -I "$work" -I "$root/src" -I "$root/sim" \
