@@ -13,6 +13,7 @@
 #include "labels/vgpu.h"
 #include "labels/without_nvml.h"
 #include "machine/expected_gpus.h"
+#include "machine/probe.h"
 
 namespace ndp::labels {
 namespace {
@@ -90,9 +91,7 @@ std::string_view Family(std::pair<int, int> capability) {
 
 // "<cluster UUID>.<clique>"; empty if the GPU is not attached to a fabric.
 std::string Clique(const Gpu& gpu) {
-  if (!gpu.fabric || gpu.fabric->state != nvml::FabricState::kCompleted ||
-      gpu.fabric->status != nvml::kSuccess ||
-      gpu.fabric->cluster_uuid == nvml::Fabric().cluster_uuid) {
+  if (!machine::InFabric(gpu.fabric) || gpu.fabric->cluster_uuid == nvml::Fabric().cluster_uuid) {
     return "";
   }
   std::string uuid = fmt::format("{:02x}", fmt::join(gpu.fabric->cluster_uuid, ""));

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "config/enum_names.h"
 #include "machine/gpu_monitor.h"
 
 namespace ndp::machine {
@@ -175,7 +176,7 @@ void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidCl
       .AddCounter("ndp_xid_events_total", "XID events by GPU, number and the class it has here.",
                   {{"gpu", gpu},
                    {"xid", counted ? fmt::to_string(what.data) : "other"},
-                   {"class", counted ? std::string(XidClassName(xid_class)) : ""}})
+                   {"class", counted ? std::string(config::Name(xid_class)) : ""}})
       .Increment(event.count);
   if (!limit_.Allow(fmt::format("xid {} {}", std::min(what.data, kUnknownXids), gpu))) return;
   const auto instance = [](const std::optional<unsigned>& id) {
@@ -184,7 +185,7 @@ void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidCl
   log::Write(xid_class == XidClass::kIgnore ? log::Level::kDebug : log::Level::kInfo, "XID event",
              {{"gpu", gpu},
               {"xid", what.data},
-              {"class", std::string(XidClassName(xid_class))},
+              {"class", std::string(config::Name(xid_class))},
               {"meaning", std::string(XidMeaning(what.data))},
               {"gpu_instance", instance(what.gpu_instance)},
               {"compute_instance", instance(what.compute_instance)},
@@ -204,7 +205,7 @@ void GpuMonitor::OnAction(const std::string& uuid, const nvml::Reply<int>& actio
   if (action) {
     gpu.health.OnRecoveryAction(*action);
     gpu.needs_imex_recovery = *action == kRecoverImexDomain;
-  } else if (action.error().lost() || action.error().status == nvml::kResetRequired) {
+  } else if (action.error().needs_reset()) {
     gpu.lost = true;
     gpu.health.OnLost(action.error());
   }

@@ -26,12 +26,6 @@ constexpr Duration kSaveDelay = 20ms;
 // On a busy node a working driver may not answer for some seconds.
 constexpr Duration kMinSilence = 10s;
 
-PlatformLoader::Place PlaceOf(const config::Common& common) {
-  return {.driver_root = common.driver_root_ctr_path,
-          .host_root = common.host_root,
-          .strategy = common.device_discovery_strategy};
-}
-
 DriverSession::Times SessionTimes(const config::Settings& settings) {
   const Duration rescan = settings.plugin.rescan_interval;
   const config::Health::Polling& polling = settings.health.polling;

@@ -46,6 +46,7 @@ struct Gpu : nvml::Gpu {
   std::string model() const { return name.value_or(""); }
   unsigned configured_index() const { return first_index.value_or(index); }
   bool mig_enabled() const { return mig_mode && mig_mode->current; }
+  bool before_volta() const { return compute_capability && compute_capability->first < 7; }
   // The GPU itself, or one of its MIG devices.
   bool Has(std::string_view uuid) const;
   bool operator==(const Gpu&) const = default;

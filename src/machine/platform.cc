@@ -115,11 +115,15 @@ Platform PlatformLoader::PlatformOf(const ScanResult& scan) const {
   return DetectPlatform(evidence, place_.strategy);
 }
 
+PlatformLoader::Place PlaceOf(const config::Common& common) {
+  return {.driver_root = common.driver_root_ctr_path,
+          .host_root = common.host_root,
+          .strategy = common.device_discovery_strategy};
+}
+
 Result<OneScan> ScanOnce(const config::Common& common) {
   nvml::DlLoader nvml(common.driver_root_ctr_path);
-  PlatformLoader loader(nvml, {.driver_root = common.driver_root_ctr_path,
-                               .host_root = common.host_root,
-                               .strategy = common.device_discovery_strategy});
+  PlatformLoader loader(nvml, PlaceOf(common));
   NDP_TRY(std::shared_ptr<nvml::Driver> driver, loader.Open());
   NDP_TRY(const ScanResult scan, ReadScan(*driver));
   return OneScan{std::move(driver),

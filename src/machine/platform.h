@@ -53,6 +53,8 @@ class PlatformLoader final : public nvml::Loader {
   PlatformEvidence evidence_ NDP_GUARDED_BY(mutex_);
 };
 
+PlatformLoader::Place PlaceOf(const config::Common& common);
+
 // For programs that look at the GPUs now and then. Blocks on the driver. It is a new session each
 // time, because an old one still has deleted MIG devices.
 struct OneScan {

@@ -98,13 +98,9 @@ void JudgeRefusals(const std::vector<nvml::Failure>& failures, Judgement& result
                              std::string(nvml::kMigMonitorPrivilege)});
 }
 
-bool NeedsReset(const nvml::Failure& failure) {
-  return failure.lost() || failure.status == nvml::kResetRequired;
-}
-
 }  // namespace
 
-bool ProbeResult::lost() const { return failure && NeedsReset(*failure); }
+bool ProbeResult::lost() const { return failure && failure->needs_reset(); }
 
 ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth depth) {
   ProbeResult result;
@@ -164,7 +160,7 @@ Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
     }
     return result;
   }
-  const auto lost = std::ranges::find_if(probe.sample.failures, NeedsReset);
+  const auto lost = std::ranges::find_if(probe.sample.failures, &nvml::Failure::needs_reset);
   if (lost != probe.sample.failures.end()) {
     result.lost = *lost;
     return result;

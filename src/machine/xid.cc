@@ -160,22 +160,6 @@ XidClass CatalogueClass(std::uint64_t xid) {
 
 }  // namespace
 
-std::string_view XidClassName(XidClass xid_class) {
-  switch (xid_class) {
-    case XidClass::kIgnore:
-      return "ignore";
-    case XidClass::kApplication:
-      return "application";
-    case XidClass::kDriver:
-      return "driver";
-    case XidClass::kFault:
-      return "fault";
-    case XidClass::kReset:
-      return "reset";
-  }
-  return "fault";
-}
-
 std::string_view XidMeaning(std::uint64_t xid) {
   const auto found = std::ranges::lower_bound(
       kMeanings, xid, {}, [](const Meaning& m) { return std::uint64_t{m.xid}; });

@@ -14,8 +14,6 @@ namespace ndp::machine {
 
 using config::XidClass;
 
-std::string_view XidClassName(XidClass xid_class);
-
 // Such as "GPU has fallen off the bus"; empty if unknown.
 std::string_view XidMeaning(std::uint64_t xid);
 

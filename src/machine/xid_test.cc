@@ -5,13 +5,15 @@
 
 #include <initializer_list>
 
+#include "config/enum_names.h"
+
 namespace ndp::machine {
 namespace {
 using Xids = config::Health::Xids;
 
 void ExpectClass(XidClass expected, std::initializer_list<std::uint64_t> xids) {
   for (std::uint64_t xid : xids) {
-    EXPECT_EQ(XidClassName(XidTable({}).Classify(xid)), XidClassName(expected)) << "XID " << xid;
+    EXPECT_EQ(config::Name(XidTable({}).Classify(xid)), config::Name(expected)) << "XID " << xid;
   }
 }
 

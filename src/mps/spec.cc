@@ -28,7 +28,6 @@ bool Spec::TakeLimitsOf(const Spec& other) {
 
 std::vector<Spec> SpecsOf(const machine::MachineState& machine,
                           const resources::Resources& resources) {
-  constexpr std::pair kVolta(7, 0);
   std::vector<Spec> specs;
   for (const resources::Resource& resource : resources.resources) {
     Spec spec{.resource = resource.name};
@@ -42,7 +41,7 @@ std::vector<Spec> SpecsOf(const machine::MachineState& machine,
       if (gpu->memory_bytes) memory = std::min(memory, *gpu->memory_bytes >> 20);
       spec.gpus.push_back({.uuid = gpu->uuid, .pci_bus_id = gpu->pci_bus_id, .memory_mib = memory});
       spec.percent = std::min(100, device.mps->percent * shares);
-      spec.volta = spec.volta && gpu->compute_capability.value_or(kVolta) >= kVolta;
+      spec.volta = spec.volta && !gpu->before_volta();
     }
     if (!spec.gpus.empty()) specs.push_back(std::move(spec));
   }

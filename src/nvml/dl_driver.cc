@@ -124,7 +124,7 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
     gpu.pci_bus_id = NormalizePciBusId(pci.bus_id).value_or("");
     gpu.pci_id = pci.pci_device_id;
     gpu.pci_subsystem_id = pci.pci_subsystem_id;
-  } else if (got.error().lost() || got.error().status == kResetRequired) {
+  } else if (got.error().needs_reset()) {
     return std::unexpected(got.error());
   }
   if (gpu.pci_bus_id.empty()) gpu.pci_bus_id = fmt::format("#{}", index);

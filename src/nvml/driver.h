@@ -49,6 +49,7 @@ struct Failure {
   bool unsupported() const { return status == kNotSupported || status == kFunctionNotFound; }
   bool no_permission() const { return status == kNoPermission; }
   bool lost() const { return status == kGpuIsLost; }
+  bool needs_reset() const { return lost() || status == kResetRequired; }
   bool driver_gone() const { return status == kUninitialized || status == kDriverNotLoaded; }
   // "nvmlDeviceGetName: GPU is lost (15)"
   std::string Message() const;

@@ -39,8 +39,7 @@ std::string Describe(const std::vector<Device>& devices) {
 
 // How many clients MPS allows on a GPU.
 int MostMpsClients(const machine::Gpu& gpu, const machine::MachineState& machine) {
-  constexpr std::pair kVolta(7, 0);
-  if (gpu.compute_capability.value_or(kVolta) < kVolta) return 16;
+  if (gpu.before_volta()) return 16;
   const auto driver = ParseUnsigned(Split(machine.driver.driver_version, '.').front());
   return driver.value_or(0) < 590 ? 48 : 60;
 }
