@@ -85,9 +85,7 @@ void GpuHealth::Restore(GpuRecord record) {
 void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
                       std::uint64_t count) {
   if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;
-  Fault fault{.condition = {.reason = fmt::format("{}{}", kXid, xid),
-                            .since = clock_->Wall(),
-                            .count = count},
+  Fault fault{.condition = {.reason = fmt::format("{}{}", kXid, xid), .count = count},
               .needs_reset = xid_class == XidClass::kReset};
   Condition& condition = fault.condition;
   // A reset concerns the whole GPU: pods on its other MIG devices would block it.
@@ -114,8 +112,7 @@ void GpuHealth::OnRecoveryAction(int action) {
   if (action != 0) {
     record_.action_was_set = true;
     AddFault({.condition = {.reason = "RecoveryAction",
-                            .message = std::string(kAsksForAction) + RecoveryActionText(action),
-                            .since = clock_->Wall()},
+                            .message = std::string(kAsksForAction) + RecoveryActionText(action)},
               .needs_reset = true,
               .code = action},
              action_ == action);
@@ -132,8 +129,7 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
   if (action_) record_.action_was_set = true;
   AddFault(
       {.condition = {.reason = "GpuLost",
-                     .message = "the driver has lost the GPU or needs it reset: " + how.Message(),
-                     .since = clock_->Wall()},
+                     .message = "the driver has lost the GPU or needs it reset: " + how.Message()},
        .needs_reset = true,
        .code = how.status},
       true);
@@ -141,10 +137,9 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
 
 void GpuHealth::OnAbsent() {
   if (std::exchange(record_.absent, true)) return;
-  AddFault({.condition = {.reason = kGpuMissing,
-                          .message = "the driver does not list the GPU any more",
-                          .since = clock_->Wall()},
-            .needs_reset = true});
+  AddFault(
+      {.condition = {.reason = kGpuMissing, .message = "the driver does not list the GPU any more"},
+       .needs_reset = true});
 }
 
 void GpuHealth::OnPresent() {
@@ -160,8 +155,7 @@ void GpuHealth::OnHang() {
   AddFault({.condition = {.reason = "GpuHangs",
                           .message = "a driver call for this GPU does not return",
                           .next_step = "look for NVRM messages in the kernel log; a reboot may be "
-                                       "needed",
-                          .since = clock_->Wall()}});
+                                       "needed"}});
 }
 
 void GpuHealth::OnHangOver() {
@@ -180,6 +174,7 @@ void GpuHealth::AddFault(Fault fault, bool lasting) {
   good_probes_ = 0;
   no_action_ = false;
   fault.condition.blocks = true;
+  fault.condition.since = clock_->Wall();
   // For earlier releases, which show the next step that they find in the state file.
   if (fault.needs_reset) fault.condition.next_step = AdviceFor(fault, "<GPU>").next_step;
   const auto same = std::ranges::find_if(record_.faults, [&](const Fault& other) {

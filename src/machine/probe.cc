@@ -173,26 +173,16 @@ Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
 }
 
 std::string RecoveryActionText(int action) {
-  switch (action) {
-    case 0:
-      return "0: none";
-    case 1:
-      return "1: GPU reset";
-    case 2:
-      return "2: node reboot";
-    case 3:
-      return "3: drain peer-to-peer traffic";
-    case 4:
-      return "4: drain and reset";
-    case kRecoverImexDomain:
-      return "5: recover the IMEX domain";
-    case 6:
-      return "6: bus reset";
-    case 7:
-      return "7: system reboot";
-    default:
-      return fmt::format("{}: unknown", action);
-  }
+  constexpr const char* kNames[] = {"none",
+                                    "GPU reset",
+                                    "node reboot",
+                                    "drain peer-to-peer traffic",
+                                    "drain and reset",
+                                    "recover the IMEX domain",
+                                    "bus reset",
+                                    "system reboot"};
+  const bool known = action >= 0 && action < std::ssize(kNames);
+  return fmt::format("{}: {}", action, known ? kNames[action] : "unknown");
 }
 
 }  // namespace ndp::machine
