@@ -22,22 +22,7 @@ bool IsKnownName(std::string_view name) {
          (parts.size() == 3 || IsPart(parts[2], "ci"));
 }
 
-std::optional<unsigned> Find(const MigMinors& minors, const std::string& name) {
-  const auto at = minors.by_name.find(name);
-  if (at == minors.by_name.end()) return std::nullopt;
-  return at->second;
-}
-
 }  // namespace
-
-std::optional<unsigned> MigMinors::GpuInstance(unsigned gpu_minor, unsigned gi) const {
-  return Find(*this, fmt::format("gpu{}/gi{}/access", gpu_minor, gi));
-}
-
-std::optional<unsigned> MigMinors::ComputeInstance(unsigned gpu_minor, unsigned gi,
-                                                   unsigned ci) const {
-  return Find(*this, fmt::format("gpu{}/gi{}/ci{}/access", gpu_minor, gi, ci));
-}
 
 MigMinors ParseMigMinors(std::string_view text, std::vector<std::string>* bad_lines) {
   MigMinors minors;
@@ -53,7 +38,7 @@ MigMinors ParseMigMinors(std::string_view text, std::vector<std::string>* bad_li
         bad_lines->push_back(fmt::format("line {}: \"{:.80}\"", number, line));
       continue;
     }
-    minors.by_name[std::string(fields[0])] = static_cast<unsigned>(*minor);
+    minors[std::string(fields[0])] = static_cast<unsigned>(*minor);
   }
   return minors;
 }

@@ -2,7 +2,6 @@
 #pragma once
 
 #include <map>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -12,14 +11,8 @@
 
 namespace ndp::machine {
 
-struct MigMinors {
-  // By "gpu1/gi2/access", where 1 is the minor number of the GPU, not its index.
-  std::map<std::string, unsigned> by_name;
-
-  std::optional<unsigned> GpuInstance(unsigned gpu_minor, unsigned gi) const;
-  std::optional<unsigned> ComputeInstance(unsigned gpu_minor, unsigned gi, unsigned ci) const;
-  bool operator==(const MigMinors&) const = default;
-};
+// By "gpu1/gi2/access", where 1 is the minor number of the GPU, not its index.
+using MigMinors = std::map<std::string, unsigned>;
 
 // Lines are "gpu<G>/gi<I>/access 3", "gpu<G>/gi<I>/ci<C>/access 4", "config 1" and "monitor 2".
 // Other lines are left out and added to `bad_lines`.

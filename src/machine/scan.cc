@@ -85,15 +85,15 @@ MigDevice Describe(const nvml::MigDevice& mig, const Gpu& gpu, const MigMinors& 
     why(minors_trouble);
     return out;
   }
-  const unsigned g = *gpu.minor;
-  const auto gi = minors.GpuInstance(g, mig.gpu_instance);
-  const auto ci = minors.ComputeInstance(g, mig.gpu_instance, mig.compute_instance);
-  if (!gi) why(fmt::format("mig-minors has no entry gpu{}/gi{}/access", g, mig.gpu_instance));
-  if (!ci) {
-    why(fmt::format("mig-minors has no entry gpu{}/gi{}/ci{}/access", g, mig.gpu_instance,
-                    mig.compute_instance));
+  const std::string instance = fmt::format("gpu{}/gi{}", *gpu.minor, mig.gpu_instance);
+  const std::string gi = instance + "/access";
+  const std::string ci = fmt::format("{}/ci{}/access", instance, mig.compute_instance);
+  if (minors.contains(gi) && minors.contains(ci)) {
+    out.device_nodes = {fmt::format("/dev/nvidia{}", *gpu.minor), CapNode(minors.at(gi)),
+                        CapNode(minors.at(ci))};
+  } else {
+    why("mig-minors has no entry " + (minors.contains(gi) ? ci : gi));
   }
-  if (gi && ci) out.device_nodes = {fmt::format("/dev/nvidia{}", g), CapNode(*gi), CapNode(*ci)};
   return out;
 }
 
