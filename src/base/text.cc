@@ -5,23 +5,12 @@
 
 #include <algorithm>
 #include <bit>
-#include <charconv>
 
 namespace ndp {
 namespace {
 
 char Lower(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; }
 bool IsAlnumLower(char c) { return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9'); }
-
-template <typename T>
-std::optional<T> ParseWhole(std::string_view text, int base) {
-  T value{};
-  const char* end = text.data() + text.size();
-  // NOLINTNEXTLINE(bugprone-suspicious-stringview-data-usage): the end is given.
-  auto [at, error] = std::from_chars(text.data(), end, value, base);
-  if (error != std::errc() || at != end || text.empty()) return std::nullopt;
-  return value;
-}
 
 // The bytes of the UTF-8 character that the text begins with; 0 if it begins with none.
 std::size_t CharacterSize(std::string_view text) {

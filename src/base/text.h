@@ -1,6 +1,7 @@
 // Text functions that the standard library lacks.
 #pragma once
 
+#include <charconv>
 #include <cstdint>
 #include <optional>
 #include <span>
@@ -23,6 +24,15 @@ std::string Printable(std::string_view text);
 std::string EscapeJsonControls(std::string_view json);
 
 // The whole text must be the number, without blanks.
+template <typename T>
+std::optional<T> ParseWhole(std::string_view text, int base) {
+  T value{};
+  const char* end = text.data() + text.size();
+  // NOLINTNEXTLINE(bugprone-suspicious-stringview-data-usage): the end is given.
+  auto [at, error] = std::from_chars(text.data(), end, value, base);
+  if (error != std::errc() || at != end || text.empty()) return std::nullopt;
+  return value;
+}
 std::optional<std::uint64_t> ParseUnsigned(std::string_view text);
 std::optional<std::int64_t> ParseSigned(std::string_view text);
 // With an optional 0x.

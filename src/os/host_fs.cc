@@ -8,7 +8,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <charconv>
 
 #include "base/text.h"
 #include "os/unique_fd.h"
@@ -25,23 +24,14 @@ std::string_view NextField(std::string_view& line) {
   return field;
 }
 
-std::optional<unsigned> ParseNumber(std::string_view text, int base) {
-  unsigned value = 0;
-  const char* begin = text.data();
-  const char* end = begin + text.size();
-  auto [at, error] = std::from_chars(begin, end, value, base);
-  if (text.empty() || error != std::errc() || at != end) return std::nullopt;
-  return value;
-}
-
 // Nullopt if the line is about another path.
 Result<std::optional<DeviceNode>> ParseDevListLine(std::string_view line, std::string_view wanted) {
   if (NextField(line) != wanted) return std::optional<DeviceNode>();
   const std::string_view kind = NextField(line);
-  const auto major = ParseNumber(NextField(line), 10);
-  const auto minor = ParseNumber(NextField(line), 10);
-  const auto mode = ParseNumber(NextField(line), 8);
-  const auto gid = ParseNumber(NextField(line), 10);
+  const auto major = ParseWhole<unsigned>(NextField(line), 10);
+  const auto minor = ParseWhole<unsigned>(NextField(line), 10);
+  const auto mode = ParseWhole<unsigned>(NextField(line), 8);
+  const auto gid = ParseWhole<unsigned>(NextField(line), 10);
   if (kind != "c" || !major || !minor || !mode || !gid) {
     return Error(Code::kInvalidArgument, "expected `path c major minor mode-octal gid`");
   }
