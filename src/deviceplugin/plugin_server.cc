@@ -32,7 +32,6 @@ class Service {
  public:
   Service(std::shared_ptr<const ResourceView> view, const Clock& clock, ServerMetrics& metrics,
           std::function<void(ServerEvent)> on_event);
-  ~Service();
 
   // Once, before there is a queue.
   std::unique_ptr<grpc::ServerCompletionQueue> Build();
@@ -66,12 +65,6 @@ class Service {
     int fd = -1;
     ino_t inode = 0;
   };
-
-  void RequestOptions();
-  void RequestPreferred();
-  void RequestAllocate();
-  void RequestPreStart();
-  void RequestList();
 
   grpc::Status Options(const v1beta1::Empty& request, v1beta1::DevicePluginOptions& response);
   grpc::Status Preferred(const v1beta1::PreferredAllocationRequest& request,
@@ -145,7 +138,7 @@ class Service::CountedCall {
   std::atomic<int>& calls_;
 };
 
-// One call, from its request to its answer. Deletes itself.
+// One call, from its request to its answer. Makes the object for the next call, and deletes itself.
 template <typename Request, typename Response>
 class Service::UnaryCall final : public Tag, CountedCall {
  public:
@@ -154,10 +147,9 @@ class Service::UnaryCall final : public Tag, CountedCall {
                                         grpc::CompletionQueue*, grpc::ServerCompletionQueue*,
                                         void*);
   using Answer = grpc::Status (Service::*)(const Request&, Response&);
-  using Again = void (Service::*)();
 
-  UnaryCall(Service& service, Accept accept, Answer answer, Again again)
-      : CountedCall(service), service_(service), answer_(answer), again_(again) {
+  UnaryCall(Service& service, Accept accept, Answer answer)
+      : CountedCall(service), service_(service), accept_(accept), answer_(answer) {
     auto* queue = service.queue_->get();
     (service.async_.*accept)(&context_, &request_, &writer_, queue, queue, this);
   }
@@ -176,13 +168,13 @@ class Service::UnaryCall final : public Tag, CountedCall {
     } else {
       writer_.FinishWithError(status, this);
     }
-    if (!service_.stopping_) (service_.*again_)();
+    if (!service_.stopping_) new UnaryCall(service_, accept_, answer_);
   }
 
  private:
   Service& service_;
+  const Accept accept_;
   const Answer answer_;
-  const Again again_;
   bool answered_ = false;
   grpc::ServerContext context_;
   Request request_;
@@ -221,7 +213,7 @@ class Service::ListCall final : CountedCall {
     service_.metrics_.streams.Add(1);
     service_.on_event_(StreamOpened{.endpoint = endpoint_, .stream = id_});
     if (service_.stopping_) return EndNow();
-    service_.RequestList();
+    new ListCall(service_);
     Offer(service_.version_);
   }
 
@@ -294,8 +286,6 @@ Service::Service(std::shared_ptr<const ResourceView> view, const Clock& clock,
   FillList(*view_, list_);
 }
 
-Service::~Service() = default;
-
 std::unique_ptr<grpc::ServerCompletionQueue> Service::Build() {
   grpc::ServerBuilder builder;
   // Bandwidth probes are useless on a unix socket, and cost wake-ups and some µs a call (measured).
@@ -316,11 +306,15 @@ std::unique_ptr<grpc::ServerCompletionQueue> Service::Build() {
 
 void Service::Serve(Queue& queue) {
   queue_ = &queue;
-  RequestOptions();
-  RequestPreferred();
-  RequestAllocate();
-  RequestPreStart();
-  RequestList();
+  new UnaryCall<v1beta1::Empty, v1beta1::DevicePluginOptions>(
+      *this, &AsyncService::RequestGetDevicePluginOptions, &Service::Options);
+  new UnaryCall<v1beta1::PreferredAllocationRequest, v1beta1::PreferredAllocationResponse>(
+      *this, &AsyncService::RequestGetPreferredAllocation, &Service::Preferred);
+  new UnaryCall<v1beta1::AllocateRequest, v1beta1::AllocateResponse>(
+      *this, &AsyncService::RequestAllocate, &Service::Allocate);
+  new UnaryCall<v1beta1::PreStartContainerRequest, v1beta1::PreStartContainerResponse>(
+      *this, &AsyncService::RequestPreStartContainer, &Service::PreStart);
+  new ListCall(*this);
 }
 
 void Service::Adopt(os::UniqueFd connection, std::string endpoint) {
@@ -392,31 +386,6 @@ void Service::CancelRegister(const std::string& endpoint) {
   const auto at = registers_.find(endpoint);
   if (at != registers_.end()) at->second->Cancel();
 }
-
-void Service::RequestOptions() {
-  new UnaryCall<v1beta1::Empty, v1beta1::DevicePluginOptions>(
-      *this, &AsyncService::RequestGetDevicePluginOptions, &Service::Options,
-      &Service::RequestOptions);
-}
-
-void Service::RequestPreferred() {
-  new UnaryCall<v1beta1::PreferredAllocationRequest, v1beta1::PreferredAllocationResponse>(
-      *this, &AsyncService::RequestGetPreferredAllocation, &Service::Preferred,
-      &Service::RequestPreferred);
-}
-
-void Service::RequestAllocate() {
-  new UnaryCall<v1beta1::AllocateRequest, v1beta1::AllocateResponse>(
-      *this, &AsyncService::RequestAllocate, &Service::Allocate, &Service::RequestAllocate);
-}
-
-void Service::RequestPreStart() {
-  new UnaryCall<v1beta1::PreStartContainerRequest, v1beta1::PreStartContainerResponse>(
-      *this, &AsyncService::RequestPreStartContainer, &Service::PreStart,
-      &Service::RequestPreStart);
-}
-
-void Service::RequestList() { new ListCall(*this); }
 
 grpc::Status Service::Options(const v1beta1::Empty& /*request*/,
                               v1beta1::DevicePluginOptions& response) {
