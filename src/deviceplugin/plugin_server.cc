@@ -1,6 +1,7 @@
 #include "deviceplugin/plugin_server.h"
 
 #include <fmt/format.h>
+#include <grpcpp/client_context.h>
 #include <grpcpp/resource_quota.h>
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>
@@ -57,6 +58,7 @@ class Service {
   template <typename Request, typename Response>
   class UnaryCall;
   class ListCall;
+  class RegisterCall;
   class CountedCall;
 
   // gRPC owns the descriptor, and does not tell us when it closes it.
@@ -102,6 +104,19 @@ namespace {
 
 std::vector<std::string_view> Views(const google::protobuf::RepeatedPtrField<std::string>& texts) {
   return {texts.begin(), texts.end()};
+}
+
+grpc::Status ToGrpc(const Error& error) {
+  switch (error.code()) {
+    case Code::kInvalidArgument:
+      return {grpc::StatusCode::INVALID_ARGUMENT, error.message()};
+    case Code::kNotFound:
+      return {grpc::StatusCode::NOT_FOUND, error.message()};
+    case Code::kUnavailable:
+      return {grpc::StatusCode::UNAVAILABLE, error.message()};
+    default:
+      return {grpc::StatusCode::INTERNAL, error.message()};
+  }
 }
 
 // 0 if the descriptor is closed or is not a socket.
@@ -276,6 +291,45 @@ class Service::ListCall final : CountedCall {
   grpc::ServerAsyncWriter<v1beta1::ListAndWatchResponse> writer_{&context_};
 };
 
+// One Register at the kubelet. Reports its result, also after Cancel, and deletes itself.
+class Service::RegisterCall final : public Tag {
+ public:
+  RegisterCall(Service& service, os::UniqueFd kubelet, std::string endpoint)
+      : service_(service),
+        endpoint_(std::move(endpoint)),
+        stub_(v1beta1::Registration::NewStub(KubeletChannel(std::move(kubelet)))) {
+    v1beta1::RegisterRequest message;
+    message.set_version("v1beta1");
+    message.set_endpoint(endpoint_);
+    message.set_resource_name(service.view_->name());
+    message.mutable_options()->set_get_preferred_allocation_available(true);
+    reader_ = stub_->AsyncRegister(&context_, message, service.queue_->get());
+    reader_->Finish(&reply_, &status_, this);
+  }
+
+  void Cancel() { context_.TryCancel(); }
+
+  void Proceed(bool /*ok*/) override {
+    Registered event{.endpoint = endpoint_};
+    if (!status_.ok()) {
+      event.result = Error(Code::kInternal, "register: " + status_.error_message());
+    }
+    Service& service = service_;
+    delete this;
+    service.registers_.erase(event.endpoint);
+    service.on_event_(std::move(event));
+  }
+
+ private:
+  Service& service_;
+  const std::string endpoint_;
+  const std::unique_ptr<v1beta1::Registration::Stub> stub_;
+  grpc::ClientContext context_;
+  v1beta1::Empty reply_;
+  grpc::Status status_;
+  std::unique_ptr<grpc::ClientAsyncResponseReader<v1beta1::Empty>> reader_;
+};
+
 Service::Service(std::shared_ptr<const ResourceView> view, const Clock& clock,
                  ServerMetrics& metrics, std::function<void(ServerEvent)> on_event)
     : clock_(clock),
@@ -374,12 +428,7 @@ void Service::AwaitCalls() const {
 
 void Service::Register(os::UniqueFd kubelet, const std::string& endpoint) {
   if (stopping_) return;
-  registers_[endpoint] = RegisterCall::Start(
-      *queue_, std::move(kubelet), {.endpoint = endpoint, .resource = view_->name()},
-      [this, endpoint](Status result) {
-        registers_.erase(endpoint);
-        on_event_(Registered{.endpoint = endpoint, .result = std::move(result)});
-      });
+  registers_[endpoint] = new RegisterCall(*this, std::move(kubelet), endpoint);
 }
 
 void Service::CancelRegister(const std::string& endpoint) {

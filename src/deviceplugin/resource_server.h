@@ -20,7 +20,6 @@
 
 #include "base/clock.h"
 #include "base/metrics.h"
-#include "deviceplugin/kubelet_client.h"
 #include "deviceplugin/listed_ids.h"
 #include "deviceplugin/peers.h"
 #include "deviceplugin/plugin_server.h"
@@ -44,7 +43,10 @@ class ResourceServer final : private Registration::Host {
     std::filesystem::path kubelet_socket;  // in the same directory; empty: do not register
     // state() or unhealthy() have changed. Must not destroy the server.
     std::function<void()> on_change = [] {};
-    Duration register_within = RegisterCall::kDeadline;
+    // The kubelet connects to our socket before it answers, and tries that for up to 10 s. A
+    // shorter deadline would register twice. We cancel the call ourselves: a deadline of gRPC's
+    // would need a timer.
+    Duration register_within = std::chrono::seconds(15);
     Duration peer_probe = std::chrono::seconds(1);
   };
 
