@@ -306,12 +306,12 @@ void DevicePlugin::Serve(const config::Plugin& settings, Resource resource) {
     return at->second->Update(std::make_shared<const ResourceView>(std::move(resource)));
   }
   log::Info("serving a resource", {{"resource", name}, {"devices", resource.devices.size()}});
-  servers_.emplace(name, ResourceServer::Start(
-                             std::make_shared<const ResourceView>(std::move(resource)),
-                             {.socket_dir = settings.socket_dir,
+  servers_[name] = std::make_unique<ResourceServer>(
+      std::make_shared<const ResourceView>(std::move(resource)),
+      ResourceServer::Options{.socket_dir = settings.socket_dir,
                               .kubelet_socket = settings.kubelet_socket,
                               .on_change = deps_.changed},
-                             {.loop = deps_.loop, .clock = deps_.clock, .metrics = deps_.metrics}));
+      ResourceServer::Deps{.loop = deps_.loop, .clock = deps_.clock, .metrics = deps_.metrics});
 }
 
 void DevicePlugin::Retire(const std::string& name) {

@@ -489,36 +489,30 @@ grpc::Status Service::PreStart(const v1beta1::PreStartContainerRequest& request,
   return grpc::Status::OK;
 }
 
-ServerMetrics::ServerMetrics(metrics::Registry& registry, const std::string& resource)
-    : allocations(registry.AddCounter("ndp_allocations_total", "Allocate calls answered.",
-                                      {{"resource", resource}})),
-      allocation_errors(registry.AddCounter("ndp_allocation_errors_total",
-                                            "Allocate calls refused.", {{"resource", resource}})),
+ServerMetrics::ServerMetrics(metrics::Registry& registry, const metrics::Labels& labels)
+    : allocations(registry.AddCounter("ndp_allocations_total", "Allocate calls answered.", labels)),
+      allocation_errors(
+          registry.AddCounter("ndp_allocation_errors_total", "Allocate calls refused.", labels)),
       allocation_seconds(registry.AddHistogram("ndp_allocation_seconds",
                                                "Time to work out an answer to Allocate.",
-                                               metrics::LatencyBounds(), {{"resource", resource}})),
+                                               metrics::LatencyBounds(), labels)),
       preferred(registry.AddCounter("ndp_preferred_allocations_total",
-                                    "GetPreferredAllocation calls answered.",
-                                    {{"resource", resource}})),
+                                    "GetPreferredAllocation calls answered.", labels)),
       preferred_errors(registry.AddCounter("ndp_preferred_allocation_errors_total",
-                                           "GetPreferredAllocation calls refused.",
-                                           {{"resource", resource}})),
-      lists_sent(registry.AddCounter("ndp_lists_sent_total", "Device lists sent.",
-                                     {{"resource", resource}})),
-      streams(registry.AddGauge("ndp_list_streams", "Open ListAndWatch streams.",
-                                {{"resource", resource}})),
-      registrations(registry.AddCounter("ndp_registrations_total", "Registrations that succeeded.",
-                                        {{"resource", resource}})),
+                                           "GetPreferredAllocation calls refused.", labels)),
+      lists_sent(registry.AddCounter("ndp_lists_sent_total", "Device lists sent.", labels)),
+      streams(registry.AddGauge("ndp_list_streams", "Open ListAndWatch streams.", labels)),
+      registrations(
+          registry.AddCounter("ndp_registrations_total", "Registrations that succeeded.", labels)),
       registrations_lost(registry.AddCounter("ndp_registrations_lost_total",
-                                             "Registrations whose stream ended.",
-                                             {{"resource", resource}})) {}
+                                             "Registrations whose stream ended.", labels)) {}
 
 PluginServer::PluginServer(std::shared_ptr<const ResourceView> view, const Clock& clock,
                            ServerMetrics& metrics, std::function<void(ServerEvent)> on_event)
     : view_(std::move(view)),
       service_(std::make_unique<Service>(view_, clock, metrics, std::move(on_event))),
       queue_(std::make_unique<Queue>(service_->Build())) {
-  queue_->Post([service = service_.get(), queue = queue_.get()] { service->Serve(*queue); });
+  queue_->Post([this] { service_->Serve(*queue_); });
 }
 
 PluginServer::~PluginServer() {
@@ -535,43 +529,40 @@ PluginServer::~PluginServer() {
 }
 
 void PluginServer::Adopt(os::UniqueFd connection, std::string endpoint) {
-  queue_->Post([service = service_.get(), connection = std::move(connection),
-                endpoint = std::move(endpoint)]() mutable {
-    service->Adopt(std::move(connection), std::move(endpoint));
-  });
+  queue_->Post(
+      [this, connection = std::move(connection), endpoint = std::move(endpoint)]() mutable {
+        service_->Adopt(std::move(connection), std::move(endpoint));
+      });
 }
 
 void PluginServer::Register(os::UniqueFd kubelet, std::string endpoint) {
-  queue_->Post([service = service_.get(), kubelet = std::move(kubelet),
-                endpoint = std::move(endpoint)]() mutable {
-    service->Register(std::move(kubelet), endpoint);
+  queue_->Post([this, kubelet = std::move(kubelet), endpoint = std::move(endpoint)]() mutable {
+    service_->Register(std::move(kubelet), endpoint);
   });
 }
 
 void PluginServer::CancelRegister(std::string endpoint) {
-  queue_->Post([service = service_.get(), endpoint = std::move(endpoint)] {
-    service->CancelRegister(endpoint);
-  });
+  queue_->Post([this, endpoint = std::move(endpoint)] { service_->CancelRegister(endpoint); });
 }
 
 std::uint64_t PluginServer::Show(std::shared_ptr<const ResourceView> view) {
   if (!SameList(*view_, *view)) ++version_;
   view_ = view;
-  queue_->Post([service = service_.get(), view = std::move(view), version = version_]() mutable {
-    service->Show(std::move(view), version);
+  queue_->Post([this, view = std::move(view), version = version_]() mutable {
+    service_->Show(std::move(view), version);
   });
   return version_;
 }
 
 std::uint64_t PluginServer::Resend() {
   ++version_;
-  queue_->Post([service = service_.get(), version = version_] { service->Resend(version); });
+  queue_->Post([this, version = version_] { service_->Resend(version); });
   return version_;
 }
 
 void PluginServer::Retire() {
   ++version_;
-  queue_->Post([service = service_.get(), version = version_] { service->Retire(version); });
+  queue_->Post([this, version = version_] { service_->Retire(version); });
 }
 
 void PluginServer::Ping(std::move_only_function<void()> pong) { queue_->Post(std::move(pong)); }

@@ -52,7 +52,7 @@ using ServerEvent =
 
 // Counters of one resource's server. Thread-safe.
 struct ServerMetrics {
-  ServerMetrics(metrics::Registry& registry, const std::string& resource);
+  ServerMetrics(metrics::Registry& registry, const metrics::Labels& labels);
 
   metrics::Counter& allocations;
   metrics::Counter& allocation_errors;

@@ -27,21 +27,10 @@ std::uint64_t Seed() {
 
 }  // namespace
 
-std::unique_ptr<ResourceServer> ResourceServer::Start(std::shared_ptr<const ResourceView> view,
-                                                      Options options, Deps deps) {
-  std::unique_ptr<ResourceServer> server(
-      new ResourceServer(std::move(view), std::move(options), deps));
-  server->FindPeers();
-  server->registration_.Start();
-  server->peers_.Probe();
-  server->Settle();
-  return server;
-}
-
 ResourceServer::ResourceServer(std::shared_ptr<const ResourceView> view, Options options, Deps deps)
     : options_(std::move(options)),
       deps_(deps),
-      metrics_(deps.metrics, view->name()),
+      metrics_(deps.metrics, {{"resource", view->name()}}),
       view_(std::move(view)),
       registration_(*this, deps.clock,
                     {.resource = view_->name(),
@@ -62,6 +51,10 @@ ResourceServer::ResourceServer(std::shared_ptr<const ResourceView> view, Options
             });
           })) {
   offered_.emplace(1, view_);
+  FindPeers();
+  registration_.Start();
+  peers_.Probe();
+  Settle();
 }
 
 ResourceServer::~ResourceServer() {

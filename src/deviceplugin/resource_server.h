@@ -1,9 +1,9 @@
 // One resource at the kubelet: its sockets, its registration and its gRPC server. Loop thread only.
 //
-//   auto server = ResourceServer::Start(view, {.socket_dir = …, .kubelet_socket = …}, deps);
-//   server->Update(next_view);                       // if something has changed
-//   server->OnDirectoryEvent(change, name);             // for each change in socket_dir
-//   server->Retire([] { … });                        // when no pod holds any of it
+//   ResourceServer server(view, {.socket_dir = …, .kubelet_socket = …}, deps);
+//   server.Update(next_view);               // if something has changed
+//   server.OnDirectoryEvent(change, name);  // for each change in socket_dir
+//   server.Retire([] { … });                // when no pod holds any of it
 //
 // The destructor ends the streams without a further list and removes the sockets, as is right after
 // SIGTERM.
@@ -53,8 +53,7 @@ class ResourceServer final : private Registration::Host {
   // How long a retiring server waits until its empty list is sent.
   static constexpr Duration kRetireWithin = std::chrono::seconds(1);
   // Serves at once, and registers as soon as there is a kubelet.
-  static std::unique_ptr<ResourceServer> Start(std::shared_ptr<const ResourceView> view,
-                                               Options options, Deps deps);
+  ResourceServer(std::shared_ptr<const ResourceView> view, Options options, Deps deps);
   ~ResourceServer() override;
   ResourceServer(const ResourceServer&) = delete;
   ResourceServer& operator=(const ResourceServer&) = delete;
@@ -85,8 +84,6 @@ class ResourceServer final : private Registration::Host {
   const UnhealthyAtKubelet& unhealthy() const { return unhealthy_; }
 
  private:
-  ResourceServer(std::shared_ptr<const ResourceView> view, Options options, Deps deps);
-
   Status EnsureSocket(const std::string& endpoint) override;
   void RemoveSocket(const std::string& endpoint) override;
   Result<os::FileIdentity> Connect() override;

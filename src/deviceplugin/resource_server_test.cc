@@ -39,8 +39,9 @@ std::shared_ptr<const ResourceView> Gpus(int healthy, int unhealthy = 0) {
 class ResourceServerTest : public ::testing::Test {
  protected:
   std::unique_ptr<ResourceServer> Serve(std::shared_ptr<const ResourceView> view) {
-    return ResourceServer::Start(std::move(view), options_,
-                                 {.loop = *loop_, .clock = clock_, .metrics = metrics_});
+    return std::make_unique<ResourceServer>(
+        std::move(view), options_,
+        ResourceServer::Deps{.loop = *loop_, .clock = clock_, .metrics = metrics_});
   }
   // Starts the kubelet and a server with two GPUs.
   void StartBoth() {
