@@ -298,11 +298,10 @@ void DevicePlugin::CheckStoredAnswers(const Inputs& in, const cdi::Names& names,
 
 void DevicePlugin::Serve(const config::Plugin& settings, Resource resource) {
   const std::string name = resource.name;
-  // A retiring resource is served again when it has ended.
-  if (retiring_.contains(name)) return;
   const auto at = servers_.find(name);
   if (at != servers_.end()) {
-    if (at->second->view()->resource() == resource) return;
+    // A retiring resource is served again when it has ended.
+    if (at->second->retiring() || at->second->view()->resource() == resource) return;
     return at->second->Update(std::make_shared<const ResourceView>(std::move(resource)));
   }
   log::Info("serving a resource", {{"resource", name}, {"devices", resource.devices.size()}});
@@ -316,10 +315,9 @@ void DevicePlugin::Serve(const config::Plugin& settings, Resource resource) {
 
 void DevicePlugin::Retire(const std::string& name) {
   const auto at = servers_.find(name);
-  if (at == servers_.end() || !retiring_.insert(name).second) return;
+  if (at == servers_.end() || at->second->retiring()) return;
   at->second->Retire([this, name] {
     servers_.erase(name);
-    retiring_.erase(name);
     deps_.changed();  // it may be offered again
   });
 }
@@ -331,7 +329,7 @@ Status DevicePlugin::Ready() const {
   if (!refused_.empty()) return Error(Code::kUnavailable, refused_.begin()->second);
   for (const auto& [name, server] : servers_) {
     const Registration::State state = server->state();
-    if (!state.wanted || state.registered || retiring_.contains(name)) continue;
+    if (!state.wanted || state.registered || server->retiring()) continue;
     return Error(Code::kUnavailable,
                  fmt::format("{} is not registered: {}", name,
                              state.last_error.empty() ? "no kubelet yet" : state.last_error));

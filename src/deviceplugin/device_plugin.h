@@ -86,7 +86,6 @@ class DevicePlugin {
 
   Deps deps_;
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
-  std::set<std::string> retiring_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why
   bool waits_for_pods_ = false;
   StoredAnswers stored_answers_;

@@ -42,7 +42,7 @@ void Queue::Post(Task task) {
   {
     MutexLock lock(mutex_);
     inbox_.push_back(std::move(task));
-    if (std::exchange(waking_, true)) return;
+    if (inbox_.size() > 1) return;  // the first task has set an alarm
   }
   new Wake(*this);
 }
@@ -51,7 +51,6 @@ void Queue::Drain() {
   std::vector<Task> tasks;
   {
     MutexLock lock(mutex_);
-    waking_ = false;
     tasks.swap(inbox_);
   }
   for (Task& task : tasks) task();

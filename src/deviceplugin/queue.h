@@ -47,7 +47,6 @@ class Queue {
 
   Mutex mutex_;
   std::vector<Task> inbox_ NDP_GUARDED_BY(mutex_);
-  bool waking_ NDP_GUARDED_BY(mutex_) = false;
 
   std::thread thread_;  // last: it uses everything above
 };

@@ -214,7 +214,6 @@ void Registration::OnSocketVanished(const std::string& name) {
 }
 
 void Registration::CheckSockets() {
-  if (phase_ == Phase::kNew || phase_ == Phase::kStopped) return;
   repair_at_.reset();
   for (const auto& [name, endpoint] : endpoints_) {
     const Status made = host_.EnsureSocket(name);
@@ -266,7 +265,6 @@ void Registration::OnTime() {
 }
 
 void Registration::Cease() {
-  if (phase_ == Phase::kStopped) return;
   if (phase_ == Phase::kRegistering) host_.CancelRegister(current_);
   phase_ = Phase::kCeased;
   attempt_at_.reset();
@@ -276,7 +274,6 @@ void Registration::Cease() {
 
 void Registration::Stop() {
   Cease();
-  phase_ = Phase::kStopped;
   repair_at_.reset();
   current_.clear();
   for (const auto& [name, endpoint] : std::exchange(endpoints_, {})) host_.RemoveSocket(name);

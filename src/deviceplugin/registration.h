@@ -124,7 +124,7 @@ class Registration {
     std::set<std::uint64_t> streams;
     bool primary_alive() const { return primary && streams.contains(*primary); }
   };
-  enum class Phase { kNew, kConnecting, kRegistering, kRegistered, kServing, kCeased, kStopped };
+  enum class Phase { kNew, kConnecting, kRegistering, kRegistered, kServing, kCeased };
 
   void Attempt();
   void NewEndpoint();

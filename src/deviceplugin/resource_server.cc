@@ -80,7 +80,7 @@ void ResourceServer::Resend() {
 }
 
 bool ResourceServer::RepeatList() {
-  if (retired_ || streams_.empty() || peers_.AnyNewerThan(state().endpoint)) return false;
+  if (retiring() || streams_.empty() || peers_.AnyNewerThan(state().endpoint)) return false;
   Resend();
   return true;
 }
@@ -93,7 +93,7 @@ void ResourceServer::Retire(std::function<void()> done) {
 }
 
 void ResourceServer::FinishRetiring() {
-  if (!retired_) return;
+  if (!retiring()) return;
   log::Info("resource retired", {{"resource", resource()}});
   retire_timer_.Cancel();
   registration_.Stop();

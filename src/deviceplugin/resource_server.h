@@ -77,6 +77,7 @@ class ResourceServer final : private Registration::Host {
   const std::string& resource() const { return view_->name(); }
   const std::shared_ptr<const ResourceView>& view() const { return view_; }
   Registration::State state() const { return registration_.state(); }
+  bool retiring() const { return retired_ != nullptr; }
   std::size_t streams() const { return streams_.size(); }
   // The last list that the kubelet may have got (null: none), and since when it has had ids as
   // Unhealthy. For StayingIds.
