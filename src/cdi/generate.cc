@@ -6,23 +6,9 @@
 #include "cdi/hook_program.h"
 #include "config/resolve.h"
 #include "machine/platform.h"
-#include "machine/scan.h"
-#include "nvml/dl_driver.h"
 #include "os/host_fs.h"
 
 namespace ndp::cdi {
-namespace {
-
-Result<machine::MachineState> ScanMachine(const os::HostFs& driver_root, const os::HostFs& host) {
-  nvml::DlLoader nvml(driver_root.root());
-  machine::PlatformLoader loader(nvml,
-                                 {.driver_root = driver_root.root(), .host_root = host.root()});
-  NDP_TRY(const std::shared_ptr<nvml::Driver> driver, loader.Open());
-  NDP_TRY(const machine::ScanResult scan, machine::ReadScan(*driver));
-  return machine::Assemble(loader.PlatformOf(scan), scan, host);
-}
-
-}  // namespace
 
 Result<Built> GenerateSpec(GenerateOptions options) {
   CdiOptions& cdi = options.cdi;
@@ -40,7 +26,10 @@ Result<Built> GenerateSpec(GenerateOptions options) {
   cdi.environment = ProcessEnvironment();
   const os::HostFs driver_root(options.driver_root);
   const os::HostFs host(options.host_root);
-  NDP_TRY(const machine::MachineState machine, ScanMachine(driver_root, host));
+  NDP_TRY(const machine::OneScan scan,
+          machine::ScanOnce(
+              {.driver_root_ctr_path = options.driver_root, .host_root = options.host_root}));
+  const machine::MachineState& machine = scan.machine;
   DisableUnknownHooks(HookProgramReader().Read(cdi, driver_root, host), cdi);
   Built built = Build(cdi, machine, driver_root, host);
   // It is normal that a GPU in MIG mode has entries only for its MIG devices.
