@@ -21,7 +21,6 @@ Result<Built> GenerateSpec(GenerateOptions options) {
   if (options.driver_root.empty()) options.driver_root = cdi.driver_root;
   cdi.explicit_host_paths = CleanPath(options.driver_root) != CleanPath(cdi.driver_root);
   cdi.disabled_hooks = {options.disabled_hooks.begin(), options.disabled_hooks.end()};
-  cdi.disable_all_hooks = cdi.disabled_hooks.contains("all");
   cdi.all_device = !options.no_all_device;
   cdi.environment = ProcessEnvironment();
   const os::HostFs driver_root(options.driver_root);

@@ -107,7 +107,7 @@ TEST_F(GoldenTest, IndexNames) {
 
 TEST_F(GoldenTest, HooksDisabled) {
   FillA100Mig(node_);
-  options_.disable_all_hooks = true;
+  options_.disabled_hooks = {"all"};
   ExpectGolden(Build(), "gpu", "hooks_disabled");
 }
 

@@ -172,7 +172,7 @@ TEST_F(LibrariesTest, HooksCanBeDisabled) {
   options_.hook_path = "/opt/nvidia-cdi-hook";
   AddHook(*discovery_, "create-symlinks", {}, edits);
   EXPECT_THAT(edits.hooks.at(0).args, ElementsAre("nvidia-cdi-hook", "create-symlinks"));
-  options_.disable_all_hooks = true;
+  options_.disabled_hooks = {"all"};
   AddHook(*discovery_, "create-symlinks", {}, edits);
   EXPECT_EQ(edits.hooks.size(), 1U);
 }

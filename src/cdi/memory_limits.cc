@@ -73,7 +73,7 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
                      "set deviceListStrategy to cdi-cri or cdi-annotations only"});
   }
   const config::Cdi& cdi = settings.cdi;
-  if (cdi.disable_all_hooks || cdi.disabled_hooks.contains(kMemoryLimitsHook)) {
+  if (cdi.disabled_hooks.contains("all") || cdi.disabled_hooks.contains(kMemoryLimitsHook)) {
     found.push_back(
         {fmt::format("the hook {} is disabled", kMemoryLimitsHook), "change --cdi-disable-hooks"});
   }

@@ -38,7 +38,6 @@ CdiOptions OptionsFrom(const config::Settings& settings) {
           .explicit_host_paths =
               CleanPath(common.driver_root_ctr_path) != CleanPath(common.driver_root),
           .hook_path = settings.cdi.hook_path,
-          .disable_all_hooks = settings.cdi.disable_all_hooks,
           .disabled_hooks = settings.cdi.disabled_hooks,
           .features = settings.cdi.features,
           .gds = plugin.gds_enabled,

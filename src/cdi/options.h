@@ -51,8 +51,7 @@ struct CdiOptions {
   bool explicit_host_paths = false;
 
   std::string hook_path = "/usr/bin/nvidia-ctk";  // on the host
-  bool disable_all_hooks = false;
-  std::set<std::string> disabled_hooks;
+  std::set<std::string> disabled_hooks;           // "all" disables all
   std::set<config::CdiFeature> features;
   MemoryLimits memory_limits;
 
@@ -65,7 +64,7 @@ struct CdiOptions {
 
   bool has(config::CdiFeature feature) const { return features.contains(feature); }
   bool uses_hook(std::string_view name) const {
-    return !disable_all_hooks && !disabled_hooks.contains(std::string(name));
+    return !disabled_hooks.contains("all") && !disabled_hooks.contains(std::string(name));
   }
   bool operator==(const CdiOptions&) const = default;
 };

@@ -375,8 +375,8 @@ TEST(LoadTest, UnknownCdiFeaturesAndHooksWarnOnly) {
   EXPECT_THAT(loaded.warnings, testing::UnorderedElementsAre(
                                    HasSubstr("--cdi-feature-flags: unknown value \"no-such\""),
                                    HasSubstr("CDI_DISABLE_HOOKS: unknown value \"no-hook\"")));
-  EXPECT_TRUE(
-      MustLoad(From("{}", {{"cdi-disable-hooks", {"all"}}})).settings.cdi.disable_all_hooks);
+  EXPECT_TRUE(MustLoad(From("{}", {{"cdi-disable-hooks", {"all"}}}))
+                  .settings.cdi.disabled_hooks.contains("all"));
 }
 
 TEST(LoadTest, MpsNeedsItsRoot) {

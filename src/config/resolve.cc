@@ -39,7 +39,6 @@ void Derive(Loaded& loaded) {
   const bool own_dev = !s.common.dev_root.empty() && !IsDefault(loaded, "dev-root");
   s.common.dev_root = own_dev ? DevRootOf(s.common.dev_root) : CleanPath(s.common.driver_root);
   if (s.cdi.hook_path.empty()) s.cdi.hook_path = Cdi().hook_path;
-  s.cdi.disable_all_hooks = s.cdi.disabled_hooks.contains("all");
   if (!s.plugin.kubelet_socket.empty()) {
     s.plugin.socket_dir = std::filesystem::path(s.plugin.kubelet_socket).parent_path();
   }

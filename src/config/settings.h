@@ -236,7 +236,6 @@ struct Cdi {
   std::string hook_path = "/usr/bin/nvidia-ctk";  // on the host
   std::set<CdiFeature> features;
   std::set<std::string> disabled_hooks;  // create-symlinks, update-ldcache, …; or "all"
-  bool disable_all_hooks = false;
   bool operator==(const Cdi&) const = default;
 };
 
