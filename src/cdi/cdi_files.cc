@@ -33,10 +33,6 @@ using namespace std::chrono_literals;
 constexpr Duration kLockPause = 10ms;
 constexpr int kLockTries = 20;
 
-std::filesystem::path FileOf(const std::filesystem::path& directory, std::string_view kind) {
-  return directory / SpecFileName(kind);
-}
-
 // The files in the directory that can be about our devices, as runtimes read them.
 std::vector<SpecFile> ReadDirectory(const std::filesystem::path& directory) {
   std::vector<SpecFile> found;
@@ -63,7 +59,7 @@ void RemoveDisabled(const std::filesystem::path& directory, const std::vector<Sp
     const bool enabled =
         device_class == kImexClass ? !options.imex_channels.empty() : extras.contains(device_class);
     const std::string kind = fmt::format("{}/{}", kVendor, device_class);
-    const auto file = std::ranges::find(files, FileOf(directory, kind), &SpecFile::path);
+    const auto file = std::ranges::find(files, directory / SpecFileName(kind), &SpecFile::path);
     std::error_code error;
     if (enabled || file == files.end() || file->kind != kind) continue;
     if (std::filesystem::remove(file->path, error)) {
@@ -157,7 +153,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
   }
   bool complete = true;
   for (const Spec& spec : built_.specs) {
-    const std::filesystem::path file = FileOf(directory, spec.kind);
+    const std::filesystem::path file = directory / SpecFileName(spec.kind);
     const auto found = std::ranges::find(files, file, &SpecFile::path);
     const SpecFile* before = found != files.end() ? &*found : nullptr;
     const bool resolves = before != nullptr && before->kind == spec.kind &&
@@ -228,8 +224,7 @@ Status CdiFiles::Write(const Spec& spec, const std::filesystem::path& file, cons
     }
   }
   NDP_TRY(os::MakeDirectory(file.parent_path()));
-  auto written = os::AtomicWriteFile(file, DocumentToJson(document), {.mode = 0644});
-  if (!written.ok()) return std::move(written).error();
+  NDP_TRY(os::AtomicWriteFile(file, DocumentToJson(document), {.mode = 0644}));
   own_names_[spec.kind] = std::move(own);
   return {};
 }

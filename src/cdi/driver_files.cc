@@ -43,15 +43,10 @@ Paths FirmwareDirectories(const Discovery& discovery) {
   return directories;
 }
 
-Paths ConfigDirectories(const Discovery& discovery) {
-  Paths directories = discovery.options().environment.data_dirs;
-  directories.insert(directories.begin(), "/etc");
-  return directories;
-}
-
 // The container gets them in the usual places, wherever the host has them.
 void AddConfigFiles(const Discovery& discovery, Edits& edits) {
-  const Paths directories = ConfigDirectories(discovery);
+  Paths directories = discovery.options().environment.data_dirs;
+  directories.insert(directories.begin(), "/etc");
   const auto add = [&](std::string_view place, std::string_view name) {
     const std::string path = FindFirst(discovery, directories, name);
     if (!path.empty()) AddMount(discovery, path, edits, JoinPath(place, name));
@@ -66,11 +61,7 @@ void AddConfigFiles(const Discovery& discovery, Edits& edits) {
     add("/usr/share", name);
   }
   add("/etc", "OpenCL/vendors/nvidia.icd");
-}
-
-// These are always below /etc in the container.
-void AddVulkanFiles(const Discovery& discovery, Edits& edits) {
-  Paths directories = ConfigDirectories(discovery);
+  // Vulkan's files are always below /etc in the container.
   directories.emplace_back("/");  // GKE's driver root
   for (const std::string_view name :
        {"vulkan/icd.d/nvidia_icd.json", "vulkan/icd.d/nvidia_layers.json",
@@ -81,8 +72,7 @@ void AddVulkanFiles(const Discovery& discovery, Edits& edits) {
         "vulkan/icd.d/nvidia_icd.x86_64.json"
 #endif
        }) {
-    const std::string path = FindFirst(discovery, directories, name);
-    if (!path.empty()) AddMount(discovery, path, edits, JoinPath("/etc", name));
+    add("/etc", name);
   }
 }
 
@@ -188,7 +178,6 @@ Edits DiscoverGraphics(const Discovery& discovery, DriverSearch& search,
   }
   AddSymlinkHook(discovery, links, edits);
   AddConfigFiles(discovery, edits);
-  AddVulkanFiles(discovery, edits);
   return edits;
 }
 
