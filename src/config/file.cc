@@ -45,81 +45,71 @@ std::string PathOf(std::string_view name) {
   return found == paths.end() ? "" : found->second;
 }
 
-class KeyWalk {
- public:
-  explicit KeyWalk(KeyFindings& out) : out_(out) {}
-
-  // `known` is the path as in AllKeys(), `path` the same for people.
-  void Visit(doc::Value& value, const std::string& known, const std::string& path) {
-    for (std::size_t i = 0; i < value.items().size(); ++i) {
-      Visit(value.items()[i], known + "[]", fmt::format("{}[{}]", path, i));
-    }
-    if (value.entries().empty()) return;
-    const std::vector<std::string_view> names = ChildrenOf(known);
-    if (names.empty()) return;  // the value belongs to the option
-    std::vector<doc::Value::Entry> kept;
-    for (doc::Value::Entry& entry : value.entries()) {
-      const std::string parent = path.empty() ? "" : path + ".";
-      const auto name = std::ranges::find_if(
-          names, [&](std::string_view it) { return EqualsIgnoreCase(it, entry.key); });
-      if (name == names.end()) {
-        AddUnknown(entry, path, names);
-        continue;
-      }
-      if (entry.key != *name) {
-        out_.warnings.push_back(fmt::format("{}{} (line {}) is read as {}: correct the spelling",
-                                            parent, entry.key, entry.line, *name));
-        entry.key = *name;
-      }
-      const std::string here = parent + entry.key;
-      const auto earlier = std::ranges::find(kept, entry.key, &doc::Value::Entry::key);
-      if (earlier != kept.end()) {
-        out_.warnings.push_back(
-            fmt::format("{} is given twice (lines {} and {}): the last one "
-                        "counts",
-                        here, earlier->line, entry.line));
-        // Two names in one entry mean that the dash of the second entry is missing.
-        if (!earlier->value.is_scalar() || entry.key == "name") {
-          out_.dropped.push_back(
-              {out_.warnings.back(), path, entry.key, std::move(earlier->value)});
-        }
-        kept.erase(earlier);
-      }
-      Visit(entry.value, known.empty() ? entry.key : known + "." + entry.key, here);
-      kept.push_back(std::move(entry));
-    }
-    value.entries() = std::move(kept);
+void AddUnknown(doc::Value::Entry& entry, const std::string& path,
+                const std::vector<std::string_view>& names, KeyFindings& out) {
+  const std::string parent = path.empty() ? "" : path + ".";
+  // For mig_strategy, and for keys that are indented with no-break spaces.
+  std::string letters = entry.key;
+  std::erase_if(letters, [](unsigned char c) { return std::isalnum(c) == 0; });
+  const auto nearest = Nearest(letters, names);
+  const std::string meant = nearest ? parent + std::string(*nearest) : PathOf(letters);
+  std::string hint = meant.empty() ? fmt::format("expected one of {}", fmt::join(names, ", "))
+                                   : fmt::format("did you mean {}?", meant);
+  if (entry.key == "mig-configs") {
+    hint = "MIG layouts belong in a file of their own, which mig.configFile names";
   }
+  out.unknown.push_back(fmt::format(
+      "unknown key {}{} (line {}): {}{}", parent, entry.key.empty() ? "\"\"" : OneLine(entry.key),
+      entry.line, hint, entry.key.contains("\xC2\xA0") ? " It has a no-break space" : ""));
+  out.dropped.push_back(
+      {out.unknown.back(), path, std::string(Split(meant, '.').back()), std::move(entry.value)});
+}
 
- private:
-  void AddUnknown(doc::Value::Entry& entry, const std::string& path,
-                  const std::vector<std::string_view>& names) {
+// `known` is the path as in AllKeys(), `path` the same for people.
+void VisitKeys(doc::Value& value, const std::string& known, const std::string& path,
+               KeyFindings& out) {
+  for (std::size_t i = 0; i < value.items().size(); ++i) {
+    VisitKeys(value.items()[i], known + "[]", fmt::format("{}[{}]", path, i), out);
+  }
+  if (value.entries().empty()) return;
+  const std::vector<std::string_view> names = ChildrenOf(known);
+  if (names.empty()) return;  // the value belongs to the option
+  std::vector<doc::Value::Entry> kept;
+  for (doc::Value::Entry& entry : value.entries()) {
     const std::string parent = path.empty() ? "" : path + ".";
-    // For mig_strategy, and for keys that are indented with no-break spaces.
-    std::string letters = entry.key;
-    std::erase_if(letters, [](unsigned char c) { return std::isalnum(c) == 0; });
-    const auto nearest = Nearest(letters, names);
-    const std::string meant = nearest ? parent + std::string(*nearest) : PathOf(letters);
-    std::string hint = meant.empty() ? fmt::format("expected one of {}", fmt::join(names, ", "))
-                                     : fmt::format("did you mean {}?", meant);
-    if (entry.key == "mig-configs") {
-      hint = "MIG layouts belong in a file of their own, which mig.configFile names";
+    const auto name = std::ranges::find_if(
+        names, [&](std::string_view it) { return EqualsIgnoreCase(it, entry.key); });
+    if (name == names.end()) {
+      AddUnknown(entry, path, names, out);
+      continue;
     }
-    out_.unknown.push_back(fmt::format(
-        "unknown key {}{} (line {}): {}{}", parent, entry.key.empty() ? "\"\"" : OneLine(entry.key),
-        entry.line, hint, entry.key.contains("\xC2\xA0") ? " It has a no-break space" : ""));
-    out_.dropped.push_back(
-        {out_.unknown.back(), path, std::string(Split(meant, '.').back()), std::move(entry.value)});
+    if (entry.key != *name) {
+      out.warnings.push_back(fmt::format("{}{} (line {}) is read as {}: correct the spelling",
+                                         parent, entry.key, entry.line, *name));
+      entry.key = *name;
+    }
+    const std::string here = parent + entry.key;
+    const auto earlier = std::ranges::find(kept, entry.key, &doc::Value::Entry::key);
+    if (earlier != kept.end()) {
+      out.warnings.push_back(fmt::format("{} is given twice (lines {} and {}): the last one counts",
+                                         here, earlier->line, entry.line));
+      // Two names in one entry mean that the dash of the second entry is missing.
+      if (!earlier->value.is_scalar() || entry.key == "name") {
+        out.dropped.push_back({out.warnings.back(), path, entry.key, std::move(earlier->value)});
+      }
+      kept.erase(earlier);
+    }
+    VisitKeys(entry.value, known.empty() ? entry.key : known + "." + entry.key, here, out);
+    kept.push_back(std::move(entry));
   }
-
-  KeyFindings& out_;
-};
+  value.entries() = std::move(kept);
+}
 
 }  // namespace
 
 KeyFindings CanonicalizeKeys(doc::Value& root) {
   KeyFindings out;
-  KeyWalk(out).Visit(root, "", "");
+  VisitKeys(root, "", "", out);
   return out;
 }
 
