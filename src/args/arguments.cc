@@ -175,18 +175,14 @@ Parsed ParseCommandLine(config::Program program, const std::string& name,
         "--help-deprecated", [&deprecated] { throw CLI::CallForVersion(deprecated, 0); },
         "List the options of earlier releases and exit");
   }
-  Parsed parsed;
   try {
     app.parse(Reversed(args));
   } catch (const CLI::ParseError& error) {
-    if (error.get_exit_code() == 0) {
-      parsed.exit = app.exit(error);
-      return parsed;
-    }
+    if (error.get_exit_code() == 0) return {.exit = app.exit(error)};
     const std::string why = Explain(program, args);
-    parsed.exit = RefuseArguments(name, why.empty() ? error.what() : why);
-    return parsed;
+    return {.exit = RefuseArguments(name, why.empty() ? error.what() : why)};
   }
+  Parsed parsed;
   for (const auto& [option, cli] : made) {
     if (cli->count() > 0) parsed.given[std::string(option->id())] = cli->results();
   }
@@ -201,7 +197,6 @@ Arguments::Arguments(const std::string& name, const std::string& description)
 Arguments::Arguments(CLI::App& app) : app_(&app) {}
 
 Arguments::~Arguments() = default;
-Arguments::Arguments(Arguments&&) noexcept = default;
 
 void Arguments::Option(const std::string& flag, std::string& value, const std::string& help,
                        const std::vector<std::string>& choices) {
@@ -256,7 +251,7 @@ std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
   try {
     app_->parse(std::vector<std::string>(args.rbegin(), args.rend()));
   } catch (const CLI::ParseError& error) {
-    if (error.get_exit_code() == 0) return app_->exit(error) == 0 ? kOk : kUsage;
+    if (error.get_exit_code() == 0) return app_->exit(error);
     return RefuseArguments(CommandOf(*app_), error.what());
   }
   return std::nullopt;

@@ -46,7 +46,6 @@ class Arguments {
   // `name` is what messages begin with: "ndp health".
   Arguments(const std::string& name, const std::string& description);
   ~Arguments();
-  Arguments(Arguments&&) noexcept;
 
   // Parse writes the values, so the variables must outlive it. `choices`: the values that are
   // allowed; empty: all.

@@ -60,7 +60,6 @@ struct Origin {
   // `flag --mig-strategy`, `environment MIG_STRATEGY`, `file: flags.migStrategy (line 3)`,
   // `default`.
   std::string Text() const;
-  bool operator==(const Origin&) const = default;
 };
 
 struct Loaded {

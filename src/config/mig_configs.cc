@@ -117,9 +117,9 @@ MigEntry ReadMigEntry(const Node& node, FirstError& errors) {
 }
 
 std::optional<MigLayout> DefaultMigLayout(const std::string& name) {
-  if (name == "all-balanced") return MigLayout{.name = name, .kind = MigLayout::Kind::kBalanced};
+  if (name == "all-balanced") return MigLayout{.kind = MigLayout::Kind::kBalanced};
   if (name == "all-disabled" || name == "all-enabled") {
-    return MigLayout{.name = name, .entries = {{.enabled = name == "all-enabled"}}};
+    return MigLayout{.entries = {{.enabled = name == "all-enabled"}}};
   }
   if (!name.starts_with("all-")) return std::nullopt;
   std::string profile = name.substr(4);
@@ -127,7 +127,7 @@ std::optional<MigLayout> DefaultMigLayout(const std::string& name) {
   if (const std::size_t at = profile.find("gb."); at != std::string::npos) profile[at + 2] = '+';
   const auto device = ParseMigDevice(profile);
   if (!device || device->profile != profile) return std::nullopt;
-  return MigLayout{.name = name, .kind = MigLayout::Kind::kOneProfile, .profile = profile};
+  return MigLayout{.kind = MigLayout::Kind::kOneProfile, .profile = profile};
 }
 
 }  // namespace
@@ -163,7 +163,7 @@ Result<MigLayout> LoadMigLayout(const std::string& name, const std::string& file
     NDP_TRY(const std::string text, ReadConfigFile(file).Context("mig.configFile"));
     NDP_TRY(configs, ParseMigConfigs(text).Context(file));
   }
-  if (configs.contains(name)) return MigLayout{.name = name, .entries = configs.at(name)};
+  if (configs.contains(name)) return MigLayout{.entries = configs.at(name)};
   if (auto layout = DefaultMigLayout(name)) return *std::move(layout);
   std::vector<std::string_view> names = {"all-disabled", "all-enabled", "all-balanced"};
   for (const auto& each : configs) names.emplace_back(each.first);

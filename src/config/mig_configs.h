@@ -35,7 +35,6 @@ struct MigEntry {
 
 struct MigLayout {
   enum class Kind { kEntries, kBalanced, kOneProfile };
-  std::string name;
   Kind kind = Kind::kEntries;
   std::vector<MigEntry> entries;  // kEntries; the last one that names a GPU counts
   std::string profile;            // kOneProfile: "1g.10gb+me"

@@ -99,7 +99,6 @@ struct SharedResource {
   // time-slicing.
   std::optional<std::uint64_t> memory_limit;  // bytes
   std::optional<int> compute_limit;           // percent; MPS only
-  bool operator==(const SharedResource&) const = default;
 };
 
 enum class SharingStrategy { kNone, kTimeSlicing, kMps };
@@ -112,7 +111,6 @@ struct Sharing {
   // With MPS: timeSlicing, for resources of the list above that MPS cannot share on this node. At
   // most one.
   std::vector<Sharing> fallback;
-  bool operator==(const Sharing&) const = default;
 };
 
 // `resources`: a device whose name matches is offered as `resource`. The first match counts. A
@@ -121,12 +119,10 @@ struct NameRule {
   Location where;
   std::string pattern;   // WildcardMatch: of the product name, or the MIG profile
   std::string resource;  // with its prefix: nvidia.com/a100
-  bool operator==(const NameRule&) const = default;
 };
 struct NameRules {
   std::vector<NameRule> gpus;
   std::vector<NameRule> mig;
-  bool operator==(const NameRules&) const = default;
 };
 
 // `devices`: which GPUs are used at all: those that an include selector matches (all if there is
@@ -134,7 +130,6 @@ struct NameRules {
 struct Devices {
   std::vector<DeviceSelector> include;
   std::vector<DeviceSelector> exclude;
-  bool operator==(const Devices&) const = default;
 };
 
 // `mig`: how the GPUs are divided.
@@ -218,7 +213,6 @@ struct Health {
 struct Imex {
   std::vector<int> channel_ids;  // [] or [0]
   bool required = false;
-  bool operator==(const Imex&) const = default;
 };
 
 enum class CdiFeature {
@@ -236,7 +230,6 @@ struct Cdi {
   std::string hook_path = "/usr/bin/nvidia-ctk";  // on the host
   std::set<CdiFeature> features;
   std::set<std::string> disabled_hooks;  // create-symlinks, update-ldcache, …; or "all"
-  bool operator==(const Cdi&) const = default;
 };
 
 // Where the web server listens: a unix socket or a TCP port. Neither: off.
@@ -252,7 +245,6 @@ struct Web {
   ListenAddress listen_address;
   bool hide_pod_names = false;
   bool dcgm_metrics = false;
-  bool operator==(const Web&) const = default;
 };
 
 // For gpu-feature-discovery.
@@ -267,7 +259,6 @@ struct Gfd {
   bool use_node_feature_api = true;
   double kube_api_qps = 5;
   int kube_api_burst = 10;
-  bool operator==(const Gfd&) const = default;
 };
 
 // How programs reach the API server, and their own place in the cluster.
@@ -281,7 +272,6 @@ struct Cluster {
   bool label_node = false;      // whether the agent puts the labels on the Node object
   std::string agent_dir;        // that the plugin and `ndp-kube agent` share; empty: none
   bool node_condition = false;  // whether the agent sets GPUHealthy
-  bool operator==(const Cluster&) const = default;
 };
 
 enum class FallbackStrategy { kNamed, kSingle, kEmpty };
@@ -297,7 +287,6 @@ struct ConfigManager {
   bool send_signal = true;
   int signal = 1;
   std::string process_to_signal = "nvidia-device-plugin";
-  bool operator==(const ConfigManager&) const = default;
 };
 
 enum class MigSinglePartial { kNone, kMajority };

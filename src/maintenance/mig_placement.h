@@ -16,7 +16,6 @@ struct InstanceChanges {
   GpuInstances keep;
   GpuInstances destroy, create;              // possible now
   GpuInstances destroy_later, create_later;  // held by pods; those that need their room
-  bool operator==(const InstanceChanges&) const = default;
 };
 
 // Of all ways to place `wanted`, takes the one that keeps most `held` instances (by id), then most
