@@ -66,7 +66,6 @@ ResourceServer::~ResourceServer() {
 void ResourceServer::Update(std::shared_ptr<const ResourceView> view) {
   const bool new_options = view->resource().pre_start != view_->resource().pre_start;
   view_ = std::move(view);
-  if (shown_) shown_ = view_;
   offered_.insert_or_assign(server_->Show(view_), view_);
   while (offered_.size() > kVersionsKept) offered_.erase(offered_.begin());
   if (!new_options) return;
@@ -224,7 +223,7 @@ Result<os::FileIdentity> ResourceServer::Connect() {
 }
 
 void ResourceServer::Register(const std::string& endpoint) {
-  shown_ = view_;
+  has_sent_register_ = true;
   server_->Register(std::move(kubelet_), endpoint);
   deadlines_[endpoint] = deps_.loop.After(options_.register_within, [this, endpoint] {
     deadlines_[endpoint].Cancel();

@@ -81,7 +81,7 @@ class ResourceServer final : private Registration::Host {
   std::size_t streams() const { return streams_.size(); }
   // The last list that the kubelet may have got (null: none), and since when it has had ids as
   // Unhealthy. For StayingIds.
-  const ResourceView* shown() const { return shown_.get(); }
+  const ResourceView* shown() const { return has_sent_register_ ? view_.get() : nullptr; }
   const UnhealthyAtKubelet& unhealthy() const { return unhealthy_; }
 
  private:
@@ -103,7 +103,7 @@ class ResourceServer final : private Registration::Host {
   const Deps deps_;
   ServerMetrics metrics_;
   std::shared_ptr<const ResourceView> view_;
-  std::shared_ptr<const ResourceView> shown_;
+  bool has_sent_register_ = false;
   std::map<std::uint64_t, std::shared_ptr<const ResourceView>> offered_;  // by version
   UnhealthyAtKubelet unhealthy_;
   std::set<std::uint64_t> streams_;
