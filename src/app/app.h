@@ -32,6 +32,7 @@
 #include "maintenance/resets.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
+#include "os/part_context.h"
 #include "resources/inputs.h"
 #include "resources/pod_devices_reader.h"
 #include "status/control_socket.h"
@@ -132,6 +133,8 @@ class App {
   metrics::Registry metrics_;
   Conditions conditions_;
   os::DirectoryWatcher directories_;
+  const os::PartContext context_{deps_.loop, deps_.clock, directories_, metrics_,
+                                 [this] { RequestUpdate(); }};
   std::unique_ptr<os::DirectoryWatch> spares_watch_;
   LiveConfig config_;
   std::vector<report::ChangedSetting> changed_settings_;

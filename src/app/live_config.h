@@ -9,28 +9,22 @@
 #include <vector>
 
 #include "base/conditions.h"
-#include "base/metrics.h"
 #include "base/result.h"
 #include "config/load.h"
 #include "machine/machine_state.h"
-#include "os/directory_watcher.h"
-#include "os/event_loop.h"
 #include "os/file_watch.h"
+#include "os/part_context.h"
 #include "resources/resources.h"
 
 namespace ndp::app {
 
 class LiveConfig {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    os::DirectoryWatcher& directories;
-    metrics::Registry& metrics;
+  struct Deps : os::PartContext {
     const config::Inputs& inputs;
     std::function<std::shared_ptr<const machine::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
     std::function<Status(const config::Loaded& next)> apply;
-    std::function<void()> changed;  // an update is wanted
   };
   LiveConfig(config::Loaded loaded, Deps deps);
   LiveConfig(const LiveConfig&) = delete;

@@ -7,7 +7,6 @@
 #pragma once
 
 #include <filesystem>
-#include <functional>
 #include <map>
 #include <memory>
 #include <set>
@@ -21,6 +20,7 @@
 #include "cdi/options.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
+#include "os/part_context.h"
 #include "resources/inputs.h"
 
 namespace ndp::cdi {
@@ -41,12 +41,7 @@ struct SpecFile;
 
 class CdiFiles {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    os::DirectoryWatcher& directories;
-    std::function<void()> changed;  // another Update is wanted
-  };
-  explicit CdiFiles(Deps deps) : deps_(std::move(deps)) {}
+  explicit CdiFiles(os::PartContext deps) : deps_(std::move(deps)) {}
   CdiFiles(const CdiFiles&) = delete;
   CdiFiles& operator=(const CdiFiles&) = delete;
 
@@ -65,7 +60,7 @@ class CdiFiles {
                 const std::vector<SpecFile>& files);
   void Report(const resources::Inputs& in, const std::vector<Condition>& of_limits) const;
 
-  Deps deps_;
+  os::PartContext deps_;
   bool another_serves_ = false;
   struct Basis {  // what built_ depends on
     std::shared_ptr<const machine::MachineState> machine;

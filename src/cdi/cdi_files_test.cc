@@ -36,8 +36,8 @@ class CdiFilesTest : public testing::Test {
   }
 
   std::unique_ptr<CdiFiles> Instance() {
-    return std::make_unique<CdiFiles>(CdiFiles::Deps{
-        .loop = *loop_, .directories = directories_, .changed = [this] { ++changes_; }});
+    return std::make_unique<CdiFiles>(
+        os::PartContext{*loop_, clock_, directories_, metrics_, [this] { ++changes_; }});
   }
   const Names* Update(CdiFiles& files) {
     node_.ReadDeviceNodes();
@@ -88,6 +88,7 @@ class CdiFilesTest : public testing::Test {
   Conditions conditions_{clock_, {"cdi"}};
   std::unique_ptr<os::EventLoop> loop_ = *os::EventLoop::Create();
   os::DirectoryWatcher directories_{*loop_};
+  metrics::Registry metrics_;
   int changes_ = 0;
   std::unique_ptr<CdiFiles> files_ = Instance();
 };

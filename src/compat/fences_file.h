@@ -3,7 +3,6 @@
 #pragma once
 
 #include <filesystem>
-#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -14,17 +13,14 @@
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
+#include "os/part_context.h"
 
 namespace ndp::compat {
 
 class FencesFile {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
-    os::DirectoryWatcher& directories;
+  struct Deps : os::PartContext {
     machine::Machine& machine;
-    std::function<void()> changed;  // call Update again
   };
   explicit FencesFile(Deps deps) : deps_(std::move(deps)) {}
 

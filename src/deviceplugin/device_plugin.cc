@@ -81,7 +81,7 @@ bool HasForeignSocket(const std::filesystem::path& directory) {
 
 }  // namespace
 
-DevicePlugin::DevicePlugin(Deps deps) : deps_(std::move(deps)) {}
+DevicePlugin::DevicePlugin(os::PartContext deps) : deps_(std::move(deps)) {}
 
 void DevicePlugin::Stop() { servers_.clear(); }
 

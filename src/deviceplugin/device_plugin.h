@@ -11,7 +11,6 @@
 #include <string>
 
 #include "base/clock.h"
-#include "base/metrics.h"
 #include "base/result.h"
 #include "cdi/cdi_files.h"
 #include "cdi/driver_access.h"
@@ -20,20 +19,14 @@
 #include "ledger/ledger.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
+#include "os/part_context.h"
 #include "resources/inputs.h"
 
 namespace ndp::deviceplugin {
 
 class DevicePlugin {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
-    os::DirectoryWatcher& directories;
-    metrics::Registry& metrics;
-    std::function<void()> changed;  // another Update is wanted
-  };
-  explicit DevicePlugin(Deps deps);
+  explicit DevicePlugin(os::PartContext deps);
   DevicePlugin(const DevicePlugin&) = delete;
   DevicePlugin& operator=(const DevicePlugin&) = delete;
 
@@ -84,7 +77,7 @@ class DevicePlugin {
   void Serve(const config::Plugin& settings, Resource resource);
   void Retire(const std::string& name);
 
-  Deps deps_;
+  os::PartContext deps_;
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why
   bool waits_for_pods_ = false;

@@ -57,7 +57,7 @@ os::HostFs DevicesRoot(const config::Common& common) {
   return driver.IsDirectory("/dev") ? driver : os::HostFs(common.host_root);
 }
 
-Machine::Machine(Deps deps, const config::Settings& settings)
+Machine::Machine(os::PartContext deps, const config::Settings& settings)
     : deps_(std::move(deps)),
       settings_(settings),
       host_(settings.common.host_root),

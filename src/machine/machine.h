@@ -10,7 +10,6 @@
 
 #include "base/clock.h"
 #include "base/conditions.h"
-#include "base/metrics.h"
 #include "config/settings.h"
 #include "machine/driver_session.h"
 #include "machine/expected_gpus.h"
@@ -22,6 +21,7 @@
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/host_fs.h"
+#include "os/part_context.h"
 
 namespace ndp::machine {
 
@@ -30,15 +30,7 @@ os::HostFs DevicesRoot(const config::Common& common);
 
 class Machine {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
-    os::DirectoryWatcher& directories;
-    metrics::Registry& metrics;
-    // The results of state or Report may have changed.
-    std::function<void()> changed;
-  };
-  Machine(Deps deps, const config::Settings& settings);
+  Machine(os::PartContext deps, const config::Settings& settings);
   Machine(const Machine&) = delete;
   Machine& operator=(const Machine&) = delete;
 
@@ -105,7 +97,7 @@ class Machine {
   void SaveGpus();
   void Publish();
 
-  Deps deps_;
+  os::PartContext deps_;
   config::Settings settings_;
   os::HostFs host_;     // /proc and /sys
   os::HostFs devices_;  // /dev

@@ -21,6 +21,7 @@
 #include "ledger/describe.h"
 #include "machine/machine.h"
 #include "maintenance/round_files.h"
+#include "os/part_context.h"
 
 namespace ndp::maintenance {
 
@@ -54,17 +55,13 @@ void AddForTargets(Condition condition, const std::string& gpu, const std::vecto
 
 class Maintenance {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
-    os::DirectoryWatcher& directories;
+  struct Deps : os::PartContext {
     machine::Machine& machine;
     // See DevicePlugin::AdmissionsEnd.
     std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
         admissions_end;
     // How many other device plugins for these GPUs run, of any release.
     std::function<std::size_t()> other_instances;
-    std::function<void()> changed;  // an update is wanted
   };
   Maintenance(Deps deps, const std::filesystem::path& socket_directory);
   Maintenance(const Maintenance&) = delete;

@@ -16,19 +16,16 @@
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
 #include "os/file_watch.h"
+#include "os/part_context.h"
 
 namespace ndp::maintenance {
 
 class MigLayouts {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
-    os::DirectoryWatcher& directories;
+  struct Deps : os::PartContext {
     const machine::Machine& machine;
     const Maintenance& maintenance;
     std::function<std::size_t()> other_instances;
-    std::function<void()> changed;  // an update is wanted
   };
   explicit MigLayouts(Deps deps) : deps_(std::move(deps)) {}
   MigLayouts(const MigLayouts&) = delete;

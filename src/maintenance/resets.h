@@ -9,6 +9,7 @@
 
 #include "maintenance/maintenance.h"
 #include "maintenance/reset_steps.h"
+#include "os/part_context.h"
 
 namespace ndp::maintenance {
 
@@ -31,12 +32,9 @@ Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
 
 class Resets {
  public:
-  struct Deps {
-    os::EventLoop& loop;
-    const Clock& clock;
+  struct Deps : os::PartContext {
     machine::Machine& machine;
     const Conditions& conditions;
-    std::function<void()> changed;  // an update is wanted
   };
   Resets(Deps deps, const config::Settings& settings);
   Resets(const Resets&) = delete;
