@@ -12,8 +12,6 @@
 #include "machine/links.h"
 #include "machine/platform.h"
 #include "machine/sample_document.h"
-#include "machine/scan.h"
-#include "nvml/dl_driver.h"
 #include "nvml/driver_search.h"
 #include "os/host_fs.h"
 
@@ -79,11 +77,9 @@ Value GpuDocument(nvml::Driver& driver, const machine::Gpu& gpu, const machine::
 }
 
 Result<Value> ReadInventory(const std::string& driver_root, const os::HostFs& host) {
-  nvml::DlLoader nvml(driver_root);
-  machine::PlatformLoader loader(nvml, {.driver_root = driver_root, .host_root = host.root()});
-  NDP_TRY(const std::shared_ptr<nvml::Driver> driver, loader.Open());
-  NDP_TRY(const machine::ScanResult scan, machine::ReadScan(*driver));
-  const machine::MachineState state = machine::Assemble(loader.PlatformOf(scan), scan, host);
+  NDP_TRY(const machine::OneScan scan,
+          machine::ScanOnce({.driver_root_ctr_path = driver_root, .host_root = host.root()}));
+  const auto& [driver, state] = scan;
 
   Value out = Value::Map();
   out.Set("platform", machine::PlatformName(state.platform));

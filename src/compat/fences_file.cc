@@ -18,14 +18,6 @@ constexpr std::size_t kLargestFile = 1 << 20;
 // Editors and kubelets change a directory in several steps.
 constexpr Duration kSettle = std::chrono::milliseconds(50);
 
-Target TargetOf(const machine::Gpu& gpu, const std::string& uuid) {
-  const auto mig = std::ranges::find(gpu.mig, uuid, &machine::MigDevice::uuid);
-  if (mig == gpu.mig.end()) return {.gpu = gpu.uuid};
-  return {.gpu = gpu.uuid,
-          .gpu_instance = mig->gpu_instance,
-          .compute_instance = mig->compute_instance};
-}
-
 }  // namespace
 
 void FencesFile::Watch() {
@@ -111,7 +103,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
     conditions.push_back(
-        {.target = TargetOf(*gpu, uuid),
+        {.target = gpu->TargetOf(uuid),
          .reason = "Fenced",
          .message = "fenced: " + fence.reason,
          .next_step = fmt::format("remove it from {} when it may be used again", path.string()),

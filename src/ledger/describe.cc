@@ -3,24 +3,13 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <set>
 
 namespace ndp::ledger {
 namespace {
 
-// The pods that hold the device or a part of it.
-std::vector<std::string> PodsOf(const Target& device, const std::vector<Holder>& holders,
-                                const PodNames& names) {
-  std::set<std::string> pods;
-  for (const auto& [part, pod] : holders) {
-    if (device.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
-  }
-  return {pods.begin(), pods.end()};
-}
-
 report::GpuReport DescribeGpu(const Ledger& ledger, const machine::Gpu& gpu, report::GpuReport out,
                               const PodNames& names) {
-  out.pods = PodsOf({.gpu = gpu.uuid}, ledger.holders, names);
+  out.pods = ledger.PodsOf({{.gpu = gpu.uuid}}, names);
   out.name = gpu.model();
   out.pci_bus_id = gpu.pci_bus_id;
   out.present = gpu.present;
@@ -39,7 +28,7 @@ report::GpuReport DescribeGpu(const Ledger& ledger, const machine::Gpu& gpu, rep
          .gpu_instance = mig.gpu_instance,
          .compute_instance = mig.compute_instance,
          .reason = device == ledger.devices.end() ? out.reason : device->second.blocked_by,
-         .pods = PodsOf(target, ledger.holders, names)});
+         .pods = ledger.PodsOf({target}, names)});
     if (mig.attributes) out.mig_devices.back().slices = mig.attributes->compute_instance_slices;
   }
   if (gpu.memory_bytes) out.memory_mib = *gpu.memory_bytes >> 20;
@@ -110,7 +99,7 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
       entry.next_step = WithGpu(condition.next_step, target.gpu, machine);
       const machine::Gpu* gpu = target.gpu.empty() ? nullptr : machine.FindUuid(target.gpu);
       if (gpu != nullptr) entry.index = gpu->index;
-      if (condition.blocks) entry.pods = PodsOf(target, ledger.holders, {});
+      if (condition.blocks) entry.pods = ledger.PodsOf({target}, {});
       for (const std::string& pod : entry.pods) {
         if (names.contains(pod)) entry.pod_names[pod] = names.at(pod);
       }

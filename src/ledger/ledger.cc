@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <ranges>
+#include <set>
 #include <utility>
 
 #include "base/ids.h"
@@ -167,10 +168,20 @@ Target TargetOf(const std::string& resource, std::string_view uuid,
                 const machine::MachineState& machine) {
   if (IsAllGpus(uuid)) return {resource};
   const machine::Gpu* gpu = machine.FindUuid(uuid);
-  if (gpu == nullptr) return {resource, std::string(uuid)};
-  const auto mig = std::ranges::find(gpu->mig, uuid, &machine::MigDevice::uuid);
-  if (mig == gpu->mig.end()) return {resource, gpu->uuid};
-  return {resource, gpu->uuid, mig->gpu_instance, mig->compute_instance};
+  Target target = gpu == nullptr ? Target{.gpu = std::string(uuid)} : gpu->TargetOf(uuid);
+  target.resource = resource;
+  return target;
+}
+
+std::vector<std::string> Ledger::PodsOf(const std::vector<Target>& targets,
+                                        const PodNames& names) const {
+  std::set<std::string> pods;
+  for (const Target& target : targets) {
+    for (const auto& [part, pod] : holders) {
+      if (target.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
+    }
+  }
+  return {pods.begin(), pods.end()};
 }
 
 Ledger BuildLedger(const resources::Inputs& in, bool pods_known) {

@@ -40,12 +40,18 @@ struct DeviceRow {
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };
 
+// "namespace/name" by UID. Pods that are not in it appear by their UID.
+using PodNames = std::map<std::string, std::string>;
+
 struct Ledger {
   std::shared_ptr<const machine::MachineState> machine = std::make_shared<machine::MachineState>();
   // In the order of machine->gpus, up to the field `in_use`. Describe adds the others.
   std::vector<report::GpuReport> gpus;
   std::map<Target, DeviceRow> devices;  // by resources::Device::target
   std::vector<Holder> holders;          // also of devices that are gone
+
+  // The pods that hold one of the targets or a part of it, sorted.
+  std::vector<std::string> PodsOf(const std::vector<Target>& targets, const PodNames& names) const;
 };
 
 // Pure. `pods_known`: false if in.pods may be outdated.

@@ -34,6 +34,12 @@ bool Gpu::Has(std::string_view device) const {
          std::ranges::any_of(mig, [&](const MigDevice& each) { return each.uuid == device; });
 }
 
+Target Gpu::TargetOf(std::string_view device) const {
+  const auto part = std::ranges::find(mig, device, &MigDevice::uuid);
+  if (part == mig.end()) return {.gpu = uuid};
+  return {"", uuid, part->gpu_instance, part->compute_instance};
+}
+
 const Gpu* MachineState::FindUuid(std::string_view uuid) const {
   return FindIf(gpus, [&](const Gpu& gpu) { return gpu.Has(uuid); });
 }

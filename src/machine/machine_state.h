@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/conditions.h"
 #include "nvml/driver.h"
 
 namespace ndp::machine {
@@ -49,6 +50,7 @@ struct Gpu : nvml::Gpu {
   bool before_volta() const { return compute_capability && compute_capability->first < 7; }
   // The GPU itself, or one of its MIG devices.
   bool Has(std::string_view uuid) const;
+  Target TargetOf(std::string_view uuid) const;
   bool operator==(const Gpu&) const = default;
 };
 

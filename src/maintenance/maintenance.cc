@@ -37,10 +37,7 @@ void AddForTargets(Condition condition, const std::string& gpu, const std::vecto
 
 std::string HoldersOf(const std::vector<Target>& targets, const ledger::Ledger& ledger,
                       const ledger::PodNames& names) {
-  std::set<std::string> pods;
-  for (const auto& [device, pod] : ledger.holders) {
-    if (AnyOverlaps(targets, device)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
-  }
+  const std::vector<std::string> pods = ledger.PodsOf(targets, names);
   if (pods.empty()) return "";
   return fmt::format("pod{} {}", pods.size() == 1 ? "" : "s", fmt::join(pods, ", "));
 }
@@ -172,7 +169,7 @@ void Maintenance::Prepare(const std::vector<Job>& wanted, const ledger::Ledger& 
   for (const Job& job : jobs_) {
     const auto same = std::ranges::find(wanted, job.id, &Job::id);
     if (same == wanted.end() || same->targets != job.targets ||
-        !HoldersOf(job.targets, ledger, {}).empty() || deps_.machine.session().released()) {
+        !ledger.PodsOf(job.targets, {}).empty() || deps_.machine.session().released()) {
       return End();  // those that are still wanted wait again
     }
     free = free && Obstacle(job, ledger, {}).empty();

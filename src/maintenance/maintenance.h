@@ -18,7 +18,7 @@
 #include <string>
 #include <vector>
 
-#include "ledger/describe.h"
+#include "ledger/ledger.h"
 #include "machine/machine.h"
 #include "maintenance/round_files.h"
 #include "os/part_context.h"

@@ -41,7 +41,7 @@ const GpuPlan* ChooseTrial(const MigPlan& plan, const ledger::Ledger& ledger,
     if (!each.lacks_profiles) continue;
     trial = &each;
     // If its mode is pending, the others get theirs too, so that one reboot is enough.
-    if (!each.gpu.mig_mode->pending && HoldersOf(each.StepTargets(), ledger, {}).empty() &&
+    if (!each.gpu.mig_mode->pending && ledger.PodsOf(each.StepTargets(), {}).empty() &&
         !HasFaultOfWholeGpu(each.gpu.uuid, conditions)) {
       break;
     }
@@ -240,7 +240,7 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
                          uuid, job.targets, pass.conditions);
   }
   pass.soon = pass.soon || (!failures_.contains(uuid) && HoldersAreKnown(uuid, pass.ledger) &&
-                            HoldersOf(job.targets, pass.ledger, {}).empty());
+                            pass.ledger.PodsOf(job.targets, {}).empty());
   pass.jobs.push_back(std::move(job));
 }
 
