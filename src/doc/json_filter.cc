@@ -1,10 +1,10 @@
 #include "doc/json_filter.h"
 
-#include <utility>
-
 #include "base/text.h"
 
 namespace ndp::doc {
+
+constexpr std::size_t kItemLevel = 3;
 
 void JsonFilter::Add(std::string_view part) {
   while (!part.empty()) {
@@ -59,13 +59,21 @@ void JsonFilter::Choose(char c) {
     escaped_ = c == '\\';
   } else if (c == '{' || c == '[') {
     open_.push_back(next_);
+    if (open_.size() == kItemLevel) item_begin_ = kept_.size();
     if (std::cmp_greater(open_.size(), kMaxDepth)) mode_ = Mode::kKeep;  // for ParseJson to refuse
   } else if (!open_.empty()) {
     if (c == ':' && key_begin_ < key_end_) return OnKey();
     if (c == ',') next_ = open_.back();
+    if (c == '}' && split_ && open_.size() == kItemLevel) MoveItem();
     if (c == '}' || c == ']') open_.pop_back();
   }
   kept_ += c;
+}
+
+void JsonFilter::MoveItem() {
+  items_size_ += items_.emplace_back(kept_.substr(item_begin_) + '}').size();
+  kept_.resize(item_begin_ + 1);
+  key_end_ = 0;  // the last string has left kept_
 }
 
 void JsonFilter::OnKey() {

@@ -32,6 +32,26 @@ TEST(JsonFilterTest, KeepsTheSameWhereverTheTextIsCut) {
   }
 }
 
+TEST(JsonFilterTest, SplitsOffTheItemsOfAList) {
+  const Value wanted = *ParseYaml(kListFields);
+  for (std::size_t step = 1; step <= kList.size(); ++step) {
+    JsonFilter filter(wanted, /*split=*/true);
+    for (std::size_t at = 0; at < kList.size(); at += step) filter.Add(kList.substr(at, step));
+    ASSERT_EQ(filter.kept(), R"({"items":[{},{},{},{},"a",[{"a":1}]]})");
+    ASSERT_GE(filter.size(), Filtered(kListFields, kList).size());
+    ASSERT_EQ(filter.TakeItems(), (std::vector<std::string>{
+                                      R"({"a":{"x":[1,2]}})", "{}",
+                                      R"({"b":{"n/1":"\":","n/2":3},"a":true})", R"({"b":null})"}));
+  }
+}
+
+TEST(JsonFilterTest, AStringInAnItemIsNotAKeyAfterIt) {
+  const Value wanted = *ParseYaml(kListFields);
+  JsonFilter filter(wanted, /*split=*/true);
+  filter.Add(R"({"items":[{"b":"text"}:1]})");
+  EXPECT_FALSE(ParseJson(filter.kept()).ok());
+}
+
 TEST(JsonFilterTest, KeepsKeysWithEscapes) {
   EXPECT_EQ(Filtered("{n/1}", R"({"n\/1":1,"x":2})"), R"({"n/1":1})");
 }

@@ -22,7 +22,7 @@ bool IsSuccess(int status) { return status >= 200 && status < 300; }
 AnswerReader::AnswerReader(const ApiRequest& request, AnswerHead head)
     : request_(request),
       head_(std::move(head)),
-      filter_(IsSuccess(head_.status) ? request.fields : all_fields_) {
+      filter_(IsSuccess(head_.status) ? request.fields : all_fields_, request.items_as_text) {
   if (!EqualsIgnoreCase(head_.content_encoding, "gzip")) return;
   gzip_ = std::make_unique<z_stream>();
   gzip_state_ = inflateInit2_(gzip_.get(), 16 + MAX_WBITS, ZLIB_VERSION, sizeof(z_stream));
@@ -33,13 +33,13 @@ AnswerReader::~AnswerReader() {
 }
 
 void AnswerReader::Add(std::string_view part) {
-  if (part.empty() || text().size() > kLongest) return;
+  if (part.empty() || filter_.size() > kLongest) return;
   if (!gzip_) return filter_.Add(part);
   gzip_->next_in = reinterpret_cast<Bytef*>(const_cast<char*>(part.data()));
   gzip_->avail_in = static_cast<uInt>(part.size());
   std::array<char, std::size_t{64} << 10> plain;
   // The checksum comes last, so no text is left in zlib when it has read all.
-  while (gzip_->avail_in > 0 && text().size() <= kLongest) {
+  while (gzip_->avail_in > 0 && filter_.size() <= kLongest) {
     if (gzip_state_ == Z_STREAM_END) gzip_state_ = inflateReset(gzip_.get());
     if (gzip_state_ != Z_OK) return;
     gzip_->next_out = reinterpret_cast<Bytef*>(plain.data());
@@ -64,15 +64,16 @@ std::string AnswerReader::Refusal(const ApiAccess& access, const doc::Value& sta
   return OneLine(fmt::format("{} {}: {}", head_.status, head_.reason, message));
 }
 
-ApiResponse AnswerReader::Finish(const ApiAccess& access) const {
+ApiResponse AnswerReader::Finish(const ApiAccess& access) {
   ApiResponse response{.status = head_.status};
-  if (text().size() > kLongest) {
+  if (filter_.size() > kLongest) {
     response.error =
         fmt::format("{} sent an answer of more than {} MiB", access.address(), kLongest >> 20);
     return response;
   }
   if (auto body = doc::ParseJson(text()); body.ok() && (!gzip_ || gzip_state_ == Z_STREAM_END)) {
     response.body = *std::move(body);
+    response.items = filter_.TakeItems();
   }
   if (!IsSuccess(head_.status)) {
     response.error = Refusal(access, response.body);

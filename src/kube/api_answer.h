@@ -34,7 +34,7 @@ class AnswerReader {
 
   void Add(std::string_view part);
   // `access` is for the messages.
-  ApiResponse Finish(const ApiAccess& access) const;
+  ApiResponse Finish(const ApiAccess& access);
   const std::string& text() const { return filter_.kept(); }
 
  private:

@@ -15,6 +15,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/clock.h"
 #include "doc/value.h"
@@ -33,6 +34,8 @@ struct ApiRequest {
   doc::Value body = {};        // null: none
   bool metadata_only = false;  // ask only for the metadata of the object, or of all in the list
   doc::Value fields = {};      // of the answer that are needed, see doc::JsonFilter; null: all
+  // For a list with `fields`. The tree of a whole page is many times as large as its text.
+  bool items_as_text = false;
 };
 
 struct ApiResponse {
@@ -42,7 +45,8 @@ struct ApiResponse {
   // 10.96.0.1:443: No route to host", "404 Not Found: nodes "n1" not found".
   std::string error = {};
   std::optional<Duration> retry_after = {};  // the server is busy for so long
-  bool cut_off = false;  // the connection was open, and ended before the answer did
+  bool cut_off = false;                 // the connection was open, and ended before the answer did
+  std::vector<std::string> items = {};  // with `items_as_text`; in `body` they are empty maps
   bool ok() const { return error.empty(); }
 };
 

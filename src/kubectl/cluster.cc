@@ -4,9 +4,11 @@
 
 #include <algorithm>
 #include <cctype>
+#include <deque>
 #include <set>
 #include <utility>
 
+#include "doc/json.h"
 #include "doc/yaml.h"
 
 namespace ndp::kubectl {
@@ -22,11 +24,11 @@ constexpr int kMostRestarts = 3;
 bool HasName(const doc::Value& object) { return !object.At("metadata").TextAt("name").empty(); }
 
 // An empty list can have null for its items.
-bool IsListOfObjects(const doc::Value& body) {
-  const doc::Value& items = body.At("items");
+bool IsListOfObjects(const kube::ApiResponse& page) {
+  const doc::Value& items = page.body.At("items");
   if (items.is_null())
-    return body.Find("items") != nullptr || body.TextAt("kind").ends_with("List");
-  return items.is_list() && std::ranges::all_of(items.items(), HasName);
+    return page.body.Find("items") != nullptr || page.body.TextAt("kind").ends_with("List");
+  return items.is_list() && items.items().size() == page.items.size();
 }
 
 doc::Value FieldsOfList(std::string_view of_items) {
@@ -61,7 +63,7 @@ class Cluster::Reading {
     std::set<std::string> tokens = {};
     int restarts = 0;
     // Hashes of the objects' names. The first `sorted` are from before the last restart.
-    std::vector<std::size_t> seen = {};
+    std::deque<std::size_t> seen = {};
     std::ptrdiff_t sorted = 0;
   };
   struct Worker {
@@ -88,7 +90,7 @@ class Cluster::Reading {
     std::string path = query_.paths[worker.at.index];
     if (!worker.at.token.empty()) path += "&continue=" + UrlEscaped(worker.at.token);
     worker.client->Send(
-        {.path = std::move(path), .fields = fields_},
+        {.path = std::move(path), .fields = fields_, .items_as_text = query_.each != nullptr},
         [this, &worker](kube::ApiResponse answer) { OnAnswer(worker, std::move(answer)); });
   }
 
@@ -108,7 +110,7 @@ class Cluster::Reading {
     if (answer.ok() && worker.logins == cluster_.logins_) cluster_.logged_in_ = true;
     if (query_.each) {
       if (TurnPage(worker.at, answer)) return Ask(worker);
-      answer.body = {};
+      answer = {.status = answer.status, .error = answer.error};
     }
     for (; query_.all_or_none && !answer.ok() && next_ < answers_.size(); ++done_)
       answers_[next_++] = answer;
@@ -130,22 +132,29 @@ class Cluster::Reading {
       return ++at.restarts <= kMostRestarts;
     }
     if (!page.ok()) return false;
-    if (!IsListOfObjects(page.body) || !at.tokens.insert(at.token).second) {
+    if (!IsListOfObjects(page) || !at.tokens.insert(at.token).second || !PassOn(at, page.items)) {
       page.error = fmt::format("{} does not answer with a valid list of {}",
                                cluster_.route_.access().address(), query_.what);
       return false;
     }
-    for (const doc::Value& object : page.body.At("items").items()) {
-      const doc::Value& metadata = object.At("metadata");
+    cluster_.progress_.Set(fmt::format("reading {}: {}", query_.what, objects_));
+    return !at.token.empty();
+  }
+
+  // Returns whether all are objects.
+  bool PassOn(Position& at, const std::vector<std::string>& items) {
+    for (const std::string& text : items) {
+      const auto object = doc::ParseJson(text);
+      if (!object.ok() || !HasName(*object)) return false;
+      const doc::Value& metadata = object->At("metadata");
       const std::size_t hash =
           std::hash<std::string>()(metadata.TextAt("namespace") + "/" + metadata.TextAt("name"));
       if (std::binary_search(at.seen.begin(), at.seen.begin() + at.sorted, hash)) continue;
       at.seen.push_back(hash);
-      query_.each(at.index, object);
+      query_.each(at.index, *object);
       ++objects_;
     }
-    cluster_.progress_.Set(fmt::format("reading {}: {}", query_.what, objects_));
-    return !at.token.empty();
+    return true;
   }
 
   Cluster& cluster_;

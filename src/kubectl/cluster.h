@@ -23,9 +23,9 @@ struct Query {
   // Only for lists, whose paths must have a query. Gets the index of the path, and each object
   // once.
   std::function<void(std::size_t, const doc::Value&)> each = nullptr;
-  std::string_view fields = "null";  // of these objects, in YAML; see doc::JsonFilter
-  bool quick = false;                // wait only seconds: a broken node may never answer
-  bool all_or_none = false;          // the first error is the answer for all paths that are left
+  std::string_view fields = "{metadata}";  // of these objects, in YAML; see doc::JsonFilter
+  bool quick = false;                      // wait only seconds: a broken node may never answer
+  bool all_or_none = false;  // the first error is the answer for all paths that are left
 };
 
 class Cluster {

@@ -142,7 +142,8 @@ def test_a_silent_server(fleet):
 
 
 def test_an_answer_that_cannot_be_read_is_an_error(fleet):
-    for body in (b"", b"<html>", {}, {"kind": "Status"}, {"items": 1}, {"items": [None]}, page(token="for ever")):
+    for body in (b"", b"<html>", {}, {"kind": "Status"}, {"items": 1}, {"items": [None]}, {"items": [{}]},
+                 b'{"items": [{"metadata": {"name": n}}]}', page(token="for ever")):
         fleet.intercept = lambda request, body=body: request.reply(200, body)
         assert "cannot read the nodes" in fleet.run(status=1)
     assert "Kubernetes API server" in fleet.run("why", "p", status=1)
