@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <array>
 #include <cctype>
 #include <functional>
 #include <numeric>
@@ -12,14 +11,13 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
-#include "doc/json.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
 // More healthy nodes are summed up by model.
-constexpr std::size_t kMaxHealthyRows = 30;
+constexpr std::ptrdiff_t kMaxHealthyRows = 30;
 
 // Labels that mark a GPU node before its driver works.
 constexpr std::pair<std::string_view, std::string_view> kGpuNodeLabels[] = {
@@ -53,11 +51,6 @@ DeviceCounts Devices(const doc::Value& quantities) {
   return devices;
 }
 
-std::int64_t Sum(const DeviceCounts& devices) {
-  const auto counts = std::views::values(devices);
-  return std::accumulate(counts.begin(), counts.end(), std::int64_t{0});
-}
-
 void Add(const DeviceCounts& more, DeviceCounts& to) {
   for (const auto& [name, count] : more) to[name] += count;
 }
@@ -68,7 +61,8 @@ void RaiseTo(const DeviceCounts& least, DeviceCounts& counts) {
 
 void SortByNeed(std::vector<NodeGpus>& nodes) {
   std::ranges::sort(nodes, {}, [](const NodeGpus& node) {
-    return std::tuple(!node.needs_attention(), -node.broken(), !node.cordoned, node.name);
+    return std::tuple(!node.needs_attention(), -node.broken(), !node.cordoned,
+                      std::string_view(node.name));
   });
 }
 
@@ -79,62 +73,56 @@ std::string WhyOf(const NodeGpus& node) {
                      node.fault.empty() ? "" : "; ", node.fault);
 }
 
-struct Row {
-  std::string node, model;
-  std::int64_t gpus = 0, allocatable = 0, used = 0, broken = 0;
-  std::string why;
+struct Totals {
+  std::int64_t nodes = 0, gpus = 0, allocatable = 0, used = 0, broken = 0;
+
+  Totals& Add(const NodeGpus& node) {
+    ++nodes;
+    gpus += node.gpus();
+    allocatable += node.allocatable();
+    used += node.used;
+    broken += node.broken();
+    return *this;
+  }
 };
 
-// Healthy nodes become one row for each model if there are too many.
-std::vector<Row> Rows(const std::vector<NodeGpus>& nodes, bool all) {
-  const auto healthy = std::ranges::count_if(nodes, std::not_fn(&NodeGpus::needs_attention));
-  const bool sum_up = !all && healthy > static_cast<std::ptrdiff_t>(kMaxHealthyRows);
-  std::vector<Row> rows;
-  std::map<std::string, std::pair<int, Row>> sums;
-  for (const NodeGpus& node : nodes) {
-    const bool own_row = !sum_up || node.needs_attention();
-    auto& [count, sum] = sums[node.model];
-    Row& row = own_row ? rows.emplace_back() : sum;
-    if (!own_row) ++count;
-    row.node = own_row ? OneLine(node.name)
-                       : fmt::format("{} healthy node{}", count, count == 1 ? "" : "s");
-    row.model = OneLine(node.model);
-    row.gpus += node.gpus();
-    row.allocatable += Sum(node.allocatable);
-    row.used += Sum(node.used);
-    row.broken += node.broken();
-    if (own_row) {
-      row.why = OneLine(WhyOf(node));
-      if (node.cordoned) row.why += row.why.empty() ? "cordoned" : "; cordoned";
+// If there are too many healthy nodes, they become one row for each model.
+void ForEachRow(const Fleet& fleet, bool all,
+                const std::function<void(const Cells&, const std::string& why)>& each) {
+  const auto cells = [&fleet](const std::string& name, const std::string& model,
+                              const Totals& sum) {
+    return Cells{OneLine(name),
+                 OneLine(model),
+                 fmt::to_string(sum.gpus),
+                 fmt::to_string(sum.allocatable),
+                 fleet.knows_used ? fmt::to_string(sum.used) : "?",
+                 fmt::to_string(sum.broken)};
+  };
+  each({"NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN"}, "WHY");
+  const auto healthy = std::ranges::count_if(fleet.nodes, std::not_fn(&NodeGpus::needs_attention));
+  std::map<std::string, Totals> models;
+  for (const NodeGpus& node : fleet.nodes) {
+    if (!all && healthy > kMaxHealthyRows && !node.needs_attention()) {
+      models[node.model].Add(node);
+      continue;
     }
+    std::string why = OneLine(WhyOf(node));
+    if (node.cordoned) why += why.empty() ? "cordoned" : "; cordoned";
+    each(cells(node.name, node.model, Totals().Add(node)), why);
   }
-  for (auto& [count, sum] : std::views::values(sums)) {
-    if (count > 0) rows.push_back(std::move(sum));
-  }
-  return rows;
+  for (const auto& [model, sum] : models)
+    each(cells(fmt::format("{} healthy node{}", sum.nodes, sum.nodes == 1 ? "" : "s"), model, sum),
+         "");
 }
 
 std::string Summary(const Fleet& fleet) {
-  std::int64_t allocatable = 0, used = 0, broken = 0;
-  for (const NodeGpus& node : fleet.nodes) {
-    allocatable += Sum(node.allocatable);
-    used += Sum(node.used);
-    broken += node.broken();
-  }
+  Totals sum;
+  for (const NodeGpus& node : fleet.nodes) sum.Add(node);
   const auto attention = std::ranges::count_if(fleet.nodes, &NodeGpus::needs_attention);
-  return fmt::format("GPU nodes: {}, {}. Devices: {} allocatable{}, {} broken.", fleet.nodes.size(),
+  return fmt::format("GPU nodes: {}, {}. Devices: {} allocatable{}, {} broken.", sum.nodes,
                      attention == 0 ? "all healthy" : fmt::format("{} with problems", attention),
-                     allocatable, fleet.knows_used ? fmt::format(", {} in use", used) : "", broken);
-}
-
-// For a place in a document where lines begin with `indent` spaces.
-std::string NestedJson(const doc::Value& value, std::size_t indent) {
-  std::string out;
-  for (const char c : doc::ToJson(value, 2)) {
-    out += c;
-    if (c == '\n') out.append(indent, ' ');
-  }
-  return out;
+                     sum.allocatable, fleet.knows_used ? fmt::format(", {} in use", sum.used) : "",
+                     sum.broken);
 }
 
 }  // namespace
@@ -166,10 +154,11 @@ const doc::Value& ConditionOf(const doc::Value& object, std::string_view type) {
 
 NodeGpus::NodeGpus(const doc::Value& node)
     : name(node.At("metadata").TextAt("name")),
-      capacity(Devices(node.At("status").At("capacity"))),
-      allocatable(Devices(node.At("status").At("allocatable"))),
       ready(ConditionOf(node, "Ready").TextAt("status") == "True"),
       cordoned(node.At("spec").TextAt("unschedulable") == "true") {
+  const doc::Value& status = node.At("status");
+  for (const auto& [resource, count] : Devices(status.At("capacity")))
+    resources[resource] = {count, Quantity(status.At("allocatable").TextAt(resource))};
   const doc::Value& labels = node.At("metadata").At("labels");
   // Each model has its own labels, such as nvidia.com/gpu-Tesla-T4.count.
   constexpr std::string_view kModel = "nvidia.com/gpu-", kCount = ".count";
@@ -177,7 +166,7 @@ NodeGpus::NodeGpus(const doc::Value& node)
     const std::string stem = label.substr(0, label.rfind('.'));
     if (KindOf(stem) == ResourceKind::kUnknown &&
         (label.ends_with(kCount) || label.ends_with(".product")))
-      described.insert(stem);
+      described.push_back(stem);
     if (!label.starts_with(kModel) || !label.ends_with(kCount)) continue;
     if (!model.empty()) model += ", ";
     model += label.substr(kModel.size(), label.size() - kModel.size() - kCount.size());
@@ -203,14 +192,18 @@ NodeGpus::NodeGpus(const doc::Value& node)
   }
 }
 
-bool NodeGpus::offers_any() const { return Sum(capacity) > 0; }
+std::int64_t NodeGpus::Sum(std::int64_t NodeResource::* count) const {
+  std::int64_t sum = 0;
+  for (const NodeResource& resource : std::views::values(resources)) sum += resource.*count;
+  return sum;
+}
 
 std::int64_t NodeGpus::gpus() const {
-  return (labelled_gpus > 0 ? labelled_gpus : Sum(capacity)) + unlisted_gpus;
+  return (labelled_gpus > 0 ? labelled_gpus : capacity()) + unlisted_gpus;
 }
 
 bool NodeGpus::LabelsConfirm(const std::string& resource) const {
-  if (described.contains(resource)) return true;
+  if (std::ranges::count(described, resource) > 0) return true;
   // nvidia.com/a100 or nvidia.com/a100-large, and the model A100-PCIE-40GB.
   std::string words = ToLower(resource.substr(kDomain.size()));
   std::ranges::replace_if(words, [](unsigned char c) { return std::isalnum(c) == 0; }, '-');
@@ -222,31 +215,36 @@ bool NodeGpus::LabelsConfirm(const std::string& resource) const {
       return true;
   }
   // Or it is the only name that the counted GPUs can have.
-  return labelled_gpus > 0 && capacity.size() == 1 && Sum(capacity) / replicas == labelled_gpus;
+  return labelled_gpus > 0 && resources.size() == 1 && capacity() / replicas == labelled_gpus;
 }
 
 // Each GPU is at least one device. Shares can be counted back only if all GPUs have one name.
 std::int64_t NodeGpus::missing() const {
   if (uses_dra) return 0;
   if (!offers_any()) return gpus();
-  const std::int64_t devices = Sum(capacity);
+  const std::int64_t devices = capacity();
   const bool alike =
-      devices % replicas == 0 && std::ranges::count(std::views::values(capacity), devices) == 1;
+      devices % replicas == 0 &&
+      std::ranges::count(std::views::values(resources), devices, &NodeResource::capacity) == 1;
   return std::max<std::int64_t>(
              labelled_gpus - std::max(alike ? devices / replicas : devices, offered_gpus), 0) +
          unlisted_gpus;
 }
 
 std::int64_t NodeGpus::broken() const {
-  return std::max<std::int64_t>(Sum(capacity) - Sum(allocatable), 0) + missing();
+  return std::max<std::int64_t>(capacity() - allocatable(), 0) + missing();
 }
 
 std::int64_t NodeGpus::Free(const std::string& resource) const {
-  const auto count = [&resource](const DeviceCounts& devices) {
-    const auto found = devices.find(resource);
-    return found == devices.end() ? 0 : found->second;
-  };
-  return std::max<std::int64_t>(count(allocatable) - count(used), 0);
+  const auto found = resources.find(resource);
+  if (found == resources.end()) return 0;
+  return std::max<std::int64_t>(found->second.allocatable - found->second.used, 0);
+}
+
+NodeGpus* Fleet::NodeOf(const doc::Value& object) {
+  const std::string name = object.At("spec").TextAt("nodeName");
+  const auto found = std::ranges::lower_bound(nodes, name, {}, &NodeGpus::name);
+  return found != nodes.end() && found->name == name ? &*found : nullptr;
 }
 
 bool HasEnded(const doc::Value& pod) {
@@ -276,84 +274,59 @@ DeviceCounts RequestOf(const doc::Value& pod) {
   return most;
 }
 
-void CountPod(const doc::Value& pod, std::map<std::string, NodeGpus*>& nodes) {
-  const auto node = nodes.find(pod.At("spec").TextAt("nodeName"));
-  if (node == nodes.end() || HasEnded(pod)) return;
+void CountPod(const doc::Value& pod, Fleet& fleet) {
+  NodeGpus* const node = fleet.NodeOf(pod);
+  if (node == nullptr || HasEnded(pod)) return;
   for (const auto& [name, count] : RequestOf(pod)) {
-    if (node->second->capacity.contains(name) || KindOf(name) == ResourceKind::kGpu)
-      node->second->used[name] += count;
+    const bool offered = node->resources.contains(name);
+    if (offered) node->resources[name].used += count;
+    if (offered || KindOf(name) == ResourceKind::kGpu) node->used += count;
   }
 }
 
-std::string FleetText(Fleet fleet, bool all, std::size_t width) {
-  if (fleet.nodes.empty() && !fleet.unknown.empty()) return "No node is known to have GPUs.\n";
-  if (fleet.nodes.empty()) return "No node has GPUs of a device plugin.\n";
+void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
+  if (fleet.nodes.empty() && !fleet.unknown.empty())
+    return print("No node is known to have GPUs.\n");
+  if (fleet.nodes.empty()) return print("No node has GPUs of a device plugin.\n");
   SortByNeed(fleet.nodes);
-  using Cells = std::array<std::string, 6>;
-  std::vector<std::pair<Cells, std::string>> lines = {
-      {{"NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN"}, "WHY"}};
-  for (const Row& row : Rows(fleet.nodes, all || width == 0)) {
-    lines.push_back(
-        {{row.node, row.model.empty() ? "-" : row.model, fmt::to_string(row.gpus),
-          fmt::to_string(row.allocatable), fleet.knows_used ? fmt::to_string(row.used) : "?",
-          fmt::to_string(row.broken)},
-         row.why});
-  }
-  std::array<std::size_t, 6> widths{};
+  TableColumns columns{.sides = "<<>>>>"};
   std::size_t longest_why = 0;
-  for (const auto& [cells, why] : lines) {
-    for (std::size_t i = 0; i < cells.size(); ++i) widths[i] = std::max(widths[i], cells[i].size());
+  ForEachRow(fleet, all || width == 0, [&](const Cells& cells, const std::string& why) {
+    columns.Fit(cells);
     longest_why = std::max(longest_why, why.size());
-  }
-  const std::size_t before = std::accumulate(widths.begin(), widths.end(), 2 * widths.size());
+  });
+  const std::size_t before =
+      std::accumulate(columns.widths.begin(), columns.widths.end(), 2 * columns.widths.size());
   // The reasons get lines of their own if they do not fit beside the numbers.
   const bool beside = width == 0 || before + longest_why <= width;
-  std::string out = width == 0 ? "" : Wrap(Summary(fleet), 0, width) + "\n";
-  for (const auto& [cells, why] : lines) {
-    std::string line;
-    for (std::size_t i = 0; i < cells.size(); ++i) {
-      line += i < 2 ? fmt::format("{:<{}}  ", cells[i], widths[i])
-                    : fmt::format("{:>{}}  ", cells[i], widths[i]);
-    }
-    if (beside) line += why;
-    line.erase(line.find_last_not_of(' ') + 1);
-    out += line + "\n";
-    if (!beside && !why.empty() && why != "WHY") out += Wrap("    " + why, 4, width);
-  }
-  return out;
+  if (width > 0) print(Wrap(Summary(fleet), 0, width) + "\n");
+  ForEachRow(fleet, all || width == 0, [&](const Cells& cells, const std::string& why) {
+    print(columns.Line(cells, beside ? why : ""));
+    if (!beside && !why.empty() && why != "WHY") print(Wrap("    " + why, 4, width));
+  });
 }
 
-// Node by node, because a tree of all nodes is several times as large as its text.
-std::string FleetJson(Fleet fleet) {
+void PrintFleetJson(Fleet& fleet, const Print& print) {
   SortByNeed(fleet.nodes);
-  std::string out = "{\n  \"nodes\": [";
-  for (const NodeGpus& node : fleet.nodes) {
+  const auto item = [&fleet](std::size_t i) {
+    const NodeGpus& node = fleet.nodes[i];
     doc::Value resources = doc::Value::Map();
-    for (const auto& [name, capacity] : node.capacity) {
-      doc::Value& resource = resources.Set(name, doc::MapOf({{"capacity", capacity}}));
-      const auto set = [&](const char* key, const DeviceCounts& counts) {
-        const auto found = counts.find(name);
-        resource.Set(key, found == counts.end() ? 0 : found->second);
-      };
-      set("allocatable", node.allocatable);
-      if (fleet.knows_used) set("used", node.used);
+    for (const auto& [name, counts] : node.resources) {
+      doc::Value& resource = resources.Set(
+          name, doc::MapOf({{"capacity", counts.capacity}, {"allocatable", counts.allocatable}}));
+      if (fleet.knows_used) resource.Set("used", counts.used);
     }
-    const doc::Value entry = doc::MapOf({{"name", node.name},
-                                         {"model", node.model},
-                                         {"gpus", node.gpus()},
-                                         {"ready", node.ready},
-                                         {"cordoned", node.cordoned},
-                                         {"resources", std::move(resources)},
-                                         {"broken", node.broken()},
-                                         {"missing", node.missing()},
-                                         {"why", WhyOf(node)}});
-    if (&node != &fleet.nodes.front()) out += ',';
-    out.append("\n    ").append(NestedJson(entry, 4));
-  }
-  if (!fleet.nodes.empty()) out += "\n  ";
-  const std::vector<doc::Value> unknown(fleet.unknown.begin(), fleet.unknown.end());
-  out += fmt::format("],\n  \"unknown\": {}\n}}", NestedJson(unknown, 2));
-  return out;
+    return doc::MapOf({{"name", node.name},
+                       {"model", node.model},
+                       {"gpus", node.gpus()},
+                       {"ready", node.ready},
+                       {"cordoned", node.cordoned},
+                       {"resources", std::move(resources)},
+                       {"broken", node.broken()},
+                       {"missing", node.missing()},
+                       {"why", WhyOf(node)}});
+  };
+  PrintJsonList("nodes", fleet.nodes.size(), item, fleet.unknown, print);
 }
 
 }  // namespace ndp::kubectl

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "doc/value.h"
+#include "kubectl/print.h"
 
 namespace ndp::kubectl {
 
@@ -29,6 +30,10 @@ inline constexpr std::string_view kPodFields =
     "containers: {resources: {limits: {'nvidia.com/*'}}}, "
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
+struct NodeResource {
+  std::int64_t capacity = 0, allocatable = 0, used = 0;
+};
+
 struct NodeGpus {
   explicit NodeGpus(const doc::Value& node);
 
@@ -38,8 +43,9 @@ struct NodeGpus {
   std::int64_t replicas = 1;  // of each GPU, if the labels tell it
   // If the plugin was asked: the GPUs that it offers, and those that only the PCI bus has.
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
-  std::set<std::string> described;  // resources that have a label "<resource>.product"
-  DeviceCounts capacity, allocatable, used;
+  std::vector<std::string> described;  // resources that have a label "<resource>.product"
+  std::map<std::string, NodeResource> resources;  // those in the node's capacity
+  std::int64_t used = 0;                          // also of GPUs that have left the capacity
   bool ready = false;
   bool cordoned = false;
   bool labelled = false;  // as a GPU node, even if its driver has never worked
@@ -47,12 +53,16 @@ struct NodeGpus {
   std::string fault;      // what is wrong; empty: nothing, or unknown
 
   // A node that has GPUs, or had some.
-  bool has_gpus() const { return labelled || !capacity.empty(); }
+  bool has_gpus() const { return labelled || !resources.empty(); }
+  // The sum over all resources.
+  std::int64_t Sum(std::int64_t NodeResource::* count) const;
+  std::int64_t capacity() const { return Sum(&NodeResource::capacity); }
+  std::int64_t allocatable() const { return Sum(&NodeResource::allocatable); }
   std::int64_t gpus() const;
   // Whether the labels show that a resource of kind kUnknown stands for GPUs.
   bool LabelsConfirm(const std::string& resource) const;
   // Whether the kubelet knows any device. It forgets them minutes after the plugin has ended.
-  bool offers_any() const;
+  bool offers_any() const { return capacity() > 0; }
   // GPUs that the labels or the plugin count, but the kubelet does not.
   std::int64_t missing() const;
   // Devices that are Unhealthy, and missing GPUs.
@@ -64,10 +74,13 @@ struct NodeGpus {
 };
 
 struct Fleet {
-  std::vector<NodeGpus> nodes;          // only those with GPUs
+  std::vector<NodeGpus> nodes;          // only those with GPUs, sorted by name
   std::vector<std::string> unknown;     // what could not be read, and why
   std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
   bool knows_used = true;
+
+  // The node in `spec.nodeName`, or null.
+  NodeGpus* NodeOf(const doc::Value& object);
 };
 
 // The condition with this type in the object's status; null if there is none.
@@ -77,11 +90,11 @@ bool HasEnded(const doc::Value& pod);
 // What the scheduler reserves for a pod, without resources of kind kOther.
 DeviceCounts RequestOf(const doc::Value& pod);
 // Adds the pod to what is used on its node.
-void CountPod(const doc::Value& pod, std::map<std::string, NodeGpus*>& nodes);
+void CountPod(const doc::Value& pod, Fleet& fleet);
 
-// Nodes that need attention come first. `all`: list each healthy node too, even if there are many.
-// `width`: of the terminal; 0: each node has exactly one line.
-std::string FleetText(Fleet fleet, bool all, std::size_t width);
-std::string FleetJson(Fleet fleet);
+// These sort the nodes again: those that need attention come first. `all`: list each healthy node
+// too, even if there are many. `width`: of the terminal; 0: each node has exactly one line.
+void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print);
+void PrintFleetJson(Fleet& fleet, const Print& print);
 
 }  // namespace ndp::kubectl

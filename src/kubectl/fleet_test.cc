@@ -22,6 +22,18 @@ NodeGpus Node(const std::string& name, int capacity, int allocatable,
       "  conditions:\n  - {type: Ready, status: 'True'}\n" + more));
 }
 
+std::string FleetText(Fleet fleet, bool all, std::size_t width) {
+  std::string out;
+  PrintFleet(fleet, all, width, [&out](std::string_view text) { out += text; });
+  return out;
+}
+
+std::string FleetJson(Fleet fleet) {
+  std::string out;
+  PrintFleetJson(fleet, [&out](std::string_view text) { out += text; });
+  return out;
+}
+
 TEST(Fleet, RequestAsTheSchedulerCountsIt) {
   const auto request = [](const std::string& spec) {
     return RequestOf(*doc::ParseYaml("spec: " + spec));
@@ -49,12 +61,11 @@ TEST(Fleet, WhatNeedsAttentionComesFirst) {
                       "  - {type: GPUHealthy, status: 'False', message: 'GPU 5: XID "
                       "79. Next step: reset the GPU'}\n"),
                  Node("c", 0, 0)};
-  std::map<std::string, NodeGpus*> by_name{{"b", &fleet.nodes[1]}};
   for (const char* phase : {"Running", "Succeeded"}) {
     CountPod(*doc::ParseYaml("spec: {nodeName: b, containers: [{resources: {limits: "
                              "{nvidia.com/gpu: 4}}}]}\nstatus: {phase: " +
                              std::string(phase) + "}"),
-             by_name);
+             fleet);
   }
   EXPECT_EQ(fleet.nodes[1].Free("nvidia.com/gpu"), 3);
   EXPECT_EQ(
@@ -76,12 +87,27 @@ TEST(Fleet, WhatNeedsAttentionComesFirst) {
       HasSubstr(R"("resources":{"nvidia.com/gpu":{"capacity":8,"allocatable":7,"used":4}})"));
 }
 
+TEST(Fleet, GpusThatHaveLeftTheCapacityAreStillInUse) {
+  Fleet fleet;
+  fleet.nodes = {Node("a", 8, 8), Node("c", 8, 8)};
+  for (const std::string node : {"", "a", "b", "d"}) {
+    CountPod(*doc::ParseYaml("spec: {nodeName: '" + node +
+                             "', containers: [{resources: {limits: {nvidia.com/gpu: 1, "
+                             "nvidia.com/gpu.shared: 2, nvidia.com/card: 4}}}]}"),
+             fleet);
+  }
+  EXPECT_EQ(fleet.nodes[0].used, 3);
+  EXPECT_EQ(fleet.nodes[0].Free("nvidia.com/gpu"), 7);
+  EXPECT_EQ(fleet.nodes[0].resources.size(), 1U);
+  EXPECT_EQ(fleet.nodes[1].used, 0);
+}
+
 TEST(Fleet, JsonIsIndentedAsOneDocument) {
   Fleet fleet;
   for (std::size_t count = 0; count < 3; ++count) {
     const std::string text = FleetJson(fleet);
     const doc::Value document = doc::ParseJson(text).value();
-    EXPECT_EQ(text, doc::ToJson(document, 2));
+    EXPECT_EQ(text, doc::ToJson(document, 2) + "\n");
     EXPECT_EQ(document.At("nodes").items().size(), count);
     EXPECT_EQ(document.At("unknown").items().size(), count);
     fleet.nodes.push_back(Node("n", 8, 7));

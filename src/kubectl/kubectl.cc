@@ -71,24 +71,27 @@ Result<std::optional<Duration>> ParseTimeout(const std::string& text) {
   return std::optional<Duration>(limit > Duration::zero() ? limit : std::chrono::years(1));
 }
 
+void ToStdout(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
+
+void WarnOfUnknown(const std::vector<std::string>& unknown) {
+  for (const std::string& part : unknown) fmt::print(stderr, "not known: {}\n", OneLine(part));
+}
+
 Result<int> ShowFleet(Cluster& cluster, bool json, bool all) {
-  auto fleet = ReadFleet(cluster, /*faults=*/true);
-  if (!fleet.ok()) return fleet.error().WithContext("cannot read the nodes");
+  NDP_TRY(Fleet fleet, ReadFleet(cluster, /*faults=*/true).Context("cannot read the nodes"));
   if (json) {
-    std::puts(FleetJson(*std::move(fleet)).c_str());
-    return args::kOk;
+    PrintFleetJson(fleet, ToStdout);
+  } else {
+    PrintFleet(fleet, all, TerminalWidth(), ToStdout);
+    WarnOfUnknown(fleet.unknown);
   }
-  std::fputs(FleetText(*fleet, all, TerminalWidth()).c_str(), stdout);
-  for (const std::string& part : fleet->unknown)
-    fmt::print(stderr, "not known: {}\n", OneLine(part));
   return args::kOk;
 }
 
 Result<int> ShowTop(Cluster& cluster, const std::string& name_space, bool json) {
-  NDP_TRY(const PodUses uses, ReadPodUses(cluster, name_space).Context("cannot read the nodes"));
-  std::fputs((json ? TopJson(uses) : TopText(uses)).c_str(), stdout);
-  if (json) return args::kOk;
-  for (const std::string& part : uses.unknown) fmt::print(stderr, "not known: {}\n", OneLine(part));
+  NDP_TRY(const auto unknown,
+          PrintTop(cluster, name_space, json, ToStdout).Context("cannot read the nodes"));
+  if (!json) WarnOfUnknown(unknown);
   return args::kOk;
 }
 
@@ -97,7 +100,7 @@ Result<int> ExplainOne(Cluster& cluster, const std::string& name_space, const st
   const bool exists = !facts.pod.is_null();
   const Answer answer = exists ? ExplainPod(facts) : ExplainMissingPod(name, facts.events);
   const std::string subject = fmt::format("{}/{}", name_space, name);
-  std::fputs(AnswerText(subject, answer, facts.unknown, TerminalWidth()).c_str(), stdout);
+  ToStdout(AnswerText(subject, answer, facts.unknown, TerminalWidth()));
   return exists ? args::kOk : args::kFailed;
 }
 

@@ -203,7 +203,10 @@ Result<std::unique_ptr<KubectlProxy>> KubectlProxy::Start(os::EventLoop& loop, P
 Status KubectlProxy::Listen(Progress& progress, const KubectlFlags& flags) {
   NDP_TRY(const std::string directory, MakePrivateDirectory());
   const std::string path = directory + std::string(kSocketName);
-  setenv("GOGC", "25", 0);  // the proxy keeps little, so collecting garbage early is cheap
+  // The proxy keeps little, so collecting garbage early is cheap. It only copies bytes, and each
+  // further processor would cost memory. Login commands inherit this: a Go program gets slower.
+  setenv("GOGC", "10", 0);
+  setenv("GOMAXPROCS", "1", 0);
   process_ = std::make_unique<KubectlProcess>(loop_, progress);
   const Status started =
       process_->StartUntil(WithFlags({"proxy", "--unix-socket=" + path, "--accept-hosts=.*",

@@ -19,15 +19,13 @@ constexpr std::size_t kPluginsForAName = 3;
 constexpr std::size_t kMostDoubtfulNodes = 100;
 constexpr Duration kFaultsLimit = std::chrono::seconds(10);
 
-using NodesByName = std::map<std::string, NodeGpus*>;
-
 // GPUs can be renamed, and NVIDIA's network cards can have any name too. The plugins know which
 // names are theirs. If none of them answers, labels must confirm a name. Returns the other names.
 std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nodes,
                                        std::vector<std::string>& unknown) {
   std::map<std::string, std::vector<const NodeGpus*>> offered;
   for (const NodeGpus& node : nodes) {
-    for (const std::string& name : std::views::keys(node.capacity)) {
+    for (const std::string& name : std::views::keys(node.resources)) {
       if (KindOf(name) == ResourceKind::kUnknown) offered[name].push_back(&node);
     }
   }
@@ -39,7 +37,8 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
     std::ranges::stable_partition(having, &NodeGpus::labelled);
     std::vector<std::string> witnesses, unread;
     for (const NodeGpus* node : having) {
-      if (!node->ready || node->capacity.at(name) == 0 || witnesses.size() == kPluginsForAName)
+      if (!node->ready || node->resources.at(name).capacity == 0 ||
+          witnesses.size() == kPluginsForAName)
         continue;
       witnesses.push_back(node->name);
       if (!plugins.contains(node->name)) unread.push_back(node->name);
@@ -57,7 +56,9 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
     const auto confirms = [&name](const NodeGpus* node) { return node->LabelsConfirm(name); };
     if (answered ? ours : std::ranges::any_of(having, confirms)) continue;
     others.insert(name);
-    const auto has_some = [&name](const NodeGpus* node) { return node->capacity.at(name) > 0; };
+    const auto has_some = [&name](const NodeGpus* node) {
+      return node->resources.at(name).capacity > 0;
+    };
     if (!answered && std::ranges::any_of(having, has_some)) {
       unknown.push_back(fmt::format(
           "whether {} are GPUs: no device plugin or label says so, and they are not counted",
@@ -65,16 +66,13 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
     }
   }
   for (NodeGpus& node : nodes) {
-    for (const std::string& name : others) {
-      node.capacity.erase(name);
-      node.allocatable.erase(name);
-    }
+    for (const std::string& name : others) node.resources.erase(name);
   }
   return others;
 }
 
 // A node that offers nothing is not broken if NVIDIA's DRA driver has its GPUs.
-void FindDraNodes(Cluster& cluster, Fleet& fleet, const NodesByName& nodes) {
+void FindDraNodes(Cluster& cluster, Fleet& fleet) {
   if (std::ranges::all_of(fleet.nodes, &NodeGpus::offers_any)) return;
   for (const char* version : {"v1", "v1beta2", "v1beta1"}) {
     const kube::ApiResponse slices = cluster.ForEach(
@@ -82,10 +80,10 @@ void FindDraNodes(Cluster& cluster, Fleet& fleet, const NodesByName& nodes) {
         fmt::format("/apis/resource.k8s.io/{}/"
                     "resourceslices?limit=500&fieldSelector=spec.driver%3Dgpu.nvidia.com",
                     version),
-        "{metadata: {name}, spec: {nodeName, devices: {name}}}", [&nodes](const doc::Value& slice) {
-          const auto node = nodes.find(slice.At("spec").TextAt("nodeName"));
-          if (node == nodes.end() || slice.At("spec").At("devices").items().empty()) return;
-          node->second->uses_dra = !node->second->offers_any();
+        "{metadata: {name}, spec: {nodeName, devices: {name}}}", [&fleet](const doc::Value& slice) {
+          NodeGpus* const node = fleet.NodeOf(slice);
+          if (node == nullptr || slice.At("spec").At("devices").items().empty()) return;
+          node->uses_dra = !node->offers_any();
         });
     if (slices.status == 404) continue;
     if (!slices.ok()) fleet.unknown.push_back("which nodes use DRA: " + slices.error);
@@ -110,13 +108,13 @@ std::string PodsOfCluster(Cluster& cluster) {
 }
 
 // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
-void ReadUsed(Cluster& cluster, Fleet& fleet, NodesByName& nodes, std::size_t all_nodes) {
+void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
   Query query{.what = "pods", .paths = {}, .fields = kPodFields, .all_or_none = true};
-  query.each = [&nodes](std::size_t, const doc::Value& pod) { CountPod(pod, nodes); };
-  if (nodes.size() > kFewNodes && nodes.size() * 10 >= all_nodes * 9) {
+  query.each = [&fleet](std::size_t, const doc::Value& pod) { CountPod(pod, fleet); };
+  if (fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9) {
     query.paths.push_back(PodsOfCluster(cluster));
   } else {
-    for (const std::string& name : std::views::keys(nodes)) query.paths.push_back(PodsOfNode(name));
+    for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
   for (const kube::ApiResponse& pods : cluster.Read(query)) {
     if (pods.ok()) continue;
@@ -229,24 +227,26 @@ void ReadNodeOfPod(Cluster& cluster, const std::string& name, PodFacts& facts) {
 
 }  // namespace
 
+Result<std::size_t> ReadGpuNodes(Cluster& cluster, const std::function<void(NodeGpus)>& each) {
+  std::size_t all_nodes = 0;
+  const auto pass = [&](const doc::Value& object) {
+    ++all_nodes;
+    if (NodeGpus node(object); node.has_gpus()) each(std::move(node));
+  };
+  const auto list = cluster.ForEach("nodes", "/api/v1/nodes?limit=500", NodeFields(), pass);
+  if (!list.ok()) return Error(Code::kUnavailable, list.error);
+  return all_nodes;
+}
+
 Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
   Fleet fleet;
-  std::size_t all_nodes = 0;
-  const kube::ApiResponse nodes = cluster.ForEach("nodes", "/api/v1/nodes?limit=500", NodeFields(),
-                                                  [&](const doc::Value& object) {
-                                                    ++all_nodes;
-                                                    NodeGpus node(object);
-                                                    if (node.has_gpus())
-                                                      fleet.nodes.push_back(std::move(node));
-                                                  });
-  if (!nodes.ok()) return Error(Code::kUnavailable, nodes.error);
+  NDP_TRY(const std::size_t all_nodes,
+          ReadGpuNodes(cluster, [&](NodeGpus node) { fleet.nodes.push_back(std::move(node)); }));
+  std::ranges::sort(fleet.nodes, {}, &NodeGpus::name);
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
-
-  NodesByName by_name;
-  for (NodeGpus& node : fleet.nodes) by_name[node.name] = &node;
-  FindDraNodes(cluster, fleet, by_name);
-  ReadUsed(cluster, fleet, by_name, all_nodes);
+  FindDraNodes(cluster, fleet);
+  ReadUsed(cluster, fleet, all_nodes);
   if (faults) ReadFaults(cluster, fleet);
   return fleet;
 }

@@ -10,6 +10,9 @@
 
 namespace ndp::kubectl {
 
+// Returns the number of all nodes, also of those without GPUs.
+Result<std::size_t> ReadGpuNodes(Cluster& cluster, const std::function<void(NodeGpus)>& each);
+
 // An error if the nodes cannot be read. `faults`: ask the plugins of some nodes what is broken, if
 // the Node objects do not tell it.
 Result<Fleet> ReadFleet(Cluster& cluster, bool faults);

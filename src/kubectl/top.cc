@@ -5,15 +5,15 @@
 
 #include <algorithm>
 #include <array>
+#include <deque>
 #include <map>
 #include <ranges>
 #include <span>
 #include <tuple>
 
 #include "base/one_line.h"
-#include "doc/json.h"
-#include "kubectl/fleet.h"
 #include "kubectl/plugin.h"
+#include "kubectl/read.h"
 #include "report/json.h"
 #include "report/use.h"
 
@@ -28,6 +28,17 @@ constexpr std::string_view kTopPodFields =
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
 using NodesByError = std::map<std::string, std::vector<std::string>>;
+
+struct PodUse {
+  std::string name_space, name;
+  std::string_view node;
+  std::vector<unsigned> gpus;  // indices; empty if the plugin does not tell them
+  bool partial = false;        // it has a share or a MIG device, whose use is not known
+  unsigned idle_gpus = 0;
+  report::UseReport use;  // the mean load, the highest temperature, and the sum of the others
+  std::optional<std::uint64_t> memory_mib;
+  std::optional<std::chrono::seconds> idle;  // the longest of their times, within the pod's life
+};
 
 // A sum is not known if one of its parts is not.
 template <typename T>
@@ -65,8 +76,7 @@ void AddGpusOfPod(const doc::Value& pod, const report::NodeReport& node, PodUse&
 }
 
 void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
-                     const std::string& name_space, std::vector<PodUse>& out,
-                     NodesByError& errors) {
+                     const std::string& name_space, std::deque<PodUse>& out, NodesByError& errors) {
   std::map<std::string, std::vector<doc::Value>> pods;  // by node
   Query query{.what = "pods", .paths = {}, .fields = kTopPodFields};
   for (const std::string& node : nodes) query.paths.push_back(PodsOfNode(node));
@@ -96,7 +106,7 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
     for (const doc::Value& pod : pods[used[i]]) {
       PodUse use{.name_space = pod.At("metadata").TextAt("namespace"),
                  .name = pod.At("metadata").TextAt("name"),
-                 .node = used[i]};
+                 .node = *std::ranges::find(nodes, used[i])};
       if (said) AddGpusOfPod(pod, *said, use);
       if (!use.gpus.empty() || std::ranges::any_of(RequestOf(pod), is_gpu)) {
         out.push_back(std::move(use));
@@ -105,83 +115,71 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
   }
 }
 
+Cells CellsOfPod(const PodUse& pod) {
+  report::UseTexts texts = report::TextsOf(pod.use, pod.memory_mib, pod.idle);
+  if (pod.idle && pod.idle_gpus < pod.gpus.size()) {
+    texts.idle += fmt::format(" ({} of {})", pod.idle_gpus, pod.gpus.size());
+  }
+  const std::string name = OneLine(pod.name_space + "/" + pod.name);
+  const std::string gpus =
+      fmt::format("{}{}", pod.partial ? "part of " : "", fmt::join(pod.gpus, ","));
+  return {name,       OneLine(pod.node), gpus,        texts.idle,
+          texts.load, texts.memory,      texts.power, texts.temperature};
+}
+
+void PrintPodTable(const std::deque<PodUse>& pods, const Print& print) {
+  const Cells heading = {"POD", "NODE", "GPU", "IDLE", "LOAD", "MEMORY", "POWER", "TEMP"};
+  TableColumns columns{.sides = "<<<<<<<<"};
+  columns.Fit(heading);
+  for (const PodUse& pod : pods) columns.Fit(CellsOfPod(pod));
+  print(columns.Line(heading));
+  for (const PodUse& pod : pods) print(columns.Line(CellsOfPod(pod)));
+}
+
+doc::Value JsonOfPod(const PodUse& pod) {
+  doc::Value json = doc::MapOf({{"namespace", pod.name_space},
+                                {"name", pod.name},
+                                {"node", pod.node},
+                                {"gpus", std::vector<doc::Value>(pod.gpus.begin(), pod.gpus.end())},
+                                {"partial", pod.partial},
+                                {"use", report::ToJson(pod.use)}});
+  if (pod.memory_mib) json.Set("memoryMiB", *pod.memory_mib);
+  if (pod.idle) {
+    json.Set("idleGpus", pod.idle_gpus);
+    json.Set("idleSeconds", pod.idle->count());
+  }
+  return json;
+}
+
 }  // namespace
 
-Result<PodUses> ReadPodUses(Cluster& cluster, const std::string& name_space) {
-  std::vector<std::string> nodes;
-  const kube::ApiResponse list = cluster.ForEach("nodes", "/api/v1/nodes?limit=500", NodeFields(),
-                                                 [&nodes](const doc::Value& object) {
-                                                   if (const NodeGpus node(object); node.has_gpus())
-                                                     nodes.push_back(node.name);
-                                                 });
-  if (!list.ok()) return Error(Code::kUnavailable, list.error);
-  PodUses uses;
+Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& name_space,
+                                          bool json, const Print& print) {
+  std::vector<std::string> nodes, unknown;
+  NDP_TRY(ReadGpuNodes(cluster, [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
+  std::deque<PodUse> pods;
   NodesByError errors;
   for (std::size_t i = 0; i < nodes.size(); i += kTopNodesAtOnce) {
     const auto some = std::span(nodes).subspan(i, std::min(kTopNodesAtOnce, nodes.size() - i));
-    ReadUsesOfNodes(cluster, some, name_space, uses.pods, errors);
+    ReadUsesOfNodes(cluster, some, name_space, pods, errors);
   }
   for (const auto& [error, names] : errors) {
     const std::string more = names.size() > 1 ? fmt::format(" and {} more", names.size() - 1) : "";
-    uses.unknown.push_back(fmt::format("the use of GPUs on {}{}: {}", names.front(), more, error));
+    unknown.push_back(fmt::format("the use of GPUs on {}{}: {}", names.front(), more, error));
   }
-  std::ranges::sort(uses.pods, {}, [](const PodUse& pod) {
+  std::ranges::sort(pods, {}, [](const PodUse& pod) {
     return std::tuple(pod.idle ? -pod.idle->count() : 1, pod.use.load_percent.value_or(~0U),
                       std::string_view(pod.name_space), std::string_view(pod.name));
   });
-  return uses;
-}
-
-std::string TopText(const PodUses& uses) {
-  if (uses.pods.empty()) {
-    return uses.unknown.empty() ? "No pod has a GPU.\n" : "No pod is known to have a GPU.\n";
+  if (json) {
+    const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };
+    PrintJsonList("pods", pods.size(), item, unknown, print);
+  } else if (pods.empty()) {
+    print(unknown.empty() ? "No pod has a GPU.\n" : "No pod is known to have a GPU.\n");
+  } else {
+    PrintPodTable(pods, print);
   }
-  constexpr std::size_t kCells = 8;
-  std::vector<std::array<std::string, kCells>> rows = {
-      {"POD", "NODE", "GPU", "IDLE", "LOAD", "MEMORY", "POWER", "TEMP"}};
-  for (const PodUse& pod : uses.pods) {
-    report::UseTexts texts = report::TextsOf(pod.use, pod.memory_mib, pod.idle);
-    if (pod.idle && pod.idle_gpus < pod.gpus.size()) {
-      texts.idle += fmt::format(" ({} of {})", pod.idle_gpus, pod.gpus.size());
-    }
-    rows.push_back({OneLine(pod.name_space + "/" + pod.name), OneLine(pod.node),
-                    fmt::format("{}{}", pod.partial ? "part of " : "", fmt::join(pod.gpus, ",")),
-                    texts.idle, texts.load, texts.memory, texts.power, texts.temperature});
-  }
-  std::array<std::size_t, kCells> widths{};
-  for (const auto& row : rows) {
-    for (std::size_t i = 0; i < kCells; ++i) widths[i] = std::max(widths[i], TextWidth(row[i]));
-  }
-  std::string out;
-  for (const auto& row : rows) {
-    for (std::size_t i = 0; i < kCells; ++i) {
-      out += fmt::format("{:{}}  ", row[i].empty() ? "-" : row[i], widths[i]);
-    }
-    out.erase(out.find_last_not_of(' ') + 1) += '\n';
-  }
-  return out;
-}
-
-std::string TopJson(const PodUses& uses) {
-  doc::Value json = doc::Value::Map();
-  doc::Value& pods = json.Set("pods", doc::Value::List());
-  for (const PodUse& pod : uses.pods) {
-    doc::Value entry =
-        doc::MapOf({{"namespace", pod.name_space},
-                    {"name", pod.name},
-                    {"node", pod.node},
-                    {"gpus", std::vector<doc::Value>(pod.gpus.begin(), pod.gpus.end())},
-                    {"partial", pod.partial},
-                    {"use", report::ToJson(pod.use)}});
-    if (pod.memory_mib) entry.Set("memoryMiB", *pod.memory_mib);
-    if (pod.idle) {
-      entry.Set("idleGpus", pod.idle_gpus);
-      entry.Set("idleSeconds", pod.idle->count());
-    }
-    pods.Append(std::move(entry));
-  }
-  json.Set("unknown", std::vector<doc::Value>(uses.unknown.begin(), uses.unknown.end()));
-  return doc::ToJson(json, 2) + "\n";
+  return unknown;
 }
 
 }  // namespace ndp::kubectl

@@ -27,9 +27,7 @@ report::NodeReport Report(const char* yaml) { return *report::FromJson(*doc::Par
 
 NodeGpus Node(int capacity, int allocatable, int used, const std::string& resource = "gpu") {
   NodeGpus node{doc::Value()};
-  node.capacity["nvidia.com/" + resource] = capacity;
-  node.allocatable["nvidia.com/" + resource] = allocatable;
-  node.used["nvidia.com/" + resource] = used;
+  node.resources["nvidia.com/" + resource] = {capacity, allocatable, used};
   node.ready = true;
   return node;
 }

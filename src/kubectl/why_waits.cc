@@ -22,7 +22,7 @@ std::string CountsText(const DeviceCounts& devices) {
 std::string FreeText(const std::vector<NodeGpus>& nodes, const std::string& resource) {
   std::map<std::int64_t, int, std::greater<>> tally;
   for (const NodeGpus& node : nodes) {
-    if (node.ready && node.capacity.contains(resource)) ++tally[node.Free(resource)];
+    if (node.ready && node.resources.contains(resource)) ++tally[node.Free(resource)];
   }
   std::vector<std::string> texts;
   for (const auto& [free, count] : tally) {
@@ -41,7 +41,7 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
       .next_step = "ask for a resource that the nodes offer"};
   const auto could_offer = [&](const NodeGpus& node) {
     return !node.offers_any() && !node.uses_dra &&
-           (offered.empty() || node.capacity.contains(name));
+           (offered.empty() || node.resources.contains(name));
   };
   if (fleet.nodes.empty()) {
     answer.next_step = "add a GPU node. If there is one, label it nvidia.com/gpu.present=true";
@@ -63,8 +63,8 @@ Answer Unschedulable(const Fleet& fleet, const DeviceCounts& wanted, bool refuse
   DeviceCounts largest;
   std::int64_t broken = 0;
   for (const NodeGpus& node : fleet.nodes) {
-    for (const auto& [name, count] : node.capacity) {
-      if (count > 0) largest[name] = std::max(largest[name], count);
+    for (const auto& [name, counts] : node.resources) {
+      if (counts.capacity > 0) largest[name] = std::max(largest[name], counts.capacity);
     }
     broken += node.broken();
   }
