@@ -12,7 +12,6 @@
 #include "agent/node_program.h"
 #include "base/log.h"
 #include "base/text.h"
-#include "kube/api_task.h"
 #include "os/host_fs.h"
 
 namespace ndp::agent {

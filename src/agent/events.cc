@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "kube/object.h"
 #include "report/mig_labels.h"
 
 namespace ndp::agent {
@@ -205,10 +206,8 @@ void FaultReporter::SendCondition(kube::ApiClient::Done done) {
   kube::ReadAndChange(
       api_, path,
       [this, path, wanted = condition_](const doc::Value& now) -> std::optional<kube::ApiRequest> {
-        const std::vector<doc::Value>& all = now.At("status").At("conditions").items();
-        const auto found = std::ranges::find_if(
-            all, [](const doc::Value& each) { return each.TextAt("type") == "GPUHealthy"; });
-        const doc::Value before = found == all.end() ? doc::Value() : *found;
+        const auto& before =
+            kube::ItemWith(now.At("status").At("conditions"), "type", "GPUHealthy");
         const auto is_same = [&before](const doc::Value::Entry& entry) {
           return before.TextAt(entry.key) == entry.value.Text();
         };

@@ -7,6 +7,7 @@
 
 #include "agent/node_labeler.h"
 #include "base/log.h"
+#include "kube/object.h"
 
 namespace ndp::agent {
 namespace {
@@ -41,10 +42,7 @@ doc::Value OwnersOf(const doc::Value& pod) {
 }
 
 std::string OwningPod(const doc::Value& object) {
-  for (const doc::Value& owner : object.At("metadata").At("ownerReferences").items()) {
-    if (owner.TextAt("kind") == "Pod") return owner.TextAt("name");
-  }
-  return "";
+  return kube::ItemWith(object.At("metadata").At("ownerReferences"), "kind", "Pod").TextAt("name");
 }
 
 // Greater for a newer pod. Pods created in the same second are ordered by name.

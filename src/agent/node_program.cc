@@ -6,7 +6,6 @@
 #include "args/program.h"
 #include "base/log.h"
 #include "config/load.h"
-#include "kube/api_task.h"
 #include "os/memory.h"
 
 namespace ndp::agent {

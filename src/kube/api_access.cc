@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "doc/yaml.h"
 #include "kube/exec_credential.h"
+#include "kube/object.h"
 #include "os/host_fs.h"
 
 namespace ndp::kube {
@@ -33,11 +34,8 @@ struct Part {
 Result<Part> FindNamed(const std::vector<Part>& configs, const std::string& kind,
                        const std::string& name) {
   for (const Part& config : configs) {
-    for (const doc::Value& item : config.value.At(kind + "s").items()) {
-      if (item.TextAt("name") == name && HasValue(item, kind)) {
-        return Part{.value = item.At(kind), .directory = config.directory};
-      }
-    }
+    const doc::Value& item = ItemWith(config.value.At(kind + "s"), "name", name);
+    if (HasValue(item, kind)) return Part{.value = item.At(kind), .directory = config.directory};
   }
   return Error(Code::kInvalidArgument,
                fmt::format("{}s: no {} has the name \"{}\"", kind, kind, name));

@@ -7,6 +7,7 @@
 
 #include "doc/json.h"
 #include "kube/api_connection.h"
+#include "kube/object.h"
 
 namespace ndp::kube {
 namespace {
@@ -15,9 +16,8 @@ namespace {
 constexpr Duration kShortestWatch = std::chrono::seconds(1);
 
 bool IsVersionTooNew(const ApiResponse& answer) {
-  return std::ranges::any_of(
-      answer.body.At("details").At("causes").items(),
-      [](const doc::Value& cause) { return cause.TextAt("reason") == "ResourceVersionTooLarge"; });
+  const doc::Value& causes = answer.body.At("details").At("causes");
+  return !ItemWith(causes, "reason", "ResourceVersionTooLarge").is_null();
 }
 
 }  // namespace

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "doc/json.h"
+#include "kube/object.h"
 #include "os/event_loop.h"
 #include "os/process.h"
 #include "os/unique_fd.h"
@@ -27,11 +28,9 @@ doc::Value ExecInfo(const doc::Value& exec, const doc::Value& cluster, bool inte
                             "certificate-authority-data", "proxy-url"}) {
       if (const doc::Value* value = cluster.Find(key)) about.Set(key, *value);
     }
-    for (const doc::Value& extension : cluster.At("extensions").items()) {
-      if (extension.TextAt("name") == "client.authentication.k8s.io/exec") {
-        about.Set("config", extension.At("extension"));
-      }
-    }
+    const auto& ours =
+        ItemWith(cluster.At("extensions"), "name", "client.authentication.k8s.io/exec");
+    if (!ours.is_null()) about.Set("config", ours.At("extension"));
   }
   return doc::MapOf({{"apiVersion", exec.At("apiVersion")},
                      {"kind", "ExecCredential"},

@@ -1,7 +1,7 @@
 ndp_library(NAME kubectl LAYER 8 COLD
-  SRCS answer.cc cluster.cc flags.cc fleet.cc kubectl.cc plugin.cc print.cc process.cc progress.cc proxy.cc read.cc route.cc
+  SRCS cluster.cc flags.cc fleet.cc kubectl.cc plugin.cc print.cc process.cc progress.cc proxy.cc read.cc route.cc
     top.cc why.cc why_events.cc why_waits.cc
-  HDRS answer.h cluster.h flags.h fleet.h kubectl.h plugin.h print.h process.h progress.h proxy.h read.h route.h top.h
+  HDRS cluster.h flags.h fleet.h kubectl.h plugin.h print.h process.h progress.h proxy.h read.h route.h top.h
     why.h
   DEPS base os doc config args kube report
   TESTS fleet_test.cc why_test.cc)

@@ -11,6 +11,7 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "kube/object.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -145,11 +146,7 @@ std::string NodeFields() {
 }
 
 const doc::Value& ConditionOf(const doc::Value& object, std::string_view type) {
-  static const doc::Value none;
-  const std::vector<doc::Value>& all = object.At("status").At("conditions").items();
-  const auto found = std::ranges::find_if(
-      all, [type](const doc::Value& condition) { return condition.TextAt("type") == type; });
-  return found == all.end() ? none : *found;
+  return kube::ItemWith(object.At("status").At("conditions"), "type", type);
 }
 
 NodeGpus::NodeGpus(const doc::Value& node)
@@ -250,6 +247,14 @@ NodeGpus* Fleet::NodeOf(const doc::Value& object) {
 bool HasEnded(const doc::Value& pod) {
   const std::string phase = pod.At("status").TextAt("phase");
   return phase == "Succeeded" || phase == "Failed";
+}
+
+// The plugin names a pod by its UID if it is new, or if names are hidden.
+bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu) {
+  const doc::Value& metadata = pod.At("metadata");
+  const std::string name = metadata.TextAt("namespace") + "/" + metadata.TextAt("name");
+  return std::ranges::count(gpu.pods, name) + std::ranges::count(gpu.pods, metadata.TextAt("uid")) >
+         0;
 }
 
 // Init containers run one after the other, before the others. But one that is always restarted goes

@@ -5,7 +5,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
-#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -13,6 +12,7 @@
 
 #include "doc/value.h"
 #include "kubectl/print.h"
+#include "report/node_report.h"
 
 namespace ndp::kubectl {
 
@@ -26,7 +26,7 @@ ResourceKind KindOf(std::string_view resource);
 // What this file reads of nodes and pods, as Query::fields.
 std::string NodeFields();
 inline constexpr std::string_view kPodFields =
-    "{metadata: {name, namespace}, status: {phase}, spec: {nodeName, "
+    "{metadata: {name, namespace, uid}, status: {phase, startTime}, spec: {nodeName, "
     "containers: {resources: {limits: {'nvidia.com/*'}}}, "
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
@@ -87,6 +87,7 @@ struct Fleet {
 const doc::Value& ConditionOf(const doc::Value& object, std::string_view type);
 
 bool HasEnded(const doc::Value& pod);
+bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu);
 // What the scheduler reserves for a pod, without resources of kind kOther.
 DeviceCounts RequestOf(const doc::Value& pod);
 // Adds the pod to what is used on its node.

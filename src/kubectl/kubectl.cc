@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <csignal>
 #include <cstdio>
-#include <cstdlib>
 
 #include "args/arguments.h"
 #include "args/program.h"
@@ -73,25 +72,22 @@ Result<std::optional<Duration>> ParseTimeout(const std::string& text) {
 
 void ToStdout(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
 
-void WarnOfUnknown(const std::vector<std::string>& unknown) {
-  for (const std::string& part : unknown) fmt::print(stderr, "not known: {}\n", OneLine(part));
-}
-
-Result<int> ShowFleet(Cluster& cluster, bool json, bool all) {
-  NDP_TRY(Fleet fleet, ReadFleet(cluster, /*faults=*/true).Context("cannot read the nodes"));
+// Returns what could not be read, as PrintTop does.
+Result<std::vector<std::string>> ShowFleet(Cluster& cluster, bool json, bool all) {
+  NDP_TRY(Fleet fleet, ReadFleet(cluster, /*faults=*/true));
   if (json) {
     PrintFleetJson(fleet, ToStdout);
   } else {
     PrintFleet(fleet, all, TerminalWidth(), ToStdout);
-    WarnOfUnknown(fleet.unknown);
   }
-  return args::kOk;
+  return std::move(fleet.unknown);
 }
 
-Result<int> ShowTop(Cluster& cluster, const std::string& name_space, bool json) {
-  NDP_TRY(const auto unknown,
-          PrintTop(cluster, name_space, json, ToStdout).Context("cannot read the nodes"));
-  if (!json) WarnOfUnknown(unknown);
+// JSON has the unknown parts in itself.
+Result<int> EndList(const Result<std::vector<std::string>>& unknown, bool json) {
+  if (!unknown.ok()) return unknown.error().WithContext("cannot read the nodes");
+  if (json) return args::kOk;
+  for (const std::string& part : *unknown) fmt::print(stderr, "not known: {}\n", OneLine(part));
   return args::kOk;
 }
 
@@ -159,9 +155,10 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   if (name_space.empty()) name_space = route.access().name_space;
   if (name_space.empty()) name_space = "default";
   Cluster cluster(**loop, route, progress, *limit);
+  const bool json = output == "json";
   const Result<int> status = why.chosen()   ? ExplainOne(cluster, name_space, pod)
-                             : top.chosen() ? ShowTop(cluster, only, output == "json")
-                                            : ShowFleet(cluster, output == "json", all);
+                             : top.chosen() ? EndList(PrintTop(cluster, only, json, ToStdout), json)
+                                            : EndList(ShowFleet(cluster, json, all), json);
   return status.ok() ? *status : args::Fail(kName, WithProxyHint(status.error(), route));
 }
 

@@ -1,5 +1,4 @@
-// Tables and JSON, printed piece by piece: the whole output for a large cluster takes megabytes.
-// Pure, any thread.
+// What `kubectl ndp` prints: tables, JSON, and the answers of `why`. Pure, any thread.
 #pragma once
 
 #include <cstddef>
@@ -12,6 +11,7 @@
 
 namespace ndp::kubectl {
 
+// Gets the output piece by piece: all of it takes megabytes in a large cluster.
 using Print = std::function<void(std::string_view)>;
 using Cells = std::vector<std::string>;
 
@@ -29,5 +29,21 @@ struct TableColumns {
 void PrintJsonList(std::string_view key, std::size_t count,
                    const std::function<doc::Value(std::size_t)>& item,
                    const std::vector<std::string>& unknown, const Print& print);
+
+// `text` and `next_step` have only our own words, and names that the API server has checked.
+struct Answer {
+  std::string text;                       // "no node has 4 nvidia.com/gpu free"
+  std::vector<std::string> details = {};  // facts that show it
+  std::string next_step = {};
+};
+
+// For messages of the kubelet or the scheduler, which can repeat parts of a pod. Cuts them where
+// they would look like our advice.
+std::string WithoutAdvice(std::string_view text);
+// The same in quotes, for what a tenant can write: events, variables, a container's last words.
+std::string Quoted(std::string_view text);
+
+std::string AnswerText(const std::string& subject, const Answer& answer,
+                       const std::vector<std::string>& unknown, std::size_t width);
 
 }  // namespace ndp::kubectl

@@ -2,7 +2,6 @@
 #pragma once
 
 #include <string>
-#include <string_view>
 
 #include "os/event_loop.h"
 
@@ -18,11 +17,9 @@ class Progress {
   void Set(std::string text);
   // Call it before other output. The line stays away until the next Set, so that it does not cover
   // the question of a login command.
-  void Clear();
+  void Clear() { Set(""); }
 
  private:
-  void Draw();
-
   std::string text_, shown_;
   bool due_ = false;
   os::EventLoop::Handle timer_;

@@ -19,6 +19,7 @@
 #include "config/load.h"
 #include "doc/json.h"
 #include "kube/api_answer.h"
+#include "kube/object.h"
 #include "kubectl/process.h"
 #include "os/unix_socket.h"
 
@@ -40,10 +41,7 @@ kube::ApiAccess TargetOf(const doc::Value& view, const KubectlFlags& flags) {
     return value.empty() ? otherwise : value;
   };
   const auto chosen = [&](const std::string& kind, const std::string& name) {
-    for (const doc::Value& item : view.At(kind + "s").items()) {
-      if (item.TextAt("name") == flag_or(kind, name)) return item.At(kind);
-    }
-    return doc::Value();
+    return kube::ItemWith(view.At(kind + "s"), "name", flag_or(kind, name)).At(kind);
   };
   const doc::Value context = chosen("context", view.TextAt("current-context"));
   const std::string server =

@@ -31,9 +31,7 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
   }
   std::set<std::string> others;
   std::map<std::string, PluginStatus> plugins;
-  for (auto& entry : offered) {
-    const std::string& name = entry.first;
-    std::vector<const NodeGpus*>& having = entry.second;
+  for (auto& [name, having] : offered) {
     std::ranges::stable_partition(having, &NodeGpus::labelled);
     std::vector<std::string> witnesses, unread;
     for (const NodeGpus* node : having) {

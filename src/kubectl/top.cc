@@ -4,10 +4,8 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <array>
 #include <deque>
 #include <map>
-#include <ranges>
 #include <span>
 #include <tuple>
 
@@ -22,10 +20,6 @@ namespace {
 
 // Only this many reports are in memory at a time.
 constexpr std::size_t kTopNodesAtOnce = 20;
-constexpr std::string_view kTopPodFields =
-    "{metadata: {name, namespace, uid}, status: {phase, startTime}, spec: {"
-    "containers: {resources: {limits: {'nvidia.com/*'}}}, "
-    "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
 using NodesByError = std::map<std::string, std::vector<std::string>>;
 
@@ -47,13 +41,11 @@ void AddKnown(const std::optional<T>& part, std::optional<T>& sum) {
 }
 
 void AddGpusOfPod(const doc::Value& pod, const report::NodeReport& node, PodUse& out) {
-  // The plugin names a pod by its UID if it is new, or if names are hidden.
-  const std::array names = {out.name_space + "/" + out.name, pod.At("metadata").TextAt("uid")};
   const auto life = report::Age(node, pod.At("status").TextAt("startTime"));
   report::UseReport sum{.load_percent = 0, .memory_used_mib = 0, .power_milliwatts = 0};
   std::optional<std::uint64_t> memory_mib = 0;
   for (const report::GpuReport& gpu : node.gpus) {
-    if (std::ranges::find_first_of(gpu.pods, names) == gpu.pods.end()) continue;
+    if (!HoldsGpu(pod, gpu)) continue;
     out.gpus.push_back(gpu.index);
     out.partial = out.partial || !gpu.mig_devices.empty() || gpu.pods.size() > 1 ||
                   std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
@@ -78,7 +70,7 @@ void AddGpusOfPod(const doc::Value& pod, const report::NodeReport& node, PodUse&
 void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
                      const std::string& name_space, std::deque<PodUse>& out, NodesByError& errors) {
   std::map<std::string, std::vector<doc::Value>> pods;  // by node
-  Query query{.what = "pods", .paths = {}, .fields = kTopPodFields};
+  Query query{.what = "pods", .paths = {}, .fields = kPodFields};
   for (const std::string& node : nodes) query.paths.push_back(PodsOfNode(node));
   query.each = [&](std::size_t i, const doc::Value& pod) {
     const bool wanted = name_space.empty() || pod.At("metadata").TextAt("namespace") == name_space;

@@ -1,14 +1,12 @@
 #include "kubectl/why.h"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
-#include <functional>
-#include <ranges>
 #include <utility>
 
 #include "base/text.h"
+#include "kube/object.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -39,21 +37,16 @@ std::vector<doc::Value> StatusesOf(const doc::Value& pod) {
 
 // What plugins for GPUs put into the environment; a pod that sets it itself replaces that.
 std::string OwnVisibleDevices(const doc::Value& container) {
-  for (const doc::Value& variable : container.At("env").items()) {
-    if (variable.TextAt("name") == "NVIDIA_VISIBLE_DEVICES") return variable.TextAt("value");
-  }
-  return {};
+  return kube::ItemWith(container.At("env"), "name", "NVIDIA_VISIBLE_DEVICES").TextAt("value");
 }
 
 Answer AsksForNone(const PodFacts& facts) {
   if (!facts.pod.At("spec").At("resourceClaims").items().empty()) {
     return {.text = "it gets its devices by resource claims, and none from the device plugin",
-            .details = {},
             .next_step = "kubectl describe resourceclaim -n " +
                          facts.pod.At("metadata").TextAt("namespace")};
   }
   Answer answer{.text = "no container asks for a GPU, so none gets one",
-                .details = {},
                 .next_step =
                     "add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and "
                     "create the pod again"};
@@ -102,7 +95,6 @@ Answer Rejected(const PodFacts& facts) {
   const std::string reason = status.TextAt("reason"), message = status.TextAt("message");
   const std::string node = NodeOf(facts.pod);
   Answer answer{.text = fmt::format("it has failed: {}", IsWord(reason) ? reason : "see its log"),
-                .details = {},
                 .next_step = fmt::format("kubectl logs {} --all-containers", PodName(facts.pod))};
   if (!message.empty()) answer.details.push_back("The kubelet says: " + WithoutAdvice(message));
   std::string meaning;
@@ -280,7 +272,6 @@ bool WaitsForPod(const PodFacts& facts) {
 std::optional<Answer> HasBrokenGpu(const PodFacts& facts) {
   Answer answer{
       .text = fmt::format("it is on node {}, and its GPU is Unhealthy", NodeOf(facts.pod)),
-      .details = {},
       .next_step =
           "delete the pod, so that its replacement gets another GPU. Then repair "
           "this one; `kubectl ndp` says how"};
@@ -308,15 +299,6 @@ Answer Failed(const PodFacts& facts) {
   }
   AddWarnings(facts.events, facts.pod.At("metadata").TextAt("name"), answer);
   return answer;
-}
-
-// The plugin's status names a new pod only by its UID.
-bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu) {
-  const doc::Value& metadata = pod.At("metadata");
-  const std::string name = metadata.TextAt("namespace") + "/" + metadata.TextAt("name");
-  return std::ranges::any_of(gpu.pods, [&](const std::string& holder) {
-    return holder == name || holder == metadata.TextAt("uid");
-  });
 }
 
 std::vector<std::string> GpusOfPod(const PodFacts& facts) {
@@ -368,7 +350,6 @@ bool NamesAllHolders(const report::NodeReport& plugin) {
 Answer Runs(const PodFacts& facts) {
   const std::string pod = PodName(facts.pod), node = NodeOf(facts.pod);
   Answer answer{.text = fmt::format("it runs on node {}, and nothing is wrong with its GPU", node),
-                .details = {},
                 .next_step = fmt::format("if it sees no GPU: kubectl exec {} -- nvidia-smi", pod)};
   const std::vector<ReceivedDevice> devices = ReceivedDevices(facts);
   const std::vector<std::string> held = GpusOfPod(facts);
@@ -426,8 +407,7 @@ std::string PodFacts::strategy() const {
 Answer ExplainPod(const PodFacts& facts) {
   const std::string phase = facts.pod.At("status").TextAt("phase");
   DeviceCounts wanted = RequestOf(facts.pod);
-  if (phase == "Succeeded")
-    return {.text = "it has ended without an error", .details = {}, .next_step = {}};
+  if (phase == "Succeeded") return {.text = "it has ended without an error"};
   if (wanted.empty()) return AsksForNone(facts);
   if (phase == "Failed") return Failed(facts);
   std::erase_if(wanted,

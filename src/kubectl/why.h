@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "doc/value.h"
-#include "kubectl/answer.h"
 #include "kubectl/fleet.h"
 #include "kubectl/plugin.h"
+#include "kubectl/print.h"
 
 namespace ndp::kubectl {
 

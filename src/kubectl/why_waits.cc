@@ -141,7 +141,6 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   if (const auto& gates = facts.pod.At("spec").At("schedulingGates").items(); !gates.empty()) {
     return {
         .text = fmt::format("it waits for the scheduling gate {}", gates.front().TextAt("name")),
-        .details = {},
         .next_step = "ask the program that removes this gate, such as a queue for jobs"};
   }
   const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");

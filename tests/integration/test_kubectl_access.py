@@ -117,6 +117,15 @@ def test_a_login_that_has_expired_is_renewed(fleet):
     assert "401" in fleet.run(status=1)
 
 
+@only_with_kubectl
+def test_the_users_own_settings_for_go_win(fleet):
+    script(fleet.folder / "login", 'echo "settings $GOGC $GOMAXPROCS" >&2; exit 1')
+    fleet.use_tls({"exec": {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": f"{fleet.folder}/login"}})
+    assert "settings 10 1\n" in fleet.run(status=1)
+    fleet.env |= {"GOGC": "200", "GOMAXPROCS": "3"}
+    assert "settings 200 3\n" in fleet.run(status=1)
+
+
 def test_a_failure_of_tls_is_one_line(fleet):
     fleet.use_tls({"token": "t"}, {"tls-server-name": "other"})
     (line,) = fleet.run(status=1).splitlines()
