@@ -45,13 +45,13 @@ class Cluster::Reading {
       : cluster_(cluster),
         query_(query),
         fields_(query.each ? FieldsOfList(query.fields) : doc::Value()),
-        answers_(query.paths.size()) {}
+        answers_(query.all_or_none ? 1 : query.paths.size()) {}
 
   std::vector<kube::ApiResponse> Run() {
     cluster_.progress_.Set(fmt::format("reading {}", query_.what));
-    std::vector<Worker> workers(std::min(kRequestsAtOnce, answers_.size()));
+    std::vector<Worker> workers(std::min(kRequestsAtOnce, query_.paths.size()));
     for (Worker& worker : workers) TakeNext(worker);
-    while (done_ < answers_.size()) cluster_.loop_.RunOnce();
+    while (done_ < next_) cluster_.loop_.RunOnce();
     cluster_.progress_.Clear();
     return std::move(answers_);
   }
@@ -73,7 +73,7 @@ class Cluster::Reading {
   };
 
   void TakeNext(Worker& worker) {
-    if (next_ == answers_.size()) return;
+    if (next_ == query_.paths.size() || (query_.all_or_none && !answers_[0].ok())) return;
     worker.at = {.index = next_++};
     Ask(worker);
   }
@@ -112,9 +112,8 @@ class Cluster::Reading {
       if (TurnPage(worker.at, answer)) return Ask(worker);
       answer = {.status = answer.status, .error = answer.error};
     }
-    for (; query_.all_or_none && !answer.ok() && next_ < answers_.size(); ++done_)
-      answers_[next_++] = answer;
-    answers_[worker.at.index] = std::move(answer);
+    kube::ApiResponse& kept = answers_[query_.all_or_none ? 0 : worker.at.index];
+    if (kept.ok()) kept = std::move(answer);
     ++done_;
     TakeNext(worker);
   }

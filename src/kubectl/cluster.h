@@ -25,7 +25,7 @@ struct Query {
   std::function<void(std::size_t, const doc::Value&)> each = nullptr;
   std::string_view fields = "{metadata}";  // of these objects, in YAML; see doc::JsonFilter
   bool quick = false;                      // wait only seconds: a broken node may never answer
-  bool all_or_none = false;  // the first error is the answer for all paths that are left
+  bool all_or_none = false;                // stop at the first error, and keep only one answer
 };
 
 class Cluster {
@@ -34,7 +34,8 @@ class Cluster {
   Cluster(os::EventLoop& loop, ApiRoute& route, Progress& progress, std::optional<Duration> limit)
       : loop_(loop), route_(route), progress_(progress), limit_(limit) {}
 
-  // One answer for each path. It is an error unless the whole list was read.
+  // One answer for each path, or with `all_or_none` for all. It is an error unless the whole list
+  // was read.
   std::vector<kube::ApiResponse> Read(const Query& query);
   // The same for one object, and for one list.
   kube::ApiResponse Get(std::string_view what, const std::string& path);

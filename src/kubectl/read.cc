@@ -114,12 +114,9 @@ void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
   } else {
     for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
-  for (const kube::ApiResponse& pods : cluster.Read(query)) {
-    if (pods.ok()) continue;
-    fleet.knows_used = false;
-    fleet.unknown.push_back("which GPUs are in use: " + pods.error);
-    return;
-  }
+  const kube::ApiResponse pods = cluster.Read(query).front();
+  fleet.knows_used = pods.ok();
+  if (!pods.ok()) fleet.unknown.push_back("which GPUs are in use: " + pods.error);
 }
 
 void SetFault(const PluginStatus& plugin, NodeGpus& node) {

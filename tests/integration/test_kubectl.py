@@ -155,6 +155,18 @@ def test_only_the_pods_of_gpu_nodes_are_read(fleet):
     assert sorted(path.rpartition("%3D")[2] for path, _ in fleet.seen[1:]) == sorted(f"gpu{i}" for i in range(30))
 
 
+def test_an_error_for_the_pods_of_one_node_is_not_lost(fleet):
+    for i in range(30):
+        fleet.add_node(f"gpu{i}")
+        fleet.api.put(f"/api/v1/nodes/cpu{i}")
+    fleet.intercept = lambda request: request.path.endswith("%3Dgpu0") and request.reply(403, {})
+    assert "not known: which GPUs are in use: 403" in fleet.run()
+    fleet.seen.clear()
+    fleet.intercept = lambda request: "/pods" in request.path and request.reply(403, {})
+    assert "not known: which GPUs are in use: 403" in fleet.run()
+    assert len(fleet.seen) < 30
+
+
 def test_only_gpus_are_counted(fleet):
     cards = {"nvidia.com/hostdev": "8", "nvidia.com/rail0": "8", "nvidia.com/gpumem": "80k"}
     fleet.add_node("dead", 0, 0, {COUNT: "8"}, cards)
