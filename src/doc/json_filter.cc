@@ -59,6 +59,7 @@ void JsonFilter::Choose(char c) {
     escaped_ = c == '\\';
   } else if (c == '{' || c == '[') {
     open_.push_back(next_);
+    key_end_ = 0;  // a key is inside its map
     if (open_.size() == kItemLevel) item_begin_ = kept_.size();
     if (std::cmp_greater(open_.size(), kMaxDepth)) mode_ = Mode::kKeep;  // for ParseJson to refuse
   } else if (!open_.empty()) {

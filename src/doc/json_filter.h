@@ -42,10 +42,11 @@ class JsonFilter {
   std::size_t items_size_ = 0, item_begin_ = 0;
   const Value* next_;               // the fields of the next value
   std::vector<const Value*> open_;  // those of the maps and lists around it
+  const bool split_;
   Mode mode_ = next_->is_null() ? Mode::kKeep : Mode::kChoose;
   std::size_t depth_ = 0;                    // in a value that is kept or dropped whole
   std::size_t key_begin_ = 0, key_end_ = 0;  // the quotes of the last string in kept_
-  bool in_string_ = false, escaped_ = false, split_;
+  bool in_string_ = false, escaped_ = false;
 };
 
 }  // namespace ndp::doc

@@ -52,6 +52,13 @@ TEST(JsonFilterTest, AStringInAnItemIsNotAKeyAfterIt) {
   EXPECT_FALSE(ParseJson(filter.kept()).ok());
 }
 
+TEST(JsonFilterTest, AStringBeforeAnItemIsNotAKeyInIt) {
+  const Value wanted = *ParseYaml(kListFields);
+  JsonFilter filter(wanted, /*split=*/true);
+  filter.Add(R"({"items":["x"{:1}]})");
+  EXPECT_FALSE(ParseJson(filter.kept()).ok());
+}
+
 TEST(JsonFilterTest, KeepsKeysWithEscapes) {
   EXPECT_EQ(Filtered("{n/1}", R"({"n\/1":1,"x":2})"), R"({"n/1":1})");
 }
