@@ -20,7 +20,7 @@ constexpr Duration kQuickLimit = std::chrono::seconds(5);
 constexpr Duration kLoginLimit = std::chrono::minutes(5);
 constexpr std::size_t kRequestsAtOnce = 20;
 // With HTTP/2, kubectl holds each answer in memory until we have read it.
-constexpr std::size_t kListsAtOnce = 8;
+constexpr std::size_t kUncompressedAtOnce = 8;
 constexpr int kMostRestarts = 3;
 
 bool HasName(const doc::Value& object) { return !object.At("metadata").TextAt("name").empty(); }
@@ -51,7 +51,7 @@ class Cluster::Reading {
 
   std::vector<kube::ApiResponse> Run() {
     cluster_.progress_.Set(fmt::format("reading {}", query_.what));
-    const std::size_t most = query_.each ? kListsAtOnce : kRequestsAtOnce;
+    const std::size_t most = cluster_.route_.compressed() ? kRequestsAtOnce : kUncompressedAtOnce;
     std::vector<Worker> workers(std::min(most, query_.paths.size()));
     for (Worker& worker : workers) TakeNext(worker);
     while (done_ < next_) cluster_.loop_.RunOnce();

@@ -27,6 +27,7 @@ class KubectlProxy {
 
   // The server and the namespace that kubectl uses, without credentials.
   const kube::ApiAccess& access() const { return access_; }
+  bool compressed() const { return compressed_; }
   // A kube::ApiClient::Carrier, only for GET.
   std::shared_ptr<void> Send(const kube::ApiRequest& request, Duration limit,
                              kube::ApiClient::Done done);

@@ -29,6 +29,7 @@ class ApiRoute {
 
   const kube::ApiAccess& access() const { return proxy_ ? proxy_->access() : access_; }
   bool through_kubectl() const { return proxy_ != nullptr; }
+  bool compressed() const { return proxy_ == nullptr || proxy_->compressed(); }
   std::unique_ptr<kube::ApiClient> NewClient(Duration limit, int retries);
   // After a 401. Returns whether a new client has new credentials.
   bool LogInAgain();
