@@ -90,6 +90,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");
   }));
   return remove_if(options.plugin_directory, [](const std::string& name, const auto& path) {
+    // The files that outlast a restart have spares.
     constexpr std::string_view kOthers[] = {".ndp",
                                             ".ndp-health.lock",
                                             ".ndp-gpus.lock",

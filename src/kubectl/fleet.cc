@@ -253,8 +253,9 @@ bool HasEnded(const doc::Value& pod) {
 bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu) {
   const doc::Value& metadata = pod.At("metadata");
   const std::string name = metadata.TextAt("namespace") + "/" + metadata.TextAt("name");
-  return std::ranges::count(gpu.pods, name) + std::ranges::count(gpu.pods, metadata.TextAt("uid")) >
-         0;
+  const std::string uid = metadata.TextAt("uid");
+  return std::ranges::any_of(gpu.pods,
+                             [&](const auto& each) { return each == name || each == uid; });
 }
 
 // Init containers run one after the other, before the others. But one that is always restarted goes

@@ -25,7 +25,7 @@ using NodesByError = std::map<std::string, std::vector<std::string>>;
 
 struct PodUse {
   std::string name_space, name;
-  std::string_view node;
+  std::string_view node;       // into the list of all nodes
   std::vector<unsigned> gpus;  // indices; empty if the plugin does not tell them
   bool partial = false;        // it has a share or a MIG device, whose use is not known
   unsigned idle_gpus = 0;

@@ -37,7 +37,8 @@ bool Gpu::Has(std::string_view device) const {
 Target Gpu::TargetOf(std::string_view device) const {
   const auto part = std::ranges::find(mig, device, &MigDevice::uuid);
   if (part == mig.end()) return {.gpu = uuid};
-  return {"", uuid, part->gpu_instance, part->compute_instance};
+  return {
+      .gpu = uuid, .gpu_instance = part->gpu_instance, .compute_instance = part->compute_instance};
 }
 
 const Gpu* MachineState::FindUuid(std::string_view uuid) const {

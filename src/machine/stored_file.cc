@@ -7,6 +7,7 @@
 
 namespace ndp::machine {
 
+// Another format must get another file name.
 constexpr int kStoredVersion = 1;
 
 std::string ReadBootId(const os::HostFs& host) {

@@ -84,8 +84,7 @@ Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
 Resets::Resets(Deps deps, const config::Settings& settings)
     : deps_(std::move(deps)),
       rounds_(settings.plugin.socket_dir),
-      file_(rounds_.directory(),
-            std::string(machine::ReadBootId(os::HostFs(settings.common.host_root)))) {}
+      file_(rounds_.directory(), machine::ReadBootId(os::HostFs(settings.common.host_root))) {}
 
 void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
                     std::vector<Condition>& conditions) {

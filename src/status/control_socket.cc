@@ -31,10 +31,20 @@ constexpr std::size_t kMaxConnections = 16;
 constexpr Duration kRequestTime = std::chrono::seconds(5);
 constexpr int kReaderPatienceMs = 500;  // the event loop waits
 
-// In the order of Command.
-constexpr std::string_view kCommandNames[] = {
-    "status",  "prefer", "diff",  "clear",      "fence",          "unfence",
-    "release", "resume", "reset", "reset-plan", "reset-progress", "reset-cancel"};
+constexpr std::array<std::pair<std::string_view, Command>, 12> kCommands = {{
+    {"status", Command::kStatus},
+    {"prefer", Command::kPrefer},
+    {"diff", Command::kDiff},
+    {"clear", Command::kClear},
+    {"fence", Command::kFence},
+    {"unfence", Command::kUnfence},
+    {"release", Command::kRelease},
+    {"resume", Command::kResume},
+    {"reset", Command::kReset},
+    {"reset-plan", Command::kResetPlan},
+    {"reset-progress", Command::kResetProgress},
+    {"reset-cancel", Command::kResetCancel},
+}};
 
 // Nearly every line fits into the buffer of the socket. `patience`: how long the reader may do
 // nothing. If this fails, the connection has ended, so reading from it fails too.
@@ -68,11 +78,12 @@ void SendAnswer(int fd, const Result<doc::Value>& result) {
 Result<ControlRequest> ParseControlRequest(std::string_view line) {
   NDP_TRY(const doc::Value document, doc::ParseJson(line).Context("request"));
   const std::string name = document.TextAt("command");
-  const auto* found = std::ranges::find(kCommandNames, name);
-  if (found == std::end(kCommandNames)) {
+  const auto found =
+      std::ranges::find(kCommands, name, [](const auto& each) { return each.first; });
+  if (found == kCommands.end()) {
     return Error(Code::kInvalidArgument, fmt::format("unknown command '{}'", name));
   }
-  ControlRequest request{.command = static_cast<Command>(found - kCommandNames),
+  ControlRequest request{.command = found->second,
                          .gpu = document.TextAt("gpu"),
                          .reason = document.TextAt("reason"),
                          .resource = document.TextAt("resource"),
@@ -105,7 +116,10 @@ Result<ControlRequest> ParseControlRequest(std::string_view line) {
 }
 
 std::string ControlRequestLine(const ControlRequest& request) {
-  doc::Value line = doc::MapOf({{"command", kCommandNames[std::to_underlying(request.command)]}});
+  doc::Value line = doc::Value::Map();
+  for (const auto& [name, command] : kCommands) {
+    if (command == request.command) line.Set("command", name);
+  }
   if (!request.gpu.empty()) line.Set("gpu", request.gpu);
   if (!request.reason.empty()) line.Set("reason", request.reason);
   if (request.for_time) line.Set("for", FormatDuration(*request.for_time));

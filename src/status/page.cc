@@ -21,11 +21,24 @@ namespace ndp::status {
 namespace {
 
 std::string Escape(std::string_view text) {
-  constexpr std::string_view kSpecial = "&<>\"";
-  constexpr std::string_view kEntities[] = {"&amp;", "&lt;", "&gt;", "&quot;"};
   std::string out;
-  for (const char& c : text) {
-    out += kSpecial.contains(c) ? kEntities[kSpecial.find(c)] : std::string_view(&c, 1);
+  for (const char c : text) {
+    switch (c) {
+      case '&':
+        out += "&amp;";
+        break;
+      case '<':
+        out += "&lt;";
+        break;
+      case '>':
+        out += "&gt;";
+        break;
+      case '"':
+        out += "&quot;";
+        break;
+      default:
+        out += c;
+    }
   }
   return out;
 }
