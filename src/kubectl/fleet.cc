@@ -111,9 +111,10 @@ void ForEachRow(const Fleet& fleet, bool all,
     if (node.cordoned) why += why.empty() ? "cordoned" : "; cordoned";
     each(cells(node.name, node.model, Totals().Add(node)), why);
   }
-  for (const auto& [model, sum] : models)
+  for (const auto& [model, sum] : models) {
     each(cells(fmt::format("{} healthy node{}", sum.nodes, sum.nodes == 1 ? "" : "s"), model, sum),
          "");
+  }
 }
 
 std::string Summary(const Fleet& fleet) {

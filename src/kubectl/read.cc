@@ -238,6 +238,8 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
   NDP_TRY(const std::size_t all_nodes,
           ReadGpuNodes(cluster, [&](NodeGpus node) { fleet.nodes.push_back(std::move(node)); }));
   std::ranges::sort(fleet.nodes, {}, &NodeGpus::name);
+  fleet.nodes.erase(std::ranges::unique(fleet.nodes, {}, &NodeGpus::name).begin(),
+                    fleet.nodes.end());
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
   FindDraNodes(cluster, fleet);

@@ -172,6 +172,11 @@ def test_pages_that_are_empty_or_have_expired(fleet):
     assert [path.partition("continue=")[2] for path, _ in fleet.seen[:6]] == ["", "1%2B%2F%3D", "2", "", "3", "4"]
 
 
+def test_a_node_that_is_listed_twice_counts_once(fleet):
+    fleet.intercept = lambda request: "/nodes" in request.path and request.reply(200, page("a", "b", "a"))
+    assert [line.split()[0] for line in fleet.run().splitlines()] == ["NODE", "a", "b"]
+
+
 def test_a_page_of_40_megabytes(fleet):
     large = page(*(f"n{i}" for i in range(200)))
     for node in large["items"]:
