@@ -126,7 +126,7 @@ void DriverSession::OnOpened(Result<std::shared_ptr<nvml::Driver>> opened,
     return;
   }
   std::erase_if(sessions_, [](const auto& session) { return session.expired(); });
-  sessions_.emplace_back(*opened);
+  sessions_.push_back((*opened)->lifetime());
   if (stays_closed()) return DropOnWorker(*std::move(opened));
   OnAnswer();
   driver_ = *std::move(opened);

@@ -126,7 +126,7 @@ class DriverSession {
   Events events_;
 
   std::shared_ptr<nvml::Driver> driver_;
-  std::vector<std::weak_ptr<nvml::Driver>> sessions_;     // all that may still be open
+  std::vector<std::weak_ptr<const void>> sessions_;       // all that may still be open
   std::vector<std::shared_ptr<nvml::Driver>> undropped_;  // until the worker can close them
   bool opening_ = false;
   bool suspended_ = false;

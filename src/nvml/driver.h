@@ -265,9 +265,14 @@ class Driver {
 
   // The file that was loaded; empty if this system has no NVML.
   virtual const std::filesystem::path& library() const = 0;
+  // Expires when the session has closed. A weak pointer to the Driver itself expires when it begins
+  // to close, which can take seconds or hang.
+  std::weak_ptr<const void> lifetime() const { return lifetime_; }
 
  private:
   static Reply<> NoMig() { return std::unexpected(Failure{kNotSupported, "MIG", "Not Supported"}); }
+
+  const std::shared_ptr<const void> lifetime_ = std::make_shared<char>();
 };
 
 // Opens sessions. Thread-safe.

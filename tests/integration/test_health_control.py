@@ -52,6 +52,17 @@ def test_release_lets_go_of_everything_and_ends_by_itself(node):
     eventually(lambda: plugin.reasons(node.uuid(1))[0]["nextStep"].startswith("none"), "the reset is seen")
 
 
+@pytest.mark.long
+def test_release_waits_until_the_driver_has_shut_down(node):
+    plugin = node.serve("pcie-t4", 4)
+    node.sim("function --function nvmlShutdown --hang")
+    assert "the driver is still open" in node.ndp("release", ok=False)
+    assert len(sessions(node)) == 1 and not plugin.status()["driver"]["closed"]
+    node.sim("function --function nvmlShutdown --ok")
+    eventually(lambda: plugin.status()["driver"]["closed"], "the session has ended")
+    assert sessions(node) == [] and driver_files(node, plugin) == set()
+
+
 def test_resume_ends_a_release_and_the_node_is_scanned(node):
     plugin = node.serve(config=LASTING | {"flags": {"migStrategy": "mixed"}})
     node.ndp("release")

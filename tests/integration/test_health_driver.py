@@ -41,7 +41,8 @@ def test_a_driver_that_goes_takes_every_device_with_it_until_it_is_back(node):
         if end:
             node.sim(end)
         node.wait_for(capacity=4, allocatable=4)
-    assert plugin.metric("ndp_driver_up") == 1
+    # One more new session follows if the device nodes came while this one was opened.
+    eventually(lambda: plugin.metric("ndp_driver_up") == 1, "a session is open")
     node.until_heard(2)
 
 

@@ -98,6 +98,14 @@ def test_a_waiting_reset_outlasts_the_plugin_and_can_be_cancelled(node):
 
 
 @pytest.mark.long
+def test_it_waits_until_the_driver_has_shut_down(node):
+    _, smi = serve(node, "pcie-t4", capacity=4)
+    node.sim("function --function nvmlShutdown --latency 2s")
+    assert "reset, checked and Healthy" in said(node, "3", ok=True)
+    assert smi.calls() == ONE_RESET
+
+
+@pytest.mark.long
 def test_it_waits_for_a_plugin_that_does_not_take_part_and_finishes_before_it_stops(node):
     plugin, smi = serve(node)
     hold = smi.hold("-pm 0")
