@@ -6,6 +6,8 @@
 #include <algorithm>
 #include <deque>
 #include <map>
+#include <memory_resource>
+#include <set>
 #include <span>
 #include <tuple>
 
@@ -23,15 +25,44 @@ constexpr std::size_t kTopNodesAtOnce = 20;
 
 using NodesByError = std::map<std::string, std::vector<std::string>>;
 
-struct PodUse {
-  std::string name_space, name;
-  std::string_view node;       // into the list of all nodes
-  std::vector<unsigned> gpus;  // indices; empty if the plugin does not tell them
-  bool partial = false;        // it has a share or a MIG device, whose use is not known
+// Which GPUs of its node a pod has.
+struct PodGpus {
+  std::vector<unsigned> indices;  // empty if the plugin does not tell them
+  bool partial = false;           // it has a share or a MIG device, whose use is not known
   unsigned idle_gpus = 0;
-  report::UseReport use;  // the mean load, the highest temperature, and the sum of the others
   std::optional<std::uint64_t> memory_mib;
-  std::optional<std::chrono::seconds> idle;  // the longest of their times, within the pod's life
+  auto operator<=>(const PodGpus&) const = default;
+};
+
+// Small, because all pods with GPUs are kept until they are sorted.
+struct PodUse {
+  std::string_view name;              // namespace/name
+  const std::string* node = nullptr;  // into the list of all nodes
+  const PodGpus* gpus = nullptr;
+  // The mean load, the highest temperature, and the sum of the others.
+  std::optional<unsigned> load_percent, temperature, memory_used_mib, power_milliwatts;
+  std::chrono::seconds idle{};  // the longest time of its idle GPUs, within the pod's life
+
+  report::UseReport use() const {
+    return {.load_percent = load_percent,
+            .memory_used_mib = memory_used_mib,
+            .power_milliwatts = power_milliwatts,
+            .temperature = temperature};
+  }
+};
+
+// The pods, and what they point to.
+struct PodUses {
+  std::pmr::monotonic_buffer_resource names;
+  std::set<PodGpus> gpus;
+  std::deque<PodUse> pods;
+
+  void Add(PodUse pod, std::string_view name, PodGpus its_gpus) {
+    auto* copy = static_cast<char*>(names.allocate(name.size(), /*alignment=*/1));
+    pod.name = {copy, name.copy(copy, name.size())};
+    pod.gpus = &*gpus.insert(std::move(its_gpus)).first;
+    pods.push_back(pod);
+  }
 };
 
 // A sum is not known if one of its parts is not.
@@ -40,15 +71,15 @@ void AddKnown(const std::optional<T>& part, std::optional<T>& sum) {
   sum = part && sum ? std::optional<T>(*part + *sum) : std::nullopt;
 }
 
-void AddGpusOfPod(const doc::Value& pod, const report::NodeReport& node, PodUse& out) {
+PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& gpus) {
   const auto life = report::Age(node, pod.At("status").TextAt("startTime"));
-  report::UseReport sum{.load_percent = 0, .memory_used_mib = 0, .power_milliwatts = 0};
+  PodUse sum{.load_percent = 0, .memory_used_mib = 0, .power_milliwatts = 0};
   std::optional<std::uint64_t> memory_mib = 0;
   for (const report::GpuReport& gpu : node.gpus) {
     if (!HoldsGpu(pod, gpu)) continue;
-    out.gpus.push_back(gpu.index);
-    out.partial = out.partial || !gpu.mig_devices.empty() || gpu.pods.size() > 1 ||
-                  std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
+    gpus.indices.push_back(gpu.index);
+    gpus.partial = gpus.partial || !gpu.mig_devices.empty() || gpu.pods.size() > 1 ||
+                   std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
     const report::UseReport use = gpu.use.value_or(report::UseReport());
     AddKnown(use.load_percent, sum.load_percent);
     AddKnown(use.memory_used_mib, sum.memory_used_mib);
@@ -57,18 +88,18 @@ void AddGpusOfPod(const doc::Value& pod, const report::NodeReport& node, PodUse&
     sum.temperature = std::max(sum.temperature, use.temperature);
     // If a shared GPU is idle, so is each share.
     if (const auto idle = report::Age(node, use.idle_since)) {
-      ++out.idle_gpus;
-      out.idle = std::max(out.idle, life ? std::min(idle, life) : idle);
+      ++gpus.idle_gpus;
+      sum.idle = std::max(sum.idle, std::min(*idle, life.value_or(*idle)));
     }
   }
-  if (out.gpus.empty() || out.partial) return;
-  if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(out.gpus.size());
-  out.use = sum;
-  out.memory_mib = memory_mib;
+  if (gpus.indices.empty() || gpus.partial) return {.idle = sum.idle};
+  if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(gpus.indices.size());
+  gpus.memory_mib = memory_mib;
+  return sum;
 }
 
 void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
-                     const std::string& name_space, std::deque<PodUse>& out, NodesByError& errors) {
+                     const std::string& name_space, PodUses& out, NodesByError& errors) {
   std::map<std::string, std::vector<doc::Value>> pods;  // by node
   Query query{.what = "pods", .paths = {}, .fields = kPodFields};
   for (const std::string& node : nodes) query.paths.push_back(PodsOfNode(node));
@@ -96,27 +127,26 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
       errors["the device plugin is older, or does not poll the GPUs now"].push_back(used[i]);
     }
     for (const doc::Value& pod : pods[used[i]]) {
-      PodUse use{.name_space = pod.At("metadata").TextAt("namespace"),
-                 .name = pod.At("metadata").TextAt("name"),
-                 .node = *std::ranges::find(nodes, used[i])};
-      if (said) AddGpusOfPod(pod, *said, use);
-      if (!use.gpus.empty() || std::ranges::any_of(RequestOf(pod), is_gpu)) {
-        out.push_back(std::move(use));
-      }
+      PodGpus gpus;
+      PodUse use = said ? UseOfPod(pod, *said, gpus) : PodUse();
+      if (gpus.indices.empty() && std::ranges::none_of(RequestOf(pod), is_gpu)) continue;
+      use.node = &*std::ranges::find(nodes, used[i]);
+      const doc::Value& about = pod.At("metadata");
+      out.Add(use, about.TextAt("namespace") + "/" + about.TextAt("name"), std::move(gpus));
     }
   }
 }
 
 Cells CellsOfPod(const PodUse& pod) {
-  report::UseTexts texts = report::TextsOf(pod.use, pod.memory_mib, pod.idle);
-  if (pod.idle && pod.idle_gpus < pod.gpus.size()) {
-    texts.idle += fmt::format(" ({} of {})", pod.idle_gpus, pod.gpus.size());
+  const auto& [indices, partial, idle_gpus, memory_mib] = *pod.gpus;
+  report::UseTexts texts = report::TextsOf(pod.use(), memory_mib,
+                                           idle_gpus > 0 ? std::optional(pod.idle) : std::nullopt);
+  if (idle_gpus > 0 && idle_gpus < indices.size()) {
+    texts.idle += fmt::format(" ({} of {})", idle_gpus, indices.size());
   }
-  const std::string name = OneLine(pod.name_space + "/" + pod.name);
-  const std::string gpus =
-      fmt::format("{}{}", pod.partial ? "part of " : "", fmt::join(pod.gpus, ","));
-  return {name,       OneLine(pod.node), gpus,        texts.idle,
-          texts.load, texts.memory,      texts.power, texts.temperature};
+  const std::string gpus = fmt::format("{}{}", partial ? "part of " : "", fmt::join(indices, ","));
+  return {OneLine(pod.name), OneLine(*pod.node), gpus,        texts.idle,
+          texts.load,        texts.memory,       texts.power, texts.temperature};
 }
 
 void PrintPodTable(const std::deque<PodUse>& pods, const Print& print) {
@@ -129,16 +159,18 @@ void PrintPodTable(const std::deque<PodUse>& pods, const Print& print) {
 }
 
 doc::Value JsonOfPod(const PodUse& pod) {
-  doc::Value json = doc::MapOf({{"namespace", pod.name_space},
-                                {"name", pod.name},
-                                {"node", pod.node},
-                                {"gpus", std::vector<doc::Value>(pod.gpus.begin(), pod.gpus.end())},
-                                {"partial", pod.partial},
-                                {"use", report::ToJson(pod.use)}});
-  if (pod.memory_mib) json.Set("memoryMiB", *pod.memory_mib);
-  if (pod.idle) {
-    json.Set("idleGpus", pod.idle_gpus);
-    json.Set("idleSeconds", pod.idle->count());
+  const auto& [indices, partial, idle_gpus, memory_mib] = *pod.gpus;
+  const std::size_t slash = pod.name.find('/');
+  doc::Value json = doc::MapOf({{"namespace", pod.name.substr(0, slash)},
+                                {"name", pod.name.substr(slash + 1)},
+                                {"node", *pod.node},
+                                {"gpus", std::vector<doc::Value>(indices.begin(), indices.end())},
+                                {"partial", partial},
+                                {"use", report::ToJson(pod.use())}});
+  if (memory_mib) json.Set("memoryMiB", *memory_mib);
+  if (idle_gpus > 0) {
+    json.Set("idleGpus", idle_gpus);
+    json.Set("idleSeconds", pod.idle.count());
   }
   return json;
 }
@@ -149,19 +181,20 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
                                           bool json, const Print& print) {
   std::vector<std::string> nodes, unknown;
   NDP_TRY(ReadGpuNodes(cluster, [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
-  std::deque<PodUse> pods;
+  PodUses uses;
   NodesByError errors;
   for (std::size_t i = 0; i < nodes.size(); i += kTopNodesAtOnce) {
     const auto some = std::span(nodes).subspan(i, std::min(kTopNodesAtOnce, nodes.size() - i));
-    ReadUsesOfNodes(cluster, some, name_space, pods, errors);
+    ReadUsesOfNodes(cluster, some, name_space, uses, errors);
   }
   for (const auto& [error, names] : errors) {
     const std::string more = names.size() > 1 ? fmt::format(" and {} more", names.size() - 1) : "";
     unknown.push_back(fmt::format("the use of GPUs on {}{}: {}", names.front(), more, error));
   }
+  std::deque<PodUse>& pods = uses.pods;
   std::ranges::sort(pods, {}, [](const PodUse& pod) {
-    return std::tuple(pod.idle ? -pod.idle->count() : 1, pod.use.load_percent.value_or(~0U),
-                      std::string_view(pod.name_space), std::string_view(pod.name));
+    return std::tuple(pod.gpus->idle_gpus == 0, -pod.idle, pod.load_percent.value_or(~0U),
+                      pod.name);
   });
   if (json) {
     const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };
