@@ -136,7 +136,8 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
 }
 
 void GpuHealth::OnAbsent() {
-  if (std::exchange(record_.absent, true)) return;
+  // A damaged file may have the flag without its fault.
+  if (std::exchange(record_.absent, true) && !record_.faults.empty()) return;
   AddFault(
       {.condition = {.reason = kGpuMissing, .message = "the driver does not list the GPU any more"},
        .needs_reset = true});

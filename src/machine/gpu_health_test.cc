@@ -276,6 +276,12 @@ TEST_F(GpuHealthTest, AbsentIsAFaultOfItsOwn) {
   EXPECT_EQ(Run(10min), 80s);
 }
 
+TEST_F(GpuHealthTest, AMissingGpuIsUnhealthyEvenIfItsStoredFaultIsLost) {
+  gpu_.Restore({.absent = true});
+  gpu_.OnAbsent();
+  EXPECT_FALSE(gpu_.healthy());
+}
+
 TEST_F(GpuHealthTest, AMissingGpuThatIsBackAfterARestartHasEvidenceToo) {
   gpu_.OnAbsent();
   GpuHealth next(clock_, settings_);
