@@ -43,6 +43,7 @@ struct PodUse {
   std::optional<unsigned> load_percent, temperature, memory_used_mib, power_milliwatts;
   std::chrono::seconds idle{};  // the longest time of its idle GPUs, within the pod's life
 
+  std::string_view name_space() const { return name.substr(0, name.find('/')); }
   report::UseReport use() const {
     return {.load_percent = load_percent,
             .memory_used_mib = memory_used_mib,
@@ -160,9 +161,8 @@ void PrintPodTable(const std::deque<PodUse>& pods, const Print& print) {
 
 doc::Value JsonOfPod(const PodUse& pod) {
   const auto& [indices, partial, idle_gpus, memory_mib] = *pod.gpus;
-  const std::size_t slash = pod.name.find('/');
-  doc::Value json = doc::MapOf({{"namespace", pod.name.substr(0, slash)},
-                                {"name", pod.name.substr(slash + 1)},
+  doc::Value json = doc::MapOf({{"namespace", pod.name_space()},
+                                {"name", pod.name.substr(pod.name_space().size() + 1)},
                                 {"node", *pod.node},
                                 {"gpus", std::vector<doc::Value>(indices.begin(), indices.end())},
                                 {"partial", partial},
@@ -194,7 +194,7 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
   std::deque<PodUse>& pods = uses.pods;
   std::ranges::sort(pods, {}, [](const PodUse& pod) {
     return std::tuple(pod.gpus->idle_gpus == 0, -pod.idle, pod.load_percent.value_or(~0U),
-                      pod.name);
+                      pod.name_space(), pod.name);
   });
   if (json) {
     const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };

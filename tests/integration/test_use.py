@@ -102,5 +102,8 @@ def test_top_shows_idle_pods_first(fleet):
     assert [(pod["name"], pod.get("idleSeconds"), pod["use"].get("loadPercent")) for pod in shown["pods"]] == [
         ("notebook", 259200, 0), ("train", 2700, 49), ("alone", None, None)]
     assert len(shown["unknown"]) == 1 and "not known: the use of GPUs on n2" in fleet.run("top")
+    fleet.add_pod("ml-dev/alone", "n2")
+    assert [pod["namespace"] for pod in json.loads(fleet.run("top", "-o", "json"))["pods"][2:]] == [
+        "ml", "ml-dev", "web"]
     fleet.api.refuse = {"/pods": 403}
     assert "n1 and 1 more: the pods cannot be read: 403" in fleet.run("top")
