@@ -137,7 +137,10 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
 
 void GpuHealth::OnAbsent() {
   // A damaged file may have the flag without its fault.
-  if (std::exchange(record_.absent, true) && !record_.faults.empty()) return;
+  const auto is_missing = [](const Fault& fault) { return fault.condition.reason == kGpuMissing; };
+  const bool recorded =
+      std::ranges::any_of(record_.faults, is_missing) || record_.faults.size() >= kMaxFaults;
+  if (std::exchange(record_.absent, true) && recorded) return;
   AddFault(
       {.condition = {.reason = kGpuMissing, .message = "the driver does not list the GPU any more"},
        .needs_reset = true});

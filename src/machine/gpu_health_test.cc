@@ -280,6 +280,13 @@ TEST_F(GpuHealthTest, AMissingGpuIsUnhealthyEvenIfItsStoredFaultIsLost) {
   gpu_.Restore({.absent = true});
   gpu_.OnAbsent();
   EXPECT_FALSE(gpu_.healthy());
+
+  gpu_.Restore({.faults = {{.condition = {.reason = "ResetPending"}}}, .absent = true});
+  gpu_.OnAbsent();
+  const GpuRecord once = gpu_.record();
+  EXPECT_EQ(once.faults.back().condition.reason, "GpuMissing");
+  gpu_.OnAbsent();
+  EXPECT_EQ(gpu_.record(), once);
 }
 
 TEST_F(GpuHealthTest, AMissingGpuThatIsBackAfterARestartHasEvidenceToo) {
