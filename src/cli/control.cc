@@ -20,16 +20,19 @@ namespace {
 using namespace std::chrono_literals;
 using status::ControlRequest;
 
-// Waiting for driver events ends within 5 s, and the plugin gives up a release after 10 s.
 constexpr Duration kAnswerLimit = 15s;
+// The plugin waits up to 30 s for the driver to close.
+constexpr Duration kReleaseAnswerLimit = 40s;
 constexpr Duration kRetryLimit = 5s;
 
 // Asks again if the instance says that the request may work in a moment.
 Result<doc::Value> AskInstance(const std::filesystem::path& socket, const ControlRequest& request) {
   const SystemClock clock;
   const MonoTime start = clock.Now();
+  const Duration limit =
+      request.command == ControlRequest::Command::kRelease ? kReleaseAnswerLimit : kAnswerLimit;
   while (true) {
-    NDP_TRY(doc::Value answer, status::Ask(socket, request, clock, kAnswerLimit));
+    NDP_TRY(doc::Value answer, status::Ask(socket, request, clock, limit));
     if (answer.TextAt("ok") == "true") {
       std::erase_if(answer.entries(), [](const auto& entry) { return entry.key == "ok"; });
       return answer;

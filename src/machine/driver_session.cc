@@ -23,9 +23,11 @@ constexpr Duration kScanPatience = 2s;
 // So the first scan waits as long as answers come.
 constexpr Duration kFirstScanPatience = 10s;
 // How often and for how long we check whether a session has closed. The wait for events returns
-// every 5 s, so a call that takes longer hangs.
+// every 5 s, and then the driver shuts down. No GPU is watched until the next session opens.
 constexpr Duration kCloseLook = 50ms;
 constexpr Duration kClosePatience = 7s;
+// Without persistence mode, the driver may need seconds for each GPU to shut down.
+constexpr std::chrono::seconds kReleasePatience = 30s;
 
 Duration RetryDelay(int failures) {
   return std::min<Duration>(500ms * (1 << std::min(failures, 6)), 10s);
@@ -40,8 +42,14 @@ DriverSession::DriverSession(Deps deps, Times times, Events events)
       next_rescan_(deps_.clock.Now() + times.rescan_interval) {}
 
 bool DriverSession::closed() const {
-  return driver_ == nullptr && !opening_ &&
+  return driver_ == nullptr && !opening_ && !deps_.worker.set_aside(kDriverKey) &&
          std::ranges::all_of(sessions_, [](const auto& session) { return session.expired(); });
+}
+
+std::shared_ptr<const void> DriverSession::CountAsOpen() {
+  std::shared_ptr<const void> use = std::make_shared<char>();
+  sessions_.emplace_back(use);
+  return use;
 }
 
 bool DriverSession::scanned() const {
@@ -59,7 +67,7 @@ void DriverSession::Step() {
   // `driver_` is set if the session was resumed before it was closed.
   if (closing_until_ && (driver_ != nullptr || closed() || now >= *closing_until_)) {
     if (driver_ == nullptr && !closed()) {
-      log::Warning("a call hangs in the old driver session; leaving it open");
+      log::Warning("the old driver session has not closed; not waiting any longer");
     }
     closing_until_.reset();
     AnswerReleases();
@@ -212,7 +220,7 @@ void DriverSession::Release(std::optional<Duration> for_time, std::function<void
   resume_at_.reset();
   if (!released()) released_since_ = deps_.clock.Wall();
   if (driver_ != nullptr) Close();
-  if (!closing_until_) closing_until_ = deps_.clock.Now() + kClosePatience;
+  closing_until_ = deps_.clock.Now() + kReleasePatience;
   Step();
 }
 
@@ -228,8 +236,10 @@ void DriverSession::AnswerReleases() {
     result = Error(Code::kInternal, "`ndp resume` has ended the release");
   } else if (!closed()) {
     result = Error(Code::kDeadlineExceeded,
-                   "a driver call hangs, so the driver is still open. GPUs are not watched until "
-                   "`ndp resume`");
+                   fmt::format("the driver is still open after {} s, because a call or a change of "
+                               "a GPU has not ended. The release stays, and GPUs are not watched. "
+                               "`ndp status` shows when the driver is closed",
+                               kReleasePatience.count()));
   }
   // Closing takes seconds. The operator's time begins now.
   if (released() && release_time_) resume_at_ = deps_.clock.Now() + *release_time_;
@@ -241,6 +251,8 @@ void DriverSession::Resume() {
   if (!released()) return;
   released_since_.reset();
   next_open_ = {};
+  if (closing_until_)
+    closing_until_ = std::min(*closing_until_, deps_.clock.Now() + kClosePatience);
   log::Info("driver resumed");
   Step();
 }

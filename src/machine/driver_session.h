@@ -75,6 +75,9 @@ class DriverSession {
   void Resume();
   // Keeps the session closed for maintenance. A release begins and ends independently of this.
   void Suspend(bool suspended);
+  // For work that opens the driver by itself: closed() is false while the result exists. Any thread
+  // may drop it.
+  std::shared_ptr<const void> CountAsOpen();
   // Reads how the GPUs of the last scan are connected.
   void ReadLinks();
   void set_times(Times times);

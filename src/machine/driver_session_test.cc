@@ -243,6 +243,29 @@ TEST_F(DriverSessionTest, AReleaseFailsIfAnOldSessionIsStillOpen) {
   EXPECT_TRUE(session_->closed());
 }
 
+TEST_F(DriverSessionTest, AReleaseFailsWhileOpeningTheDriverHangs) {
+  session_->Start();
+  queries_.Hang("driver");
+  Status released;
+  session_->Release({}, [&released](const Status& status) { released = status; });
+  Settle();
+  EXPECT_THAT(released, IsError(Code::kDeadlineExceeded));
+  queries_.ReturnAll();
+  EXPECT_TRUE(session_->closed());
+}
+
+TEST_F(DriverSessionTest, AReleaseDuringARefreshWaitsForASlowDriver) {
+  session_->Start();
+  Settle();
+  session_->Refresh("test");
+  Pass(6s);
+  Status released = Error(Code::kInternal, "no answer");
+  session_->Release({}, [&released](const Status& status) { released = status; });
+  Pass(20s);
+  Settle();
+  EXPECT_THAT(released, IsOk());
+}
+
 TEST_F(DriverSessionTest, AReleasedDriverIsNotSilent) {
   session_->Start();
   Settle();

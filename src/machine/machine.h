@@ -64,6 +64,7 @@ class Machine {
 
   // For maintenance. If the driver is suspended before Start, the state has the GPUs as last seen.
   void Suspend(bool suspended) { session_.Suspend(suspended); }
+  std::shared_ptr<const void> CountAsOpen() { return session_.CountAsOpen(); }
   // Whether the state and the conditions of the GPU come from the present driver session, or say
   // that there is none.
   bool Checked(const std::string& uuid) const;

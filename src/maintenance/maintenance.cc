@@ -184,7 +184,7 @@ void Maintenance::Prepare(const std::vector<Job>& wanted, const ledger::Ledger& 
   if (!free) return End();
   Fail(Error(Code::kDeadlineExceeded,
              others_ready
-                 ? "a driver call hangs, so the driver cannot be closed"
+                 ? "a driver call has not ended, so the driver cannot be closed"
                  : "another device plugin on this node does not give up the GPU; it hangs, "
                    "or it is NVIDIA's or an earlier release of ndp"));
 }
@@ -197,9 +197,11 @@ void Maintenance::Act() {
     actions.push_back(job.act);
   }
   // Nothing waits for the thread, because it can hang for ever.
-  std::thread([this, actions, lock = files_.lock_fd(), loop = deps_.loop.poster()] {
+  std::thread([this, actions, lock = files_.lock_fd(), loop = deps_.loop.poster(),
+               uses_driver = deps_.machine.CountAsOpen()]() mutable {
     std::vector<Status> results;
     for (const auto& act : actions) results.push_back(act(lock));
+    uses_driver.reset();
     loop.Post([this, results] {
       results_ = results;
       phase_ = Phase::kVerifying;

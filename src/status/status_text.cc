@@ -137,7 +137,7 @@ void AddDriver(const NodeReport& node, std::string& out) {
   if (const std::string& since = driver.released_since; !since.empty()) {
     out += Wrap(fmt::format("driver: released {}; {}. `ndp resume` ends it{}", Ago(node, since),
                             driver.closed == true ? "it is closed, and GPUs are not watched"
-                                                  : "a driver call hangs, so it is still open",
+                                                  : "it is still open, so do not change a GPU yet",
                             driver.released_until.empty() ? "" : " early"),
                 2);
   }

@@ -55,11 +55,8 @@ def test_release_lets_go_of_everything_and_ends_by_itself(node):
 @pytest.mark.long
 def test_release_waits_until_the_driver_has_shut_down(node):
     plugin = node.serve("pcie-t4", 4)
-    node.sim("function --function nvmlShutdown --hang")
-    assert "the driver is still open" in node.ndp("release", ok=False)
-    assert len(sessions(node)) == 1 and not plugin.status()["driver"]["closed"]
-    node.sim("function --function nvmlShutdown --ok")
-    eventually(lambda: plugin.status()["driver"]["closed"], "the session has ended")
+    node.sim("function --function nvmlShutdown --latency 8s")
+    node.ndp("release")
     assert sessions(node) == [] and driver_files(node, plugin) == set()
 
 

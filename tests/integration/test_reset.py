@@ -106,6 +106,22 @@ def test_it_waits_until_the_driver_has_shut_down(node):
 
 
 @pytest.mark.long
+def test_a_release_waits_for_a_reset_that_has_begun(node):
+    plugin, smi = serve(node, "pcie-t4", capacity=4)
+    hold = smi.hold("-pm 0")
+    said(node, "3", "--no-wait", ok=True)
+    smi.until_held()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        release = pool.submit(lambda: (node.ndp("release"), smi.calls()))
+        eventually(lambda: plugin.metric("ndp_driver_released") == 1, "the release has begun")
+        closed = plugin.status()["driver"]["closed"]
+        hold.unlink()
+        assert not closed and release.result()[1] == ONE_RESET
+    node.ndp("resume")
+    node.wait_for(allocatable=4)
+
+
+@pytest.mark.long
 def test_it_waits_for_a_plugin_that_does_not_take_part_and_finishes_before_it_stops(node):
     plugin, smi = serve(node)
     hold = smi.hold("-pm 0")
