@@ -241,6 +241,7 @@ def test_a_node_that_is_made_again_gets_its_condition_again(agent):
     agent.write()
     agent.start("--node-condition")
     eventually(lambda: agent.api.objects[NODE]["status"]["conditions"], "the condition is set")
+    eventually(lambda: "GET /api/v1/nodes?watch" in agent.api.requests, "it knows the first node")
     agent.api.delete(NODE)
     agent.api.put(NODE, metadata={"uid": "another"})
     eventually(lambda: agent.api.objects[NODE]["status"]["conditions"], "it is set again")
@@ -250,6 +251,8 @@ def test_what_happens_while_the_api_server_is_away_is_sent_later(agent, node):
     agent.serve()
     agent.start()
     eventually(lambda: agent.published()["gpu.count"] == "8", "the labels are published")
+    # If this answer were cut off, that error would be logged instead of the refused connection.
+    eventually(lambda: "labels published" in agent.log(), "it has the answer")
     agent.api.stop()
     eventually(lambda: logged(agent.log(), error="Connection refused"), "it has noticed")
     agent.fence(2)

@@ -19,6 +19,8 @@ def test_faults_become_events(agent, node):
     plugin = agent.serve()
     node.allocate(8, pod="train")
     node.xid("2,5", 48)
+    for gpu in (2, 5):  # until then, the next step may change
+        plugin.until_unhealthy(node.uuid(gpu), "RecoveryAction")
     faults = [plugin.until_unhealthy(node.uuid(gpu), "Xid48") for gpu in (2, 5)]
     file = agent.link.parent / "node.json"
     eventually(lambda: file.read_text().count('"Xid48"') == 2, "both are in the report")
@@ -39,6 +41,7 @@ def test_faults_become_events(agent, node):
     agent.start()
     eventually(lambda: f"GET {EVENTS}/train.xid48" in api.requests[before:], "it looks")
     node.sim("set --gpu 2 --recovery-action 0")
+    eventually(lambda: plugin.reasons(node.uuid(2))[0]["nextStep"].startswith("none"), "no poll has the old action")
     node.ndp("health", "clear", "2")
     assert agent.until_event("n1", "Recovered", "GPU") == (1, "Normal", "GPU 2: Healthy again")
     assert agent.events()["n1", "Xid48"][0] == agent.events()["train", "Xid48"][0] == 1

@@ -79,6 +79,8 @@ def test_commands_reach_every_instance(node):
     assert sessions(node) == []
     node.ndp("resume")
     eventually(lambda: [each["eventSets"] for each in sessions(node)] == [1, 1], "both watch again", pause=0.1)
+    # An event set is made before its GPUs are registered. Another GPU, because these XIDs may come after the clear.
+    eventually(lambda: node.xid(2, 61) or all(each.reasons(node.uuid(2)) for each in plugins), "both hear", pause=0.1)
     node.xid(1, 61)
     for plugin in plugins:
         plugin.until_unhealthy(node.uuid(1), "Xid61")

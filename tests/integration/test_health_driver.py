@@ -79,14 +79,14 @@ def test_an_outdated_driver_in_the_container_ends_the_program(node):
     option = "--exit-on-stale-injection"
 
     plugin = node.start_plugin("--driver-root-ctr-path=/", config=quick(), env=env)
-    eventually(lambda: plugin.status()["driver"]["open"], "the driver is open")
+    eventually(lambda: plugin.status()["gpus"], "the GPUs are found")
     node.sim("driver gone")
     assert plugin.process.wait(LIMIT_S) == 1
     assert any(" E " in line and option in line for line in plugin.log().splitlines())
 
     node.sim("driver back")
     plugin = node.start_plugin("--driver-root-ctr-path=/", f"{option}=false", config=quick(), env=env)
-    eventually(lambda: plugin.status()["driver"]["open"], "the driver is open")
+    eventually(lambda: plugin.status()["gpus"], "the GPUs are found")
     node.sim("driver gone")
     eventually(lambda: plugin.conditions(reason="DriverUnavailable", blocks=True), "the grace period is over")
     node.sim("driver back")
