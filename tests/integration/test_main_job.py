@@ -16,6 +16,7 @@ def test_pods_get_their_gpus_without_a_driver_call(node):
     plugin = node.serve(config={"rescanInterval": "1h", "health": {"polling": {"enabled": False}}})
     assert sorted(device["numa"] for device in node.resources()[GPU]["devices"]) == [[0]] * 4 + [[1]] * 4
     eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
+    node.await_events()
     uuids = [gpu["uuid"] for gpu in plugin.status()["gpus"]]
     before = driver_calls(node)
 

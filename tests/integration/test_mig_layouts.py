@@ -260,7 +260,7 @@ def test_labels_choose_the_layout_and_events_name_the_pods(agent):
     eventually(lambda: labels(api)[STATE] == "pending", "the state is pending")
     label(api, {"nvidia.com/mig.config": "nonsense"})
     eventually(lambda: labels(api)[STATE] == "failed" and api.objects[f"{EVENTS}/n1.miglayoutrefused"], "it has failed")
-    assert not node.unhealthy(MIG + "3g.40gb")
+    eventually(lambda: not node.unhealthy(MIG + "3g.40gb"), "the devices are offered again")
 
 
 def test_the_service_gets_the_layout_from_the_pod_and_is_ready_with_it(agent):

@@ -22,6 +22,10 @@ def start(node, config=LASTING, **options):
     return plugin
 
 
+def until_registered(plugin):
+    eventually(lambda: plugin.status()["resources"][0]["registration"]["registered"], "it is registered")
+
+
 def counts(plugin):
     return plugin.metric("ndp_devices"), plugin.metric("ndp_devices_healthy")
 
@@ -45,6 +49,7 @@ def test_it_outlasts_restarts_and_reboots_until_it_is_accepted(node):
         assert counts(plugin) == (8, 7) and plugin.metric("ndp_gpus") == 8
         (missing,) = plugin.conditions(blocks=True)
         assert missing["gpu"] == gpu["uuid"] and f"ndp health clear {gpu['uuid']}" in missing["nextStep"]
+        until_registered(plugin)
         assert plugin.status()["summary"] == f"8 GPUs, 7 available. GPU 5 ({gpu['pci']}) is missing."
     assert gpu["uuid"] in node.ndp("health", "clear", gpu["pci"])
     node.wait_for(capacity=7, allocatable=7)

@@ -131,6 +131,7 @@ def test_a_changed_configuration_does_not_end_clients(node, daemon):
         assert daemon.control() == first
     node.wait_for(allocatable=2)
     eventually(lambda: daemon.control() != first, "it takes over the new GPUs")
+    eventually(lambda: daemon.served() == [node.uuid(0)], "the new control daemon is ready")
     node.wait_for(allocatable=2)
     eventually(lambda: daemon.modes() == [3, 0], "GPU 1 has the default mode")
     with daemon.client():

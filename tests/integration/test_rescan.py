@@ -60,7 +60,8 @@ def test_gpus_that_cannot_be_read_at_first_do_not_hide_the_others(node):
     healthy = {device["id"] for device in node.resources()[GPU]["devices"] if device["health"] == "Healthy"}
     assert healthy == {node.uuid(3), node.uuid(4)}
     assert "nvmlDeviceGetUUID" in plugin.status()["unreadableGpus"][0]["reason"]
-    assert plugin.get("/livez")[0] == 200 and plugin.get("/readyz")[0] == 200
+    assert plugin.get("/livez")[0] == 200
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "ready")
     node.allocate(2)
     node.sim("clear")
     node.wait_for(capacity=5, allocatable=5)

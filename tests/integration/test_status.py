@@ -17,6 +17,7 @@ def doctor(node, *args):
 def test_a_broken_gpu_is_named_with_its_remedy(node):
     plugin = node.serve(config=LASTING)
     eventually(lambda: plugin.status().get("links"), "the links are read")
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "it is registered")
     assert "8 GPUs, 8 available.\n" in node.ndp("status")
     healthy = doctor(node)
     assert healthy.returncode == 0 and "failure" not in healthy.stdout, healthy.stdout
