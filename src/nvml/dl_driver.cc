@@ -90,9 +90,10 @@ DlDriver::~DlDriver() { (void)library_->Call(library_->shutdown); }
 
 Reply<DriverInfo> DlDriver::Info() {
   DriverInfo info;
-  NDP_TRY(info.driver_version, lib().CallForText(lib().system_driver_version));
   info.nvml_version = lib().CallForText(lib().system_nvml_version).value_or("");
   info.cuda_version = Optional<int>(lib(), lib().system_cuda_version).value_or(0);
+  // Last, so that it fails if the driver has gone during the other calls.
+  NDP_TRY(info.driver_version, lib().CallForText(lib().system_driver_version));
   return info;
 }
 
@@ -146,6 +147,8 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
   }
   gpu.fabric = ReadFabric(device);
   ReadMig(device, gpu);
+  // If the driver or the GPU has gone meanwhile, the fields above would look unsupported.
+  NDP_TRY(lib().CallForText(lib().device_uuid, device));
   return gpu;
 }
 
@@ -298,7 +301,7 @@ Reply<std::vector<NvLink>> DlDriver::ActiveLinks(const std::string& pci_bus_id) 
   for (unsigned link = 0; link < kMaxLinks; ++link) {
     int active = 0;
     if (auto got = lib().Call(lib().nvlink_state, device, link, &active); !got) {
-      if (got.error().lost()) return std::unexpected(got.error());
+      if (got.error().lost() || got.error().driver_gone()) return std::unexpected(got.error());
       // It means past the last link. Any link before that may be one that the model lacks.
       if (got.error().status == kInvalidArgument) break;
       continue;

@@ -224,7 +224,7 @@ class Driver {
 
   virtual Reply<DriverInfo> Info() = 0;
   virtual Reply<unsigned> DeviceCount() = 0;
-  // Fails only if the GPU has no UUID, is lost, or needs a reset.
+  // Fails only if the GPU has no UUID, is lost or needs a reset, or if the driver has gone.
   virtual Reply<Gpu> ReadGpu(unsigned index) = 0;
   struct Identity {
     unsigned index = 0;
