@@ -80,15 +80,18 @@ std::vector<Condition> ReadProblems(const fs::path& directory) {
 
 Result<RootLock> LockRoot(const fs::path& root) {
   NDP_TRY(os::MakeDirectory(root));
-  NDP_TRY(os::FileLock lock, os::FileLock::Acquire(root / kLock));
+  if (ProgramRuns(root)) {
+    return Error(Code::kUnavailable, (root / kLock).string() + " is held by another process");
+  }
   NDP_TRY(os::FileLock checks_limits, os::FileLock::Acquire(root / kChecksLimits));
-  // A killed program has left its status, and the plugin would take it for ours.
+  // A killed program has left its status. Once kLock is held, the plugin would take it for ours.
   const os::HostFs files(root);
   for (const std::string& domain : files.List("/").value_or({})) {
     for (const std::string& name : files.List("/" + domain).value_or({})) {
       RemoveStatus(root, fmt::format("{}/{}", domain, name));
     }
   }
+  NDP_TRY(os::FileLock lock, os::FileLock::Acquire(root / kLock));
   return RootLock{.checks_limits = std::move(checks_limits), .runs = std::move(lock)};
 }
 
@@ -114,8 +117,9 @@ void RemoveStatus(const fs::path& root, const std::string& resource) {
 
 std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resource& resource) {
   const os::HostFs files(root);
-  const auto started = files.Read("/" + resource.name + "/" + kStarted);
+  // In this order, because a program that starts removes the old file and then takes the lock.
   const bool runs = ProgramRuns(root);
+  const auto started = files.Read("/" + resource.name + "/" + kStarted);
   const bool ready = started.ok() && (runs || started->empty());
   std::vector<Condition> problems;
   // What a killed program has left is outdated.

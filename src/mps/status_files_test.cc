@@ -1,5 +1,6 @@
 #include "mps/status_files.h"
 
+#include <future>
 #include <optional>
 
 #include "testing/result_matchers.h"
@@ -94,6 +95,24 @@ TEST_F(StatusFilesTest, AKilledProgramLeavesNothingThatCounts) {
   const auto lock = LockRoot(dir_.path());
   ASSERT_THAT(lock, IsOk());
   EXPECT_THAT(Read(), ElementsAre(Blocks("is starting")));
+}
+
+TEST_F(StatusFilesTest, WhatAKilledProgramHasLeftDoesNotCountWhileTheNextOneStarts) {
+  // Many resources, so that it takes some time to remove their status.
+  for (int i = 0; i < 500; ++i) dir_.Write("a.com/" + std::to_string(i) + "/.started", "GPU-a");
+  ASSERT_THAT(Write(true, {}), IsOk());
+  auto lock = std::async(std::launch::async, [this] {
+    while (true) {  // a reader holds the locks for a moment
+      auto taken = LockRoot(dir_.path());
+      if (taken.ok() || taken.error().code() != Code::kUnavailable) return taken;
+    }
+  });
+  bool blocked = true;
+  while (blocked && lock.wait_for(std::chrono::microseconds(50)) != std::future_status::ready) {
+    blocked = std::ranges::any_of(Read(), &Condition::blocks);
+  }
+  EXPECT_TRUE(blocked);
+  EXPECT_THAT(lock.get(), IsOk());
 }
 
 }  // namespace
