@@ -192,11 +192,13 @@ Status Demo::ShowPod() {
 
 Status Demo::ShowFault() {
   Say("\n== A GPU fails: the driver reports XID {}, \"double bit ECC error\"", kXid);
+  NDP_TRY(Simulation simulation, Simulation::Open(dir_));
+  // An event is lost if the plugin does not wait for events yet.
+  constexpr int kWait = FindFunction("nvmlEventSetWait_v2");
+  const auto poll = loop_->Every(std::chrono::milliseconds(10), [] {});
+  NDP_TRY(Until([&] { return exit_ || simulation.state().clients().calls[kWait] > 0; }));
   const MonoTime begin = SystemClock().Now();
-  {
-    NDP_TRY(Simulation simulation, Simulation::Open(dir_));
-    NDP_TRY(SendEvents(simulation, victim_, {.type = kXidEvent, .data = kXid}, 1));
-  }
+  NDP_TRY(SendEvents(simulation, victim_, {.type = kXidEvent, .data = kXid}, 1));
   NDP_TRY(UntilGpus(gpus_ - 1));
   Say("   {:.1f} ms after the fault. No new pod gets this GPU; running pods are left alone",
       MillisecondsSince(begin));

@@ -18,6 +18,9 @@
 namespace ndp::sim {
 namespace {
 
+// Each connection has its own thread.
+thread_local bool quits_after_answer = false;
+
 // The fields of all commands.
 struct Request {
   std::string resource, pod = "pod", stream, message = "registration refused";
@@ -227,7 +230,7 @@ constexpr Command kCommands[] = {
     {"restart", "down_ms leave_socket lose_checkpoint", "stop and start", Restart},
     {"quit", "", "end the program",
      [](Kubelet&, const Request&) {
-       kill(getpid(), SIGTERM);
+       quits_after_answer = true;
        return Done({});
      }},
 };
@@ -341,7 +344,10 @@ Result<std::unique_ptr<Listener>> ServeCommands(const std::filesystem::path& dir
                                                 Kubelet& kubelet) {
   return Listener::Open(directory / kControlSocket, [&kubelet](os::UniqueFd connection) {
     std::thread([&kubelet, lines = std::make_shared<Lines>(std::move(connection))] {
-      for (std::string line; !(line = lines->Read()).empty();) lines->Write(Run(kubelet, line));
+      for (std::string line; !(line = lines->Read()).empty();) {
+        lines->Write(Run(kubelet, line));
+        if (quits_after_answer) kill(getpid(), SIGTERM);
+      }
     }).detach();
   });
 }
