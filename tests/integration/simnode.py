@@ -384,10 +384,12 @@ class Node:
 
 
 def quick(**health: Any) -> dict[str, Any]:
-    """A configuration with short times; users can set all of this too."""
+    """A configuration with short times; users can set all of this too.
+
+    The watchdog is not short, because on a busy machine a call can take a second.
+    """
     settings = {
         "grace": "300ms",
-        "watchdog": "1s",
         "polling": {"interval": "100ms"},
         "recovery": {"holdOff": "200ms", "probeInterval": "50ms"},
     }

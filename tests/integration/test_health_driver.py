@@ -22,7 +22,7 @@ def test_a_driver_that_goes_takes_every_device_with_it_until_it_is_back(node):
     eventually(lambda: not plugin.conditions(reason="DriverUnavailable"), "it is over")
     assert len(node.lists()) == 1, "within the grace period the kubelet does not hear of it"
 
-    node.write_config(quick())
+    node.write_config(quick(watchdog="1s"))
     eventually(lambda: plugin.status()["settings"]["health.grace"]["value"] == "300ms", "the grace period is short")
     for status, trouble, end in [
             (1, "", ""),
@@ -44,6 +44,28 @@ def test_a_driver_that_goes_takes_every_device_with_it_until_it_is_back(node):
     # One more new session follows if the device nodes came while this one was opened.
     eventually(lambda: plugin.metric("ndp_driver_up") == 1, "a session is open")
     node.until_heard(2)
+
+
+@pytest.mark.parametrize(("function", "trouble"), [
+    ("nvmlDeviceGetName --gpu 0", "driver gone"), ("nvmlDeviceGetName --gpu 0", "gpu --gpu 0 --state lost"),
+    ("nvmlSystemGetNVMLVersion", "driver gone")])
+def test_what_is_only_half_read_changes_no_label(node, function, trouble):
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "1g.10gb*7")
+    node.start_kubelet()
+    plugin = node.start_plugin("--mig-strategy=mixed", f"--agent-dir={node.dir}/agent")
+    labels = eventually(lambda: plugin.status()["labels"], "there are labels")
+    node.ndp("release")
+    name = function.split()[0]
+    calls = node.calls()[name]
+    node.sim(f"function --function {function} --hang")
+    node.ndp("resume")
+    eventually(lambda: node.calls()[name] > calls, "the scan has begun")
+    node.sim(trouble)
+    node.sim(f"function --function {function} --ok")
+    eventually(lambda: plugin.conditions(reason="DriverUnavailable") or plugin.conditions(reason="GpuLost"),
+               "the scan has ended")
+    assert plugin.status()["labels"] == labels
 
 
 def test_a_replaced_driver_is_loaded(node):

@@ -9,7 +9,7 @@ from simnode import GPU, eventually, logged, quick, signal
 @pytest.mark.long
 def test_a_call_that_hangs_costs_its_gpu_alone(node):
     memory = "function --function nvmlDeviceGetMemoryInfo"
-    plugin = node.serve(config=quick())
+    plugin = node.serve(config=quick(watchdog="1s"))
     node.await_events()
     node.sim(f"{memory} --gpu 4 --hang")
     plugin.until_unhealthy(node.uuid(4), "GpuHangs")
@@ -33,7 +33,7 @@ def test_a_hanging_call_about_all_gpus_is_waited_out(node):
     node.up("dgx-h100", "--gpus", "4")
     node.sim(f"{init} --hang")
     node.start_kubelet()
-    plugin = node.start_plugin("--fail-on-init-error=false", config=quick())
+    plugin = node.start_plugin("--fail-on-init-error=false", config=quick(watchdog="1s"))
     eventually(lambda: "not return" in plugin.status()["driver"].get("error", ""), "the error is shown")
     assert plugin.get("/livez")[0] == 200
     eventually(lambda: plugin.get("/readyz")[0] == 200, "a rollout is not held up")
@@ -64,7 +64,7 @@ def test_gpus_whose_events_cannot_be_watched_are_polled(node):
     node.sim("function --function nvmlDeviceRegisterEvents --gpu 1 --error not-supported")
     node.sim(f"{wait} --hang")
     node.start_kubelet()
-    plugin = node.start_plugin(config=quick())
+    plugin = node.start_plugin(config=quick(watchdog="1s"))
     node.wait_for(capacity=4, allocatable=4)
     eventually(lambda: plugin.conditions(reason="EventsNotWatched", gpu=node.uuid(1)), "GPU 1 has no events")
     eventually(lambda: plugin.conditions(reason="EventsNotWatched", gpu=None), "the wait for events hangs")

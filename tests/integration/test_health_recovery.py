@@ -230,7 +230,7 @@ def test_a_fault_reaches_exactly_the_devices_that_it_is_about(node):
 
 @pytest.mark.long
 def test_with_health_checks_off_only_a_gpu_that_cannot_be_used_is_unhealthy(node):
-    plugin = node.serve(config=quick(), env={"DP_DISABLE_HEALTHCHECKS": "all"})
+    plugin = node.serve(config=quick(watchdog="1s"), env={"DP_DISABLE_HEALTHCHECKS": "all"})
     node.xid(0, 79)
     node.sim("set --gpu 1 --remap-failure 1 --temperature 200 --recovery-action 1")
     node.ndp("health", "fence", "2", "--reason", "out")
@@ -241,5 +241,5 @@ def test_with_health_checks_off_only_a_gpu_that_cannot_be_used_is_unhealthy(node
     node.wait_for(capacity=8, allocatable=5)
     assert node.unhealthy() == {node.uuid(2), node.uuid(3), node.uuid(4)}
     assert "nvmlEventSetWait_v2" not in node.calls()
-    node.write_config(quick(polling={"enabled": True}))  # for polls, the file has priority
+    node.write_config(quick(watchdog="1s", polling={"enabled": True}))  # for polls, the file has priority
     plugin.until_unhealthy(node.uuid(1), "RowRemapFailed")

@@ -55,7 +55,7 @@ def test_gpus_that_cannot_be_read_at_first_do_not_hide_the_others(node):
                      "GpuFabricInfoV", "PciInfo_v3", "SupportedEventTypes", "TopologyCommonAncestor"):
         node.sim(f"function --gpu 3 --function nvmlDeviceGet{function} --error 999")
     node.start_kubelet()
-    plugin = node.start_plugin(config=quick())
+    plugin = node.start_plugin(config=quick(watchdog="1s"))
     node.wait_for(allocatable=2)
     healthy = {device["id"] for device in node.resources()[GPU]["devices"] if device["health"] == "Healthy"}
     assert healthy == {node.uuid(3), node.uuid(4)}

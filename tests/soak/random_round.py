@@ -22,7 +22,8 @@ from simsmi import Smi
 # Makes a GPU Unhealthy, and the GPU comes back by itself.
 XID = 61
 # Without polls only an event reports a fault.
-EVENTS_ALONE = quick(polling={"interval": "1h"})
+QUICK = quick(watchdog="1s")
+EVENTS_ALONE = quick(watchdog="1s", polling={"interval": "1h"})
 
 
 class Round:
@@ -150,7 +151,7 @@ class Round:
         config = merged(self.good_config, changes)
         if self.mps_program:  # it must look often, because it gets no events
             new = self.mps_program.config.with_suffix(".new")
-            new.write_text(json.dumps(merged(config, quick())))
+            new.write_text(json.dumps(merged(config, QUICK)))
             new.rename(self.mps_program.config)
         self.node.write_config(config)
 
@@ -331,7 +332,7 @@ class Round:
         polls = any(condition["reason"] == "ComputeProhibited" for condition in status["conditions"])
         if polls != self.polls:
             self.polls = polls
-            self.config(quick() if polls else {})
+            self.config(QUICK if polls else {})
         for condition in status["conditions"]:
             if condition["remedy"] == "reboot" and "gpu" in condition:  # a reboot would end the fault, and the round
                 self.ndp({"command": "clear", "gpu": condition["gpu"]})
