@@ -47,7 +47,12 @@ constexpr auto kDriverLimit = std::chrono::seconds(10);
 Result<machine::OneScan> ScanInTime(const config::Common& common) {
   const auto promise = std::make_shared<std::promise<Result<machine::OneScan>>>();
   auto answer = promise->get_future();
-  std::thread([promise, common] { promise->set_value(machine::ScanOnce(common)); }).detach();
+  std::thread([promise, common] {
+    const auto scan = machine::ScanOnce(common);
+    promise->set_value(scan);
+    // Keeps the driver open until the process ends, because its shutdown can hang too.
+    while (true) pause();
+  }).detach();
   if (answer.wait_for(kDriverLimit) == std::future_status::ready) return answer.get();
   return Error(Code::kDeadlineExceeded, "the driver does not answer within 10 seconds");
 }

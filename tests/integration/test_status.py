@@ -48,6 +48,12 @@ def test_a_request_gets_what_the_kubelet_gets(node):
     assert "asked for 5" in node.ndp("topology", "--request", "5", ok=False)
 
 
+def test_the_doctor_does_not_wait_for_the_driver_to_shut_down(node):
+    node.up("pcie-t4")
+    node.sim("function --function nvmlShutdown --hang")
+    assert "ok       driver library" in doctor(node).stdout
+
+
 def test_the_doctor_needs_no_plugin_and_writes_a_report(node):
     node.up("dgx-h100")
     report = node.dir / "report.txt"
