@@ -200,7 +200,9 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
     const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };
     PrintJsonList("pods", pods.size(), item, unknown, print);
   } else if (pods.empty()) {
-    print(unknown.empty() ? "No pod has a GPU.\n" : "No pod is known to have a GPU.\n");
+    print(fmt::format("No pod{} {} a GPU.\n",
+                      name_space.empty() ? "" : " in the namespace " + OneLine(name_space),
+                      unknown.empty() ? "has" : "is known to have"));
   } else {
     PrintPodTable(pods, print);
   }

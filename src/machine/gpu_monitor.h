@@ -77,6 +77,8 @@ class GpuMonitor {
   void Configure(const config::Health& settings);
   // They are unknown until polls have read them again.
   void ForgetComputeModes();
+  // Before a long time without polls, which must not count as idle.
+  void ForgetUse();
 
   // GPUs that the node had before this process started. Call it before the first scan.
   void Expect(const std::vector<machine::Gpu>& gpus);

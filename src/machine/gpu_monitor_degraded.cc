@@ -32,6 +32,10 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
   if (probe.nvlinks.complete) callbacks_.links_counted(gpu.seen.uuid, probe.nvlinks.up);
 }
 
+void GpuMonitor::ForgetUse() {
+  for (auto& [uuid, gpu] : gpus_) gpu->use.reset();
+}
+
 std::optional<GpuUse> GpuMonitor::UseOf(const std::string& uuid) const {
   const auto gpu = gpus_.find(uuid);
   const bool polled = gpu != gpus_.end() && driver_ != nullptr && driver_trouble_.empty() &&

@@ -72,6 +72,7 @@ class Machine {
 
   // For operators (`ndp release`, `ndp health clear`, …); see DriverSession and GpuMonitor.
   void Release(std::optional<Duration> for_time, std::function<void(Status)> done) {
+    monitor_.ForgetUse();
     session_.Release(for_time, std::move(done));
   }
   void Resume() { session_.Resume(); }

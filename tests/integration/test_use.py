@@ -5,7 +5,7 @@ import pathlib
 
 import pytest
 from fakefleet import Fleet
-from simnode import GPU, eventually
+from simnode import GPU, LASTING, eventually
 
 
 @pytest.fixture
@@ -77,6 +77,17 @@ def test_polls_follow_the_use_and_write_nothing(node):
     assert files() == before and "DCGM" not in plugin.get("/metrics")[1]
 
 
+def test_the_time_of_a_release_does_not_count_as_idle(node):
+    def idle_since():
+        return plugin.status()["gpus"][0].get("use", {}).get("idleSince")
+
+    plugin = node.serve("pcie-t4", 4, config=LASTING)
+    before = eventually(idle_since, "the GPU is idle")
+    node.ndp("release")
+    node.ndp("resume")
+    assert eventually(idle_since, "it is polled again") > before
+
+
 def test_top_shows_idle_pods_first(fleet):
     def gpu(index, pod, use, shares=1):
         return {"index": index, "pods": [pod], "memoryMiB": 81559, "offered": {GPU: shares}, "use": use}
@@ -95,6 +106,8 @@ def test_top_shows_idle_pods_first(fleet):
         gpu(0, "hidden-name", idle), gpu(1, "ml/train", idle), gpu(2, "ml/train", busy), gpu(3, "web/embed", busy, 4)])
     docs = (pathlib.Path(__file__).parents[2] / "docs/kubectl.md").read_text()
     assert fleet.run("top") == docs.split("$ kubectl ndp top\n")[1].split("```")[0]
+
+    assert fleet.run("top", "-n", "other") == "No pod in the namespace other has a GPU.\n"
 
     fleet.add_node("n2")
     fleet.add_pod("ml/alone", "n2")
