@@ -252,8 +252,8 @@ def main() -> None:
         top, why = ("top",), ("why", "waiting")
         # With 4,400 GPU nodes, the pods are still read node by node.
         runs: dict[Size, list[tuple[str, ...]]] = {
-            Size(5000, 11): [JSON], Size(5000, 500): [JSON, top], Size(5000, 4400): [JSON],
-            Size(5000, 5000): [JSON, (), why, top], Size(5000, 5000, 1000): [()]}
+            Size(5000, 11): [JSON], Size(5000, 500): [JSON, top], Size(5000, 2500): [top],
+            Size(5000, 4400): [JSON], Size(5000, 5000): [JSON, (), why, top], Size(5000, 5000, 1000): [()]}
         for size, commands in runs.items():
             Api.size = size
             answer.cache_clear()

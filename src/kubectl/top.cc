@@ -20,8 +20,8 @@
 namespace ndp::kubectl {
 namespace {
 
-// Only this many reports are in memory at a time.
-constexpr std::size_t kTopNodesAtOnce = 20;
+// Only this many reports are in memory at a time. In the largest clusters, the pods need the room.
+std::size_t TopNodesAtOnce(std::size_t gpu_nodes) { return gpu_nodes > 2500 ? 10 : 20; }
 
 using NodesByError = std::map<std::string, std::vector<std::string>>;
 
@@ -183,8 +183,9 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
   NDP_TRY(ReadGpuNodes(cluster, [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
   PodUses uses;
   NodesByError errors;
-  for (std::size_t i = 0; i < nodes.size(); i += kTopNodesAtOnce) {
-    const auto some = std::span(nodes).subspan(i, std::min(kTopNodesAtOnce, nodes.size() - i));
+  const std::size_t at_once = TopNodesAtOnce(nodes.size());
+  for (std::size_t i = 0; i < nodes.size(); i += at_once) {
+    const auto some = std::span(nodes).subspan(i, std::min(at_once, nodes.size() - i));
     ReadUsesOfNodes(cluster, some, name_space, uses, errors);
   }
   for (const auto& [error, names] : errors) {
