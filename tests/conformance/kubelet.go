@@ -31,6 +31,12 @@ type kubelet struct {
 	pods []*v1.Pod // admitted and not ended
 }
 
+// Marks in the log. A real kubelet would have written nothing between its death and the next start.
+const (
+	kubeletStarts = "test: a kubelet starts"
+	kubeletDies   = "test: the kubelet dies"
+)
+
 // startKubelet starts a kubelet with the topology policy "none".
 func (n *node) startKubelet() *kubelet { return n.startKubeletWith("none") }
 
@@ -56,6 +62,7 @@ func (k *kubelet) start(running []*v1.Pod) {
 		}
 	}
 	k.manager = manager
+	klog.Info(kubeletStarts)
 	must(k.n.t, manager.start(k.activePods, allSourcesReady{}, containers, runningIDs))
 }
 
@@ -70,15 +77,17 @@ func (k *kubelet) stop() {
 // exists in this process.
 func (k *kubelet) die() {
 	k.n.t.Helper()
+	klog.Info(kubeletDies)
 	if err := os.Remove(filepath.Join(pluginDir, "kubelet.sock")); !errors.Is(err, fs.ErrNotExist) {
 		must(k.n.t, err)
 	}
 	k.stop()
 	// A registration that was under way goes on after Stop. Let it finish, and end its connection too.
+	// serveStreams starts each call, so it is also in the stack of one that has not run yet.
 	stacks := make([]byte, 1<<20)
 	eventually(k.n.t, patience, "no registration is under way", func() (bool, string) {
 		all := string(stacks[:runtime.Stack(stacks, true)])
-		return !strings.Contains(all, "_Registration_Register_Handler"), all
+		return !strings.Contains(all, "grpc.(*Server).serveStreams"), all
 	})
 	k.stop()
 }
@@ -246,19 +255,22 @@ func (k *kubelet) startAnother(args ...string) (p *plugin) {
 	return p
 }
 
-// noFailedRegistration checks that the kubelet never failed to connect to a plugin's socket. Each
+// noFailedRegistration checks that no running kubelet failed to connect to a plugin's socket. Each
 // failure costs the node ten seconds.
 func (k *kubelet) noFailedRegistration() {
 	k.n.t.Helper()
 	klog.Flush()
 	log, err := os.ReadFile(k.n.klog)
 	must(k.n.t, err)
+	running := false
 	for line := range strings.Lines(string(log)) {
-		// It is not a failure if the kubelet is stopped, or closes the client itself, while it
-		// connects.
+		// A dead kubelet of 1.34 goes on connecting in this process, to a socket that the plugin has
+		// rightly removed.
+		running = strings.Contains(line, kubeletStarts) || running && !strings.Contains(line, kubeletDies)
+		// It is not a failure if the call is canceled, or the kubelet closes the client itself.
 		canceled := strings.Contains(line, "context canceled") ||
 			strings.Contains(line, "the client connection is closing")
-		if strings.Contains(line, "Error connecting to device plugin client") && !canceled {
+		if running && !canceled && strings.Contains(line, "Error connecting to device plugin client") {
 			k.n.t.Errorf("a registration failed: %s", line)
 		}
 	}

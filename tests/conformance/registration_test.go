@@ -80,7 +80,7 @@ func TestKubeletStartsWhileThePluginRegisters(t *testing.T) {
 			k.end(pod)
 			k.noFailedRegistration()
 			p.stop()
-			k.stop()
+			k.die()
 		}
 	})
 }
