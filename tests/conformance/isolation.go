@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -23,6 +24,9 @@ const (
 	// isolatedTest names the one test that a re-executed test program is to run.
 	isolatedTest = "NDP_CONFORMANCE_TEST"
 	testLimit    = 4 * time.Minute
+
+	// logsFollow separates the messages of a failed test from the logs of its programs.
+	logsFollow = "--- logs\n"
 )
 
 var (
@@ -71,7 +75,9 @@ func inOwnProcess(t *testing.T, body func()) {
 	var exit *exec.ExitError
 	switch {
 	case errors.As(err, &exit):
-		t.Fatalf("kubelet %s:\n%s", kubeletVersion, frameLine.ReplaceAllString(output.String(), ""))
+		// The messages come last, because readers of a long log often see only its end.
+		messages, logs, _ := strings.Cut(frameLine.ReplaceAllString(output.String(), ""), logsFollow)
+		t.Fatalf("\n%s--- kubelet %s:\n%s", logs, kubeletVersion, messages)
 	case err != nil:
 		t.Fatalf("start a process with its own mounts (this needs root): %v", err)
 	}

@@ -23,8 +23,8 @@ type node struct {
 	klog    string
 }
 
-// onNode runs body on a fresh simulated machine, in a process of its own. On failure the logs of
-// the plugins and of the kubelet follow the message.
+// onNode runs body on a fresh simulated machine, in a process of its own. On failure it shows the
+// logs of the plugins and of the kubelet.
 func onNode(t *testing.T, profile string, body func(n *node)) {
 	t.Helper()
 	inOwnProcess(t, func() {
@@ -111,6 +111,7 @@ func (n *node) sockets() []string {
 }
 
 func (n *node) printLogs() {
+	fmt.Fprint(os.Stderr, logsFollow)
 	for i, p := range n.plugins {
 		fmt.Fprintf(os.Stderr, "--- log of plugin %d (%s)\n%s", i+1, p.state(), tail(p.logFile))
 	}
