@@ -129,6 +129,7 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   gpu->nvlinks = {};
   ForgetLoggedXids(*gpu, time);
   gpu->health.Clear();
+  gpu->DropAnswers();
   gpu->probed = false;
   gpu->lost = false;
   StartProbe(*gpu, Why::kPoll);
@@ -228,7 +229,6 @@ void GpuMonitor::OnDriverFailed(const std::string& why) {
 }
 
 void GpuMonitor::DropDriver() {
-  ++session_;
   watcher_.Stop();
   watched_.clear();
   watch_timer_.Cancel();
@@ -236,8 +236,7 @@ void GpuMonitor::DropDriver() {
   driver_.reset();
   for (auto& [uuid, gpu] : gpus_) {
     gpu->scanned = false;
-    gpu->probing = false;
-    gpu->reading_action = false;
+    gpu->DropAnswers();
     gpu->second_read.Cancel();
   }
   probe_timer_.Cancel();
@@ -320,6 +319,7 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     gpu->health.Clear();
     gpu->degradation = Degradation();
     ForgetLoggedXids(*gpu, MonoTime::max());
+    gpu->DropAnswers();
     gpu->probed = false;
     if (deps_.worker.set_aside(gpu->seen.pci_bus_id)) gpu->health.OnHang();
     StartProbe(*gpu, Why::kPoll);

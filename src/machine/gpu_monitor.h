@@ -157,7 +157,13 @@ class GpuMonitor {
     MonoTime restored{};        // when an earlier process last changed its health
     // When each XID last came as an event, or only as a record of the kernel log.
     std::map<std::uint64_t, MonoTime> xid_events, xid_records;
+    std::uint64_t round = 0;  // only answers to queries of this round count
     bool usable() const { return present && !excluded && !seen.pci_bus_id.empty(); }
+    // For answers that are outdated before they arrive.
+    void DropAnswers() {
+      ++round;
+      probing = reading_action = false;
+    }
   };
   enum class Why { kInterval, kPoll, kWaitFailed };  // kPoll: one between the regular ones
 
@@ -216,7 +222,7 @@ class GpuMonitor {
   void AskForRefresh(const std::string& why);
   // If all GPUs fail, the failure of the first one. Otherwise null.
   const nvml::Failure* FailureOfAll() const;
-  // Runs `ask` on the worker, and `answer` on the loop if the session is still the same.
+  // Runs `ask` on the worker, and `answer` on the loop unless DropAnswers came first.
   template <typename Ask, typename Answer>
   bool Query(const Gpu& gpu, Ask ask, Answer answer);
 
@@ -228,7 +234,6 @@ class GpuMonitor {
   log::RateLimit limit_;
 
   std::shared_ptr<nvml::Driver> driver_;
-  std::uint64_t session_ = 0;
   std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
   std::set<std::string> excluded_;
   bool has_nvswitch_ = false;

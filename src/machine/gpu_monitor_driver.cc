@@ -46,12 +46,12 @@ template <typename Ask, typename Answer>
 bool GpuMonitor::Query(const Gpu& gpu, Ask ask, Answer answer) {
   return deps_.worker.Run(
       gpu.seen.pci_bus_id,
-      [this, session = session_, driver = driver_, pci = gpu.seen.pci_bus_id, ask = std::move(ask),
-       answer = std::move(answer)]() mutable -> nvml::QueryWorker::Done {
+      [this, uuid = gpu.seen.uuid, round = gpu.round, driver = driver_, pci = gpu.seen.pci_bus_id,
+       ask = std::move(ask), answer = std::move(answer)]() mutable -> nvml::QueryWorker::Done {
         auto reply = ask(*driver, pci);
         driver.reset();
-        return [this, session, reply = std::move(reply), answer = std::move(answer)]() mutable {
-          if (session == session_) answer(reply);
+        return [this, uuid, round, reply = std::move(reply), answer = std::move(answer)]() mutable {
+          if (round == Track(uuid).round) answer(reply);
         };
       });
 }

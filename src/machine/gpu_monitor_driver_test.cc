@@ -2,6 +2,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <thread>
+
 #include "machine/gpu_monitor_fixture.h"
 
 namespace ndp::machine {
@@ -68,6 +70,30 @@ TEST_F(GpuMonitorTest, ALostGpuDoesNotAffectOthers) {
   EXPECT_THAT(*cleared, ElementsAre("GPU-a"));
   Update();
   EXPECT_TRUE(Healthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AnAnswerFromBeforeARepairDoesNotBringTheFaultBack) {
+  settings_.polling.interval = 1h;
+  worker_->set_watchdog(1h);
+  Start();
+  const std::vector<std::function<void()>> repairs = {
+      [&] { EXPECT_THAT(monitor_->Clear("GPU-a"), IsOk()); },
+      [&] { monitor_->OnReset("GPU-a", clock_.Now()); }};
+  const auto answered = [&] {
+    return !monitor_->IsProbing("GPU-a") && !monitor_->IsProbing("GPU-b") && worker_->idle();
+  };
+  ASSERT_TRUE(Until(answered));
+  for (const auto& repair : repairs) {
+    machine_.Edit(kA, [](auto& gpu) { gpu.sample.remapped_rows = {.failure = true}; });
+    const int samples = machine_.calls("Sample");
+    repair();  // starts a probe, whose answer waits for the loop
+    while (machine_.calls("Sample") == samples) std::this_thread::yield();
+    machine_.Edit(kA, [](auto& gpu) { gpu.sample.remapped_rows = {}; });
+    repair();
+    ASSERT_TRUE(Until(answered));
+    Update();
+    ASSERT_EQ(Reason("GPU-a"), "");
+  }
 }
 
 TEST_F(GpuMonitorTest, ThePollBeforeTheFirstListFindsWhatIsWrong) {
