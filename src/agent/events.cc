@@ -206,6 +206,8 @@ void FaultReporter::SendCondition(kube::ApiClient::Done done) {
   kube::ReadAndChange(
       api_, path,
       [this, path, wanted = condition_](const doc::Value& now) -> std::optional<kube::ApiRequest> {
+        // The node may be replaced before the watch has seen it.
+        if (node_uid_.empty()) node_uid_ = now.At("metadata").TextAt("uid");
         const auto& before =
             kube::ItemWith(now.At("status").At("conditions"), "type", "GPUHealthy");
         const auto is_same = [&before](const doc::Value::Entry& entry) {

@@ -5,7 +5,7 @@ import subprocess
 import time
 
 import pytest
-from fakeapi import NFD, FakeApi
+from fakeapi import NFD, FakeApi, Refused
 from simnode import BIN, LASTING, LIMIT_S, eventually, logged
 from test_agent_dir import share
 
@@ -244,6 +244,24 @@ def test_a_node_that_is_made_again_gets_its_condition_again(agent):
     eventually(lambda: "GET /api/v1/nodes?watch" in agent.api.requests, "it knows the first node")
     agent.api.delete(NODE)
     agent.api.put(NODE, metadata={"uid": "another"})
+    eventually(lambda: agent.api.objects[NODE]["status"]["conditions"], "it is set again")
+
+
+def test_a_node_that_is_made_again_before_the_first_list_gets_its_condition_again(agent):
+    answer = agent.api.answer
+
+    def without_lists(method, path, *more):
+        if path == "/api/v1/nodes":
+            raise Refused(500, "no list yet")
+        return answer(method, path, *more)
+
+    agent.api.answer = without_lists
+    agent.write()
+    agent.start("--node-condition")
+    eventually(lambda: agent.api.objects[NODE]["status"]["conditions"], "the condition is set")
+    agent.api.delete(NODE)
+    agent.api.put(NODE, metadata={"uid": "another"})
+    agent.api.answer = answer
     eventually(lambda: agent.api.objects[NODE]["status"]["conditions"], "it is set again")
 
 
