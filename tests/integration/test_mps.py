@@ -79,7 +79,8 @@ def test_a_control_daemon_that_fails_is_replaced(node, daemon, fault, says):
     first = daemon.control()
     fault(daemon)
     for words in says:
-        plugin.until_unhealthy(f"{node.uuid(0)}::0", words)
+        # In the log, because the status shows it only for a second.
+        eventually(lambda words=words: any(words in line for line in logged(plugin.log(), devices="Unhealthy")), words)
     plugin.until_healthy(f"{node.uuid(0)}::0")
     node.wait_for(allocatable=8)
     assert daemon.control() != first
