@@ -131,13 +131,11 @@ class Cluster(RealNode):
         (self.dir / "tokens.csv").write_text(f"{TOKEN},tests,tests,system:masters\n"
                                              f"{self.name},system:node:{self.name},node,system:nodes\n")
         self._start_api_server()
-        eventually(lambda: "kube-system" in self.names("/api/v1/namespaces"), "the API server answers", 180)
-        # The controller manager exits if it must wait more than 10 s for this.
-        eventually(self._api_is_healthy, "the API server is healthy", 180)
+        eventually(lambda: "kube-system" in self.names("/api/v1/namespaces"), "the API server has its namespaces", 180)
         self.kubeconfig = self._write_kubeconfig(TOKEN)
 
-    def _api_is_healthy(self) -> bool:
-        request = urllib.request.Request(f"{API}/healthz", headers={"Authorization": f"Bearer {TOKEN}"})
+    def _api_is_ready(self) -> bool:
+        request = urllib.request.Request(f"{API}/readyz", headers={"Authorization": f"Bearer {TOKEN}"})
         with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
             return answer.read() == b"ok"
 
@@ -153,6 +151,9 @@ class Cluster(RealNode):
             f"--service-account-key-file={key}", "--allow-privileged=true",
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
             "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition")
+        # It answers earlier, but refuses changes until its caches are filled. And the controller manager exits if it
+        # must wait more than 10 s.
+        eventually(self._api_is_ready, "the API server is ready", 180)
 
     def restart_api_server(self) -> None:
         self.api_server.kill()
@@ -195,7 +196,7 @@ class Cluster(RealNode):
 
     @contextlib.contextmanager
     def powered_off(self) -> Iterator[None]:
-        """Kills the kubelet, the plugins and all containers, and removes the CDI files. Then the kubelet starts again."""
+        """Kills the kubelet, the plugins and all containers, and removes the CDI files. Then starts the kubelet."""
         assert self.kubelet is not None
         self.kubelet.kill()
         self.kubelet.wait()
@@ -254,6 +255,16 @@ class Cluster(RealNode):
         return [pod for pod in self.list("/api/v1/namespaces/kube-system/pods")
                 if pod["metadata"]["ownerReferences"][0]["name"] == daemonset]
 
+    def until_logged(self, daemonset: str, container: str, text: str) -> None:
+        """Waits for the text in the log of the only pod. A number alone could be part of a time stamp."""
+
+        def logged() -> bool:
+            (pod,) = self.plugin_pods(daemonset)
+            logs = pathlib.Path("/var/log/pods").glob(f"*_{pod['metadata']['uid']}/{container}/*.log")
+            return any(text in log.read_text(errors="replace") for log in logs)
+
+        eventually(logged, f"{daemonset} has logged {text}", 180, pause=0.1)
+
     def rolled_out(self, daemonset: str = OURS, gpus: int = 16) -> None:
         """Waits until the newest pod of the plugin is the only one, and the node offers this many GPUs."""
 
@@ -288,7 +299,8 @@ class Cluster(RealNode):
             self.helm("uninstall", release)
         for daemonset in self.names(DAEMONSETS):
             self.api("DELETE", f"{DAEMONSETS}/{daemonset}")
-        eventually(lambda: not self.names("/api/v1/namespaces/kube-system/pods"), "the plugins are gone")
+        # After a restart of the API server, the garbage collector can take a minute to connect again.
+        eventually(lambda: not self.names("/api/v1/namespaces/kube-system/pods"), "the plugins are gone", 180)
         for path in pathlib.Path("/var/run/cdi").glob("*"):
             path.unlink()
 

@@ -16,6 +16,7 @@ CHOICE = "nvidia.com/device-plugin.config"
 REPLICAS = "sharing: {timeSlicing: {resources: [{name: nvidia.com/gpu, replicas: %d}]}}"
 CONFIGS = {"default": "version: v1", "shared": REPLICAS % 4}
 CONFIG_MAP = f"/api/v1/namespaces/kube-system/configmaps/{OURS}-configs"
+ACCESS_REVIEWS = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 
 # As much of Node Feature Discovery as the agent needs: the kind of object that it reads labels from.
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -49,6 +50,7 @@ def installed(machine: Cluster) -> Iterator[Cluster]:
 def cluster(installed: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     choose(installed, None)
     installed.rolled_out()
+    publishes(installed, 1)
     yield installed
     if getattr(request.node, "failed", False):
         print(installed.plugin_logs(), "---- events", installed.warnings(), sep="\n")
@@ -67,6 +69,15 @@ def offers(cluster: Cluster, gpus: int) -> None:
 
 def labels(cluster: Cluster) -> dict[str, str]:
     return cluster.api("GET", FEATURE)["spec"]["labels"]
+
+
+def publishes(cluster: Cluster, replicas: int) -> None:
+    """The labels follow the devices by up to ten seconds, or later after errors.
+
+    A test that changes the configuration must end with this, or its labels can arrive in the next test.
+    """
+    eventually(lambda: labels(cluster)["nvidia.com/gpu.replicas"] == str(replicas),
+               f"the labels say {replicas} replicas", 180)
 
 
 def plugin_pod(cluster: Cluster) -> dict[str, Any]:
@@ -92,10 +103,23 @@ def sync_volumes(cluster: Cluster) -> None:
     cluster.made += 1
 
 
-def until_logged(cluster: Cluster, text: str) -> None:
-    uid = plugin_pod(cluster)["metadata"]["uid"]
-    (log,) = pathlib.Path("/var/log/pods").glob(f"*_{uid}/agent/*.log")
-    eventually(lambda: text in log.read_text(), f"the agent has logged {text}")
+def volume(cluster: Cluster, name: str) -> pathlib.Path:
+    """A volume of the plugin's pod, as the kubelet has it."""
+    (folder,) = (KUBELET_ROOT / "pods" / plugin_pod(cluster)["metadata"]["uid"]).glob(f"volumes/*/{name}")
+    return folder
+
+
+def change_config(cluster: Cluster, name: str, text: str) -> None:
+    """Returns when the pod has the file. The kubelet may hear of the pod's change before that of the ConfigMap."""
+
+    def arrived() -> bool:
+        if (volume(cluster, "configs") / name).read_text() == text:
+            return True
+        sync_volumes(cluster)
+        return False
+
+    cluster.api("PATCH", CONFIG_MAP, {"data": {name: text}})
+    eventually(arrived, f"the pod has the new file {name}", pause=0.1)
 
 
 def until_event(cluster: Cluster, kind: str, uids: set[str], *words: str) -> None:
@@ -114,7 +138,6 @@ def until_node_event(cluster: Cluster, *words: str) -> None:
 
 
 def test_labels_arrive_as_an_object(cluster):
-    eventually(lambda: labels(cluster), "there are labels")
     feature = cluster.api("GET", FEATURE)
     assert feature["spec"]["labels"]["nvidia.com/gpu.count"] == "16"
     assert feature["metadata"]["labels"]["nfd.node.kubernetes.io/node-name"] == "node"
@@ -136,15 +159,15 @@ def test_a_node_label_chooses_the_configuration(cluster):
     with without_a_restart(cluster):
         choose(cluster, "shared")
         offers(cluster, 64)
-        eventually(lambda: labels(cluster)["nvidia.com/gpu.replicas"] == "4", "the labels follow")
+        publishes(cluster, 4)
 
         for replicas in [2, 4]:
-            cluster.api("PATCH", CONFIG_MAP, {"data": {"shared": REPLICAS % replicas}})
-            sync_volumes(cluster)
+            change_config(cluster, "shared", REPLICAS % replicas)
             offers(cluster, 16 * replicas)
 
         choose(cluster, None)
         offers(cluster, 16)
+        publishes(cluster, 1)
 
 
 def test_a_missing_configuration_is_an_event(cluster):
@@ -154,6 +177,7 @@ def test_a_missing_configuration_is_an_event(cluster):
         choose(cluster, "shard")
         until_node_event(cluster, "ConfigInvalid", "shard")
         assert cluster.offered_gpus() == 64
+        publishes(cluster, 4)
 
 
 def test_a_fault_is_an_event_of_the_node_and_of_the_pod(cluster):
@@ -193,45 +217,46 @@ def test_kubectl_ndp_explains_a_broken_gpu_and_a_pending_pod(cluster):
     until_printed("no node has 99", "why", pending.full_name)
 
 
-def api_access(cluster: Cluster) -> pathlib.Path:
-    """The folder with the agent's token, as the kubelet has it."""
-    uid = plugin_pod(cluster)["metadata"]["uid"]
-    return KUBELET_ROOT / "pods" / uid / "volumes/kubernetes.io~projected/api-access"
-
-
 def test_the_agent_outlasts_a_bad_token_and_a_restart_of_the_api_server(cluster):
     assert cluster.kubelet is not None
     with without_a_restart(cluster):
         # It would replace the token at once.
         cluster.kubelet.send_signal(signal.SIGSTOP)
         try:
-            (api_access(cluster) / "token").write_text("expired")
+            (volume(cluster, "api-access") / "token").write_text("expired")
             cluster.restart_api_server()
-            until_logged(cluster, "401")
+            cluster.until_logged(OURS, "agent", "401 Unauthorized")
         finally:
             cluster.kubelet.send_signal(signal.SIGCONT)
         sync_volumes(cluster)
         choose(cluster, "shared")
         eventually(lambda: cluster.offered_gpus() == 64, "the node has the new configuration", 180)
+        publishes(cluster, 4)
 
 
 def test_without_a_right_everything_else_works(cluster):
-    eventually(lambda: labels(cluster)["nvidia.com/gpu.replicas"] == "1", "the labels of earlier tests are replaced")
+    def may_publish() -> bool:
+        review = {"user": f"system:serviceaccount:kube-system:{OURS}-service-account", "resourceAttributes": {
+            "namespace": "kube-system", "verb": "update", "group": "nfd.k8s-sigs.io", "resource": "nodefeatures"}}
+        return cluster.api("POST", ACCESS_REVIEWS, {"spec": review})["status"]["allowed"]
+
+    assert may_publish()
     bindings = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings"
     binding = cluster.api("GET", f"{bindings}/{OURS}-agent")
     cluster.api("DELETE", f"{bindings}/{OURS}-agent")
+    eventually(lambda: not may_publish(), "the API server's cache has lost the binding")
     with without_a_restart(cluster):
         choose(cluster, "shared")
         offers(cluster, 64)
-        until_logged(cluster, "403")
+        cluster.until_logged(OURS, "agent", "403 Forbidden")
         assert labels(cluster)["nvidia.com/gpu.replicas"] == "1"
         del binding["metadata"]["resourceVersion"]
         cluster.api("POST", bindings, binding)
-        eventually(lambda: labels(cluster)["nvidia.com/gpu.replicas"] == "4", "the labels are published", 180)
+        publishes(cluster, 4)
 
 
 def test_deleted_labels_come_back(cluster):
-    published = eventually(lambda: labels(cluster), "there are labels")
+    published = labels(cluster)
     # As Node Feature Discovery does.
     cluster.label_node(published)
     cluster.api("DELETE", FEATURE)

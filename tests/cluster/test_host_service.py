@@ -3,11 +3,19 @@
 import shutil
 import urllib.request
 
+import pytest
 from cluster import NODE
 from simnode import GPU, LIMIT_S, eventually
 from simservice import start_service
 from test_agent import CONFIGS, choose, offers, plugin_pod, until_node_event, without_a_restart
 from test_kubectl_why import until_printed
+
+
+@pytest.fixture(autouse=True)
+def _remove_service_directory(machine):
+    """Runs after `cluster` has removed the pod, which writes there at each change of the configuration."""
+    yield
+    shutil.rmtree(machine.kubelet_dir / ".ndp-service-v1")
 
 
 def test_the_chart_works_with_the_service(cluster):
@@ -46,4 +54,3 @@ def test_the_chart_works_with_the_service(cluster):
             cluster.ndp("health", "clear", "all")
         finally:
             service.stop()
-            shutil.rmtree(cluster.kubelet_dir / ".ndp-service-v1")

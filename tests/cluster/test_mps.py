@@ -56,6 +56,8 @@ def test_containers_share_a_gpu_through_upgrades(cluster):
             eventually(lambda: cluster.offered_gpus() == 0, "new pods get no shared GPU")
             assert clients(pod) == [pid]
     cluster.rolled_out(gpus=64)
+    # A DaemonSet replaces a pod that has ended before the kubelet has removed it.
+    eventually(lambda: len(cluster.plugin_pods(MPS)) == 1, "the first pod is gone")
     (second,) = cluster.plugin_pods(MPS)
     assert second["spec"]["containers"][0]["image"].endswith("-next")
     assert clients(pod) == []
