@@ -1,7 +1,9 @@
 """Common uses of the chart and the image, on a cluster."""
 
+import datetime
 import os
 import pathlib
+import re
 import subprocess
 import threading
 
@@ -100,11 +102,17 @@ def manifest(image: str) -> dict:
     }}}  # fmt: skip
 
 
+def apply_manifest(cluster: Cluster) -> None:
+    cluster.api("POST", DAEMONSETS, manifest(cluster.image))
+    cluster.rolled_out(NVIDIAS)
+    # Without a readiness probe the pod is available at once, and the GPUs may be those of the other plugin.
+    cluster.until_logged(NVIDIAS, "nvidia-device-plugin-ctr", f"I registered resource={GPU}")
+
+
 def test_from_the_plain_manifest_to_the_chart_and_back(with_toolkit):
     """As docs/migrate.md says: the new plugin starts before the old one is removed."""
     cluster = with_toolkit
-    cluster.api("POST", DAEMONSETS, manifest(cluster.image))
-    cluster.rolled_out(NVIDIAS)
+    apply_manifest(cluster)
     first = cluster.pod("first", {GPU: 2}).running()
     with cluster.untouched(first):
         cluster.deploy("install")
@@ -113,8 +121,7 @@ def test_from_the_plain_manifest_to_the_chart_and_back(with_toolkit):
         cluster.removed(NVIDIAS)
         second = cluster.pod("second", {GPU: 2}).running()
         with cluster.untouched(second):
-            cluster.api("POST", DAEMONSETS, manifest(cluster.image))
-            cluster.rolled_out(NVIDIAS)
+            apply_manifest(cluster)
             cluster.helm("uninstall", OURS)
             cluster.removed()
             third = cluster.pod("third", {GPU: 2}).running()
@@ -163,9 +170,10 @@ class Load:
                 self.made += 1
 
     def one_more(self) -> None:
-        """Waits until a pod that is not there yet has ended."""
-        name = f"load-{self.made + 1}"
-        eventually(lambda: name in self.pods("Succeeded", "Failed"), f"{name} has ended", 180)
+        """Waits until a pod that is not there yet has run."""
+        last = self.made
+        eventually(lambda: any(int(name.removeprefix("load-")) > last for name in self.pods("Succeeded")),
+                   f"a pod after load-{last} has run", 180)
 
     def rejected(self) -> list[str]:
         """Stops, and returns the messages of the pods that did not run."""
@@ -175,13 +183,27 @@ class Load:
         return [f"{name}: {status}" for name, status in self.pods("Failed").items()]
 
 
-# Up to 1.36 a kubelet has no GPU for about 3 ms when the old plugin ends, which no plugin can prevent. A pod that comes
-# just then is rejected.
-@pytest.mark.parametrize(("cluster", "may_reject"), [("1.37", 0), ("1.34", 1)], indirect=["cluster"])
-def test_upgrade_and_rollback_under_load(cluster, may_reject):
+# The kubelet's words for a pod that comes after it has closed its connection to the plugin.
+DISCONNECTED = "no healthy devices present|has been stopped| is closing|code = Canceled"
+
+
+def kubelet_log(cluster: Cluster) -> str:
+    return (cluster.dir / f"{pathlib.Path(cluster.kubelet.args[0]).name}.log").read_text(errors="replace")
+
+
+def seconds_to_register(log: str) -> list[float]:
+    """For each time that the kubelet has dropped the plugin, how long the plugin took to come back."""
+    pairs = re.findall(r'^I\d+ (\S+) .*"Mark all resources Unhealthy(?s:.*?)^I\d+ (\S+) .*"Got registration', log, re.M)
+    times = [[datetime.datetime.strptime(time, "%H:%M:%S.%f") for time in pair] for pair in pairs]
+    return [(back - dropped) % datetime.timedelta(days=1) / datetime.timedelta(seconds=1) for dropped, back in times]
+
+
+@pytest.mark.parametrize("cluster", ["1.37", "1.34"], indirect=True)
+def test_upgrade_and_rollback_under_load(cluster):
     cluster.deploy("install")
     cluster.rolled_out()
     pod = cluster.pod("runs", {GPU: 2}).running()
+    start = len(kubelet_log(cluster))
     with cluster.untouched(pod):
         load = Load(cluster)
         load.one_more()
@@ -192,4 +214,12 @@ def test_upgrade_and_rollback_under_load(cluster, may_reject):
         cluster.rolled_out()
         load.one_more()
         rejected = load.rejected()
-    assert len(rejected) <= may_reject, rejected
+    if cluster.kubelet_version == "1.37":
+        assert not rejected
+        return
+    # Up to 1.36 a kubelet drops the new plugin when the old one ends, which no plugin can prevent. It rejects pods
+    # until it has taken the next list: for 3 ms, or for seconds on a busy machine. So check the plugin's part of that.
+    log = kubelet_log(cluster)[start:]
+    assert all(re.search(DISCONNECTED, message) for message in rejected), rejected
+    assert set(re.findall(r"totalCount=\d+ healthyCount=(\d+)", log)) == {"16"}
+    assert min(seconds_to_register(log)) < 1
