@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -66,11 +65,6 @@ func (k *kubelet) start(running []*v1.Pod) {
 	must(k.n.t, manager.start(k.activePods, allSourcesReady{}, containers, runningIDs))
 }
 
-func (k *kubelet) stop() {
-	k.n.t.Helper()
-	must(k.n.t, k.manager.stop())
-}
-
 // die ends the kubelet as if its process had exited: registration stops before the plugin notices.
 // The device manager's own Stop disconnects plugins first and accepts registrations a moment
 // longer. A plugin that registered then would stay connected to the stopped manager, which still
@@ -81,15 +75,18 @@ func (k *kubelet) die() {
 	if err := os.Remove(filepath.Join(pluginDir, "kubelet.sock")); !errors.Is(err, fs.ErrNotExist) {
 		must(k.n.t, err)
 	}
-	k.stop()
-	// A registration that was under way goes on after Stop. Let it finish, and end its connection too.
-	// serveStreams starts each call, so it is also in the stack of one that has not run yet.
-	stacks := make([]byte, 1<<20)
+	must(k.n.t, k.manager.stop())
 	eventually(k.n.t, patience, "no registration is under way", func() (bool, string) {
-		all := string(stacks[:runtime.Stack(stacks, true)])
-		return !strings.Contains(all, "grpc.(*Server).serveStreams"), all
+		left := stacksWith(registrationStack)
+		return len(left) == 0, strings.Join(left, "\n\n")
 	})
-	k.stop()
+	// Stop misses the stream of a registration that was under way, and in 1.34 that of one that was
+	// replaced. With each list, such a stream would overwrite the checkpoint of the next kubelet.
+	eventually(k.n.t, patience, "no stream is left", func() (bool, string) {
+		k.n.hangUp()
+		left := stacksWith(streamStack)
+		return len(left) == 0, strings.Join(left, "\n\n")
+	})
 }
 
 // restart ends this kubelet and starts its successor in the same folder. The pods go on running.
@@ -107,6 +104,9 @@ func (k *kubelet) activePods() []*v1.Pod {
 
 // admit decides on a pod as the kubelet does, one container after the other.
 func (k *kubelet) admit(pod *v1.Pod) error {
+	k.n.t.Helper()
+	// The checkpoint for the last list may not be written yet. It would replace the one with this pod.
+	k.waitUntilIdle()
 	k.mu.Lock()
 	if !slices.Contains(k.pods, pod) {
 		k.pods = append(k.pods, pod)
@@ -222,7 +222,7 @@ func (k *kubelet) settlesAt(resource string, capacity, allocatable int64) {
 	})
 }
 
-// untilLogged runs act, and waits until a kubelet has logged the message once more.
+// untilLogged runs act, and waits until the kubelet has logged the message once more and acted on it.
 func (k *kubelet) untilLogged(message string, act func()) {
 	k.n.t.Helper()
 	count := func() int {
@@ -236,6 +236,7 @@ func (k *kubelet) untilLogged(message string, act func()) {
 	eventually(k.n.t, patience, "the kubelet logs "+message, func() (bool, string) {
 		return count() > before, "it has not"
 	})
+	k.waitUntilIdle()
 }
 
 // endPlugin ends a registered plugin, and waits until the kubelet has noticed.
