@@ -172,6 +172,13 @@ func TestKubeletAllocatesThePreferredSet(t *testing.T) {
 		n.startPlugin()
 		k.waitFor(gpuResource, 8, 8)
 		client := n.dial(n.sockets()[0])
+		// The plugin reads the links after its first list, and goes by NUMA nodes until then. GPU 0
+		// shares its node and one link with GPU 1, but has two links to GPU 4.
+		ids := uuids(n.gpus())
+		eventually(t, patience, "the plugin prefers GPUs 0 and 4", func() (bool, string) {
+			pair := client.preferred([]string{ids[0], ids[1], ids[4]}, nil, 2)
+			return slices.Contains(pair, ids[0]) && slices.Contains(pair, ids[4]), fmt.Sprint(pair)
+		})
 		taken := k.mustAdmit(newPod("first", gpuResource, 1))
 		for _, size := range []int{2, 3, 4, 6} {
 			free := without(k.healthyIDs(gpuResource), k.devicesOf(taken, gpuResource))
