@@ -96,8 +96,10 @@ class Pod:
         state = pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io") / id
         pid = int((state / "init.pid").read_text())
         # The kubelet reports "Running" a moment before the runtime starts the container's command.
-        comm = pathlib.Path(f"/proc/{pid}/comm")
-        eventually(lambda: not comm.read_text().startswith("runc"), f"pod {self.name} runs its own program")
+        # During exec, the process has its new name before it has an environment.
+        proc = pathlib.Path(f"/proc/{pid}")
+        eventually(lambda: not (proc / "comm").read_text().startswith("runc") and (proc / "environ").read_bytes(),
+                   f"pod {self.name} runs its own program")
         return container.View(id, pid)
 
     def remove(self, wait: bool = True) -> None:
@@ -254,6 +256,32 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
                                    f"--hostname-override={self.name}", "--v=2", *args)
         eventually(lambda: self.kubelet_pods() is not None, "the kubelet answers")
 
+    def start_kubelet_with_pods(self) -> None:
+        """Starts the kubelet so that it admits its pods more than half a second after it creates its socket.
+
+        It looks whether it is ready for pods after 0.1, 0.3, 0.7, 1.5 s and so on. If left alone, it may create the
+        socket just before such a look, and then no plugin is fast enough. So a pipe in place of a file that it reads
+        first holds it back until a look is over.
+        """
+        log = self.dir / "kubelet.log"
+        file = KUBELET_ROOT / "cpu_manager_state"
+
+        def looks() -> int:
+            return log.read_bytes().count(b"Skipping pod synchronization")
+
+        fourth = looks() + 4
+        saved = file.rename(file.with_suffix(".saved"))
+        try:
+            os.mkfifo(file)
+            self.start_kubelet()
+            pipe = eventually(lambda: os.open(file, os.O_WRONLY | os.O_NONBLOCK), "the kubelet opens the pipe")
+        finally:
+            saved.replace(file)
+        with open(pipe, "wb") as writer:
+            wanted = max(fourth, looks() + 1)
+            eventually(lambda: looks() >= wanted, "the kubelet puts off its pods")
+            writer.write(file.read_bytes())
+
     def stop_kubelet(self) -> None:
         assert self.kubelet is not None
         self.kubelet.terminate()
@@ -298,12 +326,21 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
                 *(roots or [f"--driver-root={self.dir / 'root'}"])]
 
     def plugin(self, *args: str, roots: list[str] | None = None, **more: Any) -> Plugin:
-        """Starts the plugin and waits for its registrations."""
+        """Starts the plugin and waits until the kubelet has its lists."""
         # The checkpoint may have the same devices from the last plugin. The kubelet writes it with each list.
         checkpoint = self.kubelet_dir / "kubelet_internal_checkpoint"
         before = checkpoint.stat().st_mtime_ns if checkpoint.exists() else None
         started = self.start_plugin(*self.machine_args(roots), *args, **more)
-        eventually(lambda: self.settled(started) and checkpoint.stat().st_mtime_ns != before, "it is registered")
+
+        def waits_for_pods() -> bool:
+            return any(device.get("reason") in ("HeldByPod", "OutdatedAllocation")
+                       for entry in started.status()["resources"] for device in entry["devices"])
+
+        # The checkpoint also keeps the pods of earlier tests, so the first list may withhold their devices.
+        # If lists come together, the kubelet may write the older state last. The plugin repeats its lists after 60 s.
+        eventually(lambda: self.settled(started) and checkpoint.stat().st_mtime_ns != before, "it is registered", 120)
+        if not self.pods:
+            eventually(lambda: not waits_for_pods() and self.settled(started), "ended pods hold no device")
         return started
 
     def settled(self, plugin: Plugin) -> bool:

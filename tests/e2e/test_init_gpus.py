@@ -11,7 +11,6 @@ SHARING = {"sharing": {"timeSlicing": {"renameByDefault": True, "resources": [{"
 
 def test_gpus_of_init_containers_are_withheld_until_their_pods_end(node):
     plugin = node.plugin("--device-list-strategy=cdi-cri", config={})
-    eventually(lambda: len(node.advertised()[GPU]) == 8, "pods of earlier tests hold no GPU")
     more = node.pod("more", {GPU: 1}, initContainers=[main_container({GPU: 4}, "init")])
     only = node.pod("only", initContainers=[main_container({GPU: 3}, "init")])
     eventually(lambda: all("running" in pod.container_status("init")["state"] for pod in [more, only]),

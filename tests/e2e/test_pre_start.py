@@ -11,14 +11,21 @@ def test_a_container_does_not_restart_on_a_gpu_that_needs_a_reset(node):
         node.xid(gpu["uuid"], 48)
         plugin.until_unhealthy(gpu["uuid"], "Xid48")
         node.kill(pod)
-        waiting = eventually(lambda: pod.container_status()["state"]["waiting"], "the start is refused")
-        assert waiting["reason"] == "CreateContainerConfigError" and "needs a reset: XID 48" in waiting["message"]
+
+        def refusal():
+            """Between its attempts, the kubelet may say CrashLoopBackOff."""
+            status = pod.container_status()
+            assert status["restartCount"] == 0, status
+            waiting = status["state"]["waiting"]
+            return waiting["reason"] == "CreateContainerConfigError" and waiting["message"]
+
+        assert "needs a reset: XID 48" in eventually(refusal, "the start is refused")
 
         node.ndp("reset", gpu["uuid"], "--no-wait")
         plugin.until_unhealthy(gpu["uuid"], "ResetWaits", "for pod")
         pod.remove()
         plugin.until_healthy(gpu["uuid"])
-        eventually(lambda: node.settled(plugin), "the kubelet has the GPU again")
+        eventually(lambda: len(node.advertised()[GPU]) == 8, "the kubelet has all GPUs again")
         node.pod("after", {GPU: 8}).running()
     finally:
         node.sim("clear")

@@ -53,7 +53,6 @@ def test_names_by_index(node, plain):
 def test_a_node_whose_jobs_have_ended_can_be_changed(node, config):
     """The checkpoint keeps ended pods until the next pod comes, but the pod resources API is up to date."""
     node.plugin(CDI, "--enable-resource-naming", config={})
-    eventually(lambda: len(node.advertised()[GPU]) == 8, "pods of earlier tests hold no GPU")
     node.pod("job", {GPU: 8}).running().remove()
     node.write_config(config)
     resource, count = ("nvidia.com/hopper", 8) if "resources" in config else (GPU, 16)

@@ -21,7 +21,7 @@ def test_plugin_first(stopped, known):
     plugin = stopped.start_plugin(*stopped.machine_args(), CDI)
     eventually(lambda: plugin.status()["resources"], "the plugin has its list and waits for a kubelet")
     pod = stopped.pod("static", {GPU: 1})
-    stopped.start_kubelet()
+    stopped.start_kubelet_with_pods()
     pod.running()
     assert len(stopped.held(pod)) == 1
 
