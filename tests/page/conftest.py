@@ -34,11 +34,13 @@ def browser(tmp_path_factory):
 @pytest.fixture
 def serve(node, browser):
     """Starts a node and opens its page: serve("dgx-h100", 8, config=…) returns the plugin."""
+    # While this socket is bound, the kernel gives the port to nobody else, but the plugin can listen on it.
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    port = reserved.getsockname()[1]
 
     def start(profile="dgx-h100", capacity=8, resource="nvidia.com/gpu", **plugin):
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
         if not node.root.exists():
             node.up(profile)
         node.start_kubelet()
@@ -49,7 +51,8 @@ def serve(node, browser):
         browser.get(started.url)
         return started
 
-    yield start
+    with reserved:
+        yield start
     browser.get("about:blank")
     # This includes violations of the strict Content-Security-Policy.
     assert browser.get_log("browser") == []
