@@ -6,8 +6,10 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -194,7 +196,7 @@ class Round:
             elif what == "kill":
                 program.close()
             elif what == "end":
-                program.process.terminate()
+                signal_when_loaded(program.process, signal.SIGTERM)
             elif what == "start" and program.process.poll() is None:
                 return "it runs already"
             elif what == "start":
@@ -303,7 +305,7 @@ class Round:
             self.mps("end")
             program.process.wait(30)
         if self.mps("start"):
-            program.process.send_signal(signal.SIGHUP)
+            signal_when_loaded(program.process, signal.SIGHUP)
         started = program.root / GPU / ".started"
         uuids = {gpu["uuid"] for gpu in self.node.gpus()}
         eventually(lambda: set(started.read_text().split()) == uuids, "MPS serves all GPUs")
@@ -344,7 +346,9 @@ class Round:
     def offer_of_a_fresh_plugin(self) -> dict[str, Any]:
         self.fresh.dir.mkdir()
         self.fresh.start_kubelet(self.plan.kubelet, "--no-machine")
-        plugin = self.fresh.start_plugin(*self.mps_args, config=self.good_config)
+        # With the short watchdog, its first list would leave out a GPU that is slow on a busy machine.
+        config = merged(self.good_config, {"health": {"watchdog": "60s"}})
+        plugin = self.fresh.start_plugin(*self.mps_args, config=config)
 
         def complete() -> bool:
             served = plugin.status()["resources"]
@@ -354,12 +358,17 @@ class Round:
             return [device for listed in devices(self.fresh).values() for device in listed
                     if device["health"] != "Healthy"]  # fmt: skip
 
+        def healthy_offer() -> dict[str, Any] | None:
+            """MPS may have just started, or be slow to answer for a moment."""
+            lists = self.fresh.events("list")
+            offered = None if unhealthy() else offer(self.fresh)
+            return offered if self.fresh.events("list") == lists else None
+
         eventually(complete, "the kubelet has every list of a fresh plugin")
         try:
-            eventually(lambda: not unhealthy(), "all devices are Healthy")  # MPS may have just started
+            offered = eventually(healthy_offer, "all devices are Healthy")
         except pytest.fail.Exception:
             raise AssertionError(f"the repairs have left something: {unhealthy()}") from None
-        offered = offer(self.fresh)
         plugin.kill()
         return offered
 
@@ -398,6 +407,17 @@ class Round:
             eventually(noticed, "a new fault is noticed")
         except pytest.fail.Exception:
             raise AssertionError(f"XID {XID} of GPU {sorted(silent)} is not noticed") from None
+
+
+def signal_when_loaded(process: subprocess.Popen, number: int) -> None:
+    """While the loader still runs, no program can handle a signal."""
+
+    def blocked() -> int:
+        mask = re.findall(r"SigBlk:\s+(\w+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[0]
+        return int(mask, 16) >> (number - 1) & 1
+
+    eventually(lambda: process.poll() is not None or blocked(), "the program handles signals")
+    process.send_signal(number)
 
 
 def devices(node: Node) -> dict[str, list[dict[str, Any]]]:
