@@ -28,9 +28,9 @@ bool Peers::AnyNewerThan(const std::string& socket) const {
       peers_, [made](const auto& peer) { return peer.second.alive && peer.second.made > made; });
 }
 
-void Peers::Appeared(const std::string& socket) {
+bool Peers::Appeared(const std::string& socket) {
   const auto identity = os::Identify(directory_ / socket);
-  if (!identity.ok()) return;
+  if (!identity.ok()) return false;
   peers_.erase(socket);
   Peer& peer = peers_[socket];
   peer.made = WallTime(Duration(identity->modified_ns));
@@ -38,6 +38,7 @@ void Peers::Appeared(const std::string& socket) {
   // that.
   Connect(socket, peer);
   ArmProbe();
+  return true;
 }
 
 void Peers::Vanished(const std::string& socket) {

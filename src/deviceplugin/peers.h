@@ -29,7 +29,8 @@ class Peers {
 
   bool Knows(const std::string& socket) const { return peers_.contains(socket); }
   bool AnyNewerThan(const std::string& socket) const;  // of those that have not ended
-  void Appeared(const std::string& socket);            // also if it replaces an older socket
+  // Also if it replaces an older socket. False if it is gone already.
+  bool Appeared(const std::string& socket);
   void Vanished(const std::string& socket);
   // Checks all peers that have not ended.
   void Probe();

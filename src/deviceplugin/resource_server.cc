@@ -15,6 +15,8 @@ namespace {
 // Lists that may not have been sent yet. Streams skip lists if a newer one comes, so a few are
 // enough.
 constexpr std::size_t kVersionsKept = 8;
+// Events are read in each round of the loop, and a round removes only a few sockets.
+constexpr std::size_t kRemovedKept = 16;
 
 std::vector<std::string> FileNames(const std::filesystem::path& directory) {
   return os::HostFs(directory).List("/").value_or({});
@@ -144,11 +146,13 @@ void ResourceServer::OnDirectoryEvent(os::DirectoryChange change, std::string_vi
     if (appeared) CheckKubeletSocket();
   } else if (registration_.owns(file)) {
     if (!appeared) registration_.OnSocketVanished(file);
-  } else if (ServesResource(file, resource())) {
-    if (appeared) {
-      peers_.Appeared(file);
-    } else {
+  } else if (ServesResource(file, resource()) &&
+             std::ranges::find(removed_, file) == removed_.end()) {
+    if (!appeared) {
       peers_.Vanished(file);
+    } else if (!peers_.Appeared(file)) {
+      // It came and went since the last look, and may have registered.
+      registration_.OnPeerEnded(deps_.clock.Wall());
     }
   } else {
     return;
@@ -214,7 +218,11 @@ Status ResourceServer::EnsureSocket(const std::string& endpoint) {
   return {};
 }
 
-void ResourceServer::RemoveSocket(const std::string& endpoint) { listeners_.erase(endpoint); }
+void ResourceServer::RemoveSocket(const std::string& endpoint) {
+  listeners_.erase(endpoint);
+  removed_.push_back(endpoint);
+  if (removed_.size() > kRemovedKept) removed_.erase(removed_.begin());
+}
 
 Result<os::FileIdentity> ResourceServer::Connect() {
   NDP_TRY(os::IdentifiedConnection kubelet, os::ConnectUnixIdentified(options_.kubelet_socket));

@@ -17,6 +17,7 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/metrics.h"
@@ -112,6 +113,7 @@ class ResourceServer final : private Registration::Host {
   Registration::State last_state_;
   Peers peers_;
   std::map<std::string, std::unique_ptr<os::UnixListener>> listeners_;
+  std::vector<std::string> removed_;  // our last sockets; their events may still come
   os::UniqueFd kubelet_;
   std::map<std::string, os::EventLoop::Handle> deadlines_;  // of Registers, by socket
   std::function<void()> retired_;

@@ -218,6 +218,25 @@ TEST_F(ResourceServerTest, NoticesAtOnceThatAnotherInstanceWasKilled) {
   EXPECT_TRUE(Until([&] { return kubelet_.state().lists >= 2; }));
 }
 
+TEST_F(ResourceServerTest, RegistersAgainIfAnInstanceHasEndedBeforeItWasSeen) {
+  StartAndRegister();
+  const std::string first = server_->state().endpoint;
+  Listen("nvidia-gpu.sock", {}).reset();
+  ASSERT_TRUE(Until([&] { return server_->state().endpoint != first; }));
+  EXPECT_TRUE(RegistersWith(2));
+}
+
+TEST_F(ResourceServerTest, DoesNotTakeItsOwnOldSocketForAnotherInstance) {
+  StartAndRegister();
+  const std::string first = server_->state().endpoint;
+  EXPECT_THAT(kubelet_.DropStream(kGpu), IsOk());
+  ASSERT_TRUE(
+      Until([&] { return server_->state().registered && !std::filesystem::exists(dir_ / first); }));
+  const std::string second = server_->state().endpoint;
+  server_->OnDirectoryEvent(os::DirectoryChange::kMovedIn, first);  // an event that comes late
+  EXPECT_EQ(server_->state().endpoint, second);
+}
+
 TEST_F(ResourceServerTest, NoticesLaterThatAnotherInstanceNeverListened) {
   options_.peer_probe = 1ms;
   StartAndRegister();

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -92,6 +93,20 @@ func TestNewerInstanceEndsFirst(t *testing.T) {
 			k.staysUsable(fmt.Sprintf("after-newer-one-%d", i))
 			gaps.check(t)
 		}
+	})
+}
+
+// The older instance finds only the traces of the newer one, as on a node that is very busy.
+func TestNewerInstanceComesAndGoesUnseen(t *testing.T) {
+	onNode(t, "dgx-h100", func(n *node) {
+		k := n.startKubelet()
+		older := n.startPlugin()
+		k.waitFor(gpuResource, 8, 8)
+		older.waitUntilRegistered()
+		older.signal(syscall.SIGSTOP)
+		k.endPlugin(k.startAnother(), (*plugin).stop)
+		older.signal(syscall.SIGCONT)
+		k.staysUsable("afterwards")
 	})
 }
 
