@@ -74,7 +74,6 @@ TEST_F(GpuMonitorTest, ALostGpuDoesNotAffectOthers) {
 
 TEST_F(GpuMonitorTest, AnAnswerFromBeforeARepairDoesNotBringTheFaultBack) {
   settings_.polling.interval = 1h;
-  worker_->set_watchdog(1h);
   Start();
   const std::vector<std::function<void()>> repairs = {
       [&] { EXPECT_THAT(monitor_->Clear("GPU-a"), IsOk()); },
@@ -125,6 +124,7 @@ TEST_F(GpuMonitorTest, AHangingGpuDelaysTheFirstListOnlyForAShortTime) {
 }
 
 TEST_F(GpuMonitorTest, AHangingCallAffectsOnlyItsGpu) {
+  ShortenWatchdog();
   Start();
   ASSERT_TRUE(Until([&] { return monitor_->UseOf("GPU-a").has_value(); }));
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
@@ -139,6 +139,7 @@ TEST_F(GpuMonitorTest, AHangingCallAffectsOnlyItsGpu) {
 }
 
 TEST_F(GpuMonitorTest, AGpuWhoseCallReturnsWhileItIsMissingRecovers) {
+  ShortenWatchdog();
   Start();
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
@@ -151,6 +152,7 @@ TEST_F(GpuMonitorTest, AGpuWhoseCallReturnsWhileItIsMissingRecovers) {
 }
 
 TEST_F(GpuMonitorTest, AGpuWhoseCallHangsIsNotProbedInABusyLoop) {
+  ShortenWatchdog();
   settings_.grace = 1h;
   settings_.polling.interval = 1h;
   Start();
@@ -174,6 +176,7 @@ TEST_F(GpuMonitorTest, AGpuWhoseCallHangsIsNotProbedInABusyLoop) {
 
 // The driver has locks that all GPUs share, so the second call may only wait for the first.
 TEST_F(GpuMonitorTest, GpusThatHangTogetherAreOneDriverProblem) {
+  ShortenWatchdog();
   settings_.grace = 1h;
   settings_.polling.interval = 1h;
   Start();
@@ -193,6 +196,7 @@ TEST_F(GpuMonitorTest, GpusThatHangTogetherAreOneDriverProblem) {
 }
 
 TEST_F(GpuMonitorTest, TwoGpusThatHangDoNotAffectOthers) {
+  ShortenWatchdog();
   settings_.polling.enabled = false;  // so that only the hang causes probes
   machine_.AddGpu("GPU-c", "0000:03:00.0");
   Start();
@@ -208,6 +212,7 @@ TEST_F(GpuMonitorTest, TwoGpusThatHangDoNotAffectOthers) {
 }
 
 TEST_F(GpuMonitorTest, AClearedGpuThatHangsIsNotOffered) {
+  ShortenWatchdog();
   Start();
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
@@ -217,6 +222,7 @@ TEST_F(GpuMonitorTest, AClearedGpuThatHangsIsNotOffered) {
 }
 
 TEST_F(GpuMonitorTest, AGpuThatStillHangsWhileOthersAnswerIsAtFault) {
+  ShortenWatchdog();
   machine_.AddGpu("GPU-c", "0000:03:00.0");
   Start();
   for (const char* pci : {kA, kB}) {
@@ -269,7 +275,6 @@ TEST_F(GpuMonitorTest, IfNoGpuAnswersTheDriverIsUnavailable) {
 TEST_F(GpuMonitorTest, AnExcludedGpuThatAnswersDoesNotSpeakForTheOthers) {
   settings_.grace = 1h;
   Start();
-  worker_->set_watchdog(1h);
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
   Pass(3 * settings_.polling.interval);  // so that it is being probed
   monitor_->SetExcluded({"GPU-a"});

@@ -41,7 +41,7 @@ class GpuMonitorTest : public testing::Test {
     settings_.grace = 40ms;
     machine_.AddGpu("GPU-a", kA);
     machine_.AddGpu("GPU-b", kB);
-    worker_.emplace(*loop_, clock_, nvml::QueryWorker::Options{.watchdog = 60ms, .patience = 5ms},
+    worker_.emplace(*loop_, clock_, nvml::QueryWorker::Options{.watchdog = 1h, .patience = 5ms},
                     [this](const std::string& key, bool aside) {
                       if (monitor_) monitor_->OnSetAside(key, aside);
                     });
@@ -68,6 +68,8 @@ class GpuMonitorTest : public testing::Test {
                                         .longest_backoff = 100ms,
                                         .refresh_pause = 20ms});
   }
+  // Only for tests of calls that hang: on a busy machine, any call may take this long.
+  void ShortenWatchdog() { worker_->set_watchdog(250ms); }
   // Like App::Update.
   void Update() {
     update_.Cancel();
