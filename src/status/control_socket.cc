@@ -242,10 +242,11 @@ Result<std::vector<std::filesystem::path>> ControlSockets(
 
 Result<doc::Value> Ask(const std::filesystem::path& socket, const ControlRequest& request,
                        const Clock& clock, Duration limit) {
+  const std::string line = ControlRequestLine(request);  // before the server's time limit starts
   NDP_TRY(const os::UniqueFd fd, os::ConnectUnix(socket).Context(socket.string()));
   const MonoTime start = clock.Now();
   // If it has too many clients, it answers that and closes the connection without reading.
-  Send(fd.get(), ControlRequestLine(request),
+  Send(fd.get(), line,
        static_cast<int>(std::chrono::duration_cast<std::chrono::milliseconds>(limit).count()));
   std::string answer;
   while (answer.find('\n') == std::string::npos) {
