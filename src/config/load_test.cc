@@ -303,14 +303,12 @@ TEST(LoadTest, BadFlagsNameTheFlag) {
 }
 
 TEST(LoadTest, UnreadableFilesAreRefused) {
-  const std::filesystem::path dir =
-      std::filesystem::path(testing::TempDir()) / "ndp-config-load-test";
-  std::filesystem::create_directories(dir);
+  const TempDir dir;
   Inputs inputs = From("");
   inputs.read_file = ReadConfigFile;
   inputs.flags["config-file"] = {dir / "missing.yaml"};
   EXPECT_THAT(Load(inputs), IsErrorThat(Code::kNotFound, HasSubstr("missing.yaml")));
-  inputs.flags["config-file"] = {dir};
+  inputs.flags["config-file"] = {dir.path()};
   EXPECT_THAT(Load(inputs), IsErrorThat(Code::kInvalidArgument, HasSubstr("is a directory")));
   std::ofstream(dir / "large.yaml") << std::string(5 << 20, '#');
   inputs.flags["config-file"] = {dir / "large.yaml"};
@@ -318,7 +316,6 @@ TEST(LoadTest, UnreadableFilesAreRefused) {
   std::ofstream(dir / "good.yaml") << "flags: {migStrategy: mixed}";
   inputs.flags["config-file"] = {dir / "good.yaml"};
   EXPECT_EQ(MustLoad(inputs).settings.common.mig_strategy, MigStrategy::kMixed);
-  std::filesystem::remove_all(dir);
 }
 
 TEST(LoadTest, DerivedValuesFollowWhatTheyAreDerivedFrom) {

@@ -4,6 +4,8 @@
 
 #include <fstream>
 
+#include "testing/temp_dir.h"
+
 namespace ndp::os {
 namespace {
 namespace fs = std::filesystem;
@@ -11,14 +13,6 @@ using namespace std::chrono_literals;
 
 class FileWatchTest : public testing::Test {
  protected:
-  FileWatchTest()
-      : directory_(fs::path(testing::TempDir()) /
-                   testing::UnitTest::GetInstance()->current_test_info()->name()) {
-    fs::remove_all(directory_);
-    fs::create_directories(directory_);
-  }
-  ~FileWatchTest() override { fs::remove_all(directory_); }
-
   void Write(const fs::path& path, const std::string& text) { std::ofstream(path) << text; }
 
   // Counts the callbacks until the first one, or for the time `most`.
@@ -34,7 +28,7 @@ class FileWatchTest : public testing::Test {
     return changes;
   }
 
-  fs::path directory_;
+  TempDir directory_;
   std::unique_ptr<EventLoop> loop_ = *EventLoop::Create();
   DirectoryWatcher directories_{*loop_};
 };

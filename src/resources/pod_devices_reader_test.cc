@@ -8,6 +8,7 @@
 
 #include "os/unix_socket.h"
 #include "testing/result_matchers.h"
+#include "testing/temp_dir.h"
 
 namespace ndp::resources {
 namespace {
@@ -22,17 +23,11 @@ constexpr const char* kGpu = "nvidia.com/gpu";
 class PodDevicesReaderTest : public testing::Test {
  protected:
   PodDevicesReaderTest()
-      : directory_(fs::path(testing::TempDir()) /
-                   testing::UnitTest::GetInstance()->current_test_info()->name()),
-        loop_(*os::EventLoop::Create()),
+      : loop_(*os::EventLoop::Create()),
         reader_(
             *loop_,
             [this](PodDevicesReader::Answer answer) { asked_.push_back(std::move(answer)); },
-            [this] { ++lists_; }, [this] { ++changes_; }, 1ms) {
-    fs::remove_all(directory_);
-    fs::create_directories(directory_);
-  }
-  ~PodDevicesReaderTest() override { fs::remove_all(directory_); }
+            [this] { ++lists_; }, [this] { ++changes_; }, 1ms) {}
 
   // As the kubelet does: a new file each time.
   void Write(const std::string& id, const std::string& pod = "") {
@@ -67,7 +62,8 @@ class PodDevicesReaderTest : public testing::Test {
     return held;
   }
 
-  fs::path directory_;
+  TempDir temporary_;
+  fs::path directory_ = temporary_.path();
   std::unique_ptr<os::EventLoop> loop_;
   std::vector<PodDevicesReader::Answer> asked_;
   int lists_ = 0;
