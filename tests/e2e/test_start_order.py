@@ -8,6 +8,7 @@ CDI = "--device-list-strategy=cdi-cri"
 
 @pytest.fixture
 def stopped(node):
+    node.plugin(CDI).stop()  # the kubelet has now written its files, and knows the resource
     node.stop_kubelet()
     yield node
     if node.kubelet.poll() is not None:
