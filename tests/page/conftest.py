@@ -34,7 +34,7 @@ def browser(tmp_path_factory):
 @pytest.fixture
 def serve(node, browser):
     """Starts a node and opens its page: serve("dgx-h100", 8, config=…) returns the plugin."""
-    # While this socket is bound, the kernel gives the port to nobody else, but the plugin can listen on it.
+    # This socket reserves the port. It does not listen, so the plugin can still use the port.
     reserved = socket.socket()
     reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     reserved.bind(("127.0.0.1", 0))
