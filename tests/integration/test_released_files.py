@@ -1,15 +1,22 @@
 """What a release has stored opens whole. See released/README.md."""
 
+import datetime
 import fcntl
 import json
 import os
 import pathlib
+import re
 import shutil
 import time
 
 import pytest
+from simmps import Mps
 from simnode import GPU, LASTING, eventually
+from simservice import start_service
+from simsmi import Smi
 from test_agent import Agent
+from test_missing_gpus import put_on_bus
+from test_released_bytes import BOOT_ID, boot_id
 
 RELEASED = pathlib.Path(__file__).parent / "released"
 
@@ -29,6 +36,28 @@ def stored_health(node, release):
         "module": f"{module.st_dev}:{module.st_ino}"}
 
 
+def restore(node, sample, file):
+    """Puts a sample of fbdd589 there, as if it had been stored on this node a minute ago. Returns its text."""
+    def parse(text):
+        return datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+    recorded = parse(json.loads((RELEASED / "fbdd589/ndp-release").read_text())["since"])
+    age = datetime.timedelta(seconds=int(time.time() - recorded.timestamp()) - 60)
+    module = (node.root / "sys/module/nvidia").stat()
+    text = (RELEASED / "fbdd589" / sample).read_text().replace(BOOT_ID, boot_id(node))
+    for pattern, now in [
+        (r"\d{4}-[\d-]+T[\d:.]+Z", lambda old: (parse(old[0]) + age).isoformat(timespec="milliseconds")[:-6] + "Z"),
+        (r"\b\d{19}\b", lambda old: str(int(old[0]) + int(age.total_seconds()) * 10**9)),
+        (r'("(?:lastFault|updated|resetAt|ended)":)\d{10,}', lambda old: f"{old[1]}{time.monotonic_ns()}"),
+        (r'("deadline":)\d+', lambda old: f"{old[1]}{time.monotonic_ns() + 300 * 10**9}"),
+        (r'("module":")[\d:]+', lambda old: f"{old[1]}{module.st_dev}:{module.st_ino}"),
+    ]:
+        text = re.sub(pattern, now, text)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(text)
+    return text
+
+
 def start(node, *args, **options):
     plugin = node.start_plugin(*args, **options)
     eventually(lambda: plugin.status()["resources"], "the first list")
@@ -44,7 +73,7 @@ def replace(file, text):
     file.with_suffix(".new").rename(file)
 
 
-@pytest.mark.parametrize("release", sorted(file.parent.name for file in RELEASED.glob("*/ndp-health")))
+@pytest.mark.parametrize("release", ["b98f13e", "3f2e651"])
 def test_faults_and_fences(upgraded, release):
     state = stored_health(upgraded, release)
     (upgraded.kubelet_dir / ".ndp-health").write_text(json.dumps(state))
@@ -55,6 +84,97 @@ def test_faults_and_fences(upgraded, release):
         assert (fault["message"], fault["remedy"]) == ("XID 119: GSP RPC timeout", "reset")
         upgraded.ndp("health", "unfence", "7")
         plugin.stop()
+
+
+@pytest.mark.parametrize("where", ["", ".ndp-spare-v1"], ids=["in place", "spares"])
+def test_all_that_a_plugin_stores(node, where):
+    node.up("dgx-h100", "--gpus", "6")
+    node.sim("set --recovery-action -1")
+    node.sim("set --gpu 3 --pcie-lanes 4")
+    gpus = node.gpus()
+    node.sim("log", "--message", f"NVRM: Xid (PCI:{gpus[0]['pci'].removesuffix('.0')}): 119, pid=7, name=a, timeout")
+    for gpu in 5, 4:  # GPU 5 is gone on purpose
+        node.sim(f"gpu --gpu {gpu} --remove")
+        put_on_bus(node, gpus[gpu]["pci"])
+    node.start_kubelet()
+    stored = {name: restore(node, name, node.kubelet_dir / where / f".{name}")
+              for name in ("ndp-health", "ndp-gpus", "ndp-degraded", "ndp-changes", "ndp-config")}
+    release = json.loads(restore(node, "ndp-release", node.kubelet_dir / ".ndp-release"))
+    plugin = node.start_plugin(config="version: v7")
+    eventually(lambda: plugin.status()["driver"]["releasedSince"] == release["since"], "the release goes on")
+    assert not node.calls() and plugin.status()["driver"]["releasedUntil"] == release["until"]
+    changes = plugin.status()["recentChanges"]
+    assert all(change in changes for change in json.loads(stored["ndp-changes"])["changes"])
+
+    node.ndp("resume")
+    node.wait_for(capacity=10, allocatable=2)
+    wanted = {(gpus[gpu]["uuid"], reason) for gpu, reason in enumerate(
+        ["Xid119", "Fenced", "Fenced", "PcieLinkNarrow", "GpuMissing"])} | {(None, "ConfigInvalid")}
+    eventually(lambda: {(each.get("gpu"), each["reason"]) for each in plugin.conditions()} == wanted, f"{wanted}")
+    assert plugin.conditions("RMA 4711") and plugin.conditions("4 of 16")
+    assert plugin.conditions(reason="Xid119")[0]["count"] == 1
+
+    node.ndp("health", "fence", gpus[3]["uuid"], "--reason", "so that the file is written again")
+    plugin.stop()
+    before, after = json.loads(stored["ndp-health"]), json.loads((node.kubelet_dir / ".ndp-health").read_text())
+    assert after["fences"].pop(gpus[3]["uuid"]) and after["fences"] == before["fences"]
+    assert after["gpus"][gpus[0]["uuid"]]["faults"] == before["gpus"][gpus[0]["uuid"]]["faults"]
+    assert json.loads((node.kubelet_dir / ".ndp-gpus").read_text())["accepted"] == [gpus[5]["pci"]]
+    assert json.loads((node.kubelet_dir / ".ndp-degraded").read_text()) == json.loads(stored["ndp-degraded"])
+
+
+def test_resets_and_the_round_of_an_older_instance(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    smi, directory = Smi(node), node.kubelet_dir / ".ndp-maintenance-v1"
+    restore(node, "resets-running.json", directory / "resets.json")
+    restore(node, "round.json", directory / "round.json")
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        plugin = node.start_plugin()
+        eventually(lambda: plugin.conditions(reason="Maintenance", gpu=node.uuid(1)), "it knows of the round")
+        assert not node.calls()
+        before = json.loads(restore(node, "resets.json", directory / "resets.new"))
+        (directory / "resets.new").rename(directory / "resets.json")
+        (directory / "round.json").unlink()
+    eventually(lambda: plugin.conditions(reason="ResetWaits", gpu=node.uuid(0)), "the other reset still waits")
+    node.ndp("reset", node.uuid(0), "--cancel")
+    node.wait_for(allocatable=2)
+    assert not smi.calls()
+    assert json.loads((directory / "resets.json").read_text())["gpus"][node.uuid(1)] == before["gpus"][node.uuid(1)]
+
+
+def test_the_service_boots_with_the_settings_of_the_pod_and_the_mig_places(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "")
+    node.start_kubelet()
+    shared = node.kubelet_dir / ".ndp-service-v1"
+    for sample, file in [("from-pod", shared / "from-pod"), ("mig-configs", shared / "mig-configs"),
+                         ("mig.json", shared / "agent/mig.json"), ("ndp-gpus-mig", node.kubelet_dir / ".ndp-gpus")]:
+        restore(node, sample, file)
+    places = restore(node, "ndp-mig", node.kubelet_dir / ".ndp-mig")
+    node.sim("boot")
+    service = start_service(node)
+    node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
+    node.wait_for("nvidia.com/mig-3g.40gb", allocatable=1)
+    assert service.status()["settings"]["device-list-strategy"]["value"] == ["driver-mounts"]
+    (gpu,) = json.loads((RELEASED / "fbdd589/ndp-gpus-mig").read_text())["gpus"]
+    assert {mig["gi"] for mig in node.gpus()[0]["mig"]} == {mig["gpuInstance"] for mig in gpu["migDevices"]}
+    service.stop()
+    assert (node.kubelet_dir / ".ndp-mig").read_text() == places
+
+
+def test_the_compute_modes_that_mps_has_to_give_back(node):
+    node.up("dgx-h100", "--gpus", "3")
+    node.sim("set --compute-mode 3")
+    node.write_config({})
+    daemon = Mps(node)
+    restore(node, "mps-exclusive-gpus", daemon.root / ".exclusive-gpus")
+    daemon.start()
+    try:
+        eventually(lambda: daemon.modes() == [0, 0, 3], "two GPUs have their mode back", pause=0.1)
+    finally:
+        daemon.close()
 
 
 def test_every_kind_of_record_of_the_first_format(upgraded):
@@ -142,11 +262,12 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-def test_the_status_of_mps(upgraded):
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589"])
+def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
     for name in ("status", "started"):
-        shutil.copy(RELEASED / f"3f2e651/mps-{name}", root / GPU / f".{name}")
+        shutil.copy(RELEASED / f"{release}/mps-{name}", root / GPU / f".{name}")
     with (root / ".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         plugin = start(upgraded, "--mps-root=/run/nvidia/mps", f"--mps-root-ctr-path={root}",
@@ -155,9 +276,10 @@ def test_the_status_of_mps(upgraded):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-def test_the_file_for_the_agent(tmp_path, node):
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589"])
+def test_the_file_for_the_agent(tmp_path, node, release):
     agent = Agent(tmp_path, node)
-    file = RELEASED / "3f2e651/node.json"
+    file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
     agent.start("--node-condition")
     try:

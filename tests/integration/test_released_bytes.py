@@ -1,0 +1,187 @@
+"""Today's programs store the same names and bytes as the last release. See released/README.md."""
+
+import os
+import pathlib
+import re
+import stat
+import time
+
+import pytest
+from simmps import Mps
+from simnode import GPU, eventually, quick
+from simservice import start_service
+from simsmi import Smi
+from test_agent import agent
+from test_agent_labels import label, start
+from test_missing_gpus import put_on_bus
+
+__all__ = ["agent"]
+
+LAST = pathlib.Path(__file__).parent / "released/fbdd589"
+BOOT_ID = "11111111-2222-3333-4444-555555555555"  # in the samples
+RECORD = os.environ.get("NDP_RECORD_RELEASE")
+
+SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
+LAYOUTS = """version: v1
+mig-configs:
+  mine:
+  - {devices: all, mig-enabled: true, mig-devices: {3g.40gb: 1, 1g.10gb: 2}}
+"""
+
+
+def boot_id(node):
+    return (node.root / "proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def comparable(text):
+    """Without what differs between two runs, and without text for people."""
+    text = re.sub(r'"(message|nextStep|text|what|PcieLinkNarrow|module|id)":"(\\.|[^"\\])*"', r'"\1":TEXT', text)
+    text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
+    text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
+    return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
+
+
+def same(node, sample, read, view=comparable):
+    """Waits until `read` returns what the release stored."""
+
+    def text():
+        return read().replace(str(node.dir), "/node").replace(boot_id(node), BOOT_ID)
+
+    if RECORD:
+        time.sleep(1)  # there is no sample yet that says what to wait for
+        pathlib.Path(RECORD, sample).write_text(text())
+        return
+    wanted = view((LAST / sample).read_text())
+    try:
+        eventually(lambda: view(text()) == wanted, f"it is like {sample}", pause=0.1)
+    except pytest.fail.Exception:
+        assert view(text()) == wanted  # shows the difference
+
+
+def names(directory):
+    """All that is there, except sockets and the files of the kubelet and of NVIDIA's programs."""
+    lines = []
+    for path in sorted(directory.rglob("*")):
+        mode, name = path.lstat().st_mode, str(path.relative_to(directory))
+        if not stat.S_ISSOCK(mode) and not re.search("^kubelet|/pipe/|/log/", name):
+            lines.append(f"{'d' if stat.S_ISDIR(mode) else '-'} {name}\n")
+    return "".join(lines)
+
+
+def same_names(node, sample, directory):
+    """A later release may add files."""
+    if RECORD:
+        return same(node, sample, lambda: names(directory))
+    wanted = set((LAST / sample).read_text().splitlines())
+    same(node, sample, lambda: names(directory), lambda text: wanted & set(text.splitlines()))
+
+
+def kinds_of_changes(text):
+    """Their number and order vary."""
+    head, changes, tail = re.fullmatch(r"(.*?\[)(.*)(\].*)", comparable(text), re.S).groups()
+    return head, {re.sub(r"GPU-[\w-]+|\d+", "", each) for each in re.findall("{.*?}", changes)}, tail
+
+
+def until_stored(file, words):
+    eventually(lambda: words in file.read_text(), f"{file.name} has {words}")
+
+
+def test_faults_fences_gpus_and_a_release(node):
+    node.up("dgx-h100", "--gpus", "6")
+    node.sim("set --recovery-action -1")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")  # the driver closes at once
+    node.start_kubelet()
+    sharing = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}}
+    plugin = node.start_plugin(config=SLOW | sharing)
+    node.wait_for(allocatable=12)
+    eventually(lambda: plugin.status()["links"][0][1] == "NV18", "the links are read")
+    stored = node.kubelet_dir
+    gpus = node.gpus()
+    node.sim("log", "--message", f"NVRM: Xid (PCI:{gpus[0]['pci'].removesuffix('.0')}): 119, pid=7, name=a, timeout")
+    plugin.until_unhealthy(gpus[0]["uuid"], "Xid119")
+    node.ndp("health", "fence", "1", "--reason", "RMA 4711")
+    node.ndp("health", "fence", "2", "--reason", "for a while", "--for", "100h")
+    node.sim("set --gpu 3 --pcie-lanes 4")
+    until_stored(stored / ".ndp-degraded", "lanes")
+    plugin.stop()
+    node.sim("gpu --gpu 5 --remove")
+    put_on_bus(node, gpus[5]["pci"])
+    plugin = node.start_plugin(config=SLOW | sharing)
+    eventually(lambda: plugin.conditions(reason="GpuMissing"), "the GPU is missed")
+    node.ndp("health", "clear", gpus[5]["pci"])
+    node.wait_for(capacity=10, allocatable=4)
+    node.ndp("release", "--for", "100h")
+    for name in "ndp-health", "ndp-gpus", "ndp-degraded", "ndp-release", "ndp-config":
+        same(node, name, (stored / f".{name}").read_text)
+    same(node, "ndp-changes", (stored / ".ndp-changes").read_text, kinds_of_changes)
+    same_names(node, "files-of-a-plugin.txt", stored)
+
+
+@pytest.mark.long
+def test_resets(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    node.start_plugin(config={"health": {"recovery": {"autoReset": True}}})
+    node.wait_for(allocatable=2)
+    node.await_events()
+    smi = Smi(node)
+    hold = smi.hold("--gpu-reset")
+    (held,) = node.allocate(1, pod="train")["devices"]
+    assert held == node.uuid(0)
+    node.ndp("reset", "0", "--no-wait")
+    node.xid(1, 119)
+    smi.until_held()
+    stored = node.kubelet_dir / ".ndp-maintenance-v1"
+    same(node, "round.json", (stored / "round.json").read_text)
+    same(node, "resets-running.json", (stored / "resets.json").read_text)
+    same_names(node, "files-of-a-reset.txt", stored)
+    hold.unlink()
+    until_stored(stored / "resets.json", '"done"')
+    same(node, "resets.json", (stored / "resets.json").read_text)
+
+
+def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
+    node = agent.node
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "1g.10gb*2,3g.40gb")
+    node.sim("set --recovery-action -1")
+    node.start_kubelet()
+    (node.dir / "layouts.yaml").write_text(LAYOUTS)
+    label(agent.api, {"nvidia.com/mig.config": "mine"})
+    start(agent)
+    shared, stored = agent.link.parent, node.kubelet_dir / ".ndp-service-v1"
+    until_stored(shared / "mig.json", "mine")
+    start_service(node)
+    node.start_plugin("--mig-from-label", f"--mig-config-file={node.dir}/layouts.yaml", f"--agent-dir={shared}",
+                      config={"flags": {"migStrategy": "mixed"}}, env={"DEVICE_LIST_STRATEGY": "driver-mounts"})
+    node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
+    until_stored(shared / "node.json", '"nvidia.com/mig.config.state":"success"')
+    until_stored(node.kubelet_dir / ".ndp-mig", "GPU-")
+    for name in "from-pod", "mig-configs":
+        same(node, name, (stored / name).read_text)
+    same(node, "mig.json", (shared / "mig.json").read_text)
+    same(node, "mig.json", (stored / "agent/mig.json").read_text)
+    same(node, "ndp-mig", (node.kubelet_dir / ".ndp-mig").read_text)
+    same(node, "ndp-gpus-mig", (node.kubelet_dir / ".ndp-gpus").read_text)
+    same_names(node, "files-of-a-service.txt", node.kubelet_dir)
+    node.await_events()
+    node.xid(0, 48)
+    until_stored(shared / "node.json", "Xid48")
+    same(node, "node.json", (shared / "node.json").read_text)
+
+
+def test_mps(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.write_config({"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+    daemon = Mps(node)
+    daemon.simulate("one-user")
+    daemon.start()
+    try:
+        eventually((daemon.root / ".ready").exists, "MPS is ready")
+        same(node, "mps-started", (daemon.root / GPU / ".started").read_text)
+        same(node, "mps-status", (daemon.root / GPU / ".status").read_text,
+             lambda text: re.sub(r"(?m)^(\w+\t\w+\t)[^\t]+\t[^\t]+", r"\1TEXT\tTEXT", text))
+        same(node, "mps-exclusive-gpus", (daemon.root / ".exclusive-gpus").read_text)
+        same_names(node, "files-of-mps.txt", daemon.root)
+    finally:
+        daemon.close()
