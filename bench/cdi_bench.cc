@@ -43,7 +43,7 @@ void FillNode(CdiNode& node) {
   for (std::size_t i = 0; i < names.size(); ++i) cache.push_back({names[i], paths[i]});
   node.files.File("/etc/ld.so.cache", LdCacheFile(cache));
   unsigned cap = 3;
-  for (machine::Gpu& gpu : node.machine.gpus) {
+  for (inventory::Gpu& gpu : node.machine.gpus) {
     for (unsigned slot = 0; slot < kMigPerGpu; ++slot, cap += 2) {
       AddMig(gpu, slot, fmt::format("MIG-{}-{}", gpu.index, slot), cap, cap + 1);
       node.files.Device(fmt::format("/dev/nvidia-caps/nvidia-cap{}", cap), 236, cap, 0444);

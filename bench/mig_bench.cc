@@ -8,10 +8,10 @@ namespace ndp::maintenance {
 namespace {
 
 void BM_PlanNode(benchmark::State& state, const std::vector<config::MigDeviceCount>& devices) {
-  machine::MachineState machine{.platform = machine::Platform::kNvml};
+  inventory::MachineState machine{.platform = inventory::Platform::kNvml};
   std::vector<ledger::Holder> holders;
   for (unsigned index = 0; index < 8; ++index) {
-    machine::Gpu& gpu = machine.gpus.emplace_back();
+    inventory::Gpu& gpu = machine.gpus.emplace_back();
     gpu.index = index;
     gpu.uuid = std::to_string(index);
     gpu.memory_bytes = std::uint64_t{40} << 30;

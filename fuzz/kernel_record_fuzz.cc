@@ -5,11 +5,11 @@
 
 #include "base/result.h"
 #include "base/text.h"
-#include "machine/kernel_record.h"
+#include "health/kernel_record.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
-  using ndp::machine::KernelRecord;
-  using ndp::machine::ParseKernelRecord;
+  using ndp::health::KernelRecord;
+  using ndp::health::ParseKernelRecord;
   const std::string_view text(reinterpret_cast<const char*>(data), size);
   const auto record = ParseKernelRecord(text);
   if (record && record->kind != KernelRecord::Kind::kModuleLoaded) {

@@ -7,23 +7,23 @@
 #include <string_view>
 #include <vector>
 
-#include "machine/machine_state.h"
-#include "machine/scan.h"
+#include "inventory/machine_state.h"
+#include "inventory/scan.h"
 #include "testing/fake_node.h"
 
 namespace ndp {
 
 struct CdiNode {
   FakeNode files;
-  machine::MachineState machine;
+  inventory::MachineState machine;
 
   // As a scan does.
-  void ReadDeviceNodes() { machine.device_nodes = machine::ReadDeviceNodes(files.fs()); }
+  void ReadDeviceNodes() { machine.device_nodes = inventory::ReadDeviceNodes(files.fs()); }
 };
 
-inline machine::Gpu MakeGpu(unsigned index, std::string uuid, std::string bus_id,
-                            std::string name) {
-  machine::Gpu gpu;
+inline inventory::Gpu MakeGpu(unsigned index, std::string uuid, std::string bus_id,
+                              std::string name) {
+  inventory::Gpu gpu;
   gpu.index = index;
   gpu.minor = index;
   gpu.uuid = std::move(uuid);
@@ -33,10 +33,10 @@ inline machine::Gpu MakeGpu(unsigned index, std::string uuid, std::string bus_id
   return gpu;
 }
 
-inline void AddMig(machine::Gpu& gpu, unsigned slot, std::string uuid, unsigned gi_cap,
+inline void AddMig(inventory::Gpu& gpu, unsigned slot, std::string uuid, unsigned gi_cap,
                    unsigned ci_cap) {
   gpu.mig_mode = nvml::MigMode{.current = true, .pending = true};
-  machine::MigDevice mig;
+  inventory::MigDevice mig;
   mig.slot = slot;
   mig.uuid = std::move(uuid);
   mig.gpu_instance = slot + 1;
@@ -93,7 +93,7 @@ inline void AddDriver(const FakeNode& files, std::string_view version) {
 
 // Two A100 with nodes for graphics. The second one has two MIG devices.
 inline void FillA100Mig(CdiNode& node) {
-  node.machine.platform = machine::Platform::kNvml;
+  node.machine.platform = inventory::Platform::kNvml;
   node.machine.driver = {.driver_version = "570.86.15", .cuda_version = 12080};
   node.machine.gpus = {MakeGpu(0, "GPU-3f1c6a52-7d0e-4b9b-9a61-5c2e8d4f7a10", "0000:07:00.0",
                                "NVIDIA A100-SXM4-40GB"),
@@ -112,7 +112,7 @@ inline void FillA100Mig(CdiNode& node) {
 
 // Eight H100 without nodes for graphics.
 inline void FillEightH100(CdiNode& node) {
-  node.machine.platform = machine::Platform::kNvml;
+  node.machine.platform = inventory::Platform::kNvml;
   node.machine.driver = {.driver_version = "550.54.15", .cuda_version = 12040};
   for (unsigned i = 0; i < 8; ++i) {
     node.machine.gpus.push_back(
@@ -124,7 +124,7 @@ inline void FillEightH100(CdiNode& node) {
 }
 
 inline void FillTegra(CdiNode& node) {
-  node.machine.platform = machine::Platform::kTegra;
+  node.machine.platform = inventory::Platform::kTegra;
   FakeNode& files = node.files;
   files.File("/etc/nv_tegra_release", "# R36 (release), REVISION: 4.0\n");
   const std::string csv = "/etc/nvidia-container-runtime/host-files-for-container.d/";
@@ -146,7 +146,7 @@ inline void FillTegra(CdiNode& node) {
 }
 
 inline void FillWsl(CdiNode& node) {
-  node.machine.platform = machine::Platform::kWsl;
+  node.machine.platform = inventory::Platform::kWsl;
   FakeNode& files = node.files;
   files.Device("/dev/dxg", 10, 127);
   files.File("/usr/lib/wsl/lib/libdxcore.so");

@@ -6,12 +6,12 @@
 #include <vector>
 
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 
 namespace ndp {
 
-inline machine::Gpu TestGpu(unsigned index, std::string name = "NVIDIA A100-SXM4-40GB") {
-  machine::Gpu gpu;
+inline inventory::Gpu TestGpu(unsigned index, std::string name = "NVIDIA A100-SXM4-40GB") {
+  inventory::Gpu gpu;
   gpu.index = index;
   gpu.uuid = "GPU-" + std::to_string(index);
   gpu.pci_bus_id = "0000:0" + std::to_string(index) + ":00.0";
@@ -24,11 +24,11 @@ inline machine::Gpu TestGpu(unsigned index, std::string name = "NVIDIA A100-SXM4
 }
 
 // In MIG mode with one device for each profile.
-inline machine::Gpu TestMigGpu(unsigned index, const std::vector<std::string>& profiles) {
-  machine::Gpu gpu = TestGpu(index);
+inline inventory::Gpu TestMigGpu(unsigned index, const std::vector<std::string>& profiles) {
+  inventory::Gpu gpu = TestGpu(index);
   gpu.mig_mode = {.current = true, .pending = true};
   for (const std::string& profile : profiles) {
-    machine::MigDevice mig;
+    inventory::MigDevice mig;
     mig.slot = static_cast<unsigned>(gpu.mig.size());
     mig.uuid = "MIG-" + std::to_string(index) + "-" + std::to_string(mig.slot);
     mig.gpu_instance = 7 + mig.slot;
@@ -39,15 +39,15 @@ inline machine::Gpu TestMigGpu(unsigned index, const std::vector<std::string>& p
   return gpu;
 }
 
-inline machine::MachineState TestMachine(std::vector<machine::Gpu> gpus) {
-  machine::MachineState machine;
-  machine.platform = machine::Platform::kNvml;
+inline inventory::MachineState TestMachine(std::vector<inventory::Gpu> gpus) {
+  inventory::MachineState machine;
+  machine.platform = inventory::Platform::kNvml;
   machine.gpus = std::move(gpus);
   return machine;
 }
 
-inline machine::MachineState TestGpus(unsigned count) {
-  std::vector<machine::Gpu> gpus;
+inline inventory::MachineState TestGpus(unsigned count) {
+  std::vector<inventory::Gpu> gpus;
   for (unsigned i = 0; i < count; ++i) gpus.push_back(TestGpu(i));
   return TestMachine(std::move(gpus));
 }

@@ -16,10 +16,10 @@
 #include "base/log.h"
 #include "config/load.h"
 #include "doc/json.h"
+#include "driver/platform.h"
+#include "inventory/selection.h"
 #include "labels/labels.h"
 #include "labels/without_nvml.h"
-#include "machine/platform.h"
-#include "machine/selection.h"
 #include "nvml/query_worker.h"
 #include "os/event_loop.h"
 #include "os/file.h"
@@ -63,11 +63,11 @@ Result<config::Settings> LoadSettings(const config::Inputs& inputs, bool first) 
   return settings;
 }
 
-Result<machine::MachineState> ReadMachine(const config::Common& common) {
+Result<inventory::MachineState> ReadMachine(const config::Common& common) {
   if (common.device_discovery_strategy == config::DiscoveryStrategy::kVfio) {
     return labels::ReadVfioGpus(os::HostFs(common.host_root));
   }
-  NDP_TRY(machine::OneScan scan, machine::ScanOnce(common));
+  NDP_TRY(driver::OneScan scan, driver::ScanOnce(common));
   return std::move(scan.machine);
 }
 
@@ -114,13 +114,13 @@ class FeatureDiscovery {
     });
   }
 
-  void OnScan(Result<machine::MachineState> machine) {
+  void OnScan(Result<inventory::MachineState> machine) {
     if (machine.ok() && written_ && !machine->unreadable.empty()) {
       machine = Error(Code::kUnavailable, "a GPU cannot be read: " + machine->unreadable[0].reason);
     }
     if (!machine.ok() && !written_ && !settings_.common.fail_on_init_error) {
       log::Warning("no GPU labels yet", {{"error", machine.error().message()}});
-      machine = machine::MachineState();
+      machine = inventory::MachineState();
     }
     const Status written = machine.ok() ? Write(*std::move(machine)) : Status(machine.error());
     if (!written.ok() && !written_) {
@@ -141,12 +141,12 @@ class FeatureDiscovery {
     }
   }
 
-  Status Write(machine::MachineState machine) {
-    for (machine::Gpu& gpu : machine.gpus) {
+  Status Write(inventory::MachineState machine) {
+    for (inventory::Gpu& gpu : machine.gpus) {
       const unsigned first = first_indices_.emplace(gpu.uuid, gpu.index).first->second;
       if (first != gpu.index) gpu.first_index = first;
     }
-    machine::ApplySelection(settings_.devices, machine);
+    inventory::ApplySelection(settings_.devices, machine);
     NDP_TRY(const resources::Resources offered, resources::Build(settings_, machine, {}));
     labels::Labels labels =
         labels::NodeLabels(machine, settings_, offered, labels::ReadHostFacts(settings_));
@@ -239,7 +239,7 @@ class FeatureDiscovery {
   std::string text_;      // that was written last, to file_
   std::string file_;
   std::optional<os::FileIdentity> identity_;
-  std::map<std::string, unsigned> first_indices_;  // by UUID; see machine::Gpu::first_index
+  std::map<std::string, unsigned> first_indices_;  // by UUID; see inventory::Gpu::first_index
   std::unique_ptr<kube::ApiClient> api_;  // this and the next two: with the NodeFeature API
   std::optional<NodeFeature> feature_;
   std::unique_ptr<kube::ApiWatch> node_watch_;

@@ -195,7 +195,7 @@ std::vector<Condition> App::ProgramConditions() const {
 bool App::MustEnd() const {
   const std::string& error = machine_.driver_error();
   if (!error.empty() && settings().common.fail_on_init_error &&
-      machine_.state()->platform == machine::Platform::kUnknown) {
+      machine_.state()->platform == inventory::Platform::kUnknown) {
     log::Error("no usable NVIDIA driver (--fail-on-init-error is set)", {{"why", error}});
     return true;
   }

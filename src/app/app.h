@@ -24,9 +24,9 @@
 #include "config/load.h"
 #include "deviceplugin/device_plugin.h"
 #include "doc/value.h"
+#include "health/machine.h"
 #include "labels/labels.h"
 #include "ledger/ledger.h"
-#include "machine/machine.h"
 #include "maintenance/maintenance.h"
 #include "maintenance/mig_layouts.h"
 #include "maintenance/resets.h"
@@ -138,7 +138,7 @@ class App {
   std::unique_ptr<os::DirectoryWatch> spares_watch_;
   LiveConfig config_;
   std::vector<report::ChangedSetting> changed_settings_;
-  machine::Machine machine_;
+  health::Machine machine_;
   compat::FencesFile fences_file_;
   compat::HealthChanges health_changes_;
   resources::PodDevicesReader pod_devices_;
@@ -164,7 +164,7 @@ class App {
   labels::Labels labels_;
   bool labels_outdated_ = false;  // the resources are newer
   labels::HostFacts host_facts_;
-  std::shared_ptr<const machine::MachineState> host_facts_for_;
+  std::shared_ptr<const inventory::MachineState> host_facts_for_;
   std::string node_file_error_;  // why node.json could not be written
 
   std::vector<os::EventLoop::Handle> signals_;

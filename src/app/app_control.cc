@@ -69,7 +69,7 @@ void App::OpenControlSocket() {
 
 void App::OnRequest(const ControlRequest& request, const Answer& answer) {
   using Command = ControlRequest::Command;
-  const auto fence = [&](machine::Fence with) {
+  const auto fence = [&](health::Fence with) {
     const auto gpu = machine_.SetFence(request.gpu, std::move(with));
     return gpu.ok() ? answer(GpusAnswer({*gpu})) : answer(gpu.error());
   };
@@ -88,7 +88,7 @@ void App::OnRequest(const ControlRequest& request, const Answer& answer) {
       return cleared.ok() ? answer(GpusAnswer(*cleared)) : answer(cleared.error());
     }
     case Command::kFence: {
-      machine::Fence with{.reason = OneLine(request.reason)};
+      health::Fence with{.reason = OneLine(request.reason)};
       if (request.for_time) with.until = deps_.clock.Wall() + *request.for_time;
       return fence(std::move(with));
     }

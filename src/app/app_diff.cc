@@ -7,7 +7,7 @@
 #include "app/app.h"
 #include "app/handover.h"
 #include "cdi/memory_limits.h"
-#include "machine/selection.h"
+#include "inventory/selection.h"
 #include "resources/build.h"
 #include "status/config_diff.h"
 
@@ -48,7 +48,7 @@ void App::RequestDiff(const status::ControlRequest& file,
 }
 
 void App::AnswerDiffs(bool at_once) {
-  const auto is_unread = [](const machine::Gpu& gpu) { return gpu.mig_mode && !gpu.mig_setup; };
+  const auto is_unread = [](const inventory::Gpu& gpu) { return gpu.mig_mode && !gpu.mig_setup; };
   if (diffs_.empty() || (!at_once && std::ranges::any_of(ledger_.machine->gpus, is_unread))) return;
   for (const auto& [file, answer] : std::exchange(diffs_, {})) answer(DiffConfig(file));
   machine_.ReadMigSetups(settings().mig.on());
@@ -62,8 +62,8 @@ Result<doc::Value> App::DiffConfig(const status::ControlRequest& file) const {
   doc::Value answer = doc::Value::Map();
   if (IsHandedOver(settings())) answer.Set("settingsFromPod", true);
   if (offered && next.settings.mig.on()) {
-    machine::MachineState selected = *ledger_.machine;
-    machine::ApplySelection(next.settings.devices, selected);
+    inventory::MachineState selected = *ledger_.machine;
+    inventory::ApplySelection(next.settings.devices, selected);
     NDP_TRY(const auto plan, mig_layouts_.Preview(next.settings, selected, ledger_));
     if (!plan.complete) warnings.emplace_back("the MIG plan lacks GPUs that cannot be read now");
     for (const maintenance::GpuPlan& each : plan.gpus) {
@@ -73,7 +73,7 @@ Result<doc::Value> App::DiffConfig(const status::ControlRequest& file) const {
           "GPU {} gets its MIG layout only when it works again; see `ndp status`", gpu->index));
     }
     answer.Set("mig", MigChanges(plan, ledger_, pod_devices_.names()));
-    const machine::MachineState after = maintenance::MachineAfter(plan, selected);
+    const inventory::MachineState after = maintenance::MachineAfter(plan, selected);
     NDP_TRY(offered, resources::Build(next.settings, after, {}));
     cdi::CheckMemoryLimits(next.settings, after, *offered);
   } else if (offered) {

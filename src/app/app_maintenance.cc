@@ -49,11 +49,12 @@ std::size_t App::CountOtherInstances() const {
 }
 
 maintenance::ResetInputs App::ResetInputs() const {
-  return {
-      .settings = settings(),
-      .resources = config_.resources(),
-      .ledger = ledger_,
-      .restores_mig = [this](const machine::Gpu& gpu) { return mig_layouts_.Restores(gpu.uuid); }};
+  return {.settings = settings(),
+          .resources = config_.resources(),
+          .ledger = ledger_,
+          .restores_mig = [this](const inventory::Gpu& gpu) {
+            return mig_layouts_.Restores(gpu.uuid);
+          }};
 }
 
 Status App::OnResetRequest(const status::ControlRequest& request,
@@ -63,7 +64,7 @@ Status App::OnResetRequest(const status::ControlRequest& request,
     return Error(Code::kUnavailable, "the plugin has not found any GPU yet; see `ndp status`");
   }
   const maintenance::ResetInputs in = ResetInputs();
-  NDP_TRY(const machine::Gpu* gpu, maintenance::FindGpuToReset(*ledger_.machine, request.gpu));
+  NDP_TRY(const inventory::Gpu* gpu, maintenance::FindGpuToReset(*ledger_.machine, request.gpu));
   const std::string name = "GPU " + std::to_string(gpu->index);
   doc::Value reply = doc::MapOf({{"gpu", gpu->uuid},
                                  {"index", gpu->index},

@@ -26,7 +26,7 @@ report::NodeReport App::Report(Audience audience, bool with_ids) {
       ledger_, conditions_, hides_names ? ledger::PodNames() : pod_devices_.names());
   out.version = deps_.version;
   out.time = FormatWallTime(deps_.clock.Wall());
-  const machine::DriverSession& session = machine_.session();
+  const driver::DriverSession& session = machine_.session();
   out.driver.open = session.open();
   out.driver.error = machine_.driver_error();
   out.driver.released_since = report::TimeOf(session.released_since());

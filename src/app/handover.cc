@@ -7,7 +7,7 @@
 #include "base/text.h"
 #include "cdi/device_nodes.h"
 #include "doc/json.h"
-#include "machine/injection.h"
+#include "driver/injection.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 
@@ -41,7 +41,7 @@ void KeepChoiceOfRuntime(const config::Settings& settings, doc::Value& variables
   const config::Common& common = settings.common;
   const std::string mounts = os::HostFs(common.host_root).Read("/proc/self/mountinfo").value_or("");
   const std::filesystem::path host_directories[] = {common.driver_root_ctr_path, common.host_root};
-  if (machine::InjectedLibrary(mounts, host_directories).empty()) return;
+  if (driver::InjectedLibrary(mounts, host_directories).empty()) return;
   variables.Set("DEVICE_LIST_STRATEGY", "envvar");
   if (cdi::ReadDevView(common).can_pass) variables.Set("PASS_DEVICE_SPECS", "true");
 }

@@ -1,7 +1,7 @@
 #include "app/journal.h"
 
 #include "base/log.h"
-#include "machine/stored_file.h"
+#include "inventory/stored_file.h"
 #include "report/json.h"
 
 namespace ndp::app {
@@ -9,7 +9,7 @@ namespace {
 
 // Null if there is none.
 doc::Value ReadJournalFile(const std::filesystem::path& path) {
-  const auto json = machine::ReadStoredFile(path);
+  const auto json = inventory::ReadStoredFile(path);
   if (!json.ok() && json.error().code() != Code::kNotFound) {
     log::Warning("ignoring a stored file", {{"why", json.error().message()}});
   }
@@ -18,7 +18,7 @@ doc::Value ReadJournalFile(const std::filesystem::path& path) {
 
 // Null removes the file. Returns the error, if any.
 std::string WriteJournalFile(const std::filesystem::path& path, doc::Value json) {
-  const Status written = machine::WriteStoredFile(path, std::move(json));
+  const Status written = inventory::WriteStoredFile(path, std::move(json));
   return written.ok() ? "" : written.error().message();
 }
 
@@ -26,7 +26,7 @@ std::string WriteJournalFile(const std::filesystem::path& path, doc::Value json)
 
 Journal::Journal(const config::Settings& settings)
     : directory_(settings.plugin.socket_dir),
-      boot_id_(machine::ReadBootId(os::HostFs(settings.common.host_root))) {}
+      boot_id_(inventory::ReadBootId(os::HostFs(settings.common.host_root))) {}
 
 std::optional<Journal::Release> Journal::LoadRelease(WallTime now) {
   const doc::Value json = ReadJournalFile(directory_ / kReleaseFile);

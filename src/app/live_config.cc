@@ -5,7 +5,7 @@
 
 #include "base/log.h"
 #include "doc/json.h"
-#include "machine/selection.h"
+#include "inventory/selection.h"
 #include "mps/status_files.h"
 #include "resources/build.h"
 
@@ -70,9 +70,9 @@ Status LiveConfig::TakeOver(config::Loaded next) {
 Result<std::optional<resources::Resources>> LiveConfig::ResourcesWith(const config::Loaded& next,
                                                                       bool is_new) const {
   const auto machine = deps_.machine();
-  if (machine == nullptr || machine->platform == machine::Platform::kUnknown) return std::nullopt;
-  machine::MachineState selected = *machine;
-  machine::ApplySelection(next.settings.devices, selected);
+  if (machine == nullptr || machine->platform == inventory::Platform::kUnknown) return std::nullopt;
+  inventory::MachineState selected = *machine;
+  inventory::ApplySelection(next.settings.devices, selected);
   NDP_TRY(auto built, resources::Build(next.settings, selected,
                                        {.loading = is_new,
                                         .former = &resources_,
@@ -98,7 +98,7 @@ bool LiveConfig::BuildResources() {
                        mps::ReadInstalled(settings().plugin.mps_root_ctr_path);
   if (std::exchange(mps_installed_, has_mps) != has_mps) built_for_ = nullptr;
   if (std::exchange(built_for_, machine) == machine) return false;
-  const bool is_new = is_new_ && machine->platform != machine::Platform::kUnknown;
+  const bool is_new = is_new_ && machine->platform != inventory::Platform::kUnknown;
   auto built = resources::Build(settings(), *machine,
                                 {.loading = is_new,
                                  .former = &resources_,

@@ -11,7 +11,7 @@
 #include "base/conditions.h"
 #include "base/result.h"
 #include "config/load.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "os/file_watch.h"
 #include "os/part_context.h"
 #include "resources/resources.h"
@@ -22,7 +22,7 @@ class LiveConfig {
  public:
   struct Deps : os::PartContext {
     const config::Inputs& inputs;
-    std::function<std::shared_ptr<const machine::MachineState>()> machine;  // null before a scan
+    std::function<std::shared_ptr<const inventory::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
     std::function<Status(const config::Loaded& next)> apply;
   };
@@ -48,7 +48,7 @@ class LiveConfig {
   const config::Settings& settings() const { return loaded_.settings; }
   const resources::Resources& resources() const { return resources_; }
   // What resources() are made of.
-  const std::shared_ptr<const machine::MachineState>& built_for() const { return built_for_; }
+  const std::shared_ptr<const inventory::MachineState>& built_for() const { return built_for_; }
   // Why the configuration in use does not fit the machine; empty if it fits.
   const std::string& misfit() const { return misfit_; }
   // An error while an earlier configuration is used, so that the rollout of an invalid file stops.
@@ -69,7 +69,7 @@ class LiveConfig {
   const Deps deps_;
   config::Loaded loaded_;
   resources::Resources resources_;
-  std::shared_ptr<const machine::MachineState> built_for_;
+  std::shared_ptr<const inventory::MachineState> built_for_;
   bool mps_installed_ = true;
   std::string error_ = loaded_.file_error;  // why the newest configuration is not in use
   std::string misfit_;

@@ -5,8 +5,8 @@
 
 #include "app/journal.h"
 #include "base/log.h"
-#include "machine/degraded_file.h"
-#include "machine/gpus_file.h"
+#include "health/degraded_file.h"
+#include "inventory/gpus_file.h"
 #include "maintenance/mig_files.h"
 
 namespace ndp::app {
@@ -14,9 +14,9 @@ namespace {
 
 namespace fs = std::filesystem;
 
-constexpr std::string_view kLastingFiles[] = {".ndp-health",      ".ndp-config",
-                                              machine::kGpusFile, machine::kDegradedFile,
-                                              kChangesFile,       maintenance::kMigPlacesFile};
+constexpr std::string_view kLastingFiles[] = {".ndp-health",        ".ndp-config",
+                                              inventory::kGpusFile, health::kDegradedFile,
+                                              kChangesFile,         maintenance::kMigPlacesFile};
 
 void LinkStoredFile(const fs::path& file, const fs::path& link) {
   std::error_code error;

@@ -43,15 +43,15 @@ Result<Edits> CommonEdits(const Discovery& discovery, std::string_view driver_ve
 }
 
 Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
-                                  const machine::MachineState& machine) {
+                                  const inventory::MachineState& machine) {
   switch (machine.platform) {
-    case machine::Platform::kTegra:
+    case inventory::Platform::kTegra:
       return DiscoverTegra(discovery, machine);
-    case machine::Platform::kWsl:
+    case inventory::Platform::kWsl:
       return DiscoverWsl(discovery);
-    case machine::Platform::kUnknown:
+    case inventory::Platform::kUnknown:
       return GpuClass();
-    case machine::Platform::kNvml:
+    case inventory::Platform::kNvml:
       break;
   }
   GpuClass gpus = DiscoverGpuDevices(discovery, machine);
@@ -78,7 +78,7 @@ const Spec* Built::Find(std::string_view device_class) const {
   return found == specs.end() ? nullptr : &*found;
 }
 
-Built Build(const CdiOptions& options, const machine::MachineState& machine,
+Built Build(const CdiOptions& options, const inventory::MachineState& machine,
             const os::HostFs& driver, const os::HostFs& host) {
   const Discovery discovery(options, driver, host);
   Built built;

@@ -9,7 +9,7 @@
 
 #include "cdi/options.h"
 #include "cdi/spec.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "os/host_fs.h"
 
 namespace ndp::cdi {
@@ -28,7 +28,7 @@ struct Built {
 };
 
 // `driver`: the driver root as this process sees it. `host`: where /sys and /proc are.
-Built Build(const CdiOptions& options, const machine::MachineState& machine,
+Built Build(const CdiOptions& options, const inventory::MachineState& machine,
             const os::HostFs& driver, const os::HostFs& host);
 
 }  // namespace ndp::cdi

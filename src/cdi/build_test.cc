@@ -43,13 +43,13 @@ TEST_F(BuildTest, WithoutGpusThereIsNoSpecAndNoTrouble) {
 }
 
 TEST_F(BuildTest, NoGpuNeedsNoDriverFiles) {
-  node_.machine.platform = machine::Platform::kNvml;
+  node_.machine.platform = inventory::Platform::kNvml;
   EXPECT_EQ(Run().gpu_trouble, "");
 }
 
 TEST_F(BuildTest, GpusWithoutMigDevicesHaveNoEntry) {
   FillEightH100(node_);
-  for (machine::Gpu& gpu : node_.machine.gpus) {
+  for (inventory::Gpu& gpu : node_.machine.gpus) {
     gpu.mig_mode = nvml::MigMode{.current = true, .pending = true};
   }
   Built built = Run();
@@ -69,7 +69,7 @@ TEST_F(BuildTest, OnlyTheDeviceWithoutItsNodeIsLeftOut) {
 
 TEST_F(BuildTest, OnlyTheMigDeviceWithoutCapabilityNodesIsLeftOut) {
   FillA100Mig(node_);
-  machine::MigDevice& mig = node_.machine.gpus[1].mig[0];
+  inventory::MigDevice& mig = node_.machine.gpus[1].mig[0];
   mig.device_nodes.clear();
   mig.trouble = "mig-minors has no entry gpu1/gi1/access";
   Built built = Run();
@@ -265,12 +265,12 @@ TEST_F(BuildTest, TegraEntriesMayBePatterns) {
 }
 
 TEST_F(BuildTest, TegraWithoutCsvFilesSaysWhatIsMissing) {
-  node_.machine.platform = machine::Platform::kTegra;
+  node_.machine.platform = inventory::Platform::kTegra;
   EXPECT_THAT(Run().gpu_trouble, HasSubstr("host-files-for-container.d"));
 }
 
 TEST_F(BuildTest, WslWithoutAStoreOrDxgSaysSo) {
-  node_.machine.platform = machine::Platform::kWsl;
+  node_.machine.platform = inventory::Platform::kWsl;
   EXPECT_THAT(Run().gpu_trouble, HasSubstr("libcuda.so.1.1"));
   node_.files.File("/usr/lib/wsl/drivers/nv/libcuda.so.1.1");
   EXPECT_THAT(Run().gpu_trouble, HasSubstr("/dev/dxg"));

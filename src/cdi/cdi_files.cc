@@ -264,7 +264,7 @@ void CdiFiles::Report(const resources::Inputs& in, const std::vector<Condition>&
   for (const resources::Resource& resource : in.resources.resources) {
     for (const resources::Device& device : resource.devices) {
       if (none_usable || names_.devices.contains(device.uuid)) continue;
-      const machine::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
+      const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
       if (gpu != nullptr && !gpu->present) continue;  // GpuMissing blocks it, and says more
       const auto known = troubles_.find(device.uuid);
       Condition& trouble = all.emplace_back();

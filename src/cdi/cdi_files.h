@@ -63,7 +63,7 @@ class CdiFiles {
   os::PartContext deps_;
   bool another_serves_ = false;
   struct Basis {  // what built_ depends on
-    std::shared_ptr<const machine::MachineState> machine;
+    std::shared_ptr<const inventory::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
     std::string directory;

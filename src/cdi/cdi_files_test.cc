@@ -42,13 +42,13 @@ class CdiFilesTest : public testing::Test {
   const Names* Update(CdiFiles& files) {
     node_.ReadDeviceNodes();
     if (state_ == nullptr || *state_ != node_.machine) {
-      state_ = std::make_shared<machine::MachineState>(node_.machine);
+      state_ = std::make_shared<inventory::MachineState>(node_.machine);
     }
     // Every device is offered, also GPUs in MIG mode.
     resources_.resources = {{.name = "nvidia.com/gpu"}};
-    for (const machine::Gpu& gpu : node_.machine.gpus) {
+    for (const inventory::Gpu& gpu : node_.machine.gpus) {
       resources_.resources[0].devices.push_back({.uuid = gpu.uuid, .gpu_uuid = gpu.uuid});
-      for (const machine::MigDevice& mig : gpu.mig) {
+      for (const inventory::MigDevice& mig : gpu.mig) {
         resources_.resources[0].devices.push_back({.uuid = mig.uuid, .gpu_uuid = gpu.uuid});
       }
     }
@@ -81,7 +81,7 @@ class CdiFilesTest : public testing::Test {
   TempDir temp_;
   CdiNode node_;
   config::Settings settings_;
-  std::shared_ptr<const machine::MachineState> state_;
+  std::shared_ptr<const inventory::MachineState> state_;
   resources::PodDevices pods_;
   resources::Resources resources_;
   ManualClock clock_;

@@ -6,7 +6,7 @@
 #include <filesystem>
 
 #include "base/path.h"
-#include "machine/injection.h"
+#include "driver/injection.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 
@@ -48,7 +48,7 @@ Status WriteCudaLinks(const config::Settings& settings) {
 
 Mount CudaLinksMount(const config::Settings& settings) {
   const os::HostFs host(settings.common.host_root);
-  const bool contained = machine::RunsInContainer(host.Read("/proc/self/mountinfo").value_or(""));
+  const bool contained = driver::RunsInContainer(host.Read("/proc/self/mountinfo").value_or(""));
   return {.host_path = JoinPath(contained ? kHostPluginDirectory : settings.plugin.socket_dir,
                                 kCudaLinksDirectory),
           .container_path = "/usr/local/nvidia"};

@@ -6,7 +6,7 @@
 
 #include "base/text.h"
 #include "cdi/driver_access.h"
-#include "machine/injection.h"
+#include "driver/injection.h"
 #include "os/host_fs.h"
 
 namespace ndp::cdi {
@@ -38,10 +38,10 @@ bool RuntimeCreatesNodes(const config::Common& common) {
 
 // `handed_out`: the answer names all nodes of the device. Otherwise a runtime brings them, and
 // those of a MIG device are created when they are first needed.
-void CheckDevice(const machine::MachineState& machine, const resources::Resource& resource,
+void CheckDevice(const inventory::MachineState& machine, const resources::Resource& resource,
                  const resources::Device& device, bool handed_out,
                  std::vector<Condition>& conditions) {
-  const machine::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
+  const inventory::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
   if (gpu != nullptr && !gpu->present) return;  // GpuMissing blocks it, and says more
   if (handed_out && device.device_nodes.empty()) {
     conditions.push_back(
@@ -83,20 +83,20 @@ DevView ReadDevView(const config::Common& common) {
     return {.is_hosts = true, .can_pass = true};
   const std::string mounts = host.Read("/proc/self/mountinfo").value_or("");
   const bool is_hosts =
-      (host.root() != "/" && host.IsDirectory("/dev")) || machine::IsHostDevMount(mounts, "/dev");
+      (host.root() != "/" && host.IsDirectory("/dev")) || driver::IsHostDevMount(mounts, "/dev");
   // NVIDIA's hook mounts each node. They may also come from a driver container that we do not know.
-  const bool from_host = is_hosts || machine::IsHostDevMount(mounts, "/dev/nvidiactl");
+  const bool from_host = is_hosts || driver::IsHostDevMount(mounts, "/dev/nvidiactl");
   return {.is_hosts = is_hosts, .can_pass = from_host && common.dev_root == "/"};
 }
 
 std::vector<Condition> FindMissingNodes(const resources::Inputs& in, bool by_mounts,
                                         bool has_seen_nodes) {
-  const machine::MachineState& machine = *in.machine;
+  const inventory::MachineState& machine = *in.machine;
   const config::Plugin& plugin = in.settings.plugin;
   const config::Common& common = in.settings.common;
   const bool only_cdi = !plugin.uses_non_cdi();
   const bool by_runtime = !by_mounts && !only_cdi;
-  if (machine.platform != machine::Platform::kNvml || (by_runtime && !has_seen_nodes)) return {};
+  if (machine.platform != inventory::Platform::kNvml || (by_runtime && !has_seen_nodes)) return {};
 
   std::vector<Condition> conditions;
   const bool handed_out = by_mounts || plugin.pass_device_specs;

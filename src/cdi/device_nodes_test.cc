@@ -25,7 +25,7 @@ class DeviceNodesTest : public testing::Test {
   }
 
   std::vector<std::string> Reasons(bool has_seen_nodes = true) {
-    const auto machine = std::make_shared<const machine::MachineState>(machine_);
+    const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     const auto resources = resources::Build(settings_, machine_, {});
     std::vector<std::string> reasons;
     for (const Condition& condition :
@@ -38,7 +38,7 @@ class DeviceNodesTest : public testing::Test {
 
   FakeNode node_;
   config::Settings settings_;
-  machine::MachineState machine_ = TestGpus(2);
+  inventory::MachineState machine_ = TestGpus(2);
   resources::PodDevices pods_;
   ManualClock clock_;
   Conditions conditions_{clock_, {"driver-files"}};

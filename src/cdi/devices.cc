@@ -19,7 +19,7 @@ Status AddRequiredNodes(const Discovery& discovery, const std::vector<std::strin
 
 // For graphics: card1 and renderD128 of a GPU, and the links by which programs find them by PCI
 // address.
-void AddDrm(const Discovery& discovery, const machine::Gpu& gpu, Edits& edits) {
+void AddDrm(const Discovery& discovery, const inventory::Gpu& gpu, Edits& edits) {
   const auto names =
       discovery.host().List(fmt::format("/sys/bus/pci/devices/{}/drm", gpu.pci_bus_id));
   std::vector<std::string> nodes;
@@ -47,8 +47,8 @@ void AddDrm(const Discovery& discovery, const machine::Gpu& gpu, Edits& edits) {
   AddSymlinkHook(discovery, links, edits);
 }
 
-Result<Device> MakeMigDevice(const Discovery& discovery, const machine::Gpu& gpu,
-                             const machine::MigDevice& mig) {
+Result<Device> MakeMigDevice(const Discovery& discovery, const inventory::Gpu& gpu,
+                             const inventory::MigDevice& mig) {
   Device device{.name = DeviceName(discovery.options().naming, gpu, &mig)};
   NDP_TRY(AddRequiredNodes(discovery, mig.device_nodes, mig.trouble, device.edits));
   // GPU instance profiles with graphics: 1g, 2g, 4g and their successors.
@@ -74,24 +74,24 @@ void GpuClass::Add(const std::string& id, Result<Device> device) {
   }
 }
 
-GpuClass DiscoverGpuDevices(const Discovery& discovery, const machine::MachineState& machine) {
+GpuClass DiscoverGpuDevices(const Discovery& discovery, const inventory::MachineState& machine) {
   GpuClass out;
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (gpu.mig_enabled()) {
       out.troubles[gpu.uuid] = "the GPU is in MIG mode: only its MIG devices have CDI entries";
     } else {
       out.Add(gpu.uuid, MakeGpuDevice(discovery, gpu));
     }
   }
-  for (const machine::Gpu& gpu : machine.gpus) {
-    for (const machine::MigDevice& mig : gpu.mig) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
+    for (const inventory::MigDevice& mig : gpu.mig) {
       out.Add(mig.uuid, MakeMigDevice(discovery, gpu, mig));
     }
   }
   return out;
 }
 
-Result<Device> MakeGpuDevice(const Discovery& discovery, const machine::Gpu& gpu) {
+Result<Device> MakeGpuDevice(const Discovery& discovery, const inventory::Gpu& gpu) {
   Device device{.name = DeviceName(discovery.options().naming, gpu)};
   NDP_TRY(AddRequiredNodes(discovery, gpu.device_nodes,
                            "its minor number is unknown, and so is its device node", device.edits));
@@ -104,7 +104,7 @@ Result<Device> MakeGpuDevice(const Discovery& discovery, const machine::Gpu& gpu
   return device;
 }
 
-std::string DeviceName(Naming naming, const machine::Gpu& gpu, const machine::MigDevice* mig) {
+std::string DeviceName(Naming naming, const inventory::Gpu& gpu, const inventory::MigDevice* mig) {
   if (naming == Naming::kUuid) return mig != nullptr ? mig->uuid : gpu.uuid;
   const bool typed = naming == Naming::kTypeIndex;
   if (mig == nullptr) return fmt::format("{}{}", typed ? "gpu" : "", gpu.index);
@@ -154,7 +154,7 @@ std::vector<Condition> OptionalProblems(const ExtraClasses& extras,
 }
 
 std::vector<Device> DiscoverImexChannels(const Discovery& discovery,
-                                         const machine::MachineState& machine) {
+                                         const inventory::MachineState& machine) {
   std::vector<Device> devices;
   for (const int channel : discovery.options().imex_channels) {
     const std::string path = fmt::format("/dev/nvidia-caps-imex-channels/channel{}", channel);

@@ -8,7 +8,7 @@
 
 #include "base/conditions.h"
 #include "cdi/discovery.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 
 namespace ndp::cdi {
 
@@ -22,13 +22,13 @@ struct GpuClass {
 };
 
 // Every GPU whose MIG mode is off and every MIG device, whether the plugin offers it or not.
-GpuClass DiscoverGpuDevices(const Discovery& discovery, const machine::MachineState& machine);
+GpuClass DiscoverGpuDevices(const Discovery& discovery, const inventory::MachineState& machine);
 
-Result<Device> MakeGpuDevice(const Discovery& discovery, const machine::Gpu& gpu);
+Result<Device> MakeGpuDevice(const Discovery& discovery, const inventory::Gpu& gpu);
 
 // The name by which container runtimes find the GPU, or its MIG device.
-std::string DeviceName(Naming naming, const machine::Gpu& gpu,
-                       const machine::MigDevice* mig = nullptr);
+std::string DeviceName(Naming naming, const inventory::Gpu& gpu,
+                       const inventory::MigDevice* mig = nullptr);
 
 // By class: what the enabled ones of GDRCopy, GDS and MOFED give a container; empty if the node has
 // no such device. This is cheap, so callers compare it to see whether devices came or went.
@@ -40,6 +40,6 @@ std::vector<Condition> OptionalProblems(const ExtraClasses& extras,
                                         const std::vector<std::string>& warnings);
 
 std::vector<Device> DiscoverImexChannels(const Discovery& discovery,
-                                         const machine::MachineState& machine);
+                                         const inventory::MachineState& machine);
 
 }  // namespace ndp::cdi

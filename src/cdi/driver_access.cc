@@ -13,27 +13,27 @@
 #include "cdi/device_nodes.h"
 #include "cdi/driver_mounts.h"
 #include "config/enum_names.h"
-#include "machine/injection.h"
+#include "driver/injection.h"
 
 namespace ndp::cdi {
 namespace {
 
 using config::DeviceListStrategy;
-using machine::Platform;
+using inventory::Platform;
 
 constexpr std::string_view kDriverMounts = config::Name(DeviceListStrategy::kDriverMounts);
 
 // Why containers get the driver from NVIDIA's runtime; empty if they do not. A runtime treats all
 // pods alike, so our own container shows what others get.
-std::string ReasonForRuntime(const machine::MachineState& machine, const os::HostFs& driver,
+std::string ReasonForRuntime(const inventory::MachineState& machine, const os::HostFs& driver,
                              const os::HostFs& host) {
   if (machine.platform == Platform::kTegra || machine.platform == Platform::kWsl) {
     return fmt::format("on platform {} only NVIDIA's container runtime brings the driver",
-                       machine::PlatformName(machine.platform));
+                       inventory::PlatformName(machine.platform));
   }
   const std::string mounts = host.Read("/proc/self/mountinfo").value_or("");
   const std::filesystem::path host_directories[] = {driver.root(), host.root()};
-  const std::string library = machine::InjectedLibrary(mounts, host_directories);
+  const std::string library = driver::InjectedLibrary(mounts, host_directories);
   if (library.empty()) return "";
   return fmt::format("a container runtime has put the driver into the plugin's container: {}",
                      library);

@@ -39,7 +39,7 @@ class DriverAccessFinder {
   void FindMounts(const resources::Inputs& in, const os::HostFs& driver, const os::HostFs& host);
 
   struct Basis {  // what mounts_ and conditions_ depend on
-    std::shared_ptr<const machine::MachineState> machine;
+    std::shared_ptr<const inventory::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
     bool has_links = false;

@@ -39,7 +39,7 @@ class DriverAccessTest : public testing::Test {
     settings_.plugin.device_list_strategies = {DeviceListStrategy::kDriverMounts};
     settings_.plugin.socket_dir = node_.files.Path("/plugins");
     AddNvidiaNodes(node_.files, 1);
-    node_.machine.platform = machine::Platform::kNvml;
+    node_.machine.platform = inventory::Platform::kNvml;
     node_.machine.driver.driver_version = "570.1";
     resources_.resources = {{.name = "nvidia.com/gpu"}};
   }
@@ -47,7 +47,7 @@ class DriverAccessTest : public testing::Test {
   const DriverAccess& Update() {
     node_.ReadDeviceNodes();
     if (state_ == nullptr || *state_ != node_.machine) {
-      state_ = std::make_shared<machine::MachineState>(node_.machine);
+      state_ = std::make_shared<inventory::MachineState>(node_.machine);
     }
     return finder_.Update({settings_, state_, pods_, resources_, conditions_});
   }
@@ -73,7 +73,7 @@ class DriverAccessTest : public testing::Test {
 
   CdiNode node_;
   config::Settings settings_;
-  std::shared_ptr<const machine::MachineState> state_;
+  std::shared_ptr<const inventory::MachineState> state_;
   resources::PodDevices pods_;
   resources::Resources resources_;
   ManualClock clock_;
@@ -214,7 +214,7 @@ TEST_F(DriverAccessTest, MissingFilesBlockAllDevicesUntilTheyAreThere) {
 }
 
 TEST_F(DriverAccessTest, MountsDoNotWorkOnAllPlatforms) {
-  node_.machine.platform = machine::Platform::kTegra;
+  node_.machine.platform = inventory::Platform::kTegra;
   Update();
   EXPECT_THAT(Problems(), ElementsAre(AllOf(HasSubstr("tegra"), HasSubstr("cdi-cri"))));
 }
@@ -231,7 +231,7 @@ TEST_F(DriverAccessTest, AutoDoesForPodsWhatARuntimeDidForUs) {
   EXPECT_THAT(Update().why, HasSubstr("/usr/lib64/libnvidia-ml.so.1"));
   node_.files.File("/proc/self/mountinfo", "");
   EXPECT_NE(Update().mounts, nullptr);
-  node_.machine.platform = machine::Platform::kTegra;
+  node_.machine.platform = inventory::Platform::kTegra;
   EXPECT_EQ(Update().mounts, nullptr);
   EXPECT_THAT(Update().why, HasSubstr("tegra"));
 }

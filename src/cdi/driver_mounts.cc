@@ -52,13 +52,13 @@ void AddLibrary(const Discovery& discovery, const DriverLibraries& driver, const
 }  // namespace
 
 Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
-                                          const machine::MachineState& machine,
+                                          const inventory::MachineState& machine,
                                           const ExtraClasses& extras) {
-  if (machine.platform != machine::Platform::kNvml) {
+  if (machine.platform != inventory::Platform::kNvml) {
     return Error(Code::kUnsupported,
                  fmt::format("--device-list-strategy=driver-mounts does not work on platform {}: "
                              "use envvar with NVIDIA's container runtime, or cdi-cri",
-                             machine::PlatformName(machine.platform)));
+                             inventory::PlatformName(machine.platform)));
   }
   DriverSearch search(discovery.driver());
   NDP_TRY(const DriverLibraries driver,

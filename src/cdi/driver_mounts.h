@@ -11,7 +11,7 @@ namespace ndp::cdi {
 // What a CDI device contains besides the GPU's own nodes, without hooks: each library is mounted
 // under every name that programs use to open it.
 Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
-                                          const machine::MachineState& machine,
+                                          const inventory::MachineState& machine,
                                           const ExtraClasses& extras);
 
 }  // namespace ndp::cdi

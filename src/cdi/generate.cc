@@ -5,7 +5,7 @@
 #include "base/path.h"
 #include "cdi/hook_program.h"
 #include "config/resolve.h"
-#include "machine/platform.h"
+#include "driver/platform.h"
 #include "os/host_fs.h"
 
 namespace ndp::cdi {
@@ -25,17 +25,16 @@ Result<Built> GenerateSpec(GenerateOptions options) {
   cdi.environment = ProcessEnvironment();
   const os::HostFs driver_root(options.driver_root);
   const os::HostFs host(options.host_root);
-  NDP_TRY(const machine::OneScan scan,
-          machine::ScanOnce(
-              {.driver_root_ctr_path = options.driver_root, .host_root = options.host_root}));
-  const machine::MachineState& machine = scan.machine;
+  NDP_TRY(const driver::OneScan scan, driver::ScanOnce({.driver_root_ctr_path = options.driver_root,
+                                                        .host_root = options.host_root}));
+  const inventory::MachineState& machine = scan.machine;
   DisableUnknownHooks(HookProgramReader().Read(cdi, driver_root, host), cdi);
   Built built = Build(cdi, machine, driver_root, host);
   // It is normal that a GPU in MIG mode has entries only for its MIG devices.
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (gpu.mig_enabled()) built.troubles.erase(gpu.uuid);
   }
-  for (const machine::UnreadableGpu& gpu : machine.unreadable) {
+  for (const inventory::UnreadableGpu& gpu : machine.unreadable) {
     built.warnings.push_back(fmt::format("GPU {} is left out: {}", gpu.index, gpu.reason));
   }
   return built;

@@ -51,11 +51,11 @@ struct Obstacle {
 };
 
 std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
-                                    const machine::MachineState& machine,
+                                    const inventory::MachineState& machine,
                                     const std::optional<HookProgram>& program) {
-  if (machine.platform != machine::Platform::kNvml) {
+  if (machine.platform != inventory::Platform::kNvml) {
     return {{.why = fmt::format("platform {} has no memory limits",
-                                machine::PlatformName(machine.platform)),
+                                inventory::PlatformName(machine.platform)),
              .next_step = "remove memoryLimit for this node"}};
   }
   std::vector<Obstacle> found;
@@ -90,7 +90,7 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
 
 std::vector<std::uint64_t> LimitsByShares(const resources::Resource& resource,
                                           const resources::Device& device,
-                                          const machine::Gpu* gpu) {
+                                          const inventory::Gpu* gpu) {
   const int most = resource.fail_requests_greater_than_one ? 1 : kMostShares;
   // The driver refuses a limit above the GPU's memory.
   const std::uint64_t all =
@@ -113,7 +113,7 @@ std::string_view WithoutShares(std::string_view entry) {
 }
 
 MemoryLimits PlanMemoryLimits(const config::Settings& settings,
-                              const machine::MachineState& machine,
+                              const inventory::MachineState& machine,
                               const resources::Resources& offered,
                               const std::optional<HookProgram>& program,
                               std::vector<Condition>& conditions) {
@@ -123,7 +123,7 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
     bool has_mig = false;
     for (const resources::Device& device : resource.devices) {
       if (device.share_limit_mib == 0) continue;
-      const machine::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
+      const inventory::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
       if (device.mig() || (gpu != nullptr && gpu->mig_enabled())) {
         has_mig = true;
       } else {
@@ -152,7 +152,7 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
   return limits;
 }
 
-void CheckMemoryLimits(const config::Settings& settings, const machine::MachineState& machine,
+void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
                        resources::Resources& offered) {
   std::optional<HookProgram> program;
   if (settings.plugin.uses_cdi()) {

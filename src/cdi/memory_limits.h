@@ -10,7 +10,7 @@
 #include "cdi/discovery.h"
 #include "cdi/hook_program.h"
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "resources/resources.h"
 
 namespace ndp::cdi {
@@ -23,12 +23,12 @@ std::string_view WithoutShares(std::string_view entry);
 
 // The limits that this node can enforce. Adds a condition for each resource with others.
 MemoryLimits PlanMemoryLimits(const config::Settings& settings,
-                              const machine::MachineState& machine,
+                              const inventory::MachineState& machine,
                               const resources::Resources& offered,
                               const std::optional<HookProgram>& program,
                               std::vector<Condition>& conditions);
 // Adds these conditions to `offered`, for a configuration that is not in use yet.
-void CheckMemoryLimits(const config::Settings& settings, const machine::MachineState& machine,
+void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
                        resources::Resources& offered);
 
 // The hook as NVIDIA's generator writes it. It takes the limit from the container's variables.

@@ -75,12 +75,13 @@ std::vector<std::string> LinksOnTheWay(const DriverRoot& root,
   return links;
 }
 
-void AddCudaCompat(const Discovery& discovery, const machine::MachineState& machine, Edits& edits) {
+void AddCudaCompat(const Discovery& discovery, const inventory::MachineState& machine,
+                   Edits& edits) {
   const int version = machine.driver.cuda_version;
   if (version == 0) return;  // no NVML
   std::vector<std::string> args = {
       fmt::format("--host-cuda-version={}.{}", version / 1000, version % 1000 / 10)};
-  if (std::ranges::any_of(machine.gpus, [](const machine::Gpu& gpu) {
+  if (std::ranges::any_of(machine.gpus, [](const inventory::Gpu& gpu) {
         return gpu.model().contains("Orin (nvgpu)");
       })) {
     args.emplace_back("--cuda-compat-container-root=/usr/local/cuda/compat_orin");
@@ -88,7 +89,7 @@ void AddCudaCompat(const Discovery& discovery, const machine::MachineState& mach
   AddHook(discovery, "enable-cuda-compat", std::move(args), edits);
 }
 
-Edits TegraCommonEdits(const Discovery& discovery, const machine::MachineState& machine,
+Edits TegraCommonEdits(const Discovery& discovery, const inventory::MachineState& machine,
                        const CsvEntries& entries) {
   const DriverRoot& root = discovery.driver();
   std::vector<std::string> mounted;
@@ -124,7 +125,7 @@ Result<Device> IntegratedGpu(const Discovery& discovery, std::vector<std::string
   return Error(Code::kNotFound, "none of the device nodes that the CSV files list exists");
 }
 
-Result<Device> DiscreteGpu(const Discovery& discovery, const machine::Gpu& gpu,
+Result<Device> DiscreteGpu(const Discovery& discovery, const inventory::Gpu& gpu,
                            std::vector<std::string> nodes) {
   NDP_TRY(Device device, MakeGpuDevice(discovery, gpu));
   AddControlNodes(discovery, device.edits);
@@ -138,19 +139,19 @@ Result<Device> DiscreteGpu(const Discovery& discovery, const machine::Gpu& gpu,
 
 }  // namespace
 
-Result<GpuClass> DiscoverTegra(const Discovery& discovery, const machine::MachineState& machine) {
+Result<GpuClass> DiscoverTegra(const Discovery& discovery, const inventory::MachineState& machine) {
   NDP_TRY(const CsvEntries entries, ReadCsv(discovery));
   const CdiOptions& options = discovery.options();
   const std::vector<std::string> nodes = FindDevices(discovery, entries.devices);
   const bool several =
       machine.gpus.size() > 1 && !options.has(config::CdiFeature::kDisableMultipleCsvDevices);
-  machine::Gpu integrated;
+  inventory::Gpu integrated;
   integrated.uuid = "tegra";  // its ID in the kubelet
   if (!machine.gpus.empty() && !options.tegra_by_id) integrated = machine.gpus.front();
   GpuClass out;
   out.Add(integrated.uuid,
           IntegratedGpu(discovery, nodes, DeviceName(options.naming, integrated), several));
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (several && gpu.index != 0) out.Add(gpu.uuid, DiscreteGpu(discovery, gpu, nodes));
   }
   out.common = TegraCommonEdits(discovery, machine, entries);

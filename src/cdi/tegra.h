@@ -10,7 +10,7 @@
 namespace ndp::cdi {
 
 // kNotFound if there is no CSV file.
-Result<GpuClass> DiscoverTegra(const Discovery& discovery, const machine::MachineState& machine);
+Result<GpuClass> DiscoverTegra(const Discovery& discovery, const inventory::MachineState& machine);
 
 // Paths, which may have `*` in any part.
 struct CsvEntries {

@@ -27,10 +27,10 @@
 #include "cli/control.h"
 #include "deviceplugin/kubelet_client.h"
 #include "doc/json.h"
-#include "machine/pci_bus.h"
-#include "machine/platform.h"
-#include "machine/probe.h"
-#include "machine/scan.h"
+#include "driver/platform.h"
+#include "health/probe.h"
+#include "inventory/pci_bus.h"
+#include "inventory/scan.h"
 #include "nvml/driver_search.h"
 #include "os/file.h"
 #include "os/unix_socket.h"
@@ -44,11 +44,11 @@ using Level = Finding::Level;
 constexpr auto kDriverLimit = std::chrono::seconds(10);
 
 // A call of a broken driver may never return, so nothing waits for the thread.
-Result<machine::OneScan> ScanInTime(const config::Common& common) {
-  const auto promise = std::make_shared<std::promise<Result<machine::OneScan>>>();
+Result<driver::OneScan> ScanInTime(const config::Common& common) {
+  const auto promise = std::make_shared<std::promise<Result<driver::OneScan>>>();
   auto answer = promise->get_future();
   std::thread([promise, common] {
-    const auto scan = machine::ScanOnce(common);
+    const auto scan = driver::ScanOnce(common);
     promise->set_value(scan);
     // Keeps the driver open until the process ends, because its shutdown can hang too.
     while (true) pause();
@@ -80,16 +80,17 @@ class Examination {
   std::vector<Finding> Run() && {
     const auto scan = ScanInTime(common());
     const bool has_module =
-        scan.ok() && scan->machine.platform != machine::Platform::kNvml
+        scan.ok() && scan->machine.platform != inventory::Platform::kNvml
             ? Add(Level::kFine, "driver module",
-                  fmt::format("not needed on {}", machine::PlatformName(scan->machine.platform)))
+                  fmt::format("not needed on {}", inventory::PlatformName(scan->machine.platform)))
             : CheckModule();
     CheckLibrary(scan, has_module);
-    if (scan.ok() && scan->machine.platform == machine::Platform::kNvml) CheckNodes(scan->machine);
+    if (scan.ok() && scan->machine.platform == inventory::Platform::kNvml)
+      CheckNodes(scan->machine);
     CheckPermissions();
     CheckKubelet();
     CheckRuntime(scan.ok());
-    if (scan.ok() && scan->machine.platform == machine::Platform::kNvml) CheckSystemdReload();
+    if (scan.ok() && scan->machine.platform == inventory::Platform::kNvml) CheckSystemdReload();
     CheckCdi();
     CheckConfiguration();
     CheckPlugin();
@@ -141,7 +142,7 @@ class Examination {
       });
       return Add(Level::kFine, what, version == words.end() ? "loaded" : std::string(*version));
     }
-    const machine::PciBus bus = machine::ReadPciBus(host_);
+    const inventory::PciBus bus = inventory::ReadPciBus(host_);
     const std::size_t gpus = bus.gpus.size() + bus.passed_through.size();
     if (gpus == 0) {
       return Add(Level::kFailure, what, "not loaded, and there is no NVIDIA GPU on the PCI bus",
@@ -152,7 +153,7 @@ class Examination {
   }
 
   // Only the plugin knows whether a reset can help.
-  std::string NextStepFor(const machine::UnreadableGpu& gpu) const {
+  std::string NextStepFor(const inventory::UnreadableGpu& gpu) const {
     if (status_) {
       const auto known = std::ranges::find(status_->gpus, gpu.index, &report::GpuReport::index);
       for (const report::ConditionReport& each : status_->conditions) {
@@ -165,7 +166,7 @@ class Examination {
     return "look for NVRM messages in the kernel log; drain and reboot the node";
   }
 
-  void CheckLibrary(const Result<machine::OneScan>& scan, bool has_module) {
+  void CheckLibrary(const Result<driver::OneScan>& scan, bool has_module) {
     const std::string what = "driver library";
     if (!scan.ok() && !has_module) return;  // the library cannot work without it
     if (!scan.ok()) {
@@ -175,14 +176,14 @@ class Examination {
       return;
     }
     Add(Level::kFine, what, scan->driver->library().empty() ? "none" : scan->driver->library());
-    const machine::MachineState& machine = scan->machine;
-    for (const machine::UnreadableGpu& gpu : machine.unreadable) {
+    const inventory::MachineState& machine = scan->machine;
+    for (const inventory::UnreadableGpu& gpu : machine.unreadable) {
       Add(Level::kFailure, fmt::format("GPU {}", gpu.index), "cannot be read: " + gpu.reason,
           NextStepFor(gpu));
     }
-    for (const machine::Gpu& gpu : machine.gpus) {
-      const machine::Judgement fabric = machine::Judge({.sample = {.fabric = gpu.fabric}}, {},
-                                                       {.fabric_expected = machine.has_nvswitch});
+    for (const inventory::Gpu& gpu : machine.gpus) {
+      const health::Judgement fabric = health::Judge({.sample = {.fabric = gpu.fabric}}, {},
+                                                     {.fabric_expected = machine.has_nvswitch});
       if (fabric.bad.empty()) continue;
       Add(Level::kFailure, "fabric", fmt::format("GPU {}: {}", gpu.index, fabric.bad[0].message),
           fabric.bad[0].next_step);
@@ -199,9 +200,9 @@ class Examination {
     }
   }
 
-  void CheckNodes(const machine::MachineState& machine) {
+  void CheckNodes(const inventory::MachineState& machine) {
     const os::HostFs& devices = Devices();
-    const auto nodes = machine::ReadDeviceNodes(devices);
+    const auto nodes = inventory::ReadDeviceNodes(devices);
     std::vector<std::string> missing;
     std::vector<std::string> closed;  // to users other than root
     const auto check = [&](const std::string& node) {
@@ -215,7 +216,7 @@ class Examination {
     };
     check("/dev/nvidiactl");
     check("/dev/nvidia-uvm");
-    for (const machine::Gpu& gpu : machine.gpus) std::ranges::for_each(gpu.device_nodes, check);
+    for (const inventory::Gpu& gpu : machine.gpus) std::ranges::for_each(gpu.device_nodes, check);
     const std::string what = "device nodes";
     if (!missing.empty()) {
       Add(Level::kFailure, what, "missing: " + Join(missing, ", "),

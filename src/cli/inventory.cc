@@ -9,9 +9,9 @@
 #include "config/load.h"
 #include "doc/fields.h"
 #include "doc/json.h"
-#include "machine/links.h"
-#include "machine/platform.h"
-#include "machine/sample_document.h"
+#include "driver/platform.h"
+#include "health/sample_document.h"
+#include "inventory/links.h"
 #include "nvml/driver_search.h"
 #include "os/host_fs.h"
 
@@ -21,7 +21,7 @@ namespace {
 using doc::Value;
 
 struct InventoryFormat {
-  static void Fields(auto& io, const machine::MigDevice& mig) {
+  static void Fields(auto& io, const inventory::MigDevice& mig) {
     io("slot", mig.slot);
     io("uuid", mig.uuid);
     io("profile", mig.profile);
@@ -46,7 +46,8 @@ struct InventoryFormat {
 };
 
 // Values that the driver does not know are left out.
-Value GpuDocument(nvml::Driver& driver, const machine::Gpu& gpu, const machine::GpuLinks& links) {
+Value GpuDocument(nvml::Driver& driver, const inventory::Gpu& gpu,
+                  const inventory::GpuLinks& links) {
   doc::Writer<InventoryFormat> io;
   io("index", gpu.index);
   io("uuid", gpu.uuid);
@@ -71,30 +72,30 @@ Value GpuDocument(nvml::Driver& driver, const machine::Gpu& gpu, const machine::
   io("nvlinks", links.nvlinks);
   io("commonAncestors", links.ancestors);
   const auto sample = driver.Sample(gpu.pci_bus_id);
-  io("health", sample ? machine::SampleDocument(*sample, driver.Counters(gpu.pci_bus_id))
+  io("health", sample ? health::SampleDocument(*sample, driver.Counters(gpu.pci_bus_id))
                       : doc::MapOf({{"failure", sample.error().Message()}}));
   return io.map;
 }
 
 Result<Value> ReadInventory(const std::string& driver_root, const os::HostFs& host) {
-  NDP_TRY(const machine::OneScan scan,
-          machine::ScanOnce({.driver_root_ctr_path = driver_root, .host_root = host.root()}));
+  NDP_TRY(const driver::OneScan scan,
+          driver::ScanOnce({.driver_root_ctr_path = driver_root, .host_root = host.root()}));
   const auto& [driver, state] = scan;
 
   Value out = Value::Map();
-  out.Set("platform", machine::PlatformName(state.platform));
+  out.Set("platform", inventory::PlatformName(state.platform));
   out.Set("library", driver->library().string());
   out.Set("driverVersion", state.driver.driver_version);
   out.Set("nvmlVersion", state.driver.nvml_version);
   out.Set("cudaVersion", state.driver.cuda_version);
-  std::vector<machine::LinkTarget> targets;
-  for (const machine::Gpu& gpu : state.gpus) targets.push_back({gpu.uuid, gpu.pci_bus_id});
+  std::vector<inventory::LinkTarget> targets;
+  for (const inventory::Gpu& gpu : state.gpus) targets.push_back({gpu.uuid, gpu.pci_bus_id});
   Value& gpus = out.Set("gpus", Value::List());
   for (std::size_t i = 0; i < state.gpus.size(); ++i) {
     gpus.Append(GpuDocument(*driver, state.gpus[i], ReadGpuLinks(*driver, targets, i)));
   }
   Value& unreadable = out.Set("unreadableGpus", Value::List());
-  for (const machine::UnreadableGpu& gpu : state.unreadable) unreadable.Append(gpu.reason);
+  for (const inventory::UnreadableGpu& gpu : state.unreadable) unreadable.Append(gpu.reason);
   return out;
 }
 

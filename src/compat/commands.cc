@@ -13,8 +13,8 @@
 #include "compat/views.h"
 #include "doc/json.h"
 #include "doc/yaml.h"
-#include "machine/probe.h"
-#include "machine/sample_document.h"
+#include "health/probe.h"
+#include "health/sample_document.h"
 #include "nvml/dl_driver.h"
 #include "os/host_fs.h"
 
@@ -82,8 +82,8 @@ int RunExamine(const std::string& name, const std::vector<std::string>& args) {
   if (!driver.ok()) return args::Fail(name, driver.error());
   gpu = NormalizePciBusId(gpu).value_or(gpu);
   const auto probe =
-      machine::Probe(**driver, gpu, cheap ? machine::Depth::kCheap : machine::Depth::kFull);
-  doc::Value out = machine::SampleDocument(
+      health::Probe(**driver, gpu, cheap ? health::Depth::kCheap : health::Depth::kFull);
+  doc::Value out = health::SampleDocument(
       probe.sample, cheap || probe.failure ? nvml::GpuCounters() : (*driver)->Counters(gpu));
   out.Set("uuid", probe.uuid);
   if (probe.failure) out.Set("failure", FailureDocument(*probe.failure));

@@ -84,14 +84,14 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
   };
   const auto now = std::chrono::floor<std::chrono::seconds>(deps_.clock.Wall());
   std::chrono::seconds next_expiry = std::chrono::hours(24);
-  const machine::FencePins& known = deps_.machine.fence_pins();
-  machine::FencePins pins = error_.empty() ? machine::FencePins() : known;
+  const health::FencePins& known = deps_.machine.fence_pins();
+  health::FencePins pins = error_.empty() ? health::FencePins() : known;
   for (const ListedFence& fence : fences_) {
     std::string uuid = fence.gpu;
     // If a GPU drops out later, a fence on its index must not move to the next one.
     if (known.contains(fence.gpu)) {
       uuid = pins[fence.gpu] = known.at(fence.gpu);
-    } else if (const machine::Gpu* named = machine->Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
+    } else if (const inventory::Gpu* named = machine->Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
       if (named != nullptr) {
         uuid = pins[fence.gpu] = named->uuid;
       } else if (!machine->gpus.empty()) {
@@ -99,7 +99,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
       }
     }
     // An unknown UUID is not a mistake: one file can serve many nodes.
-    const machine::Gpu* gpu = machine->FindUuid(uuid);
+    const inventory::Gpu* gpu = machine->FindUuid(uuid);
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
     conditions.push_back(

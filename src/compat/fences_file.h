@@ -9,7 +9,7 @@
 
 #include "base/conditions.h"
 #include "compat/fences.h"
-#include "machine/machine.h"
+#include "health/machine.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
@@ -20,7 +20,7 @@ namespace ndp::compat {
 class FencesFile {
  public:
   struct Deps : os::PartContext {
-    machine::Machine& machine;
+    health::Machine& machine;
   };
   explicit FencesFile(Deps deps) : deps_(std::move(deps)) {}
 

@@ -8,7 +8,7 @@
 
 #include "base/ids.h"
 #include "base/text.h"
-#include "machine/xid.h"
+#include "health/xid.h"
 
 namespace ndp::compat {
 namespace {
@@ -41,9 +41,9 @@ std::optional<std::uint64_t> XidOf(const Condition& condition) {
 std::string ClassOf(const Condition& condition) {
   if (const auto xid = XidOf(condition)) {
     // After the reset, the remedy no longer shows that one was needed.
-    const machine::XidTable defaults{config::Health::Xids()};
+    const health::XidTable defaults{config::Health::Xids()};
     const bool reset =
-        condition.remedy >= Remedy::kReset || defaults.Classify(*xid) == machine::XidClass::kReset;
+        condition.remedy >= Remedy::kReset || defaults.Classify(*xid) == health::XidClass::kReset;
     return reset ? "reset" : "fault";
   }
   constexpr std::pair<std::string_view, const char*> kClasses[] = {
@@ -153,7 +153,8 @@ std::vector<Withheld> WithheldOf(const NodeReport& node, const report::ResourceR
 
 }  // namespace
 
-void AddStatusKeys(const NodeReport& node, const machine::MachineState& machine, doc::Value& json) {
+void AddStatusKeys(const NodeReport& node, const inventory::MachineState& machine,
+                   doc::Value& json) {
   const std::vector<Verdict> verdicts = Verdicts(node);
   json.Set("health", DriverAndDevices(node, verdicts));
   for (doc::Value& resource : json.Find("resources")->items()) {
@@ -166,7 +167,7 @@ void AddStatusKeys(const NodeReport& node, const machine::MachineState& machine,
     }
   }
   for (doc::Value& entry : json.Find("gpus")->items()) {
-    const machine::Gpu* gpu = machine.FindUuid(entry.TextAt("uuid"));
+    const inventory::Gpu* gpu = machine.FindUuid(entry.TextAt("uuid"));
     if (gpu != nullptr && gpu->mig_failure) entry.Set("migTrouble", gpu->mig_failure->Message());
   }
   if (!node.driver.released_since.empty()) json.Find("driver")->Set("released", true);

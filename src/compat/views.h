@@ -7,13 +7,13 @@
 
 #include "base/metrics.h"
 #include "doc/value.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "report/node_report.h"
 
 namespace ndp::compat {
 
 // `json` is report::ToJson(node).
-void AddStatusKeys(const report::NodeReport& node, const machine::MachineState& machine,
+void AddStatusKeys(const report::NodeReport& node, const inventory::MachineState& machine,
                    doc::Value& json);
 
 void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics);

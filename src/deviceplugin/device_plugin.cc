@@ -26,7 +26,7 @@ using resources::Inputs;
 constexpr Duration kAdmissionTime = std::chrono::minutes(10);
 
 // Nodes that every container with a GPU needs; those that exist.
-std::vector<std::string> ControlNodes(const machine::MachineState& machine) {
+std::vector<std::string> ControlNodes(const inventory::MachineState& machine) {
   std::vector<std::string> nodes;
   for (const char* node :
        {"/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"}) {

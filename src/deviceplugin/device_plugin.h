@@ -84,7 +84,7 @@ class DevicePlugin {
   StoredAnswers stored_answers_;
   std::optional<MonoTime> registered_since_;  // of any resource
 
-  std::shared_ptr<const machine::MachineState> scored_;  // what scores_ are made of
+  std::shared_ptr<const inventory::MachineState> scored_;  // what scores_ are made of
   std::shared_ptr<const resources::PairScores> scores_;
 
   std::unique_ptr<os::DirectoryWatch> socket_watch_;  // null before Update

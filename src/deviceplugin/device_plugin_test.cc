@@ -40,7 +40,7 @@ class DevicePluginTest : public testing::Test {
   }
 
   void Update() {
-    const auto machine = std::make_shared<const machine::MachineState>(machine_);
+    const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     const auto resources = resources::Build(settings_, machine_, {});
     ASSERT_THAT(resources, IsOk());
     const resources::Inputs in{settings_, machine, pods_, *resources, conditions_};
@@ -69,7 +69,7 @@ class DevicePluginTest : public testing::Test {
 
   TempDir dir_;
   config::Settings settings_;
-  machine::MachineState machine_ = TestGpus(2);
+  inventory::MachineState machine_ = TestGpus(2);
   resources::PodDevices pods_;
   cdi::Names names_;
   cdi::DriverAccess access_;

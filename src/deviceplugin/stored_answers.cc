@@ -15,8 +15,8 @@
 #include "device_plugin.pb.h"
 #include "deviceplugin/allocate.h"
 #include "doc/json.h"
+#include "driver/injection.h"
 #include "ledger/ledger.h"
-#include "machine/injection.h"
 
 namespace ndp::deviceplugin {
 namespace {
@@ -80,10 +80,10 @@ struct ResolvedAnswer {
 class AnswerCheck {
  public:
   AnswerCheck(const resources::Inputs& in, const cdi::DriverAccess& access) : in_(in) {
-    for (const machine::Gpu& gpu : in.machine->gpus) {
+    for (const inventory::Gpu& gpu : in.machine->gpus) {
       if (!gpu.present) continue;
       AddAddresses(gpu.uuid, fmt::to_string(gpu.index), gpu.device_nodes);
-      for (const machine::MigDevice& mig : gpu.mig) {
+      for (const inventory::MigDevice& mig : gpu.mig) {
         AddAddresses(mig.uuid, fmt::format("{}:{}", gpu.index, mig.slot), mig.device_nodes);
       }
     }
@@ -146,7 +146,7 @@ class AnswerCheck {
     const os::HostFs directory(in_.settings.cdi.spec_dir);
     // Without a CDI strategy, our pod does not have the host's directory.
     if (!directory.IsDirectory("/") &&
-        machine::RunsInContainer(host_.Read("/proc/self/mountinfo").value_or(""))) {
+        driver::RunsInContainer(host_.Read("/proc/self/mountinfo").value_or(""))) {
       return;
     }
     const auto [file, is_new] = cdi_files_.try_emplace(cdi::SpecFileName(parts.front()));
@@ -244,7 +244,7 @@ class AnswerCheck {
 Result<std::vector<OutdatedAnswer>> FindOutdated(const resources::Inputs& in,
                                                  const cdi::DriverAccess& access) {
   std::vector<OutdatedAnswer> outdated;
-  if (in.pods.ResourceNames().empty() || in.machine->platform != machine::Platform::kNvml)
+  if (in.pods.ResourceNames().empty() || in.machine->platform != inventory::Platform::kNvml)
     return outdated;
   NDP_TRY(const std::string text, resources::ReadCheckpoint(in.settings.plugin.socket_dir));
   NDP_TRY(auto entries, resources::ParseCheckpointEntries(text));

@@ -34,7 +34,7 @@ class StoredAnswers {
 
  private:
   struct Basis {  // answers that fit still do while this is the same
-    std::shared_ptr<const machine::MachineState> machine;
+    std::shared_ptr<const inventory::MachineState> machine;
     resources::PodDevices pods;
     decltype(cdi::Names::devices) cdi_names;
     decltype(cdi::DriverAccess::mounts) mounts;

@@ -1,4 +1,4 @@
-ndp_library(NAME kubectl LAYER 8 COLD
+ndp_library(NAME kubectl LAYER 11 COLD
   SRCS cluster.cc flags.cc fleet.cc kubectl.cc plugin.cc print.cc process.cc progress.cc proxy.cc read.cc route.cc
     top.cc why.cc why_events.cc why_waits.cc
   HDRS cluster.h flags.h fleet.h kubectl.h plugin.h print.h process.h progress.h proxy.h read.h route.h top.h

@@ -1,5 +1,5 @@
-ndp_library(NAME labels LAYER 5 COLD
+ndp_library(NAME labels LAYER 8 COLD
   SRCS labels.cc vgpu.cc without_nvml.cc
   HDRS labels.h vgpu.h without_nvml.h
-  DEPS base os config nvml machine resources
+  DEPS base os config nvml inventory resources
   TESTS labels_test.cc vgpu_test.cc)

@@ -10,16 +10,15 @@
 #include <utility>
 
 #include "base/text.h"
+#include "inventory/expected_gpus.h"
 #include "labels/vgpu.h"
 #include "labels/without_nvml.h"
-#include "machine/expected_gpus.h"
-#include "machine/probe.h"
 
 namespace ndp::labels {
 namespace {
 
 using config::MigStrategy;
-using machine::Gpu;
+using inventory::Gpu;
 
 constexpr std::size_t kMaxLength = 63;  // of a label's value, and of its name without the prefix
 
@@ -91,7 +90,7 @@ std::string_view Family(std::pair<int, int> capability) {
 
 // "<cluster UUID>.<clique>"; empty if the GPU is not attached to a fabric.
 std::string Clique(const Gpu& gpu) {
-  if (!machine::InFabric(gpu.fabric) || gpu.fabric->cluster_uuid == nvml::Fabric().cluster_uuid) {
+  if (!inventory::InFabric(gpu.fabric) || gpu.fabric->cluster_uuid == nvml::Fabric().cluster_uuid) {
     return "";
   }
   std::string uuid = fmt::format("{:02x}", fmt::join(gpu.fabric->cluster_uuid, ""));
@@ -107,7 +106,7 @@ struct Offer {
 
 class Labeller {
  public:
-  Labeller(const machine::MachineState& machine, const config::Settings& settings,
+  Labeller(const inventory::MachineState& machine, const config::Settings& settings,
            const resources::Resources& offered, const HostFacts& host)
       : machine_(machine), settings_(settings), offered_(offered), host_(host) {
     for (const Gpu& gpu : machine.gpus) {
@@ -270,7 +269,7 @@ class Labeller {
   Offer OfferOf(const Gpu& gpu) const {
     for (const resources::Resource& resource : offered_.resources) {
       for (const resources::Device& device : resource.devices) {
-        if (machine_.platform == machine::Platform::kTegra ||
+        if (machine_.platform == inventory::Platform::kTegra ||
             &machine_.gpus[static_cast<std::size_t>(device.gpu)] == &gpu) {
           return {&resource, &device};
         }
@@ -321,7 +320,7 @@ class Labeller {
     const resources::Device& device = *offers.front().device;
     const Gpu& gpu = machine_.gpus[static_cast<std::size_t>(device.gpu)];
     AddDevices(prefix, gpu.model(), "-MIG-" + profile, offers.size(), offers.front());
-    const auto mig = std::ranges::find(gpu.mig, device.uuid, &machine::MigDevice::uuid);
+    const auto mig = std::ranges::find(gpu.mig, device.uuid, &inventory::MigDevice::uuid);
     if (mig == gpu.mig.end() || !mig->attributes) return;
     const nvml::MigAttributes& has = *mig->attributes;
     Set(prefix, "memory", has.memory_mib);
@@ -335,7 +334,7 @@ class Labeller {
     Set(prefix, "engines.ofa", has.ofa_engines);
   }
 
-  const machine::MachineState& machine_;
+  const inventory::MachineState& machine_;
   const config::Settings& settings_;
   const resources::Resources& offered_;
   const HostFacts& host_;
@@ -373,10 +372,10 @@ HostFacts ReadHostFacts(const config::Settings& settings) {
                     .memory_bytes = static_cast<std::uint64_t>(memory)}};
 }
 
-Labels NodeLabels(const machine::MachineState& machine, const config::Settings& settings,
+Labels NodeLabels(const inventory::MachineState& machine, const config::Settings& settings,
                   const resources::Resources& offered, const HostFacts& host) {
-  machine::MachineState complete = machine;
-  if (machine.platform == machine::Platform::kTegra) CompleteTegra(host.tegra, complete);
+  inventory::MachineState complete = machine;
+  if (machine.platform == inventory::Platform::kTegra) CompleteTegra(host.tegra, complete);
   return Labeller(complete, settings, offered, host).Run();
 }
 

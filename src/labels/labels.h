@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "os/host_fs.h"
 #include "resources/resources.h"
 
@@ -46,7 +46,7 @@ using Labels = std::map<std::string, std::string>;
 
 // All labels except the timestamp. Pure. `offered`: what Build makes of the same settings and
 // machine. Without GPUs there are only the labels about virtual GPUs.
-Labels NodeLabels(const machine::MachineState& machine, const config::Settings& settings,
+Labels NodeLabels(const inventory::MachineState& machine, const config::Settings& settings,
                   const resources::Resources& offered, const HostFacts& host);
 
 }  // namespace ndp::labels

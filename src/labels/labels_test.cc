@@ -21,7 +21,7 @@ auto Has(const std::string& name, const std::string& value) {
 
 class LabelsTest : public testing::Test {
  protected:
-  Labels Made(const machine::MachineState& machine) const {
+  Labels Made(const inventory::MachineState& machine) const {
     const auto offered = resources::Build(settings_, machine, {});
     EXPECT_TRUE(offered.ok());
     return NodeLabels(machine, settings_, *offered, host_);
@@ -41,8 +41,8 @@ TEST_F(LabelsTest, WithoutGpusThereAreNoLabelsAboutThem) {
 }
 
 TEST_F(LabelsTest, TegraHasLabelsWithoutNvml) {
-  machine::MachineState orin;
-  orin.platform = machine::Platform::kTegra;
+  inventory::MachineState orin;
+  orin.platform = inventory::Platform::kTegra;
   EXPECT_THAT(Made(orin), Not(Contains(Key("nvidia.com/gpu.product"))));
   host_.tegra = {
       .chip = 35, .release = "# R35 (release), REVISION: 4.1", .memory_bytes = 30ULL << 30};
@@ -56,7 +56,7 @@ TEST_F(LabelsTest, TegraHasLabelsWithoutNvml) {
 }
 
 TEST_F(LabelsTest, ThorIsABlackwell) {
-  machine::MachineState thor = TestGpus(1);
+  inventory::MachineState thor = TestGpus(1);
   thor.gpus[0].compute_capability = {11, 0};
   EXPECT_THAT(Made(thor), Has("gpu.family", "blackwell"));
 }

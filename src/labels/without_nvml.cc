@@ -59,9 +59,9 @@ int CudaVersionOfTegra(std::string_view release) {
 
 }  // namespace
 
-machine::MachineState ReadVfioGpus(const os::HostFs& host) {
-  machine::MachineState machine;
-  machine.platform = machine::Platform::kNvml;  // which has one device for each GPU
+inventory::MachineState ReadVfioGpus(const os::HostFs& host) {
+  inventory::MachineState machine;
+  machine.platform = inventory::Platform::kNvml;  // which has one device for each GPU
   machine.driver.driver_version = kUnknownVersion;
   for (const PciDevice& device : ReadPciDevices(host)) {
     const std::string directory = "/sys/bus/pci/devices/" + device.address;
@@ -70,7 +70,7 @@ machine::MachineState ReadVfioGpus(const os::HostFs& host) {
     const bool is_gpu = device.pci_class == kGraphicsClass || device.pci_class == kComputeClass;
     const bool is_virtual = host.Exists(directory + "/physfn");
     if (!is_gpu || is_virtual || driver.filename() != "vfio-pci") continue;
-    machine::Gpu gpu;
+    inventory::Gpu gpu;
     gpu.index = static_cast<unsigned>(machine.gpus.size());
     gpu.uuid = gpu.pci_bus_id = device.address;
     gpu.name =
@@ -81,7 +81,7 @@ machine::MachineState ReadVfioGpus(const os::HostFs& host) {
   return machine;
 }
 
-void CompleteTegra(const TegraFacts& facts, machine::MachineState& machine) {
+void CompleteTegra(const TegraFacts& facts, inventory::MachineState& machine) {
   struct Chip {
     std::uint64_t number;
     const char* name;  // as CUDA has it
@@ -93,13 +93,13 @@ void CompleteTegra(const TegraFacts& facts, machine::MachineState& machine) {
                              {35, "Orin", {8, 7}}};
   const auto* const chip = std::ranges::find(kChips, facts.chip, &Chip::number);
   if (machine.gpus.empty() && chip != std::end(kChips)) {
-    machine::Gpu& gpu = machine.gpus.emplace_back();
+    inventory::Gpu& gpu = machine.gpus.emplace_back();
     gpu.name = chip->name;
     gpu.compute_capability = chip->compute_capability;
     machine.driver.driver_version = kUnknownVersion;
     machine.driver.cuda_version = CudaVersionOfTegra(facts.release);
   }
-  for (machine::Gpu& gpu : machine.gpus) {
+  for (inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.memory_bytes) gpu.memory_bytes = facts.memory_bytes;
   }
 }

@@ -1,5 +1,5 @@
-ndp_library(NAME ledger LAYER 6
+ndp_library(NAME ledger LAYER 9
   SRCS describe.cc device_conditions.cc ledger.cc
   HDRS describe.h device_conditions.h ledger.h
-  DEPS base report config machine resources mps
+  DEPS base report config resources mps
   TESTS ledger_test.cc)

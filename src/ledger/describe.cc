@@ -7,8 +7,8 @@
 namespace ndp::ledger {
 namespace {
 
-report::GpuReport DescribeGpu(const Ledger& ledger, const machine::Gpu& gpu, report::GpuReport out,
-                              const PodNames& names) {
+report::GpuReport DescribeGpu(const Ledger& ledger, const inventory::Gpu& gpu,
+                              report::GpuReport out, const PodNames& names) {
   out.pods = ledger.PodsOf({{.gpu = gpu.uuid}}, names);
   out.name = gpu.model();
   out.pci_bus_id = gpu.pci_bus_id;
@@ -17,7 +17,7 @@ report::GpuReport DescribeGpu(const Ledger& ledger, const machine::Gpu& gpu, rep
   out.minor = gpu.minor;
   out.degraded = gpu.degraded;
   out.numa_node = gpu.numa_node;
-  for (const machine::MigDevice& mig : gpu.mig) {
+  for (const inventory::MigDevice& mig : gpu.mig) {
     const Target target{"", gpu.uuid, mig.gpu_instance, mig.compute_instance};
     const auto device = std::ranges::find_if(
         ledger.devices, [&](const auto& each) { return target.Overlaps(each.first); });
@@ -44,16 +44,17 @@ report::GpuReport DescribeGpu(const Ledger& ledger, const machine::Gpu& gpu, rep
 }
 
 // The words of `nvidia-smi topo -m`.
-std::string LinkName(const machine::Links::Pair& pair) {
+std::string LinkName(const inventory::Links::Pair& pair) {
   if (pair.nvlinks > 0) return fmt::format("NV{}", pair.nvlinks);
   constexpr std::string_view kNames[] = {"PIX", "PIX", "PXB", "PHB", "NODE", "SYS"};
   const int level = pair.ancestor / 10;
   return std::string(level >= 0 && level <= 5 ? kNames[level] : "SYS");
 }
 
-std::vector<std::string> LinksOf(const machine::Gpu& from, const machine::MachineState& machine) {
+std::vector<std::string> LinksOf(const inventory::Gpu& from,
+                                 const inventory::MachineState& machine) {
   std::vector<std::string> row;
-  for (const machine::Gpu& to : machine.gpus) {
+  for (const inventory::Gpu& to : machine.gpus) {
     const auto pair = machine.links->pairs.find({from.uuid, to.uuid});
     row.push_back(&from == &to                         ? "X"
                   : pair == machine.links->pairs.end() ? "?"
@@ -65,12 +66,12 @@ std::vector<std::string> LinksOf(const machine::Gpu& from, const machine::Machin
 // Commands in next steps have "<GPU>" for the index. They get the UUID if the index could mean
 // another GPU.
 std::string WithGpu(std::string text, const std::string& uuid,
-                    const machine::MachineState& machine) {
+                    const inventory::MachineState& machine) {
   constexpr std::string_view kGpu = "<GPU>";
   if (uuid.empty()) return text;
-  const machine::Gpu* gpu = machine.FindUuid(uuid);
+  const inventory::Gpu* gpu = machine.FindUuid(uuid);
   const bool unique =
-      gpu != nullptr && std::ranges::count(machine.gpus, gpu->index, &machine::Gpu::index) == 1;
+      gpu != nullptr && std::ranges::count(machine.gpus, gpu->index, &inventory::Gpu::index) == 1;
   const std::string name = unique ? fmt::to_string(gpu->index) : uuid;
   for (std::size_t at = 0; (at = text.find(kGpu, at)) != std::string::npos; at += name.size()) {
     text.replace(at, kGpu.size(), name);
@@ -82,9 +83,9 @@ std::string WithGpu(std::string text, const std::string& uuid,
 
 report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
                             const PodNames& names) {
-  const machine::MachineState& machine = *ledger.machine;
+  const inventory::MachineState& machine = *ledger.machine;
   report::NodeReport out{
-      .driver = {.platform = std::string(machine::PlatformName(machine.platform)),
+      .driver = {.platform = std::string(inventory::PlatformName(machine.platform)),
                  .version = machine.driver.driver_version,
                  .links_read = machine.links != nullptr}};
   for (std::size_t i = 0; i < ledger.gpus.size(); ++i) {
@@ -97,7 +98,7 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
       const Target& target = condition.target;
       report::ConditionReport entry{condition, source};
       entry.next_step = WithGpu(condition.next_step, target.gpu, machine);
-      const machine::Gpu* gpu = target.gpu.empty() ? nullptr : machine.FindUuid(target.gpu);
+      const inventory::Gpu* gpu = target.gpu.empty() ? nullptr : machine.FindUuid(target.gpu);
       if (gpu != nullptr) entry.index = gpu->index;
       if (condition.blocks) entry.pods = ledger.PodsOf({target}, {});
       for (const std::string& pod : entry.pods) {

@@ -70,7 +70,7 @@ void CheckMps(const Inputs& in, const resources::Resource& resource,
 // Whether the state of the GPU allows what the device is offered for.
 void CheckUse(const Inputs& in, const resources::Resource& resource,
               const resources::Device& device, std::vector<Condition>& conditions) {
-  const machine::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
+  const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
   if (gpu == nullptr) return;
   constexpr const char* kSetDefault = "nvidia-smi --compute-mode=0";
   const Target target = device.target(resource.name);
@@ -105,7 +105,7 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
                                          const resources::Device& device) {
   const auto includes = [&](std::string_view whole, std::string_view part) {
     if (whole != device.gpu_uuid && !IsAllGpus(whole)) return false;
-    const machine::Gpu* gpu = in.machine->FindUuid(part);
+    const inventory::Gpu* gpu = in.machine->FindUuid(part);
     return gpu != nullptr && (gpu->uuid == whole || IsAllGpus(whole));
   };
   for (const std::string& name : in.pods.ResourceNames()) {

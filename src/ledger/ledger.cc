@@ -16,17 +16,18 @@ using report::GpuState;
 using report::Occupancy;
 
 // Whether a pod that gets the device gets the GPU or a part of it.
-bool IsOnGpu(const Target& device, const machine::Gpu& gpu, const machine::MachineState& machine) {
+bool IsOnGpu(const Target& device, const inventory::Gpu& gpu,
+             const inventory::MachineState& machine) {
   if (!IsAllGpus(device.gpu)) return device.gpu == gpu.uuid;
   // A missing GPU must not keep pods from the others.
   return gpu.excluded.empty() &&
-         (gpu.present || std::ranges::none_of(machine.gpus, &machine::Gpu::present));
+         (gpu.present || std::ranges::none_of(machine.gpus, &inventory::Gpu::present));
 }
 
 const Condition* WhatBlocks(const Target& device, const resources::Inputs& in) {
   const Condition* why = in.conditions.Blocking(device);
   if (!IsAllGpus(device.gpu)) return why;
-  for (const machine::Gpu& gpu : in.machine->gpus) {
+  for (const inventory::Gpu& gpu : in.machine->gpus) {
     if (why == nullptr && IsOnGpu(device, gpu, *in.machine))
       why = in.conditions.Blocking({device.resource, gpu.uuid});
   }
@@ -110,9 +111,9 @@ void SetStateAndRemedy(const std::vector<const Condition*>& blocking, report::Gp
   row.reason = why->reason;
 }
 
-report::GpuReport RowOf(const machine::Gpu& gpu, const Ledger& ledger, const Conditions& conditions,
-                        bool pods_known) {
-  const machine::MachineState& machine = *ledger.machine;
+report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
+                        const Conditions& conditions, bool pods_known) {
+  const inventory::MachineState& machine = *ledger.machine;
   report::GpuReport row{.index = gpu.index, .uuid = gpu.uuid, .state = GpuState::kNotOffered};
   const Target whole{.gpu = gpu.uuid};
   for (const Holder& holder : ledger.holders) {
@@ -165,9 +166,9 @@ report::GpuReport RowOf(const machine::Gpu& gpu, const Ledger& ledger, const Con
 }  // namespace
 
 Target TargetOf(const std::string& resource, std::string_view uuid,
-                const machine::MachineState& machine) {
+                const inventory::MachineState& machine) {
   if (IsAllGpus(uuid)) return {resource};
-  const machine::Gpu* gpu = machine.FindUuid(uuid);
+  const inventory::Gpu* gpu = machine.FindUuid(uuid);
   Target target = gpu == nullptr ? Target{.gpu = std::string(uuid)} : gpu->TargetOf(uuid);
   target.resource = resource;
   return target;
@@ -205,7 +206,7 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known) {
       if (!row.blocked_by.empty()) CheckStart(target, in.conditions, row);
     }
   }
-  for (const machine::Gpu& gpu : in.machine->gpus) {
+  for (const inventory::Gpu& gpu : in.machine->gpus) {
     ledger.gpus.push_back(RowOf(gpu, ledger, in.conditions, pods_known));
   }
   return ledger;

@@ -23,7 +23,7 @@ inline constexpr char kOutdatedAllocation[] = "OutdatedAllocation";
 
 // Of a GPU or a MIG device, also one that the machine does not have.
 Target TargetOf(const std::string& resource, std::string_view uuid,
-                const machine::MachineState& machine);
+                const inventory::MachineState& machine);
 
 // One id that a pod holds.
 struct Holder {
@@ -44,7 +44,8 @@ struct DeviceRow {
 using PodNames = std::map<std::string, std::string>;
 
 struct Ledger {
-  std::shared_ptr<const machine::MachineState> machine = std::make_shared<machine::MachineState>();
+  std::shared_ptr<const inventory::MachineState> machine =
+      std::make_shared<inventory::MachineState>();
   // In the order of machine->gpus, up to the field `in_use`. Describe adds the others.
   std::vector<report::GpuReport> gpus;
   std::map<Target, DeviceRow> devices;  // by resources::Device::target

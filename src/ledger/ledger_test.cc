@@ -25,13 +25,14 @@ class LedgerTest : public testing::Test {
     for (Condition& condition : blocking) condition.blocks = true;
     conditions_.Report("gpu", std::move(blocking));
     const auto resources = resources::Build(settings_, machine_, {}).value();
-    const auto machine = std::make_shared<const machine::MachineState>(machine_);
+    const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     ledger_ = BuildLedger({settings_, machine, pods_, resources, conditions_}, pods_known);
     return Describe(ledger_, conditions_, {{"uid-a", "team/a"}});
   }
 
   config::Settings settings_;
-  machine::MachineState machine_ = TestMachine({TestGpu(0), TestMigGpu(1, {"1g.5gb", "2g.10gb"})});
+  inventory::MachineState machine_ =
+      TestMachine({TestGpu(0), TestMigGpu(1, {"1g.5gb", "2g.10gb"})});
   resources::PodDevices pods_;
   ManualClock clock_;
   Conditions conditions_{clock_, {"gpu"}};
@@ -109,13 +110,13 @@ TEST_F(LedgerTest, NotToKnowTheHolderIsAStateOfItsOwn) {
 }
 
 TEST_F(LedgerTest, OnWslAPodHoldsAllGpus) {
-  machine_.platform = machine::Platform::kWsl;
+  machine_.platform = inventory::Platform::kWsl;
   pods_.Add("nvidia.com/gpu", "all", "uid-a");
   EXPECT_THAT(With({}).gpus[1].pods, ElementsAre("team/a"));
 }
 
 TEST_F(LedgerTest, OnWslAMissingGpuBlocksTheDeviceOnlyIfItWasTheLastOne) {
-  machine_.platform = machine::Platform::kWsl;
+  machine_.platform = inventory::Platform::kWsl;
   const Condition missing{.target = {.gpu = "GPU-1"}, .reason = "GpuMissing"};
   machine_.gpus[1].present = false;
   EXPECT_EQ(With({missing}).gpus[0].availability, Availability::kAll);

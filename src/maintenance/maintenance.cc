@@ -134,9 +134,9 @@ bool Maintenance::AdmissionsAreOver(const std::vector<Target>& targets, MonoTime
   const auto machine = deps_.machine.state();
   if (machine == nullptr) return true;  // nothing is listed
   std::set<std::string> uuids;
-  for (const machine::Gpu& gpu : machine->gpus) {
+  for (const inventory::Gpu& gpu : machine->gpus) {
     if (AnyOverlaps(targets, {.gpu = gpu.uuid})) uuids.insert(gpu.uuid);
-    for (const machine::MigDevice& mig : gpu.mig) {
+    for (const inventory::MigDevice& mig : gpu.mig) {
       if (AnyOverlaps(targets, {"", gpu.uuid, mig.gpu_instance, mig.compute_instance})) {
         uuids.insert(mig.uuid);
       }

@@ -18,8 +18,8 @@
 #include <string>
 #include <vector>
 
+#include "health/machine.h"
 #include "ledger/ledger.h"
-#include "machine/machine.h"
 #include "maintenance/round_files.h"
 #include "os/part_context.h"
 
@@ -36,7 +36,7 @@ struct Job {
   std::string reason;
   std::string what;  // "the reset"; " waits for …" or " is under way" follows
   std::string next_step;
-  // Runs on another thread and may block. No instance has the driver open; machine::ScanOnce opens
+  // Runs on another thread and may block. No instance has the driver open; driver::ScanOnce opens
   // it. A child process that inherits `lock_fd` keeps the round going if this process is killed.
   std::function<Status(int lock_fd)> act;
   // Gets the result of `act` when the machine's state and conditions are those after it, or why the
@@ -56,7 +56,7 @@ void AddForTargets(Condition condition, const std::string& gpu, const std::vecto
 class Maintenance {
  public:
   struct Deps : os::PartContext {
-    machine::Machine& machine;
+    health::Machine& machine;
     // See DevicePlugin::AdmissionsEnd.
     std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
         admissions_end;

@@ -4,7 +4,7 @@
 
 #include "base/one_line.h"
 #include "doc/fields.h"
-#include "machine/stored_file.h"
+#include "inventory/stored_file.h"
 #include "report/mig_labels.h"
 
 namespace ndp::maintenance {
@@ -38,7 +38,7 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
   if (!settings.mig.on()) return {};
   MigChoice choice{.name = settings.mig.layout, .lacks_labels = settings.mig.from_label};
   if (const std::string path = MigLabelsPath(settings); !path.empty()) {
-    const doc::Value file = machine::ReadStoredFile(path).value_or({});
+    const doc::Value file = inventory::ReadStoredFile(path).value_or({});
     choice.lacks_labels = file.is_null();
     const std::string label = file.At("labels").TextAt(report::kMigConfigLabel);
     if (settings.mig.from_label && !label.empty()) choice.name = OneLine(label);
@@ -59,13 +59,13 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
 }
 
 MigPlaces LoadMigPlaces(const std::string& directory) {
-  const doc::Value file = machine::ReadStoredFile(directory + "/" + kMigPlacesFile).value_or({});
+  const doc::Value file = inventory::ReadStoredFile(directory + "/" + kMigPlacesFile).value_or({});
   return doc::Read<MigPlaces>(PlacesFormat(), file.At("gpus"));
 }
 
 Status SaveMigPlaces(const std::string& directory, const MigPlaces& places) {
-  return machine::WriteStoredFile(directory + "/" + kMigPlacesFile,
-                                  doc::MapOf({{"gpus", doc::Write(PlacesFormat(), places)}}));
+  return inventory::WriteStoredFile(directory + "/" + kMigPlacesFile,
+                                    doc::MapOf({{"gpus", doc::Write(PlacesFormat(), places)}}));
 }
 
 }  // namespace ndp::maintenance

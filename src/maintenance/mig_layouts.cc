@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "config/load.h"
-#include "machine/state_file.h"
+#include "health/state_file.h"
 #include "maintenance/mig_step.h"
 #include "report/mig_labels.h"
 
@@ -83,7 +83,7 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
   Pass pass{in, ledger, jobs, conditions, deps_.clock.Now()};
   if (!started_ && !in.machine->gpus.empty()) started_ = pass.now;
   const Duration age = pass.now - started_.value_or(pass.now);
-  for (const machine::Gpu& gpu : in.machine->gpus) {
+  for (const inventory::Gpu& gpu : in.machine->gpus) {
     if (gpu.mig_setup && *gpu.mig_setup && !(*gpu.mig_setup)->profiles.empty()) {
       memory_.profiles.try_emplace(gpu.pci_id, (*gpu.mig_setup)->profiles);
     }
@@ -98,7 +98,7 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
          .cause = Cause::kTransition,
          .remedy = Remedy::kWait});
     pass.soon = std::ranges::any_of(
-        in.machine->gpus, [](const machine::Gpu& gpu) { return gpu.mig_mode.has_value(); });
+        in.machine->gpus, [](const inventory::Gpu& gpu) { return gpu.mig_mode.has_value(); });
   } else if (choice_.layout && !choice_.manager.empty()) {
     conditions.push_back(
         {.reason = "MigManagerRuns",
@@ -199,7 +199,7 @@ void MigLayouts::Refuse(const Error& why, Pass& pass) {
 void MigLayouts::UndoTrials(Pass& pass) {
   std::erase_if(trials_, [&](const std::string& uuid) {
     if (managed_.contains(uuid)) return false;
-    const machine::Gpu* gpu = pass.in.machine->FindUuid(uuid);
+    const inventory::Gpu* gpu = pass.in.machine->FindUuid(uuid);
     if (gpu == nullptr || !gpu->mig_mode || !gpu->mig.empty()) return true;
     const GpuPlan off{.gpu = *gpu};
     AddGpu(off, "", pass);
@@ -253,7 +253,7 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const config::Settings& settings) {
       failures_.erase(plan.gpu.uuid);
       return;
     }
-    const machine::Gpu* gpu = machine->FindUuid(plan.gpu.uuid);
+    const inventory::Gpu* gpu = machine->FindUuid(plan.gpu.uuid);
     Failure& failure = failures_[plan.gpu.uuid];
     failure.why = result.error().message();
     failure.mode_pending = gpu != nullptr && gpu->mig_enabled() != plan.enable;
@@ -272,8 +272,8 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const config::Settings& settings) {
 }
 
 // If this fails and containers need the node, the device has a condition that says so.
-void MigLayouts::CreateNodes(const machine::Gpu& gpu, Pass& pass) {
-  for (const machine::MigDevice& mig : gpu.mig) {
+void MigLayouts::CreateNodes(const inventory::Gpu& gpu, Pass& pass) {
+  for (const inventory::MigDevice& mig : gpu.mig) {
     pass.unusable = pass.unusable || !mig.trouble.empty();
     for (const std::string& node : mig.device_nodes) {
       if (!node.starts_with("/dev/nvidia-caps/") || pass.in.machine->device_nodes.contains(node)) {
@@ -307,11 +307,11 @@ void MigLayouts::RememberPlaces(const MigPlan& plan, Pass& pass) {
   pass.conditions.push_back(
       {.reason = "StateNotSaved",
        .message = "after a reboot, MIG devices may get other places and UUIDs: " + save_error_,
-       .next_step = machine::kStateNotSavedNextStep});
+       .next_step = health::kStateNotSavedNextStep});
 }
 
 Result<MigPlan> MigLayouts::Preview(const config::Settings& settings,
-                                    const machine::MachineState& machine,
+                                    const inventory::MachineState& machine,
                                     const ledger::Ledger& ledger) const {
   const MigChoice choice = ReadMigChoice(settings);
   if (!choice.layout || !choice.manager.empty()) return MigPlan();

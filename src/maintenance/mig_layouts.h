@@ -23,7 +23,7 @@ namespace ndp::maintenance {
 class MigLayouts {
  public:
   struct Deps : os::PartContext {
-    const machine::Machine& machine;
+    const health::Machine& machine;
     const Maintenance& maintenance;
     std::function<std::size_t()> other_instances;
   };
@@ -35,7 +35,7 @@ class MigLayouts {
   void Update(const resources::Inputs& in, const ledger::Ledger& ledger, std::vector<Job>& jobs,
               std::vector<Condition>& conditions);
   // What these settings would do, for `ndp config diff`.
-  Result<MigPlan> Preview(const config::Settings& settings, const machine::MachineState& machine,
+  Result<MigPlan> Preview(const config::Settings& settings, const inventory::MachineState& machine,
                           const ledger::Ledger& ledger) const;
 
   // Not set while no layout is wanted, or NVIDIA's manager is in charge.
@@ -60,7 +60,7 @@ class MigLayouts {
   void UndoTrials(Pass& pass);
   void AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass);
   Job JobFor(const GpuPlan& plan, const config::Settings& settings);
-  void CreateNodes(const machine::Gpu& gpu, Pass& pass);
+  void CreateNodes(const inventory::Gpu& gpu, Pass& pass);
   void RememberPlaces(const MigPlan& plan, Pass& pass);
   std::string What() const { return "the change to the MIG layout " + choice_.name; }
 

@@ -9,8 +9,8 @@
 #include <utility>
 
 #include "base/text.h"
-#include "machine/expected_gpus.h"
-#include "machine/mig_profile.h"
+#include "inventory/expected_gpus.h"
+#include "inventory/mig_profile.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -23,14 +23,14 @@ using DeviceCounts = std::vector<config::MigDeviceCount>;
 Error Misfit(std::string why) { return {Code::kInvalidArgument, std::move(why)}; }
 
 // Without `compute_slices`, of a device that fills its GPU instance.
-std::string DeviceName(const machine::Gpu& gpu, const GpuInstanceProfile& profile,
+std::string DeviceName(const inventory::Gpu& gpu, const GpuInstanceProfile& profile,
                        std::optional<unsigned> compute_slices = {}) {
   const nvml::MigAttributes sizes{
       .gpu_instance_slices = profile.slices,
       .compute_instance_slices = compute_slices.value_or(profile.slices),
       .memory_mib = profile.memory_mib};
-  return machine::MigProfileName({.gpu_instance_profile = profile.number, .attributes = sizes},
-                                 gpu.memory_bytes);
+  return inventory::MigProfileName({.gpu_instance_profile = profile.number, .attributes = sizes},
+                                   gpu.memory_bytes);
 }
 
 // Sorted. An instance without devices has a name too.
@@ -56,13 +56,13 @@ std::string ProfilesText(const GpuPlan& plan) {
   return Join(names, ", ");
 }
 
-std::vector<Target> TargetsOfInstances(const machine::Gpu& gpu, const GpuInstances& instances) {
+std::vector<Target> TargetsOfInstances(const inventory::Gpu& gpu, const GpuInstances& instances) {
   std::vector<Target> targets;
   for (const GpuInstance& each : instances) targets.push_back({"", gpu.uuid, each.id});
   return targets;
 }
 
-const config::MigEntry* EntryFor(const MigLayout& layout, const machine::Gpu& gpu) {
+const config::MigEntry* EntryFor(const MigLayout& layout, const inventory::Gpu& gpu) {
   const auto matches = [&](const config::PciIdFilter& filter) {
     return filter.id == gpu.pci_id &&
            filter.subsystem_id.value_or(gpu.pci_subsystem_id) == gpu.pci_subsystem_id;
@@ -77,7 +77,7 @@ const config::MigEntry* EntryFor(const MigLayout& layout, const machine::Gpu& gp
   return last;
 }
 
-nvml::MigSetup SetupOf(const machine::Gpu& gpu, const MigMemory& memory) {
+nvml::MigSetup SetupOf(const inventory::Gpu& gpu, const MigMemory& memory) {
   nvml::MigSetup setup = **gpu.mig_setup;
   if (setup.profiles.empty() && memory.profiles.contains(gpu.pci_id)) {
     setup.profiles = memory.profiles.at(gpu.pci_id);
@@ -174,7 +174,7 @@ Result<InstanceChanges> PlanInstances(const DeviceCounts& devices, const GpuPlan
 }
 
 // Adds the GPU to `node`, unless the layout leaves it alone.
-Status PlanGpu(const MigLayout& layout, const machine::Gpu& gpu,
+Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
                const std::vector<ledger::Holder>& holders, const MigMemory& memory, MigPlan& node) {
   const config::MigEntry* entry = EntryFor(layout, gpu);
   if (entry == nullptr && layout.kind == MigLayout::Kind::kEntries) return {};
@@ -210,9 +210,9 @@ Status PlanGpu(const MigLayout& layout, const machine::Gpu& gpu,
   return {};
 }
 
-Status CheckIndices(const MigLayout& layout, const machine::MachineState& machine) {
+Status CheckIndices(const MigLayout& layout, const inventory::MachineState& machine) {
   std::set<std::int64_t> present;
-  for (const machine::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
+  for (const inventory::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
   for (const config::MigEntry& entry : layout.entries) {
     if (!entry.indices) continue;
     for (const std::int64_t index : *entry.indices) {
@@ -226,7 +226,7 @@ Status CheckIndices(const MigLayout& layout, const machine::MachineState& machin
 
 // The node would have the layout, but offer nothing that works.
 Status CheckStrategy(config::MigStrategy strategy, const MigPlan& plan,
-                     const machine::MachineState& machine) {
+                     const inventory::MachineState& machine) {
   if (strategy == config::MigStrategy::kNone && std::ranges::any_of(plan.gpus, &GpuPlan::enable)) {
     return Misfit("the MIG strategy none offers no MIG devices: expected mixed or single");
   }
@@ -235,10 +235,10 @@ Status CheckStrategy(config::MigStrategy strategy, const MigPlan& plan,
     return {};
   }
   std::set<std::string> kinds;
-  for (const auto after = MachineAfter(plan, machine); const machine::Gpu& gpu : after.gpus) {
+  for (const auto after = MachineAfter(plan, machine); const inventory::Gpu& gpu : after.gpus) {
     if (!gpu.excluded.empty()) continue;
     if (gpu.mig.empty()) kinds.insert(gpu.mig_enabled() ? "empty GPUs" : "whole GPUs");
-    for (const machine::MigDevice& mig : gpu.mig) kinds.insert(mig.profile);
+    for (const inventory::MigDevice& mig : gpu.mig) kinds.insert(mig.profile);
   }
   if (kinds.size() < 2) return {};
   return Misfit(
@@ -279,13 +279,13 @@ std::string GpuPlan::Text() const {
 }
 
 Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
-                        const machine::MachineState& machine,
+                        const inventory::MachineState& machine,
                         const std::vector<ledger::Holder>& holders, const MigMemory& memory) {
-  MigPlan plan{.complete = machine.platform != machine::Platform::kUnknown};
-  const machine::Gpu* capable = nullptr;
-  for (const machine::Gpu& gpu : machine.gpus) {
+  MigPlan plan{.complete = machine.platform != inventory::Platform::kUnknown};
+  const inventory::Gpu* capable = nullptr;
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.excluded.empty()) continue;
-    if (!machine::WasScanned(machine, gpu) || (gpu.mig_mode && !gpu.mig_setup)) {
+    if (!inventory::WasScanned(machine, gpu) || (gpu.mig_mode && !gpu.mig_setup)) {
       plan.complete = false;
       continue;
     }
@@ -303,17 +303,17 @@ Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
   return plan;
 }
 
-machine::MachineState MachineAfter(const MigPlan& plan, machine::MachineState machine) {
+inventory::MachineState MachineAfter(const MigPlan& plan, inventory::MachineState machine) {
   for (const GpuPlan& each : plan.gpus) {
-    machine::Gpu& gpu = *std::ranges::find(machine.gpus, each.gpu.uuid, &machine::Gpu::uuid);
+    inventory::Gpu& gpu = *std::ranges::find(machine.gpus, each.gpu.uuid, &inventory::Gpu::uuid);
     gpu.mig_mode = {each.enable, each.enable};
-    std::erase_if(gpu.mig, [&](const machine::MigDevice& mig) {
+    std::erase_if(gpu.mig, [&](const inventory::MigDevice& mig) {
       return std::ranges::count(each.changes.keep, mig.gpu_instance, &GpuInstance::id) == 0;
     });
     for (const GpuInstances* made : {&each.changes.create, &each.changes.create_later}) {
       for (std::string& name : DeviceNames(each, *made)) {
-        machine::MigDevice mig;
-        while (std::ranges::count(gpu.mig, mig.slot, &machine::MigDevice::slot) > 0) ++mig.slot;
+        inventory::MigDevice mig;
+        while (std::ranges::count(gpu.mig, mig.slot, &inventory::MigDevice::slot) > 0) ++mig.slot;
         mig.uuid = fmt::format("MIG-new-{}-{}", gpu.index, mig.slot);
         mig.profile = std::move(name);
         gpu.mig.push_back(std::move(mig));

@@ -12,7 +12,7 @@
 namespace ndp::maintenance {
 
 struct GpuPlan {
-  machine::Gpu gpu;      // as it is now
+  inventory::Gpu gpu;    // as it is now
   nvml::MigSetup setup;  // with the profiles that the plan uses
   bool enable = false;   // the wanted mode
   // The driver lists the profiles only in MIG mode, so there are no changes of instances yet.
@@ -47,10 +47,10 @@ struct MigMemory {
 
 // An error if the layout does not fit one of the GPUs, or the strategy.
 Result<MigPlan> PlanMig(const config::MigLayout& layout, config::MigStrategy strategy,
-                        const machine::MachineState& machine,
+                        const inventory::MachineState& machine,
                         const std::vector<ledger::Holder>& holders, const MigMemory& memory);
 
 // The machine when the plan is done. New MIG devices have made-up UUIDs.
-machine::MachineState MachineAfter(const MigPlan& plan, machine::MachineState machine);
+inventory::MachineState MachineAfter(const MigPlan& plan, inventory::MachineState machine);
 
 }  // namespace ndp::maintenance

@@ -8,7 +8,7 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "machine/machine.h"
+#include "health/machine.h"
 #include "nvml/dl_driver.h"
 #include "os/file.h"
 
@@ -71,7 +71,7 @@ Status RunMigStep(const std::string& driver_root, const GpuPlan& plan) {
   return {};
 }
 
-Status VerifyMigStep(const GpuPlan& plan, const machine::MachineState& machine) {
+Status VerifyMigStep(const GpuPlan& plan, const inventory::MachineState& machine) {
   const InstanceChanges& changes = plan.changes;
   GpuInstances expected;
   for (const GpuInstances* part : {&changes.keep, &changes.destroy_later, &changes.create}) {
@@ -81,7 +81,7 @@ Status VerifyMigStep(const GpuPlan& plan, const machine::MachineState& machine) 
     a.id = b.id;
     return a == b;
   };
-  const machine::Gpu* gpu = machine.FindUuid(plan.gpu.uuid);
+  const inventory::Gpu* gpu = machine.FindUuid(plan.gpu.uuid);
   if (gpu != nullptr && gpu->mig_mode == nvml::MigMode{plan.enable, plan.enable} &&
       std::ranges::is_permutation(InstancesOf(*gpu), expected, same)) {
     return {};
@@ -90,7 +90,7 @@ Status VerifyMigStep(const GpuPlan& plan, const machine::MachineState& machine) 
 }
 
 Status CreateCapabilityNode(const config::Common& common, const std::string& path) {
-  const os::HostFs devices = machine::DevicesRoot(common);
+  const os::HostFs devices = health::DevicesRoot(common);
   NDP_TRY(const unsigned kind, CapabilityMajor(os::HostFs(common.host_root), devices));
   const auto number = ParseUnsigned(path.substr(path.find_last_not_of("0123456789") + 1));
   NDP_CHECK(number.has_value());

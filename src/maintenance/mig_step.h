@@ -11,7 +11,7 @@ namespace ndp::maintenance {
 Status RunMigStep(const std::string& driver_root, const GpuPlan& plan);
 
 // Whether a later scan shows what the step should have done.
-Status VerifyMigStep(const GpuPlan& plan, const machine::MachineState& machine);
+Status VerifyMigStep(const GpuPlan& plan, const inventory::MachineState& machine);
 
 // Creates a node of /dev/nvidia-caps on the host. NVML does that only in the caller's own /dev.
 Status CreateCapabilityNode(const config::Common& common, const std::string& path);

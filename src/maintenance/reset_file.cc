@@ -3,7 +3,7 @@
 #include <thread>
 
 #include "doc/fields.h"
-#include "machine/stored_file.h"
+#include "inventory/stored_file.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -43,7 +43,7 @@ std::string_view ResetStateName(ResetState state) {
 Result<ResetRecords> ResetFile::Read() const {
   const std::filesystem::path path = directory_ / kResetFile;
   if (std::error_code ignored; !std::filesystem::exists(path, ignored)) return ResetRecords();
-  NDP_TRY(const doc::Value json, machine::ReadStoredFile(path));
+  NDP_TRY(const doc::Value json, inventory::ReadStoredFile(path));
   auto records = doc::Read<ResetRecords>(ResetFormat(), json.At("gpus"));
   if (json.TextAt("bootId") == boot_id_) return records;
   for (auto& [uuid, record] : records) record = {.automatic = record.automatic};
@@ -60,7 +60,7 @@ Status ResetFile::Change(const std::string& gpu,
   NDP_TRY(ResetRecords records, Read());
   NDP_TRY(change(records[gpu]));
   // A reset can crash the node, and the attempt must still count.
-  return machine::WriteStoredFile(
+  return inventory::WriteStoredFile(
       directory_ / kResetFile,
       doc::MapOf({{"bootId", boot_id_}, {"gpus", doc::Write(ResetFormat(), records)}}),
       {.sync = true});

@@ -9,8 +9,8 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "machine/degradation.h"
-#include "machine/stored_file.h"
+#include "health/degradation.h"
+#include "inventory/stored_file.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -28,10 +28,10 @@ bool WasResetTooOften(const ResetRecord& record, WallTime now) {
 }
 
 // Before Ampere, GPUs with NVLinks between them can only be reset together.
-Status CheckLinks(const machine::Gpu& gpu, const machine::MachineState& machine) {
+Status CheckLinks(const inventory::Gpu& gpu, const inventory::MachineState& machine) {
   if (gpu.compute_capability && gpu.compute_capability->first >= kAmpere) return {};
   std::vector<unsigned> linked;
-  for (const machine::Gpu& other : machine.gpus) {
+  for (const inventory::Gpu& other : machine.gpus) {
     if (other.uuid == gpu.uuid) continue;
     if (machine.links == nullptr) {
       return Error(Code::kUnavailable, "its NVLinks have not been read yet; try again soon");
@@ -61,9 +61,9 @@ const Condition* FindCondition(const Conditions& conditions, const std::string& 
 
 }  // namespace
 
-Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
-                                           const std::string& name) {
-  const machine::Gpu* gpu = machine.Find(name);
+Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& machine,
+                                             const std::string& name) {
+  const inventory::Gpu* gpu = machine.Find(name);
   if (gpu == nullptr) {
     return Error(Code::kNotFound,
                  fmt::format("no GPU '{}'; give a UUID, an index or a PCI address", name));
@@ -73,7 +73,7 @@ Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
   }
   if (ParseUnsigned(name) &&
       (!machine.indices_valid ||
-       std::ranges::count(machine.gpus, gpu->index, &machine::Gpu::index) > 1)) {
+       std::ranges::count(machine.gpus, gpu->index, &inventory::Gpu::index) > 1)) {
     return Refusal(fmt::format(
         "GPUs came or went, so the index {} may mean another one; give a UUID or a PCI address",
         name));
@@ -84,7 +84,7 @@ Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
 Resets::Resets(Deps deps, const config::Settings& settings)
     : deps_(std::move(deps)),
       rounds_(settings.plugin.socket_dir),
-      file_(rounds_.directory(), machine::ReadBootId(os::HostFs(settings.common.host_root))) {}
+      file_(rounds_.directory(), inventory::ReadBootId(os::HostFs(settings.common.host_root))) {}
 
 void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
                     std::vector<Condition>& conditions) {
@@ -98,7 +98,7 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
     return;
   }
   if (records->empty() && !in.settings.health.recovery.auto_reset) return;
-  for (const machine::Gpu& gpu : in.ledger.machine->gpus) {
+  for (const inventory::Gpu& gpu : in.ledger.machine->gpus) {
     const ResetRecord& record = (*records)[gpu.uuid];
     AddConditions(gpu.uuid, record, conditions);
     const bool just_reset =
@@ -164,7 +164,7 @@ const Condition* Resets::FaultOf(const std::string& uuid) const {
   return worst;
 }
 
-Status Resets::CheckGpu(const machine::Gpu& gpu) const {
+Status Resets::CheckGpu(const inventory::Gpu& gpu) const {
   if (!gpu.excluded.empty()) {
     return Refusal("the configuration excludes it, so ndp does not know who uses it");
   }
@@ -177,8 +177,8 @@ Status Resets::CheckGpu(const machine::Gpu& gpu) const {
   return {};
 }
 
-Status Resets::CheckRequest(const ResetInputs& in, const machine::Gpu& gpu) const {
-  if (in.ledger.machine->platform != machine::Platform::kNvml) {
+Status Resets::CheckRequest(const ResetInputs& in, const inventory::Gpu& gpu) const {
+  if (in.ledger.machine->platform != inventory::Platform::kNvml) {
     return Refusal("nvidia-smi cannot reset the GPUs of Tegra and WSL; reboot the node");
   }
   NDP_TRY(CheckGpu(gpu));
@@ -192,7 +192,7 @@ Status Resets::CheckRequest(const ResetInputs& in, const machine::Gpu& gpu) cons
   return CheckLinks(gpu, *in.ledger.machine);
 }
 
-bool Resets::IsDue(const ResetInputs& in, const machine::Gpu& gpu,
+bool Resets::IsDue(const ResetInputs& in, const inventory::Gpu& gpu,
                    const ResetRecord& record) const {
   const config::Health::Recovery& recovery = in.settings.health.recovery;
   const Condition* fault = FaultOf(gpu.uuid);
@@ -200,7 +200,7 @@ bool Resets::IsDue(const ResetInputs& in, const machine::Gpu& gpu,
          (!record.ended || *record.ended <= deps_.clock.Now() - recovery.hold_off);
 }
 
-Status Resets::CheckAutomatic(const ResetInputs& in, const machine::Gpu& gpu,
+Status Resets::CheckAutomatic(const ResetInputs& in, const inventory::Gpu& gpu,
                               const ResetRecord& record) const {
   if (!in.settings.health.recovery.enabled) return Refusal("health.recovery.enabled is false");
   const auto is_fence = [](const Condition& each) {
@@ -217,7 +217,7 @@ Status Resets::CheckAutomatic(const ResetInputs& in, const machine::Gpu& gpu,
   return CheckRequest(in, gpu);
 }
 
-ResetSteps Resets::StepsOf(const ResetInputs& in, const machine::Gpu& gpu,
+ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
                            const std::string& id) const {
   ResetSteps steps{.clock = deps_.clock,
                    .file = file_,
@@ -242,8 +242,8 @@ Job Resets::JobOf(const ResetSteps& steps) {
     });
     if (fault == nullptr) fault = FaultOf(steps.uuid);
     // These end only some time after a reset. The GPU stays Unhealthy until then.
-    const bool works = fault == nullptr || fault->reason == "NotInFabric" ||
-                       machine::EndsAfterPolls(fault->reason);
+    const bool works =
+        fault == nullptr || fault->reason == "NotInFabric" || health::EndsAfterPolls(fault->reason);
     if (!result.ok() || works) return Finish(steps, result);
     Finish(steps, Error(Code::kInternal, "the GPU does not work after it: " + fault->message));
   };
@@ -285,7 +285,7 @@ void Resets::CleanUp(const ResetSteps& steps) {
   }).detach();
 }
 
-Status Resets::Request(const ResetInputs& in, const machine::Gpu& gpu) {
+Status Resets::Request(const ResetInputs& in, const inventory::Gpu& gpu) {
   NDP_TRY(CheckRequest(in, gpu));
   NDP_TRY(NvidiaSmi::Find(in.settings.common.driver_root_ctr_path, gpu.pci_bus_id));
   deps_.changed();
@@ -298,7 +298,7 @@ Status Resets::Request(const ResetInputs& in, const machine::Gpu& gpu) {
   });
 }
 
-Status Resets::Cancel(const machine::Gpu& gpu) {
+Status Resets::Cancel(const inventory::Gpu& gpu) {
   deps_.changed();
   return file_.Change(gpu.uuid, [](ResetRecord& record) -> Status {
     if (record.state == ResetState::kRunning)
@@ -311,7 +311,7 @@ Status Resets::Cancel(const machine::Gpu& gpu) {
   });
 }
 
-Result<ResetProgress> Resets::Progress(const machine::Gpu& gpu) const {
+Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
   NDP_TRY(ResetRecords records, file_.Read());
   const ResetRecord& record = records[gpu.uuid];
   if (record.state == ResetState::kNone)
@@ -334,7 +334,7 @@ Result<ResetProgress> Resets::Progress(const machine::Gpu& gpu) const {
                                      : "reset and checked, but not offered yet: " + other->message};
 }
 
-void Resets::Plan(const ResetInputs& in, const machine::Gpu& gpu, const ledger::PodNames& names,
+void Resets::Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger::PodNames& names,
                   std::function<void(const ResetPlan&)> done) const {
   ResetPlan plan{.steps = {"keep new pods off the GPU, and wait until no pod holds it",
                            "close the driver; the other GPUs keep their pods and take new ones"}};

@@ -18,7 +18,7 @@ struct ResetInputs {
   const resources::Resources& resources;
   const ledger::Ledger& ledger;
   // Whether the configuration creates the MIG devices of this GPU again after a reset.
-  std::function<bool(const machine::Gpu&)> restores_mig;
+  std::function<bool(const inventory::Gpu&)> restores_mig;
 };
 
 struct ResetProgress {
@@ -27,13 +27,13 @@ struct ResetProgress {
 };
 
 // `name`: an index, a UUID or a PCI address.
-Result<const machine::Gpu*> FindGpuToReset(const machine::MachineState& machine,
-                                           const std::string& name);
+Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& machine,
+                                             const std::string& name);
 
 class Resets {
  public:
   struct Deps : os::PartContext {
-    machine::Machine& machine;
+    health::Machine& machine;
     const Conditions& conditions;
   };
   Resets(Deps deps, const config::Settings& settings);
@@ -44,25 +44,25 @@ class Resets {
   void Update(const ResetInputs& in, std::vector<Job>& jobs, std::vector<Condition>& conditions);
 
   // Does nothing if a reset of the GPU waits or runs.
-  Status Request(const ResetInputs& in, const machine::Gpu& gpu);
+  Status Request(const ResetInputs& in, const inventory::Gpu& gpu);
   // Ends a reset that waits, or the warning about one that has failed.
-  Status Cancel(const machine::Gpu& gpu);
-  Result<ResetProgress> Progress(const machine::Gpu& gpu) const;
+  Status Cancel(const inventory::Gpu& gpu);
+  Result<ResetProgress> Progress(const inventory::Gpu& gpu) const;
   // The dry run.
-  void Plan(const ResetInputs& in, const machine::Gpu& gpu, const ledger::PodNames& names,
+  void Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger::PodNames& names,
             std::function<void(const ResetPlan&)> done) const;
 
  private:
   // The worst fault that blocks the GPU; null if there is none.
   const Condition* FaultOf(const std::string& uuid) const;
   // Why a reset is wrong. The first one has only what also ends a reset that waits.
-  Status CheckGpu(const machine::Gpu& gpu) const;
-  Status CheckRequest(const ResetInputs& in, const machine::Gpu& gpu) const;
-  Status CheckAutomatic(const ResetInputs& in, const machine::Gpu& gpu,
+  Status CheckGpu(const inventory::Gpu& gpu) const;
+  Status CheckRequest(const ResetInputs& in, const inventory::Gpu& gpu) const;
+  Status CheckAutomatic(const ResetInputs& in, const inventory::Gpu& gpu,
                         const ResetRecord& record) const;
-  bool IsDue(const ResetInputs& in, const machine::Gpu& gpu, const ResetRecord& record) const;
+  bool IsDue(const ResetInputs& in, const inventory::Gpu& gpu, const ResetRecord& record) const;
 
-  ResetSteps StepsOf(const ResetInputs& in, const machine::Gpu& gpu, const std::string& id) const;
+  ResetSteps StepsOf(const ResetInputs& in, const inventory::Gpu& gpu, const std::string& id) const;
   Job JobOf(const ResetSteps& steps);
   void Finish(const ResetSteps& steps, const Status& result);
   // Puts right what a reset has left that was killed or has failed.

@@ -26,13 +26,13 @@ bool Spec::TakeLimitsOf(const Spec& other) {
   return *this != before;
 }
 
-std::vector<Spec> SpecsOf(const machine::MachineState& machine,
+std::vector<Spec> SpecsOf(const inventory::MachineState& machine,
                           const resources::Resources& resources) {
   std::vector<Spec> specs;
   for (const resources::Resource& resource : resources.resources) {
     Spec spec{.resource = resource.name};
     for (const resources::Device& device : resource.devices) {
-      const machine::Gpu* gpu = machine.FindUuid(device.uuid);
+      const inventory::Gpu* gpu = machine.FindUuid(device.uuid);
       if (!device.mps || gpu == nullptr) continue;
       // If a container can have several shares, each gets its own limits (see Allocate), and these
       // can only be lower than the daemon's.

@@ -6,7 +6,7 @@
 #include <string_view>
 #include <vector>
 
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "resources/resources.h"
 
 namespace ndp::mps {
@@ -34,7 +34,7 @@ struct Spec {
 };
 
 // One for each resource with a GPU that MPS shares.
-std::vector<Spec> SpecsOf(const machine::MachineState& machine,
+std::vector<Spec> SpecsOf(const inventory::MachineState& machine,
                           const resources::Resources& resources);
 
 // "KEY=value". `directory`: that of the resource. The limits are here too, for clients that come

@@ -28,7 +28,7 @@ class SpecTest : public testing::Test {
   }
 
   config::Settings settings_;
-  machine::MachineState machine_ = TestGpus(2);
+  inventory::MachineState machine_ = TestGpus(2);
 };
 
 TEST_F(SpecTest, EachClientGetsItsPartOfTheGpu) {

@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "base/log.h"
-#include "machine/expected_gpus.h"
-#include "machine/platform.h"
-#include "machine/selection.h"
+#include "driver/platform.h"
+#include "inventory/expected_gpus.h"
+#include "inventory/selection.h"
 #include "mps/compute_mode.h"
 #include "mps/status_files.h"
 #include "resources/build.h"
@@ -26,17 +26,17 @@ constexpr const char* kExclusiveGpus = ".exclusive-gpus";
 // Which control daemons there should be. Also sets the compute mode of their GPUs and of those
 // `in_use` by control daemons that end later. Blocks on the driver.
 Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::path& root,
-                                   const machine::MachineState& before,
+                                   const inventory::MachineState& before,
                                    std::set<std::string> in_use) {
   std::error_code ignored;
   if (settings.sharing.strategy != config::SharingStrategy::kMps &&
       !fs::exists(root / kExclusiveGpus, ignored)) {
     return ScanResult{};  // an open driver would block a GPU reset
   }
-  NDP_TRY(machine::OneScan scan, machine::ScanOnce(settings.common));
+  NDP_TRY(driver::OneScan scan, driver::ScanOnce(settings.common));
   // As in the plugin, a missing GPU keeps its index and its place in a resource.
-  ScanResult found{.machine = machine::AsThePluginExpects(settings, before, scan.machine)};
-  machine::ApplySelection(settings.devices, found.machine);
+  ScanResult found{.machine = inventory::AsThePluginExpects(settings, before, scan.machine)};
+  inventory::ApplySelection(settings.devices, found.machine);
   found.programs = FindPrograms(settings.common.driver_root_ctr_path);
   // Only the first scan decides: the kind of sharing must not change by itself under running pods.
   const bool installed =
@@ -56,9 +56,9 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
 }
 
 // The plugin refuses a configuration that does not fit the machine. Both must keep the same one.
-Status CheckFit(const config::Settings& settings, machine::MachineState machine) {
+Status CheckFit(const config::Settings& settings, inventory::MachineState machine) {
   if (machine.gpus.empty()) return {};
-  machine::ApplySelection(settings.devices, machine);
+  inventory::ApplySelection(settings.devices, machine);
   NDP_TRY(resources::Build(settings, machine, {.loading = true}));
   return {};
 }
@@ -97,7 +97,7 @@ void Supervisor::Start() {
 }
 
 void Supervisor::WatchExpectedGpus() {
-  const fs::path file = machine::GpusPath(loaded_.settings.health);
+  const fs::path file = inventory::GpusPath(loaded_.settings.health);
   gpus_watch_.reset();
   std::error_code ignored;
   if (!fs::is_directory(file.parent_path(), ignored)) return;  // this pod does not mount it

@@ -16,7 +16,7 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "config/load.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "mps/daemon.h"
 #include "mps/spec.h"
 #include "mps/status_files.h"
@@ -29,7 +29,7 @@
 namespace ndp::mps {
 
 struct ScanResult {
-  machine::MachineState machine;
+  inventory::MachineState machine;
   std::vector<Spec> specs;
   MpsPrograms programs;
   std::string mode_error;  // why a compute mode could not be set. MPS works without it
@@ -70,7 +70,7 @@ class Supervisor {
   std::map<std::string, std::unique_ptr<Daemon>> daemons_;  // by resource
 
   nvml::QueryWorker worker_;
-  machine::MachineState machine_;  // of the last scan
+  inventory::MachineState machine_;  // of the last scan
   bool scanning_ = false;
   bool scan_again_ = false;
   bool scanned_ = false;

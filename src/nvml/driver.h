@@ -95,7 +95,7 @@ struct MigDevice {
   std::string uuid;
   unsigned gpu_instance = 0;
   unsigned compute_instance = 0;
-  // The number of the GPU instance's profile, see machine/mig_profile.cc.
+  // The number of the GPU instance's profile, see inventory/mig_profile.cc.
   Reply<unsigned> gpu_instance_profile = 0;
   std::optional<MigAttributes> attributes;
   bool operator==(const MigDevice&) const = default;

@@ -13,7 +13,7 @@ struct MigPlacement {
 };
 
 struct GpuInstanceProfile {
-  unsigned number = 0;  // the same on all GPUs, see machine/mig_profile.cc
+  unsigned number = 0;  // the same on all GPUs, see inventory/mig_profile.cc
   unsigned id = 0;
   unsigned max_instances = 0;
   unsigned slices = 0, decoders = 0, ofa_engines = 0;

@@ -7,7 +7,7 @@
 #include <set>
 #include <utility>
 
-#include "machine/selection.h"
+#include "inventory/selection.h"
 #include "resources/offered_devices.h"
 #include "resources/sharing.h"
 
@@ -30,10 +30,10 @@ void CheckKinds(const Resource& resource, std::vector<Condition>& conditions) {
 
 }  // namespace
 
-Result<Resources> Build(const config::Settings& settings, const machine::MachineState& machine,
+Result<Resources> Build(const config::Settings& settings, const inventory::MachineState& machine,
                         const BuildContext& context) {
   Resources out;
-  for (std::string& message : machine::UnusedSelectors(settings.devices, machine)) {
+  for (std::string& message : inventory::UnusedSelectors(settings.devices, machine)) {
     out.conditions.push_back({.reason = "UnusedSelector", .message = std::move(message)});
   }
   NDP_TRY(

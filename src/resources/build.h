@@ -3,7 +3,7 @@
 
 #include "base/result.h"
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "resources/pair_scores.h"  // ScoresOf
 #include "resources/resources.h"
 
@@ -23,7 +23,7 @@ struct BuildContext {
 };
 
 // kInvalidArgument names key path and line of what is wrong, and says what would be right.
-Result<Resources> Build(const config::Settings& settings, const machine::MachineState& machine,
+Result<Resources> Build(const config::Settings& settings, const inventory::MachineState& machine,
                         const BuildContext& context);
 
 }  // namespace ndp::resources

@@ -23,7 +23,7 @@ config::Settings With(config::MigStrategy strategy) {
   return settings;
 }
 
-Resources Built(const config::Settings& settings, const machine::MachineState& machine,
+Resources Built(const config::Settings& settings, const inventory::MachineState& machine,
                 const BuildContext& context = {.loading = true}) {
   auto set = Build(settings, machine, context);
   EXPECT_THAT(set, IsOk());
@@ -55,7 +55,7 @@ std::map<std::string, std::vector<std::string>> Usable(const Resources& set) {
   return usable;
 }
 
-machine::MachineState MixedNode() {
+inventory::MachineState MixedNode() {
   return TestMachine({TestGpu(0), TestMigGpu(1, {"1g.5gb", "1g.5gb", "3g.20gb"}),
                       TestMigGpu(2, {"1g.5gb+me", "1c.2g.10gb"}), TestMigGpu(3, {})});
 }
@@ -238,7 +238,7 @@ TEST(BuildTest, ResourceNameFollowsTheProfile) {
 }
 
 TEST(BuildTest, AMissingGpuIsStillOffered) {
-  machine::MachineState machine = TestMachine({TestGpu(0), TestGpu(1)});
+  inventory::MachineState machine = TestMachine({TestGpu(0), TestGpu(1)});
   machine.gpus[1].present = false;
   machine.unreadable.push_back({.index = 1, .reason = "GPU is lost"});
   const Resources set = Built(With(config::MigStrategy::kNone), machine);
@@ -256,7 +256,7 @@ TEST(BuildTest, GpuThatCannotBeReadIsNotOfferedAndHidesNoOther) {
 }
 
 TEST(BuildTest, DevicesComeByIndexWhateverTheirUuids) {
-  std::vector<machine::Gpu> gpus;
+  std::vector<inventory::Gpu> gpus;
   for (unsigned i = 0; i < 12; ++i) gpus.push_back(TestGpu(i));
   const Resources set = Built({}, TestMachine(std::move(gpus)));
   EXPECT_EQ(set.resources[0].devices[2].index, "2");
@@ -275,8 +275,8 @@ TEST(BuildTest, SameInputsGiveEqualResources) {
 }
 
 TEST(BuildTest, TegraIsOneDeviceWithoutNodes) {
-  machine::MachineState machine;
-  machine.platform = machine::Platform::kTegra;
+  inventory::MachineState machine;
+  machine.platform = inventory::Platform::kTegra;
   const Resources set = Built({}, machine);
   ASSERT_EQ(set.resources.size(), 1U);
   EXPECT_EQ(set.resources[0].name, "nvidia.com/gpu");
@@ -286,8 +286,8 @@ TEST(BuildTest, TegraIsOneDeviceWithoutNodes) {
 }
 
 TEST(BuildTest, WslIsOneDeviceForAllGpus) {
-  machine::MachineState machine = TestGpus(2);
-  machine.platform = machine::Platform::kWsl;
+  inventory::MachineState machine = TestGpus(2);
+  machine.platform = inventory::Platform::kWsl;
   const Resources set = Built({}, machine);
   ASSERT_EQ(set.resources[0].devices.size(), 1U);
   EXPECT_EQ(set.resources[0].devices[0].uuid, "all");
@@ -295,8 +295,8 @@ TEST(BuildTest, WslIsOneDeviceForAllGpus) {
 }
 
 TEST(BuildTest, WslWithoutNvmlIsOneDeviceTooAndNoneIfNvmlCountsNoGpu) {
-  machine::MachineState machine;
-  machine.platform = machine::Platform::kWsl;
+  inventory::MachineState machine;
+  machine.platform = inventory::Platform::kWsl;
   EXPECT_EQ(Built({}, machine).resources.size(), 1U);
   machine.driver.driver_version = "570.86.15";
   EXPECT_THAT(Built({}, machine).resources, IsEmpty());

@@ -5,7 +5,7 @@
 
 #include "base/conditions.h"
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "resources/pod_devices.h"
 #include "resources/resources.h"
 
@@ -14,7 +14,7 @@ namespace ndp::resources {
 struct Inputs {
   const config::Settings& settings;
   // Another object if anything in it has changed.
-  std::shared_ptr<const machine::MachineState> machine;
+  std::shared_ptr<const inventory::MachineState> machine;
   const PodDevices& pods;      // ids that pods hold, by resource
   const Resources& resources;  // made of settings and machine
   Conditions& conditions;

@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "machine/expected_gpus.h"
+#include "inventory/expected_gpus.h"
 
 namespace ndp::resources {
 namespace {
@@ -48,17 +48,17 @@ std::set<unsigned> Majority(const Layouts& layouts) {
 
 // Strategy `single` needs one layout on all GPUs. While they differ (GPUs are partitioned one after
 // another) everything is blocked, so that no pod gets a device of the wrong size.
-void CheckLayouts(const machine::MachineState& machine, config::MigSinglePartial partial,
+void CheckLayouts(const inventory::MachineState& machine, config::MigSinglePartial partial,
                   std::vector<Condition>& conditions) {
   Layouts layouts;
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (!WasScanned(machine, gpu) || !gpu.excluded.empty() || gpu.mig_failure) continue;
     if (!gpu.mig_enabled()) {
       layouts["no MIG"].insert(gpu.index);
     } else if (gpu.mig.empty()) {
       layouts[kNoMigDevices].insert(gpu.index);
     }
-    for (const machine::MigDevice& mig : gpu.mig) {
+    for (const inventory::MigDevice& mig : gpu.mig) {
       layouts["MIG " + (mig.profile.empty() ? "(unknown)" : mig.profile)].insert(gpu.index);
     }
   }
@@ -76,16 +76,16 @@ void CheckLayouts(const machine::MachineState& machine, config::MigSinglePartial
                   .blocks = true};
   if (partial == config::MigSinglePartial::kNone) return conditions.push_back(std::move(mixed));
   const std::set<unsigned> offered = Majority(layouts);
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (!WasScanned(machine, gpu) || !gpu.excluded.empty() || offered.contains(gpu.index)) continue;
     conditions.emplace_back(mixed).target.gpu = gpu.uuid;
   }
 }
 
 // Strategy `none` offers a GPU in MIG mode as a whole, as NVIDIA's plugin does. CUDA cannot use it.
-void CheckMigModes(const machine::MachineState& machine, std::vector<Condition>& conditions) {
+void CheckMigModes(const inventory::MachineState& machine, std::vector<Condition>& conditions) {
   std::set<unsigned> gpus;
-  for (const machine::Gpu& gpu : machine.gpus) {
+  for (const inventory::Gpu& gpu : machine.gpus) {
     if (gpu.excluded.empty() && gpu.mig_enabled()) gpus.insert(gpu.index);
   }
   if (gpus.empty()) return;
@@ -113,7 +113,7 @@ class Offering {
         uuid, kGpuResource);
   }
 
-  void AddGpu(const machine::Gpu& gpu, int position) {
+  void AddGpu(const inventory::Gpu& gpu, int position) {
     Device device = {.uuid = gpu.uuid,
                      .index = std::to_string(gpu.index),
                      .gpu = position,
@@ -150,7 +150,7 @@ class Offering {
   }
 
  private:
-  void AddMigDevices(const machine::Gpu& gpu, const Device& parent) {
+  void AddMigDevices(const inventory::Gpu& gpu, const Device& parent) {
     if (gpu.mig.empty() && gpu.mig_failure) {
       return NotOffer(parent, "its MIG devices cannot be read: " + gpu.mig_failure->Message(),
                       NextStep(*gpu.mig_failure));
@@ -159,7 +159,7 @@ class Offering {
       return NotOffer(parent, "it is in MIG mode and has no MIG devices",
                       "create MIG devices, or turn MIG mode off");
     }
-    for (const machine::MigDevice& mig : gpu.mig) {
+    for (const inventory::MigDevice& mig : gpu.mig) {
       Device device = parent;
       device.uuid = mig.uuid;
       device.index = fmt::format("{}:{}", gpu.index, mig.slot);
@@ -221,10 +221,10 @@ class Offering {
 }  // namespace
 
 DevicesByResource OfferDevices(const config::Settings& settings,
-                               const machine::MachineState& machine, Resources& out) {
+                               const inventory::MachineState& machine, Resources& out) {
   Offering offering(settings, out);
   std::vector<int> gpus;  // positions of those that are not excluded
-  for (int i = 0; const machine::Gpu& gpu : machine.gpus) {
+  for (int i = 0; const inventory::Gpu& gpu : machine.gpus) {
     if (gpu.excluded.empty()) {
       gpus.push_back(i);
     } else {
@@ -232,11 +232,11 @@ DevicesByResource OfferDevices(const config::Settings& settings,
     }
     ++i;
   }
-  if (machine.platform == machine::Platform::kTegra) {
+  if (machine.platform == inventory::Platform::kTegra) {
     offering.AddAllGpus("tegra", "0", {});
     return offering.Finish();
   }
-  if (machine.platform == machine::Platform::kWsl) {
+  if (machine.platform == inventory::Platform::kWsl) {
     // Without NVML we cannot count the GPUs, but /dev/dxg stands for all of them.
     const bool uncounted = machine.driver.driver_version.empty() && machine.unreadable.empty();
     if (!gpus.empty() || uncounted) offering.AddAllGpus("all", "all", {"/dev/dxg"});
@@ -248,7 +248,7 @@ DevicesByResource OfferDevices(const config::Settings& settings,
     CheckMigModes(machine, out.conditions);
   }
   for (const int i : gpus) offering.AddGpu(machine.gpus[static_cast<std::size_t>(i)], i);
-  for (const machine::UnreadableGpu& gpu : machine.unreadable) {
+  for (const inventory::UnreadableGpu& gpu : machine.unreadable) {
     // If it was readable before, it is still offered, and its own condition blocks it.
     if (machine.FindIndex(gpu.index) != nullptr) continue;
     offering.NotOffer({.index = std::to_string(gpu.index)}, gpu.reason,

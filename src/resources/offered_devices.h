@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "config/settings.h"
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 #include "resources/resources.h"
 
 namespace ndp::resources {
@@ -16,6 +16,6 @@ using DevicesByResource = std::map<std::string, std::vector<Device>>;  // each b
 
 // Adds to `out` what is not offered and what is wrong.
 DevicesByResource OfferDevices(const config::Settings& settings,
-                               const machine::MachineState& machine, Resources& out);
+                               const inventory::MachineState& machine, Resources& out);
 
 }  // namespace ndp::resources

@@ -41,14 +41,14 @@ PairScores PairScores::Of(std::span<const int> gpus) const {
   return part;
 }
 
-PairScores ScoresOf(const machine::MachineState& machine) {
+PairScores ScoresOf(const inventory::MachineState& machine) {
   PairScores scores(static_cast<int>(machine.gpus.size()));
   for (int a = 0; a < scores.gpus(); ++a) {
-    const machine::Gpu& gpu = machine.gpus[static_cast<std::size_t>(a)];
+    const inventory::Gpu& gpu = machine.gpus[static_cast<std::size_t>(a)];
     scores.SetNumaNode(a, gpu.numa_node);
     if (gpu.degraded) scores.SetDegraded(a);
     for (int b = 0; b < a; ++b) {
-      machine::Links::Pair link = {.ancestor = scores.SameNumaNode(a, b) ? 40 : 50};
+      inventory::Links::Pair link = {.ancestor = scores.SameNumaNode(a, b) ? 40 : 50};
       if (machine.links != nullptr) {
         const auto it =
             machine.links->pairs.find({gpu.uuid, machine.gpus[static_cast<std::size_t>(b)].uuid});

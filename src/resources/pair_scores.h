@@ -8,7 +8,7 @@
 #include <span>
 #include <vector>
 
-#include "machine/machine_state.h"
+#include "inventory/machine_state.h"
 
 namespace ndp::resources {
 
@@ -61,6 +61,6 @@ class PairScores {
 
 // GPUs are numbered by their position in machine.gpus. Until NVLinks have been read, the NUMA nodes
 // alone count.
-PairScores ScoresOf(const machine::MachineState& machine);
+PairScores ScoresOf(const inventory::MachineState& machine);
 
 }  // namespace ndp::resources

@@ -64,10 +64,10 @@ TEST(ScoresOfTest, NumaNodesAloneUntilLinksAreRead) {
 
 TEST(ScoresOfTest, LinksByUuidIfTheyAreKnown) {
   auto machine = TestGpus(3);
-  machine::Links links;
+  inventory::Links links;
   links.pairs[{"GPU-0", "GPU-2"}] = {.ancestor = 30, .nvlinks = 12};
   links.pairs[{"GPU-2", "GPU-0"}] = {.ancestor = 30, .nvlinks = 12};
-  machine.links = std::make_shared<const machine::Links>(links);
+  machine.links = std::make_shared<const inventory::Links>(links);
   const PairScores scores = ScoresOf(machine);
   EXPECT_EQ(scores.Score(0, 2), 1230);
   EXPECT_EQ(scores.Score(2, 0), 1230);

@@ -19,9 +19,9 @@ using Entries = std::vector<const SharedResource*>;
 
 // By its index, its UUID or the PCI address of its GPU.
 bool Names(const config::DeviceSelector& selector, const Device& device,
-           const machine::MachineState& machine) {
+           const inventory::MachineState& machine) {
   const std::string name = selector.Text();
-  const machine::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
+  const inventory::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
   if (gpu == nullptr) return name == device.index || name == device.uuid;
   // "3", or "3:1" for a MIG device.
   const std::size_t slot = std::min(device.index.find(':'), device.index.size());
@@ -38,7 +38,7 @@ std::string Describe(const std::vector<Device>& devices) {
 }
 
 // How many clients MPS allows on a GPU.
-int MostMpsClients(const machine::Gpu& gpu, const machine::MachineState& machine) {
+int MostMpsClients(const inventory::Gpu& gpu, const inventory::MachineState& machine) {
   if (gpu.before_volta()) return 16;
   const auto driver = ParseUnsigned(Split(machine.driver.driver_version, '.').front());
   return driver.value_or(0) < 590 ? 48 : 60;
@@ -46,7 +46,7 @@ int MostMpsClients(const machine::Gpu& gpu, const machine::MachineState& machine
 
 class Sharer {
  public:
-  Sharer(const config::Sharing& sharing, const machine::MachineState& machine,
+  Sharer(const config::Sharing& sharing, const inventory::MachineState& machine,
          const BuildContext& context, Resources& out)
       : sharing_(sharing), machine_(machine), context_(context), out_(out) {}
 
@@ -94,9 +94,9 @@ class Sharer {
 
   // Why MPS cannot share this device among so many clients; empty if it can.
   std::string WhyNoMps(const Device& device, int clients) const {
-    if (machine_.platform != machine::Platform::kNvml) return "MPS needs NVML";
+    if (machine_.platform != inventory::Platform::kNvml) return "MPS needs NVML";
     if (device.mig()) return "MPS does not share MIG devices";
-    const machine::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
+    const inventory::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
     if (gpu == nullptr) return "";
     if (gpu->mig_enabled()) return "it is in MIG mode";
     const int most = MostMpsClients(*gpu, machine_);
@@ -192,7 +192,7 @@ class Sharer {
   }
 
   MpsShare ShareOf(const Device& device, const SharedResource& entry) const {
-    const machine::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
+    const inventory::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
     const std::uint64_t memory = gpu != nullptr ? gpu->memory_bytes.value_or(0) : 0;
     const auto replicas = static_cast<std::uint64_t>(entry.replicas);
     return {.memory_mib = entry.memory_limit.value_or(memory / replicas) >> 20,
@@ -219,7 +219,7 @@ class Sharer {
   }
 
   void CheckMemoryLimit(const SharedResource& entry, const Device& device) {
-    const machine::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
+    const inventory::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
     if (gpu == nullptr || !gpu->memory_bytes || entry.memory_limit <= gpu->memory_bytes) return;
     const Condition condition{
         .target = {.resource = entry.offered_as},
@@ -314,7 +314,7 @@ class Sharer {
   }
 
   const config::Sharing& sharing_;
-  const machine::MachineState& machine_;
+  const inventory::MachineState& machine_;
   const BuildContext& context_;
   Resources& out_;
   std::map<std::string, Resource> resources_;
@@ -322,7 +322,7 @@ class Sharer {
 
 }  // namespace
 
-Status ShareDevices(const config::Sharing& sharing, const machine::MachineState& machine,
+Status ShareDevices(const config::Sharing& sharing, const inventory::MachineState& machine,
                     const BuildContext& context, DevicesByResource offered, Resources& out) {
   return Sharer(sharing, machine, context, out).Share(std::move(offered));
 }

@@ -27,7 +27,7 @@ config::Settings Sharing(std::vector<config::SharedResource> entries,
   return settings;
 }
 
-Result<Resources> Load(const config::Settings& settings, const machine::MachineState& machine) {
+Result<Resources> Load(const config::Settings& settings, const inventory::MachineState& machine) {
   return Build(settings, machine, {.loading = true});
 }
 
@@ -243,7 +243,7 @@ TEST(SharingTest, ListOverTheKubeletsLimitIsRefusedWithSizeAndLimit) {
 // A new GPU must not end the stream of those that are there.
 TEST(SharingTest, AListThatGrowsOverTheLimitKeepsTheDevicesItHad) {
   const auto settings = Sharing({TestEntry(0, kGpu, 50'000)});
-  machine::MachineState two = TestGpus(3);
+  inventory::MachineState two = TestGpus(3);
   two.gpus.erase(two.gpus.begin());  // the newcomer will have the lowest index
   const auto former = Load(settings, two);
   ASSERT_THAT(former, IsOk());

@@ -1,4 +1,4 @@
-ndp_library(NAME status LAYER 5 COLD
+ndp_library(NAME status LAYER 8 COLD
   SRCS config_diff.cc control_socket.cc gauges.cc http_server.cc listen.cc page.cc recent_changes.cc status_text.cc use_gauges.cc
   HDRS config_diff.h control_socket.h gauges.h http_server.h listen.h page.h recent_changes.h status_text.h use_gauges.h
   DEPS base os doc report config resources

@@ -1,0 +1,168 @@
+// Keeps a session with the NVIDIA driver open, and scans which GPUs there are. If there is no
+// driver, it tries again. Loop thread only: a worker makes the driver calls.
+//
+// Rescan reads the GPUs again in the same session. Refresh closes the session and opens a new one,
+// because a session from before a MIG change keeps returning deleted instances.
+//
+// Step() does what is due now, and every change ends with it. It decides only from the state, so a
+// lost timer cannot leave the session closed.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "driver/driver_fingerprint.h"
+#include "driver/platform.h"
+#include "inventory/links.h"
+#include "inventory/machine_state.h"
+#include "nvml/driver.h"
+#include "nvml/query_worker.h"
+#include "os/event_loop.h"
+#include "os/host_fs.h"
+
+namespace ndp::driver {
+
+class DriverSession {
+ public:
+  struct Deps {
+    os::EventLoop& loop;
+    const Clock& clock;
+    PlatformLoader& loader;
+    nvml::Queries& worker;
+    const os::HostFs& host;     // /proc and /sys
+    const os::HostFs& devices;  // /dev
+  };
+  struct Events {
+    // After each scan, and when a GPU answers that was too slow for it. Without links.
+    std::function<void(const std::shared_ptr<nvml::Driver>&, inventory::MachineState)> scanned;
+    // GPUs came or went. Until the next scan, an index may mean another GPU.
+    std::function<void()> indices_invalid;
+    // The driver cannot be opened or does not answer. The session tries again.
+    std::function<void(const Error&)> failed;
+    // The session is about to close: drop all references to the driver now.
+    std::function<void()> closing;
+    std::function<void(std::shared_ptr<const inventory::Links>)> links;
+  };
+  struct Times {
+    Duration rescan_interval = std::chrono::seconds(30);
+    // If the driver has not answered for this long, a new session is opened.
+    Duration longest_silence = std::chrono::seconds(60);
+    // The first scan waits at most this long for GPUs that do not answer.
+    Duration watchdog = std::chrono::seconds(60);
+    bool operator==(const Times&) const = default;
+  };
+
+  DriverSession(Deps deps, Times times, Events events);
+  DriverSession(const DriverSession&) = delete;
+  DriverSession& operator=(const DriverSession&) = delete;
+
+  void Start() { Step(); }
+  // Called by the session's own timer. Public for tests, whose clock stands still.
+  void Step();
+
+  void Rescan(const std::string& why);
+  void Refresh(const std::string& why);
+  // A device node came or went.
+  void OnDeviceNodes();
+  // `ndp release`: closes the session until Resume, or for this time. `done` gets the result.
+  void Release(std::optional<Duration> for_time, std::function<void(Status)> done);
+  // Instead of Start: continues the release of an earlier process.
+  void StartReleased(WallTime since, std::optional<Duration> left);
+  void Resume();
+  // Keeps the session closed for maintenance. A release begins and ends independently of this.
+  void Suspend(bool suspended);
+  // For work that opens the driver by itself: closed() is false while the result exists. Any thread
+  // may drop it.
+  std::shared_ptr<const void> CountAsOpen();
+  // Reads how the GPUs of the last scan are connected.
+  void ReadLinks();
+  void set_times(Times times);
+  // From the QueryWorker: a call with this key hangs, or has returned.
+  void OnSetAside(const std::string& key, bool set_aside);
+  // The driver has answered. The GpuMonitor calls this too.
+  void OnAnswer();
+
+  bool open() const { return driver_ != nullptr; }
+  // Whether every GPU has answered a scan of this session.
+  bool scanned() const;
+  bool suspended() const { return suspended_; }
+  bool released() const { return released_since_.has_value(); }
+  std::optional<WallTime> released_since() const { return released_since_; }
+  // Not set before the first answer.
+  std::optional<WallTime> last_answer() const { return last_answer_; }
+  // Whether all sessions are closed. A call that hangs keeps its session open.
+  bool closed() const;
+
+ private:
+  // The answer for an index, if it has come.
+  using Slot = std::optional<nvml::Reply<nvml::Gpu>>;
+
+  bool stays_closed() const { return released() || suspended_; }
+  void Open();
+  // While no session is open.
+  void CheckIndices();
+  void OnOpened(Result<std::shared_ptr<nvml::Driver>> opened, const DriverFingerprint& before);
+  // Reports the error and tries again, a little later each time.
+  void OnFailed(const Error& why);
+  void Close();
+  void AnswerReleases();
+  void SetTimer();
+  void Scan();
+  void OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& count,
+               const nvml::Reply<nvml::DriverInfo>& info);
+  void OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply);
+  MonoTime FirstScanDeadline() const;
+  std::vector<nvml::Gpu> Matching(std::vector<nvml::Gpu> known, std::size_t count) const;
+  std::vector<nvml::Reply<nvml::Gpu>> Scanned(bool* guessed) const;
+  void Remember(const std::vector<nvml::Reply<nvml::Gpu>>& gpus);
+  void Emit();
+  void ReadNextLinks(std::uint64_t round, std::size_t at);
+  // Not on the loop, because the destructor of the last reference calls the driver.
+  void DropOnWorker(std::shared_ptr<nvml::Driver> driver);
+
+  Deps deps_;
+  Times times_;
+  Events events_;
+
+  std::shared_ptr<nvml::Driver> driver_;
+  std::vector<std::weak_ptr<const void>> sessions_;       // all that may still be open
+  std::vector<std::shared_ptr<nvml::Driver>> undropped_;  // until the worker can close them
+  bool opening_ = false;
+  bool suspended_ = false;
+  std::optional<MonoTime> closing_until_;  // set while a session closes
+  std::optional<WallTime> released_since_;
+  std::vector<std::function<void(Status)>> releases_;  // to be answered
+  std::optional<Duration> release_time_;               // of the last request
+  std::optional<MonoTime> resume_at_;
+  int failures_ = 0;  // to open, in a row
+  MonoTime next_open_{};
+  MonoTime next_rescan_{};
+  MonoTime last_answer_at_{};
+  std::optional<WallTime> last_answer_;
+  DriverFingerprint fingerprint_;
+
+  std::uint64_t scan_ = 0;  // only answers to this scan count
+  bool scanning_ = false;
+  bool scanned_ = false;  // a scan of this session is done
+  bool rescan_wanted_ = false;
+  MonoTime scan_started_{};
+  std::optional<MonoTime> scan_deadline_;  // when the scan ends without the GPUs that are silent
+  nvml::DriverInfo info_;
+  std::vector<Slot> slots_;
+  std::vector<nvml::Gpu> known_;  // by index, as last seen, with missing ones
+
+  std::uint64_t links_round_ = 0;
+  bool reading_links_ = false;
+  std::size_t links_at_ = 0;
+  std::vector<inventory::LinkTarget> link_targets_;
+  std::vector<inventory::GpuLinks> links_;
+  std::vector<inventory::LinkTarget> targets_;  // GPUs of the last scan
+
+  os::EventLoop::Handle timer_;
+};
+
+}  // namespace ndp::driver

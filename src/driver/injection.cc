@@ -1,0 +1,66 @@
+#include "driver/injection.h"
+
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "base/text.h"
+
+namespace ndp::driver {
+namespace {
+
+// The type of the file system that is mounted at this path. A line is, for example,
+// "36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw". The last mount counts.
+std::string_view TypeAt(std::string_view mountinfo, std::string_view path) {
+  std::string_view type;
+  for (std::string_view line : Split(mountinfo, '\n')) {
+    const std::vector<std::string_view> fields = Split(line, ' ');
+    const auto dash = std::ranges::find(fields, "-");
+    if (fields.size() < 5 || fields[4] != path || fields.end() - dash < 2) continue;
+    type = *(dash + 1);
+  }
+  return type;
+}
+
+bool Under(const std::filesystem::path& path, const std::filesystem::path& directory) {
+  const std::filesystem::path relative =
+      path.lexically_normal().lexically_relative((directory / "").lexically_normal().parent_path());
+  return !relative.empty() && *relative.begin() != "..";
+}
+
+}  // namespace
+
+// The root of a container is an overlay.
+bool RunsInContainer(std::string_view mountinfo) {
+  const std::string_view type = TypeAt(mountinfo, "/");
+  return type.ends_with("overlay") || type.ends_with("overlayfs");
+}
+
+// The host's /dev is a devtmpfs. That of a container is a tmpfs, which is filled only once.
+bool IsHostDevMount(std::string_view mountinfo, std::string_view path) {
+  return TypeAt(mountinfo, path) == "devtmpfs";
+}
+
+bool DriverIsInjected(const InjectionInputs& in) {
+  if (!RunsInContainer(in.mountinfo)) return false;
+  const bool host_library = in.driver_root != "/" && Under(in.library, in.driver_root);
+  const bool host_devices = in.devices_root != "/" || IsHostDevMount(in.mountinfo, "/dev");
+  return !host_library || !host_devices;
+}
+
+std::string InjectedLibrary(std::string_view mountinfo,
+                            std::span<const std::filesystem::path> host_directories) {
+  for (std::string_view line : Split(mountinfo, '\n')) {
+    if (line.find("/libnvidia-ml.so") == std::string_view::npos) continue;
+    const std::vector<std::string_view> fields = Split(line, ' ');
+    if (fields.size() < 5) continue;
+    const std::filesystem::path place = fields[4];
+    const bool hosts = std::ranges::any_of(host_directories, [&place](const auto& directory) {
+      return directory != "/" && Under(place, directory);
+    });
+    if (place.filename().string().starts_with("libnvidia-ml.so") && !hosts) return place.string();
+  }
+  return "";
+}
+
+}  // namespace ndp::driver

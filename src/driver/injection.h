@@ -1,0 +1,33 @@
+// Detects driver files that a container runtime has put into our own container. They become useless
+// when the driver is upgraded on the host, or when the device cgroup is rewritten. Then only a new
+// container helps.
+#pragma once
+
+#include <filesystem>
+#include <span>
+#include <string>
+#include <string_view>
+
+namespace ndp::driver {
+
+// `mountinfo` is the text of /proc/self/mountinfo.
+bool RunsInContainer(std::string_view mountinfo);
+// Whether the host's /dev, or a node of it, is mounted at `path`.
+bool IsHostDevMount(std::string_view mountinfo, std::string_view path);
+
+struct InjectionInputs {
+  std::string_view mountinfo;          // the text of /proc/self/mountinfo
+  std::filesystem::path library;       // the libnvidia-ml that was loaded last
+  std::filesystem::path driver_root;   // as this process sees it
+  std::filesystem::path devices_root;  // whose /dev is used
+};
+
+// False outside of containers, and if we use both the driver root and the /dev of the host.
+bool DriverIsInjected(const InjectionInputs& in);
+
+// Where a container runtime has mounted the driver's library into our container; empty if nowhere.
+// Mounts under `host_directories` belong to the host.
+std::string InjectedLibrary(std::string_view mountinfo,
+                            std::span<const std::filesystem::path> host_directories);
+
+}  // namespace ndp::driver

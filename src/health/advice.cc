@@ -1,0 +1,60 @@
+#include "health/advice.h"
+
+#include <fmt/format.h>
+
+namespace ndp::health {
+namespace {
+
+constexpr const char* kDrainAndReboot = "drain and reboot the node";
+
+Advice ResetAdvice(const std::string& gpu) {
+  return {Remedy::kReset,
+          fmt::format("end its pods and reset the GPU: ndp reset {}; if that is not possible, {}",
+                      gpu, kDrainAndReboot)};
+}
+
+Advice ActionAdvice(int action, const std::string& gpu) {
+  switch (action) {
+    case 1:
+    case 4:
+      return ResetAdvice(gpu);
+    case 2:
+    case 7:
+      return {Remedy::kReboot, kDrainAndReboot};
+    case 3:
+      return {Remedy::kNone, "end the applications that use peer-to-peer traffic with this GPU"};
+    case 6:
+      return {Remedy::kBusReset, "reset the PCI bus of the GPU, or reboot the node"};
+    default:
+      return {Remedy::kNone, "see NVIDIA's documentation of GPU recovery actions"};
+  }
+}
+
+}  // namespace
+
+Advice AdviceFor(const Fault& fault, const std::string& gpu) {
+  const std::string& reason = fault.condition.reason;
+  if (reason == kGpuMissing) return {Remedy::kReboot, MissingGpuNextStep(gpu)};
+  if (reason == "RecoveryAction") return ActionAdvice(fault.code, gpu);
+  // nvidia-smi cannot reach a GPU that has fallen off the bus.
+  if (reason == "Xid79" || (reason == "GpuLost" && fault.code == nvml::kGpuIsLost)) {
+    return {Remedy::kReboot,
+            fmt::format("{}; if it happens again, check the GPU's power, cooling and slot",
+                        kDrainAndReboot)};
+  }
+  return ResetAdvice(gpu);
+}
+
+Remedy RemedyOf(Check check, bool blocks) {
+  if (check == Check::kRowRemap) return blocks ? Remedy::kReplace : Remedy::kReset;
+  return check == Check::kRetiredPages ? Remedy::kReset : Remedy::kNone;
+}
+
+std::string MissingGpuNextStep(const std::string& gpu) {
+  return fmt::format(
+      "look for NVRM and PCIe errors in the kernel log; {}; if the GPU stays away, reseat or "
+      "replace it; if it is gone on purpose: ndp health clear {}",
+      kDrainAndReboot, gpu);
+}
+
+}  // namespace ndp::health

@@ -1,0 +1,63 @@
+// Notices that a GPU works, but worse than it should. Pure. docs/health.md has the rules.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "config/settings.h"
+#include "health/probe.h"
+
+namespace ndp::health {
+
+// What lasts over a restart of the program.
+struct DegradedRecord {
+  std::map<std::string, std::string> findings;  // messages by the reason of their condition
+  unsigned nvlinks = 0, pcie_lanes = 0;         // the most that the GPU has had
+  bool operator==(const DegradedRecord&) const = default;
+};
+
+// No table says how a model is wired. So a GPU is compared with its past, and with its peers: the
+// node's GPUs of the same model.
+struct DegradationContext {
+  unsigned peer_nvlinks = 0, peer_pcie_lanes = 0;  // the most that one has had
+  bool switched = false;                           // so all peers have the same number of NVLinks
+  bool nvlinks_off = false;                        // MIG mode may have turned them off
+};
+
+// Whether only regular polls end the condition with this reason.
+bool EndsAfterPolls(const std::string& reason);
+
+class Degradation {
+ public:
+  explicit Degradation(DegradedRecord record = {}) : record_(std::move(record)) {}
+
+  // For each regular poll that the GPU has answered.
+  void OnPoll(const ProbeResult& probe, const DegradationContext& context, MonoTime now);
+  // For any other probe. It takes only what needs no second look.
+  void OnSample(const nvml::HealthSample& sample);
+  // A reset may not have helped, so the findings stay. But one good poll now ends each of them.
+  void OnReset();
+
+  const DegradedRecord& record() const { return record_; }
+  std::vector<Condition> conditions(const std::string& uuid,
+                                    const config::Health::Degraded& settings) const;
+
+ private:
+  // These return a message, which is empty if all is well. Nullopt: this poll does not show it.
+  std::string JudgeNvLinks(const ProbeResult& probe, const DegradationContext& context);
+  std::optional<std::string> JudgeLanes(const ProbeResult& probe,
+                                        const DegradationContext& context);
+  std::string JudgeReplays(const ProbeResult& probe, MonoTime now);
+  void Note(const std::string& reason, const std::string& message);
+
+  DegradedRecord record_;
+  std::map<std::string, int> differing_;  // by reason: polls in a row that differ from the record
+  std::optional<unsigned> replays_;
+  MonoTime replays_read_{};
+};
+
+}  // namespace ndp::health

@@ -1,0 +1,131 @@
+#include "health/degradation.h"
+
+#include <gtest/gtest.h>
+
+#include "testing/temp_dir.h"
+
+namespace ndp::health {
+namespace {
+
+class DegradationTest : public testing::Test {
+ protected:
+  // The reasons after these polls, which are 30 s apart.
+  std::string After(int polls, unsigned replays_in_each = 0) {
+    for (int i = 0; i < polls; ++i) {
+      *probe_.sample.pcie_replays += replays_in_each;
+      gpu_.OnPoll(probe_, context_, now_ += std::chrono::seconds(30));
+    }
+    std::string reasons;
+    for (const Condition& each : gpu_.conditions("GPU-a", {})) reasons += each.reason;
+    return reasons;
+  }
+
+  ProbeResult probe_{.sample = {.pcie_replays = 5000}, .nvlinks = {.complete = true}};
+  DegradationContext context_;
+  Degradation gpu_;
+  MonoTime now_;
+};
+
+TEST_F(DegradationTest, ACardWithoutABridgeIsFineUnlessItHadOne) {
+  context_.peer_nvlinks = 12;
+  EXPECT_EQ(After(9), "");
+  probe_.nvlinks.up = 12;
+  EXPECT_EQ(After(1), "");
+  probe_.nvlinks.up = 8;
+  EXPECT_EQ(After(2), "");
+  EXPECT_EQ(After(1), "NvLinkDown");
+}
+
+TEST_F(DegradationTest, LinksMayTrainAfterABoot) {
+  context_ = {.peer_nvlinks = 18, .switched = true};
+  probe_.sample.fabric = {.state = nvml::FabricState::kInProgress};
+  EXPECT_EQ(After(9), "");
+  probe_.sample.fabric->state = nvml::FabricState::kCompleted;
+  EXPECT_EQ(After(2), "");
+  EXPECT_EQ(After(1), "NvLinkDown");
+}
+
+TEST_F(DegradationTest, ReadsEachPartOfTheFabricsMask) {
+  probe_.sample.fabric = {.state = nvml::FabricState::kCompleted};
+  for (const unsigned bad : {0x1A9U, 0x1A6U, 0x19AU, 0x16AU, 0x2AAU}) {
+    probe_.sample.fabric_health = 0x51AA;
+    EXPECT_EQ(After(3), "");
+    probe_.sample.fabric_health = bad;
+    EXPECT_EQ(After(3), "FabricDegraded") << bad;
+  }
+}
+
+TEST_F(DegradationTest, OnlyPollsInARowCount) {
+  for (const std::string_view reason : {"", "HardwareSlowdown"}) {
+    for (const unsigned bits : {0U, 0x48U, 0x88U, 0U, 0U, 0x48U, 0U}) {
+      probe_.sample.clock_reasons = bits;
+      EXPECT_EQ(After(1), reason);
+    }
+    probe_.sample.clock_reasons = 0x8;
+    EXPECT_EQ(After(3), "HardwareSlowdown");
+  }
+}
+
+TEST_F(DegradationTest, ReplaysCountByTheirRate) {
+  probe_.pcie = {.lanes = 16, .max_lanes = 16, .max_gigatransfers = 32};
+  EXPECT_EQ(After(9, 15), "");
+  EXPECT_EQ(After(3, 16), "PcieReplays");
+  probe_.sample.pcie_replays = 0;  // a reset
+  EXPECT_EQ(After(3), "");
+}
+
+TEST_F(DegradationTest, ANarrowSlotAndALowSpeedAreFine) {
+  probe_.sample.use.load_percent = 90;
+  TempDir dir;
+  dir.Write("port/gpu/current_link_width", "8\n");
+  dir.Write("port/gpu/max_link_width", "16\n");
+  dir.Write("port/gpu/current_link_speed", "2.5 GT/s PCIe\n");
+  dir.Write("port/gpu/max_link_speed", "16.0 GT/s PCIe\n");
+  std::filesystem::create_directories(dir / "sys/bus/pci/devices");
+  std::filesystem::create_symlink(dir / "port/gpu", dir / "sys/bus/pci/devices/0000:01:00.0");
+  const auto with_port = [&](const char* lanes) {
+    dir.Write("port/max_link_width", lanes);
+    probe_.pcie = inventory::ReadPcieLink(os::HostFs(dir.path()), "0000:01:00.0");
+    return After(3);
+  };
+  EXPECT_EQ(with_port("255\n"), "") << "nothing shows that it could be wider";
+  EXPECT_EQ(probe_.pcie.max_gigatransfers, 16U);
+  context_.peer_pcie_lanes = 16;
+  EXPECT_EQ(with_port("8\n"), "");
+  EXPECT_EQ(with_port("16\n"), "PcieLinkNarrow");
+}
+
+TEST_F(DegradationTest, AnIdleGpuMayUseFewerLanes) {
+  TempDir dir;
+  const std::string device = "sys/bus/pci/devices/0000:01:00.0/";
+  dir.Write(device + "max_link_width", "16\n");
+  const auto with = [&](unsigned load, const char* lanes, const char* speed) {
+    dir.Write(device + "current_link_width", lanes);
+    dir.Write(device + "current_link_speed", speed);
+    probe_.sample.use.load_percent = load;
+    probe_.pcie = inventory::ReadPcieLink(os::HostFs(dir.path()), "0000:01:00.0");
+    return After(3);
+  };
+  EXPECT_EQ(with(90, "16\n", "8.0 GT/s PCIe\n"), "");
+  EXPECT_EQ(with(0, "8\n", "2.5 GT/s PCIe\n"), "");
+  EXPECT_EQ(with(90, "8\n", "2.5 GT/s PCIe\n"), "PcieLinkNarrow");
+  EXPECT_EQ(with(0, "8\n", "2.5 GT/s PCIe\n"), "PcieLinkNarrow") << "a pause does not repair it";
+  EXPECT_EQ(with(0, "16\n", "2.5 GT/s PCIe\n"), "");
+  EXPECT_EQ(with(0, "8\n", "8.0 GT/s PCIe\n"), "PcieLinkNarrow");
+}
+
+TEST_F(DegradationTest, AfterAResetOneGoodPollEndsAFinding) {
+  context_ = {.peer_nvlinks = 18, .switched = true};
+  probe_.sample.fabric = {.state = nvml::FabricState::kCompleted};
+  probe_.sample.fabric_health = 0x1A9;
+  EXPECT_EQ(After(3), "NvLinkDownFabricDegraded");
+  gpu_.OnReset();
+  probe_.sample.fabric->state = nvml::FabricState::kInProgress;
+  EXPECT_EQ(After(3), "NvLinkDownFabricDegraded");
+  probe_.sample.fabric->state = nvml::FabricState::kCompleted;
+  probe_.nvlinks.up = 18;
+  EXPECT_EQ(After(1), "FabricDegraded");
+}
+
+}  // namespace
+}  // namespace ndp::health

@@ -1,0 +1,432 @@
+#include "health/gpu_health.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+namespace ndp::health {
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kLongestHoldOff = 1h;
+constexpr Duration kRelapseWindow = 24h;
+// A storm of different XIDs must not use more and more memory. Later ones only count.
+constexpr std::size_t kMaxFaults = 32;
+// The time between single calls to a GPU that has hung grows up to this number of hold-offs.
+constexpr int kCautiousGrowth = 10;
+// A node that boots should get its GPUs soon after its fabric manager has finished.
+constexpr Duration kFabricLook = 2s;
+constexpr Duration kFabricPatience = 15min;
+
+// This action is about the node's IMEX domain. The GPU itself needs none.
+constexpr int ActionForGpu(int action) { return action == kRecoverImexDomain ? 0 : action; }
+
+bool IsOn(Check check, const config::Health::Checks& checks) {
+  switch (check) {
+    case Check::kAnswers:
+      return checks.lost;
+    case Check::kRowRemap:
+      return checks.row_remap;
+    case Check::kRetiredPages:
+      return checks.retired_pages;
+    case Check::kTemperature:
+      return checks.temperature;
+    case Check::kFabric:
+      return checks.fabric;
+  }
+  return false;
+}
+
+// " (GPU instance 2, compute instance 0)"; empty for the whole GPU.
+std::string PartText(const Target& part) {
+  if (!part.gpu_instance) return "";
+  if (!part.compute_instance) return fmt::format(" (GPU instance {})", *part.gpu_instance);
+  return fmt::format(" (GPU instance {}, compute instance {})", *part.gpu_instance,
+                     *part.compute_instance);
+}
+
+constexpr std::string_view kXid = "Xid";
+
+bool IsXid(const Fault& fault) { return fault.condition.reason.starts_with(kXid); }
+
+bool IsGspTimeout(const Fault& fault) {
+  return fault.condition.reason == "Xid119" || fault.condition.reason == "Xid120";
+}
+
+}  // namespace
+
+GpuHealth::GpuHealth(const Clock& clock, const config::Health& settings)
+    : clock_(&clock), settings_(settings) {}
+
+void GpuHealth::Configure(const config::Health& settings) {
+  const bool new_hold_off = settings.recovery.hold_off != settings_.recovery.hold_off;
+  settings_ = settings;
+  if (new_hold_off && cautious_until_) BeCautious();
+  for (std::size_t i = 0; i < record_.problems.size(); ++i) {
+    if (!settings.polling.enabled || !IsOn(static_cast<Check>(i), settings.polling.checks)) {
+      record_.problems[i].reset();
+    }
+  }
+  if (!settings.polling.enabled) warnings_.clear();
+}
+
+void GpuHealth::Restore(GpuRecord record) {
+  record_ = std::move(record);
+  // A damaged file may have times in the future. They would keep the GPU Unhealthy forever.
+  const MonoTime now = clock_->Now();
+  record_.last_fault = std::min(record_.last_fault, now);
+  record_.updated = std::min(record_.updated, now);
+  if (record_.recovered) record_.recovered = std::min(*record_.recovered, now);
+  std::erase_if(record_.relapses, [now](MonoTime at) { return at > now; });
+  if (std::ranges::any_of(record_.faults, IsGspTimeout)) BeCautious();
+}
+
+void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
+                      std::uint64_t count) {
+  if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;
+  Fault fault{.condition = {.reason = fmt::format("{}{}", kXid, xid), .count = count},
+              .needs_reset = xid_class == XidClass::kReset};
+  Condition& condition = fault.condition;
+  // A reset concerns the whole GPU: pods on its other MIG devices would block it.
+  if (!fault.needs_reset) {
+    condition.target = part;
+    condition.next_step = "none if it recovers by itself; see the kernel log";
+  }
+  const std::string_view meaning = XidMeaning(xid);
+  condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
+                                  PartText(condition.target));
+  const bool gsp_timeout = IsGspTimeout(fault);
+  AddFault(std::move(fault));
+  if (gsp_timeout) BeCautious();
+}
+
+bool GpuHealth::HasXid(std::uint64_t xid) const {
+  const std::string reason = fmt::format("{}{}", kXid, xid);
+  return std::ranges::any_of(record_.faults,
+                             [&](const Fault& fault) { return fault.condition.reason == reason; });
+}
+
+void GpuHealth::OnRecoveryAction(int action) {
+  action = ActionForGpu(action);
+  if (action != 0) {
+    record_.action_was_set = true;
+    AddFault({.condition = {.reason = "RecoveryAction",
+                            .message = std::string(kAsksForAction) + RecoveryActionText(action)},
+              .needs_reset = true,
+              .code = action},
+             action_ == action);
+  } else if (record_.action_was_set) {
+    record_.action_was_set = false;
+    OnEvidence("the recovery action went back to none");
+  }
+  no_action_ = action == 0;
+  action_ = action;
+}
+
+void GpuHealth::OnLost(const nvml::Failure& how) {
+  // It cannot be read now, but it is not "none".
+  if (action_) record_.action_was_set = true;
+  AddFault(
+      {.condition = {.reason = "GpuLost",
+                     .message = "the driver has lost the GPU or needs it reset: " + how.Message()},
+       .needs_reset = true,
+       .code = how.status},
+      true);
+}
+
+void GpuHealth::OnAbsent() {
+  // A damaged file may have the flag without its fault.
+  const auto is_missing = [](const Fault& fault) { return fault.condition.reason == kGpuMissing; };
+  const bool recorded =
+      std::ranges::any_of(record_.faults, is_missing) || record_.faults.size() >= kMaxFaults;
+  if (std::exchange(record_.absent, true) && recorded) return;
+  AddFault(
+      {.condition = {.reason = kGpuMissing, .message = "the driver does not list the GPU any more"},
+       .needs_reset = true});
+}
+
+void GpuHealth::OnPresent() {
+  if (!std::exchange(record_.absent, false)) return;
+  OnEvidence("it was missing and is back");
+  Touch();
+}
+
+void GpuHealth::OnModuleReloaded() { OnEvidence("the nvidia module was loaded again"); }
+
+void GpuHealth::OnHang() {
+  if (std::exchange(hung_, true)) return;
+  AddFault({.condition = {.reason = "GpuHangs",
+                          .message = "a driver call for this GPU does not return",
+                          .next_step = "look for NVRM messages in the kernel log; a reboot may be "
+                                       "needed"}});
+}
+
+void GpuHealth::OnHangOver() {
+  if (!std::exchange(hung_, false)) return;
+  notes_.emplace_back("the hanging driver call has returned");
+  BeCautious();
+}
+
+void GpuHealth::BeCautious() {
+  cautious_wait_ = std::max<Duration>(settings_.recovery.hold_off, 1ms);
+  cautious_until_ = clock_->Now() + cautious_wait_;
+}
+
+void GpuHealth::AddFault(Fault fault, bool lasting) {
+  const MonoTime now = clock_->Now();
+  good_probes_ = 0;
+  no_action_ = false;
+  fault.condition.blocks = true;
+  fault.condition.since = clock_->Wall();
+  // For earlier releases, which show the next step that they find in the state file.
+  if (fault.needs_reset) fault.condition.next_step = AdviceFor(fault, "<GPU>").next_step;
+  const auto same = std::ranges::find_if(record_.faults, [&](const Fault& other) {
+    return other.condition.message == fault.condition.message &&
+           other.condition.target == fault.condition.target &&
+           other.needs_reset == fault.needs_reset;
+  });
+  // After a reset it is a new fault, which needs another reset.
+  const bool is_new = fault.needs_reset && !record_.awaits_reset;
+  if (same != record_.faults.end() && lasting && !is_new) return;
+
+  if (record_.faults.empty() && record_.recovered) {
+    record_.relapses.push_back(now);
+    std::erase_if(record_.relapses, [&](MonoTime at) { return now - at > kRelapseWindow; });
+  }
+  record_.last_fault = now;
+  record_.recovered.reset();
+  record_.awaits_reset = record_.awaits_reset || fault.needs_reset;
+  if (same != record_.faults.end()) {
+    same->condition.count += fault.condition.count;
+  } else if (record_.faults.size() >= kMaxFaults) {
+    Condition& last = record_.faults.back().condition;
+    last.count += fault.condition.count;
+    last.target = {};
+  } else {
+    // An event that the kernel log had first has no count.
+    fault.condition.count = std::max<std::uint64_t>(fault.condition.count, 1);
+    record_.faults.push_back(std::move(fault));
+  }
+  Touch();
+}
+
+void GpuHealth::OnEvidence(std::string_view what) {
+  if (!std::exchange(record_.awaits_reset, false)) return;
+  good_probes_ = 0;
+  notes_.push_back(fmt::format("evidence of a reset: {}", what));
+  Touch();
+}
+
+Duration GpuHealth::HoldOff() const {
+  Duration hold_off = settings_.recovery.hold_off;
+  const Duration longest = std::max(hold_off, kLongestHoldOff);
+  for (std::size_t i = 0; i < record_.relapses.size() && hold_off < longest; ++i) hold_off *= 2;
+  return std::min(hold_off, longest);
+}
+
+void GpuHealth::OnProbe(const ProbeReport& report) {
+  const ProbeResult& probe = report.probe;
+  const auto due = NextProbe();
+  const MonoTime now = clock_->Now();  // after `due`, which may be this moment
+  // Other polls do not count for the recovery, and neither does the single call after a hang.
+  const bool counts = due && now >= *due && !cautious_until_;
+  if (cautious_until_ && probe.failure) {
+    cautious_wait_ =
+        std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
+    cautious_until_ = now + std::max<Duration>(cautious_wait_, 1ms);
+  } else {
+    cautious_until_.reset();
+  }
+  if (counts || !due) last_probe_ = now;
+
+  const nvml::HealthSample& sample = probe.sample;
+  const ProbeContext context{
+      .fabric_expected = report.fabric_expected || record_.fabric_completed,
+      .temperature_high =
+          record_.problems[static_cast<std::size_t>(Check::kTemperature)].has_value()};
+  const Judgement judgement = Judge(probe, report.checks, context);
+  if (settings_.polling.enabled) warnings_ = judgement.warnings;
+  const bool replaced = !probe.failure && probe.uuid != report.expected_uuid;
+  const int action = ActionForGpu(sample.recovery_action.value_or(0));
+
+  if (judgement.lost && report.checks.lost) OnLost(*judgement.lost);
+  if (!probe.failure && !replaced) {
+    // An action that went back to none is evidence of a reset even if the check is off.
+    if (sample.recovery_action && (report.checks.recovery_action || action == 0)) {
+      OnRecoveryAction(action);
+    }
+  }
+  if (!replaced) UpdateProblems(report, judgement, counts);
+  if (!replaced && inventory::InFabric(sample.fabric)) record_.fabric_completed = true;
+  const bool good = !probe.failure && !judgement.lost && !replaced && action == 0 &&
+                    !(sample.remapped_rows && sample.remapped_rows->failure);
+  if (!good) {
+    good_probes_ = 0;
+  } else if (counts) {
+    OnGoodProbe(now);
+  }
+}
+
+void GpuHealth::OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabric_expected) {
+  if (!settings_.polling.enabled) return;
+  const Judgement judgement =
+      Judge({.sample = {.fabric = fabric}}, settings_.polling.checks,
+            {.fabric_expected = fabric_expected || record_.fabric_completed});
+  for (const Finding& finding : judgement.bad) AddProblem(finding);
+}
+
+void GpuHealth::AddProblem(const Finding& finding) {
+  auto& problem = record_.problems[static_cast<std::size_t>(finding.check)];
+  if (problem) return;
+  problem = Condition{.reason = std::string(finding.reason),
+                      .message = finding.message,
+                      .next_step = finding.next_step,
+                      .blocks = true,
+                      .since = clock_->Wall()};
+  Touch();
+}
+
+// Nothing else is wrong, and it has not waited for long.
+bool GpuHealth::WaitsForFabric() const {
+  const auto& problem = record_.problems[static_cast<std::size_t>(Check::kFabric)];
+  return problem && problem->since > clock_->Wall() - kFabricPatience && record_.faults.empty() &&
+         std::ranges::count_if(record_.problems,
+                               [](const auto& each) { return each.has_value(); }) == 1;
+}
+
+void GpuHealth::UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts) {
+  for (std::size_t i = 0; i < record_.problems.size(); ++i) {
+    const auto check = static_cast<Check>(i);
+    const auto found = std::ranges::find(judgement.bad, check, &Finding::check);
+    auto& problem = record_.problems[i];
+    if (found != judgement.bad.end()) {
+      good_in_row_[i] = 0;
+      ++bad_in_row_[i];
+      if (problem) {
+        ++problem->count;
+      } else if (report.polled && (report.first || bad_in_row_[i] >= BadSamplesNeeded(check) ||
+                                   (report.at_once && check == Check::kAnswers))) {
+        AddProblem(*found);
+      }
+      continue;
+    }
+    // A probe that has failed did not make the other checks.
+    if (report.probe.failure || judgement.lost) continue;
+    bad_in_row_[i] = 0;
+    // To join the fabric for the first time is a part of the boot, not a recovery.
+    const bool joined = check == Check::kFabric && !record_.fabric_completed &&
+                        inventory::InFabric(report.probe.sample.fabric);
+    if (problem && (joined || (counts && ++good_in_row_[i] >= settings_.recovery.probes))) {
+      problem.reset();
+      Touch();
+    }
+  }
+}
+
+void GpuHealth::OnGoodProbe(MonoTime now) {
+  if (record_.faults.empty() || !settings_.recovery.enabled) return;
+  if (record_.awaits_reset || record_.absent || hung_) return;
+  if (now < record_.last_fault + HoldOff() || ++good_probes_ < settings_.recovery.probes) return;
+  record_.faults.clear();
+  record_.recovered = now;
+  good_probes_ = 0;
+  Touch();
+}
+
+void GpuHealth::Clear() {
+  const bool absent = record_.absent;
+  const bool fabric_completed = record_.fabric_completed;
+  *this = GpuHealth(*clock_, settings_);
+  record_.fabric_completed = fabric_completed;
+  if (absent) OnAbsent();
+  Touch();
+}
+
+// If the fault needs a reset, the next step depends on what was seen since.
+Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
+  if (!fault.needs_reset) {
+    if (!IsXid(fault)) return {Remedy::kNone, fault.condition.next_step};
+    if (settings_.recovery.enabled) return {Remedy::kWait, fault.condition.next_step};
+    return {Remedy::kNone,
+            "see the kernel log; health.recovery is off, so then run: ndp health clear <GPU>"};
+  }
+  if (record_.awaits_reset || record_.absent || hung_) {
+    // Do not advise a reset if another fault needs a reboot anyway.
+    Advice advice = AdviceFor(fault, uuid);
+    for (const Fault& other : record_.faults) {
+      if (!other.needs_reset || (other.condition.reason == kGpuMissing && !record_.absent))
+        continue;
+      Advice more = AdviceFor(other, uuid);
+      if (more.remedy > std::max(advice.remedy, Remedy::kReset)) advice = std::move(more);
+    }
+    // Only the recovery action shows a reset that an operator makes. It is not read while we are
+    // cautious.
+    if (record_.awaits_reset && advice.remedy != Remedy::kReboot && !record_.action_was_set &&
+        (!action_ || no_action_ || cautious())) {
+      advice.next_step += "; after a reset by hand run: ndp health clear <GPU>";
+    }
+    return advice;
+  }
+  if (!settings_.recovery.enabled) {
+    return {Remedy::kNone, "a reset was seen, but health.recovery is off: ndp health clear <GPU>"};
+  }
+  const WallTime from = clock_->Wall() + (record_.last_fault + HoldOff() - clock_->Now());
+  return {Remedy::kWait,
+          fmt::format("none: a reset was seen; it is Healthy after {} good probes from {} on",
+                      settings_.recovery.probes,
+                      FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
+}
+
+void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to) const {
+  std::vector<const Fault*> faults;
+  for (const Fault& fault : record_.faults) faults.push_back(&fault);
+  // Among faults that need a reset, XIDs come first: they say more than the recovery action.
+  std::ranges::stable_sort(faults, std::greater(), [](const Fault* fault) {
+    return std::pair(fault->needs_reset, IsXid(*fault));
+  });
+  const auto add = [&](Condition condition) {
+    condition.target.gpu = uuid;
+    to.push_back(std::move(condition));
+  };
+  for (const Fault* fault : faults) {
+    Condition condition = fault->condition;
+    Advice advice = Advise(*fault, uuid);
+    condition.remedy = advice.remedy;
+    condition.next_step = std::move(advice.next_step);
+    add(std::move(condition));
+  }
+  for (std::size_t i = 0; i < record_.problems.size(); ++i) {
+    if (!record_.problems[i]) continue;
+    Condition condition = *record_.problems[i];
+    condition.remedy = RemedyOf(static_cast<Check>(i), /*blocks=*/true);
+    add(std::move(condition));
+  }
+  for (const Finding& warning : warnings_) {
+    add({.reason = std::string(warning.reason),
+         .message = warning.message,
+         .next_step = warning.next_step,
+         .remedy = RemedyOf(warning.check, /*blocks=*/false)});
+  }
+}
+
+std::optional<MonoTime> GpuHealth::NextProbe() const {
+  if (hung_ || record_.absent) return std::nullopt;
+  if (cautious_until_) return cautious_until_;
+  Duration interval = settings_.recovery.probe_interval;
+  if (WaitsForFabric()) interval = std::min(interval, kFabricLook);
+  // If it was never probed: at once.
+  const MonoTime next = last_probe_ ? *last_probe_ + interval : MonoTime{};
+  std::optional<MonoTime> result;
+  if (!record_.faults.empty() && settings_.recovery.enabled) {
+    result = std::max(next, record_.last_fault + HoldOff());
+  }
+  const bool problem =
+      std::ranges::any_of(record_.problems, [](const auto& each) { return each.has_value(); });
+  if (problem) result = result ? std::min(*result, next) : next;
+  return result;
+}
+
+std::vector<std::string> GpuHealth::TakeNotes() { return std::exchange(notes_, {}); }
+
+}  // namespace ndp::health

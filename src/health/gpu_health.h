@@ -1,0 +1,105 @@
+// What is wrong with a GPU, and when to probe it again.
+//
+// A fault ends after a hold-off, which doubles with each relapse, and several good probes. Some
+// faults also need evidence that the GPU was reset. docs/health.md has the rules.
+#pragma once
+
+#include <array>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "config/settings.h"
+#include "health/advice.h"
+#include "health/gpu_record.h"
+#include "health/xid.h"
+
+namespace ndp::health {
+
+class GpuHealth {
+ public:
+  // `clock` outlives it.
+  GpuHealth(const Clock& clock, const config::Health& settings);
+
+  // Problems end if their check is now off. Faults stay.
+  void Configure(const config::Health& settings);
+  // Continues with what an earlier process of this boot has saved.
+  void Restore(GpuRecord record);
+
+  // `part`: the MIG devices that the event names. Only the classes fault and reset have an effect.
+  void OnXid(std::uint64_t xid, XidClass xid_class, const Target& part, std::uint64_t count = 1);
+  void OnRecoveryAction(int action);
+  void OnLost(const nvml::Failure& how);
+  // The driver does not list the GPU, or lists it again.
+  void OnAbsent();
+  void OnPresent();
+  // The nvidia module was loaded again, which resets every GPU.
+  void OnModuleReloaded();
+  // A driver call for this GPU does not return, or has returned.
+  void OnHang();
+  void OnHangOver();
+
+  struct ProbeReport {
+    const ProbeResult& probe;
+    std::string expected_uuid;
+    config::Health::Checks checks;
+    bool fabric_expected = false;  // other GPUs are in the fabric, or the node has an NVSwitch
+    bool polled = true;            // false: this probe finds no new problems
+    bool at_once = false;          // the wait for events has failed, so one bad answer is enough
+    bool first = false;            // the GPU was never seen to work, so one bad sample is enough
+  };
+  void OnProbe(const ProbeReport& report);
+  // The state of the fabric when a session first lists the GPU. It counts at once, because a device
+  // list may follow before a probe.
+  void OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabric_expected);
+
+  // Forgets everything. What is still wrong comes back when it is seen again.
+  void Clear();
+
+  bool healthy() const { return record_.healthy(); }
+  bool HasXid(std::uint64_t xid) const;
+  const GpuRecord& record() const { return record_; }
+  // Adds what is wrong, most serious first. `uuid` is that of the GPU.
+  void AddConditions(const std::string& uuid, std::vector<Condition>& to) const;
+
+  // A call hangs or has hung lately, so make as few calls as possible.
+  bool cautious() const { return hung_ || cautious_until_.has_value(); }
+  // When to probe it in addition to the regular polls.
+  std::optional<MonoTime> NextProbe() const;
+  Duration HoldOff() const;
+
+  // Messages for the log since the last call: "evidence of a reset: …".
+  std::vector<std::string> TakeNotes();
+
+ private:
+  // `lasting`: every probe sees the fault again, and then it is not a new one.
+  void AddFault(Fault fault, bool lasting = false);
+  void OnEvidence(std::string_view what);
+  void OnGoodProbe(MonoTime now);
+  void UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts);
+  void BeCautious();
+  void Touch() { record_.updated = clock_->Now(); }
+  void AddProblem(const Finding& finding);
+  bool WaitsForFabric() const;
+  Advice Advise(const Fault& fault, const std::string& uuid) const;
+
+  const Clock* clock_;  // never null
+  config::Health settings_;
+  GpuRecord record_;
+  std::vector<Finding> warnings_;
+  std::vector<std::string> notes_;
+
+  int good_probes_ = 0;  // in a row
+  std::optional<MonoTime> last_probe_;
+  std::optional<int> action_;  // as last read; never set if the driver does not report it
+  bool no_action_ = false;     // it was "none" after the last fault
+  bool hung_ = false;
+  std::optional<MonoTime> cautious_until_;
+  Duration cautious_wait_{};
+  std::array<int, kChecks> bad_in_row_{};
+  std::array<int, kChecks> good_in_row_{};
+};
+
+}  // namespace ndp::health

@@ -1,0 +1,286 @@
+// Watches the health of all GPUs, by events, polls and probes after a fault, and that of the
+// driver. Keeps the fences of operators. Loop thread only: the event watcher and the QueryWorker
+// make the driver calls. The key of a query is the PCI bus id of its GPU.
+//
+// The functions that use the driver are in gpu_monitor_driver.cc, those for the kernel log in
+// gpu_monitor_log.cc, and those for use and degradation in gpu_monitor_degraded.cc.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "base/result.h"
+#include "config/settings.h"
+#include "health/degraded_file.h"
+#include "health/event_watcher.h"
+#include "health/gpu_health.h"
+#include "health/state_file.h"
+#include "inventory/machine_state.h"
+#include "nvml/query_worker.h"
+#include "os/event_loop.h"
+#include "os/host_fs.h"
+
+namespace ndp::health {
+
+// It changes with each poll, so it is not a part of MachineState.
+struct GpuUse : nvml::UseSample {
+  std::optional<unsigned> temperature;
+  std::optional<WallTime> idle_since;  // no poll has found any load since
+};
+
+class GpuMonitor {
+ public:
+  struct Deps {
+    os::EventLoop& loop;
+    const Clock& clock;
+    nvml::QueryWorker& worker;
+    const os::HostFs& host;  // /proc and /sys
+    metrics::Registry& metrics;
+    const os::HostFs& devices;  // /dev
+  };
+  struct Callbacks {
+    // The results of Report or AddUse may have changed.
+    std::function<void()> changed;
+    // A new driver session is needed.
+    std::function<void(const std::string& why)> refresh;
+    // The driver has answered, perhaps with an error.
+    std::function<void()> answered;
+    // A poll has found this many NVLinks of a GPU up.
+    std::function<void(const std::string& uuid, unsigned up)> links_counted;
+  };
+  struct Timing {
+    std::chrono::milliseconds event_slice = std::chrono::seconds(5);
+    Duration second_action_read = std::chrono::seconds(2);
+    Duration first_poll = std::chrono::seconds(2);
+    Duration first_backoff = std::chrono::seconds(1);
+    Duration longest_backoff = std::chrono::seconds(60);
+    Duration refresh_pause = std::chrono::seconds(10);
+  };
+
+  // Reads the state file.
+  GpuMonitor(Deps deps, const config::Health& settings, Callbacks callbacks, Timing timing);
+  GpuMonitor(Deps deps, const config::Health& settings, Callbacks callbacks)
+      : GpuMonitor(deps, settings, std::move(callbacks), Timing()) {}
+  GpuMonitor(const GpuMonitor&) = delete;
+  GpuMonitor& operator=(const GpuMonitor&) = delete;
+
+  void Configure(const config::Health& settings);
+  // They are unknown until polls have read them again.
+  void ForgetComputeModes();
+  // Before a long time without polls, which must not count as idle.
+  void ForgetUse();
+
+  // GPUs that the node had before this process started. Call it before the first scan.
+  void Expect(const std::vector<inventory::Gpu>& gpus);
+  // The node is no longer meant to have this GPU. Its fence stays, in case it comes back.
+  void Forget(const std::string& uuid);
+  // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
+  void OnReset(const std::string& uuid, MonoTime time);
+  bool IsProbing(const std::string& uuid) const {
+    return gpus_.contains(uuid) && gpus_.at(uuid)->probing;
+  }
+  // The UUID, if `name` is a GPU that the driver does not list.
+  std::optional<std::string> FindMissing(std::string_view name);
+
+  // Call it after each scan. GPUs that are not in `found` are missing, unless it has GPUs that
+  // cannot be read.
+  void OnScan(const inventory::MachineState& found, std::shared_ptr<nvml::Driver> driver);
+  // The driver cannot be opened or asked. Devices become Unhealthy after the grace period.
+  void OnDriverFailed(const std::string& why);
+  // Drops all references to the driver, so that its session can close. The event thread drops its
+  // own after its slice.
+  void DropDriver();
+  // Writes changes that wait for their turn to the state file.
+  void SaveNow();
+  // From the QueryWorker: a call with this key hangs, or has returned.
+  void OnSetAside(const std::string& key, bool set_aside);
+  // UUIDs of the GPUs that the configuration excludes. They are not watched.
+  void SetExcluded(std::set<std::string> uuids);
+
+  // Calls `done` when every GPU was polled once, but after 2 s at the latest. The first device list
+  // waits for it.
+  void FirstPoll(std::function<void()> done);
+
+  // Everything that is wrong, for the sources "fence", "driver" and "gpu". `more` is added to the
+  // last.
+  void Report(Conditions& conditions, const std::vector<Condition>& more = {}) const;
+  // Sets the compute mode, the state of the IMEX domain, and which GPUs are degraded.
+  void AddUse(inventory::MachineState& machine) const;
+  // As of the last poll. Nullopt while the GPU is not polled.
+  std::optional<GpuUse> UseOf(const std::string& uuid) const;
+  const std::string& kernel_log_error() const { return kernel_log_.error(); }
+  // Why the driver cannot be used. Null if it can, and during the grace period.
+  const std::string* driver_gone() const { return grace_over_ ? &driver_trouble_ : nullptr; }
+
+  // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
+  // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older.
+  Result<std::vector<std::string>> Clear(std::string_view name,
+                                         std::optional<WallTime> before = {});
+  // As above, without "all". Fails if the fence cannot be saved. kUnavailable: try again soon.
+  Result<std::string> SetFence(std::string_view name, Fence fence);
+  const FencePins& fence_pins() const { return saved_.pins; }
+  void SetFencePins(FencePins pins);
+
+ private:
+  struct Gpu {
+    explicit Gpu(GpuHealth gpu_health) : health(std::move(gpu_health)) {}
+    inventory::Gpu seen;  // as last scanned
+    GpuHealth health;
+    bool present = false;
+    bool excluded = false;
+    bool forgotten = false;  // kept, so that its empty record replaces the stored one
+    bool scanned = false;    // in this session
+    std::string unreadable;  // why the last scan did not read it; empty if it did
+    bool lost = false;       // at the last probe; then its events are not watched
+    bool probing = false;
+    bool reading_action = false;
+    bool probed = false;
+    std::optional<nvml::Failure> failure;  // of the last probe
+    std::optional<int> compute_mode;  // after two equal polls; the first and the default after one
+    std::optional<int> last_compute_mode;
+    bool needs_imex_recovery = false;
+    std::string not_watched;  // why its events cannot be watched
+    os::EventLoop::Handle second_read;
+    std::optional<GpuUse> use;
+    Degradation degradation;
+    nvml::NvLinkCount nvlinks;  // the next poll goes on with it
+    MonoTime restored{};        // when an earlier process last changed its health
+    // When each XID last came as an event, or only as a record of the kernel log.
+    std::map<std::uint64_t, MonoTime> xid_events, xid_records;
+    std::uint64_t round = 0;  // only answers to queries of this round count
+    bool usable() const { return present && !excluded && !seen.pci_bus_id.empty(); }
+    // For answers that are outdated before they arrive.
+    void DropAnswers() {
+      ++round;
+      probing = reading_action = false;
+    }
+  };
+  enum class Why { kInterval, kPoll, kWaitFailed };  // kPoll: one between the regular ones
+
+  Gpu& Track(const std::string& uuid);
+  Gpu* FindPci(std::string_view pci_bus_id);
+  Gpu* Find(std::string_view name);
+  void CheckModule();
+  void UpdatePresence(const inventory::MachineState& found);
+  void Changed();
+
+  void OpenState();
+  SavedState StateToSave() const;
+  // If a record has changed.
+  void Save();
+  void ArmFenceTimer();
+
+  void WatchEvents();
+  void UpdateWatchedGpus();
+  std::vector<std::string> Watchable() const;
+  void OnEvents(const std::vector<EventCount>& events, std::uint64_t dropped);
+  void OnEvent(const EventCount& event);
+  void LogEvent(const std::string& gpu, const EventCount& event, XidClass xid_class);
+  void OnRegistered(const std::map<std::string, nvml::Failure>& not_registered);
+  void OnWaitFailed(const nvml::Failure& failure);
+
+  bool FabricExpected() const;
+  void PollAll(Why why);
+  void StartProbe(Gpu& gpu, Why why);
+  void OnProbed(const std::string& uuid, Why why, const ProbeResult& probe);
+  void ReadAction(Gpu& gpu);
+  void OnAction(const std::string& uuid, const nvml::Reply<int>& action);
+  void ProbeDueGpus();
+  void ArmProbes();
+  void FinishFirstPoll();
+
+  void OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe);
+  std::vector<Condition> DegradedConditions(const Gpu& gpu) const;
+  std::filesystem::path DegradedPath() const;
+  void RestoreDegraded();
+  void SaveDegraded();
+
+  void ReadKernelLog();
+  void ArmLogTimer();
+  void TakeNewXids(MonoTime until);
+  // The probe tells whether they still matter.
+  void TakeEarlierXids(Gpu& gpu, const ProbeResult& probe);
+  // Notes the event, and lowers its count if the kernel log had it first.
+  EventCount WithoutLogged(EventCount event);
+  // After a reset, what the kernel log had by then does not count.
+  void ForgetLoggedXids(Gpu& gpu, MonoTime reset);
+  void ForgetSwitchErrors();
+  void AddSwitchCondition(std::vector<Condition>& to) const;
+
+  void SetDriverTrouble(const std::string& why);
+  void EndDriverTrouble();
+  void AskForRefresh(const std::string& why);
+  // If all GPUs fail, the failure of the first one. Otherwise null.
+  const nvml::Failure* FailureOfAll() const;
+  // Runs `ask` on the worker, and `answer` on the loop unless DropAnswers came first.
+  template <typename Ask, typename Answer>
+  bool Query(const Gpu& gpu, Ask ask, Answer answer);
+
+  Deps deps_;
+  config::Health settings_;
+  Callbacks callbacks_;
+  Timing timing_;
+  XidTable xids_;
+  log::RateLimit limit_;
+
+  std::shared_ptr<nvml::Driver> driver_;
+  std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
+  std::set<std::string> excluded_;
+  bool has_nvswitch_ = false;
+
+  EventWatcher watcher_;
+  std::vector<std::string> watched_;
+  BackOff back_off_;
+  metrics::Counter& wait_failures_;
+  bool events_overdue_ = false;
+  std::uint64_t dropped_events_ = 0;
+  std::set<std::pair<std::string, std::uint64_t>> counted_xids_;  // GPUs and XIDs with a counter
+
+  std::string driver_trouble_;  // why the driver cannot be used; empty if it can
+  WallTime trouble_since_{};
+  bool grace_over_ = false;
+  bool trouble_in_probes_ = false;  // it ends with a good probe, not with a good scan
+  std::optional<MonoTime> last_refresh_;
+  int refreshes_ = 0;                  // asked for since the driver last worked
+  std::optional<MonoTime> last_hang_;  // when a GPU was last blamed for a call that hangs
+
+  std::optional<StateFile> state_file_;
+  SavedState saved_;                     // as last read or written; also has the fences
+  std::optional<MonoTime> saved_until_;  // the latest change of a record that is saved
+  std::string state_error_;              // why the state is not saved
+  std::string lost_state_;               // why the saved state could not be read
+  std::optional<MonoTime> last_save_;
+  int lock_tries_ = 0;  // in a row, while another instance holds the lock
+
+  SavedDegraded saved_degraded_;
+  std::string degraded_error_;  // why it is not saved
+  KernelLog kernel_log_{deps_.loop, deps_.clock, [this] {
+                          ArmLogTimer();
+                          Changed();
+                        }};
+
+  std::function<void()> first_poll_;
+
+  os::EventLoop::Handle poll_timer_;
+  os::EventLoop::Handle log_timer_;
+  os::EventLoop::Handle probe_timer_;
+  os::EventLoop::Handle watch_timer_;
+  os::EventLoop::Handle grace_timer_;
+  os::EventLoop::Handle hang_timer_;
+  os::EventLoop::Handle fence_timer_;
+  os::EventLoop::Handle save_timer_;
+  os::EventLoop::Handle refresh_timer_;
+  os::EventLoop::Handle first_poll_timer_;
+};
+
+}  // namespace ndp::health

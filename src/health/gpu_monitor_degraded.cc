@@ -1,0 +1,83 @@
+// The part of GpuMonitor for GPUs that work: how much they are used, and whether they are degraded.
+#include <algorithm>
+#include <ranges>
+
+#include "health/gpu_monitor.h"
+
+namespace ndp::health {
+
+void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
+  if (probe.failure || probe.uuid != gpu.seen.uuid || !settings_.polling.enabled) {
+    gpu.use.reset();
+    return;
+  }
+  GpuUse use{probe.sample.use, probe.sample.temperature};
+  if (use.load_percent == 0U) {
+    use.idle_since = gpu.use && gpu.use->idle_since ? *gpu.use->idle_since : deps_.clock.Wall();
+  }
+  gpu.use = use;
+  // Other probes come in bursts, so several in a row prove nothing.
+  if (why != Why::kInterval) return gpu.degradation.OnSample(probe.sample);
+
+  DegradationContext context{.switched = FabricExpected(), .nvlinks_off = gpu.seen.mig_enabled()};
+  for (const auto& peer : std::views::values(gpus_)) {
+    if (!peer->present || peer->seen.name != gpu.seen.name) continue;
+    const DegradedRecord& best = peer->degradation.record();
+    context.peer_nvlinks = std::max(context.peer_nvlinks, best.nvlinks);
+    context.peer_pcie_lanes = std::max(context.peer_pcie_lanes, best.pcie_lanes);
+    if (!context.switched && peer->seen.mig_enabled()) context.nvlinks_off = true;
+  }
+  gpu.degradation.OnPoll(probe, context, deps_.clock.Now());
+  gpu.nvlinks = probe.nvlinks.complete ? nvml::NvLinkCount() : probe.nvlinks;
+  if (probe.nvlinks.complete) callbacks_.links_counted(gpu.seen.uuid, probe.nvlinks.up);
+}
+
+void GpuMonitor::ForgetUse() {
+  for (auto& [uuid, gpu] : gpus_) gpu->use.reset();
+}
+
+std::optional<GpuUse> GpuMonitor::UseOf(const std::string& uuid) const {
+  const auto gpu = gpus_.find(uuid);
+  const bool polled = gpu != gpus_.end() && driver_ != nullptr && driver_trouble_.empty() &&
+                      settings_.polling.enabled && gpu->second->usable() &&
+                      !gpu->second->health.cautious();
+  return polled ? gpu->second->use : std::nullopt;
+}
+
+std::vector<Condition> GpuMonitor::DegradedConditions(const Gpu& gpu) const {
+  if (!settings_.polling.enabled || !gpu.usable()) return {};
+  return gpu.degradation.conditions(gpu.seen.uuid, settings_.degraded);
+}
+
+std::filesystem::path GpuMonitor::DegradedPath() const {
+  return std::filesystem::path(settings_.state_file).replace_filename(kDegradedFile);
+}
+
+void GpuMonitor::RestoreDegraded() {
+  auto saved = LoadDegraded(DegradedPath(), saved_.boot_id);
+  if (!saved.ok()) {
+    log::Warning("ignoring a stored file", {{"why", saved.error().message()}});
+    return;
+  }
+  saved_degraded_ = *std::move(saved);
+  kernel_log_.set_positions(saved_degraded_.kernel_log);
+}
+
+void GpuMonitor::SaveDegraded() {
+  SavedDegraded state{.gpus = saved_degraded_.gpus, .kernel_log = kernel_log_.positions()};
+  for (const auto& [uuid, gpu] : gpus_) {
+    state.gpus.erase(uuid);
+    const DegradedRecord& record = gpu->degradation.record();
+    if (!record.findings.empty()) state.gpus[uuid] = record;
+  }
+  std::error_code ignored;
+  const bool lost = state != SavedDegraded() && !std::filesystem::exists(DegradedPath(), ignored);
+  const Status stored = state != saved_degraded_ || lost
+                            ? StoreDegraded(DegradedPath(), saved_.boot_id, state)
+                            : Status();
+  if (stored.ok()) saved_degraded_ = std::move(state);
+  const std::string error = stored.ok() ? "" : stored.error().message();
+  if (std::exchange(degraded_error_, error) != error) callbacks_.changed();
+}
+
+}  // namespace ndp::health

@@ -1,0 +1,208 @@
+#include "health/gpu_monitor.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "health/gpu_monitor_fixture.h"
+
+namespace ndp::health {
+namespace {
+using ::testing::ElementsAre;
+using ::testing::HasSubstr;
+
+TEST_F(GpuMonitorTest, AFaultMarksItsGpuAndGoesAway) {
+  Start();
+  machine_.RaiseXid(kA, 61);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  EXPECT_EQ(Reason("GPU-a"), "Xid61");
+  EXPECT_TRUE(Healthy("GPU-b"));
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, HarmlessXidsOnlyCount) {
+  Start();
+  machine_.RaiseXid(kA, 31);
+  machine_.RaiseXid(kA, 63);
+  EXPECT_TRUE(Until([&] { return metrics_.Text().find(R"(xid="63")") != std::string::npos; }));
+  Pass(50ms);
+  EXPECT_TRUE(Healthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, MigFaultsReachTheInstanceThatTheyName) {
+  machine_.Edit(kA, [](auto& gpu) {
+    gpu.gpu.mig_mode = nvml::MigMode{.current = true, .pending = true};
+    gpu.gpu.mig_devices = {{.uuid = "MIG-1", .gpu_instance = 1},
+                           {.uuid = "MIG-2", .gpu_instance = 2}};
+  });
+  Start();
+  machine_.RaiseXid(kA, 61, 2, 0);
+  EXPECT_TRUE(Until([&] { return Why("GPU-a", 2) != nullptr; }));
+  EXPECT_EQ(Why("GPU-a", 1), nullptr);
+  EXPECT_FALSE(Healthy("GPU-a")) << "the whole GPU has the faults of its parts";
+  machine_.RaiseXid(kA, 95, 2, 0);
+  EXPECT_TRUE(Until([&] { return Why("GPU-a", 1) != nullptr; }));
+}
+
+TEST_F(GpuMonitorTest, RecoveryActionDecidesForXid154) {
+  machine_.Edit(kA, [](auto& gpu) { gpu.sample.recovery_action = 0; });
+  settings_.polling.enabled = false;
+  Start();
+  machine_.RaiseXid(kA, 154);
+  EXPECT_TRUE(Until([&] { return machine_.calls("RecoveryAction") >= 2; })) << "at once and later";
+  EXPECT_TRUE(Healthy("GPU-a"));
+  machine_.Edit(kA, [](auto& gpu) { gpu.sample.recovery_action = 1; });
+  machine_.RaiseXid(kA, 154);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  EXPECT_EQ(Reason("GPU-a"), "RecoveryAction");
+  Pass(100ms);
+  EXPECT_FALSE(Healthy("GPU-a"));
+  machine_.Edit(kA, [](auto& gpu) { gpu.sample.recovery_action = 0; });
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AbsentAndBackIsEvidence) {
+  Start();
+  machine_.RemoveGpu(kB);
+  Scan();
+  EXPECT_FALSE(Healthy("GPU-b"));
+  EXPECT_EQ(Reason("GPU-b"), "GpuMissing");
+  machine_.AddGpu("GPU-b", kB);
+  Scan();
+  EXPECT_TRUE(UntilHealthy("GPU-b"));
+}
+
+TEST_F(GpuMonitorTest, FaultsLastOverARestartButNotOverAReboot) {
+  Start();
+  machine_.RaiseXid(kA, 79);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  const auto since = Why("GPU-a")->since;
+  EXPECT_TRUE(UntilSaved());
+  Make();
+  Scan();
+  EXPECT_FALSE(Healthy("GPU-a"));
+  EXPECT_EQ(Why("GPU-a")->since, since);
+  dir_.Write("proc/sys/kernel/random/boot_id", "boot-2\n");
+  Make();
+  Scan();
+  EXPECT_TRUE(Healthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AGpuThatWasNotScannedYetHasNoIndex) {
+  Start();
+  machine_.RaiseXid(kB, 79);
+  EXPECT_TRUE(UntilSaved());
+  Make();
+  EXPECT_THAT(monitor_->Clear("0"), IsError(Code::kNotFound));
+  EXPECT_THAT(monitor_->Clear("GPU-b"), IsOk());
+}
+
+TEST_F(GpuMonitorTest, AReloadedModuleIsEvidenceAlsoOverARestart) {
+  Start();
+  machine_.RaiseXid(kA, 79);
+  EXPECT_TRUE(UntilSaved());
+  std::filesystem::create_directories(dir_ / "sys/module/other");
+  std::filesystem::remove(dir_ / "sys/module/nvidia");
+  std::filesystem::rename(dir_ / "sys/module/other", dir_ / "sys/module/nvidia");
+  Make();
+  Scan();
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AStateFileThatCannotBeWrittenIsAWarningUntilItCan) {
+  settings_.state_file = dir_ / "missing/state";
+  Start();
+  machine_.RaiseXid(kA, 79);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  EXPECT_TRUE(Until([&] { return !Found("StateNotSaved").empty(); }));
+  std::filesystem::create_directory(dir_ / "missing");
+  EXPECT_TRUE(Until([&] { return Found("StateNotSaved").empty(); }));
+  EXPECT_TRUE(std::filesystem::exists(settings_.state_file));
+}
+
+TEST_F(GpuMonitorTest, AFenceLastsUntilItIsLifted) {
+  Start();
+  const auto fenced = monitor_->SetFence("1", {.reason = "RMA 7"});
+  ASSERT_THAT(fenced, IsOk());
+  EXPECT_EQ(*fenced, "GPU-b");
+  Update();
+  EXPECT_EQ(Why("GPU-b")->message, "fenced: RMA 7");
+  machine_.RemoveGpu(kA);
+  Make();
+  Scan();
+  EXPECT_EQ(Reason("GPU-b"), "Fenced") << "over a restart, though its index has changed";
+  EXPECT_THAT(monitor_->Clear("all"), IsOk());
+  EXPECT_FALSE(Healthy("GPU-b")) << "a fence is not a fault";
+  EXPECT_THAT(monitor_->SetFence("GPU-b", {.lifted = true}), IsOk());
+  EXPECT_TRUE(UntilHealthy("GPU-b"));
+}
+
+TEST_F(GpuMonitorTest, AFenceEndsWhenItsTimeIsOver) {
+  Start();
+  ASSERT_THAT(monitor_->SetFence(kA, {.reason = "x", .until = clock_.Wall() + 50ms}), IsOk());
+  Update();
+  EXPECT_FALSE(Healthy("GPU-a"));
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AFenceThatCannotBeSavedIsRefused) {
+  settings_.state_file = "/nonexistent-directory/state";
+  Start();
+  EXPECT_FALSE(monitor_->SetFence("0", {.reason = "x"}).ok());
+  EXPECT_THAT(monitor_->SetFence("7", {.reason = "x"}),
+              IsErrorThat(Code::kNotFound, HasSubstr("no GPU '7'")));
+  Update();
+  EXPECT_TRUE(Healthy("GPU-a"));
+}
+
+TEST_F(GpuMonitorTest, AnExcludedGpuIsNotWatched) {
+  Make();
+  monitor_->SetExcluded({"GPU-b"});
+  OpenDriver();
+  Scan();
+  ASSERT_TRUE(Until([&] { return machine_.registered(kA); }));
+  EXPECT_FALSE(machine_.registered(kB));
+  EXPECT_TRUE(Healthy("GPU-b"));
+  machine_.Edit(kB, [](auto& gpu) { gpu.sample.remapped_rows = {.failure = true}; });
+  settings_.polling.interval = 1h;
+  monitor_->Configure(settings_);
+  monitor_->SetExcluded({});
+  EXPECT_TRUE(Until([&] { return machine_.registered(kB); })) << "watched from now on";
+  EXPECT_TRUE(UntilUnhealthy("GPU-b")) << "and probed at once";
+  EXPECT_EQ(Reason("GPU-b"), "RowRemapFailed");
+}
+
+TEST_F(GpuMonitorTest, ExcludingAndIncludingIsNotAFault) {
+  Start();
+  monitor_->SetExcluded({"GPU-b"});
+  Scan();
+  monitor_->SetExcluded({});
+  Scan();
+  Pass(20ms);
+  EXPECT_THAT(summaries_, ElementsAre("/"));
+}
+
+TEST_F(GpuMonitorTest, TheComputeModeCountsOnceTwoPollsAgree) {
+  machine_.Edit(kA, [](auto& gpu) { gpu.sample.compute_mode = 3; });
+  Start();
+  const auto mode = [&] {
+    inventory::MachineState machine;
+    machine.gpus.push_back(inventory::Gpu{{.uuid = "GPU-a"}});
+    monitor_->AddUse(machine);
+    return machine.gpus[0].compute_mode;
+  };
+  EXPECT_TRUE(Until([&] { return mode() == 3; }));
+  machine_.Edit(kA, [](auto& gpu) { gpu.sample.compute_mode = 0; });
+  EXPECT_TRUE(Until([&] { return mode() == 0; }));
+  settings_.polling.enabled = false;
+  monitor_->Configure(settings_);
+  EXPECT_EQ(mode(), std::nullopt) << "it may change now, and we would not see it";
+}
+
+TEST_F(GpuMonitorTest, ClearingAnUnknownGpuIsAnError) {
+  Start();
+  EXPECT_THAT(monitor_->Clear("7"), IsErrorThat(Code::kNotFound, HasSubstr("no GPU '7'")));
+  EXPECT_THAT(monitor_->Clear("all"), IsOk());
+}
+
+}  // namespace
+}  // namespace ndp::health

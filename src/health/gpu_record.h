@@ -1,0 +1,41 @@
+// What is remembered of a GPU's health. The state file keeps it over a restart of the program.
+//
+// Times come from the monotonic clock, so the records are valid only until the next boot.
+#pragma once
+
+#include <array>
+#include <optional>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "health/probe.h"
+
+namespace ndp::health {
+
+// Lasts until the GPU has recovered.
+struct Fault {
+  Condition condition;       // its target names MIG devices; if it is empty, the whole GPU is meant
+  bool needs_reset = false;  // it ends only after a reset of the GPU
+  int code = 0;              // of RecoveryAction: the action; of GpuLost: the status of NVML
+  bool operator==(const Fault&) const = default;
+};
+
+struct GpuRecord {
+  std::vector<Fault> faults;                               // oldest first
+  std::array<std::optional<Condition>, kChecks> problems;  // by Check; each ends by itself
+
+  bool absent = false;          // the driver does not list it
+  bool awaits_reset = false;    // no reset has been seen yet
+  bool action_was_set = false;  // the driver has asked for a recovery action since the fault
+  bool fabric_completed = false;
+  MonoTime last_fault{};
+  std::optional<MonoTime> recovered;  // when it became Healthy after a fault
+  std::vector<MonoTime> relapses;     // of the last 24 hours
+  MonoTime updated{};                 // of two instances' records, the later one counts
+
+  bool healthy() const { return faults.empty() && problems == decltype(problems){}; }
+  bool operator==(const GpuRecord&) const = default;
+};
+
+}  // namespace ndp::health

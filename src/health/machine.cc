@@ -1,0 +1,358 @@
+#include "health/machine.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include "base/log.h"
+#include "base/text.h"
+#include "driver/injection.h"
+#include "inventory/scan.h"
+#include "inventory/selection.h"
+
+namespace ndp::health {
+namespace {
+
+// For the GPUs that only the PCI bus knows. Their address stands for the UUID.
+std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine) {
+  // The driver does not say the address of a GPU that it cannot read.
+  const bool missing = machine.unreadable.empty();
+  std::vector<Condition> conditions;
+  for (const std::string& address : machine.unlisted) {
+    conditions.push_back(
+        {.target = {.gpu = address},
+         .reason = missing ? kGpuMissing : "GpuUnreadable",
+         .message = fmt::format("the PCI bus has a GPU at {}, but the driver {} it", address,
+                                missing ? "does not list" : "cannot read"),
+         .next_step = MissingGpuNextStep(address),
+         .blocks = true,
+         .remedy = Remedy::kReboot});
+  }
+  return conditions;
+}
+
+using namespace std::chrono_literals;
+
+// The driver creates its device nodes one after the other.
+constexpr Duration kDevicesSettle = 100ms;
+// The kubelet's first requests must not wait for link queries.
+constexpr Duration kLinksDelay = 200ms;
+// Device lists must not wait for the disk.
+constexpr Duration kSaveDelay = 20ms;
+// On a busy node a working driver may not answer for some seconds.
+constexpr Duration kMinSilence = 10s;
+
+driver::DriverSession::Times SessionTimes(const config::Settings& settings) {
+  const Duration rescan = settings.plugin.rescan_interval;
+  const config::Health::Polling& polling = settings.health.polling;
+  const Duration interval = polling.enabled ? std::min(polling.interval, rescan) : rescan;
+  return {.rescan_interval = rescan,
+          .longest_silence = std::max({2 * interval, settings.health.watchdog, kMinSilence}),
+          .watchdog = settings.health.watchdog};
+}
+
+// Whether the links of all these GPUs were read.
+bool HasAll(const inventory::Links& links, const std::vector<inventory::Gpu>& gpus) {
+  return std::ranges::all_of(gpus, [&](const inventory::Gpu& gpu) {
+    return &gpu == &gpus.front() || links.pairs.contains({gpus.front().uuid, gpu.uuid});
+  });
+}
+
+std::shared_ptr<const inventory::Links> WithPast(inventory::Links now,
+                                                 const inventory::Links& before) {
+  for (const auto& [uuids, pair] : before.pairs) {
+    const auto same = now.pairs.find(uuids);
+    if (same != now.pairs.end()) same->second.had_nvlinks = pair.had_nvlinks || pair.nvlinks > 0;
+  }
+  return std::make_shared<const inventory::Links>(std::move(now));
+}
+
+}  // namespace
+
+os::HostFs DevicesRoot(const config::Common& common) {
+  os::HostFs driver(common.driver_root_ctr_path);
+  return driver.IsDirectory("/dev") ? driver : os::HostFs(common.host_root);
+}
+
+Machine::Machine(os::PartContext deps, const config::Settings& settings)
+    : deps_(std::move(deps)),
+      settings_(settings),
+      host_(settings.common.host_root),
+      devices_(DevicesRoot(settings.common)),
+      nvml_(settings.common.driver_root_ctr_path),
+      loader_(nvml_, driver::PlaceOf(settings.common)),
+      expected_(inventory::GpusPath(settings.health), host_),
+      worker_(deps_.loop, deps_.clock, {.watchdog = settings.health.watchdog},
+              [this](const std::string& key, bool set_aside) {
+                monitor_.OnSetAside(key, set_aside);
+                session_.OnSetAside(key, set_aside);
+              }),
+      monitor_({.loop = deps_.loop,
+                .clock = deps_.clock,
+                .worker = worker_,
+                .host = host_,
+                .metrics = deps_.metrics,
+                .devices = devices_},
+               settings.health,
+               {.changed =
+                    [this] {
+                      if (ready_) Publish();
+                    },
+                .refresh = [this](const std::string& why) { session_.Refresh(why); },
+                .answered = [this] { session_.OnAnswer(); },
+                .links_counted = [this](const std::string& uuid,
+                                        unsigned up) { OnLinksCounted(uuid, up); }}),
+      session_({.loop = deps_.loop,
+                .clock = deps_.clock,
+                .loader = loader_,
+                .worker = worker_,
+                .host = host_,
+                .devices = devices_},
+               SessionTimes(settings),
+               {.scanned =
+                    [this](const auto& driver, inventory::MachineState found) {
+                      OnScanned(driver, std::move(found));
+                    },
+                .indices_invalid =
+                    [this] {
+                      scanned_.indices_valid = false;
+                      Publish();
+                    },
+                .failed = [this](const Error& why) { OnDriverFailed(why); },
+                .closing = [this] { monitor_.DropDriver(); },
+                .links =
+                    [this](std::shared_ptr<const inventory::Links> links) {
+                      log::Info("GPU links read", {{"pairs", links->pairs.size() / 2}});
+                      links_ = links_ == nullptr ? std::move(links) : WithPast(*links, *links_);
+                      Publish();
+                    }}) {
+  nvml_.ReadMigSetups(settings.mig.on());
+}
+
+void Machine::ReadMigSetups(bool on) {
+  if (nvml_.ReadMigSetups(on) && on) session_.Rescan("a MIG layout is planned");
+}
+
+void Machine::Start() {
+  FindDeviceNodes();
+  session_.Start();
+  if (session_.suspended()) ShowLastSeen();
+}
+
+void Machine::StartReleased(WallTime since, std::optional<Duration> left) {
+  FindDeviceNodes();
+  session_.StartReleased(since, left);
+  ShowLastSeen();
+}
+
+void Machine::ShowLastSeen() {
+  if (!expected_.rebooted()) scanned_ = expected_.machine();
+  scanned_.device_nodes = inventory::ReadDeviceNodes(devices_);
+  ApplyExclusions();
+  monitor_.Expect(scanned_.gpus);
+  SetReady();
+}
+
+bool Machine::Checked(const std::string& uuid) const {
+  if (!driver_error_.empty() && monitor_.driver_gone() != nullptr) return true;
+  return session_.scanned() && !first_poll_ && !monitor_.IsProbing(uuid);
+}
+
+void Machine::SaveHealth() {
+  monitor_.SaveNow();
+  if (save_timer_) SaveGpus();
+}
+
+void Machine::SaveGpus() {
+  save_timer_.Cancel();
+  const Status saved = expected_.Save();
+  // Another instance is writing the same, or the kubelet has not made its directory yet. The next
+  // scan tries again.
+  if (!saved.ok() &&
+      (saved.error().code() == Code::kUnavailable || saved.error().code() == Code::kNotFound))
+    return;
+  const std::string error = saved.ok() ? "" : saved.error().message();
+  if (std::exchange(gpus_error_, error) != error) deps_.changed();
+}
+
+void Machine::Report(Conditions& conditions) const {
+  std::vector<Condition> more = UnlistedConditions(*state_);
+  if (!gpus_error_.empty()) {
+    more.push_back({.reason = "StateNotSaved",
+                    .message = "a restart would forget which GPUs the node has: " + gpus_error_,
+                    .next_step = kStateNotSavedNextStep});
+  }
+  monitor_.Report(conditions, more);
+}
+
+Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
+  // The next GPU takes the index of a missing one. A guess could offer a GPU that is still broken.
+  const auto index = ParseUnsigned(gpu);
+  std::vector<std::string> with_index;
+  for (const inventory::Gpu& each : scanned_.gpus) {
+    if (each.index == index)
+      with_index.push_back(each.pci_bus_id + (each.present ? "" : " (missing)"));
+  }
+  if (with_index.size() > 1) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("several GPUs have the index {}; give a PCI address: {}", gpu,
+                             Join(with_index, ", ")));
+  }
+  auto missing = NormalizePciBusId(gpu);
+  if (!missing || scanned_.unlisted.erase(*missing) == 0) {
+    missing = monitor_.FindMissing(gpu);
+    if (!missing) return monitor_.Clear(gpu);
+    monitor_.Forget(*missing);
+    std::erase_if(scanned_.gpus, [&](const inventory::Gpu& each) { return each.uuid == *missing; });
+  }
+  expected_.Accept(*missing);
+  monitor_.SaveNow();
+  SaveGpus();
+  Publish();
+  return std::vector{*missing};
+}
+
+void Machine::Configure(const config::Settings& settings) {
+  const config::Settings before = std::exchange(settings_, settings);
+  expected_.set_file(inventory::GpusPath(settings.health));
+  worker_.set_watchdog(settings.health.watchdog);
+  if (!(settings.health == before.health)) monitor_.Configure(settings.health);
+  // MPS now gives GPUs their default mode back. Polls would need a minute to see that.
+  if (before.sharing.strategy == config::SharingStrategy::kMps &&
+      settings.sharing.strategy != config::SharingStrategy::kMps) {
+    monitor_.ForgetComputeModes();
+  }
+  if (const auto times = SessionTimes(settings); times != SessionTimes(before)) {
+    session_.set_times(times);
+  }
+  ReadMigSetups(settings.mig.on());
+  const config::Common& now = settings.common;
+  if (now.driver_root_ctr_path != before.common.driver_root_ctr_path ||
+      now.device_discovery_strategy != before.common.device_discovery_strategy) {
+    nvml_.set_driver_root(now.driver_root_ctr_path);
+    loader_.set_place(driver::PlaceOf(now));
+    FindDeviceNodes();
+    session_.Refresh("the configuration has changed");
+  }
+  ApplyExclusions();
+  Publish();
+}
+
+void Machine::FindDeviceNodes() {
+  const os::HostFs root = DevicesRoot(settings_.common);
+  if (!device_watches_.empty() && root.root() == devices_.root()) return;
+  devices_ = root;
+  nodes_read_in_.reset();
+  device_watches_.clear();
+  for (const char* directory : {"/dev", "/dev/nvidia-caps", "/dev/nvidia-caps-imex-channels"}) {
+    device_watches_.push_back(deps_.directories.Watch(
+        devices_.Path(directory), [this](os::DirectoryChange change, std::string_view name) {
+          const bool ours = name.starts_with("nvidia") || name.starts_with("channel") ||
+                            change == os::DirectoryChange::kLookAgain;
+          if (!ours || change == os::DirectoryChange::kWritten || devices_settle_) return;
+          devices_settle_ = deps_.loop.After(kDevicesSettle, [this] {
+            devices_settle_.Cancel();
+            // At once, because a new session takes seconds.
+            scanned_.device_nodes = inventory::ReadDeviceNodes(devices_);
+            Publish();
+            session_.OnDeviceNodes();
+          });
+        }));
+  }
+}
+
+void Machine::ApplyExclusions() {
+  inventory::ApplySelection(settings_.devices, scanned_);
+  std::set<std::string> excluded;
+  for (const inventory::Gpu& gpu : scanned_.gpus) {
+    if (!gpu.excluded.empty()) excluded.insert(gpu.uuid);
+  }
+  monitor_.SetExcluded(std::move(excluded));
+}
+
+void Machine::OnScanned(const std::shared_ptr<nvml::Driver>& driver,
+                        inventory::MachineState found) {
+  driver_error_.clear();
+  library_ = driver->library();
+  const bool first_scan = scanned_.platform == inventory::Platform::kUnknown;
+  if (first_scan) {
+    log::Info("GPUs found", {{"count", found.gpus.size()},
+                             {"platform", std::string(inventory::PlatformName(found.platform))},
+                             {"driver", found.driver.driver_version}});
+  }
+  // A driver container may have started after us.
+  FindDeviceNodes();
+  // If the nodes change later, the watch of their directories tells us, or there is a new session.
+  // Not by lock(): the last reference to an old session must not end here.
+  const bool same_session =
+      !nodes_read_in_.owner_before(driver) && !driver.owner_before(nodes_read_in_);
+  auto nodes =
+      same_session ? std::move(scanned_.device_nodes) : inventory::ReadDeviceNodes(devices_);
+  nodes_read_in_ = driver;
+  // Also if the driver has come after our start.
+  first_poll_ = !ready_ || state_->gpus.empty();
+  if (!inventory::SeesAllGpus()) found.unlisted.clear();
+  for (const std::string& uuid : expected_.Update(found)) monitor_.Forget(uuid);
+  scanned_ = expected_.machine();
+  save_timer_ = deps_.loop.After(kSaveDelay, [this] { SaveGpus(); });
+  scanned_.device_nodes = std::move(nodes);
+  ApplyExclusions();
+  if (first_scan) monitor_.Expect(scanned_.gpus);
+  monitor_.OnScan(found, driver);
+  if (links_ != nullptr && !HasAll(*links_, found.gpus)) links_ = nullptr;
+  if (links_ == nullptr && !links_timer_) {
+    links_timer_ = deps_.loop.After(kLinksDelay, [this] {
+      links_timer_.Cancel();
+      if (links_ == nullptr) session_.ReadLinks();
+    });
+  }
+  if (!first_poll_) {
+    Publish();
+  } else {
+    monitor_.FirstPoll([this] { SetReady(); });
+  }
+}
+
+void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
+  if (links_ != nullptr && links_->up.contains(uuid) && links_->up.at(uuid) != up) {
+    session_.ReadLinks();
+  }
+}
+
+void Machine::OnDriverFailed(const Error& why) {
+  driver_error_ = why.message();
+  monitor_.OnDriverFailed(why.message());
+  // Even without GPUs we must list the devices that pods still hold.
+  SetReady();
+}
+
+void Machine::SetReady() {
+  ready_ = true;
+  first_poll_ = false;
+  Publish();
+}
+
+void Machine::Publish() {
+  if (first_poll_) return;
+  inventory::MachineState next = scanned_;
+  next.links = links_;
+  monitor_.AddUse(next);
+  if (next != *state_) state_ = std::make_shared<const inventory::MachineState>(std::move(next));
+  deps_.changed();
+}
+
+std::string Machine::StaleDriver() const {
+  const std::string* gone = monitor_.driver_gone();
+  if (gone == nullptr || library_.empty()) return "";
+  const auto mounts = host_.Read("/proc/self/mountinfo");
+  const bool injected = driver::DriverIsInjected(
+      {.mountinfo = mounts.ok() ? std::string_view(*mounts) : std::string_view(),
+       .library = library_,
+       .driver_root = settings_.common.driver_root_ctr_path,
+       .devices_root = devices_.root()});
+  return injected ? *gone : "";
+}
+
+}  // namespace ndp::health

@@ -1,0 +1,132 @@
+// The GPUs of this node: which ones there are, and what is wrong with them. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "config/settings.h"
+#include "driver/driver_session.h"
+#include "driver/platform.h"
+#include "health/gpu_monitor.h"
+#include "inventory/expected_gpus.h"
+#include "inventory/machine_state.h"
+#include "nvml/dl_driver.h"
+#include "nvml/query_worker.h"
+#include "os/directory_watcher.h"
+#include "os/event_loop.h"
+#include "os/host_fs.h"
+#include "os/part_context.h"
+
+namespace ndp::health {
+
+// The directory whose /dev has the device nodes. A driver container has its own.
+os::HostFs DevicesRoot(const config::Common& common);
+
+class Machine {
+ public:
+  Machine(os::PartContext deps, const config::Settings& settings);
+  Machine(const Machine&) = delete;
+  Machine& operator=(const Machine&) = delete;
+
+  void Start();
+  // Instead of Start: continues the release of an earlier process. The driver stays closed, and the
+  // state has the GPUs as they were last seen.
+  void StartReleased(WallTime since, std::optional<Duration> left);
+  // Call it before the program ends, or the next one misses the latest faults and recoveries.
+  void SaveHealth();
+  void Configure(const config::Settings& settings);
+  // Opens a new driver session.
+  void Refresh(const std::string& why) { session_.Refresh(why); }
+  // Whether scans set Gpu::mig_setup. They do while the settings have a MIG layout.
+  void ReadMigSetups(bool on);
+
+  // Null until the first scan and the first polls are done or have failed. If there is no driver,
+  // it is an empty state with an unknown platform.
+  std::shared_ptr<const inventory::MachineState> state() const { return ready_ ? state_ : nullptr; }
+  // Everything that is wrong, for the sources "fence", "driver" and "gpu".
+  void Report(Conditions& conditions) const;
+  std::optional<GpuUse> UseOf(const std::string& uuid) const { return monitor_.UseOf(uuid); }
+  // Why the kernel log is not read; empty if it is.
+  const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
+
+  // Why the driver cannot be used; empty if it can.
+  const std::string& driver_error() const { return driver_error_; }
+  // Why the program needs a new container: a runtime has put driver files into this one, and they
+  // are outdated. Empty if it does not.
+  std::string StaleDriver() const;
+  const driver::DriverSession& session() const { return session_; }
+
+  // For maintenance. If the driver is suspended before Start, the state has the GPUs as last seen.
+  void Suspend(bool suspended) { session_.Suspend(suspended); }
+  std::shared_ptr<const void> CountAsOpen() { return session_.CountAsOpen(); }
+  // Whether the state and the conditions of the GPU come from the present driver session, or say
+  // that there is none.
+  bool Checked(const std::string& uuid) const;
+  void OnReset(const std::string& uuid, MonoTime time) { monitor_.OnReset(uuid, time); }
+
+  // For operators (`ndp release`, `ndp health clear`, …); see DriverSession and GpuMonitor.
+  void Release(std::optional<Duration> for_time, std::function<void(Status)> done) {
+    monitor_.ForgetUse();
+    session_.Release(for_time, std::move(done));
+  }
+  void Resume() { session_.Resume(); }
+  // If `gpu` names a missing GPU, the node no longer expects it. "all" does not do that.
+  Result<std::vector<std::string>> Clear(std::string_view gpu);
+  Result<std::vector<std::string>> ClearBefore(std::string_view gpu, WallTime time) {
+    return monitor_.Clear(gpu, time);
+  }
+  const FencePins& fence_pins() const { return monitor_.fence_pins(); }
+  void SetFencePins(FencePins pins) { monitor_.SetFencePins(std::move(pins)); }
+  Result<std::string> SetFence(std::string_view gpu, Fence fence) {
+    return monitor_.SetFence(gpu, std::move(fence));
+  }
+
+ private:
+  // Finds the directory with the device nodes, and watches it.
+  void FindDeviceNodes();
+  void ShowLastSeen();
+  void OnScanned(const std::shared_ptr<nvml::Driver>& driver, inventory::MachineState found);
+  void OnLinksCounted(const std::string& uuid, unsigned up);
+  void OnDriverFailed(const Error& why);
+  void SetReady();
+  void ApplyExclusions();
+  void SaveGpus();
+  void Publish();
+
+  os::PartContext deps_;
+  config::Settings settings_;
+  os::HostFs host_;     // /proc and /sys
+  os::HostFs devices_;  // /dev
+  nvml::DlLoader nvml_;
+  driver::PlatformLoader loader_;
+
+  inventory::ExpectedGpus expected_;
+  std::string gpus_error_;                     // why they are not saved
+  inventory::MachineState scanned_;            // the last scan, with missing GPUs
+  std::weak_ptr<nvml::Driver> nodes_read_in_;  // the session in which its device nodes were read
+  std::shared_ptr<const inventory::Links> links_;  // null until read
+  std::shared_ptr<const inventory::MachineState> state_ =
+      std::make_shared<inventory::MachineState>();
+  bool ready_ = false;
+  bool first_poll_ =
+      false;  // the first GPUs were found, and are not published until they are checked
+  std::string driver_error_;
+  std::filesystem::path library_;  // that was loaded last
+
+  nvml::QueryWorker worker_;
+  GpuMonitor monitor_;
+  driver::DriverSession session_;
+
+  std::vector<std::unique_ptr<os::DirectoryWatch>> device_watches_;
+  os::EventLoop::Handle devices_settle_;
+  os::EventLoop::Handle links_timer_;
+  os::EventLoop::Handle save_timer_;
+};
+
+}  // namespace ndp::health

@@ -1,0 +1,159 @@
+#include "health/state_file.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "doc/json.h"
+#include "os/file.h"
+#include "testing/result_matchers.h"
+#include "testing/temp_dir.h"
+
+namespace ndp::health {
+namespace {
+using namespace std::chrono_literals;
+using ::testing::ElementsAre;
+using ::testing::HasSubstr;
+using ::testing::IsEmpty;
+using ::testing::Key;
+
+Condition Problem(std::string reason) {
+  return {.reason = std::move(reason), .message = "m", .blocks = true, .since = WallTime{}};
+}
+
+GpuRecord FullRecord() {
+  GpuRecord record;
+  record.faults = {{.condition = {.reason = "Xid79",
+                                  .message = "XID 79: \"off\" the bus",
+                                  .next_step = "reset",
+                                  .blocks = true,
+                                  .since = WallTime(1'700'000'000s) + 123ns,
+                                  .count = 7},
+                    .needs_reset = true},
+                   {.condition = Problem("Xid61")}};
+  record.faults[1].condition.target = {.gpu_instance = 2, .compute_instance = 0};
+  record.problems[3] = Problem("TooHot");
+  record.absent = true;
+  record.awaits_reset = true;
+  record.action_was_set = true;
+  record.fabric_completed = true;
+  record.last_fault = MonoTime(1234s);
+  record.recovered = MonoTime(1000s);
+  record.relapses = {MonoTime(1s), MonoTime(2s)};
+  record.updated = MonoTime(1235s);
+  return record;
+}
+
+SavedState State(std::string boot, GpuRecord record, MonoTime updated) {
+  record.updated = updated;
+  return {.boot_id = std::move(boot), .module = "m", .gpus = {{"GPU-a", std::move(record)}}};
+}
+
+const Fence kFence{.reason = "RMA 4711", .until = WallTime(2h), .changed = WallTime(1h)};
+
+TEST(SavedStateTest, EverythingComesBack) {
+  const SavedState state{.boot_id = "b",
+                         .module = "7:9",
+                         .gpus = {{"GPU-a", FullRecord()}, {"GPU-b", {}}},
+                         .fences = {{"GPU-a", kFence}, {"GPU-b", {.lifted = true}}}};
+  const auto text = doc::ToJson(ToDoc(state));
+  const auto document = doc::ParseJson(text);
+  ASSERT_THAT(document, IsOk());
+  EXPECT_TRUE(FromDoc(*document) == state) << text;
+}
+
+TEST(FenceTest, HoldsUntilItsTimeOrUntilItIsLifted) {
+  EXPECT_TRUE(kFence.holds(WallTime(1h)));
+  EXPECT_FALSE(kFence.holds(WallTime(2h)));
+  Fence lifted = kFence;
+  lifted.lifted = true;
+  EXPECT_FALSE(lifted.holds(WallTime(1h)));
+}
+
+TEST(MergeTest, TheLaterFenceCountsAlsoIfItIsLifted) {
+  const SavedState fenced{.boot_id = "b", .module = "m", .fences = {{"GPU-a", kFence}}};
+  SavedState lifted = fenced;
+  lifted.fences["GPU-a"] = {.changed = WallTime(90min), .lifted = true};
+  EXPECT_TRUE(Merge(lifted, fenced).fences.at("GPU-a").lifted);
+  EXPECT_TRUE(Merge(fenced, lifted).fences.at("GPU-a").lifted);
+}
+
+TEST(StateFileTest, AnotherDocumentIsRefused) {
+  const TempDir dir;
+  const auto load = [&dir](std::string_view text) {
+    dir.Write("f", text);
+    return StateFile(dir / "f", "b").Load();
+  };
+  EXPECT_THAT(load("3"), IsError(Code::kInvalidArgument));
+  EXPECT_THAT(load("{}"), IsErrorThat(Code::kInvalidArgument, HasSubstr("no version")));
+  EXPECT_THAT(load(R"({"version":2})"), IsErrorThat(Code::kUnsupported, HasSubstr("version 2")));
+  const auto state = load(R"({"version":1,"boot":"b","gpus":{"GPU-a":3,"GPU-b":{}}})");
+  ASSERT_THAT(state, IsOk());
+  EXPECT_THAT(state->gpus, ElementsAre(Key("GPU-b")));
+}
+
+TEST(MergeTest, TheLaterRecordOfEachGpuCounts) {
+  const SavedState older = State("b", FullRecord(), MonoTime(1s));
+  const SavedState newer = State("b", {}, MonoTime(2s));
+  EXPECT_TRUE(Merge(older, newer).gpus.at("GPU-a").healthy());
+  EXPECT_FALSE(Merge(newer, State("b", FullRecord(), MonoTime(3s))).gpus.at("GPU-a").healthy());
+  EXPECT_TRUE(Merge(newer, older).gpus.at("GPU-a").healthy());
+  SavedState other = newer;
+  other.gpus = {{"GPU-b", FullRecord()}};
+  EXPECT_THAT(Merge(older, other).gpus, ElementsAre(Key("GPU-a"), Key("GPU-b")));
+}
+
+TEST(MergeTest, RecordsOfAnotherBootAreDropped) {
+  const SavedState ours{.boot_id = "now", .module = {}};
+  EXPECT_THAT(Merge(State("before", FullRecord(), MonoTime(9s)), ours).gpus, IsEmpty());
+}
+
+TEST(StateFileTest, IsReadBackAndSharedByTwoInstances) {
+  const TempDir dir;
+  const StateFile one(dir / ".ndp-health", "b");
+  EXPECT_THAT(one.Load(), IsOk()) << "a missing file is not an error";
+  ASSERT_THAT(one.Store(State("b", FullRecord(), MonoTime(1s))), IsOk());
+  SavedState second{.boot_id = "b", .module = "m", .gpus = {{"GPU-b", FullRecord()}}};
+  const StateFile two(dir / ".ndp-health", "b");
+  ASSERT_THAT(two.Store(second), IsOk());
+  const auto state = one.Load();
+  ASSERT_THAT(state, IsOk());
+  EXPECT_THAT(state->gpus, ElementsAre(Key("GPU-a"), Key("GPU-b")));
+}
+
+TEST(StateFileTest, AfterARebootOnlyTheFencesCount) {
+  const TempDir dir;
+  SavedState before = State("old", FullRecord(), MonoTime(9s));
+  before.fences = {{"GPU-a", kFence}};
+  ASSERT_THAT(StateFile(dir / "f", "old").Store(before), IsOk());
+  const StateFile now(dir / "f", "new");
+  EXPECT_THAT(now.Load()->gpus, IsEmpty());
+  EXPECT_EQ(now.Load()->fences, before.fences) << "only a person lifts a fence";
+  ASSERT_THAT(now.Store({.boot_id = "new", .module = {}}), IsOk());
+  EXPECT_THAT(dir.Read("f"), HasSubstr("\"new\""));
+}
+
+TEST(StateFileTest, ABrokenFileIsAnErrorOnReadingAndReplacedOnWriting) {
+  const TempDir dir;
+  dir.Write("f", "{ not json");
+  const StateFile file(dir / "f", "b");
+  EXPECT_THAT(file.Load(), IsErrorThat(Code::kInvalidArgument, HasSubstr("/f")));
+  EXPECT_THAT(file.Store(State("b", FullRecord(), MonoTime(1s))), IsOk());
+  EXPECT_THAT(file.Load(), IsOk());
+}
+
+TEST(StateFileTest, WhileAnotherInstanceWritesItIsUnavailable) {
+  const TempDir dir;
+  const StateFile file(dir / "f", "b");
+  const auto lock = os::FileLock::Acquire(dir / "f.lock");
+  ASSERT_THAT(lock, IsOk());
+  EXPECT_THAT(file.Store({.boot_id = "b", .module = {}}), IsError(Code::kUnavailable));
+}
+
+TEST(StateFileTest, AMissingDirectoryIsAnErrorOnlyOnWriting) {
+  const StateFile file("/nonexistent-directory/f", "b");
+  EXPECT_THAT(file.Load(), IsOk());
+  EXPECT_FALSE(file.Store({.boot_id = "b", .module = {}}).ok());
+}
+
+}  // namespace
+}  // namespace ndp::health

@@ -1,0 +1,37 @@
+// What an XID means for its GPU.
+//
+// Defaults follow NVIDIA's public catalogue
+// (https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html) of November 2026.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "config/settings.h"
+
+namespace ndp::health {
+
+using config::XidClass;
+
+// Such as "GPU has fallen off the bus"; empty if unknown.
+std::string_view XidMeaning(std::uint64_t xid);
+
+class XidTable {
+ public:
+  explicit XidTable(config::Health::Xids settings) : settings_(std::move(settings)) {}
+
+  // Later settings win: the policy, the lists of health.xids, DP_DISABLE_HEALTHCHECKS,
+  // DP_ENABLE_HEALTHCHECKS.
+  XidClass Classify(std::uint64_t xid) const;
+
+  // False if no event can make a GPU Unhealthy.
+  bool watches_events() const;
+  // DP_DISABLE_HEALTHCHECKS=all, which also turns off events that are not XIDs.
+  bool all_disabled() const { return settings_.disabled.all; }
+
+ private:
+  config::Health::Xids settings_;
+};
+
+}  // namespace ndp::health

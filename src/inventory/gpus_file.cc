@@ -1,0 +1,103 @@
+#include "inventory/gpus_file.h"
+
+#include <algorithm>
+
+#include "doc/fields.h"
+#include "inventory/stored_file.h"
+
+namespace ndp::inventory {
+namespace {
+
+struct GpusFormat {
+  static doc::Names NamesOf(Platform) { return {"unknown", "nvml", "tegra", "wsl"}; }
+
+  static void Fields(auto& io, doc::Is<SavedGpus> auto& it) {
+    io("boot", it.boot_id);
+    io("platform", it.machine.platform);
+    io("driverVersion", it.machine.driver.driver_version);
+    io("cudaVersion", it.machine.driver.cuda_version);
+    io("gpus", it.machine.gpus);
+    io("accepted", it.accepted);
+  }
+
+  static void Fields(auto& io, doc::Is<Gpu> auto& it) {
+    io("uuid", it.uuid);
+    io("index", it.index);
+    io("firstIndex", it.first_index);
+    io("pciBusId", it.pci_bus_id);
+    io("present", it.present);
+    io("name", it.name);
+    io("memoryBytes", it.memory_bytes);
+    io("computeCapability", it.compute_capability);
+    io("addressingMode", it.addressing_mode);
+    io("numaNode", it.numa_node);
+    io("minor", it.minor);
+    io("deviceNodes", it.device_nodes);
+    io("fabric", it.fabric);
+    io("migMode", it.mig_mode);
+    io("migDevices", it.mig);
+  }
+
+  static void Fields(auto& io, doc::Is<MigDevice> auto& it) {
+    io("uuid", it.uuid);
+    io("slot", it.slot);
+    io("gpuInstance", it.gpu_instance);
+    io("computeInstance", it.compute_instance);
+    io("profile", it.profile);
+    io("deviceNodes", it.device_nodes);
+    io("trouble", it.trouble);
+    io("attributes", it.attributes);
+  }
+
+  static void Fields(auto& io, doc::Is<nvml::MigAttributes> auto& it) {
+    io("multiprocessors", it.multiprocessors);
+    io("copyEngines", it.copy_engines);
+    io("decoders", it.decoders);
+    io("encoders", it.encoders);
+    io("jpegEngines", it.jpeg_engines);
+    io("ofaEngines", it.ofa_engines);
+    io("gpuInstanceSlices", it.gpu_instance_slices);
+    io("computeInstanceSlices", it.compute_instance_slices);
+    io("memoryMiB", it.memory_mib);
+  }
+
+  static void Fields(auto& io, doc::Is<nvml::Fabric> auto& it) {
+    io("state", it.state);
+    io("status", it.status);
+    io("cluster", it.cluster_uuid);
+    io("clique", it.clique);
+  }
+
+  static void Fields(auto& io, doc::Is<nvml::MigMode> auto& it) {
+    io("current", it.current);
+    io("pending", it.pending);
+  }
+
+  static void Fields(auto& io, doc::Is<std::pair<int, int>> auto& it) {
+    io("major", it.first);
+    io("minor", it.second);
+  }
+};
+
+}  // namespace
+
+Result<SavedGpus> LoadGpus(const std::filesystem::path& path) {
+  NDP_TRY(const doc::Value document, ReadStoredFile(path));
+  auto saved = doc::Read<SavedGpus>(GpusFormat(), document);
+  // UUIDs become device IDs, which the kubelet needs to be different.
+  std::set<std::string> uuids = {""};
+  const auto is_distinct = [&](const auto& device) { return uuids.insert(device.uuid).second; };
+  for (const Gpu& gpu : saved.machine.gpus) {
+    if (is_distinct(gpu) && std::ranges::all_of(gpu.mig, is_distinct)) continue;
+    return Error(Code::kInvalidArgument, path.string() + ": a UUID is missing or repeated");
+  }
+  return saved;
+}
+
+Status StoreGpus(const std::filesystem::path& path, const SavedGpus& gpus) {
+  // Two instances may have the same process ID, and so the same temporary file.
+  NDP_TRY(const os::FileLock lock, os::FileLock::Acquire(path.string() + ".lock"));
+  return WriteStoredFile(path, doc::Write(GpusFormat(), gpus));
+}
+
+}  // namespace ndp::inventory

@@ -1,0 +1,83 @@
+#include "inventory/pci_bus.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <filesystem>
+#include <map>
+
+#include "base/text.h"
+
+namespace ndp::inventory {
+namespace {
+
+// Device IDs grow with the generations. NVIDIA's open modules support those from Turing on.
+constexpr std::uint64_t kFirstTuringId = 0x1e00;
+
+// The driver that has the device, or for which it is reserved; empty if there is none.
+std::string DriverOf(const os::HostFs& host, const std::string& device) {
+  std::error_code unbound;
+  const auto link = std::filesystem::read_symlink(host.Path(device) / "driver", unbound);
+  if (!unbound) return link.filename();
+  const std::string reserved(Trim(host.Read(device + "/driver_override").value_or("")));
+  return reserved == "(null)" ? "" : reserved;
+}
+
+// Of "16" or "32.0 GT/s PCIe". A device that does not know gives 0, all ones or a word.
+std::optional<unsigned> LinkFigure(const os::HostFs& device, std::string_view file, unsigned most) {
+  const std::string text = device.Read(file).value_or("");
+  const auto number = ParseUnsigned(text.substr(0, text.find_first_of(". \n"))).value_or(0);
+  if (number == 0 || number > most) return std::nullopt;
+  return static_cast<unsigned>(number);
+}
+
+}  // namespace
+
+PciBus ReadPciBus(const os::HostFs& host) {
+  constexpr std::string_view kDisplayClasses = "0x03";
+  constexpr std::string_view kSwitchClass = "0x0680";
+  PciBus bus;
+  std::map<std::string, std::uint64_t> unbound_ids;
+  std::uint64_t oldest_supported = kFirstTuringId;
+  bus.has_nvswitch = !host.List("/proc/driver/nvidia-nvswitch/devices").value_or({}).empty();
+  const std::string all = "/sys/bus/pci/devices/";
+  for (const std::string& address : host.List(all).value_or({})) {
+    const std::string device = all + address;
+    if (!host.Read(device + "/vendor").value_or("").starts_with("0x10de")) continue;
+    if (host.Exists(device + "/physfn")) continue;  // a virtual function of a GPU
+    const std::string driver = DriverOf(host, device);
+    // A device that the driver has failed to start has none.
+    const bool ours = driver.empty() || driver == "nvidia" || driver == "nvidia-nvswitch";
+    const std::string pci_class = host.Read(device + "/class").value_or("");
+    if (pci_class.starts_with(kDisplayClasses)) {
+      (ours ? bus.gpus : bus.passed_through).insert(address);
+      const auto id = ParseHex(Trim(host.Read(device + "/device").value_or("")));
+      if (id && driver.empty()) unbound_ids[address] = *id;
+      if (id && driver == "nvidia") oldest_supported = std::min(oldest_supported, *id);
+    } else if (ours && pci_class.starts_with(kSwitchClass)) {
+      bus.has_nvswitch = true;
+    }
+  }
+  // The driver ignores a card that is too old for it, such as one for the console.
+  for (const auto& [address, id] : unbound_ids) {
+    if (id < oldest_supported) bus.gpus.erase(address);
+  }
+  return bus;
+}
+
+PcieLink ReadPcieLink(const os::HostFs& host, const std::string& address) {
+  constexpr unsigned kMostLanes = 32, kMostGigatransfers = 256;
+  std::error_code error;
+  const auto path = std::filesystem::canonical(host.Path("/sys/bus/pci/devices/" + address), error);
+  if (error) return {};
+  const os::HostFs device(path);
+  PcieLink link{.lanes = LinkFigure(device, "/current_link_width", kMostLanes),
+                .max_lanes = LinkFigure(device, "/max_link_width", kMostLanes),
+                .max_gigatransfers = LinkFigure(device, "/max_link_speed", kMostGigatransfers)};
+  link.lowest_speed = device.Read("/current_link_speed").value_or("").starts_with("2.5 ");
+  const auto port = LinkFigure(os::HostFs(path.parent_path()), "/max_link_width", kMostLanes);
+  // The emulated port of a virtual machine may claim fewer lanes than the link has.
+  if (port && port >= link.lanes) link.max_lanes = std::min(link.max_lanes, port);
+  return link;
+}
+
+}  // namespace ndp::inventory

@@ -1,0 +1,31 @@
+// What the kernel knows about NVIDIA's devices, whether or not the driver lists them. Any thread.
+#pragma once
+
+#include <optional>
+#include <set>
+#include <string>
+
+#include "os/host_fs.h"
+
+namespace ndp::inventory {
+
+struct PciBus {
+  std::set<std::string> gpus;            // addresses of the GPUs that NVIDIA's driver should list
+  std::set<std::string> passed_through;  // of those that another driver has, such as vfio-pci
+  bool has_nvswitch = false;
+};
+
+// Reads only files that the kernel answers without asking the device.
+PciBus ReadPciBus(const os::HostFs& host);
+
+struct PcieLink {
+  std::optional<unsigned> lanes;
+  std::optional<unsigned> max_lanes;          // that both the device and its port have
+  std::optional<unsigned> max_gigatransfers;  // of a lane in a second
+  bool lowest_speed = false;                  // it runs at 2.5 GT/s now
+};
+
+// The kernel asks the device for this, so it is for worker threads.
+PcieLink ReadPcieLink(const os::HostFs& host, const std::string& address);
+
+}  // namespace ndp::inventory
