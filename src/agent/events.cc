@@ -21,10 +21,8 @@ constexpr Duration kEventLife = std::chrono::hours(1);
 
 bool IsWorthAnEvent(const report::ConditionReport& condition) {
   // It is sent once, so not before the names of the pods are known.
-  if (condition.reason == report::kMigChangePending) return !condition.pod_names.empty();
-  return condition.is_fault() || condition.reason == kConfigInvalid ||
-         condition.reason == report::kMigLayoutRefused ||
-         condition.reason == report::kMigChangeFailed;
+  if (condition.reason == Reason::kMigChangePending) return !condition.pod_names.empty();
+  return condition.is_fault() || condition.reason.properties().always_an_event;
 }
 
 void AddToEvents(const report::ConditionReport& condition, FaultEvent about,
@@ -63,9 +61,9 @@ std::vector<FaultEvent> EventsOf(const report::NodeReport& report, const std::st
   std::vector<FaultEvent> of_node, of_pods;
   for (const report::ConditionReport& condition : report.conditions) {
     if (!IsWorthAnEvent(condition)) continue;
-    AddToEvents(condition, {.uid = node, .reason = condition.reason}, of_node);
+    AddToEvents(condition, {.uid = node, .reason = condition.reason.name()}, of_node);
     for (const auto& [uid, name] : condition.pod_names) {
-      AddToEvents(condition, {.uid = uid, .pod = name, .reason = condition.reason}, of_pods);
+      AddToEvents(condition, {.uid = uid, .pod = name, .reason = condition.reason.name()}, of_pods);
     }
   }
   std::ranges::move(of_pods, std::back_inserter(of_node));
@@ -81,7 +79,7 @@ doc::Value GpuHealthyCondition(const report::NodeReport& report) {
                   {"message", "no fault keeps pods from the GPUs"}});
   }
   const std::vector<FaultEvent> events = EventsOf(report, "");
-  const auto event = std::ranges::find(events, blocking->reason, &FaultEvent::reason);
+  const auto event = std::ranges::find(events, blocking->reason.name(), &FaultEvent::reason);
   return MapOf({{"type", "GPUHealthy"},
                 {"status", "False"},
                 {"reason", event->reason},
@@ -156,7 +154,8 @@ void FaultReporter::SendEvents(kube::ApiClient::Done done) {
   if (!of_node) involved.Set("namespace", space);
   const std::string all = fmt::format("/api/v1/namespaces/{}/events", space);
   const std::string own = fmt::format("{}/{}", all, next->Name());
-  const bool normal = next->reason == kRecovered || next->reason == report::kMigChangePending;
+  const bool normal =
+      next->reason == kRecovered || Reason::Named(next->reason) == Reason::kMigChangePending;
   doc::Value created = MapOf({{"apiVersion", "v1"},
                               {"kind", "Event"},
                               {"metadata", MapOf({{"name", next->Name()}, {"namespace", space}})},

@@ -15,7 +15,7 @@ report::NodeReport FaultyNode() {
   const auto add = [&](const char* reason, std::optional<unsigned> gpu, const char* message,
                        int second) -> report::ConditionReport& {
     report::ConditionReport& condition = node.conditions.emplace_back();
-    condition.reason = reason;
+    condition.reason = Reason::Named(reason);
     condition.index = gpu;
     condition.blocks = gpu.has_value();
     condition.message = message;
@@ -27,7 +27,7 @@ report::NodeReport FaultyNode() {
   add("Xid79", 5, "XID 79", 2).pod_names = {{"p1", "a/one"}, {"p2", "a/two"}};
   add("RowRemapPending", 5, "m", 0).blocks = false;
   add("Xid79", 3, "XID 79", 1).pod_names = {{"p1", "a/one"}};
-  add(kConfigInvalid, std::nullopt, "line 3", 0);
+  add("ConfigInvalid", std::nullopt, "line 3", 0);
   return node;
 }
 

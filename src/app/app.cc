@@ -24,9 +24,7 @@ constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
 
 App::App(config::Loaded loaded, Deps deps)
     : deps_(std::move(deps)),
-      conditions_(deps_.clock,
-                  {"fence", "fences-file", "maintenance", "driver", "gpu", "resources", "pods",
-                   "devices", "driver-files", "cdi", "kubelet", "answers", "program", "journal"}),
+      conditions_(deps_.clock),
       directories_(deps_.loop),
       config_(std::move(loaded), {context_, deps_.inputs, [this] { return machine_.state(); },
                                   [this](const config::Loaded& next) { return Apply(next); }}),
@@ -109,7 +107,7 @@ void App::Update() {
   OpenControlSocket();
   AnswerDiffs(/*at_once=*/false);
   config_.Save();
-  conditions_.Report("program", ProgramConditions());
+  conditions_.Report(ConditionSource::kProgram, ProgramConditions());
   // Before the GPUs have been checked, faults would seem to have ended.
   if (machine_.state() == nullptr || record_timer_) return;
   // The first record is the state at the start, with which later ones are compared.
@@ -120,12 +118,13 @@ void App::Update() {
 void App::UpdateDevices() {
   // No list before the GPUs have been scanned and checked.
   if (machine_.state() == nullptr) return;
-  conditions_.Report("fences-file", fences_file_.Update(settings().deprecated.fences_file));
+  conditions_.Report(ConditionSource::kFencesFile,
+                     fences_file_.Update(settings().deprecated.fences_file));
   machine_.Report(conditions_);
   if (MustEnd()) return Stop(EXIT_FAILURE);
   if (config_.BuildResources()) {
     labels_outdated_ = true;
-    conditions_.Report("resources", config_.resources().conditions);
+    conditions_.Report(ConditionSource::kResources, config_.resources().conditions);
   }
   if (!config_.misfit().empty() && settings().common.fail_on_init_error &&
       device_plugin_.servers().empty()) {
@@ -137,11 +136,11 @@ void App::UpdateDevices() {
                              .pods = pod_devices_.Read(settings().plugin.socket_dir),
                              .resources = config_.resources(),
                              .conditions = conditions_};
-  conditions_.Report("pods", pod_devices_.conditions());
+  conditions_.Report(ConditionSource::kPods, pod_devices_.conditions());
   const cdi::Names* names = cdi_files_.Update(in);
   driver_access_ = driver_access_finder_.Update(in);
-  conditions_.Report("devices", ledger::FindDeviceConditions(in));
-  conditions_.Report("kubelet", device_plugin_.FindOtherPlugins(in));
+  conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in));
+  conditions_.Report(ConditionSource::kKubelet, device_plugin_.FindOtherPlugins(in));
   if (names != nullptr) device_plugin_.CheckStoredAnswers(in, *names, driver_access_);
   ledger_ = ledger::BuildLedger(in, pod_devices_.known());
   // No source after this one may block devices.
@@ -167,25 +166,25 @@ Status App::Apply(const config::Loaded& next) {
 std::vector<Condition> App::ProgramConditions() const {
   std::vector<Condition> conditions = config_.conditions();
   if (!web_error_.empty()) {
-    conditions.push_back({.reason = "ListenFailed",
+    conditions.push_back({.reason = Reason::kListenFailed,
                           .message = web_error_,
                           .next_step = "free the address, or change --listen-address"});
   }
   if (!control_error_.empty()) {
     conditions.push_back(
-        {.reason = "NoControlSocket",
+        {.reason = Reason::kNoControlSocket,
          .message = "commands such as `ndp status` cannot reach this instance: " + control_error_,
          .next_step = "make the kubelet's device-plugins directory writable"});
   }
   if (!node_file_error_.empty()) {
     conditions.push_back(
-        {.reason = "NodeFileNotWritten",
+        {.reason = Reason::kNodeFileNotWritten,
          .message = "the cluster gets no labels or events from this node: " + node_file_error_,
          .next_step = "make the directory --agent-dir writable, or leave the option out"});
   }
   if (!directories_.trouble().empty()) {
     conditions.push_back(
-        {.reason = "DirectoriesPolled",
+        {.reason = Reason::kDirectoriesPolled,
          .message = "directories cannot be watched, only polled: " + directories_.trouble(),
          .next_step = "raise fs.inotify.max_user_instances and max_user_watches"});
   }
@@ -251,9 +250,8 @@ void App::StartAgain() {
 Status App::Started() const {
   for (const auto& [source, conditions] : conditions_.all()) {
     for (const Condition& each : conditions) {
-      const bool comes_at_boot = each.reason == "NotInFabric" || each.reason == "UvmNodeMissing" ||
-                                 each.reason == "DeviceNodeMissing";
-      if (each.reason == kDriverUnavailable || (each.blocks && comes_at_boot)) {
+      if (each.reason == Reason::kDriverUnavailable ||
+          (each.blocks && each.reason.properties().usual_at_boot)) {
         return Error(Code::kUnavailable, each.message);
       }
     }

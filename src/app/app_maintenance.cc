@@ -21,7 +21,7 @@ void App::UpdateMaintenance(const resources::Inputs& in) {
   std::ranges::move(of_owners, std::back_inserter(all));
   if (all == maintenance_conditions_) return;
   maintenance_conditions_ = all;
-  conditions_.Report("maintenance", std::move(all));
+  conditions_.Report(ConditionSource::kMaintenance, std::move(all));
   ledger_ = ledger::BuildLedger(in, pod_devices_.known());
 }
 

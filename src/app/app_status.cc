@@ -98,7 +98,7 @@ void App::RecordStatus() {
   changes_.Update(node);
   health_changes_.Update(node, metrics_);
   journal_.SaveChanges(changes_.list());
-  conditions_.Report("journal", journal_.conditions());
+  conditions_.Report(ConditionSource::kJournal, journal_.conditions());
 }
 
 }  // namespace ndp::app

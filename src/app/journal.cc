@@ -64,7 +64,7 @@ void Journal::SaveChanges(const std::vector<report::Change>& changes) {
 std::vector<Condition> Journal::conditions() const {
   const std::string& error = release_error_.empty() ? changes_error_ : release_error_;
   if (error.empty()) return {};
-  return {{.reason = "JournalNotSaved",
+  return {{.reason = Reason::kJournalNotSaved,
            .message = "a restart may forget `ndp release` and the recent changes: " + error,
            .next_step =
                "check that file, and that the kubelet's device-plugins directory is writable"}};

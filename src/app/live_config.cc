@@ -164,7 +164,7 @@ std::vector<Condition> LiveConfig::conditions() const {
   for (const std::string* error : {&error_, &misfit_}) {
     if (error->empty()) continue;
     conditions.push_back(
-        {.reason = "ConfigInvalid",
+        {.reason = Reason::kConfigInvalid,
          .message = *error,
          .next_step = config::IsFromAgent(settings())
                           ? "correct the configuration, or the node's label that chooses it"
@@ -172,14 +172,14 @@ std::vector<Condition> LiveConfig::conditions() const {
   }
   if (!save_error_.empty()) {
     conditions.push_back(
-        {.reason = "ConfigNotSaved",
+        {.reason = Reason::kConfigNotSaved,
          .message = "the configuration cannot be saved, so a restart with an invalid file would "
                     "fail: " +
                     save_error_,
          .next_step = "make the kubelet's device-plugins directory writable"});
   }
   for (const std::string& warning : loaded_.warnings) {
-    conditions.push_back({.reason = "ConfigWarning", .message = warning});
+    conditions.push_back({.reason = Reason::kConfigWarning, .message = warning});
   }
   return conditions;
 }

@@ -4,8 +4,6 @@
 
 #include <algorithm>
 
-#include "base/result.h"
-
 namespace ndp {
 namespace {
 
@@ -38,16 +36,17 @@ bool Target::Overlaps(const Target& other) const {
          Matches(compute_instance, other.compute_instance);
 }
 
-Conditions::Conditions(const Clock& clock, std::vector<std::string> sources)
-    : clock_(clock), limit_(clock) {
-  for (std::string& source : sources)
-    all_.emplace_back(std::move(source), std::vector<Condition>());
+Conditions::Conditions(const Clock& clock) : clock_(clock), limit_(clock) {
+  for (std::size_t i = 0; i < ConditionSourceNames().size(); ++i)
+    all_.emplace_back(static_cast<ConditionSource>(i), std::vector<Condition>());
 }
 
-void Conditions::Report(std::string_view source, std::vector<Condition> all) {
-  const auto at = std::ranges::find(all_, source, [](const auto& entry) { return entry.first; });
-  NDP_CHECK(at != all_.end());
-  std::vector<Condition>& before = at->second;
+const std::vector<Condition>& Conditions::Of(ConditionSource source) const {
+  return all_[static_cast<std::size_t>(source)].second;
+}
+
+void Conditions::Report(ConditionSource source, std::vector<Condition> all) {
+  std::vector<Condition>& before = all_[static_cast<std::size_t>(source)].second;
   if (before.empty() && all.empty()) return;
   for (Condition& now : all) {
     const auto same =
@@ -59,10 +58,11 @@ void Conditions::Report(std::string_view source, std::vector<Condition> all) {
   for (const Condition& old : before) {
     const bool goes_on =
         std::ranges::any_of(all, [&](const Condition& now) { return SameSubject(old, now); });
-    if (goes_on || !limit_.Allow("end " + old.reason + old.target.gpu + old.target.resource)) {
+    if (goes_on ||
+        !limit_.Allow("end " + old.reason.name() + old.target.gpu + old.target.resource)) {
       continue;
     }
-    log::Info("condition ended", {{"reason", old.reason},
+    log::Info("condition ended", {{"reason", old.reason.name()},
                                   {"was", old.message},
                                   {"resource", old.target.resource},
                                   {"gpu", old.target.gpu},
@@ -74,8 +74,8 @@ void Conditions::Report(std::string_view source, std::vector<Condition> all) {
 void Conditions::LogStart(const Condition& condition) {
   const Target& target = condition.target;
   std::uint64_t dropped = 0;
-  if (!limit_.Allow(condition.reason + target.gpu + target.resource, &dropped)) return;
-  log::Warning(condition.message, {{"reason", condition.reason},
+  if (!limit_.Allow(condition.reason.name() + target.gpu + target.resource, &dropped)) return;
+  log::Warning(condition.message, {{"reason", condition.reason.name()},
                                    {"resource", target.resource},
                                    {"gpu", target.gpu},
                                    {"instance", Instance(target)},

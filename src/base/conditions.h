@@ -2,8 +2,8 @@
 // condition blocks it. The log, the status document, the metrics and `ndp status` all show this
 // table. Loop thread only.
 //
-//   conditions.Report("gpu", {{.target = {.gpu = uuid}, .reason = "Xid79", .message = "…",
-//                              .next_step = "reset the GPU", .blocks = true}});
+//   conditions.Report(ConditionSource::kGpu,
+//                     {{.target = {.gpu = uuid}, .reason = Reason::kGpuLost, .blocks = true}});
 //   if (const Condition* why = conditions.Blocking({.gpu = uuid})) …
 #pragma once
 
@@ -11,12 +11,12 @@
 #include <cstdint>
 #include <optional>
 #include <string>
-#include <string_view>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/reasons.h"
 
 namespace ndp {
 
@@ -48,15 +48,10 @@ enum class Remedy {
   kReplace,
 };
 
-// Reasons that several modules know.
-inline constexpr char kHeldByPod[] = "HeldByPod";  // the device waits until a pod has ended
-inline constexpr char kConfigInvalid[] = "ConfigInvalid";
-inline constexpr char kDriverUnavailable[] = "DriverUnavailable";
-
 // `message` and `next_step` are only for people. Code decides by the other fields.
 struct Condition {
   Target target;
-  std::string reason;     // fixed name, for tests, metrics and events: "Xid79", "HeldByPod"
+  Reason reason;
   std::string message;    // for people
   std::string next_step;  // what to do about it; may be empty
   bool blocks = false;    // devices that it overlaps are Unhealthy
@@ -72,25 +67,26 @@ struct Condition {
 
 class Conditions {
  public:
-  // Sources, most important first: if several conditions block a device, people see the first one
-  // of the first source.
-  Conditions(const Clock& clock, std::vector<std::string> sources);
+  explicit Conditions(const Clock& clock);
 
   // `all` is everything that is true for this source now: conditions that are not in it have ended.
   // Logs each change once, but at most ten lines a minute for one reason and target.
-  void Report(std::string_view source, std::vector<Condition> all);
+  void Report(ConditionSource source, std::vector<Condition> all);
 
   // The condition that makes the device Unhealthy; null if it is Healthy.
   const Condition* Blocking(const Target& device) const;
-  // By source, in the order of the constructor.
-  const std::vector<std::pair<std::string, std::vector<Condition>>>& all() const { return all_; }
+  const std::vector<Condition>& Of(ConditionSource source) const;
+  // By source, the most important first.
+  const std::vector<std::pair<ConditionSource, std::vector<Condition>>>& all() const {
+    return all_;
+  }
 
  private:
   void LogStart(const Condition& condition);
 
   const Clock& clock_;
   log::RateLimit limit_;
-  std::vector<std::pair<std::string, std::vector<Condition>>> all_;
+  std::vector<std::pair<ConditionSource, std::vector<Condition>>> all_;
 };
 
 }  // namespace ndp

@@ -10,9 +10,9 @@ namespace {
 using testing::IsNull;
 using testing::NotNull;
 
-Condition Fault(std::string gpu, std::string reason) {
+Condition Fault(std::string gpu, std::string_view reason) {
   return {.target = {.gpu = std::move(gpu)},
-          .reason = std::move(reason),
+          .reason = Reason::Named(reason),
           .message = "m",
           .blocks = true};
 }
@@ -20,7 +20,7 @@ Condition Fault(std::string gpu, std::string reason) {
 class ConditionsTest : public testing::Test {
  protected:
   ManualClock clock_;
-  Conditions conditions_{clock_, {"first", "second"}};
+  Conditions conditions_{clock_};
 };
 
 TEST(Target, AnEmptyFieldMeansAny) {
@@ -35,16 +35,16 @@ TEST(Target, AnEmptyFieldMeansAny) {
 }
 
 TEST_F(ConditionsTest, TheFirstSourceIsTheReasonThatPeopleSee) {
-  conditions_.Report("second", {Fault("a", "Later")});
-  EXPECT_EQ(conditions_.Blocking({.gpu = "a"})->reason, "Later");
-  conditions_.Report("first", {Fault("a", "Sooner")});
-  EXPECT_EQ(conditions_.Blocking({.gpu = "a"})->reason, "Sooner");
+  conditions_.Report(ConditionSource::kGpu, {Fault("a", "Later")});
+  EXPECT_EQ(conditions_.Blocking({.gpu = "a"})->reason.name(), "Later");
+  conditions_.Report(ConditionSource::kFence, {Fault("a", "Sooner")});
+  EXPECT_EQ(conditions_.Blocking({.gpu = "a"})->reason.name(), "Sooner");
   EXPECT_THAT(conditions_.Blocking({.gpu = "b"}), IsNull());
 }
 
 TEST_F(ConditionsTest, AConditionThatIsNotReportedHasEnded) {
-  conditions_.Report("first", {Fault("a", "X"), Fault("b", "X")});
-  conditions_.Report("first", {Fault("b", "X")});
+  conditions_.Report(ConditionSource::kFence, {Fault("a", "X"), Fault("b", "X")});
+  conditions_.Report(ConditionSource::kFence, {Fault("b", "X")});
   EXPECT_THAT(conditions_.Blocking({.gpu = "a"}), IsNull());
   EXPECT_THAT(conditions_.Blocking({.gpu = "b"}), NotNull());
 }
@@ -52,15 +52,15 @@ TEST_F(ConditionsTest, AConditionThatIsNotReportedHasEnded) {
 TEST_F(ConditionsTest, AWarningBlocksNothing) {
   Condition warning = Fault("a", "X");
   warning.blocks = false;
-  conditions_.Report("first", {warning});
+  conditions_.Report(ConditionSource::kFence, {warning});
   EXPECT_THAT(conditions_.Blocking({.gpu = "a"}), IsNull());
 }
 
 TEST_F(ConditionsTest, SinceIsWhenItWasFirstReported) {
   const WallTime start = clock_.Wall();
-  conditions_.Report("first", {Fault("a", "X")});
+  conditions_.Report(ConditionSource::kFence, {Fault("a", "X")});
   clock_.Advance(std::chrono::seconds(5));
-  conditions_.Report("first", {Fault("a", "X"), Fault("b", "X")});
+  conditions_.Report(ConditionSource::kFence, {Fault("a", "X"), Fault("b", "X")});
   EXPECT_EQ(conditions_.Blocking({.gpu = "a"})->since, start);
   EXPECT_EQ(conditions_.Blocking({.gpu = "b"})->since, clock_.Wall());
 }

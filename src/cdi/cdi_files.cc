@@ -99,7 +99,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in) {
     basis_ = {};
     built_ = {};
     names_ = {};
-    in.conditions.Report("cdi", std::move(of_limits));
+    in.conditions.Report(ConditionSource::kCdi, std::move(of_limits));
     return &names_;
   }
   Basis basis{
@@ -145,11 +145,12 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
   names_ = {};
   troubles_.clear();
   for (const auto& [id, why] : built_.troubles) {
-    troubles_[id] = {.reason = "NoCdiEntry", .message = why};
+    troubles_[id] = {.reason = Reason::kNoCdiEntry, .message = why};
   }
   problems_ = OptionalProblems(basis_.extras, built_.warnings);
   if (!built_.gpu_trouble.empty()) {
-    problems_.push_back({.reason = "NoCdiEntry", .message = built_.gpu_trouble, .blocks = true});
+    problems_.push_back(
+        {.reason = Reason::kNoCdiEntry, .message = built_.gpu_trouble, .blocks = true});
   }
   bool complete = true;
   for (const Spec& spec : built_.specs) {
@@ -164,7 +165,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
     // again: the two would never stop.
     if (!written_ || !resolves) {
       if (written_) {
-        problems_.push_back({.reason = "CdiFileReplaced",
+        problems_.push_back({.reason = Reason::kCdiFileReplaced,
                              .message = fmt::format("{} was deleted or replaced, and lacked names "
                                                     "that are handed out; written again",
                                                     file.string()),
@@ -176,7 +177,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
                             (in.settings.imex.required && &spec == built_.Find(kImexClass));
         const bool foreign = status.error().code() == Code::kInvalidArgument;
         problems_.push_back(
-            {.reason = "CdiFileNotWritten",
+            {.reason = Reason::kCdiFileNotWritten,
              .message =
                  fmt::format("write the CDI file of {}: {}", spec.kind, status.error().message()),
              .next_step = foreign ? "move that file away" : "make the directory writable",
@@ -240,7 +241,7 @@ void CdiFiles::AddNames(const Spec& spec, const std::filesystem::path& file,
     if (other != files.end()) {
       Condition& conflict =
           is_extra ? problems_.emplace_back() : troubles_[std::string(WithoutShares(device.id))];
-      conflict = {.reason = "CdiNameConflict",
+      conflict = {.reason = Reason::kCdiNameConflict,
                   .message = fmt::format("{} defines {} too, and container runtimes refuse a name "
                                          "that two files define",
                                          other->path.string(), name),
@@ -268,9 +269,9 @@ void CdiFiles::Report(const resources::Inputs& in, const std::vector<Condition>&
       if (gpu != nullptr && !gpu->present) continue;  // GpuMissing blocks it, and says more
       const auto known = troubles_.find(device.uuid);
       Condition& trouble = all.emplace_back();
-      trouble = known != troubles_.end()
-                    ? known->second
-                    : Condition{.reason = "NoCdiEntry", .message = "the device has no CDI entry"};
+      trouble = known != troubles_.end() ? known->second
+                                         : Condition{.reason = Reason::kNoCdiEntry,
+                                                     .message = "the device has no CDI entry"};
       trouble.target = device.target(resource.name);
       trouble.blocks = true;
     }
@@ -279,7 +280,7 @@ void CdiFiles::Report(const resources::Inputs& in, const std::vector<Condition>&
   if (in.settings.plugin.uses_non_cdi()) {
     for (Condition& condition : all) condition.blocks = false;
   }
-  in.conditions.Report("cdi", std::move(all));
+  in.conditions.Report(ConditionSource::kCdi, std::move(all));
 }
 
 }  // namespace ndp::cdi

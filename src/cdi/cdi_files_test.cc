@@ -75,7 +75,7 @@ class CdiFilesTest : public testing::Test {
     }
     return names;
   }
-  const std::vector<Condition>& Problems() const { return conditions_.all()[0].second; }
+  const std::vector<Condition>& Problems() const { return conditions_.Of(ConditionSource::kCdi); }
   std::string Uuid(std::size_t gpu) const { return node_.machine.gpus[gpu].uuid; }
 
   TempDir temp_;
@@ -85,7 +85,7 @@ class CdiFilesTest : public testing::Test {
   resources::PodDevices pods_;
   resources::Resources resources_;
   ManualClock clock_;
-  Conditions conditions_{clock_, {"cdi"}};
+  Conditions conditions_{clock_};
   std::unique_ptr<os::EventLoop> loop_ = *os::EventLoop::Create();
   os::DirectoryWatcher directories_{*loop_};
   metrics::Registry metrics_;
@@ -208,7 +208,7 @@ TEST_F(CdiFilesTest, AFileIsWrittenAgainOnlyIfNamesAreMissing) {
     AwaitChange();
     EXPECT_THAT(Update().devices, SizeIs(8));
     EXPECT_THAT(OnDisk(), SizeIs(8));
-    EXPECT_THAT(Problems(), ElementsAre(Field(&Condition::reason, "CdiFileReplaced")));
+    EXPECT_THAT(Problems(), ElementsAre(Field(&Condition::reason, Reason::kCdiFileReplaced)));
     AwaitChange();
     Update();
     EXPECT_THAT(Problems(), IsEmpty());

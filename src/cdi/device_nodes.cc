@@ -13,7 +13,7 @@ namespace ndp::cdi {
 namespace {
 
 Condition UvmMissing() {
-  return {.reason = "UvmNodeMissing",
+  return {.reason = Reason::kUvmNodeMissing,
           .message = "/dev/nvidia-uvm is missing, and CUDA does not start without it",
           .next_step = "run `nvidia-modprobe -u -c=0` on the node",
           .blocks = true};
@@ -21,7 +21,7 @@ Condition UvmMissing() {
 
 Condition NodeMissing(const Target& target, std::string_view node) {
   return {.target = target,
-          .reason = "DeviceNodeMissing",
+          .reason = Reason::kDeviceNodeMissing,
           .message = fmt::format("{} is missing, and containers need it", node),
           .next_step = "run nvidia-smi or nvidia-modprobe on the node, which create it",
           .blocks = true};
@@ -46,7 +46,7 @@ void CheckDevice(const inventory::MachineState& machine, const resources::Resour
   if (handed_out && device.device_nodes.empty()) {
     conditions.push_back(
         {.target = device.target(resource.name),
-         .reason = "DeviceNodeUnknown",
+         .reason = Reason::kDeviceNodeUnknown,
          .message = "its minor number is unknown, so we do not know its device node",
          .next_step = "check that /proc/driver/nvidia is readable",
          .blocks = true});
@@ -69,7 +69,7 @@ bool IsReported(const Conditions& conditions, const Condition& wanted) {
 
 // The nodes may go before a driver call has failed.
 bool DriverIsAway(const resources::Inputs& in) {
-  return IsReported(in.conditions, {.reason = kDriverUnavailable}) ||
+  return IsReported(in.conditions, {.reason = Reason::kDriverUnavailable}) ||
          (!in.machine->device_nodes.contains("/dev/nvidiactl") &&
           !os::HostFs(in.settings.common.host_root).Exists("/proc/driver/nvidia/version"));
 }

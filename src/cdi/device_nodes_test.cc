@@ -31,7 +31,7 @@ class DeviceNodesTest : public testing::Test {
     for (const Condition& condition :
          FindMissingNodes({settings_, machine, pods_, *resources, conditions_}, /*by_mounts=*/false,
                           has_seen_nodes)) {
-      reasons.push_back(condition.reason);
+      reasons.push_back(condition.reason.name());
     }
     return reasons;
   }
@@ -41,7 +41,7 @@ class DeviceNodesTest : public testing::Test {
   inventory::MachineState machine_ = TestGpus(2);
   resources::PodDevices pods_;
   ManualClock clock_;
-  Conditions conditions_{clock_, {"driver-files"}};
+  Conditions conditions_{clock_};
 };
 
 TEST_F(DeviceNodesTest, OurOwnDevCountsOnlyForNodesThatAreHandedOut) {
@@ -73,8 +73,8 @@ TEST_F(DeviceNodesTest, NodesThatGoWithTheDriverDoNotEndItsGracePeriod) {
   EXPECT_THAT(Reasons(), IsEmpty()) << "the module is not loaded";
   node_.File("/proc/driver/nvidia/version");
   EXPECT_THAT(Reasons(), testing::SizeIs(4));
-  conditions_.Report("driver-files",
-                     {{.reason = kDriverUnavailable}, {.reason = "UvmNodeMissing"}});
+  conditions_.Report(ConditionSource::kDriverFiles,
+                     {{.reason = Reason::kDriverUnavailable}, {.reason = Reason::kUvmNodeMissing}});
   EXPECT_THAT(Reasons(), ElementsAre("UvmNodeMissing")) << "it was missing before";
 }
 

@@ -139,14 +139,14 @@ std::vector<Condition> OptionalProblems(const ExtraClasses& extras,
   for (const auto& [device_class, edits] : extras) {
     if (!edits.empty()) continue;
     problems.push_back(
-        {.reason = "NoSuchDevice",
+        {.reason = Reason::kNoSuchDevice,
          .message = fmt::format("{} is enabled, but the node has no such device", device_class),
          .next_step = "load its kernel module, or disable it in the configuration"});
   }
   if (warnings.empty()) return problems;
   const std::size_t more = warnings.size() - 1;
   problems.push_back(
-      {.reason = "DriverFilesLeftOut",
+      {.reason = Reason::kDriverFilesLeftOut,
        .message = more == 0 ? warnings[0]
                             : fmt::format("{} (and {} more such problems)", warnings[0], more),
        .next_step = "`ndp cdi generate` lists all of them"});

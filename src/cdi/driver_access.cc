@@ -101,7 +101,7 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in) {
                     std::back_inserter(conditions));
   // Without devices nothing is handed out, so nothing is missing.
   if (in.resources.resources.empty()) conditions.clear();
-  in.conditions.Report("driver-files", std::move(conditions));
+  in.conditions.Report(ConditionSource::kDriverFiles, std::move(conditions));
   return access_;
 }
 
@@ -124,7 +124,7 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, const os::HostF
   conditions_ = OptionalProblems(basis.extras, discovery.warnings());
   if (!basis.links_error.empty()) {
     conditions_.push_back(
-        {.reason = "CudaLinksNotWritten",
+        {.reason = Reason::kCudaLinksNotWritten,
          .message = "images built on nvidia/cuda may not find the driver: " + basis.links_error,
          .next_step = "make the directory writable, and check the disk"});
   }
@@ -132,7 +132,7 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, const os::HostF
   std::vector<Mount> mounts;
   if (!found.ok()) {
     conditions_.push_back(
-        {.reason = "NoDriverMounts", .message = found.error().message(), .blocks = true});
+        {.reason = Reason::kNoDriverMounts, .message = found.error().message(), .blocks = true});
   } else {
     mounts = *std::move(found);
     if (basis.has_links) mounts.push_back(CudaLinksMount(in.settings));

@@ -65,7 +65,7 @@ class DriverAccessTest : public testing::Test {
   // What blocks all devices.
   std::vector<std::string> Problems() const {
     std::vector<std::string> messages;
-    for (const Condition& condition : conditions_.all()[0].second) {
+    for (const Condition& condition : conditions_.Of(ConditionSource::kDriverFiles)) {
       if (condition.blocks) messages.push_back(condition.message + condition.next_step);
     }
     return messages;
@@ -77,7 +77,7 @@ class DriverAccessTest : public testing::Test {
   resources::PodDevices pods_;
   resources::Resources resources_;
   ManualClock clock_;
-  Conditions conditions_{clock_, {"driver-files"}};
+  Conditions conditions_{clock_};
   DriverAccessFinder finder_;
 };
 
@@ -145,8 +145,8 @@ TEST_F(DriverAccessTest, CudaLinksAreMountedOnlyWhileTheyExist) {
   EXPECT_THAT(Mounts(), Not(Contains(Key(place)))) << "the kubelet has not made its directory";
   node_.files.File(links);
   EXPECT_THAT(Mounts(), Not(Contains(Key(place))));
-  EXPECT_THAT(conditions_.all()[0].second,
-              ElementsAre(testing::Field(&Condition::reason, "CudaLinksNotWritten")));
+  EXPECT_THAT(conditions_.Of(ConditionSource::kDriverFiles),
+              ElementsAre(testing::Field(&Condition::reason, Reason::kCudaLinksNotWritten)));
   for (int round = 0; round < 2; ++round) {
     std::filesystem::remove_all(node_.files.Path(links));
     const auto mounts = Mounts();
@@ -185,7 +185,7 @@ TEST_F(DriverAccessTest, ExtraClassesBringTheirNodesAndFiles) {
       true;
   EXPECT_THAT(Mounts(), Contains(Key("/etc/cufile.json")));
   EXPECT_THAT(Update().device_nodes, ElementsAre("/dev/gdrdrv", "/dev/nvidia-fs0"));
-  EXPECT_THAT(conditions_.all()[0].second,
+  EXPECT_THAT(conditions_.Of(ConditionSource::kDriverFiles),
               ElementsAre(testing::Field(&Condition::message, HasSubstr("mofed is enabled"))));
 }
 

@@ -144,7 +144,7 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
       steps.push_back(obstacle.next_step);
     }
     conditions.push_back({.target = {.resource = resource.name},
-                          .reason = "MemoryLimitNotEnforced",
+                          .reason = Reason::kMemoryLimitNotEnforced,
                           .message = fmt::format("shares of {} get no memory limit: {}",
                                                  resource.name, Join(whys, "; ")),
                           .next_step = Join(steps, "; ")});

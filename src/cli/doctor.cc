@@ -385,8 +385,8 @@ class Examination {
       // The plugin has checked its own file, which this process may not see.
       file = status_->settings.At("config-file").TextAt("value");
       for (const Condition& each : status_->conditions) {
-        if (each.reason == kConfigInvalid) error = each.message;
-        if (each.reason == "ConfigWarning") warnings.push_back(each.message);
+        if (each.reason == Reason::kConfigInvalid) error = each.message;
+        if (each.reason == Reason::kConfigWarning) warnings.push_back(each.message);
       }
     } else if (file.empty() && !from_pod && host_.Exists(app::kPackagedConfig)) {
       file = host_.Path(app::kPackagedConfig);
@@ -424,7 +424,7 @@ class Examination {
     const bool blocked = std::ranges::any_of(status_->conditions, &Condition::blocks);
     const bool fine = status_->conditions.empty() && tone == report::Tone::kGood;
     std::set<std::string> reasons;
-    for (const Condition& each : status_->conditions) reasons.insert(each.reason);
+    for (const Condition& each : status_->conditions) reasons.insert(each.reason.name());
     std::string text = status_->summary;
     if (!reasons.empty()) text += fmt::format(" Conditions: {}.", fmt::join(reasons, ", "));
     Add(blocked || tone == report::Tone::kBad ? Level::kFailure

@@ -78,7 +78,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
 
   std::vector<Condition> conditions;
   const auto warn = [&](std::string message) {
-    conditions.push_back({.reason = "ConfigWarning",
+    conditions.push_back({.reason = Reason::kConfigWarning,
                           .message = std::move(message),
                           .next_step = "correct the file"});
   };
@@ -104,7 +104,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
     conditions.push_back(
         {.target = gpu->TargetOf(uuid),
-         .reason = "Fenced",
+         .reason = Reason::kFenced,
          .message = "fenced: " + fence.reason,
          .next_step = fmt::format("remove it from {} when it may be used again", path.string()),
          .blocks = true,

@@ -24,32 +24,29 @@ struct Verdict {
 
 // Other conditions withhold devices that work.
 bool IsAboutHealth(const ConditionReport& condition) {
-  const std::string& reason = condition.reason;
+  const Reason& reason = condition.reason;
   // An instance of release 3f2e651 reports no sources.
   const bool of_gpu =
-      condition.source == "gpu" || (condition.source.empty() && condition.target.resource.empty());
-  return (of_gpu && !condition.target.gpu.empty()) || reason == "Fenced" ||
-         reason == kDriverUnavailable || reason == "ComputeProhibited" ||
-         reason == "ComputeExclusive";
-}
-
-std::optional<std::uint64_t> XidOf(const Condition& condition) {
-  return condition.reason.starts_with("Xid") ? ParseUnsigned(condition.reason.substr(3))
-                                             : std::nullopt;
+      condition.source == ConditionSource::kGpu ||
+      (condition.source == ConditionSource::kUnknown && condition.target.resource.empty());
+  return (of_gpu && !condition.target.gpu.empty()) || reason == Reason::kFenced ||
+         reason == Reason::kDriverUnavailable || reason == Reason::kComputeProhibited ||
+         reason == Reason::kComputeExclusive;
 }
 
 std::string ClassOf(const Condition& condition) {
-  if (const auto xid = XidOf(condition)) {
+  if (const auto xid = condition.reason.xid()) {
     // After the reset, the remedy no longer shows that one was needed.
     const health::XidTable defaults{config::Health::Xids()};
     const bool reset =
         condition.remedy >= Remedy::kReset || defaults.Classify(*xid) == health::XidClass::kReset;
     return reset ? "reset" : "fault";
   }
-  constexpr std::pair<std::string_view, const char*> kClasses[] = {
-      {"Fenced", "fence"},      {kDriverUnavailable, "driver"}, {"GpuHangs", "hang"},
-      {"GpuLost", "reset"},     {"GpuMissing", "reset"},        {"RecoveryAction", "reset"},
-      {"ResetPending", "reset"}};
+  constexpr std::pair<Reason::Id, const char*> kClasses[] = {
+      {Reason::kFenced, "fence"},      {Reason::kDriverUnavailable, "driver"},
+      {Reason::kGpuHangs, "hang"},     {Reason::kGpuLost, "reset"},
+      {Reason::kGpuMissing, "reset"},  {Reason::kRecoveryAction, "reset"},
+      {Reason::kResetPending, "reset"}};
   for (const auto& [reason, name] : kClasses) {
     if (condition.reason == reason) return name;
   }
@@ -84,7 +81,7 @@ std::vector<Verdict> Verdicts(const NodeReport& node) {
     }
   }
   for (const ConditionReport& condition : node.conditions) {
-    if (condition.reason == "GpuMissing" && !condition.index)
+    if (condition.reason == Reason::kGpuMissing && !condition.index)
       add({condition.target.gpu}, condition.target);
   }
   return verdicts;
@@ -95,14 +92,14 @@ void AddVerdict(const Verdict& verdict, doc::Value& to) {
   if (verdict.why == nullptr) return;
   if (to.Find("reason") == nullptr) to.Set("reason", verdict.why->message);
   to.Set("class", ClassOf(*verdict.why));
-  if (const auto xid = XidOf(*verdict.why)) to.Set("xid", *xid);
+  if (const auto xid = verdict.why->reason.xid()) to.Set("xid", *xid);
   to.Set("since", SinceText(*verdict.why));
   to.Set("count", verdict.why->count);
   to.Set("nextStep", verdict.why->next_step);
 }
 
 doc::Value DriverAndDevices(const NodeReport& node, const std::vector<Verdict>& verdicts) {
-  const Condition* trouble = node.FindCondition(kDriverUnavailable);
+  const Condition* trouble = node.FindCondition(Reason::kDriverUnavailable);
   doc::Value driver = doc::MapOf({{"available", trouble == nullptr}});
   if (trouble != nullptr) {
     driver.Set("reason", trouble->message);
@@ -135,7 +132,7 @@ std::vector<Withheld> WithheldOf(const NodeReport& node, const report::ResourceR
     Withheld withheld{reason, count};
     Target target{.resource = resource.name};
     const auto why = std::ranges::find_if(node.conditions, [&](const Condition& each) {
-      return each.reason == withheld.why && each.target.Overlaps(target);
+      return each.reason.name() == withheld.why && each.target.Overlaps(target);
     });
     if (why != node.conditions.end()) {
       if (IsAboutHealth(*why)) continue;
@@ -173,12 +170,13 @@ void AddStatusKeys(const NodeReport& node, const inventory::MachineState& machin
   if (!node.driver.released_since.empty()) json.Find("driver")->Set("released", true);
   doc::Value warnings = doc::Value::List();
   for (const ConditionReport& condition : node.conditions) {
-    if (condition.reason == kConfigInvalid) {
+    if (condition.reason == Reason::kConfigInvalid) {
       json.Set("configError", condition.message);
-    } else if (condition.reason == "CheckpointUnreadable") {
+    } else if (condition.reason == Reason::kCheckpointUnreadable) {
       json.Set("heldDevicesError", condition.message);
-    } else if (condition.reason == "ConfigWarning" ||
-               (condition.source == "resources" && condition.reason != "NotOffered")) {
+    } else if (condition.reason == Reason::kConfigWarning ||
+               (condition.source == ConditionSource::kResources &&
+                condition.reason != Reason::kNotOffered)) {
       warnings.Append(condition.message);
     }
   }
@@ -194,11 +192,11 @@ void UpdateGauges(const NodeReport& node, metrics::Registry& metrics) {
   }
   metrics.ReplaceGauges("ndp_device_healthy", "Deprecated: 1 if the device is Healthy.", healthy);
   metrics.AddGauge("ndp_driver_available", "Deprecated: 1 while the driver answers.")
-      .Set(node.HasCondition(kDriverUnavailable) ? 0 : 1);
+      .Set(node.HasCondition(Reason::kDriverUnavailable) ? 0 : 1);
   metrics.AddGauge("ndp_config_error", "Deprecated: 1 while the configuration is invalid.")
-      .Set(node.HasCondition(kConfigInvalid) ? 1 : 0);
+      .Set(node.HasCondition(Reason::kConfigInvalid) ? 1 : 0);
   metrics.AddGauge("ndp_unwatched_folders", "Deprecated: 1 while directories are only polled.")
-      .Set(node.HasCondition("DirectoriesPolled") ? 1 : 0);
+      .Set(node.HasCondition(Reason::kDirectoriesPolled) ? 1 : 0);
   metrics.AddGauge("ndp_not_offered", "Deprecated: GPUs and MIG devices that are in no resource.")
       .Set(static_cast<double>(node.not_offered.size()));
 }
@@ -248,7 +246,7 @@ std::string HealthText(const NodeReport& node) {
   if (const std::string& since = node.driver.released_since; !since.empty()) {
     line(fmt::format("released since {}: no GPU is watched until ndp resume", since));
   }
-  if (const Condition* trouble = node.FindCondition(kDriverUnavailable)) {
+  if (const Condition* trouble = node.FindCondition(Reason::kDriverUnavailable)) {
     line(fmt::format("driver: not available since {}: {}", SinceText(*trouble), trouble->message));
   }
   for (const auto& [device, index, pci, why, warnings] : Verdicts(node)) {

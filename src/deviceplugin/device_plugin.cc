@@ -214,7 +214,7 @@ std::vector<Condition> DevicePlugin::FindOtherPlugins(const Inputs& in) {
         fmt::format("another device plugin offers {} here, with other ids ({})", resource.name, id);
     conditions.push_back(
         {.target = {.resource = resource.name},
-         .reason = ledger::kOtherPlugin,
+         .reason = Reason::kOtherPlugin,
          .message = why,
          .next_step = "remove that plugin, or keep this one off the node; if it was removed, "
                       "this ends within five minutes"});
@@ -235,8 +235,9 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
   for (const resources::Device& device : resource.devices) {
     const auto cdi_name = names.devices.find(device.uuid);
     const ledger::DeviceRow& row = ledger.devices.at(device.target(resource.name));
-    const std::string& why = row.blocked_by;
-    waits_for_pods_ = waits_for_pods_ || why == kHeldByPod || why == ledger::kOutdatedAllocation;
+    const Reason& why = row.blocked_by;
+    waits_for_pods_ =
+        waits_for_pods_ || why == Reason::kHeldByPod || why == Reason::kOutdatedAllocation;
     out.units.push_back({.uuid = device.uuid,
                          .index = device.index,
                          .gpu = device.gpu,
@@ -274,7 +275,7 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
       StayingIds(served ? server->second->shown() : nullptr, offered, in.pods, resource.name,
                  served ? server->second->unhealthy() : never, deps_.clock.Now());
   for (ListedDevice& device : leaving.stay) {
-    waits_for_pods_ = waits_for_pods_ || device.reason == kHeldByPod;
+    waits_for_pods_ = waits_for_pods_ || device.reason == Reason::kHeldByPod;
     out.devices.push_back(std::move(device));
   }
   if (leaving.next && (!next_leave_ || *leaving.next < *next_leave_)) next_leave_ = leaving.next;

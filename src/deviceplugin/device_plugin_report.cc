@@ -30,10 +30,11 @@ std::vector<report::ResourceReport> DevicePlugin::Report(const resources::PodDev
                                                 .streams = server->streams()}};
     if (state.wanted) out.registration.registered = state.registered;
     for (const ListedDevice& device : server->view()->devices()) {
-      ++(device.healthy ? out.healthy : out.unhealthy[device.reason]);
+      ++(device.healthy ? out.healthy : out.unhealthy[device.reason.name()]);
       if (!with_ids || out.capacity > kMaxIds) continue;
       using enum report::Health;
-      out.devices.push_back({device.id, device.healthy ? kHealthy : kUnhealthy, device.reason});
+      out.devices.push_back(
+          {device.id, device.healthy ? kHealthy : kUnhealthy, device.reason.name()});
     }
     all.push_back(std::move(out));
   }

@@ -44,8 +44,8 @@ class DevicePluginTest : public testing::Test {
     const auto resources = resources::Build(settings_, machine_, {});
     ASSERT_THAT(resources, IsOk());
     const resources::Inputs in{settings_, machine, pods_, *resources, conditions_};
-    conditions_.Report("devices", ledger::FindDeviceConditions(in));
-    conditions_.Report("kubelet", plugin_.FindOtherPlugins(in));
+    conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in));
+    conditions_.Report(ConditionSource::kKubelet, plugin_.FindOtherPlugins(in));
     plugin_.CheckStoredAnswers(in, names_, access_);
     plugin_.Update(in, ledger::BuildLedger(in, /*pods_known=*/true), names_, access_);
   }
@@ -57,7 +57,7 @@ class DevicePluginTest : public testing::Test {
     if (server == plugin_.servers().end()) return listed;
     for (const ListedDevice& device : server->second->view()->devices()) {
       EXPECT_EQ(device.healthy, device.reason.empty());
-      listed.emplace_back(device.id, device.reason);
+      listed.emplace_back(device.id, device.reason.name());
     }
     return listed;
   }
@@ -74,7 +74,7 @@ class DevicePluginTest : public testing::Test {
   cdi::Names names_;
   cdi::DriverAccess access_;
   ManualClock clock_;
-  Conditions conditions_{clock_, {"gpu", "kubelet", "devices", "answers"}};
+  Conditions conditions_{clock_};
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
   os::DirectoryWatcher directories_{*loop_};
@@ -93,8 +93,9 @@ TEST_F(DevicePluginTest, IsNotReadyBeforeItKnowsTheResources) {
 
 TEST_F(DevicePluginTest, AConditionBlocksAllReplicasOfItsGpu) {
   Share();
-  conditions_.Report("gpu", {{.target = {.gpu = "GPU-0"}, .reason = "Xid79", .blocks = true},
-                             {.target = {.gpu = "GPU-1"}, .reason = "RowRemapPending"}});
+  conditions_.Report(ConditionSource::kGpu,
+                     {{.target = {.gpu = "GPU-0"}, .reason = Reason::Xid(79), .blocks = true},
+                      {.target = {.gpu = "GPU-1"}, .reason = Reason::kRowRemapPending}});
   EXPECT_THAT(Listed(), ElementsAre(Pair("GPU-0::0", "Xid79"), Pair("GPU-0::1", "Xid79"),
                                     Pair("GPU-1::0", ""), Pair("GPU-1::1", "")));
 }
@@ -221,7 +222,7 @@ TEST_F(DevicePluginTest, AResourceOfAnotherDevicePluginIsReportedAtOnceAndNotSer
     ASSERT_THAT(other, IsOk());
     EXPECT_THAT(Listed(), IsEmpty());
     EXPECT_THAT(conditions_.all()[1].second,
-                ElementsAre(AllOf(Field(&Condition::reason, "OtherPlugin"),
+                ElementsAre(AllOf(Field(&Condition::reason, Reason::kOtherPlugin),
                                   Field(&Condition::message, HasSubstr("nvidia0")))));
     EXPECT_THAT(plugin_.Ready(),
                 IsErrorThat(Code::kUnavailable, HasSubstr("another device plugin")));

@@ -42,7 +42,7 @@ Leaving StayingIds(const ResourceView* shown, const std::set<std::string_view>& 
     if (!is_held && since && now - *since >= kUnhealthyBeforeLeaving) continue;
     result.stay.push_back({.id = device.id,
                            .healthy = false,
-                           .reason = is_held ? kHeldByPod : "NotOffered",
+                           .reason = is_held ? Reason::kHeldByPod : Reason::kNotOffered,
                            .numa_node = device.numa_node});
     if (is_held || !since) continue;
     const MonoTime may_go = *since + kUnhealthyBeforeLeaving;
@@ -52,7 +52,7 @@ Leaving StayingIds(const ResourceView* shown, const std::set<std::string_view>& 
   // ids of other forms.
   for (const auto& [id, pod] : held.Ids(resource)) {
     if (offered.contains(id) || seen.contains(id) || !IsOwnIdForm(id)) continue;
-    result.stay.push_back({.id = id, .healthy = false, .reason = kHeldByPod});
+    result.stay.push_back({.id = id, .healthy = false, .reason = Reason::kHeldByPod});
   }
   return result;
 }

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "base/reasons.h"
 #include "cdi/spec.h"
 #include "config/settings.h"
 #include "resources/device_pool.h"
@@ -72,7 +73,7 @@ struct Unit {
 struct ListedDevice {
   std::string id;
   bool healthy = true;
-  std::string reason;  // why it is not: the name of a condition
+  Reason reason;  // why it is not
   std::optional<int> numa_node;
   bool operator==(const ListedDevice&) const = default;
 };

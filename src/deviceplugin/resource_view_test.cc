@@ -6,9 +6,10 @@ namespace ndp::deviceplugin {
 namespace {
 
 Resource TwoGpus() {
-  return {.name = "nvidia.com/gpu",
-          .units = {{.uuid = "GPU-a", .index = "0"}, {.uuid = "GPU-b", .index = "1", .gpu = 1}},
-          .devices = {{.id = "GPU-a"}, {.id = "GPU-b", .healthy = false, .reason = "xid 79"}}};
+  return {
+      .name = "nvidia.com/gpu",
+      .units = {{.uuid = "GPU-a", .index = "0"}, {.uuid = "GPU-b", .index = "1", .gpu = 1}},
+      .devices = {{.id = "GPU-a"}, {.id = "GPU-b", .healthy = false, .reason = Reason::Xid(79)}}};
 }
 
 TEST(ResourceViewTest, WithoutScoresAllPairsAreEqual) {
@@ -20,7 +21,7 @@ TEST(ResourceViewTest, WithoutScoresAllPairsAreEqual) {
 TEST(ResourceViewTest, AReasonIsNoChangeOfTheList) {
   const ResourceView before(TwoGpus());
   Resource other = TwoGpus();
-  other.devices[1].reason = "xid 48";
+  other.devices[1].reason = Reason::Xid(48);
   EXPECT_TRUE(SameList(before, ResourceView(other)));
   other.devices[1].healthy = true;
   EXPECT_FALSE(SameList(before, ResourceView(other)));

@@ -291,7 +291,7 @@ std::vector<Condition> OutdatedConditions(const resources::Inputs& in,
   for (const auto& [target, pods] : reasons) {
     conditions.push_back(
         {.target = target,
-         .reason = ledger::kOutdatedAllocation,
+         .reason = Reason::kOutdatedAllocation,
          .message = fmt::format(
              "the node has changed since pod {} got its device: {}{}", pods.begin()->first,
              pods.begin()->second,
@@ -315,7 +315,7 @@ void StoredAnswers::Update(const resources::Inputs& in, const cdi::Names& names,
     outdated_ = *std::move(found);
     basis_ = std::move(basis);
   }
-  in.conditions.Report("answers", OutdatedConditions(in, outdated_, blocks));
+  in.conditions.Report(ConditionSource::kAnswers, OutdatedConditions(in, outdated_, blocks));
 }
 
 void StoredAnswers::RefuseStarts(Resource& resource) const {

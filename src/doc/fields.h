@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/reasons.h"
 #include "doc/value.h"
 
 namespace ndp::doc {
@@ -56,6 +57,8 @@ template <typename Format, typename T>
 Value Write(const Format& format, const T& data) {
   if constexpr (std::is_convertible_v<const T&, Value>) {
     return data;
+  } else if constexpr (std::same_as<T, Reason>) {
+    return data.name();
   } else if constexpr (requires { format.NamesOf(data); }) {
     return format.NamesOf(data).at(static_cast<std::size_t>(data));
   } else if constexpr (std::is_enum_v<T>) {
@@ -107,6 +110,9 @@ struct Reader {
     } else if constexpr (std::same_as<T, std::string>) {
       if (!Expect(value.is_scalar())) return false;
       data = value.Text();
+    } else if constexpr (std::same_as<T, Reason>) {
+      if (!Expect(value.is_scalar())) return false;
+      data = Reason::Named(value.Text());
     } else if constexpr (std::same_as<T, bool>) {
       if (!Expect(value.kind() == Kind::kBool)) return false;
       data = value.AsBool() == true;

@@ -39,7 +39,7 @@ TEST_F(DriverFingerprintTest, AGpuInstanceThatComes) {
   EXPECT_EQ(Changed(), "MIG instances");
 }
 
-TEST_F(DriverFingerprintTest, inventory::MigMinors) {
+TEST_F(DriverFingerprintTest, MigMinors) {
   node_.File("/proc/driver/nvidia-caps/mig-minors", "config 1\n");
   EXPECT_EQ(Changed(), "MIG minors");
 }

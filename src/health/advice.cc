@@ -33,11 +33,11 @@ Advice ActionAdvice(int action, const std::string& gpu) {
 }  // namespace
 
 Advice AdviceFor(const Fault& fault, const std::string& gpu) {
-  const std::string& reason = fault.condition.reason;
-  if (reason == kGpuMissing) return {Remedy::kReboot, MissingGpuNextStep(gpu)};
-  if (reason == "RecoveryAction") return ActionAdvice(fault.code, gpu);
+  const Reason& reason = fault.condition.reason;
+  if (reason == Reason::kGpuMissing) return {Remedy::kReboot, MissingGpuNextStep(gpu)};
+  if (reason == Reason::kRecoveryAction) return ActionAdvice(fault.code, gpu);
   // nvidia-smi cannot reach a GPU that has fallen off the bus.
-  if (reason == "Xid79" || (reason == "GpuLost" && fault.code == nvml::kGpuIsLost)) {
+  if (reason == Reason::Xid(79) || (reason == Reason::kGpuLost && fault.code == nvml::kGpuIsLost)) {
     return {Remedy::kReboot,
             fmt::format("{}; if it happens again, check the GPU's power, cooling and slot",
                         kDrainAndReboot)};

@@ -11,7 +11,6 @@
 
 namespace ndp::health {
 
-inline constexpr char kGpuMissing[] = "GpuMissing";
 // Part of the state file's format: a message begins with this, and the action's number follows.
 inline constexpr std::string_view kAsksForAction = "the driver asks for recovery action ";
 

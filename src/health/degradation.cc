@@ -19,30 +19,30 @@ constexpr int kPollsInARow = 3;
 constexpr double kAllowedReplays = 0.06;
 
 struct DegradedCheck {
-  const char* reason;
+  Reason::Id reason;
   config::Reaction Reactions::* reaction;
   const char* next_step;
   Remedy remedy = Remedy::kNone;
 };
 constexpr DegradedCheck kNvLinkDown{
-    "NvLinkDown", &Reactions::nvlink,
+    Reason::kNvLinkDown, &Reactions::nvlink,
     "check `nvidia-smi nvlink --status` and the fabric manager's log; try ndp reset <GPU> or a "
     "reboot; if the links stay down, have the board or the bridge checked"};
 constexpr DegradedCheck kFabricDegraded{
-    "FabricDegraded", &Reactions::fabric,
+    Reason::kFabricDegraded, &Reactions::fabric,
     "read the fabric manager's log, and have the NVLink switches and cables checked"};
 constexpr DegradedCheck kPcieLinkNarrow{
-    "PcieLinkNarrow", &Reactions::pcie_width,
+    Reason::kPcieLinkNarrow, &Reactions::pcie_width,
     "drain and power-cycle the node; if the link stays narrow, reseat the GPU and its riser; if "
     "the slot has no more lanes, set health.degraded.pcieWidth to ignore"};
 constexpr DegradedCheck kPcieReplays{
-    "PcieReplays", &Reactions::pcie_replays,
+    Reason::kPcieReplays, &Reactions::pcie_replays,
     "look for AER errors in the kernel log; reseat the GPU and its riser"};
 constexpr DegradedCheck kHardwareSlowdown{
-    "HardwareSlowdown", &Reactions::slowdown,
+    Reason::kHardwareSlowdown, &Reactions::slowdown,
     "check the node's power supplies, power cables and cooling, and the log of its BMC"};
 constexpr DegradedCheck kMemoryUnrepairable{
-    "MemoryUnrepairable", &Reactions::memory,
+    Reason::kMemoryUnrepairable, &Reactions::memory,
     "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
 constexpr DegradedCheck kDegradedChecks[] = {kMemoryUnrepairable, kNvLinkDown,     kFabricDegraded,
                                              kHardwareSlowdown,   kPcieLinkNarrow, kPcieReplays};
@@ -73,11 +73,6 @@ std::string JudgeFabricHealth(unsigned mask) {
 
 }  // namespace
 
-bool EndsAfterPolls(const std::string& reason) {
-  return reason != kMemoryUnrepairable.reason &&
-         std::ranges::count(kDegradedChecks, reason, &DegradedCheck::reason) > 0;
-}
-
 void Degradation::OnReset() {
   for (const auto& [reason, message] : record_.findings) differing_[reason] = 1 - kPollsInARow;
 }
@@ -101,9 +96,10 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
 
 void Degradation::OnSample(const nvml::HealthSample& sample) {
   if (sample.unrepairable_memory == true) {
-    record_.findings[kMemoryUnrepairable.reason] = "the GPU has memory that cannot be repaired";
+    record_.findings[Reason(kMemoryUnrepairable.reason).name()] =
+        "the GPU has memory that cannot be repaired";
   } else if (sample.unrepairable_memory == false) {
-    record_.findings.erase(kMemoryUnrepairable.reason);
+    record_.findings.erase(Reason(kMemoryUnrepairable.reason).name());
   }
 }
 
@@ -141,7 +137,8 @@ std::string Degradation::JudgeReplays(const ProbeResult& probe, MonoTime now) {
   return fmt::format("the PCIe link repeats more than {:.0f} transfers a minute", limit);
 }
 
-void Degradation::Note(const std::string& reason, const std::string& message) {
+void Degradation::Note(const Reason& finding, const std::string& message) {
+  const std::string reason = finding.name();
   const auto found = record_.findings.find(reason);
   const std::string recorded = found == record_.findings.end() ? "" : found->second;
   // Good polls count down and bad ones up, so that a mix of them does not end a finding.
@@ -162,7 +159,7 @@ std::vector<Condition> Degradation::conditions(const std::string& uuid,
   std::vector<Condition> all;
   if (record_.findings.empty()) return all;
   for (const DegradedCheck& check : kDegradedChecks) {
-    const auto found = record_.findings.find(check.reason);
+    const auto found = record_.findings.find(Reason(check.reason).name());
     const config::Reaction reaction = settings.*check.reaction;
     if (found == record_.findings.end() || reaction == config::Reaction::kIgnore) continue;
     all.push_back({.target = {.gpu = uuid},

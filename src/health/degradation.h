@@ -28,9 +28,6 @@ struct DegradationContext {
   bool nvlinks_off = false;                        // MIG mode may have turned them off
 };
 
-// Whether only regular polls end the condition with this reason.
-bool EndsAfterPolls(const std::string& reason);
-
 class Degradation {
  public:
   explicit Degradation(DegradedRecord record = {}) : record_(std::move(record)) {}
@@ -52,7 +49,7 @@ class Degradation {
   std::optional<std::string> JudgeLanes(const ProbeResult& probe,
                                         const DegradationContext& context);
   std::string JudgeReplays(const ProbeResult& probe, MonoTime now);
-  void Note(const std::string& reason, const std::string& message);
+  void Note(const Reason& finding, const std::string& message);
 
   DegradedRecord record_;
   std::map<std::string, int> differing_;  // by reason: polls in a row that differ from the record

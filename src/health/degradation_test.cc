@@ -16,7 +16,7 @@ class DegradationTest : public testing::Test {
       gpu_.OnPoll(probe_, context_, now_ += std::chrono::seconds(30));
     }
     std::string reasons;
-    for (const Condition& each : gpu_.conditions("GPU-a", {})) reasons += each.reason;
+    for (const Condition& each : gpu_.conditions("GPU-a", {})) reasons += each.reason.name();
     return reasons;
   }
 

@@ -46,12 +46,10 @@ std::string PartText(const Target& part) {
                      *part.compute_instance);
 }
 
-constexpr std::string_view kXid = "Xid";
-
-bool IsXid(const Fault& fault) { return fault.condition.reason.starts_with(kXid); }
+bool IsXid(const Fault& fault) { return fault.condition.reason.id() == Reason::kXid; }
 
 bool IsGspTimeout(const Fault& fault) {
-  return fault.condition.reason == "Xid119" || fault.condition.reason == "Xid120";
+  return fault.condition.reason == Reason::Xid(119) || fault.condition.reason == Reason::Xid(120);
 }
 
 }  // namespace
@@ -85,7 +83,7 @@ void GpuHealth::Restore(GpuRecord record) {
 void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
                       std::uint64_t count) {
   if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;
-  Fault fault{.condition = {.reason = fmt::format("{}{}", kXid, xid), .count = count},
+  Fault fault{.condition = {.reason = Reason::Xid(xid), .count = count},
               .needs_reset = xid_class == XidClass::kReset};
   Condition& condition = fault.condition;
   // A reset concerns the whole GPU: pods on its other MIG devices would block it.
@@ -102,7 +100,7 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
 }
 
 bool GpuHealth::HasXid(std::uint64_t xid) const {
-  const std::string reason = fmt::format("{}{}", kXid, xid);
+  const Reason reason = Reason::Xid(xid);
   return std::ranges::any_of(record_.faults,
                              [&](const Fault& fault) { return fault.condition.reason == reason; });
 }
@@ -111,7 +109,7 @@ void GpuHealth::OnRecoveryAction(int action) {
   action = ActionForGpu(action);
   if (action != 0) {
     record_.action_was_set = true;
-    AddFault({.condition = {.reason = "RecoveryAction",
+    AddFault({.condition = {.reason = Reason::kRecoveryAction,
                             .message = std::string(kAsksForAction) + RecoveryActionText(action)},
               .needs_reset = true,
               .code = action},
@@ -128,7 +126,7 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
   // It cannot be read now, but it is not "none".
   if (action_) record_.action_was_set = true;
   AddFault(
-      {.condition = {.reason = "GpuLost",
+      {.condition = {.reason = Reason::kGpuLost,
                      .message = "the driver has lost the GPU or needs it reset: " + how.Message()},
        .needs_reset = true,
        .code = how.status},
@@ -137,13 +135,15 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
 
 void GpuHealth::OnAbsent() {
   // A damaged file may have the flag without its fault.
-  const auto is_missing = [](const Fault& fault) { return fault.condition.reason == kGpuMissing; };
+  const auto is_missing = [](const Fault& fault) {
+    return fault.condition.reason == Reason::kGpuMissing;
+  };
   const bool recorded =
       std::ranges::any_of(record_.faults, is_missing) || record_.faults.size() >= kMaxFaults;
   if (std::exchange(record_.absent, true) && recorded) return;
-  AddFault(
-      {.condition = {.reason = kGpuMissing, .message = "the driver does not list the GPU any more"},
-       .needs_reset = true});
+  AddFault({.condition = {.reason = Reason::kGpuMissing,
+                          .message = "the driver does not list the GPU any more"},
+            .needs_reset = true});
 }
 
 void GpuHealth::OnPresent() {
@@ -156,7 +156,7 @@ void GpuHealth::OnModuleReloaded() { OnEvidence("the nvidia module was loaded ag
 
 void GpuHealth::OnHang() {
   if (std::exchange(hung_, true)) return;
-  AddFault({.condition = {.reason = "GpuHangs",
+  AddFault({.condition = {.reason = Reason::kGpuHangs,
                           .message = "a driver call for this GPU does not return",
                           .next_step = "look for NVRM messages in the kernel log; a reboot may be "
                                        "needed"}});
@@ -279,7 +279,7 @@ void GpuHealth::OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabr
 void GpuHealth::AddProblem(const Finding& finding) {
   auto& problem = record_.problems[static_cast<std::size_t>(finding.check)];
   if (problem) return;
-  problem = Condition{.reason = std::string(finding.reason),
+  problem = Condition{.reason = finding.reason,
                       .message = finding.message,
                       .next_step = finding.next_step,
                       .blocks = true,
@@ -355,7 +355,7 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
     // Do not advise a reset if another fault needs a reboot anyway.
     Advice advice = AdviceFor(fault, uuid);
     for (const Fault& other : record_.faults) {
-      if (!other.needs_reset || (other.condition.reason == kGpuMissing && !record_.absent))
+      if (!other.needs_reset || (other.condition.reason == Reason::kGpuMissing && !record_.absent))
         continue;
       Advice more = AdviceFor(other, uuid);
       if (more.remedy > std::max(advice.remedy, Remedy::kReset)) advice = std::move(more);
@@ -403,7 +403,7 @@ void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& t
     add(std::move(condition));
   }
   for (const Finding& warning : warnings_) {
-    add({.reason = std::string(warning.reason),
+    add({.reason = warning.reason,
          .message = warning.message,
          .next_step = warning.next_step,
          .remedy = RemedyOf(warning.check, /*blocks=*/false)});

@@ -190,9 +190,9 @@ TEST_F(GpuHealthTest, TheXidIsShownBeforeTheRecoveryActionThatFollowsIt) {
   gpu_.OnRecoveryAction(1);
   Xid(95, XidClass::kReset);
   ASSERT_THAT(Conditions(), SizeIs(3));
-  EXPECT_EQ(Conditions()[0].reason, "Xid95");
-  EXPECT_EQ(Conditions()[1].reason, "RecoveryAction");
-  EXPECT_EQ(Conditions()[2].reason, "Xid61");
+  EXPECT_EQ(Conditions()[0].reason, Reason::Xid(95));
+  EXPECT_EQ(Conditions()[1].reason, Reason::kRecoveryAction);
+  EXPECT_EQ(Conditions()[2].reason, Reason::Xid(61));
   EXPECT_EQ(Conditions()[2].target.gpu, "GPU-a");
 }
 
@@ -281,10 +281,10 @@ TEST_F(GpuHealthTest, AMissingGpuIsUnhealthyEvenIfItsStoredFaultIsLost) {
   gpu_.OnAbsent();
   EXPECT_FALSE(gpu_.healthy());
 
-  gpu_.Restore({.faults = {{.condition = {.reason = "ResetPending"}}}, .absent = true});
+  gpu_.Restore({.faults = {{.condition = {.reason = Reason::kResetPending}}}, .absent = true});
   gpu_.OnAbsent();
   const GpuRecord once = gpu_.record();
-  EXPECT_EQ(once.faults.back().condition.reason, "GpuMissing");
+  EXPECT_EQ(once.faults.back().condition.reason, Reason::kGpuMissing);
   gpu_.OnAbsent();
   EXPECT_EQ(gpu_.record(), once);
 }
@@ -581,7 +581,7 @@ TEST_F(GpuHealthTest, AfterAGspTimeoutTheNextProbeIsLater) {
 
 TEST_F(GpuHealthTest, TimesInTheFutureInADamagedFileDoNotLastForever) {
   GpuRecord record;
-  record.faults = {{.condition = {.reason = "Xid61"}}};
+  record.faults = {{.condition = {.reason = Reason::Xid(61)}}};
   record.last_fault = record.updated = MonoTime::max();
   record.relapses = {MonoTime::max(), MonoTime::max()};
   gpu_.Restore(record);

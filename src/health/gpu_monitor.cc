@@ -389,41 +389,41 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
   for (const auto& [uuid, fence] : saved_.fences) {
     if (!fence.holds(now) || !gpus_.contains(uuid) || gpus_.at(uuid)->forgotten) continue;
     fences.push_back({.target = {.gpu = uuid},
-                      .reason = "Fenced",
+                      .reason = Reason::kFenced,
                       .message = "fenced: " + fence.reason,
                       .next_step = "ndp health unfence <GPU> when it may be used again",
                       .blocks = true,
                       .cause = Cause::kOperator,
                       .since = fence.changed});
   }
-  conditions.Report("fence", std::move(fences));
+  conditions.Report(ConditionSource::kFence, std::move(fences));
 
   std::vector<Condition> driver;
   if (!driver_trouble_.empty()) {
-    driver.push_back({.reason = kDriverUnavailable,
+    driver.push_back({.reason = Reason::kDriverUnavailable,
                       .message = "the driver cannot be reached: " + driver_trouble_,
                       .next_step = "check the driver on the host; devices come back with it",
                       .blocks = grace_over_,
                       .since = trouble_since_});
   }
   if (events_overdue_) {
-    driver.push_back({.reason = "EventsNotWatched",
+    driver.push_back({.reason = Reason::kEventsNotWatched,
                       .message = "events of GPUs cannot be watched: a driver call does not return",
                       .next_step = "none: GPUs are polled instead",
                       .remedy = Remedy::kWait});
   }
   if (!lost_state_.empty()) {
-    driver.push_back({.reason = "StateLost",
+    driver.push_back({.reason = Reason::kStateLost,
                       .message = "faults and fences from before the start are lost: " + lost_state_,
                       .next_step = "fence GPUs again that must not be used"});
   }
   const std::string& save_error = state_error_.empty() ? degraded_error_ : state_error_;
   if (!save_error.empty()) {
-    driver.push_back({.reason = "StateNotSaved",
+    driver.push_back({.reason = Reason::kStateNotSaved,
                       .message = "health state is kept in memory only: " + save_error,
                       .next_step = kStateNotSavedNextStep});
   }
-  conditions.Report("driver", std::move(driver));
+  conditions.Report(ConditionSource::kDriver, std::move(driver));
 
   std::vector<Condition> gpus;
   for (const auto& [uuid, gpu] : gpus_) {
@@ -432,14 +432,14 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
     std::ranges::move(DegradedConditions(*gpu), std::back_inserter(gpus));
     if (!gpu->unreadable.empty() && gpu->health.healthy()) {
       gpus.push_back({.target = {.gpu = uuid},
-                      .reason = "GpuUnreadable",
+                      .reason = Reason::kGpuUnreadable,
                       .message = "the driver cannot read the GPU: " + gpu->unreadable,
                       .next_step = "look for NVRM messages in the kernel log",
                       .blocks = true});
     }
     if (!gpu->not_watched.empty()) {
       gpus.push_back({.target = {.gpu = uuid},
-                      .reason = "EventsNotWatched",
+                      .reason = Reason::kEventsNotWatched,
                       .message = "events of the GPU cannot be watched: " + gpu->not_watched,
                       .next_step = "none: the GPU is polled instead",
                       .remedy = Remedy::kWait});
@@ -448,9 +448,9 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
   AddSwitchCondition(gpus);
   for (const Condition& condition : more) {
     // Both files are in one directory, so they usually fail together.
-    if (condition.reason != "StateNotSaved" || save_error.empty()) gpus.push_back(condition);
+    if (condition.reason != Reason::kStateNotSaved || save_error.empty()) gpus.push_back(condition);
   }
-  conditions.Report("gpu", std::move(gpus));
+  conditions.Report(ConditionSource::kGpu, std::move(gpus));
 }
 
 void GpuMonitor::AddUse(inventory::MachineState& machine) const {

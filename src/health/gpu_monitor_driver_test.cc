@@ -91,7 +91,7 @@ TEST_F(GpuMonitorTest, AnAnswerFromBeforeARepairDoesNotBringTheFaultBack) {
     repair();
     ASSERT_TRUE(Until(answered));
     Update();
-    ASSERT_EQ(Reason("GPU-a"), "");
+    ASSERT_EQ(ReasonOf("GPU-a"), "");
   }
 }
 
@@ -129,7 +129,7 @@ TEST_F(GpuMonitorTest, AHangingCallAffectsOnlyItsGpu) {
   ASSERT_TRUE(Until([&] { return monitor_->UseOf("GPU-a").has_value(); }));
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
-  EXPECT_EQ(Reason("GPU-a"), "GpuHangs");
+  EXPECT_EQ(ReasonOf("GPU-a"), "GpuHangs");
   EXPECT_FALSE(monitor_->UseOf("GPU-a")) << "its last values are outdated";
   const int samples = machine_.calls("Sample");
   EXPECT_TRUE(Until([&] { return machine_.calls("Sample") > samples + 3; })) << "B is still polled";
@@ -252,7 +252,7 @@ TEST_F(GpuMonitorTest, ADriverThatIsGoneBlocksAfterTheGracePeriodUntilItIsBack) 
   monitor_->OnDriverFailed("nvmlInit fails");
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
   EXPECT_FALSE(Healthy("GPU-b"));
-  EXPECT_EQ(Reason("GPU-b"), "DriverUnavailable");
+  EXPECT_EQ(ReasonOf("GPU-b"), "DriverUnavailable");
   driver_.reset();
   EXPECT_TRUE(Until([&] { return machine_.open_sessions() == 0; })) << "nothing holds it open";
   machine_.SetSessionStatus(nvml::kSuccess);

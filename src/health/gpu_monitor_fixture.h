@@ -110,21 +110,21 @@ class GpuMonitorTest : public testing::Test {
     return conditions_.Blocking({.gpu = uuid, .gpu_instance = gpu_instance});
   }
   bool Healthy(const std::string& uuid) const { return Why(uuid) == nullptr; }
-  std::string Reason(const std::string& uuid) const {
-    return Healthy(uuid) ? "" : Why(uuid)->reason;
+  std::string ReasonOf(const std::string& uuid) const {
+    return Healthy(uuid) ? "" : Why(uuid)->reason.name();
   }
   // All conditions of one reason.
   std::vector<Condition> Found(const std::string& reason) const {
     std::vector<Condition> found;
     for (const auto& [source, conditions] : conditions_.all()) {
       for (const Condition& each : conditions) {
-        if (each.reason == reason) found.push_back(each);
+        if (each.reason.name() == reason) found.push_back(each);
       }
     }
     return found;
   }
   // Which GPUs are Unhealthy, and why.
-  std::string Summary() const { return Reason("GPU-a") + "/" + Reason("GPU-b"); }
+  std::string Summary() const { return ReasonOf("GPU-a") + "/" + ReasonOf("GPU-b"); }
   bool UntilHealthy(const std::string& uuid) {
     return Until([&] { return Healthy(uuid); });
   }
@@ -152,7 +152,7 @@ class GpuMonitorTest : public testing::Test {
   os::EventLoop::Handle ticks_;
   bool watches_ = true;
   std::chrono::milliseconds event_slice_ = 10ms;
-  Conditions conditions_{clock_, {"fence", "driver", "gpu"}};
+  Conditions conditions_{clock_};
   std::vector<std::string> summaries_ = {"/"};  // all changes, in order
   os::EventLoop::Handle update_;
   std::vector<std::string> refreshes_;

@@ -112,7 +112,7 @@ void GpuMonitor::AddSwitchCondition(std::vector<Condition>& to) const {
   // Later errors usually follow from the first.
   const auto first = std::ranges::find_if(kernel_log_.faults(), IsOfSwitch);
   if (first == kernel_log_.faults().end() || reaction == config::Reaction::kIgnore) return;
-  to.push_back({.reason = "NvSwitchError",
+  to.push_back({.reason = Reason::kNvSwitchError,
                 .message = fmt::format("the NVSwitch {} had the fatal error SXid {}",
                                        first->pci_bus_id, first->code),
                 .next_step =

@@ -14,7 +14,7 @@ TEST_F(GpuMonitorTest, AFaultMarksItsGpuAndGoesAway) {
   Start();
   machine_.RaiseXid(kA, 61);
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
-  EXPECT_EQ(Reason("GPU-a"), "Xid61");
+  EXPECT_EQ(ReasonOf("GPU-a"), "Xid61");
   EXPECT_TRUE(Healthy("GPU-b"));
   EXPECT_TRUE(UntilHealthy("GPU-a"));
 }
@@ -53,7 +53,7 @@ TEST_F(GpuMonitorTest, RecoveryActionDecidesForXid154) {
   machine_.Edit(kA, [](auto& gpu) { gpu.sample.recovery_action = 1; });
   machine_.RaiseXid(kA, 154);
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
-  EXPECT_EQ(Reason("GPU-a"), "RecoveryAction");
+  EXPECT_EQ(ReasonOf("GPU-a"), "RecoveryAction");
   Pass(100ms);
   EXPECT_FALSE(Healthy("GPU-a"));
   machine_.Edit(kA, [](auto& gpu) { gpu.sample.recovery_action = 0; });
@@ -65,7 +65,7 @@ TEST_F(GpuMonitorTest, AbsentAndBackIsEvidence) {
   machine_.RemoveGpu(kB);
   Scan();
   EXPECT_FALSE(Healthy("GPU-b"));
-  EXPECT_EQ(Reason("GPU-b"), "GpuMissing");
+  EXPECT_EQ(ReasonOf("GPU-b"), "GpuMissing");
   machine_.AddGpu("GPU-b", kB);
   Scan();
   EXPECT_TRUE(UntilHealthy("GPU-b"));
@@ -129,7 +129,7 @@ TEST_F(GpuMonitorTest, AFenceLastsUntilItIsLifted) {
   machine_.RemoveGpu(kA);
   Make();
   Scan();
-  EXPECT_EQ(Reason("GPU-b"), "Fenced") << "over a restart, though its index has changed";
+  EXPECT_EQ(ReasonOf("GPU-b"), "Fenced") << "over a restart, though its index has changed";
   EXPECT_THAT(monitor_->Clear("all"), IsOk());
   EXPECT_FALSE(Healthy("GPU-b")) << "a fence is not a fault";
   EXPECT_THAT(monitor_->SetFence("GPU-b", {.lifted = true}), IsOk());
@@ -168,7 +168,7 @@ TEST_F(GpuMonitorTest, AnExcludedGpuIsNotWatched) {
   monitor_->SetExcluded({});
   EXPECT_TRUE(Until([&] { return machine_.registered(kB); })) << "watched from now on";
   EXPECT_TRUE(UntilUnhealthy("GPU-b")) << "and probed at once";
-  EXPECT_EQ(Reason("GPU-b"), "RowRemapFailed");
+  EXPECT_EQ(ReasonOf("GPU-b"), "RowRemapFailed");
 }
 
 TEST_F(GpuMonitorTest, ExcludingAndIncludingIsNotAFault) {

@@ -23,7 +23,7 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
   for (const std::string& address : machine.unlisted) {
     conditions.push_back(
         {.target = {.gpu = address},
-         .reason = missing ? kGpuMissing : "GpuUnreadable",
+         .reason = missing ? Reason::kGpuMissing : Reason::kGpuUnreadable,
          .message = fmt::format("the PCI bus has a GPU at {}, but the driver {} it", address,
                                 missing ? "does not list" : "cannot read"),
          .next_step = MissingGpuNextStep(address),
@@ -180,7 +180,7 @@ void Machine::SaveGpus() {
 void Machine::Report(Conditions& conditions) const {
   std::vector<Condition> more = UnlistedConditions(*state_);
   if (!gpus_error_.empty()) {
-    more.push_back({.reason = "StateNotSaved",
+    more.push_back({.reason = Reason::kStateNotSaved,
                     .message = "a restart would forget which GPUs the node has: " + gpus_error_,
                     .next_step = kStateNotSavedNextStep});
   }

@@ -17,20 +17,20 @@ void JudgeRows(const nvml::HealthSample& sample, const config::Health::Checks& c
   constexpr const char* kResetWhenFree = "reset the GPU when no pod uses it: ndp reset <GPU>";
   if (sample.remapped_rows && checks.row_remap) {
     if (sample.remapped_rows->failure) {
-      result.bad.push_back({Check::kRowRemap, "RowRemapFailed", "row remapping failed",
+      result.bad.push_back({Check::kRowRemap, Reason::kRowRemapFailed, "row remapping failed",
                             "run NVIDIA's field diagnostic; the GPU is due for replacement"});
     } else if (sample.remapped_rows->pending) {
-      result.warnings.push_back(
-          {Check::kRowRemap, "RowRemapPending", "a row remapping is pending", kResetWhenFree});
+      result.warnings.push_back({Check::kRowRemap, Reason::kRowRemapPending,
+                                 "a row remapping is pending", kResetWhenFree});
     }
   }
   if (!sample.retired_pages_pending.value_or(false)) return;
   if (checks.retired_pages && sample.volatile_uncorrected_ecc.value_or(0) > 0) {
-    result.bad.push_back({Check::kRetiredPages, "PageRetirementPending",
+    result.bad.push_back({Check::kRetiredPages, Reason::kPageRetirementPending,
                           "page retirement is pending because of a double bit error",
                           "reset the GPU to retire the page: ndp reset <GPU>"});
   } else {
-    result.warnings.push_back({Check::kRetiredPages, "PageRetirementPending",
+    result.warnings.push_back({Check::kRetiredPages, Reason::kPageRetirementPending,
                                "a page retirement is pending", kResetWhenFree});
   }
 }
@@ -45,7 +45,7 @@ void JudgeTemperature(const nvml::HealthSample& sample, const ProbeContext& cont
                        : *sample.temperature >= threshold;
   if (!bad) return;
   result.bad.push_back(
-      {Check::kTemperature, "TooHot",
+      {Check::kTemperature, Reason::kTooHot,
        fmt::format("temperature reached the shutdown threshold of {} °C", threshold),
        "check cooling and load"});
 }
@@ -56,7 +56,7 @@ void JudgeFailedRegistration(int status, const ProbeContext& context, Judgement&
   const bool has_no_fabric = status == nvml::kNotSupported && !context.fabric_expected;
   (has_no_fabric ? result.warnings : result.bad)
       .push_back(
-          {Check::kFabric, "NotInFabric",
+          {Check::kFabric, Reason::kNotInFabric,
            fmt::format("fabric registration failed with status {}, so the GPU cannot use NVLink",
                        status),
            "if pods need NVLink, read the log of nvidia-fabricmanager, and run `ndp reset <GPU>` "
@@ -71,7 +71,7 @@ void JudgeFabric(const nvml::HealthSample& sample, const ProbeContext& context, 
       "by itself";
   const auto bad = [&](const std::string& message) {
     result.bad.push_back(
-        {Check::kFabric, "NotInFabric", message + ", so CUDA cannot start", kNextStep});
+        {Check::kFabric, Reason::kNotInFabric, message + ", so CUDA cannot start", kNextStep});
   };
   switch (sample.fabric->state) {
     case nvml::FabricState::kNotSupported:
@@ -81,7 +81,7 @@ void JudgeFabric(const nvml::HealthSample& sample, const ProbeContext& context, 
       return JudgeFailedRegistration(sample.fabric->status, context, result);
     case nvml::FabricState::kNotStarted:
       if (context.fabric_expected) return bad("fabric registration is not started");
-      result.warnings.push_back({Check::kFabric, "NotInFabric",
+      result.warnings.push_back({Check::kFabric, Reason::kNotInFabric,
                                  "fabric registration is not started",
                                  "if CUDA fails with error 802, check the fabric manager"});
       return;
@@ -94,7 +94,7 @@ void JudgeFabric(const nvml::HealthSample& sample, const ProbeContext& context, 
 void JudgeRefusals(const std::vector<nvml::Failure>& failures, Judgement& result) {
   const auto refused = std::ranges::find_if(failures, &nvml::Failure::no_permission);
   if (refused == failures.end()) return;
-  result.warnings.push_back({Check::kAnswers, "NoPermission", refused->Message(),
+  result.warnings.push_back({Check::kAnswers, Reason::kNoPermission, refused->Message(),
                              std::string(nvml::kMigMonitorPrivilege)});
 }
 
@@ -149,7 +149,7 @@ Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
     } else if (probe.failure->no_permission()) {
       JudgeRefusals({*probe.failure}, result);
     } else if (!probe.failure->driver_gone()) {
-      result.bad.push_back({Check::kAnswers, "DriverError",
+      result.bad.push_back({Check::kAnswers, Reason::kDriverError,
                             "the driver answers with an error: " + probe.failure->Message(),
                             "look for NVRM messages in the kernel log"});
     }

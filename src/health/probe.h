@@ -7,6 +7,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/reasons.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
 #include "inventory/pci_bus.h"
@@ -35,7 +36,7 @@ inline constexpr int kChecks = 5;
 
 struct Finding {
   Check check;
-  std::string_view reason;  // of the condition: "RowRemapFailed"
+  Reason reason;
   std::string message;
   std::string next_step;
 };

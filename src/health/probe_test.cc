@@ -122,8 +122,9 @@ TEST(CheckTest, NeedsSeveralBadSamples) {
 TEST(RecoveryActionTest, EveryValueHasATextAndANextStep) {
   for (int action = 1; action <= 8; ++action) {
     EXPECT_THAT(RecoveryActionText(action), HasSubstr(std::to_string(action)));
-    EXPECT_FALSE(AdviceFor({.condition = {.reason = "RecoveryAction"}, .code = action}, "GPU-a")
-                     .next_step.empty());
+    EXPECT_FALSE(
+        AdviceFor({.condition = {.reason = Reason::kRecoveryAction}, .code = action}, "GPU-a")
+            .next_step.empty());
   }
   EXPECT_EQ(RecoveryActionText(1), "1: GPU reset");
   EXPECT_EQ(RecoveryActionText(42), "42: unknown");

@@ -58,21 +58,21 @@ struct HealthFormat {
 };
 
 // The first format had no reasons. Its key "reason" has the message.
-Condition FirstFormatCondition(const doc::Value& value, std::string reason) {
+Condition FirstFormatCondition(const doc::Value& value, Reason reason) {
   auto condition = doc::Read<Condition>(HealthFormat(), value);
-  condition.message = std::exchange(condition.reason, std::move(reason));
+  condition.message = std::exchange(condition.reason, std::move(reason)).name();
   condition.target = {.gpu_instance = value.At("gi").AsInt(),
                       .compute_instance = value.At("ci").AsInt()};
   return condition;
 }
 
-std::string FirstFormatReason(const doc::Value& cause) {
-  if (cause.Find("xid") != nullptr) return "Xid" + cause.TextAt("xid");
+Reason FirstFormatReason(const doc::Value& cause) {
+  if (cause.Find("xid") != nullptr) return Reason::Named("Xid" + cause.TextAt("xid"));
   const std::string message = cause.TextAt("reason");
-  if (message.starts_with(kAsksForAction)) return "RecoveryAction";
-  if (message.starts_with("the driver has lost")) return "GpuLost";
-  if (message.starts_with("the driver does not list")) return kGpuMissing;
-  return message.starts_with("a driver call") ? "GpuHangs" : "DriverError";
+  if (message.starts_with(kAsksForAction)) return Reason::kRecoveryAction;
+  if (message.starts_with("the driver has lost")) return Reason::kGpuLost;
+  if (message.starts_with("the driver does not list")) return Reason::kGpuMissing;
+  return message.starts_with("a driver call") ? Reason::kGpuHangs : Reason::kDriverError;
 }
 
 // Release b98f13e has "causes" and "conditions" for "faults" and "problems".
@@ -80,19 +80,19 @@ void AddFirstFormat(const doc::Value& value, GpuRecord& record) {
   // After four relapses, any fault needed a reset.
   const bool quarantined = value.At("quarantined") == true;
   for (const doc::Value& cause : value.At("causes").items()) {
-    const std::string reason = FirstFormatReason(cause);
+    const Reason reason = FirstFormatReason(cause);
     record.faults.push_back({.condition = FirstFormatCondition(cause, reason),
                              .needs_reset = quarantined || cause.TextAt("class") == "reset"});
     // A later fault shows that the GPU has come back.
-    record.absent = reason == kGpuMissing && record.awaits_reset;
+    record.absent = reason == Reason::kGpuMissing && record.awaits_reset;
   }
   // By Check. There is also "compute-mode", which the first poll finds again.
-  constexpr std::pair<const char*, const char*> kNames[] = {
-      {"unresponsive", "DriverError"},
-      {"row-remap", "RowRemapFailed"},
-      {"retired-pages", "PageRetirementPending"},
-      {"temperature", "TooHot"},
-      {"fabric", "NotInFabric"}};
+  constexpr std::pair<const char*, Reason::Id> kNames[] = {
+      {"unresponsive", Reason::kDriverError},
+      {"row-remap", Reason::kRowRemapFailed},
+      {"retired-pages", Reason::kPageRetirementPending},
+      {"temperature", Reason::kTooHot},
+      {"fabric", Reason::kNotInFabric}};
   for (std::size_t i = 0; i < std::size(kNames); ++i) {
     const doc::Value& problem = value.At("conditions").At(kNames[i].first);
     if (problem.is_map()) record.problems[i] = FirstFormatCondition(problem, kNames[i].second);
@@ -118,7 +118,7 @@ void CompleteRecord(GpuRecord& record) {
   // Releases b98f13e and 3f2e651 drop each other's faults from the file, but keep this flag.
   if (record.awaits_reset && record.faults.empty()) {
     record.faults.push_back(
-        {.condition = {.reason = "ResetPending",
+        {.condition = {.reason = Reason::kResetPending,
                        .message = "an earlier release has seen a fault that needs a reset",
                        .blocks = true},
          .needs_reset = true});

@@ -16,13 +16,13 @@ using ::testing::HasSubstr;
 using ::testing::IsEmpty;
 using ::testing::Key;
 
-Condition Problem(std::string reason) {
-  return {.reason = std::move(reason), .message = "m", .blocks = true, .since = WallTime{}};
+Condition Problem(std::string_view reason) {
+  return {.reason = Reason::Named(reason), .message = "m", .blocks = true, .since = WallTime{}};
 }
 
 GpuRecord FullRecord() {
   GpuRecord record;
-  record.faults = {{.condition = {.reason = "Xid79",
+  record.faults = {{.condition = {.reason = Reason::Xid(79),
                                   .message = "XID 79: \"off\" the bus",
                                   .next_step = "reset",
                                   .blocks = true,

@@ -128,7 +128,7 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   if (node.missing() == 0) {  // otherwise the labels still count them
     node.unlisted_gpus =
         std::ranges::count_if(said.conditions, [](const report::ConditionReport& each) {
-          return each.reason == "GpuMissing" && !each.index;
+          return each.reason == Reason::kGpuMissing && !each.index;
         });
   }
   // The summary names all that is wrong. The first fault adds a next step.

@@ -265,7 +265,7 @@ std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
 // After a change of names or shares, a pod's device is Unhealthy although nothing is broken.
 bool WaitsForPod(const PodFacts& facts) {
   const auto& plugin = facts.plugin.report;
-  return plugin && plugin->HasCondition(kHeldByPod) && FaultTexts(*plugin).empty();
+  return plugin && plugin->HasCondition(Reason::kHeldByPod) && FaultTexts(*plugin).empty();
 }
 
 // A program can also crash because of it, so this comes before other problems.
@@ -323,7 +323,7 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts) {
       (problem && problem->reason.starts_with("CreateContainer")) ||
       std::ranges::count(ReceivedDevices(facts), "Unhealthy", &ReceivedDevice::health) > 0;
   for (const report::ConditionReport& condition : plugin->conditions) {
-    if (condition.reason != "OutdatedAllocation") continue;
+    if (condition.reason != Reason::kOutdatedAllocation) continue;
     const auto gpu =
         std::ranges::find(plugin->gpus, condition.target.gpu, &report::GpuReport::uuid);
     if (gpu == plugin->gpus.end() || !HoldsGpu(facts.pod, *gpu)) continue;

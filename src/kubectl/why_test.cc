@@ -66,7 +66,8 @@ TEST(Why, OnlyTheHolderOfAGpuHasItsOutdatedAllocation) {
   PodFacts facts = Pod("nodeName: n1,", "phase: Running");
   report::NodeReport& plugin = facts.plugin.report.emplace();
   plugin.gpus.emplace_back().uuid = "GPU-a";
-  plugin.conditions.push_back({{.target = {.gpu = "GPU-a"}, .reason = "OutdatedAllocation"}});
+  plugin.conditions.push_back(
+      {{.target = {.gpu = "GPU-a"}, .reason = Reason::kOutdatedAllocation}});
   plugin.gpus[0].pods = {"u1"};
   EXPECT_THAT(ExplainPod(facts).text, HasSubstr("have changed since it got its GPU"));
   plugin.gpus[0].pods = {"u2"};

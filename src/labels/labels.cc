@@ -302,7 +302,7 @@ class Labeller {
       });
     });
     const bool mixed = std::ranges::any_of(offered_.conditions, [](const Condition& condition) {
-      return condition.reason == "MixedMigLayouts";
+      return condition.reason == Reason::kMixedMigLayouts;
     });
     if (devices.size() == 1 && !devices.contains("") && !mixed) {
       return AddMigDevices("gpu", devices.begin()->first, devices.begin()->second);

@@ -27,7 +27,7 @@ report::GpuReport DescribeGpu(const Ledger& ledger, const inventory::Gpu& gpu,
          .slot = mig.slot,
          .gpu_instance = mig.gpu_instance,
          .compute_instance = mig.compute_instance,
-         .reason = device == ledger.devices.end() ? out.reason : device->second.blocked_by,
+         .reason = device == ledger.devices.end() ? out.reason : device->second.blocked_by.name(),
          .pods = ledger.PodsOf({target}, names)});
     if (mig.attributes) out.mig_devices.back().slices = mig.attributes->compute_instance_slices;
   }

@@ -26,7 +26,7 @@ void CheckSocketDirectory(const Inputs& in, std::vector<Condition>& conditions) 
   std::error_code error;
   if (std::filesystem::is_directory(directory, error)) return;
   conditions.push_back(
-      {.reason = "SocketDirectoryMissing",
+      {.reason = Reason::kSocketDirectoryMissing,
        .message = fmt::format("the kubelet's directory {} is {}; waiting", directory,
                               error ? error.message() : "not a directory"),
        .next_step = "start the kubelet, and mount its device-plugins directory"});
@@ -37,7 +37,7 @@ void CheckIndices(const Inputs& in, std::vector<Condition>& conditions) {
       in.settings.plugin.device_id_strategy != config::DeviceIdStrategy::kIndex) {
     return;
   }
-  conditions.push_back({.reason = "IndicesChanging",
+  conditions.push_back({.reason = Reason::kIndicesChanging,
                         .message = "GPUs came or went, so an index may mean another GPU",
                         .next_step = "none: the GPUs are being scanned again",
                         .blocks = true,
@@ -50,7 +50,7 @@ void CheckImexChannels(const Inputs& in, std::vector<Condition>& conditions) {
     const std::string node = ImexChannelNode(channel);
     if (in.machine->device_nodes.contains(node)) continue;
     conditions.push_back(
-        {.reason = "ImexChannelMissing",
+        {.reason = Reason::kImexChannelMissing,
          .message = fmt::format("IMEX channel {} is {}, and {} is missing", channel,
                                 in.settings.imex.required ? "required" : "configured", node),
          .next_step = "create the channel, or remove it from the configuration",
@@ -76,14 +76,14 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
   const Target target = device.target(resource.name);
   if (gpu->compute_mode == kProhibited) {
     conditions.push_back({.target = target,
-                          .reason = "ComputeProhibited",
+                          .reason = Reason::kComputeProhibited,
                           .message = "the compute mode is prohibited",
                           .next_step = kSetDefault,
                           .blocks = true});
   } else if ((gpu->compute_mode == kExclusiveProcess || gpu->compute_mode == kExclusiveThread) &&
              device.shared() && resource.sharing != config::SharingStrategy::kMps) {
     conditions.push_back({.target = target,
-                          .reason = "ComputeExclusive",
+                          .reason = Reason::kComputeExclusive,
                           .message = "the compute mode allows only one process, but the GPU is "
                                      "shared without MPS",
                           .next_step = kSetDefault,
@@ -91,7 +91,7 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
   }
   if (gpu->needs_imex_recovery) {
     conditions.push_back({.target = target,
-                          .reason = "ImexDomainFailed",
+                          .reason = Reason::kImexDomainFailed,
                           .message = "the node's IMEX domain needs recovery",
                           .next_step = "restart the nvidia-imex daemon",
                           .blocks = in.settings.imex.required});
@@ -141,7 +141,7 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in) {
       if (const auto holder = HeldElsewhere(in, resource, device)) {
         conditions.push_back(
             {.target = device.target(resource.name),
-             .reason = kHeldByPod,
+             .reason = Reason::kHeldByPod,
              .message = fmt::format("a pod still holds it as {}, from before the change", *holder),
              .next_step = "none: it is free when the pod has ended",
              .blocks = true,

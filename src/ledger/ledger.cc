@@ -12,7 +12,6 @@ namespace ndp::ledger {
 namespace {
 
 using report::Availability;
-using report::GpuState;
 using report::Occupancy;
 
 // Whether a pod that gets the device gets the GPU or a part of it.
@@ -38,7 +37,7 @@ const Condition* WhatBlocks(const Target& device, const resources::Inputs& in) {
 void CheckStart(const Target& device, const Conditions& conditions, DeviceRow& row) {
   for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
     if (!each.blocks || !each.target.Overlaps(device)) continue;
-    if (each.reason == kMaintenance) {
+    if (each.reason == Reason::kMaintenance) {
       row.in_maintenance = true;
       row.no_start = "is in maintenance: " + each.message;
     } else if (row.no_start.empty() && each.remedy >= Remedy::kReset &&
@@ -52,26 +51,8 @@ void CheckStart(const Target& device, const Conditions& conditions, DeviceRow& r
 bool IsOfOtherPlugin(const std::string& resource, const Conditions& conditions) {
   return std::ranges::any_of(
       std::views::join(std::views::values(conditions.all())), [&](const Condition& each) {
-        return each.reason == kOtherPlugin && each.target.resource == resource;
+        return each.reason == Reason::kOtherPlugin && each.target.resource == resource;
       });
-}
-
-std::optional<GpuState> StateOfReason(std::string_view reason) {
-  static constexpr std::pair<std::string_view, GpuState> kStates[] = {
-      {"Fenced", GpuState::kFenced},
-      {kResetWaits, GpuState::kWaitingForReset},
-      {kMaintenance, GpuState::kInMaintenance},
-      {"GpuMissing", GpuState::kMissing},
-      {"GpuHangs", GpuState::kHangs},
-      {"TooHot", GpuState::kTooHot},
-      {kHeldByPod, GpuState::kWaitingForPod},
-      {kOutdatedAllocation, GpuState::kWaitingForPod},
-      {kDriverUnavailable, GpuState::kWaitingForDriver},
-      {"MpsNotReady", GpuState::kWaitingForMps}};
-  for (const auto& [name, state] : kStates) {
-    if (name == reason) return state;
-  }
-  return std::nullopt;
 }
 
 GpuState StateOfRemedy(Remedy remedy) {
@@ -103,12 +84,12 @@ void SetStateAndRemedy(const std::vector<const Condition*>& blocking, report::Gp
     return;
   }
   const Condition* why = blocking.front();
-  if (needs_repair && !StateOfReason(why->reason)) why = worst;
-  row.state = StateOfReason(why->reason).value_or(StateOfRemedy(why->remedy));
-  if (why->reason == report::kMigChangePending) {
+  if (needs_repair && !why->reason.properties().state) why = worst;
+  row.state = why->reason.properties().state.value_or(StateOfRemedy(why->remedy));
+  if (why->reason == Reason::kMigChangePending) {
     row.state = row.in_use > 0 ? GpuState::kWaitingForPod : GpuState::kInMaintenance;
   }
-  row.reason = why->reason;
+  row.reason = why->reason.name();
 }
 
 report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
@@ -158,7 +139,7 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
     SetStateAndRemedy(blocking, row);
   } else if (usable < parts.size()) {  // it is one device with a GPU that is blocked
     row.state = GpuState::kUnhealthy;
-    row.reason = ledger.devices.at(*parts.front()).blocked_by;
+    row.reason = ledger.devices.at(*parts.front()).blocked_by.name();
   }
   return row;
 }

@@ -13,14 +13,6 @@
 
 namespace ndp::ledger {
 
-// The reason of a condition: another device plugin offers its resource, so we do not.
-inline constexpr char kOtherPlugin[] = "OtherPlugin";
-// Also reasons: ndp will reset the GPU; ndp is changing the device at this moment.
-inline constexpr char kResetWaits[] = "ResetWaits";
-inline constexpr char kMaintenance[] = "Maintenance";
-// The reason of a condition: a pod's stored answer to Allocate no longer fits the node.
-inline constexpr char kOutdatedAllocation[] = "OutdatedAllocation";
-
 // Of a GPU or a MIG device, also one that the machine does not have.
 Target TargetOf(const std::string& resource, std::string_view uuid,
                 const inventory::MachineState& machine);
@@ -35,7 +27,7 @@ struct Holder {
 // A GPU or MIG device that is offered, with all its replicas.
 struct DeviceRow {
   int ids = 0;
-  std::string blocked_by;  // the reason of a condition; empty if it may be handed out
+  Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };

@@ -12,7 +12,6 @@ namespace ndp::ledger {
 namespace {
 
 using report::Availability;
-using report::GpuState;
 using report::Occupancy;
 using ::testing::ElementsAre;
 using ::testing::Pair;
@@ -23,7 +22,7 @@ class LedgerTest : public testing::Test {
   report::NodeReport With(std::vector<Condition> blocking, bool pods_known = true) {
     settings_.common.mig_strategy = config::MigStrategy::kMixed;
     for (Condition& condition : blocking) condition.blocks = true;
-    conditions_.Report("gpu", std::move(blocking));
+    conditions_.Report(ConditionSource::kGpu, std::move(blocking));
     const auto resources = resources::Build(settings_, machine_, {}).value();
     const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     ledger_ = BuildLedger({settings_, machine, pods_, resources, conditions_}, pods_known);
@@ -35,13 +34,15 @@ class LedgerTest : public testing::Test {
       TestMachine({TestGpu(0), TestMigGpu(1, {"1g.5gb", "2g.10gb"})});
   resources::PodDevices pods_;
   ManualClock clock_;
-  Conditions conditions_{clock_, {"gpu"}};
+  Conditions conditions_{clock_};
   Ledger ledger_;
 };
 
 TEST_F(LedgerTest, AvailabilityCountsTheDevicesOfAGpu) {
-  const Condition first{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = "A"};
-  const Condition second{.target = {.resource = "nvidia.com/mig-2g.10gb"}, .reason = "B"};
+  const Condition first{.target = {.gpu = "GPU-1", .gpu_instance = 7},
+                        .reason = Reason::Named("A")};
+  const Condition second{.target = {.resource = "nvidia.com/mig-2g.10gb"},
+                         .reason = Reason::Named("B")};
   EXPECT_EQ(With({}).gpus[1].availability, Availability::kAll);
   EXPECT_EQ(With({first}).gpus[1].availability, Availability::kSome);
   EXPECT_EQ(With({second}).gpus[1].state, GpuState::kPartlyAvailable);
@@ -58,31 +59,34 @@ TEST_F(LedgerTest, OnlyRepairsKeepContainersFromStarting) {
     With(std::move(blocking));
     return ledger_.devices.at({"nvidia.com/gpu", "GPU-0"}).no_start;
   };
-  const Condition fence{.reason = "Fenced"};
-  const Condition fault{.reason = "A", .message = "a", .remedy = Remedy::kReset};
-  EXPECT_EQ(no_start({fence, {.reason = kResetWaits, .remedy = Remedy::kWait}}), "");
-  EXPECT_EQ(no_start({fence, {.target = {.gpu = "GPU-1"}, .reason = kMaintenance}}), "");
+  const Condition fence{.reason = Reason::kFenced};
+  const Condition fault{.reason = Reason::Named("A"), .message = "a", .remedy = Remedy::kReset};
+  EXPECT_EQ(no_start({fence, {.reason = Reason::kResetWaits, .remedy = Remedy::kWait}}), "");
+  EXPECT_EQ(no_start({fence, {.target = {.gpu = "GPU-1"}, .reason = Reason::kMaintenance}}), "");
   EXPECT_EQ(no_start({fence, fault}), "needs a reset: a");
-  EXPECT_EQ(no_start({fault, {.reason = kMaintenance, .message = "b"}}), "is in maintenance: b");
+  EXPECT_EQ(no_start({fault, {.reason = Reason::kMaintenance, .message = "b"}}),
+            "is in maintenance: b");
 }
 
 TEST_F(LedgerTest, TheMostDrasticRemedyDecidesAndWordsDoNot) {
-  const Condition other{.reason = "A", .next_step = "none; reset the GPU or reboot the node"};
-  const Condition wait{.reason = "B", .remedy = Remedy::kWait};
-  const Condition reset{.reason = "C", .remedy = Remedy::kReset};
-  const Condition reboot{.reason = "D", .remedy = Remedy::kReboot};
+  const Condition other{.reason = Reason::Named("A"),
+                        .next_step = "none; reset the GPU or reboot the node"};
+  const Condition wait{.reason = Reason::Named("B"), .remedy = Remedy::kWait};
+  const Condition reset{.reason = Reason::Named("C"), .remedy = Remedy::kReset};
+  const Condition reboot{.reason = Reason::Named("D"), .remedy = Remedy::kReboot};
   EXPECT_EQ(With({other}).gpus[0].StateText(), "Unhealthy (A)");
   EXPECT_EQ(With({wait}).gpus[0].state, GpuState::kRecovering);
   EXPECT_EQ(With({wait, other}).gpus[0].remedy, Remedy::kNone);
   EXPECT_EQ(With({wait, reset}).gpus[0].state, GpuState::kNeedsReset);
   EXPECT_EQ(With({reset, reboot}).gpus[0].state, GpuState::kNeedsReboot);
-  const report::GpuReport fenced = With({{.reason = "Fenced"}, reset}).gpus[0];
+  const report::GpuReport fenced = With({{.reason = Reason::kFenced}, reset}).gpus[0];
   EXPECT_EQ(fenced.state, GpuState::kFenced);
   EXPECT_EQ(fenced.remedy, Remedy::kReset);
 }
 
 TEST_F(LedgerTest, ATransitionIsNotAFault) {
-  const report::GpuReport gpu = With({{.reason = "A", .cause = Cause::kTransition}}).gpus[0];
+  const report::GpuReport gpu =
+      With({{.reason = Reason::Named("A"), .cause = Cause::kTransition}}).gpus[0];
   EXPECT_EQ(gpu.availability, Availability::kNone);
   EXPECT_FALSE(gpu.faulty);
 }
@@ -90,7 +94,8 @@ TEST_F(LedgerTest, ATransitionIsNotAFault) {
 TEST_F(LedgerTest, HoldersAreFoundUnderAnyName) {
   pods_.Add("nvidia.com/old", "MIG-1-0::3", "uid-a");
   pods_.Add("nvidia.com/mig-2g.10gb", "MIG-1-1", "uid-b");
-  const auto node = With({{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = "A"}});
+  const auto node =
+      With({{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = Reason::Named("A")}});
   EXPECT_EQ(node.gpus[0].occupancy, Occupancy::kFree);
   EXPECT_EQ(node.gpus[1].occupancy, Occupancy::kHeld);
   EXPECT_THAT(node.gpus[1].pods, ElementsAre("team/a", "uid-b"));
@@ -117,7 +122,7 @@ TEST_F(LedgerTest, OnWslAPodHoldsAllGpus) {
 
 TEST_F(LedgerTest, OnWslAMissingGpuBlocksTheDeviceOnlyIfItWasTheLastOne) {
   machine_.platform = inventory::Platform::kWsl;
-  const Condition missing{.target = {.gpu = "GPU-1"}, .reason = "GpuMissing"};
+  const Condition missing{.target = {.gpu = "GPU-1"}, .reason = Reason::kGpuMissing};
   machine_.gpus[1].present = false;
   EXPECT_EQ(With({missing}).gpus[0].availability, Availability::kAll);
   EXPECT_EQ(With({missing}).gpus[1].availability, Availability::kNone);

@@ -256,7 +256,7 @@ void Maintenance::End() {
 
 void Maintenance::AddRoundConditions(std::vector<Condition>& to) const {
   for (const Round::Change& change : round_.changes) {
-    Condition condition{.reason = ledger::kMaintenance,
+    Condition condition{.reason = Reason::kMaintenance,
                         .message = change.what + " is under way",
                         .next_step = "none: it ends when the GPU has been checked",
                         .cause = Cause::kTransition,

@@ -32,8 +32,8 @@ struct Job {
   std::string gpu;  // UUID. Of several jobs for one GPU, a round takes the first that is free
   // What must be free, and is Unhealthy meanwhile: the GPU, some of its MIG devices, or nothing.
   std::vector<Target> targets;
-  // For its condition while it waits. In a round the reason is ledger::kMaintenance.
-  std::string reason;
+  // For its condition while it waits. In a round the reason is Reason::kMaintenance.
+  Reason reason;
   std::string what;  // "the reset"; " waits for …" or " is under way" follows
   std::string next_step;
   // Runs on another thread and may block. No instance has the driver open; driver::ScanOnce opens

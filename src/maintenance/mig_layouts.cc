@@ -24,7 +24,7 @@ constexpr Duration kLongestMigPause = std::chrono::minutes(10);
 
 bool HasFaultOfWholeGpu(const std::string& gpu, const Conditions& conditions) {
   for (const auto& [source, all] : conditions.all()) {
-    if (source != "gpu" && source != "driver") continue;
+    if (source != ConditionSource::kGpu && source != ConditionSource::kDriver) continue;
     for (const Condition& each : all) {
       if (each.blocks && !each.target.gpu_instance && each.target.Overlaps({.gpu = gpu}))
         return true;
@@ -51,7 +51,7 @@ const GpuPlan* ChooseTrial(const MigPlan& plan, const ledger::Ledger& ledger,
 
 Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::string& why) {
   if (plan.switches_mode() && plan.gpu.mig_mode->pending == plan.enable) {
-    return {.reason = "MigModePending",
+    return {.reason = Reason::kMigModePending,
             .message = fmt::format("MIG mode will be {} only after a reset of the GPU: {}",
                                    plan.enable ? "on" : "off", why),
             .next_step =
@@ -60,7 +60,7 @@ Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::st
             .remedy = Remedy::kReboot};
   }
   return {
-      .reason = report::kMigChangeFailed,
+      .reason = Reason::kMigChangeFailed,
       .message = fmt::format("{} has failed: {}", what, why),
       .next_step = "ndp tries again; if the GPU is in use, stop the process that nvidia-smi shows"};
 }
@@ -92,7 +92,7 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
   status_.reset();
   if (choice_.lacks_labels && (in.settings.mig.from_label || age < kLabelsPatience)) {
     conditions.push_back(
-        {.reason = report::kMigChangePending,
+        {.reason = Reason::kMigChangePending,
          .message = "the MIG layout waits for the labels of the node",
          .next_step = "if this lasts, check --agent-dir and the log of `ndp-kube agent`",
          .cause = Cause::kTransition,
@@ -101,7 +101,7 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
         in.machine->gpus, [](const inventory::Gpu& gpu) { return gpu.mig_mode.has_value(); });
   } else if (choice_.layout && !choice_.manager.empty()) {
     conditions.push_back(
-        {.reason = "MigManagerRuns",
+        {.reason = Reason::kMigManagerRuns,
          .message = "ndp leaves the MIG layout to NVIDIA's MIG manager: " + choice_.manager,
          .next_step = "set that label to false or disable that service, or remove ndp's layout"});
   } else if (choice_.layout) {
@@ -167,7 +167,7 @@ void MigLayouts::Follow(Pass& pass) {
   }
   for (const auto& [uuid, why] : plan->unreadable) {
     pass.conditions.push_back({.target = {.gpu = uuid},
-                               .reason = report::kMigChangeFailed,
+                               .reason = Reason::kMigChangeFailed,
                                .message = "its MIG setup cannot be read: " + why,
                                .next_step = "look for NVRM messages in the kernel log"});
   }
@@ -188,7 +188,7 @@ void MigLayouts::Refuse(const Error& why, Pass& pass) {
   status_ = {choice_.name, report::kMigFailed};
   managed_.clear();
   pass.conditions.push_back(
-      {.reason = report::kMigLayoutRefused,
+      {.reason = Reason::kMigLayoutRefused,
        .message =
            fmt::format("the MIG layout {} is refused: {}", OneLine(choice_.name), why.message()),
        .next_step =
@@ -263,7 +263,7 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const config::Settings& settings) {
   return {.id = fmt::format("mig {} {}", plan.gpu.uuid, plan.Text()),
           .gpu = plan.gpu.uuid,
           .targets = plan.StepTargets(),
-          .reason = report::kMigChangePending,
+          .reason = Reason::kMigChangePending,
           .what = What(),
           .next_step = "end or delete the pods that hold these devices, if any; ndp evicts no pod",
           .act = [plan, root = settings.common.driver_root_ctr_path](
@@ -305,7 +305,7 @@ void MigLayouts::RememberPlaces(const MigPlan& plan, Pass& pass) {
   save_error_ = saved.ok() ? "" : saved.error().message();
   if (saved.ok()) return;
   pass.conditions.push_back(
-      {.reason = "StateNotSaved",
+      {.reason = Reason::kStateNotSaved,
        .message = "after a reboot, MIG devices may get other places and UUIDs: " + save_error_,
        .next_step = health::kStateNotSavedNextStep});
 }

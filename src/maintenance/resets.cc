@@ -9,7 +9,6 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "health/degradation.h"
 #include "inventory/stored_file.h"
 
 namespace ndp::maintenance {
@@ -90,7 +89,7 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
                     std::vector<Condition>& conditions) {
   auto records = file_.Read();
   if (!records.ok() || deps_.clock.Now() < paused_until_) {
-    conditions.push_back({.reason = "ResetsNotSaved",
+    conditions.push_back({.reason = Reason::kResetsNotSaved,
                           .message = "no GPU can be reset: " +
                                      (records.ok() ? write_error_ : records.error().message()),
                           .next_step = "make the kubelet's device-plugins directory writable; "
@@ -116,7 +115,7 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
     } else if (const Status allowed = CheckAutomatic(in, gpu, record); !allowed.ok()) {
       conditions.push_back(
           {.target = {.gpu = gpu.uuid},
-           .reason = "AutoResetSkipped",
+           .reason = Reason::kAutoResetSkipped,
            .message = "the GPU is not reset automatically: " + allowed.error().message(),
            .next_step = WasResetTooOften(record, deps_.clock.Wall())
                             ? "the fault keeps coming back: run NVIDIA's field diagnostic before "
@@ -134,7 +133,7 @@ void Resets::AddConditions(const std::string& uuid, const ResetRecord& record,
                            std::vector<Condition>& to) const {
   if (record.state == ResetState::kRunning && !rounds_.Current()) {
     to.push_back({.target = {.gpu = uuid},
-                  .reason = ledger::kMaintenance,
+                  .reason = Reason::kMaintenance,
                   .message = "the reset was interrupted; restoring persistence mode",
                   .next_step = "none: wait a few seconds",
                   .blocks = true,
@@ -146,7 +145,7 @@ void Resets::AddConditions(const std::string& uuid, const ResetRecord& record,
   if (!recent && !record.restore_persistence && FaultOf(uuid) == nullptr) return;
   to.push_back(
       {.target = {.gpu = uuid},
-       .reason = "ResetFailed",
+       .reason = Reason::kResetFailed,
        .message = "the last reset has failed: " + record.error +
                   (record.restore_persistence ? "; persistence mode is still off" : ""),
        .next_step = "remove the cause and run: ndp reset <GPU>; or drain and reboot the node"});
@@ -155,7 +154,7 @@ void Resets::AddConditions(const std::string& uuid, const ResetRecord& record,
 const Condition* Resets::FaultOf(const std::string& uuid) const {
   const Condition* worst = nullptr;
   for (const auto& [source, conditions] : deps_.conditions.all()) {
-    if (source != "gpu") continue;
+    if (source != ConditionSource::kGpu) continue;
     for (const Condition& each : conditions) {
       if (!each.blocks || each.target.gpu != uuid) continue;
       if (worst == nullptr || each.remedy > worst->remedy) worst = &each;
@@ -238,19 +237,18 @@ ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
 Job Resets::JobOf(const ResetSteps& steps) {
   const auto verify = [this, steps](const Status& result) {
     const Condition* fault = FindCondition(deps_.conditions, steps.uuid, [](const Condition& each) {
-      return each.reason == kDriverUnavailable;
+      return each.reason == Reason::kDriverUnavailable;
     });
     if (fault == nullptr) fault = FaultOf(steps.uuid);
     // These end only some time after a reset. The GPU stays Unhealthy until then.
-    const bool works =
-        fault == nullptr || fault->reason == "NotInFabric" || health::EndsAfterPolls(fault->reason);
+    const bool works = fault == nullptr || fault->reason.properties().outlasts_reset;
     if (!result.ok() || works) return Finish(steps, result);
     Finish(steps, Error(Code::kInternal, "the GPU does not work after it: " + fault->message));
   };
   return {.id = "reset " + (steps.automatic ? steps.uuid : steps.id),
           .gpu = steps.uuid,
           .targets = {{.gpu = steps.uuid}},
-          .reason = ledger::kResetWaits,
+          .reason = Reason::kResetWaits,
           .what = steps.automatic ? "the automatic reset" : "the reset",
           .next_step =
               steps.automatic
@@ -317,7 +315,7 @@ Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
   if (record.state == ResetState::kNone)
     return ResetProgress{record.state, "the reset was cancelled"};
   const Condition* busy = FindCondition(deps_.conditions, gpu.uuid, [](const Condition& each) {
-    return each.reason == ledger::kMaintenance || each.reason == ledger::kResetWaits;
+    return each.reason == Reason::kMaintenance || each.reason == Reason::kResetWaits;
   });
   if (busy != nullptr && busy->is_fault()) {
     return ResetProgress{ResetState::kFailed, busy->message + "; " + busy->next_step};

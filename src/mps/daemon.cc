@@ -91,40 +91,39 @@ void Daemon::Update(std::optional<Spec> wanted) {
 
 std::vector<Condition> Daemon::problems() const {
   std::vector<Condition> problems;
-  const auto add = [&](const char* reason, std::string message, std::string next_step,
-                       bool blocks) {
+  const auto add = [&](Reason::Id reason, std::string message, std::string next_step, bool blocks) {
     problems.push_back({.target = {.resource = spec_.resource},
                         .reason = reason,
                         .message = std::move(message),
                         .next_step = std::move(next_step),
                         .blocks = blocks});
   };
-  if (!ready_ && !why_.empty()) add("MpsNotReady", why_, next_step_, true);
+  if (!ready_ && !why_.empty()) add(Reason::kMpsNotReady, why_, next_step_, true);
   if (!multi_user_known_ || !spec_.volta) {
-    add("MpsOneUser",
+    add(Reason::kMpsOneUser,
         fmt::format("MPS serves one user ID at a time, because {} cannot do more: other containers "
                     "wait in their first CUDA call",
                     spec_.volta ? "this driver" : "a GPU before Volta"),
         "run all containers that share these GPUs with the same user ID", false);
   }
   if (wanted_ && !waits_for_.empty()) {
-    add("MpsWaits",
+    add(Reason::kMpsWaits,
         "the GPUs of this resource have changed; MPS uses the new ones when these have ended: " +
             waits_for_,
         "end these pods, or wait until they have ended", false);
   }
   if (!start_error_.empty()) {
-    add("MpsServerFailed",
+    add(Reason::kMpsServerFailed,
         "the last MPS server did not start, so its clients failed: " + start_error_, kServerAdvice,
         false);
   }
   if (locked_out_) {
-    add("MpsLimitsUnchecked",
+    add(Reason::kMpsLimitsUnchecked,
         "another nvidia-cuda-mps-control is connected, so limits cannot be set or read back",
         "end that program; it runs on the node or in a pod that uses MPS", false);
   }
   const auto refused = [&](const std::string& why, const char* next_step) {
-    add("MpsLimitRefused", "MPS does not limit its clients as configured: " + why, next_step,
+    add(Reason::kMpsLimitRefused, "MPS does not limit its clients as configured: " + why, next_step,
         false);
   };
   const auto unlimited = std::ranges::find(spec_.gpus, 0U, &SpecGpu::memory_mib);
@@ -136,7 +135,7 @@ std::vector<Condition> Daemon::problems() const {
     refused(unlimited->uuid + " does not report its memory, so it has no memory limit",
             "set memoryLimit for the resource");
   } else if (!earlier_clients_.empty()) {
-    add("MpsOldLimits",
+    add(Reason::kMpsOldLimits,
         "the limits have changed, but running processes keep those that they started with: " +
             Describe(earlier_clients_),
         "restart these pods, or wait until they have ended", false);
@@ -151,7 +150,7 @@ std::vector<Condition> Daemon::held_gpus() const {
     if (wanted_ && wanted_->Find(gpu.uuid) != nullptr) continue;
     held.push_back(
         {.target = {.gpu = gpu.uuid},
-         .reason = "HeldByPod",
+         .reason = Reason::kHeldByPod,
          .message = fmt::format("MPS still uses it for {}{}", spec_.resource,
                                 waits_for_.empty() ? "" : ", and waits for " + waits_for_),
          .next_step = "none: it is free when all clients of that resource have ended",

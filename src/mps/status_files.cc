@@ -26,7 +26,7 @@ void Remove(const fs::path& file) {
 
 // Why a resource is not ready if its own status does not say it.
 Condition NotReady(const fs::path& root, bool started, bool runs) {
-  Condition condition{.reason = "MpsNotReady", .blocks = true};
+  Condition condition{.reason = Reason::kMpsNotReady, .blocks = true};
   if (runs) {
     condition.message = "mps-control-daemon is starting";
     condition.next_step =
@@ -49,8 +49,9 @@ Condition NotReady(const fs::path& root, bool started, bool runs) {
 Status WriteProblems(const fs::path& directory, const std::vector<Condition>& problems) {
   std::string text;
   for (const Condition& problem : problems) {
-    text += fmt::format("{}\t{}\t{}\t{}\t{}\n", problem.blocks ? "blocks" : "warns", problem.reason,
-                        OneLine(problem.message), OneLine(problem.next_step), problem.target.gpu);
+    text += fmt::format("{}\t{}\t{}\t{}\t{}\n", problem.blocks ? "blocks" : "warns",
+                        problem.reason.name(), OneLine(problem.message), OneLine(problem.next_step),
+                        problem.target.gpu);
   }
   NDP_TRY(os::AtomicWriteFile(directory / kStatus, text));
   return {};
@@ -63,12 +64,12 @@ std::vector<Condition> ReadProblems(const fs::path& directory) {
     const auto parts = Split(line, '\t');
     if (parts.size() < 4) continue;
     problems.push_back({.target = {.gpu = std::string(parts.size() > 4 ? parts[4] : "")},
-                        .reason = std::string(parts[1]),
+                        .reason = Reason::Named(parts[1]),
                         .message = std::string(parts[2]),
                         .next_step = std::string(parts[3]),
                         .blocks = parts[0] == "blocks"});
     // The file has no fields for these.
-    if (parts[1] == kHeldByPod) {
+    if (problems.back().reason == Reason::kHeldByPod) {
       problems.back().cause = Cause::kTransition;
       problems.back().remedy = Remedy::kWait;
     }
@@ -128,7 +129,7 @@ std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resourc
   if (!ready && !blocks) problems.push_back(NotReady(root, started.ok(), runs));
   if (ready && !os::IsLocked(root / kChecksLimits)) {
     problems.push_back(
-        {.reason = "MpsLimitsUnchecked",
+        {.reason = Reason::kMpsLimitsUnchecked,
          .message = runs
                         ? "mps-control-daemon is an older version that does not read its limits "
                           "back; drivers 535 and 550 drop its memory limits"
@@ -140,7 +141,7 @@ std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resourc
   for (const resources::Device& device : resource.devices) {
     if (!ready || started->empty() || !device.mps || started->contains(device.uuid)) continue;
     problems.push_back({.target = device.target(resource.name),
-                        .reason = "MpsNotReady",
+                        .reason = Reason::kMpsNotReady,
                         .message = "MPS does not serve this GPU yet",
                         .next_step = "none: it will when all clients of the resource have ended",
                         .blocks = true,

@@ -18,14 +18,14 @@ using testing::IsEmpty;
 constexpr const char* kGpu = "nvidia.com/gpu";
 
 auto Blocks(const std::string& message) {
-  return AllOf(Field(&Condition::reason, "MpsNotReady"), Field(&Condition::blocks, true),
+  return AllOf(Field(&Condition::reason, Reason::kMpsNotReady), Field(&Condition::blocks, true),
                Field(&Condition::message, HasSubstr(message)),
                Field(&Condition::target, Target{.resource = kGpu}));
 }
 
 auto Unchecked(const std::string& message) {
-  return AllOf(Field(&Condition::reason, "MpsLimitsUnchecked"), Field(&Condition::blocks, false),
-               Field(&Condition::message, HasSubstr(message)));
+  return AllOf(Field(&Condition::reason, Reason::kMpsLimitsUnchecked),
+               Field(&Condition::blocks, false), Field(&Condition::message, HasSubstr(message)));
 }
 
 class StatusFilesTest : public testing::Test {
@@ -47,11 +47,13 @@ TEST_F(StatusFilesTest, ThePluginReadsWhatTheDaemonWrites) {
   ASSERT_THAT(*lock, IsOk());
   EXPECT_THAT(LockRoot(dir_.path()), IsError(Code::kUnavailable));
   EXPECT_THAT(Read(), ElementsAre(Blocks("is starting")));
-  const Condition warning{.reason = "MpsOneUser", .message = "a\tb\nc", .next_step = "d"};
+  const Condition warning{.reason = Reason::kMpsOneUser, .message = "a\tb\nc", .next_step = "d"};
   EXPECT_THAT(
-      Write(false, {warning, {.reason = "MpsNotReady", .message = "it hangs", .blocks = true}}),
+      Write(false,
+            {warning, {.reason = Reason::kMpsNotReady, .message = "it hangs", .blocks = true}}),
       IsOk());
-  EXPECT_THAT(Read(), ElementsAre(Field(&Condition::reason, "MpsOneUser"), Blocks("it hangs")));
+  EXPECT_THAT(Read(),
+              ElementsAre(Field(&Condition::reason, Reason::kMpsOneUser), Blocks("it hangs")));
   EXPECT_THAT(Write(true, {warning}), IsOk());
   EXPECT_THAT(Read(), ElementsAre(Field(&Condition::blocks, false)));
   lock.reset();
@@ -60,9 +62,10 @@ TEST_F(StatusFilesTest, ThePluginReadsWhatTheDaemonWrites) {
 
 TEST_F(StatusFilesTest, TheRemedyDoesNotDependOnTheWordsOfTheNextStep) {
   const auto lock = LockRoot(dir_.path());
-  ASSERT_THAT(WriteNodeStatus(dir_.path(), {{.reason = kHeldByPod, .next_step = "wait"},
-                                            {.reason = "MpsScanFailed", .next_step = "none: x"}}),
-              IsOk());
+  ASSERT_THAT(
+      WriteNodeStatus(dir_.path(), {{.reason = Reason::kHeldByPod, .next_step = "wait"},
+                                    {.reason = Reason::kMpsScanFailed, .next_step = "none: x"}}),
+      IsOk());
   EXPECT_THAT(ReadNodeStatus(dir_.path()), ElementsAre(Field(&Condition::remedy, Remedy::kWait),
                                                        Field(&Condition::remedy, Remedy::kNone)));
 }

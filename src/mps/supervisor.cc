@@ -69,7 +69,7 @@ Supervisor::Supervisor(config::Loaded loaded, Deps deps)
     : deps_(deps),
       loaded_(std::move(loaded)),
       root_(loaded_.settings.plugin.mps_root_ctr_path),
-      conditions_(deps_.clock, {"mps"}),
+      conditions_(deps_.clock),
       worker_(deps_.loop, deps_.clock, {.watchdog = loaded_.settings.health.watchdog},
               [this](const std::string&, bool hangs) {
                 if (hangs) {
@@ -114,8 +114,8 @@ void Supervisor::Lock() {
     RequestPublish();
     return Scan();
   }
-  conditions_.Report("mps",
-                     {{.reason = "MpsNotReady",
+  conditions_.Report(ConditionSource::kMps,
+                     {{.reason = Reason::kMpsNotReady,
                        .message = "cannot use the MPS directory yet: " + lock.error().message()}});
   retry_ = deps_.loop.After(1s, [this] { Lock(); });
 }
@@ -211,17 +211,17 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
 
 std::vector<Condition> Supervisor::NodeProblems() const {
   std::vector<Condition> problems;
-  const auto warn = [&](const char* reason, const char* what, const std::string& error,
+  const auto warn = [&](Reason::Id reason, const char* what, const std::string& error,
                         const char* next_step) {
     if (error.empty()) return;
     problems.push_back({.reason = reason, .message = what + error, .next_step = next_step});
   };
-  warn("MpsConfigRefused", "mps-control-daemon keeps its old configuration: ", config_error_,
+  warn(Reason::kMpsConfigRefused, "mps-control-daemon keeps its old configuration: ", config_error_,
        "correct the configuration. If the plugin accepts it, upgrade MPS");
-  warn("MpsScanFailed",
+  warn(Reason::kMpsScanFailed,
        "mps-control-daemon cannot scan the GPUs, so it cannot start or change MPS: ", scan_error_,
        "check that the driver works in the pod of mps-control-daemon");
-  warn("MpsComputeMode",
+  warn(Reason::kMpsComputeMode,
        "processes that do not find MPS may use a GPU without limits: ", mode_error_,
        "check that the GPU works, and that the container of mps-control-daemon is privileged");
   if (stopping_) return problems;  // the GPUs have the default compute mode again
@@ -263,7 +263,7 @@ void Supervisor::Publish() {
     all_ready = all_ready && daemon->ready();
     ++at;
   }
-  conditions_.Report("mps", std::move(problems));
+  conditions_.Report(ConditionSource::kMps, std::move(problems));
   std::error_code ignored;
   if (!all_ready) {
     fs::remove(root_ / kReady, ignored);

@@ -20,6 +20,9 @@ struct ReportFormat {
   static doc::Names NamesOf(Availability) { return {"none", "some", "all"}; }
   static doc::Names NamesOf(Occupancy) { return {"unknown", "free", "held"}; }
   static doc::Names NamesOf(MigMode) { return {"disabled", "enabled"}; }
+  static doc::Names NamesOf(ConditionSource) {
+    return {ConditionSourceNames().begin(), ConditionSourceNames().end()};
+  }
   static doc::Names NamesOf(Cause) { return {"fault", "operator", "transition"}; }
   static doc::Names NamesOf(Remedy) {
     return {"none", "wait", "reset", "busReset", "reboot", "replace"};
@@ -209,15 +212,15 @@ doc::Value WithVersion(doc::Value json) {
 // An older node.json does not say which GPUs a resource has, so its conditions count for all.
 void CompleteOlderReport(NodeReport& report) {
   for (ConditionReport& condition : report.conditions) {
-    if (condition.reason == kHeldByPod) condition.cause = Cause::kTransition;
-    if (condition.reason == "Fenced") condition.cause = Cause::kOperator;
+    if (condition.reason == Reason::kHeldByPod) condition.cause = Cause::kTransition;
+    if (condition.reason == Reason::kFenced) condition.cause = Cause::kOperator;
   }
   for (GpuReport& gpu : report.gpus) {
     const bool has_state = gpu.state != GpuState::kUnhealthy || !gpu.reason.empty();
     if (!has_state && gpu.health == Health::kHealthy) gpu.state = GpuState::kAvailable;
     if (gpu.state == GpuState::kAvailable) gpu.availability = Availability::kAll;
     if (gpu.state == GpuState::kPartlyAvailable) gpu.availability = Availability::kSome;
-    if (has_state && !report.HasCondition("CheckpointUnreadable")) {
+    if (has_state && !report.HasCondition(Reason::kCheckpointUnreadable)) {
       gpu.occupancy = gpu.pods.empty() ? Occupancy::kFree : Occupancy::kHeld;
     }
     for (const ConditionReport& condition : report.conditions) {

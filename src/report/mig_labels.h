@@ -16,9 +16,4 @@ inline constexpr char kMigPending[] = "pending";
 inline constexpr char kMigSuccess[] = "success";
 inline constexpr char kMigFailed[] = "failed";
 
-// Reasons of conditions that become events even if they are no faults of a device.
-inline constexpr char kMigChangePending[] = "MigChangePending";
-inline constexpr char kMigChangeFailed[] = "MigChangeFailed";
-inline constexpr char kMigLayoutRefused[] = "MigLayoutRefused";
-
 }  // namespace ndp::report

@@ -48,7 +48,7 @@ std::string GpuReport::StateText() const {
   return state == GpuState::kUnhealthy && !reason.empty() ? text + " (" + reason + ")" : text;
 }
 
-const ConditionReport* NodeReport::FindCondition(std::string_view reason) const {
+const ConditionReport* NodeReport::FindCondition(const Reason& reason) const {
   const auto found = std::ranges::find(conditions, reason, &Condition::reason);
   return found == conditions.end() ? nullptr : &*found;
 }

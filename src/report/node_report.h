@@ -26,30 +26,6 @@ enum class Availability { kNone, kSome, kAll };
 enum class Occupancy { kUnknown, kFree, kHeld };
 enum class MigMode { kDisabled, kEnabled };
 
-// The headline of a GPU.
-enum class GpuState {
-  kUnhealthy,  // for a reason that has no state of its own
-  kAvailable,
-  kPartlyAvailable,
-  kNotOffered,
-  kExcluded,
-  kUnreadable,
-  kFenced,
-  kMissing,
-  kHangs,
-  kTooHot,
-  kWaitingForPod,
-  kWaitingForDriver,
-  kWaitingForMps,
-  kWaitingForReset,
-  kInMaintenance,
-  kRecovering,
-  kNeedsReset,
-  kNeedsBusReset,
-  kNeedsReboot,
-  kNeedsReplacement,
-};
-
 enum class Tone { kGood, kOff, kWarn, kBad };
 
 struct StateInfo {
@@ -125,7 +101,7 @@ struct UnreadableReport {
 };
 
 struct ConditionReport : Condition {
-  std::string source;             // see Conditions
+  ConditionSource source = ConditionSource::kUnknown;
   std::optional<unsigned> index;  // of the target's GPU
   std::vector<std::string> pods;  // UIDs of the pods that hold a device that it blocks
   // Their "namespace/name" by UID. The name of a new pod comes some seconds later.
@@ -200,8 +176,8 @@ struct NodeReport {
   doc::Value settings;                 // as `ndp config show` prints them; null if left out
 
   // The first one with this reason; null if there is none.
-  const ConditionReport* FindCondition(std::string_view reason) const;
-  bool HasCondition(std::string_view reason) const { return FindCondition(reason) != nullptr; }
+  const ConditionReport* FindCondition(const Reason& reason) const;
+  bool HasCondition(const Reason& reason) const { return FindCondition(reason) != nullptr; }
 };
 
 // What a pod would get now.

@@ -22,7 +22,7 @@ void CheckKinds(const Resource& resource, std::vector<Condition>& conditions) {
   }
   if (kinds.size() < 2) return;
   conditions.push_back({.target = {.resource = resource.name},
-                        .reason = "MixedKinds",
+                        .reason = Reason::kMixedKinds,
                         .message = fmt::format("{} has devices of different kinds: {}",
                                                resource.name, fmt::join(kinds, ", ")),
                         .next_step = "give each kind a name of its own"});
@@ -34,7 +34,7 @@ Result<Resources> Build(const config::Settings& settings, const inventory::Machi
                         const BuildContext& context) {
   Resources out;
   for (std::string& message : inventory::UnusedSelectors(settings.devices, machine)) {
-    out.conditions.push_back({.reason = "UnusedSelector", .message = std::move(message)});
+    out.conditions.push_back({.reason = Reason::kUnusedSelector, .message = std::move(message)});
   }
   NDP_TRY(
       ShareDevices(settings.sharing, machine, context, OfferDevices(settings, machine, out), out));

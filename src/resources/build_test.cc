@@ -34,14 +34,15 @@ Resources Built(const config::Settings& settings, const inventory::MachineState&
 std::string BlockedBy(const Resources& set, const Resource& resource, const Device& device) {
   for (const Condition& condition : set.conditions) {
     if (condition.blocks && condition.target.Overlaps(device.target(resource.name))) {
-      return condition.reason;
+      return condition.reason.name();
     }
   }
   return "";
 }
 
 auto IsCondition(const char* reason, const char* message) {
-  return AllOf(Field(&Condition::reason, reason), Field(&Condition::message, HasSubstr(message)));
+  return AllOf(Field(&Condition::reason, Reason::Named(reason)),
+               Field(&Condition::message, HasSubstr(message)));
 }
 
 // {name: {indices of the devices that may be handed out}}

@@ -68,7 +68,7 @@ void CheckLayouts(const inventory::MachineState& machine, config::MigSingleParti
     found.push_back(
         fmt::format("{} on GPU{} {}", layout, gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")));
   }
-  Condition mixed{.reason = "MixedMigLayouts",
+  Condition mixed{.reason = Reason::kMixedMigLayouts,
                   .message = fmt::format(
                       "mig-strategy single needs the same MIG profile on all GPUs; there is {}",
                       fmt::join(found, ", ")),
@@ -90,7 +90,7 @@ void CheckMigModes(const inventory::MachineState& machine, std::vector<Condition
   }
   if (gpus.empty()) return;
   conditions.push_back(
-      {.reason = "MigModeIgnored",
+      {.reason = Reason::kMigModeIgnored,
        .message = fmt::format("MIG mode is on for GPU{} {}, but migStrategy none offers only whole "
                               "GPUs, which containers cannot use in that mode",
                               gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")),
@@ -124,7 +124,7 @@ class Offering {
       if (gpu.mig_enabled()) return AddMigDevices(gpu, device);
       if (gpu.mig_failure) {
         // It may be in MIG mode, and then a part of it would be handed out as a full GPU.
-        Block(device, "MigModeUnreadable",
+        Block(device, Reason::kMigModeUnreadable,
               fmt::format("the MIG mode of GPU {} cannot be read: {}", gpu.index,
                           gpu.mig_failure->Message()),
               NextStep(*gpu.mig_failure));
@@ -137,7 +137,7 @@ class Offering {
     out_.not_offered.push_back({device.index, device.uuid, why});
     out_.conditions.push_back(
         {.target = device.target(""),
-         .reason = "NotOffered",
+         .reason = Reason::kNotOffered,
          .message = fmt::format("{} {} is not offered: {}", device.mig() ? "MIG device" : "GPU",
                                 device.index, why),
          .next_step = std::move(next_step)});
@@ -173,14 +173,14 @@ class Offering {
         continue;
       }
       if (!mig.trouble.empty()) {
-        Block(device, "MigDeviceUnusable",
+        Block(device, Reason::kMigDeviceUnusable,
               fmt::format("MIG device {} cannot be used: {}", device.index, mig.trouble), "");
       }
       Add(std::move(device), mig.profile, single ? kGpuResource : MigResourceName(mig.profile));
     }
   }
 
-  void Block(const Device& device, const char* reason, std::string message, std::string next_step) {
+  void Block(const Device& device, Reason::Id reason, std::string message, std::string next_step) {
     out_.conditions.push_back({.target = device.target(""),
                                .reason = reason,
                                .message = std::move(message),
@@ -205,7 +205,7 @@ class Offering {
           kinds, [&](const std::string& kind) { return WildcardMatch(rule.pattern, kind); });
       if (used || kinds.empty()) continue;
       out_.conditions.push_back(
-          {.reason = "UnusedPattern",
+          {.reason = Reason::kUnusedPattern,
            .message = fmt::format("{}: pattern \"{}\" matches no {}; this node has {}",
                                   rule.where.Text(), rule.pattern, what, fmt::join(kinds, ", "))});
     }

@@ -105,14 +105,14 @@ void PodDevicesReader::OnAnswer(const PodDevices& asked, const Result<PodDevices
 std::vector<Condition> PodDevicesReader::conditions() const {
   std::vector<Condition> conditions;
   if (!file_error_.empty()) {
-    conditions.push_back({.reason = "CheckpointUnreadable",
+    conditions.push_back({.reason = Reason::kCheckpointUnreadable,
                           .message = "cannot tell which devices pods hold: " + file_error_,
                           .next_step = "none: it ends when the kubelet writes the file again",
                           .remedy = Remedy::kWait});
   }
   if (!ask_error_.empty()) {
     conditions.push_back(
-        {.reason = "PodsUnknown",
+        {.reason = Reason::kPodsUnknown,
          .message = "devices wait for pods that may have ended, and the kubelet cannot be asked: " +
                     ask_error_,
          .next_step =

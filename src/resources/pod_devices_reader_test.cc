@@ -148,7 +148,7 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
   EXPECT_FALSE(reader_.known());
   ASSERT_EQ(reader_.conditions().size(), 1U);
-  EXPECT_EQ(reader_.conditions()[0].reason, "CheckpointUnreadable");
+  EXPECT_EQ(reader_.conditions()[0].reason, Reason::kCheckpointUnreadable);
 
   fs::remove(directory_ / "kubelet_internal_checkpoint");
   const auto socket = os::UnixSocketFile::Open(directory_ / "kubelet_internal_checkpoint", 0600);

@@ -57,7 +57,7 @@ class Sharer {
       for (const auto& [name, devices] : offered) names.push_back(name);
       out_.conditions.push_back(
           {.target = {.resource = entry.name},
-           .reason = "NothingToShare",
+           .reason = Reason::kNothingToShare,
            .message = fmt::format("{}: this node has no {}; it has {}", entry.where.Text(),
                                   entry.name, fmt::join(names, ", "))});
     }
@@ -118,7 +118,7 @@ class Sharer {
       if (why.empty()) continue;
       out_.conditions.push_back(
           {.target = {.resource = entry->offered_as},
-           .reason = "MpsFallback",
+           .reason = Reason::kMpsFallback,
            .message = fmt::format("{} is shared by time-slicing ({}), because MPS cannot share {}: "
                                   "{}",
                                   resource, entry->where.Text(), devices[i].index, why),
@@ -160,7 +160,7 @@ class Sharer {
       NDP_TRY(
           Complain(refuse_unknown(),
                    {.target = {.resource = resource},
-                    .reason = "TooFewDevices",
+                    .reason = Reason::kTooFewDevices,
                     .message = fmt::format("{}: {} devices of {}, but at most {} are available",
                                            entry->devices_where.Text(), wanted, resource, given)}));
     }
@@ -178,14 +178,14 @@ class Sharer {
       NDP_TRY(Complain(
           context_.loading,
           {.target = devices[i].target(""),
-           .reason = "SharedTwice",
+           .reason = Reason::kSharedTwice,
            .message = fmt::format(
                "{} and {} both name device {} ({}); a device may be in one entry only",
                owners[i]->where.Text(), entry.where.Text(), devices[i].index, devices[i].uuid)}));
     }
     if (found) return {};
     return Complain(refuse_unknown(), {.target = {.resource = entry.name},
-                                       .reason = "UnknownDevice",
+                                       .reason = Reason::kUnknownDevice,
                                        .message = fmt::format("{}: {} has no device {}; it has {}",
                                                               selector.where.Text(), entry.name,
                                                               selector.Text(), Describe(devices))});
@@ -223,7 +223,7 @@ class Sharer {
     if (gpu == nullptr || !gpu->memory_bytes || entry.memory_limit <= gpu->memory_bytes) return;
     const Condition condition{
         .target = {.resource = entry.offered_as},
-        .reason = "ConfigWarning",
+        .reason = Reason::kConfigWarning,
         .message = fmt::format(
             "{}: a memoryLimit of {}Mi has no effect, because the {} has only {}Mi",
             entry.where.Text(), *entry.memory_limit >> 20, gpu->model(), *gpu->memory_bytes >> 20),
@@ -239,7 +239,7 @@ class Sharer {
     }
     out_.conditions.push_back(
         {.target = device.target(""),
-         .reason = "MpsUnsupported",
+         .reason = Reason::kMpsUnsupported,
          .message =
              fmt::format("{}: GPU {} cannot be shared: {}", entry.where.Text(), device.index, why),
          .next_step =
@@ -265,7 +265,7 @@ class Sharer {
       resource.fail_requests_greater_than_one = true;
       out_.conditions.push_back(
           {.target = {.resource = resource.name},
-           .reason = "MpsOneShare",
+           .reason = Reason::kMpsOneShare,
            .message =
                fmt::format("{}: a container can have only one share of {}, because its "
                            "shares are on {} GPUs",
@@ -278,7 +278,7 @@ class Sharer {
       NDP_TRY(Complain(
           context_.loading,
           {.target = device.target(""),
-           .reason = "NotSharedByMps",
+           .reason = Reason::kNotSharedByMps,
            .message = fmt::format("{}: {} would have devices with MPS and without MPS ({}); share "
                                   "all its devices, or use `rename`",
                                   EntryOf(resource).where.Text(), resource.name, device.index),
@@ -297,9 +297,9 @@ class Sharer {
         "{}: with {} replicas the device list of {} takes {} bytes, and the kubelet accepts at "
         "most {}; use fewer replicas",
         entry.where.Text(), entry.replicas, resource.name, bytes, kMaxListBytes);
-    NDP_TRY(Complain(
-        context_.loading,
-        {.target = {.resource = resource.name}, .reason = "ListTooLong", .message = message}));
+    NDP_TRY(Complain(context_.loading, {.target = {.resource = resource.name},
+                                        .reason = Reason::kListTooLong,
+                                        .message = message}));
     const Resource* former = context_.former ? context_.former->Find(resource.name) : nullptr;
     std::ranges::stable_partition(resource.devices, [&](const Device& device) {
       return former != nullptr && std::ranges::find(former->devices, device.uuid, &Device::uuid) !=

@@ -32,13 +32,14 @@ Result<Resources> Load(const config::Settings& settings, const inventory::Machin
 }
 
 auto Warns(const char* reason, const char* message) {
-  return AllOf(Field(&Condition::reason, reason), Field(&Condition::blocks, false),
+  return AllOf(Field(&Condition::reason, Reason::Named(reason)), Field(&Condition::blocks, false),
                Field(&Condition::message, HasSubstr(message)));
 }
 
 auto Blocks(const Device& device, const char* reason, const char* message) {
-  return AllOf(Field(&Condition::target, device.target("")), Field(&Condition::reason, reason),
-               Field(&Condition::blocks, true), Field(&Condition::message, HasSubstr(message)));
+  return AllOf(Field(&Condition::target, device.target("")),
+               Field(&Condition::reason, Reason::Named(reason)), Field(&Condition::blocks, true),
+               Field(&Condition::message, HasSubstr(message)));
 }
 
 // {name: {index: replicas}}

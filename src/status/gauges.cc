@@ -34,7 +34,7 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
 
   std::map<metrics::Labels, double> conditions;
   for (const Condition& condition : node.conditions) {
-    ++conditions[{{"reason", condition.reason},
+    ++conditions[{{"reason", condition.reason.name()},
                   {"gpu", condition.target.gpu},
                   {"resource", condition.target.resource},
                   {"blocks", condition.blocks ? "true" : "false"}}];

@@ -50,8 +50,7 @@ TEST(PageTest, FaultsAreInTheOrderOfTheirGpusAndNameThem) {
 
 TEST(PageTest, AnAvailableGpuIsFreeOrInUse) {
   const auto tile = [](report::Occupancy occupancy) {
-    return RenderPage({.gpus = {{.state = report::GpuState::kAvailable, .occupancy = occupancy}}},
-                      "");
+    return RenderPage({.gpus = {{.state = GpuState::kAvailable, .occupancy = occupancy}}}, "");
   };
   EXPECT_THAT(tile(report::Occupancy::kFree), HasSubstr("\"state\">free<"));
   EXPECT_THAT(tile(report::Occupancy::kHeld), HasSubstr("\"state\">in use<"));

@@ -25,8 +25,8 @@ std::string MigLayout(const report::GpuReport& gpu) {
 RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
   Facts facts;
   for (const report::ConditionReport& condition : status.conditions) {
-    const std::string subject =
-        fmt::format("{} {} {}", condition.reason, condition.target.gpu, condition.target.resource);
+    const std::string subject = fmt::format("{} {} {}", condition.reason.name(),
+                                            condition.target.gpu, condition.target.resource);
     const std::string& message = condition.message;
     // A message may contain a figure that often changes, so it is not the value.
     facts.try_emplace(subject, Fact{.begun = message,

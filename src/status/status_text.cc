@@ -24,17 +24,19 @@ constexpr std::size_t kColumns = 80;
 
 // Conditions that block no device, but that the headline must not leave out.
 struct NodeNotice {
-  std::string_view reason, text;
+  Reason::Id reason;
+  std::string_view text;
   Tone tone;
 };
 constexpr NodeNotice kNodeNotices[] = {
-    {"OtherPlugin", "Another device plugin runs on this node.", Tone::kWarn},
-    {kConfigInvalid, "The configuration is invalid.", Tone::kBad},
-    {"MigModeIgnored", "GPUs in MIG mode are offered whole, and pods cannot use them.", Tone::kBad},
-    {report::kMigLayoutRefused, "The MIG layout is refused.", Tone::kWarn},
-    {"MigManagerRuns", "The MIG layout is left to NVIDIA's MIG manager.", Tone::kWarn},
-    {"MemoryLimitNotEnforced", "Memory limits are not enforced.", Tone::kWarn},
-    {"MpsLimitRefused", "MPS has refused a limit.", Tone::kWarn}};
+    {Reason::kOtherPlugin, "Another device plugin runs on this node.", Tone::kWarn},
+    {Reason::kConfigInvalid, "The configuration is invalid.", Tone::kBad},
+    {Reason::kMigModeIgnored, "GPUs in MIG mode are offered whole, and pods cannot use them.",
+     Tone::kBad},
+    {Reason::kMigLayoutRefused, "The MIG layout is refused.", Tone::kWarn},
+    {Reason::kMigManagerRuns, "The MIG layout is left to NVIDIA's MIG manager.", Tone::kWarn},
+    {Reason::kMemoryLimitNotEnforced, "Memory limits are not enforced.", Tone::kWarn},
+    {Reason::kMpsLimitRefused, "MPS has refused a limit.", Tone::kWarn}};
 
 struct Row {
   std::vector<std::string> cells;
@@ -170,7 +172,7 @@ using Conditions = std::vector<const ConditionReport*>;
 void AddConditions(const NodeReport& node, std::string_view subject, const Conditions& conditions,
                    std::string& out) {
   const auto key = [](const ConditionReport* condition) {
-    return std::pair(condition->reason, condition->message);
+    return std::pair(condition->reason.name(), condition->message);
   };
   std::set<std::pair<std::string, std::string>> told;
   std::string last_next;
@@ -218,15 +220,16 @@ void AddResource(const report::ResourceReport& resource, const Conditions& condi
     text += fmt::format(", not registered at the kubelet: {}",
                         error.empty() ? "it does not answer yet" : error);
   }
-  const auto leaving = [&](const char* reason, std::string_view why) {
-    const auto count = resource.unhealthy.find(reason);
+  const auto leaving = [&](const Reason& reason, std::string_view why) {
+    const auto count = resource.unhealthy.find(reason.name());
     const bool told = std::ranges::any_of(
         conditions, [&](const Condition* each) { return each->reason == reason; });
     if (count == resource.unhealthy.end() || told) return;
     text += fmt::format("; {} of them {}", count->second, why);
   };
-  leaving(kHeldByPod, "are not offered any more, and stay listed until their pods have ended");
-  leaving("NotOffered", "are not offered any more, and leave the list in a few seconds");
+  leaving(Reason::kHeldByPod,
+          "are not offered any more, and stay listed until their pods have ended");
+  leaving(Reason::kNotOffered, "are not offered any more, and leave the list in a few seconds");
   out += Wrap(text, 2);
 }
 
@@ -300,7 +303,7 @@ std::vector<std::string> UnlistedGpus(const NodeReport& node) {
   std::vector<std::string> addresses;
   for (const Condition& condition : node.conditions) {
     const std::string& gpu = condition.target.gpu;
-    if (condition.reason == "GpuMissing" && NormalizePciBusId(gpu)) addresses.push_back(gpu);
+    if (condition.reason == Reason::kGpuMissing && NormalizePciBusId(gpu)) addresses.push_back(gpu);
   }
   return addresses;
 }
@@ -345,13 +348,13 @@ std::string Summary(const NodeReport& node) {
   }
   if (degraded.size() == 1) add(fmt::format("GPU {} is degraded.", degraded.front()));
   if (degraded.size() > 1) add(fmt::format("GPUs {} are degraded.", Join(degraded, ", ")));
-  if (node.HasCondition("NvSwitchError")) add("An NVSwitch had a fatal error.");
+  if (node.HasCondition(Reason::kNvSwitchError)) add("An NVSwitch had a fatal error.");
   for (const std::string& address : unlisted) add(fmt::format("GPU {} is missing.", address));
   if (total > 1 && (driver.platform == "tegra" || driver.platform == "wsl"))
     add("They are offered as one device.");
   if (!driver.released_since.empty()) {
     add(fmt::format("The driver is released until {}.", ReleaseEnd(driver)));
-  } else if (!driver.error.empty() || node.HasCondition(kDriverUnavailable)) {
+  } else if (!driver.error.empty() || node.HasCondition(Reason::kDriverUnavailable)) {
     add("The driver cannot be used.");
   }
   for (const report::ResourceReport& resource : resources) {
@@ -365,14 +368,14 @@ std::string Summary(const NodeReport& node) {
 }
 
 Tone NodeTone(const NodeReport& node) {
-  if (node.HasCondition(kDriverUnavailable)) return Tone::kBad;
+  if (node.HasCondition(Reason::kDriverUnavailable)) return Tone::kBad;
   bool has_healthy = false;
   for (const report::ResourceReport& resource : node.resources) {
     if (resource.registration.registered == false) return Tone::kBad;
     has_healthy = has_healthy || resource.healthy != 0;
   }
-  if (!has_healthy || node.HasCondition("GpuMissing")) return Tone::kBad;
-  bool warn = !node.driver.released_since.empty() || node.HasCondition("NvSwitchError");
+  if (!has_healthy || node.HasCondition(Reason::kGpuMissing)) return Tone::kBad;
+  bool warn = !node.driver.released_since.empty() || node.HasCondition(Reason::kNvSwitchError);
   for (const NodeNotice& each : kNodeNotices) {
     if (!node.HasCondition(each.reason)) continue;
     if (each.tone == Tone::kBad) return Tone::kBad;

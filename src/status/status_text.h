@@ -13,7 +13,6 @@ namespace ndp::status {
 
 using report::ConditionReport;
 using report::GpuReport;
-using report::GpuState;
 using report::NodeReport;
 using report::Tone;
 

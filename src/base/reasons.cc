@@ -1,0 +1,163 @@
+#include "base/reasons.h"
+
+#include <iterator>
+#include <ostream>
+#include <utility>
+
+#include "base/text.h"
+
+namespace ndp {
+namespace {
+
+constexpr std::string_view kSourceNames[] = {
+    "",          "fence",   "fences-file", "maintenance",  "driver", "gpu",
+    "resources", "pods",    "devices",     "driver-files", "cdi",    "kubelet",
+    "answers",   "program", "journal",     "mps"};
+static_assert(std::size(kSourceNames) == std::to_underlying(ConditionSource::kMps) + 1);
+
+struct ReasonRow {
+  Reason::Id id;
+  ReasonProperties properties;
+};
+
+constexpr ReasonRow kReasons[] = {
+    {Reason::kNone, {}},
+    {Reason::kOfOtherRelease, {}},
+    {Reason::kFenced, {.name = "Fenced", .state = GpuState::kFenced}},
+    {Reason::kXid, {.name = "Xid"}},
+    {Reason::kRecoveryAction, {.name = "RecoveryAction"}},
+    {Reason::kGpuLost, {.name = "GpuLost"}},
+    {Reason::kResetPending, {.name = "ResetPending"}},
+    {Reason::kResetWaits, {.name = "ResetWaits", .state = GpuState::kWaitingForReset}},
+    {Reason::kMaintenance, {.name = "Maintenance", .state = GpuState::kInMaintenance}},
+    {Reason::kResetFailed, {.name = "ResetFailed"}},
+    {Reason::kAutoResetSkipped, {.name = "AutoResetSkipped"}},
+    {Reason::kResetsNotSaved, {.name = "ResetsNotSaved"}},
+    {Reason::kGpuMissing, {.name = "GpuMissing", .state = GpuState::kMissing}},
+    {Reason::kGpuHangs, {.name = "GpuHangs", .state = GpuState::kHangs}},
+    {Reason::kGpuUnreadable, {.name = "GpuUnreadable"}},
+    {Reason::kDriverError, {.name = "DriverError"}},
+    {Reason::kRowRemapFailed, {.name = "RowRemapFailed"}},
+    {Reason::kRowRemapPending, {.name = "RowRemapPending"}},
+    {Reason::kPageRetirementPending, {.name = "PageRetirementPending"}},
+    {Reason::kTooHot, {.name = "TooHot", .state = GpuState::kTooHot}},
+    {Reason::kNotInFabric, {.name = "NotInFabric", .usual_at_boot = true, .outlasts_reset = true}},
+    {Reason::kNvLinkDown, {.name = "NvLinkDown", .outlasts_reset = true}},
+    {Reason::kFabricDegraded, {.name = "FabricDegraded", .outlasts_reset = true}},
+    {Reason::kNvSwitchError, {.name = "NvSwitchError"}},
+    {Reason::kPcieLinkNarrow, {.name = "PcieLinkNarrow", .outlasts_reset = true}},
+    {Reason::kPcieReplays, {.name = "PcieReplays", .outlasts_reset = true}},
+    {Reason::kHardwareSlowdown, {.name = "HardwareSlowdown", .outlasts_reset = true}},
+    {Reason::kMemoryUnrepairable, {.name = "MemoryUnrepairable"}},
+    {Reason::kComputeProhibited, {.name = "ComputeProhibited"}},
+    {Reason::kComputeExclusive, {.name = "ComputeExclusive"}},
+    {Reason::kImexDomainFailed, {.name = "ImexDomainFailed"}},
+    {Reason::kEventsNotWatched, {.name = "EventsNotWatched"}},
+    {Reason::kNoPermission, {.name = "NoPermission"}},
+    {Reason::kHeldByPod, {.name = "HeldByPod", .state = GpuState::kWaitingForPod}},
+    {Reason::kOutdatedAllocation,
+     {.name = "OutdatedAllocation", .state = GpuState::kWaitingForPod}},
+    {Reason::kMixedMigLayouts, {.name = "MixedMigLayouts"}},
+    {Reason::kMigModeIgnored, {.name = "MigModeIgnored"}},
+    {Reason::kMigModeUnreadable, {.name = "MigModeUnreadable"}},
+    {Reason::kMigDeviceUnusable, {.name = "MigDeviceUnusable"}},
+    {Reason::kNotOffered, {.name = "NotOffered"}},
+    {Reason::kMixedKinds, {.name = "MixedKinds"}},
+    {Reason::kDeviceNodeMissing, {.name = "DeviceNodeMissing", .usual_at_boot = true}},
+    {Reason::kDeviceNodeUnknown, {.name = "DeviceNodeUnknown"}},
+    {Reason::kIndicesChanging, {.name = "IndicesChanging"}},
+    {Reason::kImexChannelMissing, {.name = "ImexChannelMissing"}},
+    {Reason::kMpsNotReady, {.name = "MpsNotReady", .state = GpuState::kWaitingForMps}},
+    {Reason::kMpsUnsupported, {.name = "MpsUnsupported"}},
+    {Reason::kNotSharedByMps, {.name = "NotSharedByMps"}},
+    {Reason::kMpsScanFailed, {.name = "MpsScanFailed"}},
+    {Reason::kMpsComputeMode, {.name = "MpsComputeMode"}},
+    {Reason::kMpsConfigRefused, {.name = "MpsConfigRefused"}},
+    {Reason::kMpsFallback, {.name = "MpsFallback"}},
+    {Reason::kMpsServerFailed, {.name = "MpsServerFailed"}},
+    {Reason::kMpsLimitRefused, {.name = "MpsLimitRefused"}},
+    {Reason::kMpsOldLimits, {.name = "MpsOldLimits"}},
+    {Reason::kMpsLimitsUnchecked, {.name = "MpsLimitsUnchecked"}},
+    {Reason::kMpsOneUser, {.name = "MpsOneUser"}},
+    {Reason::kMpsWaits, {.name = "MpsWaits"}},
+    {Reason::kMpsOneShare, {.name = "MpsOneShare"}},
+    {Reason::kMemoryLimitNotEnforced, {.name = "MemoryLimitNotEnforced"}},
+    {Reason::kOtherPlugin, {.name = "OtherPlugin"}},
+    {Reason::kNoCdiEntry, {.name = "NoCdiEntry"}},
+    {Reason::kCdiFileNotWritten, {.name = "CdiFileNotWritten"}},
+    {Reason::kCdiNameConflict, {.name = "CdiNameConflict"}},
+    {Reason::kNoDriverMounts, {.name = "NoDriverMounts"}},
+    {Reason::kUvmNodeMissing, {.name = "UvmNodeMissing", .usual_at_boot = true}},
+    {Reason::kCdiFileReplaced, {.name = "CdiFileReplaced"}},
+    {Reason::kCudaLinksNotWritten, {.name = "CudaLinksNotWritten"}},
+    {Reason::kNoSuchDevice, {.name = "NoSuchDevice"}},
+    {Reason::kDriverFilesLeftOut, {.name = "DriverFilesLeftOut"}},
+    {Reason::kTooFewDevices, {.name = "TooFewDevices"}},
+    {Reason::kUnknownDevice, {.name = "UnknownDevice"}},
+    {Reason::kSharedTwice, {.name = "SharedTwice"}},
+    {Reason::kNothingToShare, {.name = "NothingToShare"}},
+    {Reason::kListTooLong, {.name = "ListTooLong"}},
+    {Reason::kMigChangePending, {.name = "MigChangePending"}},
+    {Reason::kMigChangeFailed, {.name = "MigChangeFailed", .always_an_event = true}},
+    {Reason::kMigModePending, {.name = "MigModePending"}},
+    {Reason::kMigLayoutRefused, {.name = "MigLayoutRefused", .always_an_event = true}},
+    {Reason::kMigManagerRuns, {.name = "MigManagerRuns"}},
+    {Reason::kDriverUnavailable,
+     {.name = "DriverUnavailable", .state = GpuState::kWaitingForDriver, .usual_at_boot = true}},
+    {Reason::kConfigInvalid, {.name = "ConfigInvalid", .always_an_event = true}},
+    {Reason::kConfigWarning, {.name = "ConfigWarning"}},
+    {Reason::kUnusedSelector, {.name = "UnusedSelector"}},
+    {Reason::kUnusedPattern, {.name = "UnusedPattern"}},
+    {Reason::kSocketDirectoryMissing, {.name = "SocketDirectoryMissing"}},
+    {Reason::kCheckpointUnreadable, {.name = "CheckpointUnreadable"}},
+    {Reason::kPodsUnknown, {.name = "PodsUnknown"}},
+    {Reason::kStateLost, {.name = "StateLost"}},
+    {Reason::kStateNotSaved, {.name = "StateNotSaved"}},
+    {Reason::kConfigNotSaved, {.name = "ConfigNotSaved"}},
+    {Reason::kJournalNotSaved, {.name = "JournalNotSaved"}},
+    {Reason::kNoControlSocket, {.name = "NoControlSocket"}},
+    {Reason::kNodeFileNotWritten, {.name = "NodeFileNotWritten"}},
+    {Reason::kListenFailed, {.name = "ListenFailed"}},
+    {Reason::kDirectoriesPolled, {.name = "DirectoriesPolled"}},
+};
+
+constexpr bool HasEachReasonInOrder() {
+  for (std::size_t i = 0; i < std::size(kReasons); ++i) {
+    if (kReasons[i].id != i) return false;
+  }
+  return std::size(kReasons) == Reason::kCount;
+}
+static_assert(HasEachReasonInOrder());
+
+}  // namespace
+
+std::span<const std::string_view> ConditionSourceNames() { return kSourceNames; }
+
+Reason Reason::Xid(std::uint64_t number) {
+  Reason reason(kXid);
+  reason.suffix_ = std::to_string(number);
+  return reason;
+}
+
+Reason Reason::Named(std::string_view name) {
+  for (const auto& [id, properties] : kReasons) {
+    if (name == properties.name) return id;
+  }
+  const std::string_view xid = kReasons[kXid].properties.name;
+  const bool is_xid = name.starts_with(xid) && ParseUnsigned(name.substr(xid.size())).has_value();
+  Reason reason(is_xid ? kXid : kOfOtherRelease);
+  reason.suffix_ = is_xid ? name.substr(xid.size()) : name;
+  return reason;
+}
+
+std::string Reason::name() const { return std::string(properties().name) + suffix_; }
+
+std::optional<std::uint64_t> Reason::xid() const {
+  return id_ == kXid ? ParseUnsigned(suffix_) : std::nullopt;
+}
+
+const ReasonProperties& Reason::properties() const { return kReasons[id_].properties; }
+
+std::ostream& operator<<(std::ostream& out, const Reason& reason) { return out << reason.name(); }
+
+}  // namespace ndp

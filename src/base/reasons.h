@@ -1,0 +1,175 @@
+// The sources and reasons of conditions. reasons.cc has the table of their names and properties.
+// The names are released: docs/conditions.md lists them. Pure, any thread.
+#pragma once
+
+#include <cstdint>
+#include <iosfwd>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "base/gpu_state.h"
+
+namespace ndp {
+
+// The part that reports a condition, the most important first: if several conditions block a
+// device, people see the first one of the first source.
+enum class ConditionSource {
+  kUnknown,  // in the report of another release
+  kFence,
+  kFencesFile,
+  kMaintenance,
+  kDriver,
+  kGpu,
+  kResources,
+  kPods,
+  kDevices,
+  kDriverFiles,
+  kCdi,
+  kKubelet,
+  kAnswers,
+  kProgram,
+  kJournal,
+  kMps,
+};
+// In the order of the enum.
+std::span<const std::string_view> ConditionSourceNames();
+
+struct ReasonProperties {
+  std::string_view name;
+  std::optional<GpuState> state;  // of a GPU that it blocks; if not set, the remedy decides
+  bool usual_at_boot = false;     // a node that is booting has it for a while
+  bool outlasts_reset = false;    // it ends only some time after a good reset
+  bool always_an_event = false;   // also if it is not a fault of a device
+};
+
+// An enum whose values can also be an XID with its number, or a name that another release has
+// stored or reported.
+class Reason {
+ public:
+  enum Id : std::uint8_t {
+    kNone,
+    kOfOtherRelease,
+    // GPUs
+    kFenced,
+    kXid,
+    kRecoveryAction,
+    kGpuLost,
+    kResetPending,
+    kResetWaits,
+    kMaintenance,
+    kResetFailed,
+    kAutoResetSkipped,
+    kResetsNotSaved,
+    kGpuMissing,
+    kGpuHangs,
+    kGpuUnreadable,
+    kDriverError,
+    kRowRemapFailed,
+    kRowRemapPending,
+    kPageRetirementPending,
+    kTooHot,
+    kNotInFabric,
+    kNvLinkDown,
+    kFabricDegraded,
+    kNvSwitchError,
+    kPcieLinkNarrow,
+    kPcieReplays,
+    kHardwareSlowdown,
+    kMemoryUnrepairable,
+    kComputeProhibited,
+    kComputeExclusive,
+    kImexDomainFailed,
+    kEventsNotWatched,
+    kNoPermission,
+    // Devices that work but cannot be handed out
+    kHeldByPod,
+    kOutdatedAllocation,
+    kMixedMigLayouts,
+    kMigModeIgnored,
+    kMigModeUnreadable,
+    kMigDeviceUnusable,
+    kNotOffered,
+    kMixedKinds,
+    kDeviceNodeMissing,
+    kDeviceNodeUnknown,
+    kIndicesChanging,
+    kImexChannelMissing,
+    kMpsNotReady,
+    kMpsUnsupported,
+    kNotSharedByMps,
+    kMpsScanFailed,
+    kMpsComputeMode,
+    kMpsConfigRefused,
+    kMpsFallback,
+    kMpsServerFailed,
+    kMpsLimitRefused,
+    kMpsOldLimits,
+    kMpsLimitsUnchecked,
+    kMpsOneUser,
+    kMpsWaits,
+    kMpsOneShare,
+    kMemoryLimitNotEnforced,
+    kOtherPlugin,
+    kNoCdiEntry,
+    kCdiFileNotWritten,
+    kCdiNameConflict,
+    kNoDriverMounts,
+    kUvmNodeMissing,
+    kCdiFileReplaced,
+    kCudaLinksNotWritten,
+    kNoSuchDevice,
+    kDriverFilesLeftOut,
+    kTooFewDevices,
+    kUnknownDevice,
+    kSharedTwice,
+    kNothingToShare,
+    kListTooLong,
+    // MIG layouts
+    kMigChangePending,
+    kMigChangeFailed,
+    kMigModePending,
+    kMigLayoutRefused,
+    kMigManagerRuns,
+    // Node and program
+    kDriverUnavailable,
+    kConfigInvalid,
+    kConfigWarning,
+    kUnusedSelector,
+    kUnusedPattern,
+    kSocketDirectoryMissing,
+    kCheckpointUnreadable,
+    kPodsUnknown,
+    kStateLost,
+    kStateNotSaved,
+    kConfigNotSaved,
+    kJournalNotSaved,
+    kNoControlSocket,
+    kNodeFileNotWritten,
+    kListenFailed,
+    kDirectoriesPolled,
+    kCount,
+  };
+
+  Reason() = default;
+  Reason(Id id) : id_(id) {}  // NOLINT(google-explicit-constructor): it stands for the enum
+  static Reason Xid(std::uint64_t number);
+  // For names from files and other processes. name() gives any text back unchanged.
+  static Reason Named(std::string_view name);
+
+  Id id() const { return id_; }
+  bool empty() const { return id_ == kNone; }
+  std::string name() const;  // "HeldByPod", "Xid79"
+  std::optional<std::uint64_t> xid() const;
+  const ReasonProperties& properties() const;
+
+  bool operator==(const Reason&) const = default;
+  friend std::ostream& operator<<(std::ostream& out, const Reason& reason);
+
+ private:
+  Id id_ = kNone;
+  std::string suffix_;  // what follows the name in the table
+};
+
+}  // namespace ndp
