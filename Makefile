@@ -7,7 +7,7 @@ DESTDIR ?=
 JOBS ?= $(shell nproc)
 BIN := build/release/bin
 # Those with threads, except deviceplugin and app: Debian's gRPC is not built for ThreadSanitizer.
-TSAN_MODULES := base os nvml inventory driver health
+TSAN_MODULES := base os store nvml inventory driver health
 # Their unit tests run for arm64 too, under qemu.
 ARM64_MODULES := base os doc config cdi
 

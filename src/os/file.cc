@@ -8,7 +8,9 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstdlib>
 #include <string>
+#include <utility>
 
 #include "os/host_fs.h"
 
@@ -42,14 +44,19 @@ bool HasContent(const std::filesystem::path& path, std::string_view content, mod
   return current.ok() && *current == content;
 }
 
-Status WriteNew(const std::filesystem::path& path, std::string_view content,
-                const WriteOptions& options) {
-  UniqueFd fd(open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0600));
-  if (!fd) return ErrnoError(errno, "create " + path.string());
+Status Fill(UniqueFd fd, std::string_view content, const WriteOptions& options) {
   NDP_TRY(WriteAll(fd.get(), content));
   if (fchmod(fd.get(), options.mode) != 0) return ErrnoError(errno, "set mode");
   if (options.sync && fsync(fd.get()) != 0) return ErrnoError(errno, "sync");
   return {};
+}
+
+// The new name is on the disk only after this.
+Status SyncDirectoryOf(const std::filesystem::path& file) {
+  const std::filesystem::path directory = file.parent_path() / ".";
+  const UniqueFd fd(open(directory.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (fd && (fsync(fd.get()) == 0 || errno == EINVAL)) return {};
+  return ErrnoError(errno, "sync its directory");
 }
 
 bool IsOnProc(const std::filesystem::path& path) {
@@ -82,11 +89,13 @@ Status WriteInto(const std::filesystem::path& path, std::string_view content) {
 Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view content,
                              WriteOptions options) {
   if (HasContent(path, content, options.mode)) return false;
-  const std::filesystem::path temporary =
-      path.parent_path() / ("." + path.filename().string() + "." + std::to_string(getpid()));
+  // Not by the process ID: two pods are both process 1. Errors leave the random name out, so that
+  // a repeated failure has the same message.
+  std::string temporary = path.parent_path() / ("." + path.filename().string() + ".XXXXXX");
   const std::string context = "write " + path.string();
-  unlink(temporary.c_str());  // left by an earlier process with our id
-  if (auto status = WriteNew(temporary, content, options); !status.ok()) {
+  UniqueFd fd(mkostemp(temporary.data(), O_CLOEXEC));
+  if (!fd) return ErrnoError(errno, context + ": create a temporary file");
+  if (auto status = Fill(std::move(fd), content, options); !status.ok()) {
     unlink(temporary.c_str());
     return status.error().WithContext(context);
   }
@@ -95,6 +104,7 @@ Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view
     unlink(temporary.c_str());
     return error;
   }
+  if (options.sync) NDP_TRY(SyncDirectoryOf(path).Context(context));
   return true;
 }
 

@@ -1,0 +1,101 @@
+#include "store/table.h"
+
+#include <algorithm>
+#include <cstddef>
+#include <string>
+
+namespace ndp::store {
+namespace {
+
+constexpr Row kRows[] = {
+    {.id = Id::kHealth,
+     .name = ".ndp-health",
+     .boot_key = "boot",
+     .merge = Merge::kLaterEntry,
+     .lock = Lock::kLockFile,
+     .spare = true,
+     .consequence = "health state is kept in memory only"},
+    {.id = Id::kGpus,
+     .name = ".ndp-gpus",
+     .boot_key = "boot",
+     .lock = Lock::kLockFile,
+     .spare = true,
+     .consequence = "a restart would forget which GPUs the node has"},
+    {.id = Id::kDegraded,
+     .name = ".ndp-degraded",
+     .lifetime = Lifetime::kBoot,
+     .boot_key = "boot",
+     .spare = true,
+     .consequence = "a restart would forget which GPUs are degraded"},
+    // An earlier release would not remove a spare at `ndp resume`.
+    {.id = Id::kRelease,
+     .name = ".ndp-release",
+     .lifetime = Lifetime::kBoot,
+     .boot_key = "bootId",
+     .reason = Reason::kJournalNotSaved,
+     .consequence = "a restart may forget `ndp release` or `ndp resume`"},
+    {.id = Id::kChanges,
+     .name = ".ndp-changes",
+     .spare = true,
+     .reason = Reason::kJournalNotSaved,
+     .consequence = "a restart may forget the recent changes"},
+    {.id = Id::kMigPlaces,
+     .name = ".ndp-mig",
+     .spare = true,
+     .consequence = "after a reboot, MIG devices may get other places and UUIDs"},
+    {.id = Id::kConfig,
+     .name = ".ndp-config",
+     .format = Format::kConfig,
+     .spare = true,
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence =
+         "the configuration cannot be saved, so a restart with an invalid file would fail"},
+    {.id = Id::kResets,
+     .name = ".ndp-maintenance-v1/resets.json",
+     .boot_key = "bootId",
+     .merge = Merge::kFileIsMaster,
+     .lock = Lock::kDirectory,
+     .reason = Reason::kResetsNotSaved,
+     .consequence = "no GPU can be reset"},
+    {.id = Id::kFromPod,
+     .name = ".ndp-service-v1/from-pod",
+     .format = Format::kText,
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not get the settings of the pod"},
+    {.id = Id::kMigConfigs,
+     .name = ".ndp-service-v1/mig-configs",
+     .format = Format::kText,
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not get the MIG layouts of the pod"},
+};
+
+// These have no state: the spares, the control sockets, and the links of `driver-mounts`.
+constexpr std::string_view kOtherEntries[] = {kSpareDirectory, kSpareMark, ".ndp",
+                                              ".ndp-cuda-links-v1"};
+
+}  // namespace
+
+std::span<const Row> Table() { return kRows; }
+
+const Row& RowOf(Id id) { return kRows[static_cast<std::size_t>(id)]; }
+
+bool IsTemporary(std::string_view name) {
+  return std::ranges::any_of(kRows, [name](const Row& row) {
+    const std::string_view file = row.name.substr(row.name.find('/') + 1);
+    return name.starts_with("." + std::string(file) + ".");
+  });
+}
+
+bool IsOurs(std::string_view name) {
+  const auto is_of_row = [name](const Row& row) {
+    return name == row.name.substr(0, row.name.find('/')) ||
+           (row.lock == Lock::kLockFile && name == std::string(row.name) + ".lock");
+  };
+  return std::ranges::any_of(kRows, is_of_row) || IsTemporary(name) ||
+         std::ranges::count(kOtherEntries, name) > 0;
+}
+
+}  // namespace ndp::store
