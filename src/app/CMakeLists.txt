@@ -3,6 +3,6 @@ ndp_library(NAME app LAYER 11 COLD
     app_maintenance.cc handover.cc service.cc service_relay.cc service_settings.cc spare_files.cc
   HDRS app.h journal.h live_config.h run.h spare_files.h
     handover.h service.h service_relay.h service_settings.h
-  DEPS base os doc report config nvml inventory driver health resources labels mps cdi ledger maintenance
+  DEPS base os doc instances report config nvml inventory driver health resources labels mps cdi ledger maintenance
     deviceplugin status compat
   TESTS app_test.cc)

@@ -37,13 +37,13 @@ App::App(config::Loaded loaded, Deps deps)
           },
           [this] { device_plugin_.RepeatList(); }, context_.changed),
       cdi_files_(context_),
-      device_plugin_(context_),
+      device_plugin_(context_, instances_),
       resets_({context_, machine_, conditions_}, settings()),
       maintenance_({context_, machine_,
                     std::bind_front(&deviceplugin::DevicePlugin::AdmissionsEnd, &device_plugin_),
-                    [this] { return CountOtherInstances(); }},
+                    instances_},
                    settings().plugin.socket_dir),
-      mig_layouts_({context_, machine_, maintenance_, [this] { return CountOtherInstances(); }}) {}
+      mig_layouts_({context_, machine_, maintenance_, instances_}) {}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -74,7 +74,7 @@ void App::Start() {
         if (name.empty() || HasSpare(name)) UpdateSpares(sockets);
       });
   deviceplugin::RemoveDeadSockets(sockets);
-  cdi_files_.set_another_serves(deviceplugin::AnyInstanceServes(sockets));
+  cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   maintenance_.Start();
   const WallTime now = deps_.clock.Wall();
@@ -100,6 +100,7 @@ void App::Update() {
   if (stopping_) return;
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
+  instances_ = instances::Instances(settings().plugin.socket_dir);
   UpdateDevices();
   if (stopping_) return;
   // These can wait until the kubelet has its lists.

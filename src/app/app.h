@@ -25,6 +25,7 @@
 #include "deviceplugin/device_plugin.h"
 #include "doc/value.h"
 #include "health/machine.h"
+#include "instances/instances.h"
 #include "labels/labels.h"
 #include "ledger/ledger.h"
 #include "maintenance/maintenance.h"
@@ -99,7 +100,6 @@ class App {
 
   // app_maintenance.cc. Builds the ledger again if it blocks or frees devices.
   void UpdateMaintenance(const resources::Inputs& in);
-  std::size_t CountOtherInstances() const;
   // An error while the first device list waits for the MIG layout.
   Status MigIsSetUp() const;
   maintenance::ResetInputs ResetInputs() const;
@@ -137,6 +137,7 @@ class App {
                                  [this] { RequestUpdate(); }};
   std::unique_ptr<os::DirectoryWatch> spares_watch_;
   LiveConfig config_;
+  instances::Instances instances_{settings().plugin.socket_dir};  // new in each update
   std::vector<report::ChangedSetting> changed_settings_;
   health::Machine machine_;
   compat::FencesFile fences_file_;

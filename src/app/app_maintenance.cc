@@ -3,7 +3,6 @@
 #include <iterator>
 
 #include "app/app.h"
-#include "deviceplugin/socket_name.h"
 
 namespace ndp::app {
 
@@ -30,22 +29,6 @@ Status App::MigIsSetUp() const {
     return Error(Code::kUnavailable, "the MIG layout is being set up");
   }
   return {};
-}
-
-std::size_t App::CountOtherInstances() const {
-  const std::string& directory = settings().plugin.socket_dir;
-  // If we do not register, our own sockets have the names of NVIDIA's.
-  const bool of_nvidia =
-      !settings().plugin.kubelet_socket.empty() &&
-      deviceplugin::AnyoneListens(directory, [](const std::string& name) {
-        return deviceplugin::IsPluginSocket(name) && !deviceplugin::IsRegistrationSocket(name);
-      });
-  std::size_t count = of_nvidia ? 1 : 0;
-  for (const auto& socket : status::ControlSockets(directory).value_or({})) {
-    const bool ours = control_ != nullptr && socket == control_->path();
-    if (!ours && os::SomebodyListens(os::ConnectUnix(socket))) ++count;
-  }
-  return count;
 }
 
 maintenance::ResetInputs App::ResetInputs() const {

@@ -5,7 +5,6 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <csignal>
 #include <cstddef>
 #include <thread>
@@ -13,9 +12,9 @@
 
 #include "base/log.h"
 #include "base/one_line.h"
-#include "deviceplugin/socket_name.h"
-#include "os/host_fs.h"
-#include "os/unix_socket.h"
+#include "instances/instances.h"
+#include "instances/socket_name.h"
+#include "os/unique_fd.h"
 
 namespace ndp::app {
 namespace {
@@ -39,21 +38,6 @@ void NotifySystemd(const std::string& message) {
              static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + path.size())) < 0) {
     log::Warning("cannot notify systemd", {{"error", ErrnoError(errno, path).message()}});
   }
-}
-
-bool AnotherProcessListens(const std::filesystem::path& path) {
-  const auto connection = os::ConnectUnix(path);
-  ucred peer{};
-  socklen_t size = sizeof peer;
-  return connection.ok() &&
-         getsockopt(connection->get(), SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 &&
-         peer.pid != getpid();
-}
-
-// Of any release of ours, or of NVIDIA's plugin.
-bool OffersGpus(std::string_view socket) {
-  return deviceplugin::IsRegistrationSocket(socket) || socket.starts_with("nvidia-gpu.") ||
-         socket.starts_with("nvidia-mig-");
 }
 
 }  // namespace
@@ -84,15 +68,6 @@ Status HostService::Lock() {
   return {};
 }
 
-bool HostService::AnotherPluginRuns() const {
-  auto sockets = status::ControlSockets(paths_.plugins).value_or({});
-  const auto names = os::HostFs(paths_.plugins).List("/").value_or({});
-  for (const std::string& name : names) {
-    if (OffersGpus(name)) sockets.push_back(paths_.plugins / name);
-  }
-  return std::ranges::any_of(sockets, AnotherProcessListens);
-}
-
 Result<bool> HostService::TakeNode() {
   NDP_TRY(Lock());
   bool ended = false;
@@ -108,7 +83,7 @@ Result<bool> HostService::TakeNode() {
     NotifySystemd("READY=1\nSTATUS=" + why);
     poll = loop_.Every(std::chrono::seconds(1), [] { NotifySystemd("WATCHDOG=1"); });
   }));
-  while (!ended && AnotherPluginRuns()) loop_.RunOnce();
+  while (!ended && instances::Instances(paths_.plugins).AnotherGpuPluginRuns()) loop_.RunOnce();
   settings_.Refresh();
   return !ended;
 }
@@ -126,7 +101,8 @@ Status HostService::Run(App& app) {
   os::EventLoop::Handle check_soon;
   const auto sockets =
       directories.Watch(paths_.plugins, [&](os::DirectoryChange, std::string_view name) {
-        if (!name.empty() && name != kServiceDirectory && !OffersGpus(name)) return;
+        if (!name.empty() && name != kServiceDirectory && !instances::IsGpuPluginSocket(name))
+          return;
         check_soon = loop_.After(std::chrono::seconds(1), [&] { Check(app); });
       });
 
@@ -160,7 +136,7 @@ void HostService::Check(App& app) {
     log::Warning("the kubelet's directory was emptied or replaced; starting again");
     return app.StartAgain();
   }
-  if (AnotherPluginRuns()) {
+  if (instances::Instances(paths_.plugins).AnotherGpuPluginRuns()) {
     log::Warning("another device plugin has started; giving way to it");
     return app.StartAgain();
   }

@@ -26,7 +26,6 @@ class HostService {
 
  private:
   Status Lock();
-  bool AnotherPluginRuns() const;
   // Tells systemd what the app still waits for. True: nothing.
   bool ReportStart(const App& app);
   void Check(App& app);

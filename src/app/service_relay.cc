@@ -10,7 +10,7 @@
 #include "app/app.h"
 #include "app/handover.h"
 #include "base/log.h"
-#include "deviceplugin/resource_server.h"
+#include "instances/instances.h"
 #include "os/file.h"
 #include "os/file_watch.h"
 #include "os/host_fs.h"
@@ -125,7 +125,8 @@ class ServiceRelay {
   std::optional<Status> Readiness() const {
     if (!error_.empty()) return Status(Error(Code::kUnavailable, error_));
     // The service waits for an older plugin, and a rollout ends that only when this pod is ready.
-    if (!os::Identify(paths_.web).ok() && deviceplugin::AnyInstanceServes(paths_.plugins)) {
+    if (!os::Identify(paths_.web).ok() &&
+        instances::Instances(paths_.plugins).AnotherGpuPluginRuns()) {
       return Status();
     }
     return std::nullopt;

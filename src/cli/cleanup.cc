@@ -15,27 +15,15 @@
 #include "cli/command.h"
 #include "config/settings.h"
 #include "deviceplugin/kubelet_client.h"
-#include "deviceplugin/socket_name.h"
+#include "instances/instances.h"
+#include "instances/socket_name.h"
 #include "maintenance/round_files.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 #include "resources/pod_devices.h"
-#include "status/control_socket.h"
 
 namespace ndp::cli {
 namespace {
-
-Status RefuseIfRunning(const std::filesystem::path& plugin_directory) {
-  NDP_TRY(const auto sockets, status::ControlSockets(plugin_directory));
-  for (const std::filesystem::path& socket : sockets) {
-    if (!os::SomebodyListens(os::ConnectUnix(socket))) continue;
-    return Error(
-        Code::kUnavailable,
-        "the plugin is running on this node: uninstall it first, e.g. with `helm uninstall "
-        "nvidia-device-plugin --namespace kube-system` or `systemctl stop ndp`");
-  }
-  return {};
-}
 
 // What pods hold. The kubelet's checkpoint also has pods that have ended, until another pod asks
 // for a device, so the kubelet is asked if it runs.
@@ -69,7 +57,13 @@ Status RefuseIfHeld(const std::filesystem::path& plugin_directory) {
 }  // namespace
 
 Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed) {
-  NDP_TRY(RefuseIfRunning(options.plugin_directory));
+  NDP_TRY(const bool runs, instances::Instances(options.plugin_directory).NdpRuns());
+  if (runs) {
+    return Error(
+        Code::kUnavailable,
+        "the plugin is running on this node: uninstall it first, e.g. with `helm uninstall "
+        "nvidia-device-plugin --namespace kube-system` or `systemctl stop ndp`");
+  }
   if (!options.force) NDP_TRY(RefuseIfHeld(options.plugin_directory));
   const auto remove_if = [&](const std::filesystem::path& directory,
                              const auto& is_ours) -> Status {
@@ -102,7 +96,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
                                             app::kServiceDirectory};
     if (app::HasSpare(name) || std::ranges::count(kOthers, name) > 0) return true;
     // A socket that answers belongs to another device plugin.
-    return deviceplugin::IsPluginSocket(name) && !os::SomebodyListens(os::ConnectUnix(path));
+    return instances::IsPluginSocket(name) && !os::SomebodyListens(os::ConnectUnix(path));
   });
 }
 

@@ -35,6 +35,14 @@ enum class Kind {
   kList,      // repeated or comma separated
 };
 
+// What a path of the plugin's pod means for `ndp service` on the same node.
+enum class Place {
+  kNone,       // not a path: the service takes the value
+  kNode,       // a path on the node: the service takes it too
+  kContainer,  // only about the pod's container: the service has its own value
+  kCopied,     // a file in the container: the service reads a copy
+};
+
 // How an option reaches its field in Settings.
 struct Binding {
   Kind kind = Kind::kText;
@@ -45,6 +53,8 @@ struct Binding {
                        std::vector<std::string>& warnings)>
       set = {};
   std::function<doc::Value(const Settings& settings)> show = {};
+  Place place = Place::kNone;
+  std::string_view copy = {};  // kCopied: its name in the service's directory
 };
 
 struct Option {

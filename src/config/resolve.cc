@@ -45,6 +45,7 @@ void Derive(Loaded& loaded) {
   if (IsDefault(loaded, "health.stateFile")) {
     s.health.state_file = s.plugin.socket_dir + "/.ndp-health";
   }
+  s.mig.expects_labels = !s.cluster.agent_dir.empty();
   if (s.mig.on() && IsDefault(loaded, "mig-strategy")) s.common.mig_strategy = MigStrategy::kMixed;
   // The variable turns polls off too, unless the file says otherwise.
   if (s.health.xids.disabled.all && IsDefault(loaded, "health.polling.enabled")) {

@@ -137,6 +137,8 @@ struct Mig {
   std::string layout;       // its name; empty: the GPUs stay as they are
   std::string config_file;  // NVIDIA's `mig-configs`; empty: only the default names
   bool from_label = false;  // the node's label nvidia.com/mig.config wins over `layout`
+  // False if no agent can write the labels of the node now, so that nothing waits for them.
+  bool expects_labels = true;
   bool on() const { return !layout.empty() || from_label; }
   bool operator==(const Mig&) const = default;
 };

@@ -10,10 +10,9 @@
 
 #include "base/ids.h"
 #include "base/log.h"
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 #include "ledger/device_conditions.h"
 #include "mps/status_files.h"
-#include "os/unix_socket.h"
 #include "resources/build.h"
 
 namespace ndp::deviceplugin {
@@ -67,21 +66,10 @@ AllocateOptions OptionsOf(const Inputs& in, const resources::Resource& resource,
   return options;
 }
 
-bool IsServedByPeer(const std::filesystem::path& directory, const std::string& resource) {
-  return AnyoneListens(directory,
-                       [&](const std::string& name) { return ServesResource(name, resource); });
-}
-
-// Whether a device plugin listens in the directory that is neither this program nor NVIDIA's.
-bool HasForeignSocket(const std::filesystem::path& directory) {
-  return AnyoneListens(directory, [](const std::string& name) {
-    return name != "kubelet.sock" && !IsPluginSocket(name);
-  });
-}
-
 }  // namespace
 
-DevicePlugin::DevicePlugin(os::PartContext deps) : deps_(std::move(deps)) {}
+DevicePlugin::DevicePlugin(os::PartContext deps, const instances::Instances& instances)
+    : deps_(std::move(deps)), instances_(instances) {}
 
 void DevicePlugin::Stop() { servers_.clear(); }
 
@@ -154,7 +142,7 @@ void DevicePlugin::WatchDirectories(const Inputs& in) {
             return server.second->state().endpoint == name;
           });
           const bool peer_ended =
-              change == os::DirectoryChange::kVanished && IsPluginSocket(name) && !ours;
+              change == os::DirectoryChange::kVanished && instances::IsPluginSocket(name) && !ours;
           if (name == resources::kCheckpoint || peer_ended ||
               change == os::DirectoryChange::kLookAgain) {
             deps_.changed();
@@ -189,7 +177,7 @@ std::vector<resources::Resource> DevicePlugin::ResourcesOf(const Inputs& in) con
     if (!name.starts_with("nvidia.com/") || servers_.contains(name) ||
         in.resources.Find(name) != nullptr ||
         !std::ranges::any_of(std::views::keys(in.pods.Ids(name)), IsOwnIdForm) ||
-        IsServedByPeer(in.settings.plugin.socket_dir, name)) {
+        instances_.AnotherServes(name)) {
       continue;
     }
     add(name);
@@ -209,7 +197,7 @@ std::vector<Condition> DevicePlugin::FindOtherPlugins(const Inputs& in) {
     if (!checkpoint.ok()) break;
     const std::string id = resources::ForeignDevice(*checkpoint, resource.name);
     // After a plugin has ended, the checkpoint still has its devices for some minutes.
-    if (id.empty() || !HasForeignSocket(directory)) continue;
+    if (id.empty() || !instances_.ForeignPluginRuns()) continue;
     std::string why =
         fmt::format("another device plugin offers {} here, with other ids ({})", resource.name, id);
     conditions.push_back(

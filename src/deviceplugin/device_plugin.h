@@ -16,6 +16,7 @@
 #include "cdi/driver_access.h"
 #include "deviceplugin/resource_server.h"
 #include "deviceplugin/stored_answers.h"
+#include "instances/instances.h"
 #include "ledger/ledger.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
@@ -26,7 +27,8 @@ namespace ndp::deviceplugin {
 
 class DevicePlugin {
  public:
-  explicit DevicePlugin(os::PartContext deps);
+  // `instances` is new in each update.
+  DevicePlugin(os::PartContext deps, const instances::Instances& instances);
   DevicePlugin(const DevicePlugin&) = delete;
   DevicePlugin& operator=(const DevicePlugin&) = delete;
 
@@ -78,6 +80,7 @@ class DevicePlugin {
   void Retire(const std::string& name);
 
   os::PartContext deps_;
+  const instances::Instances& instances_;
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why
   bool waits_for_pods_ = false;

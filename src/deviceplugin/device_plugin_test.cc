@@ -78,11 +78,13 @@ class DevicePluginTest : public testing::Test {
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
   os::DirectoryWatcher directories_{*loop_};
+  const instances::Instances instances_{dir_.path()};
   DevicePlugin plugin_{{.loop = *loop_,
                         .clock = clock_,
                         .directories = directories_,
                         .metrics = metrics_,
-                        .changed = [] {}}};
+                        .changed = [] {}},
+                       instances_};
 };
 
 TEST_F(DevicePluginTest, IsNotReadyBeforeItKnowsTheResources) {

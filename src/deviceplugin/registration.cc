@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 
 namespace ndp::deviceplugin {
 namespace {
@@ -63,10 +63,10 @@ void Registration::Attempt() {
 
 void Registration::NewEndpoint() {
   do {
-    current_ =
-        options_.with_kubelet
-            ? RegistrationSocketName(options_.resource, static_cast<std::uint32_t>(random_() >> 32))
-            : FixedSocketName(options_.resource);
+    current_ = options_.with_kubelet
+                   ? instances::RegistrationSocketName(options_.resource,
+                                                       static_cast<std::uint32_t>(random_() >> 32))
+                   : instances::FixedSocketName(options_.resource);
   } while (!endpoints_.try_emplace(current_).second);
 }
 

@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 #include "testing/manual_clock.h"
 
 namespace ndp::deviceplugin {
@@ -85,8 +85,8 @@ class RegistrationTest : public ::testing::Test {
 
 TEST_F(RegistrationTest, ServesThenRegisters) {
   const std::string endpoint = Up();
-  EXPECT_TRUE(ServesResource(endpoint, "nvidia.com/gpu"));
-  EXPECT_TRUE(IsRegistrationSocket(endpoint));
+  EXPECT_TRUE(instances::ServesResource(endpoint, "nvidia.com/gpu"));
+  EXPECT_TRUE(instances::IsRegistrationSocket(endpoint));
   EXPECT_THAT(host_.files, ElementsAre(endpoint));
   EXPECT_TRUE(registration_.state().registered);
   EXPECT_EQ(registration_.state().registrations, 1U);

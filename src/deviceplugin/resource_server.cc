@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 #include "os/host_fs.h"
 
 namespace ndp::deviceplugin {
@@ -146,7 +146,7 @@ void ResourceServer::OnDirectoryEvent(os::DirectoryChange change, std::string_vi
     if (appeared) CheckKubeletSocket();
   } else if (registration_.owns(file)) {
     if (!appeared) registration_.OnSocketVanished(file);
-  } else if (ServesResource(file, resource()) &&
+  } else if (instances::ServesResource(file, resource()) &&
              std::ranges::find(removed_, file) == removed_.end()) {
     if (!appeared) {
       peers_.Vanished(file);
@@ -176,7 +176,8 @@ void ResourceServer::CheckKubeletSocket() {
 
 void ResourceServer::FindPeers() {
   for (const std::string& name : FileNames(options_.socket_dir)) {
-    if (ServesResource(name, resource()) && !registration_.owns(name) && !peers_.Knows(name)) {
+    if (instances::ServesResource(name, resource()) && !registration_.owns(name) &&
+        !peers_.Knows(name)) {
       peers_.Appeared(name);
     }
   }
@@ -246,7 +247,7 @@ void ResourceServer::CancelRegister(const std::string& endpoint) {
 std::size_t RemoveDeadSockets(const std::filesystem::path& socket_dir) {
   std::size_t removed = 0;
   for (const std::string& name : FileNames(socket_dir)) {
-    if (!IsRegistrationSocket(name)) continue;
+    if (!instances::IsRegistrationSocket(name)) continue;
     const std::filesystem::path path = socket_dir / name;
     const auto connection = os::ConnectUnix(path);
     if (connection.ok() || connection.error().code() != Code::kUnavailable) continue;
@@ -256,19 +257,6 @@ std::size_t RemoveDeadSockets(const std::filesystem::path& socket_dir) {
     log::Info("removed the socket of a killed instance", {{"socket", path.string()}});
   }
   return removed;
-}
-
-bool AnyoneListens(const std::filesystem::path& directory,
-                   const std::function<bool(const std::string& name)>& matches) {
-  return std::ranges::any_of(FileNames(directory), [&](const std::string& name) {
-    std::error_code error;
-    return matches(name) && std::filesystem::is_socket(directory / name, error) &&
-           os::SomebodyListens(os::ConnectUnix(directory / name));
-  });
-}
-
-bool AnyInstanceServes(const std::filesystem::path& socket_dir) {
-  return AnyoneListens(socket_dir, IsPluginSocket);
 }
 
 }  // namespace ndp::deviceplugin

@@ -128,12 +128,4 @@ class ResourceServer final : private Registration::Host {
 // Call it before the first server starts.
 std::size_t RemoveDeadSockets(const std::filesystem::path& socket_dir);
 
-// Whether a program listens on a socket of the directory whose file name `matches`.
-bool AnyoneListens(const std::filesystem::path& directory,
-                   const std::function<bool(const std::string& name)>& matches);
-
-// Whether another instance of this program or of NVIDIA's serves a resource. Call it before the
-// first server starts.
-bool AnyInstanceServes(const std::filesystem::path& socket_dir);
-
 }  // namespace ndp::deviceplugin

@@ -7,7 +7,7 @@
 
 #include <future>
 
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 #include "sim_kubelet/kubelet.h"
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
@@ -68,7 +68,7 @@ class ResourceServerTest : public ::testing::Test {
     std::vector<std::string> names;
     for (const auto& entry : std::filesystem::directory_iterator(dir_.path())) {
       const std::string name = entry.path().filename();
-      if (IsRegistrationSocket(name)) names.push_back(name);
+      if (instances::IsRegistrationSocket(name)) names.push_back(name);
     }
     return names;
   }
@@ -315,12 +315,6 @@ TEST_F(ResourceServerTest, TellsDeadSocketsFromLivingOnes) {
   EXPECT_TRUE(std::filesystem::exists(dir_ / "nvidia-gpu.sock")) << "not of this program";
   EXPECT_TRUE(std::filesystem::exists(dir_ / "other.sock"));
   EXPECT_EQ(RemoveDeadSockets(dir_ / "missing"), 0U);
-
-  idle.reset();
-  EXPECT_TRUE(AnyInstanceServes(dir_.path())) << "the busy one";
-  std::filesystem::remove(dir_ / "nvidia-gpu-00000004.sock");
-  EXPECT_FALSE(AnyInstanceServes(dir_.path()));
-  EXPECT_FALSE(AnyInstanceServes(dir_ / "missing"));
 }
 
 }  // namespace

@@ -174,7 +174,7 @@ void Maintenance::Prepare(const std::vector<Job>& wanted, const ledger::Ledger& 
     }
     free = free && Obstacle(job, ledger, {}).empty();
   }
-  const bool others_ready = files_.CountReady(round_) >= deps_.other_instances();
+  const bool others_ready = files_.CountReady(round_) >= deps_.instances.CountGpuPlugins();
   if (free && others_ready) {
     // As late as possible, because no GPU is watched from now on.
     deps_.machine.Suspend(true);

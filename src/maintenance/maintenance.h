@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "health/machine.h"
+#include "instances/instances.h"
 #include "ledger/ledger.h"
 #include "maintenance/round_files.h"
 #include "os/part_context.h"
@@ -60,8 +61,7 @@ class Maintenance {
     // See DevicePlugin::AdmissionsEnd.
     std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
         admissions_end;
-    // How many other device plugins for these GPUs run, of any release.
-    std::function<std::size_t()> other_instances;
+    const instances::Instances& instances;  // new in each update
   };
   Maintenance(Deps deps, const std::filesystem::path& socket_directory);
   Maintenance(const Maintenance&) = delete;

@@ -150,7 +150,7 @@ void MigLayouts::Follow(Pass& pass) {
   if (trial != nullptr && trial_refusal_) return Refuse(*trial_refusal_, pass);
   const bool done = std::ranges::all_of(plan->gpus, &GpuPlan::done);
   // With different layouts, two instances would undo each other's work.
-  const bool alone = done || deps_.other_instances() == 0;
+  const bool alone = done || !deps_.instances.AnotherGpuPluginRuns();
   pass.poll = !alone;
   // A GPU that needs a reset often cannot be read.
   if (plan->complete) managed_.clear();

@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "instances/instances.h"
 #include "maintenance/maintenance.h"
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
@@ -25,7 +26,7 @@ class MigLayouts {
   struct Deps : os::PartContext {
     const health::Machine& machine;
     const Maintenance& maintenance;
-    std::function<std::size_t()> other_instances;
+    const instances::Instances& instances;  // new in each update
   };
   explicit MigLayouts(Deps deps) : deps_(std::move(deps)) {}
   MigLayouts(const MigLayouts&) = delete;

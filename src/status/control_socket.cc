@@ -17,13 +17,13 @@
 #include "base/duration.h"
 #include "base/text.h"
 #include "doc/json.h"
+#include "instances/socket_name.h"
 
 namespace ndp::status {
 namespace {
 
 using Command = ControlRequest::Command;
 
-constexpr std::string_view kDirectory = ".ndp";
 // A configuration file has at most 4 MiB, and JSON writes a line end or a quote as two characters.
 constexpr std::size_t kLongestRequest = 9 << 20;
 constexpr std::size_t kLongestAnswer = 4 << 20;
@@ -148,7 +148,7 @@ ControlServer::~ControlServer() {
 
 Result<std::unique_ptr<ControlServer>> ControlServer::Open(
     os::EventLoop& loop, const std::filesystem::path& socket_directory, Handler handler) {
-  const std::filesystem::path directory = socket_directory / kDirectory;
+  const std::filesystem::path directory = socket_directory / instances::kControlDirectory;
   if (mkdir(directory.c_str(), 0700) != 0 && errno != EEXIST)
     return ErrnoError(errno, directory.string());
   NDP_TRY(const auto sockets, ControlSockets(socket_directory));
@@ -224,7 +224,7 @@ void ControlServer::Drop(const std::shared_ptr<Connection>& connection) {
 Result<std::vector<std::filesystem::path>> ControlSockets(
     const std::filesystem::path& socket_directory) {
   std::set<std::pair<std::filesystem::file_time_type, std::filesystem::path>, std::greater<>> found;
-  const std::filesystem::path directory = socket_directory / kDirectory;
+  const std::filesystem::path directory = socket_directory / instances::kControlDirectory;
   std::error_code error;
   std::filesystem::directory_iterator entries(directory, error);
   if (error == std::errc::permission_denied) {

@@ -1,8 +1,8 @@
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 
 #include <gtest/gtest.h>
 
-namespace ndp::deviceplugin {
+namespace ndp::instances {
 namespace {
 
 TEST(SocketNameTest, NamesCarryTheResourceWithoutItsPrefix) {
@@ -39,4 +39,4 @@ TEST(SocketNameTest, APeerServesTheSameResourceAndNoLongerName) {
 }
 
 }  // namespace
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::instances

@@ -1,23 +1,28 @@
-// File names of device plugins' sockets in the kubelet's directory. Pure, any thread.
+// File names of sockets in the kubelet's directory. Pure, any thread.
 //
 //   nvidia-gpu-5f3a90c1.sock   for one registration of nvidia.com/gpu by this program
 //   nvidia-gpu.sock            NVIDIA's plugin, and this one if it does not register
+//   .ndp/7-5f3a90c1.sock       the control socket, which each instance of this program has
 #pragma once
 
 #include <cstdint>
 #include <string>
 #include <string_view>
 
-namespace ndp::deviceplugin {
+namespace ndp::instances {
+
+inline constexpr std::string_view kControlDirectory = ".ndp";
 
 std::string FixedSocketName(std::string_view resource);
 std::string RegistrationSocketName(std::string_view resource, std::uint32_t number);
 
-// Whether the name has one of these two forms, for any resource.
+// Whether the name has one of the first two forms, for any resource.
 bool IsPluginSocket(std::string_view file);
 // Whether the name has the first form, for any resource.
 bool IsRegistrationSocket(std::string_view file);
-// Whether the name has one of the two forms, for this resource.
+// Whether it has the first form, or is one that NVIDIA's GPU plugin uses.
+bool IsGpuPluginSocket(std::string_view file);
+// Whether the name has one of the first two forms, for this resource.
 bool ServesResource(std::string_view file, std::string_view resource);
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::instances

@@ -1,10 +1,10 @@
-#include "deviceplugin/socket_name.h"
+#include "instances/socket_name.h"
 
 #include <fmt/format.h>
 
 #include <algorithm>
 
-namespace ndp::deviceplugin {
+namespace ndp::instances {
 namespace {
 
 constexpr std::string_view kPrefix = "nvidia-";
@@ -48,6 +48,12 @@ bool IsPluginSocket(std::string_view file) { return !Stem(file).empty(); }
 
 bool IsRegistrationSocket(std::string_view file) { return EndsWithNumber(Stem(file)); }
 
+bool IsGpuPluginSocket(std::string_view file) {
+  const std::string_view stem = Stem(file);
+  return EndsWithNumber(stem) || stem == "gpu" || stem.starts_with("gpu.") ||
+         stem.starts_with("mig-");
+}
+
 bool ServesResource(std::string_view file, std::string_view resource) {
   const std::string_view stem = Stem(file);
   const std::string_view base = SocketStem(resource);
@@ -55,4 +61,4 @@ bool ServesResource(std::string_view file, std::string_view resource) {
   return EndsWithNumber(stem) && stem.substr(0, stem.size() - kDigits - 1) == base;
 }
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::instances

@@ -1,0 +1,5 @@
+ndp_library(NAME instances LAYER 2
+  SRCS instances.cc socket_name.cc
+  HDRS instances.h socket_name.h
+  DEPS base os
+  TESTS instances_test.cc socket_name_test.cc)

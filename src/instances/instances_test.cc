@@ -1,0 +1,104 @@
+#include "instances/instances.h"
+
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "os/unix_socket.h"
+#include "testing/result_matchers.h"
+#include "testing/temp_dir.h"
+
+namespace ndp::instances {
+namespace {
+
+class InstancesTest : public testing::Test {
+ protected:
+  InstancesTest() { dir_.Write(".ndp/not-a-socket", ""); }
+
+  os::UnixSocketFile Own(const char* name) {
+    auto socket = os::UnixSocketFile::Open(dir_ / name, 0600);
+    EXPECT_THAT(socket, IsOk());
+    return *std::move(socket);
+  }
+  // For the kernel, a socket belongs to the process that called listen() last.
+  os::UnixSocketFile OfAnother(const char* name, int queue = 16) {
+    os::UnixSocketFile socket = Own(name);
+    const pid_t child = fork();
+    if (child == 0) _exit(listen(socket.fd(), queue));
+    int status = -1;
+    EXPECT_EQ(waitpid(child, &status, 0), child);
+    EXPECT_EQ(status, 0);
+    return socket;
+  }
+  Instances Now() const { return Instances(dir_.path()); }
+  static int Connections(const os::UnixSocketFile& socket) {
+    int count = 0;
+    while (os::UniqueFd(accept(socket.fd(), nullptr, nullptr))) ++count;
+    return count;
+  }
+
+  TempDir dir_;
+};
+
+TEST_F(InstancesTest, TellsPluginsApartByTheirSockets) {
+  struct Case {
+    const char* socket;
+    bool gpu_plugin, serves, foreign, ndp;
+  };
+  for (const Case& each : {Case{".ndp/1-5f3a90c1.sock", true, false, false, true},
+                           {"nvidia-gpu-5f3a90c1.sock", true, true, false, false},
+                           {"nvidia-a100-5f3a90c1.sock", true, false, false, false},
+                           {"nvidia-gpu.sock", true, true, false, false},
+                           {"nvidia-gpu.shared.sock", true, false, false, false},
+                           {"nvidia-mig-1g.10gb.sock", true, false, false, false},
+                           {"nvidia-rdma.sock", false, false, true, false},
+                           {"amd.com_gpu", false, false, true, false},
+                           {"kubelet.sock", false, false, false, false}}) {
+    SCOPED_TRACE(each.socket);
+    const auto socket = OfAnother(each.socket);
+    const Instances now = Now();
+    EXPECT_EQ(now.AnotherGpuPluginRuns(), each.gpu_plugin);
+    EXPECT_EQ(now.AnotherServes("nvidia.com/gpu"), each.serves);
+    EXPECT_EQ(now.ForeignPluginRuns(), each.foreign);
+    EXPECT_THAT(now.NdpRuns(), IsOkAnd(each.ndp));
+  }
+}
+
+TEST_F(InstancesTest, OwnAndDeadSocketsAreNotOfOthers) {
+  for (const char* dead : {".ndp/1-1.sock", "nvidia-gpu-00000001.sock", "other.sock"}) {
+    OfAnother(dead).LeaveFile();
+  }
+  dir_.Write("kubelet_internal_checkpoint", "{}");
+  EXPECT_THAT(Now().NdpRuns(), IsOkAnd(false));
+  const auto control = Own(".ndp/1-2.sock");
+  const auto registered = Own("nvidia-gpu-00000002.sock");
+  const auto not_registered = Own("nvidia-gpu.sock");
+  EXPECT_FALSE(Now().AnotherGpuPluginRuns());
+  EXPECT_FALSE(Now().AnotherServes("nvidia.com/gpu"));
+  EXPECT_FALSE(Now().ForeignPluginRuns());
+  EXPECT_FALSE(Instances(dir_ / "missing").AnotherGpuPluginRuns());
+}
+
+TEST_F(InstancesTest, APluginThatAcceptsNoMoreConnectionsStillRuns) {
+  const auto hung = OfAnother("nvidia-gpu.sock", /*queue=*/0);
+  const auto waiting = os::ConnectUnix(dir_ / "nvidia-gpu.sock");
+  ASSERT_FALSE(os::ConnectUnix(dir_ / "nvidia-gpu.sock").ok());
+  EXPECT_TRUE(Now().AnotherGpuPluginRuns());
+}
+
+TEST_F(InstancesTest, TriesOnlyTheSocketsThatAQuestionNeedsAndEachOnce) {
+  const auto foreign = OfAnother("other.sock");
+  std::optional other(OfAnother("nvidia-gpu.sock"));
+  const Instances now = Now();
+  EXPECT_EQ(Connections(*other), 0);
+  EXPECT_TRUE(now.AnotherGpuPluginRuns());
+  EXPECT_TRUE(now.AnotherServes("nvidia.com/gpu"));
+  EXPECT_EQ(Connections(*other), 1);
+  EXPECT_EQ(Connections(foreign), 0);
+  other.reset();
+  EXPECT_TRUE(now.AnotherGpuPluginRuns());
+  EXPECT_FALSE(Now().AnotherGpuPluginRuns());
+}
+
+}  // namespace
+}  // namespace ndp::instances
