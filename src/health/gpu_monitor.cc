@@ -18,7 +18,6 @@ constexpr Duration kSaveRetry = std::chrono::seconds(10);
 // Another instance locks the state file only for a moment, unless it was stopped meanwhile.
 constexpr Duration kLockRetry = std::chrono::milliseconds(200);
 constexpr int kMaxLockTries = 25;
-constexpr int kMaxDoublings = 5;  // of the pause between refreshes
 constexpr std::string_view kModule = "/sys/module/nvidia";
 
 // The directory has a new inode if the module was loaded again.
@@ -44,7 +43,11 @@ GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, Callbacks call
                timing.event_slice),
       back_off_(timing.first_backoff, timing.longest_backoff),
       wait_failures_(deps.metrics.AddCounter("ndp_event_wait_failures_total",
-                                             "Failed waits for events of the driver.")) {
+                                             "Failed waits for events of the driver.")),
+      trouble_(deps.loop, deps.clock, settings_, timing.refresh_pause,
+               {.changed = [this] { Changed(); },
+                .refresh = callbacks_.refresh,
+                .settled = [this] { BlameHangingGpus(); }}) {
   OpenState();
   if (state_file_) {
     if (auto state = state_file_->Load()) {
@@ -179,13 +182,13 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   }
   // If every GPU answers with an error, the driver is in trouble, not all GPUs at once.
   if (found.gpus.empty() && !found.unreadable.empty()) {
-    SetDriverTrouble(found.unreadable.front().reason);
-  } else if (!trouble_in_probes_) {
-    EndDriverTrouble();
+    trouble_.Begin(found.unreadable.front().reason);
+  } else {
+    trouble_.OnGoodScan();
   }
   UpdateWatchedGpus();
   for (auto& [uuid, gpu] : gpus_) {
-    if (!settings_.polling.enabled && !trouble_in_probes_) break;
+    if (!settings_.polling.enabled && !trouble_.in_probes()) break;
     if (new_session || !gpu->probed) StartProbe(*gpu, Why::kPoll);
   }
   Changed();
@@ -226,14 +229,14 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
 
 void GpuMonitor::OnDriverFailed(const std::string& why) {
   DropDriver();
-  SetDriverTrouble(why);
+  trouble_.Begin(why);
 }
 
 void GpuMonitor::DropDriver() {
   watcher_.Stop();
   watched_.clear();
   watch_timer_.Cancel();
-  refresh_timer_.Cancel();
+  trouble_.CancelRefresh();
   driver_.reset();
   for (auto& [uuid, gpu] : gpus_) {
     gpu->scanned = false;
@@ -242,51 +245,6 @@ void GpuMonitor::DropDriver() {
   }
   probe_timer_.Cancel();
   FinishFirstPoll();
-}
-
-void GpuMonitor::SetDriverTrouble(const std::string& why) {
-  if (driver_trouble_ == why) return;
-  if (driver_trouble_.empty()) {
-    trouble_since_ = deps_.clock.Wall();
-    grace_timer_ = deps_.loop.After(settings_.grace, [this] {
-      grace_over_ = true;
-      Changed();
-    });
-  }
-  driver_trouble_ = why;
-  Changed();
-}
-
-void GpuMonitor::EndDriverTrouble() {
-  trouble_in_probes_ = false;
-  if (driver_trouble_.empty()) return;
-  grace_timer_.Cancel();
-  driver_trouble_.clear();
-  grace_over_ = false;
-  refreshes_ = 0;
-  // Calls that waited for the driver return now. If one still hangs later, its GPU is at fault.
-  hang_timer_ = deps_.loop.After(settings_.grace, [this] {
-    for (auto& [uuid, gpu] : gpus_) {
-      if (deps_.worker.set_aside(gpu->seen.pci_bus_id)) gpu->health.OnHang();
-    }
-    Changed();
-  });
-  Changed();
-}
-
-void GpuMonitor::AskForRefresh(const std::string& why) {
-  if (refresh_timer_) return;
-  // The pause is for the case that every new session fails.
-  const MonoTime now = deps_.clock.Now();
-  const Duration pause = timing_.refresh_pause * (1 << std::min(refreshes_++, kMaxDoublings));
-  const Duration wait =
-      last_refresh_ ? std::max<Duration>(*last_refresh_ + pause - now, {}) : Duration();
-  // Never at once: a refresh calls DropDriver, and our caller may be in a loop over the GPUs.
-  refresh_timer_ = deps_.loop.After(wait, [this, why] {
-    refresh_timer_.Cancel();
-    last_refresh_ = deps_.clock.Now();
-    callbacks_.refresh(why);
-  });
 }
 
 void GpuMonitor::SetExcluded(std::set<std::string> uuids) {
@@ -399,13 +357,7 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
   conditions.Report(ConditionSource::kFence, std::move(fences));
 
   std::vector<Condition> driver;
-  if (!driver_trouble_.empty()) {
-    driver.push_back({.reason = Reason::kDriverUnavailable,
-                      .message = "the driver cannot be reached: " + driver_trouble_,
-                      .next_step = "check the driver on the host; devices come back with it",
-                      .blocks = grace_over_,
-                      .since = trouble_since_});
-  }
+  if (auto condition = trouble_.condition()) driver.push_back(*std::move(condition));
   if (events_overdue_) {
     driver.push_back({.reason = Reason::kEventsNotWatched,
                       .message = "events of GPUs cannot be watched: a driver call does not return",

@@ -22,6 +22,7 @@
 #include "base/result.h"
 #include "config/settings.h"
 #include "health/degraded_file.h"
+#include "health/driver_trouble.h"
 #include "health/event_watcher.h"
 #include "health/gpu_health.h"
 #include "health/state_file.h"
@@ -120,7 +121,7 @@ class GpuMonitor {
   std::optional<GpuUse> UseOf(const std::string& uuid) const;
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
-  const std::string* driver_gone() const { return grace_over_ ? &driver_trouble_ : nullptr; }
+  const std::string* driver_gone() const { return trouble_.gone(); }
 
   // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
   // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older.
@@ -217,9 +218,7 @@ class GpuMonitor {
   void ForgetSwitchErrors();
   void AddSwitchCondition(std::vector<Condition>& to) const;
 
-  void SetDriverTrouble(const std::string& why);
-  void EndDriverTrouble();
-  void AskForRefresh(const std::string& why);
+  void BlameHangingGpus();
   // If all GPUs fail, the failure of the first one. Otherwise null.
   const nvml::Failure* FailureOfAll() const;
   // Runs `ask` on the worker, and `answer` on the loop unless DropAnswers came first.
@@ -246,13 +245,7 @@ class GpuMonitor {
   std::uint64_t dropped_events_ = 0;
   std::set<std::pair<std::string, std::uint64_t>> counted_xids_;  // GPUs and XIDs with a counter
 
-  std::string driver_trouble_;  // why the driver cannot be used; empty if it can
-  WallTime trouble_since_{};
-  bool grace_over_ = false;
-  bool trouble_in_probes_ = false;  // it ends with a good probe, not with a good scan
-  std::optional<MonoTime> last_refresh_;
-  int refreshes_ = 0;                  // asked for since the driver last worked
-  std::optional<MonoTime> last_hang_;  // when a GPU was last blamed for a call that hangs
+  DriverTrouble trouble_;
 
   std::optional<StateFile> state_file_;
   SavedState saved_;                     // as last read or written; also has the fences
@@ -275,11 +268,8 @@ class GpuMonitor {
   os::EventLoop::Handle log_timer_;
   os::EventLoop::Handle probe_timer_;
   os::EventLoop::Handle watch_timer_;
-  os::EventLoop::Handle grace_timer_;
-  os::EventLoop::Handle hang_timer_;
   os::EventLoop::Handle fence_timer_;
   os::EventLoop::Handle save_timer_;
-  os::EventLoop::Handle refresh_timer_;
   os::EventLoop::Handle first_poll_timer_;
 };
 

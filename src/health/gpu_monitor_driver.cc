@@ -107,8 +107,8 @@ void GpuMonitor::OnWaitFailed(const nvml::Failure& failure) {
   watched_.clear();
   watch_timer_ = deps_.loop.After(pause, [this] { WatchEvents(); });
   if (failure.driver_gone()) {
-    SetDriverTrouble(failure.Message());
-    return AskForRefresh(failure.Message());
+    trouble_.Begin(failure.Message());
+    return trouble_.AskForRefresh(failure.Message());
   }
   PollAll(Why::kWaitFailed);
 }
@@ -131,7 +131,8 @@ void GpuMonitor::OnEvent(const EventCount& event) {
   const XidClass xid_class = is_xid ? xids_.Classify(what.data) : XidClass::kDriver;
   Gpu* gpu = FindPci(what.pci_bus_id);
   LogEvent(gpu != nullptr ? gpu->seen.uuid : what.pci_bus_id, event, xid_class);
-  if (what.type == nvml::kEventMigConfigChange) return AskForRefresh("the MIG layout has changed");
+  if (what.type == nvml::kEventMigConfigChange)
+    return trouble_.AskForRefresh("the MIG layout has changed");
   if (xid_class == XidClass::kIgnore || (!is_xid && xids_.all_disabled())) return;
   if (gpu == nullptr) {
     // We do not know which GPU is meant, so probe all.
@@ -141,7 +142,7 @@ void GpuMonitor::OnEvent(const EventCount& event) {
   if (is_xid) {
     const Target part = PartOf(gpu->seen, what);
     gpu->health.OnXid(what.data, xid_class, part, event.count);
-    if (!HasPart(gpu->seen, part)) AskForRefresh("an event names an unknown MIG device");
+    if (!HasPart(gpu->seen, part)) trouble_.AskForRefresh("an event names an unknown MIG device");
     // After a GSP timeout, each query may hang for 45 s.
     if (gpu->health.cautious()) return;
   } else if (what.type != nvml::kEventRecoveryAction) {
@@ -244,8 +245,8 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   const bool first = !std::exchange(gpu.probed, true);
   gpu.failure = probe.failure;
   if (probe.failure && probe.failure->driver_gone()) {
-    SetDriverTrouble(probe.failure->Message());
-    AskForRefresh(probe.failure->Message());
+    trouble_.Begin(probe.failure->Message());
+    trouble_.AskForRefresh(probe.failure->Message());
     return FinishFirstPoll();
   }
   callbacks_.answered();
@@ -280,16 +281,15 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
     watch_timer_ = deps_.loop.After(kLostGpuPause, [this] { WatchEvents(); });
   }
   if (!probe.failure && probe.uuid != uuid) {
-    AskForRefresh(fmt::format("another GPU answers at {}", gpu.seen.pci_bus_id));
+    trouble_.AskForRefresh(fmt::format("another GPU answers at {}", gpu.seen.pci_bus_id));
   } else if (probe.failure &&
              (probe.failure->status == nvml::kNotFound || probe.failure->status == kGpuNotFound)) {
-    AskForRefresh(fmt::format("no GPU answers at {}", gpu.seen.pci_bus_id));
+    trouble_.AskForRefresh(fmt::format("no GPU answers at {}", gpu.seen.pci_bus_id));
   } else if (const nvml::Failure* failure = FailureOfAll()) {
-    trouble_in_probes_ = true;
-    SetDriverTrouble("no GPU answers: " + failure->Message());
-    AskForRefresh("no GPU answers");
+    trouble_.BeginInProbes("no GPU answers: " + failure->Message());
+    trouble_.AskForRefresh("no GPU answers");
   } else if (!probe.failure) {
-    EndDriverTrouble();
+    trouble_.OnGoodProbe();
   }
   Changed();
   FinishFirstPoll();
@@ -320,31 +320,32 @@ void GpuMonitor::OnSetAside(const std::string& key, bool set_aside) {
     if (gpu->seen.pci_bus_id == key) gpus.push_back(gpu.get());
   }
   if (gpus.empty()) return;
-  // The driver has locks that all GPUs share. So if several calls hang, they may only wait for the
-  // first one.
-  const MonoTime now = deps_.clock.Now();
-  const bool is_first = !last_hang_ || now - *last_hang_ >= settings_.watchdog;
+  const bool blamed = set_aside && trouble_.BlameHangOnGpu();
   for (Gpu* gpu : gpus) {
     gpu->probing = false;
     gpu->reading_action = false;
     if (!set_aside) {
       gpu->health.OnHangOver();
-      if (trouble_in_probes_) StartProbe(*gpu, Why::kPoll);
-    } else if (is_first) {
+      if (trouble_.in_probes()) StartProbe(*gpu, Why::kPoll);
+    } else if (blamed) {
       gpu->health.OnHang();
     }
   }
-  if (set_aside && is_first) {
-    last_hang_ = now;
-  } else if (set_aside) {
-    trouble_in_probes_ = true;
-    SetDriverTrouble("calls for several GPUs do not return");
+  if (set_aside && !blamed) {
+    trouble_.BeginInProbes("calls for several GPUs do not return");
     // If any other GPU answers, the driver is well.
     for (auto& [uuid, other] : gpus_) StartProbe(*other, Why::kPoll);
   }
   UpdateWatchedGpus();
   Changed();
   FinishFirstPoll();
+}
+
+void GpuMonitor::BlameHangingGpus() {
+  for (auto& [uuid, gpu] : gpus_) {
+    if (deps_.worker.set_aside(gpu->seen.pci_bus_id)) gpu->health.OnHang();
+  }
+  Changed();
 }
 
 void GpuMonitor::ProbeDueGpus() {

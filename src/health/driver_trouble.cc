@@ -1,0 +1,87 @@
+#include "health/driver_trouble.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace ndp::health {
+namespace {
+
+constexpr int kMaxDoublings = 5;  // of the pause between refreshes
+
+}  // namespace
+
+DriverTrouble::DriverTrouble(os::EventLoop& loop, const Clock& clock,
+                             const config::Health& settings, Duration refresh_pause,
+                             Callbacks callbacks)
+    : loop_(loop),
+      clock_(clock),
+      settings_(settings),
+      refresh_pause_(refresh_pause),
+      callbacks_(std::move(callbacks)) {}
+
+void DriverTrouble::Begin(const std::string& why) {
+  if (why_ == why) return;
+  if (!active()) {
+    since_ = clock_.Wall();
+    grace_timer_ = loop_.After(settings_.grace, [this] {
+      grace_over_ = true;
+      callbacks_.changed();
+    });
+  }
+  why_ = why;
+  callbacks_.changed();
+}
+
+void DriverTrouble::BeginInProbes(const std::string& why) {
+  in_probes_ = true;
+  Begin(why);
+}
+
+void DriverTrouble::OnGoodScan() {
+  if (!in_probes_) OnGoodProbe();
+}
+
+void DriverTrouble::OnGoodProbe() {
+  in_probes_ = false;
+  if (!active()) return;
+  grace_timer_.Cancel();
+  why_.clear();
+  grace_over_ = false;
+  refreshes_ = 0;
+  // Calls that waited for the driver return now.
+  settle_timer_ = loop_.After(settings_.grace, [this] { callbacks_.settled(); });
+  callbacks_.changed();
+}
+
+bool DriverTrouble::BlameHangOnGpu() {
+  const MonoTime now = clock_.Now();
+  if (last_hang_ && now - *last_hang_ < settings_.watchdog) return false;
+  last_hang_ = now;
+  return true;
+}
+
+void DriverTrouble::AskForRefresh(const std::string& why) {
+  if (refresh_timer_) return;
+  // The pause is for the case that every new session fails.
+  const MonoTime now = clock_.Now();
+  const Duration pause = refresh_pause_ * (1 << std::min(refreshes_++, kMaxDoublings));
+  const Duration wait =
+      last_refresh_ ? std::max<Duration>(*last_refresh_ + pause - now, {}) : Duration();
+  // Never at once: a refresh drops the driver, and our caller may be in a loop over the GPUs.
+  refresh_timer_ = loop_.After(wait, [this, why] {
+    refresh_timer_.Cancel();
+    last_refresh_ = clock_.Now();
+    callbacks_.refresh(why);
+  });
+}
+
+std::optional<Condition> DriverTrouble::condition() const {
+  if (!active()) return std::nullopt;
+  return Condition{.reason = Reason::kDriverUnavailable,
+                   .message = "the driver cannot be reached: " + why_,
+                   .next_step = "check the driver on the host; devices come back with it",
+                   .blocks = grace_over_,
+                   .since = since_};
+}
+
+}  // namespace ndp::health

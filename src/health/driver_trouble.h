@@ -1,0 +1,70 @@
+// Trouble with the driver as a whole, for which no GPU is to blame. Devices stay Healthy during a
+// grace period, and new driver sessions are tried at growing intervals. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "config/settings.h"
+#include "os/event_loop.h"
+
+namespace ndp::health {
+
+class DriverTrouble {
+ public:
+  struct Callbacks {
+    std::function<void()> changed;
+    // A new driver session is needed.
+    std::function<void(const std::string& why)> refresh;
+    // The trouble has ended a grace period ago. A call that still hangs is the fault of its GPU.
+    std::function<void()> settled;
+  };
+
+  // `settings` must outlive this object, and may change. `refresh_pause` is the first interval.
+  DriverTrouble(os::EventLoop& loop, const Clock& clock, const config::Health& settings,
+                Duration refresh_pause, Callbacks callbacks);
+  DriverTrouble(const DriverTrouble&) = delete;
+  DriverTrouble& operator=(const DriverTrouble&) = delete;
+
+  void Begin(const std::string& why);
+  // For trouble that scans do not show. Only a good probe ends it.
+  void BeginInProbes(const std::string& why);
+  void OnGoodScan();
+  void OnGoodProbe();
+  // A call has begun to hang. Returns whether its GPU is to blame. The driver has locks that all
+  // GPUs share, so calls that hang soon after the first one may only wait for it.
+  bool BlameHangOnGpu();
+
+  void AskForRefresh(const std::string& why);
+  void CancelRefresh() { refresh_timer_.Cancel(); }
+
+  bool active() const { return !why_.empty(); }
+  bool in_probes() const { return in_probes_; }
+  // Why the driver cannot be used. Null if it can, and during the grace period.
+  const std::string* gone() const { return grace_over_ ? &why_ : nullptr; }
+  std::optional<Condition> condition() const;
+
+ private:
+  os::EventLoop& loop_;
+  const Clock& clock_;
+  const config::Health& settings_;
+  const Duration refresh_pause_;
+  const Callbacks callbacks_;
+
+  std::string why_;  // empty if the driver works
+  WallTime since_{};
+  bool grace_over_ = false;
+  bool in_probes_ = false;
+  std::optional<MonoTime> last_refresh_;
+  int refreshes_ = 0;                  // asked for since the driver last worked
+  std::optional<MonoTime> last_hang_;  // that a GPU was blamed for
+
+  os::EventLoop::Handle grace_timer_;
+  os::EventLoop::Handle settle_timer_;
+  os::EventLoop::Handle refresh_timer_;
+};
+
+}  // namespace ndp::health
