@@ -298,7 +298,9 @@ spec:
       object.?spec == oldObject.?spec &&
       variables.changedMetadata.all(k, k in ['labels', 'annotations', 'managedFields'])
     message: ndp cannot change the spec or finalizers of a node
-  - expression: variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$'))
+  - expression: >-
+      variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$') ||
+      k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations

@@ -12,6 +12,7 @@
 #include "agent/node_feature.h"
 #include "agent/node_labeler.h"
 #include "agent/node_program.h"
+#include "agent/presence_labels.h"
 #include "base/log.h"
 #include "config/choice.h"
 #include "config/load.h"
@@ -33,8 +34,10 @@ class Agent {
         mig_labels_(program.loop, program.settings.cluster.agent_dir),
         directories_(program.loop),
         node_file_watch_(program.loop, directories_, node_file_, [this] { OnNodeFileChange(); }) {
-    if (program.settings.cluster.label_node)
+    if (program.settings.cluster.label_node) {
       labeler_.emplace(program.loop, program.clock, program.api);
+      presence_.emplace(program.loop, program.api);
+    }
     const config::ConfigManager& manager = program.settings.manager;
     if (!manager.config_file_srcdir.empty()) {
       const std::filesystem::path directory = program.settings.cluster.agent_dir;
@@ -54,6 +57,8 @@ class Agent {
           if (mig_labels_.OnNode(node) && report_.mig_layout) PublishLabels();
           if (labeler_) labeler_->OnNode(node);
           feature_.OnNode(node);
+          node_ = node;
+          KeepPluginOnNode();
           if (config_) config_->SetLabel(node.At("labels").TextAt(label));
         },
         [this] { LinkDefaultConfig(); });
@@ -103,12 +108,26 @@ class Agent {
     if (all.empty()) return;
     feature_.Publish(all);
     if (labeler_) labeler_->Publish(all);
+    KeepPluginOnNode();
+  }
+
+  // With a label of its own, the node keeps the plugin if Node Feature Discovery is uninstalled.
+  // That program must not know the label, so it is not in the NodeFeature.
+  void KeepPluginOnNode() {
+    if (!presence_) return;
+    const bool has_gpus = std::ranges::any_of(
+        report_.labels, [](const auto& label) { return label.first.ends_with(".count"); });
+    std::vector<std::string_view> wanted;
+    if (has_gpus && IsPresentByNfd(node_)) wanted.push_back(kGpuPresent);
+    presence_->OnNode(node_, std::move(wanted));
   }
 
   const NodeProgram& program_;
   const std::filesystem::path node_file_;
   NodeFeature feature_;
   std::optional<NodeLabeler> labeler_;
+  std::optional<PresenceLabels> presence_;
+  doc::Value node_;  // its metadata
   FaultReporter faults_;
   MigLabels mig_labels_;
   report::NodeReport report_;  // as last read

@@ -110,7 +110,7 @@ def test_other_nodes_and_other_metadata_are_refused(agent, part):
                  "nvidia.com/device-plugin.config", "nvidia.com/mig.config", "nvidia.com/gpu.present",
                  "nvidia.com/gpu.deploy.driver", f"a.{PRODUCT}", f"{PRODUCT}s"]:
         assert "only its own labels" in agent("PATCH", NODE + part, metadata(labels={name: "a"})), name
-    for removed in [{"kubernetes.io/os": None}, None]:
+    for removed in [{"kubernetes.io/os": None}, {"nvidia.com/gpu.present": None}, None]:
         assert "only its own labels" in agent("PATCH", NODE + part, metadata(labels=removed))
     assert "only its own annotations" in agent("PATCH", NODE + part, metadata(annotations={"a": "b"}))
     assert "finalizers of a node" in agent("PATCH", NODE + part, metadata(finalizers=["a.b/c"]))

@@ -105,6 +105,32 @@ def test_node_feature_discovery_comes_goes_and_comes_again(agent):
     assert not [each for each in api.requests if "/pods" in each]
 
 
+def test_a_gpu_node_of_node_feature_discovery_gets_a_label_that_outlasts_it(agent):
+    api = agent.api
+    label(api, {PCI: "true"})
+    agent.write()
+    start(agent)
+    until_labels(api, {COUNT: "8", PCI: "true"})  # whoever has set this one by hand can remove it again
+
+    # Other PCI devices of NVIDIA bring the plugin too.
+    agent.write({"vgpu.present": "false"})
+    until_labels(api, {"nvidia.com/vgpu.present": "false", PCI: "true"})
+    with api.changed:
+        api.answer("PATCH", NODE, {}, {"metadata": {"annotations": {
+            "nfd.node.kubernetes.io/feature-labels": "kernel-version.full,pci-10de.present"}}})
+    agent.write({"vgpu.present": "true"})
+    until_labels(api, {"nvidia.com/vgpu.present": "true", PCI: "true"})
+
+    agent.write()
+    until_labels(api, {COUNT: "8", PCI: "true", PRESENT: "true"})
+    agent.until_published(**{"gpu.count": "8"})
+    label(api, {PCI: None, COUNT: None})
+    until_labels(api, {COUNT: "8", PRESENT: "true"})
+    label(api, {PCI: "true", PRESENT: "false", COUNT: None})
+    until_labels(api, {COUNT: "8", PCI: "true", PRESENT: "false"})
+    assert history(api, PRESENT) == [None, "true", "false"]
+
+
 @pytest.mark.long
 def test_two_agents_do_not_fight_and_a_rollback_restores_the_labels(agent, node, tmp_path):
     api = agent.api

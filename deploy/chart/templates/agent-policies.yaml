@@ -3,7 +3,9 @@
 # A role cannot say "only your own node" or "only these labels". These policies do.
 {{ include "ndp.policyHead" (list . "-agent" "-service-account" "" "nodes, nodes/status") }}
   {{- include "ndp.nodePolicy" . }}
-  - expression: variables.changedLabels.all(k, k.matches('{{ include "ndp.ownLabels" . }}'))
+  - expression: >-
+      variables.changedLabels.all(k, k.matches('{{ include "ndp.ownLabels" . }}') ||
+      k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations
