@@ -9,6 +9,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   cdi, mig, mps, volumeMounts   these may be used on some node
   migLayouts    the plugin may change MIG, so it needs privileges and the node's /dev
   mpsByLabel    only a node's label can tell whether it uses MPS
+  besideOperator   the GPU Operator stops the pods by its labels
 */}}
 {{- define "ndp.findNeeds" -}}
 {{- $v := .Values -}}
@@ -44,6 +45,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))
       "mig" (empty $mig | ternary (or $own_files $files.mig $layouts) (ne $mig "none"))
       "mps" (and $plugin (or $v.mps.enabled $files.mps $own_files))
+      "besideOperator" (list $v.nodeSelector $v.mps.nodeSelector $v.affinity | toJson | contains "nvidia.com/gpu.deploy.")
       "mpsByLabel" (and $plugin $own_files (not $v.mps.enabled)) -}}
   {{- $_ := set $.Ndp $name $value -}}
 {{- end -}}

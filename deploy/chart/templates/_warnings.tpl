@@ -1,7 +1,7 @@
 {{/* Values that render, but may not do what their author expects. Each text begins with its subject. */}}
 {{- define "ndp.findWarnings" -}}
 {{- range .Ndp.unknown }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
-{{- range list "ndp.privilegeWarnings" "ndp.labelWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" -}}
+{{- range list "ndp.privilegeWarnings" "ndp.labelWarnings" "ndp.operatorWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" -}}
   {{- range include . $ | splitList "\n" | compact }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
 {{- end -}}
 {{- end }}
@@ -46,6 +46,7 @@ nodeSelector, affinity: only Node Feature Discovery sets {{ join ", " . }}. With
 {{- $affinity := toJson $v.affinity }}
 {{- $needs_label := and .Ndp.hasPods (eq (include "ndp.needsNewLabel" .) "true") }}
 {{- range keys $v.nodeSelector }}{{ if contains (printf `"key":%q` .) $affinity }}{{ $needs_label = false }}{{ end }}{{ end }}
+{{- if .Ndp.besideOperator }}{{ $needs_label = false }}{{ end }}
 {{- if and $needs_label (not $v.nodeSelector) }}
 affinity: only nodes with a GPU label get a pod. NVIDIA's charts up to 0.14 needed no label. Give GPU nodes, also future ones, nvidia.com/gpu.present=true, unless a cloud or Node Feature Discovery labels them. Or set gfd.enabled=true.
 {{- else if $needs_label }}
@@ -58,6 +59,16 @@ gfd.{{ $name }}: has no effect, as in NVIDIA's chart from 0.15 on. Use {{ $name 
 {{- end }}
 {{- if and .Ndp.mpsByLabel (not $labels_node) }}
 config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a file has sharing.mps and nothing sets that label, set mps.enabled=true.
+{{- end }}
+{{- end }}
+
+{{- define "ndp.operatorWarnings" -}}
+{{- $nodes := .Values.nodeSelector -}}
+{{- if and (hasKey $nodes "nvidia.com/gpu.deploy.client") (not (hasKey $nodes "nvidia.com/gpu.deploy.device-plugin")) }}
+nodeSelector: the GPU Operator sets nvidia.com/gpu.deploy.client only from 26.7 on, and also on nodes for virtual machines. Add nvidia.com/gpu.deploy.device-plugin. `kubectl ndp migrate` prints complete values.
+{{- end }}
+{{- if and .Ndp.besideOperator .Values.agent.enabled (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
+Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is ready, set gfd.enabled=false in the Operator's values.
 {{- end }}
 {{- end }}
 

@@ -30,8 +30,13 @@ spec:
       {{- if .Ndp.mpsByLabel }}{{ $_ := set $nodes "nvidia.com/mps.capable" "true" }}{{ end }}
       {{- include "ndp.podSpec" (list . (dict "nodeSelector" $nodes "hostNetwork" .Values.mps.enableHostNetwork
             "hostPID" .Values.mps.enableHostPID "shareProcessNamespace" (not .Values.mps.enableHostPID))) | nindent 6 }}
+      {{- if .Ndp.besideOperator }}
+      # The GPU Operator waits only five minutes for this pod before it changes the driver or MIG.
+      terminationGracePeriodSeconds: 30
+      {{- else }}
       # 30 days: a deleted pod ends when the last program that uses it has ended.
       terminationGracePeriodSeconds: 2592000
+      {{- end }}
       initContainers:
       - name: shared-memory
         image: {{ include "ndp.image" . }}
