@@ -16,6 +16,7 @@
 #include "kubectl/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/kubectl.h"
+#include "kubectl/migrate.h"
 #include "kubectl/read.h"
 #include "kubectl/top.h"
 #include "kubectl/why.h"
@@ -100,6 +101,21 @@ Result<int> ExplainOne(Cluster& cluster, const std::string& name_space, const st
   return exists ? args::kOk : args::kFailed;
 }
 
+Result<int> ShowMigration(Cluster& cluster, const RouteChoice& choice,
+                          const std::string& name_space, const std::string& name, bool json) {
+  MigrationFacts facts;
+  facts.kubeconfig = choice.kubeconfig;
+  facts.context = choice.context;
+  facts.other_flags = std::ranges::any_of(
+      choice.flags.given, [](const std::string& flag) { return !flag.starts_with("--v"); });
+  NDP_TRY(const Migration plan, ReadMigration(cluster, std::move(facts), name_space, name));
+  ToStdout(json ? MigrationJson(plan) : MigrationYaml(plan));
+  // The output usually goes to a file.
+  for (const std::string& problem : plan.problems)
+    fmt::print(stderr, "solve this first: {}\n", OneLine(problem));
+  return plan.problems.empty() ? args::kOk : args::kFailed;
+}
+
 Error WithProxyHint(Error error, const ApiRoute& route) {
   const auto is_set = [](const char* name) {
     return !config::ProcessEnv(name).value_or("").empty();
@@ -114,7 +130,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   std::vector<std::string> own_args = args;
   RouteChoice choice;
   choice.flags = KubectlFlags::TakeFrom(own_args);
-  std::string name_space, output, pod, timeout;
+  std::string name_space, output, pod, timeout, daemon_set;
   bool all = false;
   args::Arguments arguments(kName,
                             "Shows the GPUs of all nodes, those that need attention first. It also "
@@ -122,23 +138,28 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   arguments.Option("--kubeconfig", choice.kubeconfig, "instead of $KUBECONFIG and ~/.kube/config");
   arguments.Option("--context", choice.context, "context of the kubeconfig");
   arguments.Option("--request-timeout", timeout, "how long to wait for each answer [1m]");
-  arguments.Option("-n,--namespace", name_space, "namespace of the pod, or of the pods for top");
+  arguments.Option("-n,--namespace", name_space,
+                   "of the pod, of the pods for top, or of the plugin");
   arguments.Option("-o,--output", output, "format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
   arguments.Examples({{"kubectl ndp", "all GPU nodes, and what is broken"},
                       {"kubectl ndp top", "pods with GPUs, idle ones first"},
-                      {"kubectl ndp why train-0 -n team", "why this pod does not start"}});
+                      {"kubectl ndp why train-0 -n team", "why this pod does not start"},
+                      {"kubectl ndp migrate", "how to move from NVIDIA's plugin to ndp"}});
   args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
   bool all_namespaces = false;
   top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
+  args::Arguments migrate = arguments.SubCommand(
+      "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
+  migrate.Option("--daemonset", daemon_set, "name of the plugin, if there are several");
   if (const auto status = arguments.Parse(own_args)) return *status;
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
   if (why.chosen()) {
     if (!output.empty())
-      return args::RefuseArguments(kName, "-o is only for the list of nodes and for top");
+      return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
     const Status parsed = ParsePod(pod, name_space);
     if (!parsed.ok()) return args::RefuseArguments(kName, parsed.error().message());
   }
@@ -149,14 +170,15 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   if (!loop.ok()) return args::Fail(kName, loop.error());
   Progress progress(**loop);
   ApiRoute route(**loop, progress);
-  if (const Status open = route.Open(std::move(choice)); !open.ok())
-    return args::Fail(kName, open.error());
+  if (const Status open = route.Open(choice); !open.ok()) return args::Fail(kName, open.error());
   const std::string only = all_namespaces ? "" : name_space;
   if (name_space.empty()) name_space = route.access().name_space;
   if (name_space.empty()) name_space = "default";
   Cluster cluster(**loop, route, progress, *limit);
   const bool json = output == "json";
-  const Result<int> status = why.chosen()   ? ExplainOne(cluster, name_space, pod)
+  const Result<int> status = why.chosen() ? ExplainOne(cluster, name_space, pod)
+                             : migrate.chosen()
+                                 ? ShowMigration(cluster, choice, only, daemon_set, json)
                              : top.chosen() ? EndList(PrintTop(cluster, only, json, ToStdout), json)
                                             : EndList(ShowFleet(cluster, json, all), json);
   return status.ok() ? *status : args::Fail(kName, WithProxyHint(status.error(), route));

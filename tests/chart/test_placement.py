@@ -1,6 +1,10 @@
 """Nodes that would get a pod too many or too few."""
 
+import re
+
 import pytest
+import yaml
+from test_chart import ROOT
 from test_drop_in import Release
 
 
@@ -39,3 +43,27 @@ def test_the_finder_takes_the_affinity_of_the_worker():
 )
 def test_a_node_selector_that_is_not_enough_is_a_warning(values, warns):
     assert ("set affinity=null" in Release({"nodeSelector": {"pool": "gpu"}} | values).warnings) == warns
+
+
+def test_beside_the_operator_as_the_docs_say():
+    page = (ROOT / "docs/migrate.md").read_text()
+    values = yaml.safe_load(re.search(r"^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1])
+    release = Release(values | {"strictValues": True, "mps": {"enabled": True}})
+    for pod in [release.pod(), release.pod("-mps")]:
+        assert set(pod["nodeSelector"]) == {"nvidia.com/gpu.deploy.device-plugin", "nvidia.com/gpu.deploy.client"}
+        # The Operator waits five minutes for these pods.
+        assert "affinity" not in pod and pod.get("terminationGracePeriodSeconds", 30) == 30
+    assert "nodeSelector:" not in release.warnings
+
+
+def test_the_operators_label_for_clients_is_not_enough():
+    warnings = Release({"nodeSelector": {"nvidia.com/gpu.deploy.client": "true"}}).warnings
+    assert "Add nvidia.com/gpu.deploy.device-plugin" in warnings
+
+
+def test_an_affinity_without_the_required_labels():
+    """As `kubectl ndp migrate` prints it for a plugin that has only preferences."""
+    preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}
+    pod = Release({"tolerations": [], "affinity": {
+        "nodeAffinity": preferred | {"requiredDuringSchedulingIgnoredDuringExecution": None}}}).pod()
+    assert pod["affinity"] == {"nodeAffinity": preferred} and "tolerations" not in pod

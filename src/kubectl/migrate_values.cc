@@ -1,0 +1,416 @@
+// The values of our chart that give the same offer on the same nodes as the old plugin.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/text.h"
+#include "config/load.h"
+#include "kube/object.h"
+#include "kubectl/fleet.h"
+#include "kubectl/migrate.h"
+
+namespace ndp::kubectl {
+namespace {
+
+// Options that have a value of their own in the chart. The others go into devicePlugin.env.
+constexpr std::pair<std::string_view, std::string_view> kValueOfOption[] = {
+    {"MIG_STRATEGY", "migStrategy"},
+    {"DEVICE_LIST_STRATEGY", "deviceListStrategy"},
+    {"DEVICE_ID_STRATEGY", "deviceIDStrategy"},
+    {"DEVICE_DISCOVERY_STRATEGY", "deviceDiscoveryStrategy"},
+    {"FAIL_ON_INIT_ERROR", "failOnInitError"},
+    {"PASS_DEVICE_SPECS", "compatWithCPUManager"},
+    {"NVIDIA_DRIVER_ROOT", "nvidiaDriverRoot"},
+    {"NVIDIA_DEV_ROOT", "nvidiaDevRoot"},
+    {"GDRCOPY_ENABLED", "gdrcopyEnabled"},
+    {"GDS_ENABLED", "gdsEnabled"},
+    {"MOFED_ENABLED", "mofedEnabled"},
+    {"NVIDIA_CDI_HOOK_PATH", "cdi.nvidiaHookPath"},
+    {"CDI_FEATURE_FLAGS", "cdi.featureFlags"},
+    {"MPS_ROOT", "mps.root"},
+    {"MIG_LAYOUT", "mig.layout"},
+    {"HIDE_POD_NAMES", "devicePlugin.hidePodNames"},
+    {"DCGM_METRICS", "devicePlugin.dcgmMetrics"}};
+// Paths and addresses in the old pod. The chart's pod has its own.
+constexpr std::string_view kOptionsOfThePod[] = {
+    "CONFIG_FILE",    "CONFIG_FILE_SRCDIR", "DEFAULT_CONFIG",       "FALLBACK_STRATEGIES",
+    "HOST_ROOT",      "KUBELET_SOCKET",     "DRIVER_ROOT_CTR_PATH", "AGENT_DIR",
+    "LISTEN_ADDRESS", "MPS_ROOT_CTR_PATH",  "CDI_SPEC_DIR",         "MIG_CONFIG_FILE"};
+// For NVIDIA's runtime, with the values that our image or chart sets anyway.
+constexpr std::pair<std::string_view, std::string_view> kRuntimeVariables[] = {
+    {"NVIDIA_VISIBLE_DEVICES", "all"},
+    {"NVIDIA_DRIVER_CAPABILITIES", "compute,utility"},
+    {"NVIDIA_MIG_MONITOR_DEVICES", "all"}};
+constexpr std::string_view kOperatorsPluginLabel = "nvidia.com/gpu.deploy.device-plugin";
+constexpr std::string_view kOperatorsClientLabel = "nvidia.com/gpu.deploy.client";
+constexpr std::string_view kUsualKubeletDir = "/var/lib/kubelet";
+
+std::string SomeOf(std::span<const std::string> names) {
+  constexpr std::size_t kMost = 5;
+  const std::string first = Join(names.first(std::min(kMost, names.size())), ", ");
+  return names.size() <= kMost ? first : fmt::format("{} and {} more", first, names.size() - kMost);
+}
+
+bool IsUnset(const doc::Value& value) {
+  return value.items().empty() && value.entries().empty() && value.Text().empty();
+}
+
+// The Operator pauses its labels while it changes the driver or MIG.
+bool IsDeployed(const doc::Value& node, std::string_view label) {
+  const std::string value = node.At("metadata").At("labels").TextAt(label);
+  return value == "true" || value.starts_with("paused-for-");
+}
+
+class ValuesBuilder {
+ public:
+  ValuesBuilder(const OldPlugin& old, const MigrationFacts& facts, Migration& plan)
+      : old_(old),
+        facts_(facts),
+        pod_(old.daemon_set.pod()),
+        container_(old.daemon_set.PluginContainer()),
+        plan_(plan) {}
+
+  void Build() {
+    plan_.problems = old_.unreadable;
+    Image();
+    Options();
+    Configuration();
+    Directories();
+    Placement();
+    Pod();
+    if (!facts_.cluster_policy.is_null()) BesideOperator();
+    LeftBehind();
+  }
+
+ private:
+  // `path`: "a.b" is b in the section a.
+  doc::Value& Section(std::string_view path) {
+    doc::Value* section = &plan_.values;
+    for (const std::string_view name : Split(path, '.')) {
+      doc::Value* next = section->Find(name);
+      section = next != nullptr ? next : &section->Set(name, doc::Value::Map());
+    }
+    return *section;
+  }
+  void Set(std::string_view path, doc::Value value) { Section(path) = std::move(value); }
+  void Copy(std::string_view path, const doc::Value& value) {
+    if (!IsUnset(value)) Set(path, value);
+  }
+  std::string Option(const std::string& name, std::string_view otherwise = "") const {
+    const auto found = old_.options.find(name);
+    return found == old_.options.end() ? std::string(otherwise) : found->second;
+  }
+
+  void Image() {
+    const std::string image = container_.TextAt("image");
+    const std::size_t name = image.rfind('/') + 1, end = image.find_first_of(":@", name);
+    plan_.knows_image = image.substr(name, end - name) == "ndp";
+    if (plan_.knows_image) {
+      const std::size_t digest = image.find('@');
+      Set("image.repository", image.substr(0, end));
+      Set("image.tag", end == std::string::npos
+                           ? "latest"
+                           : image.substr((digest == std::string::npos ? end : digest) + 1));
+      Copy("image.pullPolicy", container_.At("imagePullPolicy"));
+    }
+    Copy("imagePullSecrets", pod_.At("imagePullSecrets"));
+  }
+
+  void Options() {
+    for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
+      const auto names = option->EnvOf(config::Program::kDevicePlugin);
+      if (names.empty() || std::ranges::count(kOptionsOfThePod, names.front()) > 0) continue;
+      const std::string name(names.front()), text = Option(name);
+      if (text.empty()) continue;
+      const auto* own = std::ranges::find_if(
+          kValueOfOption, [&name](const auto& each) { return each.first == name; });
+      if (own == std::end(kValueOfOption)) {
+        Section("devicePlugin.env").Set(name, text);
+        continue;
+      }
+      // The chart knows fewer ways to write true than the program.
+      config::Settings settings;
+      std::vector<std::string> warnings;
+      const bool flag = option->bind.kind == config::Kind::kBool &&
+                        option->bind.set({text}, settings, warnings).ok();
+      Set(own->second, flag ? option->bind.show(settings) : doc::Value(text));
+    }
+    for (const auto& [name, usual] : kRuntimeVariables) {
+      const std::string value = kube::ItemWith(container_.At("env"), "name", name).TextAt("value");
+      if (!value.empty() && value != usual) Section("devicePlugin.env").Set(name, value);
+    }
+    const std::string address = Option("LISTEN_ADDRESS");
+    if (const auto port = ParseUnsigned(address.substr(address.rfind(':') + 1)))
+      Set("devicePlugin.port", *port);
+    if (!Option("MIG_CONFIG_FILE").empty()) {
+      plan_.problems.emplace_back(
+          "The file of MIG_CONFIG_FILE is not carried over. Put it into a ConfigMap as "
+          "config.yaml, and name that in the value mig.configMap.");
+    }
+  }
+
+  // As our plugin would start with the old options and this file.
+  Result<config::Loaded> Load(const std::optional<std::string>& text) const {
+    return config::LoadDespiteMistakes(
+        {.env = [this, &text](const std::string& name) -> std::optional<std::string> {
+           if (name == "CONFIG_FILE" && !text) return std::nullopt;
+           if (name == "AGENT_DIR" || !old_.options.contains(name)) return std::nullopt;
+           return Option(name);
+         },
+         .read_file = [&text](const std::string&) -> Result<std::string> {
+           return text.value_or("");
+         },
+         .file_only = true});
+  }
+
+  doc::Value ConfigFiles() {
+    const doc::Value& data = facts_.config_map.At("data");
+    if (old_.config.keys.empty()) return data;
+    doc::Value files = doc::Value::Map();
+    for (const auto& [name, key] : old_.config.keys) {
+      if (data.Find(key) != nullptr) files.Set(name, data.At(key));
+    }
+    return files;
+  }
+
+  void Configuration() {
+    const auto without_file = Load(std::nullopt);
+    if (!without_file.ok()) {
+      plan_.problems.push_back(fmt::format("ndp refuses this option: {}. Correct it in the values.",
+                                           without_file.error().message()));
+    }
+    const doc::Value files = ConfigFiles();
+    bool file_has_strategy = false, mps = false;
+    for (const doc::Value::Entry& file : files.entries()) {
+      if (!without_file.ok()) break;
+      const auto loaded = Load(file.value.Text());
+      const std::string error = loaded.ok() ? loaded->file_error : loaded.error().message();
+      if (!error.empty()) {
+        plan_.problems.push_back(fmt::format("Correct {} in the ConfigMap {}. ndp says: {}.",
+                                             file.key, old_.config.config_map, error));
+      }
+      if (!loaded.ok()) continue;
+      mps = mps || loaded->settings.sharing.strategy == config::SharingStrategy::kMps;
+      const auto origin = loaded->origins.find("device-list-strategy");
+      file_has_strategy = file_has_strategy || (origin != loaded->origins.end() &&
+                                                origin->second.source == config::Source::kFile);
+      if (Option("MPS_ROOT").empty()) Copy("mps.root", loaded->settings.plugin.mps_root);
+    }
+    // NVIDIA's default is not the chart's. But a value would win over the files.
+    if (!file_has_strategy && Option("DEVICE_LIST_STRATEGY").empty())
+      Set("deviceListStrategy", "envvar");
+    if (!old_.config.config_map.empty()) ChoiceOfFiles(files, mps);
+  }
+
+  void ChoiceOfFiles(const doc::Value& files, bool mps) {
+    const ConfigSource& source = old_.config;
+    // Helm removes the ConfigMap that the old chart has made.
+    const bool of_old_chart =
+        facts_.cluster_policy.is_null() && source.config_map == old_.daemon_set.name() + "-configs";
+    if (of_old_chart || (source.by_label && !source.keys.empty())) {
+      Set("config.map", files);
+      if (mps) Section("mps.nodeSelector").Set("nvidia.com/mps.capable", "true");
+    } else {
+      Set("config.name", source.config_map);
+    }
+    Copy("config.default", source.default_file);
+    if (source.by_label) Set("config.fallbackStrategies", source.fallbacks);
+    if (!source.default_file.empty() && files.Find(source.default_file) == nullptr) {
+      plan_.problems.push_back(fmt::format("The ConfigMap {} has no {}, which is the default.",
+                                           source.config_map, source.default_file));
+    }
+    std::vector<std::string> lost;
+    for (const doc::Value& node : facts_.nodes) {
+      const doc::Value& metadata = node.At("metadata");
+      const std::string name = metadata.At("labels").TextAt("nvidia.com/device-plugin.config");
+      if (!name.empty() && files.Find(name) == nullptr) lost.push_back(metadata.TextAt("name"));
+    }
+    if (lost.empty()) return;
+    plan_.problems.push_back(fmt::format(
+        "The label nvidia.com/device-plugin.config names a configuration that this plugin does "
+        "not have, on {}. Correct or remove it if the plugin runs there.",
+        SomeOf(lost)));
+  }
+
+  void Directories() {
+    if (Option("NVIDIA_DRIVER_ROOT").empty())
+      Copy("nvidiaDriverRoot", old_.HostPathOf(Option("DRIVER_ROOT_CTR_PATH", "/driver-root")));
+    const std::string usual = fmt::format("{}/device-plugins", kUsualKubeletDir);
+    const std::string socket = Option("KUBELET_SOCKET", usual + "/kubelet.sock");
+    const std::string plugins = old_.HostPathOf(socket.substr(0, socket.rfind('/')));
+    if (!plugins.empty() && plugins != usual) {
+      Set("kubeletDir", plugins.substr(0, std::max<std::size_t>(plugins.rfind('/'), 1)));
+      Set("devicePluginsDir", plugins);
+    }
+    const std::string cdi = old_.HostPathOf(Option("CDI_SPEC_DIR", "/var/run/cdi"));
+    if (!cdi.empty() && cdi != "/var/run/cdi" && cdi != "/run/cdi") {
+      plan_.problems.push_back(
+          fmt::format("The CDI files are in {}. The chart writes them to /var/run/cdi: let the "
+                      "container runtime read that directory.",
+                      cdi));
+    }
+  }
+
+  // Helm merges maps with the chart's defaults, and only null removes one.
+  void Placement() {
+    constexpr std::string_view kRequired = "requiredDuringSchedulingIgnoredDuringExecution";
+    Copy("nodeSelector", pod_.At("nodeSelector"));
+    const doc::Value& affinity = pod_.At("affinity");
+    Set("affinity", IsUnset(affinity) ? doc::Value() : affinity);
+    if (!IsUnset(affinity) && IsUnset(affinity.At("nodeAffinity").At(kRequired)))
+      Section("affinity.nodeAffinity").Set(kRequired, doc::Value());
+    Set("tolerations", pod_.At("tolerations").items());
+
+    const auto has_gpus = [](const doc::Value& node) { return NodeGpus(node).offers_any(); };
+    const std::int64_t pods =
+        old_.daemon_set.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0);
+    const std::int64_t gpu_nodes = std::ranges::count_if(facts_.nodes, has_gpus);
+    if (pods <= gpu_nodes || !facts_.cluster_policy.is_null()) return;
+    // Otherwise these pods would never be ready, and would stop each rollout.
+    Set("failOnInitError", false);
+    plan_.notes.push_back(fmt::format(
+        "The plugin runs on {} nodes, and only {} offer GPUs. With failOnInitError: false, ndp "
+        "waits for a driver on the others. docs/install.md says how to keep it to GPU nodes.",
+        pods, gpu_nodes));
+  }
+
+  void Pod() {
+    Copy("runtimeClassName", pod_.At("runtimeClassName"));
+    Set("priorityClassName", pod_.TextAt("priorityClassName"));
+    Copy("resources", container_.At("resources"));
+    Copy("securityContext", container_.At("securityContext"));
+    Copy("podSecurityContext", pod_.At("securityContext"));
+    if (pod_.At("hostNetwork").AsBool().value_or(false))
+      Set("devicePlugin.enableHostNetwork", true);
+    const std::string old_name = container_.TextAt("name");
+    const doc::Value& metadata = old_.daemon_set.object().At("spec").At("template").At("metadata");
+    for (const doc::Value::Entry& annotation : metadata.At("annotations").entries()) {
+      const std::string& key = annotation.key;
+      // Those of AppArmor and of the toolkit's NRI plugin name a container.
+      if (key.ends_with("/" + old_name) || key.ends_with("/container." + old_name)) {
+        Section("podAnnotations")
+            .Set(key.substr(0, key.size() - old_name.size()) + "nvidia-device-plugin-ctr",
+                 annotation.value);
+      } else if (key != "rollme" && key != "checksum/config" && !key.starts_with("container.") &&
+                 !key.starts_with("kubectl.kubernetes.io/")) {
+        Section("podAnnotations").Set(key, annotation.value);
+      }
+    }
+  }
+
+  void BesideOperator() {
+    std::vector<std::string> in_container, on_host;
+    bool all_are_clients = true;
+    const doc::Value& policy = facts_.cluster_policy.At("spec");
+    const bool installs_driver = policy.At("driver").At("enabled").AsBool().value_or(true);
+    for (const doc::Value& node : facts_.nodes) {
+      if (!IsDeployed(node, kOperatorsPluginLabel)) continue;
+      all_are_clients = all_are_clients && IsDeployed(node, kOperatorsClientLabel);
+      (installs_driver && IsDeployed(node, "nvidia.com/gpu.deploy.driver") ? in_container : on_host)
+          .push_back(node.At("metadata").TextAt("name"));
+    }
+    if (all_are_clients && !(in_container.empty() && on_host.empty())) {
+      Section("nodeSelector").Set(kOperatorsClientLabel, "true");
+    } else {
+      Section("selectorLabelsOverride").Set("app", "nvidia-device-plugin-daemonset");
+      plan_.notes.push_back(fmt::format(
+          "Not all GPU nodes have the label {}, which the Operator sets from version 26.7 on. "
+          "Older versions also stop ndp before they change the driver or MIG, but wait only for "
+          "pods with the label app=nvidia-device-plugin-daemonset. So ndp's plugin gets that "
+          "label. They do not wait for its MPS pod, and a change can fail while that still runs.",
+          kOperatorsClientLabel));
+    }
+    DriverRoot(installs_driver, in_container, on_host);
+    const std::string kubelet = policy.At("hostPaths").TextAt("kubeletRootDir");
+    if (!kubelet.empty() && kubelet != kUsualKubeletDir) {
+      Set("kubeletDir", kubelet);
+      Copy("devicePluginsDir", old_.HostPathOf("/var/lib/kubelet/device-plugins"));
+    }
+    if (Option("GDS_ENABLED").empty() || Option("GDRCOPY_ENABLED").empty()) {
+      plan_.notes.emplace_back(
+          "Newer Operators turn on GPUDirect Storage and GDRCopy on nodes that have the kernel "
+          "modules nvidia_fs and gdrdrv. If yours do, set gdsEnabled and mofedEnabled, or "
+          "gdrcopyEnabled.");
+    }
+  }
+
+  // The Operator finds it on each node when the pod starts. Our chart has one for all nodes.
+  void DriverRoot(bool installs_driver, const std::vector<std::string>& in_container,
+                  const std::vector<std::string>& on_host) {
+    const std::string directory = old_.HostPathOf("/driver-root");
+    const std::string mounted_host = old_.HostPathOf("/host");
+    const std::string host = mounted_host.empty() ? "/" : mounted_host;
+    const bool container = installs_driver && in_container.size() >= on_host.size();
+    // As on GKE: something else has installed the driver, in a directory without device nodes.
+    const bool elsewhere = !installs_driver && directory != "/run/nvidia/driver";
+    const std::string root = (container || elsewhere) && !directory.empty() ? directory : host;
+    Set("nvidiaDriverRoot", root);
+    if (elsewhere) Set("nvidiaDevRoot", host);
+    if (!in_container.empty() && !on_host.empty()) {
+      plan_.problems.push_back(fmt::format(
+          "The Operator installs the driver on {}, but not on {}. One release has one driver root. "
+          "Install two, with nvidiaDriverRoot {} and {}, and add the label "
+          "nvidia.com/gpu.deploy.driver of their nodes to each nodeSelector.",
+          SomeOf(in_container), SomeOf(on_host), directory, host));
+    } else if (!container) {
+      plan_.notes.push_back(fmt::format(
+          "The Operator does not install the driver, so nvidiaDriverRoot: {} is a guess. The log "
+          "of the old plugin begins with the right NVIDIA_DRIVER_ROOT and NVIDIA_DEV_ROOT.",
+          root));
+    }
+  }
+
+  void LeftBehind() {
+    std::vector<std::string> variables = old_.other_variables;
+    std::erase_if(variables, [](const std::string& name) {
+      return name == "CDI_ENABLED" ||
+             std::ranges::any_of(kRuntimeVariables,
+                                 [&name](const auto& each) { return each.first == name; });
+    });
+    if (!variables.empty()) {
+      plan_.notes.push_back(fmt::format(
+          "These variables are left out, as ndp does not read them: {}.", Join(variables, ", ")));
+    }
+    std::vector<std::string> containers;
+    for (const char* kind : {"initContainers", "containers"}) {
+      for (const doc::Value& each : pod_.At(kind).items()) {
+        const auto& command = each.At("command").items();
+        if (&each != &container_ && each.TextAt("name") != "toolkit-validation" &&
+            (command.empty() || !command.front().Text().ends_with("config-manager"))) {
+          containers.push_back(each.TextAt("name"));
+        }
+      }
+    }
+    if (!containers.empty()) {
+      plan_.notes.push_back(
+          fmt::format("These containers of the old pod are left out: {}.", Join(containers, ", ")));
+    }
+    if (old_.daemon_set.object().At("spec").At("updateStrategy").TextAt("type") == "OnDelete") {
+      plan_.notes.emplace_back(
+          "The update strategy OnDelete is left out, because the steps wait for a rollout. You can "
+          "set updateStrategy.type afterwards.");
+    }
+  }
+
+  const OldPlugin& old_;
+  const MigrationFacts& facts_;
+  const doc::Value& pod_;
+  const doc::Value& container_;
+  Migration& plan_;
+};
+
+}  // namespace
+
+void CarryOver(const OldPlugin& old, const MigrationFacts& facts, Migration& plan) {
+  ValuesBuilder(old, facts, plan).Build();
+}
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,65 @@
+// What a DaemonSet with NVIDIA's device plugin says about itself. Its image may be ndp's. Pure.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/result.h"
+#include "doc/value.h"
+
+namespace ndp::kubectl {
+
+// A view of the API server's object, which must outlive it.
+class DaemonSet {
+ public:
+  explicit DaemonSet(const doc::Value& object) : object_(&object) {}
+
+  const doc::Value& object() const { return *object_; }
+  const doc::Value& metadata() const { return object_->At("metadata"); }
+  const doc::Value& pod() const { return object_->At("spec").At("template").At("spec"); }
+  std::string name() const { return metadata().TextAt("name"); }
+  std::string name_space() const { return metadata().TextAt("namespace"); }
+  std::string Label(std::string_view key) const { return metadata().At("labels").TextAt(key); }
+
+  // These are null if there is none.
+  const doc::Value& PluginContainer() const;
+  const doc::Value& ContainerThatRuns(std::string_view program) const;
+
+  // The name of the GPU Operator's ClusterPolicy that owns it; empty if there is none.
+  std::string ClusterPolicy() const;
+  bool IsOfOurChart() const;
+
+ private:
+  const doc::Value* object_;
+};
+
+// An error, with what to do, unless exactly one fits. `name_space` and `name` may be empty.
+Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
+                                std::string_view name_space, std::string_view name);
+
+// Where the plugin's configuration files come from.
+struct ConfigSource {
+  std::string config_map;  // empty: none
+  // The keys of the ConfigMap by the names of the files. Empty: each key is a file of that name.
+  std::map<std::string, std::string> keys;
+  bool by_label = false;  // config-manager chooses a file
+  std::string default_file, fallbacks;
+};
+
+struct OldPlugin {
+  explicit OldPlugin(DaemonSet its_daemon_set);
+
+  // The directory of the node that the container sees at `path`; empty if it is none.
+  std::string HostPathOf(std::string_view path) const;
+
+  DaemonSet daemon_set;
+  // Its flags and variables, each by the first variable of the option.
+  std::map<std::string, std::string> options;
+  std::vector<std::string> other_variables;  // only the names, because a value may be a secret
+  ConfigSource config;
+  std::vector<std::string> unreadable;  // settings that may change the offer, as sentences
+};
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,289 @@
+"""`kubectl ndp migrate` against an API server. tests/cluster/test_migrate.py runs the steps that it prints."""
+
+import json
+import shlex
+import subprocess
+
+import pytest
+import yaml
+from fakefleet import Fleet
+from nvidia_shapes import (
+    DEPLOY,
+    NVIDIAS,
+    OPERATORS_MPS,
+    SOCKETS,
+    add_config_manager,
+    daemonset,
+    host,
+    mount,
+    operator_daemonsets,
+    plain_manifest,
+    printed_commands,
+    recipe,
+    variables,
+)
+from simnode import BIN, GPU, LIMIT_S
+
+POLICY = "/apis/nvidia.com/v1/clusterpolicies/cluster-policy"
+CHOICE = "nvidia.com/device-plugin.config"
+SLICES = f"version: v1\nsharing:\n  timeSlicing:\n    resources:\n    - {{name: {GPU}, replicas: 4}}\n"
+MPS = SLICES.replace("timeSlicing", "mps")
+OLD_OPERATOR = {f"{DEPLOY}.device-plugin": "true", f"{DEPLOY}.driver": "true"}
+NEW_OPERATOR = OLD_OPERATOR | {f"{DEPLOY}.client": "true"}
+RELEASE = {"app.kubernetes.io/name": "nvidia-device-plugin", "app.kubernetes.io/instance": "nvdp"}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    fleet = Fleet(tmp_path, with_kubectl=False)
+    fleet.add_node("n1", labels=NEW_OPERATOR)
+    yield fleet
+    fleet.api.stop()
+    assert all(request.startswith("GET ") for request in fleet.api.requests)
+
+
+def put(fleet, made, namespace="gpu", pods=1):
+    fleet.api.put(f"/apis/apps/v1/namespaces/{namespace}/daemonsets/{made['metadata']['name']}",
+                  status={"desiredNumberScheduled": pods}, **made)
+
+
+def put_config(fleet, name, **files):
+    fleet.api.put(f"/api/v1/namespaces/gpu/configmaps/{name}", data=files)
+
+
+def put_operator(fleet, mps_pods=0, **spec):
+    fleet.api.put(POLICY, spec=spec)
+    plugin, mps = operator_daemonsets(fleet.api.objects[POLICY])
+    put(fleet, plugin)
+    put(fleet, mps, pods=mps_pods)
+
+
+def pod_of(made):
+    return made["spec"]["template"]["spec"]
+
+
+def of_release(name, pod, selector=RELEASE):
+    made = daemonset(name, selector, pod)
+    made["metadata"] |= {"labels": RELEASE | {"helm.sh/chart": "nvidia-device-plugin-0.20.0"}, "annotations": {
+        "meta.helm.sh/release-name": "nvdp", "meta.helm.sh/release-namespace": "gpu"}}
+    return made
+
+
+class Plan:
+    def __init__(self, fleet, *args, status=0):
+        def run(*more):
+            done = subprocess.run([BIN / "kubectl-ndp", "migrate", *args, *more], capture_output=True, text=True,
+                                  timeout=LIMIT_S, env=fleet.env, check=False)
+            assert done.returncode == status, done.stdout + done.stderr
+            return done
+
+        self.text = run().stdout
+        print(self.text)
+        as_json = run("-o", "json")
+        parts = json.loads(as_json.stdout)
+        self.values, self.commands = yaml.safe_load(self.text), printed_commands(self.text)
+        assert self.values == parts["values"]
+        assert self.commands == [step["command"] for step in parts["steps"] if step["command"]]
+        assert as_json.stderr.count("solve this first: ") == len(parts["problems"])
+        self.problems, self.notes = "\n".join(parts["problems"]), "\n".join(parts["notes"])
+
+
+def test_the_operator_with_its_defaults_gives_the_values_of_the_docs(fleet):
+    put_operator(fleet)
+    fleet.add_node("paused", labels=NEW_OPERATOR | {f"{DEPLOY}.client": "paused-for-mig-change"})
+    fleet.api.put("/api/v1/nodes/virtual-machines", labels={f"{DEPLOY}.client": "true"})
+    plan = Plan(fleet)
+    assert plan.values == yaml.safe_load(recipe("migrate.md", "nodeSelector:")) | {
+        "compatWithCPUManager": True, "failOnInitError": True, "deviceIDStrategy": "uuid",
+        "mps": {"root": "/run/nvidia/mps"}, "priorityClassName": "system-node-critical",
+        "tolerations": [{"key": GPU, "operator": "Exists", "effect": "NoSchedule"}],
+        "devicePlugin": {"env": {"CDI_ANNOTATION_PREFIX": "cdi.k8s.io/", "NVIDIA_DRIVER_CAPABILITIES": "all"}}}
+    assert plan.commands == [
+        "helm -n gpu install nvidia-device-plugin deploy/chart -f ndp-values.yaml --set image.repository=REGISTRY/ndp",
+        "kubectl -n gpu rollout status daemonset/nvidia-device-plugin && kubectl patch clusterpolicy cluster-policy "
+        """--type=merge -p '{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}'""",
+        "kubectl ndp"]
+    assert f"The cluster now has 16 {GPU}." in plan.text and "26.7" not in plan.text
+
+
+def test_an_older_operator_waits_for_another_label(fleet):
+    put_operator(fleet, devicePlugin={"env": variables(DEVICE_LIST_STRATEGY="envvar,cdi-annotations",
+                                                       CDI_ANNOTATION_PREFIX="nvidia.cdi.k8s.io/")})
+    fleet.add_node("n1", labels=OLD_OPERATOR)
+    plan = Plan(fleet)
+    assert plan.values["nodeSelector"] == {f"{DEPLOY}.device-plugin": "true"}
+    assert plan.values["selectorLabelsOverride"] == {
+        "app": NVIDIAS, "app.kubernetes.io/instance": "nvidia-device-plugin"}
+    assert plan.values["deviceListStrategy"] == "envvar,cdi-annotations"
+    assert plan.values["devicePlugin"]["env"]["CDI_ANNOTATION_PREFIX"] == "nvidia.cdi.k8s.io/"
+    assert "from version 26.7 on" in plan.notes and "do not wait for its MPS pod" in plan.notes
+
+
+@pytest.mark.parametrize(("spec", "label", "roots"), [
+    ({"hostPaths": {"driverInstallDir": "/opt/driver"}}, "true", ("/opt/driver", None)),
+    ({}, "pre-installed", ("/", None)),
+    ({"driver": {"enabled": False}}, "true", ("/", None)),
+    ({"driver": {"enabled": False}, "hostPaths": {"driverInstallDir": "/home/nvidia"}}, "true", ("/home/nvidia", "/")),
+])
+def test_the_operators_driver_root(fleet, spec, label, roots):
+    put_operator(fleet, **spec)
+    fleet.add_node("n1", labels=NEW_OPERATOR | {f"{DEPLOY}.driver": label})
+    values = Plan(fleet).values
+    assert (values["nvidiaDriverRoot"], values.get("nvidiaDevRoot")) == roots
+
+
+def test_nodes_with_different_driver_roots(fleet):
+    put_operator(fleet)
+    fleet.add_node("n2", labels=NEW_OPERATOR | {f"{DEPLOY}.driver": "pre-installed"})
+    assert "installs the driver on n1, but not on n2" in Plan(fleet, status=1).problems
+
+
+def test_the_operator_with_ndps_image_and_mps(fleet):
+    put_config(fleet, "mine", whole="version: v1", shared=MPS)
+    put_operator(fleet, mps_pods=1, hostPaths={"kubeletRootDir": "/data/kubelet"}, devicePlugin={
+        "repository": "registry.example:5000/a", "image": "ndp", "version": "0.1.0",
+        "config": {"name": "mine", "default": "whole"}, "env": variables(LISTEN_ADDRESS=":9000")})
+    plan = Plan(fleet)
+    assert plan.values["config"] == {"name": "mine", "default": "whole", "fallbackStrategies": "empty"}
+    assert plan.values["image"] == {"repository": "registry.example:5000/a/ndp", "tag": "0.1.0"}
+    assert plan.values["devicePlugin"]["port"] == 9000
+    assert (plan.values["kubeletDir"], plan.values["devicePluginsDir"]) == ("/data/kubelet", SOCKETS)
+    install, _, start_mps, _ = plan.commands
+    assert install.endswith("-f ndp-values.yaml --set mps.nodeSelector.migration=pending")
+    assert start_mps.endswith(f"app={OPERATORS_MPS} && helm -n gpu upgrade nvidia-device-plugin deploy/chart "
+                              "-f ndp-values.yaml")
+
+
+def test_a_release_with_its_own_config_map_mps_and_nfd(fleet):
+    pod = pod_of(plain_manifest(command=["nvidia-device-plugin"], env=variables(MPS_ROOT="/mps")))
+    add_config_manager(pod, {"name": "nvdp-nvidia-device-plugin-configs", "default": "a"}, "nvidia-device-plugin")
+    files = {"a": SLICES, "b": MPS + "flags: {plugin: {deviceListStrategy: volume-mounts}}"}
+    put_config(fleet, "nvdp-nvidia-device-plugin-configs", **files)
+    put(fleet, of_release("nvdp-nvidia-device-plugin", pod))
+    put(fleet, of_release("nvdp-mps", {"containers": [{"command": ["mps-control-daemon"]}]}))
+    put(fleet, of_release("nvdp-worker", {"containers": [{"command": ["nfd-worker"]}]}))
+    plan = Plan(fleet)
+    assert plan.values["config"] == {"map": files, "default": "a", "fallbackStrategies": "empty"}
+    assert plan.values["nfd"] == {"enabled": True}
+    assert plan.values["mps"] == {"root": "/mps", "nodeSelector": {"nvidia.com/mps.capable": "true"}}
+    assert not {"deviceListStrategy", "fullnameOverride", "selectorLabelsOverride"} & set(plan.values)
+    assert plan.commands[0].split(" && ") == [
+        "helm -n gpu get metadata nvdp | grep -x 'CHART: nvidia-device-plugin'",
+        "kubectl -n gpu delete daemonset nvdp-mps --cascade=foreground",
+        "helm -n gpu upgrade nvdp deploy/chart -f ndp-values.yaml --set image.repository=REGISTRY/ndp"]
+    fleet.api.objects["/api/v1/nodes/n1"]["status"]["nodeInfo"] = {"kubeletVersion": "v1.29.3"}
+    assert "agent.labelNode=true" in Plan(fleet, status=1).problems
+
+
+def test_a_release_keeps_its_names(fleet):
+    made = of_release("gpus", pod_of(plain_manifest()), selector={"name": "old"})
+    put(fleet, made, "other")
+    values = Plan(fleet).values
+    assert (values["fullnameOverride"], values["namespaceOverride"]) == ("gpus", "other")
+    assert values["selectorLabelsOverride"] == {"name": "old"}
+    del made["metadata"]["annotations"]
+    put(fleet, made, "other")
+    plan = Plan(fleet)
+    assert "Argo CD" in plan.text and not [each for each in plan.commands if "helm" in each or "delete" in each]
+
+
+def test_a_manifest_with_flags_and_a_file(fleet):
+    made = plain_manifest(
+        "registry.example/ndp@sha256:0123", env=variables(MIG_STRATEGY="single", GDS_ENABLED="1", MOFED_ENABLED="",
+                                                          NVIDIA_CTK_PATH="/ctk", DP_DISABLE_HEALTHCHECKS="109",
+                                                          NVIDIA_VISIBLE_DEVICES="0,1", HTTPS_PROXY="secret"),
+        args=["--mig-strategy", "mixed", "-pass-device-specs", "--device-list-strategy=envvar",
+              "--device-list-strategy=cdi-cri", "--config-file=/etc/plugin/file"])
+    pod = pod_of(made)
+    pod["volumes"][0]["hostPath"]["path"] = f"/var/snap{SOCKETS}/"
+    pod["affinity"] = {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}}
+    pod["initContainers"] = [{"name": "load-modules"}]
+    mount(pod, pod["containers"], "/driver-root", host("/opt/driver"))
+    volume = {"configMap": {"name": "mine", "items": [{"key": "k", "path": "file"}]}}
+    mount(pod, pod["containers"], "/etc/plugin/", volume)
+    put_config(fleet, "mine", k=SLICES, other="not: [yaml")
+    put(fleet, made)
+    plan = Plan(fleet)
+    assert plan.values == {
+        "image": {"repository": "registry.example/ndp", "tag": "sha256:0123"},
+        "migStrategy": "mixed", "compatWithCPUManager": True, "deviceListStrategy": "envvar,cdi-cri",
+        "gdsEnabled": True, "config": {"name": "mine", "default": "k"},
+        "cdi": {"nvidiaHookPath": "/ctk"}, "nvidiaDriverRoot": "/opt/driver",
+        "devicePlugin": {"env": {"DP_DISABLE_HEALTHCHECKS": "109", "NVIDIA_VISIBLE_DEVICES": "0,1"}},
+        "kubeletDir": "/var/snap/var/lib/kubelet", "devicePluginsDir": f"/var/snap{SOCKETS}", "tolerations": [],
+        "affinity": pod["affinity"] | {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": None}},
+        "priorityClassName": "system-node-critical", "securityContext": pod["containers"][0]["securityContext"]}
+    assert "HTTPS_PROXY" in plan.notes and "load-modules" in plan.notes and "secret" not in plan.text
+
+
+def test_a_manifest_that_also_runs_on_nodes_without_gpus(fleet):
+    put(fleet, plain_manifest(), pods=3)
+    values = Plan(fleet).values
+    assert (values["affinity"], values["failOnInitError"], values["deviceListStrategy"]) == (None, False, "envvar")
+
+
+@pytest.mark.parametrize(("container", "problem"), [
+    ({"env": [{"name": "MIG_STRATEGY", "valueFrom": {"secretKeyRef": {}}}]}, "MIG_STRATEGY gets its value only when"),
+    ({"args": ["--mig-strategy=$(MODE)"]}, "--mig-strategy gets its value only when"),
+    ({"envFrom": [{"configMapRef": {"name": "a"}}]}, "envFrom"),
+    ({"command": ["sh", "-c", "nvidia-device-plugin --mig-strategy=mixed"]}, "started by sh"),
+    ({"args": ["--split-count", "3"]}, "does not have the flag --split-count"),
+    ({"args": ["--mig-strategy=some"]}, "ndp refuses this option"),
+    ({"args": ["--config-file=/etc/config.yaml"]}, "does not come from a ConfigMap"),
+])
+def test_what_cannot_be_carried_over(fleet, container, problem):
+    put(fleet, plain_manifest(**container))
+    assert problem in Plan(fleet, status=1).problems
+
+
+def test_wrong_configurations_and_labels(fleet):
+    put_config(fleet, "mine", good=SLICES, bad=SLICES.replace("4", "many"))
+    put_operator(fleet, devicePlugin={"config": {"name": "mine", "default": "gone"}})
+    fleet.add_node("n2", labels=NEW_OPERATOR | {CHOICE: "typo"})
+    bad, default, label = Plan(fleet, status=1).problems.splitlines()
+    assert bad.startswith("Correct bad in the ConfigMap mine") and "has no gone" in default and "on n2." in label
+    for part, what in [("/configmaps", "the ConfigMap mine"), ("/clusterpolicies", "the ClusterPolicy cluster-policy"),
+                       ("/nodes", "the nodes"), ("/daemonsets", "the DaemonSets")]:
+        fleet.api.refuse = {part: 403}
+        assert fleet.run("migrate", status=1).startswith(f"kubectl ndp: cannot read {what}: 403")
+
+
+def test_no_plugin_or_several(fleet):
+    put(fleet, plain_manifest("rocm/k8s-device-plugin", name="amd"), "amd")
+    assert "no DaemonSet runs NVIDIA's device plugin" in fleet.run("migrate", status=1)
+    ours = plain_manifest(readinessProbe={"httpGet": {"path": "/readyz"}})
+    ours["metadata"]["name"] = "nvidia-device-plugin"
+    pod_of(ours)["serviceAccountName"] = "nvidia-device-plugin-service-account"
+    put(fleet, ours)
+    assert "gpu/nvidia-device-plugin is from ndp's chart already" in fleet.run("migrate", status=1)
+    put(fleet, plain_manifest(), "a")
+    put(fleet, plain_manifest(name="renamed"), "b")
+    assert f"several device plugins: a/{NVIDIAS}, b/{NVIDIAS}." in fleet.run("migrate", status=1)
+    plan = Plan(fleet, "-n", "b", "--daemonset", NVIDIAS, status=1)
+    assert "runs already as the DaemonSet gpu/nvidia-device-plugin" in plan.problems
+    assert plan.commands[0].startswith("helm -n b install ndp ")
+
+
+def test_the_steps_reach_the_cluster_that_was_read(fleet):
+    put(fleet, plain_manifest())
+    kubeconfig = fleet.folder / "it's $mine"
+    kubeconfig.write_text(fleet.api.kubeconfig.read_text())
+    install, remove, _ = Plan(fleet, f"--kubeconfig={kubeconfig}", "--context=c").commands
+    assert shlex.split(install)[:3] == ["helm", f"--kubeconfig={kubeconfig}", "--kube-context=c"]
+    assert [shlex.split(each)[:3] for each in remove.split(" && ")] == [
+        ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]] * 2
+
+
+def test_texts_of_the_cluster_stay_texts(fleet):
+    texts = ["a\nb: c", " a\n", "a\n\n", "a\n  \n", "a\n\n b", "a\r\nb\r\n", "\ufeffa", "a\u2028b: c",
+             "a\x85b", "\x1b[2J", "\x7f", "$(id) `id` \\", 'a" #', "é😀",
+             "1e3", "0o7", "No", "~", "*a", "", "---", "a\n---\nEOF\n"]
+    made = plain_manifest(env=[{"name": f"A\n{text}\nb: c"} for text in texts])
+    annotations = {f"k{i}": text for i, text in enumerate(texts)} | {"on": "a"}
+    made["spec"]["template"]["metadata"] = {"annotations": annotations}
+    made["metadata"]["annotations"] = {"meta.helm.sh/release-name": "a; id"}
+    put(fleet, made)
+    plan = Plan(fleet)
+    assert plan.values["podAnnotations"] == annotations and "b" not in plan.values
+    assert all(" " <= c <= "~" and c not in "$`" for c in plan.text.replace("\n", ""))
+    assert "; id" not in plan.text
