@@ -200,7 +200,7 @@ Status ChangeGpu(const SimOptions& options) {
     std::copy_backward(place, end, end + 1);
     *place = slot;
     ++machine.gpu_count;
-    Reset(gpu);
+    PowerOn(gpu);
     return {};
   });
 }
@@ -412,7 +412,7 @@ Status Boot(const SimOptions& options) {
     for (Gpu& gpu : machine.gpus) {
       // Only Ampere stores its MIG mode.
       if (gpu.mig_by_client && gpu.architecture != kAmpere) gpu.mig_pending = false;
-      Reset(gpu);
+      PowerOn(gpu);
     }
   });
 }

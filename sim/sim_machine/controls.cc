@@ -54,10 +54,15 @@ Status WriteKernelLog(const Simulation& simulation, std::string_view message) {
 
 void Reset(Gpu& gpu) {
   EndFaults(gpu);
-  if (gpu.mig_by_client) gpu.mig = {};
-  if (gpu.mig_mode == gpu.mig_pending) return;
   gpu.mig_mode = gpu.mig_pending;
   gpu.mig = {};
+}
+
+void PowerOn(Gpu& gpu) {
+  const bool restored = !gpu.mig_by_client && gpu.mig_mode == gpu.mig_pending;
+  const MigLayout layout = restored ? gpu.mig : MigLayout();
+  Reset(gpu);
+  gpu.mig = layout;
 }
 
 Status Clear(Simulation& simulation, std::optional<unsigned> slot) {

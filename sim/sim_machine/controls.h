@@ -19,8 +19,10 @@ Status SendEvents(Simulation& simulation, std::string_view gpus, Event event, un
 // Adds a record to the machine's kernel log.
 Status WriteKernelLog(const Simulation& simulation, std::string_view message);
 
-// What a reset leaves: a GPU that works, in the MIG mode that was pending.
+// What a reset leaves: a GPU that works, in the MIG mode that was pending, without MIG devices.
 void Reset(Gpu& gpu);
+// As Reset, but the MIG devices of `ndp-sim mig` come back.
+void PowerOn(Gpu& gpu);
 
 // Ends all faults, of one GPU (its slot) or of all, even if the GPU is in use.
 Status Clear(Simulation& simulation, std::optional<unsigned> slot);

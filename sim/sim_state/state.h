@@ -83,7 +83,7 @@ struct Gpu {
   bool mig_mode = false, mig_pending = false;
   bool mig_monitor = true;  // whether clients may see the whole GPU while it is in MIG mode
   MigLayout mig;
-  // A client has set MIG up, so a reset undoes it. What `ndp-sim mig` sets stays, as on a node with
+  // A client has set MIG up, so a boot undoes it. What `ndp-sim mig` sets stays, as on a node with
   // a service that restores it.
   bool mig_by_client = false;
 

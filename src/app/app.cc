@@ -38,12 +38,12 @@ App::App(config::Loaded loaded, Deps deps)
           [this] { device_plugin_.RepeatList(); }, context_.changed),
       cdi_files_(context_),
       device_plugin_(context_, instances_),
-      resets_({context_, machine_, conditions_}, settings()),
       maintenance_({context_, machine_,
                     std::bind_front(&deviceplugin::DevicePlugin::AdmissionsEnd, &device_plugin_),
                     instances_},
                    settings().plugin.socket_dir),
-      mig_layouts_({context_, machine_, maintenance_, instances_}) {}
+      resets_({context_, machine_, conditions_, maintenance_}, settings()),
+      mig_layouts_({context_, machine_, maintenance_}) {}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {

@@ -149,8 +149,8 @@ class App {
   std::string toolkit_version_;
   ledger::Ledger ledger_;
   deviceplugin::DevicePlugin device_plugin_;
-  maintenance::Resets resets_;
   maintenance::Maintenance maintenance_;
+  maintenance::Resets resets_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
   maintenance::MigLayouts mig_layouts_;
   status::RecentChanges changes_;

@@ -62,20 +62,6 @@ bool Instances::AnotherGpuPluginRuns() const {
          unreadable_.has_value();
 }
 
-std::size_t Instances::CountGpuPlugins() const {
-  std::size_t of_ndp = 0;
-  bool of_nvidia = false;
-  for (Socket& socket : Sockets()) {
-    if (socket.kind == Kind::kForeign || IsRegistrationSocket(socket.name) ||
-        ListenerOf(socket) != Listener::kAnother) {
-      continue;
-    }
-    if (socket.kind == Kind::kControl) ++of_ndp;
-    if (socket.kind == Kind::kGpuPlugin) of_nvidia = true;
-  }
-  return of_ndp + (of_nvidia ? 1 : 0);
-}
-
 bool Instances::AnotherServes(std::string_view resource) const {
   return std::ranges::any_of(Sockets(), [&](Socket& socket) {
     return ServesResource(socket.name, resource) && ListenerOf(socket) == Listener::kAnother;

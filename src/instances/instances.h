@@ -25,8 +25,6 @@ class Instances {
   // Whether NVIDIA's plugin or another ndp runs, of any release, even if it offers nothing yet.
   // Also true if the directory cannot be read.
   bool AnotherGpuPluginRuns() const;
-  // How many of them, at least.
-  std::size_t CountGpuPlugins() const;
   // Whether one of them has a socket for this resource.
   bool AnotherServes(std::string_view resource) const;
   // Whether a device plugin of any other kind runs.

@@ -12,11 +12,14 @@
 namespace ndp::maintenance {
 namespace {
 
-// Locks and the end of a driver session cause no event.
+// Locks, and the end of a driver session or of another plugin, cause no event.
 constexpr Duration kRoundPoll = std::chrono::milliseconds(200);
 constexpr Duration kHangPoll = std::chrono::seconds(2);
-// Another instance needs 10 s for admissions and 5 s to close the driver. Then we close ours.
-constexpr Duration kPrepareLimit = std::chrono::seconds(40);
+constexpr Duration kOthersPoll = std::chrono::seconds(1);
+// The kubelet may be admitting a pod with a device of a plugin that has just ended.
+constexpr Duration kOthersAdmissions = std::chrono::seconds(10);
+// The driver usually closes within 5 s.
+constexpr Duration kCloseLimit = std::chrono::seconds(30);
 // An action makes several slow calls.
 constexpr int kWatchdogsPerRound = 5;
 
@@ -55,7 +58,7 @@ void Maintenance::Start() {
                                    [this](os::DirectoryChange, std::string_view name) {
                                      if (name.empty() || name.ends_with(".json")) deps_.changed();
                                    });
-  Follow();
+  WatchOtherRound();
 }
 
 std::vector<Condition> Maintenance::Update(const std::vector<Job>& jobs,
@@ -68,7 +71,13 @@ std::vector<Condition> Maintenance::Update(const std::vector<Job>& jobs,
     return std::ranges::count(jobs, entry.first, &Job::id) == 0;
   });
   for (const Job& job : jobs) blocked_since_.try_emplace(job.id, now);
-  if (jobs_.empty()) Follow();
+  if (jobs_.empty()) WatchOtherRound();
+  // Another plugin would keep the driver open, and could hand out the devices or undo the change.
+  alone_ = jobs.empty() || !others_run();
+  if (!alone_) {
+    others_admit_until_ = now + kOthersPoll + kOthersAdmissions;
+    WakeAt(now + kOthersPoll);
+  }
 
   std::vector<std::string> obstacles;
   std::vector<Job> free;
@@ -124,6 +133,7 @@ std::string Maintenance::Obstacle(const Job& job, const ledger::Ledger& ledger,
     return "until it is known which pods hold the GPU";
   }
   if (deps_.machine.session().released()) return "for `ndp resume`";
+  if (!alone_) return "until only one device plugin runs on this node";
   if (!AdmissionsAreOver(job.targets, blocked_since_.at(job.id))) {
     return "some seconds, in case the kubelet is admitting a pod";
   }
@@ -142,51 +152,40 @@ bool Maintenance::AdmissionsAreOver(const std::vector<Target>& targets, MonoTime
       }
     }
   }
-  const auto end = deps_.admissions_end(uuids, blocked);
+  auto end = deps_.admissions_end(uuids, blocked);
+  if (end && !uuids.empty()) end = std::max(*end, others_admit_until_);
   if (end && *end <= deps_.clock.Now()) return true;
   if (end) WakeAt(*end);
   return false;
 }
 
 void Maintenance::Begin(std::vector<Job> jobs, Duration watchdog) {
-  joined_ = deps_.clock.Now();
-  Round round{.id = RandomId(),
-              .deadline = joined_ + kPrepareLimit + kWatchdogsPerRound * watchdog};
+  const MonoTime now = deps_.clock.Now();
+  close_by_ = now + kCloseLimit;
+  Round round{.id = RandomId(), .deadline = close_by_ + kWatchdogsPerRound * watchdog};
   for (const Job& job : jobs) round.changes.push_back({job.gpu, job.what, job.targets});
-  const Status leads = files_.Lead(round);
-  if (!leads.ok() && leads.error().code() == Code::kUnavailable) {
-    return WakeAt(joined_ + kRoundPoll);
-  }
+  const Status locked = files_.Lock(round);
+  if (!locked.ok() && locked.error().code() == Code::kUnavailable) return WakeAt(now + kRoundPoll);
   jobs_ = std::move(jobs);
-  if (!leads.ok()) return Fail(leads.error());
+  if (!locked.ok()) return Fail(locked.error());
   round_ = std::move(round);
   phase_ = Phase::kPreparing;
   deps_.changed();
 }
 
 void Maintenance::Prepare(const std::vector<Job>& wanted, const ledger::Ledger& ledger) {
-  bool free = true;
   for (const Job& job : jobs_) {
     const auto same = std::ranges::find(wanted, job.id, &Job::id);
     if (same == wanted.end() || same->targets != job.targets ||
-        !ledger.PodsOf(job.targets, {}).empty() || deps_.machine.session().released()) {
+        !Obstacle(job, ledger, {}).empty()) {
       return End();  // those that are still wanted wait again
     }
-    free = free && Obstacle(job, ledger, {}).empty();
   }
-  const bool others_ready = files_.CountReady(round_) >= deps_.instances.CountGpuPlugins();
-  if (free && others_ready) {
-    // As late as possible, because no GPU is watched from now on.
-    deps_.machine.Suspend(true);
-    if (deps_.machine.session().closed()) return Act();
-  }
-  if (deps_.clock.Now() - joined_ < kPrepareLimit) return;
-  if (!free) return End();
+  deps_.machine.Suspend(true);
+  if (deps_.machine.session().closed()) return Act();
+  if (deps_.clock.Now() < close_by_) return;
   Fail(Error(Code::kDeadlineExceeded,
-             others_ready
-                 ? "a driver call has not ended, so the driver cannot be closed"
-                 : "another device plugin on this node does not give up the GPU; it hangs, "
-                   "or it is NVIDIA's or an earlier release of ndp"));
+             "a driver call has not ended, so the driver cannot be closed"));
 }
 
 void Maintenance::Act() {
@@ -211,25 +210,17 @@ void Maintenance::Act() {
   }).detach();
 }
 
-void Maintenance::Follow() {
-  const MonoTime now = deps_.clock.Now();
+void Maintenance::WatchOtherRound() {
   std::optional<Round> round = files_.Current();
-  if (phase_ == Phase::kFollowing && (!round || round->id != round_.id)) {
-    files_.Leave();
+  if (phase_ == Phase::kKeepingClosed && (!round || round->id != round_.id)) {
     deps_.machine.Suspend(true);  // a session from after the deadline is outdated
     phase_ = Phase::kCatchingUp;
   }
   // The next round waits until we know what the last one has changed.
   if (!round || phase_ == Phase::kCatchingUp) return;
-  const bool is_new = std::exchange(phase_, Phase::kFollowing) == Phase::kIdle;
-  if (is_new) joined_ = now;
+  phase_ = Phase::kKeepingClosed;
   round_ = *std::move(round);
-  deps_.machine.Suspend(now < round_.deadline);
-  const auto withheld = [this](const Round::Change& change) {
-    return AdmissionsAreOver(change.targets, joined_);
-  };
-  files_.SetReady(round_, !is_new && deps_.machine.session().closed() &&
-                              std::ranges::all_of(round_.changes, withheld));
+  deps_.machine.Suspend(deps_.clock.Now() < round_.deadline);
 }
 
 bool Maintenance::Checked() const {
@@ -249,7 +240,7 @@ void Maintenance::End() {
   jobs_.clear();
   round_ = {};
   phase_ = Phase::kIdle;
-  files_.Leave();
+  files_.Unlock();
   deps_.machine.Suspend(false);
   deps_.changed();
 }

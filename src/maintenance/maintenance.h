@@ -1,12 +1,14 @@
 // The one way in which ndp changes a GPU: block it, wait until it is free, act, verify. Loop thread
 // only.
 //
-// Each update passes in all jobs that are wanted now. Those whose devices are free run together in
-// a round:
+// Each update passes in all jobs that are wanted now. When no other GPU plugin runs, those whose
+// devices are free run together in a round:
 //
-//   prepare   take the node's lock; all instances withhold the devices and close the driver
+//   prepare   take the node's lock, and close the driver
 //   act       on a thread of its own
 //   verify    open the driver, scan and probe; only then are the devices offered again
+//
+// An instance that sees the round of another one withholds its devices and keeps the driver closed.
 //
 // Nothing here outlives the process. The owner of a job finds out what a killed instance has left.
 #pragma once
@@ -77,6 +79,7 @@ class Maintenance {
   bool in_round() const { return phase_ != Phase::kIdle; }
   // Whether the program should not end now.
   bool acting() const { return phase_ == Phase::kActing || phase_ == Phase::kVerifying; }
+  bool others_run() const { return deps_.instances.AnotherGpuPluginRuns(); }
   bool waits_for_pods() const { return waits_for_pods_; }
 
  private:
@@ -85,8 +88,8 @@ class Maintenance {
     kPreparing,
     kActing,
     kVerifying,
-    kFollowing,   // the round of another instance
-    kCatchingUp,  // that round is over, and we scan
+    kKeepingClosed,  // during the round of another instance
+    kCatchingUp,     // that round is over, and we scan
   };
 
   // What the job waits for, for people. Empty if it can run.
@@ -95,7 +98,7 @@ class Maintenance {
   void Begin(std::vector<Job> jobs, Duration watchdog);
   void Prepare(const std::vector<Job>& wanted, const ledger::Ledger& ledger);
   void Act();
-  void Follow();
+  void WatchOtherRound();
   bool Checked() const;
   void Fail(const Error& why);
   void End();
@@ -107,10 +110,12 @@ class Maintenance {
   std::unique_ptr<os::DirectoryWatch> watch_;
   std::map<std::string, MonoTime> blocked_since_;  // by the id of the job
   bool waits_for_pods_ = false;
+  bool alone_ = true;
+  MonoTime others_admit_until_{};  // another plugin may have offered the devices until it ended
 
   Phase phase_ = Phase::kIdle;
   Round round_;
-  MonoTime joined_{};            // when we began or noticed it
+  MonoTime close_by_{};          // the driver, for our own round
   std::vector<Job> jobs_;        // of our own round
   std::vector<Status> results_;  // in their order
 

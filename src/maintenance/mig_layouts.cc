@@ -15,7 +15,7 @@
 namespace ndp::maintenance {
 namespace {
 
-// For what causes no event: the end of a pause or of another instance.
+// For what causes no event, such as the end of a pause.
 constexpr Duration kMigPoll = std::chrono::seconds(1);
 // A layout from the configuration must also come back while the API server is away.
 constexpr Duration kLabelsPatience = std::chrono::seconds(15);
@@ -73,6 +73,7 @@ struct MigLayouts::Pass {
   std::vector<Job>& jobs;
   std::vector<Condition>& conditions;
   MonoTime now;
+  bool alone = true;  // no other GPU plugin is in the way
   bool soon = false;  // devices will change without a wait for pods or people
   bool poll = false;
   bool unusable = false;  // a MIG device exists, but containers cannot get it
@@ -149,9 +150,7 @@ void MigLayouts::Follow(Pass& pass) {
   const GpuPlan* trial = ChooseTrial(*plan, pass.ledger, in.conditions);
   if (trial != nullptr && trial_refusal_) return Refuse(*trial_refusal_, pass);
   const bool done = std::ranges::all_of(plan->gpus, &GpuPlan::done);
-  // With different layouts, two instances would undo each other's work.
-  const bool alone = done || !deps_.instances.AnotherGpuPluginRuns();
-  pass.poll = !alone;
+  pass.alone = done || !deps_.maintenance.others_run();
   // A GPU that needs a reset often cannot be read.
   if (plan->complete) managed_.clear();
   for (const GpuPlan& each : plan->gpus) {
@@ -159,8 +158,7 @@ void MigLayouts::Follow(Pass& pass) {
     if (trial == nullptr) trials_.erase(each.gpu.uuid);
     CreateNodes(each.gpu, pass);
     AddGpu(each,
-           !alone ? "until only one device plugin runs on this node"
-           : trial != nullptr && trial != &each
+           trial != nullptr && trial != &each
                ? "until one GPU is in MIG mode and lists its profiles"
                : "",
            pass);
@@ -239,8 +237,9 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
                           .remedy = Remedy::kWait},
                          uuid, job.targets, pass.conditions);
   }
-  pass.soon = pass.soon || (!failures_.contains(uuid) && HoldersAreKnown(uuid, pass.ledger) &&
-                            pass.ledger.PodsOf(job.targets, {}).empty());
+  pass.soon =
+      pass.soon || (pass.alone && !failures_.contains(uuid) && HoldersAreKnown(uuid, pass.ledger) &&
+                    pass.ledger.PodsOf(job.targets, {}).empty());
   pass.jobs.push_back(std::move(job));
 }
 

@@ -12,7 +12,6 @@
 #include <string>
 #include <vector>
 
-#include "instances/instances.h"
 #include "maintenance/maintenance.h"
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
@@ -26,7 +25,6 @@ class MigLayouts {
   struct Deps : os::PartContext {
     const health::Machine& machine;
     const Maintenance& maintenance;
-    const instances::Instances& instances;  // new in each update
   };
   explicit MigLayouts(Deps deps) : deps_(std::move(deps)) {}
   MigLayouts(const MigLayouts&) = delete;

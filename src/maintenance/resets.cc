@@ -343,6 +343,9 @@ void Resets::Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger
   if (const std::string pods = HoldersOf({{.gpu = gpu.uuid}}, in.ledger, names); !pods.empty()) {
     plan.obstacles.push_back("it would wait for " + pods);
   }
+  if (deps_.maintenance.others_run()) {
+    plan.obstacles.emplace_back("it would wait until only one device plugin runs on this node");
+  }
   // nvidia-smi opens the driver.
   if (deps_.machine.session().released() || rounds_.Current()) {
     plan.steps.clear();

@@ -35,6 +35,7 @@ class Resets {
   struct Deps : os::PartContext {
     health::Machine& machine;
     const Conditions& conditions;
+    const Maintenance& maintenance;
   };
   Resets(Deps deps, const config::Settings& settings);
   Resets(const Resets&) = delete;

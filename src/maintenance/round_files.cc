@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <random>
 
 #include "doc/fields.h"
@@ -51,40 +50,24 @@ std::optional<Round> RoundFiles::Current() const {
   return round;
 }
 
-Status RoundFiles::Lead(const Round& round) {
+Status RoundFiles::Lock(const Round& round) {
   NDP_TRY(os::MakeDirectory(directory_));
   NDP_TRY(os::FileLock lock, os::FileLock::Acquire(directory_ / kRoundLock));
   NDP_TRY(os::AtomicWriteFile(directory_ / kRoundFile,
                               doc::ToJson(doc::Write(RoundFormat(), round)) + "\n"));
-  lead_ = std::move(lock);
+  lock_ = std::move(lock);
   return {};
 }
 
-std::size_t RoundFiles::CountReady(const Round& round) const {
-  const auto is_ready = [&](const std::string& name) {
-    return name.starts_with(kReadyPrefix + round.id) && os::IsLocked(directory_ / name);
-  };
-  return static_cast<std::size_t>(
-      std::ranges::count_if(os::HostFs(directory_).List("/").value_or({}), is_ready));
-}
-
-void RoundFiles::SetReady(const Round& round, bool ready) {
-  if (!ready) return ready_.reset();
-  if (ready_) return;
-  auto lock = os::FileLock::Acquire(directory_ / (kReadyPrefix + round.id + "-" + instance_));
-  if (lock.ok()) ready_ = *std::move(lock);
-}
-
-void RoundFiles::Leave() {
-  ready_.reset();
-  if (!lead_) return;
+void RoundFiles::Unlock() {
+  if (!lock_) return;
   for (const std::string& name : os::HostFs(directory_).List("/").value_or({})) {
     std::error_code ignored;  // without the lock they mean nothing
     if (name == kRoundFile || name.starts_with(kReadyPrefix)) {
       std::filesystem::remove(directory_ / name, ignored);
     }
   }
-  lead_.reset();
+  lock_.reset();
 }
 
 }  // namespace ndp::maintenance

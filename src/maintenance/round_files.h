@@ -1,9 +1,9 @@
-// How the instances of a node agree on a round of maintenance. The files are in a directory beside
+// Tells other instances about a round of maintenance. The files are in a directory beside
 // the kubelet's socket, and count only while they are locked, so a killed instance leaves no trace.
 //
 //   lock            held by the instance that acts, and by the programs that it runs
 //   round.json      what it changes
-//   ready-ID-…      held by another instance that withholds these devices and has closed the driver
+//   ready-…         not used; an older instance leaves one for each round that it has seen
 #pragma once
 
 #include <filesystem>
@@ -40,18 +40,13 @@ class RoundFiles {
   // The round that is under way, also our own.
   std::optional<Round> Current() const;
   // kUnavailable: another instance has the lock.
-  Status Lead(const Round& round);
-  int lock_fd() const { return lead_->fd(); }
-  std::size_t CountReady(const Round& round) const;
-  // If this fails, the leader gives up after a while.
-  void SetReady(const Round& round, bool ready);
-  // Ends Lead or SetReady.
-  void Leave();
+  Status Lock(const Round& round);
+  int lock_fd() const { return lock_->fd(); }
+  void Unlock();
 
  private:
   const std::filesystem::path directory_;
-  const std::string instance_ = RandomId();
-  std::optional<os::FileLock> lead_, ready_;
+  std::optional<os::FileLock> lock_;
 };
 
 }  // namespace ndp::maintenance

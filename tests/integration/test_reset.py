@@ -2,6 +2,8 @@
 
 import concurrent.futures
 import contextlib
+import fcntl
+import json
 import os
 import signal
 import socket
@@ -38,7 +40,7 @@ def test_a_gpu_is_reset_once_when_its_pod_has_ended_and_the_others_keep_working(
     eventually(lambda: node.xid(gpu, 48) or all(each.reasons(gpu) for each in (first, second)), "both hear", pause=0.1)
     assert f"ndp reset {gpu}" in first.until_unhealthy(gpu, "Xid48")["nextStep"]
     plan = said(node, gpu, "--dry-run")
-    assert all(words in plan for words in ["persistence mode off", "--gpu-reset", "wait for pod", "train"])
+    assert all(words in plan for words in ["persistence mode off", "--gpu-reset", "wait for pod", "train", "only one"])
     assert not second.conditions(reason="ResetWaits")
 
     hold = smi.hold("--gpu-reset")
@@ -46,16 +48,18 @@ def test_a_gpu_is_reset_once_when_its_pod_has_ended_and_the_others_keep_working(
         command = pool.submit(said, node, gpu, ok=True)
         for plugin in (first, second):
             until(plugin, "default/train", reason="ResetWaits", gpu=gpu)
-        assert not smi.calls()
         node.do("release", pod="train", keep_checkpoint=True)
+        for plugin in (first, second):
+            until(plugin, "only one device plugin", reason="ResetWaits", gpu=gpu)
+        assert not smi.calls()
+        first.stop()
         smi.until_held()
         assert "in maintenance" in node.ask("raw-allocate", resource=GPU, devices=[gpu])["error"]
         assert gpu not in node.allocate(7, pod="others")["devices"]
         assert "cannot be cancelled" in said(node, gpu, "--cancel")
         hold.unlink()
         assert "reset, checked and Healthy" in command.result()
-    for plugin in (first, second):
-        plugin.until_healthy(gpu)
+    second.until_healthy(gpu)
     node.wait_for(allocatable=8)
     assert smi.calls() == ONE_RESET and not smi.reset_under_pods()
     assert {each["id"] for sent in node.lists() for each in sent["devices"] if each["health"] != "Healthy"} == {gpu}
@@ -122,15 +126,14 @@ def test_a_release_waits_for_a_reset_that_has_begun(node):
 
 
 @pytest.mark.long
-def test_it_waits_for_a_plugin_that_does_not_take_part_and_finishes_before_it_stops(node):
+def test_it_waits_until_no_other_plugin_runs_and_finishes_before_it_stops(node):
     plugin, smi = serve(node)
     hold = smi.hold("-pm 0")
     with socket.socket(socket.AF_UNIX) as earlier_release:
         earlier_release.bind(str(node.kubelet_dir / ".ndp/1-00000000.sock"))
         said(node, "3", "--no-wait", ok=True)
         earlier_release.listen(1000)
-        until(plugin, "admitting a pod", reason="ResetWaits")
-        until(plugin, reason="Maintenance")
+        until(plugin, "only one device plugin", reason="ResetWaits")
         node.until_heard(5)  # the driver stays open meanwhile
         assert plugin.status()["driver"]["open"] and not smi.calls()
     smi.until_held()
@@ -138,6 +141,22 @@ def test_it_waits_for_a_plugin_that_does_not_take_part_and_finishes_before_it_st
     eventually(lambda: "finishing the change" in plugin.log(), "it has the signal")
     hold.unlink()
     assert plugin.process.wait(60) == 0 and smi.calls() == ONE_RESET
+
+
+def test_the_driver_is_closed_during_the_round_of_another_instance(node):
+    plugin, _ = serve(node, "pcie-t4", capacity=4)
+    folder = node.kubelet_dir / ".ndp-maintenance-v1"
+    folder.mkdir(exist_ok=True)
+    change = {"gpu": node.uuid(3), "what": "the reset", "targets": [{}]}
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        (folder / "new").write_text(json.dumps({"id": "1", "changes": [change], "deadline": 2**62}))
+        (folder / "new").rename(folder / "round.json")
+        node.wait_for(allocatable=3)
+        eventually(lambda: node.sim("sessions --json").strip() == "[]", "the driver is closed", pause=0.1)
+        assert plugin.conditions("under way", reason="Maintenance", gpu=node.uuid(3))
+    node.wait_for(allocatable=4)
+    node.until_heard(1)
 
 
 @pytest.mark.long

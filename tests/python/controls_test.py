@@ -235,7 +235,7 @@ result = []
 pynvml.nvmlShutdown()
 for command in (["mig", "--gpu", 0, "--pending", "on"], ["reset", "--gpu", 0],
                 ["mig", "--gpu", 0, "--profiles", "3g.40gb,1g.10gb*2"],
-                ["mig", "--gpu", 0, "--profiles", "3g.40gb,-,1g.10gb"],
+                ["mig", "--gpu", 0, "--profiles", "3g.40gb,-,1g.10gb"], ["boot"], ["reset", "--gpu", 0],
                 ["mig", "--gpu", 0, "--mode", "off"]):
     sim(*command)
     result.append(look())
@@ -244,7 +244,7 @@ pynvml.nvmlInit()
     empty = [None] * 7
     assert seen == [
         [[0, 1], []], [[1, 1], empty], [[1, 1], [1, 11, 12, *empty[:4]]],
-        [[1, 1], [1, None, 11, *empty[:4]]], [[0, 0], []]]
+        *[[[1, 1], [1, None, 11, *empty[:4]]]] * 2, [[1, 1], empty], [[0, 0], []]]
 
 
 @pytest.mark.parametrize("status", [DRIVER_NOT_LOADED, UNINITIALIZED])
