@@ -59,7 +59,9 @@ def test_gpus_are_offered_only_while_mps_works(node, daemon):
     daemon.start()
     plugin.until_healthy(replica)
     node.wait_for(allocatable=8)
-    assert not pathlib.Path(f"/proc/{left}").exists() or daemon.control() != left
+    # A process that has ended has no program, even if it has not been reaped yet.
+    eventually(lambda: not pathlib.Path(f"/proc/{left}/exe").exists(), "the old control daemon has ended")
+    assert daemon.control() != left
     daemon.process.terminate()
     assert daemon.process.wait(LIMIT_S) == 0
     plugin.until_unhealthy(replica, "does not run on this node")
