@@ -44,6 +44,7 @@ target_link_libraries(ndp_options INTERFACE fmt::fmt)
 # gRPC can add this option, and the precompiled header fits only if all files have it.
 target_compile_options(ndp_options INTERFACE -pthread)
 ndp_third_party(ndp_runtime)
+ndp_third_party(ndp_abseil absl::time absl::strings)
 ndp_third_party(ndp_yaml PkgConfig::yaml)
 ndp_third_party(ndp_zlib ZLIB::ZLIB)
 ndp_third_party(ndp_event PkgConfig::event)

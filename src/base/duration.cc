@@ -1,84 +1,33 @@
 #include "base/duration.h"
 
+#include <absl/strings/str_replace.h>
+#include <absl/time/time.h>
 #include <fmt/core.h>
 
-#include <algorithm>
-#include <cmath>
 #include <cstdint>
-#include <limits>
 
 namespace ndp {
-namespace {
-
-struct Unit {
-  std::string_view name;
-  double nanos;
-};
-
-// Longest names first: "ms" before "m".
-constexpr Unit kUnits[] = {{"ns", 1},   {"us", 1e3}, {"\xC2\xB5s", 1e3}, {"\xCE\xBCs", 1e3},
-                           {"ms", 1e6}, {"s", 1e9},  {"m", 60e9},        {"h", 3600e9}};
-
-constexpr double kLongest = static_cast<double>(std::numeric_limits<std::int64_t>::max()) / 2;
-
-Error Bad(std::string_view text) {
-  return {Code::kInvalidArgument,
-          fmt::format(
-              "invalid duration \"{}\": expected a number with a unit, such as 30s, 1m30s or 250ms",
-              text)};
-}
-
-}  // namespace
 
 Result<Duration> ParseDuration(std::string_view text) {
-  std::string_view rest = text;
-  bool negative = false;
-  if (!rest.empty() && (rest[0] == '-' || rest[0] == '+')) {
-    negative = rest[0] == '-';
-    rest.remove_prefix(1);
+  const auto invalid = [text](std::string_view why) {
+    return Error(Code::kInvalidArgument, fmt::format("invalid duration \"{}\": {}", text, why));
+  };
+  const absl::Duration longest = absl::FromChrono(Duration::max() / 2);
+  const std::string ascii =
+      absl::StrReplaceAll(std::string(text), {{"\xC2\xB5s", "us"}, {"\xCE\xBCs", "us"}});
+  absl::Duration parsed;
+  const bool valid = absl::ParseDuration(ascii, &parsed) && !text.ends_with("inf");
+  // Abseil refuses a number beyond 64 bits like any other mistake.
+  const bool huge = text.size() > 19 && text.find_first_not_of("+-0123456789") >= 19;
+  if (valid ? absl::AbsDuration(parsed) > longest : huge) {
+    return invalid(fmt::format("too long, expected at most {}h", absl::ToInt64Hours(longest)));
   }
-  if (rest == "0") return Duration::zero();
-  if (rest.empty()) return Bad(text);
-  double total = 0;
-  while (!rest.empty()) {
-    double value = 0;
-    double scale = 1;
-    bool digits = false;
-    bool fraction = false;
-    std::size_t i = 0;
-    for (; i < rest.size(); ++i) {
-      const char c = rest[i];
-      if (c == '.' && !fraction) {
-        fraction = true;
-      } else if (c >= '0' && c <= '9') {
-        digits = true;
-        if (fraction) {
-          scale /= 10;
-          value += (c - '0') * scale;
-        } else {
-          value = value * 10 + (c - '0');
-        }
-      } else {
-        break;
-      }
-    }
-    if (!digits) return Bad(text);
-    rest.remove_prefix(i);
-    const Unit* unit = std::ranges::find_if(
-        kUnits, [rest](const Unit& each) { return rest.starts_with(each.name); });
-    if (unit == std::end(kUnits)) return Bad(text);
-    rest.remove_prefix(unit->name.size());
-    total += value * unit->nanos;
-  }
-  if (total > kLongest) {
-    return Error(Code::kInvalidArgument,
-                 fmt::format("invalid duration \"{}\": too long, expected at most {:.0f}h", text,
-                             std::floor(kLongest / 3600e9)));
-  }
-  const auto nanos = static_cast<std::int64_t>(std::llround(total));
-  return Duration(negative ? -nanos : nanos);
+  if (!valid) return invalid("expected a number with a unit, such as 30s, 1m30s or 250ms");
+  const absl::Duration half = absl::Nanoseconds(parsed < absl::ZeroDuration() ? -0.5 : 0.5);
+  return absl::ToChronoNanoseconds(parsed + half);
 }
 
+// Abseil's form is not Go's: it has "1h" for "1h0m0s", "0" for "0s" and "us" for "µs".
 std::string FormatDuration(Duration duration) {
   std::int64_t nanos = duration.count();
   if (nanos == 0) return "0s";

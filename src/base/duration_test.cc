@@ -13,12 +13,15 @@ TEST(ParseDurationTest, TakesGoText) {
   EXPECT_THAT(ParseDuration("1.5h"), IsOkAnd(Duration(90min)));
   EXPECT_THAT(ParseDuration("250ms"), IsOkAnd(Duration(250ms)));
   EXPECT_THAT(ParseDuration("7us"), IsOkAnd(Duration(7us)));
+  EXPECT_THAT(ParseDuration("7\xC2\xB5s1\xCE\xBCs"), IsOkAnd(Duration(8us)));
+  EXPECT_THAT(ParseDuration("+.5s1.s"), IsOkAnd(Duration(1500ms)));
+  EXPECT_THAT(ParseDuration("1.5ns"), IsOkAnd(Duration(2ns)));
   EXPECT_THAT(ParseDuration("-2s"), IsOkAnd(Duration(-2s)));
   EXPECT_THAT(ParseDuration("0"), IsOkAnd(Duration(0s)));
 }
 
 TEST(ParseDurationTest, RefusesWhatGoRefuses) {
-  for (const char* text : {"", "5", "s", "1x", "1s5", ".s", "--1s", "1 s", "1e9s"}) {
+  for (const char* text : {"", "5", "s", "1x", "1s5", ".s", "--1s", "1 s", "1e9s", "inf", "-inf"}) {
     EXPECT_THAT(ParseDuration(text), IsErrorThat(Code::kInvalidArgument, HasSubstr("such as 30s")))
         << text;
   }

@@ -1,7 +1,10 @@
 #include "base/text.h"
 
+#include <absl/strings/ascii.h>
+#include <absl/strings/match.h>
+#include <absl/strings/str_join.h>
+#include <absl/strings/str_split.h>
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <bit>
@@ -9,7 +12,12 @@
 namespace ndp {
 namespace {
 
-char Lower(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; }
+// In Debian 12, Abseil's string_view is a type of its own that does not convert from the
+// standard's. So the rest of the code calls Abseil through these functions.
+absl::string_view ToAbseil(std::string_view text) { return {text.data(), text.size()}; }
+std::string_view FromAbseil(absl::string_view text) { return {text.data(), text.size()}; }
+
+char Lower(char c) { return absl::ascii_tolower(static_cast<unsigned char>(c)); }
 bool IsAlnumLower(char c) { return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9'); }
 
 // The bytes of the UTF-8 character that the text begins with; 0 if it begins with none.
@@ -63,34 +71,26 @@ std::string EscapeJsonControls(std::string_view json) {
 }
 
 std::string_view Trim(std::string_view text) {
-  constexpr std::string_view kBlank = " \t\r\n\v\f";
-  const std::size_t first = text.find_first_not_of(kBlank);
-  if (first == std::string_view::npos) return {};
-  return text.substr(first, text.find_last_not_of(kBlank) - first + 1);
+  return FromAbseil(absl::StripAsciiWhitespace(ToAbseil(text)));
 }
 
 std::vector<std::string_view> Split(std::string_view text, char separator) {
+  if (text.empty()) return {text};  // Abseil finds no part in a view of null
   std::vector<std::string_view> parts;
-  while (true) {
-    const std::size_t at = text.find(separator);
-    parts.push_back(text.substr(0, at));
-    if (at == std::string_view::npos) return parts;
-    text.remove_prefix(at + 1);
+  for (const absl::string_view part : absl::StrSplit(ToAbseil(text), separator)) {
+    parts.push_back(FromAbseil(part));
   }
+  return parts;
 }
 
 std::string Join(std::span<const std::string> parts, std::string_view separator) {
-  return fmt::format("{}", fmt::join(parts, separator));
+  return absl::StrJoin(parts.begin(), parts.end(), ToAbseil(separator));
 }
 
-std::string ToLower(std::string_view text) {
-  std::string out(text);
-  std::ranges::transform(out, out.begin(), Lower);
-  return out;
-}
+std::string ToLower(std::string_view text) { return absl::AsciiStrToLower(ToAbseil(text)); }
 
 bool EqualsIgnoreCase(std::string_view a, std::string_view b) {
-  return std::ranges::equal(a, b, {}, Lower, Lower);
+  return absl::EqualsIgnoreCase(ToAbseil(a), ToAbseil(b));
 }
 
 std::optional<std::uint64_t> ParseUnsigned(std::string_view text) {

@@ -10,6 +10,7 @@ using testing::ElementsAre;
 TEST(TextTest, SplitKeepsEmptyParts) {
   EXPECT_THAT(Split("a,,b,", ','), ElementsAre("a", "", "b", ""));
   EXPECT_THAT(Split("", ','), ElementsAre(""));
+  EXPECT_THAT(Split({}, ','), ElementsAre(""));
 }
 
 TEST(TextTest, NumbersMustBeWhole) {

@@ -1,9 +1,7 @@
 #include "compat/fences.h"
 
+#include <absl/time/time.h>
 #include <fmt/format.h>
-
-#include <cstring>
-#include <ctime>
 
 #include "base/ids.h"
 #include "base/one_line.h"
@@ -17,15 +15,17 @@ Error BadLine(int line, std::string_view what) {
   return {Code::kInvalidArgument, fmt::format("line {}: {}", line, what)};
 }
 
-// RFC 3339.
+// RFC 3339. A day that its month lacks, such as November 31, counts into the next month.
 std::optional<std::chrono::sys_seconds> ParseExpiry(std::string text) {
-  for (char& c : text) c = c == 't' || c == ' ' ? 'T' : c == 'z' ? 'Z' : c;
-  std::tm parts{};
-  const char* rest = strptime(text.c_str(), "%Y-%m-%dT%H:%M:%S", &parts);
-  if (rest != nullptr) rest = strptime(rest + std::strspn(rest, ".0123456789"), "%z", &parts);
-  if (rest == nullptr || *rest != '\0') return std::nullopt;
-  const auto offset = parts.tm_gmtoff;
-  return std::chrono::sys_seconds(std::chrono::seconds(timegm(&parts) - offset));
+  for (char& c : text) c = c == 't' || c == ' ' ? 'T' : c;
+  const std::vector<std::string_view> date = Split(Split(text, 'T').front(), '-');
+  const auto day = ParseWhole<int>(date.back(), 10).value_or(0);
+  if (date.size() != 3 || date.front().size() > 4 || day < 1 || day > 31) return std::nullopt;
+  const std::string format = fmt::format("%Y-%m-{}T%H:%M:%E*S%Ez", date.back());
+  absl::Time first_day;
+  if (!absl::ParseTime(format, text, &first_day, nullptr)) return std::nullopt;
+  return std::chrono::sys_seconds(std::chrono::seconds(absl::ToUnixSeconds(first_day))) +
+         std::chrono::days(day - 1);
 }
 
 // Empty if the text does not fit the key. The key `gpu` takes every form.

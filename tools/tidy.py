@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""Runs clang-tidy over the whole tree, or over some of it.
+
+Usage: tools/tidy.py [--alone] [PATH...]
+
+It checks the sources in the unity batches of the build, so that shared headers are read once for each batch.
+A PATH is a source or a directory, and chooses the batches with those sources. With --alone, each source is
+checked by itself, which takes three times as long and shows every include that it lacks.
+"""
+
+import argparse
+import concurrent.futures
+import dataclasses
+import json
+import os
+import pathlib
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+BUILD = ROOT / "build/tidy"
+
+
+@dataclasses.dataclass
+class Batch:
+    sources: list[pathlib.Path]
+    flags: list[str]
+
+
+def files(*patterns: str) -> set[pathlib.Path]:
+    return {file for pattern in patterns for file in ROOT.glob(pattern)}
+
+
+def batches() -> list[Batch]:
+    """Every source is in exactly one."""
+    subprocess.run(["cmake", "--preset", "tidy"], cwd=ROOT, stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(["cmake", "--build", BUILD, "--target", "ndp_proto_generate", "ndp_version"],
+                   stdout=subprocess.DEVNULL, check=True)
+    left = files("src/**/*.cc", "sim/**/*.cc", "fuzz/*.cc")
+    found = []
+    for entry in json.loads((BUILD / "compile_commands.json").read_text()):
+        file = pathlib.Path(entry["file"])
+        names = re.findall('#include "(.*)"', file.read_text()) if file.parent.name == "Unity" else [file]
+        sources = [path for name in names if (path := pathlib.Path(name).resolve()) in left]
+        left -= set(sources)
+        command = shlex.split(entry["command"])
+        if sources:
+            found.append(Batch(sources, command[1:command.index("-o")]))
+    # Those of other presets.
+    return found + [Batch([source], found[0].flags) for source in sorted(left)]
+
+
+def unused_headers() -> list[pathlib.Path]:
+    """A header is checked with the sources that include it."""
+    code = files("src/**/*.cc", "sim/**/*.cc", "fuzz/*.cc", "src/**/*.h", "sim/**/*.h", "testing/*.h")
+    used = {name for file in code for name in re.findall('#include "(.*)"', file.read_text())}
+    return sorted(file for file in code if file.suffix == ".h" and f"{file.parent.name}/{file.name}" not in used)
+
+
+def check(batch: Batch) -> str:
+    """Returns the findings. The sources are joined, not included, because some checks see only the main file."""
+    lines = [(f"{source}:{number}", line) for source in batch.sources
+             for number, line in enumerate(source.read_text().split("\n"), 1)]
+    with tempfile.NamedTemporaryFile("w", dir=BUILD, suffix=".cc") as joined:
+        joined.write("\n".join(line for _, line in lines))
+        joined.flush()
+        done = subprocess.run(
+            ["clang-tidy-22", "--quiet", f"--config-file={ROOT}/.clang-tidy", joined.name, "--", *batch.flags],
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
+    if done.returncode == 0:
+        return ""
+    findings = re.sub(re.escape(joined.name) + r":(\d+)", lambda at: lines[int(at[1]) - 1][0], done.stdout)
+    return f"{findings}FAILED: clang-tidy ended with {done.returncode} in the batch of {batch.sources[0]}\n"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("--alone", action="store_true")
+    parser.add_argument("paths", nargs="*", type=lambda path: pathlib.Path(path).resolve(), default=[ROOT])
+    options = parser.parse_args()
+
+    chosen = batches()
+    if options.alone:
+        chosen = [Batch([source], batch.flags) for batch in chosen for source in batch.sources]
+    chosen = [batch for batch in chosen
+              if any(source.is_relative_to(path) for source in batch.sources for path in options.paths)]
+    if not chosen:
+        sys.exit("tidy: these paths have no .cc file of src, sim or fuzz")
+    chosen.sort(key=lambda batch: -sum(source.stat().st_size for source in batch.sources))
+
+    failed = 0
+    for header in unused_headers():
+        print(f"{header}: error: no source includes it")
+        failed += 1
+    with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        for findings in pool.map(check, chosen):
+            print(findings, end="", flush=True)
+            failed += bool(findings)
+    print(f"tidy: {sum(len(batch.sources) for batch in chosen)} sources in {len(chosen)} batches, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
