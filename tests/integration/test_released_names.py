@@ -68,10 +68,30 @@ def test_every_stored_file_is_documented():
     assert names and not set(names) - {name.split("/")[-1] for name in documented("stability.md")}
 
 
-def test_reasons_and_rare_metrics_are_not_renamed():
+def test_rare_metrics_are_not_renamed():
     """No single node has them all, so this looks at the code."""
-    texts = set(re.findall(r'"(\w+)"', code()))
-    assert not (released("reason") | released("rare-metric")) - texts
+    assert not released("rare-metric") - set(re.findall(r'"(\w+)"', code()))
+
+
+def reported_reasons():
+    """The values of the enum that the parts of a node put into conditions, and not only look for."""
+    readers = {"agent", "base", "cli", "compat", "kubectl", "labels", "report", "status"}
+    text = ""
+    for file in [*ROOT.glob("src/*/*.cc"), *ROOT.glob("src/*/*.h")]:
+        if file.parent.name not in readers and "_test" not in file.name:
+            text += file.read_text()
+    looks_for = r"(?:[=!]=|case|(?:Has|Find)Condition\()\s*Reason::\w+|Reason::\w+\s*[=!]="
+    # The records of b98f13e have other names, which a table and `return` statements translate.
+    translates = r'\{"[a-z-]+",\s*Reason::\w+\}|(?:starts_with|ends_with)\(.*Reason::.*'
+    return set(re.findall(r"Reason::k?(\w+)", re.sub(f"//.*|{looks_for}|{translates}", "", text)))
+
+
+def test_reasons_keep_their_names_and_are_still_reported():
+    """No single node has them all, so this looks at the code, where each name stands once."""
+    table = dict(re.findall(r'\{Reason::k(\w+),\s*\{\s*\.name = "(\w+)"', (ROOT / "src/base/reasons.cc").read_text()))
+    wanted = {re.sub(r"^Xid\d+$", "Xid", name) for name in released("reason")}
+    assert {name: table.get(name) for name in wanted} == {name: name for name in wanted}
+    assert not wanted - reported_reasons()
     assert not released("reason") - documented("conditions.md")
 
 
