@@ -6,8 +6,10 @@ PREFIX ?= /usr
 DESTDIR ?=
 JOBS ?= $(shell nproc)
 BIN := build/release/bin
-# Those with threads, except deviceplugin and app: Debian's gRPC is not built for ThreadSanitizer.
-TSAN_MODULES := base os store nvml inventory driver health
+# CI shows all errors of the compiler, not only the first.
+KEEP_GOING := $(if $(CI),-- -k 0)
+# Those that start threads or run on them, except those with gRPC: Debian's is not built for ThreadSanitizer.
+TSAN_MODULES := base os store nvml inventory driver health maintenance
 # Their unit tests run for arm64 too, under qemu.
 ARM64_MODULES := base os doc config cdi
 
@@ -20,7 +22,8 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
   release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test \
-  image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test
+  image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
+  native-image-test lint-quick vet tidy-alone
 
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
@@ -36,12 +39,12 @@ check: build/dev/build.ninja  ## after each change: the unit tests it can break,
 # Integration tests mostly wait, so the unit tests are compiled meanwhile. They run afterwards,
 # because with a low priority they would miss their time limits.
 test: build/dev/build.ninja  ## every test that needs no GPU, no Go and no root
-	cmake --build --preset dev -j $(JOBS) --target ndp ndp-kube ndp-sim
-	nice cmake --build --preset dev -j $(JOBS) >/dev/null & tests/run-python.sh; integration=$$?; \
+	cmake --build --preset dev -j $(JOBS) --target ndp ndp-kube ndp-sim $(KEEP_GOING)
+	nice cmake --build --preset dev -j $(JOBS) $(KEEP_GOING) >/dev/null & tests/run-python.sh; integration=$$?; \
 	  wait; $(MAKE) unit && exit $$integration
 
 unit: build/dev/build.ninja
-	cmake --build --preset dev -j $(JOBS)
+	cmake --build --preset dev -j $(JOBS) $(KEEP_GOING)
 	JOBS=$(JOBS) tests/run-unit.sh
 
 integration: build/dev/build.ninja
@@ -49,7 +52,7 @@ integration: build/dev/build.ninja
 	tests/run-python.sh
 
 build: build/release/build.ninja  ## release programs into build/release/bin
-	cmake --build --preset release -j $(JOBS)
+	cmake --build --preset release -j $(JOBS) $(KEEP_GOING)
 
 install: build  ## programs, man page and bash completion
 	cmake --install build/release --prefix $(PREFIX) --strip
@@ -72,6 +75,10 @@ native-image: image-host build  ## the same for this machine alone, quickly: bui
 image-test: image  ## size, contents and programs of the image (as root)
 	tests/setup-venv.sh
 	build/venv/bin/python -m pytest -q tests/image
+
+native-image-test: native-image  ## the same for the image of this machine, which must be amd64
+	tests/setup-venv.sh
+	NDP_IMAGE_ARCH=amd64 build/venv/bin/python -m pytest -q tests/image
 
 package: build build/arm64/build.ninja build/chart/helm  ## .deb, .rpm and tar for amd64 and arm64, and the chart: build/package
 	@grep -qs '^12' /etc/debian_version || { echo "The packages need Debian 12; later libraries need a newer glibc" >&2; exit 1; }
@@ -152,7 +159,9 @@ tsan-build: dev-deps build/tsan/build.ninja
 	cmake --build --preset tsan -j $(JOBS) --target $(TSAN_MODULES:%=%_test)
 
 tsan: tsan-build  ## unit tests with ThreadSanitizer
-	for module in $(TSAN_MODULES); do build/tsan/bin/$${module}_test --gtest_brief=1 || exit 1; done
+	failed=; for module in $(TSAN_MODULES); do \
+	  timeout 300 build/tsan/bin/$${module}_test --gtest_brief=1 || { echo "FAILED: $${module}_test"; failed=1; }; \
+	done; test -z "$$failed"
 
 fuzz-build: dev-deps build/fuzz/build.ninja
 	cmake --build --preset fuzz -j $(JOBS) --target fuzzers
@@ -164,14 +173,23 @@ format:
 	tools/install-deps.sh lint
 	git ls-files '*.h' '*.cc' | xargs clang-format-19 -i
 
-lint: tidy
-	tools/install-deps.sh lint
-	git ls-files '*.h' '*.cc' | xargs clang-format-19 --dry-run -Werror
-	tools/lint-scripts.sh
+lint: lint-quick tidy vet
 
-tidy:  ## clang-tidy over what changed since BASE (.ci/tidy-base; BASE=all for the whole tree)
+lint-quick:  ## clang-format, ruff, mypy and shellcheck
 	tools/install-deps.sh lint
-	tools/tidy.sh $(BASE)
+	git ls-files '*.h' '*.cc' | xargs clang-format-19 --dry-run -Werror; format=$$?; \
+	  tools/lint-scripts.sh && exit $$format
+
+tidy:  ## clang-tidy over the whole tree, or over PATHS
+	tools/install-deps.sh lint
+	tools/tidy.py $(PATHS)
+
+tidy-alone:  ## the same for each source by itself, which shows every include that it lacks
+	tools/install-deps.sh lint
+	tools/tidy.py --alone $(PATHS)
+
+vet:  ## go vet
+	tools/lint-scripts.sh go
 
 deps:
 	@tools/install-deps.sh

@@ -1,4 +1,4 @@
-# The make targets of .ci/run, side by side.
+# The make targets of .ci/run side by side, and .ci/release.
 name: CI
 on:
   push:
@@ -13,14 +13,14 @@ jobs:
       fail-fast: false
       matrix:
         debian: ["12"]
-        targets:
-          - test page-test
-          - release-test release-integration driver-test soak
-          - image-test arm64-test package-test
-          - chart-test conformance e2e
-          - tsan fuzz lint
+        command:
+          - make -k test page-test
+          - make -k release-test release-integration driver-test soak
+          - make -k chart-test conformance native-image-test e2e
+          - make -k tsan fuzz lint
+          - .ci/release
         include:
-          - {debian: "13", targets: demo test}
+          - {debian: "13", command: make -k demo test}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
@@ -31,15 +31,15 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0  # the linters compare with older commits
+          fetch-depth: 0  # the linters compare with an older commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v5
         with:
           go-version-file: tests/e2e/modules/containerd/go.mod
-          cache: ${{ contains(matrix.targets, 'e2e') }}
+          cache: ${{ contains(matrix.command, 'e2e') }}
           cache-dependency-path: tests/**/go.sum
-      - run: make --keep-going ${{ matrix.targets }}
+      - run: ${{ matrix.command }}
 
   dockerfile:
     runs-on: ubuntu-24.04

@@ -54,7 +54,8 @@ status=0
 # The tests mostly wait, so more of them run at a time than there are cores.
 suite=(go test -v -count=1 -parallel=4 -timeout=20m)
 echo "== device manager of kubelet 1.37"
-"${suite[@]}" "$@" . 2>&1 | grep -v '^=== ' | tee -a "$output" || status=1
+# `make vet` checks this variant.
+"${suite[@]}" -vet=off "$@" . 2>&1 | grep -v '^=== ' | tee -a "$output" || status=1
 echo "== device manager of kubelet 1.34"
 "${suite[@]}" -modfile=kubelet-1.34.mod -tags=kubelet134 "$@" . 2>&1 | grep -v '^=== ' |
   tee -a "$output" || status=1

@@ -13,6 +13,9 @@ import pytest
 
 ROOT = pathlib.Path(__file__).parents[2]
 IMAGES = ROOT / "build/image"
+# If it is set, the archive is that of `make native-image`.
+ONLY = os.environ.get("NDP_IMAGE_ARCH")
+ARCHITECTURES = [ONLY] if ONLY else ["amd64", "arm64"]
 os.environ.setdefault("NDP_BIN_DIR", str(ROOT / "build/release/bin"))
 sys.path.insert(0, str(ROOT / "tests/integration"))
 
@@ -26,7 +29,7 @@ class Image:
 
     def __init__(self, arch: str, root: pathlib.Path) -> None:
         version = (IMAGES / "reference").read_text().strip().rpartition(":")[2]
-        with tarfile.open(IMAGES / f"ndp-{version}.tar") as archive:
+        with tarfile.open(IMAGES / f"ndp-{version}{f'-{ONLY}' if ONLY else ''}.tar") as archive:
 
             def read(descriptor: dict[str, Any]) -> bytes:
                 data = archive.extractfile("blobs/" + descriptor["digest"].replace(":", "/")).read()
@@ -47,6 +50,6 @@ class Image:
         self.env = dict(entry.split("=", 1) for entry in self.config["config"]["Env"])
 
 
-@pytest.fixture(scope="session", params=["amd64", "arm64"])
+@pytest.fixture(scope="session", params=ARCHITECTURES)
 def image(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Image:
     return Image(request.param, tmp_path_factory.mktemp(request.param))

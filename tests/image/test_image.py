@@ -8,9 +8,10 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import IMAGES, ROOT
+from conftest import ARCHITECTURES, IMAGES, ROOT
 
-BUILD = [str(ROOT / "deploy/image/build.py"), "amd64=build/release", "arm64=build/arm64"]
+FOLDERS = {"amd64": "build/release", "arm64": "build/arm64"}
+BUILD = [str(ROOT / "deploy/image/build.py"), *(f"{arch}={FOLDERS[arch]}" for arch in ARCHITECTURES)]
 PROGRAMS = ["ndp", "ndp-kube"]
 
 # The GPU Operator's start script needs a shell, these commands and a writable working directory.
