@@ -2,13 +2,15 @@
 
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <csignal>
 #include <cstdlib>
+#include <iterator>
 #include <utility>
 
 #include "app/spare_files.h"
 #include "base/log.h"
-#include "deviceplugin/kubelet_client.h"
+#include "deviceplugin/device_plugin.h"
 #include "ledger/device_conditions.h"
 
 namespace ndp::app {
@@ -16,9 +18,6 @@ namespace {
 
 // The poll finds changes that cause no event.
 constexpr Duration kPoll = std::chrono::seconds(20);
-// Recording the status takes longer than the rest of an update, and one fault causes several
-// updates. The delay lets them share one recording.
-constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
 
 }  // namespace
 
@@ -30,20 +29,19 @@ App::App(config::Loaded loaded, Deps deps)
                                   [this](const config::Loaded& next) { return Apply(next); }}),
       machine_(context_, settings()),
       fences_file_({context_, machine_}),
-      pod_devices_(
-          deps_.loop,
-          [this](auto answer) {
-            deviceplugin::ListPodDevices(settings().plugin.socket_dir, std::move(answer));
-          },
-          [this] { device_plugin_.RepeatList(); }, context_.changed),
+      mps_status_(context_),
       cdi_files_(context_),
-      device_plugin_(context_, instances_),
-      maintenance_({context_, machine_,
-                    std::bind_front(&deviceplugin::DevicePlugin::AdmissionsEnd, &device_plugin_),
-                    instances_},
-                   settings().plugin.socket_dir),
+      front_end_(std::make_unique<deviceplugin::DevicePlugin>(context_, settings(), instances_)),
+      maintenance_(
+          {context_, machine_, std::bind_front(&frontend::FrontEnd::WithheldFrom, front_end_.get()),
+           instances_},
+          settings().plugin.socket_dir),
       resets_({context_, machine_, conditions_, maintenance_}, settings()),
-      mig_layouts_({context_, machine_, maintenance_}) {}
+      mig_layouts_({context_, machine_, maintenance_}),
+      reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_, mig_layouts_,
+                 *front_end_, conditions_, journal_, [this] { return Ready(); }}),
+      commands_({context_, config_, machine_, ledger_, mig_layouts_, *front_end_, resets_, journal_,
+                 reporter_, [this] { return ResetInputs(); }}) {}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -61,19 +59,14 @@ void App::Start() {
       machine_.Refresh("SIGHUP");
     }));
   }
-  if (const Status web = MoveWeb(settings().web.listen_address); !web.ok()) {
-    log::Error(web.error().message());
-    if (config_.loaded().origins.at("listen-address").source != config::Source::kFile)
-      return Stop(EXIT_FAILURE);
-    web_error_ = web.error().message();  // tried again by Poll
-  }
+  if (!reporter_.Start()) return Stop(EXIT_FAILURE);
   const std::string& sockets = settings().plugin.socket_dir;
   spares_watch_ =
       directories_.Watch(sockets, [sockets](os::DirectoryChange change, std::string_view name) {
         if (change == os::DirectoryChange::kVanished) return;
         if (name.empty() || HasSpare(name)) UpdateSpares(sockets);
       });
-  deviceplugin::RemoveDeadSockets(sockets);
+  front_end_->Start();
   cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   maintenance_.Start();
@@ -85,7 +78,6 @@ void App::Start() {
   } else {
     machine_.Start();
   }
-  SetChangedSettings(config_.loaded());
   config_.Watch();
   RequestUpdate();
 }
@@ -104,16 +96,10 @@ void App::Update() {
   UpdateDevices();
   if (stopping_) return;
   // These can wait until the kubelet has its lists.
-  UpdateLabels();
-  OpenControlSocket();
-  AnswerDiffs(/*at_once=*/false);
+  commands_.Update();
   config_.Save();
   conditions_.Report(ConditionSource::kProgram, ProgramConditions());
-  // Before the GPUs have been checked, faults would seem to have ended.
-  if (machine_.state() == nullptr || record_timer_) return;
-  // The first record is the state at the start, with which later ones are compared.
-  if (!changes_.started()) return RecordStatus();
-  record_timer_ = deps_.loop.After(kRecordDelay, [this] { RecordStatus(); });
+  reporter_.Update();
 }
 
 void App::UpdateDevices() {
@@ -124,41 +110,34 @@ void App::UpdateDevices() {
   machine_.Report(conditions_);
   if (MustEnd()) return Stop(EXIT_FAILURE);
   if (config_.BuildResources()) {
-    labels_outdated_ = true;
+    reporter_.OnResourcesBuilt();
     conditions_.Report(ConditionSource::kResources, config_.resources().conditions);
   }
-  if (!config_.misfit().empty() && settings().common.fail_on_init_error &&
-      device_plugin_.servers().empty()) {
+  if (!config_.misfit().empty() && settings().common.fail_on_init_error && !front_end_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
     return Stop(EXIT_FAILURE);
   }
+  const frontend::Holders holders = front_end_->ReadHolders();
   const resources::Inputs in{.settings = settings(),
                              .machine = machine_.state(),
-                             .pods = pod_devices_.Read(settings().plugin.socket_dir),
+                             .pods = holders.devices,
                              .resources = config_.resources(),
                              .conditions = conditions_};
-  conditions_.Report(ConditionSource::kPods, pod_devices_.conditions());
   const cdi::Names* names = cdi_files_.Update(in);
   driver_access_ = driver_access_finder_.Update(in);
-  conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in));
-  conditions_.Report(ConditionSource::kKubelet, device_plugin_.FindOtherPlugins(in));
-  if (names != nullptr) device_plugin_.CheckStoredAnswers(in, *names, driver_access_);
-  ledger_ = ledger::BuildLedger(in, pod_devices_.known());
+  conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
+  front_end_->Check(in, names, driver_access_);
+  ledger_ = ledger::BuildLedger(in, holders.known);
   // No source after this one may block devices.
   UpdateMaintenance(in);
   // CDI files must be complete before a list contains their devices.
   if (names == nullptr) return;
-  if (device_plugin_.servers().empty() && !MigIsSetUp().ok()) return;
-  device_plugin_.Update(in, ledger_, *names, driver_access_);
-  pod_devices_.AskWhile(device_plugin_.waits_for_pods() || maintenance_.waits_for_pods());
+  if (!front_end_->offers() && !MigIsSetUp().ok()) return;
+  front_end_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
 }
 
 Status App::Apply(const config::Loaded& next) {
-  const config::ListenAddress& address = next.settings.web.listen_address;
-  const bool moved = address != settings().web.listen_address;
-  // An address that could not be used before either is not a reason to refuse the configuration.
-  if (const Status web = MoveWeb(address); !web.ok() && moved) return web.error();
-  SetChangedSettings(next);
+  NDP_TRY(reporter_.Configure(next));
   log::Init(next.settings.log);
   machine_.Configure(next.settings);
   return {};
@@ -166,23 +145,8 @@ Status App::Apply(const config::Loaded& next) {
 
 std::vector<Condition> App::ProgramConditions() const {
   std::vector<Condition> conditions = config_.conditions();
-  if (!web_error_.empty()) {
-    conditions.push_back({.reason = Reason::kListenFailed,
-                          .message = web_error_,
-                          .next_step = "free the address, or change --listen-address"});
-  }
-  if (!control_error_.empty()) {
-    conditions.push_back(
-        {.reason = Reason::kNoControlSocket,
-         .message = "commands such as `ndp status` cannot reach this instance: " + control_error_,
-         .next_step = "make the kubelet's device-plugins directory writable"});
-  }
-  if (!node_file_error_.empty()) {
-    conditions.push_back(
-        {.reason = Reason::kNodeFileNotWritten,
-         .message = "the cluster gets no labels or events from this node: " + node_file_error_,
-         .next_step = "make the directory --agent-dir writable, or leave the option out"});
-  }
+  std::ranges::move(reporter_.conditions(), std::back_inserter(conditions));
+  std::ranges::move(commands_.conditions(), std::back_inserter(conditions));
   if (!directories_.trouble().empty()) {
     conditions.push_back(
         {.reason = Reason::kDirectoriesPolled,
@@ -210,9 +174,7 @@ bool App::MustEnd() const {
 }
 
 void App::Poll() {
-  if (!web_error_.empty() && MoveWeb(settings().web.listen_address).ok()) {
-    log::Info("the status server has started");
-  }
+  reporter_.Poll();
   if (SocketDirectoryIsDeleted()) {
     log::Error(
         "the kubelet's directory was deleted on the host, and this container still has the old "
@@ -220,7 +182,6 @@ void App::Poll() {
         {{"directory", settings().plugin.socket_dir}});
     return Stop(EXIT_FAILURE);
   }
-  device_plugin_.Poll();
   RequestUpdate();
 }
 
@@ -234,11 +195,10 @@ void App::Stop(int code) {
   if (exit_code_ == kStartAgain) exit_code_ = code;  // a signal must not be lost
   if (std::exchange(stopping_, true)) return;
   machine_.SaveHealth();
-  if (record_timer_) RecordStatus();
-  device_plugin_.Stop();
+  reporter_.Stop();
+  front_end_->Stop();
   UpdateSpares(settings().plugin.socket_dir);
-  web_.reset();
-  control_.reset();
+  commands_.Stop();
   exit_code_ = code;
   deps_.loop.Stop();
 }
@@ -257,10 +217,10 @@ Status App::Started() const {
       }
     }
   }
-  // Also if there are servers: while the driver was away, they listed the devices that pods hold.
+  // Also if something is offered: while the driver was away, that was the devices that pods hold.
   NDP_TRY(MigIsSetUp());
   if (config_.built_for() == nullptr ||
-      (device_plugin_.servers().empty() && !config_.resources().resources.empty())) {
+      (!front_end_->offers() && !config_.resources().resources.empty())) {
     return Error(Code::kUnavailable, "checking the GPUs");
   }
   return {};
@@ -268,8 +228,8 @@ Status App::Started() const {
 
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
-  if (device_plugin_.servers().empty()) NDP_TRY(MigIsSetUp());
-  return device_plugin_.Ready();
+  if (!front_end_->offers()) NDP_TRY(MigIsSetUp());
+  return front_end_->Ready();
 }
 
 }  // namespace ndp::app

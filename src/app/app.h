@@ -1,18 +1,20 @@
 // The parts of the program, and the update that takes every change through them in a fixed order.
 // Loop thread only.
 //
-// Parts do not call each other. If something has changed, a part asks for an update. All changes of
-// one turn of the loop become one update, and at most one list for each resource.
+// A part may use those that it is given, but it never starts a step of the update. If something has
+// changed, it asks for an update. All changes of one turn of the loop become one update, and at
+// most one list for each resource.
 #pragma once
 
 #include <functional>
 #include <memory>
-#include <optional>
 #include <string>
 #include <vector>
 
+#include "app/commands.h"
 #include "app/journal.h"
 #include "app/live_config.h"
+#include "app/reporter.h"
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "base/metrics.h"
@@ -20,25 +22,20 @@
 #include "cdi/cdi_files.h"
 #include "cdi/driver_access.h"
 #include "compat/fences_file.h"
-#include "compat/views.h"
 #include "config/load.h"
-#include "deviceplugin/device_plugin.h"
-#include "doc/value.h"
+#include "frontend/front_end.h"
 #include "health/machine.h"
 #include "instances/instances.h"
-#include "labels/labels.h"
 #include "ledger/ledger.h"
 #include "maintenance/maintenance.h"
 #include "maintenance/mig_layouts.h"
 #include "maintenance/resets.h"
+#include "mps/status_files.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/part_context.h"
 #include "resources/inputs.h"
-#include "resources/pod_devices_reader.h"
-#include "status/control_socket.h"
 #include "status/http_server.h"
-#include "status/recent_changes.h"
 
 namespace ndp::app {
 
@@ -70,8 +67,10 @@ class App {
   // Whether a kubelet that starts now gets the GPUs, or what a booting node may still bring.
   Status Started() const;
   void Reload(const std::string& why) { config_.Reload(why); }
-  void Ping(const std::function<void()>& done) { device_plugin_.Ping(done); }
-  Result<std::unique_ptr<status::HttpServer>> OpenWeb(const config::ListenAddress& at);
+  void Ping(const std::function<void()>& done) { front_end_->Ping(done); }
+  Result<std::unique_ptr<status::HttpServer>> OpenWeb(const config::ListenAddress& at) {
+    return reporter_.OpenWeb(at);
+  }
 
  private:
   void RequestUpdate();
@@ -87,42 +86,11 @@ class App {
   bool SocketDirectoryIsDeleted() const;
   Status Ready() const;
 
-  // app_status.cc. Anyone may read the HTTP port, but only the node the control socket and
-  // node.json.
-  enum class Audience { kNetwork, kNode };
-  report::NodeReport Report(Audience audience, bool with_ids = false);
-  doc::Value StatusJson(Audience audience);
-  std::string MetricsText();
-  // Takes longer than a report, so it is done once for each configuration.
-  void SetChangedSettings(const config::Loaded& loaded);
-  // Adds to the recent changes, and writes node.json.
-  void RecordStatus();
-
   // app_maintenance.cc. Builds the ledger again if it blocks or frees devices.
   void UpdateMaintenance(const resources::Inputs& in);
   // An error while the first device list waits for the MIG layout.
   Status MigIsSetUp() const;
   maintenance::ResetInputs ResetInputs() const;
-  // Answers, unless it returns an error.
-  Status OnResetRequest(const status::ControlRequest& request,
-                        const status::ControlServer::Answer& answer);
-
-  // app_agent.cc: what `ndp-kube agent` tells the cluster about this node.
-  void UpdateLabels();
-  void WriteNodeFile(const report::NodeReport& node);
-
-  // app_control.cc: the status server and the requests of operators.
-  // If the new address cannot be used, the old one stays in use.
-  Status MoveWeb(const config::ListenAddress& to);
-  void OpenControlSocket();
-  void OnRequest(const status::ControlRequest& request,
-                 const status::ControlServer::Answer& answer);
-  void Release(std::optional<Duration> for_time, const status::ControlServer::Answer& answer);
-
-  // app_diff.cc: what another configuration file would change. A MIG plan may need a scan first.
-  void RequestDiff(const status::ControlRequest& file, const status::ControlServer::Answer& answer);
-  void AnswerDiffs(bool at_once);
-  Result<doc::Value> DiffConfig(const status::ControlRequest& file) const;
 
   bool update_requested_ = false;
   bool start_again_wanted_ = false;
@@ -138,40 +106,25 @@ class App {
   std::unique_ptr<os::DirectoryWatch> spares_watch_;
   LiveConfig config_;
   instances::Instances instances_{settings().plugin.socket_dir};  // new in each update
-  std::vector<report::ChangedSetting> changed_settings_;
   health::Machine machine_;
   compat::FencesFile fences_file_;
-  compat::HealthChanges health_changes_;
-  resources::PodDevicesReader pod_devices_;
+  mps::StatusReader mps_status_;
   cdi::CdiFiles cdi_files_;
   cdi::DriverAccessFinder driver_access_finder_;
   cdi::DriverAccess driver_access_;
-  std::string toolkit_version_;
   ledger::Ledger ledger_;
-  deviceplugin::DevicePlugin device_plugin_;
+  const std::unique_ptr<frontend::FrontEnd> front_end_;
   maintenance::Maintenance maintenance_;
   maintenance::Resets resets_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
   maintenance::MigLayouts mig_layouts_;
-  status::RecentChanges changes_;
   Journal journal_{settings()};
-  std::unique_ptr<status::HttpServer> web_;
-  std::unique_ptr<status::ControlServer> control_;
-  std::string web_error_;  // why there is no status server
-  std::string control_error_;
-  std::vector<std::pair<status::ControlRequest, status::ControlServer::Answer>> diffs_;
-  os::EventLoop::Handle diff_timer_;
-
-  labels::Labels labels_;
-  bool labels_outdated_ = false;  // the resources are newer
-  labels::HostFacts host_facts_;
-  std::shared_ptr<const inventory::MachineState> host_facts_for_;
-  std::string node_file_error_;  // why node.json could not be written
+  Reporter reporter_;
+  Commands commands_;
 
   std::vector<os::EventLoop::Handle> signals_;
   os::EventLoop::Handle poll_timer_;
-  os::EventLoop::Handle stop_timer_;    // set while a signal waits for the change of a GPU
-  os::EventLoop::Handle record_timer_;  // set while the last update is not recorded
+  os::EventLoop::Handle stop_timer_;  // set while a signal waits for the change of a GPU
 };
 
 }  // namespace ndp::app

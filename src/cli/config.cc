@@ -36,9 +36,9 @@ Result<std::string> ReadPipe(std::FILE* pipe) {
 
 // If a plugin runs on this machine, it checks the file, because it knows its options and the GPUs.
 // Otherwise only the file itself is checked.
-Result<doc::Value> Validate(const std::string& kubelet_socket,
-                            const status::ControlRequest& request) {
-  const auto answers = AskAll(kubelet_socket, request);
+Result<status::ConfigDiff> Validate(const std::string& kubelet_socket,
+                                    const status::ControlRequest& request) {
+  const auto answers = AskAll<status::ConfigDiff>(kubelet_socket, request);
   if (answers.ok()) return answers->front();
   if (answers.error().code() == Code::kInternal) return answers.error();
   NDP_TRY(const config::Loaded loaded,
@@ -46,27 +46,21 @@ Result<doc::Value> Validate(const std::string& kubelet_socket,
               {.flags = {{"config-file", {request.file}}},
                .read_file = [&](const std::string&) { return Result<std::string>(request.text); },
                .file_only = true}));
-  doc::Value result = doc::Value::Map();
-  result.Set("warnings", std::vector<doc::Value>(loaded.warnings.begin(), loaded.warnings.end()));
+  status::ConfigDiff result{.warnings = loaded.warnings};
   if (const config::Mig& mig = loaded.settings.mig; !mig.layout.empty()) {
     const auto layout = config::LoadMigLayout(mig.layout, mig.config_file);
     if (layout.ok()) return result;
     // The plugin may have a file of layouts that this machine lacks.
     if (!mig.config_file.empty() && layout.error().code() != Code::kNotFound) return layout.error();
-    result.Find("warnings")->Append(layout.error().message());
+    result.warnings.push_back(layout.error().message());
   }
   return result;
 }
 
-// Returns how many there are.
-std::size_t PrintWarnings(const doc::Value& answer) {
-  if (answer.At("settingsFromPod") == true)
-    fmt::print(stderr, "note: {}\n", status::kSettingsFromPod);
-  const std::vector<doc::Value>& warnings = answer.At("warnings").items();
-  for (const doc::Value& each : warnings) {
-    fmt::print(stderr, "warning: {}\n", Printable(each.Text()));
-  }
-  return warnings.size();
+void PrintWarnings(const status::ConfigDiff& diff) {
+  if (diff.settings_from_pod) fmt::print(stderr, "note: {}\n", status::kSettingsFromPod);
+  for (const std::string& each : diff.warnings)
+    fmt::print(stderr, "warning: {}\n", Printable(each));
 }
 
 }  // namespace
@@ -103,23 +97,25 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   if (validate.chosen()) {
     const auto result = Validate(kubelet_socket, request);
     if (!result.ok()) return Fail(name, result.error());
-    if (PrintWarnings(*result) > 0 && strict) {
+    PrintWarnings(*result);
+    if (strict && !result->warnings.empty()) {
       return Fail(name, Error(Code::kInvalidArgument, "refused because of warnings (--strict)"));
     }
-    if (result->Find("blocks") != nullptr) {
+    if (result->blocks) {
       return Fail(name, Error(Code::kInvalidArgument,
                               "devices of this node would be Unhealthy; the warnings say why"));
     }
     fmt::print("{}: valid{}\n", Printable(file),
-               result->Find("resources") != nullptr ? " for the GPUs of this node" : "");
+               result->resources ? " for the GPUs of this node" : "");
     return kOk;
   }
-  const auto answers = AskAll(kubelet_socket, request);
+  // JSON is passed on, with the keys of a newer release.
+  const auto answers = AskAllForJson(kubelet_socket, request);
   if (!answers.ok()) return Fail(name, answers.error());
-  const doc::Value& changes = answers->front();
   if (output == "json") {
-    std::puts(doc::ToJson(changes, 2).c_str());
+    std::puts(doc::ToJson(answers->front(), 2).c_str());
   } else {
+    const auto changes = status::ReadAnswer<status::ConfigDiff>(answers->front());
     PrintWarnings(changes);
     std::fputs(status::ConfigDiffText(changes).c_str(), stdout);
   }

@@ -32,13 +32,11 @@ Result<doc::Value> AskInstance(const std::filesystem::path& socket, const Contro
   const Duration limit =
       request.command == ControlRequest::Command::kRelease ? kReleaseAnswerLimit : kAnswerLimit;
   while (true) {
-    NDP_TRY(doc::Value answer, status::Ask(socket, request, clock, limit));
-    if (answer.TextAt("ok") == "true") {
-      std::erase_if(answer.entries(), [](const auto& entry) { return entry.key == "ok"; });
-      return answer;
-    }
-    if (answer.TextAt("retry") != "true" || clock.Now() - start > kRetryLimit) {
-      return Error(Code::kInternal, answer.TextAt("error"));
+    NDP_TRY(doc::Value reply, status::Ask(socket, request, clock, limit));
+    auto answer = status::AnswerOfReply(std::move(reply));
+    if (answer.ok()) return answer;
+    if (answer.error().code() != Code::kUnavailable || clock.Now() - start > kRetryLimit) {
+      return Error(Code::kInternal, answer.error().message());
     }
     std::this_thread::sleep_for(100ms);
   }
@@ -71,8 +69,8 @@ std::string Instances(std::size_t count) {
 
 }  // namespace
 
-Result<std::vector<doc::Value>> AskAll(const std::string& kubelet_socket,
-                                       const ControlRequest& request) {
+Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
+                                              const ControlRequest& request) {
   const std::filesystem::path directory = SocketDirectory(kubelet_socket);
   NDP_TRY(const auto sockets, status::ControlSockets(directory));
   std::vector<std::future<Result<doc::Value>>> asked;
@@ -100,18 +98,20 @@ Result<std::vector<doc::Value>> AskAll(const std::string& kubelet_socket,
   return NoInstance(directory);
 }
 
-Result<doc::Value> AskOne(const std::string& kubelet_socket, const ControlRequest& request) {
+Result<status::ResetAnswer> AskReset(const std::string& kubelet_socket,
+                                     const ControlRequest& request) {
   const std::filesystem::path directory = SocketDirectory(kubelet_socket);
   NDP_TRY(const auto sockets, status::ControlSockets(directory));
   for (const std::filesystem::path& socket : sockets) {
-    auto answer = AskInstance(socket, request);
-    if (answer.ok() || !HasEnded(answer.error())) return answer;
+    const auto answer = AskInstance(socket, request);
+    if (answer.ok()) return status::ReadAnswer<status::ResetAnswer>(*answer);
+    if (!HasEnded(answer.error())) return answer.error();
   }
   return NoInstance(directory);
 }
 
 Result<std::vector<doc::Value>> AskStatus(const std::string& kubelet_socket) {
-  NDP_TRY(auto answers, AskAll(kubelet_socket, {}));
+  NDP_TRY(auto answers, AskAllForJson(kubelet_socket, {}));
   std::ranges::stable_partition(answers, report::HasResources);
   return answers;
 }
@@ -161,11 +161,9 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
     request.command = ControlRequest::Command::kUnfence;
     done = "unfenced";
   }
-  const auto answers = AskAll(kubelet_socket, request);
+  const auto answers = AskAll<status::GpusAnswer>(kubelet_socket, request);
   if (!answers.ok()) return Fail(name, answers.error());
-  for (const doc::Value& uuid : answers->front().At("gpus").items()) {
-    fmt::print("{} {}\n", done, uuid.Text());
-  }
+  for (const std::string& uuid : answers->front().gpus) fmt::print("{} {}\n", done, uuid);
   return kOk;
 }
 
@@ -181,13 +179,12 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
   if (const auto status = arguments.Parse(args)) return *status;
   const auto time = ParseFor(for_text);
   if (!time.ok()) return RefuseArguments(name, time.error().message());
-  const auto answers =
-      AskAll(kubelet_socket, {.command = ControlRequest::Command::kRelease, .for_time = *time});
+  const auto answers = AskAll<status::ReleaseAnswer>(
+      kubelet_socket, {.command = ControlRequest::Command::kRelease, .for_time = *time});
   if (!answers.ok()) return Fail(name, answers.error());
   fmt::print("released in {}; no GPU is watched {}\n", Instances(answers->size()),
              *time ? fmt::format("for {}", FormatDuration(**time)) : "until `ndp resume`");
-  if (std::ranges::any_of(*answers,
-                          [](const doc::Value& each) { return each.At("mps") == true; })) {
+  if (std::ranges::any_of(*answers, &status::ReleaseAnswer::mps)) {
     fmt::print(
         "This node uses MPS. An MPS server keeps its GPUs open after its last client, and a reset "
         "then fails.\nEnd the pods that use MPS, then delete the pod of mps-control-daemon on this "
@@ -201,7 +198,8 @@ int RunResume(const std::string& name, const std::vector<std::string>& args) {
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   if (const auto status = arguments.Parse(args)) return *status;
-  const auto answers = AskAll(kubelet_socket, {.command = ControlRequest::Command::kResume});
+  const auto answers =
+      AskAll<status::GpusAnswer>(kubelet_socket, {.command = ControlRequest::Command::kResume});
   if (!answers.ok()) return Fail(name, answers.error());
   fmt::print("resumed in {}\n", Instances(answers->size()));
   return kOk;

@@ -32,7 +32,7 @@ class ControlCommandTest : public testing::Test {
           ok.Set("version", version);
           ok.Set("gpus", std::vector<doc::Value>{"GPU-5f3a"});
           ok.Set("resources", resources);
-          answer(error ? Result<doc::Value>(*error) : ok);
+          answer(error ? Result<status::ControlAnswer>(*error) : status::StatusAnswer{ok});
         });
     ASSERT_THAT(server, IsOk());
     instances_.push_back(*std::move(server));

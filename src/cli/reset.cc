@@ -17,17 +17,17 @@ constexpr Duration kProgressPoll = std::chrono::milliseconds(250);
 // Long enough for a restart of the plugin.
 constexpr Duration kSilenceLimit = std::chrono::minutes(1);
 
-int PrintResetPlan(const std::string& gpu, const doc::Value& plan) {
-  if (!plan.At("steps").items().empty()) fmt::print("A reset of {} would:\n", gpu);
-  for (const doc::Value& step : plan.At("steps").items())
-    fmt::print("{}", Wrap("- " + step.Text(), 2));
-  const auto& obstacles = plan.At("obstacles").items();
+int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
+  const auto steps = plan.steps.value_or(std::vector<std::string>());
+  const auto obstacles = plan.obstacles.value_or(std::vector<std::string>());
+  if (!steps.empty()) fmt::print("A reset of {} would:\n", gpu);
+  for (const std::string& step : steps) fmt::print("{}", Wrap("- " + step, 2));
   if (obstacles.empty()) {
     fmt::print("Nothing is in the way that ndp can see. It cannot see GPU monitoring.\n");
     return kOk;
   }
   fmt::print("In the way:\n");
-  for (const doc::Value& each : obstacles) fmt::print("{}", Wrap("- " + each.Text(), 2));
+  for (const std::string& each : obstacles) fmt::print("{}", Wrap("- " + each, 2));
   return kFailed;
 }
 
@@ -40,19 +40,20 @@ Status FollowReset(const std::string& kubelet_socket, const std::string& uuid,
     std::fflush(stdout);
     std::this_thread::sleep_for(kProgressPoll);
     const auto answer =
-        AskOne(kubelet_socket, {.command = ResetCommand::kResetProgress, .gpu = uuid});
+        AskReset(kubelet_socket, {.command = ResetCommand::kResetProgress, .gpu = uuid});
     if (!answer.ok()) {
       if (clock.Now() - answered < kSilenceLimit) continue;
       return answer.error().WithContext("the reset is stored, but its state is not known");
     }
     answered = clock.Now();
-    const std::string state = answer->TextAt("state");
-    const std::string message = answer->TextAt("message");
-    if (state == "failed" || state == "none") return Error(Code::kInternal, message);
+    using State = status::ResetAnswer::State;
+    const std::string& message = answer->message;
+    if (answer->state == State::kFailed || answer->state == State::kNone)
+      return Error(Code::kInternal, message);
     if (!message.empty() && std::exchange(shown, message) != message) {
       fmt::print("{}: {}\n", gpu, OneLine(message));
     }
-    if (state == "done") return {};
+    if (answer->state == State::kDone) return {};
   }
 }
 
@@ -79,23 +80,23 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
   if (dry_run) request.command = ResetCommand::kResetPlan;
   if (cancel) request.command = ResetCommand::kResetCancel;
 
-  const auto answer = AskOne(kubelet_socket, request);
+  const auto answer = AskReset(kubelet_socket, request);
   if (!answer.ok()) return Fail(name, answer.error());
-  const std::string gpu = "GPU " + answer->TextAt("index");
+  const std::string gpu = fmt::format("GPU {}", answer->index);
   if (cancel) {
     fmt::print("{}: the reset is cancelled\n", gpu);
     return kOk;
   }
-  if (answer->At("losesMig") == true) {
+  if (answer->loses_mig) {
     fmt::print("{}: a reset destroys its MIG devices, and you must create them again\n", gpu);
-  } else if (answer->At("restoresMig") == true) {
+  } else if (answer->restores_mig) {
     fmt::print("{}: a reset destroys its MIG devices, and ndp creates them again\n", gpu);
   }
   if (dry_run) return PrintResetPlan(gpu, *answer);
   fmt::print("{} takes no new pods. The reset goes on without this command; --cancel ends it.\n",
              gpu);
   if (no_wait) return kOk;
-  const Status done = FollowReset(kubelet_socket, answer->TextAt("gpu"), gpu).Context(gpu);
+  const Status done = FollowReset(kubelet_socket, answer->gpu, gpu).Context(gpu);
   return done.ok() ? kOk : Fail(name, done.error());
 }
 

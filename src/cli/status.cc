@@ -95,9 +95,9 @@ int RunTopology(const std::string& name, const std::vector<std::string>& args) {
       return RefuseArguments(name, fmt::format("--request: \"{}\" is not a number above 0", count));
     }
     request.count = static_cast<int>(*number);
-    const auto devices = AskAll(kubelet_socket, request);
+    const auto devices = AskAll<report::Preview>(kubelet_socket, request);
     if (!devices.ok()) return Fail(name, devices.error());
-    fmt::print("{}\n", status::RequestText(*node, report::PreviewFromJson(devices->front())));
+    fmt::print("{}\n", status::RequestText(*node, devices->front()));
   }
   std::fputs(status::TopologyText(*node).c_str(), stdout);
   return kOk;

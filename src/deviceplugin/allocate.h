@@ -17,9 +17,6 @@ class ListAndWatchResponse;
 
 namespace ndp::deviceplugin {
 
-// Strategy volume-mounts: NVIDIA's runtime reads the names of the files that are mounted here.
-inline constexpr std::string_view kDeviceMounts = "/var/run/nvidia-container-devices";
-
 void FillList(const ResourceView& view, v1beta1::ListAndWatchResponse& list);
 
 // Adds what a container with these devices needs to `answer`; nothing if there are no ids. Each

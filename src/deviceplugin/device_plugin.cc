@@ -10,68 +10,62 @@
 
 #include "base/ids.h"
 #include "base/log.h"
+#include "deviceplugin/kubelet_client.h"
+#include "frontend/container_edits.h"
 #include "instances/socket_name.h"
-#include "ledger/device_conditions.h"
-#include "mps/status_files.h"
 #include "resources/build.h"
 
 namespace ndp::deviceplugin {
 namespace {
 
-using config::DeviceListStrategy;
 using resources::Inputs;
 
 // A kubelet that has started admits its pods when it reaches the API server. This allows for that.
 constexpr Duration kAdmissionTime = std::chrono::minutes(10);
-
-// Nodes that every container with a GPU needs; those that exist.
-std::vector<std::string> ControlNodes(const inventory::MachineState& machine) {
-  std::vector<std::string> nodes;
-  for (const char* node :
-       {"/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"}) {
-    if (machine.device_nodes.contains(node)) nodes.emplace_back(node);
-  }
-  return nodes;
-}
-
-AllocateOptions OptionsOf(const Inputs& in, const resources::Resource& resource,
-                          const cdi::Names& names, const cdi::DriverAccess& access) {
-  const config::Plugin& settings = in.settings.plugin;
-  AllocateOptions options;
-  options.driver_mounts = access.mounts;
-  options.envvar = settings.uses(DeviceListStrategy::kEnvvar) ||
-                   (settings.uses(DeviceListStrategy::kAuto) && access.mounts == nullptr);
-  options.volume_mounts = settings.uses(DeviceListStrategy::kVolumeMounts);
-  options.cdi_annotations = settings.uses(DeviceListStrategy::kCdiAnnotations);
-  options.cdi_cri = settings.uses(DeviceListStrategy::kCdiCri);
-  options.ids_by_index = settings.device_id_strategy == config::DeviceIdStrategy::kIndex;
-  options.indices_valid = in.machine->indices_valid;
-  options.pass_device_specs = access.passed_nodes != cdi::PassedNodes::kNone;
-  options.dev_root = in.settings.common.dev_root;
-  options.control_nodes = ControlNodes(*in.machine);
-  options.control_nodes.insert(options.control_nodes.end(), access.device_nodes.begin(),
-                               access.device_nodes.end());
-  options.gdrcopy = settings.gdrcopy_enabled;
-  options.gds = settings.gds_enabled;
-  options.mofed = settings.mofed_enabled;
-  for (const int channel : in.settings.imex.channel_ids) {
-    if (in.machine->device_nodes.contains(ledger::ImexChannelNode(channel))) {
-      options.imex_channels.push_back(channel);
-    }
-  }
-  if (resource.sharing == config::SharingStrategy::kMps) options.mps_root = settings.mps_root;
-  options.fail_requests_greater_than_one = resource.fail_requests_greater_than_one;
-  options.cdi_extras = names.extras;
-  options.cdi_annotation_prefix = in.settings.cdi.annotation_prefix;
-  return options;
-}
+// The poll finds changes of sockets that cause no event.
+constexpr Duration kSocketPoll = std::chrono::seconds(20);
 
 }  // namespace
 
-DevicePlugin::DevicePlugin(os::PartContext deps, const instances::Instances& instances)
-    : deps_(std::move(deps)), instances_(instances) {}
+DevicePlugin::DevicePlugin(os::PartContext deps, const config::Settings& settings,
+                           const instances::Instances& instances)
+    : deps_(std::move(deps)),
+      settings_(settings),
+      instances_(instances),
+      pod_devices_(
+          deps_.loop,
+          [this](auto answer) { ListPodDevices(settings_.plugin.socket_dir, std::move(answer)); },
+          [this] { RepeatList(); }, deps_.changed) {}
+
+void DevicePlugin::Start() {
+  const std::string& directory = settings_.plugin.socket_dir;
+  RemoveDeadSockets(directory);
+  pod_devices_.Watch(deps_.directories, directory);
+  poll_timer_ = deps_.loop.Every(kSocketPoll, [this] {
+    for (auto& [name, server] : servers_) server->Poll();
+  });
+}
 
 void DevicePlugin::Stop() { servers_.clear(); }
+
+frontend::Holders DevicePlugin::ReadHolders() {
+  pod_devices_.Read(settings_.plugin.socket_dir);
+  return holders();
+}
+
+frontend::Holders DevicePlugin::holders() const {
+  return {.devices = pod_devices_.held(),
+          .known = pod_devices_.known(),
+          .names = pod_devices_.names(),
+          .containers = pod_devices_.containers()};
+}
+
+void DevicePlugin::Check(const Inputs& in, const cdi::Names* names,
+                         const cdi::DriverAccess& access) {
+  in.conditions.Report(ConditionSource::kPods, pod_devices_.conditions());
+  in.conditions.Report(ConditionSource::kKubelet, FindOtherPlugins(in));
+  if (names != nullptr) CheckStoredAnswers(in, *names, access);
+}
 
 void DevicePlugin::RepeatList() {
   for (auto& [name, server] : servers_) {
@@ -79,14 +73,10 @@ void DevicePlugin::RepeatList() {
   }
 }
 
-void DevicePlugin::Poll() {
-  for (auto& [name, server] : servers_) server->Poll();
-}
-
-void DevicePlugin::Update(const Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
-                          const cdi::DriverAccess& access) {
+void DevicePlugin::Offer(const Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
+                         const cdi::DriverAccess& access, bool awaits_pods) {
   const config::Plugin& settings = in.settings.plugin;
-  WatchDirectories(in);
+  if (socket_watch_ == nullptr) WatchSockets();
   if (std::exchange(scored_, in.machine) != in.machine) {
     auto scores = resources::ScoresOf(*in.machine);
     // The same scores stay the same object, because resources are compared by it.
@@ -114,10 +104,11 @@ void DevicePlugin::Update(const Inputs& in, const ledger::Ledger& ledger, const 
     leave_timer_ = deps_.loop.After(std::max<Duration>(*next_leave_ - deps_.clock.Now(), kSoonest),
                                     [this] { deps_.changed(); });
   }
+  pod_devices_.AskWhile(waits_for_pods_ || awaits_pods);
 }
 
-std::optional<MonoTime> DevicePlugin::AdmissionsEnd(const std::set<std::string>& uuids,
-                                                    MonoTime blocked) const {
+std::optional<MonoTime> DevicePlugin::WithheldFrom(const std::set<std::string>& uuids,
+                                                   MonoTime blocked) const {
   MonoTime end{};
   for (const auto& [name, server] : servers_) {
     if (server->shown() == nullptr) continue;
@@ -132,35 +123,18 @@ std::optional<MonoTime> DevicePlugin::AdmissionsEnd(const std::set<std::string>&
   return end;
 }
 
-void DevicePlugin::WatchDirectories(const Inputs& in) {
-  if (socket_watch_ == nullptr) {
-    socket_watch_ = deps_.directories.Watch(
-        in.settings.plugin.socket_dir, [this](os::DirectoryChange change, std::string_view name) {
-          for (auto& [resource, server] : servers_) server->OnDirectoryEvent(change, name);
-          // A kubelet that starts removes our own socket. An update would delay the registration.
-          const bool ours = std::ranges::any_of(servers_, [name](const auto& server) {
-            return server.second->state().endpoint == name;
-          });
-          const bool peer_ended =
-              change == os::DirectoryChange::kVanished && instances::IsPluginSocket(name) && !ours;
-          if (name == resources::kCheckpoint || peer_ended ||
-              change == os::DirectoryChange::kLookAgain) {
-            deps_.changed();
-          }
+void DevicePlugin::WatchSockets() {
+  socket_watch_ = deps_.directories.Watch(
+      settings_.plugin.socket_dir, [this](os::DirectoryChange change, std::string_view name) {
+        for (auto& [resource, server] : servers_) server->OnDirectoryEvent(change, name);
+        // A kubelet that starts removes our own socket. An update would delay the registration.
+        const bool ours = std::ranges::any_of(servers_, [name](const auto& server) {
+          return server.second->state().endpoint == name;
         });
-  }
-  const auto watch_mps = [this](const std::filesystem::path& directory) {
-    auto& watch = mps_watches_[directory];
-    if (watch != nullptr) return;
-    watch = deps_.directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
-      if (name.empty() || mps::IsStatusFile(name)) deps_.changed();
-    });
-  };
-  const std::filesystem::path root = in.settings.plugin.mps_root_ctr_path;
-  if (!in.settings.plugin.mps_root.empty()) watch_mps(root);
-  for (const resources::Resource& resource : in.resources.resources) {
-    if (resource.sharing == config::SharingStrategy::kMps) watch_mps(root / resource.name);
-  }
+        const bool peer_ended =
+            change == os::DirectoryChange::kVanished && instances::IsPluginSocket(name) && !ours;
+        if (peer_ended || change == os::DirectoryChange::kLookAgain) deps_.changed();
+      });
 }
 
 std::vector<resources::Resource> DevicePlugin::ResourcesOf(const Inputs& in) const {
@@ -217,31 +191,15 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
   Resource out{.name = resource.name,
                .scores = scores_,
                .policy = in.settings.plugin.shared_devices_allocation_policy,
-               .options = OptionsOf(in, resource, names, access)};
+               .options = frontend::OptionsOf(in, resource, names, access)};
   out.pre_start = in.settings.health.pre_start_check;
   out.devices.reserve(resource.ids());
   for (const resources::Device& device : resource.devices) {
-    const auto cdi_name = names.devices.find(device.uuid);
     const ledger::DeviceRow& row = ledger.devices.at(device.target(resource.name));
     const Reason& why = row.blocked_by;
     waits_for_pods_ =
         waits_for_pods_ || why == Reason::kHeldByPod || why == Reason::kOutdatedAllocation;
-    out.units.push_back({.uuid = device.uuid,
-                         .index = device.index,
-                         .gpu = device.gpu,
-                         .replicas = device.replicas,
-                         .mig = device.mig(),
-                         .mps = device.mps,
-                         .healthy = why.empty(),
-                         .in_maintenance = row.in_maintenance,
-                         .cdi_name = cdi_name != names.devices.end() ? cdi_name->second : "",
-                         .device_nodes = device.device_nodes,
-                         .limited_cdi_names = names.OfShares(device.uuid)});
-    if (access.passed_nodes == cdi::PassedNodes::kThoseSeen) {
-      std::erase_if(out.units.back().device_nodes, [&in](const std::string& node) {
-        return !in.machine->device_nodes.contains(node);
-      });
-    }
+    out.units.push_back(frontend::UnitOf(in, device, row, names, access));
     for (int n = 0; n < device.ids(); ++n) {
       if (out.pre_start && !row.no_start.empty()) {
         out.refused_starts[device.Id(n)] = fmt::format(

@@ -12,10 +12,10 @@
 
 namespace ndp::deviceplugin {
 
-std::vector<report::ResourceReport> DevicePlugin::Report(const resources::PodDevices& pods,
-                                                         bool with_ids) const {
+std::vector<report::ResourceReport> DevicePlugin::Report(bool with_ids) const {
   // With more replicas, the ids of a resource would cost megabytes and block the loop.
   constexpr int kMaxIds = 1000;
+  const resources::PodDevices& pods = pod_devices_.held();
   std::vector<report::ResourceReport> all;
   for (const auto& [name, server] : servers_) {
     const Registration::State state = server->state();
@@ -41,8 +41,7 @@ std::vector<report::ResourceReport> DevicePlugin::Report(const resources::PodDev
   return all;
 }
 
-Result<report::Preview> DevicePlugin::Preview(const resources::PodDevices& pods,
-                                              const std::string& resource, int count) const {
+Result<report::Preview> DevicePlugin::Preview(const std::string& resource, int count) const {
   auto server = servers_.find(resource.empty() ? "nvidia.com/gpu" : resource);
   if (server == servers_.end() && resource.empty()) server = servers_.begin();
   if (server == servers_.end()) server = servers_.find("nvidia.com/" + resource);
@@ -57,7 +56,8 @@ Result<report::Preview> DevicePlugin::Preview(const resources::PodDevices& pods,
   const ResourceView& view = *server->second->view();
   std::vector<std::string_view> free;
   for (const ListedDevice& device : view.devices()) {
-    if (device.healthy && !pods.Holds(view.name(), device.id)) free.emplace_back(device.id);
+    if (device.healthy && !pod_devices_.held().Holds(view.name(), device.id))
+      free.emplace_back(device.id);
   }
   if (std::cmp_greater(count, free.size())) {
     return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",

@@ -7,10 +7,12 @@
 
 #include "device_plugin.pb.h"
 #include "ledger/device_conditions.h"
+#include "mps/status_files.h"
 #include "os/unix_socket.h"
 #include "resources/build.h"
 #include "testing/manual_clock.h"
 #include "testing/result_matchers.h"
+#include "testing/run_until.h"
 #include "testing/temp_dir.h"
 #include "testing/test_machine.h"
 
@@ -27,12 +29,14 @@ using ::testing::Not;
 using ::testing::Pair;
 
 constexpr const char* kResource = "nvidia.com/gpu";
+constexpr const char* kCheckpointFile = "kubelet/plugins/kubelet_internal_checkpoint";
 
 // Without a kubelet: the servers' snapshots show what a kubelet would get.
 class DevicePluginTest : public testing::Test {
  protected:
   DevicePluginTest() {
-    settings_.plugin.socket_dir = dir_.path();
+    settings_.plugin.socket_dir = dir_ / "kubelet/plugins";
+    std::filesystem::create_directories(settings_.plugin.socket_dir);
     settings_.plugin.kubelet_socket = "";
     settings_.common.host_root = dir_.path();
     settings_.plugin.mps_root_ctr_path = dir_ / "mps";
@@ -44,10 +48,10 @@ class DevicePluginTest : public testing::Test {
     const auto resources = resources::Build(settings_, machine_, {});
     ASSERT_THAT(resources, IsOk());
     const resources::Inputs in{settings_, machine, pods_, *resources, conditions_};
-    conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in));
-    conditions_.Report(ConditionSource::kKubelet, plugin_.FindOtherPlugins(in));
-    plugin_.CheckStoredAnswers(in, names_, access_);
-    plugin_.Update(in, ledger::BuildLedger(in, /*pods_known=*/true), names_, access_);
+    conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
+    plugin_.Check(in, &names_, access_);
+    plugin_.Offer(in, ledger::BuildLedger(in, /*pods_known=*/true), names_, access_,
+                  /*awaits_pods=*/false);
   }
   // The reason of each listed device; empty: it is Healthy.
   std::vector<std::pair<std::string, std::string>> Listed(const char* resource = kResource) {
@@ -78,19 +82,30 @@ class DevicePluginTest : public testing::Test {
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
   os::DirectoryWatcher directories_{*loop_};
-  const instances::Instances instances_{dir_.path()};
-  DevicePlugin plugin_{{.loop = *loop_,
-                        .clock = clock_,
-                        .directories = directories_,
-                        .metrics = metrics_,
-                        .changed = [] {}},
-                       instances_};
+  const instances::Instances instances_{dir_ / "kubelet/plugins"};
+  int changes_ = 0;
+  const os::PartContext context_{*loop_, clock_, directories_, metrics_, [this] { ++changes_; }};
+  mps::StatusReader mps_status_{context_};
+  DevicePlugin plugin_{context_, settings_, instances_};
 };
 
 TEST_F(DevicePluginTest, IsNotReadyBeforeItKnowsTheResources) {
   EXPECT_THAT(plugin_.Ready(), IsErrorThat(Code::kUnavailable, HasSubstr("first scan")));
   Update();
   EXPECT_THAT(plugin_.Ready(), IsOk());
+}
+
+TEST_F(DevicePluginTest, ANewCheckpointAsksForAnUpdateAlsoBeforeTheFirstOffer) {
+  plugin_.Start();
+  EXPECT_THAT(plugin_.ReadHolders().devices.ResourceNames(), IsEmpty());
+  dir_.Write(kCheckpointFile, R"({"Data": {"PodDeviceEntries": [
+      {"ResourceName": "nvidia.com/gpu", "DeviceIDs": ["GPU-0"]}]}})");
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return changes_ > 0; }));
+  EXPECT_TRUE(plugin_.ReadHolders().devices.Holds(kResource, "GPU-0"));
+  EXPECT_TRUE(plugin_.holders().known);
+  dir_.Write(kCheckpointFile, "damaged");
+  EXPECT_FALSE(plugin_.ReadHolders().known);
+  EXPECT_FALSE(plugin_.offers());
 }
 
 TEST_F(DevicePluginTest, AConditionBlocksAllReplicasOfItsGpu) {
@@ -139,7 +154,7 @@ TEST_F(DevicePluginTest, AnOutdatedShareIsUnhealthyForAWhileAndNeverStarts) {
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1::0"], "AllocResp": "{1}"}},
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1::1"], "AllocResp": "not base64!"}}]}}}})",
       kResource, absl::Base64Escape(answer.SerializeAsString()));
-  dir_.Write(std::string(resources::kCheckpoint), checkpoint);
+  dir_.Write(kCheckpointFile, checkpoint);
   pods_ = *resources::ParseCheckpoint(checkpoint);
   Update();
   EXPECT_THAT(Listed(), ElementsAre(Pair("GPU-0::0", "OutdatedAllocation"),
@@ -163,7 +178,7 @@ TEST_F(DevicePluginTest, AnAnswerWithAnAddressDoesNotStartUntilChangedGpusAreSca
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-0"], "AllocResp": "{1}"}},
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1"], "AllocResp": "{2}"}}]}}}})",
       kResource, visible("GPU-0"), visible("1"));
-  dir_.Write(std::string(resources::kCheckpoint), checkpoint);
+  dir_.Write(kCheckpointFile, checkpoint);
   pods_ = *resources::ParseCheckpoint(checkpoint);
   const auto served = [this] { return plugin_.servers().at(kResource)->view()->resource(); };
 
@@ -217,10 +232,9 @@ TEST_F(DevicePluginTest, AnMpsResourceWaitsForItsDaemon) {
 }
 
 TEST_F(DevicePluginTest, AResourceOfAnotherDevicePluginIsReportedAtOnceAndNotServed) {
-  dir_.Write("kubelet_internal_checkpoint",
-             R"({"Data":{"RegisteredDevices":{"nvidia.com/gpu":["nvidia0"]}}})");
+  dir_.Write(kCheckpointFile, R"({"Data":{"RegisteredDevices":{"nvidia.com/gpu":["nvidia0"]}}})");
   {
-    const auto other = os::UnixSocketFile::Open(dir_ / "other.sock", 0600);
+    const auto other = os::UnixSocketFile::Open(dir_ / "kubelet/plugins/other.sock", 0600);
     ASSERT_THAT(other, IsOk());
     EXPECT_THAT(Listed(), IsEmpty());
     EXPECT_THAT(conditions_.all()[1].second,

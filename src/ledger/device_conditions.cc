@@ -58,12 +58,12 @@ void CheckImexChannels(const Inputs& in, std::vector<Condition>& conditions) {
   }
 }
 
-void CheckMps(const Inputs& in, const resources::Resource& resource,
+void CheckMps(const Inputs& in, const resources::Resource& resource, mps::StatusReader& status,
               std::vector<Condition>& conditions) {
   const bool uses_mps = std::ranges::any_of(
       resource.devices, [](const resources::Device& device) { return device.mps.has_value(); });
   if (!uses_mps) return;
-  std::ranges::move(mps::ReadStatus(in.settings.plugin.mps_root_ctr_path, resource),
+  std::ranges::move(status.OfResource(in.settings.plugin.mps_root_ctr_path, resource),
                     std::back_inserter(conditions));
 }
 
@@ -124,18 +124,18 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
 
 }  // namespace
 
-std::vector<Condition> FindDeviceConditions(const Inputs& in) {
+std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader& mps_status) {
   std::vector<Condition> conditions;
   CheckSocketDirectory(in, conditions);
   CheckIndices(in, conditions);
   CheckImexChannels(in, conditions);
   const config::Plugin& settings = in.settings.plugin;
   if (!settings.mps_root.empty()) {
-    std::ranges::move(mps::ReadNodeStatus(settings.mps_root_ctr_path),
+    std::ranges::move(mps_status.OfNode(settings.mps_root_ctr_path),
                       std::back_inserter(conditions));
   }
   for (const resources::Resource& resource : in.resources.resources) {
-    CheckMps(in, resource, conditions);
+    CheckMps(in, resource, mps_status, conditions);
     for (const resources::Device& device : resource.devices) {
       CheckUse(in, resource, device, conditions);
       if (const auto holder = HeldElsewhere(in, resource, device)) {

@@ -6,12 +6,14 @@
 #include <vector>
 
 #include "base/conditions.h"
+#include "mps/status_files.h"
 #include "resources/inputs.h"
 
 namespace ndp::ledger {
 
 // For the source "devices".
-std::vector<Condition> FindDeviceConditions(const resources::Inputs& in);
+std::vector<Condition> FindDeviceConditions(const resources::Inputs& in,
+                                            mps::StatusReader& mps_status);
 
 // "/dev/nvidia-caps-imex-channels/channel0"
 std::string ImexChannelNode(int channel);

@@ -60,7 +60,7 @@ class Maintenance {
  public:
   struct Deps : os::PartContext {
     health::Machine& machine;
-    // See DevicePlugin::AdmissionsEnd.
+    // See frontend::FrontEnd::WithheldFrom.
     std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
         admissions_end;
     const instances::Instances& instances;  // new in each update

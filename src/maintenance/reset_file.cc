@@ -36,10 +36,6 @@ Result<os::FileLock> LockSoon(const std::filesystem::path& directory) {
 
 }  // namespace
 
-std::string_view ResetStateName(ResetState state) {
-  return ResetFormat::NamesOf(state).at(static_cast<std::size_t>(state));
-}
-
 Result<ResetRecords> ResetFile::Read() const {
   const std::filesystem::path path = directory_ / kResetFile;
   if (std::error_code ignored; !std::filesystem::exists(path, ignored)) return ResetRecords();

@@ -15,7 +15,6 @@
 namespace ndp::maintenance {
 
 enum class ResetState { kNone, kWaiting, kRunning, kDone, kFailed };
-std::string_view ResetStateName(ResetState state);
 
 // The last reset of a GPU. A reboot ends all of it except `automatic`.
 struct ResetRecord {

@@ -77,6 +77,11 @@ std::vector<Condition> ReadProblems(const fs::path& directory) {
   return problems;
 }
 
+// Whether a change of this file can change what the Read functions return.
+bool IsStatusFile(std::string_view name) {
+  return name == kLock || name == kStarted || name == kStatus || name == kNotInstalled;
+}
+
 }  // namespace
 
 Result<RootLock> LockRoot(const fs::path& root) {
@@ -170,8 +175,23 @@ Status WriteInstalled(const fs::path& root, bool installed) {
 
 bool ReadInstalled(const fs::path& root) { return !os::HostFs(root).Exists(kNotInstalled); }
 
-bool IsStatusFile(std::string_view name) {
-  return name == kLock || name == kStarted || name == kStatus || name == kNotInstalled;
+std::vector<Condition> StatusReader::OfNode(const fs::path& root) {
+  Watch(root);
+  return ReadNodeStatus(root);
+}
+
+std::vector<Condition> StatusReader::OfResource(const fs::path& root,
+                                                const resources::Resource& resource) {
+  Watch(root / resource.name);
+  return ReadStatus(root, resource);
+}
+
+void StatusReader::Watch(const fs::path& directory) {
+  auto& watch = watches_[directory];
+  if (watch != nullptr) return;
+  watch = deps_.directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
+    if (name.empty() || IsStatusFile(name)) deps_.changed();
+  });
 }
 
 }  // namespace ndp::mps

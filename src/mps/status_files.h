@@ -11,14 +11,18 @@
 #pragma once
 
 #include <filesystem>
+#include <map>
+#include <memory>
 #include <string>
-#include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/conditions.h"
 #include "base/result.h"
 #include "mps/spec.h"
+#include "os/directory_watcher.h"
 #include "os/file.h"
+#include "os/part_context.h"
 #include "resources/resources.h"
 
 namespace ndp::mps {
@@ -48,7 +52,22 @@ std::vector<Condition> ReadNodeStatus(const std::filesystem::path& root);
 Status WriteInstalled(const std::filesystem::path& root, bool installed);
 bool ReadInstalled(const std::filesystem::path& root);
 
-// Whether a change of this file can change what the Read functions return.
-bool IsStatusFile(std::string_view name);
+// Reads the status, and from then on asks for an update when it changes. Loop thread only.
+class StatusReader {
+ public:
+  explicit StatusReader(os::PartContext deps) : deps_(std::move(deps)) {}
+  StatusReader(const StatusReader&) = delete;
+  StatusReader& operator=(const StatusReader&) = delete;
+
+  std::vector<Condition> OfNode(const std::filesystem::path& root);
+  std::vector<Condition> OfResource(const std::filesystem::path& root,
+                                    const resources::Resource& resource);
+
+ private:
+  void Watch(const std::filesystem::path& directory);
+
+  const os::PartContext deps_;
+  std::map<std::filesystem::path, std::unique_ptr<os::DirectoryWatch>> watches_;
+};
 
 }  // namespace ndp::mps

@@ -10,6 +10,13 @@ PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<v
       changed_(std::move(changed)),
       ask_every_(ask_every) {}
 
+void PodDevicesReader::Watch(os::DirectoryWatcher& directories,
+                             const std::filesystem::path& directory) {
+  watch_ = directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
+    if (name.empty() || name == kCheckpoint) changed_();
+  });
+}
+
 const PodDevices& PodDevicesReader::Read(const std::filesystem::path& directory) {
   file_ = directory / kCheckpoint;
   // Before it is read: if it is replaced in between, the next Read notices.

@@ -15,6 +15,7 @@
 #include <filesystem>
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <utility>
@@ -22,6 +23,7 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "base/result.h"
+#include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "resources/pod_devices.h"
@@ -46,6 +48,8 @@ class PodDevicesReader {
   PodDevicesReader(const PodDevicesReader&) = delete;
   PodDevicesReader& operator=(const PodDevicesReader&) = delete;
 
+  // Calls `changed` when the checkpoint in this directory changes.
+  void Watch(os::DirectoryWatcher& directories, const std::filesystem::path& directory);
   // Reads the checkpoint in the kubelet's plugin directory, if it has changed.
   const PodDevices& Read(const std::filesystem::path& directory);
   // What Read returned last.
@@ -74,6 +78,7 @@ class PodDevicesReader {
   const std::function<void()> repeat_list_;
   const std::function<void()> changed_;
   const Duration ask_every_;
+  std::unique_ptr<os::DirectoryWatch> watch_;
   std::filesystem::path file_;
   std::optional<os::FileIdentity> version_;  // nullopt: no file
   PodDevices held_;

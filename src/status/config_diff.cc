@@ -30,23 +30,20 @@ int ReplicasOf(const resources::Resource* resource) {
   return alike ? first : 0;
 }
 
-std::string Count(const std::string& count, std::string_view what) {
-  return fmt::format("{} {}{}", count, what, count == "1" ? "" : "s");
+std::string Count(std::size_t count, std::string_view what) {
+  return fmt::format("{} {}{}", count, what, count == 1 ? "" : "s");
 }
 
-std::string DescribeChange(const doc::Value& resource) {
-  const std::string was = resource.TextAt("was");
-  const std::string devices = resource.TextAt("devices");
-  const std::string replicas = resource.TextAt("replicas");
-  const std::string pods = resource.TextAt("pods");
-  const bool ends = devices == "0";
-  std::string text = ends         ? "removed"
-                     : was == "0" ? "new, " + Count(devices, "device")
-                                  : fmt::format("{} → {}{}", Count(was, "device"), devices,
-                                                was == devices ? " other" : "");
-  if (!replicas.empty()) text += fmt::format(" ({} replicas each)", replicas);
-  if (pods != "0") {
-    text += fmt::format("; {} {} {}", Count(pods, "pod"), pods == "1" ? "holds" : "hold",
+std::string DescribeChange(const ConfigDiff::ResourceChange& change) {
+  const auto& [name, was, devices, replicas, pods] = change;
+  const bool ends = devices == 0;
+  std::string text = ends       ? "removed"
+                     : was == 0 ? "new, " + Count(devices, "device")
+                                : fmt::format("{} → {}{}", Count(was, "device"), devices,
+                                              was == devices ? " other" : "");
+  if (replicas != 0) text += fmt::format(" ({} replicas each)", replicas);
+  if (pods != 0) {
+    text += fmt::format("; {} {} {}", Count(pods, "pod"), pods == 1 ? "holds" : "hold",
                         ends ? "its devices" : "removed devices");
   }
   return text;
@@ -54,13 +51,14 @@ std::string DescribeChange(const doc::Value& resource) {
 
 }  // namespace
 
-doc::Value ResourceChanges(const resources::Resources& now, const resources::Resources& next,
-                           const resources::PodDevices& held) {
+std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resources& now,
+                                                        const resources::Resources& next,
+                                                        const resources::PodDevices& held) {
   std::set<std::string> names;
   for (const auto* each : {&now, &next}) {
     for (const resources::Resource& resource : each->resources) names.insert(resource.name);
   }
-  doc::Value changes = doc::Value::List();
+  std::vector<ConfigDiff::ResourceChange> changes;
   for (const std::string& name : names) {
     const std::set<std::string> before = IdsOf(now.Find(name));
     const std::set<std::string> after = IdsOf(next.Find(name));
@@ -69,28 +67,26 @@ doc::Value ResourceChanges(const resources::Resources& now, const resources::Res
     for (const auto& [id, pod] : held.Ids(name)) {
       if (before.contains(id) && !after.contains(id)) pods.insert(pod);
     }
-    doc::Value change = doc::Value::Map();
-    change.Set("name", name);
-    change.Set("was", before.size());
-    change.Set("devices", after.size());
-    if (const int replicas = ReplicasOf(next.Find(name))) change.Set("replicas", replicas);
-    change.Set("pods", pods.size());
-    changes.Append(std::move(change));
+    changes.push_back({.name = name,
+                       .was = before.size(),
+                       .devices = after.size(),
+                       .replicas = ReplicasOf(next.Find(name)),
+                       .pods = pods.size()});
   }
   return changes;
 }
 
-std::string ConfigDiffText(const doc::Value& diff) {
+std::string ConfigDiffText(const ConfigDiff& diff) {
   std::string out;
   const auto append = std::back_inserter(out);
-  for (const doc::Value& gpu : diff.At("mig").items()) {
-    const std::string pods = OneLine(gpu.TextAt("waitsFor"));
-    fmt::format_to(append, "GPU {}: {}{}\n", gpu.TextAt("index"), gpu.TextAt("plan"),
+  for (const ConfigDiff::MigChange& gpu : diff.mig.value_or(std::vector<ConfigDiff::MigChange>())) {
+    const std::string pods = OneLine(gpu.waits_for);
+    fmt::format_to(append, "GPU {}: {}{}\n", gpu.index, gpu.plan,
                    pods.empty() ? "" : " (waits for " + pods + ")");
   }
-  if (const doc::Value* resources = diff.Find("resources")) {
-    for (const doc::Value& resource : resources->items()) {
-      fmt::format_to(append, "{}: {}\n", resource.TextAt("name"), DescribeChange(resource));
+  if (diff.resources) {
+    for (const ConfigDiff::ResourceChange& resource : *diff.resources) {
+      fmt::format_to(append, "{}: {}\n", resource.name, DescribeChange(resource));
     }
   } else {
     out += "the GPUs of this node are not known yet, so only settings are compared\n";
@@ -99,7 +95,7 @@ std::string ConfigDiffText(const doc::Value& diff) {
     const std::string shown = config::ShortText(value);
     return shown.empty() ? "none" : OneLine(shown);
   };
-  for (const auto& [name, line, change] : diff.At("settings").entries()) {
+  for (const auto& [name, line, change] : diff.settings.entries()) {
     fmt::format_to(append, "{}: {} → {}\n", name, text(change.At("was")), text(change.At("value")));
   }
   return out.empty() ? "nothing would change\n" : out;

@@ -2,23 +2,20 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
-#include "doc/value.h"
 #include "resources/pod_devices.h"
 #include "resources/resources.h"
+#include "status/control_answers.h"
 
 namespace ndp::status {
 
-// The resources that would have other devices:
-//
-//   [{"name": "nvidia.com/gpu", "was": 8, "devices": 32, "replicas": 4, "pods": 2}]
-//
-// `replicas` is of each device. `pods`: how many pods hold devices that would be removed.
-doc::Value ResourceChanges(const resources::Resources& now, const resources::Resources& next,
-                           const resources::PodDevices& held);
+// The resources that would have other devices.
+std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resources& now,
+                                                        const resources::Resources& next,
+                                                        const resources::PodDevices& held);
 
-// {"resources": ResourceChanges, "settings": config::Changes} with one line for each change.
-// Without `resources` the GPUs are not known.
-std::string ConfigDiffText(const doc::Value& diff);
+// One line for each change.
+std::string ConfigDiffText(const ConfigDiff& diff);
 
 }  // namespace ndp::status

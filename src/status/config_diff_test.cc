@@ -28,8 +28,7 @@ TEST(ConfigDiffTest, EachResourceThatChangesHasALine) {
   held.Add("same", "GPU-0", "a");
   held.Add("shared", "GPU-0::0", "b");
   held.Add("shared", "GPU-0::1", "c");
-  doc::Value diff = doc::Value::Map();
-  diff.Set("resources", ResourceChanges(now, next, held));
+  const ConfigDiff diff{.resources = ResourceChanges(now, next, held)};
   EXPECT_EQ(ConfigDiffText(diff),
             "new: new, 1 device\n"
             "nvidia.com/gpu: 8 devices → 32 (4 replicas each); 1 pod holds removed devices\n"
@@ -38,13 +37,15 @@ TEST(ConfigDiffTest, EachResourceThatChangesHasALine) {
 }
 
 TEST(ConfigDiffTest, SettingsAreShort) {
-  EXPECT_EQ(ConfigDiffText(doc::ParseJson(R"({"resources": [], "settings": {
-              "device-list-strategy": {"value": ["envvar", "cdi-cri"], "was": ["envvar"]},
-              "mps-root": {"value": "/run/mps", "origin": "default", "was": ""}}})")
-                               .value()),
+  ConfigDiff diff;
+  diff.resources.emplace();
+  EXPECT_EQ(ConfigDiffText(diff), "nothing would change\n");
+  diff.settings = doc::ParseJson(R"({
+      "device-list-strategy": {"value": ["envvar", "cdi-cri"], "was": ["envvar"]},
+      "mps-root": {"value": "/run/mps", "origin": "default", "was": ""}})")
+                      .value();
+  EXPECT_EQ(ConfigDiffText(diff),
             "device-list-strategy: envvar → envvar,cdi-cri\nmps-root: none → /run/mps\n");
-  EXPECT_EQ(ConfigDiffText(doc::ParseJson(R"({"resources": []})").value()),
-            "nothing would change\n");
 }
 
 }  // namespace

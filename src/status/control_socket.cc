@@ -63,14 +63,8 @@ void Send(int fd, std::string_view line, int patience_ms) {
   }
 }
 
-void SendAnswer(int fd, const Result<doc::Value>& result) {
-  doc::Value answer = result.value_or(doc::Value::Map());
-  answer.Set("ok", result.ok());
-  if (!result.ok()) {
-    answer.Set("error", result.error().message());
-    if (result.error().code() == Code::kUnavailable) answer.Set("retry", true);
-  }
-  Send(fd, doc::ToJson(answer) + "\n", kReaderPatienceMs);
+void SendAnswer(int fd, const Result<ControlAnswer>& result) {
+  Send(fd, doc::ToJson(ReplyToJson(result)) + "\n", kReaderPatienceMs);
 }
 
 }  // namespace
@@ -201,7 +195,7 @@ void ControlServer::OnReadable(const std::shared_ptr<Connection>& connection) {
   keep->asked = true;
   keep->limit.Cancel();
   // The client and this server may have gone when the answer comes.
-  const auto answer = [this, weak = std::weak_ptr(keep)](const Result<doc::Value>& result) {
+  const auto answer = [this, weak = std::weak_ptr(keep)](const Result<ControlAnswer>& result) {
     const auto client = weak.lock();
     if (client == nullptr || !client->fd) return;
     SendAnswer(client->fd.get(), result);

@@ -4,13 +4,8 @@
 //
 //   {"command":"fence","gpu":"3","reason":"RMA 4711","for":"2h0m0s"}  →
 //   {"ok":true,"gpus":["GPU-…"]}
-//   {"command":"status"}  →  {"ok":true, … the status document … }
-//   {"command":"prefer","resource":"nvidia.com/gpu","count":"2"}  →
-//   {"ok":true,"resource":"nvidia.com/gpu","devices":["0","1"],…}   (see PreferredDevices)
-//   {"command":"diff","file":"/new.yaml","text":"version: v1\n…"}  →
-//   {"ok":true,"resources":[…],"settings":{…},"warnings":["…"]}     (see config_diff.h)
 //
-// Loop thread only.
+// control_answers.h has the answers. Loop thread only.
 #pragma once
 
 #include <cstdint>
@@ -29,6 +24,7 @@
 #include "os/event_loop.h"
 #include "os/unique_fd.h"
 #include "os/unix_socket.h"
+#include "status/control_answers.h"
 
 namespace ndp::status {
 
@@ -66,9 +62,8 @@ std::string ControlRequestLine(const ControlRequest& request);
 
 class ControlServer {
  public:
-  // Call it once, at once or later. The client may have gone by then. A map gets "ok":true. An
-  // error is sent as {"ok":false,"error":"…"}, with "retry":true for kUnavailable.
-  using Answer = std::function<void(const Result<doc::Value>&)>;
+  // Call it once, at once or later. The client may have gone by then.
+  using Answer = std::function<void(const Result<ControlAnswer>&)>;
   using Handler = std::function<void(const ControlRequest&, Answer)>;
 
   // Creates a socket in `<socket directory>/.ndp/`, and removes those of killed instances.
@@ -101,7 +96,7 @@ class ControlServer {
 Result<std::vector<std::filesystem::path>> ControlSockets(
     const std::filesystem::path& socket_directory);
 
-// Sends a request to one instance and waits for the answer, at most `limit`. For the command line.
+// Sends a request to one instance and waits for the reply, at most `limit`. For the command line.
 // kUnavailable: the instance has ended.
 Result<doc::Value> Ask(const std::filesystem::path& socket, const ControlRequest& request,
                        const Clock& clock, Duration limit);

@@ -66,7 +66,7 @@ class ControlTest : public testing::Test {
             answer_ = answer;
             return;
           }
-          answer(doc::Value::Map());
+          answer(GpusAnswer());
         });
     EXPECT_THAT(server, IsOk());
     return server.ok() ? *std::move(server) : nullptr;
@@ -149,7 +149,7 @@ TEST_F(ControlTest, AnAnswerForAServerThatHasGoneIsDropped) {
   const auto timer = loop_->Every(5ms, [&] {
     if (!answer_) return;
     server.reset();
-    std::exchange(answer_, nullptr)(doc::Value::Map());
+    std::exchange(answer_, nullptr)(GpusAnswer());
   });
   EXPECT_THAT(AskAside(path, {.command = Command::kRelease}), IsError(Code::kUnavailable));
 }

@@ -1,0 +1,158 @@
+#include "app/commands.h"
+
+#include <utility>
+
+#include "base/one_line.h"
+
+namespace ndp::app {
+namespace {
+
+status::ResetAnswer::State StateToAnswer(maintenance::ResetState state) {
+  using State = status::ResetAnswer::State;
+  switch (state) {
+    case maintenance::ResetState::kNone:
+      break;
+    case maintenance::ResetState::kWaiting:
+      return State::kWaiting;
+    case maintenance::ResetState::kRunning:
+      return State::kRunning;
+    case maintenance::ResetState::kDone:
+      return State::kDone;
+    case maintenance::ResetState::kFailed:
+      return State::kFailed;
+  }
+  return State::kNone;
+}
+
+}  // namespace
+
+void Commands::Update() {
+  OpenSocket();
+  AnswerDiffs(/*at_once=*/false);
+}
+
+std::vector<Condition> Commands::conditions() const {
+  std::vector<Condition> conditions;
+  if (!error_.empty()) {
+    conditions.push_back(
+        {.reason = Reason::kNoControlSocket,
+         .message = "commands such as `ndp status` cannot reach this instance: " + error_,
+         .next_step = "make the kubelet's device-plugins directory writable"});
+  }
+  return conditions;
+}
+
+// Also if the directory has been removed and created again.
+void Commands::OpenSocket() {
+  error_.clear();
+  if (server_ != nullptr && server_->Restore().ok()) return;
+  server_.reset();
+  auto opened = status::ControlServer::Open(
+      deps_.loop, settings().plugin.socket_dir,
+      [this](const Request& request, const Answer& answer) { OnRequest(request, answer); });
+  if (opened.ok()) {
+    server_ = *std::move(opened);
+  } else {
+    error_ = opened.error().message();
+  }
+}
+
+void Commands::OnRequest(const Request& request, const Answer& answer) {
+  using Command = Request::Command;
+  const auto fence = [&](health::Fence with) {
+    const auto gpu = deps_.machine.SetFence(request.gpu, std::move(with));
+    return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
+  };
+  switch (request.command) {
+    case Command::kStatus:
+      return answer(status::StatusAnswer{deps_.reporter.StatusJson(Reporter::Audience::kNode)});
+    case Command::kPrefer: {
+      const auto preview = deps_.front_end.Preview(request.resource, request.count);
+      return preview.ok() ? answer(*preview) : answer(preview.error());
+    }
+    case Command::kDiff:
+      return RequestDiff(request, answer);
+    case Command::kClear: {
+      const auto cleared = deps_.machine.Clear(request.gpu);
+      return cleared.ok() ? answer(status::GpusAnswer{*cleared}) : answer(cleared.error());
+    }
+    case Command::kFence: {
+      health::Fence with{.reason = OneLine(request.reason)};
+      if (request.for_time) with.until = deps_.clock.Wall() + *request.for_time;
+      return fence(std::move(with));
+    }
+    case Command::kUnfence:
+      return fence({.lifted = true});
+    case Command::kReset:
+    case Command::kResetPlan:
+    case Command::kResetProgress:
+    case Command::kResetCancel:
+      if (const Status taken = OnResetRequest(request, answer); !taken.ok()) {
+        answer(taken.error());
+      }
+      return;
+    case Command::kRelease:
+      return Release(request.for_time, answer);
+    case Command::kResume:
+      deps_.machine.Resume();
+      deps_.journal.SaveRelease(std::nullopt);
+      deps_.changed();
+      return answer(status::GpusAnswer());
+  }
+}
+
+void Commands::Release(std::optional<Duration> for_time, const Answer& answer) {
+  const auto save = [this, for_time] {
+    const auto since = deps_.machine.session().released_since();
+    if (!since) return;
+    Journal::Release release{.since = *since};
+    const WallTime now = deps_.clock.Wall();
+    if (for_time && *for_time < WallTime::max() - now) release.until = now + *for_time;
+    deps_.journal.SaveRelease(release);
+    deps_.changed();
+  };
+  deps_.machine.Release(for_time, [this, save, answer](const Status& closed) {
+    save();  // the operator's time begins now
+    if (!closed.ok()) return answer(closed.error());
+    answer(
+        status::ReleaseAnswer{.mps = settings().sharing.strategy == config::SharingStrategy::kMps});
+  });
+  save();  // closing takes seconds, and another instance may start meanwhile
+}
+
+Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
+  using Command = Request::Command;
+  if (deps_.ledger.gpus.empty()) {
+    return Error(Code::kUnavailable, "the plugin has not found any GPU yet; see `ndp status`");
+  }
+  const maintenance::ResetInputs in = deps_.reset_inputs();
+  NDP_TRY(const inventory::Gpu* gpu,
+          maintenance::FindGpuToReset(*deps_.ledger.machine, request.gpu));
+  const std::string name = "GPU " + std::to_string(gpu->index);
+  status::ResetAnswer reply{.gpu = gpu->uuid,
+                            .index = gpu->index,
+                            .loses_mig = !gpu->mig.empty() && !in.restores_mig(*gpu),
+                            .restores_mig = !gpu->mig.empty() && in.restores_mig(*gpu)};
+  if (request.command == Command::kResetPlan) {
+    deps_.resets.Plan(in, *gpu, deps_.front_end.holders().names,
+                      [reply, answer](const auto& plan) mutable {
+                        reply.steps = plan.steps;
+                        reply.obstacles = plan.obstacles;
+                        answer(reply);
+                      });
+    return {};
+  }
+  if (request.command == Command::kReset) {
+    NDP_TRY(deps_.resets.Request(in, *gpu).Context(name + " is not reset"));
+  } else if (request.command == Command::kResetCancel) {
+    NDP_TRY(deps_.resets.Cancel(*gpu).Context(name));
+  } else {
+    NDP_TRY(const maintenance::ResetProgress progress, deps_.resets.Progress(*gpu));
+    reply.state = StateToAnswer(progress.state);
+    reply.message = progress.message;
+  }
+  answer(reply);
+  return {};
+}
+
+}  // namespace ndp::app

@@ -1,0 +1,74 @@
+// Owns the control socket, and does what operators ask for there. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "app/journal.h"
+#include "app/live_config.h"
+#include "app/reporter.h"
+#include "base/conditions.h"
+#include "base/result.h"
+#include "frontend/front_end.h"
+#include "health/machine.h"
+#include "ledger/ledger.h"
+#include "maintenance/mig_layouts.h"
+#include "maintenance/resets.h"
+#include "os/part_context.h"
+#include "status/control_answers.h"
+#include "status/control_socket.h"
+
+namespace ndp::app {
+
+class Commands {
+ public:
+  struct Deps : os::PartContext {
+    const LiveConfig& config;
+    health::Machine& machine;
+    const ledger::Ledger& ledger;
+    const maintenance::MigLayouts& mig_layouts;
+    const frontend::FrontEnd& front_end;
+    maintenance::Resets& resets;
+    Journal& journal;
+    Reporter& reporter;
+    std::function<maintenance::ResetInputs()> reset_inputs;
+  };
+  explicit Commands(Deps deps) : deps_(std::move(deps)) {}
+  Commands(const Commands&) = delete;
+  Commands& operator=(const Commands&) = delete;
+
+  // Opens the socket if it is missing, and answers the requests that have waited for a scan.
+  void Update();
+  void Stop() { server_.reset(); }
+  // For the source kProgram.
+  std::vector<Condition> conditions() const;
+
+ private:
+  using Request = status::ControlRequest;
+  using Answer = status::ControlServer::Answer;
+
+  const config::Settings& settings() const { return deps_.config.settings(); }
+  void OpenSocket();
+  void OnRequest(const Request& request, const Answer& answer);
+  void Release(std::optional<Duration> for_time, const Answer& answer);
+  // Answers, unless it returns an error.
+  Status OnResetRequest(const Request& request, const Answer& answer);
+
+  // commands_diff.cc: what another configuration file would change. A MIG plan may need a scan
+  // first.
+  void RequestDiff(const Request& file, const Answer& answer);
+  void AnswerDiffs(bool at_once);
+  Result<status::ConfigDiff> DiffConfig(const Request& file) const;
+
+  const Deps deps_;
+  std::unique_ptr<status::ControlServer> server_;
+  std::string error_;  // why there is no server
+  std::vector<std::pair<Request, Answer>> diffs_;
+  os::EventLoop::Handle diff_timer_;
+};
+
+}  // namespace ndp::app

@@ -1,0 +1,103 @@
+// `ndp config diff`: what another configuration file would change.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "app/commands.h"
+#include "app/handover.h"
+#include "cdi/memory_limits.h"
+#include "inventory/selection.h"
+#include "resources/build.h"
+#include "status/config_diff.h"
+
+namespace ndp::app {
+namespace {
+
+constexpr Duration kMigScanPatience = std::chrono::seconds(4);
+
+std::vector<status::ConfigDiff::MigChange> MigChanges(const maintenance::MigPlan& plan,
+                                                      const ledger::Ledger& ledger,
+                                                      const ledger::PodNames& names) {
+  std::vector<status::ConfigDiff::MigChange> list;
+  for (const maintenance::GpuPlan& each : plan.gpus) {
+    if (each.done()) continue;
+    const auto targets = each.switches_mode() ? each.StepTargets() : each.LaterTargets();
+    list.push_back({.index = each.gpu.index,
+                    .gpu = each.gpu.uuid,
+                    .plan = each.Text(),
+                    .waits_for = maintenance::HoldersOf(targets, ledger, names)});
+  }
+  return list;
+}
+
+}  // namespace
+
+void Commands::RequestDiff(const Request& file, const Answer& answer) {
+  diffs_.emplace_back(file, answer);
+  const auto preview = deps_.config.Try(file.file, file.text);
+  if (!preview.ok() || !preview->loaded.settings.mig.on()) {
+    if (!diff_timer_) AnswerDiffs(/*at_once=*/true);
+    return;
+  }
+  deps_.machine.ReadMigSetups(true);
+  if (!diff_timer_) {
+    diff_timer_ = deps_.loop.After(kMigScanPatience, [this] { AnswerDiffs(/*at_once=*/true); });
+  }
+  deps_.changed();
+}
+
+void Commands::AnswerDiffs(bool at_once) {
+  const auto is_unread = [](const inventory::Gpu& gpu) { return gpu.mig_mode && !gpu.mig_setup; };
+  if (diffs_.empty() || (!at_once && std::ranges::any_of(deps_.ledger.machine->gpus, is_unread)))
+    return;
+  for (const auto& [file, answer] : std::exchange(diffs_, {})) {
+    const auto diff = DiffConfig(file);
+    answer(diff.ok() ? Result<status::ControlAnswer>(*diff) : diff.error());
+  }
+  deps_.machine.ReadMigSetups(settings().mig.on());
+  diff_timer_.Cancel();
+}
+
+Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
+  NDP_TRY(LiveConfig::Preview preview, deps_.config.Try(file.file, file.text));
+  auto& [next, offered] = preview;
+  status::ConfigDiff diff{.settings_from_pod = IsHandedOver(settings()),
+                          .settings = config::Changes(deps_.config.loaded(), next),
+                          .warnings = next.warnings};
+  std::erase_if(diff.settings.entries(),
+                [](const auto& entry) { return entry.key == "config-file"; });
+  if (offered && next.settings.mig.on()) {
+    inventory::MachineState selected = *deps_.ledger.machine;
+    inventory::ApplySelection(next.settings.devices, selected);
+    NDP_TRY(const auto plan, deps_.mig_layouts.Preview(next.settings, selected, deps_.ledger));
+    if (!plan.complete) diff.warnings.push_back("the MIG plan lacks GPUs that cannot be read now");
+    for (const maintenance::GpuPlan& each : plan.gpus) {
+      const auto gpu =
+          std::ranges::find(deps_.ledger.gpus, each.gpu.uuid, &report::GpuReport::uuid);
+      if (each.done() || gpu == deps_.ledger.gpus.end() || gpu->remedy <= Remedy::kWait) continue;
+      diff.warnings.push_back(fmt::format(
+          "GPU {} gets its MIG layout only when it works again; see `ndp status`", gpu->index));
+    }
+    diff.mig = MigChanges(plan, deps_.ledger, deps_.front_end.holders().names);
+    const inventory::MachineState after = maintenance::MachineAfter(plan, selected);
+    NDP_TRY(offered, resources::Build(next.settings, after, {}));
+    cdi::CheckMemoryLimits(next.settings, after, *offered);
+  } else if (offered) {
+    cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, *offered);
+  }
+  if (offered) {
+    diff.resources = status::ResourceChanges(deps_.config.resources(), *offered,
+                                             deps_.front_end.holders().devices);
+    for (const Condition& condition : offered->conditions) {
+      const bool is_new =
+          std::ranges::find(deps_.config.resources().conditions, condition.message,
+                            &Condition::message) == deps_.config.resources().conditions.end();
+      if (is_new) diff.warnings.push_back(condition.message);
+      if (is_new && condition.blocks) diff.blocks = true;
+    }
+  }
+  return diff;
+}
+
+}  // namespace ndp::app

@@ -1,0 +1,227 @@
+#include "app/reporter.h"
+
+#include <chrono>
+#include <ranges>
+#include <utility>
+
+#include "app/handover.h"
+#include "base/log.h"
+#include "doc/json.h"
+#include "ledger/describe.h"
+#include "os/file.h"
+#include "report/json.h"
+#include "report/mig_labels.h"
+#include "status/gauges.h"
+#include "status/status_text.h"
+#include "status/use_gauges.h"
+
+namespace ndp::app {
+namespace {
+
+// Recording the status takes longer than the rest of an update, and one fault causes several
+// updates. The delay lets them share one recording.
+constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
+
+}  // namespace
+
+bool Reporter::Start() {
+  SetChangedSettings(deps_.config.loaded());
+  const Status web = MoveWeb(settings().web.listen_address);
+  if (web.ok()) return true;
+  log::Error(web.error().message());
+  web_error_ = web.error().message();
+  return deps_.config.loaded().origins.at("listen-address").source == config::Source::kFile;
+}
+
+void Reporter::Stop() {
+  if (record_timer_) Record();
+  web_.reset();
+}
+
+Status Reporter::Configure(const config::Loaded& next) {
+  const config::ListenAddress& address = next.settings.web.listen_address;
+  const bool moved = address != settings().web.listen_address;
+  // An address that could not be used before either is not a reason to refuse the configuration.
+  if (const Status web = MoveWeb(address); !web.ok() && moved) return web.error();
+  SetChangedSettings(next);
+  return {};
+}
+
+void Reporter::Update() {
+  UpdateLabels();
+  // Before the GPUs have been checked, faults would seem to have ended.
+  if (deps_.machine.state() == nullptr || record_timer_) return;
+  // The first record is the state at the start, with which later ones are compared.
+  if (!changes_.started()) return Record();
+  record_timer_ = deps_.loop.After(kRecordDelay, [this] { Record(); });
+}
+
+void Reporter::Poll() {
+  if (!web_error_.empty() && MoveWeb(settings().web.listen_address).ok()) {
+    log::Info("the status server has started");
+  }
+}
+
+std::vector<Condition> Reporter::conditions() const {
+  std::vector<Condition> conditions;
+  if (!web_error_.empty()) {
+    conditions.push_back({.reason = Reason::kListenFailed,
+                          .message = web_error_,
+                          .next_step = "free the address, or change --listen-address"});
+  }
+  if (!node_file_error_.empty()) {
+    conditions.push_back(
+        {.reason = Reason::kNodeFileNotWritten,
+         .message = "the cluster gets no labels or events from this node: " + node_file_error_,
+         .next_step = "make the directory --agent-dir writable, or leave the option out"});
+  }
+  return conditions;
+}
+
+Result<std::unique_ptr<status::HttpServer>> Reporter::OpenWeb(const config::ListenAddress& at) {
+  if (at.off()) return std::unique_ptr<status::HttpServer>();
+  return status::HttpServer::Open(
+      deps_.loop, at,
+      {.live = [this](const std::function<void()>& done) { deps_.front_end.Ping(done); },
+       .ready = deps_.ready,
+       .metrics = [this] { return MetricsText(); },
+       .status = [this] { return StatusJson(Audience::kNetwork); },
+       .page = [this] { return Report(Audience::kNetwork); }});
+}
+
+Status Reporter::MoveWeb(const config::ListenAddress& to) {
+  const config::ListenAddress& from = settings().web.listen_address;
+  if (to == from && (web_ != nullptr || to.off())) return {};
+  auto opened = OpenWeb(to);
+  if (!opened && web_ != nullptr && to.unix_path.empty() && from.unix_path.empty() &&
+      to.port == from.port) {
+    web_.reset();  // our old socket may be in the way
+    opened = OpenWeb(to);
+    if (!opened) {
+      auto back = OpenWeb(from);
+      if (back.ok()) {
+        web_ = *std::move(back);
+      } else {
+        web_error_ = back.error().message();  // Poll tries again
+      }
+    }
+  }
+  if (!opened) return opened.error();
+  web_ = *std::move(opened);
+  web_error_.clear();
+  return {};
+}
+
+void Reporter::SetChangedSettings(const config::Loaded& loaded) {
+  changed_settings_.clear();
+  for (const auto& [name, value] : config::NotDefault(loaded)) {
+    changed_settings_.push_back({name, value, loaded.origins.at(name).Text()});
+  }
+}
+
+// Pods are placed by labels. So while the driver is being replaced or the configuration does not
+// fit, the last ones stay.
+void Reporter::UpdateLabels() {
+  if (!labels_outdated_ || !deps_.config.misfit().empty() || !deps_.machine.session().open())
+    return;
+  labels_outdated_ = false;
+  if (std::exchange(host_facts_for_, deps_.config.built_for()) != deps_.config.built_for()) {
+    host_facts_ = labels::ReadHostFacts(settings());
+  }
+  labels_ = labels::NodeLabels(*deps_.config.built_for(), settings(), deps_.config.resources(),
+                               host_facts_);
+}
+
+report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
+  if (record_timer_) Record();
+  const bool hides_names = audience == Audience::kNetwork && settings().web.hide_pod_names;
+  report::NodeReport out =
+      ledger::Describe(deps_.ledger, deps_.conditions,
+                       hides_names ? ledger::PodNames() : deps_.front_end.holders().names);
+  out.version = deps_.version;
+  out.time = FormatWallTime(deps_.clock.Wall());
+  const driver::DriverSession& session = deps_.machine.session();
+  out.driver.open = session.open();
+  out.driver.error = deps_.machine.driver_error();
+  out.driver.released_since = report::TimeOf(session.released_since());
+  if (session.released()) {
+    out.driver.released_until = report::TimeOf(deps_.journal.release_end());
+    out.driver.closed = session.closed();
+  }
+  out.driver.last_answer = report::TimeOf(session.last_answer());
+  out.driver.toolkit_version = toolkit_version_;
+  out.driver.kernel_log_error = deps_.machine.kernel_log_error();
+  for (report::GpuReport& gpu : out.gpus) {
+    const auto use = deps_.machine.UseOf(gpu.uuid);
+    if (!use) continue;
+    gpu.use = {.load_percent = use->load_percent,
+               .memory_used_mib = use->memory_used_mib,
+               .memory_free_mib = use->memory_free_mib,
+               .power_milliwatts = use->power_milliwatts,
+               .temperature = use->temperature,
+               .idle_since = report::TimeOf(use->idle_since)};
+  }
+  out.resources = deps_.front_end.Report(with_ids);
+  for (const resources::NotOffered& device : deps_.config.resources().not_offered) {
+    out.not_offered.push_back({device.index, device.uuid, device.reason});
+  }
+  out.labels = labels_;
+  out.mig_layout = deps_.mig_layouts.status();
+  if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {
+    out.labels[report::kMigStateLabel] = out.mig_layout->state;
+  }
+  if (!deps_.driver_access.strategy.empty())
+    out.device_list = {deps_.driver_access.strategy, deps_.driver_access.why};
+  if (!deps_.config.loaded().file_error.empty()) out.saved_config = config::SavedFile(settings());
+  out.settings_from_pod = IsHandedOver(settings());
+  out.changed_settings = changed_settings_;
+  out.recent_changes = changes_.list();
+  out.summary = status::Summary(out);
+  return out;
+}
+
+doc::Value Reporter::StatusJson(Audience audience) {
+  report::NodeReport node = Report(audience, /*with_ids=*/audience == Audience::kNetwork);
+  node.settings = config::ToJson(deps_.config.loaded());
+  doc::Value json = report::ToJson(node);
+  if (audience == Audience::kNetwork) compat::AddStatusKeys(node, *deps_.ledger.machine, json);
+  return json;
+}
+
+std::string Reporter::MetricsText() {
+  const report::NodeReport node = Report(Audience::kNetwork);
+  status::UpdateGauges(node, deps_.metrics);
+  compat::UpdateGauges(node, deps_.metrics);
+  status::UpdateUseGauges(node, deps_.metrics);
+  if (!settings().web.dcgm_metrics) return deps_.metrics.Text();
+  return deps_.metrics.Text() + status::DcgmMetricsText(node, settings().cluster.node_name,
+                                                        deps_.front_end.holders().containers);
+}
+
+void Reporter::Record() {
+  record_timer_.Cancel();
+  toolkit_version_ = cdi::ToolkitVersion(os::HostFs(settings().common.driver_root_ctr_path));
+  const report::NodeReport node = Report(Audience::kNode);
+  WriteNodeFile(node);
+  if (!changes_.started()) {
+    for (const auto earlier = deps_.journal.LoadChanges();
+         const auto& change : std::views::reverse(earlier)) {
+      changes_.Add(change);
+    }
+  }
+  changes_.Update(node);
+  health_changes_.Update(node, deps_.metrics);
+  deps_.journal.SaveChanges(changes_.list());
+  deps_.conditions.Report(ConditionSource::kJournal, deps_.journal.conditions());
+}
+
+void Reporter::WriteNodeFile(const report::NodeReport& node) {
+  const std::string& directory = settings().cluster.agent_dir;
+  if (directory.empty()) return;
+  const auto written =
+      os::AtomicWriteFile(directory + "/node.json", doc::ToJson(report::ToNodeFile(node)) + "\n");
+  const std::string error = written.ok() ? "" : written.error().message();
+  if (std::exchange(node_file_error_, error) != error) deps_.changed();
+}
+
+}  // namespace ndp::app
