@@ -1,5 +1,6 @@
 // What `ndp service` and the plugin's pod share on a node that has both. Only the service offers
-// GPUs there. The pod hands its settings over, and relays the status (docs/service.md).
+// GPUs there. The pod hands its settings over, and relays the status (docs/service.md). The
+// option table says what a path of the pod means for the service.
 #pragma once
 
 #include <filesystem>
@@ -8,6 +9,7 @@
 
 #include "base/result.h"
 #include "config/load.h"
+#include "store/file.h"
 
 namespace ndp::app {
 
@@ -20,9 +22,8 @@ struct ServicePaths {
   std::filesystem::path lock = directory / "lock";  // held while the service runs
   std::filesystem::path pid = directory / "pid";
   std::filesystem::path handover = directory / "from-pod";
-  std::filesystem::path web = directory / "web";                  // the service's status server
-  std::filesystem::path agent = directory / "agent";              // the service's --agent-dir
-  std::filesystem::path mig_configs = directory / "mig-configs";  // the pod's mig.configFile
+  std::filesystem::path web = directory / "web";      // the service's status server
+  std::filesystem::path agent = directory / "agent";  // the service's --agent-dir
 };
 
 // Whether these are the settings of a service that follows a pod.
@@ -38,9 +39,12 @@ struct Handover {
   bool operator==(const Handover&) const = default;
 };
 
-// Writes the present settings of this process, except those that describe its container.
-Status WriteHandover(const config::Inputs& inputs, const ServicePaths& paths);
+// The content of from-pod.
+std::string HandoverText(const Handover& handover);
 // kNotFound: no pod has written one.
 Result<Handover> ReadHandover(const ServicePaths& paths);
+
+// The service's copy of the file that an option with Place::kCopied names.
+store::File CopyOf(const config::Option& option, const ServicePaths& paths);
 
 }  // namespace ndp::app

@@ -13,6 +13,7 @@
 
 #include "app/app.h"
 #include "app/handover.h"
+#include "app/handover_writer.h"
 #include "app/service.h"
 #include "app/service_relay.h"
 #include "app/spare_files.h"
@@ -140,25 +141,11 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
     RestoreFromSpares(known->settings.plugin.socket_dir);
   }
   return RunApp(**loop, inputs, std::move(loaded), version, [&](App& app) {
-    // The service reads our settings as soon as we have stopped. One that does not run needs them
-    // at the next boot.
-    const auto hand_over = [&] {
-      if (!os::Identify(service.directory).ok()) return;
-      if (const Status handed = WriteHandover(inputs, service); !handed.ok()) {
-        log::Warning("cannot hand over to ndp.service", {{"error", handed.error().message()}});
-      } else if (os::IsLocked(service.lock)) {
-        app.StartAgain();
-      }
-    };
-    std::vector<std::unique_ptr<os::DirectoryWatch>> watches;
-    for (const auto& file :
-         {service.pid, std::filesystem::path(config::SavedFile(app.settings()))}) {
-      watches.push_back(app.directories().Watch(
-          file.parent_path(), [&hand_over, file](os::DirectoryChange, std::string_view name) {
-            if (name.empty() || name == file.filename().native()) hand_over();
-          }));
-    }
-    hand_over();
+    // The service reads our settings as soon as we have stopped.
+    HandoverWriter handover(**loop, app.directories(), inputs, service, [&] {
+      if (os::IsLocked(service.lock)) app.StartAgain();
+    });
+    handover.Sync();
     (*loop)->Run();
     return Status();
   });

@@ -20,6 +20,7 @@ namespace ndp::app {
 namespace {
 
 constexpr Duration kStartPoll = std::chrono::milliseconds(20);
+constexpr Duration kHandoverSettle = std::chrono::milliseconds(50);
 // A pod of this release gives way at once.
 constexpr Duration kPodPatience = std::chrono::seconds(5);
 // Well below WatchdogSec of ndp.service.
@@ -94,7 +95,12 @@ Status HostService::Run(App& app) {
   const auto follow_pod = [&] {
     if (settings_.Refresh()) app.Reload("the plugin's pod has other settings");
   };
-  const os::FileWatch handover(loop_, directories, paths_.handover, follow_pod);
+  // The pod writes several files, and they should become one reload.
+  os::EventLoop::Handle follow_soon;
+  const auto handover =
+      directories.Watch(paths_.directory, [&](os::DirectoryChange, std::string_view) {
+        follow_soon = loop_.After(kHandoverSettle, follow_pod);
+      });
   follow_pod();
 
   // Not at once: the new socket is usually our own, and its registration must not wait.

@@ -9,7 +9,6 @@
 #include "app/handover.h"
 #include "app/service_settings.h"
 #include "os/file.h"
-#include "os/file_watch.h"
 
 namespace ndp::app {
 

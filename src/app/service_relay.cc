@@ -2,19 +2,17 @@
 
 #include <csignal>
 #include <cstdlib>
-#include <map>
 #include <memory>
 #include <optional>
 #include <utility>
 
 #include "app/app.h"
 #include "app/handover.h"
+#include "app/handover_writer.h"
 #include "base/log.h"
 #include "instances/instances.h"
 #include "os/file.h"
-#include "os/file_watch.h"
 #include "os/host_fs.h"
-#include "report/mig_labels.h"
 #include "status/http_server.h"
 
 namespace ndp::app {
@@ -36,19 +34,11 @@ class ServiceRelay {
       handles.push_back(loop_.OnSignal(signal, [this] { exit_code_ = EXIT_SUCCESS; }));
     }
     handles.push_back(loop_.Every(kRelayTick, [this] { Tick(); }));
-    handles.push_back(loop_.OnSignal(SIGHUP, [this] { Sync(); }));
-    const auto watch =
-        directories_.Watch(paths_.agent, [this](os::DirectoryChange, std::string_view name) {
-          // This file changes often, and needs no new handover.
-          if (!name.contains("node.json") || !CopyNodeFile().ok()) Sync();
-        });
-    std::optional<os::FileWatch> config_watch;
-    if (const std::string& file = settings_.common.config_file; !file.empty()) {
-      config_watch.emplace(
-          loop_, directories_, file, [this] { Sync(); },
-          [this] { return config::ReadText(settings_, inputs_); });
-    }
-    Sync();
+    handles.push_back(loop_.OnSignal(SIGHUP, [this] { handover_.Sync(); }));
+    const auto watch = directories_.Watch(
+        paths_.agent, [this](os::DirectoryChange, std::string_view) { RelayNodeFile(); });
+    handover_.Sync();
+    RelayNodeFile();
     while (!exit_code_) loop_.RunOnce();
     return *exit_code_;
   }
@@ -62,56 +52,17 @@ class ServiceRelay {
       exit_code_ = kStartAgain;
       return;
     }
-    if (!error_.empty() || WriterHasEnded()) Sync();
+    if (!error_.empty()) RelayNodeFile();
     // Not at the start: /readyz must tell whether the service has accepted our settings.
     if (web_ == nullptr && !settings_.web.listen_address.off()) OpenWeb();
   }
 
-  void Sync() {
-    const Status handed = HandOver();
+  void RelayNodeFile() {
     const Status copied = CopyNodeFile();
-    const Status& worst = handed.ok() ? copied : handed;
-    const std::string error = worst.ok() ? "" : worst.error().message();
+    const std::string error = copied.ok() ? "" : copied.error().message();
     if (std::exchange(error_, error) != error && !error.empty()) {
       log::Warning("cannot relay for ndp.service", {{"error", error}});
     }
-  }
-
-  // One pod at a time checks, replaces and locks the handover.
-  Result<os::FileLock> TakeTurn() const { return os::FileLock::OfDirectory(paths_.directory); }
-
-  bool WriterHasEnded() const {
-    const auto turn = TakeTurn();
-    return turn.ok() && !os::IsLocked(paths_.handover);
-  }
-
-  // During an upgrade there are two pods. The newer one replaces the file and keeps it locked. If
-  // it ends, as in a rollback, the older one writes its settings again.
-  Status HandOver() {
-    NDP_TRY(const os::FileLock turn, TakeTurn());
-    const bool replaced = written_ && os::Identify(paths_.handover).value_or({}) != *written_;
-    if (replaced && os::IsLocked(paths_.handover)) return {};
-    NDP_TRY(Mirror(maintenance::MigLabelsPath(settings_), paths_.agent / report::kMigLabelsFile));
-    if (const auto now = config::Load(inputs_); now.ok()) {
-      NDP_TRY(Mirror(now->settings.mig.config_file, paths_.mig_configs));
-    }
-    NDP_TRY(WriteHandover(inputs_, paths_));
-    NDP_TRY(written_, os::Identify(paths_.handover));
-    if (auto lock = os::FileLock::Acquire(paths_.handover); lock.ok()) {
-      writer_lock_ = *std::move(lock);
-    }
-    return {};
-  }
-
-  // Keeps a copy of a file of the pod for the service. While it cannot be read, the last one stays.
-  Status Mirror(const std::string& file, const std::filesystem::path& copy) {
-    if (file.empty()) return {};
-    const auto read = [file] { return config::ReadConfigFile(file); };
-    mirrored_.try_emplace(file, loop_, directories_, file, [this] { Sync(); }, read);
-    const auto text = read();
-    if (!text.ok()) return {};
-    NDP_TRY(os::AtomicWriteFile(copy, *text, {.mode = 0600, .sync = true}));
-    return {};
   }
 
   Status CopyNodeFile() const {
@@ -123,6 +74,7 @@ class ServiceRelay {
 
   // Our own answer to /readyz. nullopt: the service answers.
   std::optional<Status> Readiness() const {
+    if (!handover_.error().empty()) return Status(Error(Code::kUnavailable, handover_.error()));
     if (!error_.empty()) return Status(Error(Code::kUnavailable, error_));
     // The service waits for an older plugin, and a rollout ends that only when this pod is ready.
     if (!os::Identify(paths_.web).ok() &&
@@ -155,10 +107,8 @@ class ServiceRelay {
   const config::Settings& settings_;
   const ServicePaths paths_{.plugins = settings_.plugin.socket_dir};
   os::DirectoryWatcher directories_{loop_};
-  std::map<std::string, os::FileWatch> mirrored_;
-  std::optional<os::FileLock> writer_lock_;
-  std::optional<os::FileIdentity> written_;  // our last handover; nullopt: replace any
-  std::string error_;                        // of the last Sync
+  HandoverWriter handover_{loop_, directories_, inputs_, paths_, nullptr};
+  std::string error_;  // why node.json is not relayed
   int ticks_alone_ = 0;
   std::unique_ptr<status::HttpServer> web_;
   std::optional<int> exit_code_;

@@ -1,6 +1,9 @@
 #include "app/service_settings.h"
 
+#include <algorithm>
+#include <tuple>
 #include <utility>
+#include <vector>
 
 #include "base/path.h"
 #include "nvml/driver_search.h"
@@ -38,9 +41,33 @@ bool ServiceSettings::Refresh() {
   const auto read = ReadHandover(paths_);
   if (!read.ok() && read.error().code() == Code::kNotFound) return false;
   Handover next = read.ok() ? *read : handover_.value_or(Handover());
-  if (!read.ok()) next.error = read.error().message();
+  if (!read.ok()) {
+    next.error = read.error().message();
+  } else if (!next.error.empty()) {
+    next.error = "the plugin's pod reports: " + next.error;
+  }
   inputs_.flags.erase("config-file");
-  return std::exchange(handover_, next) != next;
+  std::set<std::string_view> copied;
+  for (const config::Option* option : config::OptionsOf(own_.program)) {
+    if (option->bind.place == config::Place::kCopied &&
+        os::Identify(CopyOf(*option, paths_).path()).ok()) {
+      copied.insert(option->id());
+    }
+  }
+  doc::Value agent =
+      store::File(store::Id::kPodAgent, {.plugins = paths_.plugins}).Read().value_or({});
+  const bool changed = handover_ != next || copied_ != copied || pod_agent_ != agent;
+  handover_ = std::move(next);
+  copied_ = std::move(copied);
+  pod_agent_ = std::move(agent);
+  return changed;
+}
+
+bool ServiceSettings::IsOwn(const config::Option& option) const {
+  return own_.flags.contains(std::string(option.flag)) ||
+         std::ranges::any_of(option.EnvOf(own_.program), [this](std::string_view name) {
+           return own_.env(std::string(name)).has_value();
+         });
 }
 
 std::optional<std::string> ServiceSettings::Variable(const std::string& name) const {
@@ -49,6 +76,10 @@ std::optional<std::string> ServiceSettings::Variable(const std::string& name) co
     return handover_ ? paths_.handover.string() : own.value_or(kPackagedConfig);
   }
   if (own || !handover_ || !handover_->variables.contains(name)) return own;
+  // An option may have several variables.
+  for (const config::Option* option : config::OptionsOf(own_.program)) {
+    if (std::ranges::count(option->env, name) > 0 && IsOwn(*option)) return std::nullopt;
+  }
   return handover_->variables.at(name);
 }
 
@@ -64,20 +95,46 @@ Result<std::string> ServiceSettings::ReadFile(const std::string& path) const {
   return own_.read_file(path);
 }
 
+void ServiceSettings::FitPathsOfPod(config::Loaded& loaded) const {
+  for (const config::Option* option : config::OptionsOf(own_.program)) {
+    config::Origin& origin = loaded.origins.at(std::string(option->id()));
+    const auto set = [&](const std::string& path) {
+      std::vector<std::string> warnings;
+      // This cannot fail: it is the default, or any path is valid.
+      std::ignore = option->bind.set({path}, loaded.settings, warnings);
+    };
+    if (option->bind.place == config::Place::kContainer && origin.source == config::Source::kFile) {
+      origin = {};
+      set(option->bind.show(config::Settings()).Text());
+    } else if (option->bind.place == config::Place::kCopied && !IsOwn(*option)) {
+      const std::string file = option->bind.show(loaded.settings).Text();
+      // If the node has a fences file itself, that one counts, with the file `clear` beside it.
+      const bool of_node = option->key == "health.fencesFile" &&
+                           (!copied_.contains(option->id()) || os::HostFs().Exists(file));
+      if (!file.empty() && !of_node) set(CopyOf(*option, paths_).path());
+    }
+  }
+}
+
+// Only the agent of a pod writes labels. At a boot that pod needs the kubelet, which waits for us.
+bool ServiceSettings::LabelsCanCome(const config::Settings& settings) const {
+  if (!handover_) return false;
+  if (pod_agent_.is_null()) return true;
+  const store::Place place = store::PlaceOf(paths_.plugins, settings.common.host_root);
+  return pod_agent_.At("agent") == true && pod_agent_.TextAt("bootId") == place.boot_id;
+}
+
 void ServiceSettings::FitToHost(config::Loaded& loaded) const {
-  // The pod's file describes its container, not the host.
+  if (handover_) FitPathsOfPod(loaded);
   const auto is_ours = [&](const char* id) {
-    config::Origin& origin = loaded.origins.at(id);
-    if (handover_ && origin.source == config::Source::kFile) origin = {};
-    return origin.source != config::Source::kDefault;
+    return loaded.origins.at(id).source != config::Source::kDefault;
   };
+  // On the host, some options have other defaults.
   config::Settings& settings = loaded.settings;
   if (!is_ours("driver-root-ctr-path")) FindDriver(loaded);
-  if (!is_ours("listen-address")) settings.web.listen_address = {};
-  if (!is_ours("agent-dir")) settings.cluster.agent_dir = paths_.agent;
-  if (handover_ && !settings.mig.config_file.empty() && !own_.env("MIG_CONFIG_FILE") &&
-      !own_.flags.contains("mig-config-file")) {
-    settings.mig.config_file = paths_.mig_configs;
+  if (!is_ours("agent-dir")) {
+    settings.cluster.agent_dir = paths_.agent;
+    settings.mig.expects_labels = LabelsCanCome(settings);
   }
   if (!is_ours("mps-root-ctr-path") && !settings.plugin.mps_root.empty()) {
     settings.plugin.mps_root_ctr_path = settings.plugin.mps_root;

@@ -3,10 +3,13 @@
 #pragma once
 
 #include <optional>
+#include <set>
 #include <string>
+#include <string_view>
 
 #include "app/handover.h"
 #include "config/load.h"
+#include "doc/value.h"
 
 namespace ndp::app {
 
@@ -25,11 +28,17 @@ class ServiceSettings {
  private:
   std::optional<std::string> Variable(const std::string& name) const;
   Result<std::string> ReadFile(const std::string& path) const;
+  // Whether the service has its own flag or variable for it.
+  bool IsOwn(const config::Option& option) const;
+  void FitPathsOfPod(config::Loaded& loaded) const;
+  bool LabelsCanCome(const config::Settings& settings) const;
   void FitToHost(config::Loaded& loaded) const;
 
   const config::Inputs own_;
   const ServicePaths paths_;
   std::optional<Handover> handover_;
+  std::set<std::string_view> copied_;  // the options whose file the pod has copied
+  doc::Value pod_agent_;               // the stored file; null after a pod of an earlier release
   config::Inputs inputs_;
 };
 

@@ -103,6 +103,18 @@ Binding Bind(Access access, Check<T> check = {}) {
 #define NDP_FIELD(field, ...) \
   Bind([](auto& s) -> auto& { return s.field; } __VA_OPT__(, ) __VA_ARGS__)
 
+// The column for the hand-over to the service. Every option of the plugin that is a path has one.
+Binding At(Place place, Binding bind, std::string_view copy = {}) {
+  bind.place = place;
+  bind.copy = copy;
+  return bind;
+}
+Binding OfNode(Binding bind) { return At(Place::kNode, std::move(bind)); }
+Binding OfContainer(Binding bind) { return At(Place::kContainer, std::move(bind)); }
+Binding CopiedAs(std::string_view copy, Binding bind) {
+  return At(Place::kCopied, std::move(bind), copy);
+}
+
 // `names`: the flag and its aliases, the variables and the key, in this order.
 Option Row(std::string_view names, unsigned programs, Binding bind, std::string_view help,
            std::string_view default_words = {}) {
@@ -127,8 +139,8 @@ Option Row(std::string_view names, unsigned programs, Binding bind, std::string_
 
 std::vector<Option> NodeOptions() {
   return {
-      Row("--config-file GFD_CONFIG_FILE CONFIG_FILE", kNode, NDP_FIELD(common.config_file),
-          "Configuration file, YAML or JSON", "none"),
+      Row("--config-file GFD_CONFIG_FILE CONFIG_FILE", kNode,
+          OfContainer(NDP_FIELD(common.config_file)), "Configuration file, YAML or JSON", "none"),
       Row("--strict-config STRICT_CONFIG", kNode, NDP_FIELD(common.strict_config),
           "Refuse unknown keys in the configuration file and unknown values in lists, instead of "
           "warning"),
@@ -139,7 +151,8 @@ std::vector<Option> NodeOptions() {
           "MIG layout that the plugin gives the GPUs, such as all-balanced. With it, the default "
           "MIG strategy is mixed",
           "none"),
-      Row("--mig-config-file MIG_CONFIG_FILE mig.configFile", kPlugin, NDP_FIELD(mig.config_file),
+      Row("--mig-config-file MIG_CONFIG_FILE mig.configFile", kPlugin,
+          CopiedAs("mig-configs", NDP_FIELD(mig.config_file)),
           "File with more MIG layouts, in the format of NVIDIA's mig-parted", "none"),
       Row("--mig-from-label MIG_FROM_LABEL", kNode, NDP_FIELD(mig.from_label),
           "Take the MIG layout from the node's label nvidia.com/mig.config, if it has one. Needs "
@@ -154,17 +167,20 @@ std::vector<Option> NodeOptions() {
           kNode, NDP_FIELD(common.device_discovery_strategy),
           "How devices are found; vfio is for gpu-feature-discovery only"),
       Row("--driver-root --nvidia-driver-root NVIDIA_DRIVER_ROOT flags.nvidiaDriverRoot", kNode,
-          NDP_FIELD(common.driver_root, kHostPath), "Root of the driver's files on the host"),
+          OfNode(NDP_FIELD(common.driver_root, kHostPath)),
+          "Root of the driver's files on the host"),
       Row("--dev-root --nvidia-dev-root NVIDIA_DEV_ROOT flags.nvidiaDevRoot", kNode,
-          NDP_FIELD(common.dev_root, kHostPath), "Root of the device nodes on the host",
+          OfNode(NDP_FIELD(common.dev_root, kHostPath)), "Root of the device nodes on the host",
           "the driver root"),
       Row("--driver-root-ctr-path --container-driver-root DRIVER_ROOT_CTR_PATH "
           "CONTAINER_DRIVER_ROOT flags.plugin.containerDriverRoot",
-          kNode, NDP_FIELD(common.driver_root_ctr_path), "Where this process sees the driver root"),
-      Row("--host-root HOST_ROOT", kNode | kFinder, NDP_FIELD(common.host_root),
+          kNode, OfContainer(NDP_FIELD(common.driver_root_ctr_path)),
+          "Where this process sees the driver root"),
+      Row("--host-root HOST_ROOT", kNode | kFinder, OfContainer(NDP_FIELD(common.host_root)),
           "Where this process sees the host's /proc and /sys, and /dev if the driver root has "
           "none"),
-      Row("--agent-dir AGENT_DIR", kPlugin | kGfd | kAgent, NDP_FIELD(cluster.agent_dir),
+      Row("--agent-dir AGENT_DIR", kPlugin | kGfd | kAgent,
+          OfContainer(NDP_FIELD(cluster.agent_dir)),
           "Directory that the plugin shares with `ndp-kube agent`, which talks to the API server "
           "for it",
           "none; required by the agent"),
@@ -190,11 +206,12 @@ std::vector<Option> PluginOptions() {
           "flags.plugin.sharedDevicesAllocationPolicy",
           kPlugin, NDP_FIELD(plugin.shared_devices_allocation_policy),
           "Spread replicas over the GPUs, or fill one GPU first"),
-      Row("--mps-root MPS_ROOT flags.mpsRoot", kPlugin, NDP_FIELD(plugin.mps_root, kHostPath),
+      Row("--mps-root MPS_ROOT flags.mpsRoot", kPlugin,
+          OfNode(NDP_FIELD(plugin.mps_root, kHostPath)),
           "Directory on the host with the pipes and logs of the MPS daemons",
           "none; required with MPS"),
       Row("--mps-root-ctr-path MPS_ROOT_CTR_PATH", kPlugin | kMps,
-          NDP_FIELD(plugin.mps_root_ctr_path, kNotEmpty),
+          OfContainer(NDP_FIELD(plugin.mps_root_ctr_path, kNotEmpty)),
           "Where this process sees the directory of --mps-root"),
       Row("--gdrcopy-enabled GDRCOPY_ENABLED flags.gdrcopyEnabled", kPlugin,
           NDP_FIELD(plugin.gdrcopy_enabled), "Give containers the GDRCopy device"),
@@ -212,19 +229,20 @@ std::vector<Option> PluginOptions() {
           "Prefix of the annotations that the strategy cdi-annotations uses, with its slash"),
       Row("--nvidia-cdi-hook-path --nvidia-ctk-path NVIDIA_CDI_HOOK_PATH NVIDIA_CTK_PATH "
           "flags.plugin.nvidiaCTKPath",
-          kPlugin, NDP_FIELD(cdi.hook_path, kHostPath), "Program on the host that CDI hooks run"),
-      Row("--cdi-spec-dir CDI_SPEC_DIR cdi.specDir", kPlugin, NDP_FIELD(cdi.spec_dir, kNotEmpty),
-          "Directory for the CDI files"),
+          kPlugin, OfNode(NDP_FIELD(cdi.hook_path, kHostPath)),
+          "Program on the host that CDI hooks run"),
+      Row("--cdi-spec-dir CDI_SPEC_DIR cdi.specDir", kPlugin,
+          OfContainer(NDP_FIELD(cdi.spec_dir, kNotEmpty)), "Directory for the CDI files"),
       Row("--cdi-feature-flags CDI_FEATURE_FLAGS", kPlugin, NDP_FIELD(cdi.features),
           "Features of CDI generation", "none"),
       Row("--cdi-disable-hooks CDI_DISABLE_HOOKS", kPlugin, NDP_FIELD(cdi.disabled_hooks),
           "Hooks to leave out of the CDI files", "none"),
-      Row("--kubelet-socket KUBELET_SOCKET", kPlugin, NDP_FIELD(plugin.kubelet_socket),
+      Row("--kubelet-socket KUBELET_SOCKET", kPlugin, OfContainer(NDP_FIELD(plugin.kubelet_socket)),
           "The kubelet's socket; empty: do not register. The plugin's sockets are beside it"),
       Row("--rescan-interval RESCAN_INTERVAL rescanInterval", kPlugin | kMps,
           NDP_FIELD(plugin.rescan_interval, kPositive<Duration>), "Interval between device scans"),
       Row("--listen-address LISTEN_ADDRESS web.listenAddress", kPlugin,
-          NDP_FIELD(web.listen_address),
+          OfContainer(NDP_FIELD(web.listen_address)),
           "Where /livez, /readyz, /metrics and /status.json are served: :port, host:port or the "
           "path of a unix socket",
           "empty: off"),
@@ -253,7 +271,7 @@ std::vector<Option> HealthOptions() {
           "How long the driver may be gone before the devices are Unhealthy"),
       Row("health.watchdog", kPlugin, NDP_FIELD(health.watchdog, kPositive<Duration>),
           "How long a driver call may take before its GPU is Unhealthy"),
-      Row("health.stateFile", kPlugin, NDP_FIELD(health.state_file),
+      Row("health.stateFile", kPlugin, OfNode(NDP_FIELD(health.state_file)),
           "File that keeps faults and fences over a restart; empty: none",
           "`.ndp-health` beside the kubelet's socket"),
       Row("health.polling.enabled", kPlugin, NDP_FIELD(health.polling.enabled),
@@ -349,14 +367,15 @@ std::vector<Option> ClusterOptions() {
       Row("--node-label NODE_LABEL", kManager | kAgent, NDP_FIELD(manager.node_label, kNotEmpty),
           "Label of this node that names its configuration"),
       Row("--config-file-srcdir CONFIG_FILE_SRCDIR", kPlugin | kGfd | kManager | kAgent,
-          NDP_FIELD(manager.config_file_srcdir), "Directory with the configurations",
+          OfContainer(NDP_FIELD(manager.config_file_srcdir)), "Directory with the configurations",
           "none; required by config-manager"),
       Row("--config-file-dst CONFIG_FILE_DST", kManager, NDP_FIELD(manager.config_file_dst),
           "Link to the chosen configuration", "none; required"),
       Row("--default-config DEFAULT_CONFIG", kPlugin | kGfd | kManager | kAgent,
-          NDP_FIELD(manager.default_config), "Configuration for a node without the label", "none"),
+          OfContainer(NDP_FIELD(manager.default_config)),
+          "Configuration for a node without the label", "none"),
       Row("--fallback-strategies FALLBACK_STRATEGIES", kPlugin | kGfd | kManager | kAgent,
-          NDP_FIELD(manager.fallback_strategies),
+          OfContainer(NDP_FIELD(manager.fallback_strategies)),
           "What to use without label and default, in order: the file `default` (named), the only "
           "file (single), no configuration (empty)",
           "none"),
@@ -382,7 +401,7 @@ std::vector<Option> DeprecatedOptions() {
           NDP_FIELD(deprecated.mig_single_partial),
           "With `majority`, the MIG strategy `single` keeps offering the layout that most GPUs "
           "have while the layouts differ"),
-      Row("health.fencesFile", kPlugin, NDP_FIELD(deprecated.fences_file),
+      Row("health.fencesFile", kPlugin, CopiedAs("fences", NDP_FIELD(deprecated.fences_file)),
           "File that lists fenced GPUs; empty: none. Use `ndp health fence` instead"),
       Row("--node-config-label NODE_CONFIG_LABEL", kPlugin, NDP_FIELD(deprecated.node_config_label),
           "Has no effect and causes a warning. Use --node-label of `ndp-kube agent` instead",

@@ -39,7 +39,8 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
   MigChoice choice{.name = settings.mig.layout, .lacks_labels = settings.mig.from_label};
   if (const std::string path = MigLabelsPath(settings); !path.empty()) {
     const doc::Value file = inventory::ReadStoredFile(path).value_or({});
-    choice.lacks_labels = file.is_null();
+    choice.lacks_labels =
+        file.is_null() && (settings.mig.from_label || settings.mig.expects_labels);
     const std::string label = file.At("labels").TextAt(report::kMigConfigLabel);
     if (settings.mig.from_label && !label.empty()) choice.name = OneLine(label);
     // The operator also sets it to "paused-for-…".

@@ -98,8 +98,10 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
          .next_step = "if this lasts, check --agent-dir and the log of `ndp-kube agent`",
          .cause = Cause::kTransition,
          .remedy = Remedy::kWait});
-    pass.soon = std::ranges::any_of(
-        in.machine->gpus, [](const inventory::Gpu& gpu) { return gpu.mig_mode.has_value(); });
+    pass.soon = in.settings.mig.expects_labels &&
+                std::ranges::any_of(in.machine->gpus, [](const inventory::Gpu& gpu) {
+                  return gpu.mig_mode.has_value();
+                });
   } else if (choice_.layout && !choice_.manager.empty()) {
     conditions.push_back(
         {.reason = Reason::kMigManagerRuns,

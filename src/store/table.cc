@@ -70,6 +70,24 @@ constexpr Row kRows[] = {
      .mode = 0600,
      .reason = Reason::kConfigNotSaved,
      .consequence = "ndp.service does not get the MIG layouts of the pod"},
+    {.id = Id::kPodFences,
+     .name = ".ndp-service-v1/fences",
+     .format = Format::kText,
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not get the fences file of the pod"},
+    {.id = Id::kPodLabels,
+     .name = ".ndp-service-v1/agent/mig.json",
+     .format = Format::kText,
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not get the labels of the node"},
+    {.id = Id::kPodAgent,
+     .name = ".ndp-service-v1/pod-agent",
+     .boot_key = "bootId",
+     .mode = 0600,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not know whether the labels of the node can come"},
 };
 
 // These have no state: the spares, the control sockets, and the links of `driver-mounts`.
@@ -84,7 +102,7 @@ const Row& RowOf(Id id) { return kRows[static_cast<std::size_t>(id)]; }
 
 bool IsTemporary(std::string_view name) {
   return std::ranges::any_of(kRows, [name](const Row& row) {
-    const std::string_view file = row.name.substr(row.name.find('/') + 1);
+    const std::string_view file = row.name.substr(row.name.rfind('/') + 1);
     return name.starts_with("." + std::string(file) + ".");
   });
 }

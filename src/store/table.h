@@ -23,6 +23,9 @@ enum class Id {
   kResets,
   kFromPod,
   kMigConfigs,
+  kPodFences,
+  kPodLabels,
+  kPodAgent,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.

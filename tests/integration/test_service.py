@@ -11,6 +11,7 @@ import pytest
 from simnode import eventually
 from simservice import Service, start_service
 from simsmi import Smi
+from test_mig_layouts import MIG, on, own, up
 
 SHARED = "sharing: {timeSlicing: {resources: [{name: nvidia.com/gpu, replicas: %d}]}}"
 
@@ -141,3 +142,54 @@ def test_gives_way_to_a_plugin_that_does_not_know_it(node):
     directory = node.kubelet_dir / ".ndp-service-v1"
     shutil.rmtree(directory.rename(node.dir / "removed"), ignore_errors=True)
     eventually((directory / "web").exists, "it has made its directory again")
+
+
+@pytest.mark.parametrize("pod_args", [None, [], ["--agent-dir={}"]], ids=["no pod", "no agent", "no labels yet"])
+def test_does_not_wait_for_labels_that_cannot_come(node, pod_args):
+    up(node)
+    (node.dir / "service.yaml").write_text("mig: {layout: all-3g.40gb}")
+    if pod_args is not None:
+        (node.kubelet_dir / ".ndp-service-v1/agent").mkdir(parents=True)
+        pod = node.start_plugin("--mig-layout=all-3g.40gb", *(each.format(node.dir) for each in pod_args))
+        eventually((node.kubelet_dir / ".ndp-service-v1/from-pod").exists, "the pod has handed over")
+        if pod_args:
+            eventually(lambda: "waits for the labels" in pod.log(), "the pod waits for its agent")
+        pod.kill()
+        node.sim("boot")
+    service = start_service(node)
+    node.wait_for(MIG + "3g.40gb", allocatable=2)
+    assert "waits for the labels" not in service.log()
+
+
+def test_a_stopped_service_boots_with_the_last_files_of_the_pod(node):
+    up(node, gpus=2)
+    start_service(node).stop()
+    agent_dir = node.dir / "agent"
+    agent_dir.mkdir()
+
+    def choose(layout):
+        (agent_dir / "mig.json").write_text(json.dumps({"version": 1, "labels": {"nvidia.com/mig.config": layout}}))
+
+    choose("all-disabled")
+    layouts, fences = own(node, on("3g.40gb: 1", "[0]"))["mig"]["configFile"], node.dir / "fences.yaml"
+    pod = node.start_plugin("--mig-from-label", f"--agent-dir={agent_dir}",
+                            config={"mig": {"configFile": layouts}, "health": {"fencesFile": str(fences)}})
+    node.wait_for(allocatable=2)
+    own(node, on("3g.40gb: 2", "[0]"))
+    choose("mine")
+    fences.write_text(f"fences: [{{uuid: {node.uuid(1)}, reason: RMA}}]")
+    node.wait_for(MIG + "3g.40gb", allocatable=2)
+    eventually((node.kubelet_dir / ".ndp-service-v1/fences").exists, "the pod has copied its fences")
+    pod.kill()
+
+    for file in layouts, fences, agent_dir / "mig.json", node.dir / "config.yaml":
+        os.unlink(file)
+    node.sim("boot")
+    node.wait_for(MIG + "3g.40gb", allocatable=0)
+    service = start_service(node)
+    node.wait_for(MIG + "3g.40gb", allocatable=2)
+    service.until_unhealthy(node.uuid(1), "RMA")
+
+    # The next pod has no fences file.
+    node.start_plugin(config={"health": {"fencesFile": str(fences)}})
+    service.until_healthy(node.uuid(1))

@@ -1,0 +1,206 @@
+#include "app/handover_writer.h"
+
+#include <cerrno>
+#include <cstdio>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+#include "base/text.h"
+#include "cdi/device_nodes.h"
+#include "driver/injection.h"
+#include "instances/instances.h"
+#include "os/host_fs.h"
+#include "report/mig_labels.h"
+
+namespace ndp::app {
+namespace {
+
+// The end of a lock causes no event.
+constexpr Duration kHandoverRetry = std::chrono::milliseconds(500);
+
+using Variables = std::map<std::string, std::string>;
+
+Variables GivenVariables(const config::Inputs& inputs) {
+  Variables variables;
+  for (const config::Option* option : config::OptionsOf(inputs.program)) {
+    const std::vector<std::string_view> names = option->EnvOf(inputs.program);
+    if (names.empty() || option->bind.place == config::Place::kContainer) continue;
+    for (const std::string_view name : names) {
+      if (const auto value = inputs.env(std::string(name))) variables[std::string(name)] = *value;
+    }
+    const auto flag = inputs.flags.find(std::string(option->flag));
+    if (flag == inputs.flags.end() || flag->second.empty()) continue;
+    std::string& value = variables[std::string(names.front())] = flag->second.back();
+    if (option->bind.kind != config::Kind::kList) continue;
+    // An empty variable would not count, but an empty flag does.
+    value = Join(flag->second, ",");
+    if (value.empty()) value = ",";
+  }
+  return variables;
+}
+
+// Only a container can see that NVIDIA's runtime is in use, so the pod decides what `auto` means.
+void KeepChoiceOfRuntime(const config::Settings& settings, Variables& variables) {
+  if (!settings.plugin.uses(config::DeviceListStrategy::kAuto)) return;
+  const config::Common& common = settings.common;
+  const std::string mounts = os::HostFs(common.host_root).Read("/proc/self/mountinfo").value_or("");
+  const std::filesystem::path host_directories[] = {common.driver_root_ctr_path, common.host_root};
+  if (driver::InjectedLibrary(mounts, host_directories).empty()) return;
+  variables["DEVICE_LIST_STRATEGY"] = "envvar";
+  if (cdi::ReadDevView(common).can_pass) variables["PASS_DEVICE_SPECS"] = "true";
+}
+
+// The settings that the pod and the service work with, also while the file is invalid.
+Result<config::Loaded> SettingsInForce(const config::Inputs& inputs) {
+  auto loaded = config::Load(inputs);
+  if (!loaded) loaded = config::LoadSaved(inputs, loaded.error());
+  if (!loaded) loaded = config::LoadDespiteMistakes(inputs);
+  if (!loaded) loaded = config::LoadWithoutFile(inputs);
+  return loaded;
+}
+
+}  // namespace
+
+HandoverWriter::HandoverWriter(os::EventLoop& loop, os::DirectoryWatcher& directories,
+                               const config::Inputs& inputs, ServicePaths paths,
+                               std::function<void()> handed)
+    : loop_(loop),
+      directories_(directories),
+      inputs_(inputs),
+      paths_(std::move(paths)),
+      handed_(std::move(handed)) {
+  directory_watch_ =
+      directories_.Watch(paths_.directory, [this](os::DirectoryChange, std::string_view name) {
+        if (name.empty() || name == paths_.pid.filename().native()) return Sync();
+        if (name == paths_.handover.filename().native() && IsReplaced()) RetryLater();
+      });
+}
+
+void HandoverWriter::Sync() {
+  retry_timer_.Cancel();
+  if (!os::Identify(paths_.directory).ok()) return error_.clear();
+  const Status written = Write();
+  const std::string error = written.ok() ? "" : written.error().message();
+  if (std::exchange(error_, error) != error && !error.empty()) {
+    log::Warning("cannot hand over to ndp.service", {{"error", error}});
+  }
+  if (!written.ok() || !lock_) RetryLater();
+  if (written.ok() && handed_) handed_();
+}
+
+void HandoverWriter::RetryLater() {
+  retry_timer_ = loop_.Every(kHandoverRetry, [this] {
+    if (error_.empty()) {
+      const auto turn = os::FileLock::OfDirectory(paths_.directory);
+      if (!turn.ok() || AnotherPodWrites()) return;
+    }
+    Sync();
+  });
+}
+
+bool HandoverWriter::IsReplaced() const {
+  return written_ && os::Identify(paths_.handover).value_or({}) != *written_;
+}
+
+bool HandoverWriter::AnotherPodWrites() const {
+  if (os::IsLocked(paths_.handover)) return true;
+  // A pod of an earlier release locks the file only while it relays.
+  return os::Identify(paths_.handover).ok() && !os::IsLocked(paths_.lock) &&
+         instances::Instances(paths_.plugins).AnotherGpuPluginRuns();
+}
+
+// During an upgrade there are two pods. The newer one replaces the file and keeps it locked. If it
+// ends, as in a rollback, the older one writes its settings again.
+Status HandoverWriter::Write() {
+  // One pod at a time checks, replaces and locks the file.
+  NDP_TRY(const os::FileLock turn, os::FileLock::OfDirectory(paths_.directory));
+  if (IsReplaced()) {
+    lock_.reset();
+    if (AnotherPodWrites()) return {};
+  }
+  NDP_TRY(const config::Loaded plain, config::LoadWithoutFile(inputs_));
+  const auto read_config = [this, settings = plain.settings]() -> Result<std::string> {
+    if (settings.common.config_file.empty()) return std::string("version: v1\n");
+    return config::ReadText(settings, inputs_);
+  };
+  Follow(plain.settings.common.config_file, read_config);
+  Follow(config::SavedFile(plain.settings));
+  const Result<std::string> text = read_config();
+  NDP_TRY(const config::Loaded loaded, SettingsInForce(inputs_));
+  const config::Settings& settings = loaded.settings;
+  // Not every change of a file causes an event.
+  rescan_timer_ = loop_.After(settings.plugin.rescan_interval, [this] { Sync(); });
+
+  // The copies come first, so that the service never has settings without their files. If one
+  // fails, the rest is still handed over.
+  const Status copied = CopyFiles(settings);
+  Handover handover{.variables = GivenVariables(inputs_),
+                    .config = text.value_or(""),
+                    .error = text.ok() ? "" : text.error().message()};
+  KeepChoiceOfRuntime(settings, handover.variables);
+  NDP_TRY(Replace(HandoverText(handover)));
+  return copied;
+}
+
+Status HandoverWriter::CopyFiles(const config::Settings& settings) {
+  Status worst;
+  const auto note = [&worst](const auto& result) {
+    if (!result.ok()) worst = result.error();
+    return result.ok();
+  };
+  // Null if the pod has no such file. If it cannot be read, the last copy stays.
+  const auto read = [this](const std::string& file) -> Result<doc::Value> {
+    Follow(file);
+    auto text = config::ReadConfigFile(file);
+    if (text.ok()) return doc::Value(*std::move(text));
+    if (text.error().code() == Code::kNotFound) return doc::Value();
+    return text.error();
+  };
+  for (const config::Option* option : config::OptionsOf(inputs_.program)) {
+    if (option->bind.place != config::Place::kCopied) continue;
+    const std::string file = option->bind.show(settings).Text();
+    if (file.empty()) continue;
+    if (const auto text = read(file); note(text)) note(CopyOf(*option, paths_).Write(*text));
+  }
+
+  const store::Place place = store::PlaceOf(paths_.plugins, settings.common.host_root);
+  const std::string& agent = settings.cluster.agent_dir;
+  const store::File labels(store::Id::kPodLabels, place);
+  if (agent.empty()) {
+    note(labels.Write({}));
+  } else if (const auto text = read(agent + "/" + report::kMigLabelsFile); note(text)) {
+    // A new pod has no labels until its agent has read the node, so the last ones stay.
+    if (!text->is_null()) note(labels.Write(*text));
+  }
+  note(store::File(store::Id::kPodAgent, place)
+           .Write(doc::MapOf({{"bootId", place.boot_id}, {"agent", !agent.empty()}})));
+  return worst;
+}
+
+Status HandoverWriter::Replace(const std::string& text) {
+  const store::Place place{.plugins = paths_.plugins};
+  NDP_TRY(const bool changed, store::File(store::Id::kFromPod, place).Write(text));
+  // An older pod with the same settings may have other files, so it must see that it is replaced.
+  if (!changed && !written_ && os::IsLocked(paths_.handover)) {
+    const store::File same(store::Id::kFromPod, place, paths_.directory / ".from-pod.new");
+    NDP_TRY(same.Write(text));
+    if (std::rename(same.path().c_str(), paths_.handover.c_str()) != 0) {
+      return ErrnoError(errno, "replace " + paths_.handover.string());
+    }
+  }
+  if (IsReplaced()) lock_.reset();
+  NDP_TRY(written_, os::Identify(paths_.handover));
+  if (lock_) return {};
+  if (auto lock = os::FileLock::Acquire(paths_.handover); lock.ok()) lock_ = *std::move(lock);
+  return {};
+}
+
+void HandoverWriter::Follow(const std::string& file, os::FileWatch::Read read) {
+  if (file.empty()) return;
+  if (read == nullptr) read = [file] { return config::ReadConfigFile(file); };
+  followed_.try_emplace(file, loop_, directories_, file, [this] { Sync(); }, std::move(read));
+}
+
+}  // namespace ndp::app
