@@ -6,7 +6,6 @@
 // twice. So ask only if the answer matters, and an ordinary update touches no socket.
 #pragma once
 
-#include <cstddef>
 #include <filesystem>
 #include <optional>
 #include <string>
