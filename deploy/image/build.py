@@ -218,6 +218,9 @@ def main(arguments: list[str]) -> None:
         for applet in applets:
             if not (root / "bin" / applet).exists():
                 (root / "bin" / applet).symlink_to("busybox")
+        # The GPU Operator up to 25.3 starts its scripts with bash. They need no more than busybox's shell has.
+        (root / "bin/bash").write_text('#!/bin/sh\nexec /bin/sh "$@"\n')
+        (root / "bin/bash").chmod(0o755)
 
     images, docker_images = zip(*(add_image(arch, root) for arch, root in roots.items()))
     index = add_blob("index.v1+json", {

@@ -24,6 +24,8 @@ lsmod | grep -q "^gdrdrv " && echo GDRCOPY_ENABLED=true >flags.env
 . ./flags.env
 exec nvidia-device-plugin
 """
+# Up to version 25.3 its scripts are for bash.
+OLD_START = START.replace("/bin/sh", "/bin/bash").replace("[ -f", "[[ -f").replace(" ];", " ]];")
 
 
 def test_is_ten_megabytes_at_most(image):
@@ -58,27 +60,29 @@ def test_the_program_runs(image, name):
     assert done.returncode == 0 and name in done.stdout, done.stdout + done.stderr
 
 
-def test_the_gpu_operator_can_start_it(image, node):
+@pytest.mark.parametrize(("shell", "script"), [("/bin/sh", START), ("/bin/bash", OLD_START)], ids=["sh", "bash"])
+def test_the_gpu_operator_can_start_it(image, node, shell, script):
     if image.arch == "arm64":
         pytest.skip("a shell under qemu cannot start programs")
     node.up("dgx-h100")
     node.start_kubelet()
 
     root = image.root
-    (root / "bin/entrypoint.sh").write_text(START)
+    (root / "bin/entrypoint.sh").write_text(script)
     (root / "bin/entrypoint.sh").chmod(0o700)
-    (root / "run/nvidia/validations").mkdir(parents=True)
+    (root / "run/nvidia/validations").mkdir(parents=True, exist_ok=True)
     (root / "run/nvidia/validations/driver-ready").write_text(f"DRIVER_ROOT_CTR_PATH={node.dir}/root\n")
     # The kernel here may have no modules at all.
     (root / "proc/modules").write_text("gdrdrv 24576 0 - Live 0x0000000000000000\n")
+    (root / "proc/self").unlink(missing_ok=True)
     (root / "proc/self").symlink_to("/real-proc/self")
     for folder in [root / "real-proc", root / node.dir.relative_to("/")]:
-        folder.mkdir(parents=True)
+        folder.mkdir(parents=True, exist_ok=True)
     start = """mount --bind /proc "$1/real-proc" && mount --bind "$2" "$1$2" &&
-               exec chroot "$1" /bin/sh -c /bin/entrypoint.sh"""
+               exec chroot "$1" "$3" -c /bin/entrypoint.sh"""
     operators = {"PASS_DEVICE_SPECS": "true", "FAIL_ON_INIT_ERROR": "true", "DEVICE_LIST_STRATEGY": "envvar",
                  "HOST_ROOT": f"{node.dir}/root", "KUBELET_SOCKET": f"{node.kubelet_dir}/kubelet.sock"}  # fmt: skip
-    with subprocess.Popen(["unshare", "--mount", "sh", "-c", start, "sh", str(root), str(node.dir)],
+    with subprocess.Popen(["unshare", "--mount", "sh", "-c", start, "sh", str(root), str(node.dir), shell],
                           env=image.env | operators) as plugin:  # fmt: skip
         try:
             node.wait_for(capacity=8, allocatable=8)
