@@ -97,6 +97,16 @@ std::vector<MigDevice*> EntriesOf(const Target& target, Gpu& gpu) {
 // There is always one: each entry takes a compute slice.
 MigDevice& FreeEntry(Gpu& gpu) { return *std::ranges::find(gpu.mig, false, &MigDevice::exists); }
 
+const MigDevice& AddGpuInstance(Gpu& gpu, const MigProfile& profile, unsigned start) {
+  const MigModel& model = ModelOf(gpu);
+  MigDevice& entry = FreeEntry(gpu);
+  entry = {.bare = true,
+           .profile = static_cast<unsigned>(&profile - model.profiles.data()),
+           .gpu_instance = InstanceId(model, profile, start),
+           .memory_start = start};
+  return entry;
+}
+
 }  // namespace
 
 NVML_API int nvmlDeviceSetMigMode(Handle device, unsigned mode, int* activation) {
@@ -174,12 +184,26 @@ NVML_API int nvmlDeviceCreateGpuInstanceWithPlacement(Handle device, unsigned id
       return kInvalidArgument;
     }
     if (!HasRoom(gpu, *profile, placement->start)) return kInsufficientResources;
-    MigDevice& entry = FreeEntry(gpu);
-    entry = {.bare = true,
-             .profile = static_cast<unsigned>(profile - model.profiles.data()),
-             .gpu_instance = InstanceId(model, *profile, placement->start),
-             .memory_start = placement->start};
-    return Set(instance, target.ToMig(kGpuInstance, entry));
+    return Set(instance,
+               target.ToMig(kGpuInstance, AddGpuInstance(gpu, *profile, placement->start)));
+  });
+}
+
+// NVML does not say which place it takes. The last memory slice has no compute slice, so a profile
+// with more memory than compute leaves the most room if it goes there.
+NVML_API int nvmlDeviceCreateGpuInstance(Handle device, unsigned id, Handle* instance) {
+  NVML_BEGIN_ON(device, kGpu);
+  return ChangeMig(target, [&](Gpu& gpu) {
+    if (!gpu.mig_mode) return kNotSupported;
+    const MigProfile* profile = ProfileWithId(gpu, id);
+    if (profile == nullptr || instance == nullptr) return kInvalidArgument;
+    std::vector<unsigned> starts = PossibleStarts(ModelOf(gpu), *profile);
+    if (profile->memory_slices > profile->slices) std::ranges::reverse(starts);
+    for (const unsigned start : starts) {
+      if (!HasRoom(gpu, *profile, start)) continue;
+      return Set(instance, target.ToMig(kGpuInstance, AddGpuInstance(gpu, *profile, start)));
+    }
+    return kInsufficientResources;
   });
 }
 

@@ -34,9 +34,10 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      "nvmlDeviceRegisterEvents", "nvmlEventSetWait", "nvmlEventSetWait_v2",
      // changes of MIG
      "nvmlDeviceSetMigMode", "nvmlDeviceGetGpuInstancePossiblePlacements_v2",
-     "nvmlDeviceGetGpuInstances", "nvmlDeviceCreateGpuInstanceWithPlacement",
-     "nvmlGpuInstanceDestroy", "nvmlGpuInstanceGetComputeInstances",
-     "nvmlGpuInstanceCreateComputeInstance", "nvmlComputeInstanceDestroy",
+     "nvmlDeviceGetGpuInstances", "nvmlDeviceCreateGpuInstance",
+     "nvmlDeviceCreateGpuInstanceWithPlacement", "nvmlGpuInstanceDestroy",
+     "nvmlGpuInstanceGetComputeInstances", "nvmlGpuInstanceCreateComputeInstance",
+     "nvmlComputeInstanceDestroy",
      // MIG
      "nvmlDeviceGetMigMode", "nvmlDeviceGetMaxMigDeviceCount",
      "nvmlDeviceGetMigDeviceHandleByIndex", "nvmlDeviceGetDeviceHandleFromMigDeviceHandle",

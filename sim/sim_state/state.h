@@ -21,7 +21,7 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x344D'4953'5044'4E;  // "NDPSIM4": the layout's version
+inline constexpr std::uint64_t kMagic = 0x354D'4953'5044'4E;  // "NDPSIM5": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU

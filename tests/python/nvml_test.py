@@ -184,3 +184,17 @@ def test_calls_are_counted(up):
     for _ in range(2):
         machine.client("result = pynvml.nvmlDeviceGetCount()")
     assert machine.json("calls")["calls"]["nvmlDeviceGetCount_v2"] == 2
+
+
+def test_the_driver_places_gpu_instances_as_mig_parted_asks_for_them(up):
+    machine = up("dgx-h100", "--gpus", 1)
+    machine.run("mig", "--gpu", 0, "--mode", "on")
+    *starts, too_many = machine.client("""
+        def create(number):
+            profile = pynvml.nvmlDeviceGetGpuInstanceProfileInfo(gpu(0), number)
+            instance = pynvml.nvmlDeviceCreateGpuInstance(gpu(0), profile.id)
+            return pynvml.nvmlGpuInstanceGetInfo(instance).placement.start
+        result = [tried(create, number) for number in [2, 1, 0, 0, 0]]
+    """)
+    assert starts == [4, 0, 2, 3]
+    assert too_many == {"error": pynvml.NVML_ERROR_INSUFFICIENT_RESOURCES}
