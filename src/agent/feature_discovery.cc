@@ -155,8 +155,17 @@ class FeatureDiscovery {
           "{}",
           std::chrono::duration_cast<std::chrono::seconds>(started_.time_since_epoch()).count());
     }
+    if (settings_.gfd.file_beside_api) {
+      if (const Status written = WriteFile(labels); !written.ok()) {
+        log::Warning("cannot write the labels to a file", {{"error", written.error().message()}});
+      }
+    }
     if (UsesApi(settings_)) return Publish(labels);
     if (settings_.gfd.use_node_feature_api) return GiveToAgent(std::move(labels));
+    return WriteFile(labels);
+  }
+
+  Status WriteFile(const labels::Labels& labels) {
     std::string text;
     for (const auto& [name, value] : labels) text += fmt::format("{}={}\n", name, value);
     const std::string& file = settings_.gfd.output_file;

@@ -241,7 +241,9 @@ void NodeFeature::SendObject(kube::ApiClient::Done done, const std::string& form
         if (answer.status == 404) {
           answer.error =
               "the cluster does not know the type nodefeatures.nfd.k8s-sigs.io; install Node "
-              "Feature Discovery, or set agent.labelNode=true in ndp's chart";
+              "Feature Discovery";
+          if (!cluster_.agent_dir.empty())
+            answer.error += ", or set agent.labelNode=true in ndp's chart";
         }
         done(std::move(answer));
       });

@@ -30,7 +30,11 @@ bool Reporter::Start() {
   if (web.ok()) return true;
   log::Error(web.error().message());
   web_error_ = web.error().message();
-  return deps_.config.loaded().origins.at("listen-address").source == config::Source::kFile;
+  // In the pods of others, no probe needs the address, and NVIDIA's plugin ignores the variable.
+  const config::Source source = deps_.config.loaded().origins.at("listen-address").source;
+  return source == config::Source::kFile ||
+         (source == config::Source::kEnvironment &&
+          settings().plugin.deployment != config::Deployment::kNdp);
 }
 
 void Reporter::Stop() {

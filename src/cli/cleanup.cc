@@ -15,6 +15,7 @@
 #include "cli/command.h"
 #include "config/settings.h"
 #include "deviceplugin/kubelet_client.h"
+#include "deviceplugin/pod_resources_socket.h"
 #include "instances/instances.h"
 #include "instances/socket_name.h"
 #include "maintenance/round_files.h"
@@ -35,7 +36,9 @@ Result<resources::PodDevices> ReadHeld(const std::filesystem::path& plugin_direc
           resources::ParseCheckpoint(*text).Context(
               "read the kubelet's checkpoint (--force ignores it)"));
   std::promise<Result<resources::PodDevices>> answer;
-  deviceplugin::ListPodDevices(plugin_directory,
+  config::Settings settings;
+  settings.plugin.socket_dir = plugin_directory;
+  deviceplugin::ListPodDevices(deviceplugin::FindPodResourcesSocket(settings),
                                [&answer](auto held) { answer.set_value(std::move(held)); });
   const auto now = answer.get_future().get();
   return now.ok() ? written.OfPodsIn(*now) : written;

@@ -25,7 +25,8 @@
 #include "cdi/options.h"
 #include "cli/command.h"
 #include "cli/control.h"
-#include "deviceplugin/kubelet_client.h"
+#include "config/deployment.h"
+#include "deviceplugin/pod_resources_socket.h"
 #include "doc/json.h"
 #include "driver/platform.h"
 #include "health/probe.h"
@@ -66,15 +67,22 @@ class Examination {
       loaded = config::LoadWithoutFile(inputs);
     }
     if (loaded.ok()) loaded_ = *std::move(loaded);
-    host_ = os::HostFs(common().host_root);
-    std::string& driver_root = loaded_.settings.common.driver_root_ctr_path;
-    driver_root = nvml::DetectDriverRoot(driver_root, host_);
-    driver_ = os::HostFs(driver_root);
     if (auto node = AskReport(plugin().kubelet_socket); node.ok()) {
       status_ = *std::move(node);
     } else {
       status_error_ = node.error().message();
     }
+    deployment_ = config::DeploymentIn(PluginSettings());
+    host_ = os::HostFs(common().host_root);
+    std::string& driver_root = loaded_.settings.common.driver_root_ctr_path;
+    // The GPU Operator's start script tells only the plugin where the driver is.
+    if (plugin().deployment == config::Deployment::kGpuOperator &&
+        loaded_.origins["driver-root-ctr-path"].source == config::Source::kDefault &&
+        !os::HostFs(driver_root).IsDirectory("/usr")) {
+      driver_root = "/host";
+    }
+    driver_root = nvml::DetectDriverRoot(driver_root, host_);
+    driver_ = os::HostFs(driver_root);
   }
 
   std::vector<Finding> Run() && {
@@ -171,8 +179,7 @@ class Examination {
     if (!scan.ok() && !has_module) return;  // the library cannot work without it
     if (!scan.ok()) {
       Add(Level::kFailure, what, scan.error().message(),
-          "check --driver-root (nvidiaDriverRoot in the chart); after a driver update, reboot the "
-          "node");
+          config::HowToReachDriver(deployment_) + "; after a driver update, reboot the node");
       return;
     }
     Add(Level::kFine, what, scan->driver->library().empty() ? "none" : scan->driver->library());
@@ -253,12 +260,12 @@ class Examination {
       return;
     }
     Add(Level::kFine, what, socket);
-    const std::filesystem::path pods = deviceplugin::PodResourcesSocket(plugin().socket_dir);
+    const std::filesystem::path pods = deviceplugin::FindPodResourcesSocket(loaded_.settings);
     if (!os::SomebodyListens(os::ConnectUnix(pods))) {
       Add(Level::kWarning, what, fmt::format("{} does not answer", pods.string()),
-          "the plugin needs it to see which pods hold GPUs. It is below the kubelet's --root-dir "
-          "(k0s: /var/lib/k0s/kubelet): set kubeletDir in the chart to that, and run this check in "
-          "the plugin's pod");
+          fmt::format("the plugin needs it to see which pods have ended: {}. Then run this check "
+                      "in the plugin's pod",
+                      config::HowToReachPodResources(deployment_)));
     }
   }
 
@@ -286,7 +293,13 @@ class Examination {
     if (needs_toolkit && toolkit.empty()) {
       Add(has_driver ? Level::kWarning : Level::kFailure, what,
           fmt::format("{}, but NVIDIA's container toolkit is missing", socket),
-          "install nvidia-container-toolkit, or set --device-list-strategy=auto");
+          deployment_ == config::Deployment::kNdp
+              ? "install nvidia-container-toolkit, or " +
+                    config::HowToSet(deployment_, "DEVICE_LIST_STRATEGY", "auto")
+          : deployment_ == config::Deployment::kGpuOperator
+              ? "set toolkit.enabled=true in the GPU Operator's values, or install "
+                "nvidia-container-toolkit"
+              : "install nvidia-container-toolkit");
       return;
     }
     Add(Level::kFine, what,
@@ -314,7 +327,8 @@ class Examination {
     if (by_hook && !passed) {
       Add(Level::kWarning, what,
           "running pods can lose their GPUs, unless NVIDIA's runtime is in CDI mode",
-          "set --pass-device-specs (compatWithCPUManager in the chart), then restart the GPU pods");
+          config::HowToSet(deployment_, "PASS_DEVICE_SPECS", "true") +
+              ", then restart the GPU pods");
     }
     std::vector<std::string> unlinked;
     for (const std::string& name : Devices().Devices("/dev", "nvidia")) {
@@ -365,7 +379,8 @@ class Examination {
           "start the plugin, and see `ndp status`");
     } else if (!no_hooks && !runtime_socket_.empty() && FirstOnHost({hook}).empty()) {
       Add(Level::kFailure, what, fmt::format("the hook program {} is missing", hook),
-          "install nvidia-container-toolkit-base, or set --nvidia-cdi-hook-path");
+          "install nvidia-container-toolkit-base, or " +
+              config::HowToSet(deployment_, "NVIDIA_CDI_HOOK_PATH", "PATH"));
     } else {
       Add(Level::kFine, what, fmt::format("{} files in {}", ours, directory));
     }
@@ -417,7 +432,7 @@ class Examination {
     const std::string what = "plugin";
     if (!status_) {
       Add(Level::kFailure, what, status_error_,
-          "read the log of the plugin's pod on this node: kubectl -n kube-system logs POD");
+          "read the log of the plugin's pod on this node: kubectl -n NAMESPACE logs POD");
       return;
     }
     const report::Tone tone = status::NodeTone(*status_);
@@ -436,6 +451,7 @@ class Examination {
   config::Loaded loaded_;
   std::optional<report::NodeReport> status_;  // not set: the plugin does not answer
   std::string status_error_;
+  config::Deployment deployment_ = config::Deployment::kNdp;
   std::string runtime_socket_;  // empty: this process does not see the files of the host
   std::string config_error_;
   os::HostFs driver_;

@@ -7,6 +7,7 @@
 
 #include "cli/command.h"
 #include "config/load.h"
+#include "config/variables.h"
 #include "doc/fields.h"
 #include "doc/json.h"
 #include "driver/platform.h"
@@ -105,7 +106,10 @@ int RunInventory(const std::string& name, const std::vector<std::string>& args) 
   Arguments arguments(name, "Prints what the driver and the host's files say about this node.");
   std::string driver_root = config::ProcessEnv("DRIVER_ROOT_CTR_PATH")
                                 .value_or(config::ProcessEnv("CONTAINER_DRIVER_ROOT").value_or(""));
-  std::string host_root = config::ProcessEnv("HOST_ROOT").value_or("/");
+  std::string host_root =
+      config::VariableValue(config::Program::kDevicePlugin, config::Kind::kText, "HOST_ROOT",
+                            config::ProcessEnv("HOST_ROOT").value_or("/"))
+          .value_or("/");
   arguments.Path("--driver-root-ctr-path", driver_root,
                  "where this process sees the driver root [detected] [$DRIVER_ROOT_CTR_PATH]");
   arguments.Path("--host-root", host_root,

@@ -24,6 +24,9 @@ constexpr auto NamesOf(DeviceListStrategy) {
 constexpr auto NamesOf(DeviceIdStrategy) { return ListNames("uuid", "index"); }
 constexpr auto NamesOf(AllocationPolicy) { return ListNames("distributed", "packed"); }
 constexpr auto NamesOf(DiscoveryStrategy) { return ListNames("auto", "nvml", "tegra", "vfio"); }
+constexpr auto NamesOf(Deployment) {
+  return ListNames("ndp", "gpu-operator", "nvidia-chart", "manifest");
+}
 constexpr auto NamesOf(SharingStrategy) { return ListNames("none", "time-slicing", "mps"); }
 constexpr auto NamesOf(XidPolicy) { return ListNames("catalogue", "upstream"); }
 constexpr auto NamesOf(Reaction) { return ListNames("ignore", "warn", "block"); }

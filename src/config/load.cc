@@ -14,6 +14,7 @@
 #include "config/mistakes.h"
 #include "config/resolve.h"
 #include "config/sections.h"
+#include "config/variables.h"
 #include "doc/yaml.h"
 
 namespace ndp::config {
@@ -195,6 +196,23 @@ class Loader {
     loaded_.warnings.resize(kMaxWarnings);
   }
 
+  // nullopt: it is not set, or counts as not set.
+  std::optional<std::string> ReadVariable(const Option& option, std::string_view name) {
+    const auto given = inputs_.env(std::string(name));
+    if (!given) return std::nullopt;
+    auto value = VariableValue(inputs_.program, option.bind.kind, name, *given);
+    if (!value || VariableMustBeValid(inputs_.program, name)) return value;
+    Settings trial;
+    Texts warnings;
+    const Status valid = option.bind.set(
+        option.bind.kind == Kind::kList ? SplitElements({*value}) : Texts{*value}, trial, warnings);
+    if (valid.ok()) return value;
+    if (value->empty()) return std::nullopt;
+    if (loaded_.settings.common.strict_config) return value;
+    loaded_.warnings.push_back(fmt::format("{}: {}; ignored", name, valid.error().message()));
+    return std::nullopt;
+  }
+
   // Gives one option the value that counts, if there is one: flag, variable, file.
   void Apply(const Option& option, const Node& root) {
     Texts texts;
@@ -206,10 +224,9 @@ class Loader {
         origin = {Source::kFile, std::string(option.key), node.where().line};
       }
     }
-    const bool empty_counts = option.bind.kind == Kind::kText || option.bind.kind == Kind::kChoice;
     for (std::string_view name : option.EnvOf(inputs_.program)) {
-      const auto value = inputs_.env(std::string(name));
-      if (!value || (value->empty() && !empty_counts)) continue;
+      const auto value = ReadVariable(option, name);
+      if (!value) continue;
       texts = {*value};
       origin = {Source::kEnvironment, std::string(name)};
       break;

@@ -86,7 +86,7 @@ TEST(LoadTest, KeepsTheOriginOfEachValue) {
   EXPECT_EQ(loaded.origins.at("driver-root").Text(), "default");
 }
 
-TEST(LoadTest, AVariableSetButEmptyCountsForTextsOnly) {
+TEST(LoadTest, AVariableMayBeSetButEmpty) {
   const Loaded loaded = MustLoad(From("", {},
                                       {{"KUBELET_SOCKET", ""},
                                        {"PASS_DEVICE_SPECS", ""},

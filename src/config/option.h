@@ -27,7 +27,7 @@ enum class Program : unsigned {
 
 // How the values of an option are written.
 enum class Kind {
-  kText,      // one text; a variable that is set but empty counts
+  kText,      // one text
   kChoice,    // one of Option::choices
   kBool,      // `--flag` alone is true
   kNumber,    // whole or not

@@ -45,8 +45,6 @@ constexpr Check<std::string> kAnnotationPrefix{
              IsDns1123Subdomain(std::string_view(prefix).substr(0, prefix.size() - 1));
     },
     "a DNS-1123 subdomain and a slash, such as cdi.k8s.io/"};
-constexpr Check<int> kSignal{[](const int& number) { return number >= 1 && number <= 64; },
-                             "a signal number from 1 to 64"};
 constexpr Check<std::vector<int>> kImexChannels{
     [](const std::vector<int>& ids) { return ids.empty() || ids == std::vector{0}; },
     "no channel, or channel 0 alone"};
@@ -78,6 +76,8 @@ Binding Bind(Access access, Check<T> check = {}) {
   constexpr bool kSkipsUnknown = std::is_same_v<T, XidSelection> ||
                                  std::is_same_v<T, std::set<CdiFeature>> ||
                                  std::is_same_v<T, std::set<std::string>>;
+  // NVIDIA's config-manager fails only when it gets to an unknown element.
+  constexpr bool kEndsAtUnknown = std::is_same_v<T, std::vector<FallbackStrategy>>;
   Binding bind;
   bind.kind = KindOf<T>();
   bind.choices = ChoicesOf(T{});
@@ -86,6 +86,10 @@ Binding Bind(Access access, Check<T> check = {}) {
     T value{};
     for (const std::string& text : texts) {
       const Status parsed = Parse(text, value);
+      if (!parsed.ok() && kEndsAtUnknown) {
+        warnings.push_back(parsed.error().message() + "; ignored with the rest of the list");
+        break;
+      }
       if (!parsed.ok() && !kSkipsUnknown) return parsed;
       if (!parsed.ok()) warnings.push_back(parsed.error().message() + "; ignored");
     }
@@ -239,6 +243,8 @@ std::vector<Option> PluginOptions() {
           "Hooks to leave out of the CDI files", "none"),
       Row("--kubelet-socket KUBELET_SOCKET", kPlugin, OfContainer(NDP_FIELD(plugin.kubelet_socket)),
           "The kubelet's socket; empty: do not register. The plugin's sockets are beside it"),
+      Row("--deployed-by DEPLOYED_BY", kPlugin, NDP_FIELD(plugin.deployment),
+          "What has deployed the plugin, so that next steps name its settings", "detected"),
       Row("--rescan-interval RESCAN_INTERVAL rescanInterval", kPlugin | kMps,
           NDP_FIELD(plugin.rescan_interval, kPositive<Duration>), "Interval between device scans"),
       Row("--listen-address LISTEN_ADDRESS web.listenAddress", kPlugin,
@@ -381,9 +387,9 @@ std::vector<Option> ClusterOptions() {
           "none"),
       Row("--send-signal SEND_SIGNAL", kManager, NDP_FIELD(manager.send_signal),
           "Send a signal to the process after a change"),
-      Row("--signal SIGNAL", kManager, NDP_FIELD(manager.signal, kSignal), "Number of the signal"),
-      Row("--process-to-signal PROCESS_TO_SIGNAL", kManager,
-          NDP_FIELD(manager.process_to_signal, kNotEmpty), "argv[0] of the process"),
+      Row("--signal SIGNAL", kManager, NDP_FIELD(manager.signal), "Number of the signal"),
+      Row("--process-to-signal PROCESS_TO_SIGNAL", kManager, NDP_FIELD(manager.process_to_signal),
+          "argv[0] of the process"),
       Row("--node-condition NODE_CONDITION", kAgent, NDP_FIELD(cluster.node_condition),
           "Also set the condition GPUHealthy on the Node object"),
       Row("--label-node LABEL_NODE", kAgent, NDP_FIELD(cluster.label_node),

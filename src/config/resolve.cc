@@ -5,7 +5,10 @@
 #include <filesystem>
 
 #include "base/path.h"
+#include "config/codec.h"
+#include "config/deployment.h"
 #include "config/mig_configs.h"
+#include "os/host_fs.h"
 
 namespace ndp::config {
 namespace {
@@ -60,6 +63,37 @@ void Derive(Loaded& loaded) {
   }
 }
 
+// NVIDIA's program wrote a file by default up to 0.18. Manifests of that time mount its directory
+// and give no pod name. They may lack the node's name, or the right to make a NodeFeature object.
+void ChooseLabelOutput(Loaded& loaded) {
+  Settings& s = loaded.settings;
+  const std::string directory = std::filesystem::path(s.gfd.output_file).parent_path();
+  if (!IsDefault(loaded, "use-node-feature-api") || !s.cluster.pod_name.empty() ||
+      !s.cluster.agent_dir.empty() || directory.empty() || !os::HostFs().IsDirectory(directory)) {
+    return;
+  }
+  s.gfd.use_node_feature_api = !s.cluster.node_name.empty() && !s.cluster.pod_namespace.empty();
+  s.gfd.file_beside_api = s.gfd.use_node_feature_api;
+}
+
+// NVIDIA's init containers send no signal, and leave both options empty.
+Status CheckSignal(const Loaded& loaded) {
+  const ConfigManager& manager = loaded.settings.manager;
+  if (!manager.send_signal) return {};
+  if (manager.signal < 1 || manager.signal > 64) {
+    return Refuse(
+        loaded, "signal",
+        BadValue(std::to_string(manager.signal), "a signal number from 1 to 64").message());
+  }
+  if (!std::filesystem::path(manager.process_to_signal).has_filename()) {
+    return Refuse(
+        loaded, "process-to-signal",
+        BadValue(manager.process_to_signal, "the name of a program, or --send-signal=false")
+            .message());
+  }
+  return {};
+}
+
 void WarnOfDeprecated(Loaded& loaded) {
   const auto warn = [&loaded](std::string_view id, std::string_view what) {
     loaded.warnings.push_back(Refuse(loaded, id, what).message());
@@ -99,15 +133,25 @@ std::string DevRootOf(std::string_view path) {
 
 Status Resolve(Loaded& loaded, const Inputs& inputs) {
   Derive(loaded);
+  if (loaded.program == Program::kFeatureDiscovery) ChooseLabelOutput(loaded);
+  // Deployments by others have the usual directory.
+  if (loaded.program == Program::kDevicePlugin && IsDefault(loaded, "deployed-by") &&
+      loaded.settings.plugin.socket_dir == Plugin().socket_dir) {
+    loaded.settings.plugin.deployment = DetectDeployment(inputs, os::HostFs());
+  }
   WarnOfDeprecated(loaded);
+  NDP_TRY(CheckSignal(loaded));
   NDP_TRY(CheckMig(loaded, inputs));
   const Settings& s = loaded.settings;
   if (loaded.program == Program::kDevicePlugin && s.sharing.strategy == SharingStrategy::kMps &&
       s.plugin.mps_root.empty() && !inputs.file_only) {
-    return Refuse(loaded, "sharing",
-                  "sharing.mps needs --mps-root (MPS_ROOT, flags.mpsRoot): expected the host "
-                  "directory of the MPS daemons, e.g. /run/nvidia/mps; in the chart, set "
-                  "mps.enabled=true");
+    return Refuse(
+        loaded, "sharing",
+        fmt::format("sharing.mps needs --mps-root (MPS_ROOT, flags.mpsRoot): expected the host "
+                    "directory of the MPS daemons, e.g. /run/nvidia/mps{}",
+                    s.plugin.deployment == Deployment::kNdp
+                        ? "; in ndp's chart, set mps.enabled=true"
+                        : ""));
   }
   if (loaded.program != Program::kFeatureDiscovery &&
       s.common.device_discovery_strategy == DiscoveryStrategy::kVfio) {

@@ -32,6 +32,8 @@ enum class DeviceListStrategy {
 enum class DeviceIdStrategy { kUuid, kIndex };
 enum class AllocationPolicy { kDistributed, kPacked };
 enum class DiscoveryStrategy { kAuto, kNvml, kTegra, kVfio };
+// What has deployed the plugin. kNdp: our chart, manifests or package.
+enum class Deployment { kNdp, kGpuOperator, kNvidiaChart, kManifest };
 
 // For all programs.
 struct Common {
@@ -62,6 +64,7 @@ struct Plugin {
   // Where our own sockets are: the directory of kubelet_socket, or of its default if that is empty.
   std::string socket_dir = "/var/lib/kubelet/device-plugins";
   Duration rescan_interval = std::chrono::seconds(30);
+  Deployment deployment = Deployment::kNdp;
 
   bool uses(DeviceListStrategy strategy) const { return device_list_strategies.contains(strategy); }
   bool uses_cdi() const {
@@ -259,6 +262,7 @@ struct Gfd {
   bool keep_output_file = false;
   std::string machine_type_file = "/sys/class/dmi/id/product_name";
   bool use_node_feature_api = true;
+  bool file_beside_api = false;  // write output_file too
   double kube_api_qps = 5;
   int kube_api_burst = 10;
 };

@@ -11,6 +11,7 @@
 #include "base/ids.h"
 #include "base/log.h"
 #include "deviceplugin/kubelet_client.h"
+#include "deviceplugin/pod_resources_socket.h"
 #include "frontend/container_edits.h"
 #include "instances/socket_name.h"
 #include "resources/build.h"
@@ -34,7 +35,9 @@ DevicePlugin::DevicePlugin(os::PartContext deps, const config::Settings& setting
       instances_(instances),
       pod_devices_(
           deps_.loop,
-          [this](auto answer) { ListPodDevices(settings_.plugin.socket_dir, std::move(answer)); },
+          [this](auto answer) {
+            ListPodDevices(FindPodResourcesSocket(settings_), std::move(answer));
+          },
           [this] { RepeatList(); }, deps_.changed) {}
 
 void DevicePlugin::Start() {
@@ -62,7 +65,10 @@ frontend::Holders DevicePlugin::holders() const {
 
 void DevicePlugin::Check(const Inputs& in, const cdi::Names* names,
                          const cdi::DriverAccess& access) {
-  in.conditions.Report(ConditionSource::kPods, pod_devices_.conditions());
+  std::vector<Condition> pods = pod_devices_.conditions(settings_.plugin.deployment);
+  // The next steps of devices refer to these, and were written earlier in this update.
+  if (pods.size() != in.conditions.Of(ConditionSource::kPods).size()) deps_.changed();
+  in.conditions.Report(ConditionSource::kPods, std::move(pods));
   in.conditions.Report(ConditionSource::kKubelet, FindOtherPlugins(in));
   if (names != nullptr) CheckStoredAnswers(in, *names, access);
 }

@@ -51,16 +51,9 @@ std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_byte
   return grpc::CreateCustomInsecureChannelFromFd("kubelet", kubelet.Release(), arguments);
 }
 
-std::filesystem::path PodResourcesSocket(const std::filesystem::path& plugin_directory) {
-  const std::filesystem::path usual = plugin_directory.parent_path() / "pod-resources/kubelet.sock";
-  const std::filesystem::path k0s =
-      plugin_directory.parent_path().parent_path() / "k0s/kubelet/pod-resources/kubelet.sock";
-  return !os::Identify(usual).ok() && os::Identify(k0s).ok() ? k0s : usual;
-}
-
-void ListPodDevices(const std::filesystem::path& plugin_directory,
+void ListPodDevices(const std::filesystem::path& socket,
                     std::move_only_function<void(Result<resources::PodDevices>)> done) {
-  auto kubelet = os::ConnectUnix(PodResourcesSocket(plugin_directory));
+  auto kubelet = os::ConnectUnix(socket);
   if (!kubelet.ok()) return done(kubelet.error());
   // Rare and short, so each call has its own thread.
   std::thread([kubelet = *std::move(kubelet), done = std::move(done)]() mutable {

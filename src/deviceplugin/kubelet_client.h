@@ -18,13 +18,10 @@ namespace ndp::deviceplugin {
 // `kubelet` is an open connection. `max_bytes` limits the size of an answer.
 std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_bytes = 4 << 20);
 
-// In a directory beside `plugin_directory`, or in the one that k0s has for its kubelet.
-std::filesystem::path PodResourcesSocket(const std::filesystem::path& plugin_directory);
-
 // Asks the kubelet's pod resources API which devices pods hold. Any thread; `done` is called once,
 // on any thread. The question also makes the kubelet forget what ended pods held, which it
 // otherwise does only when a pod asks for a device.
-void ListPodDevices(const std::filesystem::path& plugin_directory,
+void ListPodDevices(const std::filesystem::path& socket,
                     std::move_only_function<void(Result<resources::PodDevices>)> done);
 
 }  // namespace ndp::deviceplugin

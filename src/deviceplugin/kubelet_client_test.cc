@@ -49,9 +49,9 @@ class KubeletClientTest : public testing::Test {
 
   Result<resources::PodDevices> Ask() {
     std::promise<Result<resources::PodDevices>> answer;
-    ListPodDevices(dir_ / "device-plugins", [&answer](Result<resources::PodDevices> held) {
-      answer.set_value(std::move(held));
-    });
+    ListPodDevices(
+        dir_ / "pod-resources/kubelet.sock",
+        [&answer](Result<resources::PodDevices> held) { answer.set_value(std::move(held)); });
     return answer.get_future().get();
   }
 

@@ -20,6 +20,8 @@ constexpr std::string_view kPluginPodFields =
 struct PluginPod {
   std::string name_space, name, port;
   bool ready = false;
+  std::string container;
+  bool declares_port = false;  // only our own manifests do
 };
 
 // A tenant can give a pod any name, label and owner. But Pod Security forbids a hostPath, and a
@@ -42,7 +44,9 @@ std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
     return PluginPod{.name_space = pod.At("metadata").TextAt("namespace"),
                      .name = pod.At("metadata").TextAt("name"),
                      .port = ports.empty() ? "9440" : ports.front().TextAt("containerPort"),
-                     .ready = ConditionOf(pod, "Ready").TextAt("status") == "True"};
+                     .ready = ConditionOf(pod, "Ready").TextAt("status") == "True",
+                     .container = name,
+                     .declares_port = !ports.empty()};
   }
   return std::nullopt;
 }
@@ -77,7 +81,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
       plugins[i].error = "the pods of the node cannot be read: " + listed[i].error;
     } else if (!pods[i]) {
       plugins[i].error =
-          "no device plugin runs in a pod on the node; ndp.service also needs the chart's pod to "
+          "no device plugin runs in a pod on the node; ndp.service also needs such a pod to "
           "show its status";
       plugins[i].absent = true;
     } else {
@@ -91,10 +95,17 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
   for (std::size_t i = 0; i < asked.size(); ++i) {
     PluginStatus& plugin = plugins[asked[i]];
     const PluginPod& pod = *pods[asked[i]];
+    const bool refused = answers[i].status == 401 || answers[i].status == 403;
     if (auto read = ReportIn(std::move(answers[i])); read.ok()) {
       plugin.report = *std::move(read);
     } else if (pod.ready) {
       plugin.error = "the device plugin does not show its status: " + read.error().message();
+      if (!pod.declares_port && !refused) {
+        plugin.error += fmt::format(
+            ". If it is ndp, run `kubectl exec -n {} {} -c {} -- ndp status`; docs/image.md says "
+            "how to open its status port",
+            pod.name_space, pod.name, pod.container);
+      }
     } else {
       plugin.error = fmt::format("the device plugin is not ready; see `kubectl logs -n {} {}`",
                                  pod.name_space, pod.name);

@@ -137,6 +137,11 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   } else if (node.needs_attention()) {
     node.fault = "the device plugin says: " + said.summary;
   }
+  if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
+      unknown != nullptr && node.needs_attention()) {
+    node.fault += fmt::format("{} Next step for the devices that wait for pods: {}",
+                              node.fault.ends_with('.') ? "" : ".", unknown->next_step);
+  }
 }
 
 // A GPU that has not come back after a reboot is not in the labels either, so only the plugin knows
@@ -178,6 +183,31 @@ void ReadFaults(Cluster& cluster, Fleet& fleet) {
     }
     for (const PluginStatus& plugin : ReadPlugins(cluster, names))
       SetFault(plugin, *broken[done++]);
+  }
+}
+
+// Devices that are withheld for ended pods do not come back by waiting, and only the plugin knows.
+void FindStuckNode(Cluster& cluster, const Fleet& fleet, PodFacts& facts) {
+  const DeviceCounts wanted = RequestOf(facts.pod);
+  std::vector<std::string> names;
+  for (const NodeGpus& node : fleet.nodes) {
+    const auto withholds = [&node](const auto& device) {
+      const auto found = node.resources.find(device.first);
+      return found != node.resources.end() && found->second.capacity >= device.second &&
+             found->second.allocatable < found->second.capacity;
+    };
+    if (node.ready && std::ranges::any_of(wanted, withholds) && names.size() < kPluginsAtOnce) {
+      names.push_back(node.name);
+    }
+  }
+  std::size_t i = 0;
+  for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
+    const std::string& name = names[i++];
+    const auto* unknown =
+        plugin.report ? plugin.report->FindCondition(Reason::kPodsUnknown) : nullptr;
+    if (unknown == nullptr) continue;
+    facts.stuck_node = {.name = name, .next_step = unknown->next_step};
+    return;
   }
 }
 
@@ -267,6 +297,7 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
   } else if (auto fleet = ReadFleet(cluster, /*faults=*/false); fleet.ok()) {
     std::ranges::copy(fleet->unknown, std::back_inserter(facts.unknown));
     facts.other_devices = fleet->other_devices;
+    FindStuckNode(cluster, *fleet, facts);
     facts.fleet = *std::move(fleet);
   } else {
     NoteUnknown(facts, "which nodes have free GPUs", fleet.error().message());

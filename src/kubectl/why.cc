@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "config/deployment.h"
 #include "kube/object.h"
 
 namespace ndp::kubectl {
@@ -82,6 +83,15 @@ void ExplainReboot(const PodFacts& facts, Answer& answer) {
       "it was lost in a reboot of node {}, or a restart of its kubelet: {}", NodeOf(facts.pod),
       had_list ? "its GPU was Unhealthy, or the driver or the order of the GPUs had changed"
                : "no device plugin offered a Healthy GPU yet");
+  const auto& plugin = facts.plugin.report;
+  if (!had_list && plugin &&
+      config::DeploymentIn(plugin->settings) == config::Deployment::kGpuOperator &&
+      plugin->settings.At("driver-root").TextAt("value") != "/") {
+    answer.next_step +=
+        ". The GPU Operator's driver starts after the kubelet, so only an owner such as a Job or a "
+        "Deployment brings GPU pods back after a reboot";
+    return;
+  }
   answer.next_step +=
       had_list
           ? ". The plugin's log has the cause; docs/reboots.md says which pods survive such changes"

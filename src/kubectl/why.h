@@ -15,6 +15,11 @@
 
 namespace ndp::kubectl {
 
+// A node whose plugin withholds devices, and cannot learn whether their pods have ended.
+struct StuckNode {
+  std::string name, next_step;
+};
+
 // What is known about a pod. What could not be read is missing.
 struct PodFacts {
   doc::Value pod;
@@ -23,6 +28,7 @@ struct PodFacts {
   std::optional<Fleet> fleet;    // if the pod has no node
   std::optional<NodeGpus> node;  // on which it is
   bool node_is_gone = false;
+  std::optional<StuckNode> stuck_node;  // if the pod has no node: one that has what it asks for
   PluginStatus plugin;                  // of that node
   std::vector<std::string> runtimes;    // the names of the RuntimeClasses
   std::vector<std::string> unknown;     // what could not be read, and why

@@ -59,7 +59,8 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
 }
 
 // No text if the nodes do not explain it. `refused`: the scheduler has tried.
-Answer Unschedulable(const Fleet& fleet, const DeviceCounts& wanted, bool refused) {
+Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
+                     const DeviceCounts& wanted, bool refused) {
   DeviceCounts largest;
   std::int64_t broken = 0;
   for (const NodeGpus& node : fleet.nodes) {
@@ -104,7 +105,16 @@ Answer Unschedulable(const Fleet& fleet, const DeviceCounts& wanted, bool refuse
   }
   if (enough == 0) {
     answer.text = fmt::format("no node has {} free", CountsText(wanted));
-    answer.next_step = "wait until other pods end, or add a node";
+    if (stuck) {
+      answer.details.push_back(
+          fmt::format("Node {} withholds devices for pods that may have ended", stuck->name));
+      answer.next_step = fmt::format("node {}: {}", stuck->name, stuck->next_step);
+      return answer;
+    }
+    const bool any_used =
+        std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
+    answer.next_step = any_used || broken == 0 ? "wait until other pods end, or add a node"
+                                               : "repair a node, or add one";
     if (broken > 0) {
       answer.details.push_back(fmt::format("Broken devices: {}", broken));
       answer.next_step += "; `kubectl ndp` shows what is broken";
@@ -145,7 +155,7 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   }
   const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
   Answer answer;
-  if (facts.fleet) answer = Unschedulable(*facts.fleet, wanted, !message.empty());
+  if (facts.fleet) answer = Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty());
   const std::string nominated = facts.pod.At("status").TextAt("nominatedNodeName");
   if (!nominated.empty()) {
     answer.text =

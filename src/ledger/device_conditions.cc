@@ -63,7 +63,8 @@ void CheckMps(const Inputs& in, const resources::Resource& resource, mps::Status
   const bool uses_mps = std::ranges::any_of(
       resource.devices, [](const resources::Device& device) { return device.mps.has_value(); });
   if (!uses_mps) return;
-  std::ranges::move(status.OfResource(in.settings.plugin.mps_root_ctr_path, resource),
+  std::ranges::move(status.OfResource(in.settings.plugin.mps_root_ctr_path, resource,
+                                      in.settings.plugin.deployment),
                     std::back_inserter(conditions));
 }
 
@@ -134,6 +135,9 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
     std::ranges::move(mps_status.OfNode(settings.mps_root_ctr_path),
                       std::back_inserter(conditions));
   }
+  const bool pods_unknown = std::ranges::any_of(
+      in.conditions.Of(ConditionSource::kPods),
+      [](const Condition& each) { return each.reason == Reason::kPodsUnknown; });
   for (const resources::Resource& resource : in.resources.resources) {
     CheckMps(in, resource, mps_status, conditions);
     for (const resources::Device& device : resource.devices) {
@@ -143,7 +147,8 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
             {.target = device.target(resource.name),
              .reason = Reason::kHeldByPod,
              .message = fmt::format("a pod still holds it as {}, from before the change", *holder),
-             .next_step = "none: it is free when the pod has ended",
+             .next_step = pods_unknown ? "when the pod has ended, take the step of PodsUnknown"
+                                       : "none: it is free when the pod has ended",
              .blocks = true,
              .cause = Cause::kTransition,
              .remedy = Remedy::kWait});

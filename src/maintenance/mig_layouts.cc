@@ -95,7 +95,10 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
     conditions.push_back(
         {.reason = Reason::kMigChangePending,
          .message = "the MIG layout waits for the labels of the node",
-         .next_step = "if this lasts, check --agent-dir and the log of `ndp-kube agent`",
+         .next_step =
+             in.settings.cluster.agent_dir.empty()
+                 ? "only ndp's agent reads labels, and this pod has none: remove MIG_FROM_LABEL"
+                 : "if this lasts, check --agent-dir and the log of `ndp-kube agent`",
          .cause = Cause::kTransition,
          .remedy = Remedy::kWait});
     pass.soon = in.settings.mig.expects_labels &&

@@ -10,6 +10,7 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "config/deployment.h"
 #include "mps/commands.h"
 #include "mps/programs.h"
 #include "nvml/driver_search.h"
@@ -106,7 +107,7 @@ Result<std::vector<std::string>> AskMps(const MpsServers& servers, const std::st
 }  // namespace
 
 Result<NvidiaSmi> NvidiaSmi::Find(const fs::path& driver_root, const std::string& pci_bus_id,
-                                  int lock_fd) {
+                                  config::Deployment deployment, int lock_fd) {
   // NVIDIA's runtime puts the driver into our own root.
   std::error_code ignored;
   const os::HostFs files(fs::is_directory(driver_root, ignored) ? driver_root : "/");
@@ -119,6 +120,7 @@ Result<NvidiaSmi> NvidiaSmi::Find(const fs::path& driver_root, const std::string
                              files.root().string()));
   }
   NvidiaSmi smi;
+  smi.deployment_ = deployment;
   smi.lock_fd_ = lock_fd;
   // NixOS's unchanged copy does not run on NixOS itself.
   if (NeedsChroot(root) && !program->starts_with("/nix/")) {
@@ -143,8 +145,7 @@ Result<std::string> NvidiaSmi::Run(const std::vector<std::string>& arguments) co
       fmt::format("nvidia-smi {} ends with {}: \"{}\"", Join(arguments, " "), output.status.Text(),
                   OneLine(Join(LinesOf(output.text), " ")));
   if (output.status.code == kSmiNoPermission || output.text.starts_with("chroot:")) {
-    return Error(Code::kPermissionDenied,
-                 text + "; the plugin must be privileged (chart: devicePlugin.allowReset=true)");
+    return Error(Code::kPermissionDenied, text + "; " + config::HowToMakePrivileged(deployment_));
   }
   if (output.status.code == kSmiNotSupported) {
     return Error(Code::kUnsupported, text + "; drain and reboot the node instead");

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "config/settings.h"
 
 namespace ndp::maintenance {
 
@@ -15,7 +16,8 @@ class NvidiaSmi {
   // The GPU is named by its address: NVML finds no UUID while any GPU is lost. The program inherits
   // `lock_fd`.
   static Result<NvidiaSmi> Find(const std::filesystem::path& driver_root,
-                                const std::string& pci_bus_id, int lock_fd = -1);
+                                const std::string& pci_bus_id, config::Deployment deployment,
+                                int lock_fd = -1);
 
   // False also if a broken GPU does not tell.
   Result<bool> HasPersistence() const;
@@ -30,6 +32,7 @@ class NvidiaSmi {
   Result<std::string> Run(const std::vector<std::string>& arguments) const;
 
   std::vector<std::string> command_, environment_;
+  config::Deployment deployment_ = config::Deployment::kNdp;
   int lock_fd_ = -1;
 };
 

@@ -25,7 +25,7 @@ void ResetSteps::Describe(ResetPlan& plan) const {
   } else if (!idle->empty()) {
     plan.steps.push_back("ask the idle MPS server to end: " + Join(*idle, ", "));
   }
-  const auto smi = NvidiaSmi::Find(driver_root, pci_bus_id);
+  const auto smi = NvidiaSmi::Find(driver_root, pci_bus_id, deployment);
   if (!smi.ok()) return plan.obstacles.push_back(smi.error().message());
   const Result<bool> persistence = smi->HasPersistence();
   if (!persistence.ok()) plan.obstacles.push_back(persistence.error().message());
@@ -38,7 +38,7 @@ void ResetSteps::Describe(ResetPlan& plan) const {
 }
 
 Status ResetSteps::Run(int lock_fd) const {
-  NDP_TRY(const NvidiaSmi smi, NvidiaSmi::Find(driver_root, pci_bus_id, lock_fd));
+  NDP_TRY(const NvidiaSmi smi, NvidiaSmi::Find(driver_root, pci_bus_id, deployment, lock_fd));
   // If a broken GPU does not tell its mode, the mode stays as it is.
   const bool persistence = smi.HasPersistence().value_or(false);
   const auto begin = [&](ResetRecord& record) -> Status {
@@ -64,7 +64,7 @@ Status ResetSteps::Run(int lock_fd) const {
 Status ResetSteps::RestorePersistence(int lock_fd) const {
   NDP_TRY(ResetRecords records, file.Read());
   if (!records[uuid].restore_persistence) return {};
-  NDP_TRY(const NvidiaSmi smi, NvidiaSmi::Find(driver_root, pci_bus_id, lock_fd));
+  NDP_TRY(const NvidiaSmi smi, NvidiaSmi::Find(driver_root, pci_bus_id, deployment, lock_fd));
   if (!smi.HasPersistence().value_or(false)) NDP_TRY(smi.SetPersistence(true));
   return file.Change(uuid, [this](ResetRecord& record) {
     if (record.id == id) record.restore_persistence = false;

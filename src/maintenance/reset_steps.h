@@ -24,6 +24,7 @@ struct ResetSteps {
   std::string uuid, pci_bus_id;
   std::string id;  // of its record
   bool automatic = false;
+  config::Deployment deployment = config::Deployment::kNdp;
 
   // These three block on NVIDIA's programs.
   // Adds what Run would do. Changes nothing.

@@ -223,7 +223,8 @@ ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
                    .driver_root = in.settings.common.driver_root_ctr_path,
                    .uuid = gpu.uuid,
                    .pci_bus_id = gpu.pci_bus_id,
-                   .id = id};
+                   .id = id,
+                   .deployment = in.settings.plugin.deployment};
   const std::filesystem::path mps_root = in.settings.plugin.mps_root_ctr_path;
   for (const resources::Resource& resource : in.resources.resources) {
     for (const resources::Device& device : resource.devices) {
@@ -285,7 +286,8 @@ void Resets::CleanUp(const ResetSteps& steps) {
 
 Status Resets::Request(const ResetInputs& in, const inventory::Gpu& gpu) {
   NDP_TRY(CheckRequest(in, gpu));
-  NDP_TRY(NvidiaSmi::Find(in.settings.common.driver_root_ctr_path, gpu.pci_bus_id));
+  NDP_TRY(NvidiaSmi::Find(in.settings.common.driver_root_ctr_path, gpu.pci_bus_id,
+                          in.settings.plugin.deployment));
   deps_.changed();
   return file_.Change(gpu.uuid, [](ResetRecord& record) {
     if (record.state == ResetState::kWaiting || record.state == ResetState::kRunning)

@@ -168,11 +168,11 @@ void Daemon::Launch() {
   waits_for_.clear();
   last_line_.clear();
   if (programs_.control.empty() || programs_.server.empty()) {
-    return Withhold(
-        fmt::format("{} is neither in PATH nor in the driver root",
-                    programs_.control.empty() ? kControlProgram : kServerProgram),
-        "install this part of the driver on the node (Debian: nvidia-cuda-mps). Without the chart, "
-        "the container needs NVIDIA's runtime or a mount of the driver root");
+    return Withhold(fmt::format("{} is neither in PATH nor in the driver root",
+                                programs_.control.empty() ? kControlProgram : kServerProgram),
+                    "install this part of the driver on the node (Debian: nvidia-cuda-mps). If the "
+                    "node has it, "
+                    "this container needs NVIDIA's runtime or a mount of the driver root");
   }
   if (const Status made = MakeDirectories(deps_.directory); !made.ok()) {
     return Withhold(made.error().message(), "mount the MPS directory writable");

@@ -6,6 +6,7 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "config/deployment.h"
 #include "os/host_fs.h"
 
 namespace ndp::mps {
@@ -25,7 +26,7 @@ void Remove(const fs::path& file) {
 }
 
 // Why a resource is not ready if its own status does not say it.
-Condition NotReady(const fs::path& root, bool started, bool runs) {
+Condition NotReady(const fs::path& root, bool started, bool runs, config::Deployment deployment) {
   Condition condition{.reason = Reason::kMpsNotReady, .blocks = true};
   if (runs) {
     condition.message = "mps-control-daemon is starting";
@@ -37,10 +38,7 @@ Condition NotReady(const fs::path& root, bool started, bool runs) {
     condition.next_step = "read the log of its pod; MPS works again when the pod has restarted";
   } else {
     condition.message = "mps-control-daemon does not run on this node";
-    condition.next_step = fmt::format(
-        "wait until its pod runs. Without the chart, run it in a pod, and mount the host directory "
-        "--mps-root at {} there and in the plugin's pod",
-        root.string());
+    condition.next_step = config::HowToStartMps(deployment, root.string());
   }
   return condition;
 }
@@ -121,7 +119,8 @@ void RemoveStatus(const fs::path& root, const std::string& resource) {
   Remove(root / resource / kStatus);
 }
 
-std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resource& resource) {
+std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resource& resource,
+                                  config::Deployment deployment) {
   const os::HostFs files(root);
   // In this order, because a program that starts removes the old file and then takes the lock.
   const bool runs = ProgramRuns(root);
@@ -131,7 +130,7 @@ std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resourc
   // What a killed program has left is outdated.
   if (runs) problems = ReadProblems(root / resource.name);
   const bool blocks = std::ranges::any_of(problems, &Condition::blocks);
-  if (!ready && !blocks) problems.push_back(NotReady(root, started.ok(), runs));
+  if (!ready && !blocks) problems.push_back(NotReady(root, started.ok(), runs, deployment));
   if (ready && !os::IsLocked(root / kChecksLimits)) {
     problems.push_back(
         {.reason = Reason::kMpsLimitsUnchecked,
@@ -181,9 +180,10 @@ std::vector<Condition> StatusReader::OfNode(const fs::path& root) {
 }
 
 std::vector<Condition> StatusReader::OfResource(const fs::path& root,
-                                                const resources::Resource& resource) {
+                                                const resources::Resource& resource,
+                                                config::Deployment deployment) {
   Watch(root / resource.name);
-  return ReadStatus(root, resource);
+  return ReadStatus(root, resource, deployment);
 }
 
 void StatusReader::Watch(const fs::path& directory) {

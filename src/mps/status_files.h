@@ -19,6 +19,7 @@
 
 #include "base/conditions.h"
 #include "base/result.h"
+#include "config/settings.h"
 #include "mps/spec.h"
 #include "os/directory_watcher.h"
 #include "os/file.h"
@@ -42,7 +43,8 @@ void RemoveStatus(const std::filesystem::path& root, const std::string& resource
 
 // For the plugin: all that is wrong. NVIDIA's daemon only makes `.started`, and it is empty.
 std::vector<Condition> ReadStatus(const std::filesystem::path& root,
-                                  const resources::Resource& resource);
+                                  const resources::Resource& resource,
+                                  config::Deployment deployment);
 
 Status WriteNodeStatus(const std::filesystem::path& root, const std::vector<Condition>& problems);
 std::vector<Condition> ReadNodeStatus(const std::filesystem::path& root);
@@ -61,7 +63,8 @@ class StatusReader {
 
   std::vector<Condition> OfNode(const std::filesystem::path& root);
   std::vector<Condition> OfResource(const std::filesystem::path& root,
-                                    const resources::Resource& resource);
+                                    const resources::Resource& resource,
+                                    config::Deployment deployment);
 
  private:
   void Watch(const std::filesystem::path& directory);

@@ -30,7 +30,9 @@ auto Unchecked(const std::string& message) {
 
 class StatusFilesTest : public testing::Test {
  protected:
-  std::vector<Condition> Read() { return ReadStatus(dir_.path(), resource_); }
+  std::vector<Condition> Read() {
+    return ReadStatus(dir_.path(), resource_, config::Deployment::kNdp);
+  }
   Status Write(bool ready, const std::vector<Condition>& problems) {
     return WriteStatus(dir_.path(), spec_, ready, problems);
   }

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "config/deployment.h"
 #include "inventory/expected_gpus.h"
 
 namespace ndp::resources {
@@ -83,7 +84,8 @@ void CheckLayouts(const inventory::MachineState& machine, config::MigSingleParti
 }
 
 // Strategy `none` offers a GPU in MIG mode as a whole, as NVIDIA's plugin does. CUDA cannot use it.
-void CheckMigModes(const inventory::MachineState& machine, std::vector<Condition>& conditions) {
+void CheckMigModes(const inventory::MachineState& machine, config::Deployment deployment,
+                   std::vector<Condition>& conditions) {
   std::set<unsigned> gpus;
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (gpu.excluded.empty() && gpu.mig_enabled()) gpus.insert(gpu.index);
@@ -94,8 +96,9 @@ void CheckMigModes(const inventory::MachineState& machine, std::vector<Condition
        .message = fmt::format("MIG mode is on for GPU{} {}, but migStrategy none offers only whole "
                               "GPUs, which containers cannot use in that mode",
                               gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")),
-       .next_step = "set migStrategy to mixed to offer MIG devices, or mig.layout to all-disabled "
-                    "to turn MIG off"});
+       .next_step = fmt::format("to offer MIG devices, {}; to turn MIG off, {}",
+                                config::HowToSet(deployment, "MIG_STRATEGY", "mixed"),
+                                config::HowToTurnMigOff(deployment))});
 }
 
 class Offering {
@@ -245,7 +248,7 @@ DevicesByResource OfferDevices(const config::Settings& settings,
   if (settings.common.mig_strategy == MigStrategy::kSingle) {
     CheckLayouts(machine, settings.deprecated.mig_single_partial, out.conditions);
   } else if (settings.common.mig_strategy == MigStrategy::kNone) {
-    CheckMigModes(machine, out.conditions);
+    CheckMigModes(machine, settings.plugin.deployment, out.conditions);
   }
   for (const int i : gpus) offering.AddGpu(machine.gpus[static_cast<std::size_t>(i)], i);
   for (const inventory::UnreadableGpu& gpu : machine.unreadable) {

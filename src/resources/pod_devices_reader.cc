@@ -1,5 +1,11 @@
 #include "resources/pod_devices_reader.h"
 
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "config/deployment.h"
+
 namespace ndp::resources {
 
 PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<void()> repeat_list,
@@ -92,8 +98,11 @@ void PodDevicesReader::OnAnswer(const PodDevices& asked, const Result<PodDevices
   });
   const std::string error = answer || !devices_wait_ ? "" : answer.error().message();
   if (std::exchange(ask_error_, error) != error) changed_();
-  if (!answer) return;
   ++answers_;
+  if (!answer) {
+    if (devices_wait_) repeat_list_();
+    return;
+  }
   // The answer may be older than the file.
   if (asked != Read(file_.parent_path()) || !known()) return changed_();
   const auto names = names_;
@@ -109,7 +118,7 @@ void PodDevicesReader::OnAnswer(const PodDevices& asked, const Result<PodDevices
   if (names_ != names) changed_();
 }
 
-std::vector<Condition> PodDevicesReader::conditions() const {
+std::vector<Condition> PodDevicesReader::conditions(config::Deployment deployment) const {
   std::vector<Condition> conditions;
   if (!file_error_.empty()) {
     conditions.push_back({.reason = Reason::kCheckpointUnreadable,
@@ -118,13 +127,19 @@ std::vector<Condition> PodDevicesReader::conditions() const {
                           .remedy = Remedy::kWait});
   }
   if (!ask_error_.empty()) {
+    // The kubelet must know the resource. It knows all that pods hold.
+    const std::vector<std::string> held = held_.ResourceNames();
+    const auto ours = std::ranges::find_if(
+        held, [](const std::string& name) { return name.starts_with("nvidia.com/"); });
     conditions.push_back(
         {.reason = Reason::kPodsUnknown,
          .message = "devices wait for pods that may have ended, and the kubelet cannot be asked: " +
                     ask_error_,
-         .next_step =
-             "mount the kubelet's pod-resources directory; otherwise these devices are free "
-             "after the next pod that gets a device"});
+         .next_step = fmt::format(
+             "when those pods have ended, run a pod with the limit `{}: 0` on this node "
+             "(docs/image.md has the command); to avoid that step: {}",
+             ours == held.end() ? "nvidia.com/gpu" : *ours,
+             config::HowToReachPodResources(deployment))});
   }
   return conditions;
 }

@@ -6,7 +6,8 @@
 // But the checkpoint keeps a pod that has ended until another pod asks for a device, and if all
 // GPUs wait for the first pod, no other comes. The kubelet forgets ended pods when the API is
 // called, and writes the checkpoint when it gets a device list. So we call the API, and have a list
-// sent again if the answer lacks a pod.
+// sent again if the answer lacks a pod. If we cannot call it, we have lists sent again too: another
+// program may have called it, or a pod may have asked for zero devices.
 //
 // Only that API has the names of pods, so we ask it some time after a new pod is in the checkpoint.
 // We repeat that regularly, so that the status does not show pods that have ended.
@@ -23,6 +24,7 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "base/result.h"
+#include "config/settings.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
@@ -65,7 +67,7 @@ class PodDevicesReader {
   // whether those pods still run.
   void AskWhile(bool devices_wait);
   // What cannot be read, for the source "pods".
-  std::vector<Condition> conditions() const;
+  std::vector<Condition> conditions(config::Deployment deployment) const;
 
  private:
   // Drops the names of ended pods, and has the kubelet asked for those of new ones.
@@ -82,7 +84,7 @@ class PodDevicesReader {
   std::filesystem::path file_;
   std::optional<os::FileIdentity> version_;  // nullopt: no file
   PodDevices held_;
-  int answers_ = 0;  // since held_ has changed or devices began to wait
+  int answers_ = 0;  // also errors; since held_ has changed or devices began to wait
   std::string file_error_;
   std::string ask_error_;
   std::map<std::string, std::string> names_;

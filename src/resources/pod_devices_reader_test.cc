@@ -111,6 +111,7 @@ TEST_F(PodDevicesReaderTest, IfTheKubeletCannotBeAskedTheFileCounts) {
   reader_.Read(directory_);
   for (int i = 0; i < 3; ++i) AnswerNextWhenAllowed(Error(Code::kNotFound, "no such file"));
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
+  EXPECT_EQ(lists_, 3) << "the kubelet writes the file for each list";
 }
 
 TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHasEnded) {
@@ -147,14 +148,14 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   reader_.Read(directory_);
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
   EXPECT_FALSE(reader_.known());
-  ASSERT_EQ(reader_.conditions().size(), 1U);
-  EXPECT_EQ(reader_.conditions()[0].reason, Reason::kCheckpointUnreadable);
+  ASSERT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
+  EXPECT_EQ(reader_.conditions(config::Deployment::kNdp)[0].reason, Reason::kCheckpointUnreadable);
 
   fs::remove(directory_ / "kubelet_internal_checkpoint");
   const auto socket = os::UnixSocketFile::Open(directory_ / "kubelet_internal_checkpoint", 0600);
   ASSERT_THAT(socket, IsOk());  // it cannot be opened as a file, not even by root
   EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
-  EXPECT_EQ(reader_.conditions().size(), 1U);
+  EXPECT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
 }
 
 }  // namespace

@@ -63,7 +63,7 @@ std::string WrapStep(std::string_view text, std::size_t indent);
 
 inline constexpr std::string_view kSettingsFromPod =
     "ndp.service has the settings of the plugin's pod, and ignores its own configuration file; "
-    "change them in the chart";
+    "change them where that pod is defined";
 
 inline constexpr std::string_view kRed = "31";
 inline constexpr std::string_view kGreen = "32";

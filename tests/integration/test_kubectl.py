@@ -70,6 +70,19 @@ def test_why(fleet):
     assert "the scheduler finds no node for it and its 1 nvidia.com/gpu" in fleet.run("why", "ml/second")
 
 
+def test_why_does_not_tell_a_pod_to_wait_for_pods_that_have_ended(fleet):
+    fleet.add_node("n1", gpus=8, healthy=0)
+    fleet.add_pod("ml/next", phase="Pending", conditions=[{"type": "PodScheduled", "message": "0/1 nodes"}])
+    fleet.add_plugin("n1", conditions=[{"reason": "PodsUnknown", "nextStep": "run a pod"}])
+    assert "node n1: run a pod" in fleet.run("why", "ml/next")
+    assert "wait for pods: run a pod" in fleet.nodes()["n1"]["fault"]
+
+    # NVIDIA's manifests open no status port.
+    fleet.api.refuse = {"/proxy/": 503}
+    assert "wait until" not in fleet.run("why", "ml/next")
+    assert "kubectl exec -n gpu ndp-n1 -c nvidia-device-plugin-ctr -- ndp status" in fleet.nodes()["n1"]["fault"]
+
+
 def test_bad_input(fleet):
     assert 'no context has the name "x"' in fleet.run("--context=x", status=1)
     assert "/none" in fleet.run("--kubeconfig=/none", status=1)

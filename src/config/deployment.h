@@ -1,0 +1,31 @@
+// What has deployed the plugin, so that a next step names something that the user can change there.
+// Only texts for people depend on it. Any thread.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "config/load.h"
+#include "os/host_fs.h"
+
+namespace ndp::config {
+
+// From the variables and mounts of the plugin's container. `files`: the root of this process.
+Deployment DetectDeployment(const Inputs& inputs, const os::HostFs& files);
+
+// From the settings in a status document. An earlier release does not say it, and counts as kNdp.
+Deployment DeploymentIn(const doc::Value& settings);
+
+// "set mig.strategy=mixed in the GPU Operator's values" for MIG_STRATEGY and "mixed".
+std::string HowToSet(Deployment deployment, std::string_view variable, std::string_view value);
+
+std::string HowToMakePrivileged(Deployment deployment);
+std::string HowToTurnMigOff(Deployment deployment);
+// So that the plugin can ask the kubelet which pods hold devices.
+std::string HowToReachPodResources(Deployment deployment);
+// If the plugin finds no driver.
+std::string HowToReachDriver(Deployment deployment);
+// If there is no pod of mps-control-daemon. `root`: where the plugin sees --mps-root.
+std::string HowToStartMps(Deployment deployment, std::string_view root);
+
+}  // namespace ndp::config

@@ -1,0 +1,19 @@
+// Finds the socket of the kubelet's pod resources API. Any thread.
+//
+// The pods of the GPU Operator and of NVIDIA's chart have no mount for it, but they may have the
+// node's / somewhere.
+#pragma once
+
+#include <filesystem>
+
+#include "config/settings.h"
+#include "os/host_fs.h"
+
+namespace ndp::deviceplugin {
+
+// The first socket that accepts a connection; else the one beside the plugin directory. `files`:
+// the root of this process.
+std::filesystem::path FindPodResourcesSocket(const config::Settings& settings,
+                                             const os::HostFs& files = os::HostFs());
+
+}  // namespace ndp::deviceplugin
