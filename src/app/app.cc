@@ -8,10 +8,10 @@
 #include <iterator>
 #include <utility>
 
-#include "app/spare_files.h"
 #include "base/log.h"
 #include "deviceplugin/device_plugin.h"
 #include "ledger/device_conditions.h"
+#include "store/file.h"
 
 namespace ndp::app {
 namespace {
@@ -61,11 +61,6 @@ void App::Start() {
   }
   if (!reporter_.Start()) return Stop(EXIT_FAILURE);
   const std::string& sockets = settings().plugin.socket_dir;
-  spares_watch_ =
-      directories_.Watch(sockets, [sockets](os::DirectoryChange change, std::string_view name) {
-        if (change == os::DirectoryChange::kVanished) return;
-        if (name.empty() || HasSpare(name)) UpdateSpares(sockets);
-      });
   front_end_->Start();
   cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
@@ -197,8 +192,9 @@ void App::Stop(int code) {
   machine_.SaveHealth();
   reporter_.Stop();
   front_end_->Stop();
-  UpdateSpares(settings().plugin.socket_dir);
   commands_.Stop();
+  journal_.Flush();
+  store::SyncAll(settings().plugin.socket_dir);
   exit_code_ = code;
   deps_.loop.Stop();
 }

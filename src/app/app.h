@@ -103,7 +103,6 @@ class App {
   os::DirectoryWatcher directories_;
   const os::PartContext context_{deps_.loop, deps_.clock, directories_, metrics_,
                                  [this] { RequestUpdate(); }};
-  std::unique_ptr<os::DirectoryWatch> spares_watch_;
   LiveConfig config_;
   instances::Instances instances_{settings().plugin.socket_dir};  // new in each update
   health::Machine machine_;
@@ -118,7 +117,7 @@ class App {
   maintenance::Resets resets_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
   maintenance::MigLayouts mig_layouts_;
-  Journal journal_{settings()};
+  Journal journal_{context_, settings()};
   Reporter reporter_;
   Commands commands_;
 

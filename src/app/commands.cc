@@ -60,8 +60,9 @@ void Commands::OpenSocket() {
 void Commands::OnRequest(const Request& request, const Answer& answer) {
   using Command = Request::Command;
   const auto fence = [&](health::Fence with) {
-    const auto gpu = deps_.machine.SetFence(request.gpu, std::move(with));
-    return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
+    deps_.machine.SetFence(request.gpu, std::move(with), [answer](const Result<std::string>& gpu) {
+      return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
+    });
   };
   switch (request.command) {
     case Command::kStatus:

@@ -3,18 +3,15 @@
 // release that another one has stored. Loop thread only.
 #pragma once
 
-#include <filesystem>
 #include <optional>
-#include <string>
 #include <vector>
 
 #include "config/settings.h"
+#include "os/part_context.h"
 #include "report/node_report.h"
+#include "store/stored_file.h"
 
 namespace ndp::app {
-
-inline constexpr char kReleaseFile[] = ".ndp-release";
-inline constexpr char kChangesFile[] = ".ndp-changes";
 
 class Journal {
  public:
@@ -22,7 +19,7 @@ class Journal {
     WallTime since;
     std::optional<WallTime> until;
   };
-  explicit Journal(const config::Settings& settings);
+  Journal(const os::PartContext& context, const config::Settings& settings);
 
   // None if its time is over or the node has rebooted.
   std::optional<Release> LoadRelease(WallTime now);
@@ -31,15 +28,17 @@ class Journal {
   std::optional<WallTime> release_end() const { return release_end_; }
   std::vector<report::Change> LoadChanges() const;
   void SaveChanges(const std::vector<report::Change>& changes);
+  // Before the program ends.
+  void Flush();
   // For the source "journal".
   std::vector<Condition> conditions() const;
 
  private:
-  const std::filesystem::path directory_;
-  const std::string boot_id_;
+  doc::Value ToDoc(const Release& release) const;
+
+  store::StoredFile release_, changes_;
   std::vector<report::Change> saved_;
   std::optional<WallTime> release_end_;
-  std::string release_error_, changes_error_;
 };
 
 }  // namespace ndp::app

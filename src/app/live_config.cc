@@ -1,6 +1,5 @@
 #include "app/live_config.h"
 
-#include <filesystem>
 #include <utility>
 
 #include "base/log.h"
@@ -24,7 +23,9 @@ void LogChanges(const config::Loaded& before, const config::Loaded& now) {
 }  // namespace
 
 LiveConfig::LiveConfig(config::Loaded loaded, Deps deps)
-    : deps_(std::move(deps)), loaded_(std::move(loaded)) {}
+    : deps_(std::move(deps)),
+      loaded_(std::move(loaded)),
+      saved_(deps_, {store::Id::kConfig, {.plugins = settings().plugin.socket_dir}}) {}
 
 void LiveConfig::Watch() {
   const std::string& file = settings().common.config_file;
@@ -137,19 +138,11 @@ Status LiveConfig::UseSaved(const Error& why) {
 // Only a new text is saved, so that an older instance does not overwrite what a newer one has
 // saved.
 void LiveConfig::Save() {
-  const std::string file = config::SavedFile(settings());
-  std::error_code error;
-  // The directory may have been made again, or a new node uses the agent's default. MPS needs the
-  // file.
-  const bool lost = !is_new_ && !std::filesystem::exists(file, error);
-  const bool accepted = to_save_ && loaded_.file_error.empty();
-  if (settings().common.config_file.empty() || (!accepted && !lost) ||
-      !std::filesystem::is_directory(settings().plugin.socket_dir, error)) {
-    return;
-  }
-  const Status saved = config::Save(loaded_);
-  to_save_ = !saved.ok();
-  save_error_ = saved.ok() ? "" : saved.error().message();
+  if (settings().common.config_file.empty() || is_new_) return;
+  if (std::exchange(to_save_, false) && loaded_.file_error.empty())
+    return saved_.Save(loaded_.text);
+  // Also the agent's default on a new node: MPS needs the file.
+  saved_.Keep(loaded_.text);
 }
 
 Status LiveConfig::Ready() const {
@@ -170,14 +163,7 @@ std::vector<Condition> LiveConfig::conditions() const {
                           ? "correct the configuration, or the node's label that chooses it"
                           : "correct the configuration file; it is read again when it changes"});
   }
-  if (!save_error_.empty()) {
-    conditions.push_back(
-        {.reason = Reason::kConfigNotSaved,
-         .message = "the configuration cannot be saved, so a restart with an invalid file would "
-                    "fail: " +
-                    save_error_,
-         .next_step = "make the kubelet's device-plugins directory writable"});
-  }
+  if (const auto trouble = saved_.trouble()) conditions.push_back(*trouble);
   for (const std::string& warning : loaded_.warnings) {
     conditions.push_back({.reason = Reason::kConfigWarning, .message = warning});
   }

@@ -15,6 +15,7 @@
 #include "os/file_watch.h"
 #include "os/part_context.h"
 #include "resources/resources.h"
+#include "store/stored_file.h"
 
 namespace ndp::app {
 
@@ -77,7 +78,7 @@ class LiveConfig {
   // If it does not fit later, the machine has changed.
   bool is_new_ = loaded_.file_error.empty();
   bool to_save_ = false;
-  std::string save_error_;
+  store::StoredFile saved_;
   std::unique_ptr<os::FileWatch> watch_;
 };
 

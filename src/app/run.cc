@@ -16,7 +16,6 @@
 #include "app/handover_writer.h"
 #include "app/service.h"
 #include "app/service_relay.h"
-#include "app/spare_files.h"
 #include "base/log.h"
 #include "base/text.h"
 #include "deviceplugin/grpc_runtime.h"
@@ -26,6 +25,7 @@
 #include "os/host_fs.h"
 #include "os/memory.h"
 #include "os/process.h"
+#include "store/file.h"
 
 namespace ndp::app {
 namespace {
@@ -138,7 +138,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
       log::Init(known->settings.log);
       EndProgram(RunServiceRelay(**loop, inputs, known->settings));
     }
-    RestoreFromSpares(known->settings.plugin.socket_dir);
+    store::Recover(known->settings.plugin.socket_dir);
   }
   return RunApp(**loop, inputs, std::move(loaded), version, [&](App& app) {
     // The service reads our settings as soon as we have stopped.
@@ -159,7 +159,7 @@ Error RunService(const config::Inputs& inputs, const std::string& version) {
   HostService service(*loop, inputs, {.plugins = plain.settings.plugin.socket_dir});
   NDP_TRY(const bool taken, service.TakeNode());
   if (!taken) EndProgram(EXIT_SUCCESS);
-  RestoreFromSpares(plain.settings.plugin.socket_dir);
+  store::Recover(plain.settings.plugin.socket_dir);
   return RunApp(*loop, service.inputs(), config::Load(service.inputs()), version,
                 [&service](App& app) { return service.Run(app); });
 }

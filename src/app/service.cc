@@ -7,7 +7,6 @@
 
 #include <csignal>
 #include <cstddef>
-#include <thread>
 #include <utility>
 
 #include "base/log.h"
@@ -15,6 +14,7 @@
 #include "instances/instances.h"
 #include "instances/socket_name.h"
 #include "os/unique_fd.h"
+#include "store/file.h"
 
 namespace ndp::app {
 namespace {
@@ -52,12 +52,9 @@ Status HostService::Lock() {
   if (chmod(paths_.directory.c_str(), 0700) != 0) {
     return ErrnoError(errno, "chmod " + paths_.directory.string());
   }
-  auto lock = os::FileLock::Acquire(paths_.lock);
-  // The pod holds the lock for a moment when it tests it.
-  for (int tries = 50; !lock.ok() && tries > 0; --tries) {
-    std::this_thread::sleep_for(kStartPoll);
-    lock = os::FileLock::Acquire(paths_.lock);
-  }
+  // The pod holds the lock for a moment when it tests it. The loop does not run yet.
+  auto lock =
+      store::AwaitLock([this] { return os::FileLock::Acquire(paths_.lock); }, 50 * kStartPoll);
   if (!lock.ok()) return lock.error().WithContext("only one `ndp service` can run on a node");
   lock_ = *std::move(lock);
   std::error_code ignored;

@@ -3,14 +3,9 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <future>
 
-#include "app/handover.h"
-#include "app/journal.h"
-#include "app/spare_files.h"
 #include "base/ids.h"
-#include "cdi/cuda_links.h"
 #include "cdi/options.h"
 #include "cli/command.h"
 #include "config/settings.h"
@@ -18,10 +13,10 @@
 #include "deviceplugin/pod_resources_socket.h"
 #include "instances/instances.h"
 #include "instances/socket_name.h"
-#include "maintenance/round_files.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 #include "resources/pod_devices.h"
+#include "store/table.h"
 
 namespace ndp::cli {
 namespace {
@@ -87,17 +82,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");
   }));
   return remove_if(options.plugin_directory, [](const std::string& name, const auto& path) {
-    // The files that outlast a restart have spares.
-    constexpr std::string_view kOthers[] = {".ndp",
-                                            ".ndp-health.lock",
-                                            ".ndp-gpus.lock",
-                                            cdi::kCudaLinksDirectory,
-                                            maintenance::kMaintenanceDirectory,
-                                            app::kReleaseFile,
-                                            app::kSpareDirectory,
-                                            app::kSpareMark,
-                                            app::kServiceDirectory};
-    if (app::HasSpare(name) || std::ranges::count(kOthers, name) > 0) return true;
+    if (store::IsOurs(name)) return true;
     // A socket that answers belongs to another device plugin.
     return instances::IsPluginSocket(name) && !os::SomebodyListens(os::ConnectUnix(path));
   });

@@ -86,9 +86,6 @@ Result<Loaded> LoadWithoutFile(Inputs inputs);
 // checkpoint.
 std::string SavedFile(const Settings& settings);
 
-// Writes SavedFile, unless it has a version that we do not know.
-Status Save(const Loaded& loaded);
-
 // The link to the default configuration, which `ndp-kube agent` makes if it may not read the node.
 // It is used if SavedFile is missing.
 std::string AgentDefaultFile(const Settings& settings);

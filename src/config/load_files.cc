@@ -4,12 +4,9 @@
 #include <filesystem>
 #include <utility>
 
-#include "base/one_line.h"
 #include "base/path.h"
 #include "config/choice.h"
 #include "config/load.h"
-#include "doc/yaml.h"
-#include "os/file.h"
 #include "os/host_fs.h"
 
 namespace ndp::config {
@@ -66,20 +63,6 @@ Result<std::string> ReadText(const Settings& settings, const Inputs& inputs) {
 
 std::string SavedFile(const Settings& settings) {
   return settings.plugin.socket_dir + "/.ndp-config";
-}
-
-Status Save(const Loaded& loaded) {
-  const std::string file = SavedFile(loaded.settings);
-  const std::string version =
-      doc::ParseYaml(ReadConfigFile(file).value_or("")).value_or({}).TextAt("version");
-  if (!version.empty() && version != "v1") {
-    return Error(
-        Code::kUnsupported,
-        fmt::format("{} has the unknown version \"{}\"; remove it if no newer release needs it",
-                    file, OneLine(version)));
-  }
-  const auto written = os::AtomicWriteFile(file, loaded.text, {.mode = 0600});
-  return written.ok() ? Status() : Status(written.error());
 }
 
 std::string AgentDefaultFile(const Settings& settings) {

@@ -1,7 +1,6 @@
 #include "health/degraded_file.h"
 
 #include "doc/fields.h"
-#include "inventory/stored_file.h"
 
 namespace ndp::health {
 namespace {
@@ -20,18 +19,14 @@ struct DegradedFormat {
 
 }  // namespace
 
-Result<SavedDegraded> LoadDegraded(const std::filesystem::path& path, const std::string& boot_id) {
-  const auto json = inventory::ReadStoredFile(path);
-  if (!json.ok() && json.error().code() != Code::kNotFound) return json.error();
-  if (!json.ok() || json->TextAt("boot") != boot_id) return SavedDegraded();
-  return doc::Read<SavedDegraded>(DegradedFormat(), *json);
+SavedDegraded DegradedFromDoc(const doc::Value& document) {
+  return doc::Read<SavedDegraded>(DegradedFormat(), document);
 }
 
-Status StoreDegraded(const std::filesystem::path& path, const std::string& boot_id,
-                     const SavedDegraded& state) {
+doc::Value DegradedToDoc(const SavedDegraded& state, const std::string& boot_id) {
   doc::Value json = doc::Write(DegradedFormat(), state);
   json.Set("boot", boot_id);
-  return inventory::WriteStoredFile(path, std::move(json));
+  return json;
 }
 
 }  // namespace ndp::health

@@ -1,18 +1,15 @@
-// The file .ndp-degraded: which GPUs are degraded, and which records of the kernel log are dealt
-// with. It counts until the next boot. Of two instances, the one that wrote last counts.
+// The content of .ndp-degraded: which GPUs are degraded, and which records of the kernel log are
+// dealt with. Pure, any thread.
 #pragma once
 
-#include <filesystem>
 #include <map>
 #include <string>
 
-#include "base/result.h"
+#include "doc/value.h"
 #include "health/degradation.h"
 #include "health/kernel_log.h"
 
 namespace ndp::health {
-
-inline constexpr char kDegradedFile[] = ".ndp-degraded";
 
 struct SavedDegraded {
   std::map<std::string, DegradedRecord> gpus;  // by UUID
@@ -20,10 +17,7 @@ struct SavedDegraded {
   bool operator==(const SavedDegraded&) const = default;
 };
 
-// Empty if there is no file of this boot. kUnsupported: it has a version that we do not know.
-Result<SavedDegraded> LoadDegraded(const std::filesystem::path& path, const std::string& boot_id);
-// Replaces a damaged file, but not one of a version that we do not know.
-Status StoreDegraded(const std::filesystem::path& path, const std::string& boot_id,
-                     const SavedDegraded& state);
+SavedDegraded DegradedFromDoc(const doc::Value& document);
+doc::Value DegradedToDoc(const SavedDegraded& state, const std::string& boot_id);
 
 }  // namespace ndp::health

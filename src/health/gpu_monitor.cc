@@ -6,18 +6,11 @@
 #include <limits>
 #include <utility>
 
-#include "base/text.h"
-#include "inventory/stored_file.h"
 #include "os/file.h"
 
 namespace ndp::health {
 namespace {
 
-constexpr Duration kSavePause = std::chrono::seconds(1);
-constexpr Duration kSaveRetry = std::chrono::seconds(10);
-// Another instance locks the state file only for a moment, unless it was stopped meanwhile.
-constexpr Duration kLockRetry = std::chrono::milliseconds(200);
-constexpr int kMaxLockTries = 25;
 constexpr std::string_view kModule = "/sys/module/nvidia";
 
 // The directory has a new inode if the module was loaded again.
@@ -28,8 +21,8 @@ std::string ModuleIdentity(const os::HostFs& host) {
 
 }  // namespace
 
-GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, Callbacks callbacks,
-                       Timing timing)
+GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, HealthMemory restored,
+                       Callbacks callbacks, Timing timing)
     : deps_(deps),
       settings_(settings),
       callbacks_(std::move(callbacks)),
@@ -47,42 +40,25 @@ GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, Callbacks call
       trouble_(deps.loop, deps.clock, settings_, timing.refresh_pause,
                {.changed = [this] { Changed(); },
                 .refresh = callbacks_.refresh,
-                .settled = [this] { BlameHangingGpus(); }}) {
-  OpenState();
-  if (state_file_) {
-    if (auto state = state_file_->Load()) {
-      saved_ = *std::move(state);
-      if (!settings_.recovery.enabled) saved_.gpus.clear();
-    } else {
-      lost_state_ = state.error().message();
-    }
-    RestoreDegraded();
-  }
-  saved_until_ = MonoTime();
-  for (const auto& [uuid, record] : saved_.gpus) {
-    saved_until_ = std::max(*saved_until_, record.updated);
+                .settled = [this] { BlameHangingGpus(); }}),
+      restored_(std::move(restored)) {
+  kernel_log_.set_positions(restored_.degraded.kernel_log);
+  for (const auto& [uuid, record] : restored_.gpus) {
     if (!record.healthy()) Track(uuid);
   }
   Configure(settings);
 }
 
 void GpuMonitor::Configure(const config::Health& settings) {
-  const bool new_file = settings.state_file != settings_.state_file;
   settings_ = settings;
   xids_ = XidTable(settings.xids);
   for (auto& [uuid, gpu] : gpus_) gpu->health.Configure(settings);
   if (!settings.polling.enabled) ForgetComputeModes();
-  if (new_file) {
-    OpenState();
-    saved_until_.reset();
-    save_timer_.Cancel();
-  }
   poll_timer_.Cancel();
   if (settings.polling.enabled) {
     poll_timer_ = deps_.loop.Every(settings.polling.interval, [this] { PollAll(Why::kInterval); });
   }
   ReadKernelLog();
-  ArmFenceTimer();
   Changed();
 }
 
@@ -97,12 +73,12 @@ GpuMonitor::Gpu& GpuMonitor::Track(const std::string& uuid) {
     gpu->seen.uuid = uuid;
     gpu->seen.index = std::numeric_limits<unsigned>::max();  // not known before a scan
     gpu->excluded = excluded_.contains(uuid);
-    if (const auto saved = saved_.gpus.find(uuid); saved != saved_.gpus.end()) {
+    if (const auto saved = restored_.gpus.find(uuid); saved != restored_.gpus.end()) {
       gpu->health.Restore(saved->second);
       gpu->restored = gpu->health.record().updated;
     }
-    if (saved_degraded_.gpus.contains(uuid)) {
-      gpu->degradation = Degradation(saved_degraded_.gpus.at(uuid));
+    if (restored_.degraded.gpus.contains(uuid)) {
+      gpu->degradation = Degradation(restored_.degraded.gpus.at(uuid));
     }
   }
   return *gpu;
@@ -197,10 +173,10 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
 void GpuMonitor::CheckModule() {
   const std::string now = ModuleIdentity(deps_.host);
   if (now.empty()) return;
-  if (!saved_.module.empty() && saved_.module != now) {
+  if (!restored_.module.empty() && restored_.module != now) {
     for (auto& [uuid, gpu] : gpus_) gpu->health.OnModuleReloaded();
   }
-  saved_.module = now;
+  restored_.module = now;
 }
 
 void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
@@ -290,72 +266,14 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
   return cleared;
 }
 
-Result<std::string> GpuMonitor::SetFence(std::string_view name, Fence fence) {
-  const Gpu* gpu = Find(name);
-  if (gpu == nullptr) {
-    return Error(Code::kNotFound,
-                 fmt::format("no GPU '{}'; give a UUID, an index or a PCI address", name));
-  }
-  if (!state_file_ && fence.lifted) {
-    saved_.fences.erase(gpu->seen.uuid);
-    Changed();
-    return gpu->seen.uuid;
-  }
-  if (!state_file_) {
-    return Error(Code::kUnsupported,
-                 "fences are kept in the health state file, and there is none: " +
-                     (state_error_.empty() ? "health.stateFile is empty" : state_error_));
-  }
-  const std::string& uuid = gpu->seen.uuid;
-  // An operator's last word counts, also if the clock was ahead before.
-  fence.changed = deps_.clock.Wall();
-  if (const auto before = saved_.fences.find(uuid); before != saved_.fences.end()) {
-    fence.changed = std::max(fence.changed, before->second.changed + std::chrono::seconds(1));
-  }
-  SavedState state = StateToSave();
-  state.fences[uuid] = std::move(fence);
-  NDP_TRY(saved_, state_file_->Store(state));
-  ArmFenceTimer();
-  Changed();
-  return uuid;
+Result<std::string> GpuMonitor::UuidOf(std::string_view name) {
+  if (const Gpu* gpu = Find(name)) return gpu->seen.uuid;
+  return Error(Code::kNotFound,
+               fmt::format("no GPU '{}'; give a UUID, an index or a PCI address", name));
 }
 
-void GpuMonitor::SetFencePins(FencePins pins) {
-  if (pins == saved_.pins) return;
-  saved_.pins = std::move(pins);
-  saved_until_.reset();
-  Changed();
-}
-
-void GpuMonitor::ArmFenceTimer() {
-  std::optional<WallTime> next;
-  const WallTime now = deps_.clock.Wall();
-  for (const auto& [uuid, fence] : saved_.fences) {
-    if (fence.until && fence.holds(now) && (!next || *fence.until < *next)) next = fence.until;
-  }
-  fence_timer_.Cancel();
-  if (!next) return;
-  fence_timer_ = deps_.loop.After(*next - now, [this] {
-    ArmFenceTimer();
-    Changed();
-  });
-}
-
-void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& more) const {
-  std::vector<Condition> fences;
-  const WallTime now = deps_.clock.Wall();
-  for (const auto& [uuid, fence] : saved_.fences) {
-    if (!fence.holds(now) || !gpus_.contains(uuid) || gpus_.at(uuid)->forgotten) continue;
-    fences.push_back({.target = {.gpu = uuid},
-                      .reason = Reason::kFenced,
-                      .message = "fenced: " + fence.reason,
-                      .next_step = "ndp health unfence <GPU> when it may be used again",
-                      .blocks = true,
-                      .cause = Cause::kOperator,
-                      .since = fence.changed});
-  }
-  conditions.Report(ConditionSource::kFence, std::move(fences));
-
+void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& of_node,
+                        const std::vector<Condition>& of_gpus) const {
   std::vector<Condition> driver;
   if (auto condition = trouble_.condition()) driver.push_back(*std::move(condition));
   if (events_overdue_) {
@@ -364,17 +282,7 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
                       .next_step = "none: GPUs are polled instead",
                       .remedy = Remedy::kWait});
   }
-  if (!lost_state_.empty()) {
-    driver.push_back({.reason = Reason::kStateLost,
-                      .message = "faults and fences from before the start are lost: " + lost_state_,
-                      .next_step = "fence GPUs again that must not be used"});
-  }
-  const std::string& save_error = state_error_.empty() ? degraded_error_ : state_error_;
-  if (!save_error.empty()) {
-    driver.push_back({.reason = Reason::kStateNotSaved,
-                      .message = "health state is kept in memory only: " + save_error,
-                      .next_step = kStateNotSavedNextStep});
-  }
+  driver.insert(driver.end(), of_node.begin(), of_node.end());
   conditions.Report(ConditionSource::kDriver, std::move(driver));
 
   std::vector<Condition> gpus;
@@ -398,10 +306,7 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& mo
     }
   }
   AddSwitchCondition(gpus);
-  for (const Condition& condition : more) {
-    // Both files are in one directory, so they usually fail together.
-    if (condition.reason != Reason::kStateNotSaved || save_error.empty()) gpus.push_back(condition);
-  }
+  gpus.insert(gpus.end(), of_gpus.begin(), of_gpus.end());
   conditions.Report(ConditionSource::kGpu, std::move(gpus));
 }
 
@@ -423,76 +328,18 @@ void GpuMonitor::Changed() {
   }
   callbacks_.changed();
   ArmProbes();
-  // Later, because device lists must not wait for the disk.
-  if (!save_timer_) save_timer_ = deps_.loop.After({}, [this] { Save(); });
 }
 
-void GpuMonitor::OpenState() {
-  state_file_.reset();
-  state_error_.clear();
-  if (settings_.state_file.empty()) return;
-  const auto boot = deps_.host.Read(inventory::kBootId);
-  saved_.boot_id = boot.ok() ? std::string(Trim(*boot)) : std::string();
-  if (saved_.boot_id.empty()) {
-    state_error_ = boot.ok() ? "the boot id is empty" : boot.error().message();
-    return;
-  }
-  state_file_.emplace(settings_.state_file, saved_.boot_id);
-}
-
-SavedState GpuMonitor::StateToSave() const {
-  SavedState state{.boot_id = saved_.boot_id,
-                   .module = saved_.module,
-                   .fences = saved_.fences,
-                   .pins = saved_.pins};
-  if (!settings_.recovery.enabled) return state;
+HealthMemory GpuMonitor::Memory() const {
+  HealthMemory memory = restored_;
+  memory.degraded.kernel_log = kernel_log_.positions();
   for (const auto& [uuid, gpu] : gpus_) {
-    if (gpu->health.record().updated != MonoTime{}) state.gpus[uuid] = gpu->health.record();
+    if (gpu->health.record().updated != MonoTime{}) memory.gpus[uuid] = gpu->health.record();
+    memory.degraded.gpus.erase(uuid);
+    const DegradedRecord& record = gpu->degradation.record();
+    if (!record.findings.empty()) memory.degraded.gpus[uuid] = record;
   }
-  return state;
-}
-
-void GpuMonitor::SaveNow() {
-  last_save_.reset();
-  Save();
-}
-
-void GpuMonitor::Save() {
-  save_timer_.Cancel();
-  if (!state_file_) return;
-  MonoTime latest = saved_until_.value_or(MonoTime());
-  for (const auto& [uuid, gpu] : gpus_) latest = std::max(latest, gpu->health.record().updated);
-  // The kubelet's directory, where the file usually is, may have been deleted and made again.
-  std::error_code error_code;
-  const bool lost = (latest != MonoTime() || !saved_.fences.empty()) &&
-                    !std::filesystem::exists(settings_.state_file, error_code);
-  if (saved_until_ == latest && !lost) return SaveDegraded();
-  const auto later = [this](Duration delay) {
-    save_timer_ = deps_.loop.After(delay, [this] { Save(); });
-  };
-  // There may be a storm of faults.
-  const MonoTime now = deps_.clock.Now();
-  if (last_save_ && now - *last_save_ < kSavePause) return later(*last_save_ + kSavePause - now);
-
-  auto stored = state_file_->Store(StateToSave());
-  std::string error;
-  bool new_fences = false;
-  if (stored.ok()) {
-    new_fences = stored->fences != saved_.fences;  // of another instance
-    saved_ = *std::move(stored);
-    saved_until_ = latest;
-    last_save_ = now;
-    lock_tries_ = 0;
-    // Only now: a record of the kernel log is dealt with when its fault is saved.
-    SaveDegraded();
-  } else {
-    error = stored.error().message();
-    const bool locked = stored.error().code() == Code::kUnavailable;
-    if (locked && ++lock_tries_ < kMaxLockTries) return later(kLockRetry);
-    later(kSaveRetry);
-  }
-  if (new_fences) ArmFenceTimer();
-  if (std::exchange(state_error_, error) != error || new_fences) callbacks_.changed();
+  return memory;
 }
 
 }  // namespace ndp::health

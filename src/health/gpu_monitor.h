@@ -1,5 +1,5 @@
 // Watches the health of all GPUs, by events, polls and probes after a fault, and that of the
-// driver. Keeps the fences of operators. Loop thread only: the event watcher and the QueryWorker
+// driver. Loop thread only: the event watcher and the QueryWorker
 // make the driver calls. The key of a query is the PCI bus id of its GPU.
 //
 // The functions that use the driver are in gpu_monitor_driver.cc, those for the kernel log in
@@ -21,11 +21,10 @@
 #include "base/metrics.h"
 #include "base/result.h"
 #include "config/settings.h"
-#include "health/degraded_file.h"
 #include "health/driver_trouble.h"
 #include "health/event_watcher.h"
 #include "health/gpu_health.h"
-#include "health/state_file.h"
+#include "health/health_memory.h"
 #include "inventory/machine_state.h"
 #include "nvml/query_worker.h"
 #include "os/event_loop.h"
@@ -50,7 +49,7 @@ class GpuMonitor {
     const os::HostFs& devices;  // /dev
   };
   struct Callbacks {
-    // The results of Report or AddUse may have changed.
+    // The results of Report, AddUse or Memory may have changed.
     std::function<void()> changed;
     // A new driver session is needed.
     std::function<void(const std::string& why)> refresh;
@@ -68,10 +67,8 @@ class GpuMonitor {
     Duration refresh_pause = std::chrono::seconds(10);
   };
 
-  // Reads the state file.
-  GpuMonitor(Deps deps, const config::Health& settings, Callbacks callbacks, Timing timing);
-  GpuMonitor(Deps deps, const config::Health& settings, Callbacks callbacks)
-      : GpuMonitor(deps, settings, std::move(callbacks), Timing()) {}
+  GpuMonitor(Deps deps, const config::Health& settings, HealthMemory restored, Callbacks callbacks,
+             Timing timing);
   GpuMonitor(const GpuMonitor&) = delete;
   GpuMonitor& operator=(const GpuMonitor&) = delete;
 
@@ -83,13 +80,18 @@ class GpuMonitor {
 
   // GPUs that the node had before this process started. Call it before the first scan.
   void Expect(const std::vector<inventory::Gpu>& gpus);
-  // The node is no longer meant to have this GPU. Its fence stays, in case it comes back.
+  // The node is no longer meant to have this GPU.
   void Forget(const std::string& uuid);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
   void OnReset(const std::string& uuid, MonoTime time);
   bool IsProbing(const std::string& uuid) const {
     return gpus_.contains(uuid) && gpus_.at(uuid)->probing;
   }
+  bool Has(const std::string& uuid) const {
+    return gpus_.contains(uuid) && !gpus_.at(uuid)->forgotten;
+  }
+  // `name` is a UUID (also of a MIG device), an index or a PCI address.
+  Result<std::string> UuidOf(std::string_view name);
   // The UUID, if `name` is a GPU that the driver does not list.
   std::optional<std::string> FindMissing(std::string_view name);
 
@@ -101,8 +103,6 @@ class GpuMonitor {
   // Drops all references to the driver, so that its session can close. The event thread drops its
   // own after its slice.
   void DropDriver();
-  // Writes changes that wait for their turn to the state file.
-  void SaveNow();
   // From the QueryWorker: a call with this key hangs, or has returned.
   void OnSetAside(const std::string& key, bool set_aside);
   // UUIDs of the GPUs that the configuration excludes. They are not watched.
@@ -112,9 +112,10 @@ class GpuMonitor {
   // waits for it.
   void FirstPoll(std::function<void()> done);
 
-  // Everything that is wrong, for the sources "fence", "driver" and "gpu". `more` is added to the
-  // last.
-  void Report(Conditions& conditions, const std::vector<Condition>& more = {}) const;
+  // Everything that is wrong, for the sources "driver" and "gpu", with more conditions for each.
+  void Report(Conditions& conditions, const std::vector<Condition>& of_node,
+              const std::vector<Condition>& of_gpus) const;
+  HealthMemory Memory() const;
   // Sets the compute mode, the state of the IMEX domain, and which GPUs are degraded.
   void AddUse(inventory::MachineState& machine) const;
   // As of the last poll. Nullopt while the GPU is not polled.
@@ -127,10 +128,6 @@ class GpuMonitor {
   // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older.
   Result<std::vector<std::string>> Clear(std::string_view name,
                                          std::optional<WallTime> before = {});
-  // As above, without "all". Fails if the fence cannot be saved. kUnavailable: try again soon.
-  Result<std::string> SetFence(std::string_view name, Fence fence);
-  const FencePins& fence_pins() const { return saved_.pins; }
-  void SetFencePins(FencePins pins);
 
  private:
   struct Gpu {
@@ -175,12 +172,6 @@ class GpuMonitor {
   void UpdatePresence(const inventory::MachineState& found);
   void Changed();
 
-  void OpenState();
-  SavedState StateToSave() const;
-  // If a record has changed.
-  void Save();
-  void ArmFenceTimer();
-
   void WatchEvents();
   void UpdateWatchedGpus();
   std::vector<std::string> Watchable() const;
@@ -202,9 +193,6 @@ class GpuMonitor {
 
   void OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe);
   std::vector<Condition> DegradedConditions(const Gpu& gpu) const;
-  std::filesystem::path DegradedPath() const;
-  void RestoreDegraded();
-  void SaveDegraded();
 
   void ReadKernelLog();
   void ArmLogTimer();
@@ -247,16 +235,7 @@ class GpuMonitor {
 
   DriverTrouble trouble_;
 
-  std::optional<StateFile> state_file_;
-  SavedState saved_;                     // as last read or written; also has the fences
-  std::optional<MonoTime> saved_until_;  // the latest change of a record that is saved
-  std::string state_error_;              // why the state is not saved
-  std::string lost_state_;               // why the saved state could not be read
-  std::optional<MonoTime> last_save_;
-  int lock_tries_ = 0;  // in a row, while another instance holds the lock
-
-  SavedDegraded saved_degraded_;
-  std::string degraded_error_;  // why it is not saved
+  HealthMemory restored_;  // for GPUs that are not tracked yet; its module is kept up to date
   KernelLog kernel_log_{deps_.loop, deps_.clock, [this] {
                           ArmLogTimer();
                           Changed();
@@ -268,8 +247,6 @@ class GpuMonitor {
   os::EventLoop::Handle log_timer_;
   os::EventLoop::Handle probe_timer_;
   os::EventLoop::Handle watch_timer_;
-  os::EventLoop::Handle fence_timer_;
-  os::EventLoop::Handle save_timer_;
   os::EventLoop::Handle first_poll_timer_;
 };
 

@@ -49,35 +49,4 @@ std::vector<Condition> GpuMonitor::DegradedConditions(const Gpu& gpu) const {
   return gpu.degradation.conditions(gpu.seen.uuid, settings_.degraded);
 }
 
-std::filesystem::path GpuMonitor::DegradedPath() const {
-  return std::filesystem::path(settings_.state_file).replace_filename(kDegradedFile);
-}
-
-void GpuMonitor::RestoreDegraded() {
-  auto saved = LoadDegraded(DegradedPath(), saved_.boot_id);
-  if (!saved.ok()) {
-    log::Warning("ignoring a stored file", {{"why", saved.error().message()}});
-    return;
-  }
-  saved_degraded_ = *std::move(saved);
-  kernel_log_.set_positions(saved_degraded_.kernel_log);
-}
-
-void GpuMonitor::SaveDegraded() {
-  SavedDegraded state{.gpus = saved_degraded_.gpus, .kernel_log = kernel_log_.positions()};
-  for (const auto& [uuid, gpu] : gpus_) {
-    state.gpus.erase(uuid);
-    const DegradedRecord& record = gpu->degradation.record();
-    if (!record.findings.empty()) state.gpus[uuid] = record;
-  }
-  std::error_code ignored;
-  const bool lost = state != SavedDegraded() && !std::filesystem::exists(DegradedPath(), ignored);
-  const Status stored = state != saved_degraded_ || lost
-                            ? StoreDegraded(DegradedPath(), saved_.boot_id, state)
-                            : Status();
-  if (stored.ok()) saved_degraded_ = std::move(state);
-  const std::string error = stored.ok() ? "" : stored.error().message();
-  if (std::exchange(degraded_error_, error) != error) callbacks_.changed();
-}
-
 }  // namespace ndp::health

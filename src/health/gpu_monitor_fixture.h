@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "health/gpu_monitor.h"
+#include "health/health_files.h"
 #include "testing/fake_driver.h"
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
@@ -33,6 +34,7 @@ class GpuMonitorTest : public testing::Test {
     ASSERT_THAT(loop, IsOk());
     loop_ = std::move(*loop);
     ticks_ = loop_->Every(1ms, [] {});
+    directories_.emplace(*loop_);
     dir_.Write("proc/sys/kernel/random/boot_id", "boot-1\n");
     std::filesystem::create_directories(dir_ / "sys/module/nvidia");
     settings_.state_file = dir_ / "state";
@@ -51,12 +53,21 @@ class GpuMonitorTest : public testing::Test {
     machine_.LetTimeGo();
   }
 
+  // Like Machine.
   void Make() {
+    const os::PartContext context{*loop_, clock_, *directories_, metrics_, [this] {
+                                    if (!update_) update_ = loop_->After({}, [this] { Update(); });
+                                  }};
+    fences_.emplace(context);
+    files_.emplace(context, store::PlaceOf(dir_.path(), dir_.path()), settings_, *fences_,
+                   [this] { return monitor_->Memory(); });
     monitor_.emplace(GpuMonitor::Deps{*loop_, clock_, *worker_, host_, metrics_, host_}, settings_,
+                     files_->saved(),
                      GpuMonitor::Callbacks{
                          .changed =
-                             [this] {
-                               if (!update_) update_ = loop_->After({}, [this] { Update(); });
+                             [this, changed = context.changed] {
+                               changed();
+                               files_->SaveSoon();
                              },
                          .refresh = [this](const std::string& why) { refreshes_.push_back(why); },
                          .answered = [] {},
@@ -73,7 +84,10 @@ class GpuMonitorTest : public testing::Test {
   // Like App::Update.
   void Update() {
     update_.Cancel();
-    monitor_->Report(conditions_);
+    conditions_.Report(
+        ConditionSource::kFence,
+        fences_->conditions([this](const std::string& uuid) { return monitor_->Has(uuid); }));
+    monitor_->Report(conditions_, files_->conditions(std::nullopt), {});
     if (const std::string now = Summary(); now != summaries_.back()) summaries_.push_back(now);
   }
   // Like Machine after a scan.
@@ -158,6 +172,9 @@ class GpuMonitorTest : public testing::Test {
   std::vector<std::string> refreshes_;
   std::shared_ptr<nvml::Driver> driver_;
   std::optional<nvml::QueryWorker> worker_;
+  std::optional<os::DirectoryWatcher> directories_;
+  std::optional<Fences> fences_;
+  std::optional<HealthFiles> files_;
   std::optional<GpuMonitor> monitor_;
 };
 

@@ -121,9 +121,8 @@ TEST_F(GpuMonitorTest, AStateFileThatCannotBeWrittenIsAWarningUntilItCan) {
 
 TEST_F(GpuMonitorTest, AFenceLastsUntilItIsLifted) {
   Start();
-  const auto fenced = monitor_->SetFence("1", {.reason = "RMA 7"});
-  ASSERT_THAT(fenced, IsOk());
-  EXPECT_EQ(*fenced, "GPU-b");
+  EXPECT_THAT(monitor_->UuidOf("1"), IsOkAnd("GPU-b"));
+  ASSERT_THAT(files_->SetFence("GPU-b", {.reason = "RMA 7"}), IsOk());
   Update();
   EXPECT_EQ(Why("GPU-b")->message, "fenced: RMA 7");
   machine_.RemoveGpu(kA);
@@ -132,13 +131,29 @@ TEST_F(GpuMonitorTest, AFenceLastsUntilItIsLifted) {
   EXPECT_EQ(ReasonOf("GPU-b"), "Fenced") << "over a restart, though its index has changed";
   EXPECT_THAT(monitor_->Clear("all"), IsOk());
   EXPECT_FALSE(Healthy("GPU-b")) << "a fence is not a fault";
-  EXPECT_THAT(monitor_->SetFence("GPU-b", {.lifted = true}), IsOk());
+  EXPECT_THAT(files_->SetFence("GPU-b", {.lifted = true}), IsOk());
   EXPECT_TRUE(UntilHealthy("GPU-b"));
+}
+
+TEST_F(GpuMonitorTest, AWriteKeepsWhatAnotherInstanceHasStored) {
+  Start();
+  const store::File file(store::Id::kHealth, store::PlaceOf(dir_.path(), dir_.path()),
+                         settings_.state_file);
+  ASSERT_THAT(file.Write(ToDoc({.boot_id = "boot-1",
+                                .module = {},
+                                .gpus = {{"GPU-c", {.absent = true}}},
+                                .fences = {{"GPU-b", {.reason = "of the other"}}}})),
+              IsOk());
+  machine_.RaiseXid(kA, 79);
+  EXPECT_TRUE(UntilUnhealthy("GPU-b"));
+  const SavedState stored = FromDoc(file.Read().value_or({}));
+  EXPECT_THAT(stored.gpus, ElementsAre(testing::Key("GPU-a"), testing::Key("GPU-c")));
+  EXPECT_THAT(stored.fences, ElementsAre(testing::Key("GPU-b")));
 }
 
 TEST_F(GpuMonitorTest, AFenceEndsWhenItsTimeIsOver) {
   Start();
-  ASSERT_THAT(monitor_->SetFence(kA, {.reason = "x", .until = clock_.Wall() + 50ms}), IsOk());
+  ASSERT_THAT(files_->SetFence("GPU-a", {.reason = "x", .until = clock_.Wall() + 50ms}), IsOk());
   Update();
   EXPECT_FALSE(Healthy("GPU-a"));
   EXPECT_TRUE(UntilHealthy("GPU-a"));
@@ -147,9 +162,8 @@ TEST_F(GpuMonitorTest, AFenceEndsWhenItsTimeIsOver) {
 TEST_F(GpuMonitorTest, AFenceThatCannotBeSavedIsRefused) {
   settings_.state_file = "/nonexistent-directory/state";
   Start();
-  EXPECT_FALSE(monitor_->SetFence("0", {.reason = "x"}).ok());
-  EXPECT_THAT(monitor_->SetFence("7", {.reason = "x"}),
-              IsErrorThat(Code::kNotFound, HasSubstr("no GPU '7'")));
+  EXPECT_FALSE(files_->SetFence("GPU-a", {.reason = "x"}).ok());
+  EXPECT_THAT(monitor_->UuidOf("7"), IsErrorThat(Code::kNotFound, HasSubstr("no GPU '7'")));
   Update();
   EXPECT_TRUE(Healthy("GPU-a"));
 }

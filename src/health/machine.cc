@@ -83,7 +83,11 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
       devices_(DevicesRoot(settings.common)),
       nvml_(settings.common.driver_root_ctr_path),
       loader_(nvml_, driver::PlaceOf(settings.common)),
-      expected_(inventory::GpusPath(settings.health), host_),
+      gpus_file_(deps_, inventory::GpusFile(settings)),
+      expected_(gpus_file_.file()),
+      fences_(deps_),
+      files_(deps_, gpus_file_.file().place(), settings.health, fences_,
+             [this] { return monitor_.Memory(); }),
       worker_(deps_.loop, deps_.clock, {.watchdog = settings.health.watchdog},
               [this](const std::string& key, bool set_aside) {
                 monitor_.OnSetAside(key, set_aside);
@@ -95,15 +99,17 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                 .host = host_,
                 .metrics = deps_.metrics,
                 .devices = devices_},
-               settings.health,
+               settings.health, files_.saved(),
                {.changed =
                     [this] {
                       if (ready_) Publish();
+                      files_.SaveSoon();
                     },
                 .refresh = [this](const std::string& why) { session_.Refresh(why); },
                 .answered = [this] { session_.OnAnswer(); },
                 .links_counted = [this](const std::string& uuid,
-                                        unsigned up) { OnLinksCounted(uuid, up); }}),
+                                        unsigned up) { OnLinksCounted(uuid, up); }},
+               GpuMonitor::Timing()),
       session_({.loop = deps_.loop,
                 .clock = deps_.clock,
                 .loader = loader_,
@@ -161,30 +167,39 @@ bool Machine::Checked(const std::string& uuid) const {
 }
 
 void Machine::SaveHealth() {
-  monitor_.SaveNow();
-  if (save_timer_) SaveGpus();
+  files_.SaveNow();
+  SaveGpus();
+  gpus_file_.Flush();
 }
 
 void Machine::SaveGpus() {
   save_timer_.Cancel();
-  const Status saved = expected_.Save();
-  // Another instance is writing the same, or the kubelet has not made its directory yet. The next
-  // scan tries again.
-  if (!saved.ok() &&
-      (saved.error().code() == Code::kUnavailable || saved.error().code() == Code::kNotFound))
-    return;
-  const std::string error = saved.ok() ? "" : saved.error().message();
-  if (std::exchange(gpus_error_, error) != error) deps_.changed();
+  if (auto content = expected_.TakeChange()) gpus_file_.Save(*std::move(content));
 }
 
 void Machine::Report(Conditions& conditions) const {
-  std::vector<Condition> more = UnlistedConditions(*state_);
-  if (!gpus_error_.empty()) {
-    more.push_back({.reason = Reason::kStateNotSaved,
-                    .message = "a restart would forget which GPUs the node has: " + gpus_error_,
-                    .next_step = kStateNotSavedNextStep});
-  }
-  monitor_.Report(conditions, more);
+  conditions.Report(ConditionSource::kFence, fences_.conditions([this](const std::string& uuid) {
+    return monitor_.Has(uuid);
+  }));
+  monitor_.Report(conditions, files_.conditions(gpus_file_.trouble()), UnlistedConditions(*state_));
+}
+
+void Machine::SetFencePins(FencePins pins) {
+  if (pins == fences_.pins()) return;
+  fences_.set_pins(std::move(pins));
+  files_.SaveSoon();
+}
+
+void Machine::SetFence(std::string_view gpu, Fence fence,
+                       std::function<void(Result<std::string>)> done) {
+  const Result<std::string> uuid = monitor_.UuidOf(gpu);
+  if (!uuid.ok()) return done(uuid);
+  if (const Status set = files_.SetFence(*uuid, std::move(fence)); !set.ok())
+    return done(set.error());
+  files_.WhenSynced([uuid, done = std::move(done)](const Status& synced) {
+    if (synced.ok()) return done(uuid);
+    done(synced.error().WithContext("it is done, but a power failure may undo it"));
+  });
 }
 
 Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
@@ -208,15 +223,15 @@ Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
     std::erase_if(scanned_.gpus, [&](const inventory::Gpu& each) { return each.uuid == *missing; });
   }
   expected_.Accept(*missing);
-  monitor_.SaveNow();
-  SaveGpus();
+  SaveHealth();
   Publish();
   return std::vector{*missing};
 }
 
 void Machine::Configure(const config::Settings& settings) {
   const config::Settings before = std::exchange(settings_, settings);
-  expected_.set_file(inventory::GpusPath(settings.health));
+  gpus_file_.MoveTo(inventory::GpusFile(settings));
+  files_.Configure(settings.health);
   worker_.set_watchdog(settings.health.watchdog);
   if (!(settings.health == before.health)) monitor_.Configure(settings.health);
   // MPS now gives GPUs their default mode back. Polls would need a minute to see that.

@@ -13,7 +13,9 @@
 #include "config/settings.h"
 #include "driver/driver_session.h"
 #include "driver/platform.h"
+#include "health/fences.h"
 #include "health/gpu_monitor.h"
+#include "health/health_files.h"
 #include "inventory/expected_gpus.h"
 #include "inventory/machine_state.h"
 #include "nvml/dl_driver.h"
@@ -22,6 +24,7 @@
 #include "os/event_loop.h"
 #include "os/host_fs.h"
 #include "os/part_context.h"
+#include "store/stored_file.h"
 
 namespace ndp::health {
 
@@ -81,11 +84,10 @@ class Machine {
   Result<std::vector<std::string>> ClearBefore(std::string_view gpu, WallTime time) {
     return monitor_.Clear(gpu, time);
   }
-  const FencePins& fence_pins() const { return monitor_.fence_pins(); }
-  void SetFencePins(FencePins pins) { monitor_.SetFencePins(std::move(pins)); }
-  Result<std::string> SetFence(std::string_view gpu, Fence fence) {
-    return monitor_.SetFence(gpu, std::move(fence));
-  }
+  const FencePins& fence_pins() const { return fences_.pins(); }
+  void SetFencePins(FencePins pins);
+  // `done` gets the UUID when the fence is on the disk. kUnavailable: try again soon.
+  void SetFence(std::string_view gpu, Fence fence, std::function<void(Result<std::string>)> done);
 
  private:
   // Finds the directory with the device nodes, and watches it.
@@ -106,8 +108,8 @@ class Machine {
   nvml::DlLoader nvml_;
   driver::PlatformLoader loader_;
 
+  store::StoredFile gpus_file_;
   inventory::ExpectedGpus expected_;
-  std::string gpus_error_;                     // why they are not saved
   inventory::MachineState scanned_;            // the last scan, with missing GPUs
   std::weak_ptr<nvml::Driver> nodes_read_in_;  // the session in which its device nodes were read
   std::shared_ptr<const inventory::Links> links_;  // null until read
@@ -119,6 +121,8 @@ class Machine {
   std::string driver_error_;
   std::filesystem::path library_;  // that was loaded last
 
+  Fences fences_;
+  HealthFiles files_;
   nvml::QueryWorker worker_;
   GpuMonitor monitor_;
   driver::DriverSession session_;

@@ -5,7 +5,6 @@
 #include "base/text.h"
 #include "doc/fields.h"
 #include "health/advice.h"
-#include "inventory/stored_file.h"
 
 namespace ndp::health {
 namespace {
@@ -145,10 +144,7 @@ SavedState FromDoc(const doc::Value& document) {
 
 SavedState Merge(const SavedState& file, const SavedState& ours) {
   SavedState result = ours;
-  for (const auto& [uuid, fence] : file.fences) {
-    const auto [at, fresh] = result.fences.try_emplace(uuid, fence);
-    if (!fresh && fence.changed > at->second.changed) at->second = fence;
-  }
+  result.fences = LaterFences(ours.fences, file.fences);
   if (file.boot_id != ours.boot_id) return result;
   for (const auto& [uuid, record] : file.gpus) {
     const auto [at, fresh] = result.gpus.try_emplace(uuid, record);
@@ -157,21 +153,9 @@ SavedState Merge(const SavedState& file, const SavedState& ours) {
   return result;
 }
 
-Result<SavedState> StateFile::Load() const {
-  const auto document = inventory::ReadStoredFile(path_);
-  if (!document.ok() && document.error().code() != Code::kNotFound) return document.error();
-  const SavedState state = FromDoc(document.value_or({}));
-  if (state.boot_id == boot_id_) return state;
-  return SavedState{.boot_id = boot_id_, .module = {}, .fences = state.fences, .pins = state.pins};
-}
-
-Result<SavedState> StateFile::Store(const SavedState& ours) const {
-  // The lock has a file of its own, because the state file is replaced.
-  NDP_TRY(const os::FileLock lock, os::FileLock::Acquire(path_.string() + ".lock"));
-  const auto file = Load();
-  SavedState merged = file.ok() ? Merge(*file, ours) : ours;
-  NDP_TRY(inventory::WriteStoredFile(path_, ToDoc(merged)));
-  return merged;
+SavedState OfBoot(SavedState state, const std::string& boot_id) {
+  if (state.boot_id == boot_id) return state;
+  return {.boot_id = boot_id, .module = {}, .fences = state.fences, .pins = state.pins};
 }
 
 }  // namespace ndp::health

@@ -4,15 +4,12 @@
 #include <gtest/gtest.h>
 
 #include "doc/json.h"
-#include "os/file.h"
 #include "testing/result_matchers.h"
-#include "testing/temp_dir.h"
 
 namespace ndp::health {
 namespace {
 using namespace std::chrono_literals;
 using ::testing::ElementsAre;
-using ::testing::HasSubstr;
 using ::testing::IsEmpty;
 using ::testing::Key;
 
@@ -77,18 +74,10 @@ TEST(MergeTest, TheLaterFenceCountsAlsoIfItIsLifted) {
   EXPECT_TRUE(Merge(fenced, lifted).fences.at("GPU-a").lifted);
 }
 
-TEST(StateFileTest, AnotherDocumentIsRefused) {
-  const TempDir dir;
-  const auto load = [&dir](std::string_view text) {
-    dir.Write("f", text);
-    return StateFile(dir / "f", "b").Load();
-  };
-  EXPECT_THAT(load("3"), IsError(Code::kInvalidArgument));
-  EXPECT_THAT(load("{}"), IsErrorThat(Code::kInvalidArgument, HasSubstr("no version")));
-  EXPECT_THAT(load(R"({"version":2})"), IsErrorThat(Code::kUnsupported, HasSubstr("version 2")));
-  const auto state = load(R"({"version":1,"boot":"b","gpus":{"GPU-a":3,"GPU-b":{}}})");
-  ASSERT_THAT(state, IsOk());
-  EXPECT_THAT(state->gpus, ElementsAre(Key("GPU-b")));
+TEST(SavedStateTest, ARecordThatIsNotAMapIsLeftOut) {
+  const auto document = doc::ParseJson(R"({"boot":"b","gpus":{"GPU-a":3,"GPU-b":{}}})");
+  ASSERT_THAT(document, IsOk());
+  EXPECT_THAT(FromDoc(*document).gpus, ElementsAre(Key("GPU-b")));
 }
 
 TEST(MergeTest, TheLaterRecordOfEachGpuCounts) {
@@ -107,52 +96,12 @@ TEST(MergeTest, RecordsOfAnotherBootAreDropped) {
   EXPECT_THAT(Merge(State("before", FullRecord(), MonoTime(9s)), ours).gpus, IsEmpty());
 }
 
-TEST(StateFileTest, IsReadBackAndSharedByTwoInstances) {
-  const TempDir dir;
-  const StateFile one(dir / ".ndp-health", "b");
-  EXPECT_THAT(one.Load(), IsOk()) << "a missing file is not an error";
-  ASSERT_THAT(one.Store(State("b", FullRecord(), MonoTime(1s))), IsOk());
-  SavedState second{.boot_id = "b", .module = "m", .gpus = {{"GPU-b", FullRecord()}}};
-  const StateFile two(dir / ".ndp-health", "b");
-  ASSERT_THAT(two.Store(second), IsOk());
-  const auto state = one.Load();
-  ASSERT_THAT(state, IsOk());
-  EXPECT_THAT(state->gpus, ElementsAre(Key("GPU-a"), Key("GPU-b")));
-}
-
-TEST(StateFileTest, AfterARebootOnlyTheFencesCount) {
-  const TempDir dir;
+TEST(SavedStateTest, AfterARebootOnlyTheFencesCount) {
   SavedState before = State("old", FullRecord(), MonoTime(9s));
   before.fences = {{"GPU-a", kFence}};
-  ASSERT_THAT(StateFile(dir / "f", "old").Store(before), IsOk());
-  const StateFile now(dir / "f", "new");
-  EXPECT_THAT(now.Load()->gpus, IsEmpty());
-  EXPECT_EQ(now.Load()->fences, before.fences) << "only a person lifts a fence";
-  ASSERT_THAT(now.Store({.boot_id = "new", .module = {}}), IsOk());
-  EXPECT_THAT(dir.Read("f"), HasSubstr("\"new\""));
-}
-
-TEST(StateFileTest, ABrokenFileIsAnErrorOnReadingAndReplacedOnWriting) {
-  const TempDir dir;
-  dir.Write("f", "{ not json");
-  const StateFile file(dir / "f", "b");
-  EXPECT_THAT(file.Load(), IsErrorThat(Code::kInvalidArgument, HasSubstr("/f")));
-  EXPECT_THAT(file.Store(State("b", FullRecord(), MonoTime(1s))), IsOk());
-  EXPECT_THAT(file.Load(), IsOk());
-}
-
-TEST(StateFileTest, WhileAnotherInstanceWritesItIsUnavailable) {
-  const TempDir dir;
-  const StateFile file(dir / "f", "b");
-  const auto lock = os::FileLock::Acquire(dir / "f.lock");
-  ASSERT_THAT(lock, IsOk());
-  EXPECT_THAT(file.Store({.boot_id = "b", .module = {}}), IsError(Code::kUnavailable));
-}
-
-TEST(StateFileTest, AMissingDirectoryIsAnErrorOnlyOnWriting) {
-  const StateFile file("/nonexistent-directory/f", "b");
-  EXPECT_THAT(file.Load(), IsOk());
-  EXPECT_FALSE(file.Store({.boot_id = "b", .module = {}}).ok());
+  EXPECT_TRUE(OfBoot(before, "old") == before);
+  EXPECT_THAT(OfBoot(before, "new").gpus, IsEmpty());
+  EXPECT_EQ(OfBoot(before, "new").fences, before.fences) << "only a person lifts a fence";
 }
 
 }  // namespace

@@ -7,7 +7,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "inventory/stored_file.h"
 
 namespace ndp::inventory {
 namespace {
@@ -52,7 +51,13 @@ bool SeesAllGpus() {
 
 std::filesystem::path GpusPath(const config::Health& health) {
   if (health.state_file.empty() || !SeesAllGpus()) return {};
-  return std::filesystem::path(health.state_file).replace_filename(kGpusFile);
+  return std::filesystem::path(health.state_file)
+      .replace_filename(store::RowOf(store::Id::kGpus).name);
+}
+
+store::File GpusFile(const config::Settings& settings) {
+  return {store::Id::kGpus, store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root),
+          GpusPath(settings.health)};
 }
 
 bool WasScanned(const MachineState& machine, const Gpu& gpu) {
@@ -62,19 +67,19 @@ bool WasScanned(const MachineState& machine, const Gpu& gpu) {
 
 MachineState AsThePluginExpects(const config::Settings& settings, const MachineState& before,
                                 MachineState found) {
-  ExpectedGpus expected(GpusPath(settings.health), os::HostFs(settings.common.host_root));
+  ExpectedGpus expected(GpusFile(settings));
   if (expected.machine().gpus.empty()) return KeepMissing(before, std::move(found));
   if (!expected.rebooted()) return KeepMissing(expected.machine(), std::move(found));
   expected.Update(std::move(found));  // as the plugin will when it starts
   return expected.machine();
 }
 
-ExpectedGpus::ExpectedGpus(std::filesystem::path file, const os::HostFs& host)
-    : file_(std::move(file)), boot_id_(ReadBootId(host)) {
-  if (file_.empty()) return;
-  if (auto saved = LoadGpus(file_)) {
+ExpectedGpus::ExpectedGpus(const store::File& file) : boot_id_(file.place().boot_id) {
+  const Result<doc::Value> stored = file.Read();
+  if (auto saved = stored.ok() ? GpusFromDoc(*stored).Context(file.path().string())
+                               : Result<SavedGpus>(stored.error())) {
     saved_ = *std::move(saved);
-  } else if (saved.error().code() != Code::kNotFound) {
+  } else {
     log::Warning("cannot read which GPUs the node had", {{"why", saved.error().message()}});
   }
   if (!rebooted()) return;
@@ -141,14 +146,10 @@ void ExpectedGpus::Accept(const std::string& gpu) {
   machine.gpus.erase(known);
 }
 
-Status ExpectedGpus::Save() {
-  if (file_.empty() || rebooted()) return {};
-  // The kubelet's directory may have been deleted and made again.
-  std::error_code error;
-  if (written_ == saved_ && std::filesystem::exists(file_, error)) return {};
-  NDP_TRY(StoreGpus(file_, saved_));
+std::optional<doc::Value> ExpectedGpus::TakeChange() {
+  if (rebooted() || written_ == saved_) return std::nullopt;
   written_ = saved_;
-  return {};
+  return GpusToDoc(saved_);
 }
 
 }  // namespace ndp::inventory

@@ -10,7 +10,7 @@
 #include "config/settings.h"
 #include "inventory/gpus_file.h"
 #include "inventory/machine_state.h"
-#include "os/host_fs.h"
+#include "store/file.h"
 
 namespace ndp::inventory {
 
@@ -18,6 +18,7 @@ namespace ndp::inventory {
 bool SeesAllGpus();
 // The file with the expected GPUs; empty if there is none.
 std::filesystem::path GpusPath(const config::Health& health);
+store::File GpusFile(const config::Settings& settings);
 
 // False if the last scan did not read the GPU. Then its MIG layout may be long gone.
 bool WasScanned(const MachineState& machine, const Gpu& gpu);
@@ -30,7 +31,7 @@ MachineState AsThePluginExpects(const config::Settings& settings, const MachineS
 class ExpectedGpus {
  public:
   // Reads the file. Without a file, GPUs are remembered until the program ends.
-  ExpectedGpus(std::filesystem::path file, const os::HostFs& host);
+  explicit ExpectedGpus(const store::File& file);
 
   // The result of the last Update, also that of an earlier process.
   const MachineState& machine() const { return saved_.machine; }
@@ -42,14 +43,12 @@ class ExpectedGpus {
   // The GPU with this UUID, or the unlisted one at this address, is gone on purpose.
   void Accept(const std::string& gpu);
 
-  // Writes the file if it is outdated.
-  Status Save();
-  void set_file(std::filesystem::path file) { file_ = std::move(file); }
+  // The new content of the file, if it has changed since the last call.
+  std::optional<doc::Value> TakeChange();
 
  private:
   std::vector<std::string> NoLongerExpected(const MachineState& found) const;
 
-  std::filesystem::path file_;
   std::string boot_id_;
   SavedGpus saved_;
   std::optional<SavedGpus> written_;

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "doc/fields.h"
-#include "inventory/stored_file.h"
 
 namespace ndp::inventory {
 namespace {
@@ -81,23 +80,18 @@ struct GpusFormat {
 
 }  // namespace
 
-Result<SavedGpus> LoadGpus(const std::filesystem::path& path) {
-  NDP_TRY(const doc::Value document, ReadStoredFile(path));
+Result<SavedGpus> GpusFromDoc(const doc::Value& document) {
   auto saved = doc::Read<SavedGpus>(GpusFormat(), document);
   // UUIDs become device IDs, which the kubelet needs to be different.
   std::set<std::string> uuids = {""};
   const auto is_distinct = [&](const auto& device) { return uuids.insert(device.uuid).second; };
   for (const Gpu& gpu : saved.machine.gpus) {
     if (is_distinct(gpu) && std::ranges::all_of(gpu.mig, is_distinct)) continue;
-    return Error(Code::kInvalidArgument, path.string() + ": a UUID is missing or repeated");
+    return Error(Code::kInvalidArgument, "a UUID is missing or repeated");
   }
   return saved;
 }
 
-Status StoreGpus(const std::filesystem::path& path, const SavedGpus& gpus) {
-  // Two instances may have the same process ID, and so the same temporary file.
-  NDP_TRY(const os::FileLock lock, os::FileLock::Acquire(path.string() + ".lock"));
-  return WriteStoredFile(path, doc::Write(GpusFormat(), gpus));
-}
+doc::Value GpusToDoc(const SavedGpus& gpus) { return doc::Write(GpusFormat(), gpus); }
 
 }  // namespace ndp::inventory

@@ -1,17 +1,15 @@
-// The file .ndp-gpus: the GPUs of the node as they were last seen. It has what is needed to list
-// and label a GPU that the driver cannot be asked about.
+// The content of .ndp-gpus: the GPUs of the node as they were last seen. It has what is needed to
+// list and label a GPU that the driver cannot be asked about.
 #pragma once
 
-#include <filesystem>
 #include <set>
 #include <string>
 
 #include "base/result.h"
+#include "doc/value.h"
 #include "inventory/machine_state.h"
 
 namespace ndp::inventory {
-
-inline constexpr char kGpusFile[] = ".ndp-gpus";
 
 struct SavedGpus {
   std::string boot_id;
@@ -20,9 +18,7 @@ struct SavedGpus {
   bool operator==(const SavedGpus&) const = default;
 };
 
-// kNotFound: there is no file. kUnsupported: it has a version that we do not know.
-Result<SavedGpus> LoadGpus(const std::filesystem::path& path);
-// Replaces a damaged file, but not one of a version that we do not know.
-Status StoreGpus(const std::filesystem::path& path, const SavedGpus& gpus);
+Result<SavedGpus> GpusFromDoc(const doc::Value& document);
+doc::Value GpusToDoc(const SavedGpus& gpus);
 
 }  // namespace ndp::inventory

@@ -18,4 +18,4 @@ ndp_library(NAME maintenance LAYER 10 COLD
     round_files.h
     reset_file.h reset_programs.h reset_steps.h resets.h
   TESTS mig_placement_test.cc
-  DEPS base os doc instances report config nvml inventory health resources mps ledger)
+  DEPS base os doc store instances report config nvml inventory health resources mps ledger)

@@ -4,8 +4,9 @@
 
 #include "base/one_line.h"
 #include "doc/fields.h"
-#include "inventory/stored_file.h"
+#include "os/host_fs.h"
 #include "report/mig_labels.h"
+#include "store/file.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -38,7 +39,7 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
   if (!settings.mig.on()) return {};
   MigChoice choice{.name = settings.mig.layout, .lacks_labels = settings.mig.from_label};
   if (const std::string path = MigLabelsPath(settings); !path.empty()) {
-    const doc::Value file = inventory::ReadStoredFile(path).value_or({});
+    const doc::Value file = store::ReadJson(path).value_or({});
     choice.lacks_labels =
         file.is_null() && (settings.mig.from_label || settings.mig.expects_labels);
     const std::string label = file.At("labels").TextAt(report::kMigConfigLabel);
@@ -59,14 +60,12 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
   return choice;
 }
 
-MigPlaces LoadMigPlaces(const std::string& directory) {
-  const doc::Value file = inventory::ReadStoredFile(directory + "/" + kMigPlacesFile).value_or({});
-  return doc::Read<MigPlaces>(PlacesFormat(), file.At("gpus"));
+MigPlaces MigPlacesFromDoc(const doc::Value& document) {
+  return doc::Read<MigPlaces>(PlacesFormat(), document.At("gpus"));
 }
 
-Status SaveMigPlaces(const std::string& directory, const MigPlaces& places) {
-  return inventory::WriteStoredFile(directory + "/" + kMigPlacesFile,
-                                    doc::MapOf({{"gpus", doc::Write(PlacesFormat(), places)}}));
+doc::Value MigPlacesToDoc(const MigPlaces& places) {
+  return doc::MapOf({{"gpus", doc::Write(PlacesFormat(), places)}});
 }
 
 }  // namespace ndp::maintenance

@@ -7,6 +7,7 @@
 
 #include "config/mig_configs.h"
 #include "config/settings.h"
+#include "doc/value.h"
 #include "maintenance/mig_placement.h"
 
 namespace ndp::maintenance {
@@ -22,10 +23,8 @@ MigChoice ReadMigChoice(const config::Settings& settings);
 std::string MigLabelsPath(const config::Settings& settings);
 
 // Pods keep the UUIDs of their MIG devices over a reboot, and a UUID depends on the place.
-inline constexpr char kMigPlacesFile[] = ".ndp-mig";
 using MigPlaces = std::map<std::string, GpuInstances>;  // by the UUID of the GPU
-// Empty if the file cannot be used.
-MigPlaces LoadMigPlaces(const std::string& directory);
-Status SaveMigPlaces(const std::string& directory, const MigPlaces& places);
+MigPlaces MigPlacesFromDoc(const doc::Value& document);
+doc::Value MigPlacesToDoc(const MigPlaces& places);
 
 }  // namespace ndp::maintenance

@@ -8,7 +8,6 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "config/load.h"
-#include "health/state_file.h"
 #include "maintenance/mig_step.h"
 #include "report/mig_labels.h"
 
@@ -130,7 +129,13 @@ void MigLayouts::Choose(const config::Settings& settings) {
       deps_.changed();
     };
     start_over();
-    memory_.places = LoadMigPlaces(settings.plugin.socket_dir);
+    if (!places_file_) {
+      places_file_.emplace(
+          deps_, store::File(store::Id::kMigPlaces, {.plugins = settings.plugin.socket_dir}));
+    }
+    places_file_->Flush();
+    if (!places_file_->pending()) memory_.places = MigPlacesFromDoc(places_file_->Load());
+    if (!memory_.places.empty()) places_file_->Keep(MigPlacesToDoc(memory_.places));
     watches_.clear();
     for (const std::string& file : {settings.mig.config_file, MigLabelsPath(settings)}) {
       if (file.empty() || !settings.mig.on()) continue;
@@ -297,21 +302,15 @@ void MigLayouts::CreateNodes(const inventory::Gpu& gpu, Pass& pass) {
 }
 
 void MigLayouts::RememberPlaces(const MigPlan& plan, Pass& pass) {
-  bool changed = !save_error_.empty();
+  bool changed = false;
   for (const GpuPlan& each : plan.gpus) {
     // Not while a step is due: after a boot the GPU is empty.
     if (each.has_step() || memory_.places[each.gpu.uuid] == each.changes.keep) continue;
     memory_.places[each.gpu.uuid] = each.changes.keep;
     changed = true;
   }
-  if (!changed) return;
-  const Status saved = SaveMigPlaces(pass.in.settings.plugin.socket_dir, memory_.places);
-  save_error_ = saved.ok() ? "" : saved.error().message();
-  if (saved.ok()) return;
-  pass.conditions.push_back(
-      {.reason = Reason::kStateNotSaved,
-       .message = "after a reboot, MIG devices may get other places and UUIDs: " + save_error_,
-       .next_step = health::kStateNotSavedNextStep});
+  if (changed) places_file_->Save(MigPlacesToDoc(memory_.places));
+  if (const auto trouble = places_file_->trouble()) pass.conditions.push_back(*trouble);
 }
 
 Result<MigPlan> MigLayouts::Preview(const config::Settings& settings,

@@ -17,6 +17,7 @@
 #include "maintenance/mig_plan.h"
 #include "os/file_watch.h"
 #include "os/part_context.h"
+#include "store/stored_file.h"
 
 namespace ndp::maintenance {
 
@@ -69,7 +70,7 @@ class MigLayouts {
   MigChoice choice_;
   MonoTime next_choice_{};
   MigMemory memory_;
-  std::string save_error_;
+  std::optional<store::StoredFile> places_file_;  // from the first layout on
   bool warned_of_nodes_ = false;
   std::map<std::string, Failure> failures_;  // by UUID
   std::set<std::string> trials_;  // GPUs that are in MIG mode only to list their profiles

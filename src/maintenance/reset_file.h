@@ -2,7 +2,6 @@
 // that waits, and the next one knows what a killed one has left. Any thread.
 #pragma once
 
-#include <filesystem>
 #include <functional>
 #include <map>
 #include <optional>
@@ -11,6 +10,7 @@
 
 #include "base/clock.h"
 #include "base/result.h"
+#include "store/file.h"
 
 namespace ndp::maintenance {
 
@@ -30,16 +30,21 @@ using ResetRecords = std::map<std::string, ResetRecord>;  // by UUID
 
 class ResetFile {
  public:
-  ResetFile(std::filesystem::path directory, std::string boot_id)
-      : directory_(std::move(directory)), boot_id_(std::move(boot_id)) {}
+  // Others hold the lock only for one write.
+  static constexpr Duration kLockPatience = std::chrono::seconds(1);
+
+  explicit ResetFile(const store::Place& place) : file_(store::Id::kResets, place) {}
 
   Result<ResetRecords> Read() const;
-  // Reads, changes and writes under a lock. If `change` fails, nothing is written.
-  Status Change(const std::string& gpu, const std::function<Status(ResetRecord&)>& change) const;
+  // Reads, changes, writes and syncs under a lock. If `change` fails, nothing is written.
+  // kUnavailable: another instance has the lock. The loop must not have patience.
+  Status Change(const std::string& gpu, const std::function<Status(ResetRecord&)>& change,
+                Duration patience = {}) const;
 
  private:
-  std::filesystem::path directory_;
-  std::string boot_id_;
+  ResetRecords FromDoc(const doc::Value& json) const;
+
+  store::File file_;
 };
 
 }  // namespace ndp::maintenance

@@ -47,15 +47,18 @@ Status ResetSteps::Run(int lock_fd) const {
     record.restore_persistence |= persistence;
     return {};
   };
-  NDP_TRY(file.Change(uuid, begin));
+  NDP_TRY(file.Change(uuid, begin, ResetFile::kLockPatience));
   Status result = MpsServers{driver_root, mps_pipe}.EndIdle();
   if (result.ok() && persistence) result = smi.SetPersistence(false);
   if (result.ok()) result = smi.Reset();
   if (result.ok()) {
-    result = file.Change(uuid, [this](ResetRecord& record) {
-      record.reset_at = clock.Now();
-      return Status();
-    });
+    result = file.Change(
+        uuid,
+        [this](ResetRecord& record) {
+          record.reset_at = clock.Now();
+          return Status();
+        },
+        ResetFile::kLockPatience);
   }
   const Status restored = RestorePersistence(lock_fd).Context("turn persistence mode on again");
   return result.ok() ? restored : result;
@@ -66,10 +69,13 @@ Status ResetSteps::RestorePersistence(int lock_fd) const {
   if (!records[uuid].restore_persistence) return {};
   NDP_TRY(const NvidiaSmi smi, NvidiaSmi::Find(driver_root, pci_bus_id, deployment, lock_fd));
   if (!smi.HasPersistence().value_or(false)) NDP_TRY(smi.SetPersistence(true));
-  return file.Change(uuid, [this](ResetRecord& record) {
-    if (record.id == id) record.restore_persistence = false;
-    return Status();
-  });
+  return file.Change(
+      uuid,
+      [this](ResetRecord& record) {
+        if (record.id == id) record.restore_persistence = false;
+        return Status();
+      },
+      ResetFile::kLockPatience);
 }
 
 Status ResetSteps::Finish(const Status& result) const {

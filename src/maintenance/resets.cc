@@ -9,7 +9,6 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "inventory/stored_file.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -83,7 +82,7 @@ Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& mach
 Resets::Resets(Deps deps, const config::Settings& settings)
     : deps_(std::move(deps)),
       rounds_(settings.plugin.socket_dir),
-      file_(rounds_.directory(), inventory::ReadBootId(os::HostFs(settings.common.host_root))) {}
+      file_(store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root)) {}
 
 void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
                     std::vector<Condition>& conditions) {
@@ -103,6 +102,7 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
     const bool just_reset =
         record.reset_at && std::exchange(told_[gpu.uuid], *record.reset_at) != record.reset_at;
     if (just_reset) deps_.machine.OnReset(gpu.uuid, *record.reset_at);
+    if (finishing_.contains(gpu.uuid)) continue;
 
     if (record.state == ResetState::kWaiting) {
       const ResetSteps steps = StepsOf(in, gpu, record.id);
@@ -259,9 +259,18 @@ Job Resets::JobOf(const ResetSteps& steps) {
           .done = verify};
 }
 
-void Resets::Finish(const ResetSteps& steps, const Status& result) {
+void Resets::Finish(const ResetSteps& steps, const Status& result, Duration waited) {
+  const Status stored = steps.Finish(result);
+  if (!stored.ok() && stored.error().code() == Code::kUnavailable &&
+      waited < ResetFile::kLockPatience) {
+    constexpr Duration kPause = std::chrono::milliseconds(20);
+    finishing_[steps.uuid] = deps_.loop.After(
+        kPause, [this, steps, result, waited = waited + kPause] { Finish(steps, result, waited); });
+    return;
+  }
   if (result.ok()) log::Info("GPU was reset", {{"gpu", steps.uuid}});
-  if (const Status stored = steps.Finish(result); !stored.ok()) {
+  finishing_.erase(steps.uuid);
+  if (!stored.ok()) {
     write_error_ = stored.error().message();
     paused_until_ = deps_.clock.Now() + kRetryAfter;
   }

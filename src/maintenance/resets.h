@@ -65,7 +65,7 @@ class Resets {
 
   ResetSteps StepsOf(const ResetInputs& in, const inventory::Gpu& gpu, const std::string& id) const;
   Job JobOf(const ResetSteps& steps);
-  void Finish(const ResetSteps& steps, const Status& result);
+  void Finish(const ResetSteps& steps, const Status& result, Duration waited = {});
   // Puts right what a reset has left that was killed or has failed.
   void CleanUp(const ResetSteps& steps);
   void AddConditions(const std::string& uuid, const ResetRecord& record,
@@ -76,6 +76,8 @@ class Resets {
   const ResetFile file_;
   std::map<std::string, MonoTime> told_;          // the resets that the machine knows, by UUID
   std::map<std::string, MonoTime> next_cleanup_;  // by the id of the record
+  // By UUID: results that wait for the lock of the file.
+  std::map<std::string, os::EventLoop::Handle> finishing_;
   std::string write_error_;
   MonoTime paused_until_{};  // after that error
 };

@@ -1,0 +1,148 @@
+#include "health/health_files.h"
+
+#include <chrono>
+#include <filesystem>
+#include <utility>
+
+namespace ndp::health {
+namespace {
+
+// There may be a storm of faults.
+constexpr Duration kSavePause = std::chrono::seconds(1);
+
+// Without a boot id, we could not tell whether a fault is from before a reboot.
+store::File HealthFile(store::Id id, const store::Place& place, const config::Health& settings) {
+  std::filesystem::path path = place.boot_id.empty() ? "" : settings.state_file;
+  if (!path.empty() && id != store::Id::kHealth) path.replace_filename(store::RowOf(id).name);
+  return {id, place, std::move(path)};
+}
+
+}  // namespace
+
+HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& place,
+                         const config::Health& settings, Fences& fences,
+                         std::function<HealthMemory()> current)
+    : loop_(context.loop),
+      place_(place),
+      settings_(settings),
+      fences_(fences),
+      current_(std::move(current)),
+      state_(context, HealthFile(store::Id::kHealth, place, settings)),
+      degraded_(context, HealthFile(store::Id::kDegraded, place, settings)) {
+  const Result<doc::Value> stored = state_.file().Read();
+  if (!stored.ok()) lost_ = stored.error().message();
+  SavedState state = OfBoot(FromDoc(stored.value_or({})), place.boot_id);
+  fences_.Add(state.fences);
+  fences_.set_pins(state.pins);
+  saved_pins_ = std::move(state.pins);
+  saved_.module = std::move(state.module);
+  if (settings.recovery.enabled) saved_.gpus = std::move(state.gpus);
+  saved_.degraded = DegradedFromDoc(degraded_.Load());
+}
+
+void HealthFiles::Configure(const config::Health& settings) {
+  const bool moved = settings.state_file != settings_.state_file;
+  settings_ = settings;
+  if (!moved) return;
+  state_.MoveTo(HealthFile(store::Id::kHealth, place_, settings));
+  state_.SaveMerged(Merging());
+  degraded_.MoveTo(HealthFile(store::Id::kDegraded, place_, settings));
+}
+
+HealthMemory HealthFiles::Current() const {
+  HealthMemory memory = current_();
+  if (!settings_.recovery.enabled) memory.gpus.clear();
+  return memory;
+}
+
+doc::Value HealthFiles::Merged(const doc::Value& stored, const FencesByUuid& more) {
+  const SavedState others = FromDoc(stored);
+  fences_.Add(others.fences);
+  HealthMemory ours = Current();
+  return ToDoc(Merge(others, {.boot_id = place_.boot_id,
+                              .module = std::move(ours.module),
+                              .gpus = std::move(ours.gpus),
+                              .fences = LaterFences(more, fences_.all()),
+                              .pins = fences_.pins()}));
+}
+
+store::File::Change HealthFiles::Merging() {
+  return [this](const doc::Value& stored) { return Merged(stored); };
+}
+
+void HealthFiles::SaveSoon() {
+  if (posted_ != nullptr) return;
+  posted_ = std::make_shared<const bool>(true);
+  loop_.Post([this, alive = std::weak_ptr(posted_)] {
+    if (!alive.expired()) Save();
+  });
+}
+
+void HealthFiles::SaveNow() {
+  pause_.Cancel();
+  state_.Flush();
+  Save();
+  degraded_.Flush();
+}
+
+void HealthFiles::Save() {
+  posted_.reset();
+  HealthMemory now = Current();
+  const bool changed = now.gpus != saved_.gpus || fences_.pins() != saved_pins_;
+  if (changed && !pause_) {
+    saved_.gpus = std::move(now.gpus);
+    saved_pins_ = fences_.pins();
+    state_.SaveMerged(Merging());
+  } else if (changed) {
+    return;
+  } else if (!saved_.gpus.empty() || !fences_.all().empty() || !saved_pins_.empty()) {
+    state_.KeepMerged(Merging());
+  }
+  if (changed || state_.pending()) {
+    pause_ = loop_.After(kSavePause, [this] {
+      pause_.Cancel();
+      Save();
+    });
+  }
+  // A record of the kernel log is dealt with only when its fault is saved.
+  if (state_.pending()) return;
+  if (now.degraded != saved_.degraded) {
+    saved_.degraded = std::move(now.degraded);
+    degraded_.Save(DegradedToDoc(saved_.degraded, place_.boot_id));
+  } else if (saved_.degraded != SavedDegraded()) {
+    degraded_.Keep(DegradedToDoc(saved_.degraded, place_.boot_id));
+  }
+}
+
+Status HealthFiles::SetFence(const std::string& uuid, Fence fence) {
+  if (state_.file().path().empty() && !fence.lifted) {
+    return Error(
+        Code::kUnsupported,
+        std::string("fences are kept in the health state file, and there is none: ") +
+            (settings_.state_file.empty() ? "health.stateFile is empty" : store::kNoBootId));
+  }
+  const FencesByUuid one = {{uuid, fences_.Dated(uuid, std::move(fence))}};
+  NDP_TRY(state_.Try([&](const doc::Value& stored) { return Merged(stored, one); }));
+  fences_.Add(one);
+  state_.KeepMerged(Merging());
+  return {};
+}
+
+std::vector<Condition> HealthFiles::conditions(std::optional<Condition> of_another_file) const {
+  std::vector<Condition> conditions;
+  if (!lost_.empty()) {
+    conditions.push_back({.reason = Reason::kStateLost,
+                          .message = "faults and fences from before the start are lost: " + lost_,
+                          .next_step = "fence GPUs again that must not be used"});
+  }
+  std::optional<Condition> trouble = state_.trouble();
+  if (place_.boot_id.empty() && !settings_.state_file.empty()) {
+    trouble = store::NotSaved(state_.file().row(), store::kNoBootId);
+  }
+  if (!trouble) trouble = degraded_.trouble();
+  if (!trouble) trouble = std::move(of_another_file);
+  if (trouble) conditions.push_back(*std::move(trouble));
+  return conditions;
+}
+
+}  // namespace ndp::health

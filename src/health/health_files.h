@@ -1,0 +1,66 @@
+// Keeps the faults, the fences and the degraded GPUs over a restart, in health.stateFile and in
+// .ndp-degraded beside it. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/conditions.h"
+#include "base/result.h"
+#include "config/settings.h"
+#include "health/fences.h"
+#include "health/health_memory.h"
+#include "health/state_file.h"
+#include "os/part_context.h"
+#include "store/stored_file.h"
+
+namespace ndp::health {
+
+class HealthFiles {
+ public:
+  // Reads the files, and gives `fences` what they have. `current` is first called by the loop.
+  HealthFiles(const os::PartContext& context, const store::Place& place,
+              const config::Health& settings, Fences& fences,
+              std::function<HealthMemory()> current);
+  HealthFiles(const HealthFiles&) = delete;
+  HealthFiles& operator=(const HealthFiles&) = delete;
+
+  // As last read or written.
+  const HealthMemory& saved() const { return saved_; }
+  void Configure(const config::Health& settings);
+
+  // If something has changed. It comes after an update that was asked for before, so a device list
+  // does not wait for it.
+  void SaveSoon();
+  void SaveNow();
+  // A fence that cannot be stored is refused. kUnavailable: try again soon.
+  Status SetFence(const std::string& uuid, Fence fence);
+  void WhenSynced(std::function<void(const Status&)> done) { state_.WhenSynced(std::move(done)); }
+
+  // At most one for all that cannot be written: the files of one directory fail together.
+  std::vector<Condition> conditions(std::optional<Condition> of_another_file) const;
+
+ private:
+  HealthMemory Current() const;
+  // Our state, with these fences too, and with what other instances have stored.
+  doc::Value Merged(const doc::Value& stored, const FencesByUuid& more = {});
+  store::File::Change Merging();
+  void Save();
+
+  os::EventLoop& loop_;
+  const store::Place place_;
+  config::Health settings_;
+  Fences& fences_;
+  const std::function<HealthMemory()> current_;
+  store::StoredFile state_, degraded_;
+  HealthMemory saved_;
+  FencePins saved_pins_;
+  std::string lost_;                    // why the state could not be read
+  std::shared_ptr<const bool> posted_;  // the posted task runs only while this exists
+  os::EventLoop::Handle pause_;
+};
+
+}  // namespace ndp::health
