@@ -4,6 +4,9 @@
 #include <fmt/format.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include "device_plugin.pb.h"
 #include "ledger/device_conditions.h"
@@ -44,6 +47,7 @@ class DevicePluginTest : public testing::Test {
   }
 
   void Update() {
+    instances_ = instances::Instances(settings_.plugin.socket_dir);
     const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     const auto resources = resources::Build(settings_, machine_, {});
     ASSERT_THAT(resources, IsOk());
@@ -82,7 +86,7 @@ class DevicePluginTest : public testing::Test {
   metrics::Registry metrics_;
   std::unique_ptr<os::EventLoop> loop_ = os::EventLoop::Create().value();
   os::DirectoryWatcher directories_{*loop_};
-  const instances::Instances instances_{dir_ / "kubelet/plugins"};
+  instances::Instances instances_{dir_ / "kubelet/plugins"};
   int changes_ = 0;
   const os::PartContext context_{*loop_, clock_, directories_, metrics_, [this] { ++changes_; }};
   mps::StatusReader mps_status_{context_};
@@ -236,15 +240,19 @@ TEST_F(DevicePluginTest, AResourceOfAnotherDevicePluginIsReportedAtOnceAndNotSer
   {
     const auto other = os::UnixSocketFile::Open(dir_ / "kubelet/plugins/other.sock", 0600);
     ASSERT_THAT(other, IsOk());
+    // A socket belongs to the last process that called listen.
+    const pid_t child = fork();
+    if (child == 0) _exit(listen(other->fd(), 16));
+    ASSERT_EQ(waitpid(child, nullptr, 0), child);
     EXPECT_THAT(Listed(), IsEmpty());
-    EXPECT_THAT(conditions_.all()[1].second,
+    EXPECT_THAT(conditions_.Of(ConditionSource::kKubelet),
                 ElementsAre(AllOf(Field(&Condition::reason, Reason::kOtherPlugin),
                                   Field(&Condition::message, HasSubstr("nvidia0")))));
     EXPECT_THAT(plugin_.Ready(),
                 IsErrorThat(Code::kUnavailable, HasSubstr("another device plugin")));
   }
   EXPECT_THAT(Listed(), Not(IsEmpty())) << "it has ended";
-  EXPECT_THAT(conditions_.all()[1].second, IsEmpty());
+  EXPECT_THAT(conditions_.Of(ConditionSource::kKubelet), IsEmpty());
   EXPECT_THAT(plugin_.Ready(), IsOk());
 }
 
