@@ -60,10 +60,6 @@ void App::Start() {
     }));
   }
   if (!reporter_.Start()) return Stop(EXIT_FAILURE);
-  const std::string& sockets = settings().plugin.socket_dir;
-  front_end_->Start();
-  cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
-  poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   maintenance_.Start();
   const WallTime now = deps_.clock.Wall();
   if (const auto release = journal_.LoadRelease(now)) {
@@ -73,6 +69,10 @@ void App::Start() {
   } else {
     machine_.Start();
   }
+  // Meanwhile another thread opens the driver.
+  front_end_->Start();
+  cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
+  poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   config_.Watch();
   RequestUpdate();
 }

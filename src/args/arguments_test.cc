@@ -36,6 +36,27 @@ TEST(CommandLineTest, OneDashIsEnough) {
   EXPECT_THAT(Parse({"-kubelet-socket="}).given.at("kubelet-socket"), ElementsAre(""));
 }
 
+TEST(CommandLineTest, EachOptionWorksAloneByEachOfItsNames) {
+  for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
+    if (option->flag.empty()) continue;
+    std::vector<std::string> names = {"--" + std::string(option->flag)};
+    for (const std::string_view alias : option->aliases) {
+      names.push_back((alias.size() == 1 ? "-" : "--") + std::string(alias));
+    }
+    for (const std::string& name : names) {
+      EXPECT_TRUE(Parse({name + "=1"}).given.contains(std::string(option->id()))) << name;
+    }
+  }
+}
+
+TEST(CommandLineTest, HelpHasAllOptions) {
+  for (const char* help : {"-h", "--help", "-help"}) {
+    CapturedOutput output(stdout);
+    EXPECT_EQ(Parse({"--mig-strategy=none", help}).exit, kOk);
+    EXPECT_THAT(output.Finish(), testing::HasSubstr("--device-list-strategy")) << help;
+  }
+}
+
 TEST(CommandLineTest, AnEmptyTextCounts) {
   EXPECT_THAT(Parse({"--kubelet-socket="}).given.at("kubelet-socket"), ElementsAre(""));
 }

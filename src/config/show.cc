@@ -1,6 +1,8 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <functional>
+
 #include "config/enum_names.h"
 #include "config/load.h"
 
@@ -61,31 +63,11 @@ Value WithoutOrigins(const Value& value) {
   return out;
 }
 
-}  // namespace
-
-std::string Origin::Text() const {
-  if (source == Source::kFlag) return fmt::format("flag {}", name);
-  if (source == Source::kEnvironment) return fmt::format("environment {}", name);
-  return source == Source::kFile ? fmt::format("file: {}", Location{name, line}.Text()) : "default";
-}
-
-// "{strategy: mps, resources: {name: nvidia.com/gpu, replicas: 4}}".
-std::string ShortText(const doc::Value& value) {
-  if (value.is_scalar()) return value.Text();
-  std::vector<std::string> parts;
-  for (const Value& item : value.items()) parts.push_back(ShortText(item));
-  for (const auto& [key, line, member] : value.entries()) {
-    const std::string text = key == "origin" ? "" : ShortText(member);
-    if (!text.empty()) parts.push_back(fmt::format("{}: {}", key, text));
-  }
-  if (parts.empty()) return "";
-  return value.is_map() ? fmt::format("{{{}}}", fmt::join(parts, ", "))
-                        : fmt::format("{}", fmt::join(parts, ","));
-}
-
-doc::Value ToJson(const Loaded& loaded) {
+// The settings whose id is `wanted`.
+Value SettingsDocument(const Loaded& loaded, const std::function<bool(std::string_view)>& wanted) {
   Value out = Value::Map();
   const auto add = [&](std::string_view id, Value value) {
+    if (!wanted(id)) return;
     const auto at = loaded.origins.find(id);
     const Origin origin = at == loaded.origins.end() ? Origin() : at->second;
     out.Set(id, MapOf({{"value", std::move(value)}, {"origin", origin.Text()}}));
@@ -109,15 +91,44 @@ doc::Value ToJson(const Loaded& loaded) {
   return out;
 }
 
+}  // namespace
+
+std::string Origin::Text() const {
+  if (source == Source::kFlag) return fmt::format("flag {}", name);
+  if (source == Source::kEnvironment) return fmt::format("environment {}", name);
+  return source == Source::kFile ? fmt::format("file: {}", Location{name, line}.Text()) : "default";
+}
+
+// "{strategy: mps, resources: {name: nvidia.com/gpu, replicas: 4}}".
+std::string ShortText(const doc::Value& value) {
+  if (value.is_scalar()) return value.Text();
+  std::vector<std::string> parts;
+  for (const Value& item : value.items()) parts.push_back(ShortText(item));
+  for (const auto& [key, line, member] : value.entries()) {
+    const std::string text = key == "origin" ? "" : ShortText(member);
+    if (!text.empty()) parts.push_back(fmt::format("{}: {}", key, text));
+  }
+  if (parts.empty()) return "";
+  return value.is_map() ? fmt::format("{{{}}}", fmt::join(parts, ", "))
+                        : fmt::format("{}", fmt::join(parts, ","));
+}
+
+doc::Value ToJson(const Loaded& loaded) {
+  return SettingsDocument(loaded, [](std::string_view) { return true; });
+}
+
 std::vector<std::pair<std::string, std::string>> NotDefault(const Loaded& loaded) {
-  const Value defaults = ToJson({.program = loaded.program});
+  // A value that only follows from another setting has the default as its origin.
+  const auto is_given = [&loaded](std::string_view id) {
+    const auto at = loaded.origins.find(id);
+    return at != loaded.origins.end() && at->second.source != Source::kDefault;
+  };
+  const Value defaults = SettingsDocument({.program = loaded.program}, is_given);
   std::vector<std::pair<std::string, std::string>> out;
-  const Value all = ToJson(loaded);
-  for (const auto& [id, line, entry] : all.entries()) {
+  const Value given = SettingsDocument(loaded, is_given);
+  for (const auto& [id, line, entry] : given.entries()) {
     const Value value = WithoutOrigins(*entry.Find("value"));
-    // A value that only follows from another setting has the default as its origin.
-    if (entry.TextAt("origin") == "default" || value == *defaults.Find(id)->Find("value")) continue;
-    out.emplace_back(id, ShortText(value));
+    if (value != *defaults.Find(id)->Find("value")) out.emplace_back(id, ShortText(value));
   }
   return out;
 }

@@ -147,8 +147,8 @@ class GpuMonitor {
     std::optional<int> compute_mode;  // after two equal polls; the first and the default after one
     std::optional<int> last_compute_mode;
     bool needs_imex_recovery = false;
-    std::string not_watched;  // why its events cannot be watched
-    os::EventLoop::Handle second_read;
+    std::string not_watched;                        // why its events cannot be watched
+    os::EventLoop::Handle first_read, second_read;  // of the recovery action
     std::optional<GpuUse> use;
     Degradation degradation;
     nvml::NvLinkCount nvlinks;  // the next poll goes on with it

@@ -45,6 +45,10 @@ HostFs::HostFs(std::filesystem::path root)
     : root_(root.empty() ? std::filesystem::path("/") : std::move(root)) {}
 
 std::filesystem::path HostFs::Path(std::string_view path) const {
+  // Most paths are normal already, and lexically_normal is slow.
+  const bool is_normal =
+      path.size() > 1 && path.starts_with('/') && !path.contains("//") && !path.contains("/.");
+  if (is_normal) return root_ / path.substr(1);
   // lexically_normal removes a ".." at the beginning only from an absolute path.
   const std::filesystem::path absolute =
       (std::filesystem::path("/") / std::filesystem::path(path).relative_path()).lexically_normal();
@@ -131,11 +135,13 @@ std::vector<std::string> HostFs::Devices(std::string_view directory,
                                          std::string_view prefix) const {
   std::vector<std::string> names = List(directory).value_or({});
   if (root_ != "/") {
-    const std::string parent = "/" + Path(directory).lexically_relative(root_).string();
+    const std::string parent = "/" + Path(directory).lexically_relative(root_).string() + "/";
     const std::string list = Read("/dev.list").value_or("");
     for (std::string_view line : Split(list, '\n')) {
-      const std::filesystem::path path(NextField(line));
-      if (path.parent_path() == parent) names.push_back(path.filename().string());
+      const std::string_view path = NextField(line);
+      if (path.starts_with(parent) && path.rfind('/') + 1 == parent.size()) {
+        names.emplace_back(path.substr(parent.size()));
+      }
     }
   }
   std::erase_if(names, [&](const std::string& name) { return !name.starts_with(prefix); });

@@ -22,6 +22,9 @@ class HostFsTest : public testing::Test {
 TEST_F(HostFsTest, PathsStayUnderTheRoot) {
   EXPECT_EQ(fs_.Path("/proc/version"), dir_ / "proc/version");
   EXPECT_EQ(fs_.Path("/../../etc/passwd"), dir_ / "etc/passwd");
+  EXPECT_EQ(fs_.Path("//etc/passwd"), dir_ / "etc/passwd");
+  EXPECT_EQ(fs_.Path("/proc/../.."), dir_.path());
+  EXPECT_EQ(fs_.Path("../etc"), dir_ / "etc");
   EXPECT_EQ(fs_.Path("/"), dir_.path());
   EXPECT_EQ(HostFs().Path("/dev/null"), "/dev/null");
 }
