@@ -158,6 +158,8 @@ void Machine::ShowLastSeen() {
   scanned_.device_nodes = inventory::ReadDeviceNodes(devices_);
   ApplyExclusions();
   monitor_.Expect(scanned_.gpus);
+  // No scan will write the file again if it is deleted.
+  if (auto content = expected_.TakeChange()) gpus_file_.Keep(*std::move(content));
   SetReady();
 }
 
