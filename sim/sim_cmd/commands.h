@@ -27,6 +27,7 @@ struct SimOptions {
   bool json = false;
   // up, run
   ProfileOptions profile;
+  bool pci_files = false;
   // fault
   std::optional<std::uint64_t> xid;
   std::string event;

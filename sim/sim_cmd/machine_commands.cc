@@ -10,15 +10,36 @@
 #include "base/text.h"
 #include "doc/json.h"
 #include "doc/yaml.h"
+#include "os/file.h"
 #include "sim_cmd/commands.h"
 #include "sim_kubelet/json.h"
 #include "sim_machine/controls.h"
+#include "sim_machine/files.h"
 #include "sim_machine/mig_layout.h"
 #include "sim_machine/simulation.h"
 #include "sim_state/mig.h"
 
 namespace ndp::sim {
 namespace {
+
+// They stay as they are when the machine changes.
+Status WritePciFiles(const Simulation& simulation) {
+  const Machine& machine = simulation.machine();
+  for (unsigned i = 0; i < machine.gpu_count; ++i) {
+    const Gpu& gpu = machine.gpus[machine.order[i]];
+    const auto device = simulation.root() / "sys/bus/pci/devices" / PciId(gpu.pci);
+    for (const auto& [name, number] : {std::pair{"vendor", gpu.pci_id & 0xFFFFU},
+                                       {"device", gpu.pci_id >> 16U},
+                                       {"subsystem_vendor", gpu.pci_subsystem_id & 0xFFFFU},
+                                       {"subsystem_device", gpu.pci_subsystem_id >> 16U}}) {
+      NDP_TRY(os::WriteNamedFile(device / name, fmt::format("{:#06x}\n", number)));
+    }
+    NDP_TRY(os::WriteNamedFile(device / "class", "0x030200\n"));
+    NDP_TRY(os::WriteNamedFile(device / "resource", "0x0 0x0 0x0\n"));
+  }
+  if (!machine.driver_loaded) return {};
+  return os::WriteNamedFile(simulation.root() / "proc/modules", "nvidia 1 0 - Live 0x0\n");
+}
 
 constexpr std::pair<std::string_view, std::uint64_t> kEvents[] = {{"sbe", 0x1},
                                                                   {"dbe", 0x2},
@@ -93,6 +114,7 @@ Result<std::vector<unsigned>> ParseOrder(const Simulation& simulation, std::stri
 
 Status Up(const SimOptions& options) {
   NDP_TRY(const Simulation simulation, Simulation::Up(options.dir, options.profile));
+  if (options.pci_files) NDP_TRY(WritePciFiles(simulation));
   fmt::print("{}: {} is up, driver root {}\n", options.dir, options.profile.profile,
              simulation.driver_root().string());
   return {};

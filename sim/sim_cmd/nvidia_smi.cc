@@ -18,6 +18,14 @@ int SmiAnswer(int code, std::string_view text) {
 }  // namespace
 
 int RunNvidiaSmi(const std::string& dir, const std::vector<std::string>& args) {
+  // As nvidia-mig-parted calls it.
+  if (args.size() == 3 && args[0] == "-r" && args[1] == "-i") {
+    for (const std::string_view each : Split(args[2], ',')) {
+      const int code = RunNvidiaSmi(dir, {"-i", std::string(each), "--gpu-reset"});
+      if (code != 0) return code;
+    }
+    return 0;
+  }
   if (args.size() < 3 || args[0] != "-i") return SmiAnswer(2, "expected -i GPU and an action");
   auto simulation = Simulation::Open(dir);
   if (!simulation.ok()) return SmiAnswer(255, simulation.error().message());

@@ -69,9 +69,9 @@ constexpr std::pair<std::string_view, std::string_view> kConfiguration[] = {
      R"({"ICD": {"library_path": "libnvidia-egl-gbm.so.1"}})"},
     {"usr/share/nvidia/nvoptix.bin", "simulated\n"}};
 
-// With -i, it looks for its machine and lets ndp-sim do the work.
+// With -i or -r, it looks for its machine and lets ndp-sim do the work.
 constexpr std::string_view kNvidiaSmi = R"sh(#!/bin/sh
-[ "$1" = -i ] || {{ echo "nvidia-smi {} (simulated by ndp-sim)"; exit; }}
+[ "$1" = -i ] || [ "$1" = -r ] || {{ echo "nvidia-smi {} (simulated by ndp-sim)"; exit; }}
 root=$(readlink -f "$0")
 until [ -z "$root" ] || [ -d "$root/.ndp-sim" ]; do root=${{root%/*}}; done
 exec "$root/.ndp-sim/ndp-sim" nvidia-smi "$root/.." "$@"

@@ -47,3 +47,15 @@ def test_the_kubelet_stand_in_serves_one_folder_and_many_clients(node):
     node.wait_for(capacity=4, allocatable=4, endpoints=1)
     assert ctl("quit")[0] == 0
     assert node.kubelet.wait(60) == 0
+
+
+def test_what_mig_parted_reads_and_runs(node):
+    node.up("dgx-a100", "--gpus", "2", "--pci-files")
+    devices = sorted((node.root / "sys/bus/pci/devices").iterdir())
+    assert [(devices[1] / name).read_text() for name in ("vendor", "device")] == ["0x10de\n", "0x20b0\n"]
+    assert (node.root / "proc/modules").read_text().startswith("nvidia ")
+    reset = [node.root / "usr/bin/nvidia-smi", "-r", "-i", ",".join(device.name for device in devices)]
+    node.sim("set --gpu 0 --persistence 0")
+    assert subprocess.run(reset, check=False).returncode == 255, "GPU 1 is in persistence mode"
+    node.sim("set --gpu 1 --persistence 0")
+    assert subprocess.run(reset, check=False).returncode == 0

@@ -191,7 +191,7 @@ def test_the_driver_places_gpu_instances_as_mig_parted_asks_for_them(up):
     machine.run("mig", "--gpu", 0, "--mode", "on")
     *starts, too_many = machine.client("""
         def create(number):
-            profile = pynvml.nvmlDeviceGetGpuInstanceProfileInfo(gpu(0), number)
+            profile = pynvml.nvmlDeviceGetGpuInstanceProfileInfo(gpu(0), number, version=1)
             instance = pynvml.nvmlDeviceCreateGpuInstance(gpu(0), profile.id)
             return pynvml.nvmlGpuInstanceGetInfo(instance).placement.start
         result = [tried(create, number) for number in [2, 1, 0, 0, 0]]
