@@ -91,6 +91,16 @@ def test_a_config_map(node, containers, api, name, config):
     assert not [each for each in now["conditions"] if each["reason"].startswith("Config")]
 
 
+def test_variables_that_nvidias_plugin_ignores_cost_no_gpu(node, containers):
+    node.start_kubelet()
+    env = {"LOG_FORMAT": "console", "V": "", "LISTEN_ADDRESS": "/no/such/socket", "HOST_ROOT": "/usr"}
+    containers.start(["nvidia-device-plugin"], containers.plugin_mounts(DEPLOYMENTS["manifest"]), env)
+    node.wait_for(capacity=2, allocatable=2)
+    step_of(node, "ListenFailed")
+    (warning,) = [each for each in status(node)["conditions"] if each["reason"] == "ConfigWarning"]
+    assert "LOG_FORMAT" in warning["message"]
+
+
 def share_while_a_pod_has_all_gpus(node, containers, api, deployment):
     start_with_config_map(containers, api, deployment)
     node.wait_for(capacity=2, allocatable=2)

@@ -75,12 +75,12 @@ def test_why_does_not_tell_a_pod_to_wait_for_pods_that_have_ended(fleet):
     fleet.add_pod("ml/next", phase="Pending", conditions=[{"type": "PodScheduled", "message": "0/1 nodes"}])
     fleet.add_plugin("n1", conditions=[{"reason": "PodsUnknown", "nextStep": "run a pod"}])
     assert "node n1: run a pod" in fleet.run("why", "ml/next")
-    assert "wait for pods: run a pod" in fleet.nodes()["n1"]["fault"]
+    assert "wait for pods: run a pod" in fleet.nodes()["n1"]["why"]
 
     # NVIDIA's manifests open no status port.
     fleet.api.refuse = {"/proxy/": 503}
     assert "wait until" not in fleet.run("why", "ml/next")
-    assert "kubectl exec -n gpu ndp-n1 -c nvidia-device-plugin-ctr -- ndp status" in fleet.nodes()["n1"]["fault"]
+    assert "kubectl exec -n gpu ndp-n1 -c nvidia-device-plugin-ctr -- ndp status" in fleet.nodes()["n1"]["why"]
 
 
 def test_bad_input(fleet):
