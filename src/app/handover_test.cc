@@ -109,6 +109,7 @@ std::string OtherValue(const config::Option& option, const TempDir& dir) {
   if (option.bind.place != Place::kNone) values.push_back(dir.Write("pod/file", "version: v1 #\n"));
   values.insert(values.end(), {"true", "false", "7", "7s", "0", "example.com/"});
   if (option.id() == "mig-layout") values = {"all-balanced"};
+  if (option.id() == "host-root") values = {dir / "host"};
   for (const std::string& value : values) {
     config::Settings settings;
     std::vector<std::string> warnings;

@@ -1,4 +1,4 @@
-// `ndp config`: checks a configuration file before it is used.
+// `ndp config`: checks a file before it is used.
 #include <fmt/format.h>
 
 #include <cerrno>
@@ -10,8 +10,8 @@
 #include "base/text.h"
 #include "cli/command.h"
 #include "cli/control.h"
+#include "cli/validate.h"
 #include "config/load.h"
-#include "config/mig_configs.h"
 #include "doc/json.h"
 #include "doc/yaml.h"
 #include "status/config_diff.h"
@@ -39,21 +39,20 @@ Result<std::string> ReadPipe(std::FILE* pipe) {
 Result<status::ConfigDiff> Validate(const std::string& kubelet_socket,
                                     const status::ControlRequest& request) {
   const auto answers = AskAll<status::ConfigDiff>(kubelet_socket, request);
-  if (answers.ok()) return answers->front();
-  if (answers.error().code() == Code::kInternal) return answers.error();
-  NDP_TRY(const config::Loaded loaded,
-          config::Load(
-              {.flags = {{"config-file", {request.file}}},
-               .read_file = [&](const std::string&) { return Result<std::string>(request.text); },
-               .file_only = true}));
-  status::ConfigDiff result{.warnings = loaded.warnings};
-  if (const config::Mig& mig = loaded.settings.mig; !mig.layout.empty()) {
-    const auto layout = config::LoadMigLayout(mig.layout, mig.config_file);
-    if (layout.ok()) return result;
-    // The plugin may have a file of layouts that this machine lacks.
-    if (!mig.config_file.empty() && layout.error().code() != Code::kNotFound) return layout.error();
-    result.warnings.push_back(layout.error().message());
+  if (!answers.ok() && answers.error().code() == Code::kInternal) return answers.error();
+  const auto loaded = config::Load(
+      {.flags = {{"config-file", {request.file}}},
+       .read_file = [&](const std::string&) { return Result<std::string>(request.text); },
+       .file_only = true});
+  if (answers.ok()) {
+    // The plugin has read only what it would use now.
+    if (loaded.ok()) NDP_TRY(CheckNamedFiles(*loaded));
+    return answers->front();
   }
+  if (!loaded.ok()) return loaded.error();
+  status::ConfigDiff result{.warnings = loaded->warnings};
+  NDP_TRY(const std::vector<std::string> more, CheckForAnyNode(*loaded));
+  result.warnings.insert(result.warnings.end(), more.begin(), more.end());
   return result;
 }
 
@@ -78,7 +77,10 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   std::string output;
   Arguments validate = arguments.SubCommand(
       "validate", "check a file; if the plugin runs here, also against its GPUs");
-  validate.Required("FILE", file, file_help);
+  validate.Required("FILE", file, "configuration, MIG layouts or fences, or - for standard input");
+  std::string kind;
+  validate.Option("--kind", kind, "what the file is [by its keys]",
+                  {"config", "mig-layouts", "fences"});
   validate.Flag("--strict", strict, "fail because of warnings too");
   Arguments diff = arguments.SubCommand("diff", "show what a file would change on this node");
   diff.Required("FILE", file, file_help);
@@ -92,6 +94,14 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
               : std::filesystem::is_fifo(path, ignored) ? ReadPipe(std::fopen(path.c_str(), "re"))
                                                         : config::ReadConfigFile(path);
   if (!text.ok()) return Fail(name, std::move(text).error().WithContext("configuration file"));
+  if (validate.chosen() && kind.empty()) kind = GuessFileKind(doc::ToUtf8(*text));
+  if (kind == "mig-layouts" || kind == "fences") {
+    const bool layouts = kind == "mig-layouts";
+    Status checked = layouts ? CheckLayoutsFile(*text) : CheckFencesFile(*text);
+    if (!checked.ok()) return Fail(name, std::move(checked).error().WithContext(path));
+    fmt::print("{}: valid {}\n", Printable(file), layouts ? "MIG layouts" : "fences");
+    return kOk;
+  }
   const status::ControlRequest request{
       .command = status::ControlRequest::Command::kDiff, .file = path, .text = doc::ToUtf8(*text)};
   if (validate.chosen()) {

@@ -67,6 +67,10 @@ Result<ListedFence> ParseFence(const doc::Value& value) {
 }  // namespace
 
 Result<std::vector<ListedFence>> ParseFences(std::string_view yaml) {
+  if (yaml.size() > (1 << 20)) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("{} bytes: expected at most 1 MiB", yaml.size()));
+  }
   NDP_TRY(const doc::Value document, doc::ParseYaml(yaml));
   for (const doc::Value::Entry& entry : document.entries()) {
     if (entry.key == "fences" || entry.key == "version") continue;

@@ -8,6 +8,7 @@
 #include "base/ids.h"
 #include "base/log.h"
 #include "base/text.h"
+#include "config/load.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 
@@ -15,6 +16,7 @@ namespace ndp::compat {
 namespace {
 
 constexpr std::size_t kLargestFile = 1 << 20;
+constexpr int kMostWarnings = 100;
 // Editors and kubelets change a directory in several steps.
 constexpr Duration kSettle = std::chrono::milliseconds(50);
 
@@ -37,7 +39,7 @@ void FencesFile::Watch() {
 }
 
 void FencesFile::ReadFences() {
-  auto text = os::HostFs().Read(path_.string(), kLargestFile);
+  auto text = config::ReadConfigFile(path_.string());
   if (!text.ok() && text.error().code() != Code::kNotFound) {
     error_ = text.error().message();
     return;
@@ -86,6 +88,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
   std::chrono::seconds next_expiry = std::chrono::hours(24);
   const health::FencePins& known = deps_.machine.fence_pins();
   health::FencePins pins = error_.empty() ? health::FencePins() : known;
+  int unknown = 0;
   for (const ListedFence& fence : fences_) {
     std::string uuid = fence.gpu;
     // If a GPU drops out later, a fence on its index must not move to the next one.
@@ -94,7 +97,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
     } else if (const inventory::Gpu* named = machine->Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
       if (named != nullptr) {
         uuid = pins[fence.gpu] = named->uuid;
-      } else if (!machine->gpus.empty()) {
+      } else if (!machine->gpus.empty() && ++unknown <= kMostWarnings) {
         warn(fmt::format("{}: line {}: this node has no GPU {}", path.string(), fence.line, uuid));
       }
     }

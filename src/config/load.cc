@@ -24,22 +24,15 @@ using Texts = std::vector<std::string>;
 
 // docs/configuration.md states these limits.
 constexpr std::size_t kMaxBytes = 1 << 20;
-constexpr std::ptrdiff_t kMaxMarks = 50'000;
 constexpr doc::YamlLimits kYamlLimits{.values = 10'000, .text_mib = 2};
+// An earlier release may have accepted and saved this much.
+constexpr doc::YamlLimits kSavedLimits{.text_mib = 16, .marks = 1 << 22};
 constexpr std::size_t kMaxWarnings = 100;
 
 Result<std::vector<doc::Value>> ParseWithinLimits(std::string_view text) {
   if (text.size() > kMaxBytes) {
     return Error(Code::kInvalidArgument,
                  fmt::format("{} bytes: expected at most 1 MiB", text.size()));
-  }
-  // yaml-cpp keeps all tokens between brackets in memory before it reports the first value.
-  const auto is_mark = [](char c) { return std::string_view("[]{},:?&*!'\"\r\n").contains(c); };
-  if (std::ranges::count_if(text, is_mark) > kMaxMarks) {
-    return Error(
-        Code::kInvalidArgument,
-        fmt::format("too large or nested too deep: more than {} line ends and punctuation marks",
-                    kMaxMarks));
   }
   return doc::ParseYamlDocuments(text, kYamlLimits);
 }
@@ -120,8 +113,8 @@ class Loader {
 
  private:
   doc::Value Parse() {
-    auto documents =
-        saved_ ? doc::ParseYamlDocuments(loaded_.text, {}) : ParseWithinLimits(loaded_.text);
+    auto documents = saved_ ? doc::ParseYamlDocuments(loaded_.text, kSavedLimits)
+                            : ParseWithinLimits(loaded_.text);
     if (!documents.ok()) {
       errors_.Add(documents.error().message());
       return {};

@@ -18,6 +18,8 @@ namespace {
 
 // Far more than any GPU has. The planner says what fits.
 constexpr std::int64_t kMaxMigCount = 64;
+// Room for as many values as the YAML reader takes.
+constexpr std::size_t kMaxLayoutsBytes = 2 << 20;
 
 // Removes a number and its unit, such as "3g.", from the front. 0 if the text begins otherwise.
 unsigned TakeAmount(std::string_view& text, std::string_view unit) {
@@ -75,9 +77,11 @@ std::vector<PciIdFilter> ReadPciFilters(const Node& node) {
 std::vector<MigDeviceCount> ReadMigDevices(const Node& node, FirstError& errors) {
   if (node.set() && !node.value().is_map()) node.FailType("a map such as {1g.10gb: 7}");
   std::vector<MigDeviceCount> devices;
+  // Of two equal keys the last one counts, as in mig-parted.
+  std::map<std::string_view, const doc::Value*> last;
+  for (const doc::Value::Entry& entry : node.value().entries()) last[entry.key] = &entry.value;
   for (const doc::Value::Entry& entry : node.value().entries()) {
-    // Of two equal keys the last one counts, as in mig-parted.
-    if (node.value().Find(entry.key) != &entry.value) continue;
+    if (last[entry.key] != &entry.value) continue;
     const Node item(entry.value, errors, node.where().key_path + "." + entry.key);
     auto device = ParseMigDevice(entry.key);
     const std::int64_t count = item.Int();
@@ -132,7 +136,18 @@ std::optional<MigLayout> DefaultMigLayout(const std::string& name) {
 
 }  // namespace
 
+unsigned SlicesOf(std::string_view profile) { return TakeAmount(profile, "g."); }
+
+// The driver lists these only for an instance that exists. NVIDIA's MIG guide has no others.
+bool HasComputeInstance(unsigned slices, unsigned part) {
+  return part == slices || (part <= 4 && (part != 3 || slices != 4));
+}
+
 Result<MigConfigs> ParseMigConfigs(std::string_view text) {
+  if (text.size() > kMaxLayoutsBytes) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("{} bytes: expected at most 2 MiB", text.size()));
+  }
   NDP_TRY(const doc::Value document, doc::ParseYaml(text));
   FirstError errors;
   if (document.is_null()) errors.Add("the file is empty: expected version and mig-configs");

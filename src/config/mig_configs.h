@@ -20,6 +20,11 @@ struct MigDeviceCount {
   unsigned count = 0;
 };
 
+// 3 for "3g.40gb".
+unsigned SlicesOf(std::string_view profile);
+// Whether a GPU instance of `slices` can have a compute instance of `part` slices.
+bool HasComputeInstance(unsigned slices, unsigned part);
+
 struct PciIdFilter {
   std::uint64_t id = 0;  // device and vendor
   std::optional<std::uint64_t> subsystem_id;

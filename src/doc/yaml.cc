@@ -8,10 +8,11 @@
 
 #include <algorithm>
 #include <charconv>
+#include <istream>
 #include <limits>
 #include <map>
 #include <set>
-#include <sstream>
+#include <streambuf>
 #include <utility>
 
 #include "base/text.h"
@@ -55,10 +56,45 @@ Value ParsePlain(const std::string& text) {
   return value;
 }
 
+// Gives the text to the parser in pieces, and refuses if it reads too far ahead of its last value.
+class GuardedText final : public std::streambuf {
+ public:
+  GuardedText(std::string& text, int most_marks) : text_(text), most_marks_(most_marks) {
+    setg(text.data(), text.data(), text.data());
+  }
+  void OnValue() { thirds_ = 0; }
+
+ private:
+  int_type underflow() override {
+    const auto done = static_cast<std::size_t>(egptr() - eback());
+    if (thirds_ / 3 > most_marks_) {
+      YAML::Mark mark;
+      mark.line = static_cast<int>(std::ranges::count(text_.substr(0, done), '\n'));
+      throw YAML::ParserException(
+          mark, fmt::format("too large or nested too deep: more than {} punctuation marks within "
+                            "one pair of brackets",
+                            most_marks_));
+    }
+    const std::string_view piece = text_.substr(done, 1024);
+    if (piece.empty()) return traits_type::eof();
+    // Between brackets, no token begins without one of these.
+    for (const char c : piece) {
+      if (std::string_view("[{,:?&*!").contains(c)) thirds_ += 3;
+      if (std::string_view("]}#'\"").contains(c)) thirds_ += 1;
+    }
+    setg(eback(), egptr(), egptr() + piece.size());
+    return traits_type::to_int_type(piece.front());
+  }
+
+  const std::string_view text_;
+  const int most_marks_;
+  int thirds_ = 0;  // of marks, since the last value
+};
+
 // Builds the tree from yaml-cpp's events. Refuses by YAML::Exception, as the parser does.
 class Builder final : public YAML::EventHandler {
  public:
-  explicit Builder(const YamlLimits& limits) : limits_(limits) {}
+  Builder(const YamlLimits& limits, GuardedText& text) : limits_(limits), text_(text) {}
   Value Take() { return std::exchange(root_, {}); }
 
   void OnDocumentStart(const YAML::Mark& mark) override {
@@ -115,6 +151,7 @@ class Builder final : public YAML::EventHandler {
   }
 
   void Count(const Value& value, int line, std::size_t depth) {
+    text_.OnValue();
     if (depth > kMaxDepth) RefuseDepth(line);
     if (++values_ > limits_.values) {
       Refuse(line, fmt::format("expands to more than {} values", limits_.values));
@@ -192,6 +229,7 @@ class Builder final : public YAML::EventHandler {
   }
 
   const YamlLimits limits_;
+  GuardedText& text_;
   Value root_;
   std::vector<Container> open_;
   std::map<YAML::anchor_t, Value> anchors_;
@@ -205,6 +243,7 @@ class Builder final : public YAML::EventHandler {
 // the whole text.
 std::string WithLineFeeds(std::string out) {
   for (const std::string_view end : {"\r\n", "\r", "\xC2\x85", "\xE2\x80\xA8", "\xE2\x80\xA9"}) {
+    if (!out.contains(end)) continue;
     const std::string before = std::exchange(out, {});
     std::size_t done = 0;
     for (std::size_t at = before.find(end); at != before.npos; at = before.find(end, at + 1)) {
@@ -300,10 +339,11 @@ Result<std::vector<Value>> ParseYamlDocuments(std::string_view text, const YamlL
   const int last_line = 1 + static_cast<int>(std::ranges::count(lines, '\n'));
   // yaml-cpp accepts an open quote at the end of the text, but not before this end marker.
   lines += lines.ends_with('\n') ? "..." : "\n...";
-  std::istringstream stream(std::move(lines));
+  GuardedText guarded(lines, limits.marks);
+  std::istream stream(&guarded);
   try {
     YAML::Parser parser(stream);
-    Builder builder(limits);
+    Builder builder(limits, guarded);
     parser.HandleNextDocument(builder);
     std::vector<Value> documents;
     documents.push_back(builder.Take());
@@ -316,7 +356,7 @@ Result<std::vector<Value>> ParseYamlDocuments(std::string_view text, const YamlL
     if (error.msg == YAML::ErrorMsg::DOC_IN_SCALAR) {
       return refuse(error.mark.line, "a quote in this line or an earlier one is not closed");
     }
-    return refuse(line, error.msg, HintAt(stream.view(), line));
+    return refuse(line, error.msg, HintAt(lines, line));
   }
 }
 

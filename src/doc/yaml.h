@@ -21,7 +21,11 @@ Result<Value> ParseYaml(std::string_view text);
 // as a copy of its value.
 struct YamlLimits {
   int values = 100'000;
-  std::size_t text_mib = 16;
+  std::size_t text_mib = 4;
+  // Punctuation marks within one pair of brackets. The parser keeps all that is between them in
+  // memory, about 300 bytes for each mark, before the other limits can count it. Quotes, `#` and
+  // closing brackets cost less, and count as a third.
+  int marks = 50'000;
 };
 
 // The first document, and those after it that are not empty.

@@ -20,6 +20,20 @@ TEST(ParseYamlTest, GivesEachScalarItsKind) {
             R"([1,-2,16,1.5,1000.0,true,false,null,null,"1","yes","1:0","1g.10gb","010"])");
 }
 
+TEST(ParseYamlTest, LimitsWhatIsWithinBracketsButNotTheWholeText) {
+  std::string items;
+  std::string lines;
+  for (int i = 0; i < 20'000; ++i) {
+    items += "a,";
+    lines += "- [a]\n";
+  }
+  const YamlLimits limits{.marks = 10'000};
+  EXPECT_THAT(ParseYamlDocuments(lines, limits), IsOk());
+  EXPECT_THAT(ParseYamlDocuments("a: 1\nb:\n- [" + items + "]", limits),
+              IsErrorThat(Code::kInvalidArgument,
+                          HasSubstr("line 3: too large or nested too deep: more than 10000")));
+}
+
 TEST(ParseYamlTest, KeepsHowAScalarWasWritten) {
   const auto value = ParseYaml("yes");
   ASSERT_THAT(value, IsOk());
@@ -59,9 +73,9 @@ TEST(ParseYamlTest, RefusesWhatExpandsWithoutEnd) {
   EXPECT_THAT(ParseYaml("a:\n  " + std::string(20'000, '[')),
               IsErrorThat(Code::kInvalidArgument, HasSubstr("line 2: nested more than 64 deep")));
   std::string wide = "a: &a " + std::string(1 << 20, 'x') + "\nb: [";
-  for (int i = 0; i < 40'000; ++i) wide += "*a, ";
+  for (int i = 0; i < 10'000; ++i) wide += "*a, ";
   EXPECT_THAT(ParseYaml(wide + "]\n"),
-              IsErrorThat(Code::kInvalidArgument, HasSubstr("expands to more than 16 MiB")));
+              IsErrorThat(Code::kInvalidArgument, HasSubstr("expands to more than 4 MiB")));
   std::string bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n";
   for (int i = 1; i < 10; ++i) {
     bomb += fmt::format("a{0}: &a{0} [", i);

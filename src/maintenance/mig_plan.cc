@@ -125,9 +125,8 @@ Result<GpuInstances> InstancesFor(DeviceCounts devices, const GpuPlan& plan) {
     if (profile == plan.setup.profiles.end()) {
       return Misfit(fmt::format("no profile {}; it has {}", device.profile, ProfilesText(plan)));
     }
-    // The driver lists these only for an instance that exists. NVIDIA's MIG guide has no others.
     const unsigned part = device.compute_slices;
-    if (part != profile->slices && (part > 4 || (part == 3 && profile->slices == 4))) {
+    if (!config::HasComputeInstance(profile->slices, part)) {
       return Misfit(fmt::format("a {} has no compute instance of {} slices", device.profile, part));
     }
     const auto has_room = [&](const GpuInstance& each) {

@@ -24,7 +24,7 @@ def config(node, command, content, *args):
     (share(4), [], 0, "-: valid\n"),
     ("flags:\n  migStrategy: 7g\n", [], 1, "configuration file /dev/stdin: flags.migStrategy (line 2)"),
     ("flags:\n  migStategy: none\n", [], 0, "warning: unknown key flags.migStategy (line 2): did you mean"),
-    ("version: v1\nmig-configs: {a: []}", [], 0, "which mig.configFile names"),
+    ("version: v1\nmig-configs: {a: []}", ["--kind=config"], 0, "which mig.configFile names"),
     ("flags:\n  migStategy: none\n", ["--strict"], 1, "--strict"),
     ({"kind": "ConfigMap", "data": {"default": "version: v1"}}, [], 1, "below `data`"),
     pytest.param("#" * (4 << 20) + "#", [], 1, "more than 4194304 bytes", id="too long"),

@@ -61,7 +61,7 @@ REFUSED = {
     "unknown key default": "version: v1\ndefault: |\n " + CLEAN.replace("\n", "\n "),
     "no known key": "tolerations: []",
     "at most 1 MiB": CLEAN + "#" * (1 << 20),
-    "50000 line ends and punctuation marks": "[" * 60_000,
+    "50000 punctuation marks": "[" * 60_000,
     "nested more than 64 deep": "[" * 100 + "]" * 100,
     "more than 10000 values": "a: &a [" + "1, " * 200 + "]\nb:\n" + "- *a\n" * 200,
     "more than 2 MiB": f"a: &a\n  ? {'k' * 10_000}\n  : 1\nb:\n" + "- *a\n" * 300,
