@@ -24,7 +24,7 @@ struct Toy {
 
 struct Pet {
   Species species = Species::kUnknown;
-  Size size{};
+  Size size{};  // NOLINT(bugprone-invalid-enum-default-initialization)
   int legs = 4;
   bool tame = true;
   std::optional<WallTime> born;

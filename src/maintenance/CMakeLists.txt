@@ -17,5 +17,5 @@ ndp_library(NAME maintenance LAYER 10 COLD
     mig_step.h
     round_files.h
     reset_file.h reset_programs.h reset_steps.h resets.h
-  TESTS mig_placement_test.cc
+  TESTS mig_placement_test.cc threads_test.cc
   DEPS base os doc store instances report config nvml inventory health resources mps ledger)
