@@ -82,6 +82,12 @@ def kinds_of_changes(text):
     return head, {re.sub(r"GPU-[\w-]+|\d+", "", each) for each in re.findall("{.*?}", changes)}, tail
 
 
+def with_sorted_variables(text):
+    """Every release reads them into a map."""
+    head, variables, tail = re.fullmatch(r'(.*?"variables":{)(.*?)(}.*)', text, re.S).groups()
+    return head, sorted(variables.split(",")), tail
+
+
 def until_stored(file, words):
     eventually(lambda: words in file.read_text(), f"{file.name} has {words}")
 
@@ -157,8 +163,8 @@ def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
     until_stored(shared / "node.json", '"nvidia.com/mig.config.state":"success"')
     until_stored(node.kubelet_dir / ".ndp-mig", "GPU-")
-    for name in "from-pod", "mig-configs":
-        same(node, name, (stored / name).read_text)
+    same(node, "from-pod", (stored / "from-pod").read_text, with_sorted_variables)
+    same(node, "mig-configs", (stored / "mig-configs").read_text)
     same(node, "mig.json", (shared / "mig.json").read_text)
     same(node, "mig.json", (stored / "agent/mig.json").read_text)
     same(node, "ndp-mig", (node.kubelet_dir / ".ndp-mig").read_text)
