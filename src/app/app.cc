@@ -25,8 +25,9 @@ App::App(config::Loaded loaded, Deps deps)
     : deps_(std::move(deps)),
       conditions_(deps_.clock),
       directories_(deps_.loop),
-      config_(std::move(loaded), {context_, deps_.inputs, [this] { return machine_.state(); },
-                                  [this](const config::Loaded& next) { return Apply(next); }}),
+      config_(std::move(loaded),
+              {context_, conditions_, deps_.inputs, [this] { return machine_.state(); },
+               [this](const config::Loaded& next) { return Apply(next); }}),
       machine_(context_, settings()),
       fences_file_({context_, machine_}),
       mps_status_(context_),
@@ -37,7 +38,7 @@ App::App(config::Loaded loaded, Deps deps)
            instances_},
           settings().plugin.socket_dir),
       resets_({context_, machine_, conditions_, maintenance_}, settings()),
-      mig_layouts_({context_, machine_, maintenance_}),
+      mig_layouts_({context_, machine_, maintenance_}, settings()),
       reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_, mig_layouts_,
                  *front_end_, conditions_, journal_, [this] { return Ready(); }}),
       commands_({context_, config_, machine_, ledger_, mig_layouts_, *front_end_, resets_, journal_,
@@ -104,10 +105,7 @@ void App::UpdateDevices() {
                      fences_file_.Update(settings().deprecated.fences_file));
   machine_.Report(conditions_);
   if (MustEnd()) return Stop(EXIT_FAILURE);
-  if (config_.BuildResources()) {
-    reporter_.OnResourcesBuilt();
-    conditions_.Report(ConditionSource::kResources, config_.resources().conditions);
-  }
+  if (config_.BuildResources()) OnResourcesBuilt();
   if (!config_.misfit().empty() && settings().common.fail_on_init_error && !front_end_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
     return Stop(EXIT_FAILURE);
@@ -129,6 +127,11 @@ void App::UpdateDevices() {
   if (names == nullptr) return;
   if (!front_end_->offers() && !MigIsSetUp().ok()) return;
   front_end_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
+}
+
+void App::OnResourcesBuilt() {
+  reporter_.OnResourcesBuilt();
+  conditions_.Report(ConditionSource::kResources, config_.resources().conditions);
 }
 
 Status App::Apply(const config::Loaded& next) {
@@ -224,6 +227,7 @@ Status App::Started() const {
 
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
+  NDP_TRY(mig_layouts_.Ready());
   if (!front_end_->offers()) NDP_TRY(MigIsSetUp());
   return front_end_->Ready();
 }

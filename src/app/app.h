@@ -76,6 +76,7 @@ class App {
   void RequestUpdate();
   void Update();
   void UpdateDevices();
+  void OnResourcesBuilt();
   // Gives a new configuration to the parts, unless its listen address cannot be used.
   Status Apply(const config::Loaded& next);
   // For the source "program".

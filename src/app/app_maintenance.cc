@@ -1,6 +1,7 @@
 // The step of the update that changes GPUs.
 #include <algorithm>
 #include <iterator>
+#include <utility>
 
 #include "app/app.h"
 
@@ -9,8 +10,11 @@ namespace ndp::app {
 void App::UpdateMaintenance(const resources::Inputs& in) {
   std::vector<maintenance::Job> jobs;
   std::vector<Condition> of_owners;
+  // Resets ask which GPUs the layout restores, but their jobs go first.
+  std::vector<maintenance::Job> of_layout;
+  mig_layouts_.Update(in, ledger_, of_layout, of_owners);
   resets_.Update(ResetInputs(), jobs, of_owners);
-  mig_layouts_.Update(in, ledger_, jobs, of_owners);
+  std::ranges::move(of_layout, std::back_inserter(jobs));
 
   // The status server shows the messages too.
   const ledger::PodNames none;
@@ -19,9 +23,12 @@ void App::UpdateMaintenance(const resources::Inputs& in) {
   std::vector<Condition> all =
       maintenance_.Update(jobs, ledger_, names, settings().health.watchdog);
   std::ranges::move(of_owners, std::back_inserter(all));
-  if (all == maintenance_conditions_) return;
-  maintenance_conditions_ = all;
-  conditions_.Report(ConditionSource::kMaintenance, std::move(all));
+  const bool changed = std::exchange(maintenance_conditions_, all) != all;
+  if (changed) conditions_.Report(ConditionSource::kMaintenance, std::move(all));
+  // Only now is it known which devices are withheld.
+  const bool compared = config_.CompareMigLayouts();
+  if (compared) OnResourcesBuilt();
+  if (!changed && !compared) return;
   ledger_ = ledger::BuildLedger(in, front_end_->holders().known);
 }
 

@@ -75,9 +75,12 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     for (const maintenance::GpuPlan& each : plan.gpus) {
       const auto gpu =
           std::ranges::find(deps_.ledger.gpus, each.gpu.uuid, &report::GpuReport::uuid);
-      if (each.done() || gpu == deps_.ledger.gpus.end() || gpu->remedy <= Remedy::kWait) continue;
-      diff.warnings.push_back(fmt::format(
-          "GPU {} gets its MIG layout only when it works again; see `ndp status`", gpu->index));
+      if (each.done() || gpu == deps_.ledger.gpus.end()) continue;
+      const bool fenced = gpu->state == GpuState::kFenced;
+      if (!fenced && gpu->remedy <= Remedy::kWait) continue;
+      diff.warnings.push_back(
+          fmt::format("GPU {} gets its MIG layout only when it {}; see `ndp status`", gpu->index,
+                      fenced ? "is no longer fenced" : "works again"));
     }
     diff.mig = MigChanges(plan, deps_.ledger, deps_.front_end.holders().names);
     const inventory::MachineState after = maintenance::MachineAfter(plan, selected);

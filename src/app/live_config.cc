@@ -7,6 +7,7 @@
 #include "inventory/selection.h"
 #include "mps/status_files.h"
 #include "resources/build.h"
+#include "resources/offered_devices.h"
 
 namespace ndp::app {
 namespace {
@@ -80,6 +81,7 @@ Result<std::optional<resources::Resources>> LiveConfig::ResourcesWith(const conf
                                         .mps_installed = mps_installed_,
                                         .devices_change = next.settings.mig.on()})
                           .Context("configuration file " + next.settings.common.config_file));
+  resources::CompareMigLayouts(next.settings, selected, deps_.conditions, built);
   return std::optional(std::move(built));
 }
 
@@ -108,6 +110,7 @@ bool LiveConfig::BuildResources() {
   if (built) {
     resources_ = *std::move(built);
     misfit_.clear();
+    CompareMigLayouts();
     if (is_new) {
       is_new_ = false;
       to_save_ = true;
@@ -122,6 +125,11 @@ bool LiveConfig::BuildResources() {
   }
   misfit_ = why.message();
   return false;
+}
+
+bool LiveConfig::CompareMigLayouts() {
+  return misfit_.empty() && built_for_ != nullptr &&
+         resources::CompareMigLayouts(settings(), *built_for_, deps_.conditions, resources_);
 }
 
 Status LiveConfig::UseSaved(const Error& why) {

@@ -22,6 +22,7 @@ namespace ndp::app {
 class LiveConfig {
  public:
   struct Deps : os::PartContext {
+    const Conditions& conditions;
     const config::Inputs& inputs;
     std::function<std::shared_ptr<const inventory::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
@@ -35,6 +36,8 @@ class LiveConfig {
   void Reload(const std::string& why);
   // Brings resources() up to date with the machine. True if they were built again.
   bool BuildResources();
+  // See resources::CompareMigLayouts. True if resources() have changed.
+  bool CompareMigLayouts();
   // Saves the text of an accepted file for the next start.
   void Save();
 

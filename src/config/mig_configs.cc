@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "config/file.h"
 #include "config/load.h"
+#include "doc/json.h"
 #include "doc/yaml.h"
 
 namespace ndp::config {
@@ -134,6 +135,42 @@ std::optional<MigLayout> DefaultMigLayout(const std::string& name) {
   return MigLayout{.kind = MigLayout::Kind::kOneProfile, .profile = profile};
 }
 
+doc::Value MigEntryDocument(const MigEntry& entry) {
+  doc::Value filters = doc::Value::List();
+  for (const PciIdFilter& filter : entry.filters) {
+    filters.Append(filter.subsystem_id ? fmt::format("{:#x}:{:#x}", filter.id, *filter.subsystem_id)
+                                       : fmt::format("{:#x}", filter.id));
+  }
+  doc::Value gpus = "all";
+  if (entry.indices) gpus = std::vector<doc::Value>(entry.indices->begin(), entry.indices->end());
+  // The file may have had one device in two spellings, such as 3g.40gb and 3c.3g.40gb.
+  std::map<std::string, unsigned> counts;
+  for (const MigDeviceCount& device : entry.devices) {
+    counts[fmt::format("{}c.{}", device.compute_slices, device.profile)] += device.count;
+  }
+  doc::Value devices = doc::Value::Map();
+  for (const auto& [name, count] : counts) devices.Set(name, count);
+  return doc::MapOf({{"device-filter", filters},
+                     {"devices", gpus},
+                     {"mig-enabled", entry.enabled},
+                     {"mig-devices", devices}});
+}
+
+Result<MigLayout> FindMigLayout(const std::string& name, const MigConfigs& configs,
+                                const std::string& file) {
+  if (configs.contains(name)) return MigLayout{.entries = configs.at(name)};
+  if (auto layout = DefaultMigLayout(name)) return *std::move(layout);
+  std::vector<std::string_view> names = {"all-disabled", "all-enabled", "all-balanced"};
+  for (const auto& each : configs) names.emplace_back(each.first);
+  const auto nearest = Nearest(name, names);
+  return Error(
+      Code::kInvalidArgument,
+      OneLine(fmt::format("unknown MIG layout \"{}\": expected all-disabled, all-enabled, "
+                          "all-balanced, a name such as all-1g.10gb, or one from {}{}",
+                          name, file.empty() ? "mig.configFile" : file,
+                          nearest ? fmt::format(" (did you mean \"{}\"?)", *nearest) : "")));
+}
+
 }  // namespace
 
 unsigned SlicesOf(std::string_view profile) { return TakeAmount(profile, "g."); }
@@ -178,17 +215,23 @@ Result<MigLayout> LoadMigLayout(const std::string& name, const std::string& file
     NDP_TRY(const std::string text, ReadConfigFile(file).Context("mig.configFile"));
     NDP_TRY(configs, ParseMigConfigs(text).Context(file));
   }
-  if (configs.contains(name)) return MigLayout{.entries = configs.at(name)};
-  if (auto layout = DefaultMigLayout(name)) return *std::move(layout);
-  std::vector<std::string_view> names = {"all-disabled", "all-enabled", "all-balanced"};
-  for (const auto& each : configs) names.emplace_back(each.first);
-  const auto nearest = Nearest(name, names);
-  return Error(
-      Code::kInvalidArgument,
-      OneLine(fmt::format("unknown MIG layout \"{}\": expected all-disabled, all-enabled, "
-                          "all-balanced, a name such as all-1g.10gb, or one from {}{}",
-                          name, file.empty() ? "mig.configFile" : file,
-                          nearest ? fmt::format(" (did you mean \"{}\"?)", *nearest) : "")));
+  return FindMigLayout(name, configs, file);
+}
+
+std::string MigConfigsText(const std::string& name, const MigLayout& layout) {
+  if (layout.kind != MigLayout::Kind::kEntries) return "";
+  doc::Value entries = doc::Value::List();
+  for (const MigEntry& entry : layout.entries) entries.Append(MigEntryDocument(entry));
+  return doc::ToJson(
+      doc::MapOf({{"version", "v1"}, {"mig-configs", doc::MapOf({{name, entries}})}}));
+}
+
+Result<MigLayout> ParseMigLayout(const std::string& name, std::string_view text) {
+  MigConfigs configs;
+  if (!text.empty()) {
+    NDP_TRY(configs, ParseMigConfigs(text));
+  }
+  return FindMigLayout(name, configs, "");
 }
 
 }  // namespace ndp::config

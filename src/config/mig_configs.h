@@ -50,6 +50,11 @@ using MigConfigs = std::map<std::string, std::vector<MigEntry>>;
 // An error has the key path and the line.
 Result<MigConfigs> ParseMigConfigs(std::string_view text);
 
+// A file that has only this layout. Empty if its name says everything.
+std::string MigConfigsText(const std::string& name, const MigLayout& layout);
+// The reverse.
+Result<MigLayout> ParseMigLayout(const std::string& name, std::string_view text);
+
 // The layout of this name in `file`, or else NVIDIA's default one. `file` may be empty.
 Result<MigLayout> LoadMigLayout(const std::string& name, const std::string& file);
 

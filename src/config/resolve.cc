@@ -115,6 +115,10 @@ Status CheckMig(const Loaded& loaded, const Inputs& inputs) {
         loaded, "device-id-strategy",
         "a new MIG layout can change the indices of devices that pods hold: expected uuid");
   }
+  // Only a file can be replaced by the last accepted one. Otherwise the plugin must start, and keep
+  // the last layout that worked.
+  if (IsDefault(loaded, "mig-layout") || loaded.origins.at("mig-layout").source != Source::kFile)
+    return {};
   // mig.configFile changes on its own, so the plugin checks it when it uses it.
   if (s.mig.layout.empty() || !s.mig.config_file.empty() || inputs.file_only ||
       inputs.read_file == nullptr)

@@ -294,18 +294,12 @@ class Labeller {
 
   // Instead of the GPUs, `gpu.…` describes the MIG devices. They must all be alike.
   void AddSingleMig() {
-    auto devices = MigDevices();
-    // A missing GPU keeps its last layout when the others get a new one.
-    std::erase_if(devices, [this](const auto& profile) {
-      return std::ranges::none_of(profile.second, [this](const Offer& offer) {
-        return WasScanned(machine_, machine_.gpus[static_cast<std::size_t>(offer.device->gpu)]);
-      });
-    });
-    const bool mixed = std::ranges::any_of(offered_.conditions, [](const Condition& condition) {
-      return condition.reason == Reason::kMixedMigLayouts;
-    });
-    if (devices.size() == 1 && !devices.contains("") && !mixed) {
-      return AddMigDevices("gpu", devices.begin()->first, devices.begin()->second);
+    if (offered_.single_profile) {
+      std::string profile = *offered_.single_profile;
+      if (profile.empty()) return;  // only whole GPUs are offered
+      std::ranges::replace(profile, '+', '.');
+      const auto devices = MigDevices();
+      if (devices.contains(profile)) return AddMigDevices("gpu", profile, devices.at(profile));
     }
     const Gpu& gpu = **std::ranges::find_if(gpus_, &Gpu::mig_enabled);
     Set("gpu.product", Value(gpu.model(), "-MIG-INVALID"));

@@ -5,6 +5,7 @@ ndp_library(NAME maintenance LAYER 10 COLD
     mig_layouts.cc
     mig_placement.cc
     mig_plan.cc
+    mig_record.cc
     mig_step.cc
     round_files.cc
     reset_file.cc reset_programs.cc reset_steps.cc resets.cc
@@ -14,6 +15,7 @@ ndp_library(NAME maintenance LAYER 10 COLD
     mig_layouts.h
     mig_placement.h
     mig_plan.h
+    mig_record.h
     mig_step.h
     round_files.h
     reset_file.h reset_programs.h reset_steps.h resets.h

@@ -21,31 +21,19 @@ constexpr Duration kLabelsPatience = std::chrono::seconds(15);
 constexpr Duration kFirstListPatience = std::chrono::minutes(2);
 constexpr Duration kLongestMigPause = std::chrono::minutes(10);
 
-bool HasFaultOfWholeGpu(const std::string& gpu, const Conditions& conditions) {
+// What keeps a layout from the GPU, for people. Empty if nothing does.
+std::string TroubleOf(const std::string& gpu, const Conditions& conditions) {
   for (const auto& [source, all] : conditions.all()) {
-    if (source != ConditionSource::kGpu && source != ConditionSource::kDriver) continue;
     for (const Condition& each : all) {
-      if (each.blocks && !each.target.gpu_instance && each.target.Overlaps({.gpu = gpu}))
-        return true;
+      if (!each.blocks || !each.target.Overlaps({.gpu = gpu})) continue;
+      if (each.cause == Cause::kOperator) return "until the GPU is no longer fenced";
+      if ((source == ConditionSource::kGpu || source == ConditionSource::kDriver) &&
+          !each.target.gpu_instance) {
+        return "until the GPU works again";
+      }
     }
   }
-  return false;
-}
-
-// If the driver lists profiles only in MIG mode, one GPU goes first: a free one, if there is one.
-const GpuPlan* ChooseTrial(const MigPlan& plan, const ledger::Ledger& ledger,
-                           const Conditions& conditions) {
-  const GpuPlan* trial = nullptr;
-  for (const GpuPlan& each : plan.gpus) {
-    if (!each.lacks_profiles) continue;
-    trial = &each;
-    // If its mode is pending, the others get theirs too, so that one reboot is enough.
-    if (!each.gpu.mig_mode->pending && ledger.PodsOf(each.StepTargets(), {}).empty() &&
-        !HasFaultOfWholeGpu(each.gpu.uuid, conditions)) {
-      break;
-    }
-  }
-  return trial;
+  return "";
 }
 
 Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::string& why) {
@@ -75,7 +63,8 @@ struct MigLayouts::Pass {
   bool alone = true;  // no other GPU plugin is in the way
   bool soon = false;  // devices will change without a wait for pods or people
   bool poll = false;
-  bool unusable = false;  // a MIG device exists, but containers cannot get it
+  std::set<std::string> wanted_divided = {};  // UUIDs
+  bool unusable = false;                      // a MIG device exists, but containers cannot get it
 };
 
 void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledger,
@@ -90,7 +79,10 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
   }
   Choose(in.settings);
   status_.reset();
-  if (choice_.lacks_labels && (in.settings.mig.from_label || age < kLabelsPatience)) {
+  not_ready_.clear();
+  managed_.clear();
+  const bool waits = choice_.lacks_labels && (in.settings.mig.from_label || age < kLabelsPatience);
+  if (waits) {
     conditions.push_back(
         {.reason = Reason::kMigChangePending,
          .message = "the MIG layout waits for the labels of the node",
@@ -112,7 +104,10 @@ void MigLayouts::Update(const resources::Inputs& in, const ledger::Ledger& ledge
   } else if (choice_.layout) {
     Follow(pass);
   }
-  if (!status_) managed_.clear();
+  if (!waits && !status_) record_.ForgetLayout();
+  TrackDivided(pass);
+  WithholdDivided(pass);
+  if (waits) not_ready_.clear();  // a layout may still come
   // The update that ends a round still blocks its devices.
   delays_first_list_ = started_ && age < kFirstListPatience &&
                        (pass.soon || (delays_first_list_ && deps_.maintenance.in_round()));
@@ -149,59 +144,148 @@ void MigLayouts::Choose(const config::Settings& settings) {
   choice_ = ReadMigChoice(settings);
 }
 
-void MigLayouts::Follow(Pass& pass) {
-  const resources::Inputs& in = pass.in;
-  if (!choice_.layout->ok()) return Refuse(choice_.layout->error(), pass);
-  const auto plan = PlanMig(**choice_.layout, in.settings.common.mig_strategy, *in.machine,
-                            pass.ledger.holders, memory_);
-  if (!plan.ok() && !trials_.empty()) trial_refusal_ = plan.error();
-  if (!plan.ok()) return Refuse(plan.error(), pass);
+Status MigLayouts::Ready() const {
+  return not_ready_.empty() ? Status() : Error(Code::kUnavailable, not_ready_);
+}
 
-  const GpuPlan* trial = ChooseTrial(*plan, pass.ledger, in.conditions);
-  if (trial != nullptr && trial_refusal_) return Refuse(*trial_refusal_, pass);
-  const bool done = std::ranges::all_of(plan->gpus, &GpuPlan::done);
+void MigLayouts::Follow(Pass& pass) {
+  followed_ = choice_.name;
+  Result<MigPlan> chosen = PlanChoice(pass);
+  const bool refused = !chosen.ok();
+  const MigPlan plan = refused ? Refuse(chosen.error(), pass) : *std::move(chosen);
+  const GpuPlan* trial = ChooseTrial(plan, pass);
+  const bool done = std::ranges::all_of(plan.gpus, &GpuPlan::done);
   pass.alone = done || !deps_.maintenance.others_run();
-  // A GPU that needs a reset often cannot be read.
-  if (plan->complete) managed_.clear();
-  for (const GpuPlan& each : plan->gpus) {
-    managed_.insert(each.gpu.uuid);
+  managed_ = plan.named;
+  for (const GpuPlan& each : plan.gpus) {
+    if (each.enable) pass.wanted_divided.insert(each.gpu.uuid);
     if (trial == nullptr) trials_.erase(each.gpu.uuid);
     CreateNodes(each.gpu, pass);
-    AddGpu(each,
-           trial != nullptr && trial != &each
-               ? "until one GPU is in MIG mode and lists its profiles"
-               : "",
-           pass);
+    const bool waits = trial != nullptr && trial != &each;
+    AddGpu(each, waits ? "until one GPU is in MIG mode and lists its profiles" : "", pass);
   }
-  for (const auto& [uuid, why] : plan->unreadable) {
-    pass.conditions.push_back({.target = {.gpu = uuid},
-                               .reason = Reason::kMigChangeFailed,
-                               .message = "its MIG setup cannot be read: " + why,
-                               .next_step = "look for NVRM messages in the kernel log"});
-  }
+  AddUnplanned(plan, pass);
   if (trial != nullptr) trials_.insert(trial->gpu.uuid);
   UndoTrials(pass);
-  RememberPlaces(*plan, pass);
+  RememberPlaces(plan, pass);
   std::erase_if(failures_, [this](const auto& entry) {
     return !managed_.contains(entry.first) && !trials_.contains(entry.first);
   });
-  const bool failed = !failures_.empty() || !plan->unreadable.empty() || pass.unusable;
-  const bool settled = done && plan->complete && !pass.soon;
+  // Not only when all GPUs have it: one of them may be faulty or held for weeks.
+  if (!refused && trial == nullptr && pass.alone && !pass.soon &&
+      std::ranges::any_of(plan.gpus, &GpuPlan::done)) {
+    record_.SetLayout(choice_.name, **choice_.layout);
+  }
+  const bool failed = refused || !failures_.empty() || !plan.unreadable.empty() || pass.unusable;
+  const bool settled = done && plan.complete && !pass.soon;
   status_ = {choice_.name, failed    ? report::kMigFailed
                            : settled ? report::kMigSuccess
                                      : report::kMigPending};
 }
 
-void MigLayouts::Refuse(const Error& why, Pass& pass) {
-  status_ = {choice_.name, report::kMigFailed};
-  managed_.clear();
-  pass.conditions.push_back(
-      {.reason = Reason::kMigLayoutRefused,
-       .message =
-           fmt::format("the MIG layout {} is refused: {}", OneLine(choice_.name), why.message()),
-       .next_step =
-           "change the layout or migStrategy, as the message says; the GPUs stay as they are"});
-  UndoTrials(pass);
+Result<MigPlan> MigLayouts::PlanChoice(const Pass& pass) {
+  if (!choice_.layout->ok()) return choice_.layout->error();
+  auto plan = PlanMig(**choice_.layout, pass.in.settings.common.mig_strategy, *pass.in.machine,
+                      pass.ledger.holders, memory_);
+  if (!plan.ok() && !trials_.empty()) trial_refusal_ = plan.error();
+  if (plan.ok() && trial_refusal_ && std::ranges::any_of(plan->gpus, &GpuPlan::lacks_profiles)) {
+    return *trial_refusal_;
+  }
+  return plan;
+}
+
+MigPlan MigLayouts::Refuse(const Error& why, Pass& pass) {
+  not_ready_ =
+      fmt::format("the MIG layout {} is refused: {}", OneLine(choice_.name), why.message());
+  MigPlan plan;
+  std::string outcome = "the GPUs stay as they are";
+  if (const auto last = record_.Layout(); last.ok()) {
+    auto fitting = PlanMig(*last, pass.in.settings.common.mig_strategy, *pass.in.machine,
+                           pass.ledger.holders, memory_, Misfits::kLeaveOut);
+    if (fitting.ok() && !fitting->named.empty()) {
+      plan = *std::move(fitting);
+      followed_ = OneLine(record_.name());
+      outcome = fmt::format("the node keeps the layout {} as it last worked", followed_);
+    }
+  }
+  pass.conditions.push_back({.reason = Reason::kMigLayoutRefused,
+                             .message = not_ready_ + "; " + outcome,
+                             .next_step = "change the layout or migStrategy, as the message says"});
+  return plan;
+}
+
+// If the driver lists profiles only in MIG mode, one GPU goes first: a free and good one, if there
+// is one.
+const GpuPlan* MigLayouts::ChooseTrial(const MigPlan& plan, const Pass& pass) const {
+  const GpuPlan* trial = nullptr;
+  for (const GpuPlan& each : plan.gpus) {
+    if (!each.lacks_profiles) continue;
+    trial = &each;
+    // If its mode is pending, the others get theirs too, so that one reboot is enough.
+    if (!each.gpu.mig_mode->pending && !failures_.contains(each.gpu.uuid) &&
+        pass.ledger.PodsOf(each.StepTargets(), {}).empty() &&
+        TroubleOf(each.gpu.uuid, pass.in.conditions).empty()) {
+      break;
+    }
+  }
+  return trial;
+}
+
+void MigLayouts::AddUnplanned(const MigPlan& plan, Pass& pass) const {
+  // With `single`, a GPU that is offered in another layout would block all the others.
+  const bool blocks =
+      pass.in.settings.common.mig_strategy == config::MigStrategy::kSingle && !plan.gpus.empty();
+  for (const auto& [uuid, why] : plan.unreadable) {
+    pass.conditions.push_back({.target = {.gpu = uuid},
+                               .reason = Reason::kMigChangeFailed,
+                               .message = "its MIG setup cannot be read: " + why,
+                               .next_step = "look for NVRM messages in the kernel log",
+                               .blocks = blocks});
+  }
+  for (const auto& [uuid, why] : plan.left_out) {
+    pass.conditions.push_back(
+        {.target = {.gpu = uuid},
+         .reason = Reason::kMigLayoutRefused,
+         .message = fmt::format("the GPU cannot get the MIG layout {}: {}", followed_, why),
+         .next_step = "change the layout, or exclude the GPU",
+         .blocks = blocks});
+  }
+}
+
+void MigLayouts::TrackDivided(Pass& pass) {
+  const bool is_current = deps_.machine.session().scanned() && !deps_.maintenance.in_round();
+  for (const inventory::Gpu& gpu : pass.in.machine->gpus) {
+    // Before the change begins, because we may be killed during it.
+    if (pass.wanted_divided.contains(gpu.uuid)) {
+      record_.SetDivided(gpu.uuid, true);
+    } else if (is_current && gpu.mig_mode == nvml::MigMode{false, false}) {
+      record_.SetDivided(gpu.uuid, false);
+    }
+  }
+  // In an upgrade that is taken back, the record must stay that of the old instance.
+  if (record_.unsaved() && !deps_.maintenance.others_run()) record_.Save();
+  if (const auto trouble = record_.trouble()) pass.conditions.push_back(*trouble);
+}
+
+// After a rollback to settings without MIG. GPUs that another program has divided are offered, as
+// by NVIDIA's plugin.
+void MigLayouts::WithholdDivided(Pass& pass) {
+  if (pass.in.settings.common.mig_strategy != config::MigStrategy::kNone) return;
+  for (const inventory::Gpu& gpu : pass.in.machine->gpus) {
+    if (!gpu.mig_enabled() || !gpu.excluded.empty() || !record_.IsDivided(gpu.uuid)) continue;
+    if (managed_.contains(gpu.uuid)) continue;  // the layout turns MIG off
+    const Condition unusable{
+        .target = {.gpu = gpu.uuid},
+        .reason = Reason::kMigModeIgnored,
+        .message =
+            "an earlier MIG layout has left the GPU in MIG mode, so containers cannot use it whole",
+        .next_step = "set migStrategy to mixed, or mig.layout to all-disabled",
+        .blocks = true};
+    pass.conditions.push_back(unusable);
+    if (not_ready_.empty()) {
+      not_ready_ = fmt::format("GPU {}: {}; {}", gpu.index, unusable.message, unusable.next_step);
+    }
+  }
 }
 
 void MigLayouts::UndoTrials(Pass& pass) {
@@ -239,7 +323,9 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
       return;
     }
   }
-  if (HasFaultOfWholeGpu(uuid, pass.in.conditions)) obstacle = "until the GPU works again";
+  if (std::string trouble = TroubleOf(uuid, pass.in.conditions); !trouble.empty()) {
+    obstacle = std::move(trouble);
+  }
   if (!obstacle.empty()) {
     return AddForTargets({.reason = job.reason,
                           .message = What() + " waits " + obstacle,

@@ -15,6 +15,7 @@
 #include "maintenance/maintenance.h"
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
+#include "maintenance/mig_record.h"
 #include "os/file_watch.h"
 #include "os/part_context.h"
 #include "store/stored_file.h"
@@ -27,7 +28,8 @@ class MigLayouts {
     const health::Machine& machine;
     const Maintenance& maintenance;
   };
-  explicit MigLayouts(Deps deps) : deps_(std::move(deps)) {}
+  MigLayouts(Deps deps, const config::Settings& settings)
+      : deps_(std::move(deps)), record_(deps_, {.plugins = settings.plugin.socket_dir}) {}
   MigLayouts(const MigLayouts&) = delete;
   MigLayouts& operator=(const MigLayouts&) = delete;
 
@@ -42,6 +44,8 @@ class MigLayouts {
   const std::optional<report::MigLayoutReport>& status() const { return status_; }
   // After a boot the kubelet fails pods whose devices are not Healthy in its first list.
   bool delays_first_list() const { return delays_first_list_; }
+  // An error if the configuration is so wrong that a rollout should stop.
+  Status Ready() const;
   // Whether the GPU would get its MIG devices back after a reset.
   bool Restores(const std::string& gpu) const { return managed_.contains(gpu); }
 
@@ -56,19 +60,28 @@ class MigLayouts {
 
   void Choose(const config::Settings& settings);
   void Follow(Pass& pass);
-  void Refuse(const Error& why, Pass& pass);
+  Result<MigPlan> PlanChoice(const Pass& pass);
+  // Returns the plan for the last layout that worked, or one without GPUs.
+  MigPlan Refuse(const Error& why, Pass& pass);
+  const GpuPlan* ChooseTrial(const MigPlan& plan, const Pass& pass) const;
+  void AddUnplanned(const MigPlan& plan, Pass& pass) const;
   void UndoTrials(Pass& pass);
   void AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass);
   Job JobFor(const GpuPlan& plan, const config::Settings& settings);
   void CreateNodes(const inventory::Gpu& gpu, Pass& pass);
   void RememberPlaces(const MigPlan& plan, Pass& pass);
-  std::string What() const { return "the change to the MIG layout " + choice_.name; }
+  void TrackDivided(Pass& pass);
+  void WithholdDivided(Pass& pass);
+  std::string What() const { return "the change to the MIG layout " + followed_; }
 
   Deps deps_;
   config::Mig watched_;
   std::vector<std::unique_ptr<os::FileWatch>> watches_;
   MigChoice choice_;
   MonoTime next_choice_{};
+  std::string followed_;   // the name of the choice, or of the layout that replaces it
+  std::string not_ready_;  // why
+  MigRecord record_;
   MigMemory memory_;
   std::optional<store::StoredFile> places_file_;  // from the first layout on
   bool warned_of_nodes_ = false;

@@ -209,6 +209,28 @@ Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
   return {};
 }
 
+// For a GPU that cannot be read, by what was last seen of it. False if in doubt.
+bool SeemsToName(const MigLayout& layout, inventory::Gpu gpu,
+                 const inventory::MachineState& machine) {
+  if (!gpu.mig_mode) return false;
+  if (layout.kind == MigLayout::Kind::kBalanced) return true;
+  const auto has_profile = [&](const inventory::MigDevice& mig) {
+    return mig.profile == layout.profile;
+  };
+  if (layout.kind == MigLayout::Kind::kOneProfile) return std::ranges::any_of(gpu.mig, has_profile);
+  // The PCI ids are not stored, but another GPU of the model has the same.
+  for (const inventory::Gpu& other : machine.gpus) {
+    if (gpu.pci_id != 0 || other.model() != gpu.model()) continue;
+    gpu.pci_id = other.pci_id;
+    gpu.pci_subsystem_id = other.pci_subsystem_id;
+  }
+  return EntryFor(layout, gpu) != nullptr;
+}
+
+bool IsUnread(const inventory::MachineState& machine, const inventory::Gpu& gpu) {
+  return !inventory::WasScanned(machine, gpu) || (gpu.mig_mode && !gpu.mig_setup);
+}
+
 Status CheckIndices(const MigLayout& layout, const inventory::MachineState& machine) {
   std::set<std::int64_t> present;
   for (const inventory::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
@@ -229,13 +251,16 @@ Status CheckStrategy(config::MigStrategy strategy, const MigPlan& plan,
   if (strategy == config::MigStrategy::kNone && std::ranges::any_of(plan.gpus, &GpuPlan::enable)) {
     return Misfit("the MIG strategy none offers no MIG devices: expected mixed or single");
   }
-  if (strategy != config::MigStrategy::kSingle || !plan.complete ||
+  if (strategy != config::MigStrategy::kSingle ||
       std::ranges::any_of(plan.gpus, &GpuPlan::lacks_profiles)) {
     return {};
   }
   std::set<std::string> kinds;
   for (const auto after = MachineAfter(plan, machine); const inventory::Gpu& gpu : after.gpus) {
-    if (!gpu.excluded.empty()) continue;
+    if (!gpu.excluded.empty() || IsUnread(machine, gpu) || plan.unreadable.contains(gpu.uuid) ||
+        plan.left_out.contains(gpu.uuid)) {
+      continue;
+    }
     if (gpu.mig.empty()) kinds.insert(gpu.mig_enabled() ? "empty GPUs" : "whole GPUs");
     for (const inventory::MigDevice& mig : gpu.mig) kinds.insert(mig.profile);
   }
@@ -279,19 +304,28 @@ std::string GpuPlan::Text() const {
 
 Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
                         const inventory::MachineState& machine,
-                        const std::vector<ledger::Holder>& holders, const MigMemory& memory) {
+                        const std::vector<ledger::Holder>& holders, const MigMemory& memory,
+                        Misfits misfits) {
   MigPlan plan{.complete = machine.platform != inventory::Platform::kUnknown};
   const inventory::Gpu* capable = nullptr;
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.excluded.empty()) continue;
-    if (!inventory::WasScanned(machine, gpu) || (gpu.mig_mode && !gpu.mig_setup)) {
+    if (IsUnread(machine, gpu)) {
       plan.complete = false;
+      if (SeemsToName(layout, gpu, machine)) plan.named.insert(gpu.uuid);
       continue;
     }
     if (gpu.mig_setup && *gpu.mig_setup) capable = &gpu;
-    NDP_TRY(PlanGpu(layout, gpu, holders, memory, plan)
-                .Context(fmt::format("GPU {} ({})", gpu.index, gpu.model())));
+    const Status fits = PlanGpu(layout, gpu, holders, memory, plan);
+    if (!fits.ok() && misfits == Misfits::kRefuse) {
+      return fits.error().WithContext(fmt::format("GPU {} ({})", gpu.index, gpu.model()));
+    }
+    if (!fits.ok()) plan.left_out[gpu.uuid] = fits.error().message();
+    if (plan.unreadable.contains(gpu.uuid) && SeemsToName(layout, gpu, machine)) {
+      plan.named.insert(gpu.uuid);
+    }
   }
+  for (const GpuPlan& each : plan.gpus) plan.named.insert(each.gpu.uuid);
   if (plan.gpus.empty() && plan.complete && capable != nullptr) {
     NDP_TRY(CheckIndices(layout, machine));
     return Misfit(fmt::format("it is for none of this node's GPUs; GPU {} ({}, 0x{:08X}) has {}",

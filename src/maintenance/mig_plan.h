@@ -2,6 +2,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -37,6 +38,8 @@ struct MigPlan {
   std::vector<GpuPlan> gpus;                      // those that the layout names
   bool complete = true;                           // false if one of them cannot be read now
   std::map<std::string, std::string> unreadable;  // why, by UUID, if only MIG calls fail
+  std::map<std::string, std::string> left_out;    // why, by UUID; see Misfits
+  std::set<std::string> named;  // the UUIDs of `gpus`, and of those that cannot be read now
 };
 
 // What ndp has seen earlier.
@@ -45,10 +48,14 @@ struct MigMemory {
   std::map<std::string, GpuInstances> places;                          // by UUID
 };
 
-// An error if the layout does not fit one of the GPUs, or the strategy.
+// What to do about GPUs that the layout does not fit.
+enum class Misfits { kRefuse, kLeaveOut };
+
+// An error if the layout does not fit the GPUs or the strategy.
 Result<MigPlan> PlanMig(const config::MigLayout& layout, config::MigStrategy strategy,
                         const inventory::MachineState& machine,
-                        const std::vector<ledger::Holder>& holders, const MigMemory& memory);
+                        const std::vector<ledger::Holder>& holders, const MigMemory& memory,
+                        Misfits misfits = Misfits::kRefuse);
 
 // The machine when the plan is done. New MIG devices have made-up UUIDs.
 inventory::MachineState MachineAfter(const MigPlan& plan, inventory::MachineState machine);

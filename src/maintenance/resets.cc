@@ -211,7 +211,7 @@ Status Resets::CheckAutomatic(const ResetInputs& in, const inventory::Gpu& gpu,
     return Refusal("that was tried twice in 24 hours");
   }
   if (gpu.mig_enabled() && !in.restores_mig(gpu)) {
-    return Refusal("that would destroy its MIG devices, and no layout is configured for it");
+    return Refusal("that would destroy its MIG devices, and no layout would create them again");
   }
   return CheckRequest(in, gpu);
 }

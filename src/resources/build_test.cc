@@ -3,6 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "resources/offered_devices.h"
 #include "testing/result_matchers.h"
 #include "testing/test_machine.h"
 
@@ -147,10 +148,37 @@ TEST(BuildTest, SingleBlocksEverythingWhileLayoutsDiffer) {
                                            TestMigGpu(2, {}), TestGpu(3)}));
   EXPECT_EQ(set.Find("nvidia.com/gpu")->devices.size(), 3U);
   EXPECT_THAT(Usable(set), IsEmpty());
-  EXPECT_THAT(set.conditions[0],
-              AllOf(IsCondition("MixedMigLayouts", "MIG 1g.5gb on GPUs 0, 1"),
-                    IsCondition("MixedMigLayouts", "MIG mode without MIG devices on GPU 2"),
-                    IsCondition("MixedMigLayouts", "no MIG on GPU 3")));
+  EXPECT_THAT(set.conditions[0], AllOf(IsCondition("MixedMigLayouts", "MIG 1g.5gb on GPUs 0, 1"),
+                                       IsCondition("MixedMigLayouts", "no MIG on GPU 3")));
+}
+
+TEST(BuildTest, SingleIgnoresAGpuWithoutMigDevices) {
+  const Resources set = Built(With(config::MigStrategy::kSingle),
+                              TestMachine({TestMigGpu(0, {"1g.5gb"}), TestMigGpu(1, {})}));
+  EXPECT_THAT(Usable(set), ElementsAre(Pair("nvidia.com/gpu", ElementsAre("0:0"))));
+}
+
+TEST(BuildTest, SingleIgnoresAGpuOnlyWhileItsOwnTroubleWithholdsIt) {
+  const config::Settings settings = With(config::MigStrategy::kSingle);
+  const auto machine = TestMachine({TestMigGpu(0, {"1g.5gb"}), TestGpu(1)});
+  Resources set = Built(settings, machine);
+  const SystemClock clock;
+  Conditions conditions(clock);
+  const auto compare = [&](Target target, bool blocks) {
+    conditions.Report(ConditionSource::kGpu,
+                      {{.target = std::move(target), .reason = Reason::kTooHot, .blocks = blocks}});
+    return CompareMigLayouts(settings, machine, conditions, set);
+  };
+  EXPECT_FALSE(compare({.gpu = "GPU-1"}, false));
+  EXPECT_FALSE(compare({}, true));
+  EXPECT_TRUE(compare({.gpu = "GPU-1"}, true));
+  EXPECT_THAT(set.conditions, IsEmpty());
+  EXPECT_EQ(set.single_profile, "1g.5gb");
+  EXPECT_TRUE(compare({.gpu = "GPU-0"}, true));
+  EXPECT_EQ(set.single_profile, "");
+  EXPECT_TRUE(compare({.gpu = "GPU-0"}, false));
+  EXPECT_THAT(Usable(set), IsEmpty());
+  EXPECT_EQ(set.single_profile, std::nullopt);
 }
 
 TEST(BuildTest, SingleWithMajorityBlocksOnlyTheOtherLayouts) {

@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <ranges>
 #include <set>
 #include <utility>
 
@@ -29,7 +30,26 @@ std::string NextStep(const nvml::Failure& failure) {
 }
 
 using Layouts = std::map<std::string, std::set<unsigned>>;  // and the indices of their GPUs
-constexpr const char* kNoMigDevices = "MIG mode without MIG devices";
+constexpr const char* kWholeGpu = "";
+constexpr const char* kUnknownProfile = "(unknown)";
+
+// By the profile of the devices that are not `withheld`. A GPU in MIG mode may have none.
+Layouts LayoutsOf(const inventory::MachineState& machine, const std::vector<Target>& withheld) {
+  Layouts layouts;
+  for (const inventory::Gpu& gpu : machine.gpus) {
+    if (!WasScanned(machine, gpu) || !gpu.excluded.empty()) continue;
+    const auto add = [&](const std::string& uuid, const std::string& profile) {
+      const Target device = gpu.TargetOf(uuid);
+      const auto overlaps = [&](const Target& each) { return each.Overlaps(device); };
+      if (std::ranges::none_of(withheld, overlaps)) layouts[profile].insert(gpu.index);
+    };
+    if (!gpu.mig_enabled()) add(gpu.uuid, kWholeGpu);
+    for (const inventory::MigDevice& mig : gpu.mig) {
+      add(mig.uuid, mig.profile.empty() ? kUnknownProfile : mig.profile);
+    }
+  }
+  return layouts;
+}
 
 // The largest group of GPUs that have one kind of device. In a tie, that with the lowest GPU.
 std::set<unsigned> Majority(const Layouts& layouts) {
@@ -39,7 +59,6 @@ std::set<unsigned> Majority(const Layouts& layouts) {
   }
   std::set<unsigned> most;
   for (const auto& [layout, all] : layouts) {
-    if (layout == kNoMigDevices) continue;
     std::set<unsigned> gpus = all;
     std::erase_if(gpus, [&kinds](unsigned gpu) { return kinds[gpu] > 1; });
     if (gpus.size() > most.size() || (gpus.size() == most.size() && gpus < most)) most = gpus;
@@ -47,27 +66,26 @@ std::set<unsigned> Majority(const Layouts& layouts) {
   return most;
 }
 
-// Strategy `single` needs one layout on all GPUs. While they differ (GPUs are partitioned one after
-// another) everything is blocked, so that no pod gets a device of the wrong size.
+// While the layouts differ (another program partitions GPUs one after another), everything is
+// blocked. Replaces what an earlier call has found.
 void CheckLayouts(const inventory::MachineState& machine, config::MigSinglePartial partial,
-                  std::vector<Condition>& conditions) {
-  Layouts layouts;
+                  std::vector<Target> withheld, Resources& out) {
+  std::vector<Condition>& conditions = out.conditions;
+  std::erase_if(conditions,
+                [](const Condition& each) { return each.reason == Reason::kMixedMigLayouts; });
   for (const inventory::Gpu& gpu : machine.gpus) {
-    if (!WasScanned(machine, gpu) || !gpu.excluded.empty() || gpu.mig_failure) continue;
-    if (!gpu.mig_enabled()) {
-      layouts["no MIG"].insert(gpu.index);
-    } else if (gpu.mig.empty()) {
-      layouts[kNoMigDevices].insert(gpu.index);
-    }
-    for (const inventory::MigDevice& mig : gpu.mig) {
-      layouts["MIG " + (mig.profile.empty() ? "(unknown)" : mig.profile)].insert(gpu.index);
-    }
+    if (gpu.mig_failure) withheld.push_back({.gpu = gpu.uuid});
   }
+  const Layouts layouts = LayoutsOf(machine, withheld);
+  // The labels of a node stay while all its GPUs are withheld.
+  const Layouts shown = layouts.empty() ? LayoutsOf(machine, {}) : layouts;
+  out.single_profile.reset();
+  if (shown.size() == 1) out.single_profile = shown.begin()->first;
   if (layouts.size() < 2) return;
   std::vector<std::string> found;
-  for (const auto& [layout, gpus] : layouts) {
-    found.push_back(
-        fmt::format("{} on GPU{} {}", layout, gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")));
+  for (const auto& [profile, gpus] : layouts) {
+    found.push_back(fmt::format("{} on GPU{} {}", profile.empty() ? "no MIG" : "MIG " + profile,
+                                gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")));
   }
   Condition mixed{.reason = Reason::kMixedMigLayouts,
                   .message = fmt::format(
@@ -75,11 +93,17 @@ void CheckLayouts(const inventory::MachineState& machine, config::MigSingleParti
                       fmt::join(found, ", ")),
                   .next_step = "partition all GPUs in the same way, or use mig-strategy mixed",
                   .blocks = true};
-  if (partial == config::MigSinglePartial::kNone) return conditions.push_back(std::move(mixed));
+  // First, so that the order does not depend on how often this is called.
+  auto at = conditions.begin();
+  if (partial == config::MigSinglePartial::kNone) {
+    conditions.insert(at, std::move(mixed));
+    return;
+  }
   const std::set<unsigned> offered = Majority(layouts);
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (!WasScanned(machine, gpu) || !gpu.excluded.empty() || offered.contains(gpu.index)) continue;
-    conditions.emplace_back(mixed).target.gpu = gpu.uuid;
+    mixed.target.gpu = gpu.uuid;
+    at = conditions.insert(at, mixed) + 1;
   }
 }
 
@@ -246,7 +270,7 @@ DevicesByResource OfferDevices(const config::Settings& settings,
     return offering.Finish();
   }
   if (settings.common.mig_strategy == MigStrategy::kSingle) {
-    CheckLayouts(machine, settings.deprecated.mig_single_partial, out.conditions);
+    CheckLayouts(machine, settings.deprecated.mig_single_partial, {}, out);
   } else if (settings.common.mig_strategy == MigStrategy::kNone) {
     CheckMigModes(machine, settings.plugin.deployment, out.conditions);
   }
@@ -258,6 +282,23 @@ DevicesByResource OfferDevices(const config::Settings& settings,
                       "look for NVRM messages in the kernel log; drain and reboot the node");
   }
   return offering.Finish();
+}
+
+bool CompareMigLayouts(const config::Settings& settings, const inventory::MachineState& machine,
+                       const Conditions& conditions, Resources& out) {
+  if (settings.common.mig_strategy != MigStrategy::kSingle ||
+      machine.platform != inventory::Platform::kNvml) {
+    return false;
+  }
+  std::vector<Target> withheld;
+  for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
+    if (each.blocks && !each.target.gpu.empty() && each.reason != Reason::kMixedMigLayouts) {
+      withheld.push_back(each.target);
+    }
+  }
+  const std::pair before(out.conditions, out.single_profile);
+  CheckLayouts(machine, settings.deprecated.mig_single_partial, std::move(withheld), out);
+  return out.conditions != before.first || out.single_profile != before.second;
 }
 
 }  // namespace ndp::resources

@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "base/conditions.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
 #include "resources/resources.h"
@@ -17,5 +18,11 @@ using DevicesByResource = std::map<std::string, std::vector<Device>>;  // each b
 // Adds to `out` what is not offered and what is wrong.
 DevicesByResource OfferDevices(const config::Settings& settings,
                                const inventory::MachineState& machine, Resources& out);
+
+// The strategy `single` needs one kind of device, so that no pod gets the wrong size. This compares
+// them again, without the devices that `conditions` withhold for trouble of their own GPU. Returns
+// whether `out` has changed.
+bool CompareMigLayouts(const config::Settings& settings, const inventory::MachineState& machine,
+                       const Conditions& conditions, Resources& out);
 
 }  // namespace ndp::resources

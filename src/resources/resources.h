@@ -80,6 +80,9 @@ struct Resources {
   std::vector<Resource> resources;  // by name
   std::vector<NotOffered> not_offered;
   std::vector<Condition> conditions;  // for the source "resources"
+  // With the MIG strategy single: the profile of the devices, or "" for whole GPUs. Not set if they
+  // differ.
+  std::optional<std::string> single_profile;
 
   const Resource* Find(std::string_view name) const;
   bool operator==(const Resources&) const = default;

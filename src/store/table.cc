@@ -88,6 +88,10 @@ constexpr Row kRows[] = {
      .mode = 0600,
      .reason = Reason::kConfigNotSaved,
      .consequence = "ndp.service does not know whether the labels of the node can come"},
+    {.id = Id::kMigLayout,
+     .name = ".ndp-mig-layout",
+     .spare = true,
+     .consequence = "a restart would forget the last MIG layout that worked"},
 };
 
 // These have no state: the spares, the control sockets, and the links of `driver-mounts`.

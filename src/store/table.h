@@ -26,6 +26,7 @@ enum class Id {
   kPodFences,
   kPodLabels,
   kPodAgent,
+  kMigLayout,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.
