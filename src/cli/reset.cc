@@ -23,7 +23,7 @@ int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
   if (!steps.empty()) fmt::print("A reset of {} would:\n", gpu);
   for (const std::string& step : steps) fmt::print("{}", Wrap("- " + step, 2));
   if (obstacles.empty()) {
-    fmt::print("Nothing is in the way that ndp can see. It cannot see GPU monitoring.\n");
+    fmt::print("Nothing is in the way that ndp can see.\n");
     return kOk;
   }
   fmt::print("In the way:\n");

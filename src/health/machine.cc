@@ -194,6 +194,9 @@ void Machine::SetFencePins(FencePins pins) {
 
 void Machine::SetFence(std::string_view gpu, Fence fence,
                        std::function<void(Result<std::string>)> done) {
+  if (const Status clear = inventory::CheckNameIsClear(scanned_, gpu); !clear.ok()) {
+    return done(clear.error());
+  }
   const Result<std::string> uuid = monitor_.UuidOf(gpu);
   if (!uuid.ok()) return done(uuid);
   if (const Status set = files_.SetFence(*uuid, std::move(fence)); !set.ok())
@@ -205,18 +208,7 @@ void Machine::SetFence(std::string_view gpu, Fence fence,
 }
 
 Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
-  // The next GPU takes the index of a missing one. A guess could offer a GPU that is still broken.
-  const auto index = ParseUnsigned(gpu);
-  std::vector<std::string> with_index;
-  for (const inventory::Gpu& each : scanned_.gpus) {
-    if (each.index == index)
-      with_index.push_back(each.pci_bus_id + (each.present ? "" : " (missing)"));
-  }
-  if (with_index.size() > 1) {
-    return Error(Code::kInvalidArgument,
-                 fmt::format("several GPUs have the index {}; give a PCI address: {}", gpu,
-                             Join(with_index, ", ")));
-  }
+  NDP_TRY(inventory::CheckNameIsClear(scanned_, gpu));
   auto missing = NormalizePciBusId(gpu);
   if (!missing || scanned_.unlisted.erase(*missing) == 0) {
     missing = monitor_.FindMissing(gpu);

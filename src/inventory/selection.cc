@@ -98,4 +98,24 @@ std::vector<std::string> UnusedSelectors(const config::Devices& devices,
   return warnings;
 }
 
+Status CheckNameIsClear(const MachineState& machine, std::string_view name) {
+  const auto index = ParseUnsigned(name);
+  if (!index) return {};
+  std::vector<std::string> with_index;
+  for (const Gpu& gpu : machine.gpus) {
+    if (gpu.index == *index)
+      with_index.push_back(gpu.pci_bus_id + (gpu.present ? "" : " (missing)"));
+  }
+  if (with_index.size() > 1) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("several GPUs have the index {}; give a PCI address: {}", name,
+                             Join(with_index, ", ")));
+  }
+  if (machine.indices_valid) return {};
+  return Error(Code::kInvalidArgument,
+               fmt::format("GPUs came or went, so the index {} may mean another one; give a UUID "
+                           "or a PCI address",
+                           name));
+}
+
 }  // namespace ndp::inventory

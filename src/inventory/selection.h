@@ -2,8 +2,10 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/result.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
 
@@ -15,5 +17,9 @@ void ApplySelection(const config::Devices& devices, MachineState& machine);
 // A warning for each selector that matches no GPU.
 std::vector<std::string> UnusedSelectors(const config::Devices& devices,
                                          const MachineState& machine);
+
+// For commands that change a GPU. An error if `name` is an index that may mean another GPU: the
+// next GPU takes the index of a missing one.
+Status CheckNameIsClear(const MachineState& machine, std::string_view name);
 
 }  // namespace ndp::inventory

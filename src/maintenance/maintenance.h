@@ -77,8 +77,11 @@ class Maintenance {
 
   // Whether this instance or another one has a round. The machine's state may be outdated then.
   bool in_round() const { return phase_ != Phase::kIdle; }
-  // Whether the program should not end now.
-  bool acting() const { return phase_ == Phase::kActing || phase_ == Phase::kVerifying; }
+  // Whether the program should not end now. During a release, the check is left to the next one.
+  bool acting() const {
+    return phase_ == Phase::kActing ||
+           (phase_ == Phase::kVerifying && !deps_.machine.session().released());
+  }
   bool others_run() const { return deps_.instances.AnotherGpuPluginRuns(); }
   bool waits_for_pods() const { return waits_for_pods_; }
 

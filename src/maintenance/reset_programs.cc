@@ -14,6 +14,7 @@
 #include "mps/commands.h"
 #include "mps/programs.h"
 #include "nvml/driver_search.h"
+#include "os/host_fs.h"
 #include "os/process.h"
 
 namespace ndp::maintenance {
@@ -191,6 +192,35 @@ Status NvidiaSmi::Reset() const {
 }
 
 std::string NvidiaSmi::ResetCommand() const { return Join(command_, " ") + " " + kResetOption; }
+
+std::optional<std::vector<std::string>> FindGpuUsers(const std::vector<fs::path>& roots,
+                                                     const std::vector<std::string>& device_nodes) {
+  // A reset makes these let go. The kernel keeps 15 characters of a name.
+  constexpr std::string_view kLetGo[] = {"ndp", "nvidia-persiste", "nv-fabricmanage",
+                                         "nvidia-cuda-mps"};
+  for (const fs::path& root : roots) {
+    const os::HostFs proc(root / "proc");
+    // Only the node's own PID namespace has the kernel's threads.
+    if (proc.Read("/2/comm").value_or("") != "kthreadd\n") continue;
+    std::vector<std::string> users;
+    for (const std::string& pid : proc.List("/").value_or({})) {
+      if (!ParseUnsigned(pid)) continue;
+      const std::string files = "/" + pid + "/fd/";
+      const auto is_gpu = [&](const std::string& fd) {
+        std::error_code ignored;  // the process may have ended
+        const std::string file = fs::read_symlink(proc.Path(files + fd), ignored);
+        return std::ranges::any_of(device_nodes,
+                                   [&](const std::string& node) { return file.ends_with(node); });
+      };
+      const std::vector<std::string> fds = proc.List(files).value_or({});
+      if (std::ranges::none_of(fds, is_gpu)) continue;
+      const std::string name(Trim(proc.Read("/" + pid + "/comm").value_or("")));
+      if (std::ranges::count(kLetGo, name) == 0) users.push_back(pid + ", " + OneLine(name));
+    }
+    return users;
+  }
+  return std::nullopt;
+}
 
 Result<std::vector<std::string>> MpsServers::FindIdle() const {
   if (pipe_directory.empty()) return std::vector<std::string>();

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <filesystem>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -24,7 +25,7 @@ class NvidiaSmi {
   Status SetPersistence(bool on) const;
   // "4711, python3". Without MPS servers. Monitoring programs do not show here.
   std::vector<std::string> Processes() const;
-  // An error says what to do about it.
+  // An error says what to do about it. Its code is kInternal if the reset may have begun.
   Status Reset() const;
   std::string ResetCommand() const;
 
@@ -35,6 +36,11 @@ class NvidiaSmi {
   config::Deployment deployment_ = config::Deployment::kNdp;
   int lock_fd_ = -1;
 };
+
+// The programs that have one of these device nodes open, and would keep a reset from working:
+// "4711, dcgm-exporter". Nullopt if none of the roots has the /proc of the node.
+std::optional<std::vector<std::string>> FindGpuUsers(
+    const std::vector<std::filesystem::path>& roots, const std::vector<std::string>& device_nodes);
 
 // An MPS server stays after its last client, and keeps all GPUs of its resource open.
 struct MpsServers {

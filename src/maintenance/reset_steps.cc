@@ -1,20 +1,41 @@
 #include "maintenance/reset_steps.h"
 
+#include <algorithm>
+
 #include "base/text.h"
 
 namespace ndp::maintenance {
 namespace {
 
 // Whether the record is that of this reset, and has no result yet. An automatic reset is stored
-// only now, so that it does not count if it is never tried.
+// only now.
 bool Claim(const ResetSteps& reset, ResetRecord& record) {
   const bool open = record.state == ResetState::kWaiting || record.state == ResetState::kRunning;
   if (record.id == reset.id) return open;
   if (!reset.automatic || open) return false;
   record.id = reset.id;
-  record.automatic.push_back(reset.clock.Wall());
-  if (record.automatic.size() > kAutoResetsPerDay) record.automatic.erase(record.automatic.begin());
   return true;
+}
+
+// An automatic reset counts before it begins, because it can crash the node. If nvidia-smi refuses
+// it, it has not reached the GPU, and does not count.
+Status ResetAndCount(const ResetSteps& reset, const NvidiaSmi& smi) {
+  if (!reset.automatic) return smi.Reset();
+  const auto count = [&](ResetRecord& record) {
+    record.automatic.push_back(reset.clock.Wall());
+    if (record.automatic.size() > kAutoResetsPerDay)
+      record.automatic.erase(record.automatic.begin());
+    return Status();
+  };
+  NDP_TRY(reset.file.Change(reset.uuid, count, ResetFile::kLockPatience));
+  Status result = smi.Reset();
+  if (result.ok() || result.error().code() == Code::kInternal) return result;
+  const auto take_back = [](ResetRecord& record) {
+    if (!record.automatic.empty()) record.automatic.pop_back();
+    return Status();
+  };
+  NDP_TRY(reset.file.Change(reset.uuid, take_back, ResetFile::kLockPatience));
+  return result;
 }
 
 }  // namespace
@@ -31,6 +52,18 @@ void ResetSteps::Describe(ResetPlan& plan) const {
   if (!persistence.ok()) plan.obstacles.push_back(persistence.error().message());
   for (const std::string& process : smi->Processes()) {
     plan.obstacles.push_back("a process uses the GPU: " + process);
+  }
+  const auto programs = FindGpuUsers({driver_root, host_root}, device_nodes);
+  for (const std::string& program : programs.value_or(std::vector<std::string>())) {
+    const std::string line = "a process uses the GPU: " + program.substr(0, program.find(',') + 1);
+    const auto is_named = [&](const std::string& each) { return each.starts_with(line); };
+    if (std::ranges::none_of(plan.obstacles, is_named)) {
+      plan.obstacles.push_back("a program has the GPU open: " + program);
+    }
+  }
+  if (!programs) {
+    plan.steps.emplace_back(
+        "fail if monitoring has the GPU open; ndp cannot see the node's processes");
   }
   if (persistence.value_or(false)) plan.steps.emplace_back("turn persistence mode off");
   plan.steps.push_back("run " + smi->ResetCommand());
@@ -50,7 +83,15 @@ Status ResetSteps::Run(int lock_fd) const {
   NDP_TRY(file.Change(uuid, begin, ResetFile::kLockPatience));
   Status result = MpsServers{driver_root, mps_pipe}.EndIdle();
   if (result.ok() && persistence) result = smi.SetPersistence(false);
-  if (result.ok()) result = smi.Reset();
+  if (result.ok()) result = ResetAndCount(*this, smi);
+  if (!result.ok() && result.error().code() == Code::kUnavailable) {
+    const auto programs = FindGpuUsers({driver_root, host_root}, device_nodes);
+    if (programs && !programs->empty()) {
+      result = Error(Code::kUnavailable,
+                     result.error().message() +
+                         "; these programs have the GPU open: " + Join(*programs, "; "));
+    }
+  }
   if (result.ok()) {
     result = file.Change(
         uuid,

@@ -21,6 +21,8 @@ struct ResetSteps {
   ResetFile file;
   std::filesystem::path driver_root;
   std::filesystem::path mps_pipe;  // empty: MPS does not share the GPU
+  std::filesystem::path host_root;
+  std::vector<std::string> device_nodes;
   std::string uuid, pci_bus_id;
   std::string id;  // of its record
   bool automatic = false;

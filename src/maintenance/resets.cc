@@ -8,13 +8,14 @@
 #include <thread>
 
 #include "base/log.h"
-#include "base/text.h"
+#include "inventory/selection.h"
 
 namespace ndp::maintenance {
 namespace {
 
 constexpr int kAmpere = 8;  // its compute capability
 constexpr Duration kRetryAfter = std::chrono::seconds(10);
+constexpr Duration kLongestPause = std::chrono::hours(1);
 // How long a failure is shown if the GPU works.
 constexpr Duration kFailureShown = std::chrono::hours(1);
 
@@ -23,6 +24,11 @@ Error Refusal(std::string why) { return {Code::kUnsupported, std::move(why)}; }
 bool WasResetTooOften(const ResetRecord& record, WallTime now) {
   return record.automatic.size() >= kAutoResetsPerDay &&
          record.automatic.front() > now - std::chrono::days(1);
+}
+
+// Of a reset that has no result yet: whether nvidia-smi has done it.
+bool HasWorked(const ResetRecord& record) {
+  return record.reset_at && (!record.ended || *record.reset_at > *record.ended);
 }
 
 // Before Ampere, GPUs with NVLinks between them can only be reset together.
@@ -69,13 +75,7 @@ Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& mach
   if (gpu->uuid != name && gpu->Has(name)) {
     return Refusal(fmt::format("a MIG device cannot be reset, only its whole GPU {}", gpu->index));
   }
-  if (ParseUnsigned(name) &&
-      (!machine.indices_valid ||
-       std::ranges::count(machine.gpus, gpu->index, &inventory::Gpu::index) > 1)) {
-    return Refusal(fmt::format(
-        "GPUs came or went, so the index {} may mean another one; give a UUID or a PCI address",
-        name));
-  }
+  NDP_TRY(inventory::CheckNameIsClear(machine, name));
   return gpu;
 }
 
@@ -109,7 +109,14 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
       const Status possible = CheckGpu(gpu);
       possible.ok() ? jobs.push_back(JobOf(steps)) : Finish(steps, possible);
     } else if (record.state == ResetState::kRunning || record.restore_persistence) {
-      if (!rounds_.Current()) CleanUp(StepsOf(in, gpu, record.id));
+      if (rounds_.Current()) continue;
+      const ResetSteps steps = StepsOf(in, gpu, record.id);
+      if (record.restore_persistence || !HasWorked(record)) {
+        CleanUp(steps, HasWorked(record));
+      } else if (!just_reset && !deps_.machine.session().released() &&
+                 deps_.machine.Checked(gpu.uuid)) {
+        Finish(steps, CheckAfterReset(gpu.uuid));
+      }
     } else if (just_reset || !IsDue(in, gpu, record)) {
       continue;
     } else if (const Status allowed = CheckAutomatic(in, gpu, record); !allowed.ok()) {
@@ -117,10 +124,11 @@ void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
           {.target = {.gpu = gpu.uuid},
            .reason = Reason::kAutoResetSkipped,
            .message = "the GPU is not reset automatically: " + allowed.error().message(),
-           .next_step = WasResetTooOften(record, deps_.clock.Wall())
-                            ? "the fault keeps coming back: run NVIDIA's field diagnostic before "
-                              "you reset the GPU again"
-                            : "see what a reset would do: ndp reset <GPU> --dry-run"});
+           .next_step =
+               WasResetTooOften(record, deps_.clock.Wall())
+                   ? "two resets have not repaired it: run NVIDIA's field diagnostic before "
+                     "you reset the GPU again"
+                   : "see what a reset would do: ndp reset <GPU> --dry-run"});
     } else {
       ResetSteps steps = StepsOf(in, gpu, RandomId());
       steps.automatic = true;
@@ -134,8 +142,12 @@ void Resets::AddConditions(const std::string& uuid, const ResetRecord& record,
   if (record.state == ResetState::kRunning && !rounds_.Current()) {
     to.push_back({.target = {.gpu = uuid},
                   .reason = Reason::kMaintenance,
-                  .message = "the reset was interrupted; restoring persistence mode",
-                  .next_step = "none: wait a few seconds",
+                  .message = HasWorked(record)
+                                 ? "the GPU was reset, and waits for its check"
+                                 : "the reset was interrupted; restoring persistence mode",
+                  .next_step = deps_.machine.session().released()
+                                   ? "run `ndp resume`, so that the GPU can be checked"
+                                   : "none: wait a few seconds",
                   .blocks = true,
                   .cause = Cause::kTransition,
                   .remedy = Remedy::kWait});
@@ -194,6 +206,8 @@ Status Resets::CheckRequest(const ResetInputs& in, const inventory::Gpu& gpu) co
 bool Resets::IsDue(const ResetInputs& in, const inventory::Gpu& gpu,
                    const ResetRecord& record) const {
   const config::Health::Recovery& recovery = in.settings.health.recovery;
+  const auto pause = pauses_.find(gpu.uuid);
+  if (pause != pauses_.end() && deps_.clock.Now() < pause->second.until) return false;
   const Condition* fault = FaultOf(gpu.uuid);
   return recovery.auto_reset && fault != nullptr && fault->remedy == Remedy::kReset &&
          (!record.ended || *record.ended <= deps_.clock.Now() - recovery.hold_off);
@@ -221,6 +235,8 @@ ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
   ResetSteps steps{.clock = deps_.clock,
                    .file = file_,
                    .driver_root = in.settings.common.driver_root_ctr_path,
+                   .host_root = in.settings.common.host_root,
+                   .device_nodes = gpu.device_nodes,
                    .uuid = gpu.uuid,
                    .pci_bus_id = gpu.pci_bus_id,
                    .id = id,
@@ -235,16 +251,27 @@ ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
   return steps;
 }
 
+Status Resets::CheckAfterReset(const std::string& uuid) const {
+  const Condition* fault = FindCondition(deps_.conditions, uuid, [](const Condition& each) {
+    return each.reason == Reason::kDriverUnavailable;
+  });
+  if (fault == nullptr) fault = FaultOf(uuid);
+  // Some faults end only a while after a reset. The GPU stays Unhealthy until then.
+  if (fault == nullptr || fault->reason.properties().outlasts_reset) return {};
+  return Error(Code::kInternal, "the GPU does not work after it: " + fault->message);
+}
+
 Job Resets::JobOf(const ResetSteps& steps) {
   const auto verify = [this, steps](const Status& result) {
-    const Condition* fault = FindCondition(deps_.conditions, steps.uuid, [](const Condition& each) {
-      return each.reason == Reason::kDriverUnavailable;
-    });
-    if (fault == nullptr) fault = FaultOf(steps.uuid);
-    // These end only some time after a reset. The GPU stays Unhealthy until then.
-    const bool works = fault == nullptr || fault->reason.properties().outlasts_reset;
-    if (!result.ok() || works) return Finish(steps, result);
-    Finish(steps, Error(Code::kInternal, "the GPU does not work after it: " + fault->message));
+    if (result.ok()) {
+      pauses_.erase(steps.uuid);
+    } else if (steps.automatic) {
+      // Such an attempt may not count, and each one closes the driver.
+      Pause& pause = pauses_[steps.uuid];
+      pause.length = std::clamp(2 * pause.length, kRetryAfter, kLongestPause);
+      pause.until = deps_.clock.Now() + pause.length;
+    }
+    Finish(steps, result.ok() ? CheckAfterReset(steps.uuid) : result);
   };
   return {.id = "reset " + (steps.automatic ? steps.uuid : steps.id),
           .gpu = steps.uuid,
@@ -277,18 +304,22 @@ void Resets::Finish(const ResetSteps& steps, const Status& result, Duration wait
   deps_.changed();
 }
 
-void Resets::CleanUp(const ResetSteps& steps) {
-  MonoTime& next = next_cleanup_[steps.id];
+void Resets::CleanUp(const ResetSteps& steps, bool has_worked) {
+  MonoTime& next = next_cleanup_[steps.uuid + steps.id];
   if (deps_.clock.Now() < next) return;
   const bool first = std::exchange(next, MonoTime::max()) == MonoTime();
-  std::thread([this, first, steps = steps, loop = deps_.loop.poster()] {
-    if (const Status restored = steps.RestorePersistence(); !restored.ok() && first) {
+  std::thread([this, first, has_worked, steps = steps, loop = deps_.loop.poster()] {
+    const Status restored = steps.RestorePersistence();
+    if (!restored.ok() && first) {
       log::Warning("cannot turn persistence mode on again",
                    {{"gpu", steps.uuid}, {"why", restored.error().message()}});
     }
-    loop.Post([this, steps] {
-      next_cleanup_[steps.id] = deps_.clock.Now() + kRetryAfter;
-      Finish(steps, Error(Code::kInternal, "the plugin was stopped in the middle of it"));
+    loop.Post([this, steps, has_worked, restored] {
+      next_cleanup_[steps.uuid + steps.id] = deps_.clock.Now() + kRetryAfter;
+      if (has_worked && restored.ok()) return deps_.changed();  // the check comes next
+      Finish(steps, has_worked
+                        ? restored
+                        : Error(Code::kInternal, "the plugin was stopped in the middle of it"));
     });
   }).detach();
 }
@@ -338,15 +369,31 @@ Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
   if (busy != nullptr) return ResetProgress{ResetState::kRunning, busy->message};
   if (record.state != ResetState::kDone) return ResetProgress{record.state, ""};
   const Condition* other = deps_.conditions.Blocking({.gpu = gpu.uuid});
-  return ResetProgress{
-      record.state, other == nullptr ? "reset, checked and Healthy"
-                                     : "reset and checked, but not offered yet: " + other->message};
+  std::vector<std::string> warnings;
+  for (const auto& [source, conditions] : deps_.conditions.all()) {
+    for (const Condition& each : conditions) {
+      if (each.target.gpu != gpu.uuid || each.blocks) continue;
+      if (other == nullptr && each.reason == Reason::kNotOffered) other = &each;
+      // These two are about what ndp may ask the driver, not about the GPU.
+      if (source == ConditionSource::kGpu && each.reason != Reason::kEventsNotWatched &&
+          each.reason != Reason::kNoPermission) {
+        warnings.push_back(each.message);
+      }
+    }
+  }
+  std::string message = other != nullptr
+                            ? "reset and checked, but not offered yet: " + other->message
+                        : warnings.empty() ? "reset, checked and Healthy"
+                                           : "reset, checked and offered";
+  if (!warnings.empty()) message += fmt::format("; still wrong: {}", fmt::join(warnings, "; "));
+  return ResetProgress{record.state, std::move(message)};
 }
 
 void Resets::Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger::PodNames& names,
                   std::function<void(const ResetPlan&)> done) const {
   ResetPlan plan{.steps = {"keep new pods off the GPU, and wait until no pod holds it",
-                           "close the driver; the other GPUs keep their pods and take new ones"}};
+                           "close the driver; the other GPUs keep their pods and take new ones, "
+                           "but are not watched meanwhile"}};
   if (const Status allowed = CheckRequest(in, gpu); !allowed.ok())
     plan.obstacles.push_back(allowed.error().message());
   if (const auto records = file_.Read(); !records.ok())

@@ -64,10 +64,11 @@ class Resets {
   bool IsDue(const ResetInputs& in, const inventory::Gpu& gpu, const ResetRecord& record) const;
 
   ResetSteps StepsOf(const ResetInputs& in, const inventory::Gpu& gpu, const std::string& id) const;
+  Status CheckAfterReset(const std::string& uuid) const;
   Job JobOf(const ResetSteps& steps);
   void Finish(const ResetSteps& steps, const Status& result, Duration waited = {});
   // Puts right what a reset has left that was killed or has failed.
-  void CleanUp(const ResetSteps& steps);
+  void CleanUp(const ResetSteps& steps, bool has_worked);
   void AddConditions(const std::string& uuid, const ResetRecord& record,
                      std::vector<Condition>& to) const;
 
@@ -75,7 +76,12 @@ class Resets {
   const RoundFiles rounds_;
   const ResetFile file_;
   std::map<std::string, MonoTime> told_;          // the resets that the machine knows, by UUID
-  std::map<std::string, MonoTime> next_cleanup_;  // by the id of the record
+  std::map<std::string, MonoTime> next_cleanup_;  // by the UUID and the id of the record
+  struct Pause {
+    Duration length{};
+    MonoTime until{};
+  };
+  std::map<std::string, Pause> pauses_;  // by UUID: after an automatic reset has failed
   // By UUID: results that wait for the lock of the file.
   std::map<std::string, os::EventLoop::Handle> finishing_;
   std::string write_error_;

@@ -155,6 +155,16 @@ def test_cards_that_are_not_meant_for_pods_are_not_missing(node):
     eventually(lambda: not plugin.conditions(blocks=True), "it is not included")
 
 
+def test_commands_refuse_an_index_that_two_gpus_have(node):
+    plugin = node.serve("pcie-t4", 4, config=LASTING)
+    lost = node.gpus()[2]["pci"]
+    node.sim("gpu --gpu 2 --remove")
+    eventually(lambda: [gpu["index"] for gpu in plugin.status()["gpus"]].count(2) == 2, "two GPUs have the index")
+    for command in ["health", "fence", "2", "--reason=RMA"], ["health", "unfence", "2"], ["reset", "2"]:
+        assert f"{lost} (missing)" in " ".join(node.ndp(*command, ok=False).split())
+    assert not plugin.conditions(reason="Fenced")
+
+
 def test_the_old_layout_of_a_lost_gpu_does_not_block_the_others(node):
     config = LASTING | {"flags": {"migStrategy": "single"}}
     node.up("dgx-h100", "--gpus", "2")

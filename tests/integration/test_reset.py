@@ -121,8 +121,14 @@ def test_a_release_waits_for_a_reset_that_has_begun(node):
         closed = plugin.status()["driver"]["closed"]
         hold.unlink()
         assert not closed and release.result()[1] == ONE_RESET
+    # The reset has worked, so the plugin need not stay, and the next one only checks the GPU.
+    assert plugin.stop() == 0
+    plugin = node.start_plugin()
+    assert "ndp resume" in until(plugin, "waits for its check", reason="Maintenance")["nextStep"]
+    node.wait_for(allocatable=3)
     node.ndp("resume")
     node.wait_for(allocatable=4)
+    assert not plugin.conditions(reason="ResetFailed") and smi.calls() == ONE_RESET
 
 
 @pytest.mark.long
@@ -183,9 +189,51 @@ def test_after_a_kill_the_gpu_is_withheld_and_has_its_persistence_mode(node, cal
     node.until_heard(5)
 
 
+def show_process(node, pid, name, *files):
+    folder = node.root / f"proc/{pid}"
+    (folder / "fd").mkdir(parents=True)
+    (folder / "comm").write_text(f"{name}\n")
+    for number, file in enumerate(files):
+        (folder / f"fd/{number}").symlink_to(file)
+
+
+def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):
+    serve(node)
+    show_process(node, 40, "nv-hostengine", "/dev/nvidiactl", "/dev/nvidia3")
+    show_process(node, 41, "nvidia-persiste", "/dev/nvidia3", "/dev/nvidia4")
+    show_process(node, 42, "python3", "/dev/nvidia43")
+    assert "cannot see the node's processes" in said(node, "3", "--dry-run", ok=True)
+    show_process(node, 2, "kthreadd")
+    assert said(node, "3", "--dry-run").endswith("In the way: - a program has the GPU open: 40, nv-hostengine")
+    assert "cannot see" not in said(node, "4", "--dry-run", ok=True)
+
+
+@pytest.mark.long
+def test_automatic_resets_that_nvidia_smi_refuses_do_not_count(node):
+    node.up("pcie-t4", "--gpus", "1")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    node.sim("set --recovery-action 1")
+    node.kubelet_dir.mkdir(exist_ok=True)  # without a kubelet, a reset waits for no admission
+    smi = Smi(node)
+    working = smi.script.read_text()
+    refuse = '[ "$3" = --gpu-reset ] && echo "Insufficient Permissions" && exit 4\n'
+    smi.script.write_text(working.replace("cd ", refuse + "cd ", 1))
+    config = {"health": {"recovery": {"autoReset": True, "holdOff": "1ms"}}}
+    for attempts in 1, 2:
+        plugin = node.start_plugin(config=config)
+        eventually(lambda n=attempts: smi.calls().count("-pm 1") >= n, "it has tried")
+        until(plugin, "privileged", reason="ResetFailed")
+        plugin.stop()
+    smi.script.write_text(working)
+    plugin = node.start_plugin(config=config)
+    eventually(lambda: "GPU was reset" in plugin.log(), "the third attempt works")
+
+
 @pytest.mark.long
 def test_a_gpu_that_another_program_has_open_keeps_its_fault(node):
     plugin, smi = serve(node)
+    show_process(node, 2, "kthreadd")
+    show_process(node, 40, "nv-hostengine", "/dev/nvidia3")
     (node.dir / "monitor/kubelet").mkdir(parents=True)
     with contextlib.closing(Node(node.dir / "monitor", root=node.root)) as elsewhere:
         monitor = elsewhere.start_plugin()
@@ -193,7 +241,7 @@ def test_a_gpu_that_another_program_has_open_keeps_its_fault(node):
         node.xid(3, 48)
         assert "stop GPU monitoring" in said(node, "3")
         assert monitor.process.poll() is None
-    until(plugin, "In use", reason="ResetFailed")
+    until(plugin, "In use", "40, nv-hostengine", reason="ResetFailed")
     assert smi.has_persistence(3) and plugin.conditions(reason="Xid48", remedy="reset")
 
 
