@@ -309,6 +309,14 @@ const std::vector<Setting>& Settings() {
        {},
        "1: MIG profiles are listed only in MIG mode, as by driver 535",
        &Gpu::hides_mig_profiles},
+      {"--persistenced-socket",
+       {},
+       "0: NVML cannot reach nvidia-persistenced, as in a container without its socket",
+       &Gpu::persistenced_socket},
+      {"--instances-open",
+       {},
+       "1: monitoring has the GPU instances open, so they cannot be destroyed",
+       &Gpu::instances_open},
       {"--fabric",
        {{"not-supported", "0"}, {"not-started", "1"}, {"in-progress", "2"}, {"completed", "3"}},
        "Registration with the fabric: not-supported, not-started, in-progress or completed",
@@ -340,9 +348,13 @@ Status Set(const SimOptions& options) {
   return simulation.Change([&](Machine& machine) {
     for (unsigned i = 0; i < kMaxGpus; ++i) {
       if (!machine.gpus[i].known || slot.value_or(i) != i) continue;
+      Gpu& gpu = machine.gpus[i];
+      const bool had_joined = gpu.fabric_state_now() == 3;
       for (std::size_t n = 0; n < options.settings.size(); ++n) {
-        if (options.settings[n]) machine.gpus[i].*Settings()[n].field = *options.settings[n];
+        if (options.settings[n]) gpu.*Settings()[n].field = *options.settings[n];
       }
+      // The first GPU instance suspends the registration: kmigmgrSetMIGState.
+      gpu.fabric_suspended = !had_joined && gpu.has_instances();
     }
   });
 }
@@ -368,6 +380,7 @@ Status ChangeMig(const SimOptions& options) {
   }
   Gpu gpu = simulation.machine().gpus[slot];
   if (options.layout || !options.mode.empty()) gpu.mig_by_client = false;
+  gpu.fabric_suspended = gpu.fabric_suspended && gpu.has_instances();
   if (!options.mode.empty()) {
     NDP_TRY(const bool on, OnOff("--mode", options.mode));
     if (gpu.mig_mode != on) {

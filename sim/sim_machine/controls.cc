@@ -56,6 +56,7 @@ void Reset(Gpu& gpu) {
   EndFaults(gpu);
   gpu.mig_mode = gpu.mig_pending;
   gpu.mig = {};
+  gpu.fabric_suspended = false;
 }
 
 void PowerOn(Gpu& gpu) {
@@ -79,6 +80,7 @@ Status Clear(Simulation& simulation, std::optional<unsigned> slot) {
       gpu.mig_monitor = true;
       if (gpu.fabric_state != 0) gpu.fabric_state = 3;
       gpu.fabric_status = 0;
+      gpu.fabric_suspended = false;
       for (Gpu::Number* fault : {&gpu.nvlinks_down, &gpu.fabric_health, &gpu.clock_reasons,
                                  &gpu.unrepairable, &gpu.pcie_replay_rate}) {
         if (*fault > 0) *fault = 0;

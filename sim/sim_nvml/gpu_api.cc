@@ -267,7 +267,7 @@ NVML_API int nvmlDeviceGetGpuFabricInfo(Handle device, abi::FabricInfo* info) {
   std::memcpy(info->cluster_uuid, target.gpu.fabric_cluster, sizeof info->cluster_uuid);
   info->status = static_cast<unsigned>(target.gpu.fabric_status);
   info->clique = target.gpu.fabric_clique;
-  return Set(&info->state, target.gpu.fabric_state);
+  return Set(&info->state, target.gpu.fabric_state_now());
 }
 NVML_API int nvmlDeviceGetGpuFabricInfoV(Handle device, abi::FabricInfoV2* info) {
   NVML_BEGIN_ON(device, kGpu);
@@ -277,7 +277,7 @@ NVML_API int nvmlDeviceGetGpuFabricInfoV(Handle device, abi::FabricInfoV2* info)
   info->status = static_cast<unsigned>(target.gpu.fabric_status);
   info->clique = target.gpu.fabric_clique;
   info->health_mask = static_cast<unsigned>(target.gpu.fabric_health);
-  return Set(&info->state, target.gpu.fabric_state);
+  return Set(&info->state, target.gpu.fabric_state_now());
 }
 
 }  // namespace ndp::sim

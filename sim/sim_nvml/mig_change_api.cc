@@ -76,6 +76,7 @@ Return ChangeMig(const Target& target, const auto& change) {
     status = change(gpu);
     if (status != kSuccess) return;
     gpu.mig_by_client = true;
+    gpu.fabric_suspended = gpu.fabric_suspended && gpu.has_instances();
     layout = gpu.mig;
     machine.Send({.type = 0x100, .slot = target.slot});  // nvmlEventMigConfigChange
   });
@@ -121,7 +122,9 @@ NVML_API int nvmlDeviceSetMigMode(Handle device, unsigned mode, int* activation)
     // Ampere resets the GPU for this.
     if (gpu.mig_pending != gpu.mig_mode && gpu.architecture == kAmpere) {
       if (gpu.passed_through != 0) return Set(activation, kResetRequired);
-      if (!alone) return Set(activation, kInUse);
+      // nvidia-persistenced has the GPU open: NVIDIA/gpu-operator#118.
+      const bool persisted = gpu.persistence_mode > 0 && gpu.persistenced_socket == 0;
+      if (!alone || persisted) return Set(activation, kInUse);
     }
     gpu.mig_mode = gpu.mig_pending;
     return Set(activation, kSuccess);
@@ -256,7 +259,8 @@ NVML_API int nvmlGpuInstanceDestroy(Handle instance) {
   return ChangeMig(target, [&](Gpu& gpu) {
     const std::vector<MigDevice*> entries = EntriesOf(target, gpu);
     if (entries.empty()) return kInvalidArgument;
-    if (entries[0]->used) return kInUse;
+    // Each client that has the instance open counts: kmigmgrIsGPUInstanceReadyToBeDestroyed.
+    if (entries[0]->used || gpu.instances_open != 0) return kInUse;
     *entries[0] = {};
     return kSuccess;
   });

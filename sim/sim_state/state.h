@@ -87,6 +87,8 @@ struct Gpu {
   // a service that restores it.
   bool mig_by_client = false;
 
+  // It had GPU instances when the fabric manager was ready, and joins after the last one.
+  bool fabric_suspended = false;
   unsigned fabric_clique = 0;
   char fabric_cluster[16] = {};
 
@@ -103,12 +105,18 @@ struct Gpu {
   Number compute_mode = 0;
   Number passed_through = 0;
   Number hides_mig_profiles = 0;
-  Number fabric_state = 0;  // 0 not supported, 1 not started, 2 in progress, 3 completed
+  Number persistenced_socket = 1;  // 0: clients cannot ask nvidia-persistenced to let go
+  Number instances_open = 0;       // monitoring has the GPU instances open
+  Number fabric_state = 0;         // 0 not supported, 1 not started, 2 in progress, 3 completed
   Number fabric_status = 0;
   Number persistence_mode = 1;
   Number init_ms = 0;      // how long its initialisation takes
   Number event_types = 0;  // 0: events are not supported
 
+  bool has_instances() const { return std::ranges::any_of(mig, &MigDevice::exists); }
+  Number fabric_state_now() const {
+    return fabric_state == 3 && fabric_suspended && has_instances() ? 2 : fabric_state;
+  }
   std::uint64_t reserved_bytes() const { return (memory_mib << 20U) / 128; }  // by the driver
   std::uint64_t used_bytes() const {
     return std::min(static_cast<std::uint64_t>(std::max<Number>(memory_used_mib, 0)) << 20U,

@@ -22,10 +22,12 @@ constexpr Duration kFirstListPatience = std::chrono::minutes(2);
 constexpr Duration kLongestMigPause = std::chrono::minutes(10);
 
 // What keeps a layout from the GPU, for people. Empty if nothing does.
-std::string TroubleOf(const std::string& gpu, const Conditions& conditions) {
+std::string TroubleOf(const std::string& gpu, const Conditions& conditions,
+                      bool needs_fabric = true) {
   for (const auto& [source, all] : conditions.all()) {
     for (const Condition& each : all) {
       if (!each.blocks || !each.target.Overlaps({.gpu = gpu})) continue;
+      if (!needs_fabric && each.reason == Reason::kNotInFabric) continue;
       if (each.cause == Cause::kOperator) return "until the GPU is no longer fenced";
       if ((source == ConditionSource::kGpu || source == ConditionSource::kDriver) &&
           !each.target.gpu_instance) {
@@ -46,10 +48,11 @@ Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::st
                 "programs that have the GPU open, such as DCGM",
             .remedy = Remedy::kReboot};
   }
-  return {
-      .reason = Reason::kMigChangeFailed,
-      .message = fmt::format("{} has failed: {}", what, why),
-      .next_step = "ndp tries again; if the GPU is in use, stop the process that nvidia-smi shows"};
+  return {.reason = Reason::kMigChangeFailed,
+          .message = fmt::format("{} has failed: {}", what, why),
+          .next_step =
+              "ndp tries again; if the GPU is in use, stop the process that nvidia-smi shows, "
+              "or monitoring such as DCGM, which it does not show"};
 }
 
 }  // namespace
@@ -324,7 +327,15 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
     }
   }
   if (std::string trouble = TroubleOf(uuid, pass.in.conditions); !trouble.empty()) {
-    obstacle = std::move(trouble);
+    // A GPU joins the fabric only while it has no instances. So old ones go, and new ones wait.
+    if ((!plan.enable || !plan.changes.destroy.empty()) &&
+        TroubleOf(uuid, pass.in.conditions, /*needs_fabric=*/false).empty()) {
+      GpuPlan clearing = plan;
+      clearing.changes.create.clear();
+      job = JobFor(clearing, pass.in.settings);
+    } else {
+      obstacle = std::move(trouble);
+    }
   }
   if (!obstacle.empty()) {
     return AddForTargets({.reason = job.reason,
@@ -355,14 +366,19 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const config::Settings& settings) {
     failure.pause = std::min(std::max(2 * failure.pause, first_pause), kLongestMigPause);
     failure.retry_at = deps_.clock.Now() + failure.pause;
   };
+  const ResetSteps reset{.clock = deps_.clock,
+                         .file = resets_file_,
+                         .driver_root = settings.common.driver_root_ctr_path,
+                         .uuid = plan.gpu.uuid,
+                         .pci_bus_id = plan.gpu.pci_bus_id,
+                         .deployment = settings.plugin.deployment};
   return {.id = fmt::format("mig {} {}", plan.gpu.uuid, plan.Text()),
           .gpu = plan.gpu.uuid,
           .targets = plan.StepTargets(),
           .reason = Reason::kMigChangePending,
           .what = What(),
           .next_step = "end or delete the pods that hold these devices, if any; ndp evicts no pod",
-          .act = [plan, root = settings.common.driver_root_ctr_path](
-                     int) { return RunMigStep(root, plan); },
+          .act = [plan, reset](int lock_fd) { return RunMigStep(plan, reset, lock_fd); },
           .done = done};
 }
 

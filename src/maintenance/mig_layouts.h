@@ -16,6 +16,7 @@
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
 #include "maintenance/mig_record.h"
+#include "maintenance/reset_file.h"
 #include "os/file_watch.h"
 #include "os/part_context.h"
 #include "store/stored_file.h"
@@ -29,7 +30,9 @@ class MigLayouts {
     const Maintenance& maintenance;
   };
   MigLayouts(Deps deps, const config::Settings& settings)
-      : deps_(std::move(deps)), record_(deps_, {.plugins = settings.plugin.socket_dir}) {}
+      : deps_(std::move(deps)),
+        record_(deps_, {.plugins = settings.plugin.socket_dir}),
+        resets_file_(store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root)) {}
   MigLayouts(const MigLayouts&) = delete;
   MigLayouts& operator=(const MigLayouts&) = delete;
 
@@ -82,6 +85,7 @@ class MigLayouts {
   std::string followed_;   // the name of the choice, or of the layout that replaces it
   std::string not_ready_;  // why
   MigRecord record_;
+  const ResetFile resets_file_;
   MigMemory memory_;
   std::optional<store::StoredFile> places_file_;  // from the first layout on
   bool warned_of_nodes_ = false;

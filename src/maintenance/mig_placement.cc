@@ -26,6 +26,17 @@ const GpuInstance* FindSame(const GpuInstances& all, const GpuInstance& instance
   return nullptr;
 }
 
+// Whether `present` only lacks the compute instances of `wanted`. It may be impossible to destroy:
+// an interrupted change leaves it if monitoring has it open.
+bool CanBeFilled(const GpuInstance& present, const GpuInstance& wanted) {
+  return present.compute_slices.empty() && present.profile_id == wanted.profile_id &&
+         present.placement == wanted.placement;
+}
+
+bool FillsAny(const GpuInstances& present, const GpuInstance& wanted) {
+  return std::ranges::any_of(present, [&](const auto& each) { return CanBeFilled(each, wanted); });
+}
+
 bool OverlapsAny(std::span<const GpuInstance> all, nvml::MigPlacement place) {
   for (const GpuInstance& each : all) {
     const nvml::MigPlacement other = each.placement;
@@ -81,7 +92,7 @@ struct PlacementSearch {
       if (OverlapsAny(std::span(placed).first(at), instance.placement)) continue;
       Score next = score;
       if (FindSame(held, instance) != nullptr) ++next[0];
-      if (FindSame(present, instance) != nullptr) ++next[1];
+      if (FindSame(present, instance) != nullptr || FillsAny(present, instance)) ++next[1];
       if (!OverlapsAny(held, instance.placement)) ++next[2];
       if (FindSame(former, instance) != nullptr) ++next[3];
       Place(at + 1, has_twin ? i + 1 : 0, next);
@@ -119,7 +130,12 @@ std::optional<InstanceChanges> PlaceInstances(const nvml::MigSetup& setup, GpuIn
   GpuInstances next;  // the GPU after what is possible now
   for (const GpuInstance& each : setup.instances) {
     const bool stays = FindSame(*search.best, each) != nullptr;
-    if (stays || held.contains(each.id)) {
+    const auto fills = [&](const GpuInstance& wanted_one) { return CanBeFilled(each, wanted_one); };
+    if (const auto filled = std::ranges::find_if(*search.best, fills);
+        !stays && filled != search.best->end()) {
+      changes.create.push_back(*filled);
+      next.push_back(each);
+    } else if (stays || held.contains(each.id)) {
       (stays ? changes.keep : changes.destroy_later).push_back(each);
       next.push_back(each);
     } else {
@@ -127,7 +143,7 @@ std::optional<InstanceChanges> PlaceInstances(const nvml::MigSetup& setup, GpuIn
     }
   }
   for (const GpuInstance& each : *search.best) {
-    if (FindSame(changes.keep, each) != nullptr) continue;
+    if (FindSame(changes.keep, each) != nullptr || FillsAny(setup.instances, each)) continue;
     next.push_back(each);
     const bool now = !OverlapsAny(changes.destroy_later, each.placement) &&
                      (changes.destroy_later.empty() || HasUnitsFor(setup, next));

@@ -14,7 +14,9 @@ using GpuInstances = std::vector<nvml::GpuInstance>;
 // The way from the present instances to the wanted ones.
 struct InstanceChanges {
   GpuInstances keep;
-  GpuInstances destroy, create;              // possible now
+  // Possible now. An instance that is there without compute instances is created again in its
+  // place.
+  GpuInstances destroy, create;
   GpuInstances destroy_later, create_later;  // held by pods; those that need their room
 };
 

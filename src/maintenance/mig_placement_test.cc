@@ -113,6 +113,17 @@ TEST(MigPlacementTest, AgreesWithBruteForceOnEveryPairOfLayouts) {
   }
 }
 
+TEST(MigPlacementTest, FillsAnEmptyInstanceOnlyIfItIsWanted) {
+  const nvml::MigSetup setup{A100Profiles(), {{2, 9, {4, 4}, {}}}};
+  const auto same = PlaceInstances(setup, {{0, 9, {}, {3}}});
+  ASSERT_TRUE(same);
+  EXPECT_EQ(same->create, (GpuInstances{{0, 9, {4, 4}, {3}}}));
+  EXPECT_TRUE(same->destroy.empty());
+  const auto other = PlaceInstances(setup, {{0, 0, {}, {7}}});
+  ASSERT_TRUE(other);
+  EXPECT_EQ(other->destroy, setup.instances);
+}
+
 TEST(MigPlacementTest, RefusesWhatBruteForceCannotPlace) {
   for (const BruteForce& gpu : {BruteForce(A100Profiles()), BruteForce(A30Profiles())}) {
     for (const auto& fits : gpu.by_layout) {

@@ -23,6 +23,10 @@ GpuInstances InstancesOf(const nvml::Gpu& gpu) {
   return gpu.mig_setup && *gpu.mig_setup ? (*gpu.mig_setup)->instances : GpuInstances();
 }
 
+bool ResetsForMigMode(const nvml::Gpu& gpu) {
+  return gpu.compute_capability && gpu.compute_capability->first == kAmpereCapability;
+}
+
 Status CheckUnchanged(nvml::Driver& driver, const nvml::Gpu& seen) {
   const auto identity = driver.Identify(seen.pci_bus_id);
   if (!identity) return identity.error().ToError();
@@ -49,9 +53,9 @@ Result<unsigned> CapabilityMajor(const os::HostFs& host, const os::HostFs& devic
 
 }  // namespace
 
-Status RunMigStep(const std::string& driver_root, const GpuPlan& plan) {
+Status RunMigStep(const GpuPlan& plan, const ResetSteps& reset, int lock_fd) {
   const std::string& pci = plan.gpu.pci_bus_id;
-  nvml::DlLoader loader(driver_root);
+  nvml::DlLoader loader(reset.driver_root);
   loader.ReadMigSetups(true);
   NDP_TRY(std::shared_ptr<nvml::Driver> driver, loader.Open());
   NDP_TRY(CheckUnchanged(*driver, plan.gpu));
@@ -60,7 +64,17 @@ Status RunMigStep(const std::string& driver_root, const GpuPlan& plan) {
     NDP_TRY(StatusOfMigCall(driver->DestroyGpuInstance(pci, instance.id)));
   }
   if (plan.sets_mode()) {
-    NDP_TRY(StatusOfMigCall(driver->SetMigMode(pci, plan.enable)));
+    if (plan.switches_mode() && ResetsForMigMode(plan.gpu)) {
+      // NVML asks nvidia-persistenced to let go through a socket that a container may not have.
+      driver.reset();
+      const auto set_mode = [&]() -> Status {
+        NDP_TRY(const std::shared_ptr<nvml::Driver> alone, loader.Open());
+        return StatusOfMigCall(alone->SetMigMode(pci, plan.enable));
+      };
+      NDP_TRY(reset.WithoutPersistence(lock_fd, set_mode));
+    } else {
+      NDP_TRY(StatusOfMigCall(driver->SetMigMode(pci, plan.enable)));
+    }
     if (plan.changes.create.empty()) return {};
     driver.reset();  // the GPU may have been reset
     NDP_TRY(driver, loader.Open());

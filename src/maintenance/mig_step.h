@@ -4,11 +4,13 @@
 #include <string>
 
 #include "maintenance/mig_plan.h"
+#include "maintenance/reset_steps.h"
 
 namespace ndp::maintenance {
 
 // Blocks on the driver. Changes nothing if the GPU is no longer as the plan saw it.
-Status RunMigStep(const std::string& driver_root, const GpuPlan& plan);
+// `reset` is for the same GPU: on Ampere, a new mode resets it. `lock_fd`: see Job::act.
+Status RunMigStep(const GpuPlan& plan, const ResetSteps& reset, int lock_fd);
 
 // Whether a later scan shows what the step should have done.
 Status VerifyMigStep(const GpuPlan& plan, const inventory::MachineState& machine);

@@ -105,6 +105,31 @@ Status ResetSteps::Run(int lock_fd) const {
   return result.ok() ? restored : result;
 }
 
+Status ResetSteps::WithoutPersistence(int lock_fd, const std::function<Status()>& action) const {
+  const auto smi = NvidiaSmi::Find(driver_root, pci_bus_id, deployment, lock_fd);
+  if (!smi.ok() || !smi->HasPersistence().value_or(false)) return action();
+  ResetSteps of_record = *this;
+  // If we are killed, the next instance finds this and turns the mode on again.
+  const auto note = [&](ResetRecord& record) {
+    of_record.id = record.id;
+    record.restore_persistence = true;
+    return Status();
+  };
+  Status off = file.Change(uuid, note, ResetFile::kLockPatience);
+  if (off.ok()) off = smi->SetPersistence(false);
+  Status result = action();
+  if (!result.ok() && !off.ok()) {
+    result = Error(result.error().code(),
+                   result.error().message() +
+                       "; persistence mode could not be turned off: " + off.error().message());
+  }
+  // Not only if the record says so: the cleanup after a killed instance may just have cleared it.
+  Status restored = off.ok() ? smi->SetPersistence(true) : Status();
+  if (restored.ok()) restored = of_record.RestorePersistence(lock_fd);
+  if (!result.ok() || restored.ok() || !off.ok()) return result;
+  return restored.error().WithContext("turn persistence mode on again");
+}
+
 Status ResetSteps::RestorePersistence(int lock_fd) const {
   NDP_TRY(ResetRecords records, file.Read());
   if (!records[uuid].restore_persistence) return {};

@@ -1,6 +1,7 @@
 // The steps of one reset, and what they store. Any thread; a copy works as well as the original.
 #pragma once
 
+#include <functional>
 #include <string>
 #include <vector>
 
@@ -10,6 +11,7 @@
 namespace ndp::maintenance {
 
 inline constexpr std::size_t kAutoResetsPerDay = 2;
+inline constexpr int kAmpereCapability = 8;
 
 // For people.
 struct ResetPlan {
@@ -28,11 +30,13 @@ struct ResetSteps {
   bool automatic = false;
   config::Deployment deployment = config::Deployment::kNdp;
 
-  // These three block on NVIDIA's programs.
+  // These block on NVIDIA's programs.
   // Adds what Run would do. Changes nothing.
   void Describe(ResetPlan& plan) const;
   // The GPU must be free, and the driver closed.
   Status Run(int lock_fd) const;
+  // For another action that resets the GPU. If the mode cannot be turned off, it is still tried.
+  Status WithoutPersistence(int lock_fd, const std::function<Status()>& action) const;
   // If the record says that it is needed.
   Status RestorePersistence(int lock_fd = -1) const;
 

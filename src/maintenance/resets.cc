@@ -13,7 +13,6 @@
 namespace ndp::maintenance {
 namespace {
 
-constexpr int kAmpere = 8;  // its compute capability
 constexpr Duration kRetryAfter = std::chrono::seconds(10);
 constexpr Duration kLongestPause = std::chrono::hours(1);
 // How long a failure is shown if the GPU works.
@@ -33,7 +32,7 @@ bool HasWorked(const ResetRecord& record) {
 
 // Before Ampere, GPUs with NVLinks between them can only be reset together.
 Status CheckLinks(const inventory::Gpu& gpu, const inventory::MachineState& machine) {
-  if (gpu.compute_capability && gpu.compute_capability->first >= kAmpere) return {};
+  if (gpu.compute_capability && gpu.compute_capability->first >= kAmpereCapability) return {};
   std::vector<unsigned> linked;
   for (const inventory::Gpu& other : machine.gpus) {
     if (other.uuid == gpu.uuid) continue;

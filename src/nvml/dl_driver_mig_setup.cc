@@ -114,7 +114,18 @@ Reply<> DlDriver::CreateGpuInstance(const std::string& pci_bus_id, const GpuInst
   NDP_TRY(const abi::Device device, Find(pci_bus_id));
   const abi::Placement placement{instance.placement.start, instance.placement.size};
   abi::GpuInstance handle = nullptr;
-  NDP_TRY(lib().Call(lib().create_gpu_instance, device, instance.profile_id, &placement, &handle));
+  // An interrupted change may have left the instance without compute instances.
+  NDP_TRY(const auto present,
+          ListOfProfile(lib(), lib().gpu_instances, device, instance.profile_id));
+  for (const abi::GpuInstance each : present) {
+    abi::GpuInstanceInfo info{};
+    NDP_TRY(lib().Call(lib().gpu_instance_info, each, &info));
+    if (info.placement_start == instance.placement.start) handle = each;
+  }
+  if (handle == nullptr) {
+    NDP_TRY(
+        lib().Call(lib().create_gpu_instance, device, instance.profile_id, &placement, &handle));
+  }
   NDP_TRY(const auto profiles, ComputeProfiles(lib(), handle));
   for (const unsigned slices : instance.compute_slices) {
     // Two profiles can have the same slices. The larger one uses all of a 1g.20gb, for example.

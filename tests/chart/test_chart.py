@@ -117,6 +117,21 @@ def test_mig_layouts_get_privileges_and_only_the_state_label(render, pod):
         assert not re.match(allowed, "nvidia.com/mig.config")
 
 
+def test_layouts_get_the_nodes_dev_if_the_driver_root_lacks_it(pod):
+    gke = {"nvidiaDriverRoot": "/home/kubernetes/bin/nvidia", "nvidiaDevRoot": "/"}
+    layout = {"mig": {"layout": "all-balanced"}}
+    container = {"nvidiaDriverRoot": "/run/nvidia/driver", "nvidiaDevRoot": "/run/nvidia/driver/"}
+    for values in gke, layout, layout | container:
+        assert not any(folder.endswith("/dev") for folder in host_folders(pod(values)))
+    both = pod(gke | layout)
+    assert "/dev" in host_folders(both)
+    assert {"name": "dev", "mountPath": "/dev"} in both["containers"][0]["volumeMounts"]
+
+
+def test_the_plugin_has_time_to_finish_the_change_of_a_gpu(pod):
+    assert pod({})["terminationGracePeriodSeconds"] == 120
+
+
 def test_generated_files_are_up_to_date(tmp_path):
     subprocess.run([sys.executable, ROOT / "deploy/generate.py", HELM, tmp_path], check=True)
     for name in ("chart/README.md", "chart/files/keys.json", "ndp.yaml", "ndp-1.30.yaml"):

@@ -52,7 +52,7 @@ def test_beside_the_operator_as_the_docs_say():
     for pod in [release.pod(), release.pod("-mps")]:
         assert set(pod["nodeSelector"]) == {"nvidia.com/gpu.deploy.device-plugin", "nvidia.com/gpu.deploy.client"}
         # The Operator waits five minutes for these pods.
-        assert "affinity" not in pod and pod.get("terminationGracePeriodSeconds", 30) == 30
+        assert "affinity" not in pod and pod.get("terminationGracePeriodSeconds", 30) < 300
     assert "nodeSelector:" not in release.warnings
 
 

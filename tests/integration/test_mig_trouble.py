@@ -1,7 +1,10 @@
 """With MIG too, one problem costs at most one GPU, and the last layout that worked comes back."""
 
+import os
+import signal
+
 import pytest
-from simnode import GPU, eventually
+from simnode import GPU, eventually, quick
 from simsmi import Smi
 from test_mig_layouts import MIG, config, diff, on, own, profiles, until_condition, until_state, up, uuids
 
@@ -36,7 +39,7 @@ def test_a_faulty_and_a_fenced_gpu_stay_as_they_are_and_block_no_other(node):
     assert {each["id"] for each in first["devices"] if each["health"] == "Healthy"} == uuids(node)
     assert plugin.conditions("no longer fenced", reason="MigChangePending", gpu=node.uuid(2))
     assert "GPU 2 gets its MIG layout only when it is no longer fenced" in diff(node, wanted)
-    eventually(lambda: plugin.status()["labels"]["nvidia.com/gpu.product"].endswith("MIG-3g.40gb"), "the label is valid")
+    eventually(lambda: plugin.status()["labels"]["nvidia.com/gpu.product"].endswith("MIG-3g.40gb"), "the label")
 
 
 @pytest.mark.long
@@ -85,8 +88,9 @@ def test_the_last_layout_that_worked_comes_back_and_the_pod_is_not_ready(node):
     plugin = node.start_plugin(config=wanted)
     until_state(plugin, "mine")
     before = uuids(node)
+    typo = "  other: [{devices: all, mig-enable: false}]\n"
     for damage, args, why in [
-        (lambda: file.write_text(file.read_text() + "  other: [{devices: all, mig-enable: false}]\n"), [], "mig-enable"),
+        (lambda: file.write_text(file.read_text() + typo), [], "mig-enable"),
         (file.unlink, [], "layouts.yaml"),
         (lambda: own(node, on("3g.40gb: 3")), [], "not enough"),
         (lambda: node.write_config({}), ["--mig-layout=all-balance"], "all-balanced"),
@@ -157,3 +161,43 @@ def test_after_a_rollback_divided_gpus_are_not_offered_whole(node, stored_by):
     plugin = node.start_plugin("--mig-strategy=none", config=config("all-disabled"))
     until_ready(plugin)
     node.wait_for(GPU, allocatable=2)
+
+
+def test_an_a100_changes_its_mode_beside_nvidia_persistenced_also_after_a_kill(node):
+    up(node, "dgx-a100-80", gpus=2)
+    node.sim("set --persistenced-socket 0")
+    node.sim("set --gpu 1 --persistence 0")
+    smi = Smi(node)
+    hold = smi.hold("-pm 0")
+    plugin = node.start_plugin(config=config("all-3g.40gb"))
+    pid = smi.until_held()
+    plugin.kill()
+    os.killpg(pid, signal.SIGKILL)
+    hold.unlink()
+    assert not smi.has_persistence(0)
+    plugin = node.start_plugin(config=config("all-3g.40gb"))
+    node.wait_for(HALF, allocatable=4)
+    eventually(lambda: smi.has_persistence(0), "persistence mode is on again", pause=0.1)
+    assert not smi.has_persistence(1) and not plugin.conditions(reason="ResetFailed")
+
+
+def test_a_change_that_monitoring_has_interrupted_can_be_taken_back(node):
+    up(node)
+    node.partition(0, "7g.80gb")
+    node.sim("set --instances-open 1")
+    plugin = node.start_plugin(config=config("all-1g.10gb"))
+    assert "DCGM" in until_condition(plugin, "MigChangeFailed", "use")["nextStep"]
+    assert profiles(node) == [[]]
+    node.write_config(config("all-7g.80gb"))
+    node.wait_for(MIG + "7g.80gb", allocatable=1)
+    until_state(plugin, "all-7g.80gb")
+
+
+@pytest.mark.parametrize(("layout", "resource"), [("all-disabled", GPU), ("all-7g.80gb", MIG + "7g.80gb")])
+def test_instances_that_keep_a_gpu_out_of_the_fabric_are_destroyed(node, layout, resource):
+    up(node)
+    node.sim("set --fabric in-progress")
+    node.partition(0, "3g.40gb*2")
+    node.sim("set --fabric completed")
+    node.start_plugin(config=config(layout) | quick())
+    node.wait_for(resource, allocatable=1)

@@ -8,6 +8,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   driverRoot    the container sees the driver's files on the node
   cdi, mig, mps, volumeMounts   these may be used on some node
   migLayouts    the plugin may change MIG, so it needs privileges and the node's /dev
+  devDirectory  the node's /dev, if layouts need it and it is not in the driver root
   mpsByLabel    only a node's label can tell whether it uses MPS
   besideOperator   the GPU Operator stops the pods by its labels
 */}}
@@ -33,6 +34,8 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 
 {{- $mig := $v.devicePlugin.env.MIG_STRATEGY | default $v.migStrategy -}}
 {{- $layouts := and $plugin (not (empty (or $v.mig.layout $v.mig.fromLabel $v.devicePlugin.env.MIG_LAYOUT $files.layout))) -}}
+{{- $dev := print ($v.nvidiaDevRoot | default $v.nvidiaDriverRoot | default "/" | clean | trimSuffix "/dev") "/dev" | clean -}}
+{{- $dev_apart := ne $dev (print ($v.nvidiaDriverRoot | default "/") "/dev" | clean) -}}
 {{- range $name, $value := dict
       "labelsOnly" (and $v.gfd.enabled (not $plugin))
       "hasPods" (or $v.gfd.enabled $plugin)
@@ -40,6 +43,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "opensDriver" $opens
       "resets" $resets
       "migLayouts" $layouts
+      "devDirectory" (and $layouts $dev_apart | ternary $dev "")
       "driverRoot" (or $opens $layouts $resets (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))
       "cdi" (and $plugin (or $unknown (contains "cdi" $strategies)))
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))

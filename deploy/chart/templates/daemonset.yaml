@@ -31,6 +31,10 @@ spec:
     spec:
       {{- $host_network := ($plugin | ternary .Values.devicePlugin .Values.gfd).enableHostNetwork }}
       {{- include "ndp.podSpec" (list . (dict "hostNetwork" $host_network)) | nindent 6 }}
+      {{- if $plugin }}
+      # The plugin stops at once, unless it is changing a GPU.
+      terminationGracePeriodSeconds: 120
+      {{- end }}
       {{- if .Ndp.opensDriver }}
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
@@ -91,6 +95,10 @@ spec:
         {{- end }}
         {{- if .Ndp.driverRoot }}
         {{- include "ndp.driverRootMount" . | nindent 8 }}
+        {{- end }}
+        {{- if .Ndp.devDirectory }}
+        # The nodes of new MIG devices must be created on the node.
+        - {name: dev, mountPath: /dev}
         {{- end }}
         {{- if .Ndp.mps }}
         - {name: mps, mountPath: /mps, readOnly: true}
@@ -157,6 +165,10 @@ spec:
       {{- end }}
       {{- if .Ndp.driverRoot }}
       {{- include "ndp.driverRootVolume" . | nindent 6 }}
+      {{- end }}
+      {{- with .Ndp.devDirectory }}
+      - name: dev
+        hostPath: {path: {{ include "ndp.path" . }}, type: Directory}
       {{- end }}
       {{- if .Ndp.mps }}
       - name: mps
