@@ -206,7 +206,7 @@ void FindStuckNode(Cluster& cluster, const Fleet& fleet, PodFacts& facts) {
     const auto* unknown =
         plugin.report ? plugin.report->FindCondition(Reason::kPodsUnknown) : nullptr;
     if (unknown == nullptr) continue;
-    facts.stuck_node = {.name = name, .next_step = unknown->next_step};
+    facts.stuck_node = StuckNode{.name = name, .next_step = unknown->next_step};
     return;
   }
 }

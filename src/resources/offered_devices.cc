@@ -68,7 +68,7 @@ std::set<unsigned> Majority(const Layouts& layouts) {
 
 // While the layouts differ (another program partitions GPUs one after another), everything is
 // blocked. Replaces what an earlier call has found.
-void CheckLayouts(const inventory::MachineState& machine, config::MigSinglePartial partial,
+void CheckLayouts(const inventory::MachineState& machine, const config::Settings& settings,
                   std::vector<Target> withheld, Resources& out) {
   std::vector<Condition>& conditions = out.conditions;
   std::erase_if(conditions,
@@ -87,15 +87,17 @@ void CheckLayouts(const inventory::MachineState& machine, config::MigSingleParti
     found.push_back(fmt::format("{} on GPU{} {}", profile.empty() ? "no MIG" : "MIG " + profile,
                                 gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")));
   }
-  Condition mixed{.reason = Reason::kMixedMigLayouts,
-                  .message = fmt::format(
-                      "mig-strategy single needs the same MIG profile on all GPUs; there is {}",
+  Condition mixed{
+      .reason = Reason::kMixedMigLayouts,
+      .message =
+          fmt::format("mig-strategy single needs the same MIG profile on all GPUs; there is {}",
                       fmt::join(found, ", ")),
-                  .next_step = "partition all GPUs in the same way, or use mig-strategy mixed",
-                  .blocks = true};
+      .next_step = "partition all GPUs in the same way, or " +
+                   config::HowToSet(settings.plugin.deployment, "MIG_STRATEGY", "mixed"),
+      .blocks = true};
   // First, so that the order does not depend on how often this is called.
   auto at = conditions.begin();
-  if (partial == config::MigSinglePartial::kNone) {
+  if (settings.deprecated.mig_single_partial == config::MigSinglePartial::kNone) {
     conditions.insert(at, std::move(mixed));
     return;
   }
@@ -270,7 +272,7 @@ DevicesByResource OfferDevices(const config::Settings& settings,
     return offering.Finish();
   }
   if (settings.common.mig_strategy == MigStrategy::kSingle) {
-    CheckLayouts(machine, settings.deprecated.mig_single_partial, {}, out);
+    CheckLayouts(machine, settings, {}, out);
   } else if (settings.common.mig_strategy == MigStrategy::kNone) {
     CheckMigModes(machine, settings.plugin.deployment, out.conditions);
   }
@@ -297,7 +299,7 @@ bool CompareMigLayouts(const config::Settings& settings, const inventory::Machin
     }
   }
   const std::pair before(out.conditions, out.single_profile);
-  CheckLayouts(machine, settings.deprecated.mig_single_partial, std::move(withheld), out);
+  CheckLayouts(machine, settings, std::move(withheld), out);
   return out.conditions != before.first || out.single_profile != before.second;
 }
 
