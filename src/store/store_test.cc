@@ -151,8 +151,7 @@ TEST_F(StoreTest, TwoWritersWithOneProcessIdLoseNothing) {
   for (const File& file : files_) {
     SCOPED_TRACE(file.row().name);
     const bool merges = file.row().merge != Merge::kLastWriter;
-    const std::size_t writes =
-        file.row().spare || file.row().lifetime == Lifetime::kBoot ? 30 : 5;
+    const std::size_t writes = file.row().spare || file.row().lifetime == Lifetime::kBoot ? 30 : 5;
     std::atomic<int> ready = 0;
     const auto write = [&](char letter) {
       for (++ready; ready < 2;) std::this_thread::yield();
