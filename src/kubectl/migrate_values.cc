@@ -39,11 +39,6 @@ constexpr std::pair<std::string_view, std::string_view> kValueOfOption[] = {
     {"MIG_LAYOUT", "mig.layout"},
     {"HIDE_POD_NAMES", "devicePlugin.hidePodNames"},
     {"DCGM_METRICS", "devicePlugin.dcgmMetrics"}};
-// Paths and addresses in the old pod. The chart's pod has its own.
-constexpr std::string_view kOptionsOfThePod[] = {
-    "CONFIG_FILE",    "CONFIG_FILE_SRCDIR", "DEFAULT_CONFIG",       "FALLBACK_STRATEGIES",
-    "HOST_ROOT",      "KUBELET_SOCKET",     "DRIVER_ROOT_CTR_PATH", "AGENT_DIR",
-    "LISTEN_ADDRESS", "MPS_ROOT_CTR_PATH",  "CDI_SPEC_DIR",         "MIG_CONFIG_FILE"};
 // For NVIDIA's runtime, with the values that our image or chart sets anyway.
 constexpr std::pair<std::string_view, std::string_view> kRuntimeVariables[] = {
     {"NVIDIA_VISIBLE_DEVICES", "all"},
@@ -61,6 +56,17 @@ std::string SomeOf(std::span<const std::string> names) {
 
 bool IsUnset(const doc::Value& value) {
   return value.items().empty() && value.entries().empty() && value.Text().empty();
+}
+
+// Such as its paths. The chart's pod has its own.
+bool IsAboutThePod(const config::Option& option) {
+  return option.bind.place == config::Place::kContainer ||
+         option.bind.place == config::Place::kCopied || option.flag == "deployed-by";
+}
+
+bool IsFromFile(const config::Loaded& loaded, std::string_view option) {
+  const auto origin = loaded.origins.find(option);
+  return origin != loaded.origins.end() && origin->second.source == config::Source::kFile;
 }
 
 // The Operator pauses its labels while it changes the driver or MIG.
@@ -127,7 +133,7 @@ class ValuesBuilder {
   void Options() {
     for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
       const auto names = option->EnvOf(config::Program::kDevicePlugin);
-      if (names.empty() || std::ranges::count(kOptionsOfThePod, names.front()) > 0) continue;
+      if (names.empty() || IsAboutThePod(*option)) continue;
       const std::string name(names.front()), text = Option(name);
       if (text.empty()) continue;
       const auto* own = std::ranges::find_if(
@@ -199,15 +205,28 @@ class ValuesBuilder {
       }
       if (!loaded.ok()) continue;
       mps = mps || loaded->settings.sharing.strategy == config::SharingStrategy::kMps;
-      const auto origin = loaded->origins.find("device-list-strategy");
-      file_has_strategy = file_has_strategy || (origin != loaded->origins.end() &&
-                                                origin->second.source == config::Source::kFile);
+      file_has_strategy = file_has_strategy || IsFromFile(*loaded, "device-list-strategy");
+      CheckPaths(file.key, *loaded);
       if (Option("MPS_ROOT").empty()) Copy("mps.root", loaded->settings.plugin.mps_root);
     }
     // NVIDIA's default is not the chart's. But a value would win over the files.
     if (!file_has_strategy && Option("DEVICE_LIST_STRATEGY").empty())
       Set("deviceListStrategy", "envvar");
     if (!old_.config.config_map.empty()) ChoiceOfFiles(files, mps);
+  }
+
+  void CheckPaths(const std::string& file, const config::Loaded& loaded) {
+    for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
+      // The chart's own address wins over that of a file.
+      if (!IsAboutThePod(*option) || !IsFromFile(loaded, option->id()) ||
+          option->flag == "listen-address" ||
+          option->bind.show(loaded.settings) == option->bind.show(config::Settings())) {
+        continue;
+      }
+      plan_.problems.push_back(fmt::format(
+          "{} in the configuration {} is a path in the old pod, which the chart's pod lacks.",
+          option->key, file));
+    }
   }
 
   void ChoiceOfFiles(const doc::Value& files, bool mps) {

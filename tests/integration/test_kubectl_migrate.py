@@ -142,8 +142,10 @@ def test_the_operator_with_ndps_image_and_mps(fleet):
     put_config(fleet, "mine", whole="version: v1", shared=MPS)
     put_operator(fleet, mps_pods=1, hostPaths={"kubeletRootDir": "/data/kubelet"}, devicePlugin={
         "repository": "registry.example:5000/a", "image": "ndp", "version": "0.1.0",
-        "config": {"name": "mine", "default": "whole"}, "env": variables(LISTEN_ADDRESS=":9000")})
+        "config": {"name": "mine", "default": "whole"},
+        "env": variables(LISTEN_ADDRESS=":9000", DEPLOYED_BY="gpu-operator")})
     plan = Plan(fleet)
+    assert "DEPLOYED_BY" not in plan.values["devicePlugin"]["env"]
     assert plan.values["config"] == {"name": "mine", "default": "whole", "fallbackStrategies": "empty"}
     assert plan.values["image"] == {"repository": "registry.example:5000/a/ndp", "tag": "0.1.0"}
     assert plan.values["devicePlugin"]["port"] == 9000
@@ -191,14 +193,15 @@ def test_a_manifest_with_flags_and_a_file(fleet):
     made = plain_manifest(
         "registry.example/ndp@sha256:0123", env=variables(MIG_STRATEGY="single", GDS_ENABLED="1", MOFED_ENABLED="",
                                                           NVIDIA_CTK_PATH="/ctk", DP_DISABLE_HEALTHCHECKS="109",
-                                                          NVIDIA_VISIBLE_DEVICES="0,1", HTTPS_PROXY="secret"),
+                                                          NVIDIA_VISIBLE_DEVICES="0,1", HTTPS_PROXY="secret",
+                                                          CONTAINER_DRIVER_ROOT="/driver"),
         args=["--mig-strategy", "mixed", "-pass-device-specs", "--device-list-strategy=envvar",
               "--device-list-strategy=cdi-cri", "--config-file=/etc/plugin/file"])
     pod = pod_of(made)
     pod["volumes"][0]["hostPath"]["path"] = f"/var/snap{SOCKETS}/"
     pod["affinity"] = {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}}
     pod["initContainers"] = [{"name": "load-modules"}]
-    mount(pod, pod["containers"], "/driver-root", host("/opt/driver"))
+    mount(pod, pod["containers"], "/driver", host("/opt/driver"))
     volume = {"configMap": {"name": "mine", "items": [{"key": "k", "path": "file"}]}}
     mount(pod, pod["containers"], "/etc/plugin/", volume)
     put_config(fleet, "mine", k=SLICES, other="not: [yaml")
@@ -237,10 +240,12 @@ def test_what_cannot_be_carried_over(fleet, container, problem):
 
 
 def test_wrong_configurations_and_labels(fleet):
-    put_config(fleet, "mine", good=SLICES, bad=SLICES.replace("4", "many"))
+    put_config(fleet, "mine", good=SLICES + "flags: {plugin: {containerDriverRoot: /driver-root}}",
+               bad=SLICES.replace("4", "many"), path="flags: {plugin: {containerDriverRoot: /host}}")
     put_operator(fleet, devicePlugin={"config": {"name": "mine", "default": "gone"}})
     fleet.add_node("n2", labels=NEW_OPERATOR | {CHOICE: "typo"})
-    bad, default, label = Plan(fleet, status=1).problems.splitlines()
+    bad, path, default, label = Plan(fleet, status=1).problems.splitlines()
+    assert path.startswith("flags.plugin.containerDriverRoot in the configuration path")
     assert bad.startswith("Correct bad in the ConfigMap mine") and "has no gone" in default and "on n2." in label
     for part, what in [("/configmaps", "the ConfigMap mine"), ("/clusterpolicies", "the ClusterPolicy cluster-policy"),
                        ("/nodes", "the nodes"), ("/daemonsets", "the DaemonSets")]:
