@@ -173,8 +173,11 @@ class Cluster(RealNode):
 
     def use_kubelet(self, version: str, root: pathlib.Path = KUBELET_ROOT) -> None:
         """Changes the kubelet's version or directory, and resets the node."""
-        if (version, root) == (self.kubelet_version, self.kubelet_root):
-            return
+        if (version, root) != (self.kubelet_version, self.kubelet_root):
+            self.reset_node(version, root)
+
+    def reset_node(self, version: str = "1.37", root: pathlib.Path = KUBELET_ROOT) -> None:
+        """Afterwards the kubelet remembers no pod, and the node has no labels of earlier tests."""
         if self.kubelet is not None:
             pods = self.kubelet_root / "pods"
             eventually(lambda: not any(pods.iterdir()), "the volumes of the last pods are unmounted")

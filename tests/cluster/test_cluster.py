@@ -1,22 +1,16 @@
 """Common uses of the chart and the image, on a cluster."""
 
-import os
 import pathlib
 import re
 import subprocess
 import threading
 
 import pytest
-import yaml
 from cluster import DAEMONSETS, OURS, PODS, Cluster, ClusterPod
 from realnode import KUBELET_ROOT, PROGRAMS, main_container
 from simnode import BIN, GPU, eventually
 
 HOOK = f"cdi.nvidiaHookPath={PROGRAMS}/nvidia-cdi-hook"
-
-# The directory `deployments` in a checkout of NVIDIA's device plugin. If set, its manifest and chart are used.
-NVIDIA_DEPLOYMENTS = os.environ.get("NVIDIA_DEPLOYMENTS", "")
-NVIDIAS = "nvidia-device-plugin-daemonset"
 
 
 def test_install_on_a_fresh_node(cluster):
@@ -70,78 +64,6 @@ def test_cleanup_after_an_uninstall(cluster):
     assert not list(pathlib.Path("/var/run/cdi").iterdir())
     kubelets = {"kubelet.sock", "kubelet_internal_checkpoint"}
     assert {path.name for path in (KUBELET_ROOT / "device-plugins").iterdir()} == kubelets
-
-
-@pytest.fixture
-def with_toolkit(cluster):
-    with cluster.toolkit():
-        yield cluster
-        cluster.clean()
-
-
-def manifest(image: str) -> dict:
-    """The plain manifest of NVIDIA's documentation: it relies on the image's environment and NVIDIA's runtime."""
-    if NVIDIA_DEPLOYMENTS:
-        daemonset = yaml.safe_load(pathlib.Path(NVIDIA_DEPLOYMENTS, "static/nvidia-device-plugin.yml").read_text())
-        daemonset["spec"]["template"]["spec"]["containers"][0]["image"] = image
-        return daemonset
-    labels = {"name": "nvidia-device-plugin-ds"}
-    folder = str(KUBELET_ROOT / "device-plugins")
-    return {"metadata": {"name": NVIDIAS}, "spec": {"selector": {"matchLabels": labels}, "template": {
-        "metadata": {"labels": labels},
-        "spec": {
-            "priorityClassName": "system-node-critical",
-            "containers": [{
-                "name": "nvidia-device-plugin-ctr", "image": image,
-                "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-                "volumeMounts": [{"name": "device-plugins", "mountPath": folder}],
-            }],
-            "volumes": [{"name": "device-plugins", "hostPath": {"path": folder}}],
-        },
-    }}}  # fmt: skip
-
-
-def apply_manifest(cluster: Cluster) -> None:
-    cluster.api("POST", DAEMONSETS, manifest(cluster.image))
-    cluster.rolled_out(NVIDIAS)
-    # Without a readiness probe the pod is available at once, and the GPUs may be those of the other plugin.
-    cluster.until_logged(NVIDIAS, "nvidia-device-plugin-ctr", f"I registered resource={GPU}")
-
-
-def test_from_the_plain_manifest_to_the_chart_and_back(with_toolkit):
-    """As docs/migrate.md says: the new plugin starts before the old one is removed."""
-    cluster = with_toolkit
-    apply_manifest(cluster)
-    first = cluster.pod("first", {GPU: 2}).running()
-    with cluster.untouched(first):
-        cluster.deploy("install")
-        cluster.rolled_out()
-        cluster.api("DELETE", f"{DAEMONSETS}/{NVIDIAS}")
-        cluster.removed(NVIDIAS)
-        second = cluster.pod("second", {GPU: 2}).running()
-        with cluster.untouched(second):
-            apply_manifest(cluster)
-            cluster.helm("uninstall", OURS)
-            cluster.removed()
-            third = cluster.pod("third", {GPU: 2}).running()
-    assert len(first.gpu_nodes() | second.gpu_nodes() | third.gpu_nodes()) == 6
-
-
-@pytest.mark.skipif(not NVIDIA_DEPLOYMENTS, reason="NVIDIA_DEPLOYMENTS names no checkout")
-def test_from_nvidias_chart_and_back(with_toolkit):
-    cluster = with_toolkit
-    daemonset = f"nvdp-{OURS}"
-    cluster.helm("install", "nvdp", f"{NVIDIA_DEPLOYMENTS}/helm/{OURS}", "--set=image.repository=localhost/ndp",
-                 f"--set=image.tag={cluster.version}")
-    cluster.rolled_out(daemonset)
-    pod = cluster.pod("runs", {GPU: 2}).running()
-    with cluster.untouched(pod):
-        cluster.deploy("upgrade", release="nvdp")
-        cluster.rolled_out(daemonset)
-        cluster.pod("new", {GPU: 2}).running()
-        cluster.helm("rollback", "nvdp")
-        cluster.rolled_out(daemonset)
-        cluster.pod("newer", {GPU: 2}).running()
 
 
 class Load:

@@ -1,0 +1,290 @@
+"""From NVIDIA's ways to deploy a plugin to our chart: the recipes of the docs, and the steps of `kubectl ndp migrate`."""
+
+import contextlib
+import json
+import os
+import pathlib
+import subprocess
+
+import pytest
+import yaml
+from cluster import DAEMONSETS, NODE, OURS
+from fakefleet import kubectl
+from nvidia_shapes import (
+    DEPLOY,
+    NVIDIAS,
+    OPERATORS_MPS,
+    START_SCRIPT,
+    add_config_manager,
+    daemonset,
+    operator_daemonsets,
+    plain_manifest,
+    printed_commands,
+    recipe,
+)
+from realnode import PROGRAMS, ROOT
+from simnode import BIN, GPU, eventually
+from test_agent import CHOICE, CRDS
+from test_mps import MPS, client, clients
+
+# The directory `deployments` in a checkout of NVIDIA's device plugin. If set, its manifest and chart are used.
+NVIDIA_DEPLOYMENTS = os.environ.get("NVIDIA_DEPLOYMENTS", "")
+SYSTEM = "/api/v1/namespaces/kube-system"
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
+POLICIES = "/apis/nvidia.com/v1/clusterpolicies"
+POLICY_CRD = {"metadata": {"name": "clusterpolicies.nvidia.com"}, "spec": {
+    "group": "nvidia.com", "scope": "Cluster", "names": {"kind": "ClusterPolicy", "plural": "clusterpolicies"},
+    "versions": [{"name": "v1", "served": True, "storage": True, "schema": {
+        "openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}  # fmt: skip
+SHARING = "version: v1\nsharing:\n  %s:\n    resources:\n    - {name: nvidia.com/gpu, replicas: 2}\n"
+CONFIGS = {"whole": "version: v1\n", "slices": SHARING % "timeSlicing", "mps": SHARING % "mps"}
+CHART_CONFIGS = {name: CONFIGS[name] for name in ["whole", "slices"]}
+PCI = "feature.node.kubernetes.io/pci-10de.present"
+NFD_LABELS = "nfd.node.kubernetes.io/feature-labels"
+
+
+def labels(cluster):
+    return cluster.api("GET", NODE)["metadata"]["labels"]
+
+
+def node_reader(account):
+    """What config-manager needs, by the paths of their lists."""
+    name = {"name": f"{account}-nodes"}
+    return {
+        f"{SYSTEM}/serviceaccounts": {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account}},
+        f"{RBAC}/clusterroles": {
+            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": name,
+            "rules": [{"apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list", "watch"]}]},
+        f"{RBAC}/clusterrolebindings": {
+            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": name,
+            "roleRef": {"kind": "ClusterRole", **name},
+            "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": "kube-system"}]},
+    }  # fmt: skip
+
+
+class Admin:
+    """Has a shell in a clone of ndp, on a cluster whose default runtime is NVIDIA's."""
+
+    def __init__(self, cluster, folder, undo):
+        self.cluster, self.folder, self.undo = cluster, folder, undo
+        (folder / "deploy").symlink_to(ROOT / "deploy")
+
+    def run(self, commands, ok=True):
+        for word, value in {"REGISTRY": "localhost", "NAMESPACE": "kube-system", '"NODE"': '"node"'}.items():
+            commands = commands.replace(word, value)
+        env = {"PATH": f"{kubectl().parent}:{ROOT}/build/chart:{BIN}:/usr/bin:/bin", "HOME": str(self.folder),
+               "KUBECONFIG": str(self.cluster.kubeconfig)}
+        done = subprocess.run(["bash", "-e", "-c", commands], cwd=self.folder, env=env, text=True, timeout=300,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+        print(commands, done.stdout, sep="\n")
+        assert (done.returncode == 0) == ok
+        return done.stdout
+
+    def plan(self):
+        """The commands of the steps. Helm must know all values."""
+        self.run(recipe("migrate.md", "kubectl ndp migrate >"))
+        self.run("helm template deploy/chart -n NAMESPACE -f ndp-values.yaml --set strictValues=true >/dev/null")
+        return printed_commands(self.run("cat ndp-values.yaml"))
+
+    def create(self, path, body):
+        made = self.cluster.api("POST", path, body)
+        self.undo.callback(self.cluster.api, "DELETE", f"{path}/{made['metadata']['name']}")
+        return made
+
+
+@pytest.fixture
+def admin(cluster, tmp_path, request):
+    def reset_labels():
+        cluster.label_node({name: None for name in labels(cluster) if name.startswith("nvidia.com/")} | {PCI: "true"})
+
+    # Some of these plugins cannot learn that the pods of earlier tests have ended.
+    cluster.reset_node()
+    with contextlib.ExitStack() as undo:
+        undo.enter_context(cluster.toolkit())
+        undo.callback(reset_labels)
+        # By default our pods mount the node's /, which is a shared mount on real nodes.
+        subprocess.run(["mount", "--make-shared", "/"], check=True)
+        undo.callback(subprocess.run, ["mount", "--make-private", "/"], check=True)
+        yield Admin(cluster, tmp_path, undo)
+        if getattr(request.node, "failed", False):
+            print(cluster.plugin_logs())
+        cluster.clean()
+
+
+class Operator:
+    """Does what the GPU Operator would, with the values of docs/image.md and a ConfigMap."""
+
+    def __init__(self, admin, node_labels):
+        cluster = self.cluster = admin.cluster
+        admin.create(CRDS, POLICY_CRD)
+        admin.create("/apis/node.k8s.io/v1/runtimeclasses", {"metadata": {"name": "nvidia"}, "handler": "nvidia"})
+        for path, body in node_reader("nvidia-device-plugin").items():
+            admin.create(path, body)
+        for name, data in [("mine", CONFIGS), ("nvidia-device-plugin-entrypoint", {"entrypoint.sh": START_SCRIPT})]:
+            admin.create(f"{SYSTEM}/configmaps", {"metadata": {"name": name}, "data": data})
+        driver, toolkit = cluster.dir / "root", admin.folder / "toolkit"
+        toolkit.symlink_to(PROGRAMS)
+        ready = pathlib.Path("/run/nvidia/validations/driver-ready")
+        ready.parent.mkdir(parents=True, exist_ok=True)
+        ready.write_text(f"NVIDIA_DRIVER_ROOT={driver}\nNVIDIA_DEV_ROOT={driver}\nDRIVER_ROOT_CTR_PATH=/driver-root\n")
+
+        spec = yaml.safe_load(recipe("image.md", "repository: REGISTRY").replace("REGISTRY", "localhost"))
+        spec["devicePlugin"] |= {"config": {"name": "mine", "default": "whole"},
+                                 "mps": {"root": str(cluster.dir / "operators-mps")}}
+        spec |= {"hostPaths": {"driverInstallDir": str(driver)}, "toolkit": {"installDir": str(admin.folder)}}
+        policy = eventually(lambda: cluster.api("POST", POLICIES, {
+            "apiVersion": "nvidia.com/v1", "kind": "ClusterPolicy", "metadata": {"name": "cluster-policy"},
+            "spec": spec}), "the cluster knows the kind ClusterPolicy")
+        cluster.label_node({f"{DEPLOY}.device-plugin": "true", f"{DEPLOY}.driver": "true"} | node_labels)
+        for each in operator_daemonsets(policy):
+            cluster.api("POST", DAEMONSETS, each)
+
+    def follow_policy(self):
+        spec = self.cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
+        assert spec["devicePlugin"]["enabled"] is False and spec["gfd"]["enabled"] is False
+        for name in [NVIDIAS, OPERATORS_MPS]:
+            self.cluster.api("DELETE", f"{DAEMONSETS}/{name}")
+
+
+def share_while_held(cluster):
+    cluster.label_node({CHOICE: "slices"})
+    eventually(lambda: cluster.api("GET", NODE)["status"]["capacity"][GPU] != "16" and cluster.offered_gpus() == 0,
+               "no GPU is shared while a pod holds it", 180)
+
+
+def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
+    operator = Operator(admin, {f"{DEPLOY}.client": "true"})
+    cluster.rolled_out(NVIDIAS)
+    whole = cluster.pod("whole", {GPU: 16}).running()
+    assert len(whole.gpu_nodes()) == 16
+    share_while_held(cluster)
+    whole.remove()
+    cluster.rolled_out(NVIDIAS, gpus=32)
+    shares = [cluster.pod("share", {GPU: 1}) for _ in range(2)]
+    assert [len(pod.running().gpu_nodes()) for pod in shares] == [1, 1]
+
+    install, turn_off, compare = admin.plan()
+    with cluster.untouched(*shares):
+        admin.run(turn_off, ok=False)  # out of order, it changes nothing
+        assert "gfd" not in cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
+        admin.run(f"{install}\n{turn_off}")
+        operator.follow_policy()
+        cluster.removed(NVIDIAS)
+        cluster.rolled_out(gpus=32)
+        rest = cluster.pod("rest", {GPU: 30}).running()
+        assert len(rest.gpu_nodes()) == 16
+        assert admin.run(compare).splitlines()[1].split()[3:6] == ["32", "32", "0"]
+    # The names that KAI-Scheduler uses.
+    specification = json.loads(pathlib.Path("/var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json").read_text())
+    assert {gpu["uuid"] for gpu in cluster.gpus()} <= {device["name"] for device in specification["devices"]}
+    assert "nothing to move" in admin.run("kubectl ndp migrate", ok=False)
+
+
+def test_mps_moves_from_an_older_operator_and_does_not_block_it(cluster, admin):
+    operator = Operator(admin, {CHOICE: "mps", "nvidia.com/mps.capable": "true"})
+    cluster.rolled_out(NVIDIAS, gpus=32)
+    install, turn_off, start_mps, _ = admin.plan()
+    admin.run(f"{install}\n{turn_off}")
+    assert not cluster.plugin_pods(MPS)
+    operator.follow_policy()
+    admin.run(start_mps)
+    cluster.removed(NVIDIAS)
+    cluster.rolled_out(MPS, gpus=32)
+    # The label by which these Operators wait for the plugin.
+    assert cluster.plugin_pods(OURS)[0]["metadata"]["labels"]["app"] == NVIDIAS
+    pod = cluster.pod("share", {GPU: 1}).running()
+    with client(pod) as pid:
+        eventually(lambda: clients(pod) == [pid], "it is a client")
+        cluster.label_node({f"{DEPLOY}.device-plugin": "paused-for-driver-upgrade"})
+        eventually(lambda: not cluster.names(f"{SYSTEM}/pods"), "ndp's pods have left the node", 180)
+
+
+def chart_like_nvidias(folder):
+    """With the names that NVIDIA's has in a release `nvdp`, and a ConfigMap that belongs to the release."""
+    if NVIDIA_DEPLOYMENTS:
+        return f"{NVIDIA_DEPLOYMENTS}/helm/{OURS}"
+    name = f"nvdp-{OURS}"
+    selector = {"app.kubernetes.io/name": OURS, "app.kubernetes.io/instance": "nvdp"}
+    image = "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+    pod = plain_manifest(image, command=["nvidia-device-plugin"], env=[])["spec"]["template"]["spec"]
+    add_config_manager(pod, {"name": f"{name}-configs", "default": "whole"}, "nvidia-device-plugin")
+    terms = [{"matchExpressions": [{"key": key, "operator": "In", "values": ["true"]}]}
+             for key in [PCI, "nvidia.com/gpu.present"]]
+    pod |= {"serviceAccountName": f"{name}-service-account", "affinity": {
+        "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}
+    objects = [{"apiVersion": "apps/v1", "kind": "DaemonSet"} | daemonset(name, selector, pod),
+               {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{name}-configs"}, "data": CHART_CONFIGS},
+               *node_reader(f"{name}-service-account").values()]
+    (folder / "templates").mkdir(parents=True)
+    (folder / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": OURS, "version": "0.20.0"}))
+    (folder / "templates/all.yaml").write_text("\n---\n".join(json.dumps(each) for each in objects))
+    return folder
+
+
+def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster, admin):
+    plugin = f"nvdp-{OURS}"
+    (admin.folder / "VALUES.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
+    (admin.folder / "image.yaml").write_text(recipe("image.md", "tag: ").replace("REGISTRY", "localhost"))
+    # The driver is not installed in the node's /, so the plugin cannot see when pods end.
+    admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml -f image.yaml "
+              "--set nvidiaDriverRoot=null")
+    cluster.rolled_out(plugin)
+    whole = cluster.pod("whole", {GPU: 16}).running()
+    share_while_held(cluster)
+    whole.remove()
+    admin.run(recipe("image.md", "forget-ended-pods"))
+    cluster.rolled_out(plugin, gpus=32)
+    pod = cluster.pod("runs", {GPU: 1}).running()
+    with cluster.untouched(pod):
+        for commands in [recipe("migrate.md", "helm upgrade"), recipe("migrate.md", "helm rollback")]:
+            admin.run(commands)
+            cluster.rolled_out(plugin, gpus=32)
+        steps = admin.plan()
+        admin.run("\n".join(steps))
+        cluster.rolled_out(plugin, gpus=32)
+        assert len(cluster.pod("new", {GPU: 1}).running().gpu_nodes()) == 1
+    # The release has another chart now, as a release has of which NVIDIA's is only a part.
+    assert "upgraded" not in admin.run(steps[0], ok=False)
+
+    # As Node Feature Discovery marks its label, and as its uninstall job removes both.
+    cluster.api("PATCH", NODE, {"metadata": {"annotations": {NFD_LABELS: "kernel-version.full,pci-10de.present"}}})
+    eventually(lambda: labels(cluster).get("nvidia.com/gpu.present") == "true", "the node has a label of its own")
+    (before,) = cluster.plugin_pods(plugin)
+    cluster.api("PATCH", NODE, {"metadata": {"annotations": {NFD_LABELS: None},
+                                             "labels": {PCI: None, "nvidia.com/gpu.count": None}}})
+    eventually(lambda: "nvidia.com/gpu.count" in labels(cluster), "the agent restores its labels")
+    cluster.pod("newer", {GPU: 1}).running()
+    (after,) = cluster.plugin_pods(plugin)
+    assert after["metadata"]["uid"] == before["metadata"]["uid"] and "deletionTimestamp" not in after["metadata"]
+
+
+def apply_manifest(admin):
+    """With an image that the node does not have. The recipe changes it."""
+    manifest = plain_manifest()
+    if NVIDIA_DEPLOYMENTS:
+        manifest = yaml.safe_load(pathlib.Path(NVIDIA_DEPLOYMENTS, "static/nvidia-device-plugin.yml").read_text())
+    manifest["spec"]["template"]["spec"]["containers"][0] |= {"image": "localhost/none", "imagePullPolicy": "Never"}
+    admin.cluster.api("POST", DAEMONSETS, manifest)
+    admin.run(recipe("migrate.md", "set image daemonset"))
+    admin.cluster.rolled_out(NVIDIAS)
+    # Without a readiness probe the pod is available at once, and the GPUs may be those of the other plugin.
+    admin.cluster.until_logged(NVIDIAS, "nvidia-device-plugin-ctr", f"I registered resource={GPU}")
+
+
+def test_from_the_plain_manifest_to_the_chart_and_back_and_to_our_manifest(cluster, admin):
+    apply_manifest(admin)
+    first = cluster.pod("first", {GPU: 2}).running()
+    with cluster.untouched(first):
+        admin.run("\n".join(admin.plan()))
+        assert cluster.names(DAEMONSETS) == {OURS}
+        second = cluster.pod("second", {GPU: 2}).running()
+        with cluster.untouched(second):
+            apply_manifest(admin)
+            cluster.helm("uninstall", OURS)
+            cluster.removed()
+            third = cluster.pod("third", {GPU: 2}).running()
+            admin.undo.callback(admin.run, "kubectl delete --ignore-not-found -f deploy/ndp-1.30.yaml")
+            admin.run(recipe("migrate.md", "kubectl apply"))
+            cluster.removed(NVIDIAS)
+            fourth = cluster.pod("fourth", {GPU: 2}).running()
+    assert len(first.gpu_nodes() | second.gpu_nodes() | third.gpu_nodes() | fourth.gpu_nodes()) == 8
