@@ -1,4 +1,4 @@
-"""From NVIDIA's ways to deploy a plugin to our chart: the recipes of the docs, and the steps of `kubectl ndp migrate`."""
+"""From NVIDIA's deployments to our chart: the recipes of the docs, and the steps of `kubectl ndp migrate`."""
 
 import contextlib
 import json
@@ -226,8 +226,8 @@ def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster,
     (admin.folder / "VALUES.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
     (admin.folder / "image.yaml").write_text(recipe("image.md", "tag: ").replace("REGISTRY", "localhost"))
     # The driver is not installed in the node's /, so the plugin cannot see when pods end.
-    admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml -f image.yaml "
-              "--set nvidiaDriverRoot=null")
+    admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml "
+              "-f image.yaml --set nvidiaDriverRoot=null")
     cluster.rolled_out(plugin)
     whole = cluster.pod("whole", {GPU: 16}).running()
     share_while_held(cluster)
