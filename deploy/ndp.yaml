@@ -161,6 +161,8 @@ spec:
       priorityClassName: system-node-critical
       tolerations:
       - operator: Exists
+      # The plugin stops at once, unless it is changing a GPU.
+      terminationGracePeriodSeconds: 120
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
