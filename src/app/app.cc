@@ -145,6 +145,7 @@ std::vector<Condition> App::ProgramConditions() const {
   std::vector<Condition> conditions = config_.conditions();
   std::ranges::move(reporter_.conditions(), std::back_inserter(conditions));
   std::ranges::move(commands_.conditions(), std::back_inserter(conditions));
+  if (handover_trouble_) conditions.push_back(*handover_trouble_);
   if (!directories_.trouble().empty()) {
     conditions.push_back(
         {.reason = Reason::kDirectoriesPolled,
@@ -205,6 +206,10 @@ void App::Stop(int code) {
 void App::StartAgain() {
   start_again_wanted_ = true;
   RequestUpdate();
+}
+
+void App::SetHandoverTrouble(const std::optional<Condition>& trouble) {
+  if (std::exchange(handover_trouble_, trouble) != trouble) RequestUpdate();
 }
 
 Status App::Started() const {

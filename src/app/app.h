@@ -8,6 +8,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -62,6 +63,8 @@ class App {
   int exit_code() const { return exit_code_; }
   const config::Settings& settings() const { return config_.settings(); }
   os::DirectoryWatcher& directories() { return directories_; }
+  // Why the pod cannot write its files for the service.
+  void SetHandoverTrouble(const std::optional<Condition>& trouble);
 
   // For HostService.
   // Whether a kubelet that starts now gets the GPUs, or what a booting node may still bring.
@@ -97,6 +100,7 @@ class App {
   bool start_again_wanted_ = false;
   bool stopping_ = false;
   int exit_code_ = 0;
+  std::optional<Condition> handover_trouble_;
 
   Deps deps_;
   metrics::Registry metrics_;

@@ -158,7 +158,7 @@ void ExpectHandedOver(const config::Option& option, std::string_view way) {
     const doc::Value got = option.bind.show(settings);
     if (option.bind.place == Place::kCopied) {
       EXPECT_EQ(ContentOf(got.Text()), "version: v1 #\n");
-    } else if (option.bind.place == Place::kContainer) {
+    } else if (option.bind.place == Place::kContainer && way != "cdi.specDir") {
       EXPECT_EQ(got, option.bind.show(plain));
     } else {
       EXPECT_EQ(got, option.bind.show(of_pod->settings));
@@ -246,11 +246,80 @@ TEST(HandoverTest, CopiesFollowTheirFiles) {
 
   std::filesystem::create_directory_symlink(node.dir / "host", node.dir / "link");
   std::filesystem::rename(node.dir / "link", file);
-  EXPECT_TRUE(node.Until([&] { return pod->error().contains("is a directory"); }));
+  pod->Sync();
+  EXPECT_EQ(pod->error(), "");
   EXPECT_EQ(ContentOf(copy), "three");
   std::filesystem::remove(file);
-  EXPECT_TRUE(node.Until([&] { return pod->error().empty(); }));
-  EXPECT_EQ(ContentOf(copy), "no file");
+  EXPECT_TRUE(node.Until([&] { return ContentOf(copy) == "no file"; }));
+}
+
+TEST(HandoverTest, OnlyFromPodDecidesWhetherThePodGivesWay) {
+  HandoverNode node;
+  node.pod_env["MIG_CONFIG_FILE"] = node.dir.Write("pod/layouts", "one");
+  bool handed = false;
+  HandoverWriter pod(*node.loop, node.directories, node.pod, node.paths,
+                     [&handed](bool now) { handed = now; });
+  const auto trouble = [&pod] { return pod.trouble().value_or(Condition()).message; };
+  std::filesystem::create_directories(node.paths.directory / "mig-configs/in-the-way");
+  pod.Sync();
+  EXPECT_TRUE(handed);
+  EXPECT_NE(pod.error(), "");
+  EXPECT_TRUE(trouble().contains("does not get the MIG layouts")) << trouble();
+
+  std::filesystem::remove(node.paths.handover);
+  std::filesystem::create_directories(node.paths.handover / "in-the-way");
+  pod.Sync();
+  EXPECT_FALSE(handed);
+  EXPECT_TRUE(trouble().contains("does not get the settings")) << trouble();
+
+  std::filesystem::remove_all(node.paths.directory);
+  pod.Sync();
+  EXPECT_FALSE(pod.trouble().has_value());
+}
+
+// The pod's first list comes after its first Sync.
+TEST(HandoverTest, AfterARebootThePodWritesNoFileThatIsSynced) {
+  HandoverNode node;
+  node.WriteConfig(FileWith("health.fencesFile", node.dir.Write("pod/fences", "fences: []")));
+  node.pod_env["MIG_CONFIG_FILE"] = node.dir.Write("pod/layouts", "one");
+  node.pod_env["AGENT_DIR"] = node.dir / "agent";
+  node.dir.Write("agent/mig.json", R"({"version": 1, "labels": {}})");
+  const auto after_start = [&node] {
+    node.StartPod(node.pod);
+    std::map<std::string_view, os::FileIdentity> files;
+    for (const store::Row& row : store::Table()) {
+      if (row.lifetime != store::Lifetime::kLasting) continue;
+      files[row.name] = os::Identify(node.paths.plugins / row.name).value_or({});
+    }
+    return files;
+  };
+  const auto before = after_start();
+  node.Boot("second");
+  // What a power failure leaves of a file that was not synced.
+  node.dir.Write("kubelet/.ndp-service-v1/pod-agent", "");
+  EXPECT_FALSE(node.OfService().mig.expects_labels);
+  EXPECT_EQ(after_start(), before);
+  EXPECT_TRUE(node.OfService().mig.expects_labels);
+}
+
+TEST(HandoverTest, FilesThatAPodOfAnEarlierReleaseDoesNotKeepDoNotCount) {
+  HandoverNode node;
+  const std::string fences = node.dir.Write("pod/fences", "fences: []");
+  node.WriteConfig(FileWith("health.fencesFile", fences));
+  node.StartPod(node.pod);
+  std::filesystem::remove(fences);
+  ServiceSettings running(HandoverNode::InputsOf(node.service_env), node.paths);
+  running.Refresh();
+  EXPECT_NE(node.OfService().deprecated.fences_file, fences);
+  EXPECT_FALSE(node.OfService().mig.expects_labels);
+
+  // As fbdd589 writes the same settings.
+  ASSERT_THAT(
+      os::AtomicWriteFile(node.paths.handover, ContentOf(node.paths.handover), {.mode = 0600}),
+      IsOk());
+  EXPECT_TRUE(running.Refresh());
+  EXPECT_EQ(node.OfService().deprecated.fences_file, fences);
+  EXPECT_TRUE(node.OfService().mig.expects_labels);
 }
 
 TEST(HandoverTest, ARollbackBringsTheFilesOfTheOlderPodBack) {

@@ -13,6 +13,7 @@
 #include "instances/instances.h"
 #include "os/host_fs.h"
 #include "report/mig_labels.h"
+#include "store/stored_file.h"
 
 namespace ndp::app {
 namespace {
@@ -64,13 +65,12 @@ Result<config::Loaded> SettingsInForce(const config::Inputs& inputs) {
 }  // namespace
 
 HandoverWriter::HandoverWriter(os::EventLoop& loop, os::DirectoryWatcher& directories,
-                               const config::Inputs& inputs, ServicePaths paths,
-                               std::function<void()> handed)
+                               const config::Inputs& inputs, ServicePaths paths, Synced synced)
     : loop_(loop),
       directories_(directories),
       inputs_(inputs),
       paths_(std::move(paths)),
-      handed_(std::move(handed)) {
+      synced_(std::move(synced)) {
   directory_watch_ =
       directories_.Watch(paths_.directory, [this](os::DirectoryChange, std::string_view name) {
         if (name.empty() || name == paths_.pid.filename().native()) return Sync();
@@ -80,14 +80,24 @@ HandoverWriter::HandoverWriter(os::EventLoop& loop, os::DirectoryWatcher& direct
 
 void HandoverWriter::Sync() {
   retry_timer_.Cancel();
-  if (!os::Identify(paths_.directory).ok()) return error_.clear();
-  const Status written = Write();
-  const std::string error = written.ok() ? "" : written.error().message();
-  if (std::exchange(error_, error) != error && !error.empty()) {
-    log::Warning("cannot hand over to ndp.service", {{"error", error}});
+  const std::string last_error = std::exchange(error_, "");
+  trouble_.reset();
+  bool handed = false;
+  if (os::Identify(paths_.directory).ok()) {
+    const Status written = Write();
+    handed = written.ok();
+    if (!handed) Fail(store::RowOf(store::Id::kFromPod), written.error());
+    if (!error_.empty() || !lock_) RetryLater();
   }
-  if (!written.ok() || !lock_) RetryLater();
-  if (written.ok() && handed_) handed_();
+  if (!error_.empty() && error_ != last_error) {
+    log::Warning("cannot hand over to ndp.service", {{"error", error_}});
+  }
+  if (synced_) synced_(handed);
+}
+
+void HandoverWriter::Fail(const store::Row& row, const Error& error) {
+  error_ = error.message();
+  if (error.code() != Code::kUnavailable) trouble_ = store::NotSaved(row, error_);
 }
 
 void HandoverWriter::RetryLater() {
@@ -135,48 +145,50 @@ Status HandoverWriter::Write() {
 
   // The copies come first, so that the service never has settings without their files. If one
   // fails, the rest is still handed over.
-  const Status copied = CopyFiles(settings);
+  CopyFiles(settings);
   Handover handover{.variables = GivenVariables(inputs_),
                     .config = text.value_or(""),
                     .error = text.ok() ? "" : text.error().message()};
   KeepChoiceOfRuntime(settings, handover.variables);
-  NDP_TRY(Replace(HandoverText(handover)));
-  return copied;
+  return Replace(HandoverText(handover));
 }
 
-Status HandoverWriter::CopyFiles(const config::Settings& settings) {
-  Status worst;
-  const auto note = [&worst](const auto& result) {
-    if (!result.ok()) worst = result.error();
-    return result.ok();
-  };
-  // Null if the pod has no such file. If it cannot be read, the last copy stays.
-  const auto read = [this](const std::string& file) -> Result<doc::Value> {
-    Follow(file);
-    auto text = config::ReadConfigFile(file);
-    if (text.ok()) return doc::Value(*std::move(text));
-    if (text.error().code() == Code::kNotFound) return doc::Value();
-    return text.error();
+std::optional<doc::Value> HandoverWriter::ReadSource(const std::string& file) {
+  Follow(file);
+  auto text = config::ReadConfigFile(file);
+  if (text.ok() || text.error().code() == Code::kNotFound) {
+    read_errors_.erase(file);
+    return text.ok() ? doc::Value(*std::move(text)) : doc::Value();
+  }
+  const std::string error = text.error().message();
+  if (std::exchange(read_errors_[file], error) != error) {
+    log::Warning("cannot read a file for ndp.service; its last copy stays", {{"error", error}});
+  }
+  return std::nullopt;
+}
+
+void HandoverWriter::CopyFiles(const config::Settings& settings) {
+  const auto write = [this](const store::File& file, const doc::Value& content) {
+    if (const auto written = file.Write(content); !written.ok()) Fail(file.row(), written.error());
   };
   for (const config::Option* option : config::OptionsOf(inputs_.program)) {
     if (option->bind.place != config::Place::kCopied) continue;
     const std::string file = option->bind.show(settings).Text();
     if (file.empty()) continue;
-    if (const auto text = read(file); note(text)) note(CopyOf(*option, paths_).Write(*text));
+    if (const auto text = ReadSource(file)) write(CopyOf(*option, paths_), *text);
   }
 
   const store::Place place = store::PlaceOf(paths_.plugins, settings.common.host_root);
   const std::string& agent = settings.cluster.agent_dir;
   const store::File labels(store::Id::kPodLabels, place);
   if (agent.empty()) {
-    note(labels.Write({}));
-  } else if (const auto text = read(agent + "/" + report::kMigLabelsFile); note(text)) {
+    write(labels, {});
+  } else if (const auto text = ReadSource(agent + "/" + report::kMigLabelsFile)) {
     // A new pod has no labels until its agent has read the node, so the last ones stay.
-    if (!text->is_null()) note(labels.Write(*text));
+    if (!text->is_null()) write(labels, *text);
   }
-  note(store::File(store::Id::kPodAgent, place)
-           .Write(doc::MapOf({{"bootId", place.boot_id}, {"agent", !agent.empty()}})));
-  return worst;
+  write(store::File(store::Id::kPodAgent, place),
+        doc::MapOf({{"bootId", place.boot_id}, {"agent", !agent.empty()}}));
 }
 
 Status HandoverWriter::Replace(const std::string& text) {

@@ -11,6 +11,7 @@
 #include <string>
 
 #include "app/handover.h"
+#include "base/conditions.h"
 #include "config/load.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
@@ -21,20 +22,28 @@ namespace ndp::app {
 
 class HandoverWriter {
  public:
-  // `handed` is called whenever the service's directory is up to date. It may be null.
+  // Called after each Sync. `handed`: from-pod is up to date, even if a copy is not.
+  using Synced = std::function<void(bool handed)>;
+
+  // `synced` may be null.
   HandoverWriter(os::EventLoop& loop, os::DirectoryWatcher& directories,
-                 const config::Inputs& inputs, ServicePaths paths, std::function<void()> handed);
+                 const config::Inputs& inputs, ServicePaths paths, Synced synced);
   HandoverWriter(const HandoverWriter&) = delete;
   HandoverWriter& operator=(const HandoverWriter&) = delete;
 
   // Call it once at the start. Later changes are noticed.
   void Sync();
-  // Of the last Sync; empty if it has worked.
+  // What the last Sync could not write; empty if it has worked.
   const std::string& error() const { return error_; }
+  // The same, but not if it only waits for its turn.
+  const std::optional<Condition>& trouble() const { return trouble_; }
 
  private:
   Status Write();
-  Status CopyFiles(const config::Settings& settings);
+  void CopyFiles(const config::Settings& settings);
+  // Null if the pod has no such file. nullopt: it cannot be read.
+  std::optional<doc::Value> ReadSource(const std::string& file);
+  void Fail(const store::Row& row, const Error& error);
   // Writes from-pod and locks it.
   Status Replace(const std::string& text);
   void Follow(const std::string& file, os::FileWatch::Read read = nullptr);
@@ -46,12 +55,14 @@ class HandoverWriter {
   os::DirectoryWatcher& directories_;
   const config::Inputs& inputs_;
   const ServicePaths paths_;
-  const std::function<void()> handed_;
+  const Synced synced_;
   std::unique_ptr<os::DirectoryWatch> directory_watch_;
   std::map<std::string, os::FileWatch> followed_;
   std::optional<os::FileIdentity> written_;  // our last hand-over; nullopt: replace any
   std::optional<os::FileLock> lock_;         // of that file
   std::string error_;
+  std::optional<Condition> trouble_;
+  std::map<std::string, std::string> read_errors_;  // by file, as last logged
   os::EventLoop::Handle retry_timer_;
   os::EventLoop::Handle rescan_timer_;
 };

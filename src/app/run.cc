@@ -142,8 +142,9 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
   }
   return RunApp(**loop, inputs, std::move(loaded), version, [&](App& app) {
     // The service reads our settings as soon as we have stopped.
-    HandoverWriter handover(**loop, app.directories(), inputs, service, [&] {
-      if (os::IsLocked(service.lock)) app.StartAgain();
+    HandoverWriter handover(**loop, app.directories(), inputs, service, [&](bool handed) {
+      app.SetHandoverTrouble(handover.trouble());
+      if (handed && os::IsLocked(service.lock)) app.StartAgain();
     });
     handover.Sync();
     (*loop)->Run();

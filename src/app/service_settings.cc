@@ -1,6 +1,8 @@
 #include "app/service_settings.h"
 
 #include <algorithm>
+#include <filesystem>
+#include <system_error>
 #include <tuple>
 #include <utility>
 #include <vector>
@@ -28,6 +30,13 @@ void FindDriver(config::Loaded& loaded) {
   }
 }
 
+// Whether the pod that wrote from-pod also keeps `fences` and `pod-agent`. See the row of from-pod.
+bool PodKeepsAllFiles(const ServicePaths& paths) {
+  std::error_code ignored;
+  return std::filesystem::status(paths.handover, ignored).permissions() ==
+         static_cast<std::filesystem::perms>(store::RowOf(store::Id::kFromPod).mode);
+}
+
 }  // namespace
 
 ServiceSettings::ServiceSettings(config::Inputs own, ServicePaths paths)
@@ -48,14 +57,17 @@ bool ServiceSettings::Refresh() {
   }
   inputs_.flags.erase("config-file");
   std::set<std::string_view> copied;
-  for (const config::Option* option : config::OptionsOf(own_.program)) {
-    if (option->bind.place == config::Place::kCopied &&
-        os::Identify(CopyOf(*option, paths_).path()).ok()) {
-      copied.insert(option->id());
+  std::optional<doc::Value> agent;
+  if (PodKeepsAllFiles(paths_)) {
+    for (const config::Option* option : config::OptionsOf(own_.program)) {
+      if (option->bind.place == config::Place::kCopied &&
+          os::Identify(CopyOf(*option, paths_).path()).ok()) {
+        copied.insert(option->id());
+      }
     }
+    // Of any boot: only the settings say where the boot id is.
+    agent = store::ReadJson(paths_.plugins / store::RowOf(store::Id::kPodAgent).name).value_or({});
   }
-  doc::Value agent =
-      store::File(store::Id::kPodAgent, {.plugins = paths_.plugins}).Read().value_or({});
   const bool changed = handover_ != next || copied_ != copied || pod_agent_ != agent;
   handover_ = std::move(next);
   copied_ = std::move(copied);
@@ -103,6 +115,8 @@ void ServiceSettings::FitPathsOfPod(config::Loaded& loaded) const {
       // This cannot fail: it is the default, or any path is valid.
       std::ignore = option->bind.set({path}, loaded.settings, warnings);
     };
+    // A file can name the node's CDI directory for pod and service. A variable is only the pod's.
+    if (option->key == "cdi.specDir") continue;
     if (option->bind.place == config::Place::kContainer && origin.source == config::Source::kFile) {
       origin = {};
       set(option->bind.show(config::Settings()).Text());
@@ -119,9 +133,9 @@ void ServiceSettings::FitPathsOfPod(config::Loaded& loaded) const {
 // Only the agent of a pod writes labels. At a boot that pod needs the kubelet, which waits for us.
 bool ServiceSettings::LabelsCanCome(const config::Settings& settings) const {
   if (!handover_) return false;
-  if (pod_agent_.is_null()) return true;
+  if (!pod_agent_) return true;
   const store::Place place = store::PlaceOf(paths_.plugins, settings.common.host_root);
-  return pod_agent_.At("agent") == true && pod_agent_.TextAt("bootId") == place.boot_id;
+  return pod_agent_->At("agent") == true && pod_agent_->TextAt("bootId") == place.boot_id;
 }
 
 void ServiceSettings::FitToHost(config::Loaded& loaded) const {

@@ -58,10 +58,12 @@ constexpr Row kRows[] = {
      .lock = Lock::kDirectory,
      .reason = Reason::kResetsNotSaved,
      .consequence = "no GPU can be reset"},
+    // A pod of fbdd589 writes it with mode 0600, also if the content stays. So after a rollback the
+    // mode tells the service that nobody keeps `fences` and `pod-agent` up to date.
     {.id = Id::kFromPod,
      .name = ".ndp-service-v1/from-pod",
      .format = Format::kText,
-     .mode = 0600,
+     .mode = 0700,
      .reason = Reason::kConfigNotSaved,
      .consequence = "ndp.service does not get the settings of the pod"},
     {.id = Id::kMigConfigs,
@@ -84,6 +86,7 @@ constexpr Row kRows[] = {
      .consequence = "ndp.service does not get the labels of the node"},
     {.id = Id::kPodAgent,
      .name = ".ndp-service-v1/pod-agent",
+     .lifetime = Lifetime::kBoot,
      .boot_key = "bootId",
      .mode = 0600,
      .reason = Reason::kConfigNotSaved,

@@ -127,6 +127,25 @@ def test_the_pod_finishes_a_reset_before_it_gives_way(node):
     assert smi.calls() == ["-pm 0", "--gpu-reset", "-pm 1"]
 
 
+def test_the_pod_gives_way_although_it_cannot_read_a_file(node):
+    pod = node.serve(config={"health": {"fencesFile": str(node.dir)}})
+    start_service(node)
+    eventually(lambda: "from-pod" in pod.get("/status.json")[1] and pod.get("/readyz")[0] == 200, "the pod relays")
+    node.wait_for(allocatable=8, endpoints=1)
+    assert "its last copy stays" in pod.log()
+
+
+def test_a_pod_that_cannot_hand_over_has_a_condition(node):
+    pod = node.serve()
+    in_the_way = node.kubelet_dir / ".ndp-service-v1/from-pod"
+    (node.dir / "made/from-pod").mkdir(parents=True)
+    (node.dir / "made").rename(in_the_way.parent)
+    eventually(lambda: "does not get the settings" in str(pod.conditions(reason="ConfigNotSaved")), "it says so")
+    assert pod.get("/readyz")[0] == 200
+    in_the_way.rmdir()
+    eventually(lambda: in_the_way.is_file() and not pod.conditions(reason="ConfigNotSaved"), "it has handed over")
+
+
 def test_gives_way_to_a_plugin_that_does_not_know_it(node):
     node.up()
     node.start_kubelet()
