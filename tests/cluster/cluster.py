@@ -35,6 +35,8 @@ NODE = "/api/v1/nodes/node"
 PODS = "/api/v1/namespaces/default/pods"
 DAEMONSETS = "/apis/apps/v1/namespaces/kube-system/daemonsets"
 OURS = "nvidia-device-plugin"
+# The directory `deployments` in a checkout of NVIDIA's device plugin. If set, its manifest and chart are used.
+NVIDIA_DEPLOYMENTS = os.environ.get("NVIDIA_DEPLOYMENTS", "")
 NETWORK = {
     "cniVersion": "1.0.0", "name": "pods",
     "plugins": [{"type": "bridge", "bridge": "pods", "isDefaultGateway": True,
@@ -105,7 +107,8 @@ class Cluster(RealNode):
         self._spawn("kube-scheduler", client, "--leader-elect=false")
         self._spawn("kube-controller-manager", client, "--leader-elect=false",
                     f"--root-ca-file={self.dir / 'certificates/apiserver.crt'}", "--controllers=daemonset-controller,"
-                    "garbage-collector-controller,root-ca-certificate-publisher-controller")
+                    "garbage-collector-controller,root-ca-certificate-publisher-controller"
+                    + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))
         (self.dir / "cni").mkdir()
         (self.dir / "cni/pods.conflist").write_text(json.dumps(NETWORK))
         self.start_containerd()
@@ -150,7 +153,8 @@ class Cluster(RealNode):
             "--service-account-issuer=tests", f"--service-account-signing-key-file={key}",
             f"--service-account-key-file={key}", "--allow-privileged=true",
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
-            "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition")
+            # The pods of NVIDIA's chart do not ask for their token.
+            "--disable-admission-plugins=TaintNodesByCondition" + ("" if NVIDIA_DEPLOYMENTS else ",ServiceAccount"))
         # It answers earlier, but refuses changes until its caches are filled. And the controller manager exits if it
         # must wait more than 10 s.
         eventually(self._api_is_ready, "the API server is ready", 180)

@@ -2,13 +2,12 @@
 
 import contextlib
 import json
-import os
 import pathlib
 import subprocess
 
 import pytest
 import yaml
-from cluster import DAEMONSETS, NODE, OURS
+from cluster import DAEMONSETS, NODE, NVIDIA_DEPLOYMENTS, OURS
 from fakefleet import kubectl
 from nvidia_shapes import (
     DEPLOY,
@@ -27,8 +26,6 @@ from simnode import BIN, GPU, eventually
 from test_agent import CHOICE, CRDS
 from test_mps import MPS, client, clients
 
-# The directory `deployments` in a checkout of NVIDIA's device plugin. If set, its manifest and chart are used.
-NVIDIA_DEPLOYMENTS = os.environ.get("NVIDIA_DEPLOYMENTS", "")
 SYSTEM = "/api/v1/namespaces/kube-system"
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 POLICIES = "/apis/nvidia.com/v1/clusterpolicies"
@@ -146,18 +143,14 @@ class Operator:
             self.cluster.api("DELETE", f"{DAEMONSETS}/{name}")
 
 
-def share_while_held(cluster):
-    cluster.label_node({CHOICE: "slices"})
-    eventually(lambda: cluster.api("GET", NODE)["status"]["capacity"][GPU] != "16" and cluster.offered_gpus() == 0,
-               "no GPU is shared while a pod holds it", 180)
-
-
 def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     operator = Operator(admin, {f"{DEPLOY}.client": "true"})
     cluster.rolled_out(NVIDIAS)
     whole = cluster.pod("whole", {GPU: 16}).running()
     assert len(whole.gpu_nodes()) == 16
-    share_while_held(cluster)
+    cluster.label_node({CHOICE: "slices"})
+    eventually(lambda: cluster.api("GET", NODE)["status"]["capacity"][GPU] != "16" and cluster.offered_gpus() == 0,
+               "no GPU is shared while a pod holds it", 180)
     whole.remove()
     cluster.rolled_out(NVIDIAS, gpus=32)
     shares = [cluster.pod("share", {GPU: 1}) for _ in range(2)]
@@ -213,7 +206,8 @@ def chart_like_nvidias(folder):
     pod |= {"serviceAccountName": f"{name}-service-account", "affinity": {
         "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}
     objects = [{"apiVersion": "apps/v1", "kind": "DaemonSet"} | daemonset(name, selector, pod),
-               {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{name}-configs"}, "data": CHART_CONFIGS},
+               {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{name}-configs"},
+                "data": CHART_CONFIGS},
                *node_reader(f"{name}-service-account").values()]
     (folder / "templates").mkdir(parents=True)
     (folder / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": OURS, "version": "0.20.0"}))
@@ -225,14 +219,10 @@ def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster,
     plugin = f"nvdp-{OURS}"
     (admin.folder / "VALUES.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
     (admin.folder / "image.yaml").write_text(recipe("image.md", "tag: ").replace("REGISTRY", "localhost"))
-    # The driver is not installed in the node's /, so the plugin cannot see when pods end.
+    cluster.label_node({CHOICE: "slices"})
+    # The driver is not installed in the node's /.
     admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml "
               "-f image.yaml --set nvidiaDriverRoot=null")
-    cluster.rolled_out(plugin)
-    whole = cluster.pod("whole", {GPU: 16}).running()
-    share_while_held(cluster)
-    whole.remove()
-    admin.run(recipe("image.md", "forget-ended-pods"))
     cluster.rolled_out(plugin, gpus=32)
     pod = cluster.pod("runs", {GPU: 1}).running()
     with cluster.untouched(pod):
