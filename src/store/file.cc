@@ -174,7 +174,7 @@ Result<bool> File::Update(const Change& change, Duration patience) const {
   }
   return os::AtomicWriteFile(
       path_, content.Text(),
-      {.mode = row_->mode, .sync = row_->lifetime == Lifetime::kLasting && !row_->spare});
+      {.mode = row_->mode, .sync = row_->lifetime == Lifetime::kLasting && SparePath().empty()});
 }
 
 Result<bool> File::Write(const doc::Value& content) const {

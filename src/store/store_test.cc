@@ -355,6 +355,17 @@ TEST_F(StoreTest, KeepDoesNotReplaceWhatAnotherInstanceHasWritten) {
   EXPECT_TRUE(UntilAllHave("ours"));
 }
 
+TEST_F(StoreTest, KeepDoesNotReplaceWhatASpareHasBroughtBack) {
+  const File file(Id::kConfig, PlaceOf(plugins_, dir_.path()));
+  ASSERT_THAT(WriteWord(file, "other"), IsOk());
+  ASSERT_THAT(file.Sync(), IsOk());
+  stored_.emplace_back(context_, file).Keep(ContentOf(file, "ours"));
+  EmptyLikeAnOlderKubelet();
+  ASSERT_TRUE(
+      UntilAll([&](const StoredFile& each) { return fs::exists(file.path()) && !each.pending(); }));
+  EXPECT_EQ(WordIn(file), "other");
+}
+
 TEST_F(StoreTest, CleanupKnowsAllThatIsWritten) {
   Start("one");
   ASSERT_TRUE(UntilAllHave("one"));

@@ -73,6 +73,10 @@ void StoredFile::OnDirectoryChange() {
   write_timer_ = context_.loop.After(kRewriteDelay, [this] {
     // If a kubelet has emptied the directory, the spares also have what other instances wrote.
     Recover(file_.place().plugins);
+    const bool replaces = file_.row().merge == Merge::kLastWriter;
+    if (only_kept_ && replaces && failures_ == 0 && !IsMissing(file_.path())) {
+      return write_timer_.Cancel();
+    }
     Write();
   });
 }
@@ -86,6 +90,7 @@ doc::Value StoredFile::Load() const {
 
 void StoredFile::SaveMerged(File::Change change) {
   change_ = std::move(change);
+  only_kept_ = false;
   Write();
 }
 
@@ -93,6 +98,7 @@ void StoredFile::Save(doc::Value content) { SaveMerged(Replacing(std::move(conte
 
 void StoredFile::KeepMerged(File::Change change) {
   change_ = std::move(change);
+  only_kept_ = true;
   if (!pending() && !file_.path().empty() && IsMissing(file_.path())) Write();
 }
 

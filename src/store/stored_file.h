@@ -65,8 +65,9 @@ class StoredFile {
 
   const os::PartContext context_;
   File file_;
-  File::Change change_;  // null if there is nothing to keep
-  int failures_ = 0;     // of writes, in a row
+  File::Change change_;     // null if there is nothing to keep
+  bool only_kept_ = false;  // change_ is from Keep
+  int failures_ = 0;        // of writes, in a row
   std::string write_error_, sync_error_;
 
   bool sync_wanted_ = false;
