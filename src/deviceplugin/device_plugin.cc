@@ -26,6 +26,17 @@ constexpr Duration kAdmissionTime = std::chrono::minutes(10);
 // The poll finds changes of sockets that cause no event.
 constexpr Duration kSocketPoll = std::chrono::seconds(20);
 
+void CheckSocketDirectory(const Inputs& in, std::vector<Condition>& conditions) {
+  const std::string& directory = in.settings.plugin.socket_dir;
+  std::error_code error;
+  if (std::filesystem::is_directory(directory, error)) return;
+  conditions.push_back(
+      {.reason = Reason::kSocketDirectoryMissing,
+       .message = fmt::format("the kubelet's directory {} is {}; waiting", directory,
+                              error ? error.message() : "not a directory"),
+       .next_step = "start the kubelet, and mount its device-plugins directory"});
+}
+
 }  // namespace
 
 DevicePlugin::DevicePlugin(os::PartContext deps, const config::Settings& settings,
@@ -69,7 +80,9 @@ void DevicePlugin::Check(const Inputs& in, const cdi::Names* names,
   // The next steps of devices refer to these, and were written earlier in this update.
   if (pods.size() != in.conditions.Of(ConditionSource::kPods).size()) deps_.changed();
   in.conditions.Report(ConditionSource::kPods, std::move(pods));
-  in.conditions.Report(ConditionSource::kKubelet, FindOtherPlugins(in));
+  std::vector<Condition> of_kubelet = FindOtherPlugins(in);
+  CheckSocketDirectory(in, of_kubelet);
+  in.conditions.Report(ConditionSource::kKubelet, std::move(of_kubelet));
   if (names != nullptr) CheckStoredAnswers(in, *names, access);
 }
 

@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <iterator>
 #include <optional>
 #include <utility>
@@ -20,17 +19,6 @@ using resources::Inputs;
 constexpr int kExclusiveThread = 1;
 constexpr int kProhibited = 2;
 constexpr int kExclusiveProcess = 3;
-
-void CheckSocketDirectory(const Inputs& in, std::vector<Condition>& conditions) {
-  const std::string& directory = in.settings.plugin.socket_dir;
-  std::error_code error;
-  if (std::filesystem::is_directory(directory, error)) return;
-  conditions.push_back(
-      {.reason = Reason::kSocketDirectoryMissing,
-       .message = fmt::format("the kubelet's directory {} is {}; waiting", directory,
-                              error ? error.message() : "not a directory"),
-       .next_step = "start the kubelet, and mount its device-plugins directory"});
-}
 
 void CheckIndices(const Inputs& in, std::vector<Condition>& conditions) {
   if (in.machine->indices_valid ||
@@ -127,7 +115,6 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
 
 std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader& mps_status) {
   std::vector<Condition> conditions;
-  CheckSocketDirectory(in, conditions);
   CheckIndices(in, conditions);
   CheckImexChannels(in, conditions);
   const config::Plugin& settings = in.settings.plugin;
