@@ -78,6 +78,9 @@ std::vector<Condition> Maintenance::Update(const std::vector<Job>& jobs,
     others_admit_until_ = now + kOthersPoll + kOthersAdmissions;
     WakeAt(now + kOthersPoll);
   }
+  // An older instance would begin the round, wait for an answer that we do not give, and then count
+  // the reset as failed.
+  files_.Reserve(!alone_ && !in_round());
 
   std::vector<std::string> obstacles;
   std::vector<Job> free;

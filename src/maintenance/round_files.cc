@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <random>
+#include <utility>
 
 #include "doc/fields.h"
 #include "doc/json.h"
@@ -57,6 +58,16 @@ Status RoundFiles::Lock(const Round& round) {
                               doc::ToJson(doc::Write(RoundFormat(), round)) + "\n"));
   lock_ = std::move(lock);
   return {};
+}
+
+void RoundFiles::Reserve(bool reserved) {
+  if (!reserved) reservation_.reset();
+  if (!reserved || reservation_ || !os::MakeDirectory(directory_).ok()) return;
+  auto lock = os::FileLock::Acquire(directory_ / kRoundLock);
+  if (!lock.ok()) return;
+  reservation_ = *std::move(lock);
+  std::error_code ignored;
+  std::filesystem::remove(directory_ / kRoundFile, ignored);  // of an instance that was killed
 }
 
 void RoundFiles::Unlock() {

@@ -43,10 +43,13 @@ class RoundFiles {
   Status Lock(const Round& round);
   int lock_fd() const { return lock_->fd(); }
   void Unlock();
+  // Holds the lock without a round, so that no other instance begins one.
+  void Reserve(bool reserved);
 
  private:
   const std::filesystem::path directory_;
   std::optional<os::FileLock> lock_;
+  std::optional<os::FileLock> reservation_;
 };
 
 }  // namespace ndp::maintenance

@@ -142,6 +142,11 @@ def test_it_waits_until_no_other_plugin_runs_and_finishes_before_it_stops(node):
         until(plugin, "only one device plugin", reason="ResetWaits")
         node.until_heard(5)  # the driver stays open meanwhile
         assert plugin.status()["driver"]["open"] and not smi.calls()
+        # The earlier release cannot begin a round, which would fail and count as an attempt.
+        folder = node.kubelet_dir / ".ndp-maintenance-v1"
+        with (folder / "lock").open() as lock, pytest.raises(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        assert not (folder / "round.json").exists()
     smi.until_held()
     plugin.signal(signal.SIGTERM)
     eventually(lambda: "finishing the change" in plugin.log(), "it has the signal")
