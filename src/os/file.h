@@ -20,7 +20,7 @@ struct WriteOptions {
 
 // Replaces the file in one step, so that readers see either the old or the new content. Does
 // nothing if the file already has this content and mode. Returns whether it was written. The
-// temporary file is ".name.pid" in the same directory.
+// temporary file is ".name.RANDOM" in the same directory.
 Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view content,
                              WriteOptions options = {});
 

@@ -65,4 +65,4 @@ def test_the_doctor_names_what_a_reload_of_systemd_endangers(node, option, at_ri
         (node.root / f"dev/char/{major}:{minor}").touch()
     text = doctor()
     assert "/dev/char has no link" not in text
-    assert ("set --pass-device-specs" in text) == at_risk
+    assert ("set PASS_DEVICE_SPECS=true" in text) == at_risk
