@@ -1,9 +1,11 @@
 """Our programs in the containers of the GPU Operator, of NVIDIA's chart and of NVIDIA's plain manifests."""
 
 import json
+import re
 
 import pytest
 from fakeapi import NFD, FakeApi
+from nvidia_shapes import DOCS
 from simcontainer import DEPLOYMENTS, Containers
 from simnode import GPU, eventually
 
@@ -99,6 +101,17 @@ def test_variables_that_nvidias_plugin_ignores_cost_no_gpu(node, containers):
     step_of(node, "ListenFailed")
     (warning,) = [each for each in status(node)["conditions"] if each["reason"] == "ConfigWarning"]
     assert "LOG_FORMAT" in warning["message"]
+
+
+def test_the_plain_manifest_with_what_the_docs_add(node, containers):
+    section = (DOCS / "image.md").read_text().split("### With NVIDIA's plain manifest")[1].split("###")[0]
+    env = {"LISTEN_ADDRESS": "/status.sock"} | dict(re.findall(r"`(\w+)=(\w+)`", section))
+    mounts = containers.plugin_mounts(DEPLOYMENTS["manifest"])
+    node.start_kubelet()
+    containers.start(["nvidia-device-plugin"], mounts | {"/var/lib/kubelet/pod-resources": node.dir / "pod-resources"},
+                     env)
+    node.wait_for(capacity=2, allocatable=2)
+    assert status(node)["settings"]["deployed-by"]["value"] == "manifest"
 
 
 def share_while_a_pod_has_all_gpus(node, containers, api, deployment):
