@@ -103,6 +103,8 @@ devicePlugin:
   allowReset: false
   # Whether /metrics has the use of GPUs also with the names and labels of dcgm-exporter
   dcgmMetrics: false
+  # Whether the plugin waits until the GPU Operator has validated the driver and the toolkit on its node
+  waitForOperator: false
   # More environment variables by name: any option in docs/configuration.md
   env: {}
 

@@ -1,5 +1,5 @@
 // The steps from the old plugin to our chart. No command removes a plugin unless ndp is ready on
-// all nodes, also if someone pastes all of them at once.
+// all nodes and offers GPUs, also if someone pastes all of them at once.
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
@@ -126,6 +126,32 @@ class StepPlanner {
     return release;
   }
 
+  // How many of the old plugin's nodes have Healthy devices, as far as the counts tell.
+  std::int64_t NodesWithOffer() const {
+    const auto offers = [](const doc::Value& node) { return NodeGpus(node).allocatable() > 0; };
+    return std::min<std::int64_t>(
+        std::ranges::count_if(facts_.nodes, offers),
+        old_.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0));
+  }
+
+  // A pod is ready also if all its devices are Unhealthy, and a node's status may still be that of
+  // the old plugin. So this asks ndp's pods. Devices that wait for ndp's MPS pods count too.
+  std::string CheckOffer(const std::string& release, bool mps_waits) const {
+    const std::string selector =
+        fmt::format("{}={},{}={}", kNameLabel, kChartName, kInstanceLabel, release);
+    const std::string port = plan_.values.At("devicePlugin").TextAt("port");
+    const std::string ask = fmt::format(
+        "{} get --raw /api/v1/namespaces/{}/pods/{{}}:{}/proxy/metrics | grep -Em1 "
+        "\"^ndp_devices_{}.* [1-9]\"",
+        Tool("kubectl", ""), ShellWord(old_.name_space()), port.empty() ? "9440" : port,
+        mps_waits ? "(healthy|unhealthy.*MpsNotReady)" : "healthy");
+    return fmt::format(
+        "{0} get pods -l {1} --no-headers -o custom-columns=:metadata.name | xargs -I{{}} sh -c "
+        "{2} "
+        "| awk 'END {{print \"ndp offers GPUs on\", NR, \"of {3} nodes\"; exit (NR < {3})}}'",
+        Kubectl(), selector, ShellWord(ask), NodesWithOffer());
+  }
+
   // `mps_ends`: a command that returns when the old MPS pods are gone; empty if there are none.
   void InstallBeside(const MigrationStep& removal, const std::string& mps_ends) {
     const std::string release = FreeReleaseName(), ready = Rollout(DaemonSetOfRelease(release));
@@ -138,8 +164,12 @@ class StepPlanner {
       install.command += " --set mps.nodeSelector.migration=pending";
     }
     plan_.steps.push_back(std::move(install));
-    plan_.steps.push_back({.text = fmt::format("When ndp is ready on all nodes, {}", removal.text),
-                           .command = fmt::format("{} && {}", ready, removal.command)});
+    plan_.steps.push_back(
+        {.text = fmt::format("When ndp is ready on all nodes and offers their GPUs, {} If the "
+                             "command stops at too few nodes, ndp status in their pods says why.",
+                             removal.text),
+         .command = fmt::format("{} && {} && {}", ready, CheckOffer(release, !mps_ends.empty()),
+                                removal.command)});
     if (mps_ends.empty()) return;
     plan_.steps.push_back({.text = "When the old MPS pods are gone, start ndp's.",
                            .command = fmt::format("{} && {} && {}", ready, mps_ends,
@@ -153,8 +183,8 @@ class StepPlanner {
     if (!mps.empty()) text += fmt::format(" {}", kMpsEnds);
     InstallBeside({.text = text,
                    .command = fmt::format(
-                       "{} patch clusterpolicy {} --type=merge -p {}", Tool("kubectl", ""),
-                       old_.ClusterPolicy(),
+                       "{} patch clusterpolicies.nvidia.com {} --type=merge -p {}",
+                       Tool("kubectl", ""), old_.ClusterPolicy(),
                        R"('{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}')")},
                   mps.empty() ? ""
                               : fmt::format("{} wait --for=delete pod --timeout=10m -l "

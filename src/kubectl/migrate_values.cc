@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <utility>
@@ -46,6 +47,7 @@ constexpr std::pair<std::string_view, std::string_view> kRuntimeVariables[] = {
     {"NVIDIA_MIG_MONITOR_DEVICES", "all"}};
 constexpr std::string_view kOperatorsPluginLabel = "nvidia.com/gpu.deploy.device-plugin";
 constexpr std::string_view kOperatorsClientLabel = "nvidia.com/gpu.deploy.client";
+constexpr std::string_view kOperatorsDriverLabel = "nvidia.com/gpu.deploy.driver";
 constexpr std::string_view kUsualKubeletDir = "/var/lib/kubelet";
 
 std::string SomeOf(std::span<const std::string> names) {
@@ -89,11 +91,13 @@ class ValuesBuilder {
     Image();
     Options();
     Configuration();
+    DefaultsOfVersion();
     Directories();
     Placement();
     Pod();
     if (!facts_.cluster_policy.is_null()) BesideOperator();
     LeftBehind();
+    OtherMounts();
   }
 
  private:
@@ -194,7 +198,7 @@ class ValuesBuilder {
                                            without_file.error().message()));
     }
     const doc::Value files = ConfigFiles();
-    bool file_has_strategy = false, mps = false;
+    bool mps = false;
     for (const doc::Value::Entry& file : files.entries()) {
       if (!without_file.ok()) break;
       const auto loaded = Load(file.value.Text());
@@ -205,12 +209,14 @@ class ValuesBuilder {
       }
       if (!loaded.ok()) continue;
       mps = mps || loaded->settings.sharing.strategy == config::SharingStrategy::kMps;
-      file_has_strategy = file_has_strategy || IsFromFile(*loaded, "device-list-strategy");
+      for (const auto& [option, origin] : loaded->origins) {
+        if (origin.source == config::Source::kFile) in_files_.emplace(option);
+      }
       CheckPaths(file.key, *loaded);
       if (Option("MPS_ROOT").empty()) Copy("mps.root", loaded->settings.plugin.mps_root);
     }
     // NVIDIA's default is not the chart's. But a value would win over the files.
-    if (!file_has_strategy && Option("DEVICE_LIST_STRATEGY").empty())
+    if (!in_files_.contains("device-list-strategy") && Option("DEVICE_LIST_STRATEGY").empty())
       Set("deviceListStrategy", "envvar");
     if (!old_.config.config_map.empty()) ChoiceOfFiles(files, mps);
   }
@@ -257,6 +263,42 @@ class ValuesBuilder {
         "The label nvidia.com/device-plugin.config names a configuration that this plugin does "
         "not have, on {}. Correct or remove it if the plugin runs there.",
         SomeOf(lost)));
+  }
+
+  // Only NVIDIA's versions 0.19.0 to 0.19.2 turn these on by default.
+  void DefaultsOfVersion() {
+    struct Feature {
+      const char *variable, *option, *value;
+    };
+    constexpr Feature kFeatures[] = {{"GDRCOPY_ENABLED", "gdrcopy-enabled", "gdrcopyEnabled"},
+                                     {"GDS_ENABLED", "gds-enabled", "gdsEnabled"},
+                                     {"MOFED_ENABLED", "mofed-enabled", "mofedEnabled"}};
+    if (plan_.knows_image) return;
+    const std::string image = container_.TextAt("image"), name = image.substr(0, image.find('@'));
+    const std::size_t colon = name.find(':', name.rfind('/') + 1);
+    std::string tag = colon == std::string::npos ? "" : name.substr(colon + 1);
+    if (tag.starts_with('v')) tag.erase(0, 1);
+    tag = tag.substr(0, tag.find('-'));
+    const bool on = tag == "0.19.0" || tag == "0.19.1" || tag == "0.19.2";
+    if (!on && WildcardMatch("*.*.*", tag)) return;
+    std::vector<std::string> set, open;
+    for (const Feature& each : kFeatures) {
+      if (!Option(each.variable).empty()) continue;
+      // A value would win over the files.
+      const bool sets = on && !in_files_.contains(each.option);
+      if (sets) Set(each.value, true);
+      (sets ? set : open).emplace_back(each.value);
+    }
+    if (!set.empty()) {
+      plan_.notes.push_back(fmt::format("These are true, as that is the default of version {}: {}.",
+                                        tag, Join(set, ", ")));
+    }
+    if (open.empty()) return;
+    plan_.notes.push_back(fmt::format(
+        "NVIDIA's versions 0.19.0 to 0.19.2 turn these on by default, and ndp does not: {}. {}",
+        Join(open, ", "),
+        on ? "Only some of your configurations may set them. Set them in the others too."
+           : "The image's name does not tell its version. If it is one of these, set them."));
   }
 
   void Directories() {
@@ -326,15 +368,23 @@ class ValuesBuilder {
   }
 
   void BesideOperator() {
-    std::vector<std::string> in_container, on_host;
-    bool all_are_clients = true;
+    std::vector<std::string> in_container, on_host, only_labelled;
+    bool all_are_clients = true, host_is_known = true;
     const doc::Value& policy = facts_.cluster_policy.At("spec");
     const bool installs_driver = policy.At("driver").At("enabled").AsBool().value_or(true);
     for (const doc::Value& node : facts_.nodes) {
-      if (!IsDeployed(node, kOperatorsPluginLabel)) continue;
+      const doc::Value& metadata = node.At("metadata");
+      if (!IsDeployed(node, kOperatorsPluginLabel)) {
+        if (IsDeployed(node, "nvidia.com/gpu.deploy.gpu-feature-discovery"))
+          only_labelled.push_back(metadata.TextAt("name"));
+        continue;
+      }
+      // The Operator's driver manager sets this where it finds a driver on the node.
+      host_is_known =
+          host_is_known && metadata.At("labels").TextAt(kOperatorsDriverLabel) == "pre-installed";
       all_are_clients = all_are_clients && IsDeployed(node, kOperatorsClientLabel);
-      (installs_driver && IsDeployed(node, "nvidia.com/gpu.deploy.driver") ? in_container : on_host)
-          .push_back(node.At("metadata").TextAt("name"));
+      (installs_driver && IsDeployed(node, kOperatorsDriverLabel) ? in_container : on_host)
+          .push_back(metadata.TextAt("name"));
     }
     if (all_are_clients && !(in_container.empty() && on_host.empty())) {
       Section("nodeSelector").Set(kOperatorsClientLabel, "true");
@@ -347,7 +397,16 @@ class ValuesBuilder {
           "label. They do not wait for its MPS pod, and a change can fail while that still runs.",
           kOperatorsClientLabel));
     }
-    DriverRoot(installs_driver, in_container, on_host);
+    Set("devicePlugin.waitForOperator", true);
+    DriverRoot(installs_driver, host_is_known, in_container, on_host);
+    if (!only_labelled.empty() && policy.At("gfd").At("enabled").AsBool().value_or(true)) {
+      plan_.problems.push_back(fmt::format(
+          "The Operator's feature discovery runs without its plugin on {}. The steps turn it off "
+          "there too, and these nodes get no ndp, so they lose their GPU labels. If you need "
+          "those, install a second release for these nodes, with devicePlugin.enabled=false and "
+          "gfd.enabled=true.",
+          SomeOf(only_labelled)));
+    }
     const std::string kubelet = policy.At("hostPaths").TextAt("kubeletRootDir");
     if (!kubelet.empty() && kubelet != kUsualKubeletDir) {
       Set("kubeletDir", kubelet);
@@ -362,7 +421,8 @@ class ValuesBuilder {
   }
 
   // The Operator finds it on each node when the pod starts. Our chart has one for all nodes.
-  void DriverRoot(bool installs_driver, const std::vector<std::string>& in_container,
+  void DriverRoot(bool installs_driver, bool host_is_known,
+                  const std::vector<std::string>& in_container,
                   const std::vector<std::string>& on_host) {
     const std::string directory = old_.HostPathOf("/driver-root");
     const std::string mounted_host = old_.HostPathOf("/host");
@@ -377,20 +437,32 @@ class ValuesBuilder {
       plan_.problems.push_back(fmt::format(
           "The Operator installs the driver on {}, but not on {}. One release has one driver root. "
           "Install two, with nvidiaDriverRoot {} and {}, and add the label "
-          "nvidia.com/gpu.deploy.driver of their nodes to each nodeSelector.",
+          "nvidia.com/gpu.deploy.driver of their nodes to each nodeSelector. The patch of the "
+          "ClusterPolicy removes the Operator's plugin from all nodes, but its step checks only "
+          "one "
+          "release. So run the patch by itself, when both are ready and offer their GPUs.",
           SomeOf(in_container), SomeOf(on_host), directory, host));
-    } else if (!container) {
-      plan_.notes.push_back(fmt::format(
-          "The Operator does not install the driver, so nvidiaDriverRoot: {} is a guess. The log "
-          "of the old plugin begins with the right NVIDIA_DRIVER_ROOT and NVIDIA_DEV_ROOT.",
-          root));
+    } else if (!container && !(installs_driver && host_is_known)) {
+      plan_.problems.push_back(fmt::format(
+          "The Operator does not install the driver, so nvidiaDriverRoot: {} is a guess. Set "
+          "nvidiaDriverRoot and nvidiaDevRoot to the NVIDIA_DRIVER_ROOT and NVIDIA_DEV_ROOT that "
+          "this prints: kubectl -n {} exec daemonset/{} -c {} -- cat "
+          "/run/nvidia/validations/driver-ready",
+          root, old_.daemon_set.name_space(), old_.daemon_set.name(), container_.TextAt("name")));
     }
   }
 
   void LeftBehind() {
     std::vector<std::string> variables = old_.other_variables;
+    for (const std::string& name : variables) {
+      if (!name.starts_with("LD_")) continue;
+      plan_.problems.push_back(fmt::format(
+          "The variable {} is left out, and the old plugin may find the driver by it. If so, set "
+          "nvidiaDriverRoot to the driver's directory on the node.",
+          name));
+    }
     std::erase_if(variables, [](const std::string& name) {
-      return name == "CDI_ENABLED" ||
+      return name == "CDI_ENABLED" || name.starts_with("LD_") ||
              std::ranges::any_of(kRuntimeVariables,
                                  [&name](const auto& each) { return each.first == name; });
     });
@@ -419,11 +491,48 @@ class ValuesBuilder {
     }
   }
 
+  // Those that neither NVIDIA's deployments nor an option explain.
+  void OtherMounts() {
+    std::vector<std::string> known = {"/var/lib/kubelet/device-plugins",
+                                      "/var/lib/kubelet/pod-resources",
+                                      "/var/run/cdi",
+                                      "/var/run/secrets/kubernetes.io/serviceaccount",
+                                      "/run/nvidia/validations",
+                                      "/driver-root",
+                                      "/host",
+                                      "/mps",
+                                      "/dev/shm",
+                                      "/available-configs",
+                                      "/bin/entrypoint.sh"};
+    for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
+      const auto names = option->EnvOf(config::Program::kDevicePlugin);
+      if (!names.empty() && IsAboutThePod(*option))
+        known.push_back(Option(std::string(names.front())));
+    }
+    std::vector<std::string> others;
+    for (const doc::Value& mount : container_.At("volumeMounts").items()) {
+      const doc::Value& volume = kube::ItemWith(pod_.At("volumes"), "name", mount.TextAt("name"));
+      const std::string path = mount.TextAt("mountPath");
+      const std::string prefix = path.ends_with('/') ? path : path + "/";
+      const auto is_inside = [&prefix](const std::string& each) {
+        return (each + "/").starts_with(prefix);
+      };
+      if (volume.Find("emptyDir") == nullptr && std::ranges::none_of(known, is_inside))
+        others.push_back(path);
+    }
+    if (others.empty()) return;
+    plan_.problems.push_back(fmt::format(
+        "The chart's pod lacks these mounts of the old plugin: {}. If one has the driver, set "
+        "nvidiaDriverRoot to the driver's directory on the node.",
+        Join(others, ", ")));
+  }
+
   const OldPlugin& old_;
   const MigrationFacts& facts_;
   const doc::Value& pod_;
   const doc::Value& container_;
   Migration& plan_;
+  std::set<std::string> in_files_;  // the options that some configuration file sets
 };
 
 }  // namespace

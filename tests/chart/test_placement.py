@@ -56,6 +56,14 @@ def test_beside_the_operator_as_the_docs_say():
     assert "nodeSelector:" not in release.warnings
 
 
+@pytest.mark.parametrize(("values", "after"), [({}, ["device-nodes"]), ({"runtimeClassName": "nvidia"}, [])])
+def test_the_plugin_waits_for_the_operator_before_it_opens_the_driver(values, after):
+    assert [each["name"] for each in Release(values).pod().get("initContainers", [])] == after
+    pod = Release(values | {"devicePlugin": {"waitForOperator": True}}).pod()
+    assert [each["name"] for each in pod["initContainers"]] == ["wait-for-operator", *after]
+    assert "/run/nvidia/validations" in [each.get("hostPath", {}).get("path") for each in pod["volumes"]]
+
+
 def test_the_operators_label_for_clients_is_not_enough():
     warnings = Release({"nodeSelector": {"nvidia.com/gpu.deploy.client": "true"}}).warnings
     assert "Add nvidia.com/gpu.deploy.device-plugin" in warnings

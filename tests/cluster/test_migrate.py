@@ -36,6 +36,7 @@ POLICY_CRD = {"metadata": {"name": "clusterpolicies.nvidia.com"}, "spec": {
 SHARING = "version: v1\nsharing:\n  %s:\n    resources:\n    - {name: nvidia.com/gpu, replicas: 2}\n"
 CONFIGS = {"whole": "version: v1\n", "slices": SHARING % "timeSlicing", "mps": SHARING % "mps"}
 CHART_CONFIGS = {name: CONFIGS[name] for name in ["whole", "slices"]}
+TOOLKIT_READY = pathlib.Path("/run/nvidia/validations/toolkit-ready")
 PCI = "feature.node.kubernetes.io/pci-10de.present"
 NFD_LABELS = "nfd.node.kubernetes.io/feature-labels"
 
@@ -123,6 +124,7 @@ class Operator:
         toolkit.symlink_to(PROGRAMS)
         ready = pathlib.Path("/run/nvidia/validations/driver-ready")
         ready.parent.mkdir(parents=True, exist_ok=True)
+        TOOLKIT_READY.touch()
         ready.write_text(f"NVIDIA_DRIVER_ROOT={driver}\nNVIDIA_DEV_ROOT={driver}\nDRIVER_ROOT_CTR_PATH=/driver-root\n")
 
         spec = yaml.safe_load(recipe("image.md", "repository: REGISTRY").replace("REGISTRY", "localhost"))
@@ -159,8 +161,15 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     install, turn_off, compare = admin.plan()
     with cluster.untouched(*shares):
         admin.run(turn_off, ok=False)  # out of order, it changes nothing
+        # With a driver root that has no driver, ndp is ready and has no Healthy device.
+        TOOLKIT_READY.unlink()
+        admin.run(f"{install} --set nvidiaDriverRoot={admin.folder}")
+        cluster.until_logged(OURS, "wait-for-operator", "waiting until")
+        assert cluster.plugin_pods(OURS)[0]["status"]["phase"] == "Pending"
+        TOOLKIT_READY.touch()
+        assert "offers GPUs on 0 of 1 nodes" in admin.run(turn_off, ok=False)
         assert "gfd" not in cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
-        admin.run(f"{install}\n{turn_off}")
+        admin.run(install.replace(" install ", " upgrade ") + f"\n{turn_off}")
         operator.follow_policy()
         cluster.removed(NVIDIAS)
         cluster.rolled_out(gpus=32)
@@ -171,6 +180,12 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     specification = json.loads(pathlib.Path("/var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json").read_text())
     assert {gpu["uuid"] for gpu in cluster.gpus()} <= {device["name"] for device in specification["devices"]}
     assert "nothing to move" in admin.run("kubectl ndp migrate", ok=False)
+
+    admin.run(recipe("migrate.md", "helm uninstall"))
+    assert not cluster.plugin_pods(OURS)
+    admin.run(recipe("migrate.md", "kubectl patch"))
+    spec = cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
+    assert spec["devicePlugin"]["enabled"] is True and spec["gfd"]["enabled"] is True
 
 
 def test_mps_moves_from_an_older_operator_and_does_not_block_it(cluster, admin):
@@ -269,9 +284,9 @@ def test_from_the_plain_manifest_to_the_chart_and_back_and_to_our_manifest(clust
         assert cluster.names(DAEMONSETS) == {OURS}
         second = cluster.pod("second", {GPU: 2}).running()
         with cluster.untouched(second):
+            admin.run(recipe("migrate.md", "helm uninstall"))
+            assert not cluster.plugin_pods(OURS)
             apply_manifest(admin)
-            cluster.helm("uninstall", OURS)
-            cluster.removed()
             third = cluster.pod("third", {GPU: 2}).running()
             admin.undo.callback(admin.run, "kubectl delete --ignore-not-found -f deploy/ndp-1.30.yaml")
             admin.run(recipe("migrate.md", "kubectl apply"))

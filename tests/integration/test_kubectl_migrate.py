@@ -97,10 +97,14 @@ def test_the_operator_with_its_defaults_gives_the_values_of_the_docs(fleet):
         "compatWithCPUManager": True, "failOnInitError": True, "deviceIDStrategy": "uuid",
         "mps": {"root": "/run/nvidia/mps"}, "priorityClassName": "system-node-critical",
         "tolerations": [{"key": GPU, "operator": "Exists", "effect": "NoSchedule"}],
-        "devicePlugin": {"env": {"CDI_ANNOTATION_PREFIX": "cdi.k8s.io/", "NVIDIA_DRIVER_CAPABILITIES": "all"}}}
-    assert plan.commands == [
+        "devicePlugin": {"env": {"CDI_ANNOTATION_PREFIX": "cdi.k8s.io/", "NVIDIA_DRIVER_CAPABILITIES": "all"},
+                         "waitForOperator": True}}
+    install, turn_off, compare = plan.commands
+    ready, _, patch = turn_off.split(" && ")
+    assert [install, ready, patch, compare] == [
         "helm -n gpu install nvidia-device-plugin deploy/chart -f ndp-values.yaml --set image.repository=REGISTRY/ndp",
-        "kubectl -n gpu rollout status daemonset/nvidia-device-plugin && kubectl patch clusterpolicy cluster-policy "
+        "kubectl -n gpu rollout status daemonset/nvidia-device-plugin",
+        "kubectl patch clusterpolicies.nvidia.com cluster-policy "
         """--type=merge -p '{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}'""",
         "kubectl ndp"]
     assert f"The cluster now has 16 {GPU}." in plan.text and "26.7" not in plan.text
@@ -119,23 +123,100 @@ def test_an_older_operator_waits_for_another_label(fleet):
     assert "from version 26.7 on" in plan.notes and "do not wait for its MPS pod" in plan.notes
 
 
-@pytest.mark.parametrize(("spec", "label", "roots"), [
-    ({"hostPaths": {"driverInstallDir": "/opt/driver"}}, "true", ("/opt/driver", None)),
-    ({}, "pre-installed", ("/", None)),
-    ({"driver": {"enabled": False}}, "true", ("/", None)),
-    ({"driver": {"enabled": False}, "hostPaths": {"driverInstallDir": "/home/nvidia"}}, "true", ("/home/nvidia", "/")),
+@pytest.mark.parametrize(("spec", "label", "roots", "guess"), [
+    ({"hostPaths": {"driverInstallDir": "/opt/driver"}}, "true", ("/opt/driver", None), False),
+    ({}, "pre-installed", ("/", None), False),
+    ({}, "false", ("/", None), True),
+    ({"driver": {"enabled": False}}, "true", ("/", None), True),
+    ({"driver": {"enabled": False}, "hostPaths": {"driverInstallDir": "/home/nv"}}, "true", ("/home/nv", "/"), True),
 ])
-def test_the_operators_driver_root(fleet, spec, label, roots):
+def test_the_operators_driver_root(fleet, spec, label, roots, guess):
     put_operator(fleet, **spec)
     fleet.add_node("n1", labels=NEW_OPERATOR | {f"{DEPLOY}.driver": label})
-    values = Plan(fleet).values
-    assert (values["nvidiaDriverRoot"], values.get("nvidiaDevRoot")) == roots
+    plan = Plan(fleet, status=int(guess))
+    assert (plan.values["nvidiaDriverRoot"], plan.values.get("nvidiaDevRoot")) == roots
+    assert (f"kubectl -n gpu exec daemonset/{NVIDIAS} -c nvidia-device-plugin -- cat " in plan.problems) == guess
 
 
 def test_nodes_with_different_driver_roots(fleet):
     put_operator(fleet)
     fleet.add_node("n2", labels=NEW_OPERATOR | {f"{DEPLOY}.driver": "pre-installed"})
-    assert "installs the driver on n1, but not on n2" in Plan(fleet, status=1).problems
+    problems = Plan(fleet, status=1).problems
+    assert "installs the driver on n1, but not on n2" in problems and "when both are ready" in problems
+
+
+def test_nodes_that_have_only_the_operators_feature_discovery(fleet):
+    discovery = {f"{DEPLOY}.gpu-feature-discovery": "true"}
+    fleet.add_node("n1", labels=NEW_OPERATOR | discovery)
+    fleet.add_node("n2", labels=NEW_OPERATOR | discovery | {f"{DEPLOY}.device-plugin": "false"})
+    put_operator(fleet)
+    assert "runs without its plugin on n2." in Plan(fleet, status=1).problems
+    put_operator(fleet, gfd={"enabled": False})
+    assert not Plan(fleet).problems
+
+
+HEALTHY = f'ndp_devices_healthy{{resource="{GPU}"}} 10\n'
+BLOCKED = HEALTHY.replace("10", "0") + f'ndp_devices_unhealthy{{resource="{GPU}",reason="%s"}} 8\n'
+
+
+@pytest.mark.parametrize(("metrics", "mps", "removes"), [
+    (HEALTHY * 2, 0, True), (BLOCKED % "NoCdiEntry", 0, False), ("", 0, False),
+    (BLOCKED % "MpsNotReady", 0, False), (BLOCKED % "MpsNotReady", 1, True), (BLOCKED % "NoCdiEntry", 1, False),
+])
+def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, metrics, mps, removes):
+    put_operator(fleet, mps_pods=mps)
+    fleet.api.objects[f"/apis/apps/v1/namespaces/gpu/daemonsets/{NVIDIAS}"]["status"]["desiredNumberScheduled"] = 3
+    fleet.add_node("n2", labels=NEW_OPERATOR)
+    fleet.add_node("broken", healthy=0, labels=NEW_OPERATOR)
+    command = Plan(fleet).commands[1]
+    for pod, text in {"a": HEALTHY * 2, "b": metrics, "c": BLOCKED % "Xid79"}.items():
+        (fleet.folder / pod).write_text(text)
+    program = fleet.folder / "bin/kubectl"
+    program.write_text("""#!/bin/sh
+case "$*" in
+  *"get pods"*) printf 'a\\nb\\nc\\n' ;;
+  *--raw*) pod=${3#*/pods/}; cat "${pod%:9440/proxy/metrics}" ;;
+  patch*) touch removed ;;
+esac
+""")
+    program.chmod(0o755)
+    done = subprocess.run(["sh", "-c", command], cwd=fleet.folder, env={"PATH": f"{program.parent}:/usr/bin:/bin"},
+                          capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert (done.stdout, done.stderr) == (f"ndp offers GPUs on {1 + removes} of 2 nodes\n", "")
+    assert (fleet.folder / "removed").exists() == removes
+
+
+@pytest.mark.parametrize(("version", "on", "note"), [
+    (":v0.19.0", True, "default of version 0.19.0"), (":v0.19.2-ubi9@sha256:01", True, "default of version 0.19.2"),
+    (":v0.19.3", None, ""), (":v0.19.10", None, ""), (":v0.18.2", None, ""),
+    ("@sha256:01", None, "does not tell its version"),
+])
+def test_the_versions_that_turn_on_more_devices_by_default(fleet, version, on, note):
+    put(fleet, plain_manifest(f"mirror:5000/nvidia/k8s-device-plugin{version}", env=variables(GDS_ENABLED="false")))
+    plan = Plan(fleet)
+    assert [plan.values.get(f"{name}Enabled") for name in ["gdrcopy", "gds", "mofed"]] == [on, False, on]
+    assert note in plan.notes if note else not plan.notes
+
+
+def test_such_a_default_does_not_win_over_a_configuration(fleet):
+    put_config(fleet, "mine", a="version: v1\nflags: {mofedEnabled: false}")
+    put_operator(fleet, devicePlugin={"repository": "nvcr.io/nvidia", "image": "k8s-device-plugin",
+                                      "version": "v0.19.1", "config": {"name": "mine", "default": "a"}})
+    plan = Plan(fleet)
+    assert plan.values["gdsEnabled"] is True and "mofedEnabled" not in plan.values
+    assert "ndp does not: mofedEnabled." in plan.notes
+
+
+def test_other_ways_to_the_driver(fleet):
+    made = plain_manifest(env=variables(LD_LIBRARY_PATH="/usr/local/nvidia/lib64", FAIL_ON_INIT_ERROR="false"))
+    pod = pod_of(made)
+    for path, source in [("/usr/local/nvidia", host("/opt/nvidia")), ("/tmp", {"emptyDir": {}}), ("/ho", host("/a"))]:
+        mount(pod, pod["containers"], path, source)
+    put(fleet, made)
+    plan = Plan(fleet, status=1)
+    variable, mounts = plan.problems.splitlines()
+    assert "LD_LIBRARY_PATH" in variable and "LD_LIBRARY_PATH" not in plan.notes
+    assert "mounts of the old plugin: /usr/local/nvidia, /ho." in mounts
 
 
 def test_the_operator_with_ndps_image_and_mps(fleet):
@@ -276,7 +357,9 @@ def test_the_steps_reach_the_cluster_that_was_read(fleet):
     install, remove, _ = Plan(fleet, f"--kubeconfig={kubeconfig}", "--context=c").commands
     assert shlex.split(install)[:3] == ["helm", f"--kubeconfig={kubeconfig}", "--kube-context=c"]
     assert [shlex.split(each)[:3] for each in remove.split(" && ")] == [
-        ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]] * 2
+        ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]] * 3
+    words = shlex.split(remove)
+    assert shlex.split(words[words.index("-c") + 1])[:3] == ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]
 
 
 def test_texts_of_the_cluster_stay_texts(fleet):

@@ -7,6 +7,7 @@
 {{- $labels := $plugin | ternary (include "ndp.podLabels" .) (include "ndp.componentLabel" (list . "gpu-feature-discovery") | print $selector) }}
 {{- $config := or .Values.config.map .Values.config.name }}
 {{- $agent := .Values.agent.enabled }}
+{{- $waits := and $plugin .Values.devicePlugin.waitForOperator }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -35,8 +36,33 @@ spec:
       # The plugin stops at once, unless it is changing a GPU.
       terminationGracePeriodSeconds: 120
       {{- end }}
-      {{- if .Ndp.opensDriver }}
+      {{- if or $waits .Ndp.opensDriver }}
       initContainers:
+      {{- end }}
+      {{- if $waits }}
+      # Pods would get GPUs that the container runtime cannot give them yet.
+      - name: wait-for-operator
+        image: {{ include "ndp.image" . }}
+        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        command:
+        - /bin/sh
+        - -c
+        - |
+          trap 'exit 1' TERM
+          echo "waiting until the GPU Operator's validator has written toolkit-ready"
+          until [ -f /validations/toolkit-ready ]; do sleep 1; done
+        env:
+        - {name: NVIDIA_VISIBLE_DEVICES, value: void}
+        securityContext:
+          {{- include "ndp.securityContext" . | nindent 10 }}
+        {{- with .Values.resources }}
+        resources:
+          {{- toYaml . | nindent 10 }}
+        {{- end }}
+        volumeMounts:
+        - {name: validations, mountPath: /validations, readOnly: true}
+      {{- end }}
+      {{- if .Ndp.opensDriver }}
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
         image: {{ include "ndp.image" . }}
@@ -165,6 +191,10 @@ spec:
       {{- end }}
       {{- if .Ndp.driverRoot }}
       {{- include "ndp.driverRootVolume" . | nindent 6 }}
+      {{- end }}
+      {{- if $waits }}
+      - name: validations
+        hostPath: {path: /run/nvidia/validations, type: DirectoryOrCreate}
       {{- end }}
       {{- with .Ndp.devDirectory }}
       - name: dev
