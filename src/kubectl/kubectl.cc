@@ -142,10 +142,11 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
                    "of the pod, of the pods for top, or of the plugin");
   arguments.Option("-o,--output", output, "format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
-  arguments.Examples({{"kubectl ndp", "all GPU nodes, and what is broken"},
-                      {"kubectl ndp top", "pods with GPUs, idle ones first"},
-                      {"kubectl ndp why train-0 -n team", "why this pod does not start"},
-                      {"kubectl ndp migrate", "how to move from NVIDIA's plugin to ndp"}});
+  arguments.Examples(
+      {{"kubectl ndp", "all GPU nodes, and what is broken"},
+       {"kubectl ndp top", "pods with GPUs, idle ones first"},
+       {"kubectl ndp why train-0 -n team", "why this pod does not start"},
+       {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"}});
   args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
@@ -153,7 +154,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
-  migrate.Option("--daemonset", daemon_set, "name of the plugin, if there are several");
+  migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
   if (const auto status = arguments.Parse(own_args)) return *status;
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());

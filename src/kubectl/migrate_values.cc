@@ -329,6 +329,12 @@ class ValuesBuilder {
     if (!IsUnset(affinity) && IsUnset(affinity.At("nodeAffinity").At(kRequired)))
       Section("affinity.nodeAffinity").Set(kRequired, doc::Value());
     Set("tolerations", pod_.At("tolerations").items());
+    if (const std::string node = pod_.TextAt("nodeName"); !node.empty()) {
+      plan_.problems.push_back(
+          fmt::format("The plugin is bound to the node {} by nodeName, which the chart does not "
+                      "have. Add that node's label kubernetes.io/hostname to nodeSelector.",
+                      node));
+    }
 
     const auto has_gpus = [](const doc::Value& node) { return NodeGpus(node).offers_any(); };
     const std::int64_t pods =

@@ -240,15 +240,17 @@ bool DaemonSet::IsOfOurChart() const {
 Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                                 std::string_view name_space, std::string_view name) {
   std::vector<DaemonSet> found;
-  std::vector<std::string> names, ours;
+  std::vector<std::string> names, ours, not_chosen;
   for (const doc::Value& object : daemon_sets) {
     const DaemonSet each(object);
-    if (each.PluginContainer().is_null() ||
-        (!name_space.empty() && each.name_space() != name_space) ||
-        (!name.empty() && each.name() != name)) {
+    if (each.PluginContainer().is_null()) continue;
+    const std::string full_name = each.name_space() + "/" + each.name();
+    if ((!name_space.empty() && each.name_space() != name_space) ||
+        (!name.empty() && each.name() != name && full_name != name)) {
+      if (!each.IsOfOurChart()) not_chosen.push_back(full_name);
       continue;
     }
-    (each.IsOfOurChart() ? ours : names).push_back(each.name_space() + "/" + each.name());
+    (each.IsOfOurChart() ? ours : names).push_back(full_name);
     if (!each.IsOfOurChart()) found.push_back(each);
   }
   if (found.size() == 1) return found.front();
@@ -262,11 +264,13 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
     return Error(Code::kNotFound, fmt::format("nothing to move: {} is from ndp's chart already",
                                               fmt::join(ours, ", ")));
   }
+  const std::string advice = not_chosen.empty()
+                                 ? "To install ndp on a cluster without one, see docs/install.md"
+                                 : fmt::format("These do: {}", fmt::join(not_chosen, ", "));
   return Error(Code::kNotFound,
-               fmt::format("no DaemonSet{}{} runs NVIDIA's device plugin. To install ndp on a "
-                           "cluster without one, see docs/install.md",
+               fmt::format("no DaemonSet{}{} runs NVIDIA's device plugin. {}",
                            name.empty() ? "" : fmt::format(" named {}", name),
-                           name_space.empty() ? "" : fmt::format(" in {}", name_space)));
+                           name_space.empty() ? "" : fmt::format(" in {}", name_space), advice));
 }
 
 OldPlugin::OldPlugin(DaemonSet its_daemon_set) : daemon_set(its_daemon_set) {

@@ -348,6 +348,15 @@ def test_no_plugin_or_several(fleet):
     plan = Plan(fleet, "-n", "b", "--daemonset", NVIDIAS, status=1)
     assert "runs already as the DaemonSet gpu/nvidia-device-plugin" in plan.problems
     assert plan.commands[0].startswith("helm -n b install ndp ")
+    assert Plan(fleet, "--daemonset", f"b/{NVIDIAS}", status=1).commands == plan.commands
+    assert f"These do: a/{NVIDIAS}, b/{NVIDIAS}" in fleet.run("migrate", "--daemonset", "typo", status=1)
+
+
+def test_a_plugin_that_is_bound_to_one_node(fleet):
+    made = plain_manifest()
+    pod_of(made)["nodeName"] = "n1"
+    put(fleet, made)
+    assert "bound to the node n1" in Plan(fleet, status=1).problems
 
 
 def test_the_steps_reach_the_cluster_that_was_read(fleet):
