@@ -76,7 +76,7 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   bool strict = false;
   std::string output;
   Arguments validate = arguments.SubCommand(
-      "validate", "check a file; if the plugin runs here, also against its GPUs");
+      "validate", "check a file; a configuration also against the plugin's GPUs");
   validate.Required("FILE", file, "configuration, MIG layouts or fences, or - for standard input");
   std::string kind;
   validate.Option("--kind", kind, "what the file is [by its keys]",

@@ -10,6 +10,7 @@
 #include <variant>
 
 #include "base/one_line.h"
+#include "base/text.h"
 #include "compat/fences.h"
 #include "config/mig_configs.h"
 #include "doc/yaml.h"
@@ -111,8 +112,13 @@ std::string GuessFileKind(std::string_view text) {
     const std::string_view section = key.substr(0, key.find('.'));
     if (section != "version" && root.Find(section) != nullptr) return "config";
   }
-  if (root.Find("mig-configs") != nullptr) return "mig-layouts";
-  return root.Find("fences") != nullptr ? "fences" : "config";
+  // Also if the key is misspelt: as a configuration, the file would pass with a warning.
+  for (const doc::Value::Entry& entry : root.entries()) {
+    const std::string key = ToLower(entry.key);
+    if (key.starts_with("mig") && key.contains("conf")) return "mig-layouts";
+    if (key.starts_with("fence")) return "fences";
+  }
+  return "config";
 }
 
 Status CheckLayoutsFile(std::string_view text) {

@@ -113,7 +113,11 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
          .blocks = true,
          .cause = Cause::kOperator});
   }
-  if (!error_.empty()) warn("invalid fences file; keeping the current fences: " + error_);
+  if (!error_.empty()) {
+    warn(fmt::format("invalid fences file; {}: {}",
+                     fences_.empty() ? "none of its fences applies" : "keeping the current fences",
+                     error_));
+  }
   if (!fences_.empty()) expiry_ = deps_.loop.After(next_expiry, deps_.changed);
   deps_.machine.SetFencePins(std::move(pins));
   return conditions;

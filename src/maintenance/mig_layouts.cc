@@ -211,9 +211,10 @@ MigPlan MigLayouts::Refuse(const Error& why, Pass& pass) {
       outcome = fmt::format("the node keeps the layout {} as it last worked", followed_);
     }
   }
-  pass.conditions.push_back({.reason = Reason::kMigLayoutRefused,
-                             .message = not_ready_ + "; " + outcome,
-                             .next_step = "change the layout or migStrategy, as the message says"});
+  pass.conditions.push_back(
+      {.reason = Reason::kMigLayoutRefused,
+       .message = not_ready_ + "; " + outcome,
+       .next_step = "correct the layout, its file or migStrategy, as the message says"});
   return plan;
 }
 

@@ -39,6 +39,7 @@ def test_validate_reads_every_kind_of_file(tmp_path):
         (WHOLE.replace("enabled", "enable"), [], 'unknown key "mig-enable" in line 3'),
         (WHOLE.replace("]", ""), [], "end of sequence flow not found"),
         (WHOLE.replace("mig-configs", "mig-config"), ["--kind=mig-layouts"], 'unknown key "mig-config"'),
+        (WHOLE.replace("mig-configs", "mig-config"), [], 'unknown key "mig-config"'),
         (mine("1g.10gb: 8"), [], "mig-configs.mine[0] (line 3): these devices need 8 slices"),
         (mine("1c.3g.40gb: 7"), [], "need 9 slices"),
         (mine("3c.4g.40gb: 1"), [], "no compute instance of 3 slices"),

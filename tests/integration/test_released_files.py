@@ -223,6 +223,13 @@ def test_the_mig_places_of_a_later_release_are_left_alone(node):
     assert file.read_text() == '{"version": 2}'
 
 
+def test_an_invalid_fences_file_at_the_start_says_that_nothing_is_fenced(upgraded):
+    file = upgraded.dir / "fences.yaml"
+    file.write_text("fence:\n- index: 3\n")
+    plugin = start(upgraded, config={"health": {"fencesFile": str(file)}})
+    assert plugin.conditions("none of its fences applies", reason="ConfigWarning") and not blocked(plugin)
+
+
 def test_the_fences_file(upgraded):
     node, file = upgraded, upgraded.dir / "etc/fences.yaml"
     file.parent.mkdir()
