@@ -54,13 +54,18 @@ TEST(OptionTableTest, KeysAreUniqueAndEveryOptionIsComplete) {
 // Tests build Settings by hand, so these must be what a program without options has.
 TEST(OptionTableTest, DefaultsAreThoseOfSettings) {
   for (const Program program : {Program::kDevicePlugin, Program::kFeatureDiscovery}) {
-    const auto loaded = Load({.program = program, .env = [](const std::string&) {
-                                return std::optional<std::string>();
-                              }});
+    Settings expected;
+    // Without it, the output of labels depends on the directories of this machine.
+    if (program == Program::kFeatureDiscovery) expected.cluster.pod_name = "pod";
+    const auto env = [&expected](const std::string& name) -> std::optional<std::string> {
+      if (name != "POD_NAME" || expected.cluster.pod_name.empty()) return std::nullopt;
+      return expected.cluster.pod_name;
+    };
+    const auto loaded = Load({.program = program, .env = env});
     ASSERT_THAT(loaded, IsOk());
     EXPECT_TRUE(loaded->warnings.empty());
     for (const Option& option : AllOptions()) {
-      EXPECT_EQ(option.bind.show(loaded->settings), option.bind.show(Settings{})) << option.id();
+      EXPECT_EQ(option.bind.show(loaded->settings), option.bind.show(expected)) << option.id();
     }
   }
 }
