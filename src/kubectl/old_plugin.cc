@@ -111,7 +111,7 @@ class OptionReader {
       const std::string name = args[i].substr(0, equals);
       const config::Option* option = OptionWithFlag(name);
       if (option == nullptr) {
-        // A word that is no flag can be the value of one, and so a secret.
+        // A word that is not a flag may be the value of one, and so a secret.
         if (name.starts_with('-'))
           unreadable_.push_back(fmt::format("ndp does not have the flag {}.", name));
         continue;
