@@ -394,6 +394,8 @@ std::vector<Option> ClusterOptions() {
           "Also set the condition GPUHealthy on the Node object"),
       Row("--label-node LABEL_NODE", kAgent, NDP_FIELD(cluster.label_node),
           "Also put the labels on the Node object, so that Node Feature Discovery is not needed"),
+      Row("--dra NDP_DRA", kAgent, NDP_FIELD(cluster.dra),
+          "Also publish ResourceSlices and read claims, so that the plugin can serve DRA"),
       Row("--pod-uid POD_UID", kAgent, NDP_FIELD(cluster.pod_uid),
           "UID of this pod. With it, the agent reads no pod", "none"),
       Row("--daemonset-name DAEMONSET_NAME", kAgent, NDP_FIELD(cluster.daemonset_name),

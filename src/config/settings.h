@@ -278,6 +278,7 @@ struct Cluster {
   bool label_node = false;      // whether the agent puts the labels on the Node object
   std::string agent_dir;        // that the plugin and `ndp-kube agent` share; empty: none
   bool node_condition = false;  // whether the agent sets GPUHealthy
+  bool dra = false;             // whether the agent publishes ResourceSlices and reads claims
 };
 
 enum class FallbackStrategy { kNamed, kSingle, kEmpty };
