@@ -12,7 +12,7 @@ namespace {
 constexpr std::string_view kSourceNames[] = {
     "",          "fence",   "fences-file", "maintenance",  "driver", "gpu",
     "resources", "pods",    "devices",     "driver-files", "cdi",    "kubelet",
-    "answers",   "program", "journal",     "mps"};
+    "dra",       "answers", "program",     "journal",      "mps"};
 static_assert(std::size(kSourceNames) == std::to_underlying(ConditionSource::kMps) + 1);
 
 struct ReasonRow {
@@ -102,6 +102,11 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kMigModePending, {.name = "MigModePending"}},
     {Reason::kMigLayoutRefused, {.name = "MigLayoutRefused", .always_an_event = true}},
     {Reason::kMigManagerRuns, {.name = "MigManagerRuns"}},
+    {Reason::kDraUnavailable, {.name = "DraUnavailable", .always_an_event = true}},
+    {Reason::kNoCdiInRuntime, {.name = "NoCdiInRuntime", .always_an_event = true}},
+    {Reason::kDraLimited, {.name = "DraLimited"}},
+    {Reason::kApiChanging, {.name = "ApiChanging"}},
+    {Reason::kSlicesNotPublished, {.name = "SlicesNotPublished"}},
     {Reason::kDriverUnavailable,
      {.name = "DriverUnavailable", .state = GpuState::kWaitingForDriver, .usual_at_boot = true}},
     {Reason::kConfigInvalid, {.name = "ConfigInvalid", .always_an_event = true}},

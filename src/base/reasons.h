@@ -28,6 +28,7 @@ enum class ConditionSource {
   kDriverFiles,
   kCdi,
   kKubelet,
+  kDra,
   kAnswers,
   kProgram,
   kJournal,
@@ -132,6 +133,12 @@ class Reason {
     kMigModePending,
     kMigLayoutRefused,
     kMigManagerRuns,
+    // Dynamic Resource Allocation
+    kDraUnavailable,
+    kNoCdiInRuntime,
+    kDraLimited,
+    kApiChanging,
+    kSlicesNotPublished,
     // Node and program
     kDriverUnavailable,
     kConfigInvalid,

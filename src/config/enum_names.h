@@ -16,6 +16,7 @@ template <typename... Names>
 constexpr auto ListNames(Names... names) {
   return std::array{std::string_view(names)...};
 }
+constexpr auto NamesOf(Api) { return ListNames("device-plugin", "dra"); }
 constexpr auto NamesOf(MigStrategy) { return ListNames("none", "single", "mixed"); }
 constexpr auto NamesOf(DeviceListStrategy) {
   return ListNames("envvar", "volume-mounts", "cdi-annotations", "cdi-cri", "driver-mounts",

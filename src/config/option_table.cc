@@ -197,6 +197,15 @@ std::vector<Option> NodeOptions() {
 
 std::vector<Option> PluginOptions() {
   return {
+      Row("--api NDP_API api", kPlugin, NDP_FIELD(dra.api),
+          "The API by which the kubelet gets the GPUs. The node's label nvidia.com/ndp.api wins "
+          "over it. With dra, the default MIG strategy is mixed"),
+      Row("--dra-admin-access NDP_DRA_ADMIN_ACCESS dra.adminAccess", kPlugin,
+          NDP_FIELD(dra.admin_access),
+          "Prepare claims with adminAccess, which get GPUs that other claims hold"),
+      Row("--dra-evict NDP_DRA_EVICT dra.evict", kPlugin, NDP_FIELD(dra.evict),
+          "Taint a faulty GPU with NoExecute, so that Kubernetes evicts the pods whose claims hold "
+          "it"),
       Row("--device-list-strategy DEVICE_LIST_STRATEGY flags.plugin.deviceListStrategy", kPlugin,
           NDP_FIELD(plugin.device_list_strategies, kListStrategies),
           "How containers get their devices. Several can be combined, except driver-mounts and "

@@ -49,7 +49,9 @@ void Derive(Loaded& loaded) {
     s.health.state_file = s.plugin.socket_dir + "/.ndp-health";
   }
   s.mig.expects_labels = !s.cluster.agent_dir.empty();
-  if (s.mig.on() && IsDefault(loaded, "mig-strategy")) s.common.mig_strategy = MigStrategy::kMixed;
+  if ((s.mig.on() || s.dra.api == Api::kDra) && IsDefault(loaded, "mig-strategy")) {
+    s.common.mig_strategy = MigStrategy::kMixed;
+  }
   // The variable turns polls off too, unless the file says otherwise.
   if (s.health.xids.disabled.all && IsDefault(loaded, "health.polling.enabled")) {
     s.health.polling.enabled = false;

@@ -20,6 +20,8 @@
 
 namespace ndp::config {
 
+// The API by which the kubelet gets the GPUs.
+enum class Api { kDevicePlugin, kDra };
 enum class MigStrategy { kNone, kSingle, kMixed };
 enum class DeviceListStrategy {
   kEnvvar,
@@ -75,6 +77,13 @@ struct Plugin {
     return !uses_cdi() || uses(DeviceListStrategy::kEnvvar) ||
            uses(DeviceListStrategy::kVolumeMounts);
   }
+};
+
+// Dynamic Resource Allocation.
+struct Dra {
+  Api api = Api::kDevicePlugin;  // the node's label wins over it
+  bool admin_access = false;
+  bool evict = false;
 };
 
 // Which devices of a resource an entry of `sharing` is about.
@@ -309,6 +318,7 @@ struct Deprecated {
 struct Settings {
   Common common;
   Plugin plugin;
+  Dra dra;
   Sharing sharing;
   NameRules names;
   Devices devices;

@@ -149,6 +149,7 @@ Unit UnitOf(const resources::Inputs& in, const resources::Device& device,
             .mps = device.mps,
             .healthy = row.blocked_by.empty(),
             .in_maintenance = row.in_maintenance,
+            .claimed = row.claimed,
             .cdi_name = cdi_name != names.devices.end() ? cdi_name->second : "",
             .device_nodes = device.device_nodes,
             .limited_cdi_names = names.OfShares(device.uuid)};
@@ -179,6 +180,9 @@ Result<ContainerEdits> EditsFor(const std::string& resource, const EditOptions& 
     }
     if (each.unit->in_maintenance) {
       return Error(Code::kUnavailable, each.unit->uuid + " is in maintenance");
+    }
+    if (each.unit->claimed) {
+      return Error(Code::kUnavailable, each.unit->uuid + " is held by a ResourceClaim");
     }
   }
 

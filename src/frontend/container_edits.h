@@ -68,6 +68,7 @@ struct Unit {
   std::optional<resources::MpsShare> mps;  // set if its replicas are clients of an MPS daemon
   bool healthy = true;
   bool in_maintenance = false;            // then no container gets it
+  bool claimed = false;                   // nor then
   std::string cdi_name;                   // qualified; empty: container runtimes cannot resolve it
   std::vector<std::string> device_nodes;  // container paths
   // With a memory limit: instead of cdi_name, the names for 1, 2, … shares.

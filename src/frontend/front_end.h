@@ -9,6 +9,7 @@
 #include <map>
 #include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -30,6 +31,7 @@ struct Holders {
   // Both come some seconds after a new pod.
   const ledger::PodNames& names;
   const std::map<std::string, std::string>& containers;  // by the UUID of their device
+  std::span<const ledger::ClaimedDevice> claims;         // Check may change them
 };
 
 class FrontEnd {
@@ -57,6 +59,8 @@ class FrontEnd {
                      bool awaits_pods) = 0;
   // Whether any resource is offered now.
   virtual bool offers() const = 0;
+  // Whether the node has chosen Dynamic Resource Allocation.
+  virtual bool uses_dra() const { return false; }
 
   // From when on no pod can get one of these GPUs or MIG devices without being among the holders.
   // They are blocked since `blocked`. Not set until the kubelet knows that.

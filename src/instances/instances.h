@@ -26,6 +26,8 @@ class Instances {
   bool AnotherGpuPluginRuns() const;
   // Whether one of them has a socket for this resource.
   bool AnotherServes(std::string_view resource) const;
+  // For any resource.
+  bool AnotherServes() const { return AnotherListens(Kind::kGpuPlugin); }
   // Whether a device plugin of any other kind runs.
   bool ForeignPluginRuns() const;
   // Whether an instance of ndp runs, which may be this process. An error if we cannot tell.

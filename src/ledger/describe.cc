@@ -10,6 +10,7 @@ namespace {
 report::GpuReport DescribeGpu(const Ledger& ledger, const inventory::Gpu& gpu,
                               report::GpuReport out, const PodNames& names) {
   out.pods = ledger.PodsOf({{.gpu = gpu.uuid}}, names);
+  out.claims = ledger.ClaimsOf({.gpu = gpu.uuid}, names);
   out.name = gpu.model();
   out.pci_bus_id = gpu.pci_bus_id;
   out.present = gpu.present;

@@ -97,8 +97,10 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
   const inventory::MachineState& machine = *ledger.machine;
   report::GpuReport row{.index = gpu.index, .uuid = gpu.uuid, .state = GpuState::kNotOffered};
   const Target whole{.gpu = gpu.uuid};
+  std::set<std::pair<Target, std::string_view>> claimed;  // several pods may share a claim
   for (const Holder& holder : ledger.holders) {
-    if (holder.device.Overlaps(whole)) ++row.in_use;
+    if (!holder.device.Overlaps(whole)) continue;
+    if (holder.claim.empty() || claimed.emplace(holder.device, holder.claim).second) ++row.in_use;
   }
   // A device that we cannot find may be one of the MIG devices that cannot be read.
   const auto is_lost = [&](const Holder& each) {
@@ -159,15 +161,30 @@ std::vector<std::string> Ledger::PodsOf(const std::vector<Target>& targets,
                                         const PodNames& names) const {
   std::set<std::string> pods;
   for (const Target& target : targets) {
-    for (const auto& [part, pod] : holders) {
+    for (const auto& [part, pod, claim] : holders) {
       if (target.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
     }
   }
   return {pods.begin(), pods.end()};
 }
 
-Ledger BuildLedger(const resources::Inputs& in, bool pods_known) {
+std::vector<std::string> Ledger::ClaimsOf(const Target& target, const PodNames& names) const {
+  std::set<std::string> claims;
+  for (const auto& [part, pod, claim] : holders) {
+    if (claim.empty() || !target.Overlaps(part)) continue;
+    claims.insert(names.contains(claim) ? names.at(claim) : claim);
+  }
+  return {claims.begin(), claims.end()};
+}
+
+Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
+                   std::span<const ClaimedDevice> claims) {
   Ledger ledger{.machine = in.machine};
+  for (const ClaimedDevice& held : claims) {
+    const Target target = TargetOf("", held.uuid, *in.machine);
+    for (const std::string& pod : held.pods) ledger.holders.push_back({target, pod, held.claim});
+    if (held.pods.empty()) ledger.holders.push_back({target, held.claim, held.claim});
+  }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
       if (IsOwnIdForm(id)) {
@@ -183,6 +200,7 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known) {
       const Target target = device.target(resource.name);
       DeviceRow& row = ledger.devices[target];
       row.ids += device.ids();
+      row.claimed = !claims.empty() && !ledger.ClaimsOf(target, {}).empty();
       if (const Condition* why = WhatBlocks(target, in)) row.blocked_by = why->reason;
       if (!row.blocked_by.empty()) CheckStart(target, in.conditions, row);
     }

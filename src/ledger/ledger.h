@@ -4,6 +4,7 @@
 
 #include <map>
 #include <memory>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -17,11 +18,20 @@ namespace ndp::ledger {
 Target TargetOf(const std::string& resource, std::string_view uuid,
                 const inventory::MachineState& machine);
 
-// One id that a pod holds.
+// A device of a claim that is prepared.
+struct ClaimedDevice {
+  std::string claim;              // UID
+  std::string uuid;               // of the GPU or MIG device
+  std::vector<std::string> pods;  // UIDs
+  bool operator==(const ClaimedDevice&) const = default;
+};
+
+// One id that a pod holds, or one device of a claim for each of its pods.
 struct Holder {
   Target
       device;  // if no GPU has the device, `gpu` is its own UUID; if it stands for all GPUs, empty
-  std::string pod;  // UID
+  std::string pod;    // UID
+  std::string claim;  // UID; empty if the pod has the device from the device plugin
 };
 
 // A GPU or MIG device that is offered, with all its replicas.
@@ -29,10 +39,11 @@ struct DeviceRow {
   int ids = 0;
   Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
+  bool claimed = false;  // a claim holds it, a part of it, or its GPU
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };
 
-// "namespace/name" by UID. Pods that are not in it appear by their UID.
+// "namespace/name" by UID. Pods and claims that are not in it appear by their UID.
 using PodNames = std::map<std::string, std::string>;
 
 struct Ledger {
@@ -45,9 +56,11 @@ struct Ledger {
 
   // The pods that hold one of the targets or a part of it, sorted.
   std::vector<std::string> PodsOf(const std::vector<Target>& targets, const PodNames& names) const;
+  std::vector<std::string> ClaimsOf(const Target& target, const PodNames& names) const;
 };
 
 // Pure. `pods_known`: false if in.pods may be outdated.
-Ledger BuildLedger(const resources::Inputs& in, bool pods_known);
+Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
+                   std::span<const ClaimedDevice> claims = {});
 
 }  // namespace ndp::ledger

@@ -67,7 +67,8 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   Reply<MigSetup> ReadMigSetup(abi::Device device, bool enabled) const;
   Reply<MigDevice> ReadMigDevice(abi::Device gpu, abi::Device mig, unsigned slot,
                                  std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const;
-  Reply<unsigned> ReadMigProfile(abi::Device gpu, unsigned gpu_instance,
+  // Also sets the id of the profile and the placement.
+  Reply<unsigned> ReadMigProfile(abi::Device gpu, MigDevice& mig,
                                  std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const;
 
   std::shared_ptr<const Library> library_;

@@ -54,18 +54,20 @@ Reply<MigDevice> DlDriver::ReadMigDevice(
                                    .compute_instance_slices = a.compute_instance_slices,
                                    .memory_mib = a.memory_mib};
   }
-  out.gpu_instance_profile = ReadMigProfile(gpu, out.gpu_instance, profile_numbers);
+  out.gpu_instance_profile = ReadMigProfile(gpu, out, profile_numbers);
   return out;
 }
 
 // A GPU instance has the id of its profile, but profiles can only be queried by number.
 Reply<unsigned> DlDriver::ReadMigProfile(
-    abi::Device gpu, unsigned gpu_instance,
+    abi::Device gpu, MigDevice& mig,
     std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const {
   abi::GpuInstance instance = nullptr;
-  NDP_TRY(lib().Call(lib().gpu_instance_by_id, gpu, gpu_instance, &instance));
+  NDP_TRY(lib().Call(lib().gpu_instance_by_id, gpu, mig.gpu_instance, &instance));
   abi::GpuInstanceInfo info{};
   NDP_TRY(lib().Call(lib().gpu_instance_info, instance, &info));
+  mig.profile_id = info.profile_id;
+  mig.placement = {info.placement_start, info.placement_size};
   if (profile_numbers.empty()) {
     for (unsigned number = 0; number < abi::kGpuInstanceProfiles; ++number) {
       abi::GpuInstanceProfileInfo profile{};

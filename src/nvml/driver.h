@@ -98,6 +98,9 @@ struct MigDevice {
   // The number of the GPU instance's profile, see inventory/mig_profile.cc.
   Reply<unsigned> gpu_instance_profile = 0;
   std::optional<MigAttributes> attributes;
+  // Of the GPU instance; known if its profile is.
+  unsigned profile_id = 0;
+  MigPlacement placement;
   bool operator==(const MigDevice&) const = default;
 };
 

@@ -79,6 +79,7 @@ struct ReportFormat {
     io("offered", gpu.offered);
     io("inUse", gpu.in_use);
     io("pods", gpu.pods);
+    IfAny(io, "claims", gpu.claims);
     IfAny(io, "migDevices", gpu.mig_devices);
     io("name", gpu.name);
     io("pciBusId", gpu.pci_bus_id);
@@ -187,6 +188,7 @@ struct ReportFormat {
     io("notOffered", report.not_offered, all);
     IfAny(io, "labels", report.labels);
     io("migLayout", report.mig_layout);
+    io("usesDra", report.uses_dra, report.uses_dra);
     if (!all) return;
     io("deviceList", report.device_list);
     IfAny(io, "savedConfig", report.saved_config);

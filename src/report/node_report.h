@@ -78,6 +78,7 @@ struct GpuReport {
   std::map<std::string, int> offered;  // the number of its ids, by resource
   int in_use = 0;                      // ids that pods hold
   std::vector<std::string> pods;       // "namespace/name", or the UID if the name is not known
+  std::vector<std::string> claims;     // in the same form
   std::vector<MigReport> mig_devices;
   std::string name, pci_bus_id;
   bool present = true;
@@ -168,6 +169,7 @@ struct NodeReport {
   std::vector<NotOfferedReport> not_offered;
   std::map<std::string, std::string> labels;  // empty until the node is known
   std::optional<MigLayoutReport> mig_layout;
+  bool uses_dra = false;
   std::optional<DeviceListReport> device_list;
   std::string saved_config;        // the file that is used instead of an invalid one
   bool settings_from_pod = false;  // `ndp service` then ignores its own configuration file

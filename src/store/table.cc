@@ -95,6 +95,12 @@ constexpr Row kRows[] = {
      .name = ".ndp-mig-layout",
      .spare = true,
      .consequence = "a restart would forget the last MIG layout that worked"},
+    {.id = Id::kClaims,
+     .name = ".ndp-claims",
+     .merge = Merge::kFileIsMaster,
+     .lock = Lock::kLockFile,
+     .spare = true,
+     .consequence = "no claim can be prepared, and the node cannot change its API"},
 };
 
 // These have no state: the spares, the control sockets, and the links of `driver-mounts`.

@@ -27,6 +27,7 @@ enum class Id {
   kPodLabels,
   kPodAgent,
   kMigLayout,
+  kClaims,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.
