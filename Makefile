@@ -104,7 +104,8 @@ chart-test: deps build/chart/helm  ## the Helm chart (needs Go)
 	/usr/bin/python3 -m pytest -q tests/chart
 
 build/chart/helm: tests/chart/helm/go.mod
-	. tests/go-flags.sh && nice go build -C $(<D) -ldflags='-s -w' -o $(CURDIR)/$(@D)/ tool
+	tools/conda-program.sh kubernetes-helm=4.2.0 helm $@ || \
+	  { . tests/go-flags.sh && nice go build -C $(<D) -ldflags='-s -w' -o $(CURDIR)/$(@D)/ tool; }
 
 go-programs: build/chart/helm
 	tests/e2e/programs.sh

@@ -5,4 +5,5 @@
 export CGO_CFLAGS="${CGO_CFLAGS:--O2 -g} -Wno-deprecated-declarations"
 # These programs take longer to compile than the tests run, so no inlining and no debug data.
 export GOFLAGS="${GOFLAGS:-} '-gcflags=all=-l -dwarf=false'"
-export GOGC=400
+# The compiler then needs a tenth less processor time.
+export GOGC=off GOMEMLIMIT=1500MiB GO19CONCURRENTCOMPILATION=0

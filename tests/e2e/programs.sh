@@ -16,7 +16,10 @@ for module in tests/e2e/modules/*; do
   [[ "$name" != kubelet-* ]] || target+=$name
   # Kubernetes does not know its version otherwise, and helm asks for it.
   version=$(sed -n 's/.*k8s.io.kubernetes \(v[0-9.]*\).*/\1/p' "$module/go.mod")
-  nice go build -C "$module" -ldflags="-s -w -X k8s.io/component-base/version.gitVersion=$version" -o "$target" tool
+  # conda-forge has only the older Kubernetes.
+  if [[ "$name" != kubelet-1.34 ]] || ! tools/conda-program.sh kubernetes-node=1.34.3 kubelet "$target"; then
+    nice go build -C "$module" -ldflags="-s -w -X k8s.io/component-base/version.gitVersion=$version" -o "$target" tool
+  fi
   touch "$out/$name.built"
   echo "e2e: built $name in $((SECONDS - started)) s"
 done
