@@ -19,7 +19,7 @@ function(ndp_check_includes module file)
 endfunction()
 
 # The standard headers and fmt are half of a file's compile time, and gMock is most of a test's. So
-# they are precompiled once. A build with NDP_PCH=OFF, as for clang-tidy, shows missing includes.
+# they are precompiled once. `make tidy-alone` shows missing includes.
 option(NDP_PCH "Use precompiled headers" ON)
 set(ndp_pch_headers <algorithm> <chrono> <expected> <filesystem> <functional> <map> <memory>
     <optional> <set> <span> <string> <string_view> <vector> <fmt/format.h>

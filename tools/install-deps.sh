@@ -26,7 +26,7 @@ for purpose in "${@:-build}"; do
       dpkg-query --admindir="$sysroot/var/lib/dpkg" -W "${libraries[@]}" "${test_libraries[@]}" >/dev/null 2>&1 ||
         "$(dirname "$0")/unpack-debs.sh" arm64 "$sysroot" "${libraries[@]}" "${test_libraries[@]}"
       ;;
-    lint) packages+=("${build[@]}" clang-19 clang-tidy-22 clang-format-19 shellcheck) ;;
+    lint) packages+=("${build[@]}" clang-19 clang-22 clang-tidy-22 clang-format-19 shellcheck) ;;
     release) packages+=(strace binutils groff-base) ;;
     package) packages+=(rpm file) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;

@@ -5,7 +5,7 @@ Usage: tools/tidy.py [--alone] [PATH...]
 
 It checks the sources in the unity batches of the build, so that shared headers are read once for each batch.
 A PATH is a source or a directory, and chooses the batches with those sources. With --alone, each source is
-checked by itself, which takes three times as long and shows every include that it lacks.
+checked by itself, which takes five times as long and shows every include that it lacks.
 """
 
 import argparse
@@ -60,6 +60,27 @@ def unused_headers() -> list[pathlib.Path]:
     return sorted(file for file in code if file.suffix == ".h" and f"{file.parent.name}/{file.name}" not in used)
 
 
+def precompile(chosen: list[Batch]) -> None:
+    """Lets the batches share the parsing of the standard headers, fmt and GoogleTest."""
+    usual = re.search(r"set\(ndp_pch_headers (.*?)\)", (ROOT / "cmake/NdpLibrary.cmake").read_text(), re.DOTALL)
+    assert usual
+    groups: dict[tuple[str, ...], list[Batch]] = {}
+    for batch in chosen:
+        # These must be equal, or Clang refuses the precompiled headers.
+        options = sorted(flag for flag in batch.flags if re.match("-(DFMT|DGTEST|fPI|fsanitize|std|O|pthread)", flag))
+        tests = ["<gmock/gmock.h>"] if batch.sources[0].stem.endswith("_test") else []
+        groups.setdefault((shlex.join(options), *usual[1].split(), *tests), []).append(batch)
+    for number, ((flags, *headers), group) in enumerate(groups.items()):
+        if len(group) < 3:
+            continue
+        header = BUILD / f"usual-{number}.h"
+        header.write_text("".join(f"#include {name}\n" for name in headers))
+        subprocess.run(["clang++-22", *shlex.split(flags), "-w", "-fpch-instantiate-templates", "-x", "c++-header",
+                        header, "-o", f"{header}.pch"], check=True)
+        for batch in group:
+            batch.flags = [*batch.flags, "-include-pch", f"{header}.pch"]
+
+
 def check(batch: Batch) -> str:
     """Returns the findings. The sources are joined, not included, because some checks see only the main file."""
     lines = [(f"{source}:{number}", line) for source in batch.sources
@@ -90,6 +111,8 @@ def main() -> int:
     if not chosen:
         sys.exit("tidy: these paths have no .cc file of src, sim or fuzz")
     chosen.sort(key=lambda batch: -sum(source.stat().st_size for source in batch.sources))
+    if not options.alone:
+        precompile(chosen)
 
     failed = 0
     for header in unused_headers():
