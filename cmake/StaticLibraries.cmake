@@ -4,10 +4,16 @@ foreach(name yaml-cpp z event_core event_extra event_openssl absl_base)
 endforeach()
 
 # docs/adr/0003. fmt's CMake package needs the shared library, which the arm64 build does not have.
-target_compile_definitions(ndp_options INTERFACE FMT_HEADER_ONLY=1)
+if(NDP_SANITIZE)
+  find_package(fmt REQUIRED)
+  target_link_libraries(ndp_options INTERFACE fmt::fmt)
+else()
+  target_compile_definitions(ndp_options INTERFACE FMT_HEADER_ONLY=1)
+  set(static_runtime -static-libstdc++ -static-libgcc)
+endif()
 # For glibc 2.34. The linker's -z pack-relative-relocs would need 2.36 too.
 add_library(ndp_glibc OBJECT ${CMAKE_SOURCE_DIR}/src/glibc/glibc_2_34.cc)
-ndp_third_party(ndp_runtime -static-libstdc++ -static-libgcc $<TARGET_OBJECTS:ndp_glibc> ndp_glibc
+ndp_third_party(ndp_runtime ${static_runtime} $<TARGET_OBJECTS:ndp_glibc> ndp_glibc
   -Wl,--wrap=arc4random,--wrap=arc4random_buf,--wrap=_dl_find_object)
 ndp_third_party(ndp_yaml ${yaml-cpp_a})
 ndp_third_party(ndp_zlib ${z_a})
