@@ -40,7 +40,7 @@ ENVIRONMENT = [
 GCC_LICENCE = "GPL-3.0-or-later WITH GCC-exception-3.1"
 INSTALLED = {
     "base-files": "GPL-2.0-or-later",
-    "busybox-static": "GPL-2.0-only",
+    "busybox": "GPL-2.0-only",
     "gcc-12-base": GCC_LICENCE,
     "libc6": "LGPL-2.1-or-later",
     "libgcc-s1": GCC_LICENCE,
