@@ -72,6 +72,7 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
       return preview.ok() ? answer(*preview) : answer(preview.error());
     }
     case Command::kDiff:
+    case Command::kDiffLayouts:
       return RequestDiff(request, answer);
     case Command::kClear: {
       const auto cleared = deps_.machine.Clear(request.gpu);

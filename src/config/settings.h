@@ -151,6 +151,7 @@ struct Mig {
   bool from_label = false;  // the node's label nvidia.com/mig.config wins over `layout`
   // False if no agent can write the labels of the node now, so that nothing waits for them.
   bool expects_labels = true;
+  std::optional<std::string> config_text;  // for `ndp config diff`: in place of the file's content
   bool on() const { return !layout.empty() || from_label; }
   bool operator==(const Mig&) const = default;
 };
@@ -332,6 +333,13 @@ struct Settings {
   ConfigManager manager;
   log::LogOptions log;
   Deprecated deprecated;
+  // The service reads copies of the pod's files. By the path of a copy: the file that people edit.
+  std::map<std::string, std::string> originals;
+
+  const std::string& ShownPath(const std::string& path) const {
+    const auto original = originals.find(path);
+    return original == originals.end() ? path : original->second;
+  }
 };
 
 }  // namespace ndp::config

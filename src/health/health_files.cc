@@ -17,6 +17,20 @@ store::File HealthFile(store::Id id, const store::Place& place, const config::He
   return {id, place, std::move(path)};
 }
 
+// Only a damaged file is replaced. Otherwise its content is still there, and a new fence would
+// fail.
+Condition StateLost(const Error& why) {
+  const bool damaged = why.code() == Code::kInvalidArgument;
+  return {.reason = Reason::kStateLost,
+          .message = std::string("faults and fences from before the start are ") +
+                     (damaged ? "lost: " : "not in force: ") + why.message(),
+          .next_step = damaged ? "fence GPUs again that must not be used"
+                       : why.code() == Code::kUnsupported
+                           ? "go back to the later release that has written the file; or remove "
+                             "the file, and then fence GPUs again that must not be used"
+                           : "make the file readable, and restart the plugin"};
+}
+
 }  // namespace
 
 HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& place,
@@ -30,7 +44,7 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
       state_(context, HealthFile(store::Id::kHealth, place, settings)),
       degraded_(context, HealthFile(store::Id::kDegraded, place, settings)) {
   const Result<doc::Value> stored = state_.file().Read();
-  if (!stored.ok()) lost_ = stored.error().message();
+  if (!stored.ok()) lost_ = stored.error();
   SavedState state = OfBoot(FromDoc(stored.value_or({})), place.boot_id);
   fences_.Add(state.fences);
   fences_.set_pins(state.pins);
@@ -130,11 +144,7 @@ Status HealthFiles::SetFence(const std::string& uuid, Fence fence) {
 
 std::vector<Condition> HealthFiles::conditions(std::optional<Condition> of_another_file) const {
   std::vector<Condition> conditions;
-  if (!lost_.empty()) {
-    conditions.push_back({.reason = Reason::kStateLost,
-                          .message = "faults and fences from before the start are lost: " + lost_,
-                          .next_step = "fence GPUs again that must not be used"});
-  }
+  if (lost_) conditions.push_back(StateLost(*lost_));
   std::optional<Condition> trouble = state_.trouble();
   if (place_.boot_id.empty() && !settings_.state_file.empty()) {
     trouble = store::NotSaved(state_.file().row(), store::kNoBootId);

@@ -58,7 +58,7 @@ class HealthFiles {
   store::StoredFile state_, degraded_;
   HealthMemory saved_;
   FencePins saved_pins_;
-  std::string lost_;                    // why the state could not be read
+  std::optional<Error> lost_;           // why the state could not be read
   std::shared_ptr<const bool> posted_;  // the posted task runs only while this exists
   os::EventLoop::Handle pause_;
 };

@@ -31,10 +31,11 @@ constexpr std::size_t kMaxConnections = 16;
 constexpr Duration kRequestTime = std::chrono::seconds(5);
 constexpr int kReaderPatienceMs = 500;  // the event loop waits
 
-constexpr std::array<std::pair<std::string_view, Command>, 12> kCommands = {{
+constexpr std::array<std::pair<std::string_view, Command>, 13> kCommands = {{
     {"status", Command::kStatus},
     {"prefer", Command::kPrefer},
     {"diff", Command::kDiff},
+    {"diff-layouts", Command::kDiffLayouts},
     {"clear", Command::kClear},
     {"fence", Command::kFence},
     {"unfence", Command::kUnfence},
@@ -89,7 +90,7 @@ Result<ControlRequest> ParseControlRequest(std::string_view line) {
     return Error(Code::kInvalidArgument,
                  fmt::format("{}: name a GPU by its UUID, index or PCI address", name));
   }
-  if (request.command == Command::kDiff && request.file.empty()) {
+  if (name.starts_with("diff") && request.file.empty()) {
     return Error(Code::kInvalidArgument, "diff: name the configuration file");
   }
   if (request.command == Command::kPrefer) {

@@ -35,6 +35,7 @@ struct ControlRequest {
     kStatus,
     kPrefer,
     kDiff,
+    kDiffLayouts,  // the file has MIG layouts
     kClear,
     kFence,
     kUnfence,

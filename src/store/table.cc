@@ -27,6 +27,10 @@ constexpr Row kRows[] = {
      .boot_key = "boot",
      .spare = true,
      .consequence = "a restart would forget which GPUs are degraded"},
+    {.id = Id::kFencesFile,
+     .name = ".ndp-fences",
+     .spare = true,
+     .consequence = "a restart with an invalid fences file would forget its fences"},
     // An earlier release would not remove a spare at `ndp resume`.
     {.id = Id::kRelease,
      .name = ".ndp-release",
