@@ -6,7 +6,7 @@ fabric: { clique: 0 }
 links: { nvswitch: 18 }
 gpus:
 - name: NVIDIA H100 80GB HBM3
-  memoryMiB: 81920
+  memoryMiB: 81559
   computeCapability: "9.0"
   architecture: 9
   pciId: 0x233010DE

@@ -13,7 +13,7 @@ gpus:
   architecture: 10
   pciId: 0x294110DE
   subsystemId: 0x204610DE
-  mig: b200
+  mig: gb200
   addressingMode: 2
   shutdownTemperature: 92
   pci: ["0008:01:00", "0009:01:00", "0018:01:00", "0019:01:00"]

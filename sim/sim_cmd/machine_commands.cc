@@ -22,25 +22,6 @@
 namespace ndp::sim {
 namespace {
 
-// They stay as they are when the machine changes.
-Status WritePciFiles(const Simulation& simulation) {
-  const Machine& machine = simulation.machine();
-  for (unsigned i = 0; i < machine.gpu_count; ++i) {
-    const Gpu& gpu = machine.gpus[machine.order[i]];
-    const auto device = simulation.root() / "sys/bus/pci/devices" / PciId(gpu.pci);
-    for (const auto& [name, number] : {std::pair{"vendor", gpu.pci_id & 0xFFFFU},
-                                       {"device", gpu.pci_id >> 16U},
-                                       {"subsystem_vendor", gpu.pci_subsystem_id & 0xFFFFU},
-                                       {"subsystem_device", gpu.pci_subsystem_id >> 16U}}) {
-      NDP_TRY(os::WriteNamedFile(device / name, fmt::format("{:#06x}\n", number)));
-    }
-    NDP_TRY(os::WriteNamedFile(device / "class", "0x030200\n"));
-    NDP_TRY(os::WriteNamedFile(device / "resource", "0x0 0x0 0x0\n"));
-  }
-  if (!machine.driver_loaded) return {};
-  return os::WriteNamedFile(simulation.root() / "proc/modules", "nvidia 1 0 - Live 0x0\n");
-}
-
 constexpr std::pair<std::string_view, std::uint64_t> kEvents[] = {{"sbe", 0x1},
                                                                   {"dbe", 0x2},
                                                                   {"fatal-poison", 0x2000},
@@ -114,7 +95,9 @@ Result<std::vector<unsigned>> ParseOrder(const Simulation& simulation, std::stri
 
 Status Up(const SimOptions& options) {
   NDP_TRY(const Simulation simulation, Simulation::Up(options.dir, options.profile));
-  if (options.pci_files) NDP_TRY(WritePciFiles(simulation));
+  if (options.pci_files && simulation.machine().driver_loaded) {
+    NDP_TRY(os::WriteNamedFile(simulation.root() / "proc/modules", "nvidia 1 0 - Live 0x0\n"));
+  }
   fmt::print("{}: {} is up, driver root {}\n", options.dir, options.profile.profile,
              simulation.driver_root().string());
   return {};
@@ -283,12 +266,17 @@ const std::vector<Setting>& Settings() {
       {"--nvlinks-down", {}, "How many NVLinks are down", &Gpu::nvlinks_down},
       {"--fabric-health", {}, "The fabric's health mask; 1: low bandwidth", &Gpu::fabric_health},
       {"--pcie-lanes", {}, "Lanes of the PCIe link, of 16", &Gpu::pcie_lanes},
+      {"--pcie-generation", {}, "Speed of the PCIe link; 0: the highest", &Gpu::pcie_generation},
       {"--pcie-replays", {}, "PCIe replays in a minute", &Gpu::pcie_replay_rate},
       {"--clock-reasons",
        {},
-       "Bits: 4 power cap, 8 slowdown, 64 heat, 128 power brake",
+       "Bits: 1 idle, 4 power cap, 8 slowdown, 32 heat (driver), 64 heat (hardware), 128 power "
+       "brake",
        &Gpu::clock_reasons},
       {"--unrepairable", {}, "1: memory cannot be repaired", &Gpu::unrepairable},
+      {"--sram-threshold", {}, "1: SRAM errors have passed the threshold", &Gpu::sram_threshold},
+      {"--display", {}, "1: a display is active", &Gpu::display},
+      {"--vgpu-license", {}, "0: a vGPU without a licence; 1: with one", &Gpu::vgpu_license},
       {"--threshold", {}, "Temperature at which the GPU shuts down", &Gpu::shutdown_temperature},
       {"--remap-pending", {}, "1: rows will be remapped at the next reset", &Gpu::remap_pending},
       {"--remap-failure", {}, "1: a row could not be remapped", &Gpu::remap_failure},
@@ -375,7 +363,7 @@ Status ClearFaults(const SimOptions& options) {
 Status ChangeMig(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const unsigned slot, simulation.FindGpu(options.gpu));
-  if (simulation.machine().gpus[slot].mig_model < 0) {
+  if (!simulation.machine().gpus[slot].has_mig()) {
     return Error(Code::kUnsupported, fmt::format("GPU {} has no MIG", slot));
   }
   Gpu gpu = simulation.machine().gpus[slot];

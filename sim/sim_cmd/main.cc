@@ -86,7 +86,7 @@ class Program {
     AddNumber(up, "--gpus", o_.profile.gpus, "Only the first ones")->check(CLI::Range(1, 32));
     up->add_option("--seed", o_.profile.seed, "Any text: another one gives other UUIDs");
     up->add_flag("--pci-files", o_.pci_files,
-                 "Also make the files in /sys and /proc by which nvidia-mig-parted finds GPUs");
+                 "Also make /proc/modules, in which nvidia-mig-parted looks for the driver");
     Add("profiles", "List the machines that can be made", ShowProfiles);
 
     AddIn("status", "Show the machine and its GPUs", ShowStatus)

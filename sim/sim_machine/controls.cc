@@ -15,10 +15,10 @@ constexpr std::uint64_t kXidsThatNeedAReset[] = {46, 48,  62,  64,  74,  79,
 
 void EndFaults(Gpu& gpu) {
   gpu.state = GpuState::kOk;
-  for (Gpu::Number* fault : {&gpu.recovery_action, &gpu.remap_pending, &gpu.retired_pending}) {
+  for (Gpu::Number* fault :
+       {&gpu.recovery_action, &gpu.remap_pending, &gpu.retired_pending, &gpu.ecc_errors}) {
     if (*fault > 0) *fault = 0;  // -1 stays: not supported
   }
-  gpu.ecc_errors = 0;
 }
 
 }  // namespace
@@ -81,11 +81,13 @@ Status Clear(Simulation& simulation, std::optional<unsigned> slot) {
       if (gpu.fabric_state != 0) gpu.fabric_state = 3;
       gpu.fabric_status = 0;
       gpu.fabric_suspended = false;
-      for (Gpu::Number* fault : {&gpu.nvlinks_down, &gpu.fabric_health, &gpu.clock_reasons,
-                                 &gpu.unrepairable, &gpu.pcie_replay_rate}) {
+      for (Gpu::Number* fault :
+           {&gpu.nvlinks_down, &gpu.fabric_health, &gpu.clock_reasons, &gpu.unrepairable,
+            &gpu.pcie_replay_rate, &gpu.sram_threshold, &gpu.pcie_generation}) {
         if (*fault > 0) *fault = 0;
       }
       gpu.pcie_lanes = Gpu().pcie_lanes;
+      if (gpu.vgpu_license == 0) gpu.vgpu_license = 1;
     }
   });
 }

@@ -238,7 +238,7 @@ void AddModule(Files& files, const Machine& machine) {
     files[fmt::format("proc/driver/nvidia/gpus/{}/information", PciId(gpu.pci))] = Text(
         fmt::format("Model: \t\t {}\nGPU UUID: \t {}\nBus Location: \t {}\nDevice Minor: \t {}\n",
                     gpu.name, gpu.uuid, PciId(gpu.pci), slot));
-    if (gpu.mig_model < 0) continue;
+    if (!gpu.has_mig()) continue;
     for (unsigned gi = 0; gi < 15; ++gi) {
       minors += fmt::format("gpu{}/gi{}/access {}\n", slot, gi, InstanceMinor(slot, gi));
       for (unsigned ci = 0; ci < 8; ++ci) {
@@ -290,6 +290,45 @@ void AddDriverDevices(Files& files, const Machine& machine, const std::string& r
       }
     }
   }
+}
+
+void AddPciDevice(Files& files, const Machine& machine, unsigned slot) {
+  const Gpu& gpu = machine.gpus[slot];
+  std::string directory = "sys/bus/pci/devices/" + PciId(gpu.pci);
+  // Only here the entry is a link, as on a real node: a mount of its directory would break that.
+  if (gpu.port_lanes != 0) {
+    const std::string port = fmt::format("devices/pci0000:00/0000:00:{:02x}.0/", slot);
+    files["sys/" + port + "max_link_width"] = Text(fmt::format("{}\n", gpu.port_lanes));
+    files[directory] = LinkTo("../../../" + port + PciId(gpu.pci));
+    directory = "sys/" + port + PciId(gpu.pci);
+  }
+  const auto add = [&](const char* name, const auto& value) {
+    files[directory + "/" + name] = Text(fmt::format("{}\n", value), 0644);
+  };
+  const auto id = [](unsigned number) { return fmt::format("{:#06x}", number & 0xFFFFU); };
+  add("vendor", id(gpu.pci_id));
+  add("device", id(gpu.pci_id >> 16U));
+  add("subsystem_vendor", id(gpu.pci_subsystem_id));
+  add("subsystem_device", id(gpu.pci_subsystem_id >> 16U));
+  add("class", "0x030200");
+  add("resource", "0x0 0x0 0x0");
+  add("numa_node", gpu.numa_node);
+  files[directory + "/config"] = Text(std::string(256, '\0'), 0644);  // without capabilities
+  if (machine.driver_loaded) files[directory + "/driver"] = LinkTo("../../drivers/nvidia");
+
+  constexpr unsigned kHopper = 9;
+  const Gpu::Number highest = gpu.architecture >= kHopper ? 5 : gpu.architecture >= kAmpere ? 4 : 3;
+  const auto speed = [&](Gpu::Number generation) {
+    constexpr const char* kSpeeds[] = {"2.5", "5.0", "8.0", "16.0", "32.0"};
+    const bool lower = generation > 0 && generation < highest;
+    return fmt::format("{} GT/s PCIe", kSpeeds[(lower ? generation : highest) - 1]);
+  };
+  add("current_link_speed", speed(gpu.pcie_generation));
+  add("max_link_speed", speed(highest));
+  add("current_link_width", gpu.pcie_lanes);
+  add("max_link_width", 16);
+  files[fmt::format("{}/drm/card{}", directory, slot + 1)] = {.kind = Kind::kDirectory};
+  files[fmt::format("{}/drm/renderD{}", directory, slot + 128)] = {.kind = Kind::kDirectory};
 }
 
 void AddTegra(Files& files) {
@@ -423,16 +462,7 @@ Files FilesOf(const Machine& machine) {
   files["sys/fs/cgroup/cgroup.controllers"] = Text("cpuset cpu io memory pids dmem\n");
   files["sys/class/dmi/id/product_name"] = Text(std::string(machine.profile) + "\n");
   files["sys/module/firmware_class/parameters/path"] = Text("\n", 0644);
-  for (unsigned i = 0; i < machine.gpu_count; ++i) {
-    const unsigned slot = machine.order[i];
-    const Gpu& gpu = machine.gpus[slot];
-    const std::string directory = "sys/bus/pci/devices/" + PciId(gpu.pci);
-    files[directory + "/numa_node"] = Text(fmt::format("{}\n", gpu.numa_node));
-    files[directory + "/current_link_width"] = Text(fmt::format("{}\n", gpu.pcie_lanes), 0644);
-    files[directory + "/max_link_width"] = Text("16\n", 0644);
-    files[fmt::format("{}/drm/card{}", directory, slot + 1)] = {.kind = Kind::kDirectory};
-    files[fmt::format("{}/drm/renderD{}", directory, slot + 128)] = {.kind = Kind::kDirectory};
-  }
+  for (unsigned i = 0; i < machine.gpu_count; ++i) AddPciDevice(files, machine, machine.order[i]);
   std::string root = machine.driver_root;
   if (!root.empty()) root += "/";
   const std::string dev_root = machine.gke ? "" : root;  // GKE's installer brings no /dev

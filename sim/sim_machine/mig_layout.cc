@@ -32,11 +32,11 @@ Result<Item> ParseItem(std::string_view text, const MigModel& model) {
     item.slices = static_cast<unsigned>(ParseUnsigned(name.substr(0, c)).value_or(0));
     name = name.substr(c + 2);
   }
-  const auto found = std::ranges::find(model.profiles, name, &MigProfile::name);
+  const auto name_of = [](const MigProfile& each) -> std::string_view { return each.name; };
+  const auto found = std::ranges::find(model.profiles, name, name_of);
   if (found == model.profiles.end()) {
-    return Invalid(
-        fmt::format("\"{}\" is not a MIG profile of this GPU; it has {}", text,
-                    fmt::join(model.profiles | std::views::transform(&MigProfile::name), ", ")));
+    return Invalid(fmt::format("\"{}\" is not a MIG profile of this GPU; it has {}", text,
+                               fmt::join(model.profiles | std::views::transform(name_of), ", ")));
   }
   item.profile = &*found;
   if (item.slices == 0) item.slices = found->slices;
@@ -83,7 +83,7 @@ std::string DeviceUuid(const MigDevice& device, const Gpu& gpu, unsigned changes
 }  // namespace
 
 Result<MigLayout> ParseMigLayout(std::string_view text, const Gpu& gpu, unsigned changes) {
-  const MigModel& model = ModelOf(gpu);
+  const MigModel model = ModelOf(gpu);
   MigLayout layout;
   unsigned index = 0;
   MigDevice next;  // its GPU instance may have room for more compute instances

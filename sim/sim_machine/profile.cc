@@ -92,6 +92,78 @@ std::optional<PciAddress> ParsePci(const std::string& text) {
   return std::nullopt;
 }
 
+MigProfile ReadMigProfile(const Value& map, const MigTable& table, std::string& mistake) {
+  Fields fields(map, mistake);
+  MigProfile profile;
+  SetText(profile.name, fields.Text("name"));
+  for (const auto& [key, field] : {std::pair{"number", &MigProfile::number},
+                                   {"id", &MigProfile::id},
+                                   {"slices", &MigProfile::slices},
+                                   {"memorySlices", &MigProfile::memory_slices},
+                                   {"instances", &MigProfile::instances},
+                                   {"multiprocessors", &MigProfile::multiprocessors},
+                                   {"copyEngines", &MigProfile::copy_engines},
+                                   {"decoders", &MigProfile::decoders},
+                                   {"encoders", &MigProfile::encoders},
+                                   {"jpegEngines", &MigProfile::jpeg_engines},
+                                   {"ofaEngines", &MigProfile::ofa_engines},
+                                   {"memoryMiB", &MigProfile::memory_mib}}) {
+    fields.ReadNumber(key, profile.*field);
+  }
+  if (profile.name[0] == '\0' || profile.instances == 0 || profile.memory_mib == 0) {
+    fields.Mistake("a MIG profile needs name, instances and memoryMiB");
+  }
+  if (profile.slices == 0 || profile.slices > table.max_devices || profile.memory_slices == 0 ||
+      profile.memory_slices > table.memory_slices) {
+    fields.Mistake(fmt::format("slices must be from 1 to {}, and memorySlices from 1 to {}",
+                               table.max_devices, table.memory_slices));
+  }
+  for (const MigProfile& other : std::span(table.profiles, table.count)) {
+    if (other.number == profile.number || other.id == profile.id) {
+      fields.Mistake(fmt::format("number and id must differ from those of {}", other.name));
+    }
+  }
+  return profile;
+}
+
+// The name of a built-in table, or a table.
+MigTable ReadMigTable(const Value& mig, Fields& of_gpu, std::string& mistake) {
+  MigTable table;
+  if (!mig.is_map()) {
+    const auto model = std::ranges::find(MigModels(), mig.Text(), &MigModel::name);
+    if (model == MigModels().end()) {
+      of_gpu.Mistake(
+          fmt::format("mig must be one of {}, or a table",
+                      fmt::join(MigModels() | std::views::transform(&MigModel::name), ", ")));
+      return table;
+    }
+    table.max_devices = model->max_devices;
+    table.memory_slices = model->memory_slices;
+    for (const MigProfile& profile : model->profiles) table.profiles[table.count++] = profile;
+    return table;
+  }
+  constexpr unsigned kMaxMemorySlices = 64;
+  Fields fields(mig, mistake);
+  fields.ReadNumber("slices", table.max_devices);
+  fields.ReadNumber("memorySlices", table.memory_slices);
+  if (table.max_devices == 0 || table.max_devices > kMaxMigDevices ||
+      table.memory_slices < table.max_devices || table.memory_slices > kMaxMemorySlices) {
+    fields.Mistake(fmt::format("slices must be from 1 to {}, and memorySlices from that to {}",
+                               kMaxMigDevices, kMaxMemorySlices));
+  }
+  const Value* profiles = fields.Find("profiles");
+  if (profiles == nullptr || profiles->items().empty() ||
+      profiles->items().size() > kMaxMigProfiles) {
+    fields.Mistake(fmt::format("profiles must list 1 to {} MIG profiles", kMaxMigProfiles));
+    return table;
+  }
+  for (const Value& each : profiles->items()) {
+    table.profiles[table.count] = ReadMigProfile(each, table, mistake);
+    ++table.count;
+  }
+  return table;
+}
+
 // One entry stands for as many GPUs as it has PCI addresses.
 void ReadGpus(const Value& map, const std::string& identity, unsigned most, Machine& machine,
               std::string& mistake) {
@@ -105,6 +177,7 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   fields.ReadNumber("pciId", gpu.pci_id);
   fields.ReadNumber("subsystemId", gpu.pci_subsystem_id);
   fields.ReadNumber("addressingMode", gpu.addressing_mode);
+  fields.ReadNumber("portLanes", gpu.port_lanes);
   fields.ReadNumber("shutdownTemperature", gpu.shutdown_temperature);
   // ECC errors and XIDs. Newer GPUs also report poison, unavailability and the recovery action, and
   // remap rows of their memory. Older ones retire pages.
@@ -116,13 +189,7 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
     gpu.retired_pending = 0;
   }
   if (const Value* mig = fields.Find("mig")) {
-    const auto model = std::ranges::find(MigModels(), mig->Text(), &MigModel::name);
-    if (model == MigModels().end()) {
-      return fields.Mistake(
-          fmt::format("mig must be one of {}",
-                      fmt::join(MigModels() | std::views::transform(&MigModel::name), ", ")));
-    }
-    gpu.mig_model = static_cast<int>(model - MigModels().begin());
+    gpu.mig_table = ReadMigTable(*mig, fields, mistake);
     gpu.event_types |= 0x100;  // a changed layout
   }
   std::vector<std::string> addresses;
@@ -175,6 +242,13 @@ void ReadLinks(const Value& map, Machine& machine, std::string& mistake) {
       const Gpu& remote = machine.gpus[numbers[(i + 1) % 2]];
       Connect(machine, numbers[i % 2],
               {.end = kLinkToGpu, .remote = remote.pci, .remote_pci_id = remote.pci_id});
+    }
+  }
+  unsigned ports = 0;
+  fields.ReadNumber("ports", ports);
+  for (unsigned gpu = 0; gpu < machine.gpu_count; ++gpu) {
+    for (Link& link : machine.links[gpu] | std::views::take(ports)) {
+      if (link.end == kNoLink) link.end = kUnconnected;
     }
   }
 }
@@ -235,7 +309,9 @@ void ReadMachine(const Value& map, const ProfileOptions& options, Machine& machi
     if (fabric == nullptr) continue;
     gpu.fabric_state = 3;
     Fields(*fabric, mistake).ReadNumber("clique", gpu.fabric_clique);
-    UuidOf(identity).copy(gpu.fabric_cluster, sizeof gpu.fabric_cluster);
+    // An HGX board has the clique 0, and only zeros as the UUID of its cluster.
+    if (gpu.fabric_clique != 0)
+      UuidOf(identity).copy(gpu.fabric_cluster, sizeof gpu.fabric_cluster);
   }
 }
 

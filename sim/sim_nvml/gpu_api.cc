@@ -154,6 +154,7 @@ NVML_API int nvmlDeviceGetMemoryInfo(Handle device, abi::Memory* memory) {
     return Set(memory, abi::Memory{.total = total, .free = total, .used = 0});
   }
   if (target.gpu.mig_mode && !target.gpu.mig_monitor) return kNoPermission;
+  if (target.gpu.memory_mib == 0) return kNotSupported;  // it uses the system's memory, as a GB10
   const std::uint64_t total = target.gpu.memory_mib << 20U;
   const std::uint64_t used = target.gpu.reserved_bytes() + target.gpu.used_bytes();
   return Set(memory, abi::Memory{.total = total, .free = total - used, .used = used});
@@ -203,7 +204,7 @@ NVML_API int nvmlDeviceGetNvLinkState(Handle device, unsigned number, int* activ
   NVML_BEGIN_ON(device, kGpu);
   Link link;
   if (const Return status = GetLink(target, number, &link)) return status;
-  return Set(active, number >= target.gpu.nvlinks_down);
+  return Set(active, link.end != kUnconnected && number >= target.gpu.nvlinks_down);
 }
 NVML_API int nvmlDeviceGetNvLinkRemotePciInfo_v2(Handle device, unsigned number,
                                                  abi::PciInfo* info) {
@@ -218,7 +219,7 @@ NVML_API int nvmlDeviceGetNvLinkRemoteDeviceType(Handle device, unsigned number,
   NVML_BEGIN_ON(device, kGpu);
   Link link;
   if (const Return status = GetLink(target, number, &link)) return status;
-  return Set(type, link.end);
+  return Set(type, link.end == kUnconnected ? abi::kLinkToUnknown : link.end);
 }
 
 NVML_API int nvmlDeviceGetRemappedRows(Handle device, unsigned* correctable,
@@ -239,7 +240,7 @@ NVML_API int nvmlDeviceGetTotalEccErrors(Handle device, int type, int counter,
                                          std::uint64_t* count) {
   NVML_BEGIN_ON(device, kGpu);
   const bool known = type == abi::kUncorrectedErrors && counter == abi::kVolatileEcc;
-  return Set(count, known ? target.gpu.ecc_errors : 0);
+  return target.gpu.ecc_errors < 0 ? kNotSupported : Set(count, known ? target.gpu.ecc_errors : 0);
 }
 NVML_API int nvmlDeviceGetTemperature(Handle device, int /*sensor*/, unsigned* temperature) {
   NVML_BEGIN_ON(device, kGpu);

@@ -111,7 +111,7 @@ Return Library::Init(unsigned function, unsigned flags) {
       (void)state_->Write([](Machine& machine) {
         for (Gpu& gpu : machine.gpus) {
           if (gpu.persistence_mode != 0) continue;
-          gpu.ecc_errors = 0;
+          if (gpu.ecc_errors > 0) gpu.ecc_errors = 0;
           gpu.ready_ns = Gpu::kShutDown;
         }
       });

@@ -20,7 +20,7 @@ unsigned Multiprocessors(const MigProfile& profile, unsigned slices) {
 
 NVML_API int nvmlDeviceGetMigMode(Handle device, unsigned* current, unsigned* pending) {
   NVML_BEGIN_ON(device, kGpu);
-  if (target.gpu.mig_model < 0) return kNotSupported;
+  if (!target.gpu.has_mig()) return kNotSupported;
   Set(current, target.gpu.mig_mode);
   return Set(pending, target.gpu.mig_pending);
 }
@@ -30,7 +30,7 @@ NVML_API int nvmlDeviceGetMaxMigDeviceCount(Handle device, unsigned* count) {
 }
 NVML_API int nvmlDeviceGetMigDeviceHandleByIndex(Handle device, unsigned index, Handle* mig) {
   NVML_BEGIN_ON(device, kGpu);
-  if (target.gpu.mig_model < 0) return kNotSupported;
+  if (!target.gpu.has_mig()) return kNotSupported;
   if (index >= ModelOf(target.gpu).max_devices) return kInvalidArgument;
   const MigDevice& found = target.layout()[index];
   return found.used ? Set(mig, target.ToMig(kMig, found)) : kNotFound;
@@ -70,7 +70,7 @@ NVML_API int nvmlDeviceGetGpuInstanceProfileInfo(Handle device, unsigned number,
                                                  abi::GpuInstanceProfileInfo* info) {
   NVML_BEGIN_ON(device, kGpu);
   if (!ListsMigProfiles(target.gpu)) return kNotSupported;
-  const auto& profiles = ModelOf(target.gpu).profiles;
+  const auto profiles = ModelOf(target.gpu).profiles;
   const auto profile = std::ranges::find(profiles, number, &MigProfile::number);
   if (profile == profiles.end()) return kNotSupported;
   return Set(info, abi::GpuInstanceProfileInfo{.id = profile->id,

@@ -13,7 +13,7 @@ namespace {
 
 const MigProfile* ProfileWithId(const Gpu& gpu, unsigned id) {
   if (!ListsMigProfiles(gpu)) return nullptr;
-  const auto& profiles = ModelOf(gpu).profiles;
+  const auto profiles = ModelOf(gpu).profiles;
   const auto found = std::ranges::find(profiles, id, &MigProfile::id);
   return found == profiles.end() ? nullptr : &*found;
 }
@@ -99,7 +99,7 @@ std::vector<MigDevice*> EntriesOf(const Target& target, Gpu& gpu) {
 MigDevice& FreeEntry(Gpu& gpu) { return *std::ranges::find(gpu.mig, false, &MigDevice::exists); }
 
 const MigDevice& AddGpuInstance(Gpu& gpu, const MigProfile& profile, unsigned start) {
-  const MigModel& model = ModelOf(gpu);
+  const MigModel model = ModelOf(gpu);
   MigDevice& entry = FreeEntry(gpu);
   entry = {.bare = true,
            .profile = static_cast<unsigned>(&profile - model.profiles.data()),
@@ -112,7 +112,7 @@ const MigDevice& AddGpuInstance(Gpu& gpu, const MigProfile& profile, unsigned st
 
 NVML_API int nvmlDeviceSetMigMode(Handle device, unsigned mode, int* activation) {
   NVML_BEGIN_ON(device, kGpu);
-  if (target.gpu.mig_model < 0) return kNotSupported;
+  if (!target.gpu.has_mig()) return kNotSupported;
   if (mode > 1 || activation == nullptr) return kInvalidArgument;
   const auto clients = Library::Get().state()->Sessions();
   const bool alone = clients.size() == 1 && clients[0]->event_sets == 0;
@@ -179,7 +179,7 @@ NVML_API int nvmlDeviceCreateGpuInstanceWithPlacement(Handle device, unsigned id
   NVML_BEGIN_ON(device, kGpu);
   return ChangeMig(target, [&](Gpu& gpu) {
     if (!gpu.mig_mode) return kNotSupported;
-    const MigModel& model = ModelOf(gpu);
+    const MigModel model = ModelOf(gpu);
     const MigProfile* profile = ProfileWithId(gpu, id);
     if (profile == nullptr || placement == nullptr || instance == nullptr ||
         placement->size != profile->memory_slices ||
@@ -201,7 +201,8 @@ NVML_API int nvmlDeviceCreateGpuInstance(Handle device, unsigned id, Handle* ins
     const MigProfile* profile = ProfileWithId(gpu, id);
     if (profile == nullptr || instance == nullptr) return kInvalidArgument;
     std::vector<unsigned> starts = PossibleStarts(ModelOf(gpu), *profile);
-    if (profile->memory_slices > profile->slices) std::ranges::reverse(starts);
+    if (profile->memory_slices > profile->slices * ModelOf(gpu).unit())
+      std::ranges::reverse(starts);
     for (const unsigned start : starts) {
       if (!HasRoom(gpu, *profile, start)) continue;
       return Set(instance, target.ToMig(kGpuInstance, AddGpuInstance(gpu, *profile, start)));

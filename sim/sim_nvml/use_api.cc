@@ -15,7 +15,7 @@ NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
   if (memory == nullptr) return kInvalidArgument;
   if (memory->version != abi::kMemoryV2) return kArgumentVersionMismatch;
   if (target.gpu.mig_mode && !target.gpu.mig_monitor) return kNoPermission;
-  if (target.gpu.memory_used_mib < 0) return kNotSupported;
+  if (target.gpu.memory_used_mib < 0 || target.gpu.memory_mib == 0) return kNotSupported;
   memory->total = target.gpu.memory_mib << 20U;
   memory->reserved = target.gpu.reserved_bytes();
   memory->used = target.gpu.used_bytes();
@@ -40,6 +40,32 @@ NVML_API int nvmlDeviceGetUnrepairableMemoryFlag_v1(Handle device,
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.unrepairable < 0) return kNotSupported;
   return Set(memory, abi::UnrepairableMemory{static_cast<unsigned>(target.gpu.unrepairable)});
+}
+NVML_API int nvmlDeviceGetSramEccErrorStatus(Handle device, abi::SramErrors* errors) {
+  NVML_BEGIN_ON(device, kGpu);
+  if (errors == nullptr) return kInvalidArgument;
+  if (errors->version != abi::kSramErrorsV1) return kArgumentVersionMismatch;
+  if (target.gpu.architecture < kAmpere || target.gpu.sram_threshold < 0) return kNotSupported;
+  return Set(errors, abi::SramErrors{
+                         .version = abi::kSramErrorsV1,
+                         .threshold_exceeded = static_cast<unsigned>(target.gpu.sram_threshold)});
+}
+NVML_API int nvmlDeviceGetDisplayActive(Handle device, int* active) {
+  NVML_BEGIN_ON(device, kGpu);
+  return target.gpu.display < 0 ? kNotSupported : Set(active, target.gpu.display);
+}
+NVML_API int nvmlDeviceGetVirtualizationMode(Handle device, int* mode) {
+  NVML_BEGIN_ON(device, kGpu);
+  return Set(mode, target.gpu.vgpu_license >= 0 ? abi::kVgpuGuest : target.gpu.passed_through);
+}
+NVML_API int nvmlDeviceGetGridLicensableFeatures_v4(Handle device, abi::LicensedFeatures* all) {
+  NVML_BEGIN_ON(device, kGpu);
+  if (target.gpu.vgpu_license < 0) return Set(all, abi::LicensedFeatures{});
+  const abi::LicensedFeature workstation{.code = 2,
+                                         .licensed = static_cast<unsigned>(target.gpu.vgpu_license),
+                                         .product = "NVIDIA RTX Virtual Workstation",
+                                         .enabled = 1};
+  return Set(all, abi::LicensedFeatures{.supported = 1, .count = 1, .features = {workstation}});
 }
 
 }  // namespace ndp::sim

@@ -28,7 +28,9 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      // use and degradation
      "nvmlDeviceGetUtilizationRates", "nvmlDeviceGetMemoryInfo_v2", "nvmlDeviceGetPowerUsage",
      "nvmlDeviceGetCurrentClocksEventReasons", "nvmlDeviceGetPcieReplayCounter",
-     "nvmlDeviceGetUnrepairableMemoryFlag_v1",
+     "nvmlDeviceGetUnrepairableMemoryFlag_v1", "nvmlDeviceGetSramEccErrorStatus",
+     "nvmlDeviceGetDisplayActive", "nvmlDeviceGetVirtualizationMode",
+     "nvmlDeviceGetGridLicensableFeatures_v4",
      // events
      "nvmlEventSetCreate", "nvmlEventSetFree", "nvmlDeviceGetSupportedEventTypes",
      "nvmlDeviceRegisterEvents", "nvmlEventSetWait", "nvmlEventSetWait_v2",

@@ -52,34 +52,45 @@ constexpr auto kH200 = std::to_array<MigProfile>({
     {"1g.18gb+me", 7, 20, 1, 1, 1, 16, 1, 1, 0, 1, 1, 16384},
     {"1g.35gb", 9, 15, 1, 2, 4, 26, 1, 1, 0, 1, 0, 33280},
     {"2g.35gb", 1, 14, 2, 2, 3, 32, 2, 2, 0, 2, 0, 33280},
-    {"3g.71gb", 2, 9, 3, 4, 2, 60, 3, 3, 0, 3, 0, 70912},
-    {"4g.71gb", 3, 5, 4, 4, 1, 64, 4, 4, 0, 4, 0, 70912},
+    {"3g.71gb", 2, 9, 3, 4, 2, 60, 3, 3, 0, 3, 0, 71424},
+    {"4g.71gb", 3, 5, 4, 4, 1, 64, 4, 4, 0, 4, 0, 71424},
     {"7g.141gb", 4, 0, 7, 8, 1, 132, 8, 7, 0, 7, 1, 142976},
 });
 
 constexpr auto kB200 = std::to_array<MigProfile>({
-    {"1g.23gb", 0, 19, 1, 1, 7, 18, 1, 1, 0, 1, 0, 22144},
-    {"1g.23gb+me", 7, 20, 1, 1, 1, 18, 1, 1, 0, 1, 1, 22144},
-    {"1g.45gb", 9, 15, 1, 2, 4, 30, 1, 1, 0, 1, 0, 45184},
-    {"2g.45gb", 1, 14, 2, 2, 3, 36, 2, 2, 0, 2, 0, 45184},
-    {"3g.90gb", 2, 9, 3, 4, 2, 70, 3, 3, 0, 3, 0, 90880},
-    {"4g.90gb", 3, 5, 4, 4, 1, 72, 4, 4, 0, 4, 0, 90880},
-    {"7g.180gb", 4, 0, 7, 8, 1, 148, 8, 7, 0, 7, 1, 182400},
+    {"1g.23gb", 0, 19, 1, 1, 7, 18, 2, 1, 0, 1, 0, 20992},
+    {"1g.23gb+me", 7, 20, 1, 1, 1, 18, 2, 1, 0, 1, 1, 20992},
+    {"1g.45gb", 9, 15, 1, 2, 4, 30, 2, 1, 0, 1, 0, 45312},
+    {"2g.45gb", 1, 14, 2, 2, 3, 36, 4, 2, 0, 2, 0, 45312},
+    {"3g.90gb", 2, 9, 3, 4, 2, 70, 6, 3, 0, 3, 0, 90880},
+    {"4g.90gb", 3, 5, 4, 4, 1, 72, 8, 4, 0, 4, 0, 90880},
+    {"7g.180gb", 4, 0, 7, 8, 1, 148, 16, 7, 0, 7, 1, 182400},
+});
+
+// We have no listing of the last three, here and above. Their figures follow from the others.
+constexpr auto kGb200 = std::to_array<MigProfile>({
+    {"1g.23gb", 0, 19, 1, 1, 7, 18, 2, 1, 0, 1, 0, 22528},
+    {"1g.23gb+me", 7, 20, 1, 1, 1, 18, 2, 1, 0, 1, 1, 22528},
+    {"1g.47gb", 9, 15, 1, 2, 4, 32, 2, 1, 0, 1, 0, 46592},
+    {"2g.47gb", 1, 14, 2, 2, 3, 38, 4, 2, 0, 2, 0, 46592},
+    {"3g.93gb", 2, 9, 3, 4, 2, 70, 6, 3, 0, 3, 0, 93696},
+    {"4g.93gb", 3, 5, 4, 4, 1, 76, 8, 4, 0, 4, 0, 93696},
+    {"7g.186gb", 4, 0, 7, 8, 1, 152, 16, 7, 0, 7, 1, 188416},
 });
 
 // The only kind with profiles for graphics, for all media engines and for none.
 constexpr auto kRtxPro6000 = std::to_array<MigProfile>({
-    {"1g.24gb", 0, 14, 1, 1, 4, 46, 1, 1, 1, 1, 0, 24192},
-    {"1g.24gb+me", 7, 21, 1, 1, 1, 46, 1, 1, 1, 1, 1, 24192},
-    {"1g.24gb+gfx", 10, 47, 1, 1, 4, 46, 1, 1, 1, 1, 0, 24192},
-    {"1g.24gb+me.all", 15, 65, 1, 1, 1, 46, 1, 4, 4, 4, 1, 24192},
-    {"1g.24gb-me", 13, 67, 1, 1, 4, 46, 1, 0, 0, 0, 0, 24192},
-    {"2g.48gb", 1, 5, 2, 2, 2, 94, 2, 2, 2, 2, 0, 48512},
-    {"2g.48gb+gfx", 11, 35, 2, 2, 2, 94, 2, 2, 2, 2, 0, 48512},
-    {"2g.48gb+me.all", 16, 64, 2, 2, 1, 94, 2, 4, 4, 4, 1, 48512},
-    {"2g.48gb-me", 14, 66, 2, 2, 2, 94, 2, 0, 0, 0, 0, 48512},
-    {"4g.96gb", 3, 0, 4, 4, 1, 188, 4, 4, 4, 4, 1, 97280},
-    {"4g.96gb+gfx", 12, 32, 4, 4, 1, 188, 4, 4, 4, 4, 1, 97280},
+    {"1g.24gb", 0, 14, 1, 3, 4, 46, 1, 1, 1, 1, 0, 24192},
+    {"1g.24gb+me", 7, 21, 1, 3, 1, 46, 1, 1, 1, 1, 1, 24192},
+    {"1g.24gb+gfx", 10, 47, 1, 3, 4, 46, 1, 1, 1, 1, 0, 24192},
+    {"1g.24gb+me.all", 15, 65, 1, 3, 1, 46, 1, 4, 4, 4, 1, 24192},
+    {"1g.24gb-me", 13, 67, 1, 3, 4, 46, 1, 0, 0, 0, 0, 24192},
+    {"2g.48gb", 1, 5, 2, 6, 2, 94, 2, 2, 2, 2, 0, 48512},
+    {"2g.48gb+gfx", 11, 35, 2, 6, 2, 94, 2, 2, 2, 2, 0, 48512},
+    {"2g.48gb+me.all", 16, 64, 2, 6, 1, 94, 2, 4, 4, 4, 1, 48512},
+    {"2g.48gb-me", 14, 66, 2, 6, 2, 94, 2, 0, 0, 0, 0, 48512},
+    {"4g.96gb", 3, 0, 4, 12, 1, 188, 4, 4, 4, 4, 1, 97408},
+    {"4g.96gb+gfx", 12, 32, 4, 12, 1, 188, 4, 4, 4, 4, 1, 97408},
 });
 
 constexpr auto kModels = std::to_array<MigModel>({
@@ -89,7 +100,8 @@ constexpr auto kModels = std::to_array<MigModel>({
     {"h100", 7, 8, kH100},
     {"h200", 7, 8, kH200},
     {"b200", 7, 8, kB200},
-    {"rtx-pro-6000", 4, 4, kRtxPro6000},
+    {"gb200", 7, 8, kGb200},
+    {"rtx-pro-6000", 4, 12, kRtxPro6000},
 });
 
 }  // namespace
@@ -104,7 +116,8 @@ std::string MigName(const Gpu& gpu, const MigDevice& device) {
 
 std::vector<unsigned> PossibleStarts(const MigModel& model, const MigProfile& profile) {
   std::vector<unsigned> starts;
-  for (unsigned at = 0; at + profile.slices <= model.max_devices; at += profile.memory_slices) {
+  const unsigned last = (model.max_devices - profile.slices) * model.unit();
+  for (unsigned at = 0; at <= last; at += profile.memory_slices) {
     starts.push_back(at);
   }
   return starts;
@@ -113,9 +126,8 @@ std::vector<unsigned> PossibleStarts(const MigModel& model, const MigProfile& pr
 // GPU instance ids form a tree over the memory slices, as the driver's do: 0 is the whole GPU, 1-2
 // are halves, 3-6 quarters and 7-14 eighths. So instances that fit beside each other differ.
 unsigned InstanceId(const MigModel& model, const MigProfile& profile, unsigned memory_start) {
-  const unsigned eighths = 8 / model.memory_slices;
-  const unsigned size = profile.memory_slices * eighths;
-  const unsigned begin = memory_start * eighths;
+  const unsigned size = profile.memory_slices * 8 / model.memory_slices;
+  const unsigned begin = memory_start * 8 / model.memory_slices;
   if (profile.slices == 1) return 7 + begin;
   if (size >= 8) return 0;
   return size >= 4 ? 1 + begin / 4 : 3 + begin / 2;

@@ -1,7 +1,7 @@
 // What MIG can do on each kind of GPU.
 //
 // Source: NVIDIA's MIG user guide ("Supported MIG Profiles") and the listings of
-// `nvidia-smi mig -lgip` in it.
+// `nvidia-smi mig -lgip` in it and in public bug reports.
 #pragma once
 
 #include <span>
@@ -13,33 +13,25 @@
 
 namespace ndp::sim {
 
-struct MigProfile {
-  std::string_view name;  // as nvidia-smi shows it: 1g.10gb+me
-  unsigned number = 0;    // NVML's number of the profile
-  unsigned id = 0;        // NVML's id
-  unsigned slices = 0;    // compute slices
-  unsigned memory_slices = 0;
-  unsigned instances = 0;  // how many fit on a GPU
-  unsigned multiprocessors = 0, copy_engines = 0;
-  unsigned decoders = 0, encoders = 0, jpeg_engines = 0, ofa_engines = 0;
-  unsigned memory_mib = 0;
-};
-
 struct MigModel {
   std::string_view name;
   unsigned max_devices = 0;
   unsigned memory_slices = 0;
   std::span<const MigProfile> profiles;
+
+  // The memory slices beside one compute slice.
+  unsigned unit() const { return memory_slices / max_devices; }
 };
 
 std::span<const MigModel> MigModels();
 
 // The GPU has MIG.
-inline const MigModel& ModelOf(const Gpu& gpu) {
-  return MigModels()[static_cast<unsigned>(gpu.mig_model)];
+inline MigModel ModelOf(const Gpu& gpu) {
+  const MigTable& table = gpu.mig_table;
+  return {"", table.max_devices, table.memory_slices, {table.profiles, table.count}};
 }
 inline const MigProfile& ProfileOf(const Gpu& gpu, const MigDevice& device) {
-  return ModelOf(gpu).profiles[device.profile];
+  return gpu.mig_table.profiles[device.profile];
 }
 
 // "1g.10gb"; "1c.2g.20gb" if the device is only a part of its GPU instance.
@@ -51,7 +43,7 @@ inline constexpr unsigned kAmpere = 7;  // Gpu::architecture
 inline constexpr unsigned kComputeSlices[] = {1, 2, 3, 4, 7, 8, 6};
 
 inline bool ListsMigProfiles(const Gpu& gpu) {
-  return gpu.mig_model >= 0 && (gpu.mig_mode || gpu.hides_mig_profiles == 0);
+  return gpu.has_mig() && (gpu.mig_mode || gpu.hides_mig_profiles == 0);
 }
 
 // The memory slices at which a GPU instance may begin.

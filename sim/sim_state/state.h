@@ -21,10 +21,11 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x354D'4953'5044'4E;  // "NDPSIM5": the layout's version
+inline constexpr std::uint64_t kMagic = 0x364D'4953'5044'4E;  // "NDPSIM6": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU
+inline constexpr unsigned kMaxMigProfiles = 18;
 inline constexpr unsigned kMaxRules = 128;
 inline constexpr unsigned kMaxEvents = 4096;  // a slower client loses the oldest
 inline constexpr unsigned kMaxClients = 128;
@@ -38,12 +39,31 @@ struct PciAddress {
   bool operator==(const PciAddress&) const = default;
 };
 
-enum LinkEnd : int { kLinkToGpu = 0, kLinkToSwitch = 2, kNoLink = 255 };
+enum LinkEnd : int { kLinkToGpu = 0, kLinkToSwitch = 2, kUnconnected = 254, kNoLink = 255 };
 
 struct Link {
   int end = kNoLink;
   PciAddress remote;
   unsigned remote_pci_id = 0;
+};
+
+struct MigProfile {
+  char name[24] = {};   // as nvidia-smi shows it: 1g.10gb+me
+  unsigned number = 0;  // NVML's number of the profile
+  unsigned id = 0;      // NVML's id
+  unsigned slices = 0;  // compute slices
+  unsigned memory_slices = 0;
+  unsigned instances = 0;  // how many fit on a GPU
+  unsigned multiprocessors = 0, copy_engines = 0;
+  unsigned decoders = 0, encoders = 0, jpeg_engines = 0, ofa_engines = 0;
+  unsigned memory_mib = 0;
+};
+
+// What MIG can do on a GPU.
+struct MigTable {
+  unsigned max_devices = 0, memory_slices = 0;
+  unsigned count = 0;  // 0: no MIG
+  MigProfile profiles[kMaxMigProfiles];
 };
 
 // A MIG device is a compute instance in a GPU instance. Its place in the layout is its MIG index.
@@ -69,6 +89,7 @@ struct Gpu {
   PciAddress pci;
   unsigned pci_id = 0, pci_subsystem_id = 0;
   int numa_node = -1;
+  unsigned port_lanes = 0;  // of the PCIe port above it; 0: sysfs shows none
   unsigned addressing_mode = 0;
   unsigned compute_major = 0, compute_minor = 0;
   unsigned brand = 0, architecture = 0;
@@ -79,7 +100,7 @@ struct Gpu {
   std::int64_t ready_ns = 0;
   static constexpr std::int64_t kShutDown = -1;
 
-  int mig_model = -1;  // a place in kMigModels; -1: no MIG
+  MigTable mig_table;
   bool mig_mode = false, mig_pending = false;
   bool mig_monitor = true;  // whether clients may see the whole GPU while it is in MIG mode
   MigLayout mig;
@@ -100,6 +121,9 @@ struct Gpu {
   Number load = 0, memory_used_mib = 0, power = 60;  // percent, MiB, watts
   Number nvlinks_down = 0, fabric_health = 0, clock_reasons = 0, unrepairable = 0;
   Number pcie_lanes = 16, pcie_replay_rate = 0;
+  Number pcie_generation = 0;  // 0: the highest that the GPU has
+  Number sram_threshold = 0, display = 0;
+  Number vgpu_license = -1;  // -1: it is not a vGPU
   Number temperature = 34, shutdown_temperature = -1;
   Number ecc_errors = 0;  // uncorrected, since the GPU was initialised
   Number compute_mode = 0;
@@ -113,6 +137,7 @@ struct Gpu {
   Number init_ms = 0;      // how long its initialisation takes
   Number event_types = 0;  // 0: events are not supported
 
+  bool has_mig() const { return mig_table.count != 0; }
   bool has_instances() const { return std::ranges::any_of(mig, &MigDevice::exists); }
   Number fabric_state_now() const {
     return fabric_state == 3 && fabric_suspended && has_instances() ? 2 : fabric_state;

@@ -175,6 +175,12 @@ struct Health {
     std::map<std::uint64_t, XidClass> moved;  // by the five lists of health.xids
     XidSelection disabled;                    // all: neither events nor polls make GPUs Unhealthy
     XidSelection enabled;                     // wins over everything that is disabled
+    struct Threshold {                        // at which an XID of the class application is a fault
+      int count = 0;                          // 0: never
+      Duration within = std::chrono::minutes(10);
+      XidSelection only;  // empty: each of them
+      bool operator==(const Threshold&) const = default;
+    } threshold;
     bool operator==(const Xids&) const = default;
   };
   struct Checks {  // of the polls
@@ -195,6 +201,13 @@ struct Health {
     Reaction pcie_replays = Reaction::kWarn;
     Reaction slowdown = Reaction::kWarn;
     Reaction memory = Reaction::kWarn;
+    Reaction no_nvlinks = Reaction::kWarn;
+    Reaction no_fabric = Reaction::kWarn;
+    Reaction thermal = Reaction::kWarn;
+    Reaction sram = Reaction::kWarn;
+    Reaction ecc = Reaction::kWarn;
+    Reaction leftover_memory = Reaction::kWarn;
+    Reaction vgpu_license = Reaction::kWarn;
     bool operator==(const Degraded&) const = default;
   };
   struct Polling {

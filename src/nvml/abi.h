@@ -40,8 +40,32 @@ struct Utilization {
   unsigned gpu, memory;
 };
 
+struct SramErrors {
+  unsigned version;
+  std::uint64_t counters[11];
+  unsigned threshold_exceeded;
+};
+inline constexpr unsigned kSramErrorsV1 = 0x01000068;
+
+inline constexpr int kVgpuGuest = 2;  // of nvmlDeviceGetVirtualizationMode
+
+struct LicensedFeature {
+  unsigned code, licensed;
+  char info[128], product[128];
+  unsigned enabled;
+  unsigned expiry[4];
+};
+
+struct LicensedFeatures {
+  int supported;
+  unsigned count;
+  LicensedFeature features[3];
+};
+
 // Why clocks are low (bits). The other reasons, such as a power cap, are normal.
+inline constexpr std::uint64_t kClocksIdle = 0x1;
 inline constexpr std::uint64_t kClocksHardwareSlowdown = 0x8;
+inline constexpr std::uint64_t kClocksSoftwareThermal = 0x20;
 inline constexpr std::uint64_t kClocksHardwareThermal = 0x40;
 inline constexpr std::uint64_t kClocksPowerBrake = 0x80;
 
@@ -139,6 +163,12 @@ struct AddressingMode {
 };
 static_assert(sizeof(AddressingMode) == 8);
 inline constexpr unsigned kAddressingModeV1 = 0x01000008;
+inline constexpr int kAddressingAts = 2;
+
+inline constexpr unsigned kBrandGeForce = 5;
+inline constexpr unsigned kBrandTitan = 6;
+inline constexpr unsigned kBrandGeForceRtx = 15;
+inline constexpr unsigned kBrandTitanRtx = 16;
 
 // For nvmlDeviceGetTotalEccErrors.
 inline constexpr int kCorrectedErrors = 0;

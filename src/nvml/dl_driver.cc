@@ -2,6 +2,9 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <ranges>
+
 #include "base/text.h"
 
 namespace ndp::nvml {
@@ -15,18 +18,28 @@ std::optional<T> Optional(const Library& lib, const Function<Params...>& functio
   return value;
 }
 
-UseSample ReadUse(const Library& lib, abi::Device device) {
-  UseSample use{.power_milliwatts = Optional<unsigned>(lib, lib.power_usage, device)};
-  if (const auto rates = Optional<abi::Utilization>(lib, lib.utilization, device)) {
-    use.load_percent = rates->gpu;
-  }
+// The values that a GPU can work without.
+void ReadUse(const Library& lib, abi::Device device, HealthSample& sample) {
+  const auto read = [&](const auto& function, auto& value) {
+    const Reply<> reply = lib.Call(function, device, &value);
+    if (!reply && reply.error().of_gpu()) sample.failures.push_back(reply.error());
+    return reply.has_value();
+  };
+  if (unsigned power = 0; read(lib.power_usage, power)) sample.use.power_milliwatts = power;
+  if (abi::Utilization rates{}; read(lib.utilization, rates)) sample.use.load_percent = rates.gpu;
   // The older call counts the driver's own memory as used.
-  if (abi::MemoryV2 memory{.version = abi::kMemoryV2};
-      lib.Call(lib.device_memory_v2, device, &memory)) {
-    use.memory_used_mib = static_cast<unsigned>(memory.used >> 20U);
-    use.memory_free_mib = static_cast<unsigned>(memory.free >> 20U);
+  if (abi::MemoryV2 memory{.version = abi::kMemoryV2}; read(lib.device_memory_v2, memory)) {
+    sample.use.memory_used_mib = static_cast<unsigned>(memory.used >> 20U);
+    sample.use.memory_free_mib = static_cast<unsigned>(memory.free >> 20U);
   }
-  return use;
+  if (std::uint64_t reasons = 0; read(lib.clock_reasons, reasons)) sample.clock_reasons = reasons;
+}
+
+std::optional<bool> ReadLicense(const Library& lib, abi::Device device) {
+  const auto all = Optional<abi::LicensedFeatures>(lib, lib.licensed_features, device);
+  if (!all || all->supported == 0 || all->count == 0) return std::nullopt;
+  return std::ranges::any_of(all->features | std::views::take(all->count),
+                             [](const abi::LicensedFeature& each) { return each.licensed != 0; });
 }
 
 constexpr Duration kLinkCountSlice = std::chrono::milliseconds(100);
@@ -252,14 +265,29 @@ Reply<HealthSample> DlDriver::Sample(const std::string& pci_bus_id) {
   read(sample.temperature_shutdown, lib().temperature_threshold, abi::kShutdownThreshold);
   read(sample.compute_mode, lib().device_compute_mode);
   sample.fabric = ReadFabric(device, &sample.fabric_health);
-  sample.use = ReadUse(lib(), device);
+  ReadUse(lib(), device, sample);
   sample.pcie_replays = Optional<unsigned>(lib(), lib().pcie_replay_counter, device);
-  sample.clock_reasons = Optional<std::uint64_t>(lib(), lib().clock_reasons, device);
   if (const auto memory =
           Optional<abi::UnrepairableMemory>(lib(), lib().unrepairable_memory, device)) {
     sample.unrepairable_memory = memory->flag != 0;
   }
+  sample.vgpu = Optional<int>(lib(), lib().virtualization_mode, device) == abi::kVgpuGuest;
+  if (sample.vgpu) sample.vgpu_licensed = ReadLicense(lib(), device);
   return sample;
+}
+
+std::optional<bool> DlDriver::SramThresholdExceeded(const std::string& pci_bus_id) {
+  const auto device = Find(pci_bus_id);
+  abi::SramErrors errors{.version = abi::kSramErrorsV1};
+  if (!device || !lib().Call(lib().sram_errors, *device, &errors)) return std::nullopt;
+  return errors.threshold_exceeded != 0;
+}
+
+std::optional<bool> DlDriver::DisplayActive(const std::string& pci_bus_id) {
+  const auto device = Find(pci_bus_id);
+  int active = 0;
+  if (!device || !lib().Call(lib().display_active, *device, &active)) return std::nullopt;
+  return active != 0;
 }
 
 GpuCounters DlDriver::Counters(const std::string& pci_bus_id) {
@@ -289,7 +317,7 @@ NvLinkCount DlDriver::CountLinks(const std::string& pci_bus_id, NvLinkCount so_f
     const auto got = lib().Call(lib().nvlink_state, *device, so_far.next, &active);
     const bool past_last = !got && got.error().status == kInvalidArgument;
     if (!got && !past_last && !got.error().unsupported()) return {};
-    if (got && active != 0) ++so_far.up;
+    if (got) ++(active != 0 ? so_far.up : so_far.down);
     so_far.complete = past_last || ++so_far.next == kMaxLinks;
   } while (!so_far.complete && clock.Now() < end);
   return so_far;

@@ -34,9 +34,16 @@ enum Status : int {
   kDriverNotLoaded = 9,
   kTimeout = 10,
   kFunctionNotFound = 13,
+  kCorruptedInforom = 14,
   kGpuIsLost = 15,
   kResetRequired = 16,
+  kOperatingSystem = 17,
+  kVersionMismatch = 18,
   kInUse = 19,
+  kNoData = 21,
+  kVgpuEccNotSupported = 22,
+  kArgumentVersionMismatch = 25,
+  kDeprecated = 26,
   kUnknown = 999,
 };
 
@@ -51,6 +58,8 @@ struct Failure {
   bool lost() const { return status == kGpuIsLost; }
   bool needs_reset() const { return lost() || status == kResetRequired; }
   bool driver_gone() const { return status == kUninitialized || status == kDriverNotLoaded; }
+  // An error of the GPU itself: not one of the query, of our rights or of the whole driver.
+  bool of_gpu() const;
   // "nvmlDeviceGetName: GPU is lost (15)"
   std::string Message() const;
   Error ToError() const;
@@ -149,6 +158,7 @@ struct NvLink {
 struct NvLinkCount {
   unsigned next = 0;  // the first link that is not read yet
   unsigned up = 0;
+  unsigned down = 0;  // that the GPU has, whether or not they lead anywhere
   bool complete = false;
 };
 
@@ -175,12 +185,14 @@ struct HealthSample {
   std::optional<int> compute_mode;               // 0 default, 2 prohibited, 3 exclusive process
   std::optional<Fabric> fabric;
   std::vector<Failure> failures;  // except NOT_SUPPORTED
-  // A GPU can work without these, so their calls are not in `failures`.
+  // A GPU can work without these, so their calls are in `failures` only if of_gpu() is true.
   UseSample use;
   unsigned fabric_health = 0;  // NVML's mask
   std::optional<unsigned> pcie_replays;
   std::optional<std::uint64_t> clock_reasons;
   std::optional<bool> unrepairable_memory;
+  bool vgpu = false;                  // the node is a guest with a virtual GPU
+  std::optional<bool> vgpu_licensed;  // if it needs a licence
 };
 
 // For `ndp examine`. Empty if the driver does not tell them.
@@ -238,6 +250,13 @@ class Driver {
   virtual Reply<std::uint64_t> UsedMemory(const std::string& pci_bus_id) = 0;
   virtual Reply<HealthSample> Sample(const std::string& pci_bus_id) = 0;
   virtual GpuCounters Counters(const std::string& /*pci_bus_id*/) { return {}; }
+  // Polls seldom need these two. Nullopt if the driver does not tell.
+  virtual std::optional<bool> SramThresholdExceeded(const std::string& /*pci_bus_id*/) {
+    return std::nullopt;
+  }
+  virtual std::optional<bool> DisplayActive(const std::string& /*pci_bus_id*/) {
+    return std::nullopt;
+  }
   // Fails as unsupported on drivers before 565.
   virtual Reply<int> RecoveryAction(const std::string& pci_bus_id) = 0;
   // Needs root.

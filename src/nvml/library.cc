@@ -53,6 +53,22 @@ void* OpenFile(const fs::path& file) {
 
 std::string Failure::Message() const { return fmt::format("{}: {} ({})", call, text, status); }
 
+bool Failure::of_gpu() const {
+  switch (status) {
+    case kInvalidArgument:
+    case kCorruptedInforom:  // the GPU works without its records of errors
+    case kOperatingSystem:   // as if the container has lost its right to the device
+    case kVersionMismatch:
+    case kNoData:
+    case kVgpuEccNotSupported:
+    case kArgumentVersionMismatch:
+    case kDeprecated:
+      return false;
+    default:
+      return !unsupported() && !no_permission() && !driver_gone();
+  }
+}
+
 Error Failure::ToError() const { return {Code::kUnavailable, Message()}; }
 
 Result<std::shared_ptr<const Library>> Library::Load(const fs::path& file) {

@@ -158,6 +158,11 @@ class Library {
                                                       "nvmlDeviceGetCurrentClocksThrottleReasons"};
   Function<abi::Device, abi::UnrepairableMemory*> unrepairable_memory{
       handle_, "nvmlDeviceGetUnrepairableMemoryFlag_v1"};
+  Function<abi::Device, abi::SramErrors*> sram_errors{handle_, "nvmlDeviceGetSramEccErrorStatus"};
+  Function<abi::Device, int*> display_active{handle_, "nvmlDeviceGetDisplayActive"};
+  Function<abi::Device, int*> virtualization_mode{handle_, "nvmlDeviceGetVirtualizationMode"};
+  Function<abi::Device, abi::LicensedFeatures*> licensed_features{
+      handle_, "nvmlDeviceGetGridLicensableFeatures_v4"};
   Function<abi::Device, int, unsigned*> temperature{handle_, "nvmlDeviceGetTemperature"};
   Function<abi::Device, int, unsigned*> temperature_threshold{handle_,
                                                               "nvmlDeviceGetTemperatureThreshold"};

@@ -9,7 +9,8 @@ import pytest
 from fakeapi import NFD, FakeApi
 from simnode import BIN, LIMIT_S, eventually
 
-# The labels that NVIDIA's program v0.20.0 writes on the same simulated machines.
+# The labels that NVIDIA's program v0.20.0 writes on the same simulated machines. gpu.mode, and the
+# memory and clique of the H100, were edited to follow corrections of the simulator.
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden/labels"
 
 
@@ -70,9 +71,6 @@ def test_has_the_values_of_nvidias_program(node, case):
 
 def test_reads_the_pci_devices(node):
     node.up("pcie-t4")
-    for device in (node.root / "sys/bus/pci/devices").iterdir():
-        for name, content in [("vendor", b"0x10de\n"), ("class", b"0x030200\n"), ("config", bytes(256))]:
-            (device / name).write_bytes(content)
     done = subprocess.run(command(node, "--oneshot", "-o", "/dev/stdout"), capture_output=True, text=True, timeout=LIMIT_S,
                           check=True)
     assert labels(done.stdout)["gpu.mode"] == "compute" and int(labels(done.stdout)["gfd.timestamp"]) > 1.7e9

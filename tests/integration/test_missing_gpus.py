@@ -35,6 +35,7 @@ def put_on_bus(node, address, driver=None, pci_class="0x030200"):
     device.mkdir(exist_ok=True)
     (device / "vendor").write_text("0x10de\n")
     (device / "class").write_text(pci_class + "\n")
+    (device / "driver").unlink(missing_ok=True)
     if driver:
         (device / "driver").symlink_to(f"../../../bus/pci/drivers/{driver}")
     return device

@@ -37,6 +37,9 @@ def comparable(text):
     """Without what differs between two runs, and without text for people."""
     text = re.sub(r'"(message|nextStep|text|what|PcieLinkNarrow|module|id)":"(\\.|[^"\\])*"', r'"\1":TEXT', text)
     text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
+    # When the samples were made, the simulated H100 had 80 GiB, a cluster UUID and no PCI class.
+    text = text.replace(f":{81920 << 20},", f":{81559 << 20},").replace('"81920"', '"81559"')
+    text = re.sub(r'"cluster":\[[\d,]+\]|"nvidia.com/gpu.(clique|mode)":"[^"]*",', "", text)
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
     return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
 

@@ -111,7 +111,8 @@ def test_routes_metrics_and_status_keys(node, tmp_path):
     eventually(lambda: {plugin.get(route)[0] for route in released("route")} == {200}, "all routes answer")
     assert not released("metric") - set(re.findall("^# TYPE (.*)", plugin.get("/metrics")[1], re.M))
     status = plugin.status()
-    assert not released("status") - paths(status)
+    # An H100 has no clique. test_labels.py finds that of a GB200.
+    assert released("status") - paths(status) == {"labels.nvidia.com/gpu.clique"}
     assert all({"value", "origin"} <= set(setting) for setting in status["settings"].values())
     assert {"devices", "health.xids", "resources", "sharing"} <= set(status["settings"])  # these are not options
 

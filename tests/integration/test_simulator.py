@@ -1,9 +1,12 @@
 """The simulator's own commands: mistakes, and the kubelet stand-in with several clients."""
 
 import json
+import pathlib
 import subprocess
 
 import pytest
+import simmachine
+import yaml
 from simnode import BIN, GPU
 
 
@@ -59,3 +62,18 @@ def test_what_mig_parted_reads_and_runs(node):
     assert subprocess.run(reset, check=False).returncode == 255, "GPU 1 is in persistence mode"
     node.sim("set --gpu 1 --persistence 0")
     assert subprocess.run(reset, check=False).returncode == 0
+
+
+def test_a_profile_brings_the_mig_table_of_the_docs(node):
+    docs = (pathlib.Path(__file__).parents[2] / "docs/simulator.md").read_text()
+    table = yaml.safe_load(docs.split("```yaml\nmig:")[1].split("```")[0])
+    gpu = {"name": "NVIDIA X", "memoryMiB": 32768, "computeCapability": "12.0", "architecture": 10, "pci": ["01:00"]}
+    simmachine.up(node, [gpu | {"mig": table}])
+    node.partition(0, "1g.16gb*2")
+    plugin = simmachine.start(node)
+    node.wait_for("nvidia.com/mig-1g.16gb", allocatable=2)
+    assert plugin.status()["labels"]["nvidia.com/mig-1g.16gb.multiprocessors"] == "40"
+
+    table["profiles"][1]["slices"] = 3
+    (node.dir / "bad.yaml").write_text(yaml.safe_dump({"driver": "570.1", "gpus": [gpu | {"mig": table}]}))
+    assert "slices must be from 1 to 2" in node.sim("up", "--profile", str(node.dir / "bad.yaml"), ok=False)

@@ -74,6 +74,29 @@ struct Header<abi::UnrepairableMemory>
 };
 
 template <>
+struct Header<abi::SramErrors> : Pair<abi::SramErrors, nvmlEccSramErrorStatus_v1_t> {
+  FIELD(version, version);
+  FIELD(threshold_exceeded, bThresholdExceeded);
+};
+
+template <>
+struct Header<abi::LicensedFeature> : Pair<abi::LicensedFeature, nvmlGridLicensableFeature_t> {
+  FIELD(code, featureCode);
+  FIELD(licensed, featureState);
+  FIELD(info, licenseInfo);
+  FIELD(product, productName);
+  FIELD(enabled, featureEnabled);
+  FIELD(expiry, licenseExpiry);
+};
+
+template <>
+struct Header<abi::LicensedFeatures> : Pair<abi::LicensedFeatures, nvmlGridLicensableFeatures_t> {
+  FIELD(supported, isGridLicenseSupported);
+  FIELD(count, licensableFeaturesCount);
+  FIELD(features, gridLicensableFeatures);
+};
+
+template <>
 struct Header<abi::Utilization> : Pair<abi::Utilization, nvmlUtilization_t> {
   FIELD(gpu, gpu);
   FIELD(memory, memory);
@@ -267,6 +290,15 @@ NUMBER(abi::kFabricConfigurationShift, NVML_GPU_FABRIC_HEALTH_MASK_SHIFT_INCORRE
 NUMBER(abi::kFabricFlagSet, NVML_GPU_FABRIC_HEALTH_MASK_DEGRADED_BW_TRUE);
 NUMBER(abi::kFabricConfigurationGood, NVML_GPU_FABRIC_HEALTH_MASK_INCORRECT_CONFIGURATION_NONE);
 NUMBER(abi::kMemoryV2, nvmlMemory_v2);
+NUMBER(abi::kSramErrorsV1, nvmlEccSramErrorStatus_v1);
+NUMBER(abi::kVgpuGuest, NVML_GPU_VIRTUALIZATION_MODE_VGPU);
+NUMBER(abi::kBrandGeForce, NVML_BRAND_GEFORCE);
+NUMBER(abi::kBrandTitan, NVML_BRAND_TITAN);
+NUMBER(abi::kBrandGeForceRtx, NVML_BRAND_GEFORCE_RTX);
+NUMBER(abi::kBrandTitanRtx, NVML_BRAND_TITAN_RTX);
+NUMBER(abi::kAddressingAts, NVML_DEVICE_ADDRESSING_MODE_ATS);
+NUMBER(abi::kClocksIdle, nvmlClocksEventReasonGpuIdle);
+NUMBER(abi::kClocksSoftwareThermal, nvmlClocksEventReasonSwThermalSlowdown);
 NUMBER(abi::kClocksHardwareSlowdown, nvmlClocksThrottleReasonHwSlowdown);
 NUMBER(abi::kClocksHardwareThermal, nvmlClocksThrottleReasonHwThermalSlowdown);
 NUMBER(abi::kClocksPowerBrake, nvmlClocksThrottleReasonHwPowerBrakeSlowdown);
@@ -302,6 +334,13 @@ NUMBER(nvml::kFunctionNotFound, NVML_ERROR_FUNCTION_NOT_FOUND);
 NUMBER(nvml::kGpuIsLost, NVML_ERROR_GPU_IS_LOST);
 NUMBER(nvml::kResetRequired, NVML_ERROR_RESET_REQUIRED);
 NUMBER(nvml::kInUse, NVML_ERROR_IN_USE);
+NUMBER(nvml::kCorruptedInforom, NVML_ERROR_CORRUPTED_INFOROM);
+NUMBER(nvml::kOperatingSystem, NVML_ERROR_OPERATING_SYSTEM);
+NUMBER(nvml::kVersionMismatch, NVML_ERROR_LIB_RM_VERSION_MISMATCH);
+NUMBER(nvml::kNoData, NVML_ERROR_NO_DATA);
+NUMBER(nvml::kVgpuEccNotSupported, NVML_ERROR_VGPU_ECC_NOT_SUPPORTED);
+NUMBER(nvml::kArgumentVersionMismatch, NVML_ERROR_ARGUMENT_VERSION_MISMATCH);
+NUMBER(nvml::kDeprecated, NVML_ERROR_DEPRECATED);
 NUMBER(nvml::kUnknown, NVML_ERROR_UNKNOWN);
 
 NUMBER(nvml::ComputeMode::kDefault, NVML_COMPUTEMODE_DEFAULT);
