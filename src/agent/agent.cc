@@ -6,6 +6,7 @@
 #include <optional>
 
 #include "agent/commands.h"
+#include "agent/dra_agent.h"
 #include "agent/events.h"
 #include "agent/mig_labels.h"
 #include "agent/node_config.h"
@@ -26,14 +27,15 @@ namespace {
 
 class Agent {
  public:
-  explicit Agent(const NodeProgram& program)
+  explicit Agent(NodeProgram& program)
       : program_(program),
         node_file_(program.settings.cluster.agent_dir + "/node.json"),
         feature_(program.loop, program.api, program.settings.cluster, program.clock.Wall()),
         faults_(program.loop, program.clock, program.api, program.settings.cluster),
         mig_labels_(program.loop, program.settings.cluster.agent_dir),
         directories_(program.loop),
-        node_file_watch_(program.loop, directories_, node_file_, [this] { OnNodeFileChange(); }) {
+        node_file_watch_(program.loop, directories_, node_file_, [this] { OnNodeFileChange(); }),
+        dra_(program, directories_) {
     if (program.settings.cluster.label_node) {
       labeler_.emplace(program.loop, program.clock, program.api);
       presence_.emplace(program.loop, program.api);
@@ -50,6 +52,10 @@ class Agent {
                                      {{"error", changed.error().message()}});
                       });
     }
+    std::function<void(const doc::Value&)> on_whole_node;
+    if (program.settings.cluster.dra) {
+      on_whole_node = [this](const doc::Value& node) { dra_.OnNodeStatus(node.At("status")); };
+    }
     watch_ = WatchNode(
         program.api, program.settings.cluster.node_name,
         [this, label = manager.node_label](const doc::Value& node) {
@@ -57,11 +63,12 @@ class Agent {
           if (mig_labels_.OnNode(node) && report_.mig_layout) PublishLabels();
           if (labeler_) labeler_->OnNode(node);
           feature_.OnNode(node);
+          dra_.OnNode(node);
           node_ = node;
           KeepPluginOnNode();
           if (config_) config_->SetLabel(node.At("labels").TextAt(label));
         },
-        [this] { LinkDefaultConfig(); });
+        [this] { LinkDefaultConfig(); }, std::move(on_whole_node));
     ReadNodeFile();
   }
 
@@ -138,6 +145,7 @@ class Agent {
   os::EventLoop::Handle pause_;
   os::DirectoryWatcher directories_;
   os::FileWatch node_file_watch_;
+  DraAgent dra_;
 };
 
 }  // namespace

@@ -2,15 +2,13 @@
 
 #include <utility>
 
-#include "base/log.h"
 #include "doc/json.h"
-#include "os/file.h"
 #include "report/mig_labels.h"
 
 namespace ndp::agent {
 
 MigLabels::MigLabels(os::EventLoop& loop, const std::filesystem::path& agent_directory)
-    : loop_(loop), file_(agent_directory / report::kMigLabelsFile) {}
+    : file_(loop, agent_directory / report::kMigLabelsFile, "cannot pass on the MIG labels") {}
 
 bool MigLabels::OnNode(const doc::Value& metadata) {
   doc::Value now = doc::Value::Map();
@@ -18,17 +16,8 @@ bool MigLabels::OnNode(const doc::Value& metadata) {
     now.Set(name, metadata.At("labels").TextAt(name));
   }
   if (std::exchange(labels_, now) == now) return false;
-  Write();
+  file_.Write(doc::ToJson(doc::MapOf({{"version", 1}, {"labels", labels_}})) + "\n");
   return true;
-}
-
-void MigLabels::Write() {
-  const auto written = os::AtomicWriteFile(
-      file_, doc::ToJson(doc::MapOf({{"version", 1}, {"labels", labels_}})) + "\n");
-  if (written.ok()) return retry_.Cancel();
-  if (!retry_)
-    log::Warning("cannot pass on the MIG labels", {{"error", written.error().message()}});
-  retry_ = loop_.After(std::chrono::seconds(5), [this] { Write(); });
 }
 
 labels::Labels MigLabels::LabelsOf(const report::NodeReport& node) const {

@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <string>
 
+#include "agent/file_for_plugin.h"
 #include "doc/value.h"
 #include "labels/labels.h"
 #include "os/event_loop.h"
@@ -21,12 +22,8 @@ class MigLabels {
   labels::Labels LabelsOf(const report::NodeReport& node) const;
 
  private:
-  void Write();
-
-  os::EventLoop& loop_;
-  const std::filesystem::path file_;
+  FileForPlugin file_;
   doc::Value labels_;
-  os::EventLoop::Handle retry_;
 };
 
 }  // namespace ndp::agent

@@ -1,6 +1,7 @@
 #include "agent/node_program.h"
 
 #include <csignal>
+#include <utility>
 
 #include "args/arguments.h"
 #include "args/program.h"
@@ -24,17 +25,23 @@ Result<std::unique_ptr<kube::ApiClient>> ConnectApi(os::EventLoop& loop, const C
 
 std::unique_ptr<kube::ApiWatch> WatchNode(kube::ApiClient& api, const std::string& node,
                                           std::function<void(const doc::Value& metadata)> changed,
-                                          std::function<void()> failed) {
+                                          std::function<void()> failed,
+                                          std::function<void(const doc::Value& node)> whole) {
+  const auto read = whole ? kube::ApiWatch::Read::kWholeObjects : kube::ApiWatch::Read::kMetadata;
   return std::make_unique<kube::ApiWatch>(
       api, "/api/v1/nodes?fieldSelector=metadata.name%3D" + node,
-      [changed = std::move(changed)](kube::ApiWatch::Change change, const doc::Value& object) {
-        if (change == kube::ApiWatch::Change::kSet) changed(object.At("metadata"));
+      [changed = std::move(changed), whole = std::move(whole)](kube::ApiWatch::Change change,
+                                                               const doc::Value& object) {
+        if (change != kube::ApiWatch::Change::kSet) return;
+        if (whole) whole(object);
+        changed(object.At("metadata"));
       },
       [failed = std::move(failed)](const std::string& error) {
         if (error.empty()) return log::Info("watching the node's labels again");
         log::Warning("cannot watch the node's labels; trying again", {{"error", error}});
         failed();
-      });
+      },
+      kube::ApiWatch::kLongestSilence, read);
 }
 
 int RunNodeProgram(config::Program program, const std::string& name,
@@ -52,14 +59,17 @@ int RunNodeProgram(config::Program program, const std::string& name,
 
   const auto loop = os::EventLoop::Create();
   if (!loop.ok()) return args::Fail(name, loop.error());
-  std::vector<os::EventLoop::Handle> signals;
-  for (const int signal : {SIGINT, SIGQUIT, SIGTERM}) {
-    signals.push_back((*loop)->OnSignal(signal, [&loop] { (*loop)->Stop(); }));
-  }
   const SystemClock clock;
   const auto api = ConnectApi(**loop, clock, loaded->settings);
   if (!api.ok()) return args::Fail(name, api.error());
   NodeProgram node{.settings = loaded->settings, .loop = **loop, .clock = clock, .api = **api};
+  std::vector<os::EventLoop::Handle> signals;
+  for (const int signal : {SIGINT, SIGQUIT, SIGTERM}) {
+    signals.push_back(node.loop.OnSignal(signal, [&node] {
+      if (!node.finish) return node.loop.Stop();
+      std::exchange(node.finish, nullptr)();
+    }));
+  }
   const auto running = start(node);
   if (!running.ok()) return args::Fail(name, running.error());
   const os::EventLoop::Handle give_back =

@@ -22,10 +22,11 @@ Result<std::unique_ptr<kube::ApiClient>> ConnectApi(os::EventLoop& loop, const C
                                                     const config::Settings& settings);
 
 // Calls `changed` with the node's metadata, at the start and whenever the Node object has changed.
-// Logs each new error, and calls `failed`.
+// Logs each new error, and calls `failed`. `whole`, if it is given, gets the whole object first.
 std::unique_ptr<kube::ApiWatch> WatchNode(
     kube::ApiClient& api, const std::string& node,
-    std::function<void(const doc::Value& metadata)> changed, std::function<void()> failed = [] {});
+    std::function<void(const doc::Value& metadata)> changed, std::function<void()> failed = [] {},
+    std::function<void(const doc::Value& node)> whole = nullptr);
 
 struct NodeProgram {
   const config::Settings& settings;
@@ -33,6 +34,8 @@ struct NodeProgram {
   const Clock& clock;
   kube::ApiClient& api;
   std::optional<Error> error = {};  // set it and stop the loop to end the program with an error
+  // If set, the first signal calls this instead of stopping the loop.
+  std::function<void()> finish = nullptr;
 };
 
 // Reads the options and runs the loop until SIGTERM. The object that `start` returns lives as long.

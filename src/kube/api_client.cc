@@ -97,6 +97,9 @@ ApiClient::ApiClient(os::EventLoop& loop, const Clock& clock, ApiAccess access, 
   state_->carrier = std::move(carrier);
 }
 
+ApiClient::ApiClient(const ApiClient& other, Limits limits)
+    : ApiClient(other.server_->loop, other.server_->clock, other.server_->access, limits) {}
+
 ApiClient::~ApiClient() { state_->waiting.clear(); }
 
 void ApiClient::Send(ApiRequest request, Done done) {

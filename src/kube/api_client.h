@@ -27,7 +27,7 @@ namespace ndp::kube {
 struct ApiServer;
 
 struct ApiRequest {
-  enum class Method { kGet, kCreate, kUpdate, kPatch };
+  enum class Method { kGet, kCreate, kUpdate, kPatch, kDelete };
   // kPatch is a strategic merge patch, which the server supports only for its own types.
   Method method = Method::kGet;
   std::string path;            // with the query: "/api/v1/nodes?limit=5"
@@ -36,6 +36,7 @@ struct ApiRequest {
   doc::Value fields = {};      // of the answer that are needed, see doc::JsonFilter; null: all
   // For a list with `fields`. The tree of a whole page is many times as large as its text.
   bool items_as_text = false;
+  std::string as_user = {};  // whom the request impersonates; empty: nobody
 };
 
 struct ApiResponse {
@@ -79,6 +80,8 @@ class ApiClient {
 
   ApiClient(os::EventLoop& loop, const Clock& clock, ApiAccess access, Limits limits,
             Carrier carrier = nullptr);
+  // A client of the same server whose requests do not wait for those of `other`.
+  ApiClient(const ApiClient& other, Limits limits);
   ~ApiClient();  // drops what was not answered yet
   ApiClient(const ApiClient&) = delete;
   ApiClient& operator=(const ApiClient&) = delete;

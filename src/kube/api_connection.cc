@@ -40,6 +40,8 @@ ApiMethod MethodOf(const ApiRequest& request) {
       return {EVHTTP_REQ_PUT, "application/json"};
     case ApiRequest::Method::kPatch:
       return {EVHTTP_REQ_PATCH, "application/strategic-merge-patch+json"};
+    case ApiRequest::Method::kDelete:
+      return {EVHTTP_REQ_DELETE, "application/json"};
     case ApiRequest::Method::kGet:
       break;
   }
@@ -208,6 +210,7 @@ Status ApiConnection::Start() {
                        ? "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"
                        : "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io");
   if (!token_.empty()) header("Authorization", "Bearer " + token_);
+  if (!request_.as_user.empty()) header("Impersonate-User", request_.as_user);
   if (server_->limits.compressed) header("Accept-Encoding", "gzip");
   const auto [method, content_type] = MethodOf(request_);
   if (!request_.body.is_null()) {

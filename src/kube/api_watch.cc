@@ -36,6 +36,8 @@ struct ApiWatch::State : std::enable_shared_from_this<State> {
   const Changed changed;
   const Trouble trouble;
   const Duration longest_silence;
+  bool metadata_only = true;
+  std::function<void()> after_list;
   Backoff backoff{server->limits.retry};
   // The last one seen. A list must not be older, or a server that lags would undo changes. "0": any
   // from the server's cache. Empty: the newest.
@@ -75,7 +77,7 @@ void ApiWatch::State::Connect() {
 }
 
 void ApiWatch::State::List(std::string_view query) {
-  connection->Send({.path = Path(query), .metadata_only = true},
+  connection->Send({.path = Path(query), .metadata_only = metadata_only},
                    [this](const ApiResponse& list) { OnList(list); });
 }
 
@@ -103,6 +105,7 @@ void ApiWatch::State::OnList(const ApiResponse& list) {
   version = metadata.TextAt("resourceVersion");
   listed = true;
   Follow();
+  if (after_list) after_list();
 }
 
 void ApiWatch::State::Follow() {
@@ -116,7 +119,7 @@ void ApiWatch::State::Follow() {
       {.path = Path(
            fmt::format("watch=true&allowWatchBookmarks=true&resourceVersion={}&timeoutSeconds={}",
                        version, seconds)),
-       .metadata_only = true},
+       .metadata_only = metadata_only},
       [this](const ApiResponse& end) { OnEnd(end); },
       [this](std::string_view part) { OnPart(part); });
 }
@@ -202,10 +205,15 @@ void ApiWatch::State::Tell(const std::string& error) {
 }
 
 ApiWatch::ApiWatch(ApiClient& client, std::string path, Changed changed, Trouble trouble,
-                   Duration longest_silence)
+                   Duration longest_silence, Read read)
     : state_(std::make_shared<State>(client.server_, std::move(path), std::move(changed),
                                      std::move(trouble), longest_silence)) {
+  state_->metadata_only = read == Read::kMetadata;
   state_->Connect();
+}
+
+void ApiWatch::AfterEachList(std::function<void()> listed) {
+  state_->after_list = std::move(listed);
 }
 
 bool ApiWatch::forbidden() const { return state_->forbidden; }

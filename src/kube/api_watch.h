@@ -20,12 +20,16 @@ class ApiWatch {
   using Changed = std::function<void(Change, const doc::Value& object)>;
   // `error`: why the watch does not work; empty when it works again. Called only when this changes.
   using Trouble = std::function<void(const std::string& error)>;
+  enum class Read { kMetadata, kWholeObjects };
+  static constexpr Duration kLongestSilence = std::chrono::seconds(150);
 
-  // `path` has the selector: "/api/v1/nodes?fieldSelector=metadata.name%3Dn1". Only metadata of the
-  // objects is read. A proxy can keep a dead connection open, so one that is silent for too long is
-  // replaced. The server usually sends a bookmark each minute.
+  // `path` has the selector: "/api/v1/nodes?fieldSelector=metadata.name%3Dn1". A proxy can keep a
+  // dead connection open, so one that is silent for too long is replaced. The server usually sends
+  // a bookmark each minute.
   ApiWatch(ApiClient& client, std::string path, Changed changed, Trouble trouble,
-           Duration longest_silence = std::chrono::seconds(150));
+           Duration longest_silence = kLongestSilence, Read read = Read::kMetadata);
+  // Calls `listed` after each list, which may lack objects for which no kDeleted came.
+  void AfterEachList(std::function<void()> listed);
   // Whether the server has refused the last list because a right is missing.
   bool forbidden() const;
   ~ApiWatch();

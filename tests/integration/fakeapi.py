@@ -17,6 +17,8 @@ import urllib.parse
 from typing import Any
 
 NFD = "/apis/nfd.k8s-sigs.io/v1alpha1/namespaces"
+LISTS = ("/nodes", "/pods", "/events", "/daemonsets", "/runtimeclasses", "/resourceslices", "/resourceclaims",
+         "/deviceclasses")
 
 
 def merge(old: Any, new: Any) -> Any:
@@ -30,8 +32,9 @@ def merge(old: Any, new: Any) -> Any:
 
 
 class Refused(Exception):
-    def __init__(self, status: int, message: str) -> None:
+    def __init__(self, status: int, message: str, details: dict[str, Any] | None = None) -> None:
         super().__init__(message)
+        self.details = details or {}
         self.status = status
 
 
@@ -41,6 +44,7 @@ class FakeApi:
         self.requests: list[str] = []
         self.refuse: dict[str, int] = {}  # the status for all paths that contain the text
         self.events: list[tuple[int, str, str, dict[str, Any]]] = []  # version, type, path, object
+        self.impersonated: str | None = None  # by the request that is being answered
         self.hasty = False  # ends each watch after its first event
         self.changed = threading.Condition()
         self.connections: set[socket.socket] = set()
@@ -102,13 +106,16 @@ class FakeApi:
             if body["metadata"]["resourceVersion"] != self.objects[path]["metadata"]["resourceVersion"]:
                 raise Refused(409, f"{path} has been changed")
             self.store(path, body)
+        elif path in self.objects and method == "DELETE":
+            self.delete(path)
+            return {}
         elif (target := path.removesuffix("/status")) in self.objects and method == "PATCH":
             version = self.objects[target]["metadata"]["resourceVersion"]
             if body.get("metadata", {}).get("resourceVersion", version) != version:
                 raise Refused(409, f"{path} has been changed")
             self.store(target, merge(self.objects[target], body))
             path = target
-        elif method == "GET" and path.endswith(("/nodes", "/pods", "/events", "/daemonsets", "/runtimeclasses")):
+        elif method == "GET" and path.endswith(LISTS):
             items = [each for key, each in self.objects.items() if self.selects(path, query, key)]
             start = int(query.get("continue", 0))
             end = start + int(query.get("limit", len(items)))
@@ -161,11 +168,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         status = 200
         with api.changed:
             api.requests.append(f"{self.command} {url.path}{'?watch' if watch else ''}")
+            api.impersonated = self.headers.get("Impersonate-User")
             try:
                 answer = api.answer(self.command, url.path, query, body)
             except Refused as refused:
                 status, watch = refused.status, False
-                answer = {"kind": "Status", "code": status, "message": str(refused)}
+                answer = {"kind": "Status", "code": status, "message": str(refused), "details": refused.details}
             text = json.dumps(answer).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
@@ -189,7 +197,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def send_events(self, events: list[tuple[str, dict[str, Any]]]) -> None:
         for kind, each in events:
-            line = json.dumps({"type": kind, "object": {"metadata": each["metadata"]}}).encode() + b"\n"
+            shown = {"metadata": each["metadata"]} if "PartialObjectMetadata" in self.headers["Accept"] else each
+            line = json.dumps({"type": kind, "object": shown}).encode() + b"\n"
             self.wfile.write(b"%x\r\n%s\r\n" % (len(line), line))
 
-    do_GET = do_POST = do_PUT = do_PATCH = handle_request  # noqa: N815
+    do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = handle_request  # noqa: N815

@@ -1,0 +1,80 @@
+// Keeps the node's ResourceSlices as the plugin wants them in dra-slices.json. Loop thread only.
+#pragma once
+
+#include <cstddef>
+#include <deque>
+#include <filesystem>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "agent/node_program.h"
+#include "agent/slice_plan.h"
+#include "doc/value.h"
+#include "kube/api_client.h"
+#include "kube/api_task.h"
+#include "kube/api_watch.h"
+#include "os/file_watch.h"
+#include "report/dra_files.h"
+
+namespace ndp::agent {
+
+class SlicePublisher {
+ public:
+  // `changed` is called when drops_taints, published or problem may have changed.
+  SlicePublisher(const NodeProgram& program, os::DirectoryWatcher& directories, DevicePool pool,
+                 bool drops_taints, std::function<void()> changed);
+
+  // A node that was deleted and has registered again has another uid.
+  void SetNodeUid(const std::string& uid);
+
+  // As in report::DraCluster.
+  bool drops_taints() const { return drops_taints_; }
+  const std::string& published() const { return published_; }
+  std::string problem() const;
+
+ private:
+  // The devices of a slice as we sent them, and as the server has stored them. It drops fields of
+  // features that are off, and rewrites quantities.
+  struct Written {
+    doc::Value sent, stored;
+  };
+
+  void ReadFile();
+  void Publish(kube::ApiClient::Done done);
+  void OnList(const doc::Value& present, kube::ApiClient::Done done);
+  std::vector<doc::Value> WantedSlices(const doc::Value& present) const;
+  void SendAll(std::deque<kube::ApiRequest> requests, std::string digest,
+               kube::ApiClient::Done done);
+  // Both return whether the slices must be planned again.
+  bool OnWritten(const doc::Value& sent, const doc::Value& stored);
+  bool LeaveOutInvalid(const doc::Value& sent, const kube::ApiResponse& refusal);
+  // Whether we may undo another program's change now. Each time, the next one must wait longer.
+  bool TakeTurn();
+  void Wait(os::EventLoop::Handle& timer, Duration time);
+
+  const NodeProgram& program_;
+  kube::ApiClient api_;  // of its own, so that a taint does not wait for events
+  const std::filesystem::path file_;
+  const std::function<void()> changed_;
+  DevicePool pool_;
+  bool drops_taints_;
+  std::optional<report::DraSlices> wanted_;  // nullopt while no plugin runs that knows its devices
+  std::map<std::string, Written> written_;   // by the name of the slice
+  std::vector<doc::Value> invalid_;          // devices that the server has refused
+  bool applied_ = false;                     // the server has had wanted_
+  std::string published_;
+  std::string file_problem_, request_problem_, invalid_problem_;
+  kube::Backoff turns_{std::chrono::seconds(30)};
+  MonoTime last_turn_;
+  os::EventLoop::Handle next_turn_;
+  os::EventLoop::Handle objection_;  // runs while a newer agent can take the slices back
+  kube::ApiTask task_;
+  os::FileWatch file_watch_;
+  kube::ApiWatch watch_;
+};
+
+}  // namespace ndp::agent

@@ -1,0 +1,298 @@
+"""`ndp-kube agent --dra` against an API server that can be old, or fail. The tests write the plugin's files.
+
+tests/cluster has the real API server.
+"""
+
+import copy
+import json
+
+import pytest
+from fakeapi import FakeApi, Refused
+from simnode import LIMIT_S, eventually
+from test_agent import NODE, Agent
+
+SLICES = "/apis/resource.k8s.io/v1/resourceslices"
+CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
+FIRST = f"{SLICES}/n1-gpu.nvidia.com-00"
+DRIVER = "gpu.nvidia.com"
+WRITER = "nvidia.com/ndp.writer"
+TAINT = {"key": "gpu.nvidia.com/xid", "value": "79", "effect": "NoSchedule"}
+
+
+class DraApi(FakeApi):
+    """Changes and refuses slices, and limits claims, as the real server does."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.version = "v1.37.2"
+        self.drops_taints = False
+        self.claim_readers = {"system:node:n1"}  # None: without impersonation
+        self.writes = []
+        self.put(NODE, status={"nodeInfo": {"kubeletVersion": "v1.36.1", "containerRuntimeVersion": "cri-o://1.36"}})
+
+    def answer(self, method, path, query, body):
+        if path == "/version":
+            return {"gitVersion": self.version}
+        if "/resourceclaims/" in path and self.impersonated not in self.claim_readers:
+            raise Refused(403, 'User "system:serviceaccount:gpu:ndp" cannot get resource "resourceclaims"')
+        if path.startswith(CLAIMS) and path.endswith(("/elsewhere", "/ndp-trial")) and self.impersonated:
+            raise Refused(403, f'User "{self.impersonated}" cannot get resource "resourceclaims": no relationship')
+        if path.startswith(SLICES) and method != "GET" and not any(part in path for part in self.refuse):
+            if method != "DELETE":
+                self.admit(body["spec"])
+            if "dryRun" in query:
+                return body
+            answer = super().answer(method, path, query, body)
+            self.writes.append(method)
+            return answer
+        return super().answer(method, path, query, body)
+
+    def admit(self, spec):
+        assert len(spec["devices"]) <= 64
+        for index, device in enumerate(spec["devices"]):
+            if "_" in device["name"]:
+                raise Refused(422, "must be a DNS label", {"causes": [{"field": f"spec.devices[{index}].name"}]})
+            for taint in device.get("taints", []):
+                taint.setdefault("timeAdded", f"write {len(self.writes)}")
+            if self.drops_taints:
+                device.pop("taints", None)
+            for capacity in device.get("capacity", {}).values():
+                capacity["value"] = capacity["value"].replace("81920Mi", "80Gi")
+        if not spec["devices"]:
+            del spec["devices"]
+
+    def slices(self):
+        with self.changed:
+            return [copy.deepcopy(each) for path, each in sorted(self.objects.items()) if path.startswith(SLICES)]
+
+    def devices(self):
+        """The keys of their taints, by name."""
+        return {device["name"]: [taint["key"] for taint in device.get("taints", [])]
+                for each in self.slices() for device in each["spec"].get("devices", [])}
+
+
+class DraAgent(Agent):
+    def start(self, *args):
+        super().start("--dra", *args)
+        return self
+
+    def give(self, name, **content):
+        new = self.link.parent / "new"
+        new.write_text(json.dumps({"version": 1, **content}))
+        new.rename(self.link.parent / name)
+
+    def read(self, name="dra-cluster.json"):
+        return json.loads((self.link.parent / name).read_text())
+
+    def publish(self, devices, wanted=True):
+        """Returns the writes that it took."""
+        before = eventually(self.read, "the agent knows the cluster")["published"]
+        writes = len(self.api.writes)
+        self.give("dra-slices.json", wanted=wanted, devices=devices)
+        eventually(lambda: self.read()["published"] not in ("", before), "the devices are published")
+        return self.api.writes[writes:]
+
+    def ask(self, *names, uids=None):
+        self.give("dra-asked.json", claims=[
+            {"request": f"for {name}", "namespace": "default", "name": name, "uid": (uids or {}).get(name, f"uid-{name}")}
+            for name in names])
+
+    def answer(self, name):
+        def find():
+            return [each for each in self.read("dra-answers.json")["answers"] if each["request"] == f"for {name}"]
+
+        return eventually(find, f"{name} is answered")[0]
+
+
+@pytest.fixture
+def agents(tmp_path):
+    """Makes an agent. All have the same API server."""
+    api = DraApi(tmp_path)
+    made = []
+
+    def make():
+        made.append(DraAgent(tmp_path / str(len(made)), None, api))
+        return made[-1]
+
+    yield make
+    for each in made:
+        each.close()
+    api.stop()
+
+
+def gpus(count, tainted=(), parts=0):
+    def device(name, gpu, **more):
+        return {"name": name, "attributes": {key: {"string": text} for key, text in ({"uuid": name} | more).items()},
+                "capacity": {"memory": {"value": "81920Mi"}}} | ({"taints": [TAINT]} if gpu in tainted else {})
+
+    if not parts:
+        return [device(f"gpu-{gpu}", gpu) for gpu in range(count)]
+    return [device(f"gpu-{gpu}-mig-{part}", gpu, parentUUID=f"gpu-{gpu}") for gpu in range(count) for part in range(parts)]
+
+
+def put_claim(api, name, config=(), **status):
+    results = [{"request": "a/b", "driver": DRIVER, "pool": "n1", "device": "gpu-0", "adminAccess": True},
+               {"request": "nic", "driver": "net.example.com", "pool": "n1", "device": "nic-0"}]
+    api.put(f"{CLAIMS}/{name}", status={"allocation": {"devices": {"results": results, "config": config}}} | status)
+
+
+def test_without_the_option_it_only_passes_on_the_label(agents):
+    agent = agents()
+    agent.give("dra-slices.json", wanted=True, devices=gpus(1))
+    agent.ask("a")
+    Agent.start(agent)
+    eventually((agent.link.parent / "mig.json").exists, "the agent has read its node")
+    assert not (agent.link.parent / "dra-cluster.json").exists()
+    agent.api.put(NODE, labels={"nvidia.com/ndp.api": "dra"})
+    cluster = eventually(agent.read, "the label is passed on")
+    assert (cluster["api"], cluster["usable"]) == ("dra", False) and "dra.enabled" in cluster["problem"]
+    agent.api.put(NODE)
+    eventually(lambda: agent.read()["api"] == "", "the label is gone")
+    assert not [each for each in agent.api.requests if "resource.k8s.io" in each or "/version" in each]
+
+
+def test_a_fault_costs_one_write_and_slices_come_back(agents):
+    agent = agents().start()
+    api = agent.api
+    assert agent.publish(gpus(16, parts=7)) == ["POST", "POST"]
+    assert agent.read() | {"published": ""} == {
+        "version": 1, "nodeName": "n1", "api": "", "usable": True, "problem": "", "kubeletVersion": "v1.36.1",
+        "serverVersion": "v1.37.2", "containerRuntimeVersion": "cri-o://1.36", "dropsTaints": False, "published": "",
+        "publishProblem": ""}
+    assert [len(each["spec"]["devices"]) for each in api.slices()] == [63, 49]
+    # The devices of GPU 9 would be in both slices if they were cut after the 64th.
+    assert agent.publish(gpus(16, [9], parts=7)) == ["PUT"]
+    since = api.slices()[1]["spec"]["devices"][0]["taints"]
+    assert agent.publish(gpus(16, [9, 10], parts=7)) == ["PUT"]
+    assert api.slices()[1]["spec"]["devices"][0]["taints"] == since
+    assert [each["spec"]["pool"] for each in api.slices()] == [{"name": "n1", "generation": 1, "resourceSliceCount": 2}] * 2
+    assert agent.publish(gpus(16, [0], parts=7)) == ["PUT", "PUT"]
+    assert [each["spec"]["pool"]["generation"] for each in api.slices()] == [2, 2]
+    assert agent.publish(gpus(2)) == ["PUT", "DELETE"]
+    assert api.objects[FIRST]["spec"]["pool"] == {"name": "n1", "generation": 3, "resourceSliceCount": 1}
+
+    writes = len(api.writes)
+    api.delete(FIRST)
+    eventually(lambda: api.devices() == {"gpu-0": [], "gpu-1": []}, "the slice is back")
+    api.put(NODE, metadata={"uid": "again"}, status={"nodeInfo": {"kubeletVersion": "v1.37.0"}})
+    eventually(lambda: api.objects[FIRST]["metadata"]["ownerReferences"][0]["uid"] == "again", "the new node owns it")
+    eventually(lambda: agent.read()["kubeletVersion"] == "v1.37.0", "the kubelet's upgrade is passed on")
+    with api.changed:
+        api.store(FIRST, api.slices()[0] | {"spec": api.objects[FIRST]["spec"] | {"devices": gpus(3)}})
+    eventually(lambda: len(api.devices()) == 2, "a change by another program is undone")
+    api.stop()
+    agent.give("dra-slices.json", wanted=True, devices=[])
+    eventually(lambda: "cannot connect" in agent.read()["publishProblem"], "the plugin learns of the trouble")
+    assert agent.read()["usable"]
+    api.start()
+    eventually(lambda: not api.devices() and not agent.read()["publishProblem"], "the slice is empty")
+    assert api.writes[writes:] == ["POST", "PUT", "PUT", "PUT"]
+
+
+def test_slices_of_nvidias_driver_go_only_when_ndp_serves(agents):
+    agent = agents()
+    api = agent.api
+    theirs = f"{SLICES}/n1-gpu.nvidia.com-x7k2p"
+    api.put(theirs, spec={"nodeName": "n1", "pool": {"name": "n1", "generation": 7}, "devices": gpus(1)})
+    agent.start()
+    assert agent.publish([], wanted=False) == []
+    assert agent.publish(gpus(2)) == ["POST", "DELETE"]
+    assert [each["spec"]["pool"]["generation"] for each in api.slices()] == [8]
+    # A new pod has no file yet.
+    (agent.link.parent / "dra-slices.json").unlink()
+    (agent.link.parent / "dra-cluster.json").unlink()
+    agent.start()
+    eventually(agent.read, "the new agent knows the cluster")
+    assert api.devices()
+    assert agent.publish([], wanted=False) == ["DELETE"]
+
+
+def test_a_device_is_left_out_if_the_server_drops_its_taint_or_refuses_it(agents):
+    agent = agents()
+    api = agent.api
+    agent.start()
+    agent.publish(gpus(2) + [{"name": "not_valid"}])
+    assert api.devices() == {"gpu-0": [], "gpu-1": []}
+    assert agent.read()["publishProblem"].startswith("not_valid is left out: 422")
+    api.drops_taints = True
+    agent.publish(gpus(2, [0]))
+    assert api.devices() == {"gpu-1": []} and agent.read()["dropsTaints"] and not agent.read()["publishProblem"]
+
+    agent.stop()
+    agent = agents().start()
+    agent.publish(gpus(2))
+    assert agent.read()["dropsTaints"]
+    assert agent.publish(gpus(2, [1])) == ["PUT"]
+    assert api.devices() == {"gpu-0": []}
+
+
+def test_the_later_agent_wins_until_it_is_gone(agents):
+    old = agents().start()
+    api = old.api
+    old.publish(gpus(2))
+    new = agents().start()
+    new.publish(gpus(3))
+    writer = api.objects[FIRST]["metadata"]["annotations"][WRITER]
+    start = len(api.events)
+
+    def changes():
+        return [each for _, _, path, each in api.events[start:] if path == FIRST]
+
+    eventually(lambda: [each["metadata"]["annotations"][WRITER] for each in changes()].count(writer) >= 2,
+               "the new agent has objected twice")
+    assert {len(each["spec"]["devices"]) for each in changes()} == {3}
+    new.stop()
+    eventually(lambda: len(api.devices()) == 2, "the old agent takes over after a rollback", 120)
+
+
+@pytest.mark.parametrize(("refuse", "readers", "problem"), [
+    ({"resource.k8s.io": 404}, {None}, "needs Kubernetes 1.34"),
+    ({"resourceslices": 403}, {None}, "cannot list ResourceSlices: 403"),
+    ({}, set(), "cannot read ResourceClaims: 403"),
+])
+def test_what_the_cluster_lacks_is_named_until_it_comes(agents, refuse, readers, problem):
+    agent = agents()
+    agent.api.refuse, agent.api.claim_readers = refuse, readers
+    agent.give("dra-slices.json", wanted=True, devices=gpus(1))
+    cluster = eventually(agent.start().read, "the agent knows the cluster")
+    assert not cluster["usable"] and problem in cluster["problem"] and not agent.api.slices()
+    agent.api.refuse, agent.api.claim_readers = {}, {None}
+    eventually(lambda: agent.read()["published"] and agent.read()["usable"], "DRA is usable", 120)
+
+
+def test_each_claim_gets_its_own_answer(agents):
+    agent = agents().start()
+    api = agent.api
+    config = {"source": "FromClaim", "requests": ["a"], "opaque": {"driver": DRIVER, "parameters": {"kind": "GpuConfig"}}}
+    put_claim(api, "good", [config, {"source": "FromClass", "opaque": {"driver": "net.example.com", "parameters": {}}}],
+              reservedFor=[{"resource": "pods", "name": "p", "uid": "1"}, {"resource": "podgroups", "name": "g"}])
+    put_claim(api, "again")
+    put_claim(api, "free", allocation=None)
+    put_claim(api, "huge", [{"opaque": {"driver": DRIVER, "parameters": {"a": "b" * 10_000}}}] * 32)
+    put_claim(api, "deep", [{"opaque": {"driver": DRIVER, "parameters": json.loads("[" * 99 + "]" * 99)}}])
+    errors = {"again": "another one has its name", "free": "not allocated", "huge": "larger than 256 KiB",
+              "gone": "404", "elsewhere": "no relationship", "../../pods/a": "not a valid name", "deep": "JSON"}
+    agent.ask(*errors, "good", uids={"again": "earlier"})
+    assert agent.answer("good") == {
+        "request": "for good", "uid": "uid-good", "pods": [{"name": "p", "uid": "1"}],
+        "results": [{"request": "a/b", "pool": "n1", "device": "gpu-0", "adminAccess": True}],
+        "configs": [{"source": "FromClaim", "requests": ["a"], "parameters": {"kind": "GpuConfig"}}]}
+    for name, error in errors.items():
+        assert error in agent.answer(name)["error"] and not agent.answer(name)["results"]
+    assert api.requests.count(f"GET {CLAIMS}/good") == 1
+
+    # `helm upgrade` can change the rights without a restart.
+    api.claim_readers = {None}
+    agent.ask("again")
+    assert eventually(lambda: agent.answer("again")["results"], "the claim is read without impersonation")
+    assert len(agent.read("dra-answers.json")["answers"]) == 1
+
+    # The pod is being replaced, and the API server restarts.
+    api.stop()
+    put_claim(api, "late")
+    agent.ask("late")
+    eventually(lambda: "default/late" in agent.log(), "the agent has tried")
+    agent.process.terminate()
+    api.start()
+    assert agent.answer("late")["results"]
+    assert agent.process.wait(LIMIT_S) == 0
