@@ -13,6 +13,22 @@ image:
 # Secrets for pulling the image
 imagePullSecrets: []
 
+# The API by which nodes offer their GPUs: `device-plugin` or `dra`; see docs/dra.md. The node's label `nvidia.com/ndp.api` wins over it. null: as in the configuration file, or else `device-plugin`
+api: null
+dra:
+  # Whether to install the classes and rights for DRA, so that a label can switch a node to it. `api: dra` implies it. Needs Kubernetes 1.34 or later
+  enabled: false
+  # Whether claims with `adminAccess` get GPUs that other claims hold. null: as in the configuration file, or else false
+  adminAccess: null
+  # Whether Kubernetes evicts the pods of a faulty GPU. null: as in the configuration file, or else false
+  evict: null
+  # Whether to create the DeviceClasses. Those that exist and belong to another release are always left alone
+  classes: true
+  # More resource names that get a class, such as `nvidia.com/a100`. The usual ones and those in `config.map` have one
+  resources: []
+  # Whether the agent reads claims in the name of its node, which shows it only those of that node. false: it may get any claim by name. null: from Kubernetes 1.36 on
+  impersonateNode: null
+
 # How containers get their GPUs: `auto`, `driver-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`; with NVIDIA's runtime class `envvar`
 deviceListStrategy: null
 # How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`

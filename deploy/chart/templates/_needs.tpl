@@ -6,7 +6,8 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   opensDriver   no runtime gives the container the driver, so it needs privileges to open the GPUs
   resets        the plugin must be able to run the node's nvidia-smi as root
   driverRoot    the container sees the driver's files on the node
-  cdi, mig, mps, volumeMounts   these may be used on some node
+  cdi, dra, mig, mps, volumeMounts   these may be used on some node
+  draByDefault  nodes without the label nvidia.com/ndp.api may use DRA
   migLayouts    the plugin may change MIG, so it needs privileges and the node's /dev
   devDirectory  the node's /dev, if layouts need it and it is not in the driver root
   mpsByLabel    only a node's label can tell whether it uses MPS
@@ -19,6 +20,9 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 {{- $files := include "ndp.readFiles" $v.config.map | fromJson -}}
 {{- $chosen := $v.devicePlugin.env.DEVICE_LIST_STRATEGY | default $v.deviceListStrategy -}}
 {{- $strategies := $chosen | default $files.strategies -}}
+{{- $api := $v.devicePlugin.env.NDP_API | default $v.api -}}
+{{- $dra_by_default := and $plugin (empty $api | ternary $files.dra (eq $api "dra")) -}}
+{{- $dra := and $plugin (or $v.dra.enabled $dra_by_default) -}}
 {{- $unknown := and $own_files (not $chosen) -}}
 
 {{- /* A container without privileges can get the GPUs only from NVIDIA's runtime. */ -}}
@@ -44,10 +48,12 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "resets" $resets
       "migLayouts" $layouts
       "devDirectory" (and $layouts $dev_apart | ternary $dev "")
-      "driverRoot" (or $opens $layouts $resets (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))
-      "cdi" (and $plugin (or $unknown (contains "cdi" $strategies)))
+      "driverRoot" (or $opens $layouts $resets $dra (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))
+      "cdi" (and $plugin (or $unknown $dra (contains "cdi" $strategies)))
+      "dra" $dra
+      "draByDefault" $dra_by_default
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))
-      "mig" (empty $mig | ternary (or $own_files $files.mig $layouts) (ne $mig "none"))
+      "mig" (empty $mig | ternary (or $own_files $files.mig $layouts $dra) (ne $mig "none"))
       "mps" (and $plugin (or $v.mps.enabled $files.mps $own_files))
       "besideOperator" (list $v.nodeSelector $v.mps.nodeSelector $v.affinity | toJson | contains "nvidia.com/gpu.deploy.")
       "mpsByLabel" (and $plugin $own_files (not $v.mps.enabled)) -}}
@@ -62,15 +68,17 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 {{- $layout := "" -}}
 {{- $mps := false -}}
 {{- $reset := false -}}
+{{- $dra := false -}}
 {{- range . -}}
   {{- $file := fromYaml . | toJson | lower | fromJson -}}
   {{- $strategies = include "ndp.textAt" (list $file "flags" "plugin" "deviceliststrategy") | append $strategies -}}
   {{- $mig = or $mig (has (include "ndp.textAt" (list $file "flags" "migstrategy")) (list "single" "mixed")) -}}
   {{- $reset = or $reset (eq (include "ndp.textAt" (list $file "health" "recovery" "autoreset")) "true") -}}
+  {{- $dra = or $dra (eq (include "ndp.textAt" (list $file "api")) "dra") -}}
   {{- $layout = or $layout (include "ndp.textAt" (list $file "mig" "layout")) -}}
   {{- $mps = or $mps (ne (include "ndp.textAt" (list $file "sharing" "mps" "resources")) "") -}}
 {{- end -}}
-{{ dict "strategies" (compact $strategies | join ",") "mig" $mig "layout" $layout "mps" $mps "autoReset" $reset | toJson }}
+{{ dict "strategies" (compact $strategies | join ",") "mig" $mig "layout" $layout "mps" $mps "autoReset" $reset "dra" $dra | toJson }}
 {{- end }}
 
 {{/* list MAP KEY...: like dig, but empty if something on the way is not a map. */}}

@@ -187,6 +187,9 @@ rollingUpdate:
 {{- if .Values.mig.fromLabel }}{{ $_ := set $env "MIG_FROM_LABEL" true }}{{ end -}}
 {{- if .Values.mig.configMap }}{{ $_ := set $env "MIG_CONFIG_FILE" "/mig-configs/config.yaml" }}{{ end -}}
 {{- range $name, $value := dict
+      "NDP_API" .Values.api
+      "NDP_DRA_ADMIN_ACCESS" .Values.dra.adminAccess
+      "NDP_DRA_EVICT" .Values.dra.evict
       "DEVICE_LIST_STRATEGY" .Values.deviceListStrategy
       "MIG_STRATEGY" .Values.migStrategy
       "MIG_LAYOUT" .Values.mig.layout

@@ -52,6 +52,31 @@
     message: an event of ndp must be named after its object and reason
   - expression: "!has(object.metadata.finalizers)"
     message: ndp cannot add finalizers
+{{- if .Ndp.dra }}
+---
+{{ include "ndp.policyHead" (list . "-agent-slices" "-service-account" "resource.k8s.io" "resourceslices") }}
+  validations:
+  - expression: >-
+      variables.node != '' && [object, oldObject].all(s, s == null || s.spec.?nodeName.orValue('') == variables.node)
+    message: ndp can publish devices only for the node on which it runs
+  - expression: "[object, oldObject].all(s, s == null || s.spec.driver == 'gpu.nvidia.com')"
+    message: ndp can publish devices only as the driver gpu.nvidia.com
+  # Claims name a device by its pool, so a slice in another pool could hide or taint the GPUs of another node.
+  - expression: object == null || object.spec.pool.name == variables.node
+    message: the pool of a ResourceSlice of ndp must be named after its node
+  # Otherwise it could take the name that another node needs.
+  - expression: >-
+      object == null || object.metadata.name.startsWith(variables.node) &&
+      object.metadata.name.substring(size(variables.node)).matches('^-gpu[.]nvidia[.]com-[0-9]{2}$')
+    message: a ResourceSlice of ndp must be named after its node
+  - expression: >-
+      object == null || object.metadata.?ownerReferences.orValue([]).all(o, o.kind == 'Node' && o.name == variables.node)
+    message: only its node can own a ResourceSlice of ndp
+  - expression: >-
+      object == null ||
+      object.metadata.?finalizers.orValue([]).all(f, oldObject != null && f in oldObject.metadata.?finalizers.orValue([]))
+    message: ndp cannot add finalizers
+{{- end }}
 {{- if eq (include "ndp.findsGpus" .) "true" }}
 ---
 {{ include "ndp.policyHead" (list . "-gpu-finder" "-gpu-finder" "" "nodes") }}

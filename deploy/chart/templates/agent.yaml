@@ -18,6 +18,16 @@ rules:
 - {apiGroups: [""], resources: [nodes], verbs: [get]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 {{- end }}
+{{- if .Ndp.dra }}
+- {apiGroups: [resource.k8s.io], resources: [resourceslices], verbs: [list, watch, create, update, delete]}
+{{- if eq (include "ndp.impersonatesNode" .) "true" }}
+# Only to get a claim, and only as the node of the token's pod.
+- {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: ["impersonate-on:associated-node:get"]}
+- {apiGroups: [authentication.k8s.io], resources: [nodes], verbs: ["impersonate:associated-node"]}
+{{- else }}
+- {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [get]}
+{{- end }}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -135,6 +135,9 @@ spec:
         {{- if .Ndp.cdi }}
         - {name: cdi, mountPath: /var/run/cdi}
         {{- end }}
+        {{- if .Ndp.dra }}
+        - {name: plugins-registry, mountPath: /var/lib/kubelet/plugins_registry}
+        {{- end }}
         {{- if $agent }}
         - {name: agent, mountPath: /run/ndp}
         {{- if $config }}
@@ -165,6 +168,9 @@ spec:
         {{- end }}
         {{- if eq (include "ndp.labelsNode" .) "true" }}
         - {name: LABEL_NODE, value: "true"}
+        {{- end }}
+        {{- if .Ndp.dra }}
+        - {name: NDP_DRA, value: "true"}
         {{- end }}
         {{- if and $plugin .Values.agent.nodeCondition }}
         - {name: NODE_CONDITION, value: "true"}
@@ -207,6 +213,10 @@ spec:
       {{- if .Ndp.cdi }}
       - name: cdi
         hostPath: {path: /var/run/cdi, type: DirectoryOrCreate}
+      {{- end }}
+      {{- if .Ndp.dra }}
+      - name: plugins-registry
+        hostPath: {path: {{ include "ndp.path" (print .Values.kubeletDir "/plugins_registry") }}, type: Directory}
       {{- end }}
       {{- with .Values.mig.configMap }}
       - name: mig-configs

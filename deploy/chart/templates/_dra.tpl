@@ -1,0 +1,97 @@
+{{/* "true" if the agent reads claims by constrained impersonation, which is on from Kubernetes 1.36. */}}
+{{- define "ndp.impersonatesNode" -}}
+{{- $wanted := .Values.dra.impersonateNode -}}
+{{ kindIs "bool" $wanted | ternary $wanted (semverCompare ">=1.36.0-0" .Capabilities.KubeVersion.Version) }}
+{{- end }}
+
+{{/*
+Sets in .Ndp:
+  classes         the specs of the DeviceClasses of this release, by name
+  foreignClasses  the names of those that we need, but that exist and are not ours. Helm would refuse to install them
+  rivalClasses    the names of other classes that serve nvidia.com/gpu
+*/}}
+{{- define "ndp.findClasses" -}}
+{{- $classes := dict -}}
+{{- $foreign := list -}}
+{{- $rivals := list -}}
+{{- if .Ndp.dra }}{{ include "ndp.validateDra" . }}{{ end -}}
+{{- if and .Ndp.dra .Values.dra.classes -}}
+  {{- $device := "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com']" -}}
+  {{- /* Unlike NVIDIA's, these serve no resource name: an older kubelet would start such a pod without its GPU. */ -}}
+  {{- range list "gpu" "mig" -}}
+    {{- $_ := set $classes (print . ".nvidia.com") (dict "selects" (printf "%s.type == '%s'" $device .)) -}}
+  {{- end -}}
+  {{- range include "ndp.draResources" . | splitList " " | compact -}}
+    {{- $name := trimPrefix "nvidia.com/" . -}}
+    {{- /* Resource names may have capitals and underscores, and names of objects may not. */ -}}
+    {{- if not (regexMatch `^[a-z0-9]+((-+|\.)[a-z0-9]+)*$` $name) -}}
+      {{- $name = print (regexReplaceAll "[^a-z0-9]+" (lower $name) "-") "-" (sha256sum . | trunc 8) -}}
+    {{- end -}}
+    {{- $_ := set $classes (print $name ".ndp.nvidia.com") (dict "resource" . "selects" (printf "%s.?resourceName.orValue('') == '%s'" $device .)) -}}
+  {{- end -}}
+  {{- range (lookup "resource.k8s.io/v1" "DeviceClass" "" "").items -}}
+    {{- $owner := .metadata.annotations | default dict -}}
+    {{- if not (and (eq (get $owner "meta.helm.sh/release-name") $.Release.Name) (eq (get $owner "meta.helm.sh/release-namespace") $.Release.Namespace)) -}}
+      {{- if and (eq (dig "spec" "extendedResourceName" "" .) "nvidia.com/gpu") (ne .metadata.name "gpu.ndp.nvidia.com") }}{{ $rivals = append $rivals .metadata.name }}{{ end -}}
+      {{- if hasKey $classes .metadata.name }}{{ $foreign = append $foreign .metadata.name }}{{ $_ := unset $classes .metadata.name }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $_ := set .Ndp "classes" $classes -}}
+{{- $_ := set .Ndp "foreignClasses" $foreign -}}
+{{- $_ := set .Ndp "rivalClasses" $rivals -}}
+{{- end }}
+
+{{/* The resource names that pods can ask for on nodes with DRA, separated by spaces. */}}
+{{- define "ndp.draResources" -}}
+{{- $names := join "," .Values.dra.resources | splitList "," | compact | concat (list "gpu") -}}
+{{- if .Ndp.mig -}}
+  {{- range regexFindAll `[0-9]g\.[0-9]+gb\S*` (.Files.Get "files/mig-profiles.txt") -1 -}}
+    {{- $names = replace "+" "." . | print "mig-" | append $names -}}
+  {{- end -}}
+{{- end -}}
+{{- range .Values.config.map -}}
+  {{- $section := (fromYaml .).resources -}}
+  {{- range kindIs "map" $section | ternary $section dict -}}
+    {{- range kindIs "slice" . | ternary . list }}{{ $names = include "ndp.textAt" (list . "name") | append $names }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- if semverCompare ">=1.36.0-0" .Capabilities.KubeVersion.Version -}}
+  {{- range $names }}{{ if include "ndp.isResourceName" . }} nvidia.com/{{ trimPrefix "nvidia.com/" . }}{{ end }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Empty if it is not. */}}
+{{- define "ndp.isResourceName" -}}
+{{ regexFind `^(nvidia\.com/)?[A-Za-z0-9]([\w.-]{0,61}[A-Za-z0-9])?$` . }}
+{{- end }}
+
+{{- define "ndp.validateDra" -}}
+{{- $value := .Values.dra.enabled | ternary "dra.enabled" "api" -}}
+{{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version -}}
+{{- fail (printf "%s: DRA needs Kubernetes 1.34 or later, and this is %s. With `helm template`, give your version with --kube-version" $value .Capabilities.KubeVersion.Version) -}}
+{{- end -}}
+{{- if not .Values.agent.enabled -}}
+{{- fail (printf "%s: with DRA, the agent publishes the GPUs and reads the claims. Set agent.enabled=true" $value) -}}
+{{- end -}}
+{{- range join "," .Values.dra.resources | splitList "," | compact -}}
+{{- if not (include "ndp.isResourceName" .) -}}
+{{- fail (printf "dra.resources: %q is not a resource name of ndp; expected e.g. nvidia.com/a100" .) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "ndp.draWarnings" -}}
+{{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
+DRA: before Kubernetes 1.36, nodes with DRA run only pods with claims, and none that asks for nvidia.com/gpu. Run `helm upgrade` again after the cluster's upgrade.
+{{- end }}
+{{- with .Ndp.foreignClasses }}
+dra.classes: this release leaves {{ join ", " . | abbrev 200 }} to their present owner. If you remove that, such as NVIDIA's DRA driver, run `helm upgrade` again at once: new claims need the classes.
+{{- end }}
+{{- with .Ndp.rivalClasses }}
+dra.classes: the DeviceClass {{ join ", " . | abbrev 200 }} also serves nvidia.com/gpu, and Kubernetes uses the newest class. ndp's class finds no GPU on nodes with NVIDIA's DRA driver. See docs/dra.md.
+{{- end }}
+{{- if and .Ndp.dra (ne (include "ndp.hasPolicies" .) "true") }}
+agent.admissionPolicies: without them, the agent of one node can change the devices of all nodes and of other DRA drivers.
+{{- end }}
+{{- end }}

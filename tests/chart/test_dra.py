@@ -1,0 +1,85 @@
+"""What the values `api` and `dra` add, and that nothing is added without them."""
+
+import json
+import re
+
+import pytest
+from test_chart import env, host_folders, run_helm, volumes
+from test_drop_in import NAME, Release
+
+NEW = "--kube-version=1.36.0"
+REGISTRY = "/var/lib/kubelet/plugins_registry"
+
+
+def claim_rights(release):
+    rules = [rule for each in release.objects for rule in each.get("rules", [])]
+    return {verb for rule in rules for verb in rule["verbs"] if "resourceclaims" in rule["resources"] or ":" in verb}
+
+
+def served(release):
+    """The name of the class for each resource name."""
+    return {spec["extendedResourceName"]: name for name, spec in release.specs("DeviceClass").items()
+            if "extendedResourceName" in spec}
+
+
+@pytest.mark.parametrize("values", [
+    {},
+    {"api": "device-plugin", "config": {"map": {"default": "api: dra"}}, "dra": {"resources": ["a100"]}},
+    {"api": "dra", "devicePlugin": {"enabled": False}, "gfd": {"enabled": True}},
+])
+def test_without_dra_there_is_no_object_right_or_mount_for_it(values):
+    release = Release(values, NEW)
+    text = json.dumps(release.objects)
+    for word in ["resource.k8s.io", "impersonate", "plugins_registry", '"NDP_DRA"', "/var/run/cdi"]:
+        assert word not in text
+    assert "DRA" not in release.warnings
+
+
+@pytest.mark.parametrize(("values", "api"), [
+    ({"api": "dra"}, "dra"),
+    ({"dra": {"enabled": True}}, None),
+    ({"config": {"map": {"default": "api: dra"}}}, None),
+    ({"devicePlugin": {"env": {"NDP_API": "dra"}}}, "dra"),
+])
+def test_each_way_to_ask_for_dra_gets_all_that_it_needs(values, api):
+    release = Release(values | {"runtimeClassName": "nvidia", "kubeletDir": "/data/kubelet"}, NEW)
+    pod = release.pod()
+    assert env(pod).get("NDP_API") == api and env(pod, "agent")["NDP_DRA"] == "true"
+    assert not {"NDP_DRA_ADMIN_ACCESS", "NDP_DRA_EVICT"} & set(env(pod))
+    assert volumes(pod, "nvidia-device-plugin-ctr")[REGISTRY]["hostPath"]["path"] == "/data/kubelet/plugins_registry"
+    assert {"/", "/var/run/cdi"} <= host_folders(pod)
+    assert not any("hostPath" in each for each in volumes(pod, "agent").values())
+    assert f"{NAME}-agent-slices" in release.specs("ValidatingAdmissionPolicyBinding")
+    assert {"gpu.nvidia.com", "mig.nvidia.com", "gpu.ndp.nvidia.com"} <= set(release.specs("DeviceClass"))
+
+
+def test_the_agent_reads_all_claims_only_if_the_server_cannot_limit_it():
+    assert claim_rights(Release({"api": "dra"}, NEW)) == {"impersonate-on:associated-node:get",
+                                                          "impersonate:associated-node"}
+    assert claim_rights(Release({"api": "dra", "dra": {"impersonateNode": False}}, NEW)) == {"get"}
+    old = Release({"api": "dra", "dra": {"evict": True, "adminAccess": True}}, "--kube-version=1.35.4-gke.1")
+    assert claim_rights(old) == {"get"}
+    assert not served(old) and "only pods with claims" in old.warnings
+    assert env(old.pod())["NDP_DRA_EVICT"] == env(old.pod())["NDP_DRA_ADMIN_ACCESS"] == "true"
+
+
+def test_resource_names_get_classes():
+    named = "resources: {gpus: [{pattern: '*A100*', name: A100_big}], mig: [{pattern: 1g.5gb, name: nvidia.com/small}]}"
+    values = {"api": "dra", "dra": {"resources": ["nvidia.com/t4", "gpu"]}, "config": {"map": {"default": named}}}
+    classes = served(Release(values | {"migStrategy": "none"}, NEW))
+    assert set(classes) == {f"nvidia.com/{name}" for name in ["gpu", "t4", "A100_big", "small"]}
+    assert all(re.fullmatch(r"[a-z0-9-]+\.ndp\.nvidia\.com", name) for name in classes.values())
+    assert {"nvidia.com/mig-1g.10gb.me", "nvidia.com/mig-7g.141gb"} <= set(served(Release(values, NEW)))
+    assert not Release({"api": "dra", "dra": {"classes": False}}, NEW).specs("DeviceClass")
+
+
+@pytest.mark.parametrize(("values", "version", "message"), [
+    ({"api": "DRA"}, NEW, "api"),
+    ({"api": "dra"}, "--kube-version=1.33.9", "api: DRA needs Kubernetes 1.34"),
+    ({"dra": {"enabled": True}, "agent": {"enabled": False}}, NEW, "dra.enabled: with DRA, the agent"),
+    ({"api": "dra", "dra": {"resources": ["a'||true"]}}, NEW, "dra.resources: "),
+    ({"api": "dra", "dra": {"resources": ["amd.com/gpu"]}}, NEW, "expected e.g. nvidia.com/a100"),
+])
+def test_values_that_cannot_work_are_refused(tmp_path, values, version, message):
+    result = run_helm(tmp_path, values, version)
+    assert result.returncode != 0 and message in result.stderr
