@@ -68,7 +68,7 @@ void SortByNeed(std::vector<NodeGpus>& nodes) {
 }
 
 std::string WhyOf(const NodeGpus& node) {
-  if (node.uses_dra && node.fault.empty()) return "its GPUs are offered by DRA";
+  if (node.uses_dra && !node.needs_attention()) return "its GPUs are offered by DRA";
   if (!node.offers_any() || node.missing() == 0) return node.fault;
   return fmt::format("it lacks {} of its {} GPUs{}{}", node.missing(), node.gpus(),
                      node.fault.empty() ? "" : "; ", node.fault);
@@ -218,7 +218,7 @@ bool NodeGpus::LabelsConfirm(const std::string& resource) const {
 
 // Each GPU is at least one device. Shares can be counted back only if all GPUs have one name.
 std::int64_t NodeGpus::missing() const {
-  if (uses_dra) return 0;
+  if (!offers_all) return 0;
   if (!offers_any()) return gpus();
   const std::int64_t devices = capacity();
   const bool alike =
@@ -236,7 +236,8 @@ std::int64_t NodeGpus::broken() const {
 std::int64_t NodeGpus::Free(const std::string& resource) const {
   const auto found = resources.find(resource);
   if (found == resources.end()) return 0;
-  return std::max<std::int64_t>(found->second.allocatable - found->second.used, 0);
+  const NodeResource& counts = found->second;
+  return std::max<std::int64_t>(counts.allocatable - counts.used + counts.used_and_broken, 0);
 }
 
 NodeGpus* Fleet::NodeOf(const doc::Value& object) {
@@ -284,8 +285,10 @@ DeviceCounts RequestOf(const doc::Value& pod) {
 void CountPod(const doc::Value& pod, Fleet& fleet) {
   NodeGpus* const node = fleet.NodeOf(pod);
   if (node == nullptr || HasEnded(pod)) return;
+  // Its claim is counted.
+  if (node->uses_dra && pod.At("status").At("extendedResourceClaimStatus").is_map()) return;
   for (const auto& [name, count] : RequestOf(pod)) {
-    const bool offered = node->resources.contains(name);
+    const bool offered = !node->uses_dra && node->resources.contains(name);
     if (offered) node->resources[name].used += count;
     if (offered || KindOf(name) == ResourceKind::kGpu) node->used += count;
   }
@@ -328,6 +331,7 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
                        {"gpus", node.gpus()},
                        {"ready", node.ready},
                        {"cordoned", node.cordoned},
+                       {"api", node.uses_dra ? "dra" : "device-plugin"},
                        {"resources", std::move(resources)},
                        {"broken", node.broken()},
                        {"missing", node.missing()},

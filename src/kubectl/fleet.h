@@ -26,12 +26,17 @@ ResourceKind KindOf(std::string_view resource);
 // What this file reads of nodes and pods, as Query::fields.
 std::string NodeFields();
 inline constexpr std::string_view kPodFields =
-    "{metadata: {name, namespace, uid}, status: {phase, startTime}, spec: {nodeName, "
+    "{metadata: {name, namespace, uid}, status: {phase, startTime, "
+    "extendedResourceClaimStatus: {resourceClaimName}}, spec: {nodeName, resourceClaims: {name}, "
     "containers: {resources: {limits: {'nvidia.com/*'}}}, "
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
+// The DeviceClasses of all GPUs and all MIG devices.
+inline constexpr std::string_view kGpuClass = "gpu.nvidia.com", kMigClass = "mig.nvidia.com";
+
 struct NodeResource {
   std::int64_t capacity = 0, allocatable = 0, used = 0;
+  std::int64_t used_and_broken = 0;  // only with DRA does the scheduler know which are both
 };
 
 struct NodeGpus {
@@ -44,13 +49,17 @@ struct NodeGpus {
   // If the plugin was asked: the GPUs that it offers, and those that only the PCI bus has.
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
-  std::map<std::string, NodeResource> resources;  // those in the node's capacity
-  std::int64_t used = 0;                          // also of GPUs that have left the capacity
+  // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
+  // counts under the name of its class.
+  std::map<std::string, NodeResource> resources;
+  std::map<std::string, NodeResource> classes;  // with DRA: the same devices by class
+  std::int64_t used = 0;                        // also of GPUs that have left the capacity
   bool ready = false;
   bool cordoned = false;
-  bool labelled = false;  // as a GPU node, even if its driver has never worked
-  bool uses_dra = false;  // instead of a device plugin
-  std::string fault;      // what is wrong; empty: nothing, or unknown
+  bool labelled = false;   // as a GPU node, even if its driver has never worked
+  bool uses_dra = false;   // instead of a device plugin
+  bool offers_all = true;  // NVIDIA's DRA driver may have only some of the GPUs
+  std::string fault;       // what is wrong; empty: nothing, or unknown
 
   // A node that has GPUs, or had some.
   bool has_gpus() const { return labelled || !resources.empty(); }
@@ -67,9 +76,7 @@ struct NodeGpus {
   std::int64_t missing() const;
   // Devices that are Unhealthy, and missing GPUs.
   std::int64_t broken() const;
-  bool needs_attention() const {
-    return broken() > 0 || !ready || !fault.empty() || !(offers_any() || uses_dra);
-  }
+  bool needs_attention() const { return broken() > 0 || !ready || !fault.empty() || !offers_any(); }
   std::int64_t Free(const std::string& resource) const;
 };
 
@@ -77,6 +84,7 @@ struct Fleet {
   std::vector<NodeGpus> nodes;          // only those with GPUs, sorted by name
   std::vector<std::string> unknown;     // what could not be read, and why
   std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
+  std::set<std::string> without_class;  // resources of nodes with DRA that no class serves
   bool knows_used = true;
 
   // The node in `spec.nodeName`, or null.

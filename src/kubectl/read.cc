@@ -8,6 +8,7 @@
 #include <set>
 #include <span>
 
+#include "kubectl/dra.h"
 #include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
@@ -69,26 +70,6 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
   return others;
 }
 
-// A node that offers nothing is not broken if NVIDIA's DRA driver has its GPUs.
-void FindDraNodes(Cluster& cluster, Fleet& fleet) {
-  if (std::ranges::all_of(fleet.nodes, &NodeGpus::offers_any)) return;
-  for (const char* version : {"v1", "v1beta2", "v1beta1"}) {
-    const kube::ApiResponse slices = cluster.ForEach(
-        "resource slices",
-        fmt::format("/apis/resource.k8s.io/{}/"
-                    "resourceslices?limit=500&fieldSelector=spec.driver%3Dgpu.nvidia.com",
-                    version),
-        "{metadata: {name}, spec: {nodeName, devices: {name}}}", [&fleet](const doc::Value& slice) {
-          NodeGpus* const node = fleet.NodeOf(slice);
-          if (node == nullptr || slice.At("spec").At("devices").items().empty()) return;
-          node->uses_dra = !node->offers_any();
-        });
-    if (slices.status == 404) continue;
-    if (!slices.ok()) fleet.unknown.push_back("which nodes use DRA: " + slices.error);
-    return;
-  }
-}
-
 // Most pods of a large cluster belong to DaemonSets, and hardly any of those asks for GPUs. Few
 // objects tell whether we can leave them out.
 std::string PodsOfCluster(Cluster& cluster) {
@@ -115,7 +96,7 @@ void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
     for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
   const kube::ApiResponse pods = cluster.Read(query).front();
-  fleet.knows_used = pods.ok();
+  fleet.knows_used &= pods.ok();
   if (!pods.ok()) fleet.unknown.push_back("which GPUs are in use: " + pods.error);
 }
 
@@ -151,7 +132,7 @@ std::vector<NodeGpus*> MayLackAGpu(Fleet& fleet) {
   for (const NodeGpus& node : fleet.nodes) ++alike[{node.model, node.gpus()}];
   std::vector<NodeGpus*> nodes;
   for (NodeGpus& node : fleet.nodes) {
-    if (node.needs_attention() || node.uses_dra) continue;
+    if (node.needs_attention() || !node.offers_all) continue;
     const auto having = [&](std::int64_t gpus) { return alike[{node.model, gpus}]; };
     const std::int64_t gpus = node.gpus();
     const bool usual = std::has_single_bit(static_cast<std::uint64_t>(gpus)) &&
@@ -272,7 +253,7 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
                     fleet.nodes.end());
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
-  FindDraNodes(cluster, fleet);
+  ReadDraNodes(cluster, fleet);
   ReadUsed(cluster, fleet, all_nodes);
   if (faults) ReadFaults(cluster, fleet);
   return fleet;
@@ -288,7 +269,8 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
   }
   if (!pod.ok()) return Error(Code::kUnavailable, pod.error);
   facts.pod = std::move(pod.body);
-  if (RequestOf(facts.pod).empty()) return facts;
+  ReadClaimsOfPod(cluster, facts);
+  if (RequestOf(facts.pod).empty() && facts.claims.empty()) return facts;
   facts.knows_events =
       ReadEvents(cluster, name_space, name,
                  "involvedObject.uid=" + facts.pod.At("metadata").TextAt("uid"), facts);

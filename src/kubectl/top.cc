@@ -106,7 +106,9 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
   for (const std::string& node : nodes) query.paths.push_back(PodsOfNode(node));
   query.each = [&](std::size_t i, const doc::Value& pod) {
     const bool wanted = name_space.empty() || pod.At("metadata").TextAt("namespace") == name_space;
-    if (wanted && !HasEnded(pod) && !RequestOf(pod).empty()) pods[nodes[i]].push_back(pod);
+    const bool has_claims = !pod.At("spec").At("resourceClaims").items().empty();
+    if (wanted && !HasEnded(pod) && (has_claims || !RequestOf(pod).empty()))
+      pods[nodes[i]].push_back(pod);
   };
   const std::vector<kube::ApiResponse> lists = cluster.Read(query);
   std::vector<std::string> used;

@@ -43,7 +43,7 @@ std::string OwnVisibleDevices(const doc::Value& container) {
 
 Answer AsksForNone(const PodFacts& facts) {
   if (!facts.pod.At("spec").At("resourceClaims").items().empty()) {
-    return {.text = "it gets its devices by resource claims, and none from the device plugin",
+    return {.text = "it asks for no GPU: its resource claims are for other devices",
             .next_step = "kubectl describe resourceclaim -n " +
                          facts.pod.At("metadata").TextAt("namespace")};
   }
@@ -148,6 +148,7 @@ std::string EndText(const doc::Value& terminated) {
 struct StartProblem {
   std::string reason;
   std::string detail;
+  bool is_of_claim = false;
   std::string runtime_error = {};  // never what the container has written itself
 };
 
@@ -194,6 +195,7 @@ std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   return StartProblem{
       .reason = {},
       .detail = "An event says: " + Quoted(message),
+      .is_of_claim = reason == "FailedPrepareDynamicResources",
       .runtime_error = reason == "FailedCreatePodSandBox" || reason == "Failed" ? message : ""};
 }
 
@@ -218,8 +220,14 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
   // The container's own command follows these words.
   const std::string problem = found.runtime_error.substr(0, found.runtime_error.find("exec: \""));
-  if (problem.contains("no runtime for") || problem.contains("RuntimeHandler") ||
-      problem.contains("failed to find runtime handler")) {
+  if (found.is_of_claim) {
+    answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
+    answer.next_step =
+        facts.plugin.absent
+            ? "check that the plugin runs: kubectl ndp"
+            : "remove the cause that the event names. The kubelet tries again within 90 seconds";
+  } else if (problem.contains("no runtime for") || problem.contains("RuntimeHandler") ||
+             problem.contains("failed to find runtime handler")) {
     answer.text = fmt::format("node {} does not have the runtime of its RuntimeClass \"{}\"", node,
                               facts.pod.At("spec").TextAt("runtimeClassName"));
     answer.next_step = NextStepWithoutRuntime(facts);
@@ -259,9 +267,12 @@ std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
   for (const doc::Value& container : StatusesOf(facts.pod)) {
     for (const doc::Value& resource : container.At("allocatedResourcesStatus").items()) {
       const std::string name = resource.TextAt("name");
-      if (KindOf(name) == ResourceKind::kOther || facts.other_devices.contains(name)) continue;
+      const bool is_gpu =
+          KindOf(name) != ResourceKind::kOther && !facts.other_devices.contains(name);
       for (const doc::Value& device : resource.At("resources").items()) {
         const std::string id = device.TextAt("resourceID"), health = device.TextAt("health");
+        // The device of a claim has its CDI name, or that of its driver.
+        if (!is_gpu && !(name.starts_with("claim:") && id.contains("gpu.nvidia.com/"))) continue;
         devices.push_back(
             {.text = fmt::format("Container {} has {} {}{}: {}", container.TextAt("name"), name, id,
                                  gpu_index(id), health),
@@ -385,6 +396,7 @@ Answer Runs(const PodFacts& facts) {
   for (const doc::Value& container : ContainersOf(facts.pod)) {
     const std::string name = container.TextAt("name"), own = OwnVisibleDevices(container);
     const bool asks =
+        !container.At("resources").At("claims").items().empty() ||
         !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{container}}})}}))
              .empty();
     if (!asks) answer.details.push_back(fmt::format("Container {} asks for no GPU", name));
@@ -411,6 +423,7 @@ Answer Runs(const PodFacts& facts) {
 }  // namespace
 
 std::string PodFacts::strategy() const {
+  if (plugin.report && plugin.report->uses_dra) return "cdi-cri";
   return plugin.report && plugin.report->device_list ? plugin.report->device_list->strategy : "";
 }
 
@@ -418,11 +431,11 @@ Answer ExplainPod(const PodFacts& facts) {
   const std::string phase = facts.pod.At("status").TextAt("phase");
   DeviceCounts wanted = RequestOf(facts.pod);
   if (phase == "Succeeded") return {.text = "it has ended without an error"};
-  if (wanted.empty()) return AsksForNone(facts);
+  if (wanted.empty() && facts.claims.empty()) return AsksForNone(facts);
   if (phase == "Failed") return Failed(facts);
   std::erase_if(wanted,
                 [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
-  if (wanted.empty()) {
+  if (wanted.empty() && facts.claims.empty()) {
     return {.text = "none of the devices that it asks for is known to be a GPU",
             .next_step = "kubectl describe pod " + PodName(facts.pod)};
   }

@@ -20,9 +20,18 @@ struct StuckNode {
   std::string name, next_step;
 };
 
+struct PodClaim {
+  std::string name;  // empty if it has not been made from its template yet
+  std::string template_name;
+  doc::Value object = {};  // null if it cannot be read
+  bool is_missing = false;
+  std::string missing_class = {};  // one that it asks for
+};
+
 // What is known about a pod. What could not be read is missing.
 struct PodFacts {
   doc::Value pod;
+  std::vector<PodClaim> claims;  // without those that are known not to be about GPUs
   std::vector<doc::Value> events;
   bool knows_events = true;
   std::optional<Fleet> fleet;    // if the pod has no node
@@ -41,6 +50,16 @@ struct PodFacts {
 Answer ExplainPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
+
+// These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
+std::vector<doc::Value> RequestsOf(const doc::Value& claim);
+std::vector<doc::Value> ResultsOf(const doc::Value& claim);
+// No text if all claims and their classes exist, and none has GPUs yet.
+Answer ExplainClaimObjects(const PodFacts& facts);
+// The least numbers of devices that the claims need of kGpuClass and kMigClass.
+DeviceCounts ClaimedCounts(const PodFacts& facts);
+// Whether they may not take just any free devices of these classes.
+bool ClaimsAreChoosy(const PodFacts& facts);
 
 // The rest is in why_events.cc. It reads these fields of events.
 inline constexpr std::string_view kEventFields =

@@ -11,6 +11,8 @@
 namespace ndp::kubectl {
 namespace {
 
+constexpr std::string_view kMayNotRunThere = "the pod may not run there";
+
 // "4 nvidia.com/gpu"
 std::string CountsText(const DeviceCounts& devices) {
   std::vector<std::string> texts;
@@ -40,10 +42,12 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
                                                 fmt::join(std::views::keys(offered), ", "))},
       .next_step = "ask for a resource that the nodes offer"};
   const auto could_offer = [&](const NodeGpus& node) {
-    return !node.offers_any() && !node.uses_dra &&
-           (offered.empty() || node.resources.contains(name));
+    return !node.offers_any() && (offered.empty() || node.resources.contains(name));
   };
-  if (fleet.nodes.empty()) {
+  if (fleet.without_class.contains(name)) {
+    answer.details = {"Nodes with DRA have it, but no DeviceClass serves this name"};
+    answer.next_step = "add it to the chart's value dra.resources, and run `helm upgrade`";
+  } else if (fleet.nodes.empty()) {
     answer.next_step = "add a GPU node. If there is one, label it nvidia.com/gpu.present=true";
   } else if (std::ranges::any_of(fleet.nodes, [&](const NodeGpus& node) {
                return node.ready && could_offer(node);
@@ -51,9 +55,10 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
     answer.next_step = "check that the device plugin runs: kubectl ndp";
   } else if (std::ranges::any_of(fleet.nodes, could_offer)) {
     answer.next_step = "check the GPU nodes that are not ready; `kubectl ndp` lists them";
-  } else if (offered.empty()) {
-    answer.details = {"The nodes offer their GPUs by DRA"};
-    answer.next_step = "ask for a GPU by a resource claim";
+  } else if (name.starts_with("nvidia.com/") && (offered.contains(std::string(kGpuClass)) ||
+                                                 offered.contains(std::string(kMigClass)))) {
+    answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
+    answer.next_step = "ask for a GPU by a resource claim, or upgrade these nodes";
   }
   return answer;
 }
@@ -122,11 +127,33 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     return answer;
   }
   if (!refused) return {};
-  answer.text = fmt::format("{} {} enough free GPUs, but the pod may not run there", enough,
-                            enough == 1 ? "node has" : "nodes have");
+  answer.text = fmt::format("{} {} enough free GPUs, but {}", enough,
+                            enough == 1 ? "node has" : "nodes have", kMayNotRunThere);
   answer.next_step =
       "fix the reason that the scheduler gives: for example, add a toleration for a taint, or "
       "change the nodeSelector";
+  return answer;
+}
+
+// Claims get devices only on nodes with DRA, and count them by class.
+Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
+  const DeviceCounts wanted = ClaimedCounts(facts);
+  std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::uses_dra));
+  if (wanted.empty() || (fleet.nodes.empty() && !fleet.unknown.empty())) return {};
+  if (fleet.nodes.empty()) {
+    return {.text = "its claims need a node that offers its GPUs by DRA, and none does",
+            .next_step =
+                "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
+                "should use DRA already, `ndp status` there says why it does not"};
+  }
+  for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
+  Answer answer = Unschedulable(fleet, std::nullopt, wanted, refused);
+  if (answer.text.ends_with(kMayNotRunThere) && ClaimsAreChoosy(facts)) {
+    answer.text += ", or its claims do not accept them";
+    answer.next_step =
+        "see what the scheduler says, and compare the claims' selectors and constraints with "
+        "`kubectl get resourceslices -o yaml`";
+  }
   return answer;
 }
 
@@ -154,8 +181,12 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
         .next_step = "ask the program that removes this gate, such as a queue for jobs"};
   }
   const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
-  Answer answer;
-  if (facts.fleet) answer = Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty());
+  Answer answer = ExplainClaimObjects(facts);
+  if (answer.text.empty() && facts.fleet) {
+    answer = facts.claims.empty()
+                 ? Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty())
+                 : ClaimsUnschedulable(facts, *facts.fleet, !message.empty());
+  }
   const std::string nominated = facts.pod.At("status").TextAt("nominatedNodeName");
   if (!nominated.empty()) {
     answer.text =
@@ -165,7 +196,8 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
     answer.text = "it has no node yet; the reason is not known";
     answer.next_step = "ask again in a minute; then check that its scheduler runs";
   } else if (answer.text.empty()) {
-    answer.text = fmt::format("the scheduler finds no node for it and its {}", CountsText(wanted));
+    answer.text = fmt::format("the scheduler finds no node for it and its {}",
+                              facts.claims.empty() ? CountsText(wanted) : "claims");
     answer.next_step = "see what the scheduler says: for example, wait until other pods end";
   }
   if (nominated.empty()) AddAutoscaler(facts, answer);

@@ -205,8 +205,9 @@ def test_nodes_that_lack_a_gpu(fleet):
     fleet.add_node("half-shared", 20, 20, shared)
     fleet.add_plugin("half-shared", gpus=[{"offered": {GPU: 4}}, {"offered": {GPU: 1}}] * 4)
     fleet.add_node("dra", 0, 0, {COUNT: "8"})
-    fleet.api.objects["/apis/resource.k8s.io/v1beta1/resourceslices"] = {
-        "items": [{"metadata": {"name": "s"}, "spec": {"nodeName": "dra", "devices": [{"name": "gpu-0"}]}}]}
+    fleet.api.refuse = {"resource.k8s.io/v1/": 404, "resource.k8s.io/v1beta2/": 404}
+    fleet.api.put("/apis/resource.k8s.io/v1beta1/resourceslices/s",
+                  spec={"nodeName": "dra", "devices": [{"name": "gpu-0"}]})
     shown = {name: (node["gpus"], node["broken"], node["why"].split(";")[0]) for name, node in fleet.nodes().items()}
     assert shown == dict.fromkeys(["plain", "shared", "since-boot"], (8, 1, "it lacks 1 of its 8 GPUs")) | {
         "seven": (7, 0, ""), "mig": (8, 0, ""), "half-shared": (8, 0, ""), "dra": (8, 0, "its GPUs are offered by DRA")}

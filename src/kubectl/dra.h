@@ -1,0 +1,17 @@
+// What `kubectl ndp` reads of Dynamic Resource Allocation: slices, claims and classes.
+#pragma once
+
+#include "kubectl/cluster.h"
+#include "kubectl/fleet.h"
+#include "kubectl/why.h"
+
+namespace ndp::kubectl {
+
+// Gives the nodes that offer their GPUs by DRA the numbers of their slices and claims. Makes no
+// request if a device plugin offers GPUs on all nodes.
+void ReadDraNodes(Cluster& cluster, Fleet& fleet);
+
+// Those of the pod's claims that may be about GPUs.
+void ReadClaimsOfPod(Cluster& cluster, PodFacts& facts);
+
+}  // namespace ndp::kubectl
