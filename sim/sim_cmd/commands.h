@@ -28,6 +28,7 @@ struct SimOptions {
   // up, run
   ProfileOptions profile;
   bool pci_files = false;
+  std::optional<std::string> replay;
   // fault
   std::optional<std::uint64_t> xid;
   std::string event;

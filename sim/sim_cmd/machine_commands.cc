@@ -94,6 +94,12 @@ Result<std::vector<unsigned>> ParseOrder(const Simulation& simulation, std::stri
 }  // namespace
 
 Status Up(const SimOptions& options) {
+  if (options.replay) {
+    NDP_TRY(const auto driver_root, UpFromRecording(options.dir, *options.replay));
+    fmt::print("{}: the recorded machine is up, driver root {}\n", options.dir,
+               driver_root.string());
+    return {};
+  }
   NDP_TRY(const Simulation simulation, Simulation::Up(options.dir, options.profile));
   if (options.pci_files && simulation.machine().driver_loaded) {
     NDP_TRY(os::WriteNamedFile(simulation.root() / "proc/modules", "nvidia 1 0 - Live 0x0\n"));

@@ -80,13 +80,18 @@ class Program {
 
   void AddMachineCommands() {
     CLI::App* up = AddIn("up", "Make a machine", Up);
-    up->add_option("--profile", o_.profile.profile,
-                   "A name that `ndp-sim profiles` lists, or a .yaml file")
-        ->required();
+    CLI::App* source = ExactlyOne(up);
+    source->add_option("--profile", o_.profile.profile,
+                       "A name that `ndp-sim profiles` lists, or a .yaml file");
+    CLI::Option* replay =
+        source->add_option("--replay", o_.replay, "A file from `ndp selftest --record`");
     AddNumber(up, "--gpus", o_.profile.gpus, "Only the first ones")->check(CLI::Range(1, 32));
     up->add_option("--seed", o_.profile.seed, "Any text: another one gives other UUIDs");
     up->add_flag("--pci-files", o_.pci_files,
                  "Also make /proc/modules, in which nvidia-mig-parted looks for the driver");
+    for (const char* other : {"--gpus", "--seed", "--pci-files"}) {
+      replay->excludes(up->get_option(other));
+    }
     Add("profiles", "List the machines that can be made", ShowProfiles);
 
     AddIn("status", "Show the machine and its GPUs", ShowStatus)

@@ -10,10 +10,10 @@ endforeach()
 file(GENERATE OUTPUT ${CMAKE_CURRENT_BINARY_DIR}/built_in.cc
   CONTENT "${profiles}  };\n}\n\n}  // namespace ndp::sim\n")
 
-ndp_library(NAME sim_machine LAYER 3
-  SRCS controls.cc files.cc mig_layout.cc profile.cc simulation.cc
-  HDRS controls.h files.h mig_layout.h profile.h simulation.h
-  DEPS base os doc sim_state
+ndp_library(NAME sim_machine LAYER 4
+  SRCS controls.cc files.cc mig_layout.cc profile.cc replay.cc simulation.cc
+  HDRS controls.h files.h mig_layout.h profile.h replay.h simulation.h
+  DEPS base os doc nvml record sim_state
   TESTS simulation_test.cc
   TEST_LINK ${CMAKE_DL_LIBS})
 target_sources(ndp_sim_machine PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/built_in.cc)

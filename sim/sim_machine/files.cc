@@ -103,6 +103,8 @@ struct Image {
 };
 constexpr char kSectionNames[40] = "\0.dynstr\0.dynsym\0.dynamic\0.shstrtab";
 
+}  // namespace
+
 std::string SharedObject(std::string_view soname) {
   constexpr auto kNames = offsetof(Image, names);
   constexpr auto kSymbol = offsetof(Image, symbol);
@@ -149,6 +151,8 @@ std::string SharedObject(std::string_view soname) {
   soname.copy(image.names + 1, sizeof image.names - 2);
   return {reinterpret_cast<const char*>(&image), sizeof image};
 }
+
+namespace {
 
 File Text(std::string text, unsigned mode = 0444) {
   return {.text = std::move(text), .mode = mode};
@@ -392,6 +396,16 @@ Result<std::string> NvmlLibrary(std::string_view hidden) {
   return image;
 }
 
+// `kept` has a space before and after each name.
+Result<std::string> ReplayLibrary(std::string_view kept) {
+  NDP_TRY(std::string image, OwnFile("libnvml-replay.so"));
+  constexpr std::string_view kStart("\0nvml", 5);
+  for (auto at = image.find(kStart); at != std::string::npos; at = image.find(kStart, at + 1)) {
+    if (!kept.contains(fmt::format(" {} ", &image[at + 1]))) image[at + 1] = '-';
+  }
+  return image;
+}
+
 Status MakeDevice(const fs::path& path, const File& file) {
   unlink(path.c_str());
   if (mknod(path.c_str(), S_IFCHR | file.mode, makedev(file.major, file.minor)) != 0) {
@@ -437,6 +451,10 @@ Status Write(const fs::path& path, const File& file) {
     case Kind::kMpsControl: {
       NDP_TRY(const std::string program, OwnFile("nvidia-cuda-mps-control"));
       return write(program);
+    }
+    case Kind::kReplayLibrary: {
+      NDP_TRY(const std::string library, ReplayLibrary(file.text));
+      return write(library);
     }
     case Kind::kLibrary: {
       NDP_TRY(const std::string library, NvmlLibrary(file.text));

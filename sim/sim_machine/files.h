@@ -21,8 +21,9 @@ struct File {
     kDirectory,  // made again if `text` changes
     kSocket,     // no process listens
     kDevice,
-    kLibrary,     // the simulated libnvidia-ml.so.1 without the functions in `text`
-    kMpsControl,  // the stand-in for nvidia-cuda-mps-control
+    kLibrary,        // the simulated libnvidia-ml.so.1 without the functions in `text`
+    kReplayLibrary,  // the replay library with only the functions in `text`
+    kMpsControl,     // the stand-in for nvidia-cuda-mps-control
   };
   Kind kind = Kind::kText;
   std::string text;
@@ -38,6 +39,9 @@ std::string KernelLogPath(const Machine& machine);
 
 // Makes the changes between two states of the machine. Other files are left alone.
 Status ReplaceFiles(const std::filesystem::path& root, const Files& before, const Files& after);
+
+// A library that has only its SONAME.
+std::string SharedObject(std::string_view soname);
 
 // "0000:1b:00.0"
 std::string PciId(const PciAddress& address);

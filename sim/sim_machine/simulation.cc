@@ -6,9 +6,36 @@
 
 #include "base/text.h"
 #include "os/file.h"
+#include "sim_machine/replay.h"
+#include "sim_state/answers.h"
 
 namespace ndp::sim {
 namespace fs = std::filesystem;
+
+namespace {
+
+bool IsReplay(const fs::path& dir) {
+  std::error_code error;
+  return fs::exists(dir / "root" / kAnswersPath, error);
+}
+
+}  // namespace
+
+Result<fs::path> UpFromRecording(const fs::path& dir, const fs::path& file) {
+  NDP_TRY(const record::Recording recording, ReadRecording(file).Context(file.string()));
+  NDP_TRY(const Files files, ReplayFiles(recording).Context(file.string()));
+  const fs::path root = fs::absolute(dir) / "root";
+  std::error_code error;
+  if (const auto old = Simulation::Open(dir)) NDP_TRY(old->CheckUnused().Context(dir.string()));
+  if (CheckMachine(dir)) fs::remove_all(root, error);
+  // A link in it could lead the recording's files to another place.
+  if (fs::exists(root, error) && !fs::is_empty(root, error)) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("{} has other files; use a new directory", root.string()));
+  }
+  NDP_TRY(ReplaceFiles(root, {}, files));
+  return recording.driver_root == "/" ? root : root / recording.driver_root.substr(1);
+}
 
 std::string NewBootId() {
   std::string id;
@@ -18,7 +45,7 @@ std::string NewBootId() {
 
 Status CheckMachine(const fs::path& dir) {
   std::error_code error;
-  if (fs::exists(dir / "root" / kStatePath, error)) return {};
+  if (fs::exists(dir / "root" / kStatePath, error) || IsReplay(dir)) return {};
   return Error(Code::kNotFound, fmt::format("{0}: no simulated machine here (ndp-sim up --dir {0} "
                                             "makes one)",
                                             dir.string()));
@@ -26,6 +53,12 @@ Status CheckMachine(const fs::path& dir) {
 
 Result<Simulation> Simulation::Open(const fs::path& dir) {
   NDP_TRY(CheckMachine(dir));
+  if (IsReplay(dir)) {
+    return Error(Code::kUnsupported,
+                 fmt::format("{}: this machine only replays a recording; the command needs one "
+                             "from `ndp-sim up --profile`",
+                             dir.string()));
+  }
   const fs::path root = fs::absolute(dir) / "root";
   NDP_TRY(os::UniqueFd lock, LockFile((root / kStatePath).parent_path()));
   NDP_TRY(auto state, StateFile::Open(root / kStatePath));
@@ -39,6 +72,7 @@ Result<Simulation> Simulation::Up(const fs::path& dir, const ProfileOptions& pro
 
   const fs::path root = fs::absolute(dir) / "root";
   const fs::path state = root / kStatePath;
+  if (std::error_code ignored; IsReplay(dir)) fs::remove_all(root, ignored);
   if (const auto old = Open(dir); old.ok()) {
     NDP_TRY(old->CheckUnused().Context(dir.string()));
     for (const auto& entry : fs::directory_iterator(root)) {

@@ -51,6 +51,11 @@ class Simulation {
   std::shared_ptr<StateFile> state_;
 };
 
+// Makes the machine of a recording in place of an older one, and returns its driver root. It has no
+// state, so it cannot be opened.
+Result<std::filesystem::path> UpFromRecording(const std::filesystem::path& dir,
+                                              const std::filesystem::path& file);
+
 std::string NewBootId();
 
 // Fails if there is no machine in the directory.

@@ -1,5 +1,5 @@
 # Code that ndp-sim and the simulated library share.
 ndp_library(NAME sim_state LAYER 2
   SRCS mig.cc state.cc
-  HDRS functions.h mig.h state.h
+  HDRS answers.h functions.h mig.h state.h
   DEPS base os)

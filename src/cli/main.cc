@@ -4,6 +4,7 @@
 #include "cli/command.h"
 #include "cli/control.h"
 #include "compat/commands.h"
+#include "record/recorder.h"
 
 namespace ndp::cli {
 namespace {
@@ -68,5 +69,6 @@ constexpr Command kCommands[] = {
 }  // namespace ndp::cli
 
 int main(int argc, char** argv) {
+  ndp::record::JoinRecording();
   return ndp::args::RunProgram("ndp", ndp::cli::kCommands, argc, argv);
 }

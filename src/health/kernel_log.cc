@@ -10,6 +10,7 @@
 #include <tuple>
 
 #include "base/result.h"
+#include "os/file_observer.h"
 
 namespace ndp::health {
 namespace {
@@ -23,6 +24,7 @@ constexpr std::ptrdiff_t kMaxFaultsOfDevice = 128;
 void KernelLog::Read(const std::filesystem::path& file) {
   if (!fd_) {
     struct stat info{};
+    file_ = file;
     fd_.Reset(open(file.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC | O_NOCTTY));
     if (!fd_ || fstat(fd_.get(), &info) != 0) {
       return Close(ErrnoError(errno, file.native()).message());
@@ -67,7 +69,9 @@ bool KernelLog::Drain() {
     std::size_t start = 0;
     for (std::size_t end = 0; (end = partial_.find('\n', start)) != std::string::npos;
          start = end + 1) {
-      const auto record = ParseKernelRecord(std::string_view(partial_).substr(start, end - start));
+      const std::string_view line = std::string_view(partial_).substr(start, end - start);
+      const auto record = ParseKernelRecord(line);
+      if (record) os::ObserveFile(os::FileAccess::kLine, file_.native(), line);
       if (record && Add(*record)) changed = true;
     }
     partial_ = partial_.substr(start, kMaxRecordBytes);

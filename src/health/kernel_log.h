@@ -54,6 +54,7 @@ class KernelLog {
   os::EventLoop& loop_;
   const Clock& clock_;
   std::function<void()> changed_;
+  std::filesystem::path file_;
   os::UniqueFd fd_;
   os::EventLoop::Handle watch_;
   std::string error_;

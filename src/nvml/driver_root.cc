@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "doc/json.h"
 #include "nvml/elf.h"
+#include "os/file_observer.h"
 #include "os/unique_fd.h"
 
 namespace ndp::nvml {
@@ -66,6 +67,7 @@ std::optional<std::string> DriverRoot::Walk(std::string_view path, bool* leaves)
     struct stat info{};
     const std::string file = FileOf(next);
     if (lstat(file.c_str(), &info) != 0) return std::nullopt;
+    os::ObserveFile(os::FileAccess::kDriverLook, file);
     if (!S_ISLNK(info.st_mode)) {
       real = std::move(next);
       continue;
@@ -112,7 +114,9 @@ std::optional<std::string> DriverRoot::ReadLink(std::string_view path) const {
   const std::string clean = CleanPath(path);
   const auto directory = ResolveDirectory(ParentPath(clean));
   if (!directory) return std::nullopt;
-  return ReadLinkAt(FileOf(JoinPath(*directory, BaseName(clean))));
+  const std::string file = FileOf(JoinPath(*directory, BaseName(clean)));
+  os::ObserveFile(os::FileAccess::kDriverLook, file);
+  return ReadLinkAt(file);
 }
 
 std::vector<std::string> DriverRoot::LinkChain(std::string_view path) const {

@@ -51,6 +51,16 @@ void* OpenFile(const fs::path& file) {
 
 }  // namespace
 
+void* ResolveFunction(void* library, const char*& name, const char* fallback) {
+  void* address = ::dlsym(library, name);
+  if (address == nullptr && fallback != nullptr) {
+    address = ::dlsym(library, fallback);
+    if (address != nullptr) name = fallback;
+  }
+  if (address != nullptr && call_observer != nullptr) call_observer->Found(name);
+  return address;
+}
+
 std::string Failure::Message() const { return fmt::format("{}: {} ({})", call, text, status); }
 
 bool Failure::of_gpu() const {
@@ -94,6 +104,7 @@ Library::~Library() { ::dlclose(handle_); }
 
 std::string Library::ErrorText(int status) const {
   const char* text = error_string_ != nullptr ? error_string_(status) : nullptr;
+  if (text != nullptr && call_observer != nullptr) call_observer->Explained(status, text);
   return text != nullptr ? text : "error";
 }
 

@@ -12,19 +12,28 @@
 #include "base/result.h"
 #include "nvml/abi.h"
 #include "nvml/driver.h"
+#include "nvml/signature.h"
 
 namespace ndp::nvml {
+
+// Returns the address, or null. Sets `name` to `fallback` if the library has only that one.
+void* ResolveFunction(void* library, const char*& name, const char* fallback);
 
 // If the library does not have the function, a call fails with kFunctionNotFound.
 template <typename... Args>
 struct Function {
+  static constexpr auto kSignature = SignatureOf<Args...>();
+
   // `fallback`: another name, for a library that lacks the first one.
-  Function(void* library, const char* first, const char* fallback = nullptr) : name(first) {
-    if (fallback != nullptr && ::dlsym(library, first) == nullptr &&
-        ::dlsym(library, fallback) != nullptr) {
-      name = fallback;
-    }
-    address = reinterpret_cast<int (*)(Args...)>(::dlsym(library, name));
+  Function(void* library, const char* first, const char* fallback = nullptr)
+      : name(first),
+        address(reinterpret_cast<int (*)(Args...)>(ResolveFunction(library, name, fallback))) {}
+
+  [[gnu::cold, gnu::noinline]] int CallObserved(Args... args) const {
+    call_observer->Before(name, kSignature, {ToWord(args)...});
+    const int status = address(args...);
+    call_observer->After(status);
+    return status;
   }
 
   const char* name;
@@ -46,7 +55,8 @@ class Library {
     if (function.address == nullptr) {
       return std::unexpected(Failure{kFunctionNotFound, function.name, "function not found"});
     }
-    const int status = function.address(args...);
+    const int status =
+        call_observer == nullptr ? function.address(args...) : function.CallObserved(args...);
     if (status == kSuccess) return {};
     return std::unexpected(Failure{status, function.name, ErrorText(status)});
   }

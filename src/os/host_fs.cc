@@ -10,6 +10,7 @@
 #include <cerrno>
 
 #include "base/text.h"
+#include "os/file_observer.h"
 #include "os/unique_fd.h"
 
 namespace ndp::os {
@@ -39,21 +40,27 @@ Result<std::optional<DeviceNode>> ParseDevListLine(std::string_view line, std::s
       DeviceNode{.major = *major, .minor = *minor, .mode = *mode & 07777, .gid = *gid});
 }
 
+std::filesystem::path Below(const std::filesystem::path& root, std::string_view path) {
+  // Most paths are normal already, and lexically_normal is slow.
+  const bool is_normal =
+      path.size() > 1 && path.starts_with('/') && !path.contains("//") && !path.contains("/.");
+  if (is_normal) return root / path.substr(1);
+  // lexically_normal removes a ".." at the beginning only from an absolute path.
+  const std::filesystem::path absolute =
+      (std::filesystem::path("/") / std::filesystem::path(path).relative_path()).lexically_normal();
+  const std::filesystem::path relative = absolute.relative_path();
+  return relative.empty() ? root : root / relative;
+}
+
 }  // namespace
 
 HostFs::HostFs(std::filesystem::path root)
     : root_(root.empty() ? std::filesystem::path("/") : std::move(root)) {}
 
 std::filesystem::path HostFs::Path(std::string_view path) const {
-  // Most paths are normal already, and lexically_normal is slow.
-  const bool is_normal =
-      path.size() > 1 && path.starts_with('/') && !path.contains("//") && !path.contains("/.");
-  if (is_normal) return root_ / path.substr(1);
-  // lexically_normal removes a ".." at the beginning only from an absolute path.
-  const std::filesystem::path absolute =
-      (std::filesystem::path("/") / std::filesystem::path(path).relative_path()).lexically_normal();
-  const std::filesystem::path relative = absolute.relative_path();
-  return relative.empty() ? root_ : root_ / relative;
+  std::filesystem::path file = Below(root_, path);
+  ObserveFile(FileAccess::kLook, file.native());
+  return file;
 }
 
 Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const {
@@ -77,6 +84,7 @@ Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const
     }
   }
   text.resize(size);
+  ObserveFile(FileAccess::kRead, file, text);
   return text;
 }
 
@@ -90,6 +98,7 @@ Result<std::vector<std::string>> HostFs::List(std::string_view path) const {
     entry.increment(error);
   }
   if (error) return ErrnoError(error.value(), "list " + directory.string());
+  ObserveFile(FileAccess::kList, directory.native());
   std::ranges::sort(names);
   return names;
 }
@@ -152,7 +161,10 @@ std::vector<std::string> HostFs::Devices(std::string_view directory,
     // Device() would do, but it reads `dev.list` each time.
     struct stat info{};
     const std::string file = fmt::format("{}/{}", under_root, name);
-    if (lstat(file.c_str(), &info) == 0 && S_ISCHR(info.st_mode)) return false;
+    if (lstat(file.c_str(), &info) == 0 && S_ISCHR(info.st_mode)) {
+      ObserveFile(FileAccess::kLook, file);
+      return false;
+    }
     return root_ == "/" || !Device(fmt::format("{}/{}", directory, name)).ok();
   });
   return names;
