@@ -13,6 +13,7 @@ cd {folder}
 [ "$3" = --gpu-reset ] && cp {checkpoint} "checkpoint-$$-$2"
 {program} "$@"
 status=$?
+[ "$3" = --gpu-reset ] && echo "$2 $status" >>resets
 case $3 in --query*) ;; *) echo "$*" >>calls; esac
 while [ -e "hold $3$4" ]; do echo $$ >pid; mv pid held; sleep 0.2; done
 exit $status
@@ -25,6 +26,7 @@ class Smi:
         self.folder = node.dir / "smi"
         self.folder.mkdir()
         (self.folder / "calls").touch()
+        (self.folder / "resets").touch()
         self.program = node.root / "usr/bin/nvidia-smi"
         self.script = node.root / "usr/local/bin/nvidia-smi"  # this directory is searched first
         self.script.parent.mkdir(parents=True, exist_ok=True)
@@ -35,6 +37,10 @@ class Smi:
     def calls(self) -> list[str]:
         """Those that change a GPU, without `-i GPU`."""
         return [line.split(" ", 2)[2] for line in (self.folder / "calls").read_text().splitlines()]
+
+    def resets(self) -> list[tuple[str, bool]]:
+        """The PCI address of each reset, and whether it has worked."""
+        return [(line.split()[0], line.split()[1] == "0") for line in (self.folder / "resets").read_text().splitlines()]
 
     def hold(self, call: str) -> pathlib.Path:
         """This call does its work, but does not return until the file is removed."""

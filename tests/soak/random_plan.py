@@ -32,6 +32,8 @@ class Machine(NamedTuple):
     config: dict[str, Any]
     resources: list[str]
     layouts: list[str] = []  # of MIG, for GPU 0
+    # The layouts that the plugin may be given: for each GPU its sorted profiles, or None if MIG is off.
+    divisions: dict[str, list[list[str] | None]] = {}
 
     @property
     def uses_mps(self) -> bool:
@@ -62,9 +64,30 @@ MACHINES = [
 ]  # fmt: skip
 
 # The plugin divides these GPUs itself. Each change takes 15 s, so only one round in 15 has them.
-DIVIDED = Machine(["up --profile dgx-h100 --gpus 2"], 2, {"mig": {"layout": "all-balanced"}},
-                  ["nvidia.com/mig-1g.10gb", "nvidia.com/mig-2g.20gb", "nvidia.com/mig-3g.40gb"])
+BALANCED = ["1g.10gb", "1g.10gb", "2g.20gb", "3g.40gb"]
+DIVIDED = Machine(
+    ["up --profile dgx-h100 --gpus 2"], 2, {"mig": {"layout": "all-balanced"}},
+    ["nvidia.com/mig-1g.10gb", "nvidia.com/mig-2g.20gb", "nvidia.com/mig-3g.40gb"],
+    divisions={"all-balanced": [BALANCED] * 2, "all-1g.10gb": [["1g.10gb"] * 7] * 2,
+               "all-2g.20gb": [["2g.20gb"] * 3] * 2, "all-3g.40gb": [["3g.40gb"] * 2] * 2, "all-disabled": [None] * 2},
+)  # fmt: skip
 OTHER_LAYOUTS = ["all-1g.10gb", "all-2g.20gb", "all-3g.40gb", "all-disabled"]
+
+# These get their layouts from a file. Most of them change only GPU 0.
+THIRDS = ["2g.20gb"] * 3
+MIXED_FROM_FILE = Machine(
+    ["up --profile dgx-h100 --gpus 3"], 3, {"mig": {"layout": "first"}}, DIVIDED.resources,
+    divisions={"first": [BALANCED] * 3, "small": [["1g.10gb"] * 7, BALANCED, BALANCED],
+               "thirds": [THIRDS, BALANCED, BALANCED], "whole": [None, BALANCED, BALANCED]},
+)  # fmt: skip
+SINGLE_FROM_FILE = Machine(
+    ["up --profile dgx-h100 --gpus 3"], 3, {"mig": {"layout": "first"}, "flags": {"migStrategy": "single"}},
+    ["nvidia.com/gpu"],
+    divisions={"first": [THIRDS] * 3, "one": [THIRDS[:1], THIRDS, THIRDS], "two": [THIRDS[:2], THIRDS, THIRDS],
+               "halves": [["3g.40gb"] * 2] * 3},
+)  # fmt: skip
+# For contained rounds, in turn. MPS is not among them, because one server has all GPUs of its resource.
+CONTAINED = [SINGLE_FROM_FILE, MACHINES[1], MIXED_FROM_FILE, MACHINES[4], SINGLE_FROM_FILE, MACHINES[0], MACHINES[3]]
 
 # A fault that lasts overlaps with more of the steps after it.
 LASTING_FAULTS = {"health": {"recovery": {"holdOff": "1h"}}}
@@ -92,6 +115,7 @@ class Plan(NamedTuple):
     first_config: dict[str, Any]  # changes to it, in force until a step or a repair ends them
     steps: list[Step]
     repairs: list[str]  # methods of random_round.Round
+    contained: bool = False  # no fault is of the whole node, so the other GPUs must not notice anything
 
 
 def merged(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
@@ -104,6 +128,8 @@ def merged(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
 
 
 def make_plan(seed: int) -> Plan:
+    if seed % 5 in (2, 4):
+        return _contained_plan(seed)
     rng = random.Random(seed)
     machine = DIVIDED if seed % 15 == 0 else rng.choice(MACHINES)
     flags = {
@@ -122,12 +148,84 @@ def make_plan(seed: int) -> Plan:
     if slow and not machine.uses_mps:
         steps = _with_renaming(steps, rng.randrange(len(steps) // 2))
     steps = _with_reset(random.Random(f"reset {seed}"), steps, machine, favourite)
+    steps = _with_service_and_reboot(random.Random(f"service {seed}"), steps)
     if machine is DIVIDED:
         steps = _with_new_layout(rng, steps)
     return Plan(
         seed, machine, rng.choice(["1.34", "1.37"]), merged(machine.config, {"flags": flags}),
         rng.choice([{}, LASTING_FAULTS]), steps, rng.sample(REPAIRS, len(REPAIRS)),
     )  # fmt: skip
+
+
+def _contained_plan(seed: int) -> Plan:
+    """Trouble for GPUs 0 and 1, while instances, the service, the kubelet and the whole node restart."""
+    rng = random.Random(seed)
+    machine = CONTAINED[seed * 2 // 5 % len(CONTAINED)]
+    plugin = {"deviceListStrategy": rng.choice(LIST_STRATEGIES)}
+    steps = [_contained_step(rng, machine) for _ in range(rng.randint(*STEPS))]
+    # Each of these takes 15 s. A reset would destroy MIG devices that no layout restores.
+    change = rng.choice(["reset", "layout", "layout"] if machine.divisions else ["reset", ""])
+    if change == "layout":
+        other = rng.choice(list(machine.divisions)[1:])
+        steps[:0] = [(0, "fill", "the node"), (0, "end_pods", {"all but one in": 4}), (0, "layout", other)]
+        if other != "whole":  # a new mode waits for all pods
+            steps.insert(3, (0, "until_dividing", "begun"))
+    elif change == "reset" and (machine.divisions or "flags" not in machine.config):
+        ask = rng.choice([("ndp", {"command": "reset", "gpu": "0"}),
+                          ("config", {"health": {"recovery": {"autoReset": True}}})])  # fmt: skip
+        phase = rng.choice(["ResetWaits", "Maintenance", "-pm 0", "--gpu-reset"])
+        steps.insert(rng.randint(1, 4), (0, "let_reset_go_on", ""))
+        steps[:0] = [(0, "fill", "the node"), (SETTLE_MS, "sim", "fault --gpu 0 --xid 48"), (100, *ask),
+                     (300, "end_pods", {"gpu": 0}), (0, "until_reset", phase)]  # fmt: skip
+    if rng.random() < 0.4:
+        steps.insert(0, (0, "service", "start"))
+    return Plan(
+        seed, machine, rng.choice(["1.34", "1.37"]),
+        merged(machine.config, {"flags": {"failOnInitError": False, "plugin": plugin}}),
+        rng.choice([{}, LASTING_FAULTS]), [Step(number, *step) for number, step in enumerate(steps)],
+        rng.sample(REPAIRS, len(REPAIRS)), contained=True,
+    )  # fmt: skip
+
+
+def _contained_step(rng: random.Random, machine: Machine) -> tuple[int, str, Any]:
+    gpu = rng.choice([0, 1, 1])
+    one = rng.choice(["oldest", "newest"])
+    pod = {"command": "allocate", "resource": rng.choice(machine.resources), "pod": f"pod{rng.randrange(4)}"}
+    choices = [
+        (5, "sim", f"fault --gpu {gpu} --xid {rng.choice(XIDS)}"),
+        (3, "sim", f"gpu --gpu {gpu} --state {rng.choice(['lost', 'reset-required'])}"),
+        (2, "sim", f"set --gpu {gpu} --remap-failure 1"),
+        (1, "sim", f"gpu --gpu {gpu} --remove"),
+        (2, "sim", "clear"),
+        (3, "ndp", {"command": "fence", "gpu": str(gpu), "reason": "random"}),
+        (1, "ndp", {"command": "unfence", "gpu": str(gpu)}),
+        (2, "ndp", {"command": "release"}),
+        (3, "ndp", {"command": "resume"}),
+        (2, "signal", f"HUP {one}"),
+        (2, "signal", f"{rng.choice(['KILL', 'TERM'])} {one}"),
+        (4, "start", "an instance"),
+        (2, "service", "start"),
+        (2, "service", rng.choice(["KILL", "TERM"])),
+        (3, "reboot", "the node"),
+        (2, "kubelet", {"command": "restart", "down_ms": rng.choice([0, 300])}),
+        (4, "kubelet", pod | {"init": rng.random() < 0.3}),
+        (2, "end_pods", {"all but one in": 2}),
+    ]
+    if machine.divisions:
+        choices += [(2, "spoil_layout", rng.choice(["its name", "its file", "no file"]))]
+    _, action, what = rng.choices(choices, [weight for weight, *_ in choices])[0]
+    return rng.choice(PAUSES_MS), action, what
+
+
+def _with_service_and_reboot(rng: random.Random, steps: list[Step]) -> list[Step]:
+    more = [("service", "start"), ("service", rng.choice(["start", "KILL", "TERM"]))] if rng.random() < 0.3 else []
+    if rng.random() < 0.3:
+        more.insert(rng.randint(0, len(more)), ("reboot", "the node"))
+    steps = list(steps)
+    places = sorted(rng.randrange(len(steps)) for _ in more)
+    for inserted, (at, step) in enumerate(zip(places, more, strict=True)):
+        steps.insert(at + inserted, Step(len(steps), rng.choice(PAUSES_MS), *step))
+    return steps
 
 
 def _with_reset(rng: random.Random, steps: list[Step], machine: Machine, gpu: int) -> list[Step]:

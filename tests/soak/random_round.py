@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
+import datetime
+import fcntl
 import json
 import os
 import pathlib
 import re
+import shutil
 import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 from random_checks import Agent, held_twice, metrics_differences, status_differences
+from random_holders import uuid_of
+from random_invariants import Division
 from random_plan import SETTLE_MS, Plan, merged
+from random_watch import SAID_RESET, Watch, status_of
 from simmps import Mps
-from simnode import GPU, Node, Plugin, eventually, quick
+from simnode import GPU, LIMIT_S, Node, Plugin, eventually, quick
+from simservice import Service
 from simsmi import Smi
 
 # Makes a GPU Unhealthy, and the GPU comes back by itself.
@@ -32,6 +40,14 @@ class Round:
     def __init__(self, folder: pathlib.Path, plan: Plan) -> None:
         self.plan = plan
         self.good_config = merged(plan.config, EVENTS_ALONE)
+        self.layouts_file = folder / "layouts.yaml"
+        self.bad_layout: dict[str, Any] = {}  # a change of the configuration
+        if plan.contained:  # on a busy machine, the short watchdog takes a good GPU for one that hangs
+            self.good_config["health"] = self.good_config["health"] | {"watchdog": "60s"}
+        if plan.contained and plan.machine.divisions:
+            self.good_config = merged(self.good_config, {"mig": {"configFile": str(self.layouts_file)}})
+        self.changes: dict[str, Any] = {}  # of the configuration, by the last step
+        self.host_service: Service | None = None  # the last one that was started
         self.node = Node(folder)
         self.fresh = Node(folder / "fresh", root=self.node.root)
         self.agents: dict[Plugin, Agent] = {}
@@ -48,29 +64,39 @@ class Round:
             self.node.sim(command)
         self.smi = Smi(self.node)
         self.node.start_kubelet(self.plan.kubelet, "--topology-policy")
+        self.seen = Watch(self.node, self.smi, self.plan)
+        self.write_layouts()
         self.config(self.plan.first_config)
+        (self.node.dir / "service.yaml").symlink_to("config.yaml")
         if self.mps_program:
             self.mps_program.start()
         self.start()
+        if self.plan.contained:
+            self.until_as_wanted()
+            self.seen.spare_all()
         for step in self.plan.steps:
             time.sleep(step.after_ms / 1000)
             if step.after_ms >= SETTLE_MS:
                 self.until_all_agree()
+            if step.action == "end_pods" or (step.action == "kubelet" and step.what["command"] == "release"):
+                self.check_invariants()  # while the pods are still there
             outcome = getattr(self, step.action)(step.what)
-            self.told.append(f"{step}" + (f"  -> {outcome}" if outcome else ""))
+            self.tell(f"{step}" + (f"  -> {outcome}" if outcome else ""))
             # At each new pod, even one without GPUs, a kubelet looks at what other pods hold.
             self.node.ask("allocate", resource=self.plan.machine.resources[0], count=0, pod="any")
             self.check_alive()
+            self.check_invariants(quick=True)
             self.check_holders()
         self.until_all_agree()
+        self.check_invariants(quick=True)
         for repair in self.plan.repairs:
-            self.told.append(repair.replace("_", " "))
+            self.tell(repair.replace("_", " "))
             getattr(self, repair)()
+        self.finish_resets()
         if self.mps_program:
             self.repair_mps()
-        self.finish_resets()
-        if "mig" in self.good_config:
-            self.until_divided()
+        self.until_as_wanted()
+        self.seen.history.spared.clear()  # each GPU gets a fault below
         offered = self.offer_of_a_fresh_plugin()
         self.until_offered(offered)
         self.until_all_agree()
@@ -78,6 +104,10 @@ class Round:
         self.until_offered(offered)
         self.until_all_agree()
         self.check_alive()
+
+    def tell(self, what: str) -> None:
+        """With the time of the logs."""
+        self.told.append(f"{datetime.datetime.now(datetime.UTC):%M:%S.%f}"[:-3] + f"  {what}")
 
     def close(self) -> None:
         for client in self.clients + self.mps_clients:
@@ -91,7 +121,15 @@ class Round:
 
     # -- steps. They return any refusal, which does not fail the round -----------------------------
     def sim(self, commands: str) -> str:
-        answers = [self.node.sim(command, ok=False).strip() for command in commands.split("; ")]
+        if gpu := re.search(r"--gpu (\d+)", commands):
+            # A reset ends XID 48, but another instance may hear any other fault only afterwards.
+            self.seen.touch(int(gpu[1]), may_fail="--xid 48" not in commands)
+            if "--remove" in commands:
+                self.seen.history.removed.add(self.seen.uuids[int(gpu[1])])
+        destroys = re.search(r"^mig|driver|--remove|--add", commands)
+        self.seen.driver_replaced |= bool(destroys) and not self.plan.contained
+        with self.seen.destroying() if destroys else contextlib.nullcontext():
+            answers = [self.node.sim(command, ok=False).strip() for command in commands.split("; ")]
         return "; ".join(filter(None, answers))
 
     def kubelet(self, command: dict[str, Any]) -> str:
@@ -103,6 +141,106 @@ class Round:
         for name in devices(self.node):
             while self.node.ask("allocate", resource=name, pod=f"fill{len(self.told)}-{pods}").get("devices"):
                 pods += 1
+
+    def end_pods(self, which: dict[str, int]) -> None:
+        """Those of a "gpu", or "all but one in" so many."""
+        for front_end in self.seen.front_ends:
+            holders = front_end.holders()
+            if "gpu" in which:
+                gpu = self.seen.uuids[which["gpu"]]
+                names = {each.name for each in holders
+                         if any(self.seen.parents[uuid_of(device)] == gpu for device in each.devices)}  # fmt: skip
+            else:
+                every = sorted({each.name for each in holders})
+                names = set(every) - set(every[:: which["all but one in"]])
+            for name in names:
+                front_end.end(name)
+
+    def layout(self, name: str) -> None:
+        """It stays the wanted one after the repairs."""
+        for gpu, (now, then) in enumerate(zip(self.wanted_division() or [], self.plan.machine.divisions[name],
+                                              strict=True)):  # fmt: skip
+            if now != then:
+                self.seen.touch(gpu)
+        self.good_config = merged(self.good_config, {"mig": {"layout": name}})
+        self.config(self.changes)
+
+    def spoil_layout(self, what: str) -> None:
+        """Until the repairs. The last layout that worked must stay."""
+        self.seen.history.bad_layout = True
+        if what == "its name":
+            self.bad_layout = {"mig": {"layout": "frist"}}
+            self.config(self.changes)
+        elif what == "its file":
+            self.write_layouts(typo=[{"devices": "all", "mig-enable": False}])
+        else:
+            self.layouts_file.unlink(missing_ok=True)
+
+    def write_layouts(self, **more: list[dict[str, Any]]) -> None:
+        layouts = {
+            name: [{"devices": [gpu], "mig-enabled": profiles is not None}
+                   | ({"mig-devices": collections.Counter(profiles)} if profiles else {})
+                   for gpu, profiles in enumerate(division)]
+            for name, division in self.plan.machine.divisions.items()
+        }  # fmt: skip
+        new = self.layouts_file.with_suffix(".new")
+        new.write_text(json.dumps({"version": "v1", "mig-configs": layouts | more}))
+        new.rename(self.layouts_file)
+
+    def wanted_division(self) -> Division | None:
+        return self.plan.machine.divisions.get(self.good_config.get("mig", {}).get("layout"))
+
+    def service(self, what: str) -> str:
+        last = self.host_service
+        if what == "start":
+            if last and last.process.poll() is None:
+                return "it runs already"
+            self.host_service = Service(self.node, *self.mps_args)
+            self.host_service.systemd.close()
+        elif last and last not in self.ended:
+            self.end(last, signal.Signals[f"SIG{what}"])
+        else:
+            return "it does not run"
+        return ""
+
+    def reboot(self, _: str) -> None:
+        """A hard one. The kubelet keeps its pods, and the service comes back if it has run."""
+        had_service = self.host_service is not None and self.host_service not in self.ended
+        for plugin in self.node.plugins:
+            if plugin.process.poll() is None:
+                self.end(plugin, signal.SIGKILL)
+                plugin.process.wait()
+        had_mps = self.mps_program is not None and self.mps_program.process.poll() is None
+        if self.mps_program:
+            self.mps_program.close()
+            self.mps("clients leave")
+        self.let_reset_go_on("")
+        eventually(self.no_round_is_locked, "nvidia-smi has ended")
+        self.check_invariants()
+        self.node.ask("stop", leave_socket=True)
+        with self.seen.destroying():
+            self.node.sim("boot")
+        self.node.sim("set --persistence 1")  # as nvidia-persistenced does
+        shutil.rmtree(self.node.dir / "cdi", ignore_errors=True)
+        if had_service:
+            self.service("start")
+        self.node.do("start")
+        self.start()
+        if had_mps:
+            self.mps("start")
+        if self.plan.contained and self.seen.history.spared:
+            # With a second instance, the layout would wait, and the first list would not.
+            self.until(lambda: list(self.seen.withheld_now()), "the good GPUs do not come back after a boot")
+
+    def no_round_is_locked(self) -> bool:
+        path = self.node.kubelet_dir / ".ndp-maintenance-v1/lock"
+        with contextlib.suppress(FileNotFoundError), path.open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        return True
+
+    def let_reset_go_on(self, _: str) -> None:
+        for hold in self.smi.folder.glob("hold *"):
+            hold.unlink()
 
     def watch(self, seconds: int) -> None:
         """In this time no list may offer what a pod holds under another name, not even for a moment."""
@@ -126,7 +264,7 @@ class Round:
     def until_divided(self, _: str = "") -> None:
         def divided() -> bool:
             self.do_what_it_asks_for()
-            status = self.instances[0].status()
+            status = self.status()
             return (status["migLayout"] == {"name": self.good_config["mig"]["layout"], "state": "success"}
                     and not self.reset_reasons() and set(self.plan.machine.resources) <= set(devices(self.node)))
 
@@ -146,11 +284,12 @@ class Round:
 
     def reset_reasons(self) -> set[str]:
         with contextlib.suppress(OSError, LookupError):  # no instance answers
-            return {each["reason"] for each in self.instances[-1].conditions()} & {"ResetWaits", "Maintenance"}
+            return {each["reason"] for each in self.status()["conditions"]} & {"ResetWaits", "Maintenance"}
         return set()
 
     def config(self, changes: dict[str, Any]) -> None:
-        config = merged(self.good_config, changes)
+        self.changes = changes
+        config = merged(merged(self.good_config, changes), self.bad_layout)
         if self.mps_program:  # it must look often, because it gets no events
             new = self.mps_program.config.with_suffix(".new")
             new.write_text(json.dumps(merged(config, QUICK)))
@@ -171,11 +310,19 @@ class Round:
             return "none is there"
         plugin = self.instances[0 if which == "oldest" else -1]
         if name != "HUP":
-            self.ended.append(plugin)
+            self.end(plugin, signal.Signals[f"SIG{name}"])
         elif not plugin.web.exists():
             return "it is still starting and would end"
-        plugin.signal(signal.Signals[f"SIG{name}"])
+        else:
+            plugin.signal(signal.SIGHUP)
         return ""
+
+    def end(self, plugin: Plugin, number: int) -> None:
+        if plugin not in self.ended:
+            self.ended.append(plugin)
+        if number == signal.SIGKILL:  # it may be changing any GPU that needs a change
+            self.seen.history.may_fail |= set(self.seen.uuids) - set(self.seen.history.spared)
+        plugin.signal(number)
 
     def mps(self, what: str) -> str:
         """To `mps-control-daemon`, its control daemon, or a program that uses a GPU through it."""
@@ -209,6 +356,9 @@ class Round:
 
     def ndp(self, request: dict[str, str]) -> None:
         """To all instances, as `ndp release` and the like, but without waiting for the answers."""
+        if self.plan.contained and request.get("gpu", "").isdigit():  # an index may move when a GPU is removed
+            self.seen.touch(int(request["gpu"]))
+            request = request | {"gpu": self.seen.uuids[int(request["gpu"])]}
         for path in (self.node.kubelet_dir / ".ndp").glob("*.sock"):
             client = socket.socket(socket.AF_UNIX)
             self.clients.append(client)
@@ -218,10 +368,27 @@ class Round:
 
     @property
     def instances(self) -> list[Plugin]:
+        """The pods."""
+        return [plugin for plugin in self.alive if not isinstance(plugin, Service)]
+
+    @property
+    def alive(self) -> list[Plugin]:
+        """The pods and the service."""
         return [plugin for plugin in self.node.plugins if plugin not in self.ended]
 
+    def serving(self) -> Plugin:
+        """The service, once it has taken the node, or else the newest pod."""
+        service = self.host_service
+        return service if service and service in self.alive and service.web.exists() else self.instances[-1]
+
+    def status(self) -> dict[str, Any]:
+        return status_of(self.serving())
+
+    def check_invariants(self, quick: bool = False) -> None:
+        self.seen.check(self.alive, quick)
+
     def check_alive(self) -> None:
-        for plugin in self.instances:
+        for plugin in self.alive:
             status = plugin.process.poll()
             if status and "nonsense" in plugin.log():
                 self.ended.append(plugin)  # expected: this configuration is invalid
@@ -236,48 +403,69 @@ class Round:
 
     def check_holders(self, *more: dict[str, Any]) -> None:
         pods = [*self.node.do("status")["pods"], *more]
-        has_mig = any(id_.startswith("MIG-") for pod in pods for id_ in pod["devices"])
-        parents = {mig["uuid"]: gpu["uuid"] for gpu in self.node.gpus() for mig in gpu["mig"]} if has_mig else {}
+        parents = {mig["uuid"]: gpu["uuid"] for gpu in self.seen.gpus for mig in gpu["mig"]}
         twice = list(held_twice(pods, parents))
         assert not twice, twice
-        if "mig" in self.good_config:
-            held = {id_ for pod in pods for id_ in pod["devices"] if id_.startswith("MIG-")}
-            assert held <= set(parents), f"pods hold devices that were destroyed: {held - set(parents)}"
 
     def differences(self) -> list[str]:
         """Empty also if the node has not settled: the kubelet must have the lists of exactly one instance."""
         running = [plugin for plugin in self.node.plugins if plugin.process.poll() is None]
-        if len(running) != 1 or running != self.instances:
+        if not running or running != self.alive or len(self.instances) > 1:
             return []
-        status = running[0].status()
-        if {resource["registration"]["registered"] for resource in status["resources"]} != {True}:
+        if self.host_service in running and not self.host_service.web.exists():
             return []
+        status = self.status()
+        # Once it has a list, the kubelet must get it.
+        withheld = list(self.seen.withheld_now()) if any(each["devices"] for each in status["resources"]) else []
+        if withheld or {resource["registration"]["registered"] for resource in status["resources"]} != {True}:
+            return withheld
         lists = devices(self.node)
         indices_changed = any("--order" in told or "--remove" in told for told in self.told)
         return [*status_differences(lists, self.node.do("status")["pods"], status),
-                *metrics_differences(lists, status, running[0].get("/metrics")[1]),
-                *self.agents[running[0]].differences(status, indices_changed)]  # fmt: skip
+                *metrics_differences(lists, status, self.serving().get("/metrics")[1]),
+                *(each for pod in self.instances for each in self.agents[pod].differences(status, indices_changed))]
+
+    def until(self, wrong: Callable[[], list[str]], what: str, limit_s: float = LIMIT_S) -> None:
+        try:
+            eventually(lambda: not wrong(), f"the end of: {what}", limit_s, pause=0.1)
+        except pytest.fail.Exception:
+            raise AssertionError("\n  ".join([f"{what}:", *wrong()])) from None
 
     def until_all_agree(self) -> None:
-        try:
-            eventually(lambda: not self.differences(), "all agree", pause=0.1)
-        except pytest.fail.Exception:
-            raise AssertionError("\n  ".join(["the node contradicts itself:", *self.differences()])) from None
+        self.until(self.differences, "the node contradicts itself")
+
+    def until_as_wanted(self) -> None:
+        def wrong() -> list[str]:
+            self.do_what_it_asks_for()
+            status = self.status()
+            if waits := [each["message"] for each in status["conditions"] if each["blocks"]]:
+                return waits  # without a look at the GPUs, which is costly
+            self.check_invariants()
+            found = self.seen.not_as_wanted(status, self.wanted_division())
+            if "mig" in self.good_config and status["migLayout"]["state"] != "success":
+                found.append(f"the layout is {status['migLayout']}")
+            code, text = self.instances[0].get("/readyz")
+            return found if code == 200 else [*found, f"the pod is not ready: {text}"]
+
+        self.until(wrong, "the node does not reach the wanted state", 180)
 
     # -- repairs -----------------------------------------------------------------------------------
     def repair_machine(self) -> None:
         machine = json.loads(self.node.sim("status --json"))
-        if not machine["driverPresent"]:
-            self.node.sim("driver back")
-        for gpu in machine["gpus"]:
-            if gpu["state"] == "removed":
-                self.node.sim(f"gpu --gpu {gpu['gpu']} --add")
+        with self.seen.destroying():
+            if not machine["driverPresent"]:
+                self.node.sim("driver back")
+            for gpu in machine["gpus"]:
+                if gpu["state"] == "removed":
+                    self.node.sim(f"gpu --gpu {gpu['gpu']} --add")
         self.node.sim("clear")
 
     def repair_kubelet(self) -> None:
         self.node.do("refuse", count=0)
-        for pod in {entry["pod"] for entry in self.node.do("status")["pods"]}:
-            self.node.do("release", pod=pod)
+        self.check_invariants()
+        for front_end in self.seen.front_ends:
+            for name in {holder.name for holder in front_end.holders()}:
+                front_end.end(name)
 
     def leave_one_instance(self) -> None:
         self.restore_config()  # else the last one may end as well
@@ -290,6 +478,8 @@ class Round:
             self.start()
 
     def restore_config(self) -> None:
+        self.bad_layout = {}
+        self.write_layouts()
         self.config({})
 
     def resume(self) -> None:
@@ -308,26 +498,33 @@ class Round:
             signal_when_loaded(program.process, signal.SIGHUP)
         started = program.root / GPU / ".started"
         uuids = {gpu["uuid"] for gpu in self.node.gpus()}
-        eventually(lambda: set(started.read_text().split()) == uuids, "MPS serves all GPUs")
+
+        def serves() -> bool:
+            self.do_what_it_asks_for()  # it does not start while the driver is released
+            return set(started.read_text().split()) == uuids
+
+        eventually(serves, "MPS serves all GPUs")
 
     def finish_resets(self) -> None:
         """However they end: no pod has lost its GPU, and persistence mode is as it was."""
         if all(step.action != "until_reset" for step in self.plan.steps):
             return
-        for hold in self.smi.folder.glob("hold *"):
-            hold.unlink()
+        self.let_reset_go_on("")
 
         def over() -> bool:
             self.do_what_it_asks_for()
-            return bool(self.instances[0].status()["gpus"]) and not self.reset_reasons()
+            return bool(self.status()["gpus"]) and not self.reset_reasons()
 
         eventually(over, "all resets are over", pause=0.1)
         eventually(lambda: all(map(self.smi.has_persistence, range(self.plan.machine.gpus))), "persistence", pause=0.1)
         assert not self.smi.reset_under_pods()
+        if any(reset.worked for reset in self.seen.resets()) and not self.seen.history.may_fail:
+            # Otherwise the check for false reports would have nothing to read.
+            eventually(lambda: any(re.search(SAID_RESET, each.log()) for each in self.node.plugins), "it says so")
 
     def do_what_it_asks_for(self) -> None:
         """Ends a stored release, fences, and faults whose reset has left no trace that the plugin could see."""
-        status = self.instances[0].status()
+        status = self.status()
         if "releasedSince" in status["driver"]:
             self.resume()
         # Only a poll sees that a compute mode was put right.
@@ -336,6 +533,8 @@ class Round:
             self.polls = polls
             self.config(QUICK if polls else {})
         for condition in status["conditions"]:
+            if condition["reason"] == "GpuMissing" and self.plan.contained:
+                continue  # it is back; to clear it would say that it is gone on purpose
             if condition["remedy"] == "reboot" and "gpu" in condition:  # a reboot would end the fault, and the round
                 self.ndp({"command": "clear", "gpu": condition["gpu"]})
             for command in ("clear", "unfence"):

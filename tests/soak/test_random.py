@@ -1,9 +1,12 @@
 """Random trouble, then everything is put right: the node must be as good as new.
 
-A round is one seed: faults, hangs, driver changes, kubelet restarts, killed plugins, reloads,
-releases, resets, MIG layouts, a second instance and pods, on a simulated node. Afterwards the node must offer exactly
-what a fresh plugin offers, notice a new fault by its event, and recover from it. On the way,
-random_checks.py compares the status, the metrics and the events with what the kubelet has.
+A round is one seed: faults, hangs, driver changes, kubelet restarts, killed plugins, reloads, releases, resets, MIG
+layouts, a second instance, the service, reboots and pods, on a simulated node of its own. In two rounds of five,
+trouble hits only some GPUs, so that the others can be seen to stay offered.
+
+random_invariants.py has what must hold all the way. random_checks.py compares the status, the metrics and the events
+with what the kubelet has. Afterwards the node must offer exactly what a fresh plugin offers, notice a new fault by its
+event, and recover from it.
 
 NDP_SOAK_RANDOM is the number of rounds (30), NDP_SOAK_SEED the first seed (1). A round that fails
 prints the command that runs it again. With NDP_SOAK_SHORTEN=1 it first leaves out steps for as long
