@@ -26,7 +26,7 @@ enable_testing()
 
 add_subdirectory(proto)
 # Lowest layer first: a module can use only modules that exist already.
-foreach(module base os doc instances store report config args nvml record inventory driver health resources labels mps cdi ledger maintenance frontend deviceplugin status compat app cli
+foreach(module base os doc instances store report config args nvml record inventory driver health resources labels mps cdi ledger maintenance dra frontend deviceplugin draplugin status compat app cli
     kube agent kubectl ndp_kube)
   add_subdirectory(src/${module})
 endforeach()

@@ -8,8 +8,8 @@
 #include <iterator>
 #include <utility>
 
+#include "app/front_ends.h"
 #include "base/log.h"
-#include "deviceplugin/device_plugin.h"
 #include "ledger/device_conditions.h"
 #include "store/file.h"
 
@@ -32,7 +32,7 @@ App::App(config::Loaded loaded, Deps deps)
       fences_file_({context_, machine_}),
       mps_status_(context_),
       cdi_files_(context_),
-      front_end_(std::make_unique<deviceplugin::DevicePlugin>(context_, settings(), instances_)),
+      front_end_(std::make_unique<FrontEnds>(context_, settings(), instances_)),
       maintenance_(
           {context_, machine_, std::bind_front(&frontend::FrontEnd::WithheldFrom, front_end_.get()),
            instances_},
@@ -110,23 +110,27 @@ void App::UpdateDevices() {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
     return Stop(EXIT_FAILURE);
   }
-  const frontend::Holders holders = front_end_->ReadHolders();
   const resources::Inputs in{.settings = settings(),
                              .machine = machine_.state(),
-                             .pods = holders.devices,
+                             .pods = front_end_->ReadHolders().devices,
                              .resources = config_.resources(),
                              .conditions = conditions_};
   const cdi::Names* names = cdi_files_.Update(in);
   driver_access_ = driver_access_finder_.Update(in);
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
   front_end_->Check(in, names, driver_access_);
-  ledger_ = ledger::BuildLedger(in, holders.known);
+  BuildLedger(in);
   // No source after this one may block devices.
   UpdateMaintenance(in);
   // CDI files must be complete before a list contains their devices.
   if (names == nullptr) return;
   if (!front_end_->offers() && !MigIsSetUp().ok()) return;
   front_end_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
+}
+
+void App::BuildLedger(const resources::Inputs& in) {
+  const frontend::Holders holders = front_end_->holders();
+  ledger_ = ledger::BuildLedger(in, holders.known, holders.claims);
 }
 
 void App::OnResourcesBuilt() {

@@ -79,6 +79,7 @@ class App {
   void RequestUpdate();
   void Update();
   void UpdateDevices();
+  void BuildLedger(const resources::Inputs& in);
   void OnResourcesBuilt();
   // Gives a new configuration to the parts, unless its listen address cannot be used.
   Status Apply(const config::Loaded& next);

@@ -29,7 +29,7 @@ void App::UpdateMaintenance(const resources::Inputs& in) {
   const bool compared = config_.CompareMigLayouts();
   if (compared) OnResourcesBuilt();
   if (!changed && !compared) return;
-  ledger_ = ledger::BuildLedger(in, front_end_->holders().known);
+  BuildLedger(in);
 }
 
 Status App::MigIsSetUp() const {

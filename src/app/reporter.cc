@@ -169,6 +169,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   for (const resources::NotOffered& device : deps_.config.resources().not_offered) {
     out.not_offered.push_back({device.index, device.uuid, device.reason});
   }
+  out.uses_dra = deps_.front_end.uses_dra();
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {

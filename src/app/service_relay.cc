@@ -2,17 +2,22 @@
 
 #include <csignal>
 #include <cstdlib>
+#include <filesystem>
 #include <memory>
 #include <optional>
+#include <span>
+#include <string_view>
 #include <utility>
 
 #include "app/app.h"
 #include "app/handover.h"
 #include "app/handover_writer.h"
 #include "base/log.h"
+#include "draplugin/agent_link.h"
 #include "instances/instances.h"
 #include "os/file.h"
 #include "os/host_fs.h"
+#include "report/dra_files.h"
 #include "status/http_server.h"
 
 namespace ndp::app {
@@ -22,6 +27,13 @@ namespace {
 constexpr Duration kRelayTick = std::chrono::milliseconds(500);
 // A restart of the service usually takes less time.
 constexpr int kTicksUntilTakeover = 6;
+// An agent that has not written dra-cluster.json by then has nothing to say about DRA.
+constexpr Duration kAgentSilence = std::chrono::seconds(30);
+
+constexpr std::string_view kNodeFile = "node.json";
+constexpr std::string_view kFromService[] = {kNodeFile, report::DraSlices::kFile,
+                                             report::DraAsked::kFile};
+constexpr std::string_view kFromAgent[] = {report::DraCluster::kFile, report::DraAnswers::kFile};
 
 class ServiceRelay {
  public:
@@ -35,10 +47,22 @@ class ServiceRelay {
     }
     handles.push_back(loop_.Every(kRelayTick, [this] { Tick(); }));
     handles.push_back(loop_.OnSignal(SIGHUP, [this] { handover_.Sync(); }));
-    const auto watch = directories_.Watch(
-        paths_.agent, [this](os::DirectoryChange, std::string_view) { RelayNodeFile(); });
+    // Only a change of its source makes us copy a file. Otherwise two pods would never stop.
+    const auto of_service =
+        directories_.Watch(paths_.agent, [this](os::DirectoryChange change, std::string_view name) {
+          Relay(kFromService, name, paths_.agent, agent_);
+          if (change == os::DirectoryChange::kVanished)
+            Relay(kFromAgent, name, agent_, paths_.agent);
+        });
+    const auto of_agent =
+        agent_.empty()
+            ? nullptr
+            : directories_.Watch(agent_, [this](os::DirectoryChange, std::string_view name) {
+                Relay(kFromAgent, name, agent_, paths_.agent);
+              });
+    handles.push_back(loop_.After(kAgentSilence, [this] { RemoveWordOfEarlierAgent(); }));
     handover_.Sync();
-    RelayNodeFile();
+    RelayAll();
     while (!exit_code_) loop_.RunOnce();
     return *exit_code_;
   }
@@ -52,24 +76,40 @@ class ServiceRelay {
       exit_code_ = kStartAgain;
       return;
     }
-    if (!error_.empty()) RelayNodeFile();
+    if (!error_.empty()) RelayAll();
     // Not at the start: /readyz must tell whether the service has accepted our settings.
     if (web_ == nullptr && !settings_.web.listen_address.off()) OpenWeb();
   }
 
-  void RelayNodeFile() {
-    const Status copied = CopyNodeFile();
-    const std::string error = copied.ok() ? "" : copied.error().message();
-    if (std::exchange(error_, error) != error && !error.empty()) {
-      log::Warning("cannot relay for ndp.service", {{"error", error}});
+  void RelayAll() {
+    error_.clear();
+    Relay(kFromService, "", paths_.agent, agent_);
+    Relay(kFromAgent, "", agent_, paths_.agent);
+    logged_error_ = error_;
+  }
+
+  // Copies the one of `files` that has changed; all if `changed` is empty.
+  void Relay(std::span<const std::string_view> files, std::string_view changed,
+             const std::filesystem::path& from, const std::filesystem::path& to) {
+    for (const std::string_view name : files) {
+      if (agent_.empty() || (!changed.empty() && changed != name)) continue;
+      const auto text =
+          name == kNodeFile ? os::HostFs(from).Read(name) : draplugin::ReadAgentFile(from / name);
+      if (!text.ok()) continue;
+      const auto written = os::AtomicWriteFile(to / name, *text);
+      if (written.ok()) continue;
+      error_ = written.error().message();
+      if (std::exchange(logged_error_, error_) != error_) {
+        log::Warning("cannot relay for ndp.service", {{"error", error_}});
+      }
     }
   }
 
-  Status CopyNodeFile() const {
-    const auto text = os::HostFs(paths_.agent).Read("/node.json");
-    if (!text.ok() || settings_.cluster.agent_dir.empty()) return {};
-    NDP_TRY(os::AtomicWriteFile(settings_.cluster.agent_dir + "/node.json", *text));
-    return {};
+  // The service keeps the last word over an upgrade and a reboot, so that it keeps its API.
+  void RemoveWordOfEarlierAgent() const {
+    if (!agent_.empty() && os::Identify(agent_ / report::DraCluster::kFile).ok()) return;
+    std::error_code ignored;  // the handover fails too, and says so
+    std::filesystem::remove(paths_.agent / report::DraCluster::kFile, ignored);
   }
 
   // Our own answer to /readyz. nullopt: the service answers.
@@ -108,7 +148,9 @@ class ServiceRelay {
   const ServicePaths paths_{.plugins = settings_.plugin.socket_dir};
   os::DirectoryWatcher directories_{loop_};
   HandoverWriter handover_{loop_, directories_, inputs_, paths_, nullptr};
-  std::string error_;  // why node.json is not relayed
+  const std::filesystem::path agent_ = settings_.cluster.agent_dir;  // may be empty
+  std::string error_;                                                // why a file is not relayed
+  std::string logged_error_;
   int ticks_alone_ = 0;
   std::unique_ptr<status::HttpServer> web_;
   std::optional<int> exit_code_;

@@ -11,11 +11,14 @@
 #include "config/settings.h"
 #include "deviceplugin/kubelet_client.h"
 #include "deviceplugin/pod_resources_socket.h"
+#include "dra/state.h"
+#include "draplugin/claim_specs.h"
 #include "instances/instances.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 #include "resources/pod_devices.h"
+#include "store/file.h"
 #include "store/table.h"
 
 namespace ndp::cli {
@@ -63,6 +66,14 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
         "nvidia-device-plugin --namespace kube-system` or `systemctl stop ndp`");
   }
   if (!options.force) NDP_TRY(RefuseIfHeld(options.plugin_directory));
+  const store::File stored(store::Id::kClaims, {.plugins = options.plugin_directory});
+  const auto claims = dra::StateFromJson(stored.Read().value_or({})).value_or({}).claims;
+  if (!options.force && !claims.empty()) {
+    return Error(Code::kUnavailable,
+                 fmt::format("the claim {} is still prepared: its pod needs the plugin to end. "
+                             "Install it again until then, or use --force",
+                             claims.front().Text()));
+  }
   const auto remove_if = [&](const std::filesystem::path& directory,
                              const auto& is_ours) -> Status {
     const auto names = os::HostFs(directory).List("/");
@@ -78,7 +89,11 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
     }
     return {};
   };
-  NDP_TRY(remove_if(options.cdi_directory, [](const std::string& name, const auto& /*path*/) {
+  NDP_TRY(remove_if(options.cdi_directory, [&](const std::string& name, const auto& path) {
+    // The files of other claims belong to NVIDIA's DRA driver.
+    for (const dra::Claim& claim : claims) {
+      if (path == draplugin::ClaimFile(options.cdi_directory, claim.uid)) return true;
+    }
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");
   }));
   return remove_if(options.plugin_directory, [](const std::string& name, const auto& path) {

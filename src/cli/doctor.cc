@@ -112,6 +112,7 @@ class Examination {
   // The plugin's device list strategy; empty if unknown. Do not assume the default: on the node,
   // this process does not have the plugin's variables.
   std::string Strategy() const {
+    if (status_ && status_->uses_dra) return "dra";
     if (status_ && status_->device_list) return status_->device_list->strategy;
     const doc::Value settings = config::ToJson(loaded_);
     const doc::Value& own = settings.At("device-list-strategy");
@@ -352,6 +353,7 @@ class Examination {
 
   void CheckCdi() {
     const std::string what = "CDI";
+    if (status_ && status_->uses_dra) return CheckDra(*status_);
     if (!Strategy().contains("cdi")) {
       Add(Level::kFine, what,
           Strategy().empty() ? "not checked, because --device-list-strategy is not known"
@@ -384,6 +386,19 @@ class Examination {
     } else {
       Add(Level::kFine, what, fmt::format("{} files in {}", ours, directory));
     }
+  }
+
+  // The plugin has checked the runtime, and has a condition if it is in doubt.
+  void CheckDra(const report::NodeReport& node) {
+    bool fine = true;
+    for (const Reason::Id reason : {Reason::kNoCdiInRuntime, Reason::kSlicesNotPublished}) {
+      const Condition* found = node.FindCondition(reason);
+      if (found != nullptr) fine = Add(Level::kWarning, "DRA", found->message, found->next_step);
+    }
+    std::set<std::string> claims;
+    for (const report::GpuReport& gpu : node.gpus)
+      claims.insert(gpu.claims.begin(), gpu.claims.end());
+    if (fine) Add(Level::kFine, "DRA", fmt::format("in use; prepared claims: {}", claims.size()));
   }
 
   void CheckConfiguration() {

@@ -45,7 +45,12 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
       Gauges(conditions.begin(), conditions.end()));
 
   Gauges pods;
+  Gauges claims;
   for (const report::GpuReport& gpu : node.gpus) {
+    for (const std::string& claim : gpu.claims) {
+      claims.push_back(
+          {{{"gpu", gpu.uuid}, {"index", std::to_string(gpu.index)}, {"claim", claim}}, 1.0});
+    }
     for (const std::string& pod : gpu.pods) {
       // Prometheus itself sets the label `pod`, to the pod of this program.
       pods.push_back(
@@ -53,6 +58,10 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
     }
   }
   metrics.ReplaceGauges("ndp_gpu_pods", "1 for each pod that has a GPU or a part of it.", pods);
+  metrics.ReplaceGauges("ndp_gpu_claims", "1 for each claim that has a GPU or a part of it.",
+                        claims);
+  metrics.ReplaceGauges("ndp_dra", "1 while the node uses Dynamic Resource Allocation.",
+                        node.uses_dra ? Gauges{{{}, 1.0}} : Gauges());
   const auto set = [&metrics](const char* name, const char* help, double value) {
     metrics.AddGauge(name, help).Set(value);
   };

@@ -408,6 +408,7 @@ class Page {
 
   void AddResources() {
     Add("<section aria-labelledby=\"resources\"><h2 id=\"resources\">Resources</h2>");
+    if (status_.uses_dra) Add("<p>Offered through Dynamic Resource Allocation.</p>");
     if (status_.resources.empty()) {
       Add("<p>No resource is offered to the kubelet.</p></section>");
       return;
@@ -497,6 +498,7 @@ class Page {
     AddConditions(conditions, /*subjects=*/false);
     Add("<dl>");
     AddFact("Used by", PodsText(gpu, gpu.pods, "no pod"));
+    if (!gpu.claims.empty()) AddFact("Claims", Join(gpu.claims, ", "));
     for (const report::MigReport& mig : gpu.mig_devices) {
       AddFact("MIG " + mig.profile,
               mig.reason.empty() ? PodsText(gpu, mig.pods, "free") : mig.reason);

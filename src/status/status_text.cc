@@ -30,6 +30,9 @@ struct NodeNotice {
 };
 constexpr NodeNotice kNodeNotices[] = {
     {Reason::kOtherPlugin, "Another device plugin runs on this node.", Tone::kWarn},
+    {Reason::kDraUnavailable, "DRA cannot be used.", Tone::kWarn},
+    {Reason::kNoCdiInRuntime, "DRA needs CDI in the container runtime.", Tone::kWarn},
+    {Reason::kSlicesNotPublished, "The scheduler does not have the present devices.", Tone::kBad},
     {Reason::kConfigInvalid, "The configuration is invalid.", Tone::kBad},
     {Reason::kMigModeIgnored, "GPUs in MIG mode are offered whole, and pods cannot use them.",
      Tone::kBad},
@@ -458,7 +461,9 @@ std::string StatusText(const NodeReport& node, bool colour) {
   // Of GPUs that were there before the plugin was started, and of resources that are not served.
   for (const auto& [subject, others] : conditions) AddConditions(node, subject, others, out);
   AddDriver(node, out);
-  if (const auto& list = node.device_list) {
+  if (node.uses_dra) {
+    out += "the GPUs are offered through Dynamic Resource Allocation\n";
+  } else if (const auto& list = node.device_list) {
     out +=
         Wrap(fmt::format("containers get their devices by {} ({})", list->strategy, list->why), 2);
   }
@@ -485,6 +490,7 @@ std::string GpuText(const NodeReport& node, const GpuReport& gpu, const std::str
   add("excluded", gpu.excluded);
   add("offered as", OfferedText(gpu));
   add("pods", PodsText(gpu, gpu.pods, "none"));
+  add("claims", Join(gpu.claims, ", "));
   for (const report::MigReport& mig : gpu.mig_devices) {
     const std::string& reason = mig.reason;
     add("MIG", fmt::format("{}: {}{}", mig.profile, PodsText(gpu, mig.pods, "no pod"),

@@ -1,0 +1,171 @@
+#include "dra/api_choice.h"
+
+#include <fmt/format.h>
+
+#include <string>
+#include <utility>
+
+#include "base/one_line.h"
+#include "base/text.h"
+#include "config/enum_names.h"
+
+namespace ndp::dra {
+namespace {
+
+using config::Api;
+
+Condition Lacks(const std::string& what, std::string next_step,
+                Reason::Id reason = Reason::kDraUnavailable) {
+  return {.reason = reason,
+          .message = "the node keeps the device plugin instead of DRA: " + what,
+          .next_step = std::move(next_step)};
+}
+
+// Earlier kubelets need two sockets.
+bool KubeletServesClaims(std::string_view version) {
+  for (const std::string_view early : {"v1.34.0", "v1.34.1"}) {
+    if (version.substr(0, version.find_first_of("-+")) == early) return false;
+  }
+  return report::IsKubernetesAtLeast(version, 34);
+}
+
+std::optional<bool> EnableCdiIn(std::string_view toml) {
+  std::optional<bool> found;
+  for (const std::string_view line : Split(toml, '\n')) {
+    const std::vector<std::string_view> sides = Split(line.substr(0, line.find('#')), '=');
+    if (sides.size() == 2 && Trim(sides[0]) == "enable_cdi") found = Trim(sides[1]) == "true";
+  }
+  return found;
+}
+
+// containerd has CDI from 1.7 on, and turns it on by default from 2.0 on. Not set if we cannot
+// tell.
+std::optional<bool> RuntimeHasCdi(std::string_view runtime,
+                                  const std::optional<std::string>& toml) {
+  constexpr std::string_view kContainerd = "containerd://";
+  if (runtime.starts_with("docker://")) return std::nullopt;
+  if (!runtime.starts_with(kContainerd)) return true;
+  runtime.remove_prefix(kContainerd.size());
+  if (runtime.starts_with('v')) runtime.remove_prefix(1);
+  const bool is_old = runtime.starts_with("1.");
+  if (is_old && !runtime.starts_with("1.7.")) return false;
+  if (toml) return EnableCdiIn(*toml).value_or(!is_old);
+  return is_old ? std::nullopt : std::optional(true);
+}
+
+// What can be known without the agent.
+std::optional<Condition> FindLackOfNode(const config::Settings& settings, const ApiFacts& facts) {
+  using inventory::Platform;
+  if (settings.cluster.agent_dir.empty()) {
+    return Lacks("DRA needs `ndp-kube agent`", "install the chart with dra.enabled");
+  }
+  if (settings.sharing.strategy != config::SharingStrategy::kNone) {
+    return Lacks(fmt::format("`sharing` ({}) does not work through DRA",
+                             config::Name(settings.sharing.strategy)),
+                 "give this node a configuration without `sharing`, or the api device-plugin");
+  }
+  if (facts.platform == Platform::kTegra || facts.platform == Platform::kWsl) {
+    return Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),
+                 "give this node the api device-plugin");
+  }
+  if (!facts.has_registry) {
+    return Lacks("the kubelet's directory plugins_registry is missing",
+                 "mount it beside device-plugins; the chart does so with dra.enabled");
+  }
+  return std::nullopt;
+}
+
+std::optional<Condition> FindLackOfCluster(const report::DraCluster& cluster) {
+  if (!cluster.usable) {
+    return Lacks(OneLine(cluster.problem),
+                 "use Kubernetes 1.34 or later, and install the chart with dra.enabled");
+  }
+  if (!KubeletServesClaims(cluster.kubelet_version)) {
+    return Lacks(fmt::format("the kubelet is {}, and DRA needs 1.34.2 or later",
+                             OneLine(cluster.kubelet_version)),
+                 "upgrade the kubelet");
+  }
+  return std::nullopt;
+}
+
+void AddLimits(const config::Settings& settings, const report::DraCluster& cluster,
+               std::vector<Condition>& to) {
+  std::vector<std::string> limits;
+  if (!ServesPlainPods(cluster)) {
+    limits.emplace_back(
+        "pods that ask for nvidia.com/gpu need kubelet 1.36, so only claims get GPUs");
+  }
+  if (settings.health.pre_start_check) {
+    limits.emplace_back("health.preStartCheck checks new pods, but not containers that restart");
+  }
+  if (settings.dra.evict && cluster.drops_taints) {
+    limits.emplace_back("the API server drops taints, so --dra-evict has no effect");
+  }
+  if (limits.empty()) return;
+  to.push_back({.reason = Reason::kDraLimited,
+                .message = Join(limits, "; "),
+                .next_step = "if that matters, give this node the api device-plugin"});
+}
+
+ApiChoice ChooseForDra(const config::Settings& settings, const ApiFacts& facts) {
+  if (const auto lack = FindLackOfNode(settings, facts)) return {Api::kDevicePlugin, {*lack}};
+  if (!facts.cluster) {
+    if (facts.awaits_agent) return {};
+    const char* next_step = "see the agent's log; it needs --dra and the API server";
+    if (!facts.is_open)
+      return {Api::kDevicePlugin, {Lacks("the agent does not answer", next_step)}};
+    // An API server that is away is not a reason to leave DRA.
+    return {.conditions = {{.reason = Reason::kSlicesNotPublished,
+                            .message = "the agent does not answer",
+                            .next_step = next_step}}};
+  }
+  if (const auto lack = FindLackOfCluster(*facts.cluster)) return {Api::kDevicePlugin, {*lack}};
+
+  const std::string runtime = OneLine(facts.cluster->container_runtime_version);
+  const std::optional<bool> has_cdi = RuntimeHasCdi(runtime, facts.containerd_config);
+  const char* next_step = "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O";
+  if (has_cdi == false) {
+    return {Api::kDevicePlugin,
+            {Lacks(runtime + " has no CDI, or it is off", next_step, Reason::kNoCdiInRuntime)}};
+  }
+  ApiChoice choice{.api = Api::kDra};
+  if (!has_cdi) {
+    choice.conditions.push_back(
+        {.reason = Reason::kNoCdiInRuntime,
+         .message =
+             fmt::format("cannot tell whether {} uses CDI; if not, pods get no GPU", runtime),
+         .next_step = next_step});
+  }
+  AddLimits(settings, *facts.cluster, choice.conditions);
+  return choice;
+}
+
+}  // namespace
+
+Api AskedApi(const config::Settings& settings, const std::optional<report::DraCluster>& cluster) {
+  return cluster ? config::FromName<Api>(cluster->api).value_or(settings.dra.api)
+                 : settings.dra.api;
+}
+
+ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts) {
+  ApiChoice choice{.api = Api::kDevicePlugin};
+  if (AskedApi(settings, facts.cluster) == Api::kDra) {
+    choice = ChooseForDra(settings, facts);
+  } else if (facts.is_open && !facts.cluster && facts.awaits_agent) {
+    choice.api.reset();  // the node may have the label
+  }
+  if (facts.cluster && !facts.cluster->api.empty() && !config::FromName<Api>(facts.cluster->api)) {
+    choice.conditions.push_back(
+        {.reason = Reason::kConfigWarning,
+         .message = fmt::format("the label {} is \"{}\"; expected device-plugin or dra",
+                                report::kApiLabel, OneLine(facts.cluster->api)),
+         .next_step = "correct the label; until then the setting `api` counts"});
+  }
+  return choice;
+}
+
+bool ServesPlainPods(const report::DraCluster& cluster) {
+  return report::IsKubernetesAtLeast(cluster.kubelet_version, 36);
+}
+
+}  // namespace ndp::dra

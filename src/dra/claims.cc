@@ -1,0 +1,277 @@
+#include "dra/claims.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <initializer_list>
+#include <ranges>
+#include <string_view>
+#include <utility>
+
+#include "base/ids.h"
+#include "base/one_line.h"
+#include "base/text.h"
+
+namespace ndp::dra {
+namespace {
+
+// The limits of the API.
+constexpr std::size_t kMaxResults = 32;
+constexpr std::size_t kMaxConfigs = 64;
+constexpr std::size_t kMaxPods = 256;
+
+constexpr std::string_view kConfigVersion = "resource.nvidia.com/v1beta1";
+constexpr std::string_view kGpuConfig = "GpuConfig";
+constexpr std::string_view kMigConfig = "MigDeviceConfig";
+
+Error Invalid(std::string why) { return {Code::kInvalidArgument, std::move(why)}; }
+Error NotYet(std::string why) { return {Code::kUnavailable, std::move(why)}; }
+std::string Quoted(std::string_view text) { return fmt::format("\"{}\"", OneLine(text)); }
+
+// "a" for the subrequest "a/b".
+std::string MainRequest(const std::string& request) { return request.substr(0, request.find('/')); }
+
+Status CheckKeys(const doc::Value& map, std::string_view where,
+                 std::initializer_list<std::string_view> known) {
+  if (!map.is_map() && !map.is_null()) return Invalid(fmt::format("{} is not a map", where));
+  for (const doc::Value::Entry& entry : map.entries()) {
+    if (std::ranges::count(known, entry.key) > 0) continue;
+    return Invalid(fmt::format("{}: the field {} is not supported", where, Quoted(entry.key)));
+  }
+  return {};
+}
+
+Status CheckKind(const doc::Value& parameters) {
+  const std::string kind = parameters.TextAt("kind");
+  const std::string version = parameters.TextAt("apiVersion");
+  if (version != kConfigVersion || (kind != kGpuConfig && kind != kMigConfig)) {
+    return Invalid(
+        fmt::format("the configuration {} of {} is not supported; expected {} or {} of {}",
+                    Quoted(kind), Quoted(version), kGpuConfig, kMigConfig, kConfigVersion));
+  }
+  return CheckKeys(parameters, kind, {"apiVersion", "kind", "sharing"});
+}
+
+// The processes of one claim take turns on its GPU anyway, so that much needs no change of the GPU.
+Status CheckSharing(const doc::Value& parameters) {
+  const doc::Value& sharing = parameters.At("sharing");
+  if (sharing.is_null()) return {};
+  const std::string where = parameters.TextAt("kind") + ".sharing";
+  if (const std::string strategy = sharing.TextAt("strategy"); strategy != "TimeSlicing") {
+    return Invalid(fmt::format("{}: the strategy {} is not supported; expected TimeSlicing", where,
+                               Quoted(strategy)));
+  }
+  NDP_TRY(CheckKeys(sharing, where, {"strategy", "timeSlicingConfig"}));
+  const doc::Value& slicing = sharing.At("timeSlicingConfig");
+  NDP_TRY(CheckKeys(slicing, where + ".timeSlicingConfig", {"interval"}));
+  const doc::Value& interval = slicing.At("interval");
+  if (interval.is_null() || interval.Text() == "Default") return {};
+  return Invalid(
+      fmt::format("{}.timeSlicingConfig: the interval {} is not supported; expected Default", where,
+                  Quoted(interval.Text())));
+}
+
+// One of the claim wins over one of the class, and a later one over an earlier one.
+Status CheckConfigOf(const report::DraResult& result,
+                     const std::vector<report::DraConfig>& configs) {
+  const std::string_view fitting = result.device.contains("-mig-") ? kMigConfig : kGpuConfig;
+  const report::DraConfig* chosen = nullptr;
+  for (const report::DraConfig& config : configs) {
+    const bool named = std::ranges::any_of(config.requests, [&](const std::string& request) {
+      return request == result.request || request == MainRequest(result.request);
+    });
+    if (!named && !config.requests.empty()) continue;
+    NDP_TRY(CheckKind(config.parameters));
+    if (const std::string kind = config.parameters.TextAt("kind"); kind != fitting) {
+      if (named) return Invalid(fmt::format("{} does not fit {}", kind, result.device));
+    } else if (chosen == nullptr || config.source == "FromClaim" || chosen->source != "FromClaim") {
+      chosen = &config;
+    }
+  }
+  return chosen == nullptr ? Status() : CheckSharing(chosen->parameters);
+}
+
+Status CheckResult(const report::DraResult& result, const std::string& pool,
+                   bool allows_admin_access) {
+  if (result.pool != pool) {
+    return Invalid(fmt::format("it has a device of the pool {}, and this node's is {}",
+                               Quoted(result.pool), Quoted(pool)));
+  }
+  if (!IsDnsLabel(result.device)) {
+    return Invalid(Quoted(result.device) + " is not the name of a device");
+  }
+  if (!IsDnsLabel(MainRequest(result.request))) {
+    return Invalid(Quoted(result.request) + " is not the name of a request");
+  }
+  if (!result.share_id.empty() || !result.consumed_capacity.empty()) {
+    return Invalid("shares of a device (consumedCapacity) are not supported");
+  }
+  if (result.admin_access && !allows_admin_access) {
+    return Invalid("adminAccess is off on this node; --dra-admin-access turns it on");
+  }
+  return {};
+}
+
+// The row of exactly this device, under any resource; null if it is not offered.
+const ledger::DeviceRow* FindRow(const ledger::Ledger& ledger, Target device) {
+  for (const auto& [target, row] : ledger.devices) {
+    device.resource = target.resource;
+    if (target == device) return &row;
+  }
+  return nullptr;
+}
+
+Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger& ledger,
+                   const Conditions& conditions) {
+  const Target target = ledger::TargetOf("", device.uuid, *ledger.machine);
+  for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
+    if (!each.blocks || !each.target.Overlaps(target)) continue;
+    if (each.reason == Reason::kMaintenance ||
+        (each.reason.properties().usual_at_boot && !device.admin_access)) {
+      return NotYet(fmt::format("{} is not ready: {}", device.name, each.message));
+    }
+  }
+  const ledger::DeviceRow* row = FindRow(ledger, target);
+  if (row != nullptr && !row->no_start.empty() && !device.admin_access) {
+    return NotYet(fmt::format("{} {}", device.name, row->no_start));
+  }
+  for (const ledger::Holder& holder : ledger.holders) {
+    if (!holder.claim.empty() || !holder.device.Overlaps(target)) continue;
+    return NotYet(
+        fmt::format("the pod {} holds {} through the device plugin", holder.pod, device.name));
+  }
+  if (!is_new) return {};
+  if (row == nullptr) return Invalid(fmt::format("this node does not offer {}", device.name));
+  const auto gpu = std::ranges::find(ledger.gpus, target.gpu, &report::GpuReport::uuid);
+  if (gpu == ledger.gpus.end() || gpu->occupancy == report::Occupancy::kUnknown) {
+    return NotYet(fmt::format("it is not known which pods hold {}", device.name));
+  }
+  return {};
+}
+
+}  // namespace
+
+Status CheckName(const ClaimName& name) {
+  if (!IsUid(name.uid)) return Invalid(Quoted(name.uid) + " is not a UID");
+  if (IsDnsLabel(name.claim_namespace) && IsDns1123Subdomain(name.name)) return {};
+  return Invalid(Quoted(name.Text()) + " is not the name of a claim");
+}
+
+Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answer,
+                          const std::string& pool, bool allows_admin_access) {
+  if (!answer.error.empty()) return Invalid("the agent cannot read it: " + OneLine(answer.error));
+  if (answer.uid != asked.uid) {
+    return Invalid(fmt::format("the agent has answered for the UID {}, not {}", Quoted(answer.uid),
+                               asked.uid));
+  }
+  if (answer.results.empty()) {
+    return Invalid(fmt::format("it has no device of {}", report::kDraDriver));
+  }
+  if (answer.results.size() > kMaxResults || answer.configs.size() > kMaxConfigs ||
+      answer.pods.size() > kMaxPods) {
+    return Invalid(fmt::format("it has more than {} devices, {} configurations or {} pods",
+                               kMaxResults, kMaxConfigs, kMaxPods));
+  }
+  Claim claim{asked};
+  claim.pool = pool;
+  for (const report::DraResult& result : answer.results) {
+    NDP_TRY(CheckResult(result, pool, allows_admin_access));
+    NDP_TRY(CheckConfigOf(result, answer.configs));
+    claim.devices.push_back({.request = MainRequest(result.request),
+                             .name = result.device,
+                             .admin_access = result.admin_access});
+  }
+  for (const report::DraPod& pod : answer.pods) {
+    if (!IsUid(pod.uid) || !IsDns1123Subdomain(pod.name)) {
+      return Invalid(
+          fmt::format("{} with the UID {} is not a pod", Quoted(pod.name), Quoted(pod.uid)));
+    }
+    claim.pods.push_back(pod);
+  }
+  return claim;
+}
+
+Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
+                  const Conditions& conditions) {
+  for (const ClaimDevice& device : claim.devices) {
+    if (!device.uuid.empty()) {
+      NDP_TRY(CheckDevice(device, is_new, ledger, conditions));
+      continue;
+    }
+    // The driver may be late, or a MIG layout may be about to bring the device.
+    const bool may_come =
+        !is_new || ledger.devices.empty() || !conditions.Of(ConditionSource::kMaintenance).empty();
+    return Error(may_come ? Code::kUnavailable : Code::kNotFound,
+                 fmt::format("this node does not have {}", device.name));
+  }
+  return {};
+}
+
+bool Has(const State& state, const Claim& claim) {
+  const Claim* stored = state.Find(claim.uid);
+  return stored != nullptr && std::ranges::all_of(claim.devices, [stored](const auto& device) {
+           return std::ranges::count(stored->devices, device.name, &ClaimDevice::name) > 0;
+         });
+}
+
+Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state) {
+  if (!state.open && !Has(state, claim)) return NotYet("this node does not use DRA now");
+  for (const ClaimDevice& wanted : claim.devices) {
+    if (wanted.admin_access) continue;
+    const Target target = ledger::TargetOf("", wanted.uuid, machine);
+    for (const Claim& other : state.claims) {
+      const auto is_in_the_way = [&](const ClaimDevice& held) {
+        return !held.admin_access &&
+               (held.name == wanted.name ||
+                (!held.uuid.empty() && ledger::TargetOf("", held.uuid, machine).Overlaps(target)));
+      };
+      if (other.uid == claim.uid || std::ranges::none_of(other.devices, is_in_the_way)) continue;
+      return NotYet(fmt::format("the claim {} still holds {}", other.Text(), wanted.name));
+    }
+  }
+  const auto stored = std::ranges::find(state.claims, claim.uid, &Claim::uid);
+  (stored == state.claims.end() ? state.claims.emplace_back() : *stored) = claim;
+  return {};
+}
+
+std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
+                                       std::span<const ledger::ClaimedDevice> claims,
+                                       bool uses_dra) {
+  struct Held {
+    Target target;
+    bool by_claim = false;
+  };
+  std::vector<Held> all;
+  for (const ledger::ClaimedDevice& claim : claims) {
+    all.push_back({ledger::TargetOf("", claim.uuid, *in.machine), true});
+  }
+  for (const std::string& resource : in.pods.ResourceNames()) {
+    for (const auto& [id, pod] : in.pods.Ids(resource)) {
+      if (!uses_dra || !IsOwnIdForm(id)) continue;
+      all.push_back({ledger::TargetOf("", StripReplica(id), *in.machine), false});
+    }
+  }
+  std::vector<Condition> conditions;
+  for (const resources::Resource& resource : in.resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      const Target target = device.target("");
+      const auto held = std::ranges::find_if(all, [&](const Held& each) {
+        const bool scheduler_knows = uses_dra && each.by_claim && each.target == target;
+        return !scheduler_knows && each.target.Overlaps(target);
+      });
+      if (held == all.end()) continue;
+      conditions.push_back(
+          {.target = device.target(resource.name),
+           .reason = Reason::kHeldByPod,
+           .message = fmt::format("a pod still holds it through {}, from before the change",
+                                  held->by_claim ? "a claim" : "the device plugin"),
+           .next_step = "none: it is free when the pod has ended",
+           .blocks = true,
+           .cause = Cause::kTransition,
+           .remedy = Remedy::kWait});
+    }
+  }
+  return conditions;
+}
+
+}  // namespace ndp::dra

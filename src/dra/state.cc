@@ -1,0 +1,77 @@
+#include "dra/state.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "doc/fields.h"
+
+namespace ndp::dra {
+namespace {
+
+struct StateFormat {
+  static void Fields(auto& io, doc::Is<ClaimDevice> auto& device) {
+    io("request", device.request);
+    io("name", device.name);
+    io("uuid", device.uuid);
+    io("adminAccess", device.admin_access, device.admin_access);
+  }
+
+  static void Fields(auto& io, doc::Is<report::DraPod> auto& pod) {
+    io("name", pod.name);
+    io("uid", pod.uid);
+  }
+
+  static void Fields(auto& io, doc::Is<Claim> auto& claim) {
+    io("uid", claim.uid);
+    io("namespace", claim.claim_namespace);
+    io("name", claim.name);
+    io("pool", claim.pool);
+    io("bootId", claim.boot_id);
+    io("devices", claim.devices);
+    io("pods", claim.pods);
+  }
+
+  static void Fields(auto& io, doc::Is<GpuNumber> auto& gpu) {
+    io("number", gpu.number);
+    io("uuid", gpu.uuid);
+    io("pciBusId", gpu.pci_bus_id);
+  }
+
+  static void Fields(auto& io, doc::Is<State> auto& state) {
+    io("open", state.open);
+    io("gpus", state.gpus);
+    io("claims", state.claims);
+  }
+};
+
+}  // namespace
+
+const Claim* State::Find(std::string_view uid) const {
+  const auto found = std::ranges::find(claims, uid, &Claim::uid);
+  return found == claims.end() ? nullptr : &*found;
+}
+
+void State::Remove(std::string_view uid) {
+  std::erase_if(claims, [uid](const Claim& claim) { return claim.uid == uid; });
+}
+
+doc::Value ToJson(const State& state) { return doc::Write(StateFormat(), state); }
+
+Result<State> StateFromJson(const doc::Value& json) {
+  std::string_view wrong;
+  auto state = doc::Read<State>(StateFormat(), json, &wrong);
+  if (!json.At("claims").is_list()) wrong = "claims";
+  if (!std::ranges::all_of(state.claims, IsUid, &Claim::uid)) wrong = "uid";
+  if (wrong.empty()) return state;
+  return Error(Code::kInvalidArgument, fmt::format("'{}' has a wrong value", wrong));
+}
+
+bool IsUid(std::string_view text) { return IsDnsLabel(ToLower(text)); }
+
+bool IsDnsLabel(std::string_view text) {
+  return text.size() <= 63 && !text.contains('.') && IsDns1123Subdomain(text);
+}
+
+}  // namespace ndp::dra

@@ -1,0 +1,65 @@
+// What a node remembers of Dynamic Resource Allocation: the content of `.ndp-claims`. Plain data.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/result.h"
+#include "doc/value.h"
+#include "report/dra_files.h"
+
+namespace ndp::dra {
+
+// All that the kubelet says of a claim.
+struct ClaimName {
+  std::string claim_namespace, name, uid;
+
+  std::string Text() const { return name.empty() ? uid : claim_namespace + "/" + name; }
+  bool operator==(const ClaimName&) const = default;
+};
+
+struct ClaimDevice {
+  std::string request;  // empty if the claim was restored from its CDI file
+  std::string name;     // "gpu-3": the scheduler allocates by it
+  std::string uuid;     // of the GPU or MIG device that last had the name
+  bool admin_access = false;
+  bool operator==(const ClaimDevice&) const = default;
+};
+
+struct Claim : ClaimName {
+  std::string pool;
+  std::string boot_id;  // of the boot in which it was prepared
+  std::vector<ClaimDevice> devices;
+  std::vector<report::DraPod> pods;
+  bool operator==(const Claim&) const = default;
+};
+
+// The 3 of "gpu-3".
+struct GpuNumber {
+  unsigned number = 0;
+  std::string uuid, pci_bus_id;
+  bool operator==(const GpuNumber&) const = default;
+};
+
+struct State {
+  // While it is set, no instance offers devices through the device plugin. While it is not, no
+  // claim is added.
+  bool open = false;
+  std::vector<GpuNumber> gpus;
+  std::vector<Claim> claims;
+
+  const Claim* Find(std::string_view uid) const;
+  void Remove(std::string_view uid);
+  bool operator==(const State&) const = default;
+};
+
+doc::Value ToJson(const State& state);
+// kInvalidArgument if it is damaged.
+Result<State> StateFromJson(const doc::Value& json);
+
+// Whether it can be a part of the name of a file or a CDI device.
+bool IsUid(std::string_view text);
+bool IsDnsLabel(std::string_view text);
+
+}  // namespace ndp::dra

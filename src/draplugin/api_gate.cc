@@ -1,0 +1,207 @@
+#include "draplugin/api_gate.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <utility>
+
+#include "base/log.h"
+#include "base/one_line.h"
+#include "draplugin/server.h"
+#include "instances/socket_name.h"
+#include "os/host_fs.h"
+#include "resources/pod_devices.h"
+
+namespace ndp::draplugin {
+namespace {
+
+using config::Api;
+
+// For its first word after a start.
+constexpr Duration kAgentPatience = std::chrono::seconds(30);
+// A plugin that is killed causes no event.
+constexpr Duration kOthersPoll = std::chrono::seconds(1);
+constexpr char kPodsArrive[] = "for pods that are on their way";
+
+// The files that it imports come after the main one.
+std::optional<std::string> ReadContainerdConfig(const config::Common& common) {
+  const os::HostFs host(common.driver_root == "/" ? common.driver_root_ctr_path : common.host_root);
+  auto text = host.Read("/etc/containerd/config.toml");
+  if (!text.ok()) return std::nullopt;
+  for (const std::string& name : host.List("/etc/containerd/conf.d").value_or({})) {
+    if (name.ends_with(".toml"))
+      *text += "\n" + host.Read("/etc/containerd/conf.d/" + name).value_or("");
+  }
+  return *std::move(text);
+}
+
+Condition Changing(std::string_view to, const std::string& obstacle) {
+  return {.reason = Reason::kApiChanging,
+          .message = fmt::format("the change to {} waits {}", to, obstacle),
+          .next_step = "none, unless another GPU plugin is to stay on this node",
+          .blocks = true,
+          .cause = Cause::kTransition,
+          .remedy = Remedy::kWait};
+}
+
+}  // namespace
+
+std::filesystem::path RegistryOf(const config::Settings& settings) {
+  return std::filesystem::path(settings.plugin.socket_dir).parent_path() / "plugins_registry";
+}
+
+ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
+                 const instances::Instances& instances, ClaimStore& store, Withheld withheld)
+    : context_(std::move(context)),
+      settings_(settings),
+      instances_(instances),
+      store_(store),
+      withheld_(std::move(withheld)) {}
+
+Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
+                       inventory::Platform platform, const std::string& socket) {
+  wake_at_.reset();
+  dra::ApiChoice choice = Choose(cluster, platform);
+  Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
+  if (choice.api != Api::kDra) opening_since_.reset();
+  if (choice.api != Api::kDevicePlugin || !store_.state().open) closing_since_.reset();
+
+  std::string obstacle;
+  if (choice.api == Api::kDra) {
+    obstacle = Open();
+  } else if (choice.api == Api::kDevicePlugin) {
+    obstacle = Close();
+  } else if (!store_.state().open) {
+    obstacle = "for the agent";
+  }
+  const bool open = store_.state().open;
+  if (!obstacle.empty()) {
+    duties.conditions.push_back(Changing(open ? "the device plugin" : "DRA", obstacle));
+  }
+  duties.lists_devices = choice.api == Api::kDevicePlugin && !open;
+  duties.listens = choice.api == Api::kDra || open || !store_.state().claims.empty();
+  duties.publishes = choice.api == Api::kDra && open;
+  if (open) {
+    duties.takes_claims = {};
+  } else if (!obstacle.empty()) {
+    duties.takes_claims = Error(Code::kUnavailable, duties.conditions.back().message);
+  }
+
+  if (duties.listens || dra::AskedApi(settings_, cluster) == Api::kDra) {
+    Watch();
+    if (const std::string rival = FindRival(socket); !rival.empty()) {
+      duties.conditions.push_back({.reason = Reason::kOtherPlugin,
+                                   .message = rival,
+                                   .next_step = "remove that plugin, or keep this one off the node",
+                                   .blocks = true});
+      duties.takes_claims = Error(Code::kUnavailable, rival);
+      // The kubelet would call either of two DRA drivers, and each would delete the other's slices.
+      if (foreign_driver_) duties.listens = duties.publishes = false;
+    }
+  }
+  timer_.Cancel();
+  if (wake_at_) timer_ = context_.loop.After(*wake_at_ - context_.clock.Now(), context_.changed);
+  return duties;
+}
+
+dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
+                               inventory::Platform platform) {
+  dra::ApiFacts facts{.cluster = cluster, .is_open = store_.state().open, .platform = platform};
+  const bool asked = dra::AskedApi(settings_, cluster) == Api::kDra;
+  if (!cluster && (asked || facts.is_open) && !settings_.cluster.agent_dir.empty()) {
+    facts.awaits_agent = !Reached(started_ + kAgentPatience);
+  }
+  if (asked) {
+    std::error_code ignored;
+    facts.has_registry = std::filesystem::is_directory(RegistryOf(settings_), ignored);
+    facts.containerd_config = ReadContainerdConfig(settings_.common);
+  }
+  return dra::ChooseApi(settings_, facts);
+}
+
+void ApiGate::Watch() {
+  if (registry_watch_ != nullptr) return;
+  registry_watch_ = context_.directories.Watch(RegistryOf(settings_),
+                                               [this](os::DirectoryChange, std::string_view name) {
+                                                 if (!name.starts_with('.')) context_.changed();
+                                               });
+  plugins_watch_ = context_.directories.Watch(
+      settings_.plugin.socket_dir, [this](os::DirectoryChange, std::string_view name) {
+        if (store_.state().open && instances::IsGpuPluginSocket(name)) context_.changed();
+      });
+}
+
+// Allocate cannot ask the file. So the gate opens only when no device plugin can be called for a
+// free GPU any more, and the kubelet has stored all that it got.
+std::string ApiGate::Open() {
+  if (store_.state().open) {
+    opening_since_.reset();
+    return "";
+  }
+  const MonoTime now = context_.clock.Now();
+  if (!opening_since_) {
+    opening_since_ = now;
+    // A process may have served until just before this one.
+    if (resources::ReadCheckpoint(settings_.plugin.socket_dir)
+            .value_or("")
+            .contains("nvidia.com/")) {
+      others_until_ = std::max(others_until_, now + kPodsInFlight);
+    }
+  }
+  if (instances_.AnotherGpuPluginRuns()) {
+    others_until_ = now + kOthersPoll + kPodsInFlight;
+    Reached(now + kOthersPoll);
+    return "until no other GPU plugin runs on this node";
+  }
+  const std::optional<MonoTime> withheld = withheld_(opening_since_.value_or(now));
+  if (!Reached(std::max(others_until_, withheld.value_or(now + kOthersPoll)))) return kPodsArrive;
+  return SetOpen(true);
+}
+
+// The lock makes this safe at any time. It waits only so that claims in flight are not left out.
+std::string ApiGate::Close() {
+  if (!store_.state().open) return "";
+  if (!closing_since_) closing_since_ = context_.clock.Now();
+  return Reached(*closing_since_ + kPodsInFlight) ? SetOpen(false) : kPodsArrive;
+}
+
+std::string ApiGate::SetOpen(bool open) {
+  const Status changed = store_.Change([open](dra::State& state) {
+    state.open = open;
+    return Status();
+  });
+  if (!changed.ok()) return "until it can be stored: " + changed.error().message();
+  log::Info("the node has changed its API", {{"api", open ? "dra" : "device-plugin"}});
+  return "";
+}
+
+std::string ApiGate::FindRival(const std::string& socket) {
+  const MonoTime now = context_.clock.Now();
+  const Neighbours neighbours = FindNeighbours(RegistryOf(settings_), socket);
+  std::string found;
+  if (!neighbours.foreign.empty()) {
+    found = fmt::format("another DRA driver serves {} here ({})", report::kDraDriver,
+                        OneLine(neighbours.foreign));
+  } else if (store_.state().open && !neighbours.ndp &&
+             instances::Instances(settings_.plugin.socket_dir).AnotherServes() &&
+             !FindNeighbours(RegistryOf(settings_), socket).ndp) {
+    // An instance that obeys the gate has a socket for DRA for as long as its other sockets.
+    found = "a device plugin that does not know claims offers the GPUs of this node";
+  }
+  if (!found.empty()) {
+    rival_ = found;
+    foreign_driver_ = !neighbours.foreign.empty();
+    rival_until_ = now + kOthersPoll + kPodsInFlight;  // it may only be restarting
+    Reached(now + kOthersPoll);
+  }
+  return Reached(rival_until_) ? "" : rival_;
+}
+
+bool ApiGate::Reached(MonoTime time) {
+  if (time <= context_.clock.Now()) return true;
+  wake_at_ = std::min(wake_at_.value_or(time), time);
+  return false;
+}
+
+}  // namespace ndp::draplugin

@@ -1,0 +1,80 @@
+// Lets only one API hand out GPUs at a time, also among several instances. The flag State::open
+// says which one (docs/adr/0019-one-api-at-a-time.md). Holders of the other API are the ledger's
+// business. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/conditions.h"
+#include "config/settings.h"
+#include "dra/api_choice.h"
+#include "draplugin/claim_store.h"
+#include "instances/instances.h"
+#include "os/part_context.h"
+
+namespace ndp::draplugin {
+
+// How long a pod may be on its way when a device is taken from the scheduler or the kubelet.
+inline constexpr Duration kPodsInFlight = std::chrono::seconds(10);
+
+// The kubelet's directory plugins_registry.
+std::filesystem::path RegistryOf(const config::Settings& settings);
+
+// What this instance may do now.
+struct Duties {
+  std::optional<config::Api> chosen = config::Api::kDevicePlugin;  // not set until it is known
+  bool lists_devices = true;                                       // through the device plugin
+  bool listens = false;                                            // for the kubelet's calls of DRA
+  bool publishes = false;
+  Status takes_claims = Error(Code::kUnavailable, "this node does not use DRA now");
+  std::vector<Condition> conditions;
+};
+
+class ApiGate {
+ public:
+  // As FrontEnd::WithheldFrom, for all devices of our own device plugin.
+  using Withheld = std::function<std::optional<MonoTime>(MonoTime blocked)>;
+
+  ApiGate(os::PartContext context, const config::Settings& settings,
+          const instances::Instances& instances, ClaimStore& store, Withheld withheld);
+
+  // Opens or closes the gate when that is safe. `socket`: the name of our socket for DRA.
+  Duties Update(const std::optional<report::DraCluster>& cluster, inventory::Platform platform,
+                const std::string& socket);
+
+ private:
+  dra::ApiChoice Choose(const std::optional<report::DraCluster>& cluster,
+                        inventory::Platform platform);
+  void Watch();
+  // Both return what must happen first; empty if it is done.
+  std::string Open();
+  std::string Close();
+  std::string SetOpen(bool open);
+  // Why we must not give out GPUs beside another program; empty if we may.
+  std::string FindRival(const std::string& socket);
+  // Whether the time has come. If not, an update follows then.
+  bool Reached(MonoTime time);
+
+  const os::PartContext context_;
+  const config::Settings& settings_;
+  const instances::Instances& instances_;
+  ClaimStore& store_;
+  const Withheld withheld_;
+
+  const MonoTime started_ = context_.clock.Now();
+  std::optional<MonoTime> opening_since_, closing_since_;
+  MonoTime others_until_;  // until then, another plugin may have handed out a GPU
+  std::string rival_;
+  bool foreign_driver_ = false;  // the rival is a DRA driver
+  MonoTime rival_until_;
+  std::optional<MonoTime> wake_at_;
+  os::EventLoop::Handle timer_;
+  std::unique_ptr<os::DirectoryWatch> registry_watch_, plugins_watch_;
+};
+
+}  // namespace ndp::draplugin

@@ -1,0 +1,188 @@
+#include "draplugin/claim_specs.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "cdi/cuda_links.h"
+#include "cdi/discovery.h"
+#include "cdi/driver_mounts.h"
+#include "doc/yaml.h"
+#include "os/file.h"
+#include "os/host_fs.h"
+
+namespace ndp::draplugin {
+namespace {
+
+constexpr std::string_view kClaimKind = "k8s.gpu.nvidia.com/claim";
+constexpr std::string_view kFilePrefix = "k8s.gpu.nvidia.com-claim_";
+constexpr std::string_view kFileSuffix = ".yaml";  // JSON is YAML too
+
+}  // namespace
+
+std::string CdiNameOf(std::string_view uid, std::string_view device) {
+  return fmt::format("{}={}-{}", kClaimKind, uid, device);
+}
+
+std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid) {
+  return directory / fmt::format("{}{}{}", kFilePrefix, uid, kFileSuffix);
+}
+
+std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory) {
+  std::vector<dra::Claim> claims;
+  const os::HostFs files(directory);
+  for (const std::string& file : files.List("/").value_or({})) {
+    if (!file.starts_with(kFilePrefix) || !file.ends_with(kFileSuffix)) continue;
+    dra::Claim claim;
+    claim.uid = std::filesystem::path(file.substr(kFilePrefix.size())).stem();
+    const doc::Value spec = doc::ParseYaml(files.Read(file).value_or("")).value_or({});
+    for (const doc::Value& device : spec.At("devices").items()) {
+      const std::string name = device.TextAt("name");
+      if (!name.starts_with(claim.uid + "-")) continue;
+      claim.devices.push_back({.name = name.substr(claim.uid.size() + 1)});
+    }
+    if (dra::IsUid(claim.uid)) claims.push_back(std::move(claim));
+  }
+  return claims;
+}
+
+std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in) {
+  const config::Settings& settings = in.settings;
+  const os::HostFs driver(settings.common.driver_root_ctr_path);
+  const os::HostFs host(settings.common.host_root);
+  Basis basis{.machine = in.machine,
+              .options = cdi::OptionsFrom(settings),
+              .directory = settings.cdi.spec_dir};
+  basis.options.naming = cdi::Naming::kUuid;
+  // Hooks need NVIDIA's toolkit. Mounts work on every node, so they are the choice when in doubt.
+  const auto program = hook_program_.Read(basis.options, driver, host);
+  basis.by_mounts = settings.plugin.uses(config::DeviceListStrategy::kDriverMounts) ||
+                    (!program && !settings.plugin.uses_cdi());
+  cdi::DisableUnknownHooks(program, basis.options);
+  basis.extras = cdi::DiscoverExtraClasses({basis.options, driver, host});
+  if (basis != basis_ || !error_.empty()) {
+    basis_ = std::move(basis);
+    const Status built = Build(settings);
+    error_ = built.ok() ? "" : built.error().message();
+    if (!built.ok()) entries_.clear();
+    for (auto& [uid, devices] : written_) devices.clear();
+  }
+
+  std::vector<Condition> conditions;
+  for (const resources::Resource& resource : in.resources.resources) {
+    if (!error_.empty())
+      return {{.reason = Reason::kNoCdiEntry, .message = error_, .blocks = true}};
+    for (const resources::Device& device : resource.devices) {
+      const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
+      // GpuMissing blocks it, and says more.
+      if (entries_.contains(device.uuid) || gpu == nullptr || !gpu->present) continue;
+      conditions.push_back({.target = device.target(resource.name),
+                            .reason = Reason::kNoCdiEntry,
+                            .message = WhyNoEntry(device.uuid),
+                            .blocks = true});
+    }
+  }
+  return conditions;
+}
+
+Status ClaimSpecs::Build(const config::Settings& settings) {
+  const os::HostFs driver(settings.common.driver_root_ctr_path);
+  const os::HostFs host(settings.common.host_root);
+  cdi::CdiOptions options = basis_.options;
+  if (basis_.by_mounts) options.disabled_hooks.emplace("all");
+  cdi::Built built = cdi::Build(options, *basis_.machine, driver, host);
+  if (!built.gpu_trouble.empty()) return Error(Code::kNotFound, built.gpu_trouble);
+  troubles_ = std::move(built.troubles);
+  common_ = {};
+  entries_.clear();
+  for (const cdi::Spec& spec : built.specs) {
+    common_.Append(spec.edits);
+    for (const cdi::Device& device : spec.devices) {
+      const inventory::Gpu* gpu = basis_.machine->FindUuid(device.id);
+      if (device.id.empty()) {
+        common_.Append(device.edits);  // IMEX, GDS and the like
+      } else if (gpu != nullptr &&
+                 gpu->present) {  // another GPU may have the node of a missing one
+        entries_[device.id] = device.edits;
+      }
+    }
+  }
+  if (!basis_.by_mounts || entries_.empty()) return {};
+
+  // As the strategy driver-mounts does. A mount of /dev/null is a word for NVIDIA's runtime.
+  std::erase_if(common_.mounts, [](const auto& mount) { return mount.host_path != "/dev/null"; });
+  NDP_TRY(auto mounts,
+          cdi::DiscoverMounts({options, driver, host}, *basis_.machine, basis_.extras));
+  if (!basis_.options.disabled_hooks.contains("update-ldcache") &&
+      cdi::WriteCudaLinks(settings).ok()) {
+    mounts.push_back(cdi::CudaLinksMount(settings));
+  }
+  common_.Append({.env = {"TRITON_LIBCUDA_PATH=/usr/lib64"}, .mounts = std::move(mounts)});
+  return {};
+}
+
+std::string ClaimSpecs::WhyNoEntry(const std::string& uuid) const {
+  if (!error_.empty()) return error_;
+  return troubles_.contains(uuid) ? troubles_.at(uuid) : "the driver does not list the device";
+}
+
+Status ClaimSpecs::Check(const dra::Claim& claim) const {
+  for (const dra::ClaimDevice& device : claim.devices) {
+    if (entries_.contains(device.uuid)) continue;
+    return Error(Code::kUnavailable,
+                 fmt::format("{} has no CDI entry: {}", device.name, WhyNoEntry(device.uuid)));
+  }
+  return {};
+}
+
+Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names) {
+  std::map<std::string, std::string>& written = written_[claim.uid];
+  // Without a driver we know no better than the file does.
+  if (entries_.empty()) return {};
+  // A device that has gone loses its entry, so that no container gets another GPU in its place.
+  std::map<std::string, std::string> devices;
+  for (const dra::ClaimDevice& device : claim.devices) {
+    const std::string uuid = dra::UuidOf(names, device.name);
+    if (entries_.contains(uuid)) devices[device.name] = uuid;
+  }
+  const std::filesystem::path file = ClaimFile(basis_.directory, claim.uid);
+  if (devices.empty()) {  // runtimes refuse a file without devices
+    std::error_code error;
+    std::filesystem::remove(file, error);
+    return error ? ErrnoError(error.value(), "remove " + file.string()) : Status();
+  }
+  // Another instance may write other content. If that made us write, the two would never stop.
+  if (devices == written && os::Identify(file).ok()) return {};
+  cdi::Spec spec{.kind = std::string(kClaimKind), .edits = common_};
+  for (const auto& [name, uuid] : devices) {
+    spec.devices.push_back({.name = claim.uid + "-" + name, .edits = entries_.at(uuid)});
+  }
+  cdi::Simplify(spec);
+  NDP_TRY(os::MakeDirectory(basis_.directory));
+  NDP_TRY(os::AtomicWriteFile(file, cdi::ToJson(spec)));
+  written = std::move(devices);
+  return {};
+}
+
+std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
+                                        const dra::DeviceNames& names) {
+  // We may have written a file just after another instance had removed it.
+  std::erase_if(written_, [&](const auto& entry) {
+    if (std::ranges::count(claims, entry.first, &dra::Claim::uid) > 0) return false;
+    std::error_code ignored;  // Unprepare has reported it
+    std::filesystem::remove(ClaimFile(basis_.directory, entry.first), ignored);
+    return true;
+  });
+  std::vector<Condition> conditions;
+  for (const dra::Claim& claim : claims) {
+    const Status written = Write(claim, names);
+    if (written.ok() || !conditions.empty()) continue;
+    conditions.push_back({.reason = Reason::kCdiFileNotWritten,
+                          .message = "write the CDI file of a claim: " + written.error().message(),
+                          .next_step = "make the directory writable"});
+  }
+  return conditions;
+}
+
+}  // namespace ndp::draplugin

@@ -1,0 +1,64 @@
+// The CDI file of each prepared claim, with the names of NVIDIA's DRA driver. A container that
+// restarts asks no plugin, so the files follow the machine: after a reboot they are written again,
+// with the device nodes that the claim's GPUs have then. Loop thread only.
+#pragma once
+
+#include <filesystem>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/conditions.h"
+#include "base/result.h"
+#include "cdi/build.h"
+#include "cdi/devices.h"
+#include "cdi/hook_program.h"
+#include "dra/devices.h"
+#include "dra/state.h"
+#include "resources/inputs.h"
+
+namespace ndp::draplugin {
+
+// "k8s.gpu.nvidia.com/claim=UID-gpu-3"
+std::string CdiNameOf(std::string_view uid, std::string_view device);
+std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid);
+// The claims that have a file, with only their UIDs and the names of their devices.
+std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory);
+
+class ClaimSpecs {
+ public:
+  // Finds out what containers need now. Returns why offered devices cannot be given to any.
+  std::vector<Condition> Discover(const resources::Inputs& in);
+  // Writes the files that are missing or outdated, and removes those of claims that have gone.
+  // `names` says which device has a name now. Returns the failures.
+  std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names);
+
+  // kUnavailable if a device of the claim has no entry.
+  Status Check(const dra::Claim& claim) const;
+  Status Write(const dra::Claim& claim, const dra::DeviceNames& names);
+
+ private:
+  struct Basis {  // what the entries depend on
+    std::shared_ptr<const inventory::MachineState> machine;
+    cdi::CdiOptions options;
+    cdi::ExtraClasses extras;
+    bool by_mounts = false;
+    std::string directory;
+    bool operator==(const Basis&) const = default;
+  };
+  Status Build(const config::Settings& settings);
+  std::string WhyNoEntry(const std::string& uuid) const;
+
+  cdi::HookProgramReader hook_program_;
+  Basis basis_;
+  cdi::Edits common_;
+  std::map<std::string, cdi::Edits> entries_;  // by UUID
+  std::map<std::string, std::string, std::less<>> troubles_;
+  std::string error_;  // why there is no entry at all
+  // By UID: the name and UUID of each device in the file. Empty if the file is outdated.
+  std::map<std::string, std::map<std::string, std::string>> written_;
+};
+
+}  // namespace ndp::draplugin

@@ -1,0 +1,332 @@
+#include "draplugin/dra_plugin.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <filesystem>
+#include <iterator>
+#include <tuple>
+#include <utility>
+
+#include "base/log.h"
+#include "base/one_line.h"
+#include "dra/claims.h"
+#include "os/host_fs.h"
+
+namespace ndp::draplugin {
+namespace {
+
+// The first slices wait for the NVLinks, or else each start would write them twice.
+constexpr Duration kLinksPatience = std::chrono::seconds(3);
+constexpr Duration kPublishPatience = std::chrono::minutes(1);
+// A kubelet that has started prepares the claims of its pods when it reaches the API server.
+constexpr Duration kRebootPatience = std::chrono::minutes(10);
+
+// "pci0000:00"; empty if it is not known.
+std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
+  std::error_code unknown;
+  const std::string target =
+      std::filesystem::read_symlink(host.Path("/sys/bus/pci/devices/" + address), unknown);
+  constexpr std::string_view kDevices = "/devices/";
+  const std::size_t at = target.find(fmt::format("{}pci", kDevices));
+  if (at == std::string::npos) return "";
+  const std::string rest = target.substr(at + kDevices.size());
+  return rest.substr(0, rest.find('/'));
+}
+
+std::set<std::string> AllUuids(const inventory::MachineState& machine) {
+  std::set<std::string> uuids;
+  for (const inventory::Gpu& gpu : machine.gpus) {
+    uuids.insert(gpu.uuid);
+    for (const inventory::MigDevice& mig : gpu.mig) uuids.insert(mig.uuid);
+  }
+  return uuids;
+}
+
+}  // namespace
+
+DraPlugin::DraPlugin(os::PartContext context, const config::Settings& settings,
+                     const instances::Instances& instances, const frontend::FrontEnd& device_plugin)
+    : context_(std::move(context)),
+      settings_(settings),
+      gate_(context_, settings, instances, store_, [this, &device_plugin](MonoTime blocked) {
+        return machine_ == nullptr ? std::nullopt
+                                   : device_plugin.WithheldFrom(AllUuids(*machine_), blocked);
+      }) {}
+
+void DraPlugin::Start() {
+  store_.Start();
+  agent_.Start(settings_.cluster.agent_dir);
+  ReadHolders();
+  if (!store_.exists()) return;
+  Decide();
+  SendHealth(nullptr);
+}
+
+void DraPlugin::Stop() {
+  if (server_ != nullptr) server_->Close();
+}
+
+frontend::Holders DraPlugin::ReadHolders() {
+  store_.Read();
+  agent_.Read();
+  ListHolders();
+  return holders();
+}
+
+frontend::Holders DraPlugin::holders() const {
+  static const resources::PodDevices no_devices;
+  static const std::map<std::string, std::string> no_containers;
+  return {.devices = no_devices,
+          .known = store_.known(),
+          .names = holder_names_,
+          .containers = no_containers,
+          .claims = claimed_};
+}
+
+void DraPlugin::ListHolders() {
+  claimed_.clear();
+  holder_names_.clear();
+  for (const dra::Claim& claim : store_.state().claims) {
+    holder_names_[claim.uid] = claim.Text();
+    std::vector<std::string> pods;
+    for (const report::DraPod& pod : claim.pods) {
+      pods.push_back(pod.uid);
+      holder_names_[pod.uid] = claim.claim_namespace + "/" + pod.name;
+    }
+    for (const dra::ClaimDevice& device : claim.devices) {
+      // After a reboot, another MIG device may have the name.
+      std::string uuid = dra::UuidOf(device_names_, device.name);
+      if (uuid.empty()) uuid = device.uuid.empty() ? device.name : device.uuid;
+      claimed_.push_back({claim.uid, std::move(uuid), pods});
+    }
+  }
+}
+
+void DraPlugin::Decide() {
+  duties_ = gate_.Update(agent_.cluster(),
+                         machine_ == nullptr ? inventory::Platform::kUnknown : machine_->platform,
+                         server_ == nullptr ? "" : server_->registration().endpoint);
+  if (!duties_.listens) return Stop();
+  if (server_ == nullptr) {
+    server_ =
+        std::make_unique<Server>(context_, [this](Call call) { preparer_->Take(std::move(call)); });
+    preparer_ =
+        std::make_unique<Preparer>(Preparer::Deps{context_, settings_, store_, agent_, specs_});
+    cdi_watch_ = context_.directories.Watch(
+        settings_.cdi.spec_dir, [this](os::DirectoryChange change, std::string_view name) {
+          const bool lost = change == os::DirectoryChange::kVanished && !name.starts_with('.');
+          if (lost || name.empty()) context_.changed();
+        });
+  }
+  server_->Listen(RegistryOf(settings_));
+}
+
+void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
+                      const cdi::DriverAccess& /*access*/) {
+  machine_ = in.machine;
+  Decide();
+  std::vector<Condition> conditions = duties_.conditions;
+  const auto add = [&conditions](std::vector<Condition> more) {
+    std::ranges::move(more, std::back_inserter(conditions));
+  };
+  const bool open = store_.state().open;
+  if (open || !store_.state().claims.empty()) {
+    ForgetClaimsOfEarlierBoots();
+    NameDevices(*in.machine);
+    // The gate may have read claims of another instance.
+    ListHolders();
+    add(dra::FindHeldDevices(in, claimed_, open));
+    std::vector<Condition> without_entry = specs_.Discover(in);
+    if (open) add(std::move(without_entry));
+  } else {
+    ListHolders();
+  }
+  add(specs_.Sync(store_.state().claims, device_names_));
+  if (const auto trouble = store_.trouble()) add({*trouble});
+  if (const auto trouble = PublishTrouble()) add({*trouble});
+  if (conditions.empty() && in.conditions.Of(ConditionSource::kDra).empty()) return;
+  in.conditions.Report(ConditionSource::kDra, std::move(conditions));
+}
+
+void DraPlugin::NameDevices(const inventory::MachineState& machine) {
+  const auto renew = [&](dra::State& state) {
+    state.gpus = dra::NumberGpus(machine, std::move(state.gpus));
+    device_names_ = dra::NameDevices(machine, state.gpus);
+    return Status();
+  };
+  // If they cannot be stored, the numbers are still right until the next boot.
+  dra::State state{.gpus = store_.state().gpus};
+  std::ignore = renew(state);
+  if (state.gpus != store_.state().gpus && store_.known()) std::ignore = store_.Change(renew);
+}
+
+// No container runs with such a claim, and its Unprepare may have gone to another driver.
+void DraPlugin::ForgetClaimsOfEarlierBoots() {
+  if (context_.clock.Now() - started_ < kRebootPatience) return;
+  const auto is_old = [this](const dra::Claim& claim) {
+    return !claim.boot_id.empty() && !store_.boot_id().empty() && claim.boot_id != store_.boot_id();
+  };
+  if (std::ranges::none_of(store_.state().claims, is_old)) return;
+  log::Info("forgetting claims that the kubelet has not prepared since the reboot");
+  // The next update tries again.
+  std::ignore = store_.Change([&](dra::State& state) {
+    std::erase_if(state.claims, is_old);
+    return Status();
+  });
+}
+
+void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
+                      const cdi::Names& /*names*/, const cdi::DriverAccess& /*access*/,
+                      bool /*awaits_pods*/) {
+  if (preparer_ != nullptr) {
+    preparer_->Update({ledger, in.conditions, device_names_, duties_.takes_claims});
+  }
+  if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
+  SendHealth(&in);
+}
+
+void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledger) {
+  report::DraSlices slices{.wanted = duties_.publishes};
+  const MonoTime now = context_.clock.Now();
+  if (slices.wanted && in.machine->links == nullptr && !in.machine->gpus.empty()) {
+    if (!links_awaited_until_) {
+      links_awaited_until_ = now + kLinksPatience;
+      links_timer_ =
+          context_.loop.After(kLinksPatience + std::chrono::milliseconds(10), context_.changed);
+    }
+    if (now < *links_awaited_until_) return;
+  }
+  offered_.clear();
+  if (const auto& cluster = agent_.cluster(); cluster && slices.wanted) {
+    for (const inventory::Gpu& gpu : in.machine->gpus) {
+      if (pcie_roots_.contains(gpu.pci_bus_id)) continue;
+      const std::string root = PcieRootOf(os::HostFs(settings_.common.host_root), gpu.pci_bus_id);
+      if (!root.empty()) pcie_roots_[gpu.pci_bus_id] = root;
+    }
+    slices.devices = dra::SliceDevices(
+        in, device_names_,
+        {.pcie_roots = pcie_roots_,
+         .resource_names = dra::ServesPlainPods(*cluster),
+         .harmless_taints = report::IsKubernetesAtLeast(cluster->server_version, 35)});
+  }
+  for (const doc::Value& listed : slices.devices) {
+    const std::string uuid = dra::UuidOf(device_names_, listed.TextAt("name"));
+    for (const resources::Resource& resource : in.resources.resources) {
+      const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
+      if (device == resource.devices.end()) continue;
+      const auto row = ledger.devices.find(device->target(resource.name));
+      if (row == ledger.devices.end()) continue;
+      offered_.push_back(
+          {resource.name, uuid, device->index, row->second.blocked_by, row->second.claimed});
+    }
+  }
+  const Status written = agent_.Publish(slices);
+  const std::string error = written.ok() || !slices.wanted ? "" : written.error().message();
+  if (std::exchange(publish_error_, error) != error) context_.changed();
+  const std::string digest = slices.wanted ? report::DigestOf(slices) : "";
+  if (std::exchange(digest_, digest) != digest) digest_since_ = now;
+}
+
+std::optional<Condition> DraPlugin::PublishTrouble() const {
+  const std::optional<report::DraCluster>& cluster = agent_.cluster();
+  if (digest_.empty() || !cluster) return std::nullopt;
+  std::string why = publish_error_.empty() ? OneLine(cluster->publish_problem) : publish_error_;
+  if (why.empty() && cluster->published != digest_ &&
+      context_.clock.Now() - digest_since_ >= kPublishPatience) {
+    why = "the agent has not sent them";
+  }
+  if (why.empty()) return std::nullopt;
+  return Condition{.reason = Reason::kSlicesNotPublished,
+                   .message = "the scheduler does not have the present devices: " + why,
+                   .next_step = "see the agent's log"};
+}
+
+// `in`: null before the first scan.
+void DraPlugin::SendHealth(const resources::Inputs* in) {
+  if (server_ == nullptr) return;
+  std::map<std::string, std::string> pools;  // by the name of a device
+  for (const dra::Claim& claim : store_.state().claims) {
+    for (const dra::ClaimDevice& device : claim.devices) {
+      if (!claim.pool.empty()) pools[device.name] = claim.pool;
+    }
+  }
+  if (const auto& cluster = agent_.cluster()) {
+    for (const Offered& device : offered_) {
+      const auto name = device_names_.find(device.uuid);
+      if (name != device_names_.end()) pools[name->second] = cluster->node_name;
+    }
+  }
+  std::vector<dra::DeviceHealth> health;
+  for (const auto& [name, pool] : pools) {
+    health.push_back(in == nullptr
+                         ? dra::DeviceHealth{pool, name}
+                         : dra::HealthOf(pool, name, dra::UuidOf(device_names_, name), *in));
+  }
+  server_->SetHealth(std::move(health));
+}
+
+std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uuids,
+                                                MonoTime blocked) const {
+  const bool offered =
+      std::ranges::any_of(offered_, [&](const Offered& each) { return uuids.contains(each.uuid); });
+  return offered ? blocked + kPodsInFlight : MonoTime();
+}
+
+Status DraPlugin::Ready() const {
+  if (!duties_.chosen) return Error(Code::kUnavailable, "waiting for the agent");
+  if (!uses_dra()) return {};
+  if (!duties_.listens) return duties_.takes_claims;
+  if (!publish_error_.empty()) return Error(Code::kUnavailable, publish_error_);
+  const report::RegistrationReport& registration = server_->registration();
+  if (registration.registered == true) return {};
+  return Error(
+      Code::kUnavailable,
+      fmt::format("{} is not registered: {}", report::kDraDriver,
+                  registration.last_error.empty() ? "no kubelet yet" : registration.last_error));
+}
+
+void DraPlugin::Ping(const std::function<void()>& done) {
+  if (server_ == nullptr) return done();
+  server_->Ping(done);
+}
+
+std::vector<report::ResourceReport> DraPlugin::Report(bool with_ids) const {
+  std::map<std::string, report::ResourceReport> by_name;
+  for (const Offered& device : offered_) {
+    report::ResourceReport& out = by_name[device.resource];
+    out.name = device.resource;
+    out.registration = server_->registration();
+    const bool healthy = device.blocked_by.empty();
+    ++out.capacity;
+    ++(healthy ? out.healthy : out.unhealthy[device.blocked_by.name()]);
+    if (device.claimed) ++out.in_use;
+    if (!with_ids) continue;
+    using enum report::Health;
+    out.devices.push_back({device.uuid, healthy ? kHealthy : kUnhealthy, device.blocked_by.name()});
+  }
+  std::vector<report::ResourceReport> all;
+  for (auto& [name, resource] : by_name) all.push_back(std::move(resource));
+  return all;
+}
+
+// The scheduler takes the first devices that fit.
+Result<report::Preview> DraPlugin::Preview(const std::string& resource, int count) const {
+  const auto has = [this](const std::string& name) {
+    return std::ranges::count(offered_, name, &Offered::resource) > 0;
+  };
+  report::Preview out{.resource = resource.empty() ? "nvidia.com/gpu" : resource};
+  if (!has(out.resource) && resource.empty() && offers()) out.resource = offered_.front().resource;
+  if (has("nvidia.com/" + resource)) out.resource = "nvidia.com/" + resource;
+  if (!has(out.resource)) return Error(Code::kNotFound, "this node does not offer " + out.resource);
+  for (const Offered& device : offered_) {
+    if (device.resource != out.resource || !device.blocked_by.empty() || device.claimed) continue;
+    if (std::cmp_less(out.free++, count)) out.devices.push_back(device.index);
+  }
+  if (std::cmp_less_equal(count, out.free)) return out;
+  return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",
+                                               out.resource, count, out.free));
+}
+
+}  // namespace ndp::draplugin

@@ -1,0 +1,82 @@
+// Takes the kubelet's calls of Prepare and Unprepare to their answers. Prepare asks the agent what
+// the claim has, and is answered by an update. Unprepare needs only the file. Loop thread only.
+#pragma once
+
+#include <list>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/metrics.h"
+#include "config/settings.h"
+#include "dra/devices.h"
+#include "draplugin/agent_link.h"
+#include "draplugin/claim_specs.h"
+#include "draplugin/claim_store.h"
+#include "draplugin/server.h"
+#include "ledger/ledger.h"
+#include "os/part_context.h"
+
+namespace ndp::draplugin {
+
+class Preparer {
+ public:
+  struct Deps : os::PartContext {
+    const config::Settings& settings;
+    ClaimStore& store;
+    AgentLink& agent;
+    ClaimSpecs& specs;
+  };
+  explicit Preparer(Deps deps);
+
+  void Take(Call call);
+
+  // Of the present update.
+  struct Node {
+    const ledger::Ledger& ledger;
+    const Conditions& conditions;
+    const dra::DeviceNames& names;
+    const Status& takes_claims;  // that are new
+  };
+  void Update(const Node& node);
+
+ private:
+  // One claim of a call.
+  struct Wait {
+    dra::ClaimName name;
+    std::string request;              // of the question to the agent
+    std::optional<dra::Claim> claim;  // once it is known what it has
+    Error why{Code::kUnavailable, "the GPUs are not checked yet"};
+  };
+  struct Pending {
+    Call call;
+    MonoTime since;
+    std::vector<Wait> waits;
+    Call::Outcomes outcomes;
+    os::EventLoop::Handle deadline, retry;
+  };
+  using Step = std::function<Result<dra::Claim>(Wait&)>;
+
+  // Tries each claim that waits. `last`: those that would have to wait more fail.
+  void Advance(std::list<Pending>::iterator pending, const Step& step, bool last = false);
+  void AdvanceUnprepare(std::list<Pending>::iterator pending);
+  void Finish(const Pending& pending);
+  Result<dra::Claim> Prepare(Wait& wait, const Node& node);
+  Result<dra::Claim> Lookup(Wait& wait);
+  Result<dra::Claim> Unprepare(const std::string& uid);
+  void RefreshPods(const Node& node);
+
+  const Deps deps_;
+  std::list<Pending> pending_;
+  struct Refresh {
+    std::string request;  // empty if it is answered
+    MonoTime next;
+  };
+  std::map<std::string, Refresh> refreshes_;  // by UID
+  metrics::Counter& prepared_;
+  metrics::Counter& failed_;
+  metrics::Histogram& seconds_;
+};
+
+}  // namespace ndp::draplugin
