@@ -331,7 +331,14 @@ Result<std::string> ReadText(const std::string& profile) {
     const Error why = ErrnoError(file ? EISDIR : errno, profile + ": cannot be read as a profile");
     return Error(Code::kInvalidArgument, why.message());
   }
-  return std::string(std::istreambuf_iterator<char>(file), {});
+  constexpr std::streamsize kLargest = 1 << 20;
+  std::string text(kLargest + 1, '\0');
+  file.read(text.data(), kLargest + 1);
+  if (file.gcount() > kLargest) {
+    return Error(Code::kInvalidArgument, "profile " + profile + ": expected at most 1 MiB");
+  }
+  text.resize(static_cast<std::size_t>(file.gcount()));
+  return text;
 }
 
 }  // namespace
@@ -344,6 +351,9 @@ bool IsDriverVersion(std::string_view text) {
 Status ReadProfile(const ProfileOptions& options, Machine& machine) {
   NDP_TRY(const std::string text, ReadText(options.profile));
   NDP_TRY(const Value map, doc::ParseYaml(text).Context("profile " + options.profile));
+  if (map.is_null()) {
+    return Error(Code::kInvalidArgument, "profile " + options.profile + ": the file is empty");
+  }
   SetText(machine.profile, options.profile);
   std::string mistake;
   ReadMachine(map, options, machine, mistake);

@@ -8,6 +8,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <cstdint>
 #include <istream>
 #include <limits>
 #include <map>
@@ -255,6 +256,29 @@ std::string WithLineFeeds(std::string out) {
   return out;
 }
 
+// JSON writes a character above U+FFFF as two escapes, which yaml-cpp refuses. It has one for that.
+std::string WithJoinedSurrogates(std::string text) {
+  const std::size_t first = text.find_first_not_of(" \t\n\xEF\xBB\xBF");
+  if (first == text.npos || (text[first] != '{' && text[first] != '[')) return text;
+  const auto unit = [&text](std::size_t at) -> std::uint64_t {
+    const std::string_view escape = std::string_view(text).substr(std::min(at, text.size()), 6);
+    return escape.starts_with("\\u") ? ParseHex(escape.substr(2)).value_or(0) : 0;
+  };
+  std::string out;
+  for (std::size_t at = 0; at < text.size();) {
+    if ((unit(at) & 0xFC00) == 0xD800 && (unit(at + 6) & 0xFC00) == 0xDC00) {
+      const std::uint64_t code = 0x10000 + ((unit(at) & 0x3FF) << 10 | (unit(at + 6) & 0x3FF));
+      out += fmt::format("\\U{:08X}", code);
+      at += 12;
+    } else {
+      const std::size_t size = text[at] == '\\' ? 2 : 1;
+      out.append(text, at, size);
+      at += size;
+    }
+  }
+  return out;
+}
+
 // yaml-cpp's own messages do not name these causes. It may notice them one line late.
 std::string_view HintAt(std::string_view text, int line) {
   if (Trim(text).starts_with("```")) return " (remove the ``` lines of Markdown)";
@@ -330,7 +354,7 @@ Result<std::vector<Value>> ParseYamlDocuments(std::string_view text, const YamlL
   const auto refuse = [](std::ptrdiff_t line, std::string_view what, std::string_view hint = {}) {
     return Error(Code::kInvalidArgument, fmt::format("line {}: {}{}", line, what, hint));
   };
-  std::string lines = WithLineFeeds(ToUtf8(text));
+  std::string lines = WithJoinedSurrogates(WithLineFeeds(ToUtf8(text)));
   // yaml-cpp would end a word at a NUL.
   if (const std::size_t nul = lines.find('\0'); nul != lines.npos) {
     return refuse(1 + std::ranges::count(lines.substr(0, nul), '\n'),
