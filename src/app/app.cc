@@ -11,6 +11,7 @@
 #include "app/front_ends.h"
 #include "base/log.h"
 #include "ledger/device_conditions.h"
+#include "mps/driver_turn.h"
 #include "store/file.h"
 
 namespace ndp::app {
@@ -101,8 +102,7 @@ void App::Update() {
 void App::UpdateDevices() {
   // No list before the GPUs have been scanned and checked.
   if (machine_.state() == nullptr) return;
-  conditions_.Report(ConditionSource::kFencesFile,
-                     fences_file_.Update(settings().deprecated.fences_file));
+  conditions_.Report(ConditionSource::kFencesFile, fences_file_.Update(settings()));
   machine_.Report(conditions_);
   if (MustEnd()) return Stop(EXIT_FAILURE);
   if (config_.BuildResources()) OnResourcesBuilt();
@@ -117,6 +117,9 @@ void App::UpdateDevices() {
                              .conditions = conditions_};
   const cdi::Names* names = cdi_files_.Update(in);
   driver_access_ = driver_access_finder_.Update(in);
+  if (settings().sharing.strategy == config::SharingStrategy::kMps) {
+    mps::PrepareDriverTurns(settings().plugin.socket_dir);
+  }
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
   front_end_->Check(in, names, driver_access_);
   BuildLedger(in);

@@ -31,11 +31,20 @@ std::vector<status::ConfigDiff::MigChange> MigChanges(const maintenance::MigPlan
   return list;
 }
 
+Result<LiveConfig::Preview> TryFile(const LiveConfig& live, const status::ControlRequest& file) {
+  if (file.command == status::ControlRequest::Command::kDiff) return live.Try(file.file, file.text);
+  // The present settings, with other layouts.
+  NDP_TRY(auto preview, live.TryPresent());
+  preview.loaded.settings.mig.config_file = file.file;
+  preview.loaded.settings.mig.config_text = file.text;
+  return preview;
+}
+
 }  // namespace
 
 void Commands::RequestDiff(const Request& file, const Answer& answer) {
   diffs_.emplace_back(file, answer);
-  const auto preview = deps_.config.Try(file.file, file.text);
+  const auto preview = TryFile(deps_.config, file);
   if (!preview.ok() || !preview->loaded.settings.mig.on()) {
     if (!diff_timer_) AnswerDiffs(/*at_once=*/true);
     return;
@@ -60,13 +69,20 @@ void Commands::AnswerDiffs(bool at_once) {
 }
 
 Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
-  NDP_TRY(LiveConfig::Preview preview, deps_.config.Try(file.file, file.text));
+  NDP_TRY(LiveConfig::Preview preview, TryFile(deps_.config, file));
   auto& [next, offered] = preview;
   status::ConfigDiff diff{.settings_from_pod = IsHandedOver(settings()),
                           .settings = config::Changes(deps_.config.loaded(), next),
                           .warnings = next.warnings};
   std::erase_if(diff.settings.entries(),
                 [](const auto& entry) { return entry.key == "config-file"; });
+  if (file.command == Request::Command::kDiffLayouts) {
+    diff = {};
+    if (!offered || !deps_.mig_layouts.status()) return diff;
+    if (settings().mig.config_file.empty()) {
+      diff.warnings.emplace_back("this node reads no file of layouts yet; set mig.configFile");
+    }
+  }
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
     inventory::ApplySelection(next.settings.devices, selected);

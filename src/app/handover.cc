@@ -30,9 +30,9 @@ Result<Handover> ReadHandover(const ServicePaths& paths) {
   const std::string text = content.Text();
   const std::size_t end = text.find('\n');
   const auto head = doc::ParseJson(std::string_view(text).substr(0, end));
-  if (!head.ok() || end == std::string::npos) {
+  if (!head.ok() || !head->At("variables").is_map() || end == std::string::npos) {
     return Error(Code::kInvalidArgument,
-                 paths.handover.string() + " is damaged; remove it, and the pod writes it again");
+                 paths.handover.string() + " is damaged: " + kRepairHandover);
   }
   Handover handover{.config = text.substr(end + 1), .error = head->TextAt("error")};
   for (const auto& entry : head->At("variables").entries()) {

@@ -41,6 +41,9 @@ struct Handover {
 
 // The content of from-pod.
 std::string HandoverText(const Handover& handover);
+inline constexpr char kRepairHandover[] =
+    "start the plugin's pod, which writes the file again; if the node has none, remove the file "
+    "and restart ndp.service";
 // kNotFound: no pod has written one.
 Result<Handover> ReadHandover(const ServicePaths& paths);
 

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "app/handover.h"
 #include "base/log.h"
 #include "doc/json.h"
 #include "inventory/selection.h"
@@ -19,6 +20,24 @@ void LogChanges(const config::Loaded& before, const config::Loaded& now) {
   } else {
     log::Info("settings have changed", {log::Field::Json("changes", doc::ToJson(changes))});
   }
+}
+
+// Nobody should edit the service's copy, so messages do not name it.
+std::string ForPeople(const config::Settings& settings, std::string message) {
+  const std::string copy = "configuration file " + settings.common.config_file;
+  const std::size_t at = message.find(copy);
+  if (at == std::string::npos || !IsHandedOver(settings)) return message;
+  return message.replace(at, copy.size(), "configuration file of the plugin's pod");
+}
+
+const char* HowToCorrect(const config::Settings& settings) {
+  if (IsHandedOver(settings)) {
+    if (!ReadHandover({.plugins = settings.plugin.socket_dir}).ok()) return kRepairHandover;
+    return "correct the configuration of the plugin's pod, or the node's label that chooses it";
+  }
+  return config::IsFromAgent(settings)
+             ? "correct the configuration, or the node's label that chooses it"
+             : "correct the configuration file; it is read again when it changes";
 }
 
 }  // namespace
@@ -95,6 +114,11 @@ Result<LiveConfig::Preview> LiveConfig::Try(const std::string& file,
   return Preview{.loaded = std::move(next), .resources = std::move(offered)};
 }
 
+Result<LiveConfig::Preview> LiveConfig::TryPresent() const {
+  NDP_TRY(auto offered, ResourcesWith(loaded_, /*is_new=*/false));
+  return Preview{.loaded = loaded_, .resources = std::move(offered)};
+}
+
 bool LiveConfig::BuildResources() {
   const auto machine = deps_.machine();
   const bool has_mps = settings().sharing.fallback.empty() ||
@@ -155,7 +179,8 @@ void LiveConfig::Save() {
 
 Status LiveConfig::Ready() const {
   for (const std::string* error : {&error_, &misfit_}) {
-    if (!error->empty()) return Error(Code::kUnavailable, "invalid configuration: " + *error);
+    if (error->empty()) continue;
+    return Error(Code::kUnavailable, "invalid configuration: " + ForPeople(settings(), *error));
   }
   return {};
 }
@@ -164,16 +189,14 @@ std::vector<Condition> LiveConfig::conditions() const {
   std::vector<Condition> conditions;
   for (const std::string* error : {&error_, &misfit_}) {
     if (error->empty()) continue;
-    conditions.push_back(
-        {.reason = Reason::kConfigInvalid,
-         .message = *error,
-         .next_step = config::IsFromAgent(settings())
-                          ? "correct the configuration, or the node's label that chooses it"
-                          : "correct the configuration file; it is read again when it changes"});
+    conditions.push_back({.reason = Reason::kConfigInvalid,
+                          .message = ForPeople(settings(), *error),
+                          .next_step = HowToCorrect(settings())});
   }
   if (const auto trouble = saved_.trouble()) conditions.push_back(*trouble);
   for (const std::string& warning : loaded_.warnings) {
-    conditions.push_back({.reason = Reason::kConfigWarning, .message = warning});
+    conditions.push_back(
+        {.reason = Reason::kConfigWarning, .message = ForPeople(settings(), warning)});
   }
   return conditions;
 }

@@ -47,6 +47,7 @@ class LiveConfig {
     std::optional<resources::Resources> resources;  // nullopt: the GPUs are not known yet
   };
   Result<Preview> Try(const std::string& file, const std::string& text) const;
+  Result<Preview> TryPresent() const;
 
   const config::Loaded& loaded() const { return loaded_; }
   const config::Settings& settings() const { return loaded_.settings; }

@@ -125,7 +125,10 @@ void ServiceSettings::FitPathsOfPod(config::Loaded& loaded) const {
       // If the node has a fences file itself, that one counts, with the file `clear` beside it.
       const bool of_node = option->key == "health.fencesFile" &&
                            (!copied_.contains(option->id()) || os::HostFs().Exists(file));
-      if (!file.empty() && !of_node) set(CopyOf(*option, paths_).path());
+      if (file.empty() || of_node) continue;
+      const std::string copy = CopyOf(*option, paths_).path();
+      set(copy);
+      loaded.settings.originals[copy] = file + " of the plugin's pod";
     }
   }
 }

@@ -279,4 +279,17 @@ std::filesystem::path SocketDirectory(const std::string& kubelet_socket) {
   return std::filesystem::path(AbsoluteFrom(kubelet_socket)).parent_path();
 }
 
+Status CheckSocketOption(const std::string& kubelet_socket) {
+  if (kubelet_socket.empty()) return {};
+  const std::filesystem::path socket = AbsoluteFrom(kubelet_socket);
+  std::error_code ignored;
+  // A wrong mount can leave a directory in the socket's place, and commands must work then too.
+  if (socket.extension() != ".sock" && std::filesystem::is_directory(socket, ignored)) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("--kubelet-socket: {} is a directory: expected the socket, e.g. {}",
+                             socket.string(), (socket / "kubelet.sock").string()));
+  }
+  return {};
+}
+
 }  // namespace ndp::args

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/result.h"
 #include "config/option.h"
 
 namespace CLI {  // NOLINT(readability-identifier-naming): the library's
@@ -80,5 +81,7 @@ class Arguments {
 // --kubelet-socket, as the plugin has it: the plugin keeps its own files and sockets beside it.
 void AddSocketOption(Arguments& arguments, std::string& kubelet_socket);
 std::filesystem::path SocketDirectory(const std::string& kubelet_socket);
+// Refuses a directory, because its parent would be taken for that of the plugin.
+Status CheckSocketOption(const std::string& kubelet_socket);
 
 }  // namespace ndp::args

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <cstdio>
 #include <future>
 
 #include "base/ids.h"
@@ -114,14 +115,21 @@ int RunCleanup(const std::string& name, const std::vector<std::string>& args) {
   bool force = false;
   arguments.Flag("--force", force, "even if pods still use GPUs");
   if (const auto status = arguments.Parse(args)) return *status;
+  if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
+    return Fail(name, valid.error());
+  }
+  const std::filesystem::path directory = SocketDirectory(kubelet_socket);
+  if (!os::HostFs().Exists(directory.string())) {
+    fmt::print(stderr, "warning: {} does not exist; check --kubelet-socket\n", directory.string());
+  }
   std::vector<std::string> removed;
-  const Status done = CleanUp({.plugin_directory = SocketDirectory(kubelet_socket),
-                               .cdi_directory = cdi_directory,
-                               .force = force},
-                              removed);
+  const Status done = CleanUp(
+      {.plugin_directory = directory, .cdi_directory = cdi_directory, .force = force}, removed);
   for (const std::string& path : removed) fmt::print("removed {}\n", path);
   if (!done.ok()) return Fail(name, done.error());
-  if (removed.empty()) fmt::print("nothing to remove\n");
+  if (removed.empty()) {
+    fmt::print("nothing to remove in {} or {}\n", directory.string(), cdi_directory);
+  }
   return kOk;
 }
 

@@ -11,6 +11,7 @@ namespace ndp::cli {
 
 using args::AddSocketOption;
 using args::Arguments;
+using args::CheckSocketOption;
 using args::Command;
 using args::Fail;
 using args::kFailed;

@@ -38,8 +38,15 @@ Result<std::string> ReadPipe(std::FILE* pipe) {
 // Otherwise only the file itself is checked.
 Result<status::ConfigDiff> Validate(const std::string& kubelet_socket,
                                     const status::ControlRequest& request) {
+  NDP_TRY(CheckSocketOption(kubelet_socket));
   const auto answers = AskAll<status::ConfigDiff>(kubelet_socket, request);
-  if (!answers.ok() && answers.error().code() == Code::kInternal) return answers.error();
+  if (!answers.ok() && answers.error().code() == Code::kInternal) {
+    // A plugin of an earlier release cannot check layouts.
+    if (!answers.error().message().starts_with("unknown command")) return answers.error();
+  }
+  if (request.command == status::ControlRequest::Command::kDiffLayouts) {
+    return answers.ok() ? answers->front() : status::ConfigDiff();
+  }
   const auto loaded = config::Load(
       {.flags = {{"config-file", {request.file}}},
        .read_file = [&](const std::string&) { return Result<std::string>(request.text); },
@@ -65,25 +72,25 @@ void PrintWarnings(const status::ConfigDiff& diff) {
 }  // namespace
 
 int RunConfig(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name, "Checks a configuration file before it is used.");
+  Arguments arguments(name, "Checks a file before it is used.");
   arguments.Examples({{"ndp config validate new.yaml", "check the file; needs no GPU"},
                       {"ndp config diff new.yaml", "what it would change on this node"}});
   arguments.RequireSubCommand();
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   std::string file;
-  const std::string file_help = "configuration file, or - for standard input";
   bool strict = false;
   std::string output;
-  Arguments validate = arguments.SubCommand(
-      "validate", "check a file; a configuration also against the plugin's GPUs");
+  Arguments validate =
+      arguments.SubCommand("validate", "check a file; on a node also against the plugin's GPUs");
   validate.Required("FILE", file, "configuration, MIG layouts or fences, or - for standard input");
   std::string kind;
   validate.Option("--kind", kind, "what the file is [by its keys]",
                   {"config", "mig-layouts", "fences"});
   validate.Flag("--strict", strict, "fail because of warnings too");
   Arguments diff = arguments.SubCommand("diff", "show what a file would change on this node");
-  diff.Required("FILE", file, file_help);
+  diff.Required("FILE", file, "configuration or MIG layouts, or - for standard input");
+  diff.Option("--kind", kind, "what the file is [by its keys]", {"config", "mig-layouts"});
   diff.Option("-o,--output", output, "format [text]", {"text", "json"});
   if (const auto status = arguments.Parse(args)) return *status;
 
@@ -94,16 +101,25 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
               : std::filesystem::is_fifo(path, ignored) ? ReadPipe(std::fopen(path.c_str(), "re"))
                                                         : config::ReadConfigFile(path);
   if (!text.ok()) return Fail(name, std::move(text).error().WithContext("configuration file"));
-  if (validate.chosen() && kind.empty()) kind = GuessFileKind(doc::ToUtf8(*text));
-  if (kind == "mig-layouts" || kind == "fences") {
-    const bool layouts = kind == "mig-layouts";
-    Status checked = layouts ? CheckLayoutsFile(*text) : CheckFencesFile(*text);
+  if (kind.empty()) kind = GuessFileKind(doc::ToUtf8(*text));
+  if (kind == "fences") {
+    Status checked = validate.chosen()
+                         ? CheckFencesFile(*text)
+                         : Error(Code::kInvalidArgument,
+                                 "this is a fences file: expected a configuration or MIG layouts; "
+                                 "`ndp config validate` checks it");
     if (!checked.ok()) return Fail(name, std::move(checked).error().WithContext(path));
-    fmt::print("{}: valid {}\n", Printable(file), layouts ? "MIG layouts" : "fences");
+    fmt::print("{}: valid fences\n", Printable(file));
     return kOk;
   }
-  const status::ControlRequest request{
-      .command = status::ControlRequest::Command::kDiff, .file = path, .text = doc::ToUtf8(*text)};
+  const bool layouts = kind == "mig-layouts";
+  if (Status checked = layouts ? CheckLayoutsFile(*text) : Status(); !checked.ok()) {
+    return Fail(name, std::move(checked).error().WithContext(path));
+  }
+  using Command = status::ControlRequest::Command;
+  const status::ControlRequest request{.command = layouts ? Command::kDiffLayouts : Command::kDiff,
+                                       .file = path,
+                                       .text = doc::ToUtf8(*text)};
   if (validate.chosen()) {
     const auto result = Validate(kubelet_socket, request);
     if (!result.ok()) return Fail(name, result.error());
@@ -115,7 +131,7 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
       return Fail(name, Error(Code::kInvalidArgument,
                               "devices of this node would be Unhealthy; the warnings say why"));
     }
-    fmt::print("{}: valid{}\n", Printable(file),
+    fmt::print("{}: valid{}{}\n", Printable(file), layouts ? " MIG layouts" : "",
                result->resources ? " for the GPUs of this node" : "");
     return kOk;
   }
@@ -127,7 +143,10 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   } else {
     const auto changes = status::ReadAnswer<status::ConfigDiff>(answers->front());
     PrintWarnings(changes);
-    std::fputs(status::ConfigDiffText(changes).c_str(), stdout);
+    const std::string lines = layouts && !changes.mig
+                                  ? "nothing would change: this node follows no MIG layout now\n"
+                                  : status::ConfigDiffText(changes);
+    std::fputs(lines.c_str(), stdout);
   }
   return kOk;
 }

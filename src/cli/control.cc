@@ -71,6 +71,7 @@ std::string Instances(std::size_t count) {
 
 Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
                                               const ControlRequest& request) {
+  NDP_TRY(CheckSocketOption(kubelet_socket));
   const std::filesystem::path directory = SocketDirectory(kubelet_socket);
   NDP_TRY(const auto sockets, status::ControlSockets(directory));
   std::vector<std::future<Result<doc::Value>>> asked;
@@ -89,7 +90,8 @@ Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
   }
   const bool is_question = request.command == ControlRequest::Command::kStatus ||
                            request.command == ControlRequest::Command::kPrefer ||
-                           request.command == ControlRequest::Command::kDiff;
+                           request.command == ControlRequest::Command::kDiff ||
+                           request.command == ControlRequest::Command::kDiffLayouts;
   if (refused && answers.empty()) return *refused;
   if (refused && !is_question) {
     return refused->WithContext("one instance has failed, the others have done it");
@@ -100,6 +102,7 @@ Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
 
 Result<status::ResetAnswer> AskReset(const std::string& kubelet_socket,
                                      const ControlRequest& request) {
+  NDP_TRY(CheckSocketOption(kubelet_socket));
   const std::filesystem::path directory = SocketDirectory(kubelet_socket);
   NDP_TRY(const auto sockets, status::ControlSockets(directory));
   for (const std::filesystem::path& socket : sockets) {

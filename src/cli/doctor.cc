@@ -585,6 +585,9 @@ int RunDoctor(const std::string& name, const std::vector<std::string>& args) {
                  "where this process sees the driver root [the plugin's, or detected]");
   arguments.Path("--host-root", host_root, "where this process sees /proc and /sys [/]");
   if (const auto status = arguments.Parse(args)) return *status;
+  if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
+    return Fail(name, valid.error());
+  }
   // In the plugin's container, its variables are here too.
   config::Inputs inputs{.flags = {{"kubelet-socket", {kubelet_socket}}}};
   if (!driver_root.empty()) inputs.flags["driver-root-ctr-path"] = {driver_root};

@@ -105,9 +105,10 @@ std::string GuessFileKind(std::string_view text) {
     if (text.contains("mig-configs:") || text.contains("\"mig-configs\"")) {
       return "mig-layouts";
     }
-    return text.contains("fences:") ? "fences" : "config";
+    return text.contains("fences:") || text.contains("\"fences\"") ? "fences" : "config";
   }
   const doc::Value& root = documents->front();
+  if (root.is_list() && !root.items().empty() && root.items().front().is_map()) return "fences";
   for (const std::string_view key : config::AllKeys()) {
     const std::string_view section = key.substr(0, key.find('.'));
     if (section != "version" && root.Find(section) != nullptr) return "config";
@@ -168,7 +169,7 @@ Result<std::vector<std::string>> CheckForAnyNode(const config::Loaded& loaded) {
   NDP_TRY(std::vector<std::string> warnings, CheckNamedFiles(loaded));
   const config::Mig& mig = settings.mig;
   if (mig.layout.empty()) return warnings;
-  const auto layout = config::LoadMigLayout(mig.layout, mig.config_file);
+  const auto layout = config::LoadMigLayout(mig.layout, settings);
   if (layout.ok()) {
     NDP_TRY(CheckMigStrategy(settings, *layout));
   } else if (mig.config_file.empty()) {

@@ -2,6 +2,6 @@
 ndp_library(NAME compat LAYER 10 COLD
   SRCS cdi_check.cc commands.cc fences.cc fences_file.cc views.cc
   HDRS cdi_check.h commands.h fences.h fences_file.h views.h
-  DEPS base os doc report config args nvml inventory health cdi
+  DEPS base os doc store report config args nvml inventory health cdi
   LINK ndp_abseil
   TESTS fences_test.cc)

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "config/load.h"
+#include "doc/yaml.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 
@@ -38,15 +39,33 @@ void FencesFile::Watch() {
       });
 }
 
+void FencesFile::Restore(const std::filesystem::path& plugins) {
+  saved_.emplace(deps_, store::File(store::Id::kFencesFile, {.plugins = plugins}));
+  text_ = saved_->Load().TextAt("text");
+  fences_ = ParseFences(text_).value_or({});
+}
+
+// A node that has never had a fence in the file stores nothing.
+void FencesFile::Accept(std::string text, std::vector<ListedFence> fences) {
+  fences_ = std::move(fences);
+  if (fences_.empty()) text.clear();
+  const bool changed = std::exchange(text_, text) != text;
+  if (changed) {
+    saved_->Save(doc::MapOf({{"text", text}}));
+  } else if (!text.empty()) {
+    saved_->Keep(doc::MapOf({{"text", text}}));
+  }
+}
+
 void FencesFile::ReadFences() {
   auto text = config::ReadConfigFile(path_.string());
   if (!text.ok() && text.error().code() != Code::kNotFound) {
     error_ = text.error().message();
     return;
   }
-  auto fences = ParseFences(text.value_or("")).Context(path_.string());
+  auto fences = ParseFences(text.value_or("")).Context(name_);
   error_ = fences.ok() ? "" : fences.error().message();
-  if (fences.ok()) fences_ = *std::move(fences);
+  if (fences.ok()) Accept(doc::ToUtf8(text.value_or("")), *std::move(fences));
 }
 
 // It has one GPU in each line, and clears the faults from before it was written.
@@ -66,11 +85,15 @@ void FencesFile::ReadClear() {
   }
 }
 
-std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
+std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
   expiry_.Cancel();
+  if (!saved_) Restore(settings.plugin.socket_dir);
+  const std::filesystem::path path = settings.deprecated.fences_file;
+  name_ = settings.ShownPath(settings.deprecated.fences_file);
   const bool moved = std::exchange(path_, path) != path;
   if (path.empty()) {
     watch_.reset();
+    Accept("", {});
     return {};
   }
   if (moved) Watch();
@@ -98,7 +121,7 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
       if (named != nullptr) {
         uuid = pins[fence.gpu] = named->uuid;
       } else if (!machine->gpus.empty() && ++unknown <= kMostWarnings) {
-        warn(fmt::format("{}: line {}: this node has no GPU {}", path.string(), fence.line, uuid));
+        warn(fmt::format("{}: line {}: this node has no GPU {}", name_, fence.line, uuid));
       }
     }
     // An unknown UUID is not a mistake: one file can serve many nodes.
@@ -109,15 +132,16 @@ std::vector<Condition> FencesFile::Update(const std::filesystem::path& path) {
         {.target = gpu->TargetOf(uuid),
          .reason = Reason::kFenced,
          .message = "fenced: " + fence.reason,
-         .next_step = fmt::format("remove it from {} when it may be used again", path.string()),
+         .next_step = fmt::format("remove it from {} when it may be used again", name_),
          .blocks = true,
          .cause = Cause::kOperator});
   }
   if (!error_.empty()) {
-    warn(fmt::format("invalid fences file; {}: {}",
-                     fences_.empty() ? "none of its fences applies" : "keeping the current fences",
-                     error_));
+    warn(fmt::format(
+        "invalid fences file; {}: {}",
+        fences_.empty() ? "none of its fences applies" : "keeping its last valid fences", error_));
   }
+  if (const auto trouble = saved_->trouble()) conditions.push_back(*trouble);
   if (!fences_.empty()) expiry_ = deps_.loop.After(next_expiry, deps_.changed);
   deps_.machine.SetFencePins(std::move(pins));
   return conditions;

@@ -209,11 +209,20 @@ Result<MigConfigs> ParseMigConfigs(std::string_view text) {
   return configs;
 }
 
-Result<MigLayout> LoadMigLayout(const std::string& name, const std::string& file) {
+Result<MigLayout> LoadMigLayout(const std::string& name, const Settings& settings) {
+  const Mig& mig = settings.mig;
+  const std::string& file = settings.ShownPath(mig.config_file);
   MigConfigs configs;
   if (!file.empty()) {
-    NDP_TRY(const std::string text, ReadConfigFile(file).Context("mig.configFile"));
-    NDP_TRY(configs, ParseMigConfigs(text).Context(file));
+    const Result<std::string> text =
+        mig.config_text ? Result<std::string>(*mig.config_text) : ReadConfigFile(mig.config_file);
+    if (!text.ok()) {
+      // The pod makes no copy of a file that it lacks.
+      const bool lacks = file != mig.config_file && text.error().code() == Code::kNotFound;
+      return (lacks ? Error(Code::kNotFound, file + " is missing") : text.error())
+          .WithContext("mig.configFile");
+    }
+    NDP_TRY(configs, ParseMigConfigs(*text).Context(file));
   }
   return FindMigLayout(name, configs, file);
 }

@@ -10,6 +10,7 @@
 
 #include "base/result.h"
 #include "config/selector.h"
+#include "config/settings.h"
 
 namespace ndp::config {
 
@@ -55,7 +56,7 @@ std::string MigConfigsText(const std::string& name, const MigLayout& layout);
 // The reverse.
 Result<MigLayout> ParseMigLayout(const std::string& name, std::string_view text);
 
-// The layout of this name in `file`, or else NVIDIA's default one. `file` may be empty.
-Result<MigLayout> LoadMigLayout(const std::string& name, const std::string& file);
+// The layout of this name in mig.configFile, or else NVIDIA's default one.
+Result<MigLayout> LoadMigLayout(const std::string& name, const Settings& settings);
 
 }  // namespace ndp::config

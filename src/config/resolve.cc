@@ -125,7 +125,7 @@ Status CheckMig(const Loaded& loaded, const Inputs& inputs) {
   if (s.mig.layout.empty() || !s.mig.config_file.empty() || inputs.file_only ||
       inputs.read_file == nullptr)
     return {};
-  const auto layout = LoadMigLayout(s.mig.layout, "");
+  const auto layout = ParseMigLayout(s.mig.layout, "");
   return layout.ok() ? Status() : Refuse(loaded, "mig-layout", layout.error().message());
 }
 
@@ -149,6 +149,12 @@ Status Resolve(Loaded& loaded, const Inputs& inputs) {
   NDP_TRY(CheckSignal(loaded));
   NDP_TRY(CheckMig(loaded, inputs));
   const Settings& s = loaded.settings;
+  if (!s.plugin.kubelet_socket.empty() && !s.plugin.kubelet_socket.ends_with(".sock") &&
+      os::HostFs().IsDirectory(s.plugin.kubelet_socket)) {
+    return Refuse(loaded, "kubelet-socket",
+                  fmt::format("{} is a directory: expected the socket in it, e.g. kubelet.sock",
+                              s.plugin.kubelet_socket));
+  }
   if (loaded.program == Program::kDevicePlugin && s.sharing.strategy == SharingStrategy::kMps &&
       s.plugin.mps_root.empty() && !inputs.file_only) {
     return Refuse(

@@ -55,7 +55,7 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
     choice.manager = "nvidia-mig-manager.service is enabled";
   }
   if (!choice.name.empty()) {
-    choice.layout.emplace(config::LoadMigLayout(choice.name, settings.mig.config_file));
+    choice.layout.emplace(config::LoadMigLayout(choice.name, settings));
   }
   return choice;
 }

@@ -10,6 +10,7 @@
 #include "inventory/expected_gpus.h"
 #include "inventory/selection.h"
 #include "mps/compute_mode.h"
+#include "mps/driver_turn.h"
 #include "mps/status_files.h"
 #include "resources/build.h"
 
@@ -20,19 +21,23 @@ using namespace std::chrono_literals;
 namespace fs = std::filesystem;
 
 constexpr Duration kRetry = 10s;
+// The end of a lock causes no event.
+constexpr Duration kTurnPoll = 500ms;
 constexpr const char* kReady = ".ready";
 constexpr const char* kExclusiveGpus = ".exclusive-gpus";
+
+bool NeedsDriver(const config::Settings& settings, const fs::path& root) {
+  std::error_code ignored;
+  return settings.sharing.strategy == config::SharingStrategy::kMps ||
+         fs::exists(root / kExclusiveGpus, ignored);
+}
 
 // Which control daemons there should be. Also sets the compute mode of their GPUs and of those
 // `in_use` by control daemons that end later. Blocks on the driver.
 Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::path& root,
                                    const inventory::MachineState& before,
                                    std::set<std::string> in_use) {
-  std::error_code ignored;
-  if (settings.sharing.strategy != config::SharingStrategy::kMps &&
-      !fs::exists(root / kExclusiveGpus, ignored)) {
-    return ScanResult{};  // an open driver would block a GPU reset
-  }
+  if (!NeedsDriver(settings, root)) return ScanResult{};  // an open driver would block a GPU reset
   NDP_TRY(driver::OneScan scan, driver::ScanOnce(settings.common));
   // As in the plugin, a missing GPU keeps its index and its place in a resource.
   ScanResult found{.machine = inventory::AsThePluginExpects(settings, before, scan.machine)};
@@ -72,6 +77,7 @@ Supervisor::Supervisor(config::Loaded loaded, Deps deps)
       conditions_(deps_.clock),
       worker_(deps_.loop, deps_.clock, {.watchdog = loaded_.settings.health.watchdog},
               [this](const std::string&, bool hangs) {
+                turn_.reset();  // a reset then fails and says why, instead of waiting for ever
                 if (hangs) {
                   scan_error_ = "the driver does not answer";
                   return RequestPublish();
@@ -145,8 +151,28 @@ Daemon::Times Supervisor::Times() const {
   return {.check_interval = health.polling.interval, .longest_silence = health.watchdog};
 }
 
+bool Supervisor::TakeTurn(const config::Settings& settings) {
+  Wait wait = Wait::kNone;
+  if (NeedsDriver(settings, root_)) {
+    // A release can last for days, and nobody else would give the compute modes back.
+    if (!stopping_ && DriverIsReleased(settings, deps_.clock)) {
+      wait = Wait::kForResume;
+    } else if (turn_ = TakeDriverTurn(settings.plugin.socket_dir, deps_.clock); !turn_) {
+      wait = Wait::kForMaintenance;
+    }
+  }
+  if (std::exchange(wait_, wait) != wait) {
+    if (wait != Wait::kNone) log::Info("waiting while the plugin keeps the driver closed");
+    RequestPublish();
+  }
+  turn_timer_.Cancel();
+  if (wait == Wait::kNone) return true;
+  turn_timer_ = deps_.loop.After(kTurnPoll, [this] { Scan(); });
+  return false;
+}
+
 void Supervisor::Scan() {
-  if (std::exchange(scanning_, true)) {
+  if (scanning_) {
     scan_again_ = true;
     return;
   }
@@ -158,6 +184,8 @@ void Supervisor::Scan() {
   config::Settings settings = loaded_.settings;
   // Then no GPU keeps the mode, even if the program is killed because a client does not end.
   if (stopping_) settings.sharing = {};
+  if (!TakeTurn(settings)) return;
+  scanning_ = true;
   worker_.Run("driver",
               [this, settings = std::move(settings), root = root_, before = machine_,
                in_use = std::move(in_use)]() -> nvml::Queries::Done {
@@ -169,6 +197,7 @@ void Supervisor::Scan() {
 
 void Supervisor::OnScan(const Result<ScanResult>& found) {
   scanning_ = false;
+  turn_.reset();
   if (std::exchange(scan_again_, false)) return Scan();
   scanned_ = found.ok() || stopping_;
   scan_error_ = found.ok() ? "" : found.error().message();
@@ -224,6 +253,13 @@ std::vector<Condition> Supervisor::NodeProblems() const {
   warn(Reason::kMpsComputeMode,
        "processes that do not find MPS may use a GPU without limits: ", mode_error_,
        "check that the GPU works, and that the container of mps-control-daemon is privileged");
+  const auto runs = [](const auto& entry) { return entry.second->running(); };
+  if (wait_ != Wait::kNone && !stopping_ && (!scanned_ || !std::ranges::all_of(daemons_, runs))) {
+    const bool released = wait_ == Wait::kForResume;
+    warn(Reason::kMpsScanFailed, "mps-control-daemon does not start MPS while ",
+         released ? "the driver is released" : "the plugin changes a GPU",
+         released ? "run `ndp resume`" : "none: it starts when the GPU has been checked");
+  }
   if (stopping_) return problems;  // the GPUs have the default compute mode again
   for (const auto& [resource, daemon] : daemons_) {
     std::ranges::move(daemon->held_gpus(), std::back_inserter(problems));
@@ -288,7 +324,8 @@ void Supervisor::Stop() {
   RequestPublish();
   // The compute modes. If the driver hangs, do not wait for it.
   Scan();
-  retry_ = deps_.loop.After(5s, [this] {
+  retry_ = deps_.loop.Every(5s, [this] {
+    if (wait_ != Wait::kNone) return;
     scanned_ = true;
     RequestPublish();
   });

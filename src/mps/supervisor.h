@@ -25,6 +25,7 @@
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "os/file_watch.h"
+#include "os/unique_fd.h"
 
 namespace ndp::mps {
 
@@ -50,10 +51,14 @@ class Supervisor {
   void Start();
 
  private:
+  enum class Wait { kNone, kForResume, kForMaintenance };
+
   void WatchExpectedGpus();
   void Lock();
   void Reload(const std::string& why);
   Daemon::Times Times() const;
+  // Whether a scan may begin. If not, Scan is called again later.
+  bool TakeTurn(const config::Settings& settings);
   void Scan();
   void OnScan(const Result<ScanResult>& found);
   std::vector<Condition> NodeProblems() const;
@@ -70,7 +75,10 @@ class Supervisor {
   std::map<std::string, std::unique_ptr<Daemon>> daemons_;  // by resource
 
   nvml::QueryWorker worker_;
-  inventory::MachineState machine_;  // of the last scan
+  inventory::MachineState machine_;   // of the last scan
+  std::optional<os::UniqueFd> turn_;  // while a scan has the driver open
+  Wait wait_ = Wait::kNone;
+  os::EventLoop::Handle turn_timer_;
   bool scanning_ = false;
   bool scan_again_ = false;
   bool scanned_ = false;

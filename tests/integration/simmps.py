@@ -22,7 +22,8 @@ class Mps:
         self.log_path = node.dir / "mps.log"
         self.process = None
         self.plugin_args = ["--mps-root=/run/nvidia/mps", f"--mps-root-ctr-path={self.root}"]
-        self.env = os.environ | {"PATH": f"{node.root}/usr/bin:{os.environ['PATH']}"}
+        self.env = os.environ | {"PATH": f"{node.root}/usr/bin:{os.environ['PATH']}",
+                                 "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}
 
     def start(self):
         with self.log_path.open("ab") as log:

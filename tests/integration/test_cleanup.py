@@ -1,5 +1,9 @@
 """`ndp cleanup`: for a node from which the plugin was uninstalled."""
 
+import subprocess
+
+from simnode import BIN
+
 
 def test_it_removes_what_the_plugin_leaves_when_nothing_needs_it(node):
     node.up("dgx-h100", "--gpus", "2")
@@ -25,3 +29,14 @@ def test_cleanup_removes_the_links_for_cuda_images(node):
     assert links.is_dir(), "containers need it to restart"
     node.ndp("cleanup", f"--cdi-spec-dir={node.dir / 'cdi'}")
     assert not links.exists()
+
+
+def test_a_directory_is_not_taken_for_the_socket(node):
+    node.serve("pcie-t4", 4, env={"DEVICE_LIST_STRATEGY": "cdi-cri"})
+    (node.dir / "new.yaml").write_text("version: v1")
+    for command in (["cleanup", f"--cdi-spec-dir={node.dir / 'cdi'}"], ["status"], ["release"], ["reset", "0"],
+                    ["config", "validate", node.dir / "new.yaml"], ["doctor"], ["device-plugin"]):
+        done = subprocess.run([BIN / "ndp", *command, f"--kubelet-socket={node.kubelet_dir}/"],
+                              capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode != 0 and "is a directory: expected the socket" in done.stdout + done.stderr, command
+    assert node.cdi()

@@ -33,7 +33,9 @@ def test_validate_reads_every_kind_of_file(tmp_path):
                       for gpu in range(8)] for n in range(200)}}
     for text, says in [(WHOLE, "MIG layouts"), (WHOLE.replace("\n", "\r\n").encode("utf-16"), "MIG layouts"),
                        (yaml.safe_dump(many), "MIG layouts"), (json.dumps(many, indent=2), "MIG layouts"),
-                       (mine("1c.3g.40gb: 6, 1g.10gb: 1"), "MIG layouts"), (FENCES.encode("utf-8-sig"), "fences")]:
+                       (mine("1c.3g.40gb: 6, 1g.10gb: 1"), "MIG layouts"), (FENCES.encode("utf-8-sig"), "fences"),
+                       (json.dumps({"fences": [{"index": 0, "reason": "\U0001f525"}]}), "fences"),
+                       ("- index: 0", "fences")]:
         assert validate(tmp_path, text) == (0, f"{tmp_path}/checked: valid {says}\n")
     for text, args, says in [
         (WHOLE.replace("enabled", "enable"), [], 'unknown key "mig-enable" in line 3'),
@@ -44,6 +46,8 @@ def test_validate_reads_every_kind_of_file(tmp_path):
         (mine("1c.3g.40gb: 7"), [], "need 9 slices"),
         (mine("3c.4g.40gb: 1"), [], "no compute instance of 3 slices"),
         (FENCES.replace("index", "indx"), [], "line 2: indx"),
+        (json.dumps({"fences": [{"indx": "\U0001f525\\ud83d\\udd25"}]}), [], "indx '\U0001f525\\ud83d\\udd25'"),
+        ('{"fences": [', [], "config: /"),
         (FENCES + "#" * (1 << 20), [], "at most 1 MiB"),
     ]:
         status, output = validate(tmp_path, text, *args)
@@ -69,6 +73,73 @@ def test_validate_refuses_a_configuration_that_no_node_would_take(tmp_path):
         assert validate(tmp_path, text, "--strict")[0] == 0, text
     assert validate(tmp_path, f"mig: {{configFile: {tmp_path}/none}}")[0] == 0
     assert validate(tmp_path, f"mig: {{configFile: {tmp_path}/none}}", "--strict")[0] == 1
+
+
+def test_a_profile_of_the_simulator_has_limits_too(node):
+    file = node.dir / "mine.yaml"
+    for text, says in ("", "the file is empty"), ("#" * (2 << 20), "at most 1 MiB"), ("[" * (1 << 20), "punctuation"):
+        file.write_text(text)
+        assert says in node.sim("up", "--profile", str(file), ok=False)
+
+
+def test_on_a_node_layouts_are_compared_with_its_gpus(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "3g.40gb*2")
+    node.start_kubelet()
+    used, new = node.dir / "layouts.yaml", node.dir / "new.yaml"
+    used.write_text(mine("3g.40gb: 2"))
+    flags = {"migStrategy": "single"}
+    plugin = node.start_plugin(config={"flags": flags, "mig": {"layout": "mine", "configFile": str(used)}})
+    node.wait_for(allocatable=2)
+
+    def said(command, text, ok=True):
+        new.write_text(text)
+        return node.ndp("config", command, str(new), ok=ok)
+
+    assert said("validate", mine("7g.80gb: 1")) == f"{new}: valid MIG layouts for the GPUs of this node\n"
+    assert said("diff", mine("3g.40gb: 2")) == "nothing would change\n"
+    assert "create 7g.80gb at 0" in said("diff", mine("7g.80gb: 1"))
+    for text, says in [(mine("3g.20gb: 2"), "3g.20gb"), (mine("1g.10gb: 1, 3g.40gb: 1"), "single"),
+                       (WHOLE, 'unknown MIG layout "mine"')]:
+        assert says in said("validate", text, ok=False) and says in said("diff", text, ok=False)
+    assert "this is a fences file" in said("diff", FENCES, ok=False)
+    assert plugin.status()["migLayout"] == {"name": "mine", "state": "success"}
+    node.write_config({"flags": flags})
+    eventually(lambda: not plugin.status().get("migLayout"), "the node has no layout")
+    assert said("validate", mine("3g.20gb: 2")) == f"{new}: valid MIG layouts\n"
+    assert "follows no MIG layout" in said("diff", WHOLE)
+
+
+def test_the_last_valid_fences_come_back_after_a_reboot(node):
+    file = node.dir / "fences.yaml"
+    file.write_text(FENCES, encoding="utf-16")
+    config = {"health": {"fencesFile": str(file)}}
+    node.up("a30")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=config)
+    node.wait_for(allocatable=3)
+    # The second time, the last valid file is none.
+    for fenced, says in ({node.uuid(0)}, "keeping its last valid fences"), (set(), "none of its fences applies"):
+        plugin.stop()
+        file.write_text(FENCES.replace("index", "indx"))
+        node.sim("boot")
+        node.do("restart")
+        seen = len(node.lists())
+        plugin = node.start_plugin(config=config)
+        first = eventually(lambda seen=seen: node.lists()[seen], "there is a list")
+        assert {each["id"] for each in first["devices"] if each["health"] != "Healthy"} == fenced
+        assert plugin.conditions(says, "indx", reason="ConfigWarning")
+        file.unlink()
+        eventually(lambda plugin=plugin: not plugin.conditions("fence"), "no fence and no warning")
+
+
+@pytest.mark.parametrize(("content", "says", "step"), [
+    ('{"version": 2}', "are not in force", "go back to the later release"), ('{"vers', "are lost", "fence GPUs again")])
+def test_the_next_step_for_unreadable_state_fits_its_cause(node, content, says, step):
+    node.kubelet_dir.mkdir()
+    (node.kubelet_dir / ".ndp-health").write_text(content)
+    plugin = node.serve("a30", 4)
+    assert plugin.conditions(says, reason="StateLost")[0]["nextStep"].startswith(step)
 
 
 @pytest.mark.parametrize(("name", "size", "kind"), [

@@ -9,6 +9,7 @@ import time
 import pytest
 from simmps import Mps
 from simnode import BIN, GPU, LIMIT_S, eventually, logged, quick
+from simsmi import Smi
 
 SHARED = f"{GPU}.shared"
 
@@ -271,6 +272,59 @@ def test_it_leaves_the_driver_alone_on_a_node_without_mps(node, daemon):
     node.write_config(quick())
     daemon.start()
     eventually(lambda: daemon.modes() == [0, 0], "the compute mode is the default")
+
+
+def test_it_keeps_the_driver_closed_during_a_release_and_a_reset(node, daemon):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")  # so the driver closes at once
+    smi = Smi(node)
+    node.kubelet_dir.mkdir()  # without a kubelet, a reset waits for no admission
+    plugin = node.start_plugin(*daemon.plugin_args, config=mps())
+    daemon.start()
+    eventually(daemon.served, "MPS runs")
+    plugin.until_healthy(f"{node.uuid(1)}::0")
+
+    def stays_closed(waits):
+        eventually(lambda: daemon.log_path.read_text().count("keeps the driver closed") == waits, "it waits")
+        opened = node.calls()["nvmlInitWithFlags"]
+        daemon.process.send_signal(signal.SIGHUP)
+        eventually(lambda: daemon.log_path.read_text().count("why=SIGHUP") == waits, "it has a reason to scan")
+        assert daemon.served() and node.calls()["nvmlInitWithFlags"] == opened
+
+    hold = smi.hold("-pm 0")
+    node.ndp("reset", "1", "--no-wait")
+    smi.until_held()
+    stays_closed(1)
+    hold.unlink()
+    plugin.until_healthy(f"{node.uuid(1)}::0")
+    assert smi.resets() == [(node.gpus()[1]["pci"], True)]
+    node.until_called("nvmlDeviceSetComputeMode")
+
+    node.ndp("release")
+    stays_closed(2)
+    daemon.close()
+    opened = node.calls()["nvmlInitWithFlags"]
+    daemon.start()
+    eventually(lambda: plugin.conditions("the driver is released", reason="MpsScanFailed"), "it says why it waits")
+    assert node.calls()["nvmlInitWithFlags"] == opened
+    node.ndp("resume")
+    plugin.until_healthy(f"{node.uuid(1)}::0")
+
+
+def test_a_reset_waits_for_a_scan_that_has_begun(node, daemon):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    smi = Smi(node)
+    node.kubelet_dir.mkdir()
+    plugin = node.start_plugin(*daemon.plugin_args, config=mps())
+    eventually(lambda: plugin.status()["resources"], "there are devices")
+    node.sim("function --function nvmlDeviceSetComputeMode --hang")
+    daemon.start()
+    eventually(lambda: node.calls().get("nvmlDeviceSetComputeMode"), "the scan has the driver open", pause=0.1)
+    node.ndp("reset", "1", "--no-wait")
+    eventually(lambda: plugin.conditions("other maintenance", reason="ResetWaits"), "the reset waits")
+    node.sim("clear")
+    assert eventually(smi.resets, "the reset") == [(node.gpus()[1]["pci"], True)]
 
 
 def test_sigterm_waits_for_clients(node, daemon):

@@ -1,5 +1,6 @@
 """`ndp service`: when it is ready, and how it shares a node with the plugin's pod."""
 
+import contextlib
 import fcntl
 import json
 import os
@@ -133,6 +134,36 @@ def test_the_pod_gives_way_although_it_cannot_read_a_file(node):
     eventually(lambda: "from-pod" in pod.get("/status.json")[1] and pod.get("/readyz")[0] == 200, "the pod relays")
     node.wait_for(allocatable=8, endpoints=1)
     assert "its last copy stays" in pod.log()
+
+
+def test_the_service_names_what_people_can_change(node):
+    up(node, gpus=2)
+    # The pod sees its own files at this path, and the service sees none.
+    (node.dir / "pod").mkdir()
+    fences, layouts = "/proc/self/cwd/fences.yaml", "/proc/self/cwd/layouts.yaml"
+    (node.dir / "pod/fences.yaml").write_text("fences: [{index: 0}, {index: 9}]")
+    (node.dir / "pod/layouts.yaml").write_text("version: v2")
+    service = start_service(node)
+    with contextlib.chdir(node.dir / "pod"):
+        pod = node.start_plugin("--mig-layout=a", f"--mig-config-file={layouts}",
+                                config={"health": {"fencesFile": fences}})
+    fenced = eventually(lambda: service.conditions(reason="Fenced"), "the pod's fence")[0]
+    assert f"remove it from {fences} of the plugin's pod" in fenced["nextStep"]
+    eventually(lambda: service.conditions(f"{layouts} of the plugin's pod", reason="MigLayoutRefused"), "the layouts")
+    assert service.conditions(fences, "no GPU 9") and ".ndp-service" not in str(service.conditions())
+
+    def next_step(words):
+        return eventually(lambda: service.conditions(words, reason="ConfigInvalid"), words)[0]["nextStep"]
+
+    node.write_config("sharing: [")
+    assert "configuration of the plugin's pod" in next_step("configuration file of the plugin's pod: line")
+    pod.stop()
+    handover = node.kubelet_dir / ".ndp-service-v1/from-pod"
+    handover.write_text("{}\n")
+    assert "remove the file and restart ndp.service" in next_step("is damaged")
+    handover.unlink()
+    service.stop()
+    assert not start_service(node).conditions(reason="ConfigInvalid")
 
 
 def test_a_pod_that_cannot_hand_over_has_a_condition(node):
