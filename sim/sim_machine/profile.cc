@@ -164,6 +164,24 @@ MigTable ReadMigTable(const Value& mig, Fields& of_gpu, std::string& mistake) {
   return table;
 }
 
+// By the PCI device, as in NVIDIA's data sheets. -1 for other models.
+Gpu::Number CoresOf(unsigned pci_id) {
+  constexpr std::pair<unsigned, int> kCores[] = {
+      {0x1DB1, 5120},   // V100
+      {0x1EB8, 2560},   // T4
+      {0x20B0, 6912},   // A100 SXM4 40GB
+      {0x20B2, 6912},   // A100 SXM4 80GB
+      {0x20B7, 3584},   // A30
+      {0x20F1, 6912},   // A100 PCIe 40GB
+      {0x2330, 16896},  // H100 SXM
+      {0x25B6, 1280},   // A2, and each GPU of an A16
+  };
+  for (const auto& [device, cores] : kCores) {
+    if (device == pci_id >> 16U) return cores;
+  }
+  return -1;
+}
+
 // One entry stands for as many GPUs as it has PCI addresses.
 void ReadGpus(const Value& map, const std::string& identity, unsigned most, Machine& machine,
               std::string& mistake) {
@@ -175,6 +193,8 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   fields.ReadNumber("architecture", gpu.architecture);
   fields.ReadNumber("brand", gpu.brand);
   fields.ReadNumber("pciId", gpu.pci_id);
+  gpu.cores = CoresOf(gpu.pci_id);
+  fields.ReadNumber("cores", gpu.cores);
   fields.ReadNumber("subsystemId", gpu.pci_subsystem_id);
   fields.ReadNumber("addressingMode", gpu.addressing_mode);
   fields.ReadNumber("portLanes", gpu.port_lanes);

@@ -256,9 +256,12 @@ NVML_API int nvmlDeviceGetFieldValues(Handle device, int count, abi::FieldValue*
   if (count < 0 || values == nullptr) return kInvalidArgument;
   for (int i = 0; i < count; ++i) {
     const unsigned id = values[i].field_id;
-    const bool known = id == abi::kFieldRecoveryAction && target.gpu.recovery_action >= 0;
+    const Gpu::Number value = id == abi::kFieldRecoveryAction      ? target.gpu.recovery_action
+                              : id == abi::kFieldMemoryTemperature ? target.gpu.memory_temperature
+                                                                   : -1;
+    const bool known = value >= 0;
     values[i] = {.field_id = id, .value_type = 1, .nvml_return = known ? kSuccess : kNotSupported};
-    values[i].value.ul = known ? static_cast<unsigned>(target.gpu.recovery_action) : 0;
+    values[i].value.ul = known ? static_cast<unsigned>(value) : 0;
   }
   return kSuccess;
 }

@@ -8,7 +8,8 @@ namespace ndp::sim {
 NVML_API int nvmlDeviceGetUtilizationRates(Handle device, abi::Utilization* rates) {
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.mig_mode || target.gpu.load < 0) return kNotSupported;
-  return Set(rates, abi::Utilization{.gpu = static_cast<unsigned>(target.gpu.load), .memory = 0});
+  return Set(rates, abi::Utilization{.gpu = static_cast<unsigned>(target.gpu.load),
+                                     .memory = static_cast<unsigned>(target.gpu.memory_load)});
 }
 NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
   NVML_BEGIN_ON(device, kGpu);
@@ -25,6 +26,31 @@ NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
 NVML_API int nvmlDeviceGetPowerUsage(Handle device, unsigned* milliwatts) {
   NVML_BEGIN_ON(device, kGpu);
   return target.gpu.power < 0 ? kNotSupported : Set(milliwatts, target.gpu.power * 1000);
+}
+NVML_API int nvmlDeviceGetTotalEnergyConsumption(Handle device, std::uint64_t* millijoules) {
+  NVML_BEGIN_ON(device, kGpu);
+  return target.gpu.energy < 0 ? kNotSupported : Set(millijoules, target.gpu.energy);
+}
+NVML_API int nvmlDeviceGetNumGpuCores(Handle device, unsigned* cores) {
+  NVML_BEGIN_ON(device, kGpu);
+  return target.gpu.mig_mode || target.gpu.cores < 0 ? kNotSupported : Set(cores, target.gpu.cores);
+}
+NVML_API int nvmlDeviceGetClockInfo(Handle device, int type, unsigned* mhz) {
+  NVML_BEGIN_ON(device, kGpu);
+  const auto clock = type == abi::kMemoryClock ? target.gpu.memory_clock : target.gpu.sm_clock;
+  return clock < 0 ? kNotSupported : Set(mhz, clock);
+}
+NVML_API int nvmlDeviceGetEncoderUtilization(Handle device, unsigned* load, unsigned* period_us) {
+  NVML_BEGIN_ON(device, kGpu);
+  if (target.gpu.mig_mode || target.gpu.encoder_load < 0) return kNotSupported;
+  Set(period_us, 1'000'000);
+  return Set(load, target.gpu.encoder_load);
+}
+NVML_API int nvmlDeviceGetDecoderUtilization(Handle device, unsigned* load, unsigned* period_us) {
+  NVML_BEGIN_ON(device, kGpu);
+  if (target.gpu.mig_mode || target.gpu.decoder_load < 0) return kNotSupported;
+  Set(period_us, 1'000'000);
+  return Set(load, target.gpu.decoder_load);
 }
 NVML_API int nvmlDeviceGetCurrentClocksEventReasons(Handle device, std::uint64_t* reasons) {
   NVML_BEGIN_ON(device, kGpu);

@@ -26,6 +26,8 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      "nvmlDeviceGetTotalEccErrors", "nvmlDeviceGetTemperature", "nvmlDeviceGetTemperatureThreshold",
      "nvmlDeviceGetFieldValues", "nvmlDeviceGetGpuFabricInfo", "nvmlDeviceGetGpuFabricInfoV",
      // use and degradation
+     "nvmlDeviceGetNumGpuCores", "nvmlDeviceGetClockInfo", "nvmlDeviceGetTotalEnergyConsumption",
+     "nvmlDeviceGetEncoderUtilization", "nvmlDeviceGetDecoderUtilization",
      "nvmlDeviceGetUtilizationRates", "nvmlDeviceGetMemoryInfo_v2", "nvmlDeviceGetPowerUsage",
      "nvmlDeviceGetCurrentClocksEventReasons", "nvmlDeviceGetPcieReplayCounter",
      "nvmlDeviceGetUnrepairableMemoryFlag_v1", "nvmlDeviceGetSramEccErrorStatus",

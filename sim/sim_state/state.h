@@ -118,6 +118,9 @@ struct Gpu {
   Number recovery_action = 0;
   Number remap_pending = 0, remap_failure = 0;
   Number retired_pending = -1;
+  Number cores = -1;
+  Number memory_load = 0, encoder_load = 0, decoder_load = 0;  // percent
+  Number sm_clock = -1, memory_clock = -1, memory_temperature = -1, energy = -1;
   Number load = 0, memory_used_mib = 0, power = 60;  // percent, MiB, watts
   Number nvlinks_down = 0, fabric_health = 0, clock_reasons = 0, unrepairable = 0;
   Number pcie_lanes = 16, pcie_replay_rate = 0;

@@ -152,6 +152,7 @@ struct FieldValue {
 };
 static_assert(sizeof(FieldValue) == 40 && offsetof(FieldValue, value) == 32);
 inline constexpr unsigned kFieldRecoveryAction = 230;
+inline constexpr unsigned kFieldMemoryTemperature = 82;
 // FieldValue::value_type
 inline constexpr int kValueUnsignedLong = 2;
 inline constexpr int kValueUnsignedLongLong = 3;
@@ -174,6 +175,9 @@ inline constexpr unsigned kBrandTitanRtx = 16;
 inline constexpr int kCorrectedErrors = 0;
 inline constexpr int kUncorrectedErrors = 1;
 inline constexpr int kVolatileEcc = 0;
+
+inline constexpr int kSmClock = 1;
+inline constexpr int kMemoryClock = 2;
 
 inline constexpr int kGpuSensor = 0;
 inline constexpr unsigned kInitNoGpus = 1;  // flag: a node without GPUs is not an error

@@ -26,11 +26,15 @@ void ReadUse(const Library& lib, abi::Device device, HealthSample& sample) {
     return reply.has_value();
   };
   if (unsigned power = 0; read(lib.power_usage, power)) sample.use.power_milliwatts = power;
-  if (abi::Utilization rates{}; read(lib.utilization, rates)) sample.use.load_percent = rates.gpu;
+  if (abi::Utilization rates{}; read(lib.utilization, rates)) {
+    sample.use.load_percent = rates.gpu;
+    sample.use.memory_load_percent = rates.memory;
+  }
   // The older call counts the driver's own memory as used.
   if (abi::MemoryV2 memory{.version = abi::kMemoryV2}; read(lib.device_memory_v2, memory)) {
     sample.use.memory_used_mib = static_cast<unsigned>(memory.used >> 20U);
     sample.use.memory_free_mib = static_cast<unsigned>(memory.free >> 20U);
+    sample.use.memory_reserved_mib = static_cast<unsigned>(memory.reserved >> 20U);
   }
   if (std::uint64_t reasons = 0; read(lib.clock_reasons, reasons)) sample.clock_reasons = reasons;
 }
@@ -40,6 +44,24 @@ std::optional<bool> ReadLicense(const Library& lib, abi::Device device) {
   if (!all || all->supported == 0 || all->count == 0) return std::nullopt;
   return std::ranges::any_of(all->features | std::views::take(all->count),
                              [](const abi::LicensedFeature& each) { return each.licensed != 0; });
+}
+
+void AddUseDetails(const Library& lib, abi::Device device, UseSample& use) {
+  use.sm_clock_mhz = Optional<unsigned>(lib, lib.clock, device, abi::kSmClock);
+  use.memory_clock_mhz = Optional<unsigned>(lib, lib.clock, device, abi::kMemoryClock);
+  use.energy_millijoules = Optional<std::uint64_t>(lib, lib.total_energy, device);
+  unsigned load = 0;
+  unsigned period = 0;
+  if (lib.Call(lib.encoder_utilization, device, &load, &period)) use.encoder_load_percent = load;
+  if (lib.Call(lib.decoder_utilization, device, &load, &period)) use.decoder_load_percent = load;
+  // Driver 545 names a wrong type for this value. DCGM also drops what cannot be a temperature.
+  constexpr unsigned kHottest = 200;
+  abi::FieldValue field{};
+  field.field_id = abi::kFieldMemoryTemperature;
+  if (lib.Call(lib.field_values, device, 1, &field) && field.nvml_return == kSuccess &&
+      field.value.u <= kHottest) {
+    use.memory_temperature = field.value.u;
+  }
 }
 
 constexpr Duration kLinkCountSlice = std::chrono::milliseconds(100);
@@ -86,6 +108,7 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
                  fmt::format("{}: {}", file.string(), driver.error().Message()));
   }
   (*driver)->reads_mig_setups_ = reads_mig_setups_;
+  (*driver)->reads_use_details_ = reads_use_details_;
   return std::shared_ptr<Driver>(*std::move(driver));
 }
 
@@ -154,6 +177,7 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
   }
   gpu.brand = Optional<unsigned>(lib(), lib().device_brand, device);
   gpu.architecture = Optional<unsigned>(lib(), lib().device_architecture, device);
+  gpu.cores = Optional<unsigned>(lib(), lib().device_cores, device);
   abi::AddressingMode mode{.version = abi::kAddressingModeV1, .value = 0};
   if (lib().Call(lib().device_addressing_mode, device, &mode)) {
     gpu.addressing_mode = static_cast<int>(mode.value);
@@ -266,6 +290,7 @@ Reply<HealthSample> DlDriver::Sample(const std::string& pci_bus_id) {
   read(sample.compute_mode, lib().device_compute_mode);
   sample.fabric = ReadFabric(device, &sample.fabric_health);
   ReadUse(lib(), device, sample);
+  if (*reads_use_details_) AddUseDetails(lib(), device, sample.use);
   sample.pcie_replays = Optional<unsigned>(lib(), lib().pcie_replay_counter, device);
   if (const auto memory =
           Optional<abi::UnrepairableMemory>(lib(), lib().unrepairable_memory, device)) {

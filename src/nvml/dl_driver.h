@@ -21,11 +21,15 @@ class DlLoader final : public Loader {
   // Whether ReadGpu sets `mig_setup`, also in open sessions. That takes many calls, and privileges.
   // Returns whether this is a change.
   bool ReadMigSetups(bool on) { return reads_mig_setups_->exchange(on) != on; }
+  // Whether Sample also reads clocks, energy and the like, also in open sessions.
+  void ReadUseDetails(bool on) { *reads_use_details_ = on; }
 
  private:
   mutable Mutex mutex_;
   std::filesystem::path driver_root_ NDP_GUARDED_BY(mutex_);
   const std::shared_ptr<std::atomic<bool>> reads_mig_setups_ =
+      std::make_shared<std::atomic<bool>>();
+  const std::shared_ptr<std::atomic<bool>> reads_use_details_ =
       std::make_shared<std::atomic<bool>>();
 };
 
@@ -75,6 +79,8 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
 
   std::shared_ptr<const Library> library_;
   std::shared_ptr<const std::atomic<bool>> reads_mig_setups_ =
+      std::make_shared<std::atomic<bool>>();
+  std::shared_ptr<const std::atomic<bool>> reads_use_details_ =
       std::make_shared<std::atomic<bool>>();
 };
 

@@ -134,6 +134,7 @@ struct Gpu {
   std::optional<std::pair<int, int>> compute_capability;
   std::optional<unsigned> brand;
   std::optional<unsigned> architecture;
+  std::optional<unsigned> cores;       // CUDA cores; not known in MIG mode
   std::optional<int> addressing_mode;  // 0 none, 1 HMM, 2 ATS
   std::optional<MigMode> mig_mode;     // nullopt: the GPU does not support MIG
   unsigned mig_slots = 0;
@@ -166,6 +167,11 @@ struct UseSample {
   std::optional<unsigned> load_percent;                      // of the last second or less
   std::optional<unsigned> memory_used_mib, memory_free_mib;  // without the driver's own
   std::optional<unsigned> power_milliwatts;
+  std::optional<unsigned> memory_load_percent, memory_reserved_mib;
+  // Only after DlLoader::ReadUseDetails.
+  std::optional<unsigned> sm_clock_mhz, memory_clock_mhz, memory_temperature;
+  std::optional<unsigned> encoder_load_percent, decoder_load_percent;
+  std::optional<std::uint64_t> energy_millijoules;  // since the driver was loaded
 };
 
 // What a health poll reads of a GPU. Values that the driver does not support are missing.

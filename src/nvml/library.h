@@ -101,6 +101,7 @@ class Library {
                                                               "nvmlDeviceGetCudaComputeCapability"};
   Function<abi::Device, unsigned*> device_brand{handle_, "nvmlDeviceGetBrand"};
   Function<abi::Device, unsigned*> device_architecture{handle_, "nvmlDeviceGetArchitecture"};
+  Function<abi::Device, unsigned*> device_cores{handle_, "nvmlDeviceGetNumGpuCores"};
   Function<abi::Device, abi::AddressingMode*> device_addressing_mode{handle_,
                                                                      "nvmlDeviceGetAddressingMode"};
   Function<abi::Device, int*> device_compute_mode{handle_, "nvmlDeviceGetComputeMode"};
@@ -163,6 +164,11 @@ class Library {
   Function<abi::Device, abi::Utilization*> utilization{handle_, "nvmlDeviceGetUtilizationRates"};
   Function<abi::Device, abi::MemoryV2*> device_memory_v2{handle_, "nvmlDeviceGetMemoryInfo_v2"};
   Function<abi::Device, unsigned*> power_usage{handle_, "nvmlDeviceGetPowerUsage"};
+  Function<abi::Device, int, unsigned*> clock{handle_, "nvmlDeviceGetClockInfo"};
+  Function<abi::Device, unsigned*, unsigned*> encoder_utilization{
+      handle_, "nvmlDeviceGetEncoderUtilization"};
+  Function<abi::Device, unsigned*, unsigned*> decoder_utilization{
+      handle_, "nvmlDeviceGetDecoderUtilization"};
   Function<abi::Device, std::uint64_t*> clock_reasons{handle_,
                                                       "nvmlDeviceGetCurrentClocksEventReasons",
                                                       "nvmlDeviceGetCurrentClocksThrottleReasons"};
