@@ -11,6 +11,7 @@
 #include "os/file.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
+#include "status/dcgm_metrics.h"
 #include "status/gauges.h"
 #include "status/status_text.h"
 #include "status/use_gauges.h"
@@ -199,7 +200,8 @@ std::string Reporter::MetricsText() {
   compat::UpdateGauges(node, deps_.metrics);
   status::UpdateUseGauges(node, deps_.metrics);
   if (!settings().web.dcgm_metrics) return deps_.metrics.Text();
-  return deps_.metrics.Text() + status::DcgmMetricsText(node, settings().cluster.node_name,
+  return deps_.metrics.Text() + status::DcgmMetricsText(node, deps_.machine,
+                                                        settings().cluster.node_name,
                                                         deps_.front_end.holders().containers);
 }
 

@@ -36,7 +36,12 @@ namespace ndp::health {
 struct GpuUse : nvml::UseSample {
   std::optional<unsigned> temperature;
   std::optional<WallTime> idle_since;  // no poll has found any load since
+  nvml::HealthSample sample;           // all that the poll has read
 };
+
+// The last XID of any class, by GPU instance. One without an instance is about the whole GPU, and
+// is older than the others.
+using LastXids = std::map<std::optional<unsigned>, std::uint64_t>;
 
 class GpuMonitor {
  public:
@@ -120,6 +125,10 @@ class GpuMonitor {
   void AddUse(inventory::MachineState& machine) const;
   // As of the last poll. Nullopt while the GPU is not polled.
   std::optional<GpuUse> UseOf(const std::string& uuid) const;
+  // Since this process has started, or the GPU was reset or cleared.
+  LastXids LastXidsOf(const std::string& uuid) const {
+    return gpus_.contains(uuid) ? gpus_.at(uuid)->last_xids : LastXids();
+  }
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }
@@ -150,6 +159,7 @@ class GpuMonitor {
     std::string not_watched;                        // why its events cannot be watched
     os::EventLoop::Handle first_read, second_read;  // of the recovery action
     std::optional<GpuUse> use;
+    LastXids last_xids;
     Degradation degradation;
     nvml::NvLinkCount nvlinks;  // the next poll goes on with it
     MonoTime restored{};        // when an earlier process last changed its health

@@ -11,7 +11,7 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
     gpu.use.reset();
     return;
   }
-  GpuUse use{probe.sample.use, probe.sample.temperature};
+  GpuUse use{probe.sample.use, probe.sample.temperature, std::nullopt, probe.sample};
   if (use.load_percent == 0U) {
     use.idle_since = gpu.use && gpu.use->idle_since ? *gpu.use->idle_since : deps_.clock.Wall();
   }

@@ -131,6 +131,11 @@ void GpuMonitor::OnEvent(const EventCount& event) {
   const XidClass xid_class = is_xid ? xids_.Classify(what.data) : XidClass::kDriver;
   Gpu* gpu = FindPci(what.pci_bus_id);
   LogEvent(gpu != nullptr ? gpu->seen.uuid : what.pci_bus_id, event, xid_class);
+  if (is_xid && gpu != nullptr) {
+    const auto instance = PartOf(gpu->seen, what).gpu_instance;
+    if (!instance) gpu->last_xids.clear();
+    gpu->last_xids[instance] = what.data;
+  }
   if (what.type == nvml::kEventMigConfigChange)
     return trouble_.AskForRefresh("the MIG layout has changed");
   if (xid_class == XidClass::kIgnore || (!is_xid && xids_.all_disabled())) return;

@@ -103,6 +103,7 @@ void GpuMonitor::ForgetLoggedXids(Gpu& gpu, MonoTime reset) {
   });
   gpu.xid_events.clear();
   gpu.xid_records.clear();
+  gpu.last_xids.clear();
 }
 
 void GpuMonitor::ForgetSwitchErrors() { kernel_log_.Take(IsOfSwitch); }

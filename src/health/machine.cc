@@ -135,6 +135,7 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                       Publish();
                     }}) {
   nvml_.ReadMigSetups(settings.mig.on());
+  nvml_.ReadUseDetails(settings.web.dcgm_metrics);
 }
 
 void Machine::ReadMigSetups(bool on) {
@@ -237,6 +238,7 @@ void Machine::Configure(const config::Settings& settings) {
     session_.set_times(times);
   }
   ReadMigSetups(settings.mig.on());
+  nvml_.ReadUseDetails(settings.web.dcgm_metrics);
   const config::Common& now = settings.common;
   if (now.driver_root_ctr_path != before.common.driver_root_ctr_path ||
       now.device_discovery_strategy != before.common.device_discovery_strategy) {

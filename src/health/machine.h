@@ -55,6 +55,7 @@ class Machine {
   // Everything that is wrong, for the sources "fence", "driver" and "gpu".
   void Report(Conditions& conditions) const;
   std::optional<GpuUse> UseOf(const std::string& uuid) const { return monitor_.UseOf(uuid); }
+  LastXids LastXidsOf(const std::string& uuid) const { return monitor_.LastXidsOf(uuid); }
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
 

@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import re
 
 import pytest
 from fakefleet import Fleet
@@ -19,6 +20,8 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
     node.up("dgx-h100", "--gpus", "2")
     node.partition(1, "7g.80gb")
     node.sim("set --load 97 --memory-used 2048 --power 612 --temperature 71")
+    node.sim("set --sm-clock 1980 --memory-clock 2619 --memory-temperature 64 --energy 123456789012 --memory-load 41")
+    node.sim("set --encoder-load 5 --decoder-load 6")
     node.start_kubelet()
     plugin = node.start_plugin("--dcgm-metrics", "--mig-strategy=mixed", "--rescan-interval=1h", "--node-name=n1",
                                config={"health": {"polling": {"interval": "1h"}}})
@@ -31,8 +34,19 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
     labels = {"gpu": "0", "UUID": gpu["uuid"], "pci_bus_id": "0000" + gpu["pci"].upper(), "device": "nvidia0",
               "modelName": gpu["name"], "Hostname": "n1", "hostname": "n1", "namespace": "default", "pod": "train",
               "container": "main"}
-    for name, value in {"GPU_UTIL": 97, "FB_USED": 2048, "POWER_USAGE": 612, "GPU_TEMP": 71}.items():
+    gauges = {"GPU_UTIL": 97, "FB_USED": 2048, "POWER_USAGE": 612, "GPU_TEMP": 71, "SM_CLOCK": 1980, "MEM_CLOCK": 2619,
+              "MEMORY_TEMP": 64, "MEM_COPY_UTIL": 41, "ENC_UTIL": 5, "DEC_UTIL": 6, "XID_ERRORS": 0,
+              "ROW_REMAP_FAILURE": 0}
+    counters = {"TOTAL_ENERGY_CONSUMPTION": 123456789012, "PCIE_REPLAY_COUNTER": 0, "ECC_DBE_VOL_TOTAL": 0,
+                "CORRECTABLE_REMAPPED_ROWS": 0, "UNCORRECTABLE_REMAPPED_ROWS": 0}
+    served = plugin.get("/metrics")[1]
+    for name, value in (gauges | counters).items():
         assert plugin.metric(f"DCGM_FI_DEV_{name}", **labels) == value
+        assert f"# TYPE DCGM_FI_DEV_{name} {'counter' if name in counters else 'gauge'}\n" in served
+    memory = sum(plugin.metric(f"DCGM_FI_DEV_FB_{part}") for part in ("USED", "FREE", "RESERVED"))
+    assert memory == pytest.approx(plugin.status()["gpus"][0]["memoryMiB"], abs=2)
+    docs = (pathlib.Path(__file__).parents[2] / "docs/monitoring.md").read_text()
+    assert [name for name in re.findall(r"# TYPE DCGM_FI_DEV_(\w+)", served) if f"`{name}`" not in docs] == []
     for name, value in {"load_ratio": 0.97, "memory_used_bytes": 2**31, "power_watts": 612,
                         "temperature_celsius": 71, "idle_seconds": 0}.items():
         assert plugin.metric(f"ndp_gpu_{name}", gpu=gpu["uuid"]) == value
@@ -75,6 +89,38 @@ def test_polls_follow_the_use_and_write_nothing(node):
     node.sim("set --load 0")
     assert eventually(lambda: use()["idleSince"], "it is idle again") > first["idleSince"]
     assert files() == before and "DCGM" not in plugin.get("/metrics")[1]
+    assert not node.calls().get("nvmlDeviceGetClockInfo"), "only dcgm-exporter's names need it"
+
+
+def test_the_last_xid_has_dcgm_exporters_name(node):
+    def until(xid, **labels):
+        eventually(lambda: plugin.metric("DCGM_FI_DEV_XID_ERRORS", err_code=str(xid), **labels) == xid,
+                   f"{labels} has XID {xid}", pause=0.1)
+
+    node.up("dgx-h100", "--gpus", "3")
+    node.partition(2, "3g.40gb*2")
+    for function in ("GetClockInfo", "GetEncoderUtilization", "GetTotalEnergyConsumption", "GetNumGpuCores"):
+        node.sim(f"function --function nvmlDevice{function} --missing")
+    node.start_kubelet()
+    args = ("--dcgm-metrics", "--mig-strategy=mixed")
+    plugin = node.start_plugin(*args, config=LASTING)
+    node.wait_for(allocatable=2)
+    node.await_events()
+    until(0, gpu="0", err_msg="No Error")
+    assert plugin.conditions() == [] and "ENC_UTIL" not in plugin.get("/metrics")[1]
+    first, second = (str(mig["gi"]) for mig in node.gpus()[2]["mig"])
+    node.xid(0, 13)
+    node.xid(1, 79)
+    node.xid(2, 31, "--gi", first)
+    until(13, gpu="0")
+    until(79, gpu="1")
+    until(31, gpu="2", GPU_I_ID=first)
+    until(0, gpu="2", GPU_I_ID=second)
+    node.ndp("health", "clear", "0")
+    until(0, gpu="0")
+    plugin.stop()
+    plugin = node.start_plugin(*args, config=LASTING)
+    until(79, gpu="1")
 
 
 def test_the_time_of_a_release_does_not_count_as_idle(node):

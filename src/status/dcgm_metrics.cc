@@ -1,0 +1,191 @@
+#include "status/dcgm_metrics.h"
+
+#include <fmt/format.h>
+#include <sys/utsname.h>
+
+#include <algorithm>
+#include <cctype>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/metrics.h"
+#include "health/xid.h"
+
+namespace ndp::status {
+namespace {
+
+using Sample = nvml::HealthSample;
+using Use = nvml::UseSample;
+using Rows = Sample::RemappedRows;
+using Value = std::optional<double>;
+
+template <auto Field>
+Value OfSample(const Sample& sample) {
+  return sample.*Field;
+}
+template <auto Field>
+Value OfUse(const Sample& sample) {
+  return sample.use.*Field;
+}
+template <auto Field>
+Value OfRows(const Sample& sample) {
+  return sample.remapped_rows ? Value((*sample.remapped_rows).*Field) : std::nullopt;
+}
+Value Watts(const Sample& sample) {
+  return sample.use.power_milliwatts ? Value(*sample.use.power_milliwatts / 1000.0) : std::nullopt;
+}
+
+enum class Kind {
+  kGauge,
+  kCounter,
+  kGaugeWithoutMig,  // each GPU instance would have its own value, which polls do not read
+};
+
+struct Field {
+  std::string_view name, help;
+  Value (*read)(const Sample&);
+  Kind kind = Kind::kGauge;
+};
+
+constexpr Field kFields[] = {
+    {"SM_CLOCK", "Clock of the multiprocessors in MHz.", OfUse<&Use::sm_clock_mhz>},
+    {"MEM_CLOCK", "Clock of the memory in MHz.", OfUse<&Use::memory_clock_mhz>},
+    {"GPU_TEMP", "Temperature in degrees Celsius.", OfSample<&Sample::temperature>},
+    {"MEMORY_TEMP", "Temperature of the memory in degrees Celsius.",
+     OfUse<&Use::memory_temperature>},
+    {"POWER_USAGE", "Power in watts.", Watts},
+    {"TOTAL_ENERGY_CONSUMPTION", "Millijoules since the driver was loaded.",
+     OfUse<&Use::energy_millijoules>, Kind::kCounter},
+    {"PCIE_REPLAY_COUNTER", "PCIe replays.", OfSample<&Sample::pcie_replays>, Kind::kCounter},
+    {"GPU_UTIL", "Load in percent.", OfUse<&Use::load_percent>, Kind::kGaugeWithoutMig},
+    {"MEM_COPY_UTIL", "Load of the memory in percent.", OfUse<&Use::memory_load_percent>,
+     Kind::kGaugeWithoutMig},
+    {"ENC_UTIL", "Load of the encoders in percent.", OfUse<&Use::encoder_load_percent>,
+     Kind::kGaugeWithoutMig},
+    {"DEC_UTIL", "Load of the decoders in percent.", OfUse<&Use::decoder_load_percent>,
+     Kind::kGaugeWithoutMig},
+    {"FB_USED", "Used memory in MiB.", OfUse<&Use::memory_used_mib>, Kind::kGaugeWithoutMig},
+    {"FB_FREE", "Free memory in MiB.", OfUse<&Use::memory_free_mib>, Kind::kGaugeWithoutMig},
+    {"FB_RESERVED", "The driver's own memory in MiB.", OfUse<&Use::memory_reserved_mib>,
+     Kind::kGaugeWithoutMig},
+    {"ECC_DBE_VOL_TOTAL", "Uncorrected ECC errors since the GPU was initialised.",
+     OfSample<&Sample::volatile_uncorrected_ecc>, Kind::kCounter},
+    {"CORRECTABLE_REMAPPED_ROWS", "Rows remapped after correctable errors.",
+     OfRows<&Rows::correctable>, Kind::kCounter},
+    {"UNCORRECTABLE_REMAPPED_ROWS", "Rows remapped after uncorrectable errors.",
+     OfRows<&Rows::uncorrectable>, Kind::kCounter},
+    {"ROW_REMAP_FAILURE", "1 if a row could not be remapped.", OfRows<&Rows::failure>},
+};
+
+// A GPU, or a GPU instance.
+struct Entity {
+  std::optional<health::GpuUse> use;  // of the whole GPU
+  bool mig = false;
+  std::uint64_t xid = 0;
+};
+using Entities = std::map<metrics::Labels, Entity>;
+using Samples = std::vector<std::pair<metrics::Labels, double>>;
+
+// As NVML writes it: "00000000:9B:00.0".
+std::string LongPciBusId(std::string id) {
+  for (char& c : id) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
+  return fmt::format("{:0>16}", id);
+}
+
+// A sample for each of several pods would count their GPU several times.
+metrics::Labels WithPod(metrics::Labels labels, const std::vector<std::string>& pods,
+                        const std::string& uuid,
+                        const std::map<std::string, std::string>& containers) {
+  const std::size_t slash = pods.size() == 1 ? pods.front().find('/') : std::string::npos;
+  if (slash == std::string::npos) return labels;
+  labels["namespace"] = pods.front().substr(0, slash);
+  labels["pod"] = pods.front().substr(slash + 1);
+  if (containers.contains(uuid)) labels["container"] = containers.at(uuid);
+  return labels;
+}
+
+// After a restart, only the conditions know of earlier XIDs.
+std::uint64_t LastXid(const report::NodeReport& node, const health::LastXids& seen,
+                      const Target& entity) {
+  if (seen.contains(entity.gpu_instance)) return seen.at(entity.gpu_instance);
+  if (seen.contains(std::nullopt)) return seen.at(std::nullopt);
+  std::uint64_t xid = 0;
+  for (const Condition& each : node.conditions) {
+    if (each.target.Overlaps(entity)) xid = each.reason.xid().value_or(xid);
+  }
+  return xid;
+}
+
+void AddField(const Field& field, const Entities& entities, metrics::Registry& metrics) {
+  const std::string name = fmt::format("DCGM_FI_DEV_{}", field.name);
+  Samples samples;
+  for (const auto& [labels, entity] : entities) {
+    if (!entity.use || (entity.mig && field.kind == Kind::kGaugeWithoutMig)) continue;
+    if (const Value value = field.read(entity.use->sample)) samples.emplace_back(labels, *value);
+  }
+  if (field.kind != Kind::kCounter) return metrics.ReplaceGauges(name, field.help, samples);
+  for (const auto& [labels, value] : samples) {
+    metrics.AddCounter(name, field.help, labels).Increment(static_cast<std::uint64_t>(value));
+  }
+}
+
+// Also for a GPU that no longer answers: that is when alerts need it.
+void AddXids(const Entities& entities, metrics::Registry& metrics) {
+  Samples samples;
+  for (const auto& [labels, entity] : entities) {
+    const std::string_view meaning = entity.xid == 0 ? "No Error" : health::XidMeaning(entity.xid);
+    metrics::Labels& all = samples.emplace_back(labels, static_cast<double>(entity.xid)).first;
+    all["err_code"] = std::to_string(entity.xid);
+    all["err_msg"] = meaning.empty() ? "Unknown Error" : meaning;
+  }
+  metrics.ReplaceGauges("DCGM_FI_DEV_XID_ERRORS", "The number of the last XID; 0 if none.",
+                        samples);
+}
+
+}  // namespace
+
+std::string DcgmMetricsText(const report::NodeReport& node, const health::Machine& machine,
+                            const std::string& node_name,
+                            const std::map<std::string, std::string>& containers) {
+  utsname system{};
+  const std::string host = node_name.empty() && uname(&system) == 0 ? system.nodename : node_name;
+  Entities entities;
+  for (const report::GpuReport& gpu : node.gpus) {
+    if (!gpu.excluded.empty()) continue;
+    const auto use = machine.UseOf(gpu.uuid);
+    const health::LastXids xids = machine.LastXidsOf(gpu.uuid);
+    // dcgm-exporter has renamed Hostname to hostname, and dashboards use either.
+    metrics::Labels labels = {{"gpu", std::to_string(gpu.index)},
+                              {"UUID", gpu.uuid},
+                              {"pci_bus_id", LongPciBusId(gpu.pci_bus_id)},
+                              {"device", fmt::format("nvidia{}", gpu.index)},
+                              {"modelName", gpu.name},
+                              {"Hostname", host},
+                              {"hostname", host},
+                              {"DCGM_FI_DRIVER_VERSION", node.driver.version}};
+    if (gpu.mig_devices.empty()) {
+      entities[WithPod(labels, gpu.pods, gpu.uuid, containers)] = {
+          .use = use, .xid = LastXid(node, xids, {.gpu = gpu.uuid})};
+    }
+    for (const report::MigReport& mig : gpu.mig_devices) {
+      const bool alone = std::ranges::count(gpu.mig_devices, mig.gpu_instance,
+                                            &report::MigReport::gpu_instance) == 1;
+      const std::size_t compute = mig.profile.find("c.");  // "1c.3g.40gb"
+      labels["GPU_I_PROFILE"] = mig.profile.substr(compute == std::string::npos ? 0 : compute + 2);
+      labels["GPU_I_ID"] = std::to_string(mig.gpu_instance.value_or(0));
+      entities[alone ? WithPod(labels, mig.pods, mig.uuid, containers) : labels] = {
+          .use = use,
+          .mig = true,
+          .xid = LastXid(node, xids, {.gpu = gpu.uuid, .gpu_instance = mig.gpu_instance})};
+    }
+  }
+  metrics::Registry metrics;
+  for (const Field& field : kFields) AddField(field, entities, metrics);
+  AddXids(entities, metrics);
+  return metrics.Text();
+}
+
+}  // namespace ndp::status
