@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/ids.h"
 #include "base/text.h"
 #include "inventory/expected_gpus.h"
 #include "labels/vgpu.h"
@@ -102,7 +103,20 @@ std::string Clique(const Gpu& gpu) {
 struct Offer {
   const resources::Resource* resource = nullptr;
   const resources::Device* device = nullptr;  // null: not offered
+  int replicas() const { return device == nullptr ? 0 : device->replicas; }
 };
+
+using Gpus = std::vector<const Gpu*>;
+constexpr std::string_view kMixed = "mixed";
+
+// A GPU that does not tell its name is not another model.
+std::string CommonModel(const Gpus& gpus) {
+  std::set<std::string> names;
+  for (const Gpu* gpu : gpus) {
+    if (gpu->name) names.insert(*gpu->name);
+  }
+  return names.size() > 1 ? std::string(kMixed) : names.empty() ? "" : *names.begin();
+}
 
 class Labeller {
  public:
@@ -214,36 +228,64 @@ class Labeller {
     }
   }
 
-  // `gpu.…` can describe only one model. Each model also has labels of its own, on every node, so
+  // `gpu.…` describes what a pod gets. Each model also has labels of its own, on every node, so
   // that a selector does not depend on what else a node has.
   void AddModels() {
-    std::map<std::string, std::vector<const Gpu*>> models;
+    const Gpus handed_out = HandedOut();
+    std::map<std::string, Gpus> models;
     for (const Gpu* gpu : gpus_) models[gpu->model()].push_back(gpu);
-    for (auto& [model, gpus] : models) {
-      std::ranges::stable_partition(gpus, [](const Gpu* gpu) { return !gpu->mig_enabled(); });
-      AddGpus(ModelPrefix(model), gpus);
+    std::size_t count = 0;  // as with NVIDIA, also of those in MIG mode
+    for (const auto& [model, gpus] : models) {
+      AddGpus(ModelPrefix(model), gpus, gpus.size());
+      if (std::ranges::count(handed_out, model, &Gpu::model) > 0) count += gpus.size();
     }
-    // One that has whole GPUs, then the one with the most GPUs, then the first by name.
-    const auto main = std::ranges::max_element(models, {}, [](const auto& model) {
-      return std::pair(!model.second.front()->mig_enabled(), model.second.size());
-    });
-    AddGpus("gpu", main->second);
+    AddGpus("gpu", handed_out, count);
+    // Released admission policies refuse all labels if one has a new form of name, also after a
+    // rollback. And `kubectl ndp` would take gpu-whole.count for a model.
+    Set("mig-disabled.count", std::ranges::count(gpus_, false, &Gpu::mig_enabled));
   }
 
-  // GPUs of one model. The first one stands for all.
-  void AddGpus(std::string_view prefix, const std::vector<const Gpu*>& gpus) {
-    const Gpu& gpu = *gpus.front();
-    const bool mig = gpu.mig_enabled();
-    AddDevices(prefix, gpu.model(), "", gpus.size(), mig ? Offer() : OfferOf(gpu));
-    if (mig) Set(prefix, "replicas", 0);
+  // The GPUs of nvidia.com/gpu. If all have other names, those of the resource with the most whole
+  // GPUs; if there is none, all.
+  Gpus HandedOut() const {
+    Gpus most;
+    for (const resources::Resource& resource : offered_.resources) {
+      const bool usual = resource.name == "nvidia.com/gpu";
+      Gpus gpus;
+      for (const Gpu* gpu : gpus_) {
+        const auto is_on_it = [&](const resources::Device& device) {
+          return IsOn(device, *gpu) && (usual || !device.mig());
+        };
+        if (std::ranges::any_of(resource.devices, is_on_it)) gpus.push_back(gpu);
+      }
+      if (usual && !gpus.empty()) return gpus;
+      if (gpus.size() > most.size()) most = std::move(gpus);
+    }
+    return most.empty() ? gpus_ : most;
+  }
+
+  // If the GPUs differ, no label promises more than each of them has.
+  void AddGpus(std::string_view prefix, const Gpus& gpus, std::size_t count) {
+    Offer most_shared;
+    std::set<std::uint64_t> sizes;
+    std::set<std::pair<int, int>> capabilities;
+    for (const Gpu* gpu : gpus) {
+      const Offer offer = gpu->mig_enabled() ? Offer() : OfferOf(*gpu);
+      if (offer.replicas() > most_shared.replicas()) most_shared = offer;
+      if (gpu->memory_bytes.value_or(0) > 0) sizes.insert(gpu->memory_bytes.value_or(0));
+      if (gpu->compute_capability) capabilities.insert(*gpu->compute_capability);
+    }
+    AddDevices(prefix, CommonModel(gpus), "", count, most_shared);
+    if (std::ranges::all_of(gpus, &Gpu::mig_enabled)) Set(prefix, "replicas", 0);
     // For vfio, NVIDIA's program writes bytes, and selectors depend on that.
-    if (gpu.memory_bytes.value_or(0) > 0)
-      Set(prefix, "memory", *gpu.memory_bytes >> (vfio() ? 0 : 20));
+    if (!sizes.empty()) Set(prefix, "memory", *sizes.begin() >> (vfio() ? 0 : 20));
     if (vfio()) Set(prefix, "family", "undefined");
-    if (!gpu.compute_capability) return;
-    Set(prefix, "family", Family(*gpu.compute_capability));
-    Set(prefix, "compute.major", gpu.compute_capability->first);
-    Set(prefix, "compute.minor", gpu.compute_capability->second);
+    if (capabilities.empty()) return;
+    const std::pair<int, int> lowest = *capabilities.begin();
+    Set(prefix, "family",
+        Family(lowest) == Family(*capabilities.rbegin()) ? Family(lowest) : kMixed);
+    Set(prefix, "compute.major", lowest.first);
+    Set(prefix, "compute.minor", lowest.second);
   }
 
   // What GPUs and MIG devices have in common.
@@ -265,14 +307,18 @@ class Labeller {
                                                                    : "time-slicing");
   }
 
-  // By position: on some systems one device stands for all GPUs.
+  // On some systems one device stands for all GPUs.
+  bool IsOn(const resources::Device& device, const Gpu& gpu) const {
+    return IsAllGpus(device.uuid) || &GpuOf(device) == &gpu;
+  }
+  const Gpu& GpuOf(const resources::Device& device) const {
+    return machine_.gpus[static_cast<std::size_t>(device.gpu)];
+  }
+
   Offer OfferOf(const Gpu& gpu) const {
     for (const resources::Resource& resource : offered_.resources) {
       for (const resources::Device& device : resource.devices) {
-        if (machine_.platform == inventory::Platform::kTegra ||
-            &machine_.gpus[static_cast<std::size_t>(device.gpu)] == &gpu) {
-          return {&resource, &device};
-        }
+        if (IsOn(device, gpu)) return {&resource, &device};
       }
     }
     return {};
@@ -311,28 +357,34 @@ class Labeller {
 
   void AddMigDevices(std::string_view prefix, const std::string& profile,
                      const std::vector<Offer>& offers) {
-    const resources::Device& device = *offers.front().device;
-    const Gpu& gpu = machine_.gpus[static_cast<std::size_t>(device.gpu)];
-    AddDevices(prefix, gpu.model(), "-MIG-" + profile, offers.size(), offers.front());
-    const auto mig = std::ranges::find(gpu.mig, device.uuid, &inventory::MigDevice::uuid);
-    if (mig == gpu.mig.end() || !mig->attributes) return;
-    const nvml::MigAttributes& has = *mig->attributes;
-    Set(prefix, "memory", has.memory_mib);
-    Set(prefix, "multiprocessors", has.multiprocessors);
-    Set(prefix, "slices.gi", has.gpu_instance_slices);
-    Set(prefix, "slices.ci", has.compute_instance_slices);
-    Set(prefix, "engines.copy", has.copy_engines);
-    Set(prefix, "engines.decoder", has.decoders);
-    Set(prefix, "engines.encoder", has.encoders);
-    Set(prefix, "engines.jpeg", has.jpeg_engines);
-    Set(prefix, "engines.ofa", has.ofa_engines);
+    Gpus gpus;
+    std::vector<nvml::MigAttributes> all;
+    for (const Offer& offer : offers) {
+      const Gpu& gpu = GpuOf(*offer.device);
+      gpus.push_back(&gpu);
+      const auto mig = std::ranges::find(gpu.mig, offer.device->uuid, &inventory::MigDevice::uuid);
+      if (mig != gpu.mig.end() && mig->attributes) all.push_back(*mig->attributes);
+    }
+    AddDevices(prefix, CommonModel(gpus), "-MIG-" + profile, offers.size(),
+               std::ranges::max(offers, {}, &Offer::replicas));
+    if (all.empty()) return;
+    // One profile has other sizes on another model.
+    using Has = nvml::MigAttributes;
+    Set(prefix, "memory", std::ranges::min(all, {}, &Has::memory_mib).memory_mib);
+    constexpr std::pair<std::string_view, unsigned Has::*> kNumbers[] = {
+        {"multiprocessors", &Has::multiprocessors},   {"slices.gi", &Has::gpu_instance_slices},
+        {"slices.ci", &Has::compute_instance_slices}, {"engines.copy", &Has::copy_engines},
+        {"engines.decoder", &Has::decoders},          {"engines.encoder", &Has::encoders},
+        {"engines.jpeg", &Has::jpeg_engines},         {"engines.ofa", &Has::ofa_engines}};
+    for (const auto& [name, field] : kNumbers)
+      Set(prefix, name, std::ranges::min(all, {}, field).*field);
   }
 
   const inventory::MachineState& machine_;
   const config::Settings& settings_;
   const resources::Resources& offered_;
   const HostFacts& host_;
-  std::vector<const Gpu*> gpus_;  // that the configuration does not exclude
+  Gpus gpus_;  // that the configuration does not exclude
   Labels labels_;
 };
 

@@ -79,7 +79,7 @@ TEST_F(LabelsTest, AModelIsDescribedInTheSameWayOnEveryNode) {
   const auto both = Made(TestMachine(
       {TestGpu(0, "NVIDIA H100 NVL"), TestGpu(1, "NVIDIA H100 NVL"), TestGpu(2, "NVIDIA L4")}));
   EXPECT_THAT(alone, AllOf(Has("gpu.product", "NVIDIA-L4"), Has("gpu-L4.count", "1")));
-  EXPECT_THAT(both, AllOf(Has("gpu.product", "NVIDIA-H100-NVL"), Has("gpu.count", "2"),
+  EXPECT_THAT(both, AllOf(Has("gpu.product", "mixed"), Has("gpu.count", "3"),
                           Has("gpu-H100-NVL.count", "2")));
   for (const auto& [name, value] : alone) {
     if (name.starts_with("nvidia.com/gpu-L4.")) {
@@ -88,13 +88,50 @@ TEST_F(LabelsTest, AModelIsDescribedInTheSameWayOnEveryNode) {
   }
 }
 
-TEST_F(LabelsTest, AModelWithWholeGpusIsTheMainOne) {
+TEST_F(LabelsTest, GpuLabelsPromiseOnlyWhatEveryGpuOfTheResourceHas) {
+  settings_.common.mig_strategy = config::MigStrategy::kMixed;
   auto machine =
-      TestMachine({TestMigGpu(0, {"1g.5gb"}), TestMigGpu(1, {}), TestGpu(2, "B"), TestGpu(3, "C")});
-  EXPECT_THAT(Made(machine), Has("gpu.product", "B"));
-  machine.gpus[2].excluded = "excluded by devices.exclude[0]";
+      TestMachine({TestMigGpu(0, {"1g.5gb"}), TestGpu(1, "B"), TestGpu(2, "B"), TestGpu(3, "C")});
+  machine.gpus[0].memory_bytes = 1ULL << 30;
+  machine.gpus[1].compute_capability = machine.gpus[2].compute_capability = {7, 5};
+  machine.gpus[2].memory_bytes = 16ULL << 30;
+  machine.gpus[3].compute_capability = {8, 0};
+  machine.gpus[3].memory_bytes = 12ULL << 30;
+  EXPECT_THAT(Made(machine), AllOf(Has("gpu.product", "mixed"), Has("gpu.family", "mixed"),
+                                   Has("gpu.count", "3"), Has("gpu.memory", "12288"),
+                                   Has("gpu.compute.major", "7"), Has("gpu.compute.minor", "5"),
+                                   Has("gpu-B.memory", "16384"), Has("mig-disabled.count", "3")));
+  Share(config::SharingStrategy::kTimeSlicing, "nvidia.com/gpu.shared");
+  EXPECT_THAT(Made(machine), AllOf(Has("gpu.memory", "12288"), Has("gpu.replicas", "4")));
+  settings_.sharing = {};
+  settings_.names.gpus = {{.pattern = "B", .resource = "nvidia.com/b"}};
   EXPECT_THAT(Made(machine),
-              AllOf(Has("gpu.product", "C"), Not(Contains(Key("nvidia.com/gpu-B.count")))));
+              AllOf(Has("gpu.product", "C"), Has("gpu.family", "ampere"), Has("gpu.count", "1")));
+  machine.gpus[3].excluded = "excluded by devices.exclude[0]";
+  EXPECT_THAT(Made(machine),
+              AllOf(Has("gpu.product", "B"), Has("gpu.memory", "16384"),
+                    Has("mig-disabled.count", "2"), Not(Contains(Key("nvidia.com/gpu-C.count")))));
+}
+
+TEST_F(LabelsTest, AGpuThatDoesNotAnswerIsNotAnotherModel) {
+  auto machine = TestMachine({TestGpu(0), TestGpu(1, "B")});
+  machine.gpus[0].name.reset();
+  machine.gpus[0].memory_bytes.reset();
+  EXPECT_THAT(Made(machine),
+              AllOf(Has("gpu.product", "B"), Has("gpu.count", "2"), Has("gpu.memory", "40960")));
+}
+
+TEST_F(LabelsTest, MigDevicesOfSeveralModelsHaveTheSmallestNumbers) {
+  settings_.common.mig_strategy = config::MigStrategy::kSingle;
+  auto machine = TestMachine({TestMigGpu(0, {"1g.10gb"}), TestMigGpu(1, {"1g.10gb"})});
+  machine.gpus[0].name = "B";
+  machine.gpus[0].mig[0].attributes =
+      nvml::MigAttributes{.multiprocessors = 14, .memory_mib = 9984};
+  machine.gpus[1].mig[0].attributes =
+      nvml::MigAttributes{.multiprocessors = 16, .memory_mib = 9728};
+  EXPECT_THAT(Made(machine),
+              AllOf(Has("gpu.product", "mixed-MIG-1g.10gb"), Has("gpu.memory", "9728"),
+                    Has("gpu.multiprocessors", "14"), Has("mig-disabled.count", "0")));
 }
 
 TEST_F(LabelsTest, SharingIsSeenInProductReplicasAndStrategy) {

@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import re
 import signal
 import subprocess
 
@@ -54,6 +55,16 @@ def labels(text):
     return dict(line.removeprefix("nvidia.com/").split("=", 1) for line in text.splitlines())
 
 
+def nvidias(found):
+    return {name: value for name, value in found.items() if not name.startswith(("gpu-", "mig-disabled."))}
+
+
+def allowed_names():
+    """What the chart's admission policy lets the agent set."""
+    text = (pathlib.Path(__file__).parents[2] / "deploy/chart/templates/_agent.tpl").read_text()
+    return "|".join(re.findall(r'"([^"]*\[[.]\][^"]*)"', text.split('define "ndp.ownLabels"')[1].split("| join")[0]))
+
+
 @pytest.mark.parametrize("case", CASES)
 def test_has_the_values_of_nvidias_program(node, case):
     options = prepare(node, case)
@@ -61,8 +72,13 @@ def test_has_the_values_of_nvidias_program(node, case):
                           capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 0, done.stderr
     found = labels(done.stdout)
-    assert {name: value for name, value in found.items() if not name.startswith("gpu-")} == labels(
-        (GOLDEN / f"{case}.txt").read_text())
+    expected = labels((GOLDEN / f"{case}.txt").read_text())
+    if case == "two-models":  # NVIDIA's program describes one of them
+        expected |= {"gpu.product": "mixed", "gpu.family": "mixed", "gpu.count": "4", "gpu.memory": "15360",
+                     "gpu.compute.major": "7", "gpu.compute.minor": "5"}
+    assert nvidias(found) == expected
+    assert int(found["mig-disabled.count"]) == len(node.gpus()) - len(CASES[case][2])
+    assert [name for name in found if not re.fullmatch(allowed_names(), name)] == []
     if case == "two-models":
         models = {name: value for name, value in found.items() if name.startswith("gpu-")}
         assert models["gpu-A100-PCIE-40GB.count"] == models["gpu-Tesla-T4.count"] == "2"
@@ -98,7 +114,7 @@ def test_gpus_for_virtual_machines_have_the_values_of_nvidias_program(node):
     done = subprocess.run(command(node, "--oneshot", "--no-timestamp", "--output-file=", "--device-discovery-strategy=vfio"),
                           capture_output=True, text=True, timeout=LIMIT_S, check=True)
     valid = {name: value for name, value in labels((GOLDEN / "vfio.txt").read_text()).items() if value != "-1"}
-    assert {name: value for name, value in labels(done.stdout).items() if not name.startswith("gpu-")} == valid
+    assert nvidias(labels(done.stdout)) == valid
 
 
 @contextlib.contextmanager
