@@ -44,6 +44,7 @@ World MakeWorld(int gpus, int replicas) {
   world.scores = PairScores(gpus);
   for (int gpu = 0; gpu < gpus; ++gpu) {
     devices.push_back({.uuid = RandomUuid(random), .gpu = gpu, .replicas = replicas});
+    world.scores.SetNumaNode(gpu, gpu / 4);
     for (int other = 0; other < gpu; ++other) {
       world.scores.Set(gpu, other, PairScore(gpu / 4 == other / 4 ? 30 : 50, links(random)));
     }

@@ -259,7 +259,7 @@ void DevicePlugin::CheckStoredAnswers(const Inputs& in, const cdi::Names& names,
   if (!registered) registered_since_.reset();
   if (registered && !registered_since_) registered_since_ = now;
   const bool may_admit = now - registered_since_.value_or(now) < kAdmissionTime;
-  stored_answers_.Update(in, names, access, /*blocks=*/may_admit);
+  stored_answers_.Update(in, names, access, pod_devices_.names(), /*blocks=*/may_admit);
 }
 
 void DevicePlugin::Serve(const config::Plugin& settings, Resource resource) {

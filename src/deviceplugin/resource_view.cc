@@ -10,8 +10,11 @@ resources::DevicePool PoolOf(const std::vector<frontend::Unit>& units) {
   std::vector<resources::PoolDevice> devices;
   devices.reserve(units.size());
   for (const frontend::Unit& unit : units) {
-    devices.push_back(
-        {.uuid = unit.uuid, .gpu = unit.gpu, .replicas = unit.replicas, .mig = unit.mig});
+    devices.push_back({.uuid = unit.uuid,
+                       .gpu = unit.gpu,
+                       .replicas = unit.replicas,
+                       .mig = unit.mig,
+                       .concerns = unit.concerns});
   }
   return resources::DevicePool(std::move(devices));
 }

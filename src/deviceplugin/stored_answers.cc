@@ -2,6 +2,7 @@
 
 #include <absl/strings/escaping.h>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <set>
@@ -241,11 +242,36 @@ class AnswerCheck {
   std::map<std::string, doc::Value> cdi_files_;  // by name
 };
 
-Result<std::vector<OutdatedAnswer>> FindOutdated(const resources::Inputs& in,
-                                                 const cdi::DriverAccess& access) {
+// The values that the answers for one container give each variable, by resource.
+using Variables = std::map<std::string, std::map<std::string, std::string>>;
+using VariablesByContainer = std::map<std::pair<std::string, std::string>, Variables>;
+
+std::vector<ConflictingAnswers> FindConflicts(const VariablesByContainer& containers) {
+  std::vector<ConflictingAnswers> conflicts;
+  for (const auto& [container, variables] : containers) {
+    for (const auto& [name, values] : variables) {
+      ConflictingAnswers conflict{container.first, container.second, name};
+      bool differs = false;
+      for (const auto& [resource, value] : values) {
+        conflict.resources.insert(resource);
+        differs = differs || value != values.begin()->second;
+      }
+      if (differs) conflicts.push_back(std::move(conflict));
+    }
+  }
+  return conflicts;
+}
+
+struct Findings {
   std::vector<OutdatedAnswer> outdated;
+  std::vector<ConflictingAnswers> conflicts;
+};
+
+Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::DriverAccess& access) {
   if (in.pods.ResourceNames().empty() || in.machine->platform != inventory::Platform::kNvml)
-    return outdated;
+    return Findings();
+  std::vector<OutdatedAnswer> outdated;
+  VariablesByContainer variables;
   NDP_TRY(const std::string text, resources::ReadCheckpoint(in.settings.plugin.socket_dir));
   NDP_TRY(auto entries, resources::ParseCheckpointEntries(text));
   AnswerCheck check(in, access);
@@ -256,6 +282,9 @@ Result<std::vector<OutdatedAnswer>> FindOutdated(const resources::Inputs& in,
     if (entry.ids.empty() || !std::ranges::all_of(entry.ids, IsOwnIdForm) ||
         !absl::Base64Unescape(entry.answer, &bytes) || !answer.ParseFromString(bytes)) {
       continue;
+    }
+    for (const auto& variable : answer.envs()) {
+      variables[{entry.pod, entry.container}][variable.first][entry.resource] = variable.second;
     }
     OutdatedAnswer out{.pod = entry.pod, .resource = entry.resource, .ids = std::move(entry.ids)};
     check.Check(answer, out);
@@ -269,7 +298,7 @@ Result<std::vector<OutdatedAnswer>> FindOutdated(const resources::Inputs& in,
   }
   // The kubelet's order is random.
   std::ranges::sort(outdated, {}, [](const auto& each) { return std::tie(each.pod, each.why); });
-  return outdated;
+  return Findings{std::move(outdated), FindConflicts(variables)};
 }
 
 // One for each device.
@@ -303,19 +332,46 @@ std::vector<Condition> OutdatedConditions(const resources::Inputs& in,
   return conditions;
 }
 
+// The status server shows the message too, so it has names only if they may be shown.
+Condition ConflictCondition(const ConflictingAnswers& conflict, const ledger::PodNames& names,
+                            bool hide_names) {
+  const auto name = names.find(conflict.pod);
+  const std::string who = hide_names
+                              ? "a container of pod " + conflict.pod
+                              : fmt::format("container {} of pod {}", conflict.container,
+                                            name == names.end() ? conflict.pod : name->second);
+  return {
+      .reason = Reason::kResourcesConflict,
+      .message = fmt::format(
+          "{} cannot use all its devices: {} each set {}, and the kubelet keeps only one value",
+          who, fmt::join(conflict.resources, " and "), conflict.variable),
+      .next_step = conflict.variable == "NVIDIA_VISIBLE_DEVICES"
+                       ? "ask for one of these resources in each container, or use the device list "
+                         "strategy cdi-cri or driver-mounts; then create the pod again"
+                       : "ask for one of these resources in each container"};
+}
+
 }  // namespace
 
 void StoredAnswers::Update(const resources::Inputs& in, const cdi::Names& names,
-                           const cdi::DriverAccess& access, bool blocks) {
+                           const cdi::DriverAccess& access, const ledger::PodNames& pods,
+                           bool blocks) {
   Basis basis{
       .machine = in.machine, .pods = in.pods, .cdi_names = names.devices, .mounts = access.mounts};
-  if (basis == basis_ && outdated_.empty()) return;
+  if (basis == basis_ && outdated_.empty() && conflicts_.empty()) return;
   // An error is the condition CheckpointUnreadable. The last result counts meanwhile.
-  if (auto found = FindOutdated(in, access); found.ok()) {
-    outdated_ = *std::move(found);
-    basis_ = std::move(basis);
+  if (basis != basis_ || !outdated_.empty()) {
+    if (auto found = CheckAnswers(in, access); found.ok()) {
+      outdated_ = std::move(found->outdated);
+      conflicts_ = std::move(found->conflicts);
+      basis_ = std::move(basis);
+    }
   }
-  in.conditions.Report(ConditionSource::kAnswers, OutdatedConditions(in, outdated_, blocks));
+  std::vector<Condition> conditions = OutdatedConditions(in, outdated_, blocks);
+  for (const ConflictingAnswers& conflict : conflicts_) {
+    conditions.push_back(ConflictCondition(conflict, pods, in.settings.web.hide_pod_names));
+  }
+  in.conditions.Report(ConditionSource::kAnswers, std::move(conditions));
 }
 
 void StoredAnswers::RefuseStarts(Resource& resource) const {

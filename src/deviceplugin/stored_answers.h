@@ -1,15 +1,17 @@
 // The kubelet calls Allocate once for each container, and keeps the answer in its checkpoint. It
 // uses that answer for every later start, also after a reboot. This finds the answers that no
-// longer fit the node, whichever plugin gave them. Loop thread only.
+// longer fit the node or that contradict each other, whichever plugin gave them. Loop thread only.
 #pragma once
 
 #include <memory>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "cdi/cdi_files.h"
 #include "cdi/driver_access.h"
 #include "deviceplugin/resource_view.h"
+#include "ledger/ledger.h"
 #include "resources/inputs.h"
 
 namespace ndp::deviceplugin {
@@ -24,11 +26,19 @@ struct OutdatedAnswer {
   bool until_scanned = false;  // it may still be good
 };
 
+// Two answers for one container give a variable different values. The kubelet keeps only one.
+struct ConflictingAnswers {
+  std::string pod;  // UID
+  std::string container;
+  std::string variable;
+  std::set<std::string> resources;
+};
+
 class StoredAnswers {
  public:
   // Reports the source "answers". `blocks`: make the devices of outdated answers Unhealthy.
   void Update(const resources::Inputs& in, const cdi::Names& names, const cdi::DriverAccess& access,
-              bool blocks);
+              const ledger::PodNames& pods, bool blocks);
   // A container that restarts is not admitted again, so only PreStartContainer can stop it.
   void RefuseStarts(Resource& resource) const;
 
@@ -42,6 +52,7 @@ class StoredAnswers {
   };
   Basis basis_;
   std::vector<OutdatedAnswer> outdated_;
+  std::vector<ConflictingAnswers> conflicts_;
 };
 
 }  // namespace ndp::deviceplugin

@@ -48,6 +48,15 @@ void CheckStart(const Target& device, const Conditions& conditions, DeviceRow& r
   }
 }
 
+// Also those about another MIG device of the GPU, or about another resource on it.
+int CountConcerns(const std::string& gpu, const Conditions& conditions) {
+  std::set<Reason::Id> reasons;
+  for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
+    if (each.target.gpu == gpu) reasons.insert(each.reason.id());
+  }
+  return static_cast<int>(reasons.size());
+}
+
 bool IsOfOtherPlugin(const std::string& resource, const Conditions& conditions) {
   return std::ranges::any_of(
       std::views::join(std::views::values(conditions.all())), [&](const Condition& each) {
@@ -201,6 +210,7 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
       DeviceRow& row = ledger.devices[target];
       row.ids += device.ids();
       row.claimed = !claims.empty() && !ledger.ClaimsOf(target, {}).empty();
+      row.concerns = CountConcerns(device.gpu_uuid, in.conditions);
       if (const Condition* why = WhatBlocks(target, in)) row.blocked_by = why->reason;
       if (!row.blocked_by.empty()) CheckStart(target, in.conditions, row);
     }

@@ -40,6 +40,9 @@ struct DeviceRow {
   Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
   bool claimed = false;  // a claim holds it, a part of it, or its GPU
+  // For how many reasons its GPU has conditions. Devices with more are given out later, so a
+  // warning that all GPUs have does not hide another one.
+  int concerns = 0;
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };
 

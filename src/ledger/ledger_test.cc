@@ -54,6 +54,26 @@ TEST_F(LedgerTest, AvailabilityCountsTheDevicesOfAGpu) {
   EXPECT_FALSE(both.gpus[0].faulty);
 }
 
+TEST_F(LedgerTest, EveryConditionAboutAGpuCountsAgainstAllItsDevices) {
+  const auto concerns = [this](const Target& device) {
+    return ledger_.devices.at(device).concerns;
+  };
+  const Target whole{"nvidia.com/gpu", "GPU-0"};
+  const Target second{"nvidia.com/mig-2g.10gb", "GPU-1", 8, 0};
+  for (std::uint8_t id = Reason::kFenced; id < Reason::kCount; ++id) {
+    const Reason reason = static_cast<Reason::Id>(id);
+    conditions_.Report(ConditionSource::kCdi, {{.target = {.gpu = "GPU-0"}, .reason = reason},
+                                               {.reason = Reason::kConfigWarning}});
+    With({});
+    EXPECT_EQ(concerns(whole), 1) << reason;
+    EXPECT_EQ(concerns(second), 0) << reason;
+  }
+  With({{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = Reason::Xid(94)},
+        {.target = {.gpu = "GPU-0"}, .reason = Reason::kTooHot}});
+  EXPECT_EQ(concerns(whole), 2);
+  EXPECT_EQ(concerns(second), 1);
+}
+
 TEST_F(LedgerTest, OnlyRepairsKeepContainersFromStarting) {
   const auto no_start = [this](std::vector<Condition> blocking) {
     With(std::move(blocking));

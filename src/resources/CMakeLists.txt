@@ -1,7 +1,7 @@
 ndp_library(NAME resources LAYER 7
-  SRCS best_group.cc build.cc device_pool.cc offered_devices.cc pair_scores.cc pod_devices.cc
+  SRCS best_group.cc build.cc device_pool.cc models.cc offered_devices.cc pair_scores.cc pod_devices.cc
        pod_devices_reader.cc preferred.cc resources.cc shared_policy.cc sharing.cc
-  HDRS best_group.h build.h device_pool.h inputs.h offered_devices.h pair_scores.h pod_devices.h
+  HDRS best_group.h build.h device_pool.h inputs.h models.h offered_devices.h pair_scores.h pod_devices.h
        pod_devices_reader.h preferred.h resources.h shared_policy.h sharing.h
   DEPS base os doc config nvml inventory
   TESTS best_group_test.cc build_test.cc device_pool_test.cc pair_scores_test.cc

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <functional>
 #include <random>
+#include <set>
 #include <tuple>
 
 namespace ndp::resources {
@@ -47,35 +48,53 @@ PairScores Islands(int islands, int width) {
   return scores;
 }
 
-// The rule word by word: looks at every split of the GPUs into full groups and at most one
+// How many GPUs of whole free NUMA nodes are no longer in one if the group is taken.
+int NumaLoss(const std::vector<FreeGpu>& gpus, const std::vector<int>& group) {
+  std::set<std::pair<int, int>> nodes;
+  for (const int gpu : group) {
+    const FreeGpu& taken = gpus[static_cast<std::size_t>(gpu)];
+    nodes.emplace(taken.numa_node, taken.whole_node);
+  }
+  int loss = 0;
+  for (const auto& [node, size] : nodes) loss += size;
+  return loss;
+}
+
+// The rule word by word: looks at every split of the GPUs `among` into full groups and at most one
 // smaller one, and keeps for every must-include set the best group that contains it.
 class Oracle {
  public:
-  Oracle(const PairScores& scores, int size)
-      : scores_(scores), size_(size), best_(1U << scores.gpus()) {
+  Oracle(const PairScores& scores, int size, std::vector<int> among, std::vector<FreeGpu> gpus)
+      : scores_(scores),
+        size_(size),
+        among_(std::move(among)),
+        gpus_(std::move(gpus)),
+        best_(1U << scores.gpus()) {
     Deal(0);
   }
 
+  // Empty if there is no such group.
   std::vector<int> Answer(unsigned required) const { return best_[required].group; }
 
  private:
   struct Best {
-    std::tuple<int, int> rank;  // total of the split, score of the group
+    std::tuple<int, int, int> rank;  // total of the split, score of the group, -NumaLoss
     std::vector<int> group;
   };
 
-  // Puts GPU `gpu` into each group there is, or opens one.
-  void Deal(int gpu) {
-    if (gpu == scores_.gpus()) return Judge();
+  // Puts the next GPU into each group there is, or opens one.
+  void Deal(std::size_t next) {
+    if (next == among_.size()) return Judge();
+    const int gpu = among_[next];
     for (std::size_t i = 0; i < groups_.size(); ++i) {
       if (static_cast<int>(groups_[i].size()) == size_) continue;
       groups_[i].push_back(gpu);
-      Deal(gpu + 1);
+      Deal(next + 1);
       groups_[i].pop_back();
     }
-    if (static_cast<int>(groups_.size()) == (scores_.gpus() + size_ - 1) / size_) return;
+    if (std::ssize(groups_) == (std::ssize(among_) + size_ - 1) / size_) return;
     groups_.push_back({gpu});
-    Deal(gpu + 1);
+    Deal(next + 1);
     groups_.pop_back();
   }
 
@@ -91,7 +110,7 @@ class Oracle {
       if (static_cast<int>(group.size()) < size_) continue;
       unsigned mask = 0;
       for (const int gpu : group) mask |= 1U << gpu;
-      const std::tuple rank(total, SetScore(scores_, group));
+      const std::tuple rank(total, SetScore(scores_, group), -NumaLoss(gpus_, group));
       for (unsigned required = mask;; required = (required - 1) & mask) {
         Best& best = best_[required];
         if (best.group.empty() || rank > best.rank || (rank == best.rank && group < best.group)) {
@@ -104,6 +123,8 @@ class Oracle {
 
   const PairScores& scores_;
   int size_;
+  std::vector<int> among_;
+  std::vector<FreeGpu> gpus_;
   std::vector<std::vector<int>> groups_;
   std::vector<Best> best_;  // by must-include set
 };
@@ -115,7 +136,8 @@ TEST(BestGroupTest, EqualsTheBestOfAllSplitsForEverySizeAndMustInclude) {
     for (const int most : {1, 2, 6, 1000}) {
       const PairScores scores = RandomScores(gpus, most, random);
       for (int size = 2; size < gpus; ++size) {
-        const Oracle oracle(scores, size);
+        const Oracle oracle(scores, size, Members((1U << gpus) - 1),
+                            std::vector<FreeGpu>(static_cast<std::size_t>(gpus)));
         for (unsigned mask = 0; mask < (1U << gpus); ++mask) {
           const std::vector<int> required = Members(mask);
           if (static_cast<int>(required.size()) > size) continue;
@@ -126,6 +148,59 @@ TEST(BestGroupTest, EqualsTheBestOfAllSplitsForEverySizeAndMustInclude) {
       }
     }
   }
+}
+
+// NUMA node 2 has a GPU in use; the others are whole.
+std::vector<FreeGpu> RandomGpus(int count, unsigned models, std::mt19937& random) {
+  std::vector<FreeGpu> gpus(static_cast<std::size_t>(count));
+  for (FreeGpu& gpu : gpus) {
+    gpu = {.model = static_cast<int>(random() % models),
+           .numa_node = static_cast<int>(random() % 3)};
+  }
+  for (FreeGpu& gpu : gpus) {
+    if (gpu.numa_node == 2) continue;
+    gpu.whole_node = static_cast<int>(std::ranges::count(gpus, gpu.numa_node, &FreeGpu::numa_node));
+  }
+  return gpus;
+}
+
+TEST(BestGroupTest, EqualsBruteForceWithModelsAndNumaNodes) {
+  std::mt19937 random(37);
+  for (int round = 0; round < 54; ++round) {
+    const int count = 3 + round % 6;
+    const auto models = static_cast<unsigned>(1 + round / 6 % 3);
+    const PairScores scores = RandomScores(count, round / 18, random);
+    const std::vector<FreeGpu> gpus = RandomGpus(count, models, random);
+    const std::vector<int> all = Members((1U << count) - 1);
+    for (int size = 2; size < count; ++size) {
+      const Oracle of_all(scores, size, all, gpus);
+      std::vector<Oracle> of_models;
+      for (int model = 0; model < 3; ++model) {
+        std::vector<int> among = all;
+        std::erase_if(among,
+                      [&](int gpu) { return gpus[static_cast<std::size_t>(gpu)].model != model; });
+        of_models.emplace_back(scores, size, among, gpus);
+      }
+      for (unsigned mask = 0; mask < (1U << count); ++mask) {
+        if (std::ssize(Members(mask)) > size) continue;
+        std::set<std::tuple<int, int, std::vector<int>>> pure;
+        for (const Oracle& oracle : of_models) {
+          const std::vector<int> group = oracle.Answer(mask);
+          if (!group.empty()) pure.emplace(-SetScore(scores, group), NumaLoss(gpus, group), group);
+        }
+        ASSERT_EQ(BestGroup(scores, Members(mask), size, gpus),
+                  pure.empty() ? of_all.Answer(mask) : std::get<2>(*pure.begin()))
+            << "round " << round << ", size " << size << ", must include mask " << mask;
+      }
+    }
+  }
+}
+
+TEST(BestGroupTest, OneGpuAndTheGreedyChoiceLeaveWholeNumaNodesToo) {
+  std::vector<FreeGpu> gpus(20, {.numa_node = 0, .whole_node = 17});
+  gpus[5] = gpus[17] = gpus[19] = {.numa_node = 1};
+  EXPECT_THAT(BestGroup(PairScores(20), {}, 1, gpus), ElementsAre(5));
+  EXPECT_THAT(BestGroup(PairScores(20), {}, 3, gpus), ElementsAre(5, 17, 19));
 }
 
 // The two sizes that need no search: one GPU, of those allowed the one that is linked to the others

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "inventory/selection.h"
+#include "resources/models.h"
 #include "resources/offered_devices.h"
 #include "resources/sharing.h"
 
@@ -44,6 +45,7 @@ Result<Resources> Build(const config::Settings& settings, const inventory::Machi
     if (settings.common.mig_strategy == config::MigStrategy::kMixed) {
       CheckKinds(resource, out.conditions);
     }
+    CheckModels(resource, machine, out.conditions);
   }
   return out;
 }

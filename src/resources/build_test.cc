@@ -340,5 +340,23 @@ TEST(BuildTest, NoGpuMeansNoResourceAndNothingToComplainOf) {
   EXPECT_THAT(set.conditions, IsEmpty());
 }
 
+TEST(BuildTest, SeveralModelsOrSizesUnderOneNameHaveAWarning) {
+  auto machine = TestMachine({TestGpu(0, "A"), TestGpu(1, "A"), TestGpu(2, "A")});
+  machine.gpus[0].name.reset();  // it does not answer
+  machine.gpus[1].memory_bytes = (std::uint64_t{40} << 30) - (8 << 20);
+  config::Settings settings;
+  EXPECT_THAT(Built(settings, machine).conditions, IsEmpty());
+  EXPECT_EQ(ScoresOf(machine).Model(1), ScoresOf(machine).Model(2));
+  machine.gpus[1].memory_bytes = std::uint64_t{8} << 30;
+  EXPECT_THAT(Built(settings, machine).conditions,
+              ElementsAre(IsCondition("MixedModels", "A (8192Mi), A (40960Mi)")));
+  EXPECT_NE(ScoresOf(machine).Model(1), ScoresOf(machine).Model(2));
+  machine.gpus[1] = TestGpu(1, "B");
+  EXPECT_THAT(Built(settings, machine).conditions,
+              ElementsAre(IsCondition("MixedModels", "B (40960Mi), A (40960Mi)")));
+  settings.names.gpus = {{.pattern = "B", .resource = "nvidia.com/b"}};
+  EXPECT_THAT(Built(settings, machine).conditions, IsEmpty());
+}
+
 }  // namespace
 }  // namespace ndp::resources

@@ -19,6 +19,7 @@ struct PoolDevice {
   int gpu = 0;       // position of its GPU in PairScores
   int replicas = 0;  // 0: not shared, and its ID is the UUID; else IDs are <uuid>::0, <uuid>::1, …
   bool mig = false;
+  int concerns = 0;  // devices with more are given out later
 
   int slots() const { return replicas > 0 ? replicas : 1; }
   bool operator==(const PoolDevice&) const = default;

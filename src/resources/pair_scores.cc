@@ -1,6 +1,7 @@
 #include "resources/pair_scores.h"
 
 #include "base/result.h"
+#include "resources/models.h"
 
 namespace ndp::resources {
 
@@ -12,7 +13,7 @@ int PairScore(int ancestor, unsigned nvlinks) {
 PairScores::PairScores(int gpus)
     : gpus_(gpus),
       scores_(static_cast<std::size_t>(gpus) * static_cast<std::size_t>(gpus), kScoreAcross),
-      numa_(static_cast<std::size_t>(gpus)) {}
+      traits_(static_cast<std::size_t>(gpus)) {}
 
 void PairScores::Set(int a, int b, int score) {
   NDP_CHECK(a >= 0 && b >= 0 && a < gpus_ && b < gpus_ && a != b);
@@ -22,20 +23,24 @@ void PairScores::Set(int a, int b, int score) {
 
 void PairScores::SetNumaNode(int gpu, std::optional<int> node) {
   NDP_CHECK(gpu >= 0 && gpu < gpus_);
-  numa_[static_cast<std::size_t>(gpu)] = node;
+  traits_[static_cast<std::size_t>(gpu)].numa_node = node;
+}
+
+void PairScores::SetModel(int gpu, int model) {
+  NDP_CHECK(gpu >= 0 && gpu < gpus_);
+  traits_[static_cast<std::size_t>(gpu)].model = model;
 }
 
 bool PairScores::SameNumaNode(int a, int b) const {
-  if (a >= gpus_ || b >= gpus_) return false;
-  const auto& node = numa_[static_cast<std::size_t>(a)];
-  return node && node == numa_[static_cast<std::size_t>(b)];
+  return NumaNode(a) && NumaNode(a) == NumaNode(b);
 }
 
 PairScores PairScores::Of(std::span<const int> gpus) const {
   PairScores part(static_cast<int>(gpus.size()));
-  for (int a = 0; a < part.gpus_; ++a) {
-    for (int b = 0; b < a; ++b) {
-      part.Set(a, b, Score(gpus[static_cast<std::size_t>(a)], gpus[static_cast<std::size_t>(b)]));
+  for (std::size_t a = 0; a < gpus.size(); ++a) {
+    for (std::size_t b = 0; b < a; ++b) {
+      part.scores_[a * gpus.size() + b] = part.scores_[b * gpus.size() + a] =
+          Score(gpus[a], gpus[b]);
     }
   }
   return part;
@@ -46,7 +51,7 @@ PairScores ScoresOf(const inventory::MachineState& machine) {
   for (int a = 0; a < scores.gpus(); ++a) {
     const inventory::Gpu& gpu = machine.gpus[static_cast<std::size_t>(a)];
     scores.SetNumaNode(a, gpu.numa_node);
-    if (gpu.degraded) scores.SetDegraded(a);
+    scores.SetModel(a, ModelOf(gpu, machine));
     for (int b = 0; b < a; ++b) {
       inventory::Links::Pair link = {.ancestor = scores.SameNumaNode(a, b) ? 40 : 50};
       if (machine.links != nullptr) {

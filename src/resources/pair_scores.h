@@ -4,7 +4,6 @@
 
 #include <cstddef>
 #include <optional>
-#include <set>
 #include <span>
 #include <vector>
 
@@ -29,15 +28,20 @@ class PairScores {
 
   void Set(int a, int b, int score);
   void SetNumaNode(int gpu, std::optional<int> node);
-  void SetDegraded(int gpu) { degraded_.insert(gpu); }
-  // These are given out last.
-  const std::set<int>& degraded() const { return degraded_; }
+  void SetModel(int gpu, int model);
 
   // 0 for a GPU and itself.
   int Score(int a, int b) const {
     if (a == b) return 0;
     if (a >= gpus_ || b >= gpus_) return kScoreAcross;
     return scores_[Cell(a, b)];
+  }
+  std::optional<int> NumaNode(int gpu) const {
+    return gpu < gpus_ ? traits_[static_cast<std::size_t>(gpu)].numa_node : std::nullopt;
+  }
+  // The same number for GPUs of the same model and size.
+  int Model(int gpu) const {
+    return gpu < gpus_ ? traits_[static_cast<std::size_t>(gpu)].model : 0;
   }
   // False if one of them is unknown.
   bool SameNumaNode(int a, int b) const;
@@ -48,6 +52,12 @@ class PairScores {
   bool operator==(const PairScores&) const = default;
 
  private:
+  struct Traits {
+    std::optional<int> numa_node;
+    int model = 0;
+    bool operator==(const Traits&) const = default;
+  };
+
   std::size_t Cell(int a, int b) const {
     return static_cast<std::size_t>(a) * static_cast<std::size_t>(gpus_) +
            static_cast<std::size_t>(b);
@@ -55,8 +65,7 @@ class PairScores {
 
   int gpus_ = 0;
   std::vector<int> scores_;  // gpus_ × gpus_, symmetric
-  std::vector<std::optional<int>> numa_;
-  std::set<int> degraded_;
+  std::vector<Traits> traits_;
 };
 
 // GPUs are numbered by their position in machine.gpus. Until NVLinks have been read, the NUMA nodes

@@ -101,6 +101,7 @@ Result<std::vector<CheckpointEntry>> ParseCheckpointEntries(std::string_view jso
                    "an entry of Data.PodDeviceEntries has no ResourceName or no DeviceIDs");
     }
     held.push_back({.pod = entry.TextAt("PodUID"),
+                    .container = entry.TextAt("ContainerName"),
                     .resource = resource->Text(),
                     .ids = IdsOfEntry(*ids),
                     .answer = entry.TextAt("AllocResp")});

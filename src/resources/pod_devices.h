@@ -47,6 +47,7 @@ Result<std::string> ReadCheckpoint(const std::filesystem::path& directory);
 // What one container has of one resource.
 struct CheckpointEntry {
   std::string pod;  // UID
+  std::string container;
   std::string resource;
   std::vector<std::string> ids;
   std::string answer;  // to Allocate: the message in base64

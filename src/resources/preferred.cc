@@ -5,6 +5,8 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <limits>
+#include <map>
 
 #include "resources/best_group.h"
 
@@ -38,33 +40,71 @@ std::string NameSome(std::vector<std::string_view> ids) {
                      more > 0 ? fmt::format(" and {} more", more) : "");
 }
 
-// Narrows the choice, so that the answer has as few devices of degraded GPUs as possible.
-void AvoidDegraded(const DevicePool& pool, const PairScores& scores, int size, SlotSet& available,
-                   SlotSet& required) {
-  if (scores.degraded().empty()) return;
-  SlotSet first = required;
+// `required`, and the available slots of the devices for which `wanted` holds.
+template <typename F>
+SlotSet SlotsOf(const DevicePool& pool, const SlotSet& available, SlotSet required, F wanted) {
   for (std::size_t i = 0; i < pool.devices().size(); ++i) {
-    if (scores.degraded().contains(pool.devices()[i].gpu)) continue;
+    if (!wanted(pool.devices()[i])) continue;
     for (std::uint32_t slot = pool.FirstSlot(i); slot < pool.FirstSlot(i + 1); ++slot) {
-      if (available.Has(slot)) first.Add(slot);
+      if (available.Has(slot)) required.Add(slot);
     }
   }
-  (first.count() >= size ? available : required) = first;
+  return required;
+}
+
+// Narrows the choice, so that a device is taken only if all with fewer concerns are taken too.
+void AvoidConcerns(const DevicePool& pool, int size, SlotSet& available, SlotSet& required) {
+  const auto [least, most] = std::ranges::minmax_element(pool.devices(), {}, &PoolDevice::concerns);
+  for (int limit = least->concerns; limit < most->concerns; ++limit) {
+    SlotSet better = SlotsOf(pool, available, required,
+                             [limit](const PoolDevice& each) { return each.concerns <= limit; });
+    if (better.count() >= size) {
+      available = std::move(better);
+      return;
+    }
+    required = std::move(better);
+  }
+}
+
+// How many GPUs the pool has on the NUMA node of `gpu`; 0 unless all are available.
+int WholeNode(const DevicePool& pool, const PairScores& scores, const SlotSet& available, int gpu) {
+  const auto node = scores.NumaNode(gpu);
+  int count = 0;
+  for (std::uint32_t slot = 0; node && slot < pool.size(); ++slot) {
+    if (scores.NumaNode(pool.devices()[slot].gpu) != node) continue;
+    if (!available.Has(slot)) return 0;
+    ++count;
+  }
+  return count;
 }
 
 std::vector<std::uint32_t> ChooseGpus(const DevicePool& pool, const PairScores& scores, int size,
                                       const SlotSet& available, const SlotSet& required) {
+  const auto count = static_cast<std::size_t>(available.count());
   std::vector<std::uint32_t> slots;  // one per free GPU
   std::vector<int> gpus;
+  std::vector<FreeGpu> described;
+  slots.reserve(count);
+  gpus.reserve(count);
+  described.reserve(count);
   std::vector<int> required_at;
+  constexpr int kUnknownNode = std::numeric_limits<int>::min();
   for (std::uint32_t slot = 0; slot < pool.size(); ++slot) {
     if (!available.Has(slot)) continue;
     if (required.Has(slot)) required_at.push_back(static_cast<int>(slots.size()));
+    const int gpu = pool.devices()[slot].gpu;
     slots.push_back(slot);
-    gpus.push_back(pool.devices()[slot].gpu);
+    gpus.push_back(gpu);
+    FreeGpu now{.model = scores.Model(gpu),
+                .numa_node = scores.NumaNode(gpu).value_or(kUnknownNode)};
+    const auto near = std::ranges::find(described, now.numa_node, &FreeGpu::numa_node);
+    now.whole_node =
+        near != described.end() ? near->whole_node : WholeNode(pool, scores, available, gpu);
+    described.push_back(now);
   }
   std::vector<std::uint32_t> chosen;
-  for (const int at : BestGroup(scores.Of(gpus), required_at, size)) {
+  chosen.reserve(static_cast<std::size_t>(size));
+  for (const int at : BestGroup(scores.Of(gpus), required_at, size, described)) {
     chosen.push_back(slots[static_cast<std::size_t>(at)]);
   }
   return chosen;
@@ -93,6 +133,49 @@ std::vector<std::uint32_t> ChooseShares(const DevicePool& pool, const PairScores
     }
   }
   return chosen;
+}
+
+// Narrows the choice of shares to one model, if one can serve the request. With `distributed`, it
+// must also spread the request over as many devices as all models together would.
+void KeepOneModel(const DevicePool& pool, const PairScores& scores, config::AllocationPolicy policy,
+                  int size, SlotSet& available, const SlotSet& required) {
+  const auto model_of = [&](const PoolDevice& device) { return scores.Model(device.gpu); };
+  const std::vector<PoolDevice>& devices = pool.devices();
+  if (size == 1 ||
+      std::ranges::count(devices, model_of(devices.front()), model_of) == std::ssize(devices)) {
+    return;
+  }
+  struct Supply {
+    int slots = 0, required = 0, devices = 0;
+  };
+  std::map<int, Supply> models;
+  int spread = 0;
+  for (std::size_t i = 0; i < devices.size(); ++i) {
+    Supply& supply = models[model_of(devices[i])];
+    const int before = supply.slots;
+    for (std::uint32_t slot = pool.FirstSlot(i); slot < pool.FirstSlot(i + 1); ++slot) {
+      supply.slots += available.Has(slot) ? 1 : 0;
+      supply.required += required.Has(slot) ? 1 : 0;
+    }
+    if (supply.slots == before) continue;
+    ++supply.devices;
+    if (policy == config::AllocationPolicy::kDistributed && spread < size) ++spread;
+  }
+  std::erase_if(models, [&](const auto& model) {
+    const Supply& has = model.second;
+    return has.slots < size || has.required < required.count() || has.devices < spread;
+  });
+  if (models.empty()) return;
+  const auto keep_models = [&] {
+    available = SlotsOf(pool, available, required,
+                        [&](const PoolDevice& each) { return models.contains(model_of(each)); });
+  };
+  keep_models();
+  if (models.size() == 1) return;
+  // Nothing is required then. The policy's first choice decides.
+  const std::uint32_t first = ChooseShares(pool, scores, policy, 1, available, required).front();
+  models = {{model_of(devices[pool.DeviceOf(first)]), {}}};
+  keep_models();
 }
 
 }  // namespace
@@ -130,7 +213,8 @@ Result<std::vector<std::string>> Prefer(const DevicePool& pool, const PairScores
   if (request.size > available.count()) return invalid("too few devices available");
   if (request.size == 0) return std::vector<std::string>{};
 
-  AvoidDegraded(pool, scores, request.size, available, required);
+  AvoidConcerns(pool, request.size, available, required);
+  if (!pool.exclusive()) KeepOneModel(pool, scores, policy, request.size, available, required);
   const std::vector<std::uint32_t> chosen =
       pool.exclusive() ? ChooseGpus(pool, scores, request.size, available, required)
                        : ChooseShares(pool, scores, policy, request.size, available, required);

@@ -1,5 +1,6 @@
 // The answer to GetPreferredAllocation. Pure, any thread; takes microseconds to a few milliseconds.
 //
+// Devices with fewer concerns come first. Among the rest, a request gets one model if it can.
 // Resources of full GPUs that are not shared: best_group.h. All others: shared_policy.h.
 #pragma once
 

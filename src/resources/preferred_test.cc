@@ -136,6 +136,71 @@ TEST(PreferTest, MigDevicesGoByTheirParents) {
               IsOkAnd(ElementsAre("MIG-a", "MIG-b")));
 }
 
+// The GPUs of the answer. `busy`: GPUs without free ids.
+std::vector<int> GpusFor(const std::vector<PoolDevice>& devices, const PairScores& scores,
+                         config::AllocationPolicy policy, int size, const std::set<int>& busy = {},
+                         const Ids& must = {}) {
+  const DevicePool pool(devices);
+  const auto gpu_of = [&](const std::string& id) {
+    return pool.devices()[pool.DeviceOf(pool.Find(id).value_or(0))].gpu;
+  };
+  std::vector<std::string> ids = AllIds(pool);
+  std::erase_if(ids, [&](const std::string& id) { return busy.contains(gpu_of(id)); });
+  const Ids available(ids.begin(), ids.end());
+  std::vector<int> gpus;
+  const auto answer = Prefer(pool, scores, policy, {available, must, size});
+  for (const std::string& id : answer.value()) gpus.push_back(gpu_of(id));
+  return gpus;
+}
+
+TEST(PreferTest, DevicesWithMoreConcernsComeLaterForEveryKindAndPolicy) {
+  for (const config::AllocationPolicy policy : {kDistributed, kPacked}) {
+    for (const auto& [replicas, mig] : {std::pair(0, false), {0, true}, {3, false}, {3, true}}) {
+      std::vector<PoolDevice> devices;
+      for (const int concerns : {4, 2, 1}) {
+        const int gpu = AsInt(devices.size());
+        devices.push_back({std::to_string(gpu), gpu, replicas, mig, concerns});
+      }
+      const int each = devices[0].slots();
+      std::vector<int> expected;
+      for (int size = 1; size <= 3 * each; ++size) {
+        expected.insert(expected.begin(), 2 - (size - 1) / each);
+        EXPECT_EQ(GpusFor(devices, {}, policy, size), expected) << replicas << " replicas";
+      }
+      EXPECT_THAT(GpusFor(devices, {}, policy, 2, {}, {replicas > 0 ? "0::1" : "0"}),
+                  ElementsAre(0, 2));
+    }
+  }
+}
+
+TEST(PreferTest, ARequestGetsOneModelUnlessThatNeedsAGpuWithConcerns) {
+  PairScores scores(4);
+  scores.SetModel(1, 1);
+  scores.SetModel(3, 1);
+  for (const auto& [replicas, mig] : {std::pair(0, false), {0, true}, {2, false}}) {
+    std::vector<PoolDevice> devices = Pool(4, replicas).devices();
+    for (PoolDevice& device : devices) device.mig = mig;
+    EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2), ElementsAre(0, 2));
+    EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2, {2}), ElementsAre(1, 3));
+    EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2, {2, 3}), ElementsAre(0, 1));
+    const std::string last = DevicePool({devices[3]}).Id(0);
+    EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2, {}, {last}), ElementsAre(1, 3));
+    devices[2].concerns = devices[3].concerns = 1;
+    EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2), ElementsAre(0, 1));
+  }
+  EXPECT_THAT(GpusFor(Pool(4, 2).devices(), scores, kPacked, 3), ElementsAre(0, 0, 2));
+}
+
+TEST(PreferTest, TiesLeaveWholeNumaNodesFree) {
+  PairScores scores(8);
+  for (int gpu = 0; gpu < 8; ++gpu) scores.SetNumaNode(gpu, gpu < 2 ? 0 : 1);
+  std::vector<PoolDevice> devices = Pool(8, 0).devices();
+  EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2), ElementsAre(0, 1));
+  EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2, {2}), ElementsAre(3, 4));
+  devices[7].concerns = 1;
+  EXPECT_THAT(GpusFor(devices, scores, kDistributed, 2), ElementsAre(2, 3));
+}
+
 // Size, membership, must-include, determinism and independence of the order of the request.
 TEST(PreferTest, PropertiesHoldUpToSixtyFourGpus) {
   std::mt19937 random(4711);

@@ -44,6 +44,25 @@ int MostMpsClients(const inventory::Gpu& gpu, const inventory::MachineState& mac
   return driver.value_or(0) < 590 ? 48 : 60;
 }
 
+// 0 if it is not known, and before Volta, where MPS has no limits.
+int Multiprocessors(const inventory::Gpu& gpu) {
+  if (!gpu.cores || !gpu.compute_capability || gpu.before_volta()) return 0;
+  return static_cast<int>(*gpu.cores) / (*gpu.compute_capability <= std::pair(8, 0) ? 64 : 128);
+}
+
+// Why CUDA probably cannot start in this share; empty if it can. Users found that it fails below
+// 20 % of an A16 and 5 % of a T4, which is two multiprocessors of each.
+std::string WhyTooSmall(const MpsShare& share, const inventory::Gpu& gpu) {
+  constexpr int kLeastPercentOfOne = 200;
+  constexpr std::uint64_t kLeastMib = 256;  // an estimate for a CUDA context
+  if (const int all = Multiprocessors(gpu); all > 0 && all * share.percent < kLeastPercentOfOne) {
+    return fmt::format("{} % of its {} multiprocessors, and CUDA needs about {} %", share.percent,
+                       all, (kLeastPercentOfOne + all - 1) / all);
+  }
+  if (share.memory_mib == 0 || share.memory_mib >= kLeastMib || gpu.before_volta()) return "";
+  return fmt::format("{}Mi of memory, and CUDA needs about {}Mi", share.memory_mib, kLeastMib);
+}
+
 class Sharer {
  public:
   Sharer(const config::Sharing& sharing, const inventory::MachineState& machine,
@@ -231,11 +250,23 @@ class Sharer {
     if (std::ranges::count(out_.conditions, condition) == 0) out_.conditions.push_back(condition);
   }
 
+  void CheckShareSize(const SharedResource& entry, const Device& device, const MpsShare& share) {
+    const inventory::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
+    const std::string why = gpu != nullptr ? WhyTooSmall(share, *gpu) : "";
+    if (why.empty()) return;
+    out_.conditions.push_back(
+        {.target = device.target(entry.offered_as),
+         .reason = Reason::kMpsShareTooSmall,
+         .message = fmt::format("{}: a share of the {} is probably too small to run: it has {}",
+                                entry.where.Text(), gpu->model(), why),
+         .next_step = "use fewer replicas, or raise computeLimit or memoryLimit"});
+  }
+
   void AddMps(const SharedResource& entry, Device& device) {
     const std::string why = WhyNoMps(device, entry.replicas);
     if (why.empty()) {
       device.mps = ShareOf(device, entry);
-      return;
+      return CheckShareSize(entry, device, *device.mps);
     }
     out_.conditions.push_back(
         {.target = device.target(""),

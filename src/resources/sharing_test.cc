@@ -191,6 +191,30 @@ TEST(SharingTest, MpsLimitsCanBeSetForEachResource) {
   EXPECT_THAT(two->conditions, ElementsAre(Warns("MpsOneShare", "its shares are on 2 GPUs")));
 }
 
+TEST(SharingTest, MpsSharesThatAreProbablyTooSmallHaveAWarning) {
+  const auto with = [](std::optional<unsigned> cores, std::pair<int, int> capability, int replicas,
+                       std::optional<std::uint64_t> memory_limit = {}) {
+    auto machine = TestGpus(1);
+    machine.gpus[0].cores = cores;
+    machine.gpus[0].compute_capability = capability;
+    config::SharedResource entry = TestEntry(0, kGpu, replicas);
+    entry.memory_limit = memory_limit;
+    return Load(Sharing({entry}, config::SharingStrategy::kMps), machine).value().conditions;
+  };
+  // An A16 and a T4, at the limits that their users have found.
+  EXPECT_THAT(with(1280, {8, 6}, 5), IsEmpty());
+  EXPECT_THAT(with(1280, {8, 6}, 6),
+              ElementsAre(Warns("MpsShareTooSmall",
+                                "16 % of its 10 multiprocessors, and CUDA needs about 20 %")));
+  EXPECT_THAT(with(2560, {7, 5}, 20), IsEmpty());
+  EXPECT_THAT(with(2560, {7, 5}, 22), ElementsAre(Warns("MpsShareTooSmall", "4 % of its 40")));
+  EXPECT_THAT(with(6912, {8, 0}, 48), IsEmpty());
+  EXPECT_THAT(with(std::nullopt, {8, 6}, 48), IsEmpty());
+  EXPECT_THAT(with(1280, {6, 1}, 16, 100 << 20), IsEmpty()) << "it has no limits";
+  EXPECT_THAT(with(6912, {8, 0}, 2, 100 << 20),
+              ElementsAre(Warns("MpsShareTooSmall", "100Mi of memory")));
+}
+
 TEST(SharingTest, MpsRefusesOnlyTheGpusThatItCannotShare) {
   auto machine = TestGpus(3);
   machine.gpus[1].compute_capability = {6, 0};

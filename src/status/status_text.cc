@@ -597,8 +597,15 @@ std::string RequestText(const NodeReport& node, const report::Preview& answer) {
         "These have the fastest links (NVLink first, then PCIe), and leave fast ones for the next "
         "pods.";
   }
-  if (answer.free > devices.size() && std::ranges::any_of(gpus, &GpuReport::degraded)) {
-    why += " Degraded GPUs come last.";
+  const auto is_warning_of_gpu = [](const Condition& each) {
+    return !each.target.gpu.empty() && (!each.blocks || each.target.gpu_instance);
+  };
+  if (answer.free > devices.size() && std::ranges::any_of(node.conditions, is_warning_of_gpu)) {
+    why += " GPUs with a warning come last.";
+  }
+  if (answer.free > devices.size() && devices.size() > 1 &&
+      node.HasCondition(Reason::kMixedModels)) {
+    why += " GPUs of one model come first.";
   }
   out += Wrap(why, 0);
   if (!links.empty()) {
