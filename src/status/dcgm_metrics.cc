@@ -37,6 +37,10 @@ Value OfRows(const Sample& sample) {
 Value Watts(const Sample& sample) {
   return sample.use.power_milliwatts ? Value(*sample.use.power_milliwatts / 1000.0) : std::nullopt;
 }
+// As in DCGM, it is 0 for a GPU that is not virtual.
+Value Licensed(const Sample& sample) {
+  return sample.vgpu ? Value(sample.vgpu_licensed) : Value(0);
+}
 
 enum class Kind {
   kGauge,
@@ -78,6 +82,7 @@ constexpr Field kFields[] = {
     {"UNCORRECTABLE_REMAPPED_ROWS", "Rows remapped after uncorrectable errors.",
      OfRows<&Rows::uncorrectable>, Kind::kCounter},
     {"ROW_REMAP_FAILURE", "1 if a row could not be remapped.", OfRows<&Rows::failure>},
+    {"VGPU_LICENSE_STATUS", "1 if the GPU is virtual and has a licence.", Licensed},
 };
 
 // A GPU, or a GPU instance.

@@ -36,7 +36,7 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
               "container": "main"}
     gauges = {"GPU_UTIL": 97, "FB_USED": 2048, "POWER_USAGE": 612, "GPU_TEMP": 71, "SM_CLOCK": 1980, "MEM_CLOCK": 2619,
               "MEMORY_TEMP": 64, "MEM_COPY_UTIL": 41, "ENC_UTIL": 5, "DEC_UTIL": 6, "XID_ERRORS": 0,
-              "ROW_REMAP_FAILURE": 0}
+              "ROW_REMAP_FAILURE": 0, "VGPU_LICENSE_STATUS": 0}
     counters = {"TOTAL_ENERGY_CONSUMPTION": 123456789012, "PCIE_REPLAY_COUNTER": 0, "ECC_DBE_VOL_TOTAL": 0,
                 "CORRECTABLE_REMAPPED_ROWS": 0, "UNCORRECTABLE_REMAPPED_ROWS": 0}
     served = plugin.get("/metrics")[1]
