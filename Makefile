@@ -113,9 +113,8 @@ go-programs: build/chart/helm
 driver-test: build  ## NVIDIA's real libraries and MPS programs, without a GPU (as root)
 	tests/driver/run.sh
 
-gpu-test: build build/dev/build.ninja  ## on a machine with a real GPU; changes nothing on it
-	cmake --build --preset dev -j $(JOBS) --target contract_test
-	tests/device.sh
+gpu-test: build  ## builds ndp, and tests this machine's real GPUs with it (docs/selftest.md)
+	$(BIN)/ndp selftest
 
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo

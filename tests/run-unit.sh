@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
-# Runs the unit tests of the dev build: one program for each module, and the contract suite. Shows the
-# output only of a program that fails.
+# Runs the unit tests of the dev build: one program for each module. Shows the output only of a
+# program that fails.
 # Usage: tests/run-unit.sh [--changed]     only programs that were built after they last passed
 set -uo pipefail
 cd "$(dirname "$0")/../build/dev"
 mkdir -p passed
 
 run() {
-  local command=("bin/$1" --gtest_brief=1)
-  [ "$1" != contract_test ] || command=(../../tests/contract/run.sh bin)
   rm -f "passed/$1"
-  if timeout 300 "${command[@]}" >"passed/$1.log" 2>&1; then
+  if timeout 300 "bin/$1" --gtest_brief=1 >"passed/$1.log" 2>&1; then
     touch "passed/$1"
   else
     cat "passed/$1.log"
@@ -26,7 +24,6 @@ changed() {
   case $1 in
     cdi_test) inputs+=(../../tests/golden) ;;
     config_test) inputs+=(../../docs) ;;
-    contract_test) inputs+=(bin/ndp-sim ../../tests/contract) ;;
   esac
   [ ! -f "passed/$1" ] || [ -n "$(find "${inputs[@]}" -newer "passed/$1" -print -quit)" ]
 }

@@ -43,7 +43,7 @@ int RunNvidiaSmi(const std::string& dir, const std::vector<std::string>& args) {
   if (action == "--query-gpu=persistence_mode --format=csv,noheader") {
     return SmiAnswer(0, gpu.persistence_mode > 0 ? "Enabled" : "Disabled");
   }
-  if (action.starts_with("--query-compute-apps=")) return 0;  // CUDA is not simulated
+  if (action.starts_with("--query-compute-apps=")) return 0;  // CUDA's processes are not tracked
   if (action == "-pm 0" || action == "-pm 1") {
     return change([&](Gpu& changed) { changed.persistence_mode = action == "-pm 1" ? 1 : 0; });
   }

@@ -18,5 +18,5 @@ ndp_library(NAME sim_machine LAYER 4
   TEST_LINK ${CMAKE_DL_LIBS})
 target_sources(ndp_sim_machine PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/built_in.cc)
 if(NDP_TESTS)
-  add_dependencies(sim_machine_test sim_nvml sim_mps)
+  add_dependencies(sim_machine_test sim_nvml sim_cuda sim_mps)
 endif()

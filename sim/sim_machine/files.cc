@@ -191,6 +191,7 @@ void AddPackage(Files& files, const Machine& machine, const std::string& root) {
   }
   files[libraries + "gbm/nvidia-drm_gbm.so"] = LinkTo("../libnvidia-allocator.so.1");
 
+  files[libraries + "libcuda.so." + version] = {.kind = Kind::kCuda, .mode = 0755};
   File& nvml = files[libraries + "libnvidia-ml.so." + version];
   nvml = {.kind = Kind::kLibrary, .mode = 0755};
   for (unsigned i = 0; i < machine.rule_count; ++i) {
@@ -448,6 +449,10 @@ Status Write(const fs::path& path, const File& file) {
       break;
     case Kind::kDevice:
       return MakeDevice(path, file);
+    case Kind::kCuda: {
+      NDP_TRY(const std::string library, OwnFile("libcuda.so.1"));
+      return write(library);
+    }
     case Kind::kMpsControl: {
       NDP_TRY(const std::string program, OwnFile("nvidia-cuda-mps-control"));
       return write(program);

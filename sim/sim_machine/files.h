@@ -23,6 +23,7 @@ struct File {
     kDevice,
     kLibrary,        // the simulated libnvidia-ml.so.1 without the functions in `text`
     kReplayLibrary,  // the replay library with only the functions in `text`
+    kCuda,           // the simulated libcuda.so.1
     kMpsControl,     // the stand-in for nvidia-cuda-mps-control
   };
   Kind kind = Kind::kText;

@@ -86,6 +86,9 @@ Result<Simulation> Simulation::Up(const fs::path& dir, const ProfileOptions& pro
   NDP_TRY([[maybe_unused]] const bool written, os::AtomicWriteFile(state, bytes, {.mode = 0666}));
   NDP_TRY(Simulation simulation, Open(dir));
   NDP_TRY(ReplaceFiles(root, {}, FilesOf(simulation.machine())));
+  NDP_TRY(os::MakeDirectory((root / kStateInSys).parent_path()));
+  std::error_code without_links;  // then libcuda works only outside of containers
+  fs::create_hard_link(state, root / kStateInSys, without_links);
   return simulation;
 }
 

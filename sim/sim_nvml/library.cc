@@ -89,7 +89,11 @@ Return Library::Init(unsigned function, unsigned flags) {
   const Return status = state_->Read([&](const Machine& machine) {
     *view = {.driver_loads = machine.driver_loads, .slots = {}, .mig = {}};
     if (!machine.driver_loaded) return kDriverNotLoaded;
-    if (file != std::string("libnvidia-ml.so.") + machine.driver_version) return kVersionMismatch;
+    // A mount in a container may have a name without the version.
+    if (file != "libnvidia-ml.so.1" &&
+        file != std::string("libnvidia-ml.so.") + machine.driver_version) {
+      return kVersionMismatch;
+    }
     // Which error a real driver returns then is not known.
     if (machine.gpu_count == 0 && (flags & abi::kInitNoGpus) == 0) return kNotFound;
     for (unsigned i = 0; attach && i < machine.gpu_count; ++i) {

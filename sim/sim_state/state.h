@@ -130,6 +130,8 @@ struct Gpu {
   Number temperature = 34, shutdown_temperature = -1;
   Number ecc_errors = 0;  // uncorrected, since the GPU was initialised
   Number compute_mode = 0;
+  Number cuda_fault = 0;  // of its kernels
+  static constexpr Number kCudaFlipsBit = 1, kCudaHangs = 2, kCudaCrashes = 3;
   Number passed_through = 0;
   Number hides_mig_profiles = 0;
   Number persistenced_socket = 1;  // 0: clients cannot ask nvidia-persistenced to let go
@@ -222,6 +224,8 @@ struct alignas(4096) StateFileContent {
 
 // Where the state file is, below the machine's root.
 inline constexpr char kStatePath[] = ".ndp-sim/state";
+// A hard link to it, for a container that has only the /sys of the machine.
+inline constexpr char kStateInSys[] = "sys/kernel/ndp-sim";
 
 class StateFile {
  public:

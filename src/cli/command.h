@@ -33,6 +33,7 @@ int RunMps(const std::string& name, const std::vector<std::string>& args);
 int RunRelease(const std::string& name, const std::vector<std::string>& args);
 int RunReset(const std::string& name, const std::vector<std::string>& args);
 int RunResume(const std::string& name, const std::vector<std::string>& args);
+int RunSelftest(const std::string& name, const std::vector<std::string>& args);
 int RunStatus(const std::string& name, const std::vector<std::string>& args);
 int RunTopology(const std::string& name, const std::vector<std::string>& args);
 

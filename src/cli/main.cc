@@ -5,6 +5,7 @@
 #include "cli/control.h"
 #include "compat/commands.h"
 #include "record/recorder.h"
+#include "selftest/kernel.h"
 
 namespace ndp::cli {
 namespace {
@@ -51,6 +52,7 @@ constexpr Command kCommands[] = {
     {"service", "", "the same as a systemd service, before the kubelet", RunService, true},
     {"status", "", "show which GPUs are available, and what to do about the others", RunStatus},
     {"doctor", "", "check this node, also if the plugin does not run", RunDoctor},
+    {"selftest", "", "prove that containers can compute on the GPUs", RunSelftest},
     {"topology", "", "show how GPUs are connected, and which ones a pod would get", RunTopology},
     {"health", "", "keep pods off a GPU, or clear its faults", RunAnyHealth},
     {"reset", "", "reset a GPU as soon as no pod holds it", RunReset},
@@ -63,6 +65,7 @@ constexpr Command kCommands[] = {
     {"mps-control-daemon", "mps-control-daemon", "run the MPS control daemons of this node", RunMps,
      true},
     {"examine", "", "", compat::RunExamine},
+    {selftest::kKernelCommand, "", "", selftest::RunKernelCommand},
 };
 
 }  // namespace

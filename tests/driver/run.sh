@@ -17,6 +17,13 @@ if [[ -z ${NDP_PRIVATE_DEV:-} ]]; then
     exit 1
   fi
   tests/driver/unpack.sh 535 550
+  if ! cmp -s tests/driver/cuda-requirements.txt build/driver/cuda/requirements.txt; then
+    tests/setup-venv.sh
+    rm -rf build/driver/cuda
+    build/venv/bin/pip install --quiet --disable-pip-version-check --no-deps --target build/driver/cuda \
+      -r tests/driver/cuda-requirements.txt
+    cp tests/driver/cuda-requirements.txt build/driver/cuda/requirements.txt
+  fi
   NDP_PRIVATE_DEV=1 exec unshare --mount --pid --fork --kill-child --mount-proc tests/driver/run.sh "$@"
 fi
 

@@ -1,0 +1,79 @@
+// The command line of `ndp selftest`.
+#include "selftest/selftest.h"
+
+#include "base/duration.h"
+#include "base/path.h"
+#include "cli/command.h"
+#include "cli/doctor.h"
+#include "config/load.h"
+#include "config/variables.h"
+#include "nvml/driver_search.h"
+#include "os/host_fs.h"
+
+namespace ndp::cli {
+namespace {
+
+// The plugin's own pod has the kubelet's directory, and is tested like the node.
+bool IsWorkloadPod(const selftest::SelftestOptions& options) {
+  return config::ProcessEnv("KUBERNETES_SERVICE_HOST") && options.common.host_root == "/" &&
+         options.common.driver_root_ctr_path == "/" &&
+         !os::HostFs(options.kubelet_directory).IsDirectory("/");
+}
+
+}  // namespace
+
+int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
+  Arguments arguments(name,
+                      "Checks the driver, gets each GPU from a temporary plugin, and runs a small "
+                      "CUDA kernel on each free one. Only --change changes anything. Exit status: "
+                      "0 passed, 1 failed, 3 no kernel has run.");
+  arguments.Examples({{"ndp selftest", "on a node, or in a pod that has a GPU"},
+                      {"ndp selftest --change 0 --dry-run", "what --change would do"}});
+  selftest::SelftestOptions options;
+  std::string& driver_root = options.common.driver_root_ctr_path;
+  std::string& host_root = options.common.host_root;
+  driver_root = config::ProcessEnv("DRIVER_ROOT_CTR_PATH")
+                    .value_or(config::ProcessEnv("CONTAINER_DRIVER_ROOT").value_or(""));
+  host_root = config::VariableValue(config::Program::kDevicePlugin, config::Kind::kText,
+                                    "HOST_ROOT", config::ProcessEnv("HOST_ROOT").value_or("/"))
+                  .value_or("/");
+  std::string output = "text";
+  std::string timeout = "60s";
+  std::string kubelet_socket;
+  arguments.Option("-o,--output", output, "text or json [text]", {"text", "json"});
+  arguments.Option("--timeout", timeout, "how long one call of the driver may take [60s]");
+  arguments.Option("--change", options.change,
+                   "for a spare machine: reset and divide this GPU (index, UUID or PCI address), "
+                   "and restore it");
+  arguments.Flag("--dry-run", options.dry_run, "with --change: only show what it would do");
+  AddSocketOption(arguments, kubelet_socket);
+  arguments.Path("--driver-root-ctr-path", driver_root,
+                 "where this process sees the driver root [detected] [$DRIVER_ROOT_CTR_PATH]");
+  arguments.Path("--host-root", host_root,
+                 "where this process sees /proc and /sys [/] [$HOST_ROOT]");
+  if (const auto status = arguments.Parse(args)) return *status;
+  if (options.dry_run && options.change.empty()) {
+    return RefuseArguments(name, "--dry-run needs --change GPU; without it nothing is changed");
+  }
+  options.limit = ParseDuration(timeout).value_or({});
+  if (options.limit < std::chrono::seconds(1) || options.limit > std::chrono::hours(1)) {
+    return RefuseArguments(name, "--timeout: expected a time from 1s to 1h, e.g. 120s");
+  }
+  host_root = host_root.empty() ? "/" : AbsoluteFrom(host_root);
+  const std::string mounted = config::Common().driver_root_ctr_path;
+  driver_root = AbsoluteFrom(driver_root);
+  // The GPU Operator has the node's / at /host.
+  if (driver_root.empty() && os::HostFs(mounted).Exists("/") &&
+      !os::HostFs(mounted).IsDirectory("/usr") && os::HostFs("/host").IsDirectory("/usr")) {
+    driver_root = "/host";
+  }
+  if (driver_root.empty()) driver_root = nvml::DetectDriverRoot(mounted, os::HostFs(host_root));
+  options.kubelet_directory = SocketDirectory(kubelet_socket);
+  options.in_pod = IsWorkloadPod(options);
+
+  selftest::Checklist list(output == "json", UsesColour());
+  selftest::RunChecks(options, list);
+  return list.Finish();
+}
+
+}  // namespace ndp::cli

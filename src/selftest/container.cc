@@ -1,0 +1,204 @@
+#include "selftest/container.h"
+
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <link.h>
+#include <linux/capability.h>
+#include <sched.h>
+#include <sys/mount.h>
+#include <sys/prctl.h>
+#include <sys/statvfs.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdlib>
+#include <functional>
+#include <set>
+#include <vector>
+
+#include "base/path.h"
+#include "base/text.h"
+#include "config/load.h"
+#include "os/file.h"
+#include "os/host_fs.h"
+#include "selftest/child.h"
+#include "selftest/driver_checks.h"
+#include "selftest/kernel.h"
+
+namespace ndp::selftest {
+namespace {
+
+namespace fs = std::filesystem;
+
+// The answer has each library there, and in the directory of Debian's loader too.
+constexpr char kAnswerLibraries[] = "/usr/lib64";
+constexpr char kOwnProgram[] = "/proc/self/exe";
+constexpr char kProgramInContainer[] = "/ndp";
+
+Status Succeeded(long result, const std::string& what) {
+  return result == 0 ? Status() : ErrnoError(errno, what);
+}
+
+// NOLINTBEGIN(concurrency-mt-unsafe): the child has one thread.
+void SetVariable(const std::string& name, const std::string& value) {
+  setenv(name.c_str(), value.c_str(), /*replace=*/1);
+}
+
+// Debian's Abseil needs the options of AddressSanitizer, in builds that have it.
+void SetVariables(const DeviceAnswer& answer) {
+  const auto sanitizer = config::ProcessEnv("ASAN_OPTIONS");
+  clearenv();
+  if (sanitizer) SetVariable("ASAN_OPTIONS", *sanitizer);
+  for (const auto& [name, value] : answer.variables) SetVariable(name, value);
+}
+// NOLINTEND(concurrency-mt-unsafe)
+
+Status EnterNamespace(const fs::path& root) {
+  NDP_TRY(os::MakeDirectory(root));
+  NDP_TRY(Succeeded(unshare(CLONE_NEWNS), "make a mount namespace"));
+  NDP_TRY(Succeeded(mount(nullptr, "/", nullptr, MS_REC | MS_PRIVATE, nullptr),
+                    "make the mounts private"));
+  return Succeeded(mount("selftest", root.c_str(), "tmpfs", 0, "mode=0755"), "mount a tmpfs");
+}
+
+// Read-only. A device can still be written then, but its owner and mode cannot be changed.
+Status Bind(const fs::path& source, const fs::path& root, const std::string& path) {
+  const fs::path target = os::HostFs(root).Path(path);
+  std::error_code ignored;
+  const bool directory = fs::is_directory(source, ignored);
+  NDP_TRY(os::MakeDirectory(directory ? target : target.parent_path()));
+  if (!directory) os::UniqueFd(open(target.c_str(), O_CREAT | O_RDONLY | O_CLOEXEC, 0644)).Reset();
+  const std::string what = "mount " + source.string();
+  NDP_TRY(
+      Succeeded(mount(source.c_str(), target.c_str(), nullptr, MS_BIND | MS_REC, nullptr), what));
+  if (path == "/proc") return {};  // libcuda names its threads there
+  // In a user namespace the other flags must stay. Those of statvfs have the same values.
+  struct statvfs now{};
+  NDP_TRY(Succeeded(statvfs(target.c_str(), &now), what));
+  const unsigned long kept = now.f_flag & (ST_NOSUID | ST_NOEXEC);
+  const auto remount = [&](unsigned long flags) {
+    return mount(nullptr, target.c_str(), nullptr, MS_REMOUNT | MS_BIND | MS_RDONLY | flags,
+                 nullptr);
+  };
+  return remount(kept) == 0 ? Status() : Succeeded(remount(kept | MS_NODEV), what);
+}
+
+// What an image would bring: the loader and the libraries of this program, and the rest of glibc.
+std::vector<std::string> ImageLibraries() {
+  for (const char* name : {"libdl.so.2", "libpthread.so.0", "librt.so.1", "libgcc_s.so.1"}) {
+    dlopen(name, RTLD_LAZY);
+  }
+  std::vector<std::string> files;
+  dl_iterate_phdr(
+      [](dl_phdr_info* object, std::size_t, void* to) {
+        if (object->dlpi_name[0] == '/') {
+          static_cast<std::vector<std::string>*>(to)->emplace_back(object->dlpi_name);
+        }
+        return 0;
+      },
+      &files);
+  return files;
+}
+
+// With its privileges, libcuda would create the nodes of all other GPUs.
+Status DropPrivileges() {
+  __user_cap_header_struct header{.version = _LINUX_CAPABILITY_VERSION_3, .pid = 0};
+  __user_cap_data_struct none[_LINUX_CAPABILITY_U32S_3] = {};
+  NDP_TRY(Succeeded(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "drop privileges"));
+  return Succeeded(syscall(SYS_capset, &header, none), "drop privileges");
+}
+
+Status EnterContainer(const SelftestOptions& options, const fs::path& root,
+                      const DeviceAnswer& answer) {
+  NDP_TRY(EnterNamespace(root));
+  std::map<std::string, std::string> sources = answer.mounts;
+  sources.insert(answer.device_nodes.begin(), answer.device_nodes.end());
+  std::set<std::string> directories;
+  for (const std::string& file : ImageLibraries()) {
+    sources.emplace(file, file);
+    directories.emplace(ParentPath(file));
+  }
+  for (const char* path : {"/proc", "/dev/null", "/dev/zero", "/dev/urandom"}) {
+    sources.emplace(path, path);
+  }
+  sources.emplace("/sys", os::HostFs(options.common.host_root).Path("/sys"));
+  std::error_code ignored;
+  sources.emplace(kProgramInContainer, fs::read_symlink(kOwnProgram, ignored));
+  for (const auto& [path, source] : sources) NDP_TRY(Bind(source, root, path));
+  for (const char* path : {"tmp", "dev/shm"}) NDP_TRY(os::MakeDirectory(root / path));
+  NDP_TRY(Succeeded(chroot(root.c_str()), "change the root"));
+  NDP_TRY(Succeeded(chdir("/"), "change the root"));
+
+  SetVariables(answer);
+  std::string search = kAnswerLibraries;
+  for (const std::string& directory : directories) search += ":" + directory;
+  SetVariable("LD_LIBRARY_PATH", search);
+  return DropPrivileges();
+}
+
+Status LinkLibraries(const fs::path& directory, const std::string& uuid,
+                     const DeviceAnswer& answer) {
+  std::error_code ignored;
+  fs::remove_all(directory, ignored);
+  NDP_TRY(os::MakeDirectory(directory));
+  for (const auto& [path, source] : answer.mounts) {
+    if (ParentPath(path) != kAnswerLibraries) continue;
+    const fs::path link = directory / BaseName(path);
+    NDP_TRY(Succeeded(symlink(source.c_str(), link.c_str()), "create " + link.string()));
+  }
+  SetVariables(answer);
+  SetVariable("LD_LIBRARY_PATH", directory);
+  SetVariable("CUDA_VISIBLE_DEVICES", uuid);
+  SetVariable("CUDA_MPS_PIPE_DIRECTORY", directory);  // so it finds no MPS daemon of the node
+  return {};
+}
+
+// `prepare` runs in the child. `alone`: CUDA must see no other device.
+CheckResult ExecKernel(const SelftestOptions& options, const char* program, const std::string& uuid,
+                       bool alone, const std::function<Status()>& prepare) {
+  const auto result = AskChild(options.limit, [&] {
+    BeginStep("the setup of the container");
+    Status started = prepare();
+    if (started.ok()) {
+      SetVariable("CUDA_CACHE_DISABLE", "1");  // it would write below $HOME
+      execl(program, "ndp", kKernelCommand, uuid.c_str(), alone ? "alone" : "", nullptr);
+      started = ErrnoError(errno, "start the program");
+    }
+    SendValue(CheckToDoc({Outcome::kFailed, "",
+                          "a container would not start: " + started.error().message(),
+                          "check the driver's files and device nodes with `ndp doctor`"}));
+  });
+  if (result.ok()) return CheckFromDoc(*result);
+  return {Interrupted() ? Outcome::kSkipped : Outcome::kFailed, "", result.error().message(),
+          Interrupted() ? "" : kKernelLogStep};
+}
+
+}  // namespace
+
+Status TryNamespace(const SelftestOptions& options, const fs::path& scratch) {
+  NDP_TRY(const doc::Value refusal, AskChild(options.limit, [&] {
+            Status made = EnterNamespace(scratch / "root");
+            if (made.ok()) made = Succeeded(chroot((scratch / "root").c_str()), "change the root");
+            SendValue(made.ok() ? "" : made.error().message());
+          }));
+  return refusal.Text().empty() ? Status() : Error(Code::kPermissionDenied, refusal.Text());
+}
+
+CheckResult RunKernelInContainer(const SelftestOptions& options, const fs::path& scratch,
+                                 const std::string& uuid, const DeviceAnswer& answer) {
+  return ExecKernel(options, kProgramInContainer, uuid, /*alone=*/true,
+                    [&] { return EnterContainer(options, scratch / "root", answer); });
+}
+
+CheckResult RunKernelWithoutNamespace(const SelftestOptions& options, const fs::path& scratch,
+                                      const std::string& uuid, const DeviceAnswer& answer) {
+  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/true,
+                    [&] { return LinkLibraries(scratch / "libraries", uuid, answer); });
+}
+
+CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid) {
+  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [] { return Status(); });
+}
+
+}  // namespace ndp::selftest

@@ -1,0 +1,31 @@
+// Does what a container runtime would do with an answer to Allocate, and runs the kernel there.
+#pragma once
+
+#include <filesystem>
+#include <string>
+
+#include "selftest/plugin_client.h"
+#include "selftest/selftest.h"
+
+namespace ndp::selftest {
+
+// The results of these have no name. `scratch` is a directory of our own; `uuid` is that of the GPU
+// or MIG device.
+
+// Whether we may make a mount namespace.
+Status TryNamespace(const SelftestOptions& options, const std::filesystem::path& scratch);
+
+// In a mount namespace that has only this program, /proc, /sys and what the answer gives.
+CheckResult RunKernelInContainer(const SelftestOptions& options,
+                                 const std::filesystem::path& scratch, const std::string& uuid,
+                                 const DeviceAnswer& answer);
+
+// With the libraries of the answer first, but also with all other files of this system.
+CheckResult RunKernelWithoutNamespace(const SelftestOptions& options,
+                                      const std::filesystem::path& scratch, const std::string& uuid,
+                                      const DeviceAnswer& answer);
+
+// With the files and variables that we have. An empty `uuid` means the first device.
+CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid);
+
+}  // namespace ndp::selftest

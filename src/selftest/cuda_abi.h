@@ -1,0 +1,41 @@
+// The calls of libcuda that the kernel needs. tests/driver/cuda_abi_check.cc compares this with
+// NVIDIA's header.
+#pragma once
+
+#include <cstddef>
+
+namespace ndp::selftest::cuda {
+
+using Device = int;
+using Handle = void*;  // of a context, module, function or stream
+using Address = unsigned long long;
+struct Uuid {
+  unsigned char bytes[16];
+};
+
+inline constexpr int kOutOfMemory = 2;
+inline constexpr int kDeviceUnavailable = 46;
+inline constexpr int kNoDevice = 100;
+inline constexpr int kJitCompilerNotFound = 221;
+inline constexpr int kSystemNotReady = 802;
+inline constexpr int kSystemDriverMismatch = 803;
+
+// The symbol and its parameters. Each returns a status, which is 0 for success.
+#define NDP_CUDA_CALLS(CALL)                                                               \
+  CALL(cuInit, unsigned)                                                                   \
+  CALL(cuGetErrorName, int, const char**)                                                  \
+  CALL(cuDeviceGetCount, int*)                                                             \
+  CALL(cuDeviceGet, Device*, int)                                                          \
+  CALL(cuDeviceGetUuid_v2, Uuid*, Device)                                                  \
+  CALL(cuDevicePrimaryCtxRetain, Handle*, Device)                                          \
+  CALL(cuCtxSetCurrent, Handle)                                                            \
+  CALL(cuCtxSynchronize)                                                                   \
+  CALL(cuModuleLoadData, Handle*, const void*)                                             \
+  CALL(cuModuleGetFunction, Handle*, Handle, const char*)                                  \
+  CALL(cuMemAlloc_v2, Address*, std::size_t)                                               \
+  CALL(cuMemcpyHtoD_v2, Address, const void*, std::size_t)                                 \
+  CALL(cuMemcpyDtoH_v2, void*, Address, std::size_t)                                       \
+  CALL(cuLaunchKernel, Handle, unsigned, unsigned, unsigned, unsigned, unsigned, unsigned, \
+       unsigned, Handle, void**, void**)
+
+}  // namespace ndp::selftest::cuda

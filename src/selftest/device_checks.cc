@@ -1,0 +1,137 @@
+#include "selftest/device_checks.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <functional>
+#include <utility>
+
+#include "base/path.h"
+#include "base/text.h"
+#include "cdi/cuda_links.h"
+#include "selftest/container.h"
+#include "selftest/gpu_use.h"
+#include "selftest/plugin_client.h"
+
+namespace ndp::selftest {
+namespace {
+
+// Calls `check` with the UUID of the GPU, or of each of its MIG devices.
+void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
+                   const std::function<CheckResult(const FoundGpu&, const std::string&)>& check) {
+  for (const FoundGpu& gpu : gpus) {
+    std::vector<std::pair<std::string, std::string>> devices;  // name and UUID
+    if (!gpu.mig_on) devices.emplace_back(gpu.name() + " kernel", gpu.uuid);
+    for (const FoundMigDevice& mig : gpu.mig_devices) {
+      devices.emplace_back(
+          fmt::format("{} MIG {} ({}) kernel", gpu.name(), devices.size(), mig.profile), mig.uuid);
+    }
+    if (devices.empty()) {
+      list.Add(
+          {Outcome::kSkipped, gpu.name() + " kernel", "it is in MIG mode, and has no devices"});
+    }
+    for (const auto& [name, uuid] : devices) {
+      if (Interrupted()) return;
+      list.Begin(name);
+      CheckResult result = check(gpu, uuid);
+      result.name = name;
+      list.AddKernel(std::move(result));
+    }
+  }
+}
+
+CheckResult WhyWithheld(const report::NodeReport& node, const FoundGpu& gpu) {
+  for (const report::ConditionReport& each : node.conditions) {
+    if (!each.target.Overlaps({.gpu = gpu.uuid})) continue;
+    if (!each.blocks && each.reason != Reason::kNotOffered) continue;
+    return {Outcome::kFailed, "", "pods would not get it: " + each.message,
+            each.next_step.empty() ? kDoctorStep : each.next_step};
+  }
+  return {Outcome::kFailed, "", "the plugin does not offer it", kDoctorStep};
+}
+
+// In a container, the plugin takes its directory for that of the kubelet.
+DeviceAnswer WithOwnLinks(DeviceAnswer answer, const TemporaryPlugin& plugin) {
+  for (auto& [path, source] : answer.mounts) {
+    if (BaseName(source) == cdi::kCudaLinksDirectory) source = plugin.sockets() / BaseName(source);
+  }
+  return answer;
+}
+
+// GPUs that the driver does not list have had no check so far.
+void AddMissingGpus(const report::NodeReport& node, Checklist& list) {
+  for (const report::ConditionReport& each : node.conditions) {
+    if (each.reason != Reason::kGpuMissing) continue;
+    list.Add({Outcome::kFailed, "PCI bus", each.message,
+              each.next_step.empty() ? kKernelLogStep : each.next_step});
+  }
+}
+
+}  // namespace
+
+void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
+                  const std::vector<FoundGpu>& gpus, Checklist& list) {
+  list.Begin("plugin");
+  const auto node = plugin.AwaitDevices();
+  std::vector<std::string> resources;
+  std::vector<std::string> offers;
+  if (node.ok()) {
+    AddMissingGpus(*node, list);
+    for (const report::ResourceReport& each : node->resources) {
+      resources.push_back(each.name);
+      offers.push_back(fmt::format("{} × {}", each.healthy, each.name));
+    }
+  }
+  const auto answers =
+      node.ok() ? AskForEachDevice(plugin.sockets(), resources, options.limit) : node.error();
+  if (!answers.ok()) {
+    if (!Interrupted())
+      list.Add({Outcome::kFailed, "plugin", answers.error().message(), kDoctorStep});
+    return;
+  }
+  if (std::ranges::any_of(*answers, [](const auto& each) { return each.second.healthy; })) {
+    list.Add({Outcome::kPassed, "plugin", "it lists, prefers and allocates " + Join(offers, ", ")});
+  } else {
+    list.Add({Outcome::kSkipped, "plugin", "it has no Healthy device to ask for"});
+  }
+
+  const Status contained = TryNamespace(options, plugin.directory());
+  if (!contained.ok()) {
+    list.Add({Outcome::kSkipped, "container",
+              "kernels run without a mount namespace: " + contained.error().message(),
+              "run it as root, to see whether the answer has all that a container needs"});
+  }
+  ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
+    const auto found = answers->find(uuid);
+    if (found == answers->end() || !found->second.healthy) return WhyWithheld(*node, gpu);
+    if (!found->second.error.empty())
+      return {Outcome::kFailed, "", found->second.error, kDoctorStep};
+    if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
+    // As late as possible, because a pod can come at any time.
+    if (std::string user = FindUser(options, gpu); !user.empty()) {
+      return {Outcome::kSkipped, "", std::move(user)};
+    }
+    const DeviceAnswer answer = WithOwnLinks(found->second, plugin);
+    CheckResult result = contained.ok()
+                             ? RunKernelInContainer(options, plugin.directory(), uuid, answer)
+                             : RunKernelWithoutNamespace(options, plugin.directory(), uuid, answer);
+    if (result.outcome == Outcome::kPassed) {
+      result.message += contained.ok() ? ", in a container" : ", without a container";
+    }
+    return result;
+  });
+}
+
+void CheckOwnDevices(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                     Checklist& list) {
+  ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
+    if (std::string user = FindUser(options, gpu); !user.empty()) {
+      return {Outcome::kSkipped, "", std::move(user)};
+    }
+    CheckResult result = RunKernelHere(options, uuid);
+    if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
+    return result;
+  });
+}
+
+}  // namespace ndp::selftest

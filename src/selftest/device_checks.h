@@ -1,0 +1,21 @@
+// For each GPU or MIG device: gets it from the plugin, and runs the kernel on it.
+#pragma once
+
+#include <vector>
+
+#include "selftest/driver_checks.h"
+#include "selftest/temporary_plugin.h"
+
+namespace ndp::selftest {
+
+// The plugin has been started.
+void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
+                  const std::vector<FoundGpu>& gpus, Checklist& list);
+
+// Of a pod, which has got them already.
+void CheckOwnDevices(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                     Checklist& list);
+
+inline constexpr char kDoctorStep[] = "run `ndp doctor`";
+
+}  // namespace ndp::selftest

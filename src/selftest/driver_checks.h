@@ -1,0 +1,43 @@
+// Checks what ndp believes about NVML, and finds the GPUs for the later checks.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "selftest/selftest.h"
+
+namespace ndp::selftest {
+
+struct FoundMigDevice {
+  std::string uuid, profile;
+  std::string place;  // the same if the device is created again in its place; only for --change
+};
+
+struct FoundGpu {
+  unsigned index = 0;
+  std::string uuid, pci_bus_id;
+  bool has_mig = false, mig_on = false, mig_pending = false;
+  std::vector<FoundMigDevice> mig_devices;
+  // Only for --change: the GPU instances with their places, and why they could not be made again.
+  std::string mig_instances, mig_obstacle;
+
+  std::string name() const { return "GPU " + std::to_string(index); }
+};
+
+struct FoundMachine {
+  std::string platform;        // inventory::PlatformName
+  std::vector<FoundGpu> gpus;  // those that have passed
+};
+
+// Not set if the driver cannot be used, or has no GPU.
+std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklist& list);
+
+// As it is now, in a new session.
+Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gpu);
+
+inline constexpr char kKernelLogStep[] =
+    "look for NVRM messages in the kernel log (dmesg); drain and reboot the node";
+
+}  // namespace ndp::selftest

@@ -1,0 +1,58 @@
+#include "selftest/selftest.h"
+
+#include "selftest/change.h"
+#include "selftest/child.h"
+#include "selftest/device_checks.h"
+#include "selftest/driver_checks.h"
+#include "selftest/gpu_use.h"
+#include "selftest/temporary_plugin.h"
+
+namespace ndp::selftest {
+namespace {
+
+// Before the driver is opened, because that would keep a reset of the node's plugin from working.
+bool MayBegin(const SelftestOptions& options, Checklist& list) {
+  if (!options.change.empty()) {
+    const std::string other =
+        options.in_pod ? "a pod cannot see who else uses the node" : FindOtherPlugin(options);
+    return other.empty() || list.Add({Outcome::kFailed, "change", other, kSpareMachineStep});
+  }
+  const std::string maintenance = FindMaintenance(options);
+  if (maintenance.empty()) return true;
+  list.Add({Outcome::kSkipped, "driver", maintenance, "try again when `ndp status` shows its end"});
+  return false;
+}
+
+void CheckMachine(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
+  if (options.in_pod) {
+    // Tegra may have a GPU without NVML.
+    return CheckOwnDevices(options, machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus,
+                           list);
+  }
+  if (machine.platform != "nvml") {
+    list.Add({Outcome::kSkipped, "kernel",
+              "on " + machine.platform + ", only NVIDIA's runtime can make a container",
+              "run `ndp selftest` in a pod that has a GPU, as `helm test` does"});
+    return;
+  }
+  if (!options.change.empty()) return CheckChanges(options, machine, list);
+  TemporaryPlugin plugin(options);
+  if (const Status started = plugin.Start({}); !started.ok()) {
+    list.Add({Outcome::kFailed, "plugin", started.error().message(),
+              "set TMPDIR to a directory with a short path that you may write"});
+    return;
+  }
+  CheckDevices(options, plugin, machine.gpus, list);
+}
+
+}  // namespace
+
+void RunChecks(const SelftestOptions& options, Checklist& list) {
+  CatchInterrupts();
+  if (!MayBegin(options, list)) return;
+  const auto machine = CheckDriver(options, list);
+  if (machine && !Interrupted()) CheckMachine(options, *machine, list);
+  if (Interrupted()) list.Add({Outcome::kFailed, "selftest", "interrupted", "run it again"});
+}
+
+}  // namespace ndp::selftest

@@ -1,3 +1,0 @@
-if(NDP_TESTS)
-  add_subdirectory(contract)
-endif()

@@ -1,6 +1,0 @@
-add_executable(contract_test driver_contract_test.cc)
-target_include_directories(contract_test PRIVATE ${CMAKE_SOURCE_DIR})
-if(NDP_PCH)
-  target_precompile_headers(contract_test REUSE_FROM ndp_test_pch)
-endif()
-target_link_libraries(contract_test PRIVATE ndp::nvml GTest::gmock GTest::gtest_main)

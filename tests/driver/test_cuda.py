@@ -1,0 +1,55 @@
+"""The CUDA part of `ndp selftest` against NVIDIA's assembler, header and libcuda. No GPU runs the kernel."""
+
+import json
+import pathlib
+import re
+import subprocess
+
+import pytest
+import realdriver
+from simnode import BIN, LIMIT_S
+
+ROOT = pathlib.Path(__file__).parents[2]
+CUDA = ROOT / "build/driver/cuda/nvidia"
+ABI = (ROOT / "src/selftest/cuda_abi.h").read_text()
+
+
+@pytest.mark.parametrize(("folder", "oldest", "newest"), [("cuda_nvcc", "35", "90"), ("cu13", "75", "121")])
+def test_ptxas_takes_the_kernel_of_the_program_for_every_gpu(tmp_path, folder, oldest, newest):
+    (kernel,) = set(re.findall(rb"\.version \d[^\0]*\.entry[^\0]*", (BIN / "ndp").read_bytes()))
+    (tmp_path / "kernel.ptx").write_bytes(kernel)
+    ptxas = CUDA / folder / "bin/ptxas"
+    gpus = sorted(set(re.findall(r"'sm_(\d+)'", subprocess.check_output([ptxas, "--help"], text=True))), key=int)
+    assert (gpus[0], gpus[-1]) == (oldest, newest)
+    for gpu in gpus:
+        subprocess.run([ptxas, f"--gpu-name=sm_{gpu}", "kernel.ptx", "-o", gpu], cwd=tmp_path, check=True)
+        assert b".text.mix\0" in (tmp_path / gpu).read_bytes()
+
+
+def test_our_declarations_are_those_of_the_header(tmp_path):
+    def compiles(header):
+        (tmp_path / "selftest").mkdir(exist_ok=True)
+        (tmp_path / "selftest/cuda_abi.h").write_text(header)
+        return subprocess.run(["c++", "-std=c++20", "-fsyntax-only", f"-I{tmp_path}", f"-I{CUDA}/cuda_runtime/include",
+                               ROOT / "tests/driver/cuda_abi_check.cc"], check=False).returncode == 0
+
+    assert compiles(ABI)
+    assert not compiles(ABI.replace("Address = unsigned long long", "Address = unsigned"))
+    assert not compiles(ABI.replace("cuMemAlloc_v2", "cuMemAlloc"))
+
+
+@pytest.mark.parametrize("branch", realdriver.BRANCHES)
+def test_the_real_libcuda_gets_as_far_as_the_missing_gpu(node, branch):
+    library = realdriver.root(branch) / realdriver.LIBRARIES / "libcuda.so.1"
+    exported = re.findall(r" T (cu\w+)", subprocess.check_output(["nm", "-D", library], text=True))
+    assert set(exported) > set(re.findall(r"CALL\((cu\w+)", ABI)) > {"cuInit"}
+
+    node.up("pcie-t4", "--gpus", "1")
+    realdriver.install(node, branch)
+    done = subprocess.run([BIN / "ndp", "selftest", "-o", "json", f"--driver-root-ctr-path={node.root}",
+                           f"--host-root={node.root}", f"--kubelet-socket={node.kubelet_dir}/kubelet.sock"],
+                          stdout=subprocess.PIPE, timeout=5 * LIMIT_S, check=False)
+    *before, kernel = json.loads(done.stdout)["checks"]
+    assert done.returncode == 1 and {each["result"] for each in before} == {"passed"}
+    assert (kernel["name"], kernel["message"]) == ("GPU 0 kernel", "cuInit: CUDA_ERROR_NO_DEVICE (100)")
+    assert kernel["nextStep"].startswith("CUDA finds no GPU")

@@ -1,0 +1,245 @@
+"""`ndp selftest` on simulated machines."""
+
+import json
+import os
+import signal
+import stat
+import subprocess
+
+import pytest
+from simcontainer import Containers
+from simnode import BIN, LIMIT_S, eventually
+
+CAN_MOUNT = subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode == 0
+needs_root = pytest.mark.skipif(not CAN_MOUNT, reason="needs root")
+WITHOUT_RIGHT = ["setpriv", "--bounding-set=-sys_admin"] if CAN_MOUNT else []
+WHERE = "in a container" if CAN_MOUNT else "without a container"
+
+
+def start(node, *args, before=(), driver_root="", env=None):
+    (node.dir / "tmp").mkdir(exist_ok=True)
+    return subprocess.Popen(
+        [*before, BIN / "ndp", "selftest", f"--driver-root-ctr-path={node.root / driver_root}", f"--host-root={node.root}",
+         f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
+        env=os.environ | {"TMPDIR": str(node.dir / "tmp")} | (env or {}), stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        text=True)
+
+
+def finish(node, process, status):
+    """Returns "result: message; next step" by the name of each check."""
+    out, lines = process.communicate(timeout=10 * LIMIT_S)
+    assert process.returncode == status, lines
+    assert not list((node.dir / "tmp").iterdir())
+    checks = json.loads(out)["checks"]
+    assert all(each["nextStep"] for each in checks if each["result"] == "failed"), lines
+    return {each["name"]: f"{each['result']}: {each['message']}; {each['nextStep']}" for each in checks}
+
+
+def selftest(node, *args, status=0, **how):
+    return finish(node, start(node, "-o", "json", *args, **how), status)
+
+
+def results(checks, word):
+    return [text.partition(":")[0] for name, text in checks.items() if word in name]
+
+
+def files(folder):
+    return {path: path.lstat().st_mtime_ns for path in folder.rglob("*") if "ndp-sim" not in str(path)}
+
+
+def mig(node):
+    return [[(each["uuid"], each["gi"], each["ci"]) for each in gpu["mig"]] for gpu in node.gpus()]
+
+
+@pytest.mark.parametrize(("profile", "driver_root"), [
+    ("dgx-h100", ""), ("dgx1-v100", ""), ("pcie-t4", ""), ("mixed", ""), ("driver-container", "run/nvidia/driver"),
+    ("gke", "home/kubernetes/bin/nvidia")])
+def test_a_good_machine_passes_and_stays_as_it_is(node, profile, driver_root):
+    node.up(profile)
+    before = files(node.root)
+    settings = {"MIG_LAYOUT": "all-balanced", "CONFIG_FILE": "/missing", "AGENT_DIR": str(node.root)}
+    checks = selftest(node, driver_root=driver_root, env=settings)
+    kernels = [text for name, text in checks.items() if name.endswith("kernel")]
+    assert len(kernels) == sum(len(gpu["mig"]) or 1 for gpu in node.gpus())
+    assert all(text.startswith("passed") and WHERE in text for text in kernels), checks
+    assert checks["driver rules"].startswith("passed") and checks["plugin"].startswith("passed")
+    assert files(node.root) == before and not node.kubelet_dir.joinpath(".ndp").exists()
+
+
+def test_each_mig_device_computes_also_without_a_namespace(node):
+    node.up("dgx-h100", "--gpus", "3")
+    node.partition(0, "3g.40gb,1g.10gb")
+    node.sim("mig", "--gpu", "2", "--mode", "on")
+    assert results(selftest(node), "kernel") == ["passed", "passed", "passed", "skipped"]
+    process = start(node, before=WITHOUT_RIGHT)
+    lines = process.communicate(timeout=10 * LIMIT_S)[0].splitlines()
+    assert process.returncode == 0 and lines[-1] == "selftest passed: 11 checks, 2 skipped"
+    assert any(line.startswith("skipped  container: kernels run without a mount namespace") for line in lines)
+    assert "passed   GPU 0 MIG 1 (1g.10gb) kernel: 16507 numbers are right, without a container" in lines
+
+
+@pytest.mark.parametrize("lacks", ["driver", "module", "GPUs"])
+def test_nothing_passes_without_a_gpu(node, lacks):
+    node.up(*(["none"] if lacks == "driver" else ["pcie-t4", "--gpus", "1"]))
+    if lacks != "driver":
+        node.sim("driver gone" if lacks == "module" else "gpu --gpu 0 --remove")
+    for form in ["text", "json"]:
+        process = start(node, "-o", form)
+        said = "".join(process.communicate(timeout=LIMIT_S))
+        assert process.returncode == 1 and "failed   driver: " in said and "passed" not in said
+
+
+def test_a_bad_gpu_fails_alone(node):
+    node.up("dgx-h100")
+    node.sim("set --gpu 0 --cuda-fault wrong-result")
+    node.sim("set --gpu 1 --cuda-fault crash")
+    node.sim("set --gpu 2 --remap-failure 1")
+    node.sim("set --gpu 3 --compute-mode prohibited")
+    node.remove_device("/dev/nvidia4")
+    node.sim("gpu --gpu 5 --state lost")
+    checks = selftest(node, status=1)
+    assert checks["GPU 0 kernel"].startswith("failed: wrong result: number 16506 is")
+    assert checks["GPU 1 kernel"].startswith("failed: cuLaunchKernel has crashed with signal 6")
+    assert checks["GPU 2"].startswith("failed") and "remap" in checks["GPU 2"] and "GPU 2 kernel" not in checks
+    assert checks["GPU 3 kernel"].startswith("failed") and "compute mode" in checks["GPU 3 kernel"]
+    assert checks["GPU 4 kernel"].startswith("failed: pods would not get it: /dev/nvidia4 is missing")
+    assert checks["GPU 5"].startswith("failed") and "GPU is lost" in checks["GPU 5"]
+    assert results(checks, "GPU 6") == results(checks, "GPU 7") == ["passed", "passed"]
+
+
+def test_hangs_end_in_a_verdict(node):
+    node.up("pcie-t4", "--gpus", "3")
+    node.sim("gpu --gpu 0 --state hung")
+    node.sim("set --gpu 1 --cuda-fault hang")
+    checks = selftest(node, "--timeout=10s", status=1)
+    assert checks["GPU 0"].startswith("failed: the scan of the GPU has not ended within 10s")
+    assert checks["GPU 1 kernel"].startswith("failed: cuCtxSynchronize has not ended within 10s")
+    assert checks["GPU 2 kernel"].startswith("passed")
+    node.sim("function --hang")
+    assert results(selftest(node, "--timeout=1s", status=1), "") == ["failed"]
+    eventually(lambda: "ndp" not in node.sim("sessions"), "no child is left")
+
+
+@needs_root
+@pytest.mark.parametrize(("library", "words"), [
+    ("libnvidia-ptxjitcompiler", "cuModuleLoadData: CUDA_ERROR_JIT_COMPILER_NOT_FOUND"),
+    ("libcuda", "a container cannot load CUDA: libcuda.so.1")])
+def test_a_library_that_only_the_node_has_fails(node, library, words):
+    """It has another version in its name, so the answer lacks it. The node's own programs still find it."""
+    node.up("pcie-t4", "--gpus", "1")
+    (link,) = node.root.glob(f"usr/lib/*/{library}.so.1")
+    link.resolve().rename(link.with_name(f"{library}.so.1.2.3"))
+    link.unlink()
+    link.symlink_to(f"{library}.so.1.2.3")
+    checks = selftest(node, status=1, env={"LD_LIBRARY_PATH": str(link.parent)})
+    assert checks["GPU 0 kernel"].startswith(f"failed: {words}")
+
+
+@needs_root
+def test_a_node_that_leads_to_another_gpu_fails(node):
+    node.up("pcie-t4", "--gpus", "2")
+    node.remove_device("/dev/nvidia0")
+    node.add_device("/dev/nvidia0", 195, 1)
+    checks = selftest(node, status=1)
+    assert results(checks, "kernel") == ["failed", "passed"] and "CUDA_ERROR_NO_DEVICE" in checks["GPU 0 kernel"]
+
+
+def test_beside_a_plugin_it_leaves_used_gpus_alone(node):
+    plugin = node.serve("dgx-h100")
+    for gpu in range(1, 8):
+        node.ndp("health", "fence", str(gpu), "--reason=new")
+    node.wait_for(allocatable=1)
+    node.allocate(1, pod="train")
+    node.sim("set --gpu 1 --memory-used 300")
+    (smi := node.root / "usr/bin/nvidia-smi").write_text(
+        f'#!/bin/sh\n[ "$2" != {node.gpus()[2]["pci"]} ] || echo "4711, python3"\n')
+    assert os.access(smi, os.X_OK)
+    node.await_events()
+    node.xid(3, 79)
+    eventually(lambda: plugin.conditions(reason="Xid79"), "the plugin knows the fault")
+    for gpu in range(4):
+        node.sim(f"set --gpu {gpu} --cuda-fault crash")
+    checks = selftest(node, status=1)
+    assert results(checks, "kernel") == ["skipped"] * 3 + ["failed"] + ["passed"] * 4
+    assert "train" in checks["GPU 0 kernel"] and "300 MiB" in checks["GPU 1 kernel"]
+    assert "4711, python3" in checks["GPU 2 kernel"] and "79" in checks["GPU 3 kernel"]
+    assert len(node.events("registered")) == 1
+
+    for dry_run in [[], ["--dry-run"]]:
+        assert "another GPU plugin runs" in selftest(node, "--change=7", *dry_run, status=1)["change"]
+    node.ndp("release")
+    opened = node.calls()["nvmlInit_v2"]
+    assert selftest(node, status=3)["driver"].startswith("skipped: the plugin has released the driver")
+    assert node.calls()["nvmlInit_v2"] == opened
+
+    # Now only the kubelet's checkpoint knows the pod.
+    plugin.stop()
+    assert "holds it" in selftest(node, "--change=0", status=1)["GPU 0 plan"]
+    (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{")
+    assert results(selftest(node, status=3), "kernel") == ["skipped"] * 8
+
+
+@needs_root
+def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
+    node.up("pcie-t4", "--gpus", "2")
+    node.sim("set --gpu 0 --cuda-fault crash")
+    pod = Containers(node)
+    dev = pod.folder("dev")
+    os.mknod(dev / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
+
+    def run(*args, visible="void"):
+        done = pod.run(["ndp", "selftest", *args], {"/dev": dev}, {"NVIDIA_VISIBLE_DEVICES": visible})
+        return done.returncode, done.stdout
+
+    status, said = run()
+    assert status == 1 and "give the pod a GPU" in said
+    (dev / "nvidia1").touch()
+    status, said = run()
+    assert status == 0 and "GPU 1 kernel: 16507 numbers are right, in this pod" in said and "GPU 0" not in said
+    assert run(visible="all")[0] == 3
+    assert run("--change=1")[0] == 1
+
+
+def test_a_dry_run_changes_nothing(node):
+    node.up("dgx-h100", "--gpus", "2")
+    checks = selftest(node, "--change", node.uuid(1), "--dry-run")
+    assert results(checks, "GPU 1 ") == ["planned"] * 3 and "--gpu-reset" in checks["GPU 1 reset"]
+    assert not node.calls().get("nvmlDeviceSetMigMode")
+    assert "no GPU '2'" in selftest(node, "--change=2", status=1)["change"]
+    for wrong in ["--dry-run", "--timeout=0", "--output=xml"]:
+        assert start(node, wrong).wait(LIMIT_S) == 2
+
+
+@pytest.mark.parametrize(("profile", "devices"), [("dgx-a100", ""), ("dgx-h100", "1g.10gb,2g.20gb"), ("pcie-t4", "")])
+def test_a_change_resets_and_restores_one_gpu(node, profile, devices):
+    node.up(profile, "--gpus", "2")
+    if devices:
+        node.partition(0, "7g.80gb")
+        node.partition(1, devices)
+    # Only a reset ends this.
+    node.sim("set --remap-pending 1")
+    before = [[each[1:] for each in gpu] for gpu in mig(node)]
+    checks = selftest(node, "--change=1")
+    assert "skipped" not in results(checks, "GPU"), checks
+    assert "still wrong" not in checks["GPU 1 reset"] and results(checks, "kernel")
+    if profile != "pcie-t4":
+        assert ("2 of 2" if devices else "4 of 4") + " devices have their UUID again" in checks["GPU 1 MIG UUIDs"]
+    assert [[each[1:] for each in gpu] for gpu in mig(node)] == before
+    after = selftest(node)
+    assert "remap" in after["GPU 0"] and "remap" not in after["GPU 1"]
+    assert ("GPU 1 kernel" in after) == (not devices)
+
+
+@pytest.mark.parametrize("trouble", ["interrupt", "reset fails"])
+def test_a_change_that_goes_wrong_still_restores(node, trouble):
+    node.up("dgx-h100", "--gpus", "1")
+    smi = node.root / "usr/bin/nvidia-smi"
+    if trouble == "reset fails":
+        smi.write_text(smi.read_text().replace("\n", '\n[ "$3" != --gpu-reset ] || { echo no way; exit 3; }\n', 1))
+    process = start(node, "-o", "json", "--change=0")
+    if trouble == "interrupt":
+        eventually(lambda: mig(node)[0], "the GPU is divided", 5 * LIMIT_S, pause=0.1)
+        process.send_signal(signal.SIGINT)
+    checks = finish(node, process, 1)
+    assert "interrupted" in checks["selftest"] if trouble == "interrupt" else "no way" in checks["GPU 0 reset"]
+    assert checks["GPU 0 restore"].startswith("passed: it has MIG mode off") and mig(node) == [[]]
