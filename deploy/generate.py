@@ -87,7 +87,8 @@ def table_for_templates() -> str:
 
 
 def plain_manifests(helm: str, name: str, version: str) -> str:
-    command = [helm, "template", "nvidia-device-plugin", CHART, "--namespace=kube-system", "--kube-version", version]
+    command = [helm, "template", "nvidia-device-plugin", CHART, "--namespace=kube-system", "--skip-tests",
+               "--kube-version", version]
     manifests = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     of_helm = r"^\n|^(# Source:|# WARNING| +helm.sh/chart:| +app.kubernetes.io/managed-by:) .*\n"
     return MANIFEST_HEAD.format(name=name, version=version) + re.sub(of_helm, "", manifests, flags=re.MULTILINE)

@@ -144,6 +144,16 @@ mps:
   # More labels that a node must have to run MPS, for example `nvidia.com/mps.capable: "true"`
   nodeSelector: {}
 
+test:
+  # Whether the chart has a pod for `helm test`, which runs a CUDA kernel on one GPU; see docs/selftest.md
+  enabled: true
+  # The resource that this pod asks for
+  resource: nvidia.com/gpu
+  # Labels that its node must have, for example `kubernetes.io/hostname`
+  nodeSelector: {}
+  # Taints that it tolerates
+  tolerations: [{key: nvidia.com/gpu, operator: Exists}]
+
 podMonitor:
   # Whether to create a PodMonitor, so that the Prometheus Operator finds the metrics
   enabled: false

@@ -6,7 +6,7 @@ import subprocess
 import threading
 
 import pytest
-from cluster import DAEMONSETS, OURS, PODS, Cluster, ClusterPod
+from cluster import CHART, DAEMONSETS, OURS, PODS, Cluster, ClusterPod
 from realnode import KUBELET_ROOT, PROGRAMS, main_container
 from simnode import BIN, GPU, eventually
 
@@ -21,6 +21,16 @@ def test_install_on_a_fresh_node(cluster):
     assert len(cluster.held(pod)) == 2
     assert pod.gpu_nodes() == {f"/dev/nvidia{gpu['minor']}" for gpu in cluster.held(pod)}
     assert cluster.run_in(pod, "/bin/load", "libcuda.so.1").strip().endswith("/libcuda.so.1")
+
+    readme = (CHART.parents[1] / "README.md").read_text()
+    command = re.search(r"^helm (test .*)", readme, re.MULTILINE)[1].split()
+    try:
+        assert re.findall(r"kernel: (.*)", cluster.helm(*command)) == ["16507 numbers are right, in this pod"]
+        cluster.sim("set --cuda-fault wrong-result")
+        assert "kernel: wrong result" in cluster.helm(*command, ok=False)
+    finally:
+        cluster.sim("set --cuda-fault none")
+        cluster.api("DELETE", f"/api/v1/namespaces/kube-system/pods/{OURS}-test")
 
 
 def test_helm_install_names_a_wrong_value(cluster):
