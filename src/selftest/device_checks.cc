@@ -42,8 +42,10 @@ void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
 
 CheckResult WhyWithheld(const report::NodeReport& node, const FoundGpu& gpu) {
   for (const report::ConditionReport& each : node.conditions) {
-    if (!each.target.Overlaps({.gpu = gpu.uuid})) continue;
-    if (!each.blocks && each.reason != Reason::kNotOffered) continue;
+    const bool is_cause = each.blocks
+                              ? each.target.Overlaps({.gpu = gpu.uuid})
+                              : each.reason == Reason::kNotOffered && each.target.gpu == gpu.uuid;
+    if (!is_cause) continue;
     return {Outcome::kFailed, "", "pods would not get it: " + each.message,
             each.next_step.empty() ? kDoctorStep : each.next_step};
   }

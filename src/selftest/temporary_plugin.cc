@@ -22,6 +22,7 @@ constexpr Duration kStopPatience = std::chrono::seconds(5);
 
 void AdjustSettings(const SelftestOptions& options, config::Settings& settings) {
   settings.plugin.kubelet_socket.clear();  // its directory stays
+  settings.dra.api = config::Api::kDevicePlugin;
   settings.deprecated.fences_file.clear();
   // The log may have faults that a reset has repaired since.
   settings.health.kernel_log = false;
