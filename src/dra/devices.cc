@@ -161,7 +161,12 @@ std::pair<std::string_view, std::string> TaintOf(const Reason& reason) {
 Value TaintsOf(const Target& device, const resources::Inputs& in, const SliceOptions& options) {
   Value taints = Value::List();
   for (const auto& [source, conditions] : in.conditions.all()) {
+    // What an XID has caused is found a moment later, and would cost another write.
+    const bool has_xid = std::ranges::any_of(conditions, [&](const Condition& each) {
+      return each.blocks && each.reason.xid() && each.target.Overlaps(device);
+    });
     for (const Condition& each : conditions) {
+      if (has_xid && each.blocks && !each.reason.xid()) continue;
       const bool tells = options.harmless_taints && each.reason == Reason::kEventsNotWatched;
       if (!(each.blocks || tells) || !each.target.Overlaps(device)) continue;
       const auto [name, value] = TaintOf(each.reason);

@@ -85,6 +85,7 @@ void Preparer::AdvanceUnprepare(std::list<Pending>::iterator pending) {
   pending->retry =
       deps_.loop.After(kUnprepareRetry, [this, pending] { AdvanceUnprepare(pending); });
   Advance(pending, [this](const Wait& wait) { return Unprepare(wait.name.uid); });
+  deps_.agent.Flush();
 }
 
 void Preparer::Finish(const Pending& pending) {

@@ -1,0 +1,302 @@
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "doc/json.h"
+#include "doc/yaml.h"
+#include "dra/api_choice.h"
+#include "dra/claims.h"
+#include "dra/devices.h"
+#include "dra/state.h"
+#include "ledger/ledger.h"
+#include "resources/build.h"
+#include "testing/manual_clock.h"
+#include "testing/test_machine.h"
+
+namespace ndp::dra {
+namespace {
+
+using config::Api;
+using ::testing::ElementsAre;
+using ::testing::HasSubstr;
+using ::testing::IsEmpty;
+
+template <typename T>
+std::string Why(const Result<T>& result) {
+  return result.ok() ? "ok" : result.error().message();
+}
+
+TEST(NumberGpusTest, ANumberFollowsItsGpuAndElseItsSlot) {
+  const auto names = [](const inventory::MachineState& machine, std::vector<GpuNumber>& known) {
+    known = NumberGpus(machine, known);
+    std::vector<std::string> all;
+    for (const auto& gpu : machine.gpus) all.push_back(NameDevices(machine, known).at(gpu.uuid));
+    return all;
+  };
+  inventory::MachineState machine = TestGpus(3);
+  machine.gpus[2].minor = 5;
+  std::vector<GpuNumber> known;
+  EXPECT_THAT(names(machine, known), ElementsAre("gpu-0", "gpu-1", "gpu-5"));
+  std::swap(machine.gpus[0].uuid, machine.gpus[1].uuid);
+  EXPECT_THAT(names(machine, known), ElementsAre("gpu-1", "gpu-0", "gpu-5"));
+  machine.gpus[0].uuid = "GPU-replacement";
+  EXPECT_THAT(names(machine, known), ElementsAre("gpu-1", "gpu-0", "gpu-5"));
+  // A GPU that is away keeps its number, although a new one has its minor.
+  const inventory::Gpu away = std::exchange(machine.gpus[2], TestGpu(7));
+  machine.gpus[2].minor = 5;
+  EXPECT_THAT(names(machine, known), ElementsAre("gpu-1", "gpu-0", "gpu-2"));
+  machine.gpus.push_back(away);
+  EXPECT_THAT(names(machine, known), ElementsAre("gpu-1", "gpu-0", "gpu-2", "gpu-5"));
+}
+
+// GPUs 0 to 3, and GPU 4 with two MIG devices.
+class DraNodeTest : public ::testing::Test {
+ protected:
+  DraNodeTest() {
+    settings_.common.mig_strategy = config::MigStrategy::kMixed;
+    machine_.driver = {.driver_version = "570.133.07", .cuda_version = 12080};
+    machine_.gpus.push_back(TestMigGpu(4, {"1g.5gb+me", "3g.20gb"}));
+    machine_.gpus[4].mig[0].profile_id = 20;
+    machine_.gpus[4].mig[1].profile_id = 9;
+    machine_.gpus[4].mig[1].placement = {4, 4};
+    machine_.gpus[4].mig[1].attributes = {.multiprocessors = 42, .memory_mib = 19968};
+  }
+
+  resources::Inputs In() {
+    resources_ = resources::Build(settings_, machine_, {}).value();
+    return {settings_, std::make_shared<inventory::MachineState>(machine_), pods_, resources_,
+            conditions_};
+  }
+  DeviceNames Names() const { return NameDevices(machine_, NumberGpus(machine_, {})); }
+  std::vector<doc::Value> Devices(const SliceOptions& options = {}) {
+    return SliceDevices(In(), Names(), options);
+  }
+  Claim ClaimOf(const std::string& uid, const std::string& device, bool admin = false) const {
+    Claim claim{{"ns", uid, uid}};
+    claim.devices = {{"gpu", device, UuidOf(Names(), device), admin}};
+    return claim;
+  }
+
+  config::Settings settings_;
+  inventory::MachineState machine_ = TestGpus(4);
+  resources::PodDevices pods_;
+  resources::Resources resources_;
+  ManualClock clock_;
+  Conditions conditions_{clock_};
+};
+
+TEST_F(DraNodeTest, DevicesAreAsInNvidiasDriver) {
+  inventory::Gpu& gpu = machine_.gpus[0];
+  gpu.brand = 14;
+  gpu.architecture = 8;
+  gpu.compute_capability = {8, 9};
+  gpu.addressing_mode = 2;
+  const auto devices = Devices({.pcie_roots = {{gpu.pci_bus_id, "pci0000:00"}}});
+  ASSERT_EQ(devices.size(), 6U);
+  EXPECT_EQ(doc::ToJson(devices[0]), doc::ToJson(doc::ParseYaml(R"(
+name: gpu-0
+capacity: {memory: {value: 40Gi}}
+attributes:
+  productName: {string: NVIDIA A100-SXM4-40GB}
+  brand: {string: Nvidia}
+  architecture: {string: Ada Lovelace}
+  cudaComputeCapability: {version: 8.9.0}
+  driverVersion: {version: 570.133.7}
+  cudaDriverVersion: {version: 12.8.0}
+  addressingMode: {string: ATS}
+  resource.kubernetes.io/pciBusID: {string: "0000:00:00.0"}
+  resource.kubernetes.io/pcieRoot: {string: "pci0000:00"}
+  resource.kubernetes.io/numaNode: {int: 0}
+  type: {string: gpu}
+  uuid: {string: GPU-0}
+)")
+                                                     .value()));
+  EXPECT_EQ(devices[4].TextAt("name"), "gpu-4-mig-1g5gb-me-20-0");
+  EXPECT_EQ(devices[5].TextAt("name"), "gpu-4-mig-3g20gb-9-4");
+  const doc::Value& capacity = devices[5].At("capacity");
+  EXPECT_EQ(capacity.At("memory").TextAt("value"), "19968Mi");
+  EXPECT_EQ(capacity.At("multiprocessors").TextAt("value"), "42");
+  EXPECT_EQ(capacity.At("memorySlice7").TextAt("value"), "1");
+  EXPECT_EQ(capacity.Find("memorySlice3"), nullptr);
+  EXPECT_EQ(
+      Devices({.resource_names = true})[5].At("attributes").At("resourceName").TextAt("string"),
+      "nvidia.com/mig-3g.20gb");
+}
+
+TEST_F(DraNodeTest, LinkedGpusShareAGroupAndDegradedOnesComeLast) {
+  machine_.gpus.pop_back();
+  machine_.gpus[1].degraded = true;
+  inventory::Links links;
+  links.pairs[{"GPU-1", "GPU-2"}] = links.pairs[{"GPU-2", "GPU-1"}] = {.had_nvlinks = true};
+  links.pairs[{"GPU-2", "GPU-3"}] = links.pairs[{"GPU-3", "GPU-2"}] = {.nvlinks = 4};
+  links.pairs[{"GPU-0", "GPU-1"}] = links.pairs[{"GPU-1", "GPU-0"}] = {};
+  machine_.links = std::make_shared<inventory::Links>(links);
+  std::vector<std::string> listed;
+  for (const doc::Value& device : Devices()) {
+    listed.push_back(device.TextAt("name") + " " +
+                     device.At("attributes").At("nvlinkGroup").TextAt("int"));
+  }
+  EXPECT_THAT(listed, ElementsAre("gpu-0 0", "gpu-2 1", "gpu-3 1", "gpu-1 1"));
+}
+
+TEST_F(DraNodeTest, OnlyAFaultOfTheGpuEvicts) {
+  settings_.dra.evict = true;
+  conditions_.Report(ConditionSource::kGpu,
+                     {{.target = {.gpu = "GPU-0"}, .reason = Reason::Xid(79), .blocks = true},
+                      {.target = {.gpu = "GPU-0"}, .reason = Reason::kGpuLost, .blocks = true},
+                      {.target = {.gpu = "GPU-1"}, .reason = Reason::kNotInFabric, .blocks = true},
+                      {.target = {.gpu = "GPU-3"}, .reason = Reason::kGpuLost, .blocks = true},
+                      {.target = {.gpu = "GPU-2"}, .reason = Reason::kEventsNotWatched},
+                      {.target = {"", "GPU-4", 8}, .reason = Reason::Xid(94), .blocks = true}});
+  const auto taints = [this](bool harmless) {
+    std::vector<std::string> all;
+    for (const doc::Value& device : Devices({.harmless_taints = harmless})) {
+      std::string& text = all.emplace_back();
+      for (const doc::Value& taint : device.At("taints").items()) {
+        text +=
+            taint.TextAt("key") + "=" + taint.TextAt("value") + ":" + taint.TextAt("effect") + " ";
+      }
+    }
+    return all;
+  };
+  EXPECT_THAT(taints(true), ElementsAre("gpu.nvidia.com/xid=79:NoExecute ",
+                                        "gpu.nvidia.com/unhealthy=NotInFabric:NoSchedule ",
+                                        "gpu.nvidia.com/unmonitored=:None ",
+                                        "gpu.nvidia.com/gpu-lost=:NoExecute ", "",
+                                        "gpu.nvidia.com/xid=94:NoExecute "));
+  conditions_.Report(ConditionSource::kDriver, {{.reason = Reason::kDriverError, .blocks = true}});
+  EXPECT_EQ(taints(false)[2], "gpu.nvidia.com/unhealthy=DriverError:NoSchedule ");
+}
+
+TEST_F(DraNodeTest, NoTwoClaimsHaveOneDevice) {
+  State state{.open = true};
+  const auto add = [&](const Claim& claim) { return Why(AddClaim(claim, machine_, state)); };
+  EXPECT_EQ(add(ClaimOf("admin", "gpu-0", true)), "ok");
+  EXPECT_EQ(add(ClaimOf("a", "gpu-0")), "ok");
+  EXPECT_EQ(add(ClaimOf("b", "gpu-0")), "the claim ns/a still holds gpu-0");
+  EXPECT_EQ(add(ClaimOf("admin", "gpu-0")), "the claim ns/a still holds gpu-0");
+  EXPECT_EQ(add(ClaimOf("m", "gpu-4-mig-3g20gb-9-4")), "ok");
+  EXPECT_EQ(add(ClaimOf("n", "gpu-4-mig-1g5gb-me-20-0")), "ok");
+  EXPECT_EQ(add(ClaimOf("b", "gpu-4")), "the claim ns/m still holds gpu-4");
+  state.open = false;
+  EXPECT_EQ(add(ClaimOf("a", "gpu-0")), "ok");
+  EXPECT_EQ(add(ClaimOf("a", "gpu-1")), "this node does not use DRA now");
+  EXPECT_EQ(state.claims.size(), 4U);
+  EXPECT_EQ(StateFromJson(ToJson(state)).value_or({}), state);
+}
+
+TEST_F(DraNodeTest, WhatOneApiHoldsIsBlockedForTheOther) {
+  pods_.Add("nvidia.com/gpu.shared", "GPU-0::3", "old");
+  const std::vector<ledger::ClaimedDevice> claims = {{"a", "GPU-1", {"p", "q"}}, {"b", "GPU-4"}};
+  const auto blocked = [&](bool uses_dra) {
+    std::vector<std::string> gpus;
+    for (const auto& each : FindHeldDevices(In(), claims, uses_dra))
+      gpus.push_back(each.target.gpu);
+    return gpus;
+  };
+  EXPECT_THAT(blocked(true), ElementsAre("GPU-0", "GPU-4", "GPU-4"));
+  EXPECT_THAT(blocked(false), ElementsAre("GPU-1", "GPU-4", "GPU-4"));
+
+  const ledger::Ledger ledger = ledger::BuildLedger(In(), true, claims);
+  EXPECT_EQ(ledger.gpus[1].in_use, 1);
+  EXPECT_THAT(ledger.PodsOf({{.gpu = "GPU-1"}, {.gpu = "GPU-4"}}, {}), ElementsAre("b", "p", "q"));
+  EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-0", true), true, ledger, conditions_)),
+            "the pod old holds gpu-0 through the device plugin");
+  EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-2"), true, ledger, conditions_)), "ok");
+  EXPECT_EQ(
+      Why(CheckStart(ClaimOf("c", "gpu-2"), true, ledger::BuildLedger(In(), false), conditions_)),
+      "it is not known which pods hold gpu-2");
+}
+
+TEST(CheckAnswerTest, AConfigurationThatIsNotSupportedIsNamed) {
+  const auto config = [](const std::string& yaml, const char* source = "FromClaim",
+                         std::vector<std::string> requests = {}) {
+    return report::DraConfig{
+        source, std::move(requests),
+        doc::ParseYaml("apiVersion: resource.nvidia.com/v1beta1\n" + yaml).value()};
+  };
+  const std::string plain = "kind: GpuConfig\n";
+  const std::string mps = plain + "sharing: {strategy: MPS, mpsConfig: {}}";
+  const std::string slicing = plain + "sharing: {strategy: TimeSlicing, timeSlicingConfig: ";
+  const std::pair<std::vector<report::DraConfig>, const char*> cases[] = {
+      {{config(plain)}, "ok"},
+      {{config(slicing + "{interval: Default}}")}, "ok"},
+      {{config(slicing + "{interval: Long}}")}, "the interval \"Long\" is not supported"},
+      {{config(mps)}, "GpuConfig.sharing: the strategy \"MPS\" is not supported"},
+      {{config(mps, "FromClaim", {"other"})}, "ok"},
+      {{config(mps, "FromClaim", {"gpu"})}, "MPS"},
+      {{config(mps, "FromClaim", {"gpu/big"})}, "MPS"},
+      {{config(plain), config(mps, "FromClass")}, "ok"},
+      {{config(plain), config(mps)}, "MPS"},
+      {{config(plain + "shared: true")}, "the field \"shared\" is not supported"},
+      {{config(plain + "sharing: 3")}, "the strategy \"\""},
+      {{config("kind: VfioDeviceConfig")}, "the configuration \"VfioDeviceConfig\""},
+      {{config("kind: MigDeviceConfig\nsharing: {strategy: MPS}")}, "ok"},
+      {{config("kind: MigDeviceConfig", "FromClaim", {"gpu"})},
+       "MigDeviceConfig does not fit gpu-0"}};
+  for (const auto& [configs, expected] : cases) {
+    const report::DraAnswer answer{
+        .uid = "u", .results = {{"gpu/big", "n1", "gpu-0"}}, .configs = configs};
+    const auto claim = CheckAnswer({"ns", "a", "u"}, answer, "n1", false);
+    EXPECT_THAT(Why(claim), HasSubstr(expected));
+    if (claim.ok()) {
+      EXPECT_EQ(claim->devices.at(0).request, "gpu");
+    }
+  }
+}
+
+TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
+  struct Node {
+    config::Settings settings;
+    ApiFacts facts{.cluster = report::DraCluster{.usable = true, .kubelet_version = "v1.36.0"},
+                   .has_registry = true};
+    report::DraCluster& cluster() { return facts.cluster.value(); }
+    void Runtime(const char* version, std::optional<std::string> toml = {}) {
+      cluster().container_runtime_version = std::string("containerd://") + version;
+      facts.containerd_config = std::move(toml);
+    }
+  };
+  const std::pair<void (*)(Node&), const char*> cases[] = {
+      {[](Node&) {}, "dra"},
+      {[](Node& n) { n.cluster().api = "device-plugin"; }, "plugin"},
+      {[](Node& n) { n.cluster().api = "DRA"; }, "dra ConfigWarning"},
+      {[](Node& n) { n.cluster().kubelet_version = "v1.34.1-eks"; }, "plugin DraUnavailable"},
+      {[](Node& n) { n.cluster().kubelet_version = "v1.34.10"; }, "dra DraLimited"},
+      {[](Node& n) { n.settings.health.pre_start_check = true; }, "dra DraLimited"},
+      {[](Node& n) { n.settings.sharing.strategy = config::SharingStrategy::kMps; },
+       "plugin DraUnavailable"},
+      {[](Node& n) { n.settings.cluster.agent_dir = ""; }, "plugin DraUnavailable"},
+      {[](Node& n) { n.facts.has_registry = false; }, "plugin DraUnavailable"},
+      {[](Node& n) { n.facts.platform = inventory::Platform::kTegra; }, "plugin DraUnavailable"},
+      {[](Node& n) { n.Runtime("1.6.33"); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("1.7.2", "# enable_cdi = true"); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("1.7.2", "  enable_cdi=true # yes\r\n"); }, "dra"},
+      {[](Node& n) { n.Runtime("1.7.2"); }, "dra NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("2.1.4", "enable_cdi = false"); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.facts = {.awaits_agent = true, .has_registry = true}; }, "waits"},
+      {[](Node& n) { n.facts = {.has_registry = true}; }, "plugin DraUnavailable"},
+      {[](Node& n) { n.facts = {.is_open = true, .has_registry = true}; },
+       "waits SlicesNotPublished"}};
+  for (int row = 0; const auto& [change, expected] : cases) {
+    Node node;
+    node.settings.dra.api = Api::kDra;
+    node.settings.cluster.agent_dir = "/agent";
+    change(node);
+    const ApiChoice choice = ChooseApi(node.settings, node.facts);
+    std::string got = !choice.api ? "waits" : choice.api == Api::kDra ? "dra" : "plugin";
+    for (const Condition& each : choice.conditions) got += " " + each.reason.name();
+    EXPECT_EQ(got, expected) << "row " << row;
+    ++row;
+  }
+  // A node that has never used DRA does not wait for the agent.
+  EXPECT_EQ(ChooseApi({}, {.awaits_agent = true}).api, Api::kDevicePlugin);
+  EXPECT_EQ(ChooseApi({}, {.awaits_agent = true, .is_open = true}).api, std::nullopt);
+  EXPECT_THAT(ChooseApi({}, {}).conditions, IsEmpty());
+}
+
+}  // namespace
+}  // namespace ndp::dra
