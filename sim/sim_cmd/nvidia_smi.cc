@@ -34,9 +34,9 @@ int RunNvidiaSmi(const std::string& dir, const std::vector<std::string>& args) {
   if (!slot.ok() || !simulation->machine().gpus[*slot].present) return SmiAnswer(6, "no such GPU");
   const Gpu& gpu = simulation->machine().gpus[*slot];
   if (gpu.state == GpuState::kLost) return SmiAnswer(15, "the GPU is lost");
-  const auto change = [&](const auto& how) {
+  const auto change = [&](const auto& how, const std::string& done = "done") {
     const Status changed = simulation->Change([&](Machine& machine) { how(machine.gpus[*slot]); });
-    return changed.ok() ? SmiAnswer(0, "done") : SmiAnswer(4, changed.error().message());
+    return changed.ok() ? SmiAnswer(0, done) : SmiAnswer(4, changed.error().message());
   };
 
   const std::string action = Join(std::span(args).subspan(2), " ");
@@ -51,7 +51,9 @@ int RunNvidiaSmi(const std::string& dir, const std::vector<std::string>& args) {
   if (gpu.persistence_mode > 0 || !simulation->CheckUnused().ok()) {
     return SmiAnswer(255, "In use by another client");
   }
-  return change([](Gpu& changed) { Reset(changed); });
+  // The words of the real program of drivers 535 and 550.
+  return change([](Gpu& changed) { Reset(changed); },
+                fmt::format("GPU {} was successfully reset.", args[1]));
 }
 
 }  // namespace ndp::sim

@@ -35,15 +35,14 @@ App::App(config::Loaded loaded, Deps deps)
       cdi_files_(context_),
       front_end_(std::make_unique<FrontEnds>(context_, settings(), instances_)),
       maintenance_(
-          {context_, machine_, std::bind_front(&frontend::FrontEnd::WithheldFrom, front_end_.get()),
-           instances_},
-          settings().plugin.socket_dir),
-      resets_({context_, machine_, conditions_, maintenance_}, settings()),
-      mig_layouts_({context_, machine_, maintenance_}, settings()),
-      reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_, mig_layouts_,
-                 *front_end_, conditions_, journal_, [this] { return Ready(); }}),
-      commands_({context_, config_, machine_, ledger_, mig_layouts_, *front_end_, resets_, journal_,
-                 reporter_, [this] { return ResetInputs(); }}) {}
+          {context_, machine_, conditions_,
+           std::bind_front(&frontend::FrontEnd::WithheldFrom, front_end_.get()), instances_},
+          settings()),
+      reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_,
+                 maintenance_.layouts(), *front_end_, conditions_, journal_,
+                 [this] { return Ready(); }}),
+      commands_(
+          {context_, config_, machine_, ledger_, maintenance_, *front_end_, journal_, reporter_}) {}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -239,7 +238,7 @@ Status App::Started() const {
 
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
-  NDP_TRY(mig_layouts_.Ready());
+  NDP_TRY(maintenance_.layouts().Ready());
   if (!front_end_->offers()) NDP_TRY(MigIsSetUp());
   return front_end_->Ready();
 }

@@ -29,8 +29,6 @@
 #include "instances/instances.h"
 #include "ledger/ledger.h"
 #include "maintenance/maintenance.h"
-#include "maintenance/mig_layouts.h"
-#include "maintenance/resets.h"
 #include "mps/status_files.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
@@ -95,7 +93,6 @@ class App {
   void UpdateMaintenance(const resources::Inputs& in);
   // An error while the first device list waits for the MIG layout.
   Status MigIsSetUp() const;
-  maintenance::ResetInputs ResetInputs() const;
 
   bool update_requested_ = false;
   bool start_again_wanted_ = false;
@@ -120,9 +117,7 @@ class App {
   ledger::Ledger ledger_;
   const std::unique_ptr<frontend::FrontEnd> front_end_;
   maintenance::Maintenance maintenance_;
-  maintenance::Resets resets_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
-  maintenance::MigLayouts mig_layouts_;
   Journal journal_{context_, settings()};
   Reporter reporter_;
   Commands commands_;

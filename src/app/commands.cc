@@ -127,29 +127,30 @@ Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
   if (deps_.ledger.gpus.empty()) {
     return Error(Code::kUnavailable, "the plugin has not found any GPU yet; see `ndp status`");
   }
-  const maintenance::ResetInputs in = deps_.reset_inputs();
+  const maintenance::MaintenanceInputs in{settings(), deps_.config.resources(), deps_.ledger,
+                                          deps_.front_end.holders().names};
   NDP_TRY(const inventory::Gpu* gpu,
           maintenance::FindGpuToReset(*deps_.ledger.machine, request.gpu));
   const std::string name = "GPU " + std::to_string(gpu->index);
+  const bool restores = deps_.maintenance.layouts().Restores(gpu->uuid);
   status::ResetAnswer reply{.gpu = gpu->uuid,
                             .index = gpu->index,
-                            .loses_mig = !gpu->mig.empty() && !in.restores_mig(*gpu),
-                            .restores_mig = !gpu->mig.empty() && in.restores_mig(*gpu)};
+                            .loses_mig = !gpu->mig.empty() && !restores,
+                            .restores_mig = !gpu->mig.empty() && restores};
   if (request.command == Command::kResetPlan) {
-    deps_.resets.Plan(in, *gpu, deps_.front_end.holders().names,
-                      [reply, answer](const auto& plan) mutable {
-                        reply.steps = plan.steps;
-                        reply.obstacles = plan.obstacles;
-                        answer(reply);
-                      });
+    deps_.maintenance.Plan(in, *gpu, [reply, answer](const auto& plan) mutable {
+      reply.steps = plan.steps;
+      reply.obstacles = plan.obstacles;
+      answer(reply);
+    });
     return {};
   }
   if (request.command == Command::kReset) {
-    NDP_TRY(deps_.resets.Request(in, *gpu).Context(name + " is not reset"));
+    NDP_TRY(deps_.maintenance.Request(in, *gpu).Context(name + " is not reset"));
   } else if (request.command == Command::kResetCancel) {
-    NDP_TRY(deps_.resets.Cancel(*gpu).Context(name));
+    NDP_TRY(deps_.maintenance.Cancel(*gpu).Context(name));
   } else {
-    NDP_TRY(const maintenance::ResetProgress progress, deps_.resets.Progress(*gpu));
+    NDP_TRY(const maintenance::ResetProgress progress, deps_.maintenance.Progress(*gpu));
     reply.state = StateToAnswer(progress.state);
     reply.message = progress.message;
   }

@@ -16,8 +16,7 @@
 #include "frontend/front_end.h"
 #include "health/machine.h"
 #include "ledger/ledger.h"
-#include "maintenance/mig_layouts.h"
-#include "maintenance/resets.h"
+#include "maintenance/maintenance.h"
 #include "os/part_context.h"
 #include "status/control_answers.h"
 #include "status/control_socket.h"
@@ -30,12 +29,10 @@ class Commands {
     const LiveConfig& config;
     health::Machine& machine;
     const ledger::Ledger& ledger;
-    const maintenance::MigLayouts& mig_layouts;
+    maintenance::Maintenance& maintenance;
     const frontend::FrontEnd& front_end;
-    maintenance::Resets& resets;
     Journal& journal;
     Reporter& reporter;
-    std::function<maintenance::ResetInputs()> reset_inputs;
   };
   explicit Commands(Deps deps) : deps_(std::move(deps)) {}
   Commands(const Commands&) = delete;

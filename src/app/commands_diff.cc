@@ -78,7 +78,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
                 [](const auto& entry) { return entry.key == "config-file"; });
   if (file.command == Request::Command::kDiffLayouts) {
     diff = {};
-    if (!offered || !deps_.mig_layouts.status()) return diff;
+    if (!offered || !deps_.maintenance.layouts().status()) return diff;
     if (settings().mig.config_file.empty()) {
       diff.warnings.emplace_back("this node reads no file of layouts yet; set mig.configFile");
     }
@@ -86,7 +86,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
     inventory::ApplySelection(next.settings.devices, selected);
-    NDP_TRY(const auto plan, deps_.mig_layouts.Preview(next.settings, selected, deps_.ledger));
+    NDP_TRY(const auto plan, deps_.maintenance.Preview(next.settings, selected, deps_.ledger));
     if (!plan.complete) diff.warnings.push_back("the MIG plan lacks GPUs that cannot be read now");
     for (const maintenance::GpuPlan& each : plan.gpus) {
       const auto gpu =

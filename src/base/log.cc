@@ -60,6 +60,8 @@ bool Enabled(Level level) {
       return g_verbosity >= 4;
     case Level::kInfo:
       return g_verbosity >= 1;
+    case Level::kWarning:
+      return g_verbosity >= 0;  // only tests go lower
     default:
       return true;
   }

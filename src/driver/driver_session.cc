@@ -42,13 +42,20 @@ DriverSession::DriverSession(Deps deps, Times times, Events events)
       next_rescan_(deps_.clock.Now() + times.rescan_interval) {}
 
 bool DriverSession::closed() const {
-  return driver_ == nullptr && !opening_ && !deps_.worker.set_aside(kDriverKey) &&
-         std::ranges::all_of(sessions_, [](const auto& session) { return session.expired(); });
+  return sessions_closed() &&
+         std::ranges::all_of(uses_, [](const auto& use) { return use.expired(); });
+}
+
+bool DriverSession::has_old_session() const {
+  const auto open =
+      std::ranges::count_if(sessions_, [](const auto& session) { return !session.expired(); });
+  return deps_.worker.set_aside(kDriverKey) || open > (driver_ != nullptr ? 1 : 0);
 }
 
 std::shared_ptr<const void> DriverSession::CountAsOpen() {
   std::shared_ptr<const void> use = std::make_shared<char>();
-  sessions_.emplace_back(use);
+  std::erase_if(uses_, [](const auto& each) { return each.expired(); });
+  uses_.emplace_back(use);
   return use;
 }
 

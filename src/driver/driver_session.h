@@ -96,6 +96,10 @@ class DriverSession {
   std::optional<WallTime> last_answer() const { return last_answer_; }
   // Whether all sessions are closed. A call that hangs keeps its session open.
   bool closed() const;
+  // The same, without what CountAsOpen counts.
+  bool sessions_closed() const { return driver_ == nullptr && !opening_ && !has_old_session(); }
+  // Whether a session other than the present one is still open.
+  bool has_old_session() const;
 
  private:
   // The answer for an index, if it has come.
@@ -130,6 +134,7 @@ class DriverSession {
 
   std::shared_ptr<nvml::Driver> driver_;
   std::vector<std::weak_ptr<const void>> sessions_;       // all that may still be open
+  std::vector<std::weak_ptr<const void>> uses_;           // see CountAsOpen
   std::vector<std::shared_ptr<nvml::Driver>> undropped_;  // until the worker can close them
   bool opening_ = false;
   bool suspended_ = false;

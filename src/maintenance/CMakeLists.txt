@@ -1,23 +1,15 @@
+# The model has no threads, and ThreadSanitizer would make it very slow.
+if(NOT NDP_SANITIZE STREQUAL thread)
+  set(model_test model_checks.cc model_gpu.h model_node.cc model_node.h model_test.cc)
+endif()
+
 ndp_library(NAME maintenance LAYER 10 COLD
   SRCS
-    maintenance.cc
-    mig_files.cc
-    mig_layouts.cc
-    mig_placement.cc
-    mig_plan.cc
-    mig_record.cc
-    mig_step.cc
-    round_files.cc
-    reset_file.cc reset_programs.cc reset_steps.cc resets.cc
+    mig_layouts.cc mig_placement.cc mig_plan.cc mig_step.cc reset_steps.cc resets.cc rounds.cc step.cc
+    maintenance.cc mig_files.cc node_tools.cc reset_file.cc reset_programs.cc round_files.cc
   HDRS
-    maintenance.h
-    mig_files.h
-    mig_layouts.h
-    mig_placement.h
-    mig_plan.h
-    mig_record.h
-    mig_step.h
-    round_files.h
-    reset_file.h reset_programs.h reset_steps.h resets.h
-  TESTS mig_placement_test.cc threads_test.cc
+    facts.h gpu_tools.h
+    mig_layouts.h mig_placement.h mig_plan.h mig_step.h reset_steps.h resets.h rounds.h step.h
+    maintenance.h mig_files.h node_tools.h reset_file.h reset_programs.h round_files.h
+  TESTS mig_placement_test.cc threads_test.cc ${model_test}
   DEPS base os doc store instances report config nvml inventory health resources mps ledger)

@@ -1,272 +1,262 @@
 #include "maintenance/maintenance.h"
 
-#include <fmt/format.h>
-#include <fmt/ranges.h>
-
-#include <algorithm>
 #include <thread>
 #include <utility>
 
 #include "base/log.h"
+#include "config/load.h"
 
 namespace ndp::maintenance {
-namespace {
 
-// Locks, and the end of a driver session or of another plugin, cause no event.
-constexpr Duration kRoundPoll = std::chrono::milliseconds(200);
-constexpr Duration kHangPoll = std::chrono::seconds(2);
-constexpr Duration kOthersPoll = std::chrono::seconds(1);
-// The kubelet may be admitting a pod with a device of a plugin that has just ended.
-constexpr Duration kOthersAdmissions = std::chrono::seconds(10);
-// The driver usually closes within 5 s.
-constexpr Duration kCloseLimit = std::chrono::seconds(30);
-// An action makes several slow calls.
-constexpr int kWatchdogsPerRound = 5;
+Maintenance::Maintenance(Deps deps, const config::Settings& settings)
+    : deps_(std::move(deps)),
+      round_files_(settings.plugin.socket_dir),
+      resets_file_(store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root)),
+      record_file_(deps_,
+                   store::File(store::Id::kMigLayout, {.plugins = settings.plugin.socket_dir})),
+      state_(RandomNumber(), LoadRecord()) {}
 
-bool AnyOverlaps(const std::vector<Target>& targets, const Target& device) {
-  return std::ranges::any_of(targets, [&](const Target& each) { return each.Overlaps(device); });
-}
-
-}  // namespace
-
-void AddForTargets(Condition condition, const std::string& gpu, const std::vector<Target>& targets,
-                   std::vector<Condition>& to) {
-  condition.blocks = !targets.empty();
-  for (const Target& target : targets.empty() ? std::vector{Target{.gpu = gpu}} : targets) {
-    condition.target = target;
-    to.push_back(condition);
+MigRecord Maintenance::LoadRecord() {
+  const doc::Value stored = record_file_.Load();
+  if (stored.is_null()) {
+    const store::File places(store::Id::kMigPlaces, record_file_.file().place());
+    return MigRecordFromPlaces(MigPlacesFromDoc(places.Read().value_or({})));
   }
+  MigRecord record = MigRecordFromDoc(stored);
+  record_file_.Keep(MigRecordToDoc(record));
+  return record;
 }
-
-std::string HoldersOf(const std::vector<Target>& targets, const ledger::Ledger& ledger,
-                      const ledger::PodNames& names) {
-  const std::vector<std::string> pods = ledger.PodsOf(targets, names);
-  if (pods.empty()) return "";
-  return fmt::format("pod{} {}", pods.size() == 1 ? "" : "s", fmt::join(pods, ", "));
-}
-
-bool HoldersAreKnown(const std::string& gpu, const ledger::Ledger& ledger) {
-  const auto row = std::ranges::find(ledger.gpus, gpu, &report::GpuReport::uuid);
-  return row != ledger.gpus.end() && row->occupancy != report::Occupancy::kUnknown;
-}
-
-Maintenance::Maintenance(Deps deps, const std::filesystem::path& socket_directory)
-    : deps_(std::move(deps)), files_(socket_directory) {}
 
 void Maintenance::Start() {
-  watch_ = deps_.directories.Watch(files_.directory(),
-                                   [this](os::DirectoryChange, std::string_view name) {
-                                     if (name.empty() || name.ends_with(".json")) deps_.changed();
-                                   });
-  WatchOtherRound();
+  round_watch_ = deps_.directories.Watch(round_files_.directory(),
+                                         [this](os::DirectoryChange, std::string_view name) {
+                                           if (name.empty() || name.ends_with(".json"))
+                                             deps_.changed();
+                                         });
+  Actions actions;
+  const std::optional<Round> current = round_files_.Current();
+  state_.rounds.Start(current ? current : round_files_.Last(), current.has_value(),
+                      deps_.clock.Now(), actions);
+  deps_.machine.Suspend(actions.suspend.value_or(false));
 }
 
-std::vector<Condition> Maintenance::Update(const std::vector<Job>& jobs,
-                                           const ledger::Ledger& ledger,
-                                           const ledger::PodNames& names, Duration watchdog) {
-  const MonoTime now = deps_.clock.Now();
-  wake_at_.reset();
-  waits_for_pods_ = false;
-  std::erase_if(blocked_since_, [&](const auto& entry) {
-    return std::ranges::count(jobs, entry.first, &Job::id) == 0;
-  });
-  for (const Job& job : jobs) blocked_since_.try_emplace(job.id, now);
-  if (jobs_.empty()) WatchOtherRound();
-  // Another plugin would keep the driver open, and could hand out the devices or undo the change.
-  alone_ = jobs.empty() || !others_run();
-  if (!alone_) {
-    others_admit_until_ = now + kOthersPoll + kOthersAdmissions;
-    WakeAt(now + kOthersPoll);
+std::vector<Condition> Maintenance::Update(const MaintenanceInputs& in) {
+  ReadChoice(in.settings);
+  Actions actions = Step(state_, Gather(in));
+  Carry(in, actions);
+  for (const auto& trouble :
+       {record_file_.trouble(), places_file_ ? places_file_->trouble() : std::nullopt}) {
+    if (trouble) actions.conditions.push_back(*trouble);
   }
-  // An older instance would begin the round, wait for an answer that we do not give, and then count
-  // the reset as failed.
-  files_.Reserve(!alone_ && !in_round());
+  return std::move(actions.conditions);
+}
 
-  std::vector<std::string> obstacles;
-  std::vector<Job> free;
-  for (const Job& job : jobs) {
-    obstacles.push_back(Obstacle(job, ledger, names));
-    if (obstacles.back().empty() && std::ranges::count(free, job.gpu, &Job::gpu) == 0) {
-      free.push_back(job);
-    }
-  }
-  const bool begins = !in_round() && !free.empty();
-  if (begins) Begin(std::move(free), watchdog);
-
-  // Before the round can end: its targets stay blocked until the owners have seen the results.
-  std::vector<Condition> conditions;
-  AddRoundConditions(conditions);
-  for (std::size_t i = 0; i < jobs.size(); ++i) {
-    const Job& job = jobs[i];
-    const auto is_job = [&](const Round::Change& change) {
-      return change.gpu == job.gpu && change.targets == job.targets;
+void Maintenance::ReadChoice(const config::Settings& settings) {
+  if (std::exchange(watched_, settings.mig) != settings.mig) {
+    const auto start_over = [this] {
+      next_choice_ = {};
+      state_.layouts.StartOver();
+      deps_.changed();
     };
-    if (std::ranges::any_of(round_.changes, is_job)) continue;
-    AddForTargets({.reason = job.reason,
-                   .message = job.what + " waits " +
-                              (obstacles[i].empty() ? "for other maintenance" : obstacles[i]),
-                   .next_step = job.next_step,
-                   .cause = Cause::kTransition,
-                   .remedy = Remedy::kWait},
-                  job.gpu, job.targets, conditions);
-  }
-
-  // Not in the update that takes the lock: its jobs and holders were read before that.
-  if (phase_ == Phase::kPreparing && !begins) {
-    Prepare(jobs, ledger);
-  } else if (phase_ == Phase::kActing && now >= round_.deadline) {
-    deps_.machine.Suspend(false);
-  } else if (phase_ == Phase::kVerifying || phase_ == Phase::kCatchingUp) {
-    deps_.machine.Suspend(false);
-    if (Checked()) End();
-  }
-  if (in_round()) WakeAt(now + (now < round_.deadline ? kRoundPoll : kHangPoll));
-  timer_.Cancel();
-  if (wake_at_) timer_ = deps_.loop.After(*wake_at_ - now, [this] { deps_.changed(); });
-  return conditions;
-}
-
-std::string Maintenance::Obstacle(const Job& job, const ledger::Ledger& ledger,
-                                  const ledger::PodNames& names) {
-  if (const std::string pods = HoldersOf(job.targets, ledger, names); !pods.empty()) {
-    waits_for_pods_ = true;
-    return "for " + pods;
-  }
-  if (!job.targets.empty() && !HoldersAreKnown(job.gpu, ledger)) {
-    return "until it is known which pods hold the GPU";
-  }
-  if (deps_.machine.session().released()) return "for `ndp resume`";
-  if (!alone_) return "until only one device plugin runs on this node";
-  if (!AdmissionsAreOver(job.targets, blocked_since_.at(job.id))) {
-    return "some seconds, in case the kubelet is admitting a pod";
-  }
-  return "";
-}
-
-bool Maintenance::AdmissionsAreOver(const std::vector<Target>& targets, MonoTime blocked) {
-  const auto machine = deps_.machine.state();
-  if (machine == nullptr) return true;  // nothing is listed
-  std::set<std::string> uuids;
-  for (const inventory::Gpu& gpu : machine->gpus) {
-    if (AnyOverlaps(targets, {.gpu = gpu.uuid})) uuids.insert(gpu.uuid);
-    for (const inventory::MigDevice& mig : gpu.mig) {
-      if (AnyOverlaps(targets, {"", gpu.uuid, mig.gpu_instance, mig.compute_instance})) {
-        uuids.insert(mig.uuid);
-      }
+    start_over();
+    if (!places_file_) {
+      places_file_.emplace(
+          deps_, store::File(store::Id::kMigPlaces, {.plugins = settings.plugin.socket_dir}));
+    }
+    places_file_->Flush();
+    if (!places_file_->pending()) state_.layouts.set_places(MigPlacesFromDoc(places_file_->Load()));
+    if (const MigPlaces& places = layouts().memory().places; !places.empty()) {
+      places_file_->Keep(MigPlacesToDoc(places));
+    }
+    choice_watches_.clear();
+    for (const std::string& file : {settings.mig.config_file, MigLabelsPath(settings)}) {
+      if (file.empty() || !settings.mig.on()) continue;
+      choice_watches_.push_back(
+          std::make_unique<os::FileWatch>(deps_.loop, deps_.directories, file, start_over,
+                                          [file] { return config::ReadConfigFile(file); }));
     }
   }
-  auto end = deps_.admissions_end(uuids, blocked);
-  if (end && !uuids.empty()) end = std::max(*end, others_admit_until_);
-  if (end && *end <= deps_.clock.Now()) return true;
-  if (end) WakeAt(*end);
-  return false;
+  if (deps_.clock.Now() < next_choice_) return;
+  next_choice_ = deps_.clock.Now() + settings.plugin.rescan_interval;
+  choice_ = ReadMigChoice(settings);
 }
 
-void Maintenance::Begin(std::vector<Job> jobs, Duration watchdog) {
-  const MonoTime now = deps_.clock.Now();
-  close_by_ = now + kCloseLimit;
-  Round round{.id = RandomId(), .deadline = close_by_ + kWatchdogsPerRound * watchdog};
-  for (const Job& job : jobs) round.changes.push_back({job.gpu, job.what, job.targets});
-  const Status locked = files_.Lock(round);
-  if (!locked.ok() && locked.error().code() == Code::kUnavailable) return WakeAt(now + kRoundPoll);
-  jobs_ = std::move(jobs);
-  if (!locked.ok()) return Fail(locked.error());
-  round_ = std::move(round);
-  phase_ = Phase::kPreparing;
+Facts Maintenance::Gather(const MaintenanceInputs& in) const {
+  const driver::DriverSession& session = deps_.machine.session();
+  const bool of_job = *job_sessions_ > 0;
+  // The round first: if it is over, the records have its results.
+  std::optional<Round> round = round_files_.Current();
+  return {.now = deps_.clock.Now(),
+          .wall = deps_.clock.Wall(),
+          .settings = in.settings,
+          .ledger = in.ledger,
+          .names = in.names,
+          .conditions = deps_.conditions,
+          .choice = choice_,
+          .resets = resets_file_.Read(),
+          .round = std::move(round),
+          .driver = {.released = session.released(),
+                     .open = session.open(),
+                     .scanned = session.scanned(),
+                     .closed = session.sessions_closed() && !of_job,
+                     .old_session = session.has_old_session() || of_job},
+          .others_run = [this] { return deps_.instances.AnotherGpuPluginRuns(); },
+          .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
+          .withheld_from = deps_.withheld_from};
+}
+
+NodeTools Maintenance::ToolsFor(const MaintenanceInputs& in, const std::string& uuid,
+                                int lock_fd) const {
+  const inventory::Gpu* gpu = in.ledger.machine->FindUuid(uuid);
+  NDP_CHECK(gpu != nullptr);
+  const std::filesystem::path mps_root = in.settings.plugin.mps_root_ctr_path;
+  std::filesystem::path mps_pipe;
+  for (const resources::Resource& resource : in.resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      if (device.mps && device.gpu_uuid == uuid) mps_pipe = mps_root / resource.name / "pipe";
+    }
+  }
+  return NodeTools({.clock = deps_.clock,
+                    .file = resets_file_,
+                    .driver_root = in.settings.common.driver_root_ctr_path,
+                    .mps_pipe = mps_pipe,
+                    .host_root = in.settings.common.host_root,
+                    .device_nodes = gpu->device_nodes,
+                    .uuid = uuid,
+                    .pci_bus_id = gpu->pci_bus_id,
+                    .deployment = in.settings.plugin.deployment,
+                    .sessions = job_sessions_,
+                    .lock_fd = lock_fd});
+}
+
+void Maintenance::Carry(const MaintenanceInputs& in, const Actions& actions) {
+  if (actions.save_record) record_file_.Save(MigRecordToDoc(layouts().record()));
+  if (actions.save_places) places_file_->Save(MigPlacesToDoc(layouts().memory().places));
+  for (const std::string& node : actions.create_nodes) CreateNode(in.settings.common, node);
+  for (const auto& [gpu, time] : actions.was_reset) deps_.machine.OnReset(gpu, time);
+  for (const auto& [reset, result] : actions.store_results) Store(reset, result);
+  for (const Reset& reset : actions.restore_persistence) Restore(reset, ToolsFor(in, reset.gpu));
+
+  if (actions.forget_round) round_files_.Forget();
+  round_files_.Reserve(actions.reserve);
+  if (actions.publish) state_.rounds.OnPublished(round_files_.Publish(*actions.publish));
+  if (actions.unlock) round_files_.Unlock();
+  if (actions.close_driver) deps_.machine.Suspend(true);
+  if (actions.suspend) deps_.machine.Suspend(*actions.suspend);
+  if (actions.start) Run(*actions.start, ToolsFor(in, actions.start->gpu, round_files_.lock_fd()));
+
+  if (actions.step_again) deps_.changed();
+  timer_.Cancel();
+  if (actions.wake_at) {
+    timer_ = deps_.loop.After(*actions.wake_at - deps_.clock.Now(), deps_.changed);
+  }
+}
+
+void Maintenance::CreateNode(const config::Common& common, const std::string& node) {
+  const Status created = CreateCapabilityNode(common, node);
+  if (!state_.layouts.OnNodeCreated(node, created.ok())) return;
+  deps_.changed();
+  if (!created.ok() && warnings_.Allow("nodes")) {
+    log::Warning("cannot create the nodes of MIG devices", {{"why", created.error().message()}});
+  }
+}
+
+void Maintenance::Store(const Reset& reset, const Status& result, Duration waited) {
+  const Status stored = resets_file_.Change(reset.gpu, [&](ResetRecord& record) {
+    SetResult(reset, result, deps_.clock.Now(), record);
+    return Status();
+  });
+  if (!stored.ok() && stored.error().code() == Code::kUnavailable &&
+      waited < ResetFile::kLockPatience) {
+    constexpr Duration kPause = std::chrono::milliseconds(20);
+    storing_[reset.gpu] = deps_.loop.After(
+        kPause, [this, reset, result, waited = waited + kPause] { Store(reset, result, waited); });
+    return;
+  }
+  if (result.ok()) log::Info("GPU was reset", {{"gpu", reset.gpu}});
+  state_.resets.OnStored(reset.gpu, stored, deps_.clock.Now());
   deps_.changed();
 }
 
-void Maintenance::Prepare(const std::vector<Job>& wanted, const ledger::Ledger& ledger) {
-  for (const Job& job : jobs_) {
-    const auto same = std::ranges::find(wanted, job.id, &Job::id);
-    if (same == wanted.end() || same->targets != job.targets ||
-        !Obstacle(job, ledger, {}).empty()) {
-      return End();  // those that are still wanted wait again
-    }
-  }
-  deps_.machine.Suspend(true);
-  if (deps_.machine.session().closed()) return Act();
-  if (deps_.clock.Now() < close_by_) return;
-  Fail(Error(Code::kDeadlineExceeded,
-             "a driver call has not ended, so the driver cannot be closed"));
-}
-
-void Maintenance::Act() {
-  phase_ = Phase::kActing;
-  std::vector<std::function<Status(int)>> actions;
-  for (const Job& job : jobs_) {
-    log::Info("changing a GPU", {{"gpu", job.gpu}, {"what", job.what}});
-    actions.push_back(job.act);
-  }
-  // Nothing waits for the thread, because it can hang for ever.
-  std::thread([this, actions, lock = files_.lock_fd(), loop = deps_.loop.poster(),
-               uses_driver = deps_.machine.CountAsOpen()]() mutable {
-    std::vector<Status> results;
-    for (const auto& act : actions) results.push_back(act(lock));
-    uses_driver.reset();
-    loop.Post([this, results] {
-      results_ = results;
-      phase_ = Phase::kVerifying;
-      deps_.machine.Suspend(true);  // a session from after the deadline is outdated
+void Maintenance::Restore(const Reset& reset, NodeTools tools) {
+  std::thread([this, reset, tools = std::move(tools), loop = deps_.loop.poster()]() mutable {
+    loop.Post([this, reset, restored = RestorePersistence(reset.id, tools)] {
+      if (state_.resets.OnRestored(reset, restored, deps_.clock.Now()) && !restored.ok()) {
+        log::Warning("cannot turn persistence mode on again",
+                     {{"gpu", reset.gpu}, {"why", restored.error().message()}});
+      }
       deps_.changed();
     });
   }).detach();
 }
 
-void Maintenance::WatchOtherRound() {
-  std::optional<Round> round = files_.Current();
-  if (phase_ == Phase::kKeepingClosed && (!round || round->id != round_.id)) {
-    deps_.machine.Suspend(true);  // a session from after the deadline is outdated
-    phase_ = Phase::kCatchingUp;
+void Maintenance::Run(const Job& job, NodeTools tools) {
+  log::Info("changing a GPU", {{"gpu", job.gpu}, {"what", job.what}});
+  if (const auto* plan = std::get_if<1>(&job.work)) {
+    log::Info("changing the MIG layout", {{"gpu", job.gpu}, {"plan", (*plan)->Text()}});
   }
-  // The next round waits until we know what the last one has changed.
-  if (!round || phase_ == Phase::kCatchingUp) return;
-  phase_ = Phase::kKeepingClosed;
-  round_ = *std::move(round);
-  deps_.machine.Suspend(deps_.clock.Now() < round_.deadline);
+  // Nothing waits for the thread, because it can hang for ever.
+  std::thread([this, job, tools = std::move(tools), loop = deps_.loop.poster(),
+               uses_driver = deps_.machine.CountAsOpen()]() mutable {
+    const Status result = RunJob(job, tools);
+    uses_driver.reset();
+    loop.Post([this, gpu = job.gpu, result] {
+      state_.rounds.OnActed(gpu, result);
+      deps_.changed();
+    });
+  }).detach();
 }
 
-bool Maintenance::Checked() const {
-  return std::ranges::all_of(round_.changes, [this](const Round::Change& change) {
-    return deps_.machine.Checked(change.gpu);
+Status Maintenance::Request(const MaintenanceInputs& in, const inventory::Gpu& gpu) {
+  NDP_TRY(CheckRequest(Gather(in), gpu));
+  NDP_TRY(ToolsFor(in, gpu.uuid).FindSmi());
+  deps_.changed();
+  return resets_file_.Change(gpu.uuid, [](ResetRecord& record) {
+    RequestReset(IdText(RandomNumber()), record);
+    return Status();
   });
 }
 
-void Maintenance::Fail(const Error& why) {
-  results_.assign(jobs_.size(), why);
-  End();
-}
-
-void Maintenance::End() {
-  for (std::size_t i = 0; i < results_.size(); ++i) jobs_[i].done(results_[i]);
-  results_.clear();
-  jobs_.clear();
-  round_ = {};
-  phase_ = Phase::kIdle;
-  files_.Unlock();
-  deps_.machine.Suspend(false);
+Status Maintenance::Cancel(const inventory::Gpu& gpu) {
   deps_.changed();
+  return resets_file_.Change(gpu.uuid, CancelReset);
 }
 
-void Maintenance::AddRoundConditions(std::vector<Condition>& to) const {
-  for (const Round::Change& change : round_.changes) {
-    Condition condition{.reason = Reason::kMaintenance,
-                        .message = change.what + " is under way",
-                        .next_step = "none: it ends when the GPU has been checked",
-                        .cause = Cause::kTransition,
-                        .remedy = Remedy::kWait};
-    if (deps_.machine.session().released()) {
-      condition.next_step = "run `ndp resume`, so that the GPU can be checked";
-    } else if (deps_.clock.Now() >= round_.deadline) {
-      condition.message = change.what + " does not end";
-      condition.next_step = "look for NVRM messages in the kernel log; drain and reboot the node";
-      condition.cause = Cause::kFault;
-      condition.remedy = Remedy::kReboot;
-    }
-    AddForTargets(std::move(condition), change.gpu, change.targets, to);
+Result<ResetProgress> Maintenance::Progress(const inventory::Gpu& gpu) const {
+  NDP_TRY(ResetRecords records, resets_file_.Read());
+  return ProgressOf(gpu.uuid, records[gpu.uuid], deps_.conditions);
+}
+
+void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
+                       std::function<void(const ResetPlan&)> done) const {
+  const Facts facts = Gather(in);
+  ResetPlan plan{.steps = {"keep new pods off the GPU, and wait until no pod holds it",
+                           "close the driver; the other GPUs keep their pods and take new ones, "
+                           "but are not watched meanwhile"},
+                 .obstacles = ObstaclesToReset(facts, state_.rounds, gpu)};
+  // nvidia-smi opens the driver.
+  if (facts.driver.released || facts.round) {
+    plan.steps.clear();
+    plan.obstacles.emplace_back("other maintenance is under way, so nvidia-smi was not asked");
+    return done(plan);
   }
+  std::thread([plan, tools = ToolsFor(in, gpu.uuid), done = std::move(done),
+               loop = deps_.loop.poster()]() mutable {
+    tools.Describe(plan);
+    plan.steps.emplace_back("open the driver, check the GPU, and offer it again");
+    loop.Post([plan, done = std::move(done)] { done(plan); });
+  }).detach();
 }
 
-void Maintenance::WakeAt(MonoTime time) { wake_at_ = std::min(wake_at_.value_or(time), time); }
+Result<MigPlan> Maintenance::Preview(const config::Settings& settings,
+                                     const inventory::MachineState& machine,
+                                     const ledger::Ledger& ledger) const {
+  const MigChoice choice = ReadMigChoice(settings);
+  if (!choice.layout || !choice.manager.empty()) return MigPlan();
+  if (!choice.layout->ok()) return choice.layout->error();
+  return PlanMig(**choice.layout, settings.common.mig_strategy, machine, ledger.holders,
+                 layouts().memory())
+      .Context("MIG layout " + choice.name);
+}
 
 }  // namespace ndp::maintenance

@@ -1,6 +1,8 @@
 #include "maintenance/mig_files.h"
 
 #include <filesystem>
+#include <utility>
+#include <vector>
 
 #include "base/one_line.h"
 #include "doc/fields.h"
@@ -56,6 +58,7 @@ MigChoice ReadMigChoice(const config::Settings& settings) {
   }
   if (!choice.name.empty()) {
     choice.layout.emplace(config::LoadMigLayout(choice.name, settings));
+    if (choice.layout->ok()) choice.text = config::MigConfigsText(choice.name, **choice.layout);
   }
   return choice;
 }
@@ -66,6 +69,30 @@ MigPlaces MigPlacesFromDoc(const doc::Value& document) {
 
 doc::Value MigPlacesToDoc(const MigPlaces& places) {
   return doc::MapOf({{"gpus", doc::Write(PlacesFormat(), places)}});
+}
+
+MigRecord MigRecordFromDoc(const doc::Value& document) {
+  MigRecord record{.name = document.TextAt("name"), .text = document.TextAt("migConfigs")};
+  if (auto layout = config::ParseMigLayout(record.name, record.text)) {
+    record.layout = *std::move(layout);
+  }
+  for (const doc::Value& gpu : document.At("divided").items()) record.divided.insert(gpu.Text());
+  return record;
+}
+
+MigRecord MigRecordFromPlaces(const MigPlaces& places) {
+  MigRecord record;
+  for (const auto& [gpu, instances] : places) {
+    if (!instances.empty()) record.divided.insert(gpu);
+  }
+  return record;
+}
+
+doc::Value MigRecordToDoc(const MigRecord& record) {
+  return doc::MapOf(
+      {{"name", record.name},
+       {"migConfigs", record.text},
+       {"divided", std::vector<doc::Value>(record.divided.begin(), record.divided.end())}});
 }
 
 }  // namespace ndp::maintenance

@@ -1,47 +1,37 @@
-// Keeps the GPUs in the configured MIG layout, by jobs for Maintenance. Loop thread only.
+// Keeps the GPUs in the configured MIG layout, by jobs for Rounds. Pure.
 //
-// Each update plans from what the driver shows now. So a boot, a reset and an interrupted change
+// Each step plans from what the driver shows now. So a boot, a reset and an interrupted change
 // need no code of their own.
 #pragma once
 
-#include <functional>
 #include <map>
-#include <memory>
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
-#include "maintenance/maintenance.h"
-#include "maintenance/mig_files.h"
-#include "maintenance/mig_plan.h"
-#include "maintenance/mig_record.h"
-#include "maintenance/reset_file.h"
-#include "os/file_watch.h"
-#include "os/part_context.h"
-#include "store/stored_file.h"
+#include "maintenance/facts.h"
+#include "maintenance/rounds.h"
 
 namespace ndp::maintenance {
 
 class MigLayouts {
  public:
-  struct Deps : os::PartContext {
-    const health::Machine& machine;
-    const Maintenance& maintenance;
-  };
-  MigLayouts(Deps deps, const config::Settings& settings)
-      : deps_(std::move(deps)),
-        record_(deps_, {.plugins = settings.plugin.socket_dir}),
-        resets_file_(store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root)) {}
-  MigLayouts(const MigLayouts&) = delete;
-  MigLayouts& operator=(const MigLayouts&) = delete;
+  explicit MigLayouts(MigRecord record)
+      : record_(std::move(record)), unsaved_(record_.name.empty() && !record_.divided.empty()) {}
 
-  // Adds its jobs and conditions.
-  void Update(const resources::Inputs& in, const ledger::Ledger& ledger, std::vector<Job>& jobs,
-              std::vector<Condition>& conditions);
-  // What these settings would do, for `ndp config diff`.
-  Result<MigPlan> Preview(const config::Settings& settings, const inventory::MachineState& machine,
-                          const ledger::Ledger& ledger) const;
+  // Returns the jobs that are wanted now.
+  std::vector<Job> Step(const Facts& facts, const Rounds& rounds, Actions& actions);
+  void OnDone(const Facts& facts, const GpuPlan& plan, const Status& acted);
+  // Returns whether that is news.
+  bool OnNodeCreated(const std::string& node, bool created);
+  // The settings, the file of layouts or the labels have changed.
+  void StartOver();
+
+  const MigRecord& record() const { return record_; }
+  const MigMemory& memory() const { return memory_; }
+  void set_places(MigPlaces places) { memory_.places = std::move(places); }
 
   // Not set while no layout is wanted, or NVIDIA's manager is in charge.
   const std::optional<report::MigLayoutReport>& status() const { return status_; }
@@ -53,7 +43,7 @@ class MigLayouts {
   bool Restores(const std::string& gpu) const { return managed_.contains(gpu); }
 
  private:
-  struct Pass;  // one update
+  struct Pass;  // one step
   struct Failure {
     std::string why;
     bool mode_pending = false;  // then it ends with the new mode
@@ -61,7 +51,6 @@ class MigLayouts {
     MonoTime retry_at{};
   };
 
-  void Choose(const config::Settings& settings);
   void Follow(Pass& pass);
   Result<MigPlan> PlanChoice(const Pass& pass);
   // Returns the plan for the last layout that worked, or one without GPUs.
@@ -70,25 +59,17 @@ class MigLayouts {
   void AddUnplanned(const MigPlan& plan, Pass& pass) const;
   void UndoTrials(Pass& pass);
   void AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass);
-  Job JobFor(const GpuPlan& plan, const config::Settings& settings);
-  void CreateNodes(const inventory::Gpu& gpu, Pass& pass);
+  Job JobFor(const GpuPlan& plan, const Pass& pass) const;
+  void CreateNodes(const inventory::Gpu& gpu, Pass& pass) const;
   void RememberPlaces(const MigPlan& plan, Pass& pass);
   void TrackDivided(Pass& pass);
   void WithholdDivided(Pass& pass);
-  std::string What() const { return "the change to the MIG layout " + followed_; }
 
-  Deps deps_;
-  config::Mig watched_;
-  std::vector<std::unique_ptr<os::FileWatch>> watches_;
-  MigChoice choice_;
-  MonoTime next_choice_{};
-  std::string followed_;   // the name of the choice, or of the layout that replaces it
   std::string not_ready_;  // why
   MigRecord record_;
-  const ResetFile resets_file_;
+  bool unsaved_;
   MigMemory memory_;
-  std::optional<store::StoredFile> places_file_;  // from the first layout on
-  bool warned_of_nodes_ = false;
+  std::set<std::string> failed_nodes_;       // that could not be created
   std::map<std::string, Failure> failures_;  // by UUID
   std::set<std::string> trials_;  // GPUs that are in MIG mode only to list their profiles
   std::set<std::string> managed_;
@@ -97,7 +78,6 @@ class MigLayouts {
   std::optional<report::MigLayoutReport> status_;
   std::optional<MonoTime> started_;  // when there were GPUs for the first time
   bool delays_first_list_ = false;
-  os::EventLoop::Handle timer_;
 };
 
 }  // namespace ndp::maintenance

@@ -62,14 +62,18 @@ std::vector<Target> TargetsOfInstances(const inventory::Gpu& gpu, const GpuInsta
   return targets;
 }
 
-const config::MigEntry* EntryFor(const MigLayout& layout, const inventory::Gpu& gpu) {
+bool PassesFilter(const config::MigEntry& entry, const inventory::Gpu& gpu) {
   const auto matches = [&](const config::PciIdFilter& filter) {
     return filter.id == gpu.pci_id &&
            filter.subsystem_id.value_or(gpu.pci_subsystem_id) == gpu.pci_subsystem_id;
   };
+  return entry.filters.empty() || std::ranges::any_of(entry.filters, matches);
+}
+
+const config::MigEntry* EntryFor(const MigLayout& layout, const inventory::Gpu& gpu) {
   const config::MigEntry* last = nullptr;
   for (const config::MigEntry& entry : layout.entries) {
-    if (!entry.filters.empty() && std::ranges::none_of(entry.filters, matches)) continue;
+    if (!PassesFilter(entry, gpu)) continue;
     if (!entry.indices || std::ranges::count(*entry.indices, gpu.configured_index()) > 0) {
       last = &entry;
     }
@@ -231,20 +235,6 @@ bool IsUnread(const inventory::MachineState& machine, const inventory::Gpu& gpu)
   return !inventory::WasScanned(machine, gpu) || (gpu.mig_mode && !gpu.mig_setup);
 }
 
-Status CheckIndices(const MigLayout& layout, const inventory::MachineState& machine) {
-  std::set<std::int64_t> present;
-  for (const inventory::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
-  for (const config::MigEntry& entry : layout.entries) {
-    if (!entry.indices) continue;
-    for (const std::int64_t index : *entry.indices) {
-      if (present.contains(index)) continue;
-      return Misfit(fmt::format("{}: this node has no GPU {}; it has {}", entry.where.Text(), index,
-                                fmt::join(present, ", ")));
-    }
-  }
-  return {};
-}
-
 // The node would have the layout, but offer nothing that works.
 Status CheckStrategy(config::MigStrategy strategy, const MigPlan& plan,
                      const inventory::MachineState& machine) {
@@ -302,11 +292,39 @@ std::string GpuPlan::Text() const {
   return Join(steps, "; ");
 }
 
+Status CheckIndices(const MigLayout& layout, const inventory::MachineState& machine) {
+  std::set<std::int64_t> present;
+  for (const inventory::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
+  for (const config::MigEntry& entry : layout.entries) {
+    const auto is_meant = [&](const inventory::Gpu& gpu) {
+      return gpu.mig_mode && PassesFilter(entry, gpu);
+    };
+    if (!entry.indices || std::ranges::none_of(machine.gpus, is_meant)) continue;
+    for (const std::int64_t index : *entry.indices) {
+      if (present.contains(index)) continue;
+      return Misfit(fmt::format("{}: this node has no GPU {}; it has {}", entry.where.Text(), index,
+                                fmt::join(present, ", ")));
+    }
+  }
+  return {};
+}
+
 Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
                         const inventory::MachineState& machine,
                         const std::vector<ledger::Holder>& holders, const MigMemory& memory,
                         Misfits misfits) {
   MigPlan plan{.complete = machine.platform != inventory::Platform::kUnknown};
+  if (const Status known = CheckIndices(layout, machine);
+      !known.ok() && misfits == Misfits::kRefuse) {
+    // It may be the index of a broken GPU that the driver has never shown.
+    const auto is_new = [&](const inventory::UnreadableGpu& gpu) {
+      return machine.FindIndex(gpu.index) == nullptr;
+    };
+    if (machine.unlisted.empty() && std::ranges::none_of(machine.unreadable, is_new)) {
+      return known.error();
+    }
+    plan.complete = false;
+  }
   const inventory::Gpu* capable = nullptr;
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.excluded.empty()) continue;
@@ -327,7 +345,6 @@ Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
   }
   for (const GpuPlan& each : plan.gpus) plan.named.insert(each.gpu.uuid);
   if (plan.gpus.empty() && plan.complete && capable != nullptr) {
-    NDP_TRY(CheckIndices(layout, machine));
     return Misfit(fmt::format("it is for none of this node's GPUs; GPU {} ({}, 0x{:08X}) has {}",
                               capable->index, capable->model(), capable->pci_id,
                               ProfilesText({*capable, SetupOf(*capable, memory)})));

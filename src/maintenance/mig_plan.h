@@ -51,6 +51,9 @@ struct MigMemory {
 // What to do about GPUs that the layout does not fit.
 enum class Misfits { kRefuse, kLeaveOut };
 
+// An error if an entry for this node's kind of GPU has an index that the node lacks.
+Status CheckIndices(const config::MigLayout& layout, const inventory::MachineState& machine);
+
 // An error if the layout does not fit the GPUs or the strategy.
 Result<MigPlan> PlanMig(const config::MigLayout& layout, config::MigStrategy strategy,
                         const inventory::MachineState& machine,

@@ -75,6 +75,15 @@ bool NeedsChroot(const nvml::DriverRoot& root) {
          (root.IsFile("/lib64/ld-linux-x86-64.so.2") || root.IsFile("/lib/ld-linux-aarch64.so.1"));
 }
 
+// The exit code 0 alone does not show that the GPU was reset.
+Status CheckConfirmed(const std::string& output) {
+  if (ToLower(output).contains("successfully reset")) return {};
+  return Error(Code::kInternal,
+               fmt::format("nvidia-smi {} ends without an error, but does not confirm the reset: "
+                           "\"{}\"; drain and reboot the node instead",
+                           kResetOption, OneLine(Join(LinesOf(output), " "))));
+}
+
 // The lines of the answer. None if no control daemon runs.
 Result<std::vector<std::string>> AskMps(const MpsServers& servers, const std::string& command) {
   const mps::MpsPrograms programs = mps::FindPrograms(servers.driver_root);
@@ -177,7 +186,7 @@ std::vector<std::string> NvidiaSmi::Processes() const {
 Status NvidiaSmi::Reset() const {
   for (int tries = 1;; ++tries) {
     const auto reset = Run({kResetOption});
-    if (reset.ok()) return {};
+    if (reset.ok()) return CheckConfirmed(*reset);
     if (reset.error().code() != Code::kUnavailable) return reset.error();
     if (tries == kResetTries) {
       const std::string processes = OneLine(Join(Processes(), "; "));

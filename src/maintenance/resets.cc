@@ -5,9 +5,8 @@
 
 #include <algorithm>
 #include <ranges>
-#include <thread>
+#include <utility>
 
-#include "base/log.h"
 #include "inventory/selection.h"
 
 namespace ndp::maintenance {
@@ -17,6 +16,8 @@ constexpr Duration kRetryAfter = std::chrono::seconds(10);
 constexpr Duration kLongestPause = std::chrono::hours(1);
 // How long a failure is shown if the GPU works.
 constexpr Duration kFailureShown = std::chrono::hours(1);
+// nvidia-smi makes several slow calls.
+constexpr int kWatchdogsPerReset = 5;
 
 Error Refusal(std::string why) { return {Code::kUnsupported, std::move(why)}; }
 
@@ -62,6 +63,105 @@ const Condition* FindCondition(const Conditions& conditions, const std::string& 
   return nullptr;
 }
 
+// The worst fault that blocks the GPU; null if there is none.
+const Condition* FaultOf(const Facts& facts, const std::string& uuid) {
+  const Condition* worst = nullptr;
+  for (const auto& [source, conditions] : facts.conditions.all()) {
+    if (source != ConditionSource::kGpu) continue;
+    for (const Condition& each : conditions) {
+      if (!each.blocks || each.target.gpu != uuid) continue;
+      if (worst == nullptr || each.remedy > worst->remedy) worst = &each;
+    }
+  }
+  return worst;
+}
+
+// The reasons against a reset that also end one that waits.
+Status CheckGpu(const Facts& facts, const inventory::Gpu& gpu) {
+  if (!gpu.excluded.empty()) {
+    return Refusal("the configuration excludes it, so ndp does not know who uses it");
+  }
+  const Condition* fault = FaultOf(facts, gpu.uuid);
+  if (fault != nullptr &&
+      (fault->remedy == Remedy::kReboot || fault->remedy == Remedy::kBusReset)) {
+    return Refusal(
+        fmt::format("a reset does not help ({}); drain and reboot the node", fault->message));
+  }
+  return {};
+}
+
+Status CheckAutomatic(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record,
+                      const MigLayouts& layouts) {
+  if (!facts.settings.health.recovery.enabled) return Refusal("health.recovery.enabled is false");
+  const auto is_fence = [](const Condition& each) {
+    return each.blocks && each.cause == Cause::kOperator;
+  };
+  if (FindCondition(facts.conditions, gpu.uuid, is_fence) != nullptr)
+    return Refusal("it is fenced");
+  if (WasResetTooOften(record, facts.wall)) {
+    return Refusal("that was tried twice in 24 hours");
+  }
+  if (gpu.mig_enabled() && !layouts.Restores(gpu.uuid)) {
+    return Refusal("that would destroy its MIG devices, and no layout would create them again");
+  }
+  return CheckRequest(facts, gpu);
+}
+
+Status CheckAfterReset(const Facts& facts, const std::string& uuid) {
+  const Condition* fault = FindCondition(facts.conditions, uuid, [](const Condition& each) {
+    return each.reason == Reason::kDriverUnavailable;
+  });
+  if (fault == nullptr) fault = FaultOf(facts, uuid);
+  // Some faults end only a while after a reset. The GPU stays Unhealthy until then.
+  if (fault == nullptr || fault->reason.properties().outlasts_reset) return {};
+  return Error(Code::kInternal, "the GPU does not work after it: " + fault->message);
+}
+
+bool IsInRound(const Facts& facts, const std::string& uuid) {
+  return facts.round && std::ranges::count(facts.round->changes, uuid, &Round::Change::gpu) > 0;
+}
+
+void AddResetConditions(const Facts& facts, const std::string& uuid, const ResetRecord& record,
+                        std::vector<Condition>& to) {
+  if (record.state == ResetState::kRunning && !IsInRound(facts, uuid)) {
+    to.push_back(
+        {.target = {.gpu = uuid},
+         .reason = Reason::kMaintenance,
+         .message = HasWorked(record) ? "the GPU was reset, and waits for its check"
+                                      : "the reset was interrupted; restoring persistence mode",
+         .next_step = facts.driver.released ? "run `ndp resume`, so that the GPU can be checked"
+                                            : "none: wait a few seconds",
+         .blocks = true,
+         .cause = Cause::kTransition,
+         .remedy = Remedy::kWait});
+  }
+  if (record.state != ResetState::kFailed) return;
+  const bool recent = record.ended > facts.now - kFailureShown;
+  if (!recent && !record.restore_persistence && FaultOf(facts, uuid) == nullptr) return;
+  to.push_back(
+      {.target = {.gpu = uuid},
+       .reason = Reason::kResetFailed,
+       .message = "the last reset has failed: " + record.error +
+                  (record.restore_persistence ? "; persistence mode is still off" : ""),
+       .next_step = "remove the cause and run: ndp reset <GPU>; or drain and reboot the node"});
+}
+
+Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
+  reset.leaves_trace =
+      !gpu.mig.empty() || (gpu.mig_mode && gpu.mig_mode->current != gpu.mig_mode->pending);
+  return {.id = "reset " + (reset.automatic ? reset.gpu : reset.id),
+          .gpu = reset.gpu,
+          .targets = {{.gpu = reset.gpu}},
+          .reason = Reason::kResetWaits,
+          .what = reset.automatic ? "the automatic reset" : "the reset",
+          .next_step =
+              reset.automatic
+                  ? "end the pods that hold the GPU, if any"
+                  : "end the pods that hold the GPU, if any; to give up: ndp reset <GPU> --cancel",
+          .limit = kWatchdogsPerReset * facts.settings.health.watchdog,
+          .work = reset};
+}
+
 }  // namespace
 
 Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& machine,
@@ -78,284 +178,162 @@ Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& mach
   return gpu;
 }
 
-Resets::Resets(Deps deps, const config::Settings& settings)
-    : deps_(std::move(deps)),
-      rounds_(settings.plugin.socket_dir),
-      file_(store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root)) {}
+Status CheckRequest(const Facts& facts, const inventory::Gpu& gpu) {
+  if (facts.machine().platform != inventory::Platform::kNvml) {
+    return Refusal("nvidia-smi cannot reset the GPUs of Tegra and WSL; reboot the node");
+  }
+  NDP_TRY(CheckGpu(facts, gpu));
+  if (facts.driver.released) return Refusal("the driver is released; run `ndp resume` first");
+  if (!HoldersAreKnown(gpu.uuid, facts.ledger)) {
+    return Refusal(
+        "it is not known which pods hold it: the kubelet's checkpoint or its MIG devices "
+        "cannot be read, or another device plugin has handed out GPUs; see `ndp status`");
+  }
+  return CheckLinks(gpu, facts.machine());
+}
 
-void Resets::Update(const ResetInputs& in, std::vector<Job>& jobs,
-                    std::vector<Condition>& conditions) {
-  auto records = file_.Read();
-  if (!records.ok() || deps_.clock.Now() < paused_until_) {
+std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& rounds,
+                                          const inventory::Gpu& gpu) {
+  std::vector<std::string> obstacles;
+  if (const Status allowed = CheckRequest(facts, gpu); !allowed.ok()) {
+    obstacles.push_back(allowed.error().message());
+  }
+  if (!facts.resets.ok()) obstacles.push_back(facts.resets.error().message());
+  const std::string pods = HoldersOf({{.gpu = gpu.uuid}}, facts.ledger, facts.names);
+  if (!pods.empty()) obstacles.push_back("it would wait for " + pods);
+  const std::string hang = rounds.HangInTheWay(facts, gpu.uuid, /*needs_closed_driver=*/true);
+  if (!hang.empty()) obstacles.push_back("it would wait " + hang);
+  if (facts.others_run()) {
+    obstacles.emplace_back("it would wait until only one device plugin runs on this node");
+  }
+  return obstacles;
+}
+
+std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Actions& actions) {
+  const Result<ResetRecords>& records = facts.resets;
+  std::vector<Condition>& conditions = actions.conditions;
+  if (!records.ok() || facts.now < paused_until_) {
     conditions.push_back({.reason = Reason::kResetsNotSaved,
                           .message = "no GPU can be reset: " +
                                      (records.ok() ? write_error_ : records.error().message()),
                           .next_step = "make the kubelet's device-plugins directory writable; "
                                        "remove the file if it is damaged"});
-    return;
+    return {};
   }
-  if (records->empty() && !in.settings.health.recovery.auto_reset) return;
-  for (const inventory::Gpu& gpu : in.ledger.machine->gpus) {
-    const ResetRecord& record = (*records)[gpu.uuid];
-    AddConditions(gpu.uuid, record, conditions);
+  if (records->empty() && !facts.settings.health.recovery.auto_reset) return {};
+  std::vector<Job> jobs;
+  const ResetRecord none;
+  for (const inventory::Gpu& gpu : facts.machine().gpus) {
+    const auto found = records->find(gpu.uuid);
+    const ResetRecord& record = found != records->end() ? found->second : none;
+    AddResetConditions(facts, gpu.uuid, record, conditions);
     const bool just_reset =
         record.reset_at && std::exchange(told_[gpu.uuid], *record.reset_at) != record.reset_at;
-    if (just_reset) deps_.machine.OnReset(gpu.uuid, *record.reset_at);
+    if (just_reset) {
+      actions.was_reset.emplace_back(gpu.uuid, *record.reset_at);
+      actions.step_again = true;
+    }
     if (finishing_.contains(gpu.uuid)) continue;
 
+    const Reset reset{gpu.uuid, record.id};
     if (record.state == ResetState::kWaiting) {
-      const ResetSteps steps = StepsOf(in, gpu, record.id);
-      const Status possible = CheckGpu(gpu);
-      possible.ok() ? jobs.push_back(JobOf(steps)) : Finish(steps, possible);
+      const Status possible = CheckGpu(facts, gpu);
+      possible.ok() ? jobs.push_back(ResetJob(facts, gpu, reset))
+                    : Finish(reset, possible, actions);
     } else if (record.state == ResetState::kRunning || record.restore_persistence) {
-      if (rounds_.Current()) continue;
-      const ResetSteps steps = StepsOf(in, gpu, record.id);
+      // nvidia-smi would open the driver during the round, unless that only hangs.
+      if (IsInRound(facts, gpu.uuid) || (facts.round && facts.now < facts.round->deadline))
+        continue;
       if (record.restore_persistence || !HasWorked(record)) {
-        CleanUp(steps, HasWorked(record));
-      } else if (!just_reset && !deps_.machine.session().released() &&
-                 deps_.machine.Checked(gpu.uuid)) {
-        Finish(steps, CheckAfterReset(gpu.uuid));
+        CleanUp(facts, reset, record, actions);
+      } else if (!just_reset && !facts.driver.released && facts.checked(gpu.uuid)) {
+        Finish(reset, CheckAfterReset(facts, gpu.uuid), actions);
       }
-    } else if (just_reset || !IsDue(in, gpu, record)) {
+    } else if (just_reset || !IsDue(facts, gpu, record)) {
       continue;
-    } else if (const Status allowed = CheckAutomatic(in, gpu, record); !allowed.ok()) {
+    } else if (const Status allowed = CheckAutomatic(facts, gpu, record, layouts); !allowed.ok()) {
       conditions.push_back(
           {.target = {.gpu = gpu.uuid},
            .reason = Reason::kAutoResetSkipped,
            .message = "the GPU is not reset automatically: " + allowed.error().message(),
            .next_step =
-               WasResetTooOften(record, deps_.clock.Wall())
+               WasResetTooOften(record, facts.wall)
                    ? "two resets have not repaired it: run NVIDIA's field diagnostic before "
                      "you reset the GPU again"
                    : "see what a reset would do: ndp reset <GPU> --dry-run"});
     } else {
-      ResetSteps steps = StepsOf(in, gpu, RandomId());
-      steps.automatic = true;
-      jobs.push_back(JobOf(steps));
+      jobs.push_back(ResetJob(facts, gpu, {gpu.uuid, IdText(next_id_++), /*automatic=*/true}));
     }
   }
+  return jobs;
 }
 
-void Resets::AddConditions(const std::string& uuid, const ResetRecord& record,
-                           std::vector<Condition>& to) const {
-  if (record.state == ResetState::kRunning && !rounds_.Current()) {
-    to.push_back({.target = {.gpu = uuid},
-                  .reason = Reason::kMaintenance,
-                  .message = HasWorked(record)
-                                 ? "the GPU was reset, and waits for its check"
-                                 : "the reset was interrupted; restoring persistence mode",
-                  .next_step = deps_.machine.session().released()
-                                   ? "run `ndp resume`, so that the GPU can be checked"
-                                   : "none: wait a few seconds",
-                  .blocks = true,
-                  .cause = Cause::kTransition,
-                  .remedy = Remedy::kWait});
-  }
-  if (record.state != ResetState::kFailed) return;
-  const bool recent = record.ended > deps_.clock.Now() - kFailureShown;
-  if (!recent && !record.restore_persistence && FaultOf(uuid) == nullptr) return;
-  to.push_back(
-      {.target = {.gpu = uuid},
-       .reason = Reason::kResetFailed,
-       .message = "the last reset has failed: " + record.error +
-                  (record.restore_persistence ? "; persistence mode is still off" : ""),
-       .next_step = "remove the cause and run: ndp reset <GPU>; or drain and reboot the node"});
-}
-
-const Condition* Resets::FaultOf(const std::string& uuid) const {
-  const Condition* worst = nullptr;
-  for (const auto& [source, conditions] : deps_.conditions.all()) {
-    if (source != ConditionSource::kGpu) continue;
-    for (const Condition& each : conditions) {
-      if (!each.blocks || each.target.gpu != uuid) continue;
-      if (worst == nullptr || each.remedy > worst->remedy) worst = &each;
-    }
-  }
-  return worst;
-}
-
-Status Resets::CheckGpu(const inventory::Gpu& gpu) const {
-  if (!gpu.excluded.empty()) {
-    return Refusal("the configuration excludes it, so ndp does not know who uses it");
-  }
-  const Condition* fault = FaultOf(gpu.uuid);
-  if (fault != nullptr &&
-      (fault->remedy == Remedy::kReboot || fault->remedy == Remedy::kBusReset)) {
-    return Refusal(
-        fmt::format("a reset does not help ({}); drain and reboot the node", fault->message));
-  }
-  return {};
-}
-
-Status Resets::CheckRequest(const ResetInputs& in, const inventory::Gpu& gpu) const {
-  if (in.ledger.machine->platform != inventory::Platform::kNvml) {
-    return Refusal("nvidia-smi cannot reset the GPUs of Tegra and WSL; reboot the node");
-  }
-  NDP_TRY(CheckGpu(gpu));
-  if (deps_.machine.session().released())
-    return Refusal("the driver is released; run `ndp resume` first");
-  if (!HoldersAreKnown(gpu.uuid, in.ledger)) {
-    return Refusal(
-        "it is not known which pods hold it: the kubelet's checkpoint or its MIG devices "
-        "cannot be read, or another device plugin has handed out GPUs; see `ndp status`");
-  }
-  return CheckLinks(gpu, *in.ledger.machine);
-}
-
-bool Resets::IsDue(const ResetInputs& in, const inventory::Gpu& gpu,
-                   const ResetRecord& record) const {
-  const config::Health::Recovery& recovery = in.settings.health.recovery;
+bool Resets::IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const {
+  const config::Health::Recovery& recovery = facts.settings.health.recovery;
   const auto pause = pauses_.find(gpu.uuid);
-  if (pause != pauses_.end() && deps_.clock.Now() < pause->second.until) return false;
-  const Condition* fault = FaultOf(gpu.uuid);
+  if (pause != pauses_.end() && facts.now < pause->second.until) return false;
+  const Condition* fault = FaultOf(facts, gpu.uuid);
   return recovery.auto_reset && fault != nullptr && fault->remedy == Remedy::kReset &&
-         (!record.ended || *record.ended <= deps_.clock.Now() - recovery.hold_off);
+         (!record.ended || *record.ended <= facts.now - recovery.hold_off);
 }
 
-Status Resets::CheckAutomatic(const ResetInputs& in, const inventory::Gpu& gpu,
-                              const ResetRecord& record) const {
-  if (!in.settings.health.recovery.enabled) return Refusal("health.recovery.enabled is false");
-  const auto is_fence = [](const Condition& each) {
-    return each.blocks && each.cause == Cause::kOperator;
-  };
-  if (FindCondition(deps_.conditions, gpu.uuid, is_fence) != nullptr)
-    return Refusal("it is fenced");
-  if (WasResetTooOften(record, deps_.clock.Wall())) {
-    return Refusal("that was tried twice in 24 hours");
+void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result,
+                    Actions& actions) {
+  const Status checked = CheckAfterReset(facts, reset.gpu);
+  if (result.ok()) {
+    pauses_.erase(reset.gpu);
+    return Finish(reset, checked, actions);
   }
-  if (gpu.mig_enabled() && !in.restores_mig(gpu)) {
-    return Refusal("that would destroy its MIG devices, and no layout would create them again");
+  if (reset.automatic) {
+    // Such an attempt may not count, and each one closes the driver.
+    Pause& pause = pauses_[reset.gpu];
+    pause.length = std::clamp(2 * pause.length, kRetryAfter, kLongestPause);
+    pause.until = facts.now + pause.length;
   }
-  return CheckRequest(in, gpu);
+  if (checked.ok() || result.error().code() != Code::kInternal) {
+    return Finish(reset, result, actions);
+  }
+  Finish(reset, Error(Code::kInternal, result.error().message() + "; " + checked.error().message()),
+         actions);
 }
 
-ResetSteps Resets::StepsOf(const ResetInputs& in, const inventory::Gpu& gpu,
-                           const std::string& id) const {
-  ResetSteps steps{.clock = deps_.clock,
-                   .file = file_,
-                   .driver_root = in.settings.common.driver_root_ctr_path,
-                   .host_root = in.settings.common.host_root,
-                   .device_nodes = gpu.device_nodes,
-                   .uuid = gpu.uuid,
-                   .pci_bus_id = gpu.pci_bus_id,
-                   .id = id,
-                   .deployment = in.settings.plugin.deployment};
-  const std::filesystem::path mps_root = in.settings.plugin.mps_root_ctr_path;
-  for (const resources::Resource& resource : in.resources.resources) {
-    for (const resources::Device& device : resource.devices) {
-      if (device.mps && device.gpu_uuid == gpu.uuid)
-        steps.mps_pipe = mps_root / resource.name / "pipe";
+void Resets::Finish(const Reset& reset, const Status& result, Actions& actions) {
+  finishing_.insert(reset.gpu);
+  actions.store_results.emplace_back(reset, result);
+}
+
+void Resets::OnStored(const std::string& gpu, const Status& stored, MonoTime now) {
+  finishing_.erase(gpu);
+  if (stored.ok()) return;
+  write_error_ = stored.error().message();
+  paused_until_ = now + kRetryAfter;
+}
+
+void Resets::CleanUp(const Facts& facts, const Reset& reset, const ResetRecord& record,
+                     Actions& actions) {
+  Cleanup& cleanup = cleanups_[reset.gpu + reset.id];
+  const std::optional<Status> restored = std::exchange(cleanup.restored, std::nullopt);
+  if (record.state == ResetState::kRunning && (restored || !record.restore_persistence)) {
+    if (!HasWorked(record)) {
+      return Finish(reset, Error(Code::kInternal, "the plugin was stopped in the middle of it"),
+                    actions);
     }
+    if (restored && !restored->ok()) return Finish(reset, *restored, actions);
   }
-  return steps;
+  if (facts.now < cleanup.next) return;
+  cleanup.next = MonoTime::max();
+  actions.restore_persistence.push_back(reset);
 }
 
-Status Resets::CheckAfterReset(const std::string& uuid) const {
-  const Condition* fault = FindCondition(deps_.conditions, uuid, [](const Condition& each) {
-    return each.reason == Reason::kDriverUnavailable;
-  });
-  if (fault == nullptr) fault = FaultOf(uuid);
-  // Some faults end only a while after a reset. The GPU stays Unhealthy until then.
-  if (fault == nullptr || fault->reason.properties().outlasts_reset) return {};
-  return Error(Code::kInternal, "the GPU does not work after it: " + fault->message);
+bool Resets::OnRestored(const Reset& reset, const Status& restored, MonoTime now) {
+  return !std::exchange(cleanups_[reset.gpu + reset.id], {now + kRetryAfter, true, restored}).tried;
 }
 
-Job Resets::JobOf(const ResetSteps& steps) {
-  const auto verify = [this, steps](const Status& result) {
-    if (result.ok()) {
-      pauses_.erase(steps.uuid);
-    } else if (steps.automatic) {
-      // Such an attempt may not count, and each one closes the driver.
-      Pause& pause = pauses_[steps.uuid];
-      pause.length = std::clamp(2 * pause.length, kRetryAfter, kLongestPause);
-      pause.until = deps_.clock.Now() + pause.length;
-    }
-    Finish(steps, result.ok() ? CheckAfterReset(steps.uuid) : result);
-  };
-  return {.id = "reset " + (steps.automatic ? steps.uuid : steps.id),
-          .gpu = steps.uuid,
-          .targets = {{.gpu = steps.uuid}},
-          .reason = Reason::kResetWaits,
-          .what = steps.automatic ? "the automatic reset" : "the reset",
-          .next_step =
-              steps.automatic
-                  ? "end the pods that hold the GPU, if any"
-                  : "end the pods that hold the GPU, if any; to give up: ndp reset <GPU> --cancel",
-          .act = [steps](int lock_fd) { return steps.Run(lock_fd); },
-          .done = verify};
-}
-
-void Resets::Finish(const ResetSteps& steps, const Status& result, Duration waited) {
-  const Status stored = steps.Finish(result);
-  if (!stored.ok() && stored.error().code() == Code::kUnavailable &&
-      waited < ResetFile::kLockPatience) {
-    constexpr Duration kPause = std::chrono::milliseconds(20);
-    finishing_[steps.uuid] = deps_.loop.After(
-        kPause, [this, steps, result, waited = waited + kPause] { Finish(steps, result, waited); });
-    return;
-  }
-  if (result.ok()) log::Info("GPU was reset", {{"gpu", steps.uuid}});
-  finishing_.erase(steps.uuid);
-  if (!stored.ok()) {
-    write_error_ = stored.error().message();
-    paused_until_ = deps_.clock.Now() + kRetryAfter;
-  }
-  deps_.changed();
-}
-
-void Resets::CleanUp(const ResetSteps& steps, bool has_worked) {
-  MonoTime& next = next_cleanup_[steps.uuid + steps.id];
-  if (deps_.clock.Now() < next) return;
-  const bool first = std::exchange(next, MonoTime::max()) == MonoTime();
-  std::thread([this, first, has_worked, steps = steps, loop = deps_.loop.poster()] {
-    const Status restored = steps.RestorePersistence();
-    if (!restored.ok() && first) {
-      log::Warning("cannot turn persistence mode on again",
-                   {{"gpu", steps.uuid}, {"why", restored.error().message()}});
-    }
-    loop.Post([this, steps, has_worked, restored] {
-      next_cleanup_[steps.uuid + steps.id] = deps_.clock.Now() + kRetryAfter;
-      if (has_worked && restored.ok()) return deps_.changed();  // the check comes next
-      Finish(steps, has_worked
-                        ? restored
-                        : Error(Code::kInternal, "the plugin was stopped in the middle of it"));
-    });
-  }).detach();
-}
-
-Status Resets::Request(const ResetInputs& in, const inventory::Gpu& gpu) {
-  NDP_TRY(CheckRequest(in, gpu));
-  NDP_TRY(NvidiaSmi::Find(in.settings.common.driver_root_ctr_path, gpu.pci_bus_id,
-                          in.settings.plugin.deployment));
-  deps_.changed();
-  return file_.Change(gpu.uuid, [](ResetRecord& record) {
-    if (record.state == ResetState::kWaiting || record.state == ResetState::kRunning)
-      return Status();
-    record.id = RandomId();
-    record.state = ResetState::kWaiting;
-    return Status();
-  });
-}
-
-Status Resets::Cancel(const inventory::Gpu& gpu) {
-  deps_.changed();
-  return file_.Change(gpu.uuid, [](ResetRecord& record) -> Status {
-    if (record.state == ResetState::kRunning)
-      return Refusal("the reset has begun, and cannot be cancelled");
-    if (record.state != ResetState::kWaiting && record.state != ResetState::kFailed) {
-      return Refusal("no `ndp reset` waits for it; a fence stops an automatic reset");
-    }
-    record.state = ResetState::kNone;
-    return {};
-  });
-}
-
-Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
-  NDP_TRY(ResetRecords records, file_.Read());
-  const ResetRecord& record = records[gpu.uuid];
+ResetProgress ProgressOf(const std::string& gpu, const ResetRecord& record,
+                         const Conditions& conditions) {
   if (record.state == ResetState::kNone)
     return ResetProgress{record.state, "the reset was cancelled"};
-  const Condition* busy = FindCondition(deps_.conditions, gpu.uuid, [](const Condition& each) {
+  const Condition* busy = FindCondition(conditions, gpu, [](const Condition& each) {
     return each.reason == Reason::kMaintenance || each.reason == Reason::kResetWaits;
   });
   if (busy != nullptr && busy->is_fault()) {
@@ -367,11 +345,11 @@ Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
   // Also if another instance has done it, and this one still checks the GPU.
   if (busy != nullptr) return ResetProgress{ResetState::kRunning, busy->message};
   if (record.state != ResetState::kDone) return ResetProgress{record.state, ""};
-  const Condition* other = deps_.conditions.Blocking({.gpu = gpu.uuid});
+  const Condition* other = conditions.Blocking({.gpu = gpu});
   std::vector<std::string> warnings;
-  for (const auto& [source, conditions] : deps_.conditions.all()) {
-    for (const Condition& each : conditions) {
-      if (each.target.gpu != gpu.uuid || each.blocks) continue;
+  for (const auto& [source, all] : conditions.all()) {
+    for (const Condition& each : all) {
+      if (each.target.gpu != gpu || each.blocks) continue;
       if (other == nullptr && each.reason == Reason::kNotOffered) other = &each;
       // These two are about what ndp may ask the driver, not about the GPU.
       if (source == ConditionSource::kGpu && each.reason != Reason::kEventsNotWatched &&
@@ -386,35 +364,6 @@ Result<ResetProgress> Resets::Progress(const inventory::Gpu& gpu) const {
                                            : "reset, checked and offered";
   if (!warnings.empty()) message += fmt::format("; still wrong: {}", fmt::join(warnings, "; "));
   return ResetProgress{record.state, std::move(message)};
-}
-
-void Resets::Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger::PodNames& names,
-                  std::function<void(const ResetPlan&)> done) const {
-  ResetPlan plan{.steps = {"keep new pods off the GPU, and wait until no pod holds it",
-                           "close the driver; the other GPUs keep their pods and take new ones, "
-                           "but are not watched meanwhile"}};
-  if (const Status allowed = CheckRequest(in, gpu); !allowed.ok())
-    plan.obstacles.push_back(allowed.error().message());
-  if (const auto records = file_.Read(); !records.ok())
-    plan.obstacles.push_back(records.error().message());
-  if (const std::string pods = HoldersOf({{.gpu = gpu.uuid}}, in.ledger, names); !pods.empty()) {
-    plan.obstacles.push_back("it would wait for " + pods);
-  }
-  if (deps_.maintenance.others_run()) {
-    plan.obstacles.emplace_back("it would wait until only one device plugin runs on this node");
-  }
-  // nvidia-smi opens the driver.
-  if (deps_.machine.session().released() || rounds_.Current()) {
-    plan.steps.clear();
-    plan.obstacles.emplace_back("other maintenance is under way, so nvidia-smi was not asked");
-    return done(plan);
-  }
-  std::thread([plan, steps = StepsOf(in, gpu, ""), done = std::move(done),
-               loop = deps_.loop.poster()]() mutable {
-    steps.Describe(plan);
-    plan.steps.emplace_back("open the driver, check the GPU, and offer it again");
-    loop.Post([plan, done = std::move(done)] { done(plan); });
-  }).detach();
 }
 
 }  // namespace ndp::maintenance

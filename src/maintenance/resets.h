@@ -1,25 +1,17 @@
-// Decides which GPUs are reset: those of `ndp reset`, and those of health.recovery.autoReset. Loop
-// thread only.
+// Decides which GPUs are reset: those of `ndp reset`, and those of health.recovery.autoReset. Pure.
 #pragma once
 
-#include <functional>
+#include <cstdint>
 #include <map>
+#include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
-#include "maintenance/maintenance.h"
-#include "maintenance/reset_steps.h"
-#include "os/part_context.h"
+#include "maintenance/facts.h"
+#include "maintenance/mig_layouts.h"
 
 namespace ndp::maintenance {
-
-struct ResetInputs {
-  const config::Settings& settings;
-  const resources::Resources& resources;
-  const ledger::Ledger& ledger;
-  // Whether the configuration creates the MIG devices of this GPU again after a reset.
-  std::function<bool(const inventory::Gpu&)> restores_mig;
-};
 
 struct ResetProgress {
   ResetState state = ResetState::kNone;
@@ -29,61 +21,45 @@ struct ResetProgress {
 // `name`: an index, a UUID or a PCI address.
 Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& machine,
                                              const std::string& name);
+// Why `ndp reset` is refused.
+Status CheckRequest(const Facts& facts, const inventory::Gpu& gpu);
+// That, and what the reset would wait for. For people.
+std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& rounds,
+                                          const inventory::Gpu& gpu);
+ResetProgress ProgressOf(const std::string& gpu, const ResetRecord& record,
+                         const Conditions& conditions);
 
 class Resets {
  public:
-  struct Deps : os::PartContext {
-    health::Machine& machine;
-    const Conditions& conditions;
-    const Maintenance& maintenance;
-  };
-  Resets(Deps deps, const config::Settings& settings);
-  Resets(const Resets&) = delete;
-  Resets& operator=(const Resets&) = delete;
+  explicit Resets(std::uint64_t first_id) : next_id_(first_id) {}
 
-  // Adds the resets that are wanted now, and what is wrong with others.
-  void Update(const ResetInputs& in, std::vector<Job>& jobs, std::vector<Condition>& conditions);
-
-  // Does nothing if a reset of the GPU waits or runs.
-  Status Request(const ResetInputs& in, const inventory::Gpu& gpu);
-  // Ends a reset that waits, or the warning about one that has failed.
-  Status Cancel(const inventory::Gpu& gpu);
-  Result<ResetProgress> Progress(const inventory::Gpu& gpu) const;
-  // The dry run.
-  void Plan(const ResetInputs& in, const inventory::Gpu& gpu, const ledger::PodNames& names,
-            std::function<void(const ResetPlan&)> done) const;
+  // Returns the resets that are wanted now.
+  std::vector<Job> Step(const Facts& facts, const MigLayouts& layouts, Actions& actions);
+  void OnDone(const Facts& facts, const Reset& reset, const Status& result, Actions& actions);
+  void OnStored(const std::string& gpu, const Status& stored, MonoTime now);
+  // Returns whether it was the first try.
+  bool OnRestored(const Reset& reset, const Status& restored, MonoTime now);
 
  private:
-  // The worst fault that blocks the GPU; null if there is none.
-  const Condition* FaultOf(const std::string& uuid) const;
-  // Why a reset is wrong. The first one has only what also ends a reset that waits.
-  Status CheckGpu(const inventory::Gpu& gpu) const;
-  Status CheckRequest(const ResetInputs& in, const inventory::Gpu& gpu) const;
-  Status CheckAutomatic(const ResetInputs& in, const inventory::Gpu& gpu,
-                        const ResetRecord& record) const;
-  bool IsDue(const ResetInputs& in, const inventory::Gpu& gpu, const ResetRecord& record) const;
-
-  ResetSteps StepsOf(const ResetInputs& in, const inventory::Gpu& gpu, const std::string& id) const;
-  Status CheckAfterReset(const std::string& uuid) const;
-  Job JobOf(const ResetSteps& steps);
-  void Finish(const ResetSteps& steps, const Status& result, Duration waited = {});
+  bool IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const;
+  void Finish(const Reset& reset, const Status& result, Actions& actions);
   // Puts right what a reset has left that was killed or has failed.
-  void CleanUp(const ResetSteps& steps, bool has_worked);
-  void AddConditions(const std::string& uuid, const ResetRecord& record,
-                     std::vector<Condition>& to) const;
+  void CleanUp(const Facts& facts, const Reset& reset, const ResetRecord& record, Actions& actions);
 
-  Deps deps_;
-  const RoundFiles rounds_;
-  const ResetFile file_;
-  std::map<std::string, MonoTime> told_;          // the resets that the machine knows, by UUID
-  std::map<std::string, MonoTime> next_cleanup_;  // by the UUID and the id of the record
   struct Pause {
     Duration length{};
     MonoTime until{};
   };
-  std::map<std::string, Pause> pauses_;  // by UUID: after an automatic reset has failed
-  // By UUID: results that wait for the lock of the file.
-  std::map<std::string, os::EventLoop::Handle> finishing_;
+  struct Cleanup {
+    MonoTime next{};
+    bool tried = false;
+    std::optional<Status> restored;  // until a step has seen it
+  };
+  std::uint64_t next_id_;
+  std::map<std::string, MonoTime> told_;     // the resets that the machine knows, by UUID
+  std::map<std::string, Cleanup> cleanups_;  // by the UUID and the id of the record
+  std::map<std::string, Pause> pauses_;      // by UUID: after an automatic reset has failed
+  std::set<std::string> finishing_;          // GPUs whose result is not stored yet
   std::string write_error_;
   MonoTime paused_until_{};  // after that error
 };

@@ -35,13 +35,18 @@ struct RoundFormat {
 
 }  // namespace
 
-std::string RandomId() {
+std::uint64_t RandomNumber() {
   std::random_device random;
-  return fmt::format("{:08x}{:08x}", random(), random());
+  return std::uint64_t{random()} << 32 | random();
 }
 
+std::string IdText(std::uint64_t number) { return fmt::format("{:016x}", number); }
+
 std::optional<Round> RoundFiles::Current() const {
-  if (!os::IsLocked(directory_ / kRoundLock)) return std::nullopt;
+  return os::IsLocked(directory_ / kRoundLock) ? Last() : std::nullopt;
+}
+
+std::optional<Round> RoundFiles::Last() const {
   const auto json = doc::ParseJson(os::HostFs(directory_).Read(kRoundFile).value_or(""));
   if (!json.ok()) return std::nullopt;
   auto round = doc::Read<Round>(RoundFormat(), *json);
@@ -51,13 +56,22 @@ std::optional<Round> RoundFiles::Current() const {
   return round;
 }
 
-Status RoundFiles::Lock(const Round& round) {
+Status RoundFiles::Publish(const Round& round) {
+  const std::string text = doc::ToJson(doc::Write(RoundFormat(), round)) + "\n";
   NDP_TRY(os::MakeDirectory(directory_));
-  NDP_TRY(os::FileLock lock, os::FileLock::Acquire(directory_ / kRoundLock));
-  NDP_TRY(os::AtomicWriteFile(directory_ / kRoundFile,
-                              doc::ToJson(doc::Write(RoundFormat(), round)) + "\n"));
-  lock_ = std::move(lock);
+  std::optional<os::FileLock> lock;
+  if (!lock_) {
+    NDP_TRY(lock, os::FileLock::Acquire(directory_ / kRoundLock));
+  }
+  NDP_TRY(os::AtomicWriteFile(directory_ / kRoundFile, text));
+  if (lock) lock_ = std::move(lock);
   return {};
+}
+
+void RoundFiles::Forget() {
+  if (!Last()) return;
+  Reserve(true);
+  Reserve(false);
 }
 
 void RoundFiles::Reserve(bool reserved) {

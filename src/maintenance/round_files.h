@@ -1,11 +1,12 @@
 // Tells other instances about a round of maintenance. The files are in a directory beside
-// the kubelet's socket, and count only while they are locked, so a killed instance leaves no trace.
+// the kubelet's socket. A round is under way only while they are locked.
 //
 //   lock            held by the instance that acts, and by the programs that it runs
 //   round.json      what it changes
 //   ready-…         not used; an older instance leaves one for each round that it has seen
 #pragma once
 
+#include <cstdint>
 #include <filesystem>
 #include <optional>
 #include <string>
@@ -29,7 +30,8 @@ struct Round {
   MonoTime deadline{};  // then it hangs, and the other GPUs must be watched again
 };
 
-std::string RandomId();
+std::uint64_t RandomNumber();
+std::string IdText(std::uint64_t number);
 
 class RoundFiles {
  public:
@@ -39,8 +41,12 @@ class RoundFiles {
 
   // The round that is under way, also our own.
   std::optional<Round> Current() const;
-  // kUnavailable: another instance has the lock.
-  Status Lock(const Round& round);
+  // The same, or the round of an instance that has ended before it had checked the GPUs.
+  std::optional<Round> Last() const;
+  // Removes the second kind.
+  void Forget();
+  // Takes the lock, unless we have it. kUnavailable: another instance has it.
+  Status Publish(const Round& round);
   int lock_fd() const { return lock_->fd(); }
   void Unlock();
   // Holds the lock without a round, so that no other instance begins one.

@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "maintenance/maintenance.h"
-#include "maintenance/resets.h"
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
 #include "testing/temp_dir.h"
@@ -38,6 +37,7 @@ esac
 case $3$4 in
   -pm0) echo Disabled >mode ;;
   -pm1) echo Enabled >mode ;;
+  --gpu-reset) echo "GPU $2 was successfully reset." ;;
 esac
 )sh");
     std::filesystem::permissions(smi, std::filesystem::perms::owner_all);
@@ -71,10 +71,7 @@ esac
     os::EventLoop::Handle wake;
     const auto update = [&] {
       const bool called = std::filesystem::exists(root_ / "called");
-      std::vector<Job> jobs;
-      std::vector<Condition> conditions;
-      resets_.Update(in_, jobs, conditions);
-      maintenance_.Update(jobs, ledger_, {}, settings_.health.watchdog);
+      maintenance_.Update(in_);
       if (called) std::filesystem::remove(root_ / "called");
       wake = loop_->After(std::chrono::milliseconds(10), [] {});
       return condition();
@@ -83,7 +80,7 @@ esac
   }
 
   bool HasEndedAs(ResetState state) const {
-    return !maintenance_.in_round() && resets_.Progress(gpu_).value_or({}).state == state;
+    return !maintenance_.in_round() && maintenance_.Progress(gpu_).value_or({}).state == state;
   }
 
   TempDir root_;
@@ -97,26 +94,26 @@ esac
   Conditions conditions_{clock_};
   resources::Resources resources_;
   ledger::Ledger ledger_;
-  const ResetInputs in_{settings_, resources_, ledger_, [](const inventory::Gpu&) { return true; }};
+  const ledger::PodNames names_;
+  const MaintenanceInputs in_{settings_, resources_, ledger_, names_};
   instances::Instances instances_{settings_.plugin.socket_dir};
   health::Machine machine_{context_, settings_};
   Maintenance maintenance_{
-      {context_, machine_,
+      {context_, machine_, conditions_,
        [](const std::set<std::string>&, MonoTime blocked) { return std::optional(blocked); },
        instances_},
-      settings_.plugin.socket_dir};
-  Resets resets_{{context_, machine_, conditions_, maintenance_}, settings_};
+      settings_};
 };
 
 TEST_F(MaintenanceThreadsTest, AReset) {
-  ASSERT_THAT(resets_.Request(in_, gpu_), IsOk());
+  ASSERT_THAT(maintenance_.Request(in_, gpu_), IsOk());
   ASSERT_TRUE(UpdateUntil([&] { return HasEndedAs(ResetState::kDone); }));
   EXPECT_EQ(root_.Read("calls"), "-pm0\n--gpu-reset\n-pm1\n");
 }
 
 TEST_F(MaintenanceThreadsTest, ADryRun) {
   std::optional<ResetPlan> plan;
-  resets_.Plan(in_, gpu_, {}, [&](const ResetPlan& made) { plan = made; });
+  maintenance_.Plan(in_, gpu_, [&](const ResetPlan& made) { plan = made; });
   ASSERT_TRUE(UpdateUntil([&] { return plan.has_value(); }));
   EXPECT_THAT(plan->steps, testing::Contains("turn persistence mode off"));
   EXPECT_EQ(root_.Read("calls"), "");

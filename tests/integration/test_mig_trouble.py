@@ -1,5 +1,6 @@
 """With MIG too, one problem costs at most one GPU, and the last layout that worked comes back."""
 
+import concurrent.futures
 import os
 import signal
 
@@ -201,3 +202,87 @@ def test_instances_that_keep_a_gpu_out_of_the_fabric_are_destroyed(node, layout,
     node.sim("set --fabric completed")
     node.start_plugin(config=config(layout) | quick())
     node.wait_for(resource, allocatable=1)
+
+
+@pytest.mark.long
+def test_a_step_that_hangs_stops_only_what_needs_the_driver_closed(node):
+    up(node, gpus=2)
+    hang = "function --function nvmlDeviceSetMigMode --gpu 0"
+    node.sim(hang, "--hang")
+    impatient = {"health": {"watchdog": "5s"}}
+    plugin = node.start_plugin(config=config("all-3g.40gb") | impatient)
+    node.wait_for(HALF, allocatable=2)
+    assert profiles(node) == [None, HALVES]
+    assert plugin.conditions("does not end", reason="Maintenance", gpu=node.uuid(0))
+    node.write_config(config("all-7g.80gb") | impatient)
+    waiting = until_condition(plugin, "MigChangePending", "a driver call of GPU 0 that hangs")
+    assert waiting["gpu"] == node.uuid(1) and "reboot" in waiting["nextStep"]
+    node.sim(hang, "--ok")
+    until_state(plugin, "all-7g.80gb")
+
+
+@pytest.mark.long
+def test_a_gpu_whose_calls_hang_does_not_keep_the_layout_from_the_others(node):
+    up(node, gpus=2)
+    plugin = node.start_plugin(config=config("all-disabled") | quick(watchdog="5s"))
+    until_state(plugin, "all-disabled")
+    node.sim("function --function nvmlDeviceGetMemoryInfo --gpu 0 --hang")
+    until_condition(plugin, "GpuHangs")
+    node.write_config(config("all-3g.40gb") | quick(watchdog="5s"))
+    # ndp first gives the driver 30 s to close.
+    eventually(lambda: profiles(node) == [None, HALVES], "the good GPU has the layout", limit_s=180, pause=0.5)
+    node.wait_for(HALF, allocatable=2)
+
+
+def test_a_layout_with_an_index_that_the_node_lacks_is_refused(node):
+    up(node, gpus=2)
+    other_model = "{devices: [7], device-filter: 0x20B010DE, mig-enabled: false}"
+    plugin = node.start_plugin(config=own(node, f"{on('3g.40gb: 2', [0, 1])}, {other_model}"))
+    until_state(plugin, "mine")
+    mistyped = own(node, on("3g.40gb: 2", [0, 11]))
+    until_condition(plugin, "MigLayoutRefused", "no GPU 11")
+    until_state(plugin, "mine", "failed")
+    reboot(node)
+    node.start_plugin(config=mistyped)
+    node.wait_for(HALF, allocatable=4)
+
+    # An earlier release has accepted such a layout, and has not stored it.
+    reboot(node)
+    for file in node.kubelet_dir.rglob(".ndp-mig-layout"):
+        file.unlink()
+    plugin = node.start_plugin(config=mistyped)
+    until_condition(plugin, "MigLayoutRefused", "the GPUs that it names keep it")
+    eventually(lambda: profiles(node) == [HALVES, None], "GPU 0 has its devices", pause=0.1)
+
+
+def test_while_the_last_layout_is_restored_the_next_step_is_to_correct_the_refused_one(node):
+    up(node, gpus=2)
+    until_state(node.start_plugin(config=own(node, on("3g.40gb: 2"))), "mine")
+    reboot(node)
+    node.sim("function --function nvmlDeviceSetMigMode --gpu 1 --error=unknown")
+    plugin = node.start_plugin(config=own(node, on("3g.40gb: 3")))
+    failed = until_condition(plugin, "MigChangeFailed")
+    assert failed["message"].startswith("the return to the last MIG layout that worked (mine) has failed")
+    assert failed["nextStep"].startswith("first correct the refused layout mine")
+
+
+def test_devices_that_a_step_has_destroyed_are_not_offered_after_a_restart_during_a_release(node):
+    up(node)
+    node.partition(0, "7g.80gb")
+    old = uuids(node)
+    hang = "function --function nvmlDeviceCreateGpuInstanceWithPlacement"
+    node.sim(hang, "--hang")
+    plugin = node.start_plugin(config=config("all-3g.40gb"))
+    eventually(lambda: profiles(node) == [[]], "the old device is destroyed", pause=0.1)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        release = pool.submit(node.ndp, "release")
+        eventually(lambda: plugin.metric("ndp_driver_released") == 1, "the release has begun")
+        node.sim(hang, "--ok")
+        release.result()
+    plugin.stop()
+    plugin = node.start_plugin(config=config("all-3g.40gb"))
+    assert "ndp resume" in until_condition(plugin, "under way")["nextStep"]
+    assert not [each for sent in node.lists() for each in sent["devices"]
+                if each["id"] in old and each["health"] == "Healthy"]
+    node.ndp("resume")
+    node.wait_for(HALF, allocatable=2)

@@ -300,3 +300,39 @@ def test_only_an_idle_mps_server_is_ended(node):
         said(node, "1", ok=True)
         assert not mps.ask("get_server_list")
         node.wait_for(allocatable=8)
+
+
+def without_kubelet(node, *args, **more):
+    """Then a reset waits for no admission."""
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    plugin = node.start_plugin(*args, **more)
+    eventually(lambda: plugin.status()["resources"], "there are devices")
+    return plugin, Smi(node)
+
+
+def test_exit_code_0_of_nvidia_smi_is_not_enough(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.partition(1, "3g.40gb*2")
+    _, smi = without_kubelet(node, "--mig-strategy=mixed")
+    working = smi.script.read_text()
+    for gpu, output, why in [("0", "", "does not confirm the reset"),
+                             ("1", "GPU $2 was successfully reset.", "it still has its MIG devices")]:
+        smi.script.write_text(working.replace("cd ", f'[ "$3" = --gpu-reset ] && echo "{output}" && exit 0\ncd ', 1))
+        assert why in said(node, gpu) and smi.has_persistence(int(gpu))
+
+
+@pytest.mark.long
+def test_a_reset_that_hangs_does_not_stop_that_of_another_gpu(node):
+    node.up("pcie-t4", "--gpus", "2")
+    plugin, smi = without_kubelet(node, config={"health": {"watchdog": "2s"}})
+    smi.script.write_text(smi.script.read_text().replace("while ", f'[ $2 = {node.gpus()[0]["pci"]} ] && while '))
+    hold = smi.hold("--gpu-reset")
+    said(node, "0", "--no-wait", ok=True)
+    smi.until_held()
+    said(node, "1", "--no-wait", ok=True)
+    eventually(lambda: "GPU was reset" in plugin.log(), "the other GPU is reset")
+    assert [each["gpu"] for each in plugin.conditions("does not end", reason="Maintenance")] == [node.uuid(0)]
+    hold.unlink()
+    eventually(lambda: plugin.log().count("GPU was reset") == 2, "the first reset ends too")
+    eventually(lambda: not plugin.conditions(reason="Maintenance"), "both are checked")

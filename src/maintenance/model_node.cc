@@ -1,0 +1,710 @@
+#include "maintenance/model_node.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+#include "ledger/device_conditions.h"
+#include "resources/build.h"
+#include "resources/offered_devices.h"
+
+namespace ndp::maintenance {
+namespace {
+
+using config::MigStrategy;
+using std::chrono::seconds;
+
+// The kubelet admits a pod within this time after it has chosen the devices.
+constexpr seconds kAdmission(10);
+constexpr seconds kFirstWait(11);
+
+ModelLayout MakeLayout(const std::string& name, const std::string& entries, ModelLayout::Fits fits,
+                       const GpuShape& first = {}, const GpuShape& others = {},
+                       bool needs_profiles = false) {
+  ModelLayout made{{.name = name}, fits, first, others, needs_profiles};
+  const auto& layout = made.choice.layout.emplace(config::ParseMigLayout(
+      name,
+      entries.empty() ? "" : fmt::format("version: v1\nmig-configs: {{{}: [{}]}}", name, entries)));
+  if (layout.ok()) made.choice.text = config::MigConfigsText(name, *layout);
+  return made;
+}
+
+std::string Entry(std::string_view gpus, std::string_view devices) {
+  return fmt::format("{{devices: {}, mig-enabled: true, mig-devices: {{{}}}}},", gpus, devices);
+}
+
+}  // namespace
+
+const std::vector<ModelLayout>& ModelLayouts() {
+  using enum ModelLayout::Fits;
+  static const GpuShape halves{{2, 2}};
+  static const GpuShape one{{4}};
+  static const GpuShape uneven{{1, 1, 2}};
+  static const std::vector<ModelLayout> layouts = {
+      {},
+      MakeLayout("all-disabled", "", kAlways),
+      MakeLayout("all-2g.12gb", "", kWithMigStrategy, halves, halves),
+      MakeLayout("all-4g.24gb", "", kWithMigStrategy, one, one),
+      MakeLayout("halves", Entry("all", "2g.12gb: 2"), kWithMigStrategy, halves, halves),
+      MakeLayout("uneven", Entry("all", "1g.6gb: 2, 2g.12gb: 1"), kOnlyMixed, uneven, uneven, true),
+      MakeLayout("wrong-index", Entry("[0]", "2g.12gb: 2") + Entry("[9]", "2g.12gb: 2"), kNever),
+      MakeLayout("too-much", Entry("all", "2g.12gb: 3"), kNever, {}, {}, true),
+      MakeLayout("mistyped", "{devices: all, mig-enable: false}", kNever),
+  };
+  return layouts;
+}
+
+bool ModelLayout::FitsWith(MigStrategy strategy) const {
+  return fits == Fits::kAlways || (fits != Fits::kNever && strategy == MigStrategy::kMixed) ||
+         (fits == Fits::kWithMigStrategy && strategy == MigStrategy::kSingle);
+}
+
+ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
+    : random_(std::mt19937(seed)()), mps_(mps), next_wait_(kFirstWait), traces_(traces) {
+  const bool ampere = Pick(2) == 0;
+  const bool hides_profiles = Pick(6) == 0;
+  gpus_.resize(Pick(6) == 0 ? 3 : 2);
+  for (unsigned index = 0; Gpu & gpu : gpus_) {
+    static_cast<ModelGpu&>(gpu) = {index, TestGpu(index).uuid, ampere, hides_profiles};
+    ++index;
+  }
+  auto_reset_ = Pick(2) == 0;
+  // Both while a node moves from one API to the other.
+  const unsigned apis = 1 + Pick(3);
+  has_pods_ = (apis & 1) != 0;
+  has_claims_ = (apis & 2) != 0;
+  if (traces_) {
+    Note("node", fmt::format("{} GPUs, Ampere {}, hides profiles {}, autoReset {}", gpus_.size(),
+                             ampere, hides_profiles, auto_reset_));
+  }
+  Configure(nullptr);
+  const ModelLayout& before = layout_->FitsWith(strategy_) ? *layout_ : ModelLayouts()[Pick(4)];
+  for (Gpu& gpu : gpus_) gpu.Divide(before.Of(gpu));
+  Note("the GPUs have", before.choice.name);
+  // Otherwise few sequences would have such trouble and then also a job that meets it.
+  const auto trouble = Pick(12);
+  for (Gpu& gpu : gpus_) {
+    gpu.monitored = trouble < 2;
+    gpu.ignores_reset = trouble == 2;
+  }
+  gpus_[0].changes_hang = trouble == 3;
+  if (trouble < 4)
+    Note(trouble < 2    ? "monitoring runs"
+         : trouble == 2 ? "resets have no effect"
+                        : "changes hang",
+         trouble == 3 ? gpus_[0].uuid : "");
+  Start();
+  while (Work()) {
+  }
+}
+
+void ModelNode::Note(std::string_view what, std::string_view detail) {
+  ++seen_[what];
+  if (!traces_ || !violation_.empty()) return;
+  const std::chrono::duration<double> time = clock_.Now() - ManualClock().Now();
+  trace_ += fmt::format("{:9.3f} {} {}\n", time.count(), what, detail);
+}
+
+void ModelNode::RandomEvent() {
+  Advance(std::chrono::milliseconds(1));
+  next_wait_ = kFirstWait;
+  if (instances_.empty()) return Start();
+  Instance& newest = instances_.back();
+  Gpu& gpu = gpus_[Pick(gpus_.size())];
+  const unsigned event = Pick(100);
+  if (event < 18) {
+    Configure(&newest);
+  } else if (event < 36) {
+    Schedule();
+  } else if (event < 41) {
+    if (holders_.empty()) return;
+    const auto holder = holders_.begin() + Pick(holders_.size());
+    Note("a holder ends", holder->uid);
+    holders_.erase(holder);
+    Notify();
+  } else if (event < 63) {
+    GpuEvent(gpu);
+  } else if (event < 80) {
+    Command(newest, gpu);
+  } else if (event < 85) {
+    Reboot();
+  } else if (event < 90 && instances_.size() == 1) {
+    Note("a second instance");
+    Start();
+  } else if (event < 94) {
+    Note("SIGTERM");
+    Instance& instance = Pick(2) == 0 ? newest : instances_.front();
+    instance.stop_at = clock_.Now() + instance.settings.health.watchdog;
+  } else {
+    Kill(Pick(2) == 0 ? newest : instances_.front());
+    if (instances_.empty()) Start();
+  }
+}
+
+void ModelNode::Configure(Instance* instance) {
+  const std::vector<ModelLayout>& all = ModelLayouts();
+  // If the driver hides profiles, such a layout would begin a trial that blocks a good GPU.
+  do {
+    layout_ = &all[Pick(all.size())];
+  } while (layout_->needs_profiles && gpus_[0].hides_profiles);
+  if (instance == nullptr || Pick(4) == 0) {
+    constexpr MigStrategy kMostly[] = {MigStrategy::kNone, MigStrategy::kSingle,
+                                       MigStrategy::kSingle, MigStrategy::kMixed,
+                                       MigStrategy::kMixed};
+    strategy_ = kMostly[Pick(std::size(kMostly))];
+  }
+  if (instance != nullptr && Pick(8) == 0) {  // a rollback
+    layout_ = all.data();
+    strategy_ = MigStrategy::kNone;
+  }
+  Note(strategy_ == MigStrategy::kNone     ? "strategy none, layout"
+       : strategy_ == MigStrategy::kSingle ? "strategy single, layout"
+                                           : "strategy mixed, layout",
+       layout_->choice.name);
+  if (instance == nullptr) return;
+  instance->layout = layout_;
+  instance->settings.common.mig_strategy = strategy_;
+  instance->state.layouts.StartOver();
+  instance->state.layouts.set_places(places_);
+  instance->built_for = nullptr;
+  Notify();
+}
+
+void ModelNode::Start() {
+  Note("start");
+  for (Instance& other : instances_) other.waits_for_layout = false;
+  Instance& instance = instances_.emplace_back(next_id_++ << 32, record_, clock_);
+  instance.layout = layout_;
+  instance.settings.common.mig_strategy = strategy_;
+  instance.settings.health.recovery.auto_reset = auto_reset_;
+  instance.state.layouts.set_places(places_);
+  instance.started = clock_.Now();
+  const bool locked = lock_owner_ != nullptr || orphan_ != nullptr;
+  instance.waits_for_layout = instances_.size() == 1 && !released_ && !locked && !ReadsHang();
+  if (round_file_ && (locked || released_)) {
+    for (const Round::Change& each : round_file_->changes) instance.changed_lately.insert(each.gpu);
+  }
+  Actions actions;
+  instance.state.rounds.Start(round_file_, locked, clock_.Now(), actions);
+  instance.suspended = actions.suspend.value_or(false);
+
+  // The file of the GPUs has less than a scan.
+  if (last_seen_.machine == nullptr) return;
+  auto machine = std::make_shared<inventory::MachineState>(*last_seen_.machine);
+  for (inventory::Gpu& gpu : machine->gpus) {
+    gpu.mig_setup.reset();
+    gpu.pci_id = 0;
+  }
+  instance.scan = {machine, std::vector(gpus_.size(), -2)};
+  instance.dirty = instance.suspended || released_;
+}
+
+void ModelNode::Kill(Instance& instance) {
+  Note("the instance ends", &instance == &instances_.back() ? "" : "(the older one)");
+  for (RunningJob& running : instance.jobs) {
+    if (!running.hung) {
+      Note("a kill during a job");
+      Run(instance, running, static_cast<int>(Pick(7)));
+    }
+    if (running.hung && running.job.work.index() == 0) orphan_ = &GpuOf(running.job.gpu);
+  }
+  if (lock_owner_ == &instance) lock_owner_ = nullptr;
+  instances_.remove_if([&](const Instance& each) { return &each == &instance; });
+  // Their Allocate fails.
+  if (instances_.empty()) {
+    std::erase_if(holders_, [](const Holder& each) { return !each.is_claim && !each.holds; });
+  }
+  Notify();
+}
+
+void ModelNode::Reboot() {
+  Note("reboot");
+  while (!instances_.empty()) Kill(instances_.back());
+  for (Gpu& gpu : gpus_) {
+    if (!gpu.ampere) gpu.mode = {};
+    gpu.Reset();
+    gpu.known = gpu.fault;
+    gpu.persistence = true;
+    gpu.reads_hang = gpu.changes_hang = false;
+  }
+  for (auto& [uuid, record] : resets_) record = {.automatic = record.automatic};
+  std::erase_if(holders_, [&](const Holder& each) { return !each.is_claim && Pick(2) == 0; });
+  released_ = false;
+  orphan_ = nullptr;
+  Start();
+  if (Pick(2) == 0) GpuEvent(gpus_[Pick(gpus_.size())]);
+}
+
+// The kubelet or the scheduler chooses a device. The node learns of it later.
+void ModelNode::Schedule() {
+  const Instance& instance = Pick(2) == 0 ? instances_.back() : instances_.front();
+  if (!instance.list || instance.list->empty()) return;
+  const auto& [device, listed] = *std::next(instance.list->begin(), Pick(instance.list->size()));
+  Holder holder{.resource = listed.resource, .device = device, .gpu = listed.gpu};
+  holder.is_claim = has_claims_ && (!has_pods_ || Pick(2) == 0);
+  holder.tolerates_taints = holder.is_claim && Pick(2) == 0;
+  if (listed.unhealthy_since && !holder.tolerates_taints) return;
+  if (std::ranges::count(holders_, device, &Holder::device) > 0) return;
+  holder.uid = fmt::format("{}-{}", holder.is_claim ? "claim" : "pod", next_id_++);
+  for (unsigned pods = holder.is_claim ? Pick(3) : 0; pods > 0; --pods) {
+    holder.pods.push_back(fmt::format("pod-{}", next_id_++));
+  }
+  const unsigned latest = holder.is_claim ? 30 : kAdmission.count();
+  holder.arrives = clock_.Now() + seconds(Pick(2) == 0 ? 0 : Pick(latest));
+  Note("a device is chosen", holder.uid + " " + device);
+  holders_.push_back(std::move(holder));
+  Arrive();
+}
+
+// Allocate and Prepare. Only Prepare looks at the ledger, and it waits.
+void ModelNode::Arrive() {
+  std::erase_if(holders_, [&](Holder& holder) {
+    if (holder.holds || holder.arrives > clock_.Now()) return false;
+    const auto serves = [&](const Instance& each) {
+      return each.list && each.list->contains(holder.device);
+    };
+    const auto instance = std::ranges::find_if(instances_, serves);
+    if (instance == instances_.end()) return !holder.is_claim;
+    if (holder.is_claim) {
+      const ledger::DeviceRow& row = instance->ledger.devices.at(ledger::TargetOf(
+          instance->list->at(holder.device).resource, holder.device, *instance->ledger.machine));
+      if (holder.tolerates_taints ? !row.no_start.empty() : !row.blocked_by.empty()) {
+        ++seen_["Prepare waits"];
+        return false;
+      }
+    }
+    holder.holds = true;
+    Note(holder.is_claim ? "Prepare" : "Allocate", holder.uid);
+    Notify();
+    return false;
+  });
+}
+
+void ModelNode::GpuEvent(Gpu& gpu) {
+  const auto toggle = [&](bool& flag, std::string_view begins, std::string_view ends) {
+    flag = !flag;
+    Note(flag ? begins : ends, gpu.uuid);
+  };
+  const unsigned event = Pick(12);
+  if (event < 5) {
+    if (gpu.fault != ModelFault::kNone) return;
+    gpu.fault = event < 2   ? ModelFault::kXid
+                : event < 4 ? ModelFault::kNeedsReset
+                            : ModelFault::kBroken;
+    Note(event < 2 ? "XID" : event < 4 ? "needs a reset" : "broken", gpu.uuid);
+  } else if (event < 7) {
+    toggle(gpu.fenced, "fence", "unfence");
+  } else if (event < 9) {
+    return toggle(gpu.monitored, "monitoring begins", "monitoring ends");
+  } else if (event == 9) {
+    return toggle(gpu.ignores_reset, "resets have no effect", "resets work");
+  } else if (event == 10) {
+    return toggle(gpu.changes_hang, "changes hang", "changes return");
+  } else {
+    toggle(gpu.reads_hang, "reads hang", "reads return");
+  }
+  for (Instance& each : instances_) {
+    if (each.scanned) ScanGpus(each);
+    if (gpu.reads_hang) each.waits_for_layout = false;
+  }
+  Notify();
+}
+
+void ModelNode::Command(Instance& instance, Gpu& gpu) {
+  const unsigned command = Pick(10);
+  if (instance.ledger.gpus.empty()) return;
+  if (command < 4 || (released_ && command < 7)) {
+    released_ = !released_;
+    Note(released_ ? "ndp release" : "ndp resume");
+    for (Instance& each : instances_) {
+      CloseDriver(each);
+      each.waits_for_layout = false;
+    }
+  } else if (command == 9) {
+    if (CancelReset(resets_[gpu.uuid]).ok()) Note("ndp reset --cancel", gpu.uuid);
+  } else if (CheckRequest(Gather(instance), instance.ledger.machine->gpus[gpu.index]).ok()) {
+    Note("ndp reset", gpu.uuid);
+    RequestReset(IdText(next_id_++), resets_[gpu.uuid]);
+  }
+  Notify();
+}
+
+void ModelNode::Notify() {
+  for (Instance& each : instances_) {
+    each.dirty = each.dirty || !each.ledger.gpus.empty();
+  }
+}
+
+void ModelNode::Advance(Duration time) {
+  clock_.Advance(time);
+  Arrive();
+}
+
+void ModelNode::GoOn() {
+  if (Work()) return;
+  // No pod needs longer than its time, and the instances learn of it at once.
+  const auto is_coming = [&](const Holder& each) { return each.arrives > clock_.Now(); };
+  Duration wait = next_wait_;
+  for (const Holder& each : holders_ | std::views::filter(is_coming)) {
+    wait = std::min<Duration>(wait, each.arrives - clock_.Now());
+  }
+  if (wait == next_wait_) next_wait_ = std::min<Duration>(2 * next_wait_, std::chrono::minutes(15));
+  Advance(wait);
+  for (Instance& each : instances_) each.dirty = each.dirty || each.has_timer;
+}
+
+bool ModelNode::Work() {
+  if (orphan_ != nullptr && !orphan_->changes_hang) {
+    Note("the nvidia-smi of a killed instance ends");
+    orphan_ = nullptr;
+    Notify();
+  }
+  if (instances_.empty()) return false;
+  if (Pick(2) == 0) return Work(instances_.front()) || Work(instances_.back());
+  return Work(instances_.back()) || Work(instances_.front());
+}
+
+bool ModelNode::Work(Instance& instance) {
+  if (instance.stop_at &&
+      (!instance.state.rounds.acting(released_) || clock_.Now() >= *instance.stop_at)) {
+    Kill(instance);
+    if (instances_.empty()) Start();
+    return true;
+  }
+  // Often the driver closes before the next update.
+  if (instance.closing && !ReadsHang() && (!instance.dirty || Pick(4) != 0)) {
+    instance.closing = false;
+    instance.dirty = instance.dirty || instance.suspended;
+  }
+  if (std::exchange(instance.dirty, false) && instance.scan.machine != nullptr) {
+    Update(instance);
+    return true;
+  }
+  for (auto running = instance.jobs.begin(); running != instance.jobs.end(); ++running) {
+    if (running->hung && GpuOf(running->job.gpu).changes_hang) continue;
+    Run(instance, *running, -1);
+    if (!running->hung) instance.jobs.erase(running);
+    return true;
+  }
+  if (!instance.restores.empty()) {
+    const Reset reset = instance.restores.back();
+    instance.restores.pop_back();
+    ModelTools tools(clock_, GpuOf(reset.gpu), resets_[reset.gpu], nullptr);
+    instance.state.resets.OnRestored(reset, RestorePersistence(reset.id, tools), clock_.Now());
+    Note("persistence mode is restored", reset.gpu);
+    Notify();
+    return true;
+  }
+  if (instance.suspended || released_ || instance.scanned) return false;
+  instance.open = true;
+  ScanGpus(instance);
+  return true;
+}
+
+void ModelNode::CloseDriver(Instance& instance) {
+  instance.closing = instance.closing || instance.open;
+  instance.open = instance.scanned = false;
+}
+
+bool ModelNode::ReadsHang() const { return std::ranges::any_of(gpus_, &Gpu::reads_hang); }
+
+bool ModelNode::HasOldSession(const Instance& instance) const {
+  // A reset hangs in another process.
+  return instance.closing || std::ranges::any_of(instance.jobs, [](const RunningJob& each) {
+           return each.job.work.index() == 1;
+         });
+}
+
+void ModelNode::ScanGpus(Instance& instance) {
+  clock_.Advance(std::chrono::milliseconds(1));
+  std::vector<int> versions;
+  for (Gpu& gpu : gpus_) {
+    versions.push_back(gpu.readable() ? gpu.version : -1);
+    // An XID counts once, and only a reset or an operator ends it.
+    const bool is_old_xid = gpu.fault == ModelFault::kXid && gpu.known == ModelFault::kXid;
+    if (is_old_xid || (gpu.known == ModelFault::kXid && gpu.fault == ModelFault::kNone)) continue;
+    gpu.known = gpu.fault;
+    gpu.known_since = clock_.Now();
+  }
+  instance.scanned = instance.dirty = true;
+  if (versions == instance.scan.versions) return;
+  auto machine = std::make_shared<inventory::MachineState>(TestMachine({}));
+  for (const Gpu& gpu : gpus_) {
+    machine->gpus.push_back(gpu.readable() ? gpu.Scan() : instance.scan.machine->gpus[gpu.index]);
+    if (!gpu.readable()) machine->unreadable.push_back({gpu.index, "error"});
+  }
+  last_seen_ = instance.scan = {machine, versions};
+}
+
+void ModelNode::ReportHealth(Instance& instance) const {
+  std::vector<Condition> fences;
+  std::vector<Condition> faults;
+  for (const Gpu& gpu : gpus_) {
+    const auto add = [&](std::vector<Condition>& to, Reason reason, Cause cause, Remedy remedy) {
+      to.push_back({{.gpu = gpu.uuid}, std::move(reason), "", "", true, cause, remedy});
+    };
+    if (gpu.fenced) add(fences, Reason::kFenced, Cause::kOperator, Remedy::kNone);
+    // It ends only when the GPU has answered again.
+    const bool unread = std::ranges::count(instance.scan.machine->unreadable, gpu.index,
+                                           &inventory::UnreadableGpu::index) > 0;
+    if (gpu.reads_hang || (unread && gpu.known == ModelFault::kNone)) {
+      add(faults, Reason::kGpuHangs, Cause::kFault, Remedy::kNone);
+    }
+    if (gpu.known == ModelFault::kBroken) {
+      add(faults, Reason::kRowRemapFailed, Cause::kFault, Remedy::kReplace);
+    } else if (gpu.known != ModelFault::kNone) {
+      add(faults, Reason::kRecoveryAction, Cause::kFault, Remedy::kReset);
+    }
+  }
+  instance.conditions.Report(ConditionSource::kFence, std::move(fences));
+  instance.conditions.Report(ConditionSource::kGpu, std::move(faults));
+}
+
+std::string ModelNode::LedgerInputs() const {
+  std::string inputs;
+  for (const Gpu& gpu : gpus_) {
+    inputs += {static_cast<char>(gpu.known), gpu.fenced ? 'f' : '-', gpu.reads_hang ? 'h' : '-'};
+  }
+  for (const Holder& each : holders_) inputs += each.holds ? each.uid : "";
+  return inputs;
+}
+
+// In the order of App::UpdateDevices and App::UpdateMaintenance.
+void ModelNode::Update(Instance& instance) {
+  ++seen_["steps"];
+  const config::Settings& settings = instance.settings;
+  const auto machine = instance.scan.machine;
+  Conditions& conditions = instance.conditions;
+  resources::Resources& resources = instance.resources;
+  // Only to save time: from the same inputs, the ledger would be the same.
+  const std::string inputs = LedgerInputs();
+  const bool is_new =
+      std::exchange(instance.ledger_of, inputs) != inputs || instance.built_for != machine;
+  if (is_new) ReportHealth(instance);
+  if (std::exchange(instance.built_for, machine) != machine) {
+    resources = *resources::Build(settings, *machine, {.devices_change = true});
+    resources::CompareMigLayouts(settings, *machine, conditions, resources);
+    conditions.Report(ConditionSource::kResources, resources.conditions);
+  }
+  resources::PodDevices pods;
+  std::vector<ledger::ClaimedDevice> claims;
+  for (const Holder& each : holders_) {
+    if (each.holds && each.is_claim) claims.push_back({each.uid, each.device, each.pods});
+    if (each.holds && !each.is_claim) pods.Add(each.resource, each.device, each.uid);
+  }
+  const resources::Inputs in{settings, machine, pods, resources, conditions};
+  if (is_new) {
+    conditions.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_));
+    instance.ledger = ledger::BuildLedger(in, true, claims);
+  }
+
+  const bool was_idle = !instance.state.rounds.in_round();
+  Actions actions = Step(instance.state, Gather(instance));
+  if (traces_) {
+    std::vector<std::string> lines;
+    for (const Condition& each : actions.conditions) {
+      lines.push_back(fmt::format("\n            {} {}: {}", each.target.gpu,
+                                  each.target.gpu_instance.value_or(0), each.message));
+    }
+    Note("step", fmt::format("{}{}", &instance == &instances_.back() ? "" : "of the older instance",
+                             fmt::join(lines, "")));
+  }
+  Carry(instance, actions);
+  bool changed = actions.conditions != instance.reported;
+  if (changed) {
+    instance.reported = actions.conditions;
+    conditions.Report(ConditionSource::kMaintenance, std::move(actions.conditions));
+  }
+  if ((is_new || changed) &&
+      resources::CompareMigLayouts(settings, *machine, conditions, resources)) {
+    conditions.Report(ConditionSource::kResources, resources.conditions);
+    changed = true;
+  }
+  if (changed) instance.ledger = ledger::BuildLedger(in, true, claims);
+
+  if (was_idle && actions.store_results.empty() && lock_owner_ == nullptr && orphan_ == nullptr &&
+      !instance.state.rounds.in_round()) {
+    instance.changed_lately.clear();
+  }
+  CheckLayoutReport(instance);
+  if (instance.list || !instance.state.layouts.delays_first_list()) Offer(instance);
+  Arrive();
+}
+
+Facts ModelNode::Gather(const Instance& instance) const {
+  static const ledger::PodNames names;
+  const auto withheld_from = [this, &instance](const std::set<std::string>& uuids, MonoTime) {
+    std::optional<MonoTime> end = MonoTime();
+    if (!has_pods_ || !instance.list) return end;  // Prepare is the gate
+    for (const std::string& uuid : uuids) {
+      const auto listed = instance.list->find(uuid);
+      if (listed == instance.list->end()) continue;
+      if (!listed->second.unhealthy_since) return std::optional<MonoTime>();
+      end = std::max<MonoTime>(*end, *listed->second.unhealthy_since + kAdmission);
+    }
+    return end;
+  };
+  const bool old_session = HasOldSession(instance);
+  return {.now = clock_.Now(),
+          .wall = clock_.Wall(),
+          .settings = instance.settings,
+          .ledger = instance.ledger,
+          .names = names,
+          .conditions = instance.conditions,
+          .choice = instance.layout->choice,
+          .resets = resets_,
+          .round = lock_owner_ != nullptr || orphan_ != nullptr ? round_file_ : std::nullopt,
+          .driver = {released_, instance.open, instance.scanned, !instance.open && !old_session,
+                     old_session},
+          .others_run = [this] { return instances_.size() > 1; },
+          .checked = [&instance](const std::string&) { return instance.scanned; },
+          .withheld_from = withheld_from};
+}
+
+// As Maintenance::Carry.
+void ModelNode::Carry(Instance& instance, const Actions& actions) {
+  State& state = instance.state;
+  if (actions.save_record) record_ = state.layouts.record();
+  if (actions.save_places) places_ = state.layouts.memory().places;
+  for (const auto& [uuid, time] : actions.was_reset) {
+    Gpu& gpu = GpuOf(uuid);
+    if (gpu.known_since > time) continue;
+    if (gpu.known != ModelFault::kNone) instance.dirty = true;
+    gpu.known = ModelFault::kNone;
+    instance.scanned = false;
+  }
+  for (const auto& [reset, result] : actions.store_results) {
+    CheckResetReport(reset, result);
+    instance.changed_lately.insert(reset.gpu);
+    SetResult(reset, result, clock_.Now(), resets_[reset.gpu]);
+    state.resets.OnStored(reset.gpu, {}, clock_.Now());
+    Notify();
+  }
+  for (const Reset& reset : actions.restore_persistence) instance.restores.push_back(reset);
+
+  const bool is_free = lock_owner_ == nullptr && orphan_ == nullptr;
+  if ((actions.reserve || actions.forget_round) && is_free) round_file_.reset();
+  if (actions.publish && (is_free || lock_owner_ == &instance)) {
+    round_file_ = actions.publish;
+    lock_owner_ = &instance;
+    state.rounds.OnPublished({});
+    for (Instance& each : instances_) {
+      each.dirty = each.dirty || (&each != &instance && !each.ledger.gpus.empty());
+      for (const Round::Change& change : round_file_->changes)
+        each.changed_lately.insert(change.gpu);
+    }
+  } else if (actions.publish) {
+    state.rounds.OnPublished(Error(Code::kUnavailable, "locked"));
+  }
+  if (actions.unlock && lock_owner_ == &instance) {
+    round_file_.reset();
+    lock_owner_ = nullptr;
+    Notify();
+  }
+  instance.suspended = actions.suspend.value_or(instance.suspended || actions.close_driver);
+  if (actions.close_driver || instance.suspended) CloseDriver(instance);
+  if (actions.start) {
+    CheckStart(instance, *actions.start);
+    instance.jobs.push_back({*actions.start});
+    next_wait_ = kFirstWait;
+  }
+  instance.dirty = instance.dirty || actions.step_again;
+  instance.has_timer = actions.wake_at.has_value();
+}
+
+void ModelNode::Offer(Instance& instance) {
+  const bool is_first = !instance.list;
+  std::map<std::string, Listed> list;
+  for (const resources::Resource& resource : instance.resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      Listed& listed = list[device.uuid] = {resource.name, static_cast<unsigned>(device.gpu)};
+      if (instance.ledger.devices.at(device.target(resource.name)).blocked_by.empty()) continue;
+      if (!is_first && instance.list->contains(device.uuid)) {
+        listed.unhealthy_since = instance.list->at(device.uuid).unhealthy_since;
+      }
+      if (!listed.unhealthy_since) listed.unhealthy_since = clock_.Now();
+    }
+  }
+  instance.list = std::move(list);
+  if (is_first) CheckFirstList(instance);
+  CheckOffered(instance);
+}
+
+void ModelNode::Run(Instance& instance, RunningJob& running, int effects_until_kill) {
+  clock_.Advance(std::chrono::milliseconds(1));
+  Gpu& gpu = GpuOf(running.job.gpu);
+  ModelTools tools(
+      clock_, gpu, resets_[gpu.uuid],
+      [&](const std::vector<std::string>& uuids, bool whole) { CheckChange(gpu, uuids, whole); });
+  tools.effects_until_kill = effects_until_kill;
+  tools.open_elsewhere = std::ranges::any_of(
+      instances_, [](const Instance& each) { return each.open || each.closing; });
+  const bool was_divided = gpu.mode.current;
+  const Status result = RunJob(running.job, tools);
+  Note(tools.hung        ? "a job hangs"
+       : tools.was_reset ? "a GPU is reset"
+                         : "a job has run",
+       traces_ ? running.job.id + ": " + (result.ok() ? "ok" : result.error().message()) : "");
+  if (const Reset* reset = std::get_if<Reset>(&running.job.work)) {
+    if (reset->automatic && (tools.reached || tools.stopped)) ++gpu.automatic_resets;
+    if (tools.was_reset) gpu.really_reset = reset->id;
+    if (tools.was_reset && !tools.stopped) gpu.completed = reset->id;
+  } else {
+    instance.step_refused = instance.step_refused || tools.refused;
+    if (gpu.mode.current != was_divided) gpu.divided_by_ndp = gpu.mode.current;
+  }
+  running.hung = tools.hung;
+  if (tools.hung) instance.waits_for_layout = false;
+  if (tools.stopped) return;
+  instance.state.rounds.OnActed(gpu.uuid, result);
+  Notify();
+}
+
+void ModelNode::Rest() {
+  for (int steps = 0; Work(); ++steps) {
+    if (steps == 200) return Violate("3: the steps do not come to rest");
+  }
+}
+
+void ModelNode::Wait() {
+  Rest();
+  GoOn();
+  Notify();  // the poll of App
+}
+
+void ModelNode::Settle() {
+  Note("the trouble ends");
+  while (instances_.size() > 1) Kill(instances_.front());
+  if (instances_.empty()) Start();
+  bool changed = std::exchange(released_, false) || !holders_.empty();
+  holders_.clear();
+  for (Gpu& gpu : gpus_) {
+    changed = changed || gpu.fenced || gpu.reads_hang;
+    if (gpu.reads_hang) instances_.back().scanned = false;
+    gpu.fenced = gpu.monitored = gpu.ignores_reset = gpu.reads_hang = gpu.changes_hang = false;
+  }
+  if (changed) Notify();
+  next_wait_ = kFirstWait;
+  std::string missing;
+  // Each turn lasts until only time can bring a change. Together they are hours.
+  for (int turn = 0; turn < 30 && violation_.empty(); ++turn) {
+    Rest();
+    Instance& instance = instances_.back();
+    missing = Unsettled(instance);
+    if (missing.empty()) return;
+    for (Gpu& gpu : gpus_) {
+      if (gpu.known == ModelFault::kNone || RepairsItself(instance, gpu)) continue;
+      Note("the operator repairs", gpu.uuid);
+      gpu.fault = gpu.known = ModelFault::kNone;
+      instance.scanned = false;
+    }
+    GoOn();
+    Notify();  // the poll of App
+  }
+  Violate("3: " + missing);
+}
+
+}  // namespace ndp::maintenance

@@ -1,0 +1,201 @@
+// For the model test: a node with GPUs, a kubelet, a scheduler and instances of ndp.
+//
+// An instance runs the real step, jobs, resources, device conditions and ledger. The model stands
+// in for the driver session, the health monitor, the stored files and the front ends. It checks:
+//
+//   1. No device that a pod or a claim holds is changed, and none that is offered.
+//   2. Once the first list is sent, a good GPU that needs no change is offered at every step.
+//   3. When the trouble ends, the node reaches the wanted state.
+//   4. No report says that something succeeded or failed unless it did.
+#pragma once
+
+#include <cstdint>
+#include <list>
+#include <map>
+#include <memory>
+#include <optional>
+#include <random>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "maintenance/model_gpu.h"
+#include "maintenance/step.h"
+#include "mps/status_files.h"
+#include "testing/manual_clock.h"
+
+namespace ndp::maintenance {
+
+// A layout, and what the model expects of it. It does not ask the planner.
+struct ModelLayout {
+  enum class Fits { kAlways, kWithMigStrategy, kOnlyMixed, kNever };
+  MigChoice choice;
+  Fits fits = Fits::kAlways;
+  GpuShape of_first, of_others;  // GPUs
+  bool needs_profiles = false;   // to tell whether it fits
+
+  const GpuShape& Of(const ModelGpu& gpu) const { return gpu.index == 0 ? of_first : of_others; }
+  bool FitsWith(config::MigStrategy strategy) const;
+};
+// The first one is no layout.
+const std::vector<ModelLayout>& ModelLayouts();
+
+class ModelNode {
+ public:
+  // The seed decides everything.
+  ModelNode(unsigned seed, mps::StatusReader& mps, bool traces);
+
+  void RandomEvent();
+  // Does the next thing that is under way. If there is none, time passes.
+  void GoOn();
+  // Does all that is under way, and lets time pass: each time longer.
+  void Wait();
+  // Ends all trouble that ndp cannot end, and checks the third invariant.
+  void Settle();
+  unsigned Pick(std::size_t count) { return random_() % count; }
+
+  // The first invariant that was broken; empty if none.
+  const std::string& violation() const { return violation_; }
+  const std::string& trace() const { return trace_; }
+  // How often the situations came up that the test is about.
+  const std::map<std::string_view, int>& seen() const { return seen_; }
+
+ private:
+  struct Gpu : ModelGpu {
+    ModelFault known = ModelFault::kNone;  // to the health monitor
+    MonoTime known_since{};
+    bool fenced = false;
+    bool divided_by_ndp = false;
+    int automatic_resets = 0;  // that may have reached it
+    std::string really_reset;  // the id of the last reset that did its work
+    std::string completed;     // and of the last one that also came to its end
+  };
+  struct Scan {
+    std::shared_ptr<const inventory::MachineState> machine;
+    std::vector<int> versions;  // of the GPUs; -1: it could not be read
+  };
+  struct Listed {
+    std::string resource;
+    unsigned gpu = 0;
+    std::optional<MonoTime> unhealthy_since;
+  };
+  struct RunningJob {
+    Job job;
+    bool hung = false;
+  };
+  struct Instance {
+    Instance(std::uint64_t ids, const MigRecord& record, const Clock& clock)
+        : state(ids, record), conditions(clock) {}
+    State state;
+    Conditions conditions;
+    std::vector<Condition> reported;  // by the last step
+    config::Settings settings;
+    const ModelLayout* layout = nullptr;
+    bool dirty = true;
+    bool has_timer = false;
+    std::optional<MonoTime> stop_at;  // after SIGTERM
+
+    bool suspended = false, open = false, closing = false, scanned = false;
+    Scan scan;
+    std::shared_ptr<const inventory::MachineState> built_for;
+    resources::Resources resources;
+    ledger::Ledger ledger;
+    std::string ledger_of;                              // the trouble and the holders
+    std::optional<std::map<std::string, Listed>> list;  // by UUID
+    std::vector<RunningJob> jobs;
+    std::vector<Reset> restores;
+
+    // For the checks.
+    MonoTime started{};
+    bool waits_for_layout = false;  // nothing but ndp itself has delayed its layout
+    bool step_refused = false;
+    std::set<std::string> changed_lately;  // GPUs of rounds whose end it has not seen
+  };
+  // A pod of the device plugin, or a claim.
+  struct Holder {
+    std::string uid, resource, device;
+    unsigned gpu = 0;
+    bool is_claim = false;
+    bool tolerates_taints = false;
+    std::vector<std::string> pods;  // of a claim
+    MonoTime arrives{};             // at the node
+    bool holds = false;
+  };
+
+  // model_node.cc: what happens.
+  void Configure(Instance* instance);
+  void Start();
+  void Kill(Instance& instance);
+  void Reboot();
+  void Schedule();
+  void Arrive();
+  void Advance(Duration time);
+  void Notify();
+  void GpuEvent(Gpu& gpu);
+  void Command(Instance& instance, Gpu& gpu);
+  void Rest();
+  bool Work();
+  bool Work(Instance& instance);
+  void CloseDriver(Instance& instance);
+  void ScanGpus(Instance& instance);
+  void ReportHealth(Instance& instance) const;
+  std::string LedgerInputs() const;
+  void Update(Instance& instance);
+  Facts Gather(const Instance& instance) const;
+  void Carry(Instance& instance, const Actions& actions);
+  void Offer(Instance& instance);
+  void Run(Instance& instance, RunningJob& running, int effects_until_kill);
+  bool HasOldSession(const Instance& instance) const;
+  bool ReadsHang() const;
+  Gpu& GpuOf(const std::string& uuid) { return gpus_[static_cast<unsigned>(uuid.back() - '0')]; }
+  void Note(std::string_view what, std::string_view detail = "");
+
+  // model_checks.cc: what must hold.
+  void Violate(const std::string& what);
+  const ModelLayout* InForce(const Instance& instance) const;
+  bool IsInDoubt(const Instance& instance) const;
+  bool IsGood(const Instance& instance, const Gpu& gpu) const;
+  bool IsOffered(const Instance& instance, const Gpu& gpu) const;
+  void CheckStart(const Instance& instance, const Job& job);
+  void CheckChange(const Gpu& gpu, const std::vector<std::string>& uuids, bool whole);
+  void CheckOffered(const Instance& instance);
+  void CheckFirstList(const Instance& instance);
+  void CheckLayoutReport(const Instance& instance);
+  void CheckResetReport(const Reset& reset, const Status& result);
+  bool RepairsItself(const Instance& instance, const Gpu& gpu) const;
+  // What is not as it should be in the end; empty if nothing.
+  std::string Unsettled(const Instance& instance) const;
+
+  std::minstd_rand random_;
+  mps::StatusReader& mps_;
+  ManualClock clock_;
+  Duration next_wait_;
+  std::uint64_t next_id_ = 1;
+
+  const ModelLayout* layout_ = nullptr;
+  config::MigStrategy strategy_ = config::MigStrategy::kNone;
+  bool auto_reset_ = false;
+  bool has_pods_ = false, has_claims_ = false;
+
+  std::vector<Gpu> gpus_;
+  std::list<Instance> instances_;  // the oldest first
+  std::vector<Holder> holders_;
+
+  // The stored files.
+  MigRecord record_;
+  MigPlaces places_;
+  ResetRecords resets_;
+  Scan last_seen_;
+  bool released_ = false;
+  std::optional<Round> round_file_;
+  const Instance* lock_owner_ = nullptr;
+  const Gpu* orphan_ = nullptr;  // its nvidia-smi hangs, has outlived ndp, and has the lock
+
+  const ModelLayout* worked_ = nullptr;  // the node must remember it
+  const bool traces_;
+  std::string trace_, violation_;
+  std::map<std::string_view, int> seen_;
+};
+
+}  // namespace ndp::maintenance

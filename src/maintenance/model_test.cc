@@ -1,0 +1,72 @@
+// Random sequences of events on the node of model_node.h. NDP_MODEL_SEEDS=FIRST-LAST runs others.
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/log.h"
+#include "base/text.h"
+#include "maintenance/model_node.h"
+
+namespace ndp::maintenance {
+namespace {
+
+constexpr unsigned kSequences = 10'000;
+
+void RunSequence(ModelNode& node) {
+  for (unsigned events = 2 + node.Pick(7); events > 0 && node.violation().empty(); --events) {
+    node.RandomEvent();
+    // So that the next event meets a round at any of its steps.
+    for (unsigned steps = node.Pick(2) == 0 ? 1 : node.Pick(9); steps > 0; --steps) node.GoOn();
+  }
+  // Some trouble lasts for minutes.
+  for (unsigned turns = node.Pick(12) == 0 ? 6 : 0; turns > 0; --turns) node.Wait();
+  node.Settle();
+}
+
+class MaintenanceModelTest : public testing::Test {
+ protected:
+  MaintenanceModelTest() { log::Init({.verbosity = -1}); }
+  ~MaintenanceModelTest() override { log::Init({}); }
+
+  // Only for the reader of MPS's files, which the model never asks.
+  const std::unique_ptr<os::EventLoop> loop_ = *os::EventLoop::Create();
+  SystemClock clock_;
+  os::DirectoryWatcher directories_{*loop_};
+  metrics::Registry metrics_;
+  mps::StatusReader mps_{{*loop_, clock_, directories_, metrics_, [] {}}};
+};
+
+TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
+  const char* chosen = std::getenv("NDP_MODEL_SEEDS");
+  const std::vector<std::string_view> range = Split(chosen != nullptr ? chosen : "", '-');
+  const auto first = chosen != nullptr ? ParseUnsigned(range.front()).value() : 1;
+  const auto last = chosen != nullptr ? ParseUnsigned(range.back()).value() : kSequences;
+  std::map<std::string_view, int> seen;
+  for (auto seed = static_cast<unsigned>(first); seed <= last; ++seed) {
+    ModelNode node(seed, mps_, /*traces=*/false);
+    RunSequence(node);
+    for (const auto& [what, count] : node.seen()) seen[what] += count;
+    if (node.violation().empty()) continue;
+    ModelNode again(seed, mps_, /*traces=*/true);
+    RunSequence(again);
+    FAIL() << again.trace() << "NDP_MODEL_SEEDS=" << seed << " breaks invariant "
+           << node.violation();
+  }
+  if (chosen != nullptr) return;
+  // A model in which nothing happens would pass too.
+  for (const std::string_view what :
+       {"Allocate", "Prepare", "Prepare waits", "a GPU is reset", "a job has run", "a job hangs",
+        "a job runs beside a hanging call", "a kill during a job", "a reset has failed",
+        "a reset has worked", "a second instance", "ndp release", "persistence mode is restored",
+        "reboot", "strategy mixed, layout", "strategy none, layout", "strategy single, layout"}) {
+    EXPECT_GE(seen[what], 10) << what;
+  }
+}
+
+}  // namespace
+}  // namespace ndp::maintenance

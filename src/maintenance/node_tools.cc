@@ -1,0 +1,139 @@
+#include "maintenance/node_tools.h"
+
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include <algorithm>
+#include <cerrno>
+
+#include "base/text.h"
+#include "health/machine.h"
+#include "nvml/dl_driver.h"
+#include "os/file.h"
+
+namespace ndp::maintenance {
+namespace {
+
+// Counts from before the session opens until it has closed, because both can hang.
+class CountedSession {
+ public:
+  explicit CountedSession(std::shared_ptr<std::atomic<int>> count) : count_(std::move(count)) {
+    ++*count_;
+  }
+  CountedSession(const CountedSession&) = delete;
+  CountedSession& operator=(const CountedSession&) = delete;
+  ~CountedSession() {
+    driver.reset();
+    --*count_;
+  }
+
+  std::shared_ptr<nvml::Driver> driver;
+
+ private:
+  std::shared_ptr<std::atomic<int>> count_;
+};
+
+Result<unsigned> CapabilityMajor(const os::HostFs& host, const os::HostFs& devices) {
+  const std::string drivers = host.Read("/proc/devices").value_or("");
+  for (const std::string_view line : Split(drivers, '\n')) {
+    if (!line.ends_with(" nvidia-caps")) continue;
+    if (const auto number = ParseUnsigned(Split(Trim(line), ' ')[0])) {
+      return static_cast<unsigned>(*number);
+    }
+  }
+  NDP_TRY(const os::DeviceNode config, devices.Device("/dev/nvidia-caps/nvidia-cap1"));
+  return config.major;
+}
+
+}  // namespace
+
+Result<NvidiaSmi> NodeTools::FindSmi() const {
+  return NvidiaSmi::Find(place_.driver_root, place_.pci_bus_id, place_.deployment, place_.lock_fd);
+}
+
+void NodeTools::Describe(ResetPlan& plan) const {
+  if (const auto idle = MpsServers{place_.driver_root, place_.mps_pipe}.FindIdle(); !idle.ok()) {
+    plan.obstacles.push_back(idle.error().message());
+  } else if (!idle->empty()) {
+    plan.steps.push_back("ask the idle MPS server to end: " + Join(*idle, ", "));
+  }
+  const auto smi = FindSmi();
+  if (!smi.ok()) return plan.obstacles.push_back(smi.error().message());
+  const Result<bool> persistence = smi->HasPersistence();
+  if (!persistence.ok()) plan.obstacles.push_back(persistence.error().message());
+  for (const std::string& process : smi->Processes()) {
+    plan.obstacles.push_back("a process uses the GPU: " + process);
+  }
+  const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
+  for (const std::string& program : programs.value_or(std::vector<std::string>())) {
+    const std::string line = "a process uses the GPU: " + program.substr(0, program.find(',') + 1);
+    const auto is_named = [&](const std::string& each) { return each.starts_with(line); };
+    if (std::ranges::none_of(plan.obstacles, is_named)) {
+      plan.obstacles.push_back("a program has the GPU open: " + program);
+    }
+  }
+  if (!programs) {
+    plan.steps.emplace_back(
+        "fail if monitoring has the GPU open; ndp cannot see the node's processes");
+  }
+  if (persistence.value_or(false)) plan.steps.emplace_back("turn persistence mode off");
+  plan.steps.push_back("run " + smi->ResetCommand());
+  if (persistence.value_or(false)) plan.steps.emplace_back("turn persistence mode on again");
+}
+
+Result<std::shared_ptr<nvml::Driver>> NodeTools::OpenDriver() {
+  const auto session = std::make_shared<CountedSession>(place_.sessions);
+  nvml::DlLoader loader(place_.driver_root);
+  loader.ReadMigSetups(true);
+  NDP_TRY(session->driver, loader.Open());
+  return std::shared_ptr<nvml::Driver>(session, session->driver.get());
+}
+
+Result<ResetRecord> NodeTools::ReadRecord() {
+  NDP_TRY(ResetRecords records, place_.file.Read());
+  return records[place_.uuid];
+}
+
+Status NodeTools::ChangeRecord(const std::function<Status(ResetRecord&)>& change) {
+  return place_.file.Change(place_.uuid, change, ResetFile::kLockPatience);
+}
+
+Result<bool> NodeTools::HasPersistence() {
+  NDP_TRY(const NvidiaSmi smi, FindSmi());
+  return smi.HasPersistence();
+}
+
+Status NodeTools::SetPersistence(bool on) {
+  NDP_TRY(const NvidiaSmi smi, FindSmi());
+  return smi.SetPersistence(on);
+}
+
+Status NodeTools::ResetGpu() {
+  NDP_TRY(const NvidiaSmi smi, FindSmi());
+  Status result = smi.Reset();
+  if (result.ok() || result.error().code() != Code::kUnavailable) return result;
+  const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
+  if (!programs || programs->empty()) return result;
+  return Error(
+      Code::kUnavailable,
+      result.error().message() + "; these programs have the GPU open: " + Join(*programs, "; "));
+}
+
+Status NodeTools::EndIdleMps() { return MpsServers{place_.driver_root, place_.mps_pipe}.EndIdle(); }
+
+Status CreateCapabilityNode(const config::Common& common, const std::string& path) {
+  const os::HostFs devices = health::DevicesRoot(common);
+  NDP_TRY(const unsigned kind, CapabilityMajor(os::HostFs(common.host_root), devices));
+  const auto number = ParseUnsigned(path.substr(path.find_last_not_of("0123456789") + 1));
+  NDP_CHECK(number.has_value());
+  const std::filesystem::path file = devices.Path(path);
+  NDP_TRY(os::MakeDirectory(file.parent_path()));
+  constexpr mode_t kMode = 0444;  // the driver's default
+  if (mknod(file.c_str(), S_IFCHR | kMode, makedev(kind, static_cast<unsigned>(*number))) != 0) {
+    return errno == EEXIST ? Status() : ErrnoError(errno, "create " + file.string());
+  }
+  // The umask may have cut the mode.
+  return chmod(file.c_str(), kMode) == 0 ? Status() : ErrnoError(errno, "chmod " + file.string());
+}
+
+}  // namespace ndp::maintenance

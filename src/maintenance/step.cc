@@ -1,0 +1,31 @@
+#include "maintenance/step.h"
+
+#include <algorithm>
+#include <iterator>
+
+#include "maintenance/mig_step.h"
+
+namespace ndp::maintenance {
+
+Actions Step(State& state, const Facts& facts) {
+  Actions actions;
+  // Resets ask which GPUs the layout restores, but their jobs go first.
+  std::vector<Job> of_layout = state.layouts.Step(facts, state.rounds, actions);
+  std::vector<Job> jobs = state.resets.Step(facts, state.layouts, actions);
+  std::ranges::move(of_layout, std::back_inserter(jobs));
+  for (const auto& [job, result] : state.rounds.Step(facts, jobs, actions)) {
+    if (const Reset* reset = std::get_if<Reset>(&job.work)) {
+      state.resets.OnDone(facts, *reset, result, actions);
+    } else {
+      state.layouts.OnDone(facts, *std::get<1>(job.work), result);
+    }
+  }
+  return actions;
+}
+
+Status RunJob(const Job& job, GpuTools& tools) {
+  const Reset* reset = std::get_if<Reset>(&job.work);
+  return reset != nullptr ? RunReset(*reset, tools) : RunMigStep(*std::get<1>(job.work), tools);
+}
+
+}  // namespace ndp::maintenance
