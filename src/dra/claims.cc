@@ -164,6 +164,7 @@ Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answe
     return Invalid(fmt::format("the agent has answered for the UID {}, not {}", Quoted(answer.uid),
                                asked.uid));
   }
+  if (!IsDns1123Subdomain(pool)) return Invalid(Quoted(pool) + " is not the name of a node");
   if (answer.results.empty()) {
     return Invalid(fmt::format("it has no device of {}", report::kDraDriver));
   }

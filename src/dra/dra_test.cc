@@ -249,6 +249,13 @@ TEST(CheckAnswerTest, AConfigurationThatIsNotSupportedIsNamed) {
   }
 }
 
+TEST(CheckAnswerTest, TheAgentCannotFillTheFileThroughThePool) {
+  const std::string pool(1 << 20, 'n');
+  const report::DraAnswer answer{.uid = "u", .results = {{"gpu", pool, "gpu-0"}}};
+  EXPECT_THAT(Why(CheckAnswer({"ns", "a", "u"}, answer, pool, false)),
+              HasSubstr("is not the name of a node"));
+}
+
 TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
   struct Node {
     config::Settings settings;

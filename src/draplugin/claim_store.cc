@@ -75,7 +75,7 @@ void ClaimStore::Load() {
 Status ClaimStore::Change(const std::function<Status(dra::State&)>& change) {
   dra::State next;
   Status refusal;
-  const Status written = file().Try([&](const doc::Value& stored) -> Result<doc::Value> {
+  Status written = file().Try([&](const doc::Value& stored) -> Result<doc::Value> {
     NDP_TRY(next, stored.is_null() ? Result<dra::State>(state_) : dra::StateFromJson(stored));
     refusal = change(next);
     NDP_TRY(refusal);
