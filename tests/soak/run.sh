@@ -7,4 +7,4 @@ export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/release/bin}"
 tests/setup-venv.sh
 export NDP_STOP_WITHIN_S=2
 # The random rounds mostly wait, so more of them run at once than there are processors.
-exec build/venv/bin/python -m pytest -q -s -n 5 tests/soak tests/integration/test_stopping.py "$@"
+exec build/venv/bin/python -m pytest -q -s -n 8 tests/soak tests/integration/test_stopping.py "$@"
