@@ -3,7 +3,7 @@ ndp_library(NAME selftest LAYER 14 COLD
     kernel.cc plugin_client.cc selftest.cc temporary_plugin.cc
   HDRS change.h checklist.h child.h container.h cuda_abi.h device_checks.h driver_checks.h gpu_use.h
     kernel.h plugin_client.h plugin_status.h selftest.h temporary_plugin.h
-  DEPS base os doc instances report config args nvml inventory driver health resources cdi
-    maintenance deviceplugin status app
+  DEPS base os doc instances store report config args nvml inventory driver health resources cdi
+    maintenance dra deviceplugin status app
   LINK ndp_proto ${CMAKE_DL_LIBS}
   APART plugin_client.cc)

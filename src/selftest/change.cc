@@ -8,7 +8,9 @@
 
 #include "base/text.h"
 #include "instances/instances.h"
+#include "os/host_fs.h"
 #include "os/unix_socket.h"
+#include "report/dra_files.h"
 #include "report/mig_labels.h"
 #include "selftest/device_checks.h"
 #include "selftest/gpu_use.h"
@@ -59,7 +61,7 @@ class GpuChange {
     if ((divided || !found_.has_mig) && Reset() && divided) CompareUuids(*divided);
     std::optional<FoundGpu> restored;
     WithoutInterrupts([&] { restored = Restore(); });
-    if (restored && !Interrupted()) CheckDevices(options_, plugin_, {*restored}, list_);
+    if (restored) RunKernels(*restored);
   }
 
  private:
@@ -68,6 +70,15 @@ class GpuChange {
   }
   bool Add(Outcome outcome, const std::string& step, std::string message) {
     return list_.Add({outcome, found_.name() + " " + step, std::move(message)});
+  }
+
+  // After a change the GPU may need a while, for example to join the fabric again.
+  void RunKernels(const FoundGpu& gpu) {
+    const auto is_usable = [](const report::NodeReport& node) {
+      return std::ranges::none_of(node.conditions, &Condition::blocks);
+    };
+    (void)plugin_.AwaitStatus(is_usable, options_.limit, "");  // the check names what is wrong
+    if (!Interrupted()) CheckDevices(options_, plugin_, {gpu}, list_);
   }
 
   Result<status::ResetAnswer> AskReset(Request command) {
@@ -154,7 +165,7 @@ class GpuChange {
       return std::nullopt;
     }
     Add(Outcome::kPassed, "MIG layout", (own_layout ? "it keeps " : "it has ") + MigText(*divided));
-    if (!own_layout) CheckDevices(options_, plugin_, {*divided}, list_);
+    if (!own_layout) RunKernels(*divided);
     return *divided;
   }
 
@@ -244,8 +255,14 @@ std::string FindOtherPlugin(const SelftestOptions& options) {
     return fmt::format("another GPU plugin runs in {}, or we may not look there",
                        directory.string());
   }
-  const auto dra = os::ConnectUnix(directory.parent_path() / "plugins/gpu.nvidia.com/dra.sock");
-  return os::SomebodyListens(dra) ? "a DRA driver for GPUs runs on this node" : "";
+  const os::HostFs registry(directory.parent_path() / "plugins_registry");
+  for (const std::string& name : registry.List("/").value_or({})) {
+    if (name.starts_with(report::kDraDriver) &&
+        os::SomebodyListens(os::ConnectUnix(registry.Path(name)))) {
+      return "another GPU plugin runs: " + registry.Path(name).string();
+    }
+  }
+  return "";
 }
 
 void CheckChanges(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {

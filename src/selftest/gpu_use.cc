@@ -6,11 +6,13 @@
 
 #include "base/text.h"
 #include "config/load.h"
+#include "dra/state.h"
 #include "maintenance/reset_programs.h"
 #include "nvml/dl_driver.h"
 #include "resources/pod_devices.h"
 #include "selftest/child.h"
 #include "selftest/plugin_status.h"
+#include "store/file.h"
 
 namespace ndp::selftest {
 namespace {
@@ -19,7 +21,12 @@ namespace {
 constexpr std::size_t kIdleMib = 64;
 constexpr std::size_t kIdleMibOfMigDevice = 32;
 
-// Also pods that have their GPU from a DRA claim, which are not in the checkpoint.
+// `id` may also name a replica.
+bool IsPartOf(const FoundGpu& gpu, const std::string& id) {
+  const auto is_named = [&](const FoundMigDevice& mig) { return id.contains(mig.uuid); };
+  return id.contains(gpu.uuid) || std::ranges::any_of(gpu.mig_devices, is_named);
+}
+
 std::string PodKnownToPlugin(const SelftestOptions& options, const FoundGpu& gpu) {
   const auto node = ReadStatus(options.kubelet_directory, options.limit);
   if (!node.ok()) {
@@ -41,14 +48,27 @@ std::string PodInCheckpoint(const SelftestOptions& options, const FoundGpu& gpu)
   if (!entries.ok()) return "it is not known which pods hold it: " + entries.error().message();
   for (const resources::CheckpointEntry& entry : *entries) {
     for (const std::string& id : entry.ids) {
-      const auto is_part = [&](const FoundMigDevice& mig) { return id.contains(mig.uuid); };
-      if (id.contains(gpu.uuid) || std::ranges::any_of(gpu.mig_devices, is_part)) {
-        return fmt::format("pod {} holds it", entry.pod);
-      }
+      if (IsPartOf(gpu, id)) return fmt::format("pod {} holds it", entry.pod);
       if (entry.resource.starts_with("nvidia.com/") && !id.contains("GPU-") &&
           !id.contains("MIG-")) {
         return fmt::format("pod {} holds {} of another plugin, which may be this GPU", entry.pod,
                            id);
+      }
+    }
+  }
+  return "";
+}
+
+std::string StoredClaim(const SelftestOptions& options, const FoundGpu& gpu) {
+  const auto stored =
+      store::File(store::Id::kClaims, {.plugins = options.kubelet_directory}).Read();
+  if (stored.ok() && stored->is_null()) return "";
+  const auto state = stored.ok() ? dra::StateFromJson(*stored) : stored.error();
+  if (!state.ok()) return "it is not known which claims hold it: " + state.error().message();
+  for (const dra::Claim& claim : state->claims) {
+    for (const dra::ClaimDevice& device : claim.devices) {
+      if (device.uuid.empty() || IsPartOf(gpu, device.uuid)) {
+        return fmt::format("claim {} holds it", claim.Text());
       }
     }
   }
@@ -110,6 +130,7 @@ std::string FindUser(const SelftestOptions& options, const FoundGpu& gpu) {
   if (!options.in_pod) {
     user = PodKnownToPlugin(options, gpu);
     if (user.empty()) user = PodInCheckpoint(options, gpu);
+    if (user.empty()) user = StoredClaim(options, gpu);
   } else if (config::ProcessEnv("NVIDIA_VISIBLE_DEVICES") == "all") {
     user = "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it";
   }

@@ -464,3 +464,14 @@ def test_default_namespace_is_refused(tmp_path):
     result = run_helm(tmp_path, {}, namespace="default")
     assert result.returncode != 0 and "allowDefaultNamespace" in result.stderr
     assert run_helm(tmp_path, {"allowDefaultNamespace": True}, namespace="default").returncode == 0
+
+
+def test_the_pod_of_helm_test(render):
+    name = ("Pod", "nvidia-device-plugin-test")
+    test = {"resource": "nvidia.com/mig-1g.10gb", "nodeSelector": {"a": "b"}}
+    objects = render({"runtimeClassName": "nvidia", "test": test})
+    pod, selector = objects[name], objects["DaemonSet", "nvidia-device-plugin"]["spec"]["selector"]["matchLabels"]
+    assert not selector.items() <= pod["metadata"]["labels"].items()
+    assert (pod["spec"]["runtimeClassName"], pod["spec"]["nodeSelector"]) == ("nvidia", {"a": "b"})
+    assert pod["spec"]["containers"][0]["resources"] == {"limits": {"nvidia.com/mig-1g.10gb": 1}}
+    assert name not in render({}, "--skip-tests") and name not in render({"test": {"enabled": False}})

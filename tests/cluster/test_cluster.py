@@ -22,6 +22,13 @@ def test_install_on_a_fresh_node(cluster):
     assert pod.gpu_nodes() == {f"/dev/nvidia{gpu['minor']}" for gpu in cluster.held(pod)}
     assert cluster.run_in(pod, "/bin/load", "libcuda.so.1").strip().endswith("/libcuda.so.1")
 
+    (plugin,) = cluster.plugin_pods(OURS)
+    (container,) = [each["containerID"] for each in plugin["status"]["containerStatuses"] if each["name"] != "agent"]
+    # The simulated libcuda needs the simulated /sys.
+    said = cluster.ctr("task", "exec", "--exec-id=selftest", container.removeprefix("containerd://"),
+                       "ndp", "selftest", "--host-root=/driver-root")
+    assert said.count("numbers are right, in a container") == 14 and said.count("holds it") == 2, said
+
     readme = (CHART.parents[1] / "README.md").read_text()
     command = re.search(r"^helm (test .*)", readme, re.MULTILINE)[1].split()
     try:

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 import stat
 import subprocess
 
@@ -19,10 +20,10 @@ WHERE = "in a container" if CAN_MOUNT else "without a container"
 def start(node, *args, before=(), driver_root="", env=None):
     (node.dir / "tmp").mkdir(exist_ok=True)
     return subprocess.Popen(
-        [*before, BIN / "ndp", "selftest", f"--driver-root-ctr-path={node.root / driver_root}", f"--host-root={node.root}",
-         f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
-        env=os.environ | {"TMPDIR": str(node.dir / "tmp")} | (env or {}), stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        text=True)
+        [*before, BIN / "ndp", "selftest", f"--driver-root-ctr-path={node.root / driver_root}",
+         f"--host-root={node.root}", f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
+        env=os.environ | {"TMPDIR": str(node.dir / "tmp")} | (env or {}),
+        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def finish(node, process, status):
@@ -199,6 +200,21 @@ def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
     assert status == 0 and "GPU 1 kernel: 16507 numbers are right, in this pod" in said and "GPU 0" not in said
     assert run(visible="all")[0] == 3
     assert run("--change=1")[0] == 1
+
+
+def test_it_respects_claims_and_other_dra_drivers(node):
+    node.up("pcie-t4", "--gpus", "2")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    claim = {"namespace": "team", "name": "train", "uid": "1234", "devices": [{"name": "gpu-1", "uuid": node.uuid(1)}]}
+    (node.kubelet_dir / ".ndp-claims").write_text(json.dumps({"version": 1, "open": True, "claims": [claim]}))
+    (node.dir / "plugins_registry").mkdir(exist_ok=True)
+    with socket.socket(socket.AF_UNIX) as other:
+        other.bind(str(node.dir / "plugins_registry/gpu.nvidia.com-reg.sock"))
+        other.listen()
+        checks = selftest(node, env={"NDP_API": "dra"})
+        assert results(checks, "kernel") == ["passed", "skipped"] and "claim team/train" in checks["GPU 1 kernel"]
+        assert "another GPU plugin runs" in selftest(node, "--change=0", status=1)["change"]
+    assert len(list((node.dir / "plugins_registry").iterdir())) == 1
 
 
 def test_a_dry_run_changes_nothing(node):
