@@ -15,7 +15,9 @@ HOOK = f"cdi.nvidiaHookPath={PROGRAMS}/nvidia-cdi-hook"
 
 def test_install_on_a_fresh_node(cluster):
     """The node has the driver, and nothing else of NVIDIA's."""
-    cluster.deploy("install")
+    # Plain runc, with a mount by which the simulated libraries find their machine.
+    cluster.api("POST", "/apis/node.k8s.io/v1/runtimeclasses", {"metadata": {"name": "sim"}, "handler": "simulated"})
+    cluster.deploy("install", "runtimeClassName=sim")
     cluster.rolled_out()
     pod = cluster.pod("two", {GPU: 2}).running()
     assert len(cluster.held(pod)) == 2
@@ -30,14 +32,22 @@ def test_install_on_a_fresh_node(cluster):
     assert said.count("numbers are right, in a container") == 14 and said.count("holds it") == 2, said
 
     readme = (CHART.parents[1] / "README.md").read_text()
-    command = re.search(r"^helm (test .*)", readme, re.MULTILINE)[1].split()
+    # This API server cannot reach the kubelet for logs.
+    command = re.search(r"^helm (test .*) --logs$", readme, re.MULTILINE)[1].split()
+
+    def helm_test(ok: bool) -> str:
+        cluster.helm(*command, ok=ok)
+        uid = cluster.api("GET", test_pod)["metadata"]["uid"]
+        return next(pathlib.Path("/var/log/pods").glob(f"*_{uid}/selftest/0.log")).read_text()
+
+    test_pod = f"/api/v1/namespaces/kube-system/pods/{OURS}-test"
     try:
-        assert re.findall(r"kernel: (.*)", cluster.helm(*command)) == ["16507 numbers are right, in this pod"]
+        assert re.findall(r"kernel: (.*)", helm_test(ok=True)) == ["16507 numbers are right, in this pod"]
         cluster.sim("set --cuda-fault wrong-result")
-        assert "kernel: wrong result" in cluster.helm(*command, ok=False)
+        assert "kernel: wrong result" in helm_test(ok=False)
     finally:
         cluster.sim("set --cuda-fault none")
-        cluster.api("DELETE", f"/api/v1/namespaces/kube-system/pods/{OURS}-test")
+        cluster.api("DELETE", test_pod)
 
 
 def test_helm_install_names_a_wrong_value(cluster):

@@ -177,6 +177,9 @@ bin_dirs = ["{ROOT}/build/e2e/debian/usr/lib/cni"]
 conf_dir = "{self.dir}/cni"
 [plugins.'io.containerd.cri.v1.runtime'.containerd]
 default_runtime_name = "{runtime}"
+[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.simulated]
+runtime_type = "io.containerd.runc.v2"
+base_runtime_spec = "{self.dir}/spec.json"
 [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.nvidia]
 runtime_type = "io.containerd.runc.v2"
 base_runtime_spec = "{self.dir}/spec.json"
