@@ -271,6 +271,7 @@ void MigLayouts::TrackDivided(Pass& pass) {
     if (pass.wanted_divided.contains(gpu.uuid)) {
       unsaved_ |= record_.divided.insert(gpu.uuid).second;
     } else if (is_current && !pass.rounds.Changes(gpu.uuid) &&
+               inventory::WasScanned(pass.facts.machine(), gpu) &&
                gpu.mig_mode == nvml::MigMode{false, false}) {
       unsaved_ |= record_.divided.erase(gpu.uuid) > 0;
     }

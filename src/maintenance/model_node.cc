@@ -587,7 +587,8 @@ void ModelNode::Carry(Instance& instance, const Actions& actions) {
 
   const bool is_free = lock_owner_ == nullptr && orphan_ == nullptr;
   if ((actions.reserve || actions.forget_round) && is_free) round_file_.reset();
-  if (actions.publish && (is_free || lock_owner_ == &instance)) {
+  // mps-control-daemon takes the lock for a moment now and then.
+  if (actions.publish && (lock_owner_ == &instance || (is_free && Pick(10) != 0))) {
     round_file_ = actions.publish;
     lock_owner_ = &instance;
     state.rounds.OnPublished({});
@@ -597,6 +598,7 @@ void ModelNode::Carry(Instance& instance, const Actions& actions) {
         each.changed_lately.insert(change.gpu);
     }
   } else if (actions.publish) {
+    Note("the lock is refused");
     state.rounds.OnPublished(Error(Code::kUnavailable, "locked"));
   }
   if (actions.unlock && lock_owner_ == &instance) {

@@ -4,6 +4,7 @@
 #include <cstdlib>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -63,9 +64,32 @@ TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
        {"Allocate", "Prepare", "Prepare waits", "a GPU is reset", "a job has run", "a job hangs",
         "a job runs beside a hanging call", "a kill during a job", "a reset has failed",
         "a reset has worked", "a second instance", "ndp release", "persistence mode is restored",
-        "reboot", "strategy mixed, layout", "strategy none, layout", "strategy single, layout"}) {
+        "reboot", "strategy mixed, layout", "strategy none, layout", "strategy single, layout",
+        "the lock is refused"}) {
     EXPECT_GE(seen[what], 10) << what;
   }
+}
+
+// A GPU that cannot be read shows its old mode, so it must stay among the divided ones.
+TEST(MigLayoutsTest, RemembersADividedGpuThatCannotBeRead) {
+  ManualClock clock;
+  const config::Settings settings;
+  const Conditions conditions(clock);
+  const ledger::PodNames names;
+  const MigChoice no_layout;
+  auto machine = TestMachine({ModelGpu{0}.Scan(), ModelGpu{1}.Scan()});
+  machine.unreadable.push_back({1, "error"});
+  const ledger::Ledger ledger{.machine = std::make_shared<inventory::MachineState>(machine)};
+  State state(1, {.divided = {"GPU-0", "GPU-1"}});
+  Step(state, {.settings = settings,
+               .ledger = ledger,
+               .names = names,
+               .conditions = conditions,
+               .choice = no_layout,
+               .resets = ResetRecords(),
+               .driver = {.open = true, .scanned = true},
+               .others_run = [] { return false; }});
+  EXPECT_EQ(state.layouts.record().divided, std::set<std::string>{"GPU-1"});
 }
 
 }  // namespace

@@ -275,11 +275,10 @@ def test_devices_that_a_step_has_destroyed_are_not_offered_after_a_restart_durin
     plugin = node.start_plugin(config=config("all-3g.40gb"))
     eventually(lambda: profiles(node) == [[]], "the old device is destroyed", pause=0.1)
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        release = pool.submit(node.ndp, "release")
+        pool.submit(node.ndp, "release", ok=False)
         eventually(lambda: plugin.metric("ndp_driver_released") == 1, "the release has begun")
-        node.sim(hang, "--ok")
-        release.result()
-    plugin.stop()
+        plugin.kill()
+    node.sim(hang, "--ok")
     plugin = node.start_plugin(config=config("all-3g.40gb"))
     assert "ndp resume" in until_condition(plugin, "under way")["nextStep"]
     assert not [each for sent in node.lists() for each in sent["devices"]
