@@ -9,6 +9,7 @@
 #include "config/variables.h"
 #include "nvml/driver_search.h"
 #include "os/host_fs.h"
+#include "record/recorder.h"
 
 namespace ndp::cli {
 namespace {
@@ -40,12 +41,15 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   std::string output = "text";
   std::string timeout = "60s";
   std::string kubelet_socket;
+  std::string recording;
   arguments.Option("-o,--output", output, "text or json [text]", {"text", "json"});
   arguments.Option("--timeout", timeout, "how long one call of the driver may take [60s]");
   arguments.Option("--change", options.change,
                    "for a spare machine: reset and divide this GPU (index, UUID or PCI address), "
                    "and restore it");
   arguments.Flag("--dry-run", options.dry_run, "with --change: only show what it would do");
+  arguments.Path("--record", recording,
+                 "write what the driver answers to this file, without UUIDs and names");
   AddSocketOption(arguments, kubelet_socket);
   arguments.Path("--driver-root-ctr-path", driver_root,
                  "where this process sees the driver root [detected] [$DRIVER_ROOT_CTR_PATH]");
@@ -70,10 +74,17 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   if (driver_root.empty()) driver_root = nvml::DetectDriverRoot(mounted, os::HostFs(host_root));
   options.kubelet_directory = SocketDirectory(kubelet_socket);
   options.in_pod = IsWorkloadPod(options);
+  options.is_recorded = !recording.empty();
 
-  selftest::Checklist list(output == "json", UsesColour());
-  selftest::RunChecks(options, list);
-  return list.Finish();
+  const auto run = [&] {
+    selftest::Checklist list(output == "json", UsesColour());
+    selftest::RunChecks(options, list);
+    return list.Finish();
+  };
+  if (!options.is_recorded) return run();
+  const auto status = record::RunRecorded(
+      {.file = recording, .roots = {host_root, driver_root}, .program = VersionText()}, run);
+  return status.ok() ? *status : Fail(name, status.error());
 }
 
 }  // namespace ndp::cli

@@ -16,7 +16,7 @@ constexpr std::uint64_t kFirstTuringId = 0x1e00;
 // The driver that has the device, or for which it is reserved; empty if there is none.
 std::string DriverOf(const os::HostFs& host, const std::string& device) {
   std::error_code unbound;
-  const auto link = std::filesystem::read_symlink(host.Path(device) / "driver", unbound);
+  const auto link = std::filesystem::read_symlink(host.Path(device + "/driver"), unbound);
   if (!unbound) return link.filename();
   const std::string reserved(Trim(host.Read(device + "/driver_override").value_or("")));
   return reserved == "(null)" ? "" : reserved;

@@ -67,6 +67,7 @@ class JournalReader {
     if (line.Find("call") != nullptr && recording_.calls.size() < kMaxCalls) {
       running_[number("thread")] = {recording_.calls.size(), number("at")};
       recording_.calls.push_back({.function = line.TextAt("call"), .in = ToTexts(line.At("in"))});
+      for (std::string& input : recording_.calls.back().in) UseFirstName(input);
     } else if (line.Find("status") != nullptr) {
       const auto running = running_.extract(number("thread"));
       if (running.empty()) return;
@@ -74,6 +75,7 @@ class JournalReader {
       call.status = static_cast<int>(number("status"));
       call.out = ToTexts(line.At("out"));
       call.micros = number("us");
+      JoinHandles(call);
       if (call.ChangedTheMachine()) changed_ = true;
     } else if (line.Find("function") != nullptr) {
       recording_.functions.insert(line.TextAt("function"));
@@ -83,6 +85,26 @@ class JournalReader {
       recording_.hardware = true;
     } else if (const auto file = ReadFileLine(line)) {
       AddFile(file->first, file->second, line.Find("more") != nullptr);
+    }
+  }
+
+  // One process gets a GPU's handle by index, another only by PCI address, so they name it
+  // differently. If a call returns another name than before, both mean the same.
+  void JoinHandles(Call& call) {
+    if (call.out.empty()) return;
+    std::string& handle = call.out.back();
+    if (!handle.starts_with('#') || !call.function.contains("Get")) return;
+    UseFirstName(handle);
+    const std::string& first =
+        handle_of_call_.emplace(CallKey(call.function, call.in), handle).first->second;
+    if (first == handle || changed_) return;
+    first_names_[handle] = first;
+    handle = first;
+  }
+
+  void UseFirstName(std::string& handle) const {
+    if (const auto first = first_names_.find(handle); first != first_names_.end()) {
+      handle = first->second;
     }
   }
 
@@ -102,6 +124,7 @@ class JournalReader {
   std::string partial_;
   Recording recording_;
   std::map<std::int64_t, RunningCall> running_;  // by thread
+  std::map<std::string, std::string> handle_of_call_, first_names_;
   bool changed_ = false;
 };
 

@@ -1,8 +1,8 @@
 ndp_library(NAME selftest LAYER 14 COLD
   SRCS change.cc checklist.cc child.cc container.cc device_checks.cc driver_checks.cc gpu_use.cc
-    kernel.cc plugin_client.cc selftest.cc temporary_plugin.cc
+    kernel.cc plugin_client.cc selftest.cc survey.cc temporary_plugin.cc
   HDRS change.h checklist.h child.h container.h cuda_abi.h device_checks.h driver_checks.h gpu_use.h
-    kernel.h plugin_client.h plugin_status.h selftest.h temporary_plugin.h
+    kernel.h plugin_client.h plugin_status.h selftest.h survey.h temporary_plugin.h
   DEPS base os doc instances store report config args nvml inventory driver health resources cdi
     maintenance dra deviceplugin status app
   LINK ndp_proto ${CMAKE_DL_LIBS}

@@ -5,6 +5,7 @@
 #include "selftest/device_checks.h"
 #include "selftest/driver_checks.h"
 #include "selftest/gpu_use.h"
+#include "selftest/survey.h"
 #include "selftest/temporary_plugin.h"
 
 namespace ndp::selftest {
@@ -51,6 +52,10 @@ void RunChecks(const SelftestOptions& options, Checklist& list) {
   CatchInterrupts();
   if (!MayBegin(options, list)) return;
   const auto machine = CheckDriver(options, list);
+  if (options.is_recorded && !Interrupted()) {
+    list.Begin("recording");
+    Survey(options);
+  }
   if (machine && !Interrupted()) CheckMachine(options, *machine, list);
   if (Interrupted()) list.Add({Outcome::kFailed, "selftest", "interrupted", "run it again"});
 }

@@ -20,6 +20,7 @@ struct SelftestOptions {
   Duration limit{};                         // of one step
   std::string change;                       // the GPU to reset and divide; empty: none
   bool dry_run = false;
+  bool is_recorded = false;
 };
 
 void RunChecks(const SelftestOptions& options, Checklist& list);

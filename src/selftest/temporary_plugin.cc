@@ -20,12 +20,13 @@ namespace {
 constexpr std::size_t kLongestParent = 40;
 constexpr Duration kStopPatience = std::chrono::seconds(5);
 
-void AdjustSettings(const SelftestOptions& options, config::Settings& settings) {
+void AdjustSettings(const SelftestOptions& options, bool survey, config::Settings& settings) {
   settings.plugin.kubelet_socket.clear();  // its directory stays
   settings.dra.api = config::Api::kDevicePlugin;
   settings.deprecated.fences_file.clear();
   // The log may have faults that a reset has repaired since.
-  settings.health.kernel_log = false;
+  settings.health.kernel_log = survey;
+  if (survey) settings.health.polling.interval = std::chrono::milliseconds(300);
   settings.health.exit_on_stale_injection = false;
   // It must give up on a GPU that hangs before we give up on it.
   settings.health.watchdog = options.limit;
@@ -61,14 +62,15 @@ Status TemporaryPlugin::Start(const Setup& setup) {
       .flags = {{"kubelet-socket", {sockets() / "kubelet.sock"}},
                 {"cdi-spec-dir", {directory_ / "cdi"}},
                 {"mps-root-ctr-path", {directory_ / "mps"}},
-                {"device-list-strategy", {"driver-mounts"}},
+                {"device-list-strategy", {setup.survey ? "cdi-cri" : "driver-mounts"}},
                 {"mig-strategy", {"mixed"}},
                 {"host-root", {common.host_root}},
                 {"driver-root-ctr-path", {common.driver_root_ctr_path}},
                 {"driver-root", {common.driver_root_ctr_path}},
                 {"dev-root", {health::DevicesRoot(common).root()}}},
       .env = [](const std::string&) { return std::nullopt; },
-      .adjust = [this](config::Loaded& loaded) { AdjustSettings(options_, loaded.settings); }};
+      .adjust =
+          [&](config::Loaded& loaded) { AdjustSettings(options_, setup.survey, loaded.settings); }};
   const auto add_file = [&](const std::string& flag, const std::string& text) -> Status {
     NDP_TRY(os::AtomicWriteFile(directory_ / flag, text));
     inputs.flags[flag] = {directory_ / flag};

@@ -25,6 +25,7 @@ class TemporaryPlugin {
     std::string only_gpu = {};     // a UUID; empty: all
     std::string layout = {};       // empty: MIG stays as it is
     std::string mig_configs = {};  // the text of a file with that layout
+    bool survey = false;           // it polls often, reads the kernel log and writes CDI files
   };
   // Stops an earlier instance first. The next one finds its stored files.
   Status Start(const Setup& setup);

@@ -1,0 +1,63 @@
+#include "selftest/survey.h"
+
+#include <algorithm>
+#include <set>
+
+#include "inventory/pci_bus.h"
+#include "nvml/dl_driver.h"
+#include "selftest/child.h"
+#include "selftest/temporary_plugin.h"
+
+namespace ndp::selftest {
+namespace {
+
+void LetAPluginPoll(const SelftestOptions& options) {
+  TemporaryPlugin plugin(options);
+  if (!plugin.Start({.survey = true}).ok()) return;
+  // The time of the last answer has whole seconds. Three different ones span several polls.
+  constexpr std::size_t kAnswerTimes = 3;
+  std::set<report::Time> answers;
+  const auto has_polled = [&](const report::NodeReport& node) {
+    const auto is_polled = [](const report::GpuReport& gpu) { return gpu.use.has_value(); };
+    if (std::ranges::none_of(node.gpus, is_polled)) {
+      return std::ranges::any_of(node.conditions, &report::ConditionReport::blocks) ||
+             (node.driver.platform != "nvml" && !node.resources.empty());
+    }
+    if (node.driver.links_read) answers.insert(node.driver.last_answer);
+    return answers.size() == kAnswerTimes;
+  };
+  (void)plugin.AwaitStatus(has_polled, options.limit, "the polls");
+}
+
+// Only in a child. A plugin asks these only with some settings, or spreads them over many polls.
+void AskTheRest(const SelftestOptions& options) {
+  const os::HostFs host(options.common.host_root);
+  (void)host.Read(config::Settings().gfd.machine_type_file);
+  nvml::DlLoader loader(options.common.driver_root_ctr_path);
+  loader.ReadMigSetups(true);
+  const auto opened = loader.Open();
+  if (!opened.ok()) return;
+  nvml::Driver& driver = **opened;
+  for (unsigned index = 0, count = driver.DeviceCount().value_or(0); index < count; ++index) {
+    BeginStep("the queries of a GPU");
+    const auto gpu = driver.ReadGpu(index);
+    if (!gpu) continue;
+    const std::string& pci = gpu->pci_bus_id;
+    inventory::ReadPcieLink(host, pci);
+    driver.Counters(pci);
+    driver.SramThresholdExceeded(pci);
+    driver.DisplayActive(pci);
+    for (auto links = driver.CountLinks(pci, {}); links.next != 0 && !links.complete;) {
+      links = driver.CountLinks(pci, links);
+    }
+  }
+}
+
+}  // namespace
+
+void Survey(const SelftestOptions& options) {
+  LetAPluginPoll(options);
+  (void)RunInChild(options.limit, [&] { AskTheRest(options); }, [](const doc::Value&) {});
+}
+
+}  // namespace ndp::selftest
