@@ -227,7 +227,8 @@ def test_a_dry_run_changes_nothing(node):
         assert start(node, wrong).wait(LIMIT_S) == 2
 
 
-@pytest.mark.parametrize(("profile", "devices"), [("dgx-a100", ""), ("dgx-h100", "1g.10gb,2g.20gb"), ("pcie-t4", "")])
+@pytest.mark.parametrize(("profile", "devices"), [
+    pytest.param("dgx-a100", "", marks=needs_root), ("dgx-h100", "1g.10gb,2g.20gb"), ("pcie-t4", "")])
 def test_a_change_resets_and_restores_one_gpu(node, profile, devices):
     node.up(profile, "--gpus", "3")
     if devices:
@@ -248,6 +249,7 @@ def test_a_change_resets_and_restores_one_gpu(node, profile, devices):
     assert ("GPU 1 kernel" in after) == (not devices)
 
 
+@needs_root
 @pytest.mark.parametrize("trouble", ["interrupt", "reset fails"])
 def test_a_change_that_goes_wrong_still_restores(node, trouble):
     node.up("dgx-h100", "--gpus", "1")
