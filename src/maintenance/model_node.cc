@@ -91,11 +91,9 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
     gpu.ignores_reset = trouble == 2;
   }
   gpus_[0].changes_hang = trouble == 3;
-  if (trouble < 4)
-    Note(trouble < 2    ? "monitoring runs"
-         : trouble == 2 ? "resets have no effect"
-                        : "changes hang",
-         trouble == 3 ? gpus_[0].uuid : "");
+  if (trouble < 2) Note("monitoring runs");
+  if (trouble == 2) Note("resets have no effect");
+  if (trouble == 3) Note("changes hang", gpus_[0].uuid);
   Start();
   while (Work()) {
   }
