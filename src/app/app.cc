@@ -122,6 +122,7 @@ void App::UpdateDevices() {
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
   front_end_->Check(in, names, driver_access_);
   BuildLedger(in);
+  machine_.SetUnused(ledger::UnusedGpus(ledger_, in.resources));
   // No source after this one may block devices.
   UpdateMaintenance(in);
   // CDI files must be complete before a list contains their devices.

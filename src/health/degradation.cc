@@ -31,6 +31,14 @@ constexpr DegradedCheck kNvLinkDown{
 constexpr DegradedCheck kFabricDegraded{
     Reason::kFabricDegraded, &Reactions::fabric,
     "read the fabric manager's log, and have the NVLink switches and cables checked"};
+constexpr DegradedCheck kNoNvLinks{
+    Reason::kNoNvLinks, &Reactions::no_nvlinks,
+    "check that nvidia-fabricmanager runs and has the version of the driver; without it CUDA fails "
+    "with error 802"};
+constexpr DegradedCheck kNoFabric{
+    Reason::kNoFabric, &Reactions::no_fabric,
+    "compare the fabric of the GPUs in `nvidia-smi -q`, and read the fabric manager's log; try ndp "
+    "reset <GPU> or a reboot"};
 constexpr DegradedCheck kPcieLinkNarrow{
     Reason::kPcieLinkNarrow, &Reactions::pcie_width,
     "drain and power-cycle the node; if the link stays narrow, reseat the GPU and its riser; if "
@@ -44,8 +52,53 @@ constexpr DegradedCheck kHardwareSlowdown{
 constexpr DegradedCheck kMemoryUnrepairable{
     Reason::kMemoryUnrepairable, &Reactions::memory,
     "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
-constexpr DegradedCheck kDegradedChecks[] = {kMemoryUnrepairable, kNvLinkDown,     kFabricDegraded,
-                                             kHardwareSlowdown,   kPcieLinkNarrow, kPcieReplays};
+constexpr DegradedCheck kThermalSlowdown{
+    Reason::kThermalSlowdown, &Reactions::thermal,
+    "check the node's fans, its inlet temperature and the GPU's heat sink"};
+constexpr DegradedCheck kSramThreshold{
+    Reason::kSramThresholdExceeded, &Reactions::sram,
+    "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
+constexpr DegradedCheck kUncorrectableEcc{
+    Reason::kUncorrectableEcc, &Reactions::ecc,
+    "reset the GPU when no pod uses it: ndp reset <GPU>; if the errors come back, run NVIDIA's "
+    "field diagnostic",
+    Remedy::kReset};
+constexpr DegradedCheck kLeftoverMemory{
+    Reason::kLeftoverMemory, &Reactions::leftover_memory,
+    "end the process that nvidia-smi shows on the node; if it shows none: ndp reset <GPU>; if it "
+    "is meant to run, set health.degraded.leftoverMemory to ignore"};
+constexpr DegradedCheck kVgpuUnlicensed{
+    Reason::kVgpuUnlicensed, &Reactions::vgpu_license,
+    "read the log of nvidia-gridd; check its token, and that it reaches the licence server"};
+constexpr DegradedCheck kDegradedChecks[] = {
+    kMemoryUnrepairable, kSramThreshold,  kUncorrectableEcc, kVgpuUnlicensed,   kNoNvLinks,
+    kNvLinkDown,         kNoFabric,       kFabricDegraded,   kHardwareSlowdown, kThermalSlowdown,
+    kLeftoverMemory,     kPcieLinkNarrow, kPcieReplays};
+
+// Some drivers also set the bit for heat while the GPU is idle.
+bool SlowedForHeat(std::uint64_t reasons) {
+  return (reasons & nvml::abi::kClocksSoftwareThermal) != 0 &&
+         (reasons & nvml::abi::kClocksIdle) == 0;
+}
+
+std::string JudgeHeat(std::uint64_t reasons, const DegradationContext& context) {
+  const bool unusual = !context.desktop_card || context.peer_stays_cool;
+  return unusual && SlowedForHeat(reasons) ? "the driver slows the GPU down because it is hot" : "";
+}
+
+// Links that have been up belong to NvLinkDown, and a GPU that reports its fabric to NotInFabric.
+std::string JudgeUntrainedLinks(const ProbeResult& probe, const DegradationContext& context) {
+  const bool bad = context.node_has_nvswitch && !context.nvlinks_off && probe.nvlinks.up == 0 &&
+                   probe.nvlinks.down > 0 && context.peer_nvlinks == 0;
+  return bad ? "the node has NVSwitches, but no NVLink is up" : "";
+}
+
+std::string JudgeLeftover(const ProbeResult& probe, const DegradationContext& context) {
+  const nvml::UseSample& use = probe.sample.use;
+  if (!context.unused || !MuchMemoryInUse(use) || probe.display_active == true) return "";
+  return fmt::format("{:.0f} GiB of its memory are in use, but no pod holds the GPU",
+                     use.memory_used_mib.value_or(0) / 1024.0);
+}
 
 std::string JudgeSlowdown(std::uint64_t reasons) {
   if ((reasons & nvml::abi::kClocksPowerBrake) != 0) return "a power brake slows the GPU down";
@@ -73,6 +126,18 @@ std::string JudgeFabricHealth(unsigned mask) {
 
 }  // namespace
 
+bool MuchMemoryInUse(const nvml::UseSample& use) { return use.memory_used_mib >= 1024U; }
+
+bool StaysCool(const nvml::HealthSample& sample) {
+  return sample.use.load_percent > 0U && !SlowedForHeat(sample.clock_reasons.value_or(0));
+}
+
+bool Degradation::OnUsed() {
+  const std::string reason = Reason(kLeftoverMemory.reason).name();
+  differing_.erase(reason);
+  return record_.findings.erase(reason) != 0;
+}
+
 void Degradation::OnReset() {
   for (const auto& [reason, message] : record_.findings) differing_[reason] = 1 - kPollsInARow;
 }
@@ -84,23 +149,45 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
   const bool joining = context.switched && (state == nvml::FabricState::kNotStarted ||
                                             state == nvml::FabricState::kInProgress);
   if (!joining) {
-    if (probe.nvlinks.complete) Note(kNvLinkDown.reason, JudgeNvLinks(probe, context));
+    if (probe.nvlinks.complete) {
+      Note(kNvLinkDown.reason, JudgeNvLinks(probe, context));
+      Note(kNoNvLinks.reason, JudgeUntrainedLinks(probe, context));
+    }
     Note(kFabricDegraded.reason,
          inventory::InFabric(sample.fabric) ? JudgeFabricHealth(sample.fabric_health) : "");
   }
+  // In MIG mode, the driver may refuse to tell us.
+  const bool left_out =
+      context.peer_in_fabric && state == nvml::FabricState::kNotSupported && !context.nvlinks_off;
+  Note(kNoFabric.reason,
+       left_out ? "its peers are in an NVLink fabric, but this GPU has none" : "");
   if (const auto lanes = JudgeLanes(probe, context)) Note(kPcieLinkNarrow.reason, *lanes);
   Note(kPcieReplays.reason, JudgeReplays(probe, now));
   Note(kHardwareSlowdown.reason, JudgeSlowdown(sample.clock_reasons.value_or(0)));
+  Note(kThermalSlowdown.reason, JudgeHeat(sample.clock_reasons.value_or(0), context));
+  Note(kLeftoverMemory.reason, JudgeLeftover(probe, context));
+  // A guest gets its licence some time after the boot.
+  Note(kVgpuUnlicensed.reason,
+       sample.vgpu_licensed == false ? "the vGPU has no licence, so NVIDIA slows it down" : "");
+  NoteAtOnce(kSramThreshold.reason, probe.sram_threshold_exceeded,
+             "uncorrectable SRAM errors have passed NVIDIA's threshold");
   OnSample(sample);
 }
 
 void Degradation::OnSample(const nvml::HealthSample& sample) {
-  if (sample.unrepairable_memory == true) {
-    record_.findings[Reason(kMemoryUnrepairable.reason).name()] =
-        "the GPU has memory that cannot be repaired";
-  } else if (sample.unrepairable_memory == false) {
-    record_.findings.erase(Reason(kMemoryUnrepairable.reason).name());
-  }
+  NoteAtOnce(kMemoryUnrepairable.reason, sample.unrepairable_memory,
+             "the GPU has memory that cannot be repaired");
+  // If ECC is turned off, the driver has no count.
+  NoteAtOnce(kUncorrectableEcc.reason, sample.volatile_uncorrected_ecc.value_or(0) > 0,
+             "the GPU has had uncorrectable ECC errors since its last reset");
+  if (!MuchMemoryInUse(sample.use)) NoteAtOnce(kLeftoverMemory.reason, false);
+  if (sample.vgpu_licensed == true) NoteAtOnce(kVgpuUnlicensed.reason, false);
+}
+
+void Degradation::NoteAtOnce(const Reason& finding, std::optional<bool> bad,
+                             const std::string& message) {
+  if (bad == true) record_.findings[finding.name()] = message;
+  if (bad == false) record_.findings.erase(finding.name());
 }
 
 std::string Degradation::JudgeNvLinks(const ProbeResult& probe, const DegradationContext& context) {

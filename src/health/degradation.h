@@ -26,7 +26,17 @@ struct DegradationContext {
   unsigned peer_nvlinks = 0, peer_pcie_lanes = 0;  // the most that one has had
   bool switched = false;                           // so all peers have the same number of NVLinks
   bool nvlinks_off = false;                        // MIG mode may have turned them off
+  bool node_has_nvswitch = false;
+  bool peer_in_fabric = false;
+  bool desktop_card = false;     // it may run at its temperature limit by design
+  bool peer_stays_cool = false;  // under load
+  bool unused = false;           // no pod holds it, and nothing else is meant to use its memory
 };
+
+// Whether more memory is in use than an idle MPS server, a desktop or monitoring takes.
+bool MuchMemoryInUse(const nvml::UseSample& use);
+// Whether it works, and the driver does not have to slow it down for heat.
+bool StaysCool(const nvml::HealthSample& sample);
 
 class Degradation {
  public:
@@ -38,6 +48,8 @@ class Degradation {
   void OnSample(const nvml::HealthSample& sample);
   // A reset may not have helped, so the findings stay. But one good poll now ends each of them.
   void OnReset();
+  // A pod holds the GPU, or may hold it. Returns whether that ends a finding.
+  bool OnUsed();
 
   const DegradedRecord& record() const { return record_; }
   std::vector<Condition> conditions(const std::string& uuid,
@@ -50,6 +62,8 @@ class Degradation {
                                         const DegradationContext& context);
   std::string JudgeReplays(const ProbeResult& probe, MonoTime now);
   void Note(const Reason& finding, const std::string& message);
+  // Without a second look. Nullopt: the driver has not told.
+  void NoteAtOnce(const Reason& finding, std::optional<bool> bad, const std::string& message = "");
 
   DegradedRecord record_;
   std::map<std::string, int> differing_;  // by reason: polls in a row that differ from the record

@@ -45,6 +45,50 @@ TEST_F(DegradationTest, LinksMayTrainAfterABoot) {
   EXPECT_EQ(After(1), "NvLinkDown");
 }
 
+TEST_F(DegradationTest, OnlyLinksBesideAnNvSwitchMustComeUp) {
+  probe_.nvlinks.down = 12;
+  EXPECT_EQ(After(9), "");
+  context_ = {.switched = true, .nvlinks_off = true, .node_has_nvswitch = true};
+  EXPECT_EQ(After(9), "") << "MIG mode";
+  context_.nvlinks_off = false;
+  EXPECT_EQ(After(3), "NoNvLinks");
+  probe_.nvlinks.down = 0;
+  EXPECT_EQ(After(3), "") << "a card for the console has no links";
+}
+
+TEST_F(DegradationTest, HeatCountsOnADesktopCardOnlyBesideACoolOne) {
+  probe_.sample.clock_reasons = 0x21;
+  EXPECT_EQ(After(9), "") << "it is idle";
+  probe_.sample.clock_reasons = 0x24;
+  EXPECT_EQ(After(3), "ThermalSlowdown");
+  context_.desktop_card = true;
+  EXPECT_EQ(After(3), "");
+  context_.peer_stays_cool = true;
+  EXPECT_EQ(After(3), "ThermalSlowdown");
+}
+
+TEST_F(DegradationTest, MemoryMustStayInUseForThreePollsWithoutAPod) {
+  context_.unused = true;
+  probe_.sample.use.memory_used_mib = 1023;
+  EXPECT_EQ(After(9), "");
+  probe_.sample.use.memory_used_mib = 14800;
+  EXPECT_EQ(After(2), "");
+  EXPECT_FALSE(gpu_.OnUsed()) << "a pod that came and went between two polls";
+  EXPECT_EQ(After(2), "");
+  EXPECT_EQ(After(1), "LeftoverMemory");
+  EXPECT_TRUE(gpu_.OnUsed());
+  EXPECT_EQ(After(3), "LeftoverMemory");
+  probe_.sample.use.memory_used_mib = 0;
+  EXPECT_EQ(After(1), "");
+}
+
+TEST_F(DegradationTest, TheSramThresholdLastsOverPollsThatDoNotReadIt) {
+  probe_.sram_threshold_exceeded = true;
+  EXPECT_EQ(After(1), "SramThresholdExceeded");
+  probe_.sram_threshold_exceeded.reset();
+  EXPECT_EQ(After(9), "SramThresholdExceeded");
+}
+
 TEST_F(DegradationTest, ReadsEachPartOfTheFabricsMask) {
   probe_.sample.fabric = {.state = nvml::FabricState::kCompleted};
   for (const unsigned bad : {0x1A9U, 0x1A6U, 0x19AU, 0x16AU, 0x2AAU}) {

@@ -81,7 +81,7 @@ void GpuHealth::Restore(GpuRecord record) {
 }
 
 void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
-                      std::uint64_t count) {
+                      std::uint64_t count, std::string_view why) {
   if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;
   Fault fault{.condition = {.reason = Reason::Xid(xid), .count = count},
               .needs_reset = xid_class == XidClass::kReset};
@@ -94,6 +94,7 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
   const std::string_view meaning = XidMeaning(xid);
   condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
                                   PartText(condition.target));
+  if (!why.empty()) condition.message += fmt::format("; {}", why);
   const bool gsp_timeout = IsGspTimeout(fault);
   AddFault(std::move(fault));
   if (gsp_timeout) BeCautious();
@@ -244,7 +245,9 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   const ProbeContext context{
       .fabric_expected = report.fabric_expected || record_.fabric_completed,
       .temperature_high =
-          record_.problems[static_cast<std::size_t>(Check::kTemperature)].has_value()};
+          record_.problems[static_cast<std::size_t>(Check::kTemperature)].has_value(),
+      // A broken GPU does not become good because the others break too.
+      .blame_gpu = report.blame_gpu || blamed_};
   const Judgement judgement = Judge(probe, report.checks, context);
   if (settings_.polling.enabled) warnings_ = judgement.warnings;
   const bool replaced = !probe.failure && probe.uuid != report.expected_uuid;
@@ -259,7 +262,11 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   }
   if (!replaced) UpdateProblems(report, judgement, counts);
   if (!replaced && inventory::InFabric(sample.fabric)) record_.fabric_completed = true;
-  const bool good = !probe.failure && !judgement.lost && !replaced && action == 0 &&
+  const bool failing = probe.fails_queries() && context.blame_gpu && report.checks.lost;
+  if (!probe.failure) {
+    blamed_ = failing && record_.problems[static_cast<std::size_t>(Check::kAnswers)];
+  }
+  const bool good = !probe.failure && !failing && !judgement.lost && !replaced && action == 0 &&
                     !(sample.remapped_rows && sample.remapped_rows->failure);
   if (!good) {
     good_probes_ = 0;
@@ -305,8 +312,9 @@ void GpuHealth::UpdateProblems(const ProbeReport& report, const Judgement& judge
       ++bad_in_row_[i];
       if (problem) {
         ++problem->count;
-      } else if (report.polled && (report.first || bad_in_row_[i] >= BadSamplesNeeded(check) ||
-                                   (report.at_once && check == Check::kAnswers))) {
+      } else if (report.polled &&
+                 (report.first || bad_in_row_[i] >= BadSamplesNeeded(check, report.probe) ||
+                  (report.at_once && report.probe.failure))) {
         AddProblem(*found);
       }
       continue;

@@ -29,7 +29,9 @@ class GpuHealth {
   void Restore(GpuRecord record);
 
   // `part`: the MIG devices that the event names. Only the classes fault and reset have an effect.
-  void OnXid(std::uint64_t xid, XidClass xid_class, const Target& part, std::uint64_t count = 1);
+  // `why`: for the message, if it is not the XID's usual class.
+  void OnXid(std::uint64_t xid, XidClass xid_class, const Target& part, std::uint64_t count = 1,
+             std::string_view why = {});
   void OnRecoveryAction(int action);
   void OnLost(const nvml::Failure& how);
   // The driver does not list the GPU, or lists it again.
@@ -49,6 +51,7 @@ class GpuHealth {
     bool polled = true;            // false: this probe finds no new problems
     bool at_once = false;          // the wait for events has failed, so one bad answer is enough
     bool first = false;            // the GPU was never seen to work, so one bad sample is enough
+    bool blame_gpu = true;         // as in ProbeContext
   };
   void OnProbe(const ProbeReport& report);
   // The state of the fabric when a session first lists the GPU. It counts at once, because a device
@@ -96,6 +99,7 @@ class GpuHealth {
   std::optional<int> action_;  // as last read; never set if the driver does not report it
   bool no_action_ = false;     // it was "none" after the last fault
   bool hung_ = false;
+  bool blamed_ = false;  // for queries that still fail
   std::optional<MonoTime> cautious_until_;
   Duration cautious_wait_{};
   std::array<int, kChecks> bad_in_row_{};

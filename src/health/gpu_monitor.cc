@@ -106,6 +106,7 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   if (gpu == nullptr || gpu->health.record().updated > time) return;
   gpu->degradation.OnReset();
   gpu->nvlinks = {};
+  gpu->xid_counts = {};
   ForgetLoggedXids(*gpu, time);
   gpu->health.Clear();
   gpu->DropAnswers();
@@ -113,6 +114,11 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   gpu->lost = false;
   StartProbe(*gpu, Why::kPoll);
   Changed();
+}
+
+bool GpuMonitor::IsProbing(const std::string& uuid) const {
+  const auto gpu = gpus_.find(uuid);
+  return gpu != gpus_.end() && (gpu->second->probing || AwaitsPeer(*gpu->second));
 }
 
 std::optional<std::string> GpuMonitor::FindMissing(std::string_view name) {
@@ -149,6 +155,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   CheckModule();
   UpdatePresence(found);
   has_nvswitch_ = found.has_nvswitch;
+  platform_ = found.platform;
   ReadKernelLog();
   if (new_session) kernel_log_.MarkAllEarlier();
   for (const inventory::Gpu& seen : found.gpus) {
@@ -216,6 +223,7 @@ void GpuMonitor::DropDriver() {
   driver_.reset();
   for (auto& [uuid, gpu] : gpus_) {
     gpu->scanned = false;
+    gpu->answers_well = false;
     gpu->DropAnswers();
     gpu->second_read.Cancel();
   }
@@ -253,6 +261,8 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     // What is still wrong comes back at once.
     gpu->health.Clear();
     gpu->degradation = Degradation();
+    gpu->polls = 0;
+    gpu->xid_counts = {};
     ForgetLoggedXids(*gpu, MonoTime::max());
     gpu->DropAnswers();
     gpu->probed = false;

@@ -89,9 +89,7 @@ class GpuMonitor {
   void Forget(const std::string& uuid);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
   void OnReset(const std::string& uuid, MonoTime time);
-  bool IsProbing(const std::string& uuid) const {
-    return gpus_.contains(uuid) && gpus_.at(uuid)->probing;
-  }
+  bool IsProbing(const std::string& uuid) const;
   bool Has(const std::string& uuid) const {
     return gpus_.contains(uuid) && !gpus_.at(uuid)->forgotten;
   }
@@ -112,6 +110,8 @@ class GpuMonitor {
   void OnSetAside(const std::string& key, bool set_aside);
   // UUIDs of the GPUs that the configuration excludes. They are not watched.
   void SetExcluded(std::set<std::string> uuids);
+  // UUIDs of the GPUs whose memory should be free.
+  void SetUnused(const std::set<std::string>& uuids);
 
   // Calls `done` when every GPU was polled once, but after 2 s at the latest. The first device list
   // waits for it.
@@ -153,6 +153,9 @@ class GpuMonitor {
     bool reading_action = false;
     bool probed = false;
     std::optional<nvml::Failure> failure;  // of the last probe
+    bool answers_well = false;             // all queries of its last probe in this session
+    bool fails_queries = false;
+    bool needs_peer = false;  // they failed at the first probe, before any other GPU had answered
     std::optional<int> compute_mode;  // after two equal polls; the first and the default after one
     std::optional<int> last_compute_mode;
     bool needs_imex_recovery = false;
@@ -161,6 +164,10 @@ class GpuMonitor {
     std::optional<GpuUse> use;
     LastXids last_xids;
     Degradation degradation;
+    bool in_fabric = false, stays_cool = false;  // for its peers to compare with
+    bool unused = false;
+    unsigned polls = 0;
+    XidCounts xid_counts;
     nvml::NvLinkCount nvlinks;  // the next poll goes on with it
     MonoTime restored{};        // when an earlier process last changed its health
     // When each XID last came as an event, or only as a record of the kernel log.
@@ -186,7 +193,10 @@ class GpuMonitor {
   void UpdateWatchedGpus();
   std::vector<std::string> Watchable() const;
   void OnEvents(const std::vector<EventCount>& events, std::uint64_t dropped);
-  void OnEvent(const EventCount& event);
+  // `asks_for_reset`: the kernel log says so of this XID.
+  void OnEvent(const EventCount& event, bool asks_for_reset = false);
+  XidClass ClassOf(std::uint64_t xid, bool asks_for_reset) const;
+  void OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class);
   void LogEvent(const std::string& gpu, const EventCount& event, XidClass xid_class);
   void OnRegistered(const std::map<std::string, nvml::Failure>& not_registered);
   void OnWaitFailed(const nvml::Failure& failure);
@@ -217,6 +227,10 @@ class GpuMonitor {
   void AddSwitchCondition(std::vector<Condition>& to) const;
 
   void BlameHangingGpus();
+  // Whether queries that fail are this GPU's fault, and not the driver's or ours.
+  bool IsToBlame(const Gpu& gpu, const ProbeResult& probe) const;
+  void NoteAnswers(Gpu& gpu, const ProbeResult& probe);
+  bool AwaitsPeer(const Gpu& gpu) const;
   // If all GPUs fail, the failure of the first one. Otherwise null.
   const nvml::Failure* FailureOfAll() const;
   // Runs `ask` on the worker, and `answer` on the loop unless DropAnswers came first.
@@ -234,6 +248,7 @@ class GpuMonitor {
   std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
   std::set<std::string> excluded_;
   bool has_nvswitch_ = false;
+  inventory::Platform platform_ = inventory::Platform::kUnknown;
 
   EventWatcher watcher_;
   std::vector<std::string> watched_;

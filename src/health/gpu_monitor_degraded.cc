@@ -3,8 +3,30 @@
 #include <ranges>
 
 #include "health/gpu_monitor.h"
+#include "nvml/abi.h"
 
 namespace ndp::health {
+namespace {
+
+bool IsDesktopCard(const inventory::Gpu& gpu) {
+  constexpr unsigned kBrands[] = {nvml::abi::kBrandGeForce, nvml::abi::kBrandTitan,
+                                  nvml::abi::kBrandGeForceRtx, nvml::abi::kBrandTitanRtx};
+  return gpu.brand && std::ranges::count(kBrands, *gpu.brand) != 0;
+}
+
+}  // namespace
+
+void GpuMonitor::SetUnused(const std::set<std::string>& uuids) {
+  bool changed = false;
+  for (auto& [uuid, gpu] : gpus_) {
+    // On the others the system has a part of the memory: as a file cache on a GH200, for example.
+    const bool own_memory = platform_ == inventory::Platform::kNvml &&
+                            gpu->seen.addressing_mode != nvml::abi::kAddressingAts;
+    gpu->unused = own_memory && uuids.contains(uuid);
+    if (!gpu->unused && gpu->degradation.OnUsed()) changed = true;
+  }
+  if (changed) Changed();
+}
 
 void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
   if (probe.failure || probe.uuid != gpu.seen.uuid || !settings_.polling.enabled) {
@@ -16,15 +38,24 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
     use.idle_since = gpu.use && gpu.use->idle_since ? *gpu.use->idle_since : deps_.clock.Wall();
   }
   gpu.use = use;
+  gpu.in_fabric = inventory::InFabric(probe.sample.fabric);
+  gpu.stays_cool = StaysCool(probe.sample);
+  if (probe.fails_queries()) return;  // values that are missing would count as good
   // Other probes come in bursts, so several in a row prove nothing.
   if (why != Why::kInterval) return gpu.degradation.OnSample(probe.sample);
 
-  DegradationContext context{.switched = FabricExpected(), .nvlinks_off = gpu.seen.mig_enabled()};
+  DegradationContext context{.switched = FabricExpected(),
+                             .nvlinks_off = gpu.seen.mig_enabled(),
+                             .node_has_nvswitch = has_nvswitch_,
+                             .desktop_card = IsDesktopCard(gpu.seen),
+                             .unused = gpu.unused};
   for (const auto& peer : std::views::values(gpus_)) {
     if (!peer->present || peer->seen.name != gpu.seen.name) continue;
     const DegradedRecord& best = peer->degradation.record();
     context.peer_nvlinks = std::max(context.peer_nvlinks, best.nvlinks);
     context.peer_pcie_lanes = std::max(context.peer_pcie_lanes, best.pcie_lanes);
+    context.peer_in_fabric |= peer->in_fabric;
+    context.peer_stays_cool |= peer->stays_cool;
     if (!context.switched && peer->seen.mig_enabled()) context.nvlinks_off = true;
   }
   gpu.degradation.OnPoll(probe, context, deps_.clock.Now());

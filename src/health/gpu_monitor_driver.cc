@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/duration.h"
 #include "config/enum_names.h"
 #include "health/gpu_monitor.h"
 
@@ -23,6 +24,8 @@ constexpr config::Health::Checks kNoChecks{.lost = false,
                                            .fabric = false,
                                            .compute_mode = false};
 constexpr Duration kLostGpuPause = std::chrono::milliseconds(50);
+// The SRAM threshold is only passed with a new error, which usually shows in the ECC count.
+constexpr unsigned kPollsPerSramRead = 10;
 // Limits for metrics and log, in case a broken driver reports random XIDs.
 constexpr std::size_t kMaxXidCounters = 512;
 constexpr std::uint64_t kUnknownXids = 1000;
@@ -125,10 +128,33 @@ void GpuMonitor::OnEvents(const std::vector<EventCount>& events, std::uint64_t d
   Changed();
 }
 
-void GpuMonitor::OnEvent(const EventCount& event) {
+XidClass GpuMonitor::ClassOf(std::uint64_t xid, bool asks_for_reset) const {
+  const XidClass usual = xids_.Classify(xid);
+  const bool chosen = usual == XidClass::kIgnore || settings_.xids.moved.contains(xid);
+  return asks_for_reset && !chosen ? XidClass::kReset : usual;
+}
+
+void GpuMonitor::OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class) {
+  const std::uint64_t xid = event.event.data;
+  const Target part = PartOf(gpu.seen, event.event);
+  const config::Health::Xids::Threshold& threshold = settings_.xids.threshold;
+  std::string why;
+  if (xid_class != xids_.Classify(xid)) {
+    why = "the driver asks for a reset";
+  } else if (xid_class == XidClass::kApplication && event.count > 0 &&
+             gpu.xid_counts.Add(xid, part, deps_.clock.Now(), threshold)) {
+    xid_class = XidClass::kFault;
+    why = fmt::format("it came {} times within {}", threshold.count,
+                      FormatDuration(threshold.within));
+  }
+  gpu.health.OnXid(xid, xid_class, part, event.count, why);
+  if (!HasPart(gpu.seen, part)) trouble_.AskForRefresh("an event names an unknown MIG device");
+}
+
+void GpuMonitor::OnEvent(const EventCount& event, bool asks_for_reset) {
   const nvml::Event& what = event.event;
   const bool is_xid = what.type == nvml::kEventXid;
-  const XidClass xid_class = is_xid ? xids_.Classify(what.data) : XidClass::kDriver;
+  const XidClass xid_class = is_xid ? ClassOf(what.data, asks_for_reset) : XidClass::kDriver;
   Gpu* gpu = FindPci(what.pci_bus_id);
   LogEvent(gpu != nullptr ? gpu->seen.uuid : what.pci_bus_id, event, xid_class);
   if (is_xid && gpu != nullptr) {
@@ -145,9 +171,7 @@ void GpuMonitor::OnEvent(const EventCount& event) {
     return;
   }
   if (is_xid) {
-    const Target part = PartOf(gpu->seen, what);
-    gpu->health.OnXid(what.data, xid_class, part, event.count);
-    if (!HasPart(gpu->seen, part)) trouble_.AskForRefresh("an event names an unknown MIG device");
+    OnXid(*gpu, event, xid_class);
     // After a GSP timeout, each query may hang for 45 s.
     if (gpu->health.cautious()) return;
   } else if (what.type != nvml::kEventRecoveryAction) {
@@ -232,14 +256,21 @@ void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
   if (driver_ == nullptr || !gpu.usable() || gpu.probing) return;
   const Depth depth = gpu.health.cautious() ? Depth::kCheap : Depth::kFull;
   const bool count_links = settings_.degraded.nvlink != config::Reaction::kIgnore;
+  const bool sram_due = why == Why::kInterval && gpu.polls++ % kPollsPerSramRead == 0;
   gpu.probing = Query(
       gpu,
-      [depth, why, host = deps_.host, nvlinks = gpu.nvlinks, count_links](nvml::Driver& driver,
-                                                                          const std::string& pci) {
+      [depth, why, host = deps_.host, nvlinks = gpu.nvlinks, count_links, sram_due,
+       unused = gpu.unused](nvml::Driver& driver, const std::string& pci) {
         ProbeResult probe = Probe(driver, pci, depth);
-        if (why != Why::kInterval || probe.failure) return probe;
+        if (why != Why::kInterval || probe.failure || probe.fails_queries()) return probe;
         if (count_links) probe.nvlinks = driver.CountLinks(pci, nvlinks);
         probe.pcie = inventory::ReadPcieLink(host, pci);
+        if (sram_due || probe.sample.volatile_uncorrected_ecc > 0U) {
+          probe.sram_threshold_exceeded = driver.SramThresholdExceeded(pci);
+        }
+        if (unused && MuchMemoryInUse(probe.sample.use)) {
+          probe.display_active = driver.DisplayActive(pci);
+        }
         return probe;
       },
       [this, uuid = gpu.seen.uuid, why](const ProbeResult& probe) { OnProbed(uuid, why, probe); });
@@ -250,6 +281,7 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   gpu.probing = false;
   const bool first = !std::exchange(gpu.probed, true);
   gpu.failure = probe.failure;
+  if (probe.failure) gpu.answers_well = false;
   if (probe.failure && probe.failure->driver_gone()) {
     trouble_.Begin(probe.failure->Message());
     trouble_.AskForRefresh(probe.failure->Message());
@@ -261,13 +293,17 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   const bool polled = settings_.polling.enabled;
   config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
   checks.lost |= at_once;
+  const bool blame = IsToBlame(gpu, probe);
+  gpu.needs_peer = first && !blame && probe.fails_queries();
   gpu.health.OnProbe({.probe = probe,
                       .expected_uuid = uuid,
                       .checks = checks,
                       .fabric_expected = FabricExpected(),
                       .polled = polled || at_once,
                       .at_once = at_once,
-                      .first = first});
+                      .first = first,
+                      .blame_gpu = blame});
+  if (full && !probe.failure) NoteAnswers(gpu, probe);
   OnMeasured(gpu, why, probe);
   if (full) TakeEarlierXids(gpu, probe);
   if (!probe.failure && polled) {
@@ -299,6 +335,37 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   }
   Changed();
   FinishFirstPoll();
+}
+
+bool GpuMonitor::IsToBlame(const Gpu& gpu, const ProbeResult& probe) const {
+  bool alone = true;
+  for (const auto& [uuid, other] : gpus_) {
+    if (other.get() == &gpu || !other->usable() || other->lost) continue;
+    if (deps_.worker.set_aside(other->seen.pci_bus_id)) continue;
+    if (other->answers_well) return true;
+    alone = false;
+  }
+  // Other kinds of driver lack many queries, and we do not know how they refuse them.
+  return alone && platform_ == inventory::Platform::kNvml && !probe.sample.vgpu;
+}
+
+void GpuMonitor::NoteAnswers(Gpu& gpu, const ProbeResult& probe) {
+  const bool failed = std::exchange(gpu.fails_queries, probe.fails_queries());
+  gpu.answers_well = !gpu.fails_queries;
+  if (!gpu.answers_well) return;
+  if (failed && (!gpu.seen.name || gpu.seen.mig_failure)) {
+    trouble_.AskForRefresh("a GPU that the scan could not read answers again");
+  }
+  for (auto& [uuid, other] : gpus_) {
+    if (!std::exchange(other->needs_peer, false)) continue;
+    other->probed = false;
+    StartProbe(*other, Why::kPoll);
+  }
+}
+
+bool GpuMonitor::AwaitsPeer(const Gpu& gpu) const {
+  return gpu.needs_peer &&
+         std::ranges::any_of(gpus_, [](const auto& each) { return each.second->probing; });
 }
 
 bool GpuMonitor::FabricExpected() const {
@@ -391,8 +458,9 @@ void GpuMonitor::FirstPoll(std::function<void()> done) {
 void GpuMonitor::FinishFirstPoll() {
   if (!first_poll_) return;
   const bool waiting = settings_.polling.enabled && driver_ != nullptr &&
-                       std::ranges::any_of(gpus_, [](const auto& each) {
-                         return each.second->probing && !each.second->probed;
+                       std::ranges::any_of(gpus_, [this](const auto& each) {
+                         const Gpu& gpu = *each.second;
+                         return (gpu.probing && !gpu.probed) || AwaitsPeer(gpu);
                        });
   if (waiting) return;
   first_poll_timer_.Cancel();

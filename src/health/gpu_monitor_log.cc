@@ -57,9 +57,14 @@ void GpuMonitor::TakeNewXids(MonoTime until) {
     Gpu* gpu = FindPci(fault.pci_bus_id);
     if (gpu == nullptr) continue;
     const auto heard = gpu->xid_events.find(fault.code);
-    if (heard != gpu->xid_events.end() && fault.read - heard->second < kSameError) continue;
-    gpu->xid_records[fault.code] = deps_.clock.Now();
-    OnEvent(EventOf(fault));
+    EventCount event = EventOf(fault);
+    if (heard != gpu->xid_events.end() && fault.read - heard->second < kSameError) {
+      if (!fault.asks_for_reset) continue;  // only the record tells that
+      event.count = 0;
+    } else {
+      gpu->xid_records[fault.code] = deps_.clock.Now();
+    }
+    OnEvent(event, fault.asks_for_reset);
   }
   Changed();
 }
@@ -88,10 +93,10 @@ void GpuMonitor::TakeEarlierXids(Gpu& gpu, const ProbeResult& probe) {
     const bool was_reset =
         action == 0 || action == kRecoverImexDomain || (fault.code == 79 && !probe.failure);
     const bool recovered = deps_.clock.Now() - fault.time > settings_.recovery.hold_off;
-    const XidClass xid_class = xids_.Classify(fault.code);
+    const XidClass xid_class = ClassOf(fault.code, fault.asks_for_reset);
     if ((xid_class == XidClass::kReset && !was_reset) ||
         (xid_class == XidClass::kFault && !recovered)) {
-      OnEvent(EventOf(fault));
+      OnEvent(EventOf(fault), fault.asks_for_reset);
     }
   }
 }

@@ -88,7 +88,8 @@ bool KernelLog::Add(const KernelRecord& record) {
   if (position != positions_.end() && record.sequence <= position->second) return false;
   const LoggedFault fault{record, clock_.Now(), !caught_up_};
   const auto key = [](const LoggedFault& f) {
-    return std::tie(f.pci_bus_id, f.code, f.gpu_instance, f.compute_instance, f.earlier);
+    return std::tie(f.pci_bus_id, f.code, f.gpu_instance, f.compute_instance, f.earlier,
+                    f.asks_for_reset);
   };
   if (const auto same = std::ranges::find(faults_, key(fault), key); same != faults_.end()) {
     same->sequence = record.sequence;

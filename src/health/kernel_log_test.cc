@@ -5,6 +5,8 @@
 #include <gtest/gtest.h>
 #include <sys/stat.h>
 
+#include "config/enum_names.h"
+#include "health/xid.h"
 #include "testing/run_until.h"
 #include "testing/temp_dir.h"
 
@@ -38,6 +40,79 @@ TEST(KernelLogTest, UnderstandsTheDriversMessages) {
   for (const auto& [message, meaning] : cases) {
     EXPECT_EQ(MeaningOfRecord("4,812,5140900,-,caller=T7;" + message), meaning) << message;
     EXPECT_EQ(MeaningOfRecord("12,812,5140900,-;" + message), "") << "a program wrote it";
+  }
+}
+
+// By the default classes.
+std::string EffectOfMessage(const std::string& message) {
+  const auto record = ParseKernelRecord("4,1,1,-;" + message);
+  if (!record) return "none";
+  if (record->kind == KernelRecord::Kind::kModuleLoaded) return "load";
+  if (record->kind == KernelRecord::Kind::kFatalSwitchError) return "switch";
+  if (record->asks_for_reset) return "reset";
+  return std::string(config::Name(XidTable({}).Classify(record->code)));
+}
+
+// The forms that real logs of drivers 390 to 595 have.
+TEST(KernelLogTest, EachFormOfMessageHasItsEffect) {
+  const std::string xid = "NVRM: Xid (PCI:0002:3b:00): ";
+  const std::string of_mig = "NVRM: Xid (PCI:0002:3b:00 GPU-I:02): ";
+  const std::string nobody = ", pid='<unknown>', name=<unknown>, ";
+  const std::string sxid = "nvidia-nvswitch1: SXid (PCI:0000:c4:00.0): ";
+  const std::string gpu = "NVRM: GPU 0002:3b:00.0: ";
+  const std::pair<const char*, std::vector<std::string>> effects[] = {
+      {"reset",
+       {xid + "48" + nobody + "An uncorrectable double bit error (DBE) has been detected",
+        xid + "62, 0a1b2c3d 00000001 00000000",
+        xid + "64" + nobody + "Dynamic Page Retirement: Blacklisting failed.",
+        xid + "74" + nobody + "NVLink: fatal error detected on link 3",
+        xid + "79, GPU has fallen off the bus.",
+        xid + "79" + nobody + "GPU has fallen off the bus.", gpu + "GPU has fallen off the bus.",
+        of_mig + "94, pid=9, Contained: DED CBC (0x2, 0x0). RST: No, D-RST: Yes",
+        xid + "94, pid=9, Contained: FB DED (0x2, 0x0). physAddr: 0x1000 RST: Yes, D-RST: No",
+        xid + "95, pid=9, Uncontained: LTC TAG (0x1, 0x1). RST: Yes, D-RST: No",
+        xid + "119, pid=9, name=a, Timeout after 6s of waiting for RPC response from GPU1 GSP!",
+        xid + "119, pid=9, name=a, Timeout waiting for RPC from GSP!",
+        xid + "120, GSP task exception: load access page fault (cause:0xd)",
+        xid + "140" + nobody + "An uncorrectable ECC error detected DRAM:1, LTC:0"}},
+      {"application",
+       {xid + "13" + nobody + "Graphics SM Warp Exception on (GPC 1, TPC 2, SM 0)",
+        xid + "13, Graphics Exception: ESR 0x1=0x2", xid + "13, pid=9, name=a D-RST: Yes",
+        xid + "31, pid=9, name=a, channel 0x00000004, intr 00000000. MMU Fault: ENGINE GRAPHICS",
+        xid + "31, Ch 00000004, engmask 00000101, intr 10000000",
+        xid + "32, Channel ID 00000004 intr 00004000", xid + "43, pid=9, name=a::b, Ch 00000004",
+        xid + "45, pid=9, name=a, Ch 00000004 caused by previous Xid 79",
+        xid + "94" + nobody + "Contained: SM (0x1). RST: No, D-RST: No",
+        of_mig + "94, pid=9, name= D-RST: Yes, Contained: SM (0x1). RST: No, D-RST: No",
+        xid + "109, pid=9, name=a, Ch 00000004, errorString CTX SWITCH TIMEOUT, Info 0x1"}},
+      {"driver",
+       {xid + "145, RLW_REMAP Nonfatal XC0 i0 Link 04",
+        xid + "145, pid=9, name=a, RLW_RXPIPE Nonfatal XC0 i0 Link 04 (0x1 0x2)",
+        xid + "149, NETIR_LINK_EVT  Fatal   XC0 i0 Link -1 (0x1 0x2)",
+        xid + "154, GPU recovery action changed from 0x0 (None) to 0x1 (PF FLR)"}},
+      {"ignore", {xid + "63, pid=9, Row Remapper: New row marked for remapping"}},
+      {"switch",
+       {sxid + "20034, Fatal, Link 7 LTSSM Fault Up",
+        sxid + "10006, TSENSE OVERT Threshold reached. Shutting Down", sxid + "26006, SOE HALTED"}},
+      {"load",
+       {"NVRM: loading NVIDIA UNIX x86_64 Kernel Module  550.54.15",
+        "NVRM: loading NVIDIA UNIX Open Kernel Module for aarch64  580.65.06  Release Build"}},
+      {"none",
+       {sxid + "20034, Severity 1 Engine instance 07 Sub-engine instance 00",
+        sxid + "20034, Data {0x00000001, 0x00000000}",
+        sxid + "12028, Non-fatal, Link 7 egress non-posted PRIV error (First)",
+        sxid + "10004, NVSWITCH Temperature 102C | TSENSE WARN Threshold 102C",
+        gpu + "RmInitAdapter failed! (0x62:0x40:1)",
+        gpu + "rm_init_adapter failed, device minor number 1",
+        "NVRM: Xid (0002:3b:00): 14, Channel 00000004", "NVRM: GPU at PCI:0002:3b:00: GPU-5f3a",
+        "NVRM: GPU Board Serial Number: 1",
+        "NVRM: GPU1 GSP RPC buffer contains function 76 (GSP_RM_CONTROL)",
+        "NVRM: Rate limiting GSP RPC error prints for GPU at PCI:0002:3b:00",
+        "NVRM: GPU1 _kgspIsHeartbeatTimedOut: Heartbeat timed out",
+        "NVRM: nvGpuOpsReportFatalError: uvm encountered global fatal error 0x60",
+        "NVRM: nvAssertOkFailedNoLog: Assertion failed: Reset required"}}};
+  for (const auto& [effect, messages] : effects) {
+    for (const std::string& each : messages) EXPECT_EQ(EffectOfMessage(each), effect) << each;
   }
 }
 

@@ -32,12 +32,22 @@ struct RecordText {
   }
 };
 
+// An NVSwitch is dead after these, although they lack the word "Fatal".
+constexpr std::uint64_t kSwitchShutsDown = 10006;
+constexpr std::uint64_t kSwitchProcessorHalted = 26006;
+constexpr std::uint64_t kContainedError = 94;
+
 bool ParseKernelMessage(RecordText text, KernelRecord& out) {
   if (text.Take("NVRM: Xid (PCI:")) {
-    return text.Address(out.pci_bus_id) &&
-           (!text.Take(" GPU-I:") || text.Number(out.gpu_instance.emplace())) &&
-           (!text.Take(" GPU-CI:") || text.Number(out.compute_instance.emplace())) &&
-           text.Take("): ") && text.Number(out.code) && text.Take(",");
+    const bool valid = text.Address(out.pci_bus_id) &&
+                       (!text.Take(" GPU-I:") || text.Number(out.gpu_instance.emplace())) &&
+                       (!text.Take(" GPU-CI:") || text.Number(out.compute_instance.emplace())) &&
+                       text.Take("): ") && text.Number(out.code) && text.Take(",");
+    // The driver ends this message itself: whether it wants a reset now, or after a drain.
+    const std::string_view rest = Trim(text.rest);
+    out.asks_for_reset = out.code == kContainedError &&
+                         (rest.ends_with(" RST: Yes, D-RST: No") || rest.ends_with(" D-RST: Yes"));
+    return valid;
   }
   if (text.Take("NVRM: GPU ")) {
     out.code = 79;
@@ -46,7 +56,9 @@ bool ParseKernelMessage(RecordText text, KernelRecord& out) {
   if (unsigned number = 0; text.Take("nvidia-nvswitch")) {
     out.kind = KernelRecord::Kind::kFatalSwitchError;
     return text.Number(number) && text.Take(": SXid (PCI:") && text.Address(out.pci_bus_id) &&
-           text.Take("): ") && text.Number(out.code) && text.Take(", Fatal");
+           text.Take("): ") && text.Number(out.code) &&
+           (text.Take(", Fatal") || out.code == kSwitchShutsDown ||
+            out.code == kSwitchProcessorHalted);
   }
   out.kind = KernelRecord::Kind::kModuleLoaded;
   return text.Take("NVRM: loading NVIDIA ");

@@ -18,6 +18,7 @@ struct KernelRecord {
   std::string pci_bus_id;      // of the GPU or the switch
   std::uint64_t code = 0;      // the XID or SXid
   std::optional<unsigned> gpu_instance, compute_instance;
+  bool asks_for_reset = false;  // although its XID usually needs none
 };
 
 // `line` is one of /dev/kmsg: "4,812,5140900,-;NVRM: Xid (PCI:0000:9b:00): 79, …". Nullopt if it is

@@ -4,6 +4,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -56,6 +57,7 @@ class Machine {
   void Report(Conditions& conditions) const;
   std::optional<GpuUse> UseOf(const std::string& uuid) const { return monitor_.UseOf(uuid); }
   LastXids LastXidsOf(const std::string& uuid) const { return monitor_.LastXidsOf(uuid); }
+  void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
 

@@ -98,9 +98,35 @@ void JudgeRefusals(const std::vector<nvml::Failure>& failures, Judgement& result
                              std::string(nvml::kMigMonitorPrivilege)});
 }
 
+void JudgeQueries(const ProbeResult& probe, const ProbeContext& context, Judgement& result) {
+  if (!probe.fails_queries()) return;
+  const std::string example =
+      std::ranges::find_if(probe.sample.failures, &nvml::Failure::of_gpu)->Message();
+  if (context.blame_gpu) {
+    result.bad.push_back({Check::kAnswers, Reason::kDriverError,
+                          "queries of the GPU keep failing, such as " + example,
+                          "look for NVRM messages in the kernel log; end its pods and run: ndp "
+                          "reset <GPU>; if that does not help, reboot the node"});
+  } else {
+    result.warnings.push_back({Check::kAnswers, Reason::kDriverError,
+                               "no GPU of the node answers all queries, such as " + example,
+                               "run nvidia-smi on the node; if it shows ERR! or pods fail, look "
+                               "for NVRM messages in the kernel log and reboot the node"});
+  }
+}
+
 }  // namespace
 
 bool ProbeResult::lost() const { return failure && failure->needs_reset(); }
+
+// Some GPUs that work have one value that cannot be read, such as their power.
+bool ProbeResult::fails_queries() const {
+  int failed = 0;
+  for (const nvml::Failure& each : sample.failures) {
+    if (each.of_gpu()) failed += each.call == "nvmlDeviceGetTemperature" ? 2 : 1;
+  }
+  return failed >= 2;
+}
 
 ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth depth) {
   ProbeResult result;
@@ -129,8 +155,11 @@ ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth dep
   return result;
 }
 
-int BadSamplesNeeded(Check check) {
+int BadSamplesNeeded(Check check, const ProbeResult& probe) {
   switch (check) {
+    case Check::kAnswers:
+      // If all GPUs begin to fail during a poll, some of the next one still see a good peer.
+      return probe.failure ? 2 : 3;
     case Check::kRowRemap:
       return 1;
     case Check::kFabric:
@@ -160,6 +189,7 @@ Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
     result.lost = *lost;
     return result;
   }
+  if (checks.lost) JudgeQueries(probe, context, result);
   JudgeRows(probe.sample, checks, result);
   if (checks.temperature) JudgeTemperature(probe.sample, context, result);
   if (checks.fabric) JudgeFabric(probe.sample, context, result);

@@ -22,8 +22,10 @@ struct ProbeResult {
   // Only regular polls read these, so that the first device list does not wait for them.
   nvml::NvLinkCount nvlinks;
   inventory::PcieLink pcie;
+  std::optional<bool> sram_threshold_exceeded, display_active;  // and these only at times
 
-  bool lost() const;  // the GPU is lost, or the driver wants it reset
+  bool lost() const;           // the GPU is lost, or the driver wants it reset
+  bool fails_queries() const;  // it is there, but nvidia-smi would show "ERR!" for its values
 };
 
 // Blocks on the driver. kCheap makes only one call, for a GPU whose calls have hung.
@@ -42,7 +44,7 @@ struct Finding {
 };
 
 // How many bad samples in a row make a problem.
-int BadSamplesNeeded(Check check);
+int BadSamplesNeeded(Check check, const ProbeResult& probe);
 
 struct Judgement {
   std::vector<Finding> bad;
@@ -54,6 +56,7 @@ struct Judgement {
 struct ProbeContext {
   bool fabric_expected = false;  // it or another GPU was in the fabric, or the node has an NVSwitch
   bool temperature_high = false;  // it ends when the GPU is 5 °C below the threshold
+  bool blame_gpu = true;          // for queries that fail; false if it may be the driver's fault
 };
 
 // Values that the driver does not support are good.

@@ -104,6 +104,26 @@ TEST(JudgeTest, AnotherErrorIsAProblem) {
   EXPECT_THAT(Bad(Judge({.failure = unknown}, {}, {})), ElementsAre(Check::kAnswers));
 }
 
+TEST(JudgeTest, TwoQueriesOrTheTemperatureMustFailWithAnErrorOfTheGpu) {
+  const auto failing = [](int status, std::initializer_list<const char*> calls) {
+    nvml::HealthSample sample;
+    for (const char* call : calls) sample.failures.push_back({.status = status, .call = call});
+    return sample;
+  };
+  EXPECT_THAT(Bad(JudgeSample(failing(nvml::kUnknown, {"nvmlDeviceGetPowerUsage"}))), IsEmpty());
+  EXPECT_THAT(Bad(JudgeSample(failing(nvml::kUnknown, {"nvmlDeviceGetTemperature"}))), SizeIs(1));
+  for (const int status : {nvml::kNotSupported, nvml::kNoPermission, nvml::kInvalidArgument,
+                           nvml::kCorruptedInforom, nvml::kDriverNotLoaded, nvml::kDeprecated}) {
+    EXPECT_THAT(Bad(JudgeSample(failing(status, {"a", "b"}))), IsEmpty()) << status;
+  }
+  const nvml::HealthSample two = failing(nvml::kTimeout, {"a", "b"});
+  EXPECT_THAT(Bad(JudgeSample(two)), ElementsAre(Check::kAnswers));
+  EXPECT_EQ(BadSamplesNeeded(Check::kAnswers, {.sample = two}), 3);
+  EXPECT_THAT(Bad(JudgeSample(two, {}, {.lost = false})), IsEmpty());
+  EXPECT_THAT(Bad(JudgeSample(two, {.blame_gpu = false})), IsEmpty());
+  EXPECT_THAT(JudgeSample(two, {.blame_gpu = false}).warnings, SizeIs(1));
+}
+
 TEST(JudgeTest, ADriverThatIsGoneIsNotAProblemOfTheGpu) {
   const nvml::Failure gone{.status = nvml::kUninitialized, .call = "nvmlX", .text = "no session"};
   const Judgement judgement = Judge({.failure = gone}, {}, {});
@@ -112,11 +132,11 @@ TEST(JudgeTest, ADriverThatIsGoneIsNotAProblemOfTheGpu) {
 }
 
 TEST(CheckTest, NeedsSeveralBadSamples) {
-  EXPECT_EQ(BadSamplesNeeded(Check::kRowRemap), 1);
-  EXPECT_EQ(BadSamplesNeeded(Check::kTemperature), 2);
-  EXPECT_EQ(BadSamplesNeeded(Check::kAnswers), 2);
-  EXPECT_EQ(BadSamplesNeeded(Check::kRetiredPages), 2);
-  EXPECT_EQ(BadSamplesNeeded(Check::kFabric), 3);
+  EXPECT_EQ(BadSamplesNeeded(Check::kRowRemap, {.failure = nvml::Failure()}), 1);
+  EXPECT_EQ(BadSamplesNeeded(Check::kTemperature, {.failure = nvml::Failure()}), 2);
+  EXPECT_EQ(BadSamplesNeeded(Check::kAnswers, {.failure = nvml::Failure()}), 2);
+  EXPECT_EQ(BadSamplesNeeded(Check::kRetiredPages, {.failure = nvml::Failure()}), 2);
+  EXPECT_EQ(BadSamplesNeeded(Check::kFabric, {.failure = nvml::Failure()}), 3);
 }
 
 TEST(RecoveryActionTest, EveryValueHasATextAndANextStep) {

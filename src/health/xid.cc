@@ -188,4 +188,16 @@ bool XidTable::watches_events() const {
   return !settings_.disabled.all || settings_.enabled.all || !settings_.enabled.xids.empty();
 }
 
+bool XidCounts::Add(std::uint64_t xid, const Target& part, MonoTime now,
+                    const config::Health::Xids::Threshold& threshold) {
+  // One crash of an application sends an XID for each of its warps or channels.
+  constexpr Duration kOneError = std::chrono::seconds(1);
+  const bool counted = threshold.only.xids.empty() || threshold.only.Contains(xid);
+  if (threshold.count == 0 || !counted) return false;
+  std::vector<MonoTime>& times = times_[{xid, part}];
+  std::erase_if(times, [&](MonoTime at) { return now - at > threshold.within; });
+  if (times.empty() || now - times.back() >= kOneError) times.push_back(now);
+  return std::ssize(times) >= threshold.count;
+}
+
 }  // namespace ndp::health

@@ -5,9 +5,14 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
+#include "base/clock.h"
+#include "base/conditions.h"
 #include "config/settings.h"
 
 namespace ndp::health {
@@ -32,6 +37,17 @@ class XidTable {
 
  private:
   config::Health::Xids settings_;
+};
+
+// The recent XIDs of one GPU, for health.xids.threshold.
+class XidCounts {
+ public:
+  // Returns whether this XID has now reached the threshold on this part of the GPU.
+  bool Add(std::uint64_t xid, const Target& part, MonoTime now,
+           const config::Health::Xids::Threshold& threshold);
+
+ private:
+  std::map<std::pair<std::uint64_t, Target>, std::vector<MonoTime>> times_;
 };
 
 }  // namespace ndp::health

@@ -97,5 +97,20 @@ TEST(XidTableTest, DisableAllWatchesNothing) {
   EXPECT_EQ(table.Classify(79), XidClass::kIgnore);
 }
 
+TEST(XidCountsTest, CountsEachXidAndPartByItselfAndABurstOnce) {
+  const config::Health::Xids::Threshold three{.count = 3};
+  XidCounts counts;
+  const auto at = [&](int seconds, std::uint64_t xid, const Target& part = {}) {
+    return counts.Add(xid, part, MonoTime(std::chrono::seconds(seconds)), three);
+  };
+  for (int i = 0; i < 5; ++i) EXPECT_FALSE(at(0, 43));
+  EXPECT_FALSE(at(100, 43));
+  EXPECT_FALSE(at(200, 13));
+  EXPECT_FALSE(at(300, 43, {.gpu_instance = 1}));
+  EXPECT_FALSE(at(601, 43)) << "the first is too old";
+  EXPECT_TRUE(at(700, 43));
+  EXPECT_FALSE(counts.Add(43, {}, MonoTime(std::chrono::seconds(701)), {})) << "off by default";
+}
+
 }  // namespace
 }  // namespace ndp::health

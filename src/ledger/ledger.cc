@@ -221,4 +221,17 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
   return ledger;
 }
 
+std::set<std::string> UnusedGpus(const Ledger& ledger, const resources::Resources& resources) {
+  std::set<std::string> unused;
+  for (const report::GpuReport& gpu : ledger.gpus) {
+    if (gpu.occupancy == Occupancy::kFree && !gpu.offered.empty()) unused.insert(gpu.uuid);
+  }
+  for (const resources::Resource& resource : resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      if (device.mps) unused.erase(device.gpu_uuid);
+    }
+  }
+  return unused;
+}
+
 }  // namespace ndp::ledger

@@ -4,6 +4,7 @@
 
 #include <map>
 #include <memory>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -65,5 +66,9 @@ struct Ledger {
 // Pure. `pods_known`: false if in.pods may be outdated.
 Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
                    std::span<const ClaimedDevice> claims = {});
+
+// UUIDs of the offered GPUs whose memory should be free: no pod holds them, and they have no MPS
+// server.
+std::set<std::string> UnusedGpus(const Ledger& ledger, const resources::Resources& resources);
 
 }  // namespace ndp::ledger

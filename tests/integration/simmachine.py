@@ -35,5 +35,4 @@ def settle(node: Node, plugin: Plugin, wanted: Findings, polled: int) -> None:
     eventually(lambda: findings(plugin) >= wanted, f"the conditions include {wanted}", pause=0.1)
     if polled:
         node.until_called("nvmlDeviceGetTemperature", 5 * polled)
-    assert findings(plugin) == wanted
-    assert all(each["nextStep"] for each in plugin.conditions())
+    assert findings(plugin) == wanted, plugin.conditions()

@@ -1,6 +1,7 @@
 """GPUs that work worse than they should, and faults that only the kernel log has."""
 
 import pytest
+from simmachine import settle
 from simnode import GPU, eventually, quick
 from simsmi import Smi
 
@@ -73,6 +74,103 @@ def test_false_alarms_stay_quiet_and_shares_avoid_the_degraded_gpu(node):
     eventually(plugin.conditions, "a real alarm", pause=0.1)
     assert found(plugin) == {(0, "HardwareSlowdown")}
     assert {each.split("::")[0] for each in node.allocate(4)["devices"]} == {node.uuid(1), node.uuid(2)}
+
+
+def test_further_warnings_can_block_and_be_ignored(node):
+    node.up("dgx-h100", "--gpus", "7")
+    faults = {"noFabric": ("NoFabric", "--fabric not-supported"), "thermal": ("ThermalSlowdown", "--clock-reasons 32"),
+              "sram": ("SramThresholdExceeded", "--sram-threshold 1"), "ecc": ("UncorrectableEcc", "--ecc-uncorrected 1"),
+              "leftoverMemory": ("LeftoverMemory", "--memory-used 70000"),
+              "vgpuLicense": ("VgpuUnlicensed", "--vgpu-license 0")}
+    node.sim("set --nvlinks-down 18")
+    for gpu, (_, option) in enumerate(faults.values()):
+        node.sim(f"set --gpu {gpu} {option}")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=config())
+    wanted = {(gpu, reason) for gpu, (reason, _) in enumerate(faults.values())}
+    until_found(plugin, wanted | {(gpu, "NoNvLinks") for gpu in range(7)})
+    assert all(each["nextStep"] and not each["blocks"] for each in plugin.conditions())
+    node.write_config(config(degraded=dict.fromkeys(faults, "ignore") | {"noNvlinks": "block"}))
+    until_found(plugin, {(gpu, "NoNvLinks") for gpu in range(7)})
+    node.wait_for(allocatable=0)
+    node.sim("set --nvlinks-down 0")
+    node.write_config(config(degraded=dict.fromkeys(faults, "block")))
+    until_found(plugin, wanted)
+    node.wait_for(allocatable=1)
+    node.sim("clear")
+    node.sim("set --fabric completed --memory-used 0")
+    node.wait_for(allocatable=7)
+
+
+def test_memory_is_left_over_only_if_nothing_is_meant_to_use_it(node):
+    node.up("dgx-a100", "--gpus", "5")
+    node.sim("set --gpu 0 --display 1")
+    node.start_kubelet()
+    mps = {"mps": {"resources": [{"name": GPU, "rename": "mps", "devices": [1], "replicas": 2}]}}
+    plugin = node.start_plugin(f"--mps-root={node.dir}/mps", "--enable-resource-naming",
+                               config=config() | {"sharing": mps, "devices": {"exclude": [2]}})
+    node.wait_for(allocatable=3)
+    pods = {node.allocate(1, pod=pod)["devices"][0]: pod for pod in "abc"}
+    node.do("release", pod=pods[node.uuid(0)])
+    node.sim("set --memory-used 30000")
+
+    def left_over():
+        return {gpu for gpu, reason in found(plugin) if reason == "LeftoverMemory"}
+
+    def stays(wanted):
+        eventually(lambda: left_over() == wanted, f"memory is left over on {wanted}", pause=0.1)
+        node.until_called("nvmlDeviceGetTemperature", 20)
+        assert left_over() == wanted
+
+    stays(set())
+    node.do("release", pod=pods[node.uuid(4)])
+    stays({4})
+    assert "29 GiB" in plugin.conditions(reason="LeftoverMemory")[0]["message"]
+    (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{ damaged")
+    stays(set())
+
+
+def test_xids_that_repeat_and_one_that_asks_for_a_reset(node):
+    node.up("dgx-h100", "--gpus", "3")
+    node.sim("set --recovery-action -1")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=config(xids={"threshold": {"count": 2, "within": "1h", "only": [43]}}))
+    node.await_events()
+
+    def repeated():
+        node.xid(1, 13)
+        node.xid(0, 43)
+        return plugin.reasons(node.uuid(0))
+
+    assert "2 times within 1h" in eventually(repeated, "the threshold is reached", pause=0.1)[0]["message"]
+    # The event does not tell what the record does.
+    node.xid("1,2", 94)
+    eventually(lambda: plugin.metric("ndp_xid_events_total", xid="94") == 2, "the events have come")
+    log_xid(node, 1, 94, "pid=7, name= D-RST: Yes, Contained: SM (0x1). RST: No, D-RST: No")
+    log_xid(node, 2, 94, "pid=7, Contained: SM (0x1). RST: No, D-RST: No")
+    log_xid(node, 2, 94, "pid=7, Contained: DED CBC (0x1, 0x0). RST: No, D-RST: Yes")
+    assert "ndp reset" in plugin.until_unhealthy(node.uuid(2), "Xid94", "asks for a reset")["nextStep"]
+    settle(node, plugin, {(0, "Xid43"), (2, "Xid94")}, 3)
+    assert plugin.metric("ndp_xid_events_total", xid="94") == 2
+
+
+def test_calls_of_a_poll_and_drivers_that_lack_the_newer_ones(node):
+    node.up("pcie-t4", "--gpus", "1")
+    plugin = node.start_plugin(config={"health": {"polling": {"interval": "20ms"}}})
+    node.until_called("nvmlDeviceGetTemperature", 40)
+    plugin.stop()
+    calls = node.calls()
+    polls = calls["nvmlDeviceGetTemperature"]
+    assert 0 < calls["nvmlDeviceGetSramEccErrorStatus"] <= polls / 10 + 1
+    assert "nvmlDeviceGetDisplayActive" not in calls and "nvmlDeviceGetGridLicensableFeatures_v4" not in calls
+    others = ("nvmlDeviceGetNvLinkState", "nvmlErrorString")
+    assert sum(count // polls for name, count in calls.items() if name not in others) <= 22, calls
+
+    node.sim("set --vgpu-license 0 --sram-threshold 1 --memory-used 5000")
+    for name in ("SramEccErrorStatus", "DisplayActive", "VirtualizationMode", "GridLicensableFeatures_v4"):
+        node.sim(f"function --function nvmlDeviceGet{name} --missing")
+    node.start_kubelet()
+    settle(node, node.start_plugin(config=config()), {(0, "LeftoverMemory")}, 1)
 
 
 def test_an_xid_counts_once_from_the_log_and_from_events(node):

@@ -27,10 +27,13 @@ def start(node, config):
 
 def faults(node):
     node.up("dgx-h100", "--gpus", "4")
-    node.sim("set --load 97 --memory-used 62976 --power 612")
+    node.sim("set --load 97 --power 612")
     plugin = start(node, {"devices": {"exclude": [{"index": 3}]}})
     node.wait_for(allocatable=3)
     node.allocate(3, pod="train")
+    eventually(lambda: all(gpu["pods"] for gpu in plugin.status()["gpus"][:3]), "the pod is known")
+    node.sim("set --memory-used 62976")
+    eventually(lambda: all(gpu["use"]["memoryUsedMiB"] for gpu in plugin.status()["gpus"][:3]), "its memory is read")
     node.xid(0, 48)
     node.ndp("health", "fence", "1", "--reason", "fan")
     node.wait_for(allocatable=1)
