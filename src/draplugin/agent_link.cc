@@ -45,6 +45,10 @@ Result<std::string> ReadAgentFile(const std::filesystem::path& file) {
 void AgentLink::Start(const std::string& directory) {
   if (directory.empty()) return;
   directory_ = directory;
+  // The directory outlasts a crash and a reboot. While it has this file, the agent puts back the
+  // slices that the kubelet deletes, and a node whose plugin cannot run would go on getting pods.
+  std::error_code ignored;
+  std::filesystem::remove(directory_ / report::DraSlices::kFile, ignored);
   cluster_changed_ = true;
   watch_ = context_.directories.Watch(
       directory_, [this](os::DirectoryChange change, std::string_view name) {
