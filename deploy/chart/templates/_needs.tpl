@@ -53,7 +53,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "dra" $dra
       "draByDefault" $dra_by_default
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))
-      "mig" (empty $mig | ternary (or $own_files $files.mig $layouts $dra) (ne $mig "none"))
+      "mig" (empty $mig | ternary (or $own_files $files.mig $layouts $dra_by_default) (ne $mig "none"))
       "mps" (and $plugin (or $v.mps.enabled $files.mps $own_files))
       "besideOperator" (list $v.nodeSelector $v.mps.nodeSelector $v.affinity | toJson | contains "nvidia.com/gpu.deploy.")
       "mpsByLabel" (and $plugin $own_files (not $v.mps.enabled)) -}}
