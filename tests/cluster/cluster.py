@@ -107,7 +107,8 @@ class Cluster(RealNode):
         self._spawn("kube-scheduler", client, "--leader-elect=false")
         self._spawn("kube-controller-manager", client, "--leader-elect=false",
                     f"--root-ca-file={self.dir / 'certificates/apiserver.crt'}", "--controllers=daemonset-controller,"
-                    "garbage-collector-controller,root-ca-certificate-publisher-controller"
+                    "garbage-collector-controller,root-ca-certificate-publisher-controller,"
+                    "resourceclaim-controller,device-taint-eviction-controller"
                     + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))
         (self.dir / "cni").mkdir()
         (self.dir / "cni/pods.conflist").write_text(json.dumps(NETWORK))
@@ -229,10 +230,12 @@ class Cluster(RealNode):
         """Adds labels to the node, and removes those without a value."""
         return self.api("PATCH", NODE, {"metadata": {"labels": labels}})
 
-    def api(self, method: str, path: str, body: dict[str, Any] | None = None, token: str = TOKEN) -> dict[str, Any]:
+    def api(self, method: str, path: str, body: dict[str, Any] | None = None, token: str = TOKEN,
+            headers: dict[str, str] | None = None) -> dict[str, Any]:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         request = urllib.request.Request(API + path, json.dumps(body).encode() if body else None,
-                                         {"Authorization": f"Bearer {token}", "Content-Type": kind}, method=method)
+                                         {"Authorization": f"Bearer {token}", "Content-Type": kind} | (headers or {}),
+                                         method=method)
         with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
             return json.load(answer)
 

@@ -96,8 +96,9 @@ def test_cleanup_after_an_uninstall(cluster):
 class Load:
     """Each second one more pod that asks for a GPU and ends at once."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, most: int = 8) -> None:
         self.cluster = cluster
+        self.most = most
         self.made = 0
         self.stop = threading.Event()
         self.thread = threading.Thread(target=self._run, daemon=True)
@@ -113,7 +114,7 @@ class Load:
         while not self.stop.wait(1):
             # If the machine is too busy to keep up: the scheduler counts a GPU as free before the kubelet does, so a
             # node without a free GPU can reject a pod whatever the plugin does.
-            if len(self.pods("Pending", "Running")) < 8:
+            if len(self.pods("Pending", "Running")) < self.most:
                 ClusterPod(self.cluster, f"load-{self.made}", spec)
                 self.made += 1
 

@@ -62,9 +62,9 @@ def as_pod_of(cluster, daemonset):
     uid = cluster.plugin_pods(daemonset)[0]["metadata"]["uid"]
     token = (KUBELET_ROOT / "pods" / uid / "volumes/kubernetes.io~projected/api-access/token").read_text()
 
-    def attempt(method, path, body=None):
+    def attempt(method, path, body=None, headers=None):
         try:
-            cluster.api(method, path if method == "GET" else f"{path}?dryRun=All", body, token)
+            cluster.api(method, path if method == "GET" else f"{path}?dryRun=All", body, token, headers)
         except urllib.error.HTTPError as refused:
             return json.load(refused)["message"]
         return "allowed"

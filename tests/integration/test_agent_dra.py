@@ -94,7 +94,8 @@ class DraAgent(Agent):
 
     def ask(self, *names, uids=None):
         self.give("dra-asked.json", claims=[
-            {"request": f"for {name}", "namespace": "default", "name": name, "uid": (uids or {}).get(name, f"uid-{name}")}
+            {"request": f"for {name}", "namespace": "default", "name": name,
+             "uid": (uids or {}).get(name, f"uid-{name}")}
             for name in names])
 
     def answer(self, name):
@@ -127,7 +128,8 @@ def gpus(count, tainted=(), parts=0):
 
     if not parts:
         return [device(f"gpu-{gpu}", gpu) for gpu in range(count)]
-    return [device(f"gpu-{gpu}-mig-{part}", gpu, parentUUID=f"gpu-{gpu}") for gpu in range(count) for part in range(parts)]
+    return [device(f"gpu-{gpu}-mig-{part}", gpu, parentUUID=f"gpu-{gpu}")
+            for gpu in range(count) for part in range(parts)]
 
 
 def put_claim(api, name, config=(), **status):
@@ -165,7 +167,8 @@ def test_a_fault_costs_one_write_and_slices_come_back(agents):
     since = api.slices()[1]["spec"]["devices"][0]["taints"]
     assert agent.publish(gpus(16, [9, 10], parts=7)) == ["PUT"]
     assert api.slices()[1]["spec"]["devices"][0]["taints"] == since
-    assert [each["spec"]["pool"] for each in api.slices()] == [{"name": "n1", "generation": 1, "resourceSliceCount": 2}] * 2
+    assert [each["spec"]["pool"] for each in api.slices()] == [
+        {"name": "n1", "generation": 1, "resourceSliceCount": 2}] * 2
     assert agent.publish(gpus(16, [0], parts=7)) == ["PUT", "PUT"]
     assert [each["spec"]["pool"]["generation"] for each in api.slices()] == [2, 2]
     assert agent.publish(gpus(2)) == ["PUT", "DELETE"]
@@ -263,7 +266,8 @@ def test_what_the_cluster_lacks_is_named_until_it_comes(agents, refuse, readers,
 def test_each_claim_gets_its_own_answer(agents):
     agent = agents().start()
     api = agent.api
-    config = {"source": "FromClaim", "requests": ["a"], "opaque": {"driver": DRIVER, "parameters": {"kind": "GpuConfig"}}}
+    config = {"source": "FromClaim", "requests": ["a"],
+              "opaque": {"driver": DRIVER, "parameters": {"kind": "GpuConfig"}}}
     put_claim(api, "good", [config, {"source": "FromClass", "opaque": {"driver": "net.example.com", "parameters": {}}}],
               reservedFor=[{"resource": "pods", "name": "p", "uid": "1"}, {"resource": "podgroups", "name": "g"}])
     put_claim(api, "again")

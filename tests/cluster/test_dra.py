@@ -1,0 +1,371 @@
+"""ndp as a DRA driver, with the real scheduler, controller manager and kubelet. The tests share one installation."""
+
+import contextlib
+import json
+import re
+import ssl
+import urllib.error
+import urllib.request
+
+import image
+import pytest
+import yaml
+from cluster import API, NODE, OURS, PODS, TOKEN, ClusterPod
+from realnode import ROOT, main_container
+from simnode import GPU, eventually
+from test_cluster import HOOK, Load
+from test_kubectl_why import EVENTS, until_printed
+from test_reboot import REVERSED, uuids_in
+from test_rights import OWNER, as_pod_of
+
+DRA = "/apis/resource.k8s.io/v1"
+SLICES = f"{DRA}/resourceslices"
+SLICE = f"{SLICES}/node-gpu.nvidia.com-00"
+CLAIMS = f"{DRA}/namespaces/default/resourceclaims"
+TEMPLATES = f"{DRA}/namespaces/default/resourceclaimtemplates"
+MIG = "nvidia.com/mig-3g.40gb"
+# The boot id and the minors of MIG devices are only in the simulated /proc.
+VALUES = ["api=dra", "devicePlugin.env.HOST_ROOT=/driver-root"]
+
+
+def devices(cluster):
+    """By UUID."""
+    return {device["attributes"]["uuid"]["string"]: device
+            for each in cluster.list(SLICES) for device in each["spec"].get("devices", [])}
+
+
+def published(cluster, count):
+    def done():
+        found = devices(cluster).values()
+        return len(found) == count and not any("taints" in device for device in found)
+
+    cluster.rolled_out(gpus=0)
+    eventually(done, f"{count} devices are published without taints", 180)
+
+
+@contextlib.contextmanager
+def installed(machine, kubelet, count, *values):
+    machine.use_kubelet(kubelet)
+    try:
+        notes = machine.deploy("install", *VALUES, *values)
+        published(machine, count)
+        yield notes
+    finally:
+        machine.clean()
+        machine.reset_node()
+
+
+def remove_pods(cluster):
+    cluster.pods.clear()
+    cluster.api("DELETE", PODS)
+    eventually(lambda: not cluster.names(PODS), "the pods are gone", 180)
+    for path in CLAIMS, TEMPLATES:
+        cluster.api("DELETE", path)
+    eventually(lambda: not cluster.names(CLAIMS), "the claims are gone", 180)
+
+
+def request_of(uuid=None, name="gpu", **more):
+    selectors = [{"cel": {"expression": f"device.attributes['gpu.nvidia.com'].uuid == '{uuid}'"}}] if uuid else []
+    return {"name": name, "exactly": {"deviceClassName": "gpu.nvidia.com", "selectors": selectors, **more}}
+
+
+def make_claim(cluster, name, request=None, **more):
+    spec = {"devices": {"requests": [request or request_of()], **more}}
+    return cluster.api("POST", CLAIMS, {"metadata": {"name": name}, "spec": spec})
+
+
+def pod_with(cluster, claim):
+    container = main_container({}, resources={"claims": [{"name": "gpu"}]})
+    return cluster.pod(claim, containers=[container], resourceClaims=[{"name": "gpu", "resourceClaimName": claim}])
+
+
+def allocated(cluster, pod):
+    """The UUIDs of the devices that the scheduler has chosen."""
+    names = {result["device"] for claim in cluster.list(CLAIMS)
+             if pod.name in [user["name"] for user in claim["status"].get("reservedFor", [])]
+             for result in claim["status"]["allocation"]["devices"]["results"]}
+    return {uuid for uuid, device in devices(cluster).items() if device["name"] in names}
+
+
+def health_of(cluster, pod):
+    (container,) = cluster.api("GET", f"{PODS}/{pod.name}")["status"]["containerStatuses"]
+    return container["allocatedResourcesStatus"][0]["resources"][0]["health"]
+
+
+def slice_writes():
+    """By the API server's own count, with those that it has refused."""
+    request = urllib.request.Request(f"{API}/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
+    with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
+        lines = re.findall(r'^apiserver_request_total\{.*resource="resourceslices".*', answer.read().decode(), re.M)
+    return sum(int(line.split()[-1]) for line in lines if not re.search('verb="(GET|LIST|WATCH)"', line))
+
+
+def event_of(cluster, pod, reason):
+    def find():
+        return [each["message"] for each in cluster.list(EVENTS)
+                if each["involvedObject"]["name"] == pod.name and each["reason"] == reason]
+
+    return eventually(find, f"pod {pod.name} has the event {reason}", 180, pause=0.1)[0]
+
+
+@pytest.fixture(scope="class")
+def with_dra(machine):
+    """15 whole GPUs and two MIG devices."""
+    caps = machine.dir / "root/dev/nvidia-caps"
+    before = set(caps.iterdir())
+    order = ",".join(gpu["uuid"] for gpu in machine.gpus())
+    divided = machine.gpus()[15]["uuid"]
+    machine.partition(divided, "3g.40gb*2")
+    try:
+        with installed(machine, "1.37", 17):
+            yield machine
+    finally:
+        machine.sim("driver back")
+        machine.sim("boot", "--order", order)
+        machine.sim("mig", "--gpu", divided, "--mode", "off")
+        for path in set(caps.iterdir()) - before:
+            path.unlink()
+
+
+@pytest.fixture
+def dra(with_dra, request):
+    yield with_dra
+    if getattr(request.node, "failed", False):
+        print(with_dra.plugin_logs(), "---- events", with_dra.warnings(), sep="\n")
+    remove_pods(with_dra)
+
+
+class TestKubelet137:
+    def test_pods_get_their_gpus_in_every_way(self, dra):
+        writes = slice_writes()
+        for name in "claim", "shared":
+            make_claim(dra, name)
+        example = re.search(r"## Ask for a GPU.*?```yaml(.*?)```", (ROOT / "docs/dra.md").read_text(), re.S)[1]
+        template, train = yaml.safe_load_all(example)
+        dra.ctr("images", "tag", image.NAME, f"docker.io/library/{train['spec']['containers'][0]['image']}")
+        dra.api("POST", TEMPLATES, template)
+        pods = by_claim, by_template, plain, first, second = [
+            pod_with(dra, "claim"), ClusterPod(dra, "train", train["spec"]),
+            dra.pod("plain", {GPU: 2}), pod_with(dra, "shared"), pod_with(dra, "shared")]
+        part = dra.pod("part", {MIG: 1})
+        gpus = [uuids_in(dra, pod.running()) for pod in pods]
+        assert gpus == [allocated(dra, pod) for pod in pods]
+        assert [len(each) for each in gpus] == [1, 2, 2, 1, 1] and gpus[3] == gpus[4] and len(set().union(*gpus)) == 6
+        # The node has no toolkit.
+        assert dra.run_in(plain, "/bin/load", "libcuda.so.1").strip().endswith("/libcuda.so.1")
+        part.running()
+        ((gpu, mig),) = [(gpu, mig) for gpu in dra.gpus() for mig in gpu.get("mig", [])
+                         if mig["uuid"] in allocated(dra, part)]
+        assert dra.driver.mig_nodes(gpu, mig).items() <= part.view().nodes.items()
+
+        (node,) = json.loads(until_printed(dra, "resources", "-o", "json"))["nodes"]
+        assert node["resources"] == {GPU: {"capacity": 15, "allocatable": 15, "used": 6},
+                                     MIG: {"capacity": 2, "allocatable": 2, "used": 1}}
+        assert (node["api"], node["broken"]) == ("dra", 0)
+        top = json.loads(until_printed(dra, "pods", "top", "-o", "json"))["pods"]
+        assert {pod["name"]: len(pod["gpus"]) for pod in top} == {
+            by_claim.name: 1, by_template.name: 2, plain.name: 2, first.name: 1, second.name: 1, part.name: 1}
+        for pod in by_template, plain:
+            assert "asks for no GPU" not in until_printed(dra, "nothing is wrong with its GPU", "why", pod.name)
+        until_printed(dra, f"no node has 10 {GPU} free", "why", dra.pod("large", {GPU: 10}).name)
+        until_printed(dra, "its claim none does not exist", "why", pod_with(dra, "none").name)
+
+        # Its `sleep` ignores SIGTERM.
+        dra.api("DELETE", f"{PODS}/train?gracePeriodSeconds=1")
+        first.remove()
+        dra.kill(second)
+        second.restarted(1)
+        assert uuids_in(dra, second) == gpus[4]
+        assert slice_writes() == writes
+
+    def test_a_fault_keeps_new_pods_off_until_the_gpu_recovers(self, dra):
+        uuid = next(iter(devices(dra)))
+        for name in "holds", "waits":
+            make_claim(dra, name, request_of(uuid))
+        holds = pod_with(dra, "holds").running()
+        eventually(lambda: health_of(dra, holds) == "Healthy", "the pod's status has the health")
+        writes = slice_writes()
+        dra.xid(uuid, 61)
+        (taint,) = eventually(lambda: devices(dra)[uuid]["taints"], "the GPU is tainted")
+        assert (taint["key"], taint["value"], taint["effect"]) == ("gpu.nvidia.com/xid", "61", "NoSchedule")
+        eventually(lambda: health_of(dra, holds) == "Unhealthy", "the pod's status shows the fault")
+        until_printed(dra, "XID 61")
+        assert "XID 61" in until_printed(dra, "its GPU is Unhealthy", "why", holds.name)
+        holds.remove()
+        eventually(lambda: "allocation" not in dra.api("GET", f"{CLAIMS}/holds")["status"], "the GPU is free")
+
+        waits, other = pod_with(dra, "waits"), dra.pod("other", {GPU: 1})
+        assert uuid not in uuids_in(dra, other.running())
+        until_printed(dra, "its claims do not accept them", "why", waits.name)
+        assert "nodeName" not in dra.api("GET", f"{PODS}/{waits.name}")["spec"]
+        assert slice_writes() == writes + 1
+        dra.ndp("health", "clear", uuid)
+        assert uuids_in(dra, waits.running()) == {uuid}
+        assert slice_writes() == writes + 2
+
+    def test_claims_that_ndp_does_not_serve_fail_alone(self, dra):
+        mps = {"apiVersion": "resource.nvidia.com/v1beta1", "kind": "GpuConfig", "sharing": {"strategy": "MPS"}}
+        make_claim(dra, "mps", config=[{"opaque": {"driver": "gpu.nvidia.com", "parameters": mps}}])
+        label = "resource.kubernetes.io/admin-access"
+        dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: "true"}}})
+        make_claim(dra, "admin", request_of(adminAccess=True))
+        refused = {"MPS": pod_with(dra, "mps"), "adminAccess": pod_with(dra, "admin")}
+        dra.pod("plain", {GPU: 1}).running()
+        for word, pod in refused.items():
+            assert word in event_of(dra, pod, "FailedPrepareDynamicResources")
+            assert word in until_printed(dra, "has not prepared the devices of its claim", "why", pod.name)
+        dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: None}}})
+
+    def test_the_token_reads_only_the_claims_of_its_node(self, dra):
+        agent = as_pod_of(dra, OURS)
+        for name in "here", "there", "unused":
+            make_claim(dra, name)
+        pod = pod_with(dra, "here").running()
+        elsewhere = dra.pod("there", nodeName="other", resourceClaims=[{"name": "gpu", "resourceClaimName": "there"}])
+        own, other = ({"Impersonate-User": f"system:node:{name}"} for name in ["node", "other"])
+        try:
+            eventually(lambda: dra.api("GET", f"{CLAIMS}/there", headers=other | {"Impersonate-Group": "system:nodes"}),
+                       "the other node may read its claim")
+            assert agent("GET", f"{CLAIMS}/here", headers=own) == "allowed"
+            for name in "there", "unused":
+                assert "no relationship" in agent("GET", f"{CLAIMS}/{name}", headers=own)
+            assert "forbidden" in agent("GET", f"{CLAIMS}/there", headers=other)
+        finally:
+            dra.api("DELETE", f"{PODS}/{elsewhere.name}?gracePeriodSeconds=0")
+        for path in [f"{CLAIMS}/here", CLAIMS, f"{DRA}/resourceclaims", f"{PODS}/{pod.name}"]:
+            assert "forbidden" in agent("GET", path), path
+        for path in [CLAIMS, f"{CLAIMS}?watch=1", f"{PODS}/{pod.name}", NODE,
+                     "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt"]:
+            assert "impersonate" in agent("GET", path, headers=own), path
+        for headers in [own | {"Impersonate-Group": "system:masters"}, {"Impersonate-User": "tests"}]:
+            assert "impersonate" in agent("GET", f"{CLAIMS}/here", headers=headers)
+        for headers in None, own:
+            assert "forbidden" in agent("PATCH", f"{CLAIMS}/here/status", {"status": {}}, headers)
+            assert "forbidden" in agent("DELETE", f"{CLAIMS}/here", None, headers)
+        assert "forbidden" in agent("DELETE", f"{DRA}/deviceclasses/gpu.nvidia.com")
+
+    def test_the_token_changes_only_the_slices_of_its_node(self, dra):
+        agent = as_pod_of(dra, OURS)
+
+        def slice_of(name="node-gpu.nvidia.com-01", pool="node", metadata=None, **spec):
+            return {"metadata": {"name": name} | (metadata or {}), "spec": {
+                "driver": "gpu.nvidia.com", "nodeName": "node",
+                "pool": {"name": pool, "generation": 0, "resourceSliceCount": 1}} | spec}
+
+        assert agent("POST", SLICES, slice_of()) == agent("DELETE", SLICE) == "allowed"
+        assert agent("PUT", SLICE, dra.api("GET", SLICE)) == "allowed"
+        for forged, says in [
+            (slice_of(nodeName="other"), "only for the node"),
+            (slice_of(nodeName=None, allNodes=True), "only for the node"),
+            (slice_of(driver="net.example.com"), "only as the driver"),
+            (slice_of(pool="other"), "the pool of a ResourceSlice"),
+            (slice_of("other-gpu.nvidia.com-00"), "must be named after its node"),
+            (slice_of("node2-gpu.nvidia.com-00"), "must be named after its node"),
+            (slice_of(metadata={"ownerReferences": [OWNER]}), "only its node can own"),
+            (slice_of(metadata={"finalizers": ["a.b/c"]}), "cannot add finalizers"),
+        ]:
+            assert says in agent("POST", SLICES, forged), forged
+        for foreign, says in [(slice_of("foreign", "other", nodeName="other"), "only for the node"),
+                              (slice_of("foreign", driver="net.example.com"), "only as the driver")]:
+            stored = dra.api("POST", SLICES, foreign)
+            try:
+                assert says in agent("PUT", f"{SLICES}/foreign", stored)
+                assert says in agent("DELETE", f"{SLICES}/foreign")
+            finally:
+                dra.api("DELETE", f"{SLICES}/foreign")
+        assert "forbidden" in agent("DELETE", SLICES)
+        assert "forbidden" in agent("DELETE", SLICES, None, {"Impersonate-User": "system:node:node"})
+
+        # A token that belongs to no pod has no node.
+        account = f"/api/v1/namespaces/kube-system/serviceaccounts/{OURS}-service-account"
+        token = dra.api("POST", f"{account}/token", {"spec": {}})["status"]["token"]
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            dra.api("POST", f"{SLICES}?dryRun=All", slice_of(nodeName=None, allNodes=True), token)
+        assert "only for the node" in json.load(refused.value)["message"]
+
+    def test_slices_come_back_after_a_restart_of_the_kubelet(self, dra):
+        pod = dra.pod("stays", {GPU: 1}).running()
+        before = dra.api("GET", SLICE)
+        assert before["metadata"]["ownerReferences"][0]["uid"] == dra.api("GET", NODE)["metadata"]["uid"]
+        with dra.untouched(pod):
+            dra.stop_kubelet()
+            dra._start_own_kubelet()
+            eventually(lambda: dra.api("GET", SLICE)["metadata"]["uid"] != before["metadata"]["uid"],
+                       "the kubelet has deleted the slice, and it is back", 180)
+            assert dra.api("GET", SLICE)["spec"]["devices"] == before["spec"]["devices"]
+            assert not uuids_in(dra, dra.pod("new", {GPU: 1}).running()) & uuids_in(dra, pod)
+
+    def test_an_upgrade_under_load_fails_no_pod(self, dra):
+        pod = dra.pod("runs", {GPU: 2}).running()
+        uid = dra.api("GET", SLICE)["metadata"]["uid"]
+        with dra.untouched(pod):
+            load = Load(dra, most=4)
+            load.one_more()
+            # And from now on with eviction and NVIDIA's hooks.
+            dra.deploy("upgrade", *VALUES, f"image.tag={dra.version}-next", "dra.evict=true", HOOK)
+            published(dra, 17)
+            load.one_more()
+            assert not load.rejected()
+        assert dra.api("GET", SLICE)["metadata"]["uid"] == uid
+        assert not [each["message"] for each in dra.list(EVENTS) if each["reason"] == "FailedPrepareDynamicResources"
+                    and each["involvedObject"]["name"].startswith("load-")]
+
+        uuid = min(uuids_in(dra, pod))
+        dra.xid(uuid, 61)
+        pod.gone()
+        dra.ndp("health", "clear", uuid)
+        published(dra, 17)
+
+    def test_pods_keep_their_gpus_over_a_reboot_with_a_late_driver(self, dra):
+        make_claim(dra, "claim")
+        pods = [pod_with(dra, "claim"), dra.pod("plain", {GPU: 2})]
+        before = [(pod.reported_container(), uuids_in(dra, pod), pod.gpu_nodes()) for pod in pods]
+
+        def restarts():
+            (plugin,) = dra.plugin_pods(OURS)
+            return {each["name"]: each["restartCount"] for each in plugin["status"]["containerStatuses"]}
+
+        first = restarts()["nvidia-device-plugin-ctr"]
+        with dra.powered_off():
+            dra.sim("boot", "--order", REVERSED)
+            dra.sim("driver gone")
+        eventually(lambda: restarts()["nvidia-device-plugin-ctr"] > first, "the plugin has started", 180)
+        dra.sim("driver back")
+        for pod, (container, uuids, nodes) in zip(pods, before, strict=True):
+            assert pod.survives(container)
+            assert uuids_in(dra, pod) == uuids and pod.gpu_nodes() != nodes
+        assert not uuids_in(dra, dra.pod("new", {GPU: 1}).running()) & (before[0][1] | before[1][1])
+
+
+@pytest.fixture
+def nvidias_class(machine):
+    """As the chart of NVIDIA's driver creates it."""
+    selects = "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com'].type == 'gpu'"
+    machine.api("POST", f"{DRA}/deviceclasses", {
+        "metadata": {"name": "gpu.nvidia.com", "annotations": {"meta.helm.sh/release-name": "nvidia"}},
+        "spec": {"extendedResourceName": GPU, "selectors": [{"cel": {"expression": selects}}]}})
+    yield
+    machine.api("DELETE", f"{DRA}/deviceclasses/gpu.nvidia.com")
+
+
+@pytest.mark.usefixtures("nvidias_class")
+def test_kubelet_134_serves_claims_and_starts_no_pod_without_its_gpu(machine):
+    """Here the node's label chooses DRA, and the agent gets claims as it must before Kubernetes 1.36."""
+    machine.use_kubelet("1.34")
+    machine.label_node({"nvidia.com/ndp.api": "dra"})
+    values = ["api=device-plugin", "dra.enabled=true", "dra.impersonateNode=false", "migStrategy=none"]
+    with installed(machine, "1.34", 16, *values) as notes:
+        assert "leaves gpu.nvidia.com to" in notes and f"gpu.nvidia.com also serves {GPU}" in notes
+        try:
+            plain = machine.pod("plain", {GPU: 1})
+            make_claim(machine, "claim")
+            pod = pod_with(machine, "claim").running()
+            assert uuids_in(machine, pod) == allocated(machine, pod) != set()
+            event_of(machine, plain, "FailedScheduling")
+            assert "nodeName" not in machine.api("GET", f"{PODS}/{plain.name}")["spec"]
+            until_printed(machine, "only from Kubernetes 1.36 on", "why", plain.name)
+            agent = as_pod_of(machine, OURS)
+            assert agent("GET", f"{CLAIMS}/claim") == "allowed" and "forbidden" in agent("GET", CLAIMS)
+        finally:
+            print(machine.plugin_logs(), machine.warnings())
+            remove_pods(machine)
