@@ -37,7 +37,9 @@ def devices(cluster):
 def published(cluster, count):
     def done():
         found = devices(cluster).values()
-        return len(found) == count and not any("taints" in device for device in found)
+        # On a busy machine, the first slices come before the NVLinks are read.
+        return len(found) == count and all(
+            "taints" not in device and {"nvlinkGroup", "parentUUID"} & set(device["attributes"]) for device in found)
 
     cluster.rolled_out(gpus=0)
     eventually(done, f"{count} devices are published without taints", 180)
