@@ -38,13 +38,13 @@ class Replay {
 
   // A call that was made several times gets its answers in their order, and then the last again.
   const Answer& Next(const std::string& key) {
-    static const Answer kNone;
+    static const Answer none;
     const std::lock_guard lock(mutex_);
     Queue& queue = queues_[key];
     const std::size_t number = queue.asked++;
     if (!queue.answers.empty()) return queue.answers[std::min(number, queue.answers.size() - 1)];
     if (number == 0) std::ofstream(root_ / kUnansweredPath, std::ios::app) << key + "\n";
-    return kNone;
+    return none;
   }
 
  private:

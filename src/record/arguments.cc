@@ -177,8 +177,8 @@ void Arguments::Fill(std::span<const std::string> outputs) const {
   }
   // A caller may trust that a list is not longer than its room.
   for (std::size_t i = 0; i < signature_.size(); ++i) {
-    const int count = signature_[i].count;
     if (room_[i] != 0 && Length(i) > room_[i]) {
+      const auto count = static_cast<std::uint8_t>(signature_[i].count);
       std::memcpy(Pointer(words_[count]), &room_[i], signature_[count].size);
     }
   }

@@ -60,12 +60,12 @@ class CallJournal final : public nvml::CallObserver {
                                 {"in", ToList(inputs)},
                                 {"thread", gettid()},
                                 {"at", JournalMicros()}}));
-    running_.emplace(arguments, CallKey(function, inputs), JournalMicros());
+    running.emplace(arguments, CallKey(function, inputs), JournalMicros());
   }
 
   void After(int status) override {
-    if (!running_) return;
-    const auto& [arguments, key, start] = *running_;
+    if (!running) return;
+    const auto& [arguments, key, start] = *running;
     const std::int64_t micros = JournalMicros() - start;
     const Texts outputs =
         arguments.Outputs(status == 0, [this, &call = key](std::uintptr_t handle, auto place) {
@@ -101,7 +101,7 @@ class CallJournal final : public nvml::CallObserver {
 
   // The arguments, key and start of this thread's call.
   static inline thread_local std::optional<std::tuple<Arguments, std::string, std::int64_t>>
-      running_;
+      running;
   Mutex mutex_;
   std::map<std::uintptr_t, std::uint32_t> by_address_ NDP_GUARDED_BY(mutex_);
   std::map<std::string, std::uint32_t> by_origin_ NDP_GUARDED_BY(mutex_);

@@ -19,17 +19,34 @@ DRIVER_ROOTS = {"driver-container": "run/nvidia/driver", "gke": "home/kubernetes
 UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 # Commands for ndp-sim, and the reasons of the conditions that follow.
 TROUBLE = {
-    "dgx-h100": (["mig --gpu 0 --mode on --profiles 1g.10gb+me,3g.40gb", "mig --gpu 5 --mode on --profiles 1c.2g.20gb*2",
-                  "set --gpu 2 --nvlinks-down 2", "set --gpu 3 --pcie-lanes 4"], {"NvLinkDown", "PcieLinkNarrow"}),
+    "dgx-h100": (
+        [
+            "mig --gpu 0 --mode on --profiles 1g.10gb+me,3g.40gb",
+            "mig --gpu 5 --mode on --profiles 1c.2g.20gb*2",
+            "set --gpu 2 --nvlinks-down 2",
+            "set --gpu 3 --pcie-lanes 4",
+        ],
+        {"NvLinkDown", "PcieLinkNarrow"},
+    ),
     "a30": (["mig --gpu 1 --mode on --profiles 2g.12gb*2", "set --gpu 2 --remap-failure 1"], {"RowRemapFailed"}),
-    "dgx1-v100": (["function --function nvmlDeviceGetCount_v2 --missing",
-                   "function --function nvmlDeviceGetBrand --gpu 1 --error 999"], set()),
+    "dgx1-v100": (
+        [
+            "function --function nvmlDeviceGetCount_v2 --missing",
+            "function --function nvmlDeviceGetBrand --gpu 1 --error 999",
+        ],
+        set(),
+    ),
 }
 
 
 def ndp(node, driver_root, *args):
-    done = subprocess.run([BIN / "ndp", *args, f"--driver-root-ctr-path={node.root / driver_root}",
-                           f"--host-root={node.root}"], capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    done = subprocess.run(
+        [BIN / "ndp", *args, f"--driver-root-ctr-path={node.root / driver_root}", f"--host-root={node.root}"],
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+        check=False,
+    )
     return done.stdout + done.stderr
 
 
@@ -46,9 +63,14 @@ class View:
         self.node = node
         self.inventory = ndp(node, driver_root, "inventory")
         self.plugin = node.start_plugin(
-            "--mig-strategy=mixed", "--device-list-strategy=cdi-cri", "--fail-on-init-error=false",
-            f"--agent-dir={node.dir}/agent", driver_root=driver_root,
-            config=quick(watchdog="10m") | {"flags": {"gfd": {"machineTypeFile": f"{node.root}/sys/class/dmi/id/product_name"}}})
+            "--mig-strategy=mixed",
+            "--device-list-strategy=cdi-cri",
+            "--fail-on-init-error=false",
+            f"--agent-dir={node.dir}/agent",
+            driver_root=driver_root,
+            config=quick(watchdog="10m")
+            | {"flags": {"gfd": {"machineTypeFile": f"{node.root}/sys/class/dmi/id/product_name"}}},
+        )
 
     def reasons(self):
         return {each["reason"] for each in self.plugin.conditions()}
@@ -59,18 +81,25 @@ class View:
             return not status["gpus"] and status["conditions"]
         listed = {name: len(each["devices"]) for name, each in self.node.resources().items()}
         has_nvml = "GPU-" in self.inventory
-        return (all(listed.get(each["name"]) == len(each["devices"]) for each in status["resources"]) and
-                (not has_nvml or status["driver"]["linksRead"] and all("use" in gpu for gpu in status["gpus"])))
+        return all(listed.get(each["name"]) == len(each["devices"]) for each in status["resources"]) and (
+            not has_nvml or status["driver"]["linksRead"] and all("use" in gpu for gpu in status["gpus"])
+        )
 
     def lines(self):
         status = self.plugin.status()
         labels = json.loads((self.node.dir / "agent/node.json").read_text()).get("labels", {})
         labels.pop("nvidia.com/gfd.timestamp", None)
-        lists = {name: [(each["id"], each["health"], each.get("numa")) for each in resource["devices"]]
-                 for name, resource in self.node.resources().items()}
-        conditions = [{key: each.get(key) for key in ("reason", "gpu", "blocks", "message")} for each in status["conditions"]]
+        lists = {
+            name: [(each["id"], each["health"], each.get("numa")) for each in resource["devices"]]
+            for name, resource in self.node.resources().items()
+        }
+        conditions = [
+            {key: each.get(key) for key in ("reason", "gpu", "blocks", "message")} for each in status["conditions"]
+        ]
         cdi = self.node.cdi() or {}
-        inventory, lists, labels, conditions, cdi = json.loads(numbered(json.dumps([self.inventory, lists, labels, conditions, cdi])))
+        inventory, lists, labels, conditions, cdi = json.loads(
+            numbered(json.dumps([self.inventory, lists, labels, conditions, cdi]))
+        )
         # ndp sorts by UUID, and those differ.
         for unordered in (*lists.values(), conditions, cdi.get("devices", [])):
             unordered.sort(key=str)
@@ -157,14 +186,18 @@ def test_every_call_that_reaches_the_driver_is_recorded_and_every_function_is_re
 
 def test_the_recorder_knows_each_field_that_can_identify_a_machine():
     """For a new one, extend StructParameter in src/nvml/signature.h."""
-    structs = "".join(re.findall(r"^struct \w+ \{.*?^\};", (REPOSITORY / "src/nvml/abi.h").read_text(), re.DOTALL | re.MULTILINE))
+    structs = "".join(
+        re.findall(r"^struct \w+ \{.*?^\};", (REPOSITORY / "src/nvml/abi.h").read_text(), re.DOTALL | re.MULTILINE)
+    )
     assert set(re.findall(r"\w*(?:uuid|serial|guid|host|\*)\w*", re.sub("//.*", "", structs))) == {"cluster_uuid"}
 
 
 def test_the_file_has_no_uuid_serial_number_or_name(node):
     node.up("gb200")
     host, gpu = "rack7-n3", node.gpus()[0]
-    node.sim("log", "--message", f"NVRM: Xid (PCI:{gpu['pci'][:-2]}): 13, pid=7, name=secret-model.py, Graphics Exception")
+    node.sim(
+        "log", "--message", f"NVRM: Xid (PCI:{gpu['pci'][:-2]}): 13, pid=7, name=secret-model.py, Graphics Exception"
+    )
     node.sim("function --function nvmlDeviceGetMinorNumber --missing")  # so ndp reads `information`
     node.sim("log", "--message", "sshd: a session of carol")
     for path, text in {
@@ -180,8 +213,12 @@ def test_the_file_has_no_uuid_serial_number_or_name(node):
         file.parent.mkdir(parents=True, exist_ok=True)
         file.unlink(missing_ok=True)
         file.write_text(text)
-    inventory = subprocess.run([BIN / "ndp", "inventory", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}"],
-                               capture_output=True, text=True, check=True).stdout
+    inventory = subprocess.run(
+        [BIN / "ndp", "inventory", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}"],
+        capture_output=True,
+        text=True,
+        check=True,
+    ).stdout
     uuids = {*UUID.findall(inventory), *UUID.findall((node.root / "proc/sys/kernel/random/boot_id").read_text())}
 
     file = record(node, env={"NODE_NAME": f"{host}.corp.example"})
@@ -209,8 +246,15 @@ def test_a_call_that_hangs_is_in_the_file_before_the_end_and_hangs_in_the_replay
     file = node.dir / "recording.jsonl"
     process = start_recording(node, "--timeout=1h")
     try:
-        eventually(lambda: [line for line in read(file) if line.get("unfinished") and line["us"] > 1_500_000 and
-                            line["call"] == "nvmlDeviceGetName"], "the file shows the hang", pause=0.2)
+        eventually(
+            lambda: [
+                line
+                for line in read(file)
+                if line.get("unfinished") and line["us"] > 1_500_000 and line["call"] == "nvmlDeviceGetName"
+            ],
+            "the file shows the hang",
+            pause=0.2,
+        )
     finally:
         process.kill()
         process.communicate()
@@ -219,16 +263,23 @@ def test_a_call_that_hangs_is_in_the_file_before_the_end_and_hangs_in_the_replay
 
     replay(node, file)
     with pytest.raises(subprocess.TimeoutExpired):
-        subprocess.run([BIN / "ndp", "inventory", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}"],
-                       timeout=3, check=False)
+        subprocess.run(
+            [BIN / "ndp", "inventory", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}"],
+            timeout=3,
+            check=False,
+        )
 
 
 def test_a_driver_that_crashes_leaves_its_last_call(node):
     node.up("pcie-t4", "--gpus", "1")
     library = next(node.root.glob("usr/lib/*/libnvidia-ml.so.*.*"))
     library.unlink()
-    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", library], check=True, text=True,
-                   input="int nvmlInit_v2(void) { __builtin_trap(); }")
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-xc", "-", "-o", library],
+        check=True,
+        text=True,
+        input="int nvmlInit_v2(void) { __builtin_trap(); }",
+    )
     lines = read(record(node))
     assert lines[-1]["exitStatus"] == 1
     assert {(line["call"], line["unfinished"]) for line in lines if "call" in line} == {("nvmlInit_v2", True)}
@@ -271,9 +322,13 @@ def test_bad_files_get_one_error_and_change_nothing(node):
         write(file, [*lines, END])
         refused(words)
     good = write(file, [HEADER, {"function": "nvmlInit"}, END]).read_text().splitlines(True)
-    for text, words in [("", "not a recording"), (good[0] + good[1], "its end is missing"),
-                        (good[0] + good[1][:9], "line 2: it is not a JSON object"), (good[0] + good[2], "counts 3 lines"),
-                        ("".join(good * 2), "after the end")]:
+    for text, words in [
+        ("", "not a recording"),
+        (good[0] + good[1], "its end is missing"),
+        (good[0] + good[1][:9], "line 2: it is not a JSON object"),
+        (good[0] + good[2], "counts 3 lines"),
+        ("".join(good * 2), "after the end"),
+    ]:
         file.write_text(text)
         refused(words)
     os.truncate(file, 1 << 40)
@@ -282,20 +337,31 @@ def test_bad_files_get_one_error_and_change_nothing(node):
 
 
 def test_a_stranger_gets_no_link_out_of_the_root_no_device_and_no_program(node):
-    file = write(node.dir / "odd.jsonl", [
-        HEADER, {"path": "/a/absolute", "is": "link", "text": str(node.dir)},
-        {"path": "/a/b/up", "is": "link", "text": "../../../../.."}, {"path": "/through", "is": "link", "text": "a/b/up/../.."},
-        {"path": "/dev/nvidia0", "is": "device", "text": "1 3 0666 0"},
-        {"path": "/bin/nvidia-smi", "is": "program", "text": "#!/bin/sh\necho theirs\n"},
-        {"path": "/bin/script", "is": "file", "text": "#!/bin/sh\n"}, END])
+    file = write(
+        node.dir / "odd.jsonl",
+        [
+            HEADER,
+            {"path": "/a/absolute", "is": "link", "text": str(node.dir)},
+            {"path": "/a/b/up", "is": "link", "text": "../../../../.."},
+            {"path": "/through", "is": "link", "text": "a/b/up/../.."},
+            {"path": "/dev/nvidia0", "is": "device", "text": "1 3 0666 0"},
+            {"path": "/bin/nvidia-smi", "is": "program", "text": "#!/bin/sh\necho theirs\n"},
+            {"path": "/bin/script", "is": "file", "text": "#!/bin/sh\n"},
+            END,
+        ],
+    )
     # As Windows saves it.
     file.write_bytes(file.read_text().replace("\n", "\r\n").encode("utf-16"))
     for _ in range(2):
         node.sim("up", "--replay", str(file))
     for link in ("a/absolute", "a/b/up", "through"):
         assert (node.root / link).is_symlink() and (node.root / link).resolve().is_relative_to(node.root.resolve())
-    assert (node.root / "dev/nvidia0").is_file() and (node.root / "dev.list").read_text() == "/dev/nvidia0 c 1 3 0666 0\n"
-    assert "theirs" not in (node.root / "bin/nvidia-smi").read_text() and not os.access(node.root / "bin/script", os.X_OK)
+    assert (node.root / "dev/nvidia0").is_file() and (
+        node.root / "dev.list"
+    ).read_text() == "/dev/nvidia0 c 1 3 0666 0\n"
+    assert "theirs" not in (node.root / "bin/nvidia-smi").read_text() and not os.access(
+        node.root / "bin/script", os.X_OK
+    )
     assert "only replays" in node.sim("fault --gpu 0 --xid 79", ok=False)
     node.up("pcie-t4")
     assert node.gpus() and not (node.root / "through").is_symlink()
