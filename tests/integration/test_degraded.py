@@ -79,7 +79,8 @@ def test_false_alarms_stay_quiet_and_shares_avoid_the_degraded_gpu(node):
 def test_further_warnings_can_block_and_be_ignored(node):
     node.up("dgx-h100", "--gpus", "7")
     faults = {"noFabric": ("NoFabric", "--fabric not-supported"), "thermal": ("ThermalSlowdown", "--clock-reasons 32"),
-              "sram": ("SramThresholdExceeded", "--sram-threshold 1"), "ecc": ("UncorrectableEcc", "--ecc-uncorrected 1"),
+              "sram": ("SramThresholdExceeded", "--sram-threshold 1"),
+              "ecc": ("UncorrectableEcc", "--ecc-uncorrected 1"),
               "leftoverMemory": ("LeftoverMemory", "--memory-used 70000"),
               "vgpuLicense": ("VgpuUnlicensed", "--vgpu-license 0")}
     node.sim("set --nvlinks-down 18")
