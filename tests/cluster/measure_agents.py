@@ -34,7 +34,7 @@ class ApiServer(Cluster):
         pathlib.Path("/var/log/pods").mkdir(parents=True, exist_ok=True)  # close() collects them
         self.start_control_plane()
 
-    def requests(self) -> dict[str, float]:
+    def requests(self, resources: set[str] = OURS) -> dict[str, float]:
         """The number of requests since the server started, by verb and type."""
         request = urllib.request.Request(API + "/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
         with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
@@ -42,7 +42,7 @@ class ApiServer(Cluster):
         counts: dict[str, float] = {}
         for labels, value in COUNTED.findall(text):
             label = dict(re.findall(r'(\w+)="([^"]*)"', labels))
-            if label["resource"] in OURS:
+            if label["resource"] in resources:
                 name = f"{label['verb']} {label['resource']} {label['code']}"
                 counts[name] = counts.get(name, 0) + float(value)
         return counts
