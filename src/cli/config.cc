@@ -116,8 +116,8 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   if (Status checked = layouts ? CheckLayoutsFile(*text) : Status(); !checked.ok()) {
     return Fail(name, std::move(checked).error().WithContext(path));
   }
-  using Command = status::ControlRequest::Command;
-  const status::ControlRequest request{.command = layouts ? Command::kDiffLayouts : Command::kDiff,
+  using Asked = status::ControlRequest::Command;
+  const status::ControlRequest request{.command = layouts ? Asked::kDiffLayouts : Asked::kDiff,
                                        .file = path,
                                        .text = doc::ToUtf8(*text)};
   if (validate.chosen()) {
