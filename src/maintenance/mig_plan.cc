@@ -296,10 +296,11 @@ Status CheckIndices(const MigLayout& layout, const inventory::MachineState& mach
   std::set<std::int64_t> present;
   for (const inventory::Gpu& gpu : machine.gpus) present.insert(gpu.configured_index());
   for (const config::MigEntry& entry : layout.entries) {
-    const auto is_meant = [&](const inventory::Gpu& gpu) {
-      return gpu.mig_mode && PassesFilter(entry, gpu);
+    // If every GPU has an entry, the layout was only written for larger nodes too.
+    const auto may_be_meant = [&](const inventory::Gpu& gpu) {
+      return gpu.mig_mode && PassesFilter(entry, gpu) && EntryFor(layout, gpu) == nullptr;
     };
-    if (!entry.indices || std::ranges::none_of(machine.gpus, is_meant)) continue;
+    if (!entry.indices || std::ranges::none_of(machine.gpus, may_be_meant)) continue;
     for (const std::int64_t index : *entry.indices) {
       if (present.contains(index)) continue;
       return Misfit(fmt::format("{}: this node has no GPU {}; it has {}", entry.where.Text(), index,

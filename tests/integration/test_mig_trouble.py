@@ -234,6 +234,13 @@ def test_a_gpu_whose_calls_hang_does_not_keep_the_layout_from_the_others(node):
     node.wait_for(HALF, allocatable=2)
 
 
+def test_a_layout_for_larger_nodes_works_on_a_smaller_one(node):
+    up(node, gpus=2)
+    larger = f"{on('3g.40gb: 2', [0, 1, 2, 3])}, {{devices: [4, 5, 6, 7], mig-enabled: false}}"
+    until_state(node.start_plugin(config=own(node, larger)), "mine")
+    node.wait_for(HALF, allocatable=4)
+
+
 def test_a_layout_with_an_index_that_the_node_lacks_is_refused(node):
     up(node, gpus=2)
     other_model = "{devices: [7], device-filter: 0x20B010DE, mig-enabled: false}"
