@@ -135,6 +135,7 @@ bench: build  ## measurements; a bad number does not fail it; OTHER=<binary> add
 release-test: build build/promtool  ## the release: size, dependencies, system calls, metrics, where it is installed
 	tools/install-deps.sh release
 	tests/setup-venv.sh
+	$(BIN)/model_test --gtest_brief=1
 	build/venv/bin/python -m pytest -q tests/release
 
 release-integration: build  ## the integration tests with the shipped programs, which GCC compiles

@@ -13,3 +13,12 @@ ndp_library(NAME maintenance LAYER 10 COLD
     maintenance.h mig_files.h node_tools.h reset_file.h reset_programs.h round_files.h
   TESTS mig_placement_test.cc threads_test.cc ${model_test}
   DEPS base os doc store instances report config nvml inventory health resources mps ledger)
+
+# With the shipped code, which runs ten times as many sequences. `make release-test` runs it.
+if(NDP_BENCH)
+  add_executable(model_test ${model_test})
+  ndp_unity(model_test)
+  target_compile_options(model_test PRIVATE -O1)
+  target_include_directories(model_test PRIVATE ${CMAKE_SOURCE_DIR})
+  target_link_libraries(model_test PRIVATE ndp::maintenance ndp_options GTest::gtest_main)
+endif()

@@ -16,7 +16,12 @@
 namespace ndp::maintenance {
 namespace {
 
+#ifdef NDEBUG
 constexpr unsigned kSequences = 10'000;
+#else
+// Without optimisation they take ten times as long.
+constexpr unsigned kSequences = 1'000;
+#endif
 
 void RunSequence(ModelNode& node) {
   for (unsigned events = 2 + node.Pick(7); events > 0 && node.violation().empty(); --events) {
@@ -66,7 +71,7 @@ TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
         "a reset has worked", "a second instance", "ndp release", "persistence mode is restored",
         "reboot", "strategy mixed, layout", "strategy none, layout", "strategy single, layout",
         "the lock is refused"}) {
-    EXPECT_GE(seen[what], 10) << what;
+    EXPECT_GE(seen[what], kSequences / 1000) << what;
   }
 }
 
