@@ -172,9 +172,10 @@ void ReadClaimsOfPod(Cluster& cluster, PodFacts& facts) {
     const doc::Value& statuses = facts.pod.At("status").At("resourceClaimStatuses");
     PodClaim claim{.name = entry.TextAt("resourceClaimName"),
                    .template_name = entry.TextAt("resourceClaimTemplateName")};
-    if (claim.name.empty())
+    if (claim.name.empty()) {
       claim.name =
           kube::ItemWith(statuses, "name", entry.TextAt("name")).TextAt("resourceClaimName");
+    }
     if (!claim.name.empty()) {
       kube::ApiResponse read =
           cluster.Get("a claim", fmt::format("{}/v1/namespaces/{}/resourceclaims/{}", kDraApi,

@@ -67,9 +67,10 @@ template <typename File>
 Result<File> FromDocument(const doc::Value& document) {
   std::string_view wrong_key;
   File file = doc::Read<File>(Format(), document, &wrong_key);
-  if (!wrong_key.empty())
+  if (!wrong_key.empty()) {
     return Error(Code::kInvalidArgument,
                  fmt::format("{} has a value of the wrong kind", wrong_key));
+  }
   return file;
 }
 
@@ -98,9 +99,10 @@ std::string DraFileText(const File& file) {
 
 template <typename File>
 Result<File> ParseDraFile(std::string_view text) {
-  if (text.size() > kMaxDraFileSize)
+  if (text.size() > kMaxDraFileSize) {
     return Error(Code::kInvalidArgument,
                  fmt::format("it is larger than {} bytes", kMaxDraFileSize));
+  }
   const auto document = doc::ParseJson(text);
   if (!document.ok()) return document.error();
   if (document->At("version").AsInt() != 1)
