@@ -74,7 +74,11 @@ report::DraAnswer AnswerOf(const report::DraQuestion& question, const doc::Value
 ClaimReader::ClaimReader(const NodeProgram& program, os::DirectoryWatcher& directories)
     : loop_(program.loop),
       // The kubelet limits the rate. It waits 45 s, so a lost request must be noticed earlier.
-      api_(program.api, {.per_second = 0, .answer = std::chrono::seconds(10), .retries = 0}),
+      // Pods often start together, and a TLS handshake takes longer than to read a claim.
+      api_(program.api, {.per_second = 0,
+                         .answer = std::chrono::seconds(10),
+                         .retries = 0,
+                         .idle = std::chrono::seconds(30)}),
       node_user_("system:node:" + program.settings.cluster.node_name),
       asked_file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
                   report::DraAsked::kFile),

@@ -54,7 +54,11 @@ Duration ApiClient::State::DelayOfNext() {
 
 void ApiClient::State::SendNext() {
   if (busy) return;
-  if (waiting.empty()) return connection.reset();
+  if (waiting.empty()) {
+    if (server->limits.idle == Duration::zero()) return connection.reset();
+    timer = server->loop.After(server->limits.idle, [this] { connection.reset(); });
+    return;
+  }
   busy = true;
   const Duration delay = DelayOfNext();
   if (delay > std::chrono::seconds(1)) connection.reset();

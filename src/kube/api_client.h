@@ -8,7 +8,7 @@
 //
 // As in client-go, a request is sent again if the server asks for that, and a GET also if its
 // connection breaks. After other failures the caller decides (Backoff). The connection is closed
-// when there is nothing more to send.
+// when there is nothing more to send, or `idle` later.
 #pragma once
 
 #include <functional>
@@ -73,6 +73,7 @@ class ApiClient {
     Duration retry = std::chrono::minutes(1);    // the longest delay before it connects again
     bool compressed = false;                     // large answers, for slow networks
     int retries = 10;
+    Duration idle = {};  // how long an unused connection stays open
   };
   using Done = std::move_only_function<void(ApiResponse)>;
   // Sends one request instead of a connection of our own. It stops when the result is destroyed.

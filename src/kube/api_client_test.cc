@@ -121,6 +121,27 @@ TEST_F(ApiClientTest, RequestsFollowEachOtherOverOneConnection) {
   EXPECT_EQ(server.connections, 1);
 }
 
+TEST_F(ApiClientTest, AnUnusedConnectionCanStayOpen) {
+  FakeApiServer server(*loop_, MakeCertificate());
+  limits_.idle = std::chrono::hours(1);
+  ApiClient& client = Client(server.access());
+  const auto succeeds = [&] {
+    std::optional<bool> ok;
+    client.Send({.path = "/"}, [&ok](const ApiResponse& answer) { ok = answer.ok(); });
+    return RunUntil(*loop_, [&ok] { return ok.has_value(); }) && ok == true;
+  };
+  EXPECT_TRUE(succeeds());
+  EXPECT_TRUE(succeeds());
+  EXPECT_EQ(server.connections, 1);
+  server.Close();
+  EXPECT_TRUE(succeeds() || succeeds());  // the first may be sent before the client notices
+  EXPECT_EQ(server.connections, 2);
+
+  limits_.idle = std::chrono::milliseconds(1);
+  EXPECT_TRUE(Ask(server.access()).ok());
+  EXPECT_TRUE(RunUntil(*loop_, [&] { return server.open_connections() == 0; }));
+}
+
 TEST_F(ApiClientTest, AConnectionThatTheServerClosesIsReplaced) {
   FakeApiServer server(*loop_, MakeCertificate());
   server.answer = [](const std::string&) { return HttpAnswer(200, "{}", "Connection: close\r\n"); };

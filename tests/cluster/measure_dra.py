@@ -29,6 +29,7 @@ __all__ = ["server"]
 
 OTHER = os.environ.get("OTHER", "")
 ROUNDS = int(os.environ.get("ROUNDS", "100"))
+# Longer than the agent keeps an unused connection.
 IDLE_SECONDS = int(os.environ.get("IDLE_SECONDS", "40"))
 # Before each Prepare. NVIDIA's driver limits itself to 5 requests a second, and ndp syncs its file 100 ms after a call.
 # Neither must count as NVIDIA's time.
