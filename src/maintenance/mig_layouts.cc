@@ -406,7 +406,13 @@ void MigLayouts::CreateNodes(const inventory::Gpu& gpu, Pass& pass) const {
           pass.facts.machine().device_nodes.contains(node)) {
         continue;
       }
-      if (!pass.facts.driver.open) continue;  // the device may be gone
+      if (!pass.facts.driver.open) {
+        // The device may be gone. But our new nodes can renew the session before they are noticed,
+        // so a wait for them goes on.
+        pass.soon = pass.soon || (delays_first_list_ && !pass.facts.driver.released &&
+                                  !failed_nodes_.contains(node));
+        continue;
+      }
       pass.actions.create_nodes.push_back(node);
       if (!failed_nodes_.contains(node)) {
         pass.soon = true;

@@ -110,6 +110,20 @@ def test_after_a_boot_the_first_list_has_the_same_devices(node, strategy):
     assert before in str(answer) if "envvar" in strategy else "nvidia-caps" in f"{answer}{node.cdi()}"
 
 
+def test_the_first_list_waits_for_new_device_nodes_also_between_sessions(node):
+    up(node)
+    if not (node.root / "dev/nvidiactl").exists():
+        pytest.skip("needs the right to create device nodes")
+    node.partition(0, "7g.80gb")
+    for minor in 3, 4:  # of its two instances
+        node.remove_device(f"/dev/nvidia-caps/nvidia-cap{minor}")
+    # A rescan renews the session before the new nodes are noticed. Updates come while there is none.
+    node.sim("function --function nvmlShutdown --latency 500ms")
+    node.start_plugin("--device-list-strategy=cdi-cri", config=config("all-7g.80gb") | {"rescanInterval": "10ms"})
+    first = eventually(lambda: node.events("list")[0], "there is a list")
+    assert [device["health"] for device in first["devices"]] == ["Healthy"]
+
+
 @pytest.mark.long
 def test_a_kill_a_failure_and_a_reset_are_made_good(node):
     up(node, gpus=2)
