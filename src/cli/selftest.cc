@@ -56,6 +56,9 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   arguments.Path("--host-root", host_root,
                  "where this process sees /proc and /sys [/] [$HOST_ROOT]");
   if (const auto status = arguments.Parse(args)) return *status;
+  if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
+    return RefuseArguments(name, valid.error().message());
+  }
   if (options.dry_run && options.change.empty()) {
     return RefuseArguments(name, "--dry-run needs --change GPU; without it nothing is changed");
   }

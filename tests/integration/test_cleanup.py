@@ -35,7 +35,7 @@ def test_a_directory_is_not_taken_for_the_socket(node):
     node.serve("pcie-t4", 4, env={"DEVICE_LIST_STRATEGY": "cdi-cri"})
     (node.dir / "new.yaml").write_text("version: v1")
     for command in (["cleanup", f"--cdi-spec-dir={node.dir / 'cdi'}"], ["status"], ["release"], ["reset", "0"],
-                    ["config", "validate", node.dir / "new.yaml"], ["doctor"], ["device-plugin"]):
+                    ["config", "validate", node.dir / "new.yaml"], ["doctor"], ["selftest"], ["device-plugin"]):
         done = subprocess.run([BIN / "ndp", *command, f"--kubelet-socket={node.kubelet_dir}/"],
                               capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode != 0 and "is a directory: expected the socket" in done.stdout + done.stderr, command
