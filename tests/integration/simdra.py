@@ -102,6 +102,11 @@ class Call:
                 for device in fields(next(self.messages), 1)}
 
 
+def claims_call(path: pathlib.Path, method: str, *uids: str, timeout_s: int = 0) -> Call:
+    claims = b"".join(field(1, field(1, "ns") + field(2, uid) + field(3, uid)) for uid in uids)
+    return Call(path, f"{DRA}Node{method}Resources", claims, timeout_s)
+
+
 def results(*devices: str, **more: Any) -> list[dict[str, Any]]:
     return [{"request": "gpu", "pool": "n1", "device": device, **more} for device in devices]
 
@@ -177,8 +182,7 @@ class Dra:
         assert list(Call(self.socket, REGISTRATION + "NotifyRegistrationStatus", bytes([1 << 3, 1])).messages) == [b""]
 
     def call(self, method: str, *uids: str, timeout_s: int = 0) -> Call:
-        claims = b"".join(field(1, field(1, "ns") + field(2, uid) + field(3, uid)) for uid in uids)
-        return Call(self.socket, f"{DRA}Node{method}Resources", claims, timeout_s)
+        return claims_call(self.socket, method, *uids, timeout_s=timeout_s)
 
     def prepare(self, uid: str, *devices: str, **more: Any) -> Any:
         """Without devices, the agent stays silent."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from fakeapi import FakeApi
 from simnode import BIN
+from test_agent_dra import CLAIMS, DRIVER, DraApi
 
 Json = dict[str, Any]
 NODE = "/api/v1/nodes/n1"
@@ -21,15 +22,26 @@ OF_MIG_LAYOUTS = {"MigChangePending", "MigChangeFailed", "MigLayoutRefused"}
 class Agent:
     """`ndp-kube agent` beside one instance of the plugin, with an API server of its own."""
 
-    def __init__(self, folder: pathlib.Path) -> None:
+    def __init__(self, folder: pathlib.Path, dra: bool = False, label: str = "") -> None:
         folder.mkdir()
+        self.folder = folder
         self.plugin_arg = f"--agent-dir={folder}"
-        self.api = FakeApi(folder)
-        self.api.put(NODE)
+        self.api = DraApi(folder) if dra else FakeApi(folder)
+        self.set_label(label)
         with folder.with_suffix(".log").open("ab") as log:
             self.process = subprocess.Popen(
                 [BIN / "ndp-kube", "agent", self.plugin_arg, f"--kubeconfig={self.api.kubeconfig}", "--node-name=n1",
-                 "--namespace=gpu", "--node-condition"], stdout=log, stderr=log)  # fmt: skip
+                 "--namespace=gpu", "--node-condition", *(["--dra"] if dra else [])],
+                stdout=log, stderr=log)  # fmt: skip
+
+    def set_label(self, api: str) -> None:
+        self.api.put(NODE, labels={"nvidia.com/ndp.api": api} if api else {})
+
+    def put_claim(self, uid: str, pod: str, device: str) -> None:
+        result = {"request": "gpu", "driver": DRIVER, "pool": "n1", "device": device}
+        self.api.put(f"{CLAIMS.replace('default', 'ns')}/{uid}", metadata={"uid": uid},
+                     status={"allocation": {"devices": {"results": [result]}},
+                             "reservedFor": [{"resource": "pods", "name": pod, "uid": f"uid-{pod}"}]})  # fmt: skip
 
     def close(self) -> None:
         self.process.kill()
@@ -86,7 +98,7 @@ def status_differences(lists: dict[str, list[Json]], pods: list[Json], status: J
         if gpu["availability"] != wanted or (gpu["state"] == "available") != (wanted == "all"):
             yield f"the kubelet has {healthy} Healthy devices of {gpu}"
         holders = {pod["pod"] for pod in pods if any(id_.split("::")[0] in uuids for id_ in pod["devices"])}
-        if holders != {name.removeprefix("default/") for name in gpu["pods"]}:
+        if holders != {name.split("/")[-1] for name in gpu["pods"]}:
             yield f"{holders} hold {gpu}"
     if status["gpus"] and f", {available} available." not in status["summary"]:
         yield f"{available} GPUs have Healthy devices, but: {status['summary']}"

@@ -1,4 +1,4 @@
-"""Who holds devices in a random round, and what is offered to them. Each front end of the plugin is one class."""
+"""Who holds devices in a random round, and what is offered to them. Each API is one `FrontEnd`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import json
 from typing import NamedTuple, Protocol
 
 from simnode import Node
+
+DEVICE_PLUGIN, DRA = "device-plugin", "dra"
 
 
 def uuid_of(device: str) -> str:
@@ -17,6 +19,7 @@ class Holder(NamedTuple):
     name: str
     resource: str
     devices: tuple[str, ...]
+    api: str = DEVICE_PLUGIN
 
 
 class Offer(NamedTuple):
@@ -24,6 +27,7 @@ class Offer(NamedTuple):
 
     resource: str
     healthy: frozenset[str]
+    api: str = DEVICE_PLUGIN
 
 
 class FrontEnd(Protocol):

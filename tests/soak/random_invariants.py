@@ -1,4 +1,4 @@
-"""The four invariants of a random round, as pure functions of what was seen. Each yields its violations.
+"""The invariants of a random round, as pure functions of what was seen. Each yields its violations.
 
 The truth comes from the simulator, from nvidia-smi and from the steps of the plan, never from the plugin.
 """
@@ -9,7 +9,7 @@ import dataclasses
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from random_holders import Holder, Offer, uuid_of
+from random_holders import DEVICE_PLUGIN, DRA, Holder, Offer, uuid_of
 
 Json = dict[str, Any]
 # For each GPU the sorted profiles of its MIG devices; None if MIG is off.
@@ -33,8 +33,8 @@ class History:
     destroyed: set[str] = dataclasses.field(default_factory=set)
     # GPUs on which a change has had a reason to fail: a fault that a reset does not end, or a killed instance.
     may_fail: set[str] = dataclasses.field(default_factory=set)
-    # GPUs that were taken out. They come back without MIG devices, and no program can know that at once.
-    removed: set[str] = dataclasses.field(default_factory=set)
+    # GPUs that were taken out, until every instance has noticed it. No program can know that at once.
+    unnoticed: set[str] = dataclasses.field(default_factory=set)
     bad_layout: bool = False
 
 
@@ -97,7 +97,7 @@ def false_layout_reports(status: Json, around: list[Division], gpus: list[Json],
         wanted = layouts.get(report["name"])
         # The status says of such a GPU that it is not known yet.
         unknown = {each.get("gpu") for each in status["conditions"] if each["reason"] == "Maintenance"}
-        known = [at for at, gpu in enumerate(gpus) if gpu["uuid"] not in unknown | history.removed]
+        known = [at for at, gpu in enumerate(gpus) if gpu["uuid"] not in unknown | history.unnoticed]
         if wanted is None or all(any(seen[at] != wanted[at] for at in known) for seen in around):
             yield f"the layout {report['name']} is a success, but the GPUs have {around[-1]}"
     if report.get("state") == "failed" and not history.bad_layout and not history.may_fail:
@@ -118,3 +118,19 @@ def false_reset_reports(status: Json, said_reset: set[str], resets: list[Reset],
             continue
         if all(reset.worked for reset in resets if reset.gpu == each["gpu"]):
             yield f"nothing has kept {each['gpu']} from its reset, but: {each['message']}"
+
+
+def given_through_both_apis(holders: list[Holder], offers: list[Offer], parents: dict[str, str]) -> Iterator[str]:
+    """5. No pod holds what a claim holds, or a part of it, and the kubelet is not offered it.
+
+    `offers` have come while these holders were there. Slices may lag, because Prepare can still refuse.
+    """
+    given = {uuid_of(device): f"{each.name} holds" for each in holders if each.api == DEVICE_PLUGIN
+             for device in each.devices}  # fmt: skip
+    given |= {uuid_of(device): "the kubelet was offered" for each in offers if each.api == DEVICE_PLUGIN
+              for device in each.healthy}  # fmt: skip
+    for claim in (each for each in holders if each.api == DRA):
+        for claimed in claim.devices:
+            for device, how in given.items():
+                if claimed in (device, parents.get(device)) or parents.get(claimed) == device:
+                    yield f"{how} {device}, while {claim.name} has a claim for {claimed}"

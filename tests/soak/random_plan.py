@@ -116,6 +116,7 @@ class Plan(NamedTuple):
     steps: list[Step]
     repairs: list[str]  # methods of random_round.Round
     contained: bool = False  # no fault is of the whole node, so the other GPUs must not notice anything
+    claims: bool = False  # the node has all that DRA needs
 
 
 def merged(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
@@ -128,8 +129,31 @@ def merged(base: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
 
 
 def make_plan(seed: int) -> Plan:
-    if seed % 5 in (2, 4):
-        return _contained_plan(seed)
+    plan = _contained_plan(seed) if seed % 5 in (2, 4) else _wild_plan(seed)
+    return plan if "sharing" in plan.config else _with_claims(random.Random(f"claims {seed}"), plan)
+
+
+def _with_claims(rng: random.Random, plan: Plan) -> Plan:
+    """Of the rounds without `sharing`, half use DRA. Most of those change the API, which takes 10 s."""
+    if rng.random() < 0.5:
+        return plan
+    new, old = "dra", "device-plugin"
+    first, *later = rng.choice([[new], [new], [new, old], [old, new], [new, old, new], [old, new, old]])
+    how = rng.choice(["label", "setting"])
+    blocks = [[(0, "late_claims", "")]]
+    for api in later:
+        blocks.append([(0, "fill", "the node"), (0, "end_pods", {"all but one in": 2}), (0, "api", {how: api})])
+        if rng.random() < 0.7:  # otherwise the next steps hit the change
+            blocks[-1] += [(0, "until_api", ""), (0, "late_claims", ""), (0, "fill", "the node")]
+    steps = list(plan.steps)
+    places = sorted((rng.randint(1, len(steps)) for _ in blocks), reverse=True)
+    for at, block in zip(places, reversed(blocks), strict=True):
+        steps[at:at] = [Step(len(steps) + i, *step) for i, step in enumerate(block)]
+    return plan._replace(config=merged(plan.config, {"api": first}), steps=steps, claims=True)
+
+
+def _wild_plan(seed: int) -> Plan:
+    """Trouble for any GPU, for the driver and for the kubelet."""
     rng = random.Random(seed)
     machine = DIVIDED if seed % 15 == 0 else rng.choice(MACHINES)
     flags = {

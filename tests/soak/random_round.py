@@ -20,7 +20,8 @@ from typing import Any
 
 import pytest
 from random_checks import Agent, held_twice, metrics_differences, status_differences
-from random_holders import uuid_of
+from random_claims import Claims, attribute
+from random_holders import DEVICE_PLUGIN, DRA, uuid_of
 from random_invariants import Division
 from random_plan import SETTLE_MS, Plan, merged
 from random_watch import SAID_RESET, Watch, status_of
@@ -50,6 +51,7 @@ class Round:
         self.host_service: Service | None = None  # the last one that was started
         self.node = Node(folder)
         self.fresh = Node(folder / "fresh", root=self.node.root)
+        self.claims, self.fresh_claims = Claims(self.node), Claims(self.fresh)
         self.agents: dict[Plugin, Agent] = {}
         self.polls = False
         self.told: list[str] = []  # each step and its result
@@ -64,7 +66,7 @@ class Round:
             self.node.sim(command)
         self.smi = Smi(self.node)
         self.node.start_kubelet(self.plan.kubelet, "--topology-policy")
-        self.seen = Watch(self.node, self.smi, self.plan)
+        self.seen = Watch(self.node, self.smi, self.plan, self.claims)
         self.write_layouts()
         self.config(self.plan.first_config)
         (self.node.dir / "service.yaml").symlink_to("config.yaml")
@@ -114,10 +116,12 @@ class Round:
             client.close()
         if self.mps_program:
             self.mps_program.close()
-        for agent in self.agents.values():
-            agent.close()
         self.fresh.close()
         self.node.close()
+        self.fresh_claims.close()
+        self.claims.close()
+        for agent in [*self.agents.values(), *self.fresh_claims.agents.values()]:
+            agent.close()
 
     # -- steps. They return any refusal, which does not fail the round -----------------------------
     def sim(self, commands: str) -> str:
@@ -125,7 +129,7 @@ class Round:
             # A reset ends XID 48, but another instance may hear any other fault only afterwards.
             self.seen.touch(int(gpu[1]), may_fail="--xid 48" not in commands)
             if "--remove" in commands:
-                self.seen.history.removed.add(self.seen.uuids[int(gpu[1])])
+                self.seen.history.unnoticed.add(self.seen.uuids[int(gpu[1])])
         destroys = re.search(r"^mig|driver|--remove|--add", commands)
         self.seen.driver_replaced |= bool(destroys) and not self.plan.contained
         with self.seen.destroying() if destroys else contextlib.nullcontext():
@@ -133,14 +137,55 @@ class Round:
         return "; ".join(filter(None, answers))
 
     def kubelet(self, command: dict[str, Any]) -> str:
+        """A pod takes what it can get through either API."""
+        if command["command"] == "release":
+            self.claims.end(command["pod"])
+        if command["command"] == "allocate":
+            free = self.claims.free(command["resource"])[: command.get("count", 1)]
+            if prepared := self.claims.take((command["pod"], device) for device in free):
+                self.tell(f"claims {prepared}")
         return self.node.ask(**command).get("error", "")
 
     def fill(self, _: str) -> None:
-        """New pods take every device that the kubelet would hand out."""
+        """New pods take every device that the kubelet or the scheduler would hand out."""
+        self.claims.take((f"claim{len(self.told)}-{at}", device) for at, device in enumerate(self.claims.free()))
         pods = 0
         for name in devices(self.node):
             while self.node.ask("allocate", resource=name, pod=f"fill{len(self.told)}-{pods}").get("devices"):
                 pods += 1
+
+    def late_claims(self, _: str) -> str:
+        """The scheduler has not seen the last slices, so it gives out devices that are tainted or withdrawn."""
+        usable, free = self.seen.look(), self.claims.free()
+        late = [device for device in self.claims.unallocated(self.claims.known.values())
+                if attribute(device, "uuid") in usable and device not in free]  # fmt: skip
+        prepared = self.claims.take((f"late{len(self.told)}-{at}", device) for at, device in enumerate(late))
+        return f"{len(prepared)} of {len(late)} are prepared"
+
+    def api(self, change: dict[str, str]) -> None:
+        """By "label" or by "setting". It stays the wanted one after the repairs."""
+        self.seen.history.spared.clear()  # no API has the GPUs for some seconds
+        if "label" in change:
+            self.claims.set_label(change["label"])
+        else:
+            self.good_config = merged(self.good_config, {"api": change["setting"]})
+            self.config(self.changes)
+
+    def wants_dra(self) -> bool:
+        return (self.claims.label or self.good_config.get("api")) == DRA
+
+    def has_its_api(self, status: dict[str, Any]) -> bool:
+        changing = any(each["reason"] == "ApiChanging" for each in status["conditions"])
+        return status.get("usesDra", False) == self.wants_dra() and not changing
+
+    def until_api(self, _: str) -> str:
+        end = time.monotonic() + 15
+        while time.monotonic() < end:
+            with contextlib.suppress(OSError, LookupError):  # no instance answers
+                if self.has_its_api(self.status()):
+                    return ""
+            time.sleep(0.2)
+        return "it does not get that far"
 
     def end_pods(self, which: dict[str, int]) -> None:
         """Those of a "gpu", or "all but one in" so many."""
@@ -218,6 +263,7 @@ class Round:
         eventually(self.no_round_is_locked, "nvidia-smi has ended")
         self.check_invariants()
         self.node.ask("stop", leave_socket=True)
+        self.claims.reboot()
         with self.seen.destroying():
             self.node.sim("boot")
         self.node.sim("set --persistence 1")  # as nvidia-persistenced does
@@ -266,7 +312,7 @@ class Round:
             self.do_what_it_asks_for()
             status = self.status()
             return (status["migLayout"] == {"name": self.good_config["mig"]["layout"], "state": "success"}
-                    and not self.reset_reasons() and set(self.plan.machine.resources) <= set(devices(self.node)))
+                    and not self.reset_reasons() and set(self.plan.machine.resources) <= set(self.lists()))
 
         eventually(divided, "the GPUs have their MIG layout", 180, pause=0.1)
 
@@ -299,9 +345,14 @@ class Round:
     def start(self, _: str = "") -> str:
         if len(self.instances) == 2:
             return "two are there already"
-        agent = Agent(self.node.dir / f"agent{len(self.agents)}")
-        config = f"--config-file={self.node.dir / 'config.yaml'}"
-        self.agents[self.node.start_plugin(config, agent.plugin_arg, *self.mps_args)] = agent
+        name = f"agent{len(self.agents)}"
+        args = [f"--config-file={self.node.dir / 'config.yaml'}", *self.mps_args]
+        if self.plan.claims:
+            self.claims.start_plugin(name, *args)
+            self.agents |= self.claims.agents
+        else:
+            agent = Agent(self.node.dir / name)
+            self.agents[self.node.start_plugin(agent.plugin_arg, *args)] = agent
         return ""
 
     def signal(self, what: str) -> str:
@@ -384,6 +435,10 @@ class Round:
     def status(self) -> dict[str, Any]:
         return status_of(self.serving())
 
+    def lists(self) -> dict[str, list[dict[str, Any]]]:
+        """As in the status, the slices hide what the device plugin lists for its last pods."""
+        return devices(self.node) | self.claims.lists()
+
     def check_invariants(self, quick: bool = False) -> None:
         self.seen.check(self.alive, quick)
 
@@ -414,15 +469,19 @@ class Round:
             return []
         if self.host_service in running and not self.host_service.web.exists():
             return []
+        if self.plan.claims and not self.instances:  # only a pod's agent publishes slices
+            return []
         status = self.status()
         # Once it has a list, the kubelet must get it.
         withheld = list(self.seen.withheld_now()) if any(each["devices"] for each in status["resources"]) else []
         if withheld or {resource["registration"]["registered"] for resource in status["resources"]} != {True}:
             return withheld
-        lists = devices(self.node)
+        lists = self.lists()
+        claims = [{"pod": each.name, "devices": each.devices} for each in self.claims.holders()]
         indices_changed = any("--order" in told or "--remove" in told for told in self.told)
-        return [*status_differences(lists, self.node.do("status")["pods"], status),
+        return [*status_differences(lists, self.node.do("status")["pods"] + claims, status),
                 *metrics_differences(lists, status, self.serving().get("/metrics")[1]),
+                *(each for pod in self.instances for each in self.claims.differences(pod)),
                 *(each for pod in self.instances for each in self.agents[pod].differences(status, indices_changed))]
 
     def until(self, wrong: Callable[[], list[str]], what: str, limit_s: float = LIMIT_S) -> None:
@@ -444,6 +503,8 @@ class Round:
             found = self.seen.not_as_wanted(status, self.wanted_division())
             if "mig" in self.good_config and status["migLayout"]["state"] != "success":
                 found.append(f"the layout is {status['migLayout']}")
+            if not self.has_its_api(status):
+                found.append("the node has the other API")
             code, text = self.instances[0].get("/readyz")
             return found if code == 200 else [*found, f"the pod is not ready: {text}"]
 
@@ -547,7 +608,9 @@ class Round:
         self.fresh.start_kubelet(self.plan.kubelet, "--no-machine")
         # With the short watchdog, its first list would leave out a GPU that is slow on a busy machine.
         config = merged(self.good_config, {"health": {"watchdog": "60s"}})
-        plugin = self.fresh.start_plugin(*self.mps_args, config=config)
+        if self.wants_dra():
+            return self.slices_of_a_fresh_plugin(config | {"api": DRA})
+        plugin = self.fresh.start_plugin(*self.mps_args, config=config | {"api": DEVICE_PLUGIN})
 
         def complete() -> bool:
             served = plugin.status()["resources"]
@@ -571,16 +634,31 @@ class Round:
         plugin.kill()
         return offered
 
+    def slices_of_a_fresh_plugin(self, config: dict[str, Any]) -> dict[str, Any]:
+        plugin = self.fresh_claims.start_plugin("agent", config=config)
+
+        def all_prepared() -> dict[str, Any] | None:
+            offered = self.fresh_claims.offer()
+            answers = [answer for each in offered["resources"].values() for answer in each["answers"].values()]
+            return offered if answers and all(answers) else None
+
+        offered = eventually(all_prepared, "a fresh plugin prepares a claim for each device", pause=0.1)
+        plugin.kill()
+        return offered
+
+    def offer(self) -> dict[str, Any]:
+        return self.claims.offer() if self.wants_dra() else offer(self.node)
+
     def until_offered(self, wanted: dict[str, Any]) -> None:
         def same() -> bool:
             self.do_what_it_asks_for()
             lists = {name: resource["devices"] for name, resource in wanted["resources"].items()}
-            return not self.polls and devices(self.node) == lists and offer(self.node) == wanted
+            return not self.polls and self.lists() == lists and self.offer() == wanted
 
         try:
             eventually(same, "the node offers what a fresh plugin offers")
         except pytest.fail.Exception:
-            lines = difference(wanted, offer(self.node))
+            lines = difference(wanted, self.offer())
             raise AssertionError(f"a fresh plugin offers something else\n{lines}") from None
 
     def until_a_fault_is_noticed(self, offered: dict[str, Any]) -> None:
@@ -597,7 +675,7 @@ class Round:
             if time.monotonic() > sent + 1:
                 sent = time.monotonic()
                 self.node.xid(",".join(sorted(silent)), XID)
-            for listed in devices(self.node).values():
+            for listed in self.lists().values():
                 silent.difference_update(gpus[device["id"].split("::")[0]] for device in listed
                                          if device["health"] != "Healthy")  # fmt: skip
             return not silent

@@ -31,11 +31,11 @@ def require(invariant: str, violations: Iterable[str]) -> None:
 
 
 class Watch:
-    def __init__(self, node: Node, smi: Smi, plan: Plan) -> None:
+    def __init__(self, node: Node, smi: Smi, plan: Plan, *more: FrontEnd) -> None:
         self.node = node
         self.smi = smi
         self.plan = plan
-        self.front_ends: list[FrontEnd] = [DevicePlugin(node)]
+        self.front_ends: list[FrontEnd] = [DevicePlugin(node), *more]
         self.history = History()
         self.gpus = node.gpus()
         self.uuids = [gpu["uuid"] for gpu in self.gpus]
@@ -91,7 +91,7 @@ class Watch:
         return set(present)
 
     def check(self, plugins: list[Plugin], quick: bool) -> None:
-        """Invariants 1, 2 and 4. `quick`: without a layout, the GPUs are compared only at the next full check."""
+        """All invariants but 3. `quick`: without a layout, the GPUs are compared only at the next full check."""
         before = division_of(self.gpus)
         statuses = []
         for plugin in plugins:
@@ -101,8 +101,8 @@ class Watch:
         if not quick or self.plan.machine.divisions:
             self.look()
         resets = self.resets()
-        self.check_holders(resets)
         offers = self.new_offers()
+        self.check_holders(resets, offers)
         require("a good GPU was withheld", invariants.good_gpus_withheld(offers, self.history))
         around = [before, division_of(self.gpus)]
         for status in statuses or [{"conditions": []}]:
@@ -111,14 +111,20 @@ class Watch:
                 layouts = self.plan.machine.divisions
                 require("a false report",
                         invariants.false_layout_reports(status, around, self.gpus, layouts, self.history))  # fmt: skip
+        missing = [{each["gpu"] for each in status["conditions"] if each["reason"] == "GpuMissing"}
+                   for status in statuses]  # fmt: skip
+        if plugins and len(statuses) == len(plugins):
+            self.history.unnoticed -= set.intersection(*missing)
 
-    def check_holders(self, resets: list[Reset]) -> None:
+    def check_holders(self, resets: list[Reset], offers: list[Offer]) -> None:
         holders = self.holders()
         require("a held device was changed", invariants.held_devices_changed(holders, self.gpus, [], self.history))
         # These have been there all the time since the last check.
         stayed = [holder for holder in holders if holder in self.last_holders]
         new, self.resets_seen, self.last_holders = resets[self.resets_seen :], len(resets), holders
         require("a held GPU was reset", invariants.held_devices_changed(stayed, self.gpus, new, self.history))
+        for found in (holders, []), (stayed, offers):
+            require("both APIs have a GPU", invariants.given_through_both_apis(*found, self.parents))
 
     def withheld_now(self) -> Iterator[str]:
         return invariants.good_gpus_withheld(self.offers(), self.history, complete=True)

@@ -2,7 +2,8 @@
 
 A round is one seed: faults, hangs, driver changes, kubelet restarts, killed plugins, reloads, releases, resets, MIG
 layouts, a second instance, the service, reboots and pods, on a simulated node of its own. In two rounds of five,
-trouble hits only some GPUs, so that the others can be seen to stay offered.
+trouble hits only some GPUs, so that the others can be seen to stay offered. Some rounds serve claims through DRA,
+and some of those change the API.
 
 random_invariants.py has what must hold all the way. random_checks.py compares the status, the metrics and the events
 with what the kubelet has. Afterwards the node must offer exactly what a fresh plugin offers, notice a new fault by its

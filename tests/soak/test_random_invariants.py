@@ -2,7 +2,7 @@
 
 import pytest
 import random_invariants as invariants
-from random_holders import Holder, Offer
+from random_holders import DRA, Holder, Offer
 from random_invariants import History, Reset
 from random_plan import make_plan
 from random_watch import Watch
@@ -58,6 +58,7 @@ def test_a_node_that_is_not_as_wanted_is_found(offer, reason, wanted, found):
     (status("success"), [WANTED, [None, []]], History(), 0),
     (status("success"), [[None, []], [None, []]], History(), 1),
     (status("success", "Maintenance"), [[None, []], [None, []]], History(), 0),
+    (status("success"), [[None, []], [None, []]], History(unnoticed={"GPU-b"}), 0),
     (status("failed"), [WANTED, WANTED], History(), 1),
     (status("failed", "MigLayoutRefused"), [WANTED, WANTED], History(bad_layout=True), 0),
     (status(reason="MigLayoutRefused"), [WANTED, WANTED], History(), 1),
@@ -77,6 +78,16 @@ def test_a_false_report_of_a_layout_is_found(said, around, history, found):
 def test_a_false_report_of_a_reset_is_found(reason, said_reset, worked, may_fail, found):
     resets, history = [Reset("GPU-b", worked)], History(may_fail=may_fail)
     assert len(list(invariants.false_reset_reports(status(reason=reason), said_reset, resets, history))) == found
+
+
+@pytest.mark.parametrize(("claimed", "held", "offer", "found"), [
+    ("MIG-1", "MIG-2", Offer(GPU, frozenset({"GPU-a"})), 0), ("MIG-1", "MIG-2", ONE._replace(api=DRA), 0),
+    ("MIG-1", "MIG-2", ONE, 1), ("GPU-a", "GPU-a::0", ONE, 1), ("MIG-2", "GPU-b", ONE, 1), ("GPU-b", "GPU-a", ONE, 1),
+])  # fmt: skip
+def test_a_gpu_that_both_apis_have_is_found(claimed, held, offer, found):
+    holders = [Holder("new", DRA, (claimed,), DRA), Holder("old", GPU, (held,))]
+    parents = {"MIG-1": "GPU-b", "MIG-2": "GPU-b"}
+    assert len(list(invariants.given_through_both_apis(holders, [offer], parents))) == found
 
 
 def test_what_happens_on_a_node_reaches_the_invariants(node):
@@ -107,3 +118,9 @@ def test_the_rounds_of_ci_mix_single_and_its_layouts_with_everything_else():
     seen = {step.action for step in steps} | {step.what["command"] for step in steps if step.action == "ndp"}
     assert {"layout", "spoil_layout", "until_reset", "release", "sim", "fence", "fill", "signal", "reboot", "start",
             "service"} <= seen  # fmt: skip
+
+
+def test_the_rounds_of_ci_mix_claims_with_changes_of_gpus_and_of_the_api():
+    steps = [step for plan in map(make_plan, range(1, 31)) if plan.claims for step in plan.steps]
+    assert {"layout", "until_reset", "reboot", "service", "late_claims"} <= {step.action for step in steps}
+    assert len({str(step.what) for step in steps if step.action == "api"}) == 4
