@@ -338,6 +338,20 @@ class TestKubelet137:
             assert uuids_in(dra, pod) == uuids and pod.gpu_nodes() != nodes
         assert not uuids_in(dra, dra.pod("new", {GPU: 1}).running()) & (before[0][1] | before[1][1])
 
+    def test_the_label_changes_the_api_under_running_pods(self, dra):
+        make_claim(dra, "claim")
+        by_claim = pod_with(dra, "claim").running()
+        with dra.untouched(by_claim):
+            dra.label_node({"nvidia.com/ndp.api": "device-plugin"})
+            eventually(lambda: dra.offered_gpus() == 14 and not dra.list(SLICES), "the plugin has the free GPUs", 180)
+            by_plugin = dra.pod("plugin", {GPU: 13}).running()
+            with dra.untouched(by_plugin):
+                dra.label_node({"nvidia.com/ndp.api": None})
+                eventually(lambda: dra.offered_gpus() == 0, "the scheduler knows that the plugin has none", 180)
+                last = dra.pod("last", {GPU: 1}).running()
+                assert len(set().union(*(uuids_in(dra, pod) for pod in [by_claim, by_plugin, last]))) == 15
+                assert {uuid for uuid, each in devices(dra).items() if "taints" in each} == uuids_in(dra, by_plugin)
+
 
 @pytest.fixture
 def nvidias_class(machine):
