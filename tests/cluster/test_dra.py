@@ -102,12 +102,18 @@ def slice_writes():
     return sum(int(line.split()[-1]) for line in lines if not re.search('verb="(GET|LIST|WATCH)"', line))
 
 
-def event_of(cluster, pod, reason):
-    def find():
-        return [each["message"] for each in cluster.list(EVENTS)
-                if each["involvedObject"]["name"] == pod.name and each["reason"] == reason]
+def events(cluster, reason):
+    """The pod's name and the message of each.
 
-    return eventually(find, f"pod {pod.name} has the event {reason}", 180, pause=0.1)[0]
+    A busy API server can refuse the kubelet the claim of a new pod. That happens before the kubelet calls ndp.
+    """
+    return [(each["involvedObject"]["name"], each["message"]) for each in cluster.list(EVENTS)
+            if each["reason"] == reason and "fetch ResourceClaim" not in each["message"]]
+
+
+def event_of(cluster, pod, reason):
+    return eventually(lambda: dict(events(cluster, reason))[pod.name], f"pod {pod.name} has the event {reason}", 180,
+                      pause=0.1)
 
 
 @pytest.fixture(scope="class")
@@ -309,8 +315,7 @@ class TestKubelet137:
             load.one_more()
             assert not load.rejected()
         assert dra.api("GET", SLICE)["metadata"]["uid"] == uid
-        assert not [each["message"] for each in dra.list(EVENTS) if each["reason"] == "FailedPrepareDynamicResources"
-                    and each["involvedObject"]["name"].startswith("load-")]
+        assert not [each for each in events(dra, "FailedPrepareDynamicResources") if each[0].startswith("load-")]
 
         uuid = min(uuids_in(dra, pod))
         dra.xid(uuid, 61)
