@@ -67,9 +67,9 @@ def test_a_gpu_has_recovered_only_when_the_kubelet_has_it_as_healthy(agent, node
 
 def test_a_gpu_that_is_missing_after_a_boot_is_an_event(agent, node):
     node.up()
-    for gpu in node.gpus():
-        put_on_bus(node, gpu["pci"], "nvidia")
+    address = node.gpus()[5]["pci"]
     node.sim("gpu --gpu 5 --remove")
+    put_on_bus(node, address, "nvidia")
     node.start_kubelet()
     plugin = node.start_plugin(f"--agent-dir={agent.link.parent}", config={"health": {"grace": "300ms"}})
     agent.start("--node-condition")

@@ -43,7 +43,7 @@ def test_gpus_are_offered_only_while_mps_works(node, daemon):
     node.wait_for(allocatable=8)
     assert daemon.modes() == [3, 3] and not plugin.conditions(blocks=True)
     assert daemon.ask("get_default_active_thread_percentage") == "25.0"
-    assert daemon.ask("get_default_device_pinned_mem_limit 1") == "20G"
+    assert daemon.ask("get_default_device_pinned_mem_limit 1") == "19G"
     answer = node.allocate(1)["response"]
     assert answer["envs"]["CUDA_MPS_PIPE_DIRECTORY"] == f"/mps/{GPU}/pipe"
     assert {(mount["hostPath"], mount["containerPath"]) for mount in answer["mounts"]} == {
@@ -127,7 +127,7 @@ def test_a_changed_configuration_does_not_end_clients(node, daemon):
         node.wait_for(allocatable=4)
         eventually(lambda: daemon.ask("get_default_active_thread_percentage") == "50.0", "the limit has changed")
         server = daemon.ask("get_server_list")
-        eventually(lambda: daemon.ask(f"get_device_pinned_mem_limit {server} 0") == "40G", "the server has it too")
+        eventually(lambda: daemon.ask(f"get_device_pinned_mem_limit {server} 0") == "39G", "the server has it too")
         node.write_config(mps(replicas=2) | {"devices": {"exclude": [1]}})
         eventually(lambda: plugin.conditions("have ended: 1 client", str(os.getpid()), reason="MpsWaits", blocks=False),
                    "it says what it waits for")
@@ -184,7 +184,7 @@ def test_limits_change_while_new_gpus_wait(node, daemon):
         node.write_config(mps(replicas=10) | {"devices": {"exclude": [1]}})
         node.wait_for(allocatable=10)
         eventually(lambda: daemon.ask("get_default_active_thread_percentage") == "10.0", "the limit has changed")
-        eventually(lambda: daemon.ask("get_default_device_pinned_mem_limit 0") == "8G", "the memory limit too")
+        eventually(lambda: daemon.ask("get_default_device_pinned_mem_limit 0") == "7G", "the memory limit too")
 
 
 def test_a_lost_gpu_does_not_change_the_limits_of_the_others(node, daemon):

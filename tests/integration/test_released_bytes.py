@@ -40,6 +40,7 @@ def comparable(text):
     # When the samples were made, the simulated H100 had 80 GiB, a cluster UUID and no PCI class.
     text = text.replace(f":{81920 << 20},", f":{81559 << 20},").replace('"81920"', '"81559"')
     text = re.sub(r'"cluster":\[[\d,]+\]|"nvidia.com/gpu.(clique|mode)":"[^"]*",', "", text)
+    text = re.sub(r'"nvidia.com/mig-disabled.count":"\d+",', "", text)  # newer than the samples
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
     return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
 

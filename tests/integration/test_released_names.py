@@ -65,12 +65,14 @@ def code(modules="*"):
 
 def test_every_stored_file_is_documented():
     names = re.findall(r'"/?(\.ndp[\w.-]*)"', code()) + re.findall(r'"(\.[\w-]+)"', code("mps"))
-    assert names and not set(names) - {name.split("/")[-1] for name in documented("stability.md")}
+    # A recording leaves out the simulator's directory.
+    assert names and not set(names) - {".ndp-sim"} - {name.split("/")[-1] for name in documented("stability.md")}
 
 
 def test_rare_metrics_are_not_renamed():
     """No single node has them all, so this looks at the code."""
-    assert not released("rare-metric") - set(re.findall(r'"(\w+)"', code()))
+    dcgm = {f"DCGM_FI_DEV_{field}" for field in re.findall(r'\{"([A-Z_]+)",', code("status"))}
+    assert not released("rare-metric") - set(re.findall(r'"(\w+)"', code())) - dcgm
 
 
 def reported_reasons():
