@@ -9,4 +9,6 @@ pytest=(build/venv/bin/python -m pytest -q -s)
 # It asserts a time, so it does not run beside the rounds. Arguments choose among the other tests.
 if [ $# -eq 0 ]; then NDP_STOP_WITHIN_S=2 "${pytest[@]}" tests/integration/test_stopping.py; fi
 # The random rounds mostly wait, so more of them run at once than there are processors.
-exec "${pytest[@]}" -n 8 tests/soak "$@"
+# Lengths differ much, so the long tests come first, and `loadgroup` hands out one test at a time.
+mapfile -t others < <(find tests/soak -name 'test_*.py' ! -name test_soak.py | sort)
+exec "${pytest[@]}" -n 8 --dist=loadgroup tests/soak/test_soak.py "${others[@]}" "$@"
