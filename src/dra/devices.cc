@@ -288,13 +288,16 @@ std::string UuidOf(const DeviceNames& names, std::string_view name) {
 
 std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& names,
                                 const SliceOptions& options) {
-  // Degraded GPUs come last. Two instances must agree, so names decide the rest, not indices.
-  std::map<std::pair<bool, std::string>, Value> sorted;
+  // GPUs with conditions come last. Two instances must agree, so names decide the rest, not
+  // indices.
+  std::map<std::pair<int, std::string>, Value> sorted;
   for (const resources::Resource& resource : in.resources.resources) {
     for (const resources::Device& device : resource.devices) {
       const Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
       if (gpu == nullptr || !names.contains(device.uuid) || !names.contains(gpu->uuid)) continue;
-      sorted[{gpu->degraded,
+      // A blocked device has a taint, so it need not move.
+      const bool blocked = in.conditions.Blocking(device.target(resource.name)) != nullptr;
+      sorted[{blocked ? 0 : ledger::CountConcerns(gpu->uuid, in.conditions),
               fmt::format("{:>16} {}", names.at(gpu->uuid), names.at(device.uuid))}] =
           DeviceOf(in, resource.name, device, *gpu, names, options);
     }

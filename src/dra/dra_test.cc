@@ -129,7 +129,8 @@ attributes:
 
 TEST_F(DraNodeTest, LinkedGpusShareAGroupAndDegradedOnesComeLast) {
   machine_.gpus.pop_back();
-  machine_.gpus[1].degraded = true;
+  conditions_.Report(ConditionSource::kGpu,
+                     {{.target = {.gpu = "GPU-1"}, .reason = Reason::kEventsNotWatched}});
   inventory::Links links;
   links.pairs[{"GPU-1", "GPU-2"}] = links.pairs[{"GPU-2", "GPU-1"}] = {.had_nvlinks = true};
   links.pairs[{"GPU-2", "GPU-3"}] = links.pairs[{"GPU-3", "GPU-2"}] = {.nvlinks = 4};
@@ -163,11 +164,11 @@ TEST_F(DraNodeTest, OnlyAFaultOfTheGpuEvicts) {
     }
     return all;
   };
-  EXPECT_THAT(taints(true), ElementsAre("gpu.nvidia.com/xid=79:NoExecute ",
-                                        "gpu.nvidia.com/unhealthy=NotInFabric:NoSchedule ",
-                                        "gpu.nvidia.com/unmonitored=:None ",
-                                        "gpu.nvidia.com/gpu-lost=:NoExecute ", "",
-                                        "gpu.nvidia.com/xid=94:NoExecute "));
+  EXPECT_THAT(taints(true),
+              ElementsAre("gpu.nvidia.com/xid=79:NoExecute ",
+                          "gpu.nvidia.com/unhealthy=NotInFabric:NoSchedule ",
+                          "gpu.nvidia.com/gpu-lost=:NoExecute ", "gpu.nvidia.com/xid=94:NoExecute ",
+                          "gpu.nvidia.com/unmonitored=:None ", ""));
   conditions_.Report(ConditionSource::kDriver, {{.reason = Reason::kDriverError, .blocks = true}});
   EXPECT_EQ(taints(false)[2], "gpu.nvidia.com/unhealthy=DriverError:NoSchedule ");
 }

@@ -48,15 +48,6 @@ void CheckStart(const Target& device, const Conditions& conditions, DeviceRow& r
   }
 }
 
-// Also those about another MIG device of the GPU, or about another resource on it.
-int CountConcerns(const std::string& gpu, const Conditions& conditions) {
-  std::set<Reason::Id> reasons;
-  for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
-    if (each.target.gpu == gpu) reasons.insert(each.reason.id());
-  }
-  return static_cast<int>(reasons.size());
-}
-
 bool IsOfOtherPlugin(const std::string& resource, const Conditions& conditions) {
   return std::ranges::any_of(
       std::views::join(std::views::values(conditions.all())), [&](const Condition& each) {
@@ -156,6 +147,14 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
 }
 
 }  // namespace
+
+int CountConcerns(const std::string& gpu, const Conditions& conditions) {
+  std::set<Reason::Id> reasons;
+  for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
+    if (each.target.gpu == gpu) reasons.insert(each.reason.id());
+  }
+  return static_cast<int>(reasons.size());
+}
 
 Target TargetOf(const std::string& resource, std::string_view uuid,
                 const inventory::MachineState& machine) {

@@ -19,6 +19,10 @@ namespace ndp::ledger {
 Target TargetOf(const std::string& resource, std::string_view uuid,
                 const inventory::MachineState& machine);
 
+// For how many reasons the GPU or any of its devices has conditions. GPUs with more are given out
+// later, so a warning that all GPUs have does not hide another one.
+int CountConcerns(const std::string& gpu, const Conditions& conditions);
+
 // A device of a claim that is prepared.
 struct ClaimedDevice {
   std::string claim;              // UID
@@ -41,9 +45,7 @@ struct DeviceRow {
   Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
   bool claimed = false;  // a claim holds it, a part of it, or its GPU
-  // For how many reasons its GPU has conditions. Devices with more are given out later, so a
-  // warning that all GPUs have does not hide another one.
-  int concerns = 0;
+  int concerns = 0;      // of its GPU; see CountConcerns
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };
 
