@@ -19,8 +19,8 @@ from simnode import Node, Plugin
 Json = dict[str, Any]
 # What a call can end with when its instance ends or is slow.
 NO_ANSWER = (OSError, StopIteration)
-# The plugin answers just before this time if a claim still has to wait.
-PREPARE_S = 2
+# The plugin answers just before this time if a claim still has to wait. The kubelet gives it 45 s.
+PREPARE_S = 5
 
 
 @dataclasses.dataclass
@@ -138,14 +138,14 @@ class Claims:
             allocated = {claim.device for claim in self.claims.values()}
             return [device for device in devices if device["name"] not in allocated]
 
-    def take(self, wanted: Iterable[tuple[str, Json]]) -> list[str]:
+    def take(self, wanted: Iterable[tuple[str, Json]], limit_s: int = PREPARE_S) -> list[str]:
         """One claim for each pod and device. Returns those that were prepared; the others are given up."""
         with self.lock:
             new = {next(self.uids): Claim(pod, each["name"], attribute(each, "uuid")) for pod, each in wanted}
             self.claims |= new
             for agent, (uid, claim) in itertools.product(self.agents.values(), new.items()):
                 agent.put_claim(uid, claim.pod, claim.device)
-        prepared = self._call("Prepare", list(new))
+        prepared = self._call("Prepare", list(new), limit_s)
         with self.lock:
             for uid in prepared:
                 new[uid].holds = True
@@ -155,7 +155,7 @@ class Claims:
     def offer(self) -> Json:
         """Everything that pods can see, in the form of random_round.offer. Names depend on the node's past."""
         free = self.free()
-        prepared = self.take(("probe", device) for device in free)
+        prepared = self.take((("probe", device) for device in free), limit_s=45)
         answers = {}
         for uid in prepared:
             claim = self.claims[uid]
@@ -232,11 +232,11 @@ class Claims:
         with self.lock:
             self.rebooted -= set(prepared)
 
-    def _call(self, method: str, uids: list[str]) -> list[str]:
+    def _call(self, method: str, uids: list[str], limit_s: int = PREPARE_S) -> list[str]:
         """Returns the claims for which it has worked. The newest instance that listens gets the call."""
         for path in reversed(self.sockets if uids else []):
             try:
-                call = claims_call(path, method, *uids, timeout_s=PREPARE_S)
+                call = claims_call(path, method, *uids, timeout_s=limit_s)
             except OSError:
                 continue
             with contextlib.suppress(*NO_ANSWER):

@@ -159,7 +159,8 @@ class Round:
         usable, free = self.seen.look(), self.claims.free()
         late = [device for device in self.claims.unallocated(self.claims.known.values())
                 if attribute(device, "uuid") in usable and device not in free]  # fmt: skip
-        prepared = self.claims.take((f"late{len(self.told)}-{at}", device) for at, device in enumerate(late))
+        # Most of them wait for the whole limit.
+        prepared = self.claims.take(((f"late{len(self.told)}-{at}", each) for at, each in enumerate(late)), limit_s=3)
         return f"{len(prepared)} of {len(late)} are prepared"
 
     def api(self, change: dict[str, str]) -> None:
