@@ -29,6 +29,7 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
                       "CUDA kernel on each free one. Only --change changes anything. Exit status: "
                       "0 passed, 1 failed, 3 no kernel has run.");
   arguments.Examples({{"ndp selftest", "on a node, or in a pod that has a GPU"},
+                      {"ndp selftest --even-if-used 0", "on a GPU that drives your desktop"},
                       {"ndp selftest --change 0 --dry-run", "what --change would do"}});
   selftest::SelftestOptions options;
   std::string& driver_root = options.common.driver_root_ctr_path;
@@ -44,6 +45,9 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   std::string recording;
   arguments.Option("-o,--output", output, "text or json [text]", {"text", "json"});
   arguments.Option("--timeout", timeout, "how long one call of the driver may take [60s]");
+  arguments.Option("--even-if-used", options.even_if_used,
+                   "run the kernel on this GPU (index, UUID or PCI address) beside its processes, "
+                   "such as your desktop; never beside a pod");
   arguments.Option("--change", options.change,
                    "for a spare machine: reset and divide this GPU (index, UUID or PCI address), "
                    "and restore it");
@@ -56,11 +60,20 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   arguments.Path("--host-root", host_root,
                  "where this process sees /proc and /sys [/] [$HOST_ROOT]");
   if (const auto status = arguments.Parse(args)) return *status;
+  // A script's empty variable must not turn into a plain test that passes.
+  for (std::size_t i = 1; i < args.size(); ++i) {
+    if (args[i].empty() && (args[i - 1] == "--change" || args[i - 1] == "--record")) {
+      return RefuseArguments(name, args[i - 1] + ": the value is empty");
+    }
+  }
   if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
     return RefuseArguments(name, valid.error().message());
   }
   if (options.dry_run && options.change.empty()) {
     return RefuseArguments(name, "--dry-run needs --change GPU; without it nothing is changed");
+  }
+  if (!options.even_if_used.empty() && !options.change.empty()) {
+    return RefuseArguments(name, "--change needs a free GPU; leave out --even-if-used");
   }
   options.limit = ParseDuration(timeout).value_or({});
   if (options.limit < std::chrono::seconds(1) || options.limit > std::chrono::hours(1)) {

@@ -104,8 +104,8 @@ class GpuChange {
   // Returns whether nothing is in the way.
   bool Plan() {
     list_.Begin(found_.name() + " plan");
-    if (const std::string user = FindUser(options_, found_); !user.empty()) {
-      return Fail("plan", user, "choose a GPU that nothing uses");
+    if (const auto user = FindUser(options_, found_)) {
+      return Fail("plan", user->message, "choose a GPU that nothing uses");
     }
     if (found_.mig_on != found_.mig_pending) {
       return Fail("plan", "a change of its MIG mode is pending", "reboot the node first");
@@ -265,18 +265,8 @@ std::string FindOtherPlugin(const SelftestOptions& options) {
   return "";
 }
 
-void CheckChanges(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
-  const std::string& name = options.change;
-  const auto gpu = std::ranges::find_if(machine.gpus, [&](const FoundGpu& each) {
-    return each.uuid == name || std::to_string(each.index) == name ||
-           NormalizePciBusId(name) == each.pci_bus_id;
-  });
-  if (gpu == machine.gpus.end()) {
-    list.Add({Outcome::kFailed, "change", fmt::format("no GPU '{}' has passed its check", name),
-              "give the index, UUID or PCI address of a GPU that works"});
-    return;
-  }
-  GpuChange(options, *gpu, list).Run();
+void CheckChanges(const SelftestOptions& options, const FoundGpu& gpu, Checklist& list) {
+  GpuChange(options, gpu, list).Run();
 }
 
 }  // namespace ndp::selftest

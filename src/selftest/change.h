@@ -10,7 +10,7 @@ namespace ndp::selftest {
 // Why no GPU of this node may be changed; empty if one may.
 std::string FindOtherPlugin(const SelftestOptions& options);
 
-void CheckChanges(const SelftestOptions& options, const FoundMachine& machine, Checklist& list);
+void CheckChanges(const SelftestOptions& options, const FoundGpu& gpu, Checklist& list);
 
 inline constexpr char kSpareMachineStep[] = "use --change only on a spare machine without a plugin";
 

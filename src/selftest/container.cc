@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstdint>
 #include <cstdlib>
 #include <functional>
 #include <set>
@@ -101,12 +102,17 @@ std::vector<std::string> ImageLibraries() {
   return files;
 }
 
-// With its privileges, libcuda would create the nodes of all other GPUs.
+// With its privileges, libcuda would create the nodes of all other GPUs. One stays, as in a
+// container: without it, root cannot start a program that only its owner may start.
 Status DropPrivileges() {
   __user_cap_header_struct header{.version = _LINUX_CAPABILITY_VERSION_3, .pid = 0};
-  __user_cap_data_struct none[_LINUX_CAPABILITY_U32S_3] = {};
+  __user_cap_data_struct before[_LINUX_CAPABILITY_U32S_3] = {};
+  NDP_TRY(Succeeded(syscall(SYS_capget, &header, before), "drop privileges"));
+  const std::uint32_t kept = before[0].permitted & (1U << CAP_DAC_OVERRIDE);
+  __user_cap_data_struct after[_LINUX_CAPABILITY_U32S_3] = {
+      {.effective = kept, .permitted = kept, .inheritable = 0}, {}};
   NDP_TRY(Succeeded(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "drop privileges"));
-  return Succeeded(syscall(SYS_capset, &header, none), "drop privileges");
+  return Succeeded(syscall(SYS_capset, &header, after), "drop privileges");
 }
 
 Status EnterContainer(const SelftestOptions& options, const fs::path& root,

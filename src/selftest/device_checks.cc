@@ -9,6 +9,7 @@
 #include "base/path.h"
 #include "base/text.h"
 #include "cdi/cuda_links.h"
+#include "selftest/change.h"
 #include "selftest/container.h"
 #include "selftest/gpu_use.h"
 #include "selftest/plugin_client.h"
@@ -40,12 +41,17 @@ void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
   }
 }
 
-CheckResult WhyWithheld(const report::NodeReport& node, const FoundGpu& gpu) {
+CheckResult WhyWithheld(const SelftestOptions& options, const report::NodeReport& node,
+                        const FoundGpu& gpu) {
   for (const report::ConditionReport& each : node.conditions) {
     const bool is_cause = each.blocks
                               ? each.target.Overlaps({.gpu = gpu.uuid})
                               : each.reason == Reason::kNotOffered && each.target.gpu == gpu.uuid;
     if (!is_cause) continue;
+    // After a boot that is normal, until the first CUDA program or the chart's pod creates it.
+    if (each.reason == Reason::kUvmNodeMissing && FindOtherPlugin(options).empty()) {
+      return {Outcome::kSkipped, "", each.message, each.next_step + ", and try again"};
+    }
     return {Outcome::kFailed, "", "pods would not get it: " + each.message,
             each.next_step.empty() ? kDoctorStep : each.next_step};
   }
@@ -105,14 +111,12 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
   }
   ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
     const auto found = answers->find(uuid);
-    if (found == answers->end() || !found->second.healthy) return WhyWithheld(*node, gpu);
+    if (found == answers->end() || !found->second.healthy) return WhyWithheld(options, *node, gpu);
     if (!found->second.error.empty())
       return {Outcome::kFailed, "", found->second.error, kDoctorStep};
     if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
     // As late as possible, because a pod can come at any time.
-    if (std::string user = FindUser(options, gpu); !user.empty()) {
-      return {Outcome::kSkipped, "", std::move(user)};
-    }
+    if (auto user = FindUser(options, gpu)) return *std::move(user);
     const DeviceAnswer answer = WithOwnLinks(found->second, plugin);
     CheckResult result = contained.ok()
                              ? RunKernelInContainer(options, plugin.directory(), uuid, answer)
@@ -127,9 +131,7 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
 void CheckOwnDevices(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
                      Checklist& list) {
   ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
-    if (std::string user = FindUser(options, gpu); !user.empty()) {
-      return {Outcome::kSkipped, "", std::move(user)};
-    }
+    if (auto user = FindUser(options, gpu)) return *std::move(user);
     CheckResult result = RunKernelHere(options, uuid);
     if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
     return result;

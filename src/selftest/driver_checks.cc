@@ -165,9 +165,6 @@ CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu, bool has_n
     return {Outcome::kFailed, "", first.message,
             first.next_step.empty() ? kKernelLogStep : first.next_step};
   }
-  for (const nvml::Failure& failure : probe.sample.failures) {
-    if (!failure.no_permission()) return {Outcome::kFailed, "", failure.Message(), kKernelLogStep};
-  }
   if (const int action = probe.sample.recovery_action.value_or(0);
       action != 0 && action != health::kRecoverImexDomain) {
     return {Outcome::kFailed, "",
@@ -176,6 +173,10 @@ CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu, bool has_n
   }
   std::string message = fmt::format("{} at {} answers as expected", gpu.model(), gpu.pci_bus_id);
   for (const health::Finding& each : judged.warnings) message += "; but " + each.message;
+  // A poll allows these too: some laptops cannot read their power.
+  for (const nvml::Failure& each : probe.sample.failures) {
+    if (!each.no_permission()) message += "; but " + each.Message();
+  }
   return {Outcome::kPassed, "", message};
 }
 
@@ -277,6 +278,10 @@ CheckResult DriverResult(const doc::Value& said, bool in_pod) {
 }
 
 }  // namespace
+
+bool FoundGpu::IsCalled(const std::string& text) const {
+  return text == uuid || text == std::to_string(index) || NormalizePciBusId(text) == pci_bus_id;
+}
 
 std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklist& list) {
   FoundMachine machine;

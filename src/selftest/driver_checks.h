@@ -24,6 +24,8 @@ struct FoundGpu {
   std::string mig_instances, mig_obstacle;
 
   std::string name() const { return "GPU " + std::to_string(index); }
+  // By its index, UUID or PCI address.
+  bool IsCalled(const std::string& text) const;
 };
 
 struct FoundMachine {

@@ -1,8 +1,10 @@
 #include "selftest/gpu_use.h"
 
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <utility>
 
 #include "base/text.h"
 #include "config/load.h"
@@ -20,6 +22,8 @@ namespace {
 // An idle GPU shows a few MiB, and some more for each MIG device. A CUDA context takes more.
 constexpr std::size_t kIdleMib = 64;
 constexpr std::size_t kIdleMibOfMigDevice = 32;
+// An MPS server without clients takes less than kIdleMib, and is the one process of that mode.
+constexpr std::size_t kIdleMibIfExclusive = 8;
 
 // `id` may also name a replica.
 bool IsPartOf(const FoundGpu& gpu, const std::string& id) {
@@ -98,6 +102,13 @@ std::string ProcessOnGpu(const SelftestOptions& options, const FoundGpu& gpu) {
     if (!bytes) return "it is not known who uses it: " + bytes.error().Message();
     mib = *bytes >> 20U;
   }
+  // A pod with an MPS share computes through that server.
+  const bool exclusive =
+      !options.in_pod && !gpu.mig_on && sample &&
+      sample->compute_mode == std::to_underlying(nvml::ComputeMode::kExclusiveProcess);
+  if (exclusive && *mib > kIdleMibIfExclusive) {
+    return fmt::format("a process such as an MPS server has it exclusively, with {} MiB", *mib);
+  }
   if (*mib <= kIdleMib + kIdleMibOfMigDevice * gpu.mig_devices.size()) return "";
   return fmt::format("a process uses {} MiB of its memory", *mib);
 }
@@ -125,7 +136,7 @@ std::optional<CheckResult> FindKnownFault(const SelftestOptions& options, const 
   return std::nullopt;
 }
 
-std::string FindUser(const SelftestOptions& options, const FoundGpu& gpu) {
+std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundGpu& gpu) {
   std::string user;
   if (!options.in_pod) {
     user = PodKnownToPlugin(options, gpu);
@@ -134,10 +145,22 @@ std::string FindUser(const SelftestOptions& options, const FoundGpu& gpu) {
   } else if (config::ProcessEnv("NVIDIA_VISIBLE_DEVICES") == "all") {
     user = "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it";
   }
-  if (!user.empty() || gpu.pci_bus_id.empty()) return user;
+  if (!user.empty()) {
+    const bool may_lack_rights = geteuid() != 0 && user.contains("Permission denied");
+    return CheckResult{Outcome::kSkipped, "", user, may_lack_rights ? "run it as root" : ""};
+  }
+  if (gpu.pci_bus_id.empty() || gpu.IsCalled(options.even_if_used)) return std::nullopt;
   const auto process = AskChild(options.limit, [&] { SendValue(ProcessOnGpu(options, gpu)); });
-  return process.ok() ? process->Text()
-                      : "it is not known who uses it: " + process.error().message();
+  if (!process.ok()) {
+    return CheckResult{Outcome::kSkipped, "",
+                       "it is not known who uses it: " + process.error().message()};
+  }
+  if (process->Text().empty()) return std::nullopt;
+  return CheckResult{
+      Outcome::kSkipped, "", process->Text(),
+      options.in_pod
+          ? ""
+          : fmt::format("if that is only your desktop, add --even-if-used {}", gpu.index)};
 }
 
 }  // namespace ndp::selftest

@@ -1,5 +1,7 @@
 #include "selftest/selftest.h"
 
+#include <algorithm>
+
 #include "selftest/change.h"
 #include "selftest/child.h"
 #include "selftest/device_checks.h"
@@ -25,6 +27,15 @@ bool MayBegin(const SelftestOptions& options, Checklist& list) {
 }
 
 void CheckMachine(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
+  const std::string& name = options.change.empty() ? options.even_if_used : options.change;
+  const auto named =
+      std::ranges::find_if(machine.gpus, [&](const FoundGpu& gpu) { return gpu.IsCalled(name); });
+  if (!name.empty() && named == machine.gpus.end()) {
+    list.Add({Outcome::kFailed, options.change.empty() ? "even-if-used" : "change",
+              "no GPU '" + name + "' has passed its check",
+              "give the index, UUID or PCI address of a GPU that works"});
+    return;
+  }
   if (options.in_pod) {
     // Tegra may have a GPU without NVML.
     return CheckOwnDevices(options, machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus,
@@ -36,7 +47,7 @@ void CheckMachine(const SelftestOptions& options, const FoundMachine& machine, C
               "run `ndp selftest` in a pod that has a GPU, as `helm test` does"});
     return;
   }
-  if (!options.change.empty()) return CheckChanges(options, machine, list);
+  if (!options.change.empty()) return CheckChanges(options, *named, list);
   TemporaryPlugin plugin(options);
   if (const Status started = plugin.Start({}); !started.ok()) {
     list.Add({Outcome::kFailed, "plugin", started.error().message(),

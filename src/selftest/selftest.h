@@ -19,6 +19,7 @@ struct SelftestOptions {
   bool in_pod = false;                      // a pod that has got its GPUs from a plugin
   Duration limit{};                         // of one step
   std::string change;                       // the GPU to reset and divide; empty: none
+  std::string even_if_used;                 // the GPU whose processes do not count
   bool dry_run = false;
   bool is_recorded = false;
 };

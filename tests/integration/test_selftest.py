@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import socket
 import stat
@@ -17,10 +18,10 @@ WITHOUT_RIGHT = ["setpriv", "--bounding-set=-sys_admin"] if CAN_MOUNT else []
 WHERE = "in a container" if CAN_MOUNT else "without a container"
 
 
-def start(node, *args, before=(), driver_root="", env=None):
+def start(node, *args, before=(), driver_root="", env=None, program=BIN / "ndp"):
     (node.dir / "tmp").mkdir(exist_ok=True)
     return subprocess.Popen(
-        [*before, BIN / "ndp", "selftest", f"--driver-root-ctr-path={node.root / driver_root}",
+        [*before, program, "selftest", f"--driver-root-ctr-path={node.root / driver_root}",
          f"--host-root={node.root}", f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
         env=os.environ | {"TMPDIR": str(node.dir / "tmp")} | (env or {}),
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
@@ -108,6 +109,41 @@ def test_a_bad_gpu_fails_alone(node):
     assert results(checks, "GPU 6") == results(checks, "GPU 7") == ["passed", "passed"]
 
 
+def test_a_laptop_gets_a_true_verdict(node):
+    """It has a desktop on its GPU, cannot read the power, and has not run CUDA since its boot."""
+    node.up("pcie-t4", "--gpus", "1")
+    node.sim("set --memory-used 596 --display 1")
+    node.sim("function --function nvmlDeviceGetPowerUsage --error 999")
+    node.remove_device("/dev/nvidia-uvm")
+    checks = selftest(node, status=3)
+    assert checks["GPU 0"].startswith("passed") and "but nvmlDeviceGetPowerUsage" in checks["GPU 0"]
+    assert "nvidia-modprobe -u -c=0" in checks["GPU 0 kernel"]
+    node.add_device("/dev/nvidia-uvm", 508, 0)
+    assert "add --even-if-used 0" in selftest(node, status=3)["GPU 0 kernel"]
+    assert selftest(node, "--even-if-used=0")["GPU 0 kernel"].startswith("passed")
+    assert "no GPU '1'" in selftest(node, "--even-if-used=1", status=1)["even-if-used"]
+    assert start(node, "--even-if-used=0", "--change=0").wait(LIMIT_S) == 2
+    node.sim("function --function nvmlDeviceGetTemperature --error 999")
+    assert selftest(node, status=1)["GPU 0"].startswith("failed: queries of the GPU keep failing")
+
+
+def test_an_idle_mps_server_keeps_its_gpu(node):
+    node.up("pcie-t4", "--gpus", "3")
+    node.sim("set --memory-used 28")
+    node.sim("set --gpu 0 --compute-mode exclusive")
+    node.sim("set --gpu 1 --compute-mode exclusive --memory-used 1")
+    assert results(selftest(node), "kernel") == ["skipped", "passed", "passed"]
+
+
+@needs_root
+def test_root_can_use_a_program_that_only_its_owner_may_start(node):
+    node.up("pcie-t4", "--gpus", "1")
+    program = shutil.copy(BIN / "ndp", node.dir / "ndp")
+    os.chown(program, 1000, 1000)
+    os.chmod(program, 0o744)
+    assert "in a container" in selftest(node, program=program)["GPU 0 kernel"]
+
+
 def test_hangs_end_in_a_verdict(node):
     node.up("pcie-t4", "--gpus", "3")
     node.sim("gpu --gpu 0 --state hung")
@@ -161,11 +197,15 @@ def test_beside_a_plugin_it_leaves_used_gpus_alone(node):
     node.sim("set --gpu 3 --recovery-action 0")
     for gpu in range(4):
         node.sim(f"set --gpu {gpu} --cuda-fault crash")
-    checks = selftest(node, status=1)
+    checks = selftest(node, "--even-if-used=0", status=1)
     assert results(checks, "kernel") == ["skipped"] * 3 + ["failed"] + ["passed"] * 4
     assert "train" in checks["GPU 0 kernel"] and "300 MiB" in checks["GPU 1 kernel"]
     assert "4711, python3" in checks["GPU 2 kernel"] and "79" in checks["GPU 3 kernel"]
     assert len(node.events("registered")) == 1
+
+    node.remove_device("/dev/nvidia-uvm")
+    assert selftest(node, status=1)["GPU 7 kernel"].startswith("failed: pods would not get it: /dev/nvidia-uvm")
+    node.add_device("/dev/nvidia-uvm", 508, 0)
 
     for dry_run in [[], ["--dry-run"]]:
         assert "another GPU plugin runs" in selftest(node, "--change=7", *dry_run, status=1)["change"]
@@ -225,6 +265,16 @@ def test_a_dry_run_changes_nothing(node):
     assert "no GPU '2'" in selftest(node, "--change=2", status=1)["change"]
     for wrong in ["--dry-run", "--timeout=0", "--output=xml"]:
         assert start(node, wrong).wait(LIMIT_S) == 2
+    for flag in ["--change", "--record"]:
+        assert start(node, flag, "").wait(LIMIT_S) == 2
+
+
+def test_a_directory_is_not_taken_for_the_socket_of_the_kubelet(node):
+    """In its parent, the selftest would find no plugin and no pod."""
+    node.up("pcie-t4", "--gpus", "1")
+    done = subprocess.run([BIN / "ndp", "selftest", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}",
+                           f"--kubelet-socket={node.dir}"], capture_output=True, text=True, check=False)
+    assert done.returncode != 0 and "--kubelet-socket" in done.stderr and not node.calls()
 
 
 @pytest.mark.parametrize(("profile", "devices"), [
