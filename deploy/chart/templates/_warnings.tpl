@@ -15,8 +15,10 @@
 {{- if and .Ndp.driverRoot (not $v.nvidiaDriverRoot) }}{{ $more = append $more "mount the node's /" }}{{ end -}}
 {{- if and $changes_gpus $more }}
 Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to {{ list (ternary "set up MIG layouts" "" .Ndp.migLayouts) (ternary "reset GPUs" "" .Ndp.resets) | compact | join " and " }}. See docs/security.md.
+{{- else if and .Ndp.dra $more (not .Ndp.opensDriver) }}
+Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, because DRA needs the driver's files. See docs/security.md.
 {{- else if and .Ndp.hasPods $more }}
-Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to use the node's driver. If the nodes have NVIDIA's container toolkit, avoid this with deviceListStrategy=envvar, and runtimeClassName=nvidia unless that is the default runtime. See docs/migrate.md.
+Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to use the node's driver. If the nodes have NVIDIA's container toolkit, avoid this with deviceListStrategy=envvar, and runtimeClassName=nvidia unless that is the default runtime.{{ if and .Ndp.dra (not $v.nvidiaDriverRoot) }} With DRA the mount stays.{{ end }} See docs/migrate.md.
 {{- end }}
 {{- if and .Ndp.hasPods .Ndp.opensDriver (not (or $v.affinity $v.nodeSelector)) }}
 Privileges: affinity and nodeSelector are both empty, so the pods also run on nodes without a GPU.
