@@ -59,6 +59,7 @@ def discovery():
     kinds = {
         "/api/v1": "Node ServiceAccount",
         "/apis/apps/v1": "DaemonSet",
+        "/apis/resource.k8s.io/v1": "ResourceClaim DeviceClass",
         "/apis/rbac.authorization.k8s.io/v1": "Role RoleBinding ClusterRole ClusterRoleBinding",
         "/apis/admissionregistration.k8s.io/v1": "ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding",
     }
@@ -85,11 +86,16 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=()):
+    def render(values, pod, nodes=(), claims=None):
         daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet", "spec": {"template": {"spec": pod}}}
         answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{NAME}"] = daemonset
         answers["/api/v1/nodes"] = {"apiVersion": "v1", "kind": "NodeList", "items": nodes}
         options = ["--dry-run=server", "--is-upgrade", "--disable-openapi-validation"]
+        if claims is not None:
+            answers["/version"] = {"gitVersion": "v1.36.0"}
+            options.append("--kube-version=1.36.0")
+            listed = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaimList", "items": claims}
+            answers["/apis/resource.k8s.io/v1/resourceclaims"] = listed
         return Release(values, *options, f"--kubeconfig={tmp_path}/config")
 
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
@@ -126,6 +132,19 @@ POOL = {"nodeSelector": {"pool": "a"}}
 def test_an_upgrade_that_loses_gpus_is_refused(upgrade, values, old, named):
     with pytest.raises(AssertionError, match=f"with GPUs: {named}[.] Give them the label"):
         upgrade(values, POD | old, SAFE + LOST)
+
+
+@pytest.mark.parametrize(("volume", "driver", "stays"), [
+    ("plugins-registry", "gpu.nvidia.com", True),
+    ("plugins-registry", "net.example.com", False),
+    ("other", "gpu.nvidia.com", False),
+])
+def test_the_way_back_from_dra_lets_pods_with_claims_end(upgrade, volume, driver, stays):
+    claims = [{"metadata": {"name": "pending"}, "status": {}},
+              {"metadata": {"name": "a"}, "status": {"allocation": {"devices": {"results": [{"driver": driver}]}}}}]
+    release = upgrade({"api": "device-plugin"}, POD | {"volumes": [{"name": volume}]}, claims=claims)
+    assert ("plugins_registry" in json.dumps(release.pod())) == ("dra.enabled: stays on" in release.warnings) == stays
+    assert {"name": "NDP_API", "value": "device-plugin"} in release.pod()["containers"][0]["env"]
 
 
 @pytest.mark.parametrize("values", [{"affinity": None}, {"gfd": {"enabled": True}}])

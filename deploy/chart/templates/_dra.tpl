@@ -4,6 +4,18 @@
 {{ kindIs "bool" $wanted | ternary $wanted (semverCompare ">=1.36.0-0" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 
+{{/* Empty unless the installed pods can serve DRA, and a claim has a GPU. The kubelet ends its pods only through the plugin. */}}
+{{- define "ndp.hasServedClaims" -}}
+{{- $volumes := lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) | dig "spec" "template" "spec" "volumes" list -}}
+{{- $found := false -}}
+{{- if toJson $volumes | contains `"name":"plugins-registry"` -}}
+  {{- range (lookup "resource.k8s.io/v1" "ResourceClaim" "" "").items -}}
+    {{- range dig "status" "allocation" "devices" "results" list . }}{{ $found = or $found (eq .driver "gpu.nvidia.com") }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{ $found | ternary "true" "" }}
+{{- end }}
+
 {{/*
 Sets in .Ndp:
   classes         the specs of the DeviceClasses of this release, by name
@@ -67,12 +79,12 @@ Sets in .Ndp:
 {{- end }}
 
 {{- define "ndp.validateDra" -}}
-{{- $value := .Values.dra.enabled | ternary "dra.enabled" "api" -}}
+{{- $value := or .Values.dra.enabled .Ndp.draForClaims | ternary "dra.enabled" "api" -}}
 {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version -}}
 {{- fail (printf "%s: DRA needs Kubernetes 1.34 or later, and this is %s. With `helm template`, give your version with --kube-version" $value .Capabilities.KubeVersion.Version) -}}
 {{- end -}}
 {{- if not .Values.agent.enabled -}}
-{{- fail (printf "%s: with DRA, the agent publishes the GPUs and reads the claims. Set agent.enabled=true" $value) -}}
+{{- fail (printf "%s: with DRA, the agent publishes the GPUs and reads the claims. Set agent.enabled=true%s" $value (.Ndp.draForClaims | ternary " until the pods with claims have ended" "")) -}}
 {{- end -}}
 {{- range join "," .Values.dra.resources | splitList "," | compact -}}
 {{- if not (include "ndp.isResourceName" .) -}}
@@ -82,6 +94,9 @@ Sets in .Ndp:
 {{- end }}
 
 {{- define "ndp.draWarnings" -}}
+{{- if .Ndp.draForClaims }}
+dra.enabled: stays on, because claims still have GPUs, and their pods could not end without it. Run `helm upgrade` again when they have ended.
+{{- end }}
 {{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
 DRA: before Kubernetes 1.36, nodes with DRA run only pods with claims, and none that asks for nvidia.com/gpu. Run `helm upgrade` again after the cluster's upgrade.
 {{- end }}

@@ -7,6 +7,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   resets        the plugin must be able to run the node's nvidia-smi as root
   driverRoot    the container sees the driver's files on the node
   cdi, dra, mig, mps, volumeMounts   these may be used on some node
+  draForClaims  the values do not ask for DRA, but pods with claims may still need it to end
   draByDefault  nodes without the label nvidia.com/ndp.api may use DRA
   migLayouts    the plugin may change MIG, so it needs privileges and the node's /dev
   devDirectory  the node's /dev, if layouts need it and it is not in the driver root
@@ -23,6 +24,8 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 {{- $api := $v.devicePlugin.env.NDP_API | default $v.api -}}
 {{- $dra_by_default := and $plugin (empty $api | ternary $files.dra (eq $api "dra")) -}}
 {{- $dra := and $plugin (or $v.dra.enabled $dra_by_default) -}}
+{{- $for_claims := and $plugin (not $dra) (eq (include "ndp.hasServedClaims" .) "true") -}}
+{{- $dra = or $dra $for_claims -}}
 {{- $unknown := and $own_files (not $chosen) -}}
 
 {{- /* A container without privileges can get the GPUs only from NVIDIA's runtime. */ -}}
@@ -51,6 +54,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "driverRoot" (or $opens $layouts $resets $dra (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))
       "cdi" (and $plugin (or $unknown $dra (contains "cdi" $strategies)))
       "dra" $dra
+      "draForClaims" $for_claims
       "draByDefault" $dra_by_default
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))
       "mig" (empty $mig | ternary (or $own_files $files.mig $layouts $dra_by_default) (ne $mig "none"))
