@@ -8,11 +8,14 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "config/enum_names.h"
+#include "dra/devices.h"
 
 namespace ndp::dra {
 namespace {
 
 using config::Api;
+
+constexpr char kSeeAgent[] = "see the agent's log; it needs --dra and the API server";
 
 Condition Lacks(const std::string& what, std::string next_step,
                 Reason::Id reason = Reason::kDraUnavailable) {
@@ -39,16 +42,19 @@ std::optional<bool> EnableCdiIn(std::string_view toml) {
 }
 
 // containerd has CDI from 1.7 on, and turns it on by default from 2.0 on. Not set if we cannot
-// tell.
-std::optional<bool> RuntimeHasCdi(std::string_view runtime,
-                                  const std::optional<std::string>& toml) {
+// tell. `is_declared`: the settings say that it has CDI. That wins over a file that it may not
+// read.
+std::optional<bool> RuntimeHasCdi(std::string_view runtime, const std::optional<std::string>& toml,
+                                  bool is_declared) {
   constexpr std::string_view kContainerd = "containerd://";
-  if (runtime.starts_with("docker://")) return std::nullopt;
-  if (!runtime.starts_with(kContainerd)) return true;
+  if (!runtime.starts_with(kContainerd)) {
+    return is_declared || runtime.starts_with("cri-o://") ? std::optional(true) : std::nullopt;
+  }
   runtime.remove_prefix(kContainerd.size());
   if (runtime.starts_with('v')) runtime.remove_prefix(1);
   const bool is_old = runtime.starts_with("1.");
   if (is_old && !runtime.starts_with("1.7.")) return false;
+  if (is_declared) return true;
   if (toml) return EnableCdiIn(*toml).value_or(!is_old);
   return is_old ? std::nullopt : std::optional(true);
 }
@@ -98,6 +104,26 @@ void AddLimits(const config::Settings& settings, const report::DraCluster& clust
   if (settings.health.pre_start_check) {
     limits.emplace_back("health.preStartCheck checks new pods, but not containers that restart");
   }
+  using enum config::DeviceListStrategy;
+  if (settings.plugin.uses(kVolumeMounts) || settings.plugin.uses(kCdiAnnotations)) {
+    limits.emplace_back("containers get CDI devices, whatever deviceListStrategy says");
+  }
+  if (settings.plugin.device_id_strategy == config::DeviceIdStrategy::kIndex) {
+    limits.emplace_back("deviceIDStrategy index has no effect");
+  }
+  if (settings.cdi.features.contains(config::CdiFeature::kEnableCoherentAnnotations)) {
+    limits.emplace_back("the CDI files of claims have no annotations for coherent memory");
+  }
+  if (settings.plugin.kubelet_socket.empty()) {
+    limits.emplace_back("the driver registers although --kubelet-socket is empty");
+  }
+  for (const auto* rules : {&settings.names.gpus, &settings.names.mig}) {
+    for (const config::NameRule& rule : *rules) {
+      if (rule.resource.size() <= kMaxAttributeSize) continue;
+      limits.push_back(fmt::format("pods cannot ask for {}, which has more than {} characters",
+                                   rule.resource, kMaxAttributeSize));
+    }
+  }
   if (settings.dra.evict && cluster.drops_taints) {
     limits.emplace_back("the API server drops taints, so --dra-evict has no effect");
   }
@@ -107,35 +133,35 @@ void AddLimits(const config::Settings& settings, const report::DraCluster& clust
                 .next_step = "if that matters, give this node the api device-plugin"});
 }
 
+// An API server that is away is not a reason to leave DRA.
+ApiChoice AwaitAgent() {
+  return {.conditions = {{.reason = Reason::kSlicesNotPublished,
+                          .message = "the agent does not answer",
+                          .next_step = kSeeAgent}}};
+}
+
 ApiChoice ChooseForDra(const config::Settings& settings, const ApiFacts& facts) {
   if (const auto lack = FindLackOfNode(settings, facts)) return {Api::kDevicePlugin, {*lack}};
   if (!facts.cluster) {
     if (facts.awaits_agent) return {};
-    const char* next_step = "see the agent's log; it needs --dra and the API server";
-    if (!facts.is_open)
-      return {Api::kDevicePlugin, {Lacks("the agent does not answer", next_step)}};
-    // An API server that is away is not a reason to leave DRA.
-    return {.conditions = {{.reason = Reason::kSlicesNotPublished,
-                            .message = "the agent does not answer",
-                            .next_step = next_step}}};
+    if (facts.is_open) return AwaitAgent();
+    return {Api::kDevicePlugin, {Lacks("the agent does not answer", kSeeAgent)}};
   }
   if (const auto lack = FindLackOfCluster(*facts.cluster)) return {Api::kDevicePlugin, {*lack}};
 
   const std::string runtime = OneLine(facts.cluster->container_runtime_version);
-  const std::optional<bool> has_cdi = RuntimeHasCdi(runtime, facts.containerd_config);
-  const char* next_step = "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O";
-  if (has_cdi == false) {
+  const std::optional<bool> has_cdi =
+      RuntimeHasCdi(runtime, facts.containerd_config, settings.plugin.uses_cdi());
+  // A runtime without CDI would start the pods without their GPUs.
+  if (has_cdi != true) {
     return {Api::kDevicePlugin,
-            {Lacks(runtime + " has no CDI, or it is off", next_step, Reason::kNoCdiInRuntime)}};
+            {Lacks(has_cdi.has_value() ? runtime + " has no CDI, or it is off"
+                                       : fmt::format("cannot tell whether {} uses CDI", runtime),
+                   "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O; if the "
+                   "runtime does use CDI, say so with the deviceListStrategy cdi-cri",
+                   Reason::kNoCdiInRuntime)}};
   }
   ApiChoice choice{.api = Api::kDra};
-  if (!has_cdi) {
-    choice.conditions.push_back(
-        {.reason = Reason::kNoCdiInRuntime,
-         .message =
-             fmt::format("cannot tell whether {} uses CDI; if not, pods get no GPU", runtime),
-         .next_step = next_step});
-  }
   AddLimits(settings, *facts.cluster, choice.conditions);
   return choice;
 }
@@ -151,8 +177,12 @@ ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts) {
   ApiChoice choice{.api = Api::kDevicePlugin};
   if (AskedApi(settings, facts.cluster) == Api::kDra) {
     choice = ChooseForDra(settings, facts);
-  } else if (facts.is_open && !facts.cluster && facts.awaits_agent) {
-    choice.api.reset();  // the node may have the label
+  } else if (facts.is_open && !facts.cluster) {  // the node may have the label
+    if (facts.awaits_agent) {
+      choice.api.reset();
+    } else if (facts.has_registry && !settings.cluster.agent_dir.empty()) {
+      choice = AwaitAgent();
+    }
   }
   if (facts.cluster && !facts.cluster->api.empty() && !config::FromName<Api>(facts.cluster->api)) {
     choice.conditions.push_back(

@@ -20,9 +20,9 @@ struct ApiFacts {
   std::optional<report::DraCluster> cluster;  // not set until the agent has written it
   bool awaits_agent = false;                  // it has only just started
   bool is_open = false;                       // State::open
+  bool has_registry = false;
   // The rest matters only if the node is asked for DRA.
   inventory::Platform platform = inventory::Platform::kUnknown;
-  bool has_registry = false;
   std::optional<std::string> containerd_config;  // not set if it cannot be read
 };
 

@@ -23,6 +23,8 @@ constexpr std::size_t kMaxPods = 256;
 constexpr std::string_view kConfigVersion = "resource.nvidia.com/v1beta1";
 constexpr std::string_view kGpuConfig = "GpuConfig";
 constexpr std::string_view kMigConfig = "MigDeviceConfig";
+// Kubernetes never allocates the claim of a bound pod again.
+constexpr std::string_view kDeleteThePod = "delete the pod, so that it gets another device";
 
 Error Invalid(std::string why) { return {Code::kInvalidArgument, std::move(why)}; }
 Error NotYet(std::string why) { return {Code::kUnavailable, std::move(why)}; }
@@ -141,7 +143,9 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
         fmt::format("the pod {} holds {} through the device plugin", holder.pod, device.name));
   }
   if (!is_new) return {};
-  if (row == nullptr) return Invalid(fmt::format("this node does not offer {}", device.name));
+  if (row == nullptr) {
+    return Invalid(fmt::format("this node does not offer {}; {}", device.name, kDeleteThePod));
+  }
   const auto gpu = std::ranges::find(ledger.gpus, target.gpu, &report::GpuReport::uuid);
   if (gpu == ledger.gpus.end() || gpu->occupancy == report::Occupancy::kUnknown) {
     return NotYet(fmt::format("it is not known which pods hold {}", device.name));
@@ -203,7 +207,8 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
     const bool may_come =
         !is_new || ledger.devices.empty() || !conditions.Of(ConditionSource::kMaintenance).empty();
     return Error(may_come ? Code::kUnavailable : Code::kNotFound,
-                 fmt::format("this node does not have {}", device.name));
+                 fmt::format("this node does not have {}; {}{}", device.name,
+                             may_come ? "if it does not come, " : "", kDeleteThePod));
   }
   return {};
 }
@@ -235,12 +240,24 @@ Status AddClaim(const Claim& claim, const inventory::MachineState& machine, Stat
   return {};
 }
 
+void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id, State& state) {
+  // A reboot removes the files, but the kubelet may prepare the claims again.
+  std::erase_if(state.claims, [&](const Claim& claim) {
+    return claim.name.empty() && (claim.boot_id.empty() || claim.boot_id == boot_id) &&
+           std::ranges::count(in_files, claim.uid, &Claim::uid) == 0;
+  });
+  for (const Claim& claim : in_files) {
+    if (state.Find(claim.uid) == nullptr) state.claims.emplace_back(claim).boot_id = boot_id;
+  }
+}
+
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
                                        std::span<const ledger::ClaimedDevice> claims,
                                        bool uses_dra) {
   struct Held {
     Target target;
     bool by_claim = false;
+    std::string foreign_id;
   };
   std::vector<Held> all;
   for (const ledger::ClaimedDevice& claim : claims) {
@@ -248,8 +265,11 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
   }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
-      if (!uses_dra || !IsOwnIdForm(id)) continue;
-      all.push_back({ledger::TargetOf("", StripReplica(id), *in.machine), false});
+      if (uses_dra && IsOwnIdForm(id)) {
+        all.push_back({ledger::TargetOf("", StripReplica(id), *in.machine), false});
+      } else if (uses_dra && in.resources.Find(resource) != nullptr) {
+        all.push_back({.foreign_id = OneLine(id)});
+      }
     }
   }
   std::vector<Condition> conditions;
@@ -264,8 +284,11 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
       conditions.push_back(
           {.target = device.target(resource.name),
            .reason = Reason::kHeldByPod,
-           .message = fmt::format("a pod still holds it through {}, from before the change",
-                                  held->by_claim ? "a claim" : "the device plugin"),
+           .message = held->foreign_id.empty()
+                          ? fmt::format("a pod still holds it through {}, from before the change",
+                                        held->by_claim ? "a claim" : "the device plugin")
+                          : fmt::format("a pod may hold it as {}, from another device plugin",
+                                        held->foreign_id),
            .next_step = "none: it is free when the pod has ended",
            .blocks = true,
            .cause = Cause::kTransition,

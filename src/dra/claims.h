@@ -35,8 +35,13 @@ bool Has(const State& state, const Claim& claim);
 // DRA. Call it under the lock of the file.
 Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state);
 
+// Follows the CDI files of claims that we have not prepared, such as those of NVIDIA's driver. The
+// kubelet does not prepare the claim of a running pod again, so only its file tells of it.
+void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id, State& state);
+
 // Blocks the devices that are in use in a way that the scheduler does not see: through the other
-// API, or by a claim on their GPU or on a part of them.
+// API, or by a claim on their GPU or on a part of them. An id of another device plugin may mean
+// any.
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
                                        std::span<const ledger::ClaimedDevice> claims,
                                        bool uses_dra);

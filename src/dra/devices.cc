@@ -20,8 +20,6 @@ namespace {
 using doc::Value;
 using inventory::Gpu;
 
-constexpr std::size_t kMaxAttributeSize = 64;
-
 // By NVML's numbers.
 constexpr std::string_view kBrands[] = {
     "",          "Quadro",      "Tesla",     "NVS",        "Grid",      "GeForce",
@@ -208,14 +206,36 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
     if (in.machine->links != nullptr) {
       attributes.Set("nvlinkGroup", "int", NvLinkGroup(gpu, *in.machine->links, names));
     }
-    if (gpu.memory_bytes)
-      out.Set("capacity", doc::MapOf({{"memory", Capacity(*gpu.memory_bytes)}}));
+    out.Set("capacity", doc::MapOf({{"memory", Capacity(gpu.memory_bytes.value_or(0))}}));
   }
   out.Set("attributes", attributes.map());
   if (Value taints = TaintsOf(device.target(resource), in, options); !taints.items().empty()) {
     out.Set("taints", std::move(taints));
   }
   return out;
+}
+
+// The scheduler runs a claim's selectors before it looks at taints. If one reads a key that a
+// device lacks, it places the pod on no node at all. So a broken GPU must not lose an attribute.
+void FillGaps(std::vector<Value>& devices) {
+  const std::pair<std::string_view, Value> unknowns[] = {
+      {"addressingMode", doc::MapOf({{"string", "Unknown"}})},
+      {"resource.kubernetes.io/pcieRoot", doc::MapOf({{"string", "Unknown"}})},
+      {"resource.kubernetes.io/numaNode", doc::MapOf({{"int", -1}})}};
+  const auto is_blocked = [](const Value& device) {
+    return std::ranges::any_of(device.At("taints").items(),
+                               [](const Value& taint) { return taint.TextAt("effect") != "None"; });
+  };
+  for (const auto& unknown : unknowns) {
+    const auto has = [&unknown](const Value& device) {
+      return device.At("attributes").Find(unknown.first) != nullptr;
+    };
+    const bool is_usual = std::ranges::any_of(devices, has);
+    for (Value& device : devices) {
+      if (has(device) || !(is_usual || is_blocked(device))) continue;
+      device.Find("attributes")->Set(unknown.first, unknown.second);
+    }
+  }
 }
 
 }  // namespace
@@ -263,7 +283,8 @@ std::vector<GpuNumber> NumberGpus(const inventory::MachineState& machine,
 }
 
 DeviceNames NameDevices(const inventory::MachineState& machine,
-                        const std::vector<GpuNumber>& numbers) {
+                        const std::vector<GpuNumber>& numbers,
+                        const std::map<std::string, std::string>& mig_names) {
   DeviceNames names;
   // A name that is invalid or used twice would cost the whole slice.
   const auto add = [&names](const std::string& uuid, const std::string& name) {
@@ -275,7 +296,12 @@ DeviceNames NameDevices(const inventory::MachineState& machine,
     const std::string name = fmt::format("gpu-{}", entry->number);
     add(gpu.uuid, name);
     for (const inventory::MigDevice& mig : gpu.mig) {
-      if (!mig.profile.empty()) add(mig.uuid, MigName(name, mig));
+      const bool has_place = mig.placement.size > 0;
+      if (const auto last = mig_names.find(mig.uuid); !has_place && last != mig_names.end()) {
+        add(mig.uuid, last->second);
+      } else if (!mig.profile.empty() && (has_place || gpu.present)) {
+        add(mig.uuid, MigName(name, mig));
+      }
     }
   }
   return names;
@@ -304,6 +330,7 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
   }
   std::vector<Value> devices;
   for (auto& [key, device] : sorted) devices.push_back(std::move(device));
+  FillGaps(devices);
   return devices;
 }
 

@@ -2,6 +2,7 @@
 // taints are those of NVIDIA's DRA driver, so that claims for it work. Pure, any thread.
 #pragma once
 
+#include <cstddef>
 #include <map>
 #include <string>
 #include <string_view>
@@ -15,6 +16,8 @@
 
 namespace ndp::dra {
 
+inline constexpr std::size_t kMaxAttributeSize = 64;
+
 // Adds the GPUs that `known` lacks. A GPU gets its minor number at first. It keeps its number when
 // minors or slots change, because a claim has only the name. A replacement inherits the number of
 // its PCI address.
@@ -23,8 +26,10 @@ std::vector<GpuNumber> NumberGpus(const inventory::MachineState& machine,
 
 // By UUID: "gpu-3", "gpu-3-mig-1g10gb-19-0". It also has devices that are not offered.
 using DeviceNames = std::map<std::string, std::string, std::less<>>;
+// `mig_names`: State::mig_names, for the MIG devices of GPUs that the driver no longer shows.
 DeviceNames NameDevices(const inventory::MachineState& machine,
-                        const std::vector<GpuNumber>& numbers);
+                        const std::vector<GpuNumber>& numbers,
+                        const std::map<std::string, std::string>& mig_names = {});
 // Empty if no device has the name.
 std::string UuidOf(const DeviceNames& names, std::string_view name);
 

@@ -127,6 +127,49 @@ attributes:
       "nvidia.com/mig-3g.20gb");
 }
 
+TEST_F(DraNodeTest, ABrokenGpuLacksNoKeyThatASelectorMayRead) {
+  machine_.gpus.resize(2);
+  machine_.gpus[0].addressing_mode = 1;
+  machine_.gpus[1].memory_bytes.reset();
+  machine_.gpus[1].numa_node.reset();
+  const doc::Value broken = Devices()[1];
+  EXPECT_EQ(broken.At("capacity").At("memory").TextAt("value"), "0");
+  EXPECT_EQ(broken.At("attributes").At("addressingMode").TextAt("string"), "Unknown");
+  EXPECT_EQ(broken.At("attributes").At("resource.kubernetes.io/numaNode").TextAt("int"), "-1");
+
+  // No GPU of the node tells that a working one would have it.
+  const auto root_of = [this](std::size_t gpu) {
+    const doc::Value device = Devices()[gpu];
+    return device.At("attributes").At("resource.kubernetes.io/pcieRoot").TextAt("string");
+  };
+  conditions_.Report(ConditionSource::kGpu,
+                     {{.target = {.gpu = "GPU-1"}, .reason = Reason::kGpuLost, .blocks = true}});
+  EXPECT_EQ(root_of(0), "");
+  EXPECT_EQ(root_of(1), "Unknown");
+}
+
+TEST_F(DraNodeTest, AMissingMigDeviceGetsNoWrongName) {
+  machine_.gpus[4].present = false;
+  machine_.gpus[4].mig[1].placement = {};
+  const DeviceNames names =
+      NameDevices(machine_, NumberGpus(machine_, {}), {{"MIG-4-1", "gpu-4-mig-3g20gb-9-4"}});
+  EXPECT_FALSE(names.contains("MIG-4-0"));
+  EXPECT_EQ(names.at("MIG-4-1"), "gpu-4-mig-3g20gb-9-4");
+}
+
+TEST(AdoptClaimsTest, AClaimThatIsKnownOnlyByItsFileGoesWithIt) {
+  const auto claim = [](const char* name, const char* uid, const char* boot) {
+    Claim made{{"ns", name, uid}};
+    made.boot_id = boot;
+    return made;
+  };
+  State state{.claims = {claim("a", "ours", "now"), claim("", "ended", "now"),
+                         claim("", "rebooted", "before"), claim("b", "both", "now")}};
+  AdoptClaims({claim("", "both", ""), claim("", "new", "")}, "now", state);
+  EXPECT_THAT(state.claims, ElementsAre(claim("a", "ours", "now"), claim("", "rebooted", "before"),
+                                        claim("b", "both", "now"), claim("", "new", "now")));
+}
+
 TEST_F(DraNodeTest, LinkedGpusShareAGroupAndDegradedOnesComeLast) {
   machine_.gpus.pop_back();
   conditions_.Report(ConditionSource::kGpu,
@@ -260,14 +303,26 @@ TEST(CheckAnswerTest, TheAgentCannotFillTheFileThroughThePool) {
 TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
   struct Node {
     config::Settings settings;
-    ApiFacts facts{.cluster = report::DraCluster{.usable = true, .kubelet_version = "v1.36.0"},
+    ApiFacts facts{.cluster = report::DraCluster{.usable = true,
+                                                 .kubelet_version = "v1.36.0",
+                                                 .container_runtime_version = "cri-o://1.36.1"},
                    .has_registry = true};
     report::DraCluster& cluster() { return facts.cluster.value(); }
     void Runtime(const char* version, std::optional<std::string> toml = {}) {
       cluster().container_runtime_version = std::string("containerd://") + version;
       facts.containerd_config = std::move(toml);
     }
+    Node& With(config::DeviceListStrategy strategy) {
+      settings.plugin.device_list_strategies = {strategy};
+      return *this;
+    }
+    Node& ByLabel(bool has_registry) {
+      settings.dra.api = Api::kDevicePlugin;
+      facts = {.is_open = true, .has_registry = has_registry};
+      return *this;
+    }
   };
+  using enum config::DeviceListStrategy;
   const std::pair<void (*)(Node&), const char*> cases[] = {
       {[](Node&) {}, "dra"},
       {[](Node& n) { n.cluster().api = "device-plugin"; }, "plugin"},
@@ -283,7 +338,25 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
       {[](Node& n) { n.Runtime("1.6.33"); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.Runtime("1.7.2", "# enable_cdi = true"); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.Runtime("1.7.2", "  enable_cdi=true # yes\r\n"); }, "dra"},
-      {[](Node& n) { n.Runtime("1.7.2"); }, "dra NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("1.7.2"); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.cluster().container_runtime_version = "docker://28.1"; },
+       "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.With(kCdiCri).cluster().container_runtime_version = "docker://28.1"; },
+       "dra"},
+      {[](Node& n) { n.With(kCdiCri).Runtime("1.7.2", "version = 2"); }, "dra"},
+      {[](Node& n) { n.With(kCdiCri).Runtime("1.6.33"); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("2.1.4"); }, "dra"},
+      {[](Node& n) { n.With(kVolumeMounts); }, "dra DraLimited"},
+      {[](Node& n) { n.settings.plugin.device_id_strategy = config::DeviceIdStrategy::kIndex; },
+       "dra DraLimited"},
+      {[](Node& n) { n.settings.cdi.features = {config::CdiFeature::kEnableCoherentAnnotations}; },
+       "dra DraLimited"},
+      {[](Node& n) { n.settings.plugin.kubelet_socket = ""; }, "dra DraLimited"},
+      {[](Node& n) { n.settings.names.mig = {{.resource = std::string(65, 'a')}}; },
+       "dra DraLimited"},
+      {[](Node& n) { n.ByLabel(true); }, "waits SlicesNotPublished"},
+      {[](Node& n) { n.ByLabel(false); }, "plugin"},
+      {[](Node& n) { n.ByLabel(true).settings.cluster.agent_dir = ""; }, "plugin"},
       {[](Node& n) { n.Runtime("2.1.4", "enable_cdi = false"); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.facts = {.awaits_agent = true, .has_registry = true}; }, "waits"},
       {[](Node& n) { n.facts = {.has_registry = true}; }, "plugin DraUnavailable"},

@@ -31,6 +31,7 @@ struct StateFormat {
     io("bootId", claim.boot_id);
     io("devices", claim.devices);
     io("pods", claim.pods);
+    io("inDoubt", claim.in_doubt, claim.in_doubt);
   }
 
   static void Fields(auto& io, doc::Is<GpuNumber> auto& gpu) {
@@ -43,6 +44,7 @@ struct StateFormat {
     io("open", state.open);
     io("gpus", state.gpus);
     io("claims", state.claims);
+    io("migNames", state.mig_names, !state.mig_names.empty());
   }
 };
 

@@ -1,6 +1,7 @@
 // What a node remembers of Dynamic Resource Allocation: the content of `.ndp-claims`. Plain data.
 #pragma once
 
+#include <map>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -32,6 +33,7 @@ struct Claim : ClaimName {
   std::string boot_id;  // of the boot in which it was prepared
   std::vector<ClaimDevice> devices;
   std::vector<report::DraPod> pods;
+  bool in_doubt = false;  // another driver has listened since, and may have got its Unprepare
   bool operator==(const Claim&) const = default;
 };
 
@@ -48,6 +50,8 @@ struct State {
   bool open = false;
   std::vector<GpuNumber> gpus;
   std::vector<Claim> claims;
+  // By UUID. The inventory does not store all that is in the name of a MIG device.
+  std::map<std::string, std::string> mig_names;
 
   const Claim* Find(std::string_view uid) const;
   void Remove(std::string_view uid);
