@@ -1,7 +1,10 @@
 #include "app/front_ends.h"
 
 #include <algorithm>
+#include <ranges>
 #include <utility>
+
+#include "base/ids.h"
 
 namespace ndp::app {
 
@@ -37,13 +40,20 @@ frontend::Holders FrontEnds::holders() const {
 }
 
 // Without resources, the device plugin lists only what pods hold, as Unhealthy. So they can
-// restart, and it leaves the kubelet when the last one has ended.
-resources::Inputs FrontEnds::ForDevicePlugin(const resources::Inputs& in) const {
-  static const resources::Resources none;
+// restart, and it leaves the kubelet when the last one has ended. For pods of another device
+// plugin it must be told which names are ours.
+resources::Inputs FrontEnds::ForDevicePlugin(const resources::Inputs& in) {
+  only_names_.resources.clear();
+  for (const resources::Resource& resource : in.resources.resources) {
+    if (dra_.allows_device_plugin()) break;
+    if (!std::ranges::all_of(std::views::keys(in.pods.Ids(resource.name)), IsOwnIdForm)) {
+      only_names_.resources.push_back({.name = resource.name});
+    }
+  }
   return {.settings = in.settings,
           .machine = in.machine,
           .pods = in.pods,
-          .resources = dra_.allows_device_plugin() ? in.resources : none,
+          .resources = dra_.allows_device_plugin() ? in.resources : only_names_,
           .conditions = in.conditions};
 }
 

@@ -40,11 +40,12 @@ class FrontEnds final : public frontend::FrontEnd {
   Result<report::Preview> Preview(const std::string& resource, int count) const override;
 
  private:
-  resources::Inputs ForDevicePlugin(const resources::Inputs& in) const;
+  resources::Inputs ForDevicePlugin(const resources::Inputs& in);
 
   deviceplugin::DevicePlugin device_plugin_;
   draplugin::DraPlugin dra_;
-  mutable ledger::PodNames names_;  // of both; only used while there are claims
+  resources::Resources only_names_;  // of the last ForDevicePlugin
+  mutable ledger::PodNames names_;   // of both; only used while there are claims
 };
 
 }  // namespace ndp::app

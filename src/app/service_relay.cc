@@ -7,6 +7,7 @@
 #include <optional>
 #include <span>
 #include <string_view>
+#include <tuple>
 #include <utility>
 
 #include "app/app.h"
@@ -14,11 +15,13 @@
 #include "app/handover_writer.h"
 #include "base/log.h"
 #include "draplugin/agent_link.h"
+#include "draplugin/api_gate.h"
 #include "instances/instances.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "report/dra_files.h"
 #include "status/http_server.h"
+#include "store/table.h"
 
 namespace ndp::app {
 namespace {
@@ -60,7 +63,7 @@ class ServiceRelay {
             : directories_.Watch(agent_, [this](os::DirectoryChange, std::string_view name) {
                 Relay(kFromAgent, name, agent_, paths_.agent);
               });
-    handles.push_back(loop_.After(kAgentSilence, [this] { RemoveWordOfEarlierAgent(); }));
+    handles.push_back(loop_.After(kAgentSilence, [this] { EndWordOfEarlierAgent(); }));
     handover_.Sync();
     RelayAll();
     while (!exit_code_) loop_.RunOnce();
@@ -105,11 +108,19 @@ class ServiceRelay {
     }
   }
 
-  // The service keeps the last word over an upgrade and a reboot, so that it keeps its API.
-  void RemoveWordOfEarlierAgent() const {
-    if (!agent_.empty() && os::Identify(agent_ / report::DraCluster::kFile).ok()) return;
-    std::error_code ignored;  // the handover fails too, and says so
-    std::filesystem::remove(paths_.agent / report::DraCluster::kFile, ignored);
+  // The service keeps the last word over an upgrade and a reboot, so that it keeps its API. The
+  // agent of a pod that is set up for DRA may only be waiting for the API server.
+  void EndWordOfEarlierAgent() const {
+    if (!agent_.empty() && (draplugin::HasRegistry(settings_) ||
+                            os::Identify(agent_ / report::DraCluster::kFile).ok())) {
+      return;
+    }
+    const std::filesystem::path word = paths_.agent / report::DraCluster::kFile;
+    const std::filesystem::path claims = paths_.plugins / store::RowOf(store::Id::kClaims).name;
+    if (!os::Identify(word).ok() && !os::Identify(claims).ok()) return;
+    // If this fails, the handover fails too, and says so.
+    std::ignore = os::AtomicWriteFile(
+        word, report::DraFileText(report::DraCluster{.problem = "the pod is not set up for DRA"}));
   }
 
   // Our own answer to /readyz. nullopt: the service answers.

@@ -239,6 +239,14 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
   Leaving leaving =
       StayingIds(served ? server->second->shown() : nullptr, offered, in.pods, resource.name,
                  served ? server->second->unhealthy() : never, deps_.clock.Now());
+  // The node uses DRA, and a pod has a GPU from another device plugin. Only a list makes the
+  // kubelet write that the pod has ended.
+  if (resource.devices.empty() && in.resources.Find(resource.name) != nullptr) {
+    for (const auto& [id, pod] : in.pods.Ids(resource.name)) {
+      if (std::ranges::count(leaving.stay, id, &ListedDevice::id) > 0) continue;
+      leaving.stay.push_back({.id = id, .healthy = false, .reason = Reason::kHeldByPod});
+    }
+  }
   for (ListedDevice& device : leaving.stay) {
     waits_for_pods_ = waits_for_pods_ || device.reason == Reason::kHeldByPod;
     out.devices.push_back(std::move(device));

@@ -51,6 +51,11 @@ std::filesystem::path RegistryOf(const config::Settings& settings) {
   return std::filesystem::path(settings.plugin.socket_dir).parent_path() / "plugins_registry";
 }
 
+bool HasRegistry(const config::Settings& settings) {
+  std::error_code ignored;
+  return std::filesystem::is_directory(RegistryOf(settings), ignored);
+}
+
 ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
                  const instances::Instances& instances, ClaimStore& store, Withheld withheld)
     : context_(std::move(context)),
@@ -62,7 +67,8 @@ ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
 Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
                        inventory::Platform platform, const std::string& socket) {
   wake_at_.reset();
-  dra::ApiChoice choice = Choose(cluster, platform);
+  const bool has_registry = HasRegistry(settings_);
+  dra::ApiChoice choice = Choose(cluster, platform, has_registry);
   Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
   if (choice.api != Api::kDra) opening_since_.reset();
   if (choice.api != Api::kDevicePlugin || !store_.state().open) closing_since_.reset();
@@ -88,7 +94,7 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
     duties.takes_claims = Error(Code::kUnavailable, duties.conditions.back().message);
   }
 
-  if (duties.listens || dra::AskedApi(settings_, cluster) == Api::kDra) {
+  if (has_registry || duties.listens || dra::AskedApi(settings_, cluster) == Api::kDra) {
     Watch();
     if (const std::string rival = FindRival(socket); !rival.empty()) {
       duties.conditions.push_back({.reason = Reason::kOtherPlugin,
@@ -98,6 +104,7 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
       duties.takes_claims = Error(Code::kUnavailable, rival);
       // The kubelet would call either of two DRA drivers, and each would delete the other's slices.
       if (foreign_driver_) duties.listens = duties.publishes = false;
+      duties.beside_driver = foreign_driver_;
     }
   }
   timer_.Cancel();
@@ -106,17 +113,16 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
 }
 
 dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
-                               inventory::Platform platform) {
-  dra::ApiFacts facts{.cluster = cluster, .is_open = store_.state().open, .platform = platform};
+                               inventory::Platform platform, bool has_registry) {
+  dra::ApiFacts facts{.cluster = cluster,
+                      .is_open = store_.state().open,
+                      .has_registry = has_registry,
+                      .platform = platform};
   const bool asked = dra::AskedApi(settings_, cluster) == Api::kDra;
   if (!cluster && (asked || facts.is_open) && !settings_.cluster.agent_dir.empty()) {
     facts.awaits_agent = !Reached(started_ + kAgentPatience);
   }
-  if (asked) {
-    std::error_code ignored;
-    facts.has_registry = std::filesystem::is_directory(RegistryOf(settings_), ignored);
-    facts.containerd_config = ReadContainerdConfig(settings_.common);
-  }
+  if (asked) facts.containerd_config = ReadContainerdConfig(settings_.common);
   return dra::ChooseApi(settings_, facts);
 }
 

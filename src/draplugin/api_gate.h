@@ -24,6 +24,8 @@ inline constexpr Duration kPodsInFlight = std::chrono::seconds(10);
 
 // The kubelet's directory plugins_registry.
 std::filesystem::path RegistryOf(const config::Settings& settings);
+// Whether this process sees it. The chart mounts it only for DRA.
+bool HasRegistry(const config::Settings& settings);
 
 // What this instance may do now.
 struct Duties {
@@ -31,6 +33,7 @@ struct Duties {
   bool lists_devices = true;                                       // through the device plugin
   bool listens = false;                                            // for the kubelet's calls of DRA
   bool publishes = false;
+  bool beside_driver = false;  // another driver for gpu.nvidia.com runs, or has just ended
   Status takes_claims = Error(Code::kUnavailable, "this node does not use DRA now");
   std::vector<Condition> conditions;
 };
@@ -49,7 +52,7 @@ class ApiGate {
 
  private:
   dra::ApiChoice Choose(const std::optional<report::DraCluster>& cluster,
-                        inventory::Platform platform);
+                        inventory::Platform platform, bool has_registry);
   void Watch();
   // Both return what must happen first; empty if it is done.
   std::string Open();

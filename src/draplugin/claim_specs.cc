@@ -57,8 +57,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in) {
   basis.options.naming = cdi::Naming::kUuid;
   // Hooks need NVIDIA's toolkit. Mounts work on every node, so they are the choice when in doubt.
   const auto program = hook_program_.Read(basis.options, driver, host);
-  basis.by_mounts = settings.plugin.uses(config::DeviceListStrategy::kDriverMounts) ||
-                    (!program && !settings.plugin.uses_cdi());
+  basis.by_mounts = settings.plugin.uses(config::DeviceListStrategy::kDriverMounts) || !program;
   cdi::DisableUnknownHooks(program, basis.options);
   basis.extras = cdi::DiscoverExtraClasses({basis.options, driver, host});
   if (basis != basis_ || !error_.empty()) {
@@ -137,6 +136,8 @@ Status ClaimSpecs::Check(const dra::Claim& claim) const {
 }
 
 Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names) {
+  // All that we know of it is from its file, which may have more than we would write.
+  if (claim.name.empty()) return {};
   std::map<std::string, std::string>& written = written_[claim.uid];
   // Without a driver we know no better than the file does.
   if (entries_.empty()) return {};

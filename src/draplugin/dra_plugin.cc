@@ -22,6 +22,7 @@ constexpr Duration kLinksPatience = std::chrono::seconds(3);
 constexpr Duration kPublishPatience = std::chrono::minutes(1);
 // A kubelet that has started prepares the claims of its pods when it reaches the API server.
 constexpr Duration kRebootPatience = std::chrono::minutes(10);
+constexpr Duration kHiddenPoll = std::chrono::seconds(1);
 
 // "pci0000:00"; empty if it is not known.
 std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
@@ -59,12 +60,14 @@ void DraPlugin::Start() {
   store_.Start();
   agent_.Start(settings_.cluster.agent_dir);
   ReadHolders();
+  FollowOtherDriver();
   if (!store_.exists()) return;
   Decide();
   SendHealth(nullptr);
 }
 
 void DraPlugin::Stop() {
+  hidden_timer_.Cancel();
   if (server_ != nullptr) server_->Close();
 }
 
@@ -104,7 +107,27 @@ void DraPlugin::ListHolders() {
   }
 }
 
+// Not at other times: then a file without a claim is one that an instance is about to remove.
+void DraPlugin::FollowOtherDriver() {
+  if (!std::exchange(reads_claim_files_, false) && !duties_.beside_driver) return;
+  // Without it we would never hear that those claims have ended.
+  if (!HasRegistry(settings_)) return;
+  const std::vector<dra::Claim> in_files = ClaimsInCdiFiles(settings_.cdi.spec_dir);
+  if (in_files.empty() && store_.state().claims.empty()) return;
+  const auto follow = [&](dra::State& state) {
+    dra::AdoptClaims(in_files, store_.boot_id(), state);
+    for (dra::Claim& claim : state.claims) {
+      if (duties_.beside_driver && !claim.name.empty()) claim.in_doubt = true;
+    }
+    return Status();
+  };
+  dra::State state = store_.state();
+  std::ignore = follow(state);
+  if (state != store_.state()) reads_claim_files_ = !store_.Change(follow).ok();
+}
+
 void DraPlugin::Decide() {
+  FollowOtherDriver();
   duties_ = gate_.Update(agent_.cluster(),
                          machine_ == nullptr ? inventory::Platform::kUnknown : machine_->platform,
                          server_ == nullptr ? "" : server_->registration().endpoint);
@@ -120,7 +143,38 @@ void DraPlugin::Decide() {
           if (lost || name.empty()) context_.changed();
         });
   }
-  server_->Listen(RegistryOf(settings_));
+  Listen();
+}
+
+// The kubelet sends all calls to the instance that has registered last. So a new one stays hidden
+// while it could not prepare a claim, and an older one is there.
+void DraPlugin::Listen() {
+  const std::filesystem::path registry = RegistryOf(settings_);
+  const bool has_gpus =
+      machine_ != nullptr && (!machine_->gpus.empty() || store_.state().gpus.empty());
+  const bool can_prepare = has_gpus && agent_.cluster() && agent_.cluster()->usable;
+  const bool is_shown = server_->listens() && !server_->is_hidden();
+  const bool hidden = !can_prepare && !is_shown &&
+                      FindNeighbours(registry, server_->registration().endpoint).ndp_shown;
+  server_->Listen(registry, hidden);
+  // Before the first scan, no update would notice that the other one has ended.
+  if (hidden) {
+    hidden_timer_ = context_.loop.After(kHiddenPoll, [this] { Listen(); });
+  } else {
+    hidden_timer_.Cancel();
+  }
+}
+
+std::optional<Condition> DraPlugin::ListenTrouble() const {
+  if (!duties_.listens || server_->listens() || store_.state().claims.empty()) return std::nullopt;
+  return Condition{.reason = Reason::kDraUnavailable,
+                   .message =
+                       "pods with claims cannot end, because the kubelet cannot reach the "
+                       "plugin: " +
+                       server_->registration().last_error,
+                   .next_step =
+                       "keep the kubelet's plugins_registry mounted until they have "
+                       "ended; the chart does so with dra.enabled"};
 }
 
 void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
@@ -146,20 +200,28 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
   add(specs_.Sync(store_.state().claims, device_names_));
   if (const auto trouble = store_.trouble()) add({*trouble});
   if (const auto trouble = PublishTrouble()) add({*trouble});
+  if (const auto trouble = ListenTrouble()) add({*trouble});
   if (conditions.empty() && in.conditions.Of(ConditionSource::kDra).empty()) return;
   in.conditions.Report(ConditionSource::kDra, std::move(conditions));
 }
 
 void DraPlugin::NameDevices(const inventory::MachineState& machine) {
+  const dra::DeviceNames before = device_names_;
   const auto renew = [&](dra::State& state) {
     state.gpus = dra::NumberGpus(machine, std::move(state.gpus));
-    device_names_ = dra::NameDevices(machine, state.gpus);
+    device_names_ = dra::NameDevices(machine, state.gpus, state.mig_names);
+    // Only after a change of our own: two instances may not have seen the same layout yet.
+    if (device_names_ == before || machine.gpus.empty()) return Status();
+    state.mig_names.clear();
+    for (const auto& [uuid, name] : device_names_) {
+      if (name.contains("-mig-")) state.mig_names[uuid] = name;
+    }
     return Status();
   };
   // If they cannot be stored, the numbers are still right until the next boot.
-  dra::State state{.gpus = store_.state().gpus};
+  dra::State state = store_.state();
   std::ignore = renew(state);
-  if (state.gpus != store_.state().gpus && store_.known()) std::ignore = store_.Change(renew);
+  if (state != store_.state() && store_.known()) std::ignore = store_.Change(renew);
 }
 
 // No container runs with such a claim, and its Unprepare may have gone to another driver.
@@ -181,7 +243,8 @@ void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
                       const cdi::Names& /*names*/, const cdi::DriverAccess& /*access*/,
                       bool /*awaits_pods*/) {
   if (preparer_ != nullptr) {
-    preparer_->Update({ledger, in.conditions, device_names_, duties_.takes_claims});
+    preparer_->Update(
+        {ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver});
   }
   if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
   SendHealth(&in);
@@ -227,6 +290,26 @@ void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledge
   if (std::exchange(publish_error_, error) != error) context_.changed();
   const std::string digest = slices.wanted ? report::DigestOf(slices) : "";
   if (std::exchange(digest_, digest) != digest) digest_since_ = now;
+  NoteTaints();
+}
+
+void DraPlugin::NoteTaints() {
+  // An agent that has published nothing, and has no problem, cannot be behind.
+  const std::optional<report::DraCluster>& cluster = agent_.cluster();
+  const bool published =
+      cluster && (cluster->published == digest_ ||
+                  (cluster->published.empty() && cluster->publish_problem.empty()));
+  std::map<std::string, MonoTime> tainted;
+  for (const Offered& device : offered_) {
+    if (device.blocked_by.empty()) continue;
+    if (const auto since = tainted_since_.find(device.uuid); since != tainted_since_.end()) {
+      tainted.insert(*since);
+    } else if (published) {
+      tainted[device.uuid] = context_.clock.Now();
+      context_.changed();  // maintenance may wait for it
+    }
+  }
+  tainted_since_ = std::move(tainted);
 }
 
 std::optional<Condition> DraPlugin::PublishTrouble() const {
@@ -269,18 +352,29 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
 
 std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uuids,
                                                 MonoTime blocked) const {
-  const bool offered =
-      std::ranges::any_of(offered_, [&](const Offered& each) { return uuids.contains(each.uuid); });
-  return offered ? blocked + kPodsInFlight : MonoTime();
+  MonoTime end;
+  for (const Offered& device : offered_) {
+    if (!uuids.contains(device.uuid)) continue;
+    // The wait has an end, so that a GPU can be reset while the API server is away.
+    const MonoTime latest = blocked + kPublishPatience;
+    const auto since = tainted_since_.find(device.uuid);
+    const MonoTime tainted =
+        since == tainted_since_.end() ? latest : std::clamp(since->second, blocked, latest);
+    end = std::max<MonoTime>(end, tainted + kPodsInFlight);
+  }
+  return end;
 }
 
 Status DraPlugin::Ready() const {
   if (!duties_.chosen) return Error(Code::kUnavailable, "waiting for the agent");
+  // A rollout then keeps the old pod, through which those claims can end.
+  if (const auto trouble = ListenTrouble()) return Error(Code::kUnavailable, trouble->message);
   if (!uses_dra()) return {};
   if (!duties_.listens) return duties_.takes_claims;
   if (!publish_error_.empty()) return Error(Code::kUnavailable, publish_error_);
   const report::RegistrationReport& registration = server_->registration();
   if (registration.registered == true) return {};
+  if (server_->is_hidden()) return Error(Code::kUnavailable, "waiting for the driver");
   return Error(
       Code::kUnavailable,
       fmt::format("{} is not registered: {}", report::kDraDriver,

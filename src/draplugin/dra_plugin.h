@@ -62,12 +62,16 @@ class DraPlugin final : public frontend::FrontEnd {
   };
 
   void Decide();
+  void Listen();
+  void FollowOtherDriver();
   void NameDevices(const inventory::MachineState& machine);
   void ForgetClaimsOfEarlierBoots();
   void ListHolders();
   void Publish(const resources::Inputs& in, const ledger::Ledger& ledger);
+  void NoteTaints();
   void SendHealth(const resources::Inputs* in);
   std::optional<Condition> PublishTrouble() const;
+  std::optional<Condition> ListenTrouble() const;
 
   const os::PartContext context_;
   const config::Settings& settings_;
@@ -80,6 +84,8 @@ class DraPlugin final : public frontend::FrontEnd {
   std::unique_ptr<Server> server_;
   std::unique_ptr<Preparer> preparer_;
   std::unique_ptr<os::DirectoryWatch> cdi_watch_;
+  os::EventLoop::Handle hidden_timer_;
+  bool reads_claim_files_ = true;  // at the start, and beside another driver
 
   std::shared_ptr<const inventory::MachineState> machine_;  // null before the first Check
   dra::DeviceNames device_names_;
@@ -94,6 +100,7 @@ class DraPlugin final : public frontend::FrontEnd {
   std::string digest_;  // of the slices that the agent was given; empty if it was given none
   MonoTime digest_since_;
   std::string publish_error_;
+  std::map<std::string, MonoTime> tainted_since_;  // at the API server, by UUID
 };
 
 }  // namespace ndp::draplugin

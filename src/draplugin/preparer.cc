@@ -44,7 +44,7 @@ void Preparer::Take(Call call) {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
     // While the node was down, the claim may have been allocated again.
-    if (IsComplete(stored) && stored->boot_id == deps_.store.boot_id()) {
+    if (IsComplete(stored) && stored->boot_id == deps_.store.boot_id() && !stored->in_doubt) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
@@ -60,7 +60,7 @@ void Preparer::Update(const Node& node) {
     const auto pending = next++;
     if (pending->call.prepare) Advance(pending, [&](Wait& wait) { return Prepare(wait, node); });
   }
-  RefreshPods(node);
+  RefreshClaims(node);
   deps_.agent.Flush();
 }
 
@@ -157,8 +157,11 @@ Result<dra::Claim> Preparer::Unprepare(const std::string& uid) {
 }
 
 // The kubelet prepares a shared claim only for its first pod. The others matter when a device is
-// blocked: they get events, and a reset waits for them.
-void Preparer::RefreshPods(const Node& node) {
+// blocked: they get events, and a reset waits for them. And only the agent can tell whether a claim
+// in doubt has ended.
+void Preparer::RefreshClaims(const Node& node) {
+  const std::optional<report::DraCluster>& cluster = deps_.agent.cluster();
+  const bool settles_doubt = !node.beside_driver && cluster && cluster->usable;
   const dra::State state = deps_.store.state();
   std::erase_if(refreshes_, [&](const auto& entry) {
     if (state.Find(entry.first) != nullptr) return false;
@@ -173,7 +176,8 @@ void Preparer::RefreshPods(const Node& node) {
             node.conditions.Blocking(ledger::TargetOf("", device.uuid, *node.ledger.machine));
         return why != nullptr && !why->target.gpu.empty();
       });
-      if (blocked && IsComplete(&claim) && deps_.clock.Now() >= refresh.next) {
+      if ((blocked || (claim.in_doubt && settles_doubt)) && IsComplete(&claim) &&
+          deps_.clock.Now() >= refresh.next) {
         refresh.request = deps_.agent.Ask(claim);
       }
       continue;
@@ -181,15 +185,30 @@ void Preparer::RefreshPods(const Node& node) {
     const auto answer = deps_.agent.TakeAnswer(refresh.request);
     if (!answer.ok()) continue;
     refresh = {.next = deps_.clock.Now() + kRefreshPause};
-    const auto now = dra::CheckAnswer(claim, *answer, claim.pool, /*allows_admin_access=*/true);
-    if (!now.ok() || now->pods.empty() || now->pods == claim.pods) continue;
-    // After a failure, the next answer tries again.
-    std::ignore = deps_.store.Change([&](dra::State& stored) {
-      const auto same = std::ranges::find(stored.claims, claim.uid, &dra::Claim::uid);
-      if (same != stored.claims.end()) same->pods = now->pods;
-      return Status();
-    });
+    TakeRefresh(claim, *answer, settles_doubt && claim.in_doubt);
   }
+}
+
+void Preparer::TakeRefresh(const dra::Claim& claim, const report::DraAnswer& answer,
+                           bool settles_doubt) {
+  const auto now = dra::CheckAnswer(claim, answer, claim.pool, /*allows_admin_access=*/true);
+  const bool is_used = now.ok() && !now->pods.empty() && dra::Has(deps_.store.state(), *now);
+  if (!settles_doubt && (!is_used || now->pods == claim.pods)) return;
+  if (!is_used) {
+    log::Info("forgetting a claim that has ended under another driver", {{"uid", claim.uid}});
+  }
+  // After a failure, the next answer tries again.
+  std::ignore = deps_.store.Change([&](dra::State& stored) {
+    const auto same = std::ranges::find(stored.claims, claim.uid, &dra::Claim::uid);
+    if (same == stored.claims.end()) return Status();
+    if (is_used) {
+      same->pods = now->pods;
+      if (settles_doubt) same->in_doubt = false;
+    } else if (same->in_doubt) {  // else it was prepared again meanwhile
+      stored.claims.erase(same);
+    }
+    return Status();
+  });
 }
 
 }  // namespace ndp::draplugin

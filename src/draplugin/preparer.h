@@ -38,6 +38,7 @@ class Preparer {
     const Conditions& conditions;
     const dra::DeviceNames& names;
     const Status& takes_claims;  // that are new
+    bool beside_driver = false;  // see Duties
   };
   void Update(const Node& node);
 
@@ -65,7 +66,8 @@ class Preparer {
   Result<dra::Claim> Prepare(Wait& wait, const Node& node);
   Result<dra::Claim> Lookup(Wait& wait);
   Result<dra::Claim> Unprepare(const std::string& uid);
-  void RefreshPods(const Node& node);
+  void RefreshClaims(const Node& node);
+  void TakeRefresh(const dra::Claim& claim, const report::DraAnswer& answer, bool settles_doubt);
 
   const Deps deps_;
   std::list<Pending> pending_;

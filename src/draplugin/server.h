@@ -36,10 +36,12 @@ class Server {
   ~Server();
 
   // Opens a socket with a new name, or puts it back if it was deleted.
-  void Listen(const std::filesystem::path& directory);
+  // `hidden`: only other instances find it, not the kubelet.
+  void Listen(const std::filesystem::path& directory, bool hidden);
   // The kubelet then leaves us. Calls that are under way still get their answers.
   void Close();
   bool listens() const;
+  bool is_hidden() const;
 
   void SetHealth(std::vector<dra::DeviceHealth> devices);
   const report::RegistrationReport& registration() const;
@@ -53,8 +55,9 @@ class Server {
 
 // The other plugins for gpu.nvidia.com that listen in plugins_registry.
 struct Neighbours {
-  bool ndp = false;     // another instance
-  std::string foreign;  // the socket of another program
+  bool ndp = false;        // another instance
+  bool ndp_shown = false;  // one whose socket is not hidden
+  std::string foreign;     // the socket of another program
 };
 // `own`: the name of our socket. Removes those of instances that were killed.
 Neighbours FindNeighbours(const std::filesystem::path& directory, const std::string& own);

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import time
 
 import pytest
 from simdra import DRA, Call, Dra, fields, results, text
@@ -73,7 +74,7 @@ def test_a_claim_gets_its_gpus_and_gives_them_back(node):
     assert "prepared claims: 1" in doctor.stdout
 
     assert "the claim ns/a still holds gpu-2" in dra.refusal("b", "gpu-1", "gpu-2")
-    assert "does not offer gpu-3" in dra.prepare("b", "gpu-3")
+    assert "does not offer gpu-3; delete the pod" in dra.prepare("b", "gpu-3")
     waiting = dra.call("Prepare", "b")
     dra.answer(b={"results": results("gpu-2")})
     for _ in range(2):
@@ -231,6 +232,44 @@ def test_two_instances_share_the_claims(node):
     eventually(lambda: not old.cdi_file(winner).exists(), "its file is gone")
 
 
+def test_a_new_instance_takes_no_calls_from_an_old_one_until_it_can_work(node):
+    old, _ = serve(node)
+
+    def hidden():
+        return eventually(lambda: list(old.registry.glob(".ndp-*")), "its socket is hidden from the kubelet")
+
+    new = Dra(node, "agent2")
+    (new.agent / "dra-cluster.json").unlink()
+    new.start("--api=dra")
+    eventually(lambda: "waiting for the agent" in new.plugin.get("/readyz")[1], "it waits")
+    assert hidden() and list(old.registry.glob("*.sock")) == [old.socket]
+    new.say()
+    new.register()
+    new.plugin.stop()
+
+    node.sim("driver gone")
+    new.start("--api=dra", "--fail-on-init-error=false")
+    eventually(lambda: new.plugin.conditions(), "it has tried the driver")
+    assert hidden() and list(old.registry.glob("*.sock")) == [old.socket]
+    # Alone, it must let pods end.
+    old.plugin.kill()
+    new.register()
+    new.unprepare("a")
+
+
+def test_the_mig_devices_of_a_missing_gpu_keep_their_names(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.partition(1, "1g.10gb*2")
+    dra = Dra(node)
+    dra.serve("--dra-evict", config={})
+    names = set(dra.devices())
+    dra.plugin.stop()
+    node.sim("gpu", "--gpu", "1", "--remove")
+    dra.serve("--dra-evict", config={})
+    assert set(dra.devices()) == names and len(names) == 3
+    assert dra.taints() == {name: ["gpu-lost=:NoExecute"] for name in names - {"gpu-0"}}
+
+
 def test_a_lost_file_loses_no_claim(node):
     dra, plugin = serve(node)
     dra.prepare("a", "gpu-1")
@@ -272,6 +311,21 @@ def test_mig_devices_have_nvidias_names_and_a_layout_waits_for_claims(node):
     assert "1g.10gb" in profiles(node)[0]
     dra.unprepare("a")
     eventually(lambda: list(dra.devices()) == ["gpu-0-mig-7g80gb-0-0"] and not dra.taints(), "the layout changes")
+
+
+@pytest.mark.long
+def test_a_layout_waits_until_the_scheduler_has_had_the_taint(node):
+    dra, plugin = serve(node, gpus=1, config={})
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    smi = Smi(node)
+    dra.say(published="earlier slices", publishProblem="timeout")
+    node.write_config(own(node, on("7g.80gb: 1")))
+    eventually(dra.taints, "the plugin wants the taint")
+    # Claims in flight get 10 s, and nothing shows that those have passed.
+    time.sleep(12)
+    assert not smi.calls() and "gpu-0" in dra.devices() and plugin.conditions("SlicesNotPublished")
+    dra.say()
+    eventually(smi.calls, "the layout begins")
 
 
 @pytest.mark.long

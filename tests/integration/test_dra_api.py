@@ -1,5 +1,7 @@
 """Which API a node uses, and that no GPU goes through both. Each change waits 10 s for pods on their way."""
 
+import contextlib
+import json
 import os
 import shutil
 import socket
@@ -23,12 +25,35 @@ def healthy(node):
     return {each["id"] for each in node.resources().get(GPU, {}).get("devices", []) if each["health"] == "Healthy"}
 
 
+@contextlib.contextmanager
+def listening(node, path="plugins_registry/gpu.nvidia.com-reg.sock"):
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(node.dir / ".rival"))
+        listener.listen(1000)
+        os.rename(node.dir / ".rival", node.dir / path)
+        yield
+
+
+def prepare_as_nvidia(dra, uid, device):
+    text = (f"---\ncdiVersion: 0.5.0\nkind: k8s.gpu.nvidia.com/claim\ndevices:\n    - name: {uid}-{device}\n"
+            "      containerEdits:\n        env:\n            - CUDA_MPS_PIPE_DIRECTORY=/tmp/nvidia-mps\n")
+    dra.cdi_file(uid).parent.mkdir(exist_ok=True)
+    dra.cdi_file(uid).write_text(text)
+    return text
+
+
+def claims(plugin):
+    return [gpu.get("claims", []) for gpu in plugin.status()["gpus"]]
+
+
 def test_a_node_that_lacks_something_keeps_the_device_plugin(node):
     dra = up(node, usable=False, problem="the API server has no resource.k8s.io/v1")
     plugin = dra.start("--api=dra", config={})
     until_condition(plugin, "DraUnavailable", "no resource.k8s.io/v1")
     dra.say(kubeletVersion="v1.33.5")
     until_condition(plugin, "DraUnavailable", "v1.33.5")
+    dra.say(containerRuntimeVersion="containerd://1.7.26")
+    until_condition(plugin, "NoCdiInRuntime", "keeps the device plugin", "cannot tell")
     (node.root / "etc/containerd").mkdir(parents=True)
     (node.root / "etc/containerd/config.toml").write_text("version = 2\n")
     dra.say(containerRuntimeVersion="containerd://1.7.27")
@@ -38,6 +63,81 @@ def test_a_node_that_lacks_something_keeps_the_device_plugin(node):
     node.wait_for(allocatable=3)
     assert len(node.lists()) == 1 and plugin.get("/readyz")[0] == 200
     assert not list(dra.registry.iterdir()) and not list(node.kubelet_dir.glob(".ndp-claims*")) and not dra.devices()
+
+
+def test_an_administrator_can_say_that_the_runtime_has_cdi(node):
+    dra = up(node, containerRuntimeVersion="containerd://1.7.27-k3s1")
+    plugin = dra.serve("--device-list-strategy=cdi-cri")
+    assert dra.prepare("a", "gpu-0") == prepared("a", "gpu-0") and not plugin.conditions(blocks=True)
+    assert "hooks" not in dra.cdi_file("a").read_text()  # the node has no toolkit
+
+
+def test_claims_that_nvidias_driver_has_prepared_hold_their_gpus(node):
+    dra = up(node)
+    text = prepare_as_nvidia(dra, "theirs", "gpu-1")
+    plugin = dra.serve()
+    assert claims(plugin) == [[], ["theirs"], []]
+    assert "the claim theirs still holds gpu-1" in dra.refusal("a", "gpu-1")
+    assert dra.cdi_file("theirs").read_text() == text
+    dra.unprepare("theirs")
+    assert dra.prepare("a", "gpu-1") == prepared("a", "gpu-1") and not dra.cdi_file("theirs").exists()
+
+
+@pytest.mark.long
+def test_the_device_plugin_waits_for_nvidias_driver_and_its_claims(node):
+    dra = up(node)
+    prepare_as_nvidia(dra, "ends", "gpu-0")
+    with listening(node):
+        plugin = dra.start()
+        assert until_condition(plugin, "OtherPlugin")["blocks"]
+        node.wait_for(capacity=3, allocatable=0)
+        prepare_as_nvidia(dra, "stays", "gpu-1")
+        dra.cdi_file("ends").unlink()
+    eventually(lambda: healthy(node) == {node.uuid(0), node.uuid(2)}, "the free GPUs are offered", pause=0.1)
+    dra.register()
+    dra.unprepare("stays")
+    node.wait_for(allocatable=3)
+
+
+@pytest.mark.long
+def test_claims_that_have_ended_under_another_driver_are_forgotten(node):
+    dra = up(node)
+    plugin = dra.serve()
+    for uid, device in ("ended", "gpu-0"), ("runs", "gpu-1"):
+        dra.prepare(uid, device)
+    with listening(node):
+        eventually(lambda: not dra.socket.exists(), "it leaves")
+    dra.register()
+    dra.answer(ended={"error": "not found"}, runs={"results": results("gpu-1")})
+    eventually(lambda: claims(plugin) == [[], ["ns/runs"], []], "only the claim that runs is left")
+    assert dra.prepare("new", "gpu-0") == prepared("new", "gpu-0") and not dra.cdi_file("ended").exists()
+    assert dra.prepare("runs") == prepared("runs", "gpu-1")
+
+
+def test_a_pod_that_cannot_end_claims_is_not_ready(node):
+    dra = up(node)
+    dra.serve()
+    dra.prepare("a", "gpu-0")
+    dra.plugin.stop()
+    dra.registry.rmdir()
+    plugin = dra.start()
+    until_condition(plugin, "DraUnavailable", "pods with claims cannot end")
+    eventually(lambda: "cannot end" in plugin.get("/readyz")[1], "it is not ready")
+
+
+@pytest.mark.long
+def test_a_pod_of_another_device_plugin_blocks_all_gpus_until_it_ends(node):
+    node.kubelet_dir.mkdir()
+    entry = {"PodUID": "old", "ContainerName": "main", "ResourceName": GPU, "DeviceIDs": {"-1": ["nvidia0"]}}
+    (node.kubelet_dir / "kubelet_internal_checkpoint").write_text(
+        json.dumps({"Data": {"PodDeviceEntries": [entry], "RegisteredDevices": {}}, "Checksum": 0}))
+    dra = up(node)
+    plugin = dra.serve()
+    assert list(dra.taints().values()) == [HELD] * 3 and plugin.conditions("HeldByPod", "nvidia0")
+    assert not healthy(node)
+    node.do("release", pod="old", keep_checkpoint=True)
+    eventually(lambda: not dra.taints(), "the kubelet writes that the pod has ended", 120, pause=0.1)
+    assert dra.prepare("a", "gpu-0") == prepared("a", "gpu-0")
 
 
 @pytest.mark.long
@@ -107,12 +207,10 @@ def test_of_two_instances_only_one_hands_out_gpus(node):
     newer = Dra(node, "agent2")
     (newer.agent / "dra-cluster.json").unlink()
     newer.start()
-    newer.register()
     eventually(lambda: "waiting for the agent" in newer.plugin.get("/readyz")[1], "it waits")
-    call = newer.call("Prepare", "a")
     newer.say(api="dra")
-    newer.answer(a={"results": results(free)})
-    assert call.outcomes() == {"a": prepared("a", free)} and not healthy(node)
+    newer.register()
+    assert newer.prepare("a", free) == prepared("a", free) and not healthy(node)
     eventually(lambda: newer.devices() and newer.taints() == new.taints(), "both agree")
 
     claimed = new.devices()[free]["attributes"]["uuid"]["string"]
@@ -127,10 +225,7 @@ def test_of_two_instances_only_one_hands_out_gpus(node):
 def test_it_gives_out_nothing_beside_nvidias_plugins(node, rival):
     dra = up(node)
     plugin = dra.serve()
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(node.dir / ".rival"))
-        listener.listen()
-        os.rename(node.dir / ".rival", node.dir / rival)
+    with listening(node, rival):
         assert until_condition(plugin, "OtherPlugin")["blocks"]
         if "registry" in rival:
             eventually(lambda: not dra.socket.exists() and not dra.read("slices")["wanted"], "it leaves")
