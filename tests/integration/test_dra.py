@@ -317,15 +317,14 @@ def test_mig_devices_have_nvidias_names_and_a_layout_waits_for_claims(node):
 def test_a_layout_waits_until_the_scheduler_has_had_the_taint(node):
     dra, plugin = serve(node, gpus=1, config={})
     node.sim("function --function nvmlEventSetWait_v2 --error timeout")
-    smi = Smi(node)
     dra.say(published="earlier slices", publishProblem="timeout")
     node.write_config(own(node, on("7g.80gb: 1")))
     eventually(dra.taints, "the plugin wants the taint")
     # Claims in flight get 10 s, and nothing shows that those have passed.
     time.sleep(12)
-    assert not smi.calls() and "gpu-0" in dra.devices() and plugin.conditions("SlicesNotPublished")
+    assert profiles(node) == [None] and plugin.conditions("SlicesNotPublished")
     dra.say()
-    eventually(smi.calls, "the layout begins")
+    eventually(lambda: profiles(node) == [["7g.80gb"]], "the layout changes", pause=0.5)
 
 
 @pytest.mark.long

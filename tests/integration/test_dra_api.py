@@ -32,6 +32,7 @@ def listening(node, path="plugins_registry/gpu.nvidia.com-reg.sock"):
         listener.listen(1000)
         os.rename(node.dir / ".rival", node.dir / path)
         yield
+        (node.dir / path).unlink()
 
 
 def prepare_as_nvidia(dra, uid, device):
