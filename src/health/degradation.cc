@@ -65,8 +65,8 @@ constexpr DegradedCheck kUncorrectableEcc{
     Remedy::kReset};
 constexpr DegradedCheck kLeftoverMemory{
     Reason::kLeftoverMemory, &Reactions::leftover_memory,
-    "end the process that nvidia-smi shows on the node; if it shows none: ndp reset <GPU>; if it "
-    "is meant to run, set health.degraded.leftoverMemory to ignore"};
+    "run nvidia-smi on the node and end the process that is in no pod; if there is none: ndp reset "
+    "<GPU>; if it is meant to run, set health.degraded.leftoverMemory to ignore"};
 constexpr DegradedCheck kVgpuUnlicensed{
     Reason::kVgpuUnlicensed, &Reactions::vgpu_license,
     "read the log of nvidia-gridd; check its token, and that it reaches the licence server"};
@@ -82,6 +82,8 @@ bool SlowedForHeat(std::uint64_t reasons) {
 }
 
 std::string JudgeHeat(std::uint64_t reasons, const DegradationContext& context) {
+  // A power brake also sets the bit for heat, on a GPU that is cool.
+  if ((reasons & nvml::abi::kClocksPowerBrake) != 0) return "";
   const bool unusual = !context.desktop_card || context.peer_stays_cool;
   return unusual && SlowedForHeat(reasons) ? "the driver slows the GPU down because it is hot" : "";
 }
@@ -93,10 +95,10 @@ std::string JudgeUntrainedLinks(const ProbeResult& probe, const DegradationConte
   return bad ? "the node has NVSwitches, but no NVLink is up" : "";
 }
 
-std::string JudgeLeftover(const ProbeResult& probe, const DegradationContext& context) {
+std::string JudgeLeftover(const ProbeResult& probe) {
   const nvml::UseSample& use = probe.sample.use;
-  if (!context.unused || !MuchMemoryInUse(use) || probe.display_active == true) return "";
-  return fmt::format("{:.0f} GiB of its memory are in use, but no pod holds the GPU",
+  if (!MuchMemoryInUse(use) || probe.display_active == true) return "";
+  return fmt::format("{:.0f} GiB of its memory have stayed in use without a pod",
                      use.memory_used_mib.value_or(0) / 1024.0);
 }
 
@@ -132,11 +134,7 @@ bool StaysCool(const nvml::HealthSample& sample) {
   return sample.use.load_percent > 0U && !SlowedForHeat(sample.clock_reasons.value_or(0));
 }
 
-bool Degradation::OnUsed() {
-  const std::string reason = Reason(kLeftoverMemory.reason).name();
-  differing_.erase(reason);
-  return record_.findings.erase(reason) != 0;
-}
+void Degradation::OnUsed() { differing_.erase(Reason(kLeftoverMemory.reason).name()); }
 
 void Degradation::OnReset() {
   for (const auto& [reason, message] : record_.findings) differing_[reason] = 1 - kPollsInARow;
@@ -163,9 +161,10 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
        left_out ? "its peers are in an NVLink fabric, but this GPU has none" : "");
   if (const auto lanes = JudgeLanes(probe, context)) Note(kPcieLinkNarrow.reason, *lanes);
   Note(kPcieReplays.reason, JudgeReplays(probe, now));
-  Note(kHardwareSlowdown.reason, JudgeSlowdown(sample.clock_reasons.value_or(0)));
-  Note(kThermalSlowdown.reason, JudgeHeat(sample.clock_reasons.value_or(0), context));
-  Note(kLeftoverMemory.reason, JudgeLeftover(probe, context));
+  const std::uint64_t reasons = sample.clock_reasons.value_or(0) & ~context.usual_clock_reasons;
+  Note(kHardwareSlowdown.reason, JudgeSlowdown(reasons));
+  Note(kThermalSlowdown.reason, JudgeHeat(reasons, context));
+  if (context.unused) Note(kLeftoverMemory.reason, JudgeLeftover(probe));
   // A guest gets its licence some time after the boot.
   Note(kVgpuUnlicensed.reason,
        sample.vgpu_licensed == false ? "the vGPU has no licence, so NVIDIA slows it down" : "");

@@ -28,9 +28,10 @@ struct DegradationContext {
   bool nvlinks_off = false;                        // MIG mode may have turned them off
   bool node_has_nvswitch = false;
   bool peer_in_fabric = false;
-  bool desktop_card = false;     // it may run at its temperature limit by design
-  bool peer_stays_cool = false;  // under load
-  bool unused = false;           // no pod holds it, and nothing else is meant to use its memory
+  bool desktop_card = false;              // it may run at its temperature limit by design
+  bool peer_stays_cool = false;           // under load
+  std::uint64_t usual_clock_reasons = 0;  // healthy GPUs of the model have them too
+  bool unused = false;  // no pod holds it, and nothing else is meant to use its memory
 };
 
 // Whether more memory is in use than an idle MPS server, a desktop or monitoring takes.
@@ -48,8 +49,8 @@ class Degradation {
   void OnSample(const nvml::HealthSample& sample);
   // A reset may not have helped, so the findings stay. But one good poll now ends each of them.
   void OnReset();
-  // A pod holds the GPU, or may hold it. Returns whether that ends a finding.
-  bool OnUsed();
+  // A pod holds the GPU, or may hold it. Memory that was found left over is still there.
+  void OnUsed();
 
   const DegradedRecord& record() const { return record_; }
   std::vector<Condition> conditions(const std::string& uuid,

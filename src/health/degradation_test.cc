@@ -67,17 +67,23 @@ TEST_F(DegradationTest, HeatCountsOnADesktopCardOnlyBesideACoolOne) {
   EXPECT_EQ(After(3), "ThermalSlowdown");
 }
 
+TEST_F(DegradationTest, APowerBrakeIsNotHeat) {
+  probe_.sample.clock_reasons = 0xA0;
+  EXPECT_EQ(After(3), "HardwareSlowdown");
+}
+
 TEST_F(DegradationTest, MemoryMustStayInUseForThreePollsWithoutAPod) {
   context_.unused = true;
   probe_.sample.use.memory_used_mib = 1023;
   EXPECT_EQ(After(9), "");
   probe_.sample.use.memory_used_mib = 14800;
   EXPECT_EQ(After(2), "");
-  EXPECT_FALSE(gpu_.OnUsed()) << "a pod that came and went between two polls";
+  gpu_.OnUsed();  // a pod that came and went between two polls
   EXPECT_EQ(After(2), "");
   EXPECT_EQ(After(1), "LeftoverMemory");
-  EXPECT_TRUE(gpu_.OnUsed());
-  EXPECT_EQ(After(3), "LeftoverMemory");
+  gpu_.OnUsed();
+  context_.unused = false;
+  EXPECT_EQ(After(9), "LeftoverMemory") << "a new pod does not free it";
   probe_.sample.use.memory_used_mib = 0;
   EXPECT_EQ(After(1), "");
 }

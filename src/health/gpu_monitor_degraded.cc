@@ -14,18 +14,36 @@ bool IsDesktopCard(const inventory::Gpu& gpu) {
   return gpu.brand && std::ranges::count(kBrands, *gpu.brand) != 0;
 }
 
+// The reasons for a slowdown that DCGM's diagnostic accepts on these models.
+std::uint64_t UsualClockReasons(const inventory::Gpu& gpu) {
+  switch (gpu.pci_id >> 16U) {
+    case 0x1DF6:  // V100S
+      return nvml::abi::kClocksSoftwareThermal;
+    case 0x1E30:  // Quadro RTX 6000 and 8000
+      return nvml::abi::kClocksSoftwareThermal | nvml::abi::kClocksHardwareThermal |
+             nvml::abi::kClocksHardwareSlowdown;
+    default:
+      return 0;
+  }
+}
+
+// The system may use such a GPU's memory too, as a file cache for example.
+bool SharesMemory(const inventory::Gpu& gpu) {
+  if (gpu.addressing_mode) return gpu.addressing_mode == nvml::abi::kAddressingAts;
+  // Drivers before 580 do not tell the mode.
+  constexpr std::string_view kWithGrace[] = {"GH200", "GB200", "GB300", "GB10"};
+  return std::ranges::any_of(kWithGrace,
+                             [&](std::string_view name) { return gpu.model().contains(name); });
+}
+
 }  // namespace
 
 void GpuMonitor::SetUnused(const std::set<std::string>& uuids) {
-  bool changed = false;
   for (auto& [uuid, gpu] : gpus_) {
-    // On the others the system has a part of the memory: as a file cache on a GH200, for example.
-    const bool own_memory = platform_ == inventory::Platform::kNvml &&
-                            gpu->seen.addressing_mode != nvml::abi::kAddressingAts;
-    gpu->unused = own_memory && uuids.contains(uuid);
-    if (!gpu->unused && gpu->degradation.OnUsed()) changed = true;
+    gpu->unused =
+        uuids.contains(uuid) && platform_ == inventory::Platform::kNvml && !SharesMemory(gpu->seen);
+    if (!gpu->unused) gpu->degradation.OnUsed();
   }
-  if (changed) Changed();
 }
 
 void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
@@ -48,6 +66,7 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
                              .nvlinks_off = gpu.seen.mig_enabled(),
                              .node_has_nvswitch = has_nvswitch_,
                              .desktop_card = IsDesktopCard(gpu.seen),
+                             .usual_clock_reasons = UsualClockReasons(gpu.seen),
                              .unused = gpu.unused};
   for (const auto& peer : std::views::values(gpus_)) {
     if (!peer->present || peer->seen.name != gpu.seen.name) continue;

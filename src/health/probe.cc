@@ -123,7 +123,9 @@ bool ProbeResult::lost() const { return failure && failure->needs_reset(); }
 bool ProbeResult::fails_queries() const {
   int failed = 0;
   for (const nvml::Failure& each : sample.failures) {
-    if (each.of_gpu()) failed += each.call == "nvmlDeviceGetTemperature" ? 2 : 1;
+    const bool basic =
+        each.call == "nvmlDeviceGetTemperature" || each.call == "nvmlDeviceGetMemoryInfo";
+    if (each.of_gpu()) failed += basic ? 2 : 1;
   }
   return failed >= 2;
 }
@@ -137,9 +139,8 @@ ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth dep
   }
   result.uuid = identity->uuid;
   if (depth == Depth::kCheap) return result;
-  // The driver may refuse this for a GPU in MIG mode.
   auto memory = driver.UsedMemory(pci_bus_id);
-  if (!memory && !memory.error().unsupported() && !memory.error().no_permission()) {
+  if (!memory && (memory.error().needs_reset() || memory.error().driver_gone())) {
     result.failure = std::move(memory).error();
     return result;
   }
@@ -149,7 +150,7 @@ ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth dep
     return result;
   }
   result.sample = *std::move(sample);
-  if (!memory && memory.error().no_permission()) {
+  if (!memory && !memory.error().unsupported()) {
     result.sample.failures.push_back(std::move(memory).error());
   }
   return result;

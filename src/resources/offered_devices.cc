@@ -26,7 +26,9 @@ std::string MigResourceName(std::string profile) {
 }
 
 std::string NextStep(const nvml::Failure& failure) {
-  return failure.no_permission() ? std::string(nvml::kMigMonitorPrivilege) : "";
+  return failure.no_permission() ? std::string(nvml::kMigMonitorPrivilege)
+                                 : "run nvidia-smi on the node, and look for NVRM messages in the "
+                                   "kernel log; if the error stays, drain and reboot the node";
 }
 
 using Layouts = std::map<std::string, std::set<unsigned>>;  // and the indices of their GPUs

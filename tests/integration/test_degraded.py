@@ -127,7 +127,13 @@ def test_memory_is_left_over_only_if_nothing_is_meant_to_use_it(node):
     node.do("release", pod=pods[node.uuid(4)])
     stays({4})
     assert "29 GiB" in plugin.conditions(reason="LeftoverMemory")[0]["message"]
+    node.allocate(2, pod="next")
+    stays({4})
+    node.sim("set --gpu 4 --memory-used 0")
+    stays(set())
     (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{ damaged")
+    eventually(lambda: plugin.conditions(reason="CheckpointUnreadable"), "the holders are unknown")
+    node.sim("set --gpu 4 --memory-used 30000")
     stays(set())
 
 

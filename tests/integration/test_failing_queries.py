@@ -50,6 +50,18 @@ def test_errors_of_all_gpus_and_errors_that_are_not_of_a_gpu_cost_none(node):
     assert all(each["healthy"] == 4 for each in node.lists())
 
 
+def test_memory_that_cannot_be_read_costs_a_gpu_only_beside_a_good_one(node):
+    plugin = node.serve("pcie-t4", 4, config=CONFIG)
+    fail(node, None, "MemoryInfo", "--error operating-system")
+    settle(node, plugin, set(), 4)
+    fail(node, None, "MemoryInfo")
+    settle(node, plugin, {(gpu, "DriverError") for gpu in range(4)}, 4)
+    assert all(each["healthy"] == 4 for each in node.lists())
+    node.sim("clear")
+    fail(node, 2, "MemoryInfo")
+    plugin.until_unhealthy(node.uuid(2), "DriverError", "nvmlDeviceGetMemoryInfo")
+
+
 @pytest.mark.parametrize(("vgpu", "blocks"), [(-1, True), (1, False)])
 def test_the_only_gpu_is_to_blame_unless_it_is_virtual(node, vgpu, blocks):
     node.up("pcie-t4", "--gpus", "1")

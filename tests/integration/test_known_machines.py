@@ -59,6 +59,18 @@ HEALTHY = {
         {"gpus": cards(1, "NVIDIA GH200 480GB", 97871, "9.0", 9, addressingMode=2), "links": {"ports": 18}},
         ["set --memory-used 20000"],
     ),
+    "GH200 with a driver before 580": (
+        {"gpus": cards(1, "NVIDIA GH200 480GB", 97871, "9.0", 9), "links": {"ports": 18}},
+        ["set --memory-used 20000", *failing("--missing", "AddressingMode")],
+    ),
+    # DCGM's diagnostic accepts these reasons for a slowdown on these models.
+    "V100S and Quadro RTX 6000 under load": (
+        {
+            "gpus": cards(1, "Tesla V100S-PCIE-32GB", 32510, "7.0", 5, pciId=0x1DF610DE)
+            + cards(1, "Quadro RTX 6000", 24576, "7.5", 6, first=1, pciId=0x1E3010DE)
+        },
+        ["set --load 100 --clock-reasons 32", "set --gpu 1 --clock-reasons 104"],
+    ),
     "GB10 without memory of its own": ({"gpus": cards(1, "NVIDIA GB10", 0, "12.1", 10)}, []),
     "GB200 with all flags false": ("gb200", ["set --fabric-health 170"]),
     "guest with one H100 and no fabric": ({"gpus": cards(1, "NVIDIA H100 80GB HBM3", 81559, "9.0", 9)}, []),
@@ -144,6 +156,7 @@ def test_broken_machines_have_their_condition(node, name):
     machine, commands, wanted = BROKEN[name]
     plugin, gpus = run(node, machine, commands)
     simmachine.settle(node, plugin, wanted, gpus)
+    assert all(each.get("nextStep") for each in plugin.conditions())
 
 
 def test_the_docs_have_the_number_of_faults_found():

@@ -3,6 +3,7 @@
 The dumps belong to other projects, so they are not in this one. CI has them beside its clone.
 """
 
+import os
 import pathlib
 import re
 
@@ -17,13 +18,15 @@ FILES = [
     for file in sorted(DUMPS.glob("*/*"))
     if file.suffix == ".xml" or "NVSMI LOG" in file.read_text(errors="replace")
 ]
-pytestmark = pytest.mark.skipif(not DUMPS.is_dir(), reason=f"no dumps of real machines in {DUMPS}")
+# A CI that has the directory above them must not lose these tests silently.
+EXPECTED = DUMPS.is_dir() or (os.environ.get("CI") == "true" and DUMPS.parent.is_dir())
+pytestmark = pytest.mark.skipif(not EXPECTED, reason=f"no dumps of real machines in {DUMPS}")
 
 # All others are healthy. An empty set is a fault that ndp misses.
 BROKEN = {
     "a10-remap-pending": {(0, "RowRemapPending")},
     "8xh100-power-brake": {(gpu, "HardwareSlowdown") for gpu in range(8)},
-    "8xh100-one-power-brake": {(2, "HardwareSlowdown"), (2, "ThermalSlowdown")},
+    "8xh100-one-power-brake": {(2, "HardwareSlowdown")},
     "8x4090-addressing-mode-error": set(),
 }
 
@@ -52,6 +55,7 @@ def place_pods(node, busy):
 
 
 def test_all_dumps_are_there():
+    assert DUMPS.is_dir(), f"CI has no {DUMPS}, so ndp was NOT tested against the dumps of real machines"
     assert len(FILES) >= 39 and BROKEN.keys() <= {file.stem for file in FILES}
 
 
