@@ -2,12 +2,15 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <thread>
 #include <utility>
 
 #include "app/commands.h"
 #include "app/handover.h"
+#include "base/text.h"
 #include "cdi/memory_limits.h"
 #include "inventory/selection.h"
+#include "maintenance/reset_programs.h"
 #include "resources/build.h"
 #include "status/config_diff.h"
 
@@ -29,6 +32,24 @@ std::vector<status::ConfigDiff::MigChange> MigChanges(const maintenance::MigPlan
                     .waits_for = maintenance::HoldersOf(targets, ledger, names)});
   }
   return list;
+}
+
+// Reads all of /proc, so it is not for the event loop.
+void NameGpuUsers(const config::Common& common, const inventory::MachineState& machine,
+                  status::ConfigDiff& diff) {
+  for (const status::ConfigDiff::MigChange& change :
+       diff.mig.value_or(std::vector<status::ConfigDiff::MigChange>())) {
+    const inventory::Gpu* gpu = machine.FindUuid(change.gpu);
+    if (gpu == nullptr) continue;
+    auto programs = maintenance::FindGpuUsers({common.driver_root_ctr_path, common.host_root},
+                                              gpu->device_nodes);
+    if (!programs) return;
+    std::erase_if(*programs, maintenance::IsPersistenceDaemon);
+    if (programs->empty()) continue;
+    diff.warnings.push_back(
+        fmt::format("these programs have GPU {} open, and may hold up its change: {}", change.index,
+                    Join(*programs, "; ")));
+  }
 }
 
 Result<LiveConfig::Preview> TryFile(const LiveConfig& live, const status::ControlRequest& file) {
@@ -62,7 +83,15 @@ void Commands::AnswerDiffs(bool at_once) {
     return;
   for (const auto& [file, answer] : std::exchange(diffs_, {})) {
     const auto diff = DiffConfig(file);
-    answer(diff.ok() ? Result<status::ControlAnswer>(*diff) : diff.error());
+    if (!diff.ok() || !diff->mig) {
+      answer(diff.ok() ? Result<status::ControlAnswer>(*diff) : diff.error());
+      continue;
+    }
+    std::thread([diff = *diff, reply = answer, common = settings().common,
+                 machine = deps_.ledger.machine, loop = deps_.loop.poster()]() mutable {
+      NameGpuUsers(common, *machine, diff);
+      loop.Post([diff, reply = std::move(reply)] { reply(status::ControlAnswer(diff)); });
+    }).detach();
   }
   deps_.machine.ReadMigSetups(settings().mig.on());
   diff_timer_.Cancel();

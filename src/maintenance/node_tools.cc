@@ -45,6 +45,22 @@ Result<unsigned> CapabilityMajor(const os::HostFs& host, const os::HostFs& devic
   return config.major;
 }
 
+// The advice if nvidia-smi says that the GPU is in use. See Processes and FindGpuUsers.
+std::string HowToFree(const std::string& pci_bus_id, const std::vector<std::string>& processes,
+                      const std::optional<std::vector<std::string>>& programs) {
+  std::vector<std::string> advice, others = programs.value_or(std::vector<std::string>());
+  const std::string turn_off = "run `nvidia-smi -i " + pci_bus_id + " -pm 0` on the node";
+  if (std::erase_if(others, IsPersistenceDaemon) > 0) {
+    advice.push_back("nvidia-persistenced has not let go: " + turn_off + ", or stop that service");
+  }
+  if (!processes.empty())
+    advice.push_back("end these processes: " + OneLine(Join(processes, "; ")));
+  if (!others.empty()) advice.push_back("these programs have the GPU open: " + Join(others, "; "));
+  if (!advice.empty()) return Join(advice, "; ");
+  const std::string guess = "stop GPU monitoring such as dcgm-exporter, and unload nvidia_drm";
+  return programs ? guess : guess + "; if nvidia-persistenced runs, " + turn_off;
+}
+
 }  // namespace
 
 Result<NvidiaSmi> NodeTools::FindSmi() const {
@@ -66,6 +82,7 @@ void NodeTools::Describe(ResetPlan& plan) const {
   }
   const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
   for (const std::string& program : programs.value_or(std::vector<std::string>())) {
+    if (persistence.value_or(false) && IsPersistenceDaemon(program)) continue;
     const std::string line = "a process uses the GPU: " + program.substr(0, program.find(',') + 1);
     const auto is_named = [&](const std::string& each) { return each.starts_with(line); };
     if (std::ranges::none_of(plan.obstacles, is_named)) {
@@ -113,10 +130,8 @@ Status NodeTools::ResetGpu() {
   Status result = smi.Reset();
   if (result.ok() || result.error().code() != Code::kUnavailable) return result;
   const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
-  if (!programs || programs->empty()) return result;
-  return Error(
-      Code::kUnavailable,
-      result.error().message() + "; these programs have the GPU open: " + Join(*programs, "; "));
+  return Error(Code::kUnavailable, result.error().message() + "; " +
+                                       HowToFree(place_.pci_bus_id, smi.Processes(), programs));
 }
 
 Status NodeTools::EndIdleMps() { return MpsServers{place_.driver_root, place_.mps_pipe}.EndIdle(); }

@@ -25,6 +25,7 @@ namespace fs = std::filesystem;
 constexpr char kSmi[] = "nvidia-smi";
 constexpr char kResetOption[] = "--gpu-reset";
 // Exit codes, from its manual.
+constexpr int kSmiInvalidArgument = 2;
 constexpr int kSmiNotSupported = 3;
 constexpr int kSmiNoPermission = 4;
 // Feature discovery and mps-control-daemon open the driver for a moment now and then.
@@ -157,7 +158,15 @@ Result<std::string> NvidiaSmi::Run(const std::vector<std::string>& arguments) co
   if (output.status.code == kSmiNoPermission || output.text.starts_with("chroot:")) {
     return Error(Code::kPermissionDenied, text + "; " + config::HowToMakePrivileged(deployment_));
   }
-  if (output.status.code == kSmiNotSupported) {
+  if (output.text.contains("reset criterion")) {
+    return Error(Code::kUnsupported,
+                 text +
+                     "; if the node has NVSwitches, start nvidia-fabricmanager; otherwise drain "
+                     "and reboot the node");
+  }
+  // Its checks before a reset end with various codes, but begin with the same words.
+  if (output.status.code == kSmiNotSupported || output.status.code == kSmiInvalidArgument ||
+      output.text.contains("GPU Reset couldn't")) {
     return Error(Code::kUnsupported, text + "; drain and reboot the node instead");
   }
   const bool in_use = ToLower(output.text).contains("in use");
@@ -187,15 +196,7 @@ Status NvidiaSmi::Reset() const {
   for (int tries = 1;; ++tries) {
     const auto reset = Run({kResetOption});
     if (reset.ok()) return CheckConfirmed(*reset);
-    if (reset.error().code() != Code::kUnavailable) return reset.error();
-    if (tries == kResetTries) {
-      const std::string processes = OneLine(Join(Processes(), "; "));
-      return Error(Code::kUnavailable,
-                   reset.error().message() +
-                       (processes.empty()
-                            ? "; stop GPU monitoring such as dcgm-exporter, and unload nvidia_drm"
-                            : "; end these processes: " + processes));
-    }
+    if (reset.error().code() != Code::kUnavailable || tries == kResetTries) return reset.error();
     std::this_thread::sleep_for(kResetPause);
   }
 }
@@ -205,8 +206,7 @@ std::string NvidiaSmi::ResetCommand() const { return Join(command_, " ") + " " +
 std::optional<std::vector<std::string>> FindGpuUsers(const std::vector<fs::path>& roots,
                                                      const std::vector<std::string>& device_nodes) {
   // A reset makes these let go. The kernel keeps 15 characters of a name.
-  constexpr std::string_view kLetGo[] = {"ndp", "nvidia-persiste", "nv-fabricmanage",
-                                         "nvidia-cuda-mps"};
+  constexpr std::string_view kLetGo[] = {"ndp", "nv-fabricmanage", "nvidia-cuda-mps"};
   for (const fs::path& root : roots) {
     const os::HostFs proc(root / "proc");
     // Only the node's own PID namespace has the kernel's threads.
@@ -229,6 +229,10 @@ std::optional<std::vector<std::string>> FindGpuUsers(const std::vector<fs::path>
     return users;
   }
   return std::nullopt;
+}
+
+bool IsPersistenceDaemon(const std::string& program) {
+  return program.ends_with(", nvidia-persiste");
 }
 
 Result<std::vector<std::string>> MpsServers::FindIdle() const {

@@ -25,7 +25,7 @@ class NvidiaSmi {
   Status SetPersistence(bool on) const;
   // "4711, python3". Without MPS servers. Monitoring programs do not show here.
   std::vector<std::string> Processes() const;
-  // An error says what to do about it. Its code is kInternal if the reset may have begun.
+  // The error is kInternal if the reset may have begun, and kUnavailable if the GPU is in use.
   Status Reset() const;
   std::string ResetCommand() const;
 
@@ -41,6 +41,8 @@ class NvidiaSmi {
 // "4711, dcgm-exporter". Nullopt if none of the roots has the /proc of the node.
 std::optional<std::vector<std::string>> FindGpuUsers(
     const std::vector<std::filesystem::path>& roots, const std::vector<std::string>& device_nodes);
+// For one of those. It lets go when persistence mode is turned off.
+bool IsPersistenceDaemon(const std::string& program);
 
 // An MPS server stays after its last client, and keeps all GPUs of its resource open.
 struct MpsServers {

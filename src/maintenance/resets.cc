@@ -198,6 +198,13 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
   if (const Status allowed = CheckRequest(facts, gpu); !allowed.ok()) {
     obstacles.push_back(allowed.error().message());
   }
+  const auto lacks_links = [](const Condition& each) { return each.reason == Reason::kNoNvLinks; };
+  if (gpu.compute_capability && gpu.compute_capability->first == kAmpereCapability &&
+      FindCondition(facts.conditions, gpu.uuid, lacks_links) != nullptr) {
+    obstacles.emplace_back(
+        "no NVLink is up, so the fabric manager may not run; without it, this GPU can only be "
+        "reset together with the others; start nvidia-fabricmanager");
+  }
   if (!facts.resets.ok()) obstacles.push_back(facts.resets.error().message());
   const std::string pods = HoldersOf({{.gpu = gpu.uuid}}, facts.ledger, facts.names);
   if (!pods.empty()) obstacles.push_back("it would wait for " + pods);

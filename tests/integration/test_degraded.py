@@ -131,6 +131,7 @@ def test_memory_is_left_over_only_if_nothing_is_meant_to_use_it(node):
     stays({4})
     node.sim("set --gpu 4 --memory-used 0")
     stays(set())
+    node.do("release", pod="next")
     (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{ damaged")
     eventually(lambda: plugin.conditions(reason="CheckpointUnreadable"), "the holders are unknown")
     node.sim("set --gpu 4 --memory-used 30000")

@@ -8,6 +8,7 @@ from simnode import GPU, eventually
 from simservice import Service, start_service
 from test_agent import EVENTS, agent
 from test_agent_labels import label, labels, start
+from test_reset import show_process
 
 __all__ = ["agent"]
 
@@ -69,7 +70,11 @@ def test_free_instances_change_and_held_ones_wait(node):
     held = {*node.allocate(1, MIG + "2g.20gb", pod="old", init=True)["devices"]}
     eventually(lambda: plugin.status()["gpus"][0]["inUse"], "the plugin sees the pod")
     wanted = own(node, on("3g.40gb: 1, 1g.20gb: 2"))
+    show_process(node, 2, "kthreadd")
+    show_process(node, 40, "nv-hostengine", "/dev/nvidia0")
+    show_process(node, 41, "nvidia-persiste", "/dev/nvidia0")
     plan = diff(node, wanted)
+    assert "may hold up its change: 40, nv-hostengine" in " ".join(plan.split()) and "persiste" not in plan
     assert ("GPU 0: keep 3g.40gb at 4; destroy 1g.10gb at 2, 1g.10gb at 3; create 1g.20gb at 2; "
             "later destroy 2g.20gb at 0; later create 1g.20gb at 0 (waits for pod old)") in plan
     assert "mig-1g.20gb: new, 2 devices" in plan and not CHANGES & set(node.calls())

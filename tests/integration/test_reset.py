@@ -213,6 +213,37 @@ def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):
     assert "cannot see" not in said(node, "4", "--dry-run", ok=True)
 
 
+def test_a_dry_run_names_the_fabric_manager_for_an_a100_without_links(node):
+    node.up("dgx-a100", "--gpus", "2")
+    node.sim("set --nvlinks-down 12")
+    Smi(node)
+    node.start_kubelet()
+    plugin = node.start_plugin(config={"health": {"polling": {"interval": "200ms"}}})
+    until(plugin, reason="NoNvLinks", gpu=node.uuid(0))
+    assert "start nvidia-fabricmanager" in said(node, "0", "--dry-run")
+
+
+@pytest.mark.long
+def test_a_refusal_names_the_persistence_daemon_if_it_has_not_let_go(node):
+    node.up("pcie-t4", "--gpus", "1")
+    _, smi = without_kubelet(node)
+    show_process(node, 2, "kthreadd")
+    show_process(node, 41, "nvidia-persiste", "/dev/nvidia0")
+    broken = 'case $3 in --query-gpu*) echo "[Unknown Error]"; exit 0; esac\n'
+    smi.script.write_text(smi.script.read_text().replace("cd ", broken + "cd ", 1))
+    assert "41, nvidia-persiste" in said(node, "0", "--dry-run")
+    refusal = said(node, "0")
+    assert "nvidia-persistenced has not let go" in refusal and "dcgm-exporter" not in refusal
+
+
+# The exit code, the words of the real program, and ndp's advice.
+REFUSALS = [
+    (4, "Insufficient Permissions", "privileged"),
+    (2, "GPU Reset couldn't progress because the specified devices do not meet the reset criterion", "fabricmanager"),
+    (1, "GPU Reset couldn't run because fabric state could not be determined: Unknown Error", "node instead"),
+]
+
+
 @pytest.mark.long
 def test_automatic_resets_that_nvidia_smi_refuses_do_not_count(node):
     node.up("pcie-t4", "--gpus", "1")
@@ -221,17 +252,17 @@ def test_automatic_resets_that_nvidia_smi_refuses_do_not_count(node):
     node.kubelet_dir.mkdir(exist_ok=True)  # without a kubelet, a reset waits for no admission
     smi = Smi(node)
     working = smi.script.read_text()
-    refuse = '[ "$3" = --gpu-reset ] && echo "Insufficient Permissions" && exit 4\n'
-    smi.script.write_text(working.replace("cd ", refuse + "cd ", 1))
     config = {"health": {"recovery": {"autoReset": True, "holdOff": "1ms"}}}
-    for attempts in 1, 2:
+    for attempts, (code, words, advice) in enumerate(REFUSALS, 1):
+        refuse = f'[ "$3" = --gpu-reset ] && echo "{words}" && exit {code}\n'
+        smi.script.write_text(working.replace("cd ", refuse + "cd ", 1))
         plugin = node.start_plugin(config=config)
         eventually(lambda n=attempts: smi.calls().count("-pm 1") >= n, "it has tried")
-        until(plugin, "privileged", reason="ResetFailed")
+        until(plugin, advice, reason="ResetFailed")
         plugin.stop()
     smi.script.write_text(working)
     plugin = node.start_plugin(config=config)
-    eventually(lambda: "GPU was reset" in plugin.log(), "the third attempt works")
+    eventually(lambda: "GPU was reset" in plugin.log(), "the next attempt works")
 
 
 @pytest.mark.long
@@ -244,7 +275,7 @@ def test_a_gpu_that_another_program_has_open_keeps_its_fault(node):
         monitor = elsewhere.start_plugin()
         eventually(lambda: monitor.status()["driver"]["open"], "it has the driver open")
         node.xid(3, 48)
-        assert "stop GPU monitoring" in said(node, "3")
+        assert "have the GPU open: 40, nv-hostengine" in said(node, "3")
         assert monitor.process.poll() is None
     until(plugin, "In use", "40, nv-hostengine", reason="ResetFailed")
     assert smi.has_persistence(3) and plugin.conditions(reason="Xid48", remedy="reset")
