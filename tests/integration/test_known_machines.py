@@ -64,12 +64,13 @@ HEALTHY = {
         ["set --memory-used 20000", *failing("--missing", "AddressingMode")],
     ),
     # DCGM's diagnostic accepts these reasons for a slowdown on these models.
-    "V100S and Quadro RTX 6000 under load": (
-        {
-            "gpus": cards(1, "Tesla V100S-PCIE-32GB", 32510, "7.0", 5, pciId=0x1DF610DE)
-            + cards(1, "Quadro RTX 6000", 24576, "7.5", 6, first=1, pciId=0x1E3010DE)
-        },
-        ["set --load 100 --clock-reasons 32", "set --gpu 1 --clock-reasons 104"],
+    "V100S under load": (
+        {"gpus": cards(1, "Tesla V100S-PCIE-32GB", 32510, "7.0", 5, pciId=0x1DF610DE)},
+        ["set --load 100 --clock-reasons 32"],
+    ),
+    "Quadro RTX 6000 under load": (
+        {"gpus": cards(1, "Quadro RTX 6000", 24576, "7.5", 6, pciId=0x1E3010DE)},
+        ["set --load 100 --clock-reasons 104"],
     ),
     "GB10 without memory of its own": ({"gpus": cards(1, "NVIDIA GB10", 0, "12.1", 10)}, []),
     "GB200 with all flags false": ("gb200", ["set --fabric-health 170"]),
