@@ -226,6 +226,11 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
         facts.plugin.absent
             ? "check that the plugin runs: kubectl ndp"
             : "remove the cause that the event names. The kubelet tries again within 90 seconds";
+    if (found.detail.contains("not supported")) {
+      answer.next_step =
+          "a claim cannot be changed: delete the pod and the claim, which keep the GPU, and create "
+          "them again without what the event names";
+    }
   } else if (problem.contains("no runtime for") || problem.contains("RuntimeHandler") ||
              problem.contains("failed to find runtime handler")) {
     answer.text = fmt::format("node {} does not have the runtime of its RuntimeClass \"{}\"", node,
@@ -296,6 +301,13 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts) {
       .next_step =
           "delete the pod, so that its replacement gets another GPU. Then repair "
           "this one; `kubectl ndp` says how"};
+  for (const PodClaim& claim : facts.claims) {
+    if (claim.object.At("status").At("reservedFor").items().size() < 2) continue;
+    answer.next_step = fmt::format(
+        "delete all pods of the claim {} before new ones start, because it keeps its GPU until "
+        "then. Then repair this GPU; `kubectl ndp` says how",
+        claim.name);
+  }
   const std::string uid = facts.pod.At("metadata").TextAt("uid");
   if (facts.plugin.report) answer.details = FaultTexts(*facts.plugin.report, uid);
   if (answer.details.empty() && WaitsForPod(facts)) return std::nullopt;
@@ -368,8 +380,19 @@ bool NamesAllHolders(const report::NodeReport& plugin) {
          });
 }
 
+bool ForgetsItsClaims(const PodFacts& facts) {
+  return !facts.claims.empty() && RequestOf(facts.pod).empty() &&
+         std::ranges::all_of(ContainersOf(facts.pod), [](const doc::Value& container) {
+           return container.At("resources").At("claims").items().empty();
+         });
+}
+
 Answer Runs(const PodFacts& facts) {
   const std::string pod = PodName(facts.pod), node = NodeOf(facts.pod);
+  if (ForgetsItsClaims(facts)) {
+    return {.text = "it has a claim, but no container uses it, so none has a GPU",
+            .next_step = "name the claim in the container, under resources.claims"};
+  }
   Answer answer{.text = fmt::format("it runs on node {}, and nothing is wrong with its GPU", node),
                 .next_step = fmt::format("if it sees no GPU: kubectl exec {} -- nvidia-smi", pod)};
   const std::vector<ReceivedDevice> devices = ReceivedDevices(facts);

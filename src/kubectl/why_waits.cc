@@ -182,6 +182,12 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   }
   const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
   Answer answer = ExplainClaimObjects(facts);
+  if (answer.text.empty() && message.contains("CEL runtime error")) {
+    answer.text = "a selector of its claims fails for some device";
+    answer.next_step =
+        "correct the selector, or let it check first that the attribute exists; "
+        "`kubectl get resourceslices -o yaml` shows the attributes";
+  }
   if (answer.text.empty() && facts.fleet) {
     answer = facts.claims.empty()
                  ? Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty())

@@ -103,3 +103,32 @@ def test_why_a_pod_waits(fleet):
     assert f"no node has 1 {GPU} free" in why(fleet)
     fleet.api.refuse = {"resource.k8s.io": 403}
     assert "the scheduler finds no node for it and its claims" in why(fleet, "one")
+
+
+def test_mistakes_and_faults_with_claims_get_a_step_that_helps(fleet):
+    fleet.add_node("n1", 0, 0, {"nvidia.com/gpu.count": "2"})
+    add_slice(fleet, "n1", 2)
+
+    def explain(claim, used=True, **pod):
+        fleet.add_pod("ml/p", gpus=0, **pod)
+        spec = fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["spec"]
+        spec["resourceClaims"] = [{"name": "gpu", "resourceClaimName": claim}]
+        spec["containers"][0]["resources"] = {"claims": [{"name": "gpu"}]} if used else {}
+        return " ".join(fleet.run("why", "ml/p").split())
+
+    add_claim(fleet, "choosy", selectors=[{}])
+    failed = [{"type": "PodScheduled", "message": "selector #0 on device gpu-0: CEL runtime error: no such key: a"}]
+    assert "a selector of its claims fails" in explain("choosy", phase="Pending", conditions=failed)
+
+    add_claim(fleet, "both", has=[0])
+    assert "under resources.claims" in explain("both", used=False, node="n1")
+
+    device = {"resourceID": "k8s.gpu.nvidia.com/claim=1-gpu-0", "health": "Unhealthy"}
+    broken = [{"name": "main", "allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [device]}]}]
+    assert "delete the pod, so that" in explain("both", node="n1", containerStatuses=broken)
+    fleet.api.objects[f"{DRA}/namespaces/ml/resourceclaims/both"]["status"]["reservedFor"] = [{}, {}]
+    assert "delete all pods of the claim both" in explain("both", node="n1", containerStatuses=broken)
+
+    fleet.api.put("/api/v1/namespaces/ml/events/e", type="Warning", reason="FailedPrepareDynamicResources",
+                  message="the strategy MPS is not supported", involvedObject={"kind": "Pod", "name": "p"})
+    assert "a claim cannot be changed" in explain("both", node="n1", phase="Pending")
