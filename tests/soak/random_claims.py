@@ -97,6 +97,7 @@ class Claims:
     def reboot(self) -> None:
         with self.lock:
             self.rebooted = {uid for uid, claim in self.claims.items() if claim.holds}
+            self.slices = []  # a kubelet that starts deletes them
 
     # -- the front end -----------------------------------------------------------------------------
     def holders(self) -> list[Holder]:

@@ -46,6 +46,7 @@ class Watch:
         self.resets_seen = 0
         self.parents: dict[str, str] = {}  # the GPU of each device that there has been
         self.last_holders: list[Holder] = []
+        self.were_destroyed: set[str] = set()  # at some time since the last check
 
     def holders(self) -> list[Holder]:
         return [holder for each in self.front_ends for holder in each.holders()]
@@ -80,6 +81,7 @@ class Watch:
         before = self.look()
         yield
         self.history.destroyed |= before - self.look()
+        self.were_destroyed |= self.history.destroyed
 
     # -- checks ------------------------------------------------------------------------------------
     def look(self) -> set[str]:
@@ -122,7 +124,10 @@ class Watch:
         # These have been there all the time since the last check.
         stayed = [holder for holder in holders if holder in self.last_holders]
         new, self.resets_seen, self.last_holders = resets[self.resets_seen :], len(resets), holders
-        require("a held GPU was reset", invariants.held_devices_changed(stayed, self.gpus, new, self.history))
+        # After a boot, a broken GPU is reset before its MIG devices come back.
+        in_use = [each for each in stayed if not self.were_destroyed & set(map(uuid_of, each.devices))]
+        self.were_destroyed = set(self.history.destroyed)
+        require("a held GPU was reset", invariants.held_devices_changed(in_use, self.gpus, new, self.history))
         for found in (holders, []), (stayed, offers):
             require("both APIs have a GPU", invariants.given_through_both_apis(*found, self.parents))
 
