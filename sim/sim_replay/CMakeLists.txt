@@ -21,7 +21,8 @@ foreach(property COMPILE_OPTIONS LINK_OPTIONS LINK_DEPENDS LIBRARY_OUTPUT_DIRECT
   get_target_property(value sim_nvml ${property})
   set_property(TARGET sim_replay PROPERTY ${property} ${value})
 endforeach()
-target_link_options(sim_replay PRIVATE -Wl,-soname,libnvidia-ml.so.1)
+# It stays loaded, because it never frees the recording.
+target_link_options(sim_replay PRIVATE -Wl,-soname,libnvidia-ml.so.1 -Wl,-z,nodelete)
 set_target_properties(sim_replay PROPERTIES OUTPUT_NAME nvml-replay NO_SONAME ON)
 target_link_libraries(sim_replay PRIVATE ndp_runtime)
 install(TARGETS sim_replay LIBRARY DESTINATION lib/ndp-sim)

@@ -65,8 +65,8 @@ def code(modules="*"):
 
 def test_every_stored_file_is_documented():
     names = re.findall(r'"/?(\.ndp[\w.-]*)"', code()) + re.findall(r'"(\.[\w-]+)"', code("mps"))
-    # A recording leaves out the simulator's directory.
-    assert names and not set(names) - {".ndp-sim"} - {name.split("/")[-1] for name in documented("stability.md")}
+    not_stored = {".ndp-sim", ".ndp-waits-"}  # the simulator's directory, and a socket
+    assert names and not set(names) - not_stored - {name.split("/")[-1] for name in documented("stability.md")}
 
 
 def test_rare_metrics_are_not_renamed():
