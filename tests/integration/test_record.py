@@ -135,7 +135,11 @@ def view_of(node, driver_root):
     return View(node, driver_root)
 
 
-@pytest.mark.parametrize("profile", PROFILES)
+# Sanitizers make a recording very slow. `make release-integration` has all profiles.
+SANITIZED = b"__asan_init" in (BIN / "ndp").read_bytes()
+
+
+@pytest.mark.parametrize("profile", ["a30", "pcie-t4", "thor"] if SANITIZED else PROFILES)
 def test_a_replay_has_the_same_inventory_lists_labels_and_conditions(node, profile):
     commands, reasons = TROUBLE.get(profile, ([], set()))
     driver_root = DRIVER_ROOTS.get(profile, "")
