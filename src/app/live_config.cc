@@ -22,7 +22,7 @@ void LogChanges(const config::Loaded& before, const config::Loaded& now) {
   }
 }
 
-// Nobody should edit the service's copy, so messages do not name it.
+// Users must edit their own file, so messages do not name the service's copy.
 std::string ForPeople(const config::Settings& settings, std::string message) {
   const std::string copy = "configuration file " + settings.common.config_file;
   const std::size_t at = message.find(copy);

@@ -36,7 +36,7 @@ bool Has(const State& state, const Claim& claim);
 Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state);
 
 // Follows the CDI files of claims that we have not prepared, such as those of NVIDIA's driver. The
-// kubelet does not prepare the claim of a running pod again, so only its file tells of it.
+// kubelet does not prepare the claim of a running pod again, so its file is the only record.
 void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id, State& state);
 
 // Blocks the devices that are in use in a way that the scheduler does not see: through the other

@@ -56,7 +56,7 @@ class ClaimSpecs {
   cdi::Edits common_;
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::map<std::string, std::string, std::less<>> troubles_;
-  std::string error_;  // why there is no entry at all
+  std::string error_;  // why no device has a CDI entry
   // By UID: the name and UUID of each device in the file. Empty if the file is outdated.
   std::map<std::string, std::map<std::string, std::string>> written_;
 };

@@ -1,6 +1,6 @@
 // The file `.ndp-claims`, which all instances on the node share. Each change reads it again under
-// its lock, so no two instances can give a device twice. Until the node uses DRA there is no such
-// file, and an update does not touch the disk. Loop thread only.
+// its lock, so no two instances can give a device twice. The file exists only once the node has
+// used DRA; before that, an update does not touch the disk. Loop thread only.
 #pragma once
 
 #include <functional>

@@ -127,7 +127,7 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node) {
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change(
       [&](dra::State& state) { return dra::AddClaim(claim, *node.ledger.machine, state); }));
-  // If this fails, the claim stays a holder. The kubelet calls Unprepare all the same.
+  // If this fails, the claim stays a holder. The kubelet still calls Unprepare.
   NDP_TRY(deps_.specs.Write(claim, node.names));
   return claim;
 }

@@ -57,32 +57,33 @@ std::string EffectOfMessage(const std::string& message) {
 TEST(KernelLogTest, EachFormOfMessageHasItsEffect) {
   const std::string xid = "NVRM: Xid (PCI:0002:3b:00): ";
   const std::string of_mig = "NVRM: Xid (PCI:0002:3b:00 GPU-I:02): ";
-  const std::string nobody = ", pid='<unknown>', name=<unknown>, ";
+  const std::string no_process = ", pid='<unknown>', name=<unknown>, ";
   const std::string sxid = "nvidia-nvswitch1: SXid (PCI:0000:c4:00.0): ";
   const std::string gpu = "NVRM: GPU 0002:3b:00.0: ";
   const std::pair<const char*, std::vector<std::string>> effects[] = {
       {"reset",
-       {xid + "48" + nobody + "An uncorrectable double bit error (DBE) has been detected",
+       {xid + "48" + no_process + "An uncorrectable double bit error (DBE) has been detected",
         xid + "62, 0a1b2c3d 00000001 00000000",
-        xid + "64" + nobody + "Dynamic Page Retirement: Blacklisting failed.",
-        xid + "74" + nobody + "NVLink: fatal error detected on link 3",
+        xid + "64" + no_process + "Dynamic Page Retirement: Blacklisting failed.",
+        xid + "74" + no_process + "NVLink: fatal error detected on link 3",
         xid + "79, GPU has fallen off the bus.",
-        xid + "79" + nobody + "GPU has fallen off the bus.", gpu + "GPU has fallen off the bus.",
+        xid + "79" + no_process + "GPU has fallen off the bus.",
+        gpu + "GPU has fallen off the bus.",
         of_mig + "94, pid=9, Contained: DED CBC (0x2, 0x0). RST: No, D-RST: Yes",
         xid + "94, pid=9, Contained: FB DED (0x2, 0x0). physAddr: 0x1000 RST: Yes, D-RST: No",
         xid + "95, pid=9, Uncontained: LTC TAG (0x1, 0x1). RST: Yes, D-RST: No",
         xid + "119, pid=9, name=a, Timeout after 6s of waiting for RPC response from GPU1 GSP!",
         xid + "119, pid=9, name=a, Timeout waiting for RPC from GSP!",
         xid + "120, GSP task exception: load access page fault (cause:0xd)",
-        xid + "140" + nobody + "An uncorrectable ECC error detected DRAM:1, LTC:0"}},
+        xid + "140" + no_process + "An uncorrectable ECC error detected DRAM:1, LTC:0"}},
       {"application",
-       {xid + "13" + nobody + "Graphics SM Warp Exception on (GPC 1, TPC 2, SM 0)",
+       {xid + "13" + no_process + "Graphics SM Warp Exception on (GPC 1, TPC 2, SM 0)",
         xid + "13, Graphics Exception: ESR 0x1=0x2", xid + "13, pid=9, name=a D-RST: Yes",
         xid + "31, pid=9, name=a, channel 0x00000004, intr 00000000. MMU Fault: ENGINE GRAPHICS",
         xid + "31, Ch 00000004, engmask 00000101, intr 10000000",
         xid + "32, Channel ID 00000004 intr 00004000", xid + "43, pid=9, name=a::b, Ch 00000004",
         xid + "45, pid=9, name=a, Ch 00000004 caused by previous Xid 79",
-        xid + "94" + nobody + "Contained: SM (0x1). RST: No, D-RST: No",
+        xid + "94" + no_process + "Contained: SM (0x1). RST: No, D-RST: No",
         of_mig + "94, pid=9, name= D-RST: Yes, Contained: SM (0x1). RST: No, D-RST: No",
         xid + "109, pid=9, name=a, Ch 00000004, errorString CTX SWITCH TIMEOUT, Info 0x1"}},
       {"driver",
