@@ -62,7 +62,7 @@ install: build  ## programs, man page and bash completion
 	install -D -m 644 build/ndp.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/ndp
 
 image-host:
-	@grep -qs '^12' /etc/debian_version || { echo "The image needs Debian 12; use the Dockerfile (docs/image.md)" >&2; exit 1; }
+	@grep -qs '^12' /etc/debian_version || { echo "The image needs Debian 12; use the Dockerfile (docs/install.md)" >&2; exit 1; }
 	@git rev-parse HEAD >/dev/null || { echo "The image names its commit, so it needs a git clone" >&2; exit 1; }
 
 image: image-host build build/arm64/build.ninja  ## the container image for amd64 and arm64: build/image/ndp-VERSION.tar

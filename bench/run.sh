@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make bench`: the micro benchmarks of single functions, then the whole program on simulated nodes
 # (tests/bench), which prints one table of all. OTHER=<program> adds another device plugin to it.
-# docs/performance.md explains the lines.
+# docs/dev/performance.md explains the lines.
 set -euo pipefail
 export OTHER=${OTHER:+$(realpath -m "$OTHER")}
 cd "$(dirname "$0")/.."

@@ -70,7 +70,7 @@ config:
   fallbackStrategies: [named, single]
 
 mig:
-  # MIG layout of all nodes, such as `all-balanced`; see docs/mig.md. Empty: as in the configuration file
+  # MIG layout of all nodes, such as `all-balanced`; see docs/sharing.md. Empty: as in the configuration file
   layout: ""
   # Whether the node's label `nvidia.com/mig.config` chooses the layout, and `nvidia.com/mig.config.state` shows the result
   fromLabel: false
@@ -121,7 +121,7 @@ devicePlugin:
   dcgmMetrics: false
   # Whether the plugin waits until the GPU Operator has validated the driver and the toolkit on its node
   waitForOperator: false
-  # More environment variables by name: any option in docs/configuration.md
+  # More environment variables by name: any option in docs/reference/configuration.md
   env: {}
 
 networkPolicy:

@@ -6,7 +6,7 @@ Usage: deploy/image/build.py ARCH=CMAKE_FOLDER...    (this machine's architectur
   make image          writes build/image/ndp-VERSION.tar, for amd64 and arm64
   make native-image   writes build/image/ndp-VERSION-ARCH.tar, for this machine alone, in seconds
 
-Both are named localhost/ndp:VERSION inside; build/image/reference says so. docs/image.md has more.
+Both are named localhost/ndp:VERSION inside; build/image/reference says so. docs/install.md has more.
 """
 
 import hashlib

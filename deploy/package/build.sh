@@ -11,7 +11,7 @@ mkdir -p "$out" "$texts"/{man/man1,bash-completion/completions,doc/ndp/licenses}
 
 tools/man-page.sh "$1/bin/ndp" | gzip -9n >"$texts/man/man1/ndp.1.gz"
 "$1/bin/ndp" completion >"$texts/bash-completion/completions/ndp"
-cp docs/*.md "$texts/doc/ndp"
+cp -r docs/*.md docs/reference "$texts/doc/ndp"
 linked=$(cd deploy/image && python3 -Bc 'import build; print(*build.LINKED)')
 for library in $linked libstdc++6; do
   cp "/usr/share/doc/$library/copyright" "$texts/doc/ndp/licenses/$library"

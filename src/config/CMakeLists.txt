@@ -7,6 +7,6 @@ ndp_library(NAME config LAYER 2 COLD
   TESTS codec_test.cc file_test.cc load_test.cc option_test.cc sections_test.cc selector_test.cc
         deployment_test.cc sharing_test.cc variables_test.cc)
 if(TARGET config_test)
-  # option_test compares docs/configuration.md with the table.
+  # option_test compares docs/reference/configuration.md with the table.
   target_compile_definitions(config_test PRIVATE NDP_DOCS="${CMAKE_SOURCE_DIR}/docs")
 endif()

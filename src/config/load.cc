@@ -22,7 +22,7 @@ namespace {
 
 using Texts = std::vector<std::string>;
 
-// docs/configuration.md states these limits.
+// docs/reference/configuration.md states these limits.
 constexpr std::size_t kMaxBytes = 1 << 20;
 constexpr doc::YamlLimits kYamlLimits{.values = 10'000, .text_mib = 2};
 // An earlier release may have accepted and saved this much.

@@ -72,7 +72,7 @@ TEST(OptionTableTest, DefaultsAreThoseOfSettings) {
 
 std::string Code(std::string_view text) { return text.empty() ? "–" : fmt::format("`{}`", text); }
 
-// An option's row in docs/configuration.md.
+// An option's row in docs/reference/configuration.md.
 std::string Row(const Option& option) {
   std::string flags = option.flag.empty() ? "–" : Code(fmt::format("--{}", option.flag));
   for (std::string_view alias : option.aliases) {
@@ -94,7 +94,8 @@ std::string Row(const Option& option) {
 
 TEST(OptionTableTest, DocumentationHasEveryRow) {
   for (const Option& option : AllOptions()) {
-    std::ifstream file(option.deprecated ? NDP_DOCS "/stability.md" : NDP_DOCS "/configuration.md");
+    std::ifstream file(option.deprecated ? NDP_DOCS "/reference/stability.md"
+                                         : NDP_DOCS "/reference/configuration.md");
     std::ostringstream text;
     text << file.rdbuf();
     EXPECT_THAT(text.str(), HasSubstr(Row(option) + "\n")) << "ROW " << Row(option);
@@ -105,8 +106,8 @@ TEST(OptionTableTest, DocumentationHasNoOtherOption) {
   std::set<std::string> rows;
   for (const Option& option : AllOptions()) rows.insert(Row(option));
   std::stringstream file;
-  file << std::ifstream(NDP_DOCS "/configuration.md").rdbuf()
-       << std::ifstream(NDP_DOCS "/stability.md").rdbuf();
+  file << std::ifstream(NDP_DOCS "/reference/configuration.md").rdbuf()
+       << std::ifstream(NDP_DOCS "/reference/stability.md").rdbuf();
   for (std::string line; std::getline(file, line);) {
     if (line.starts_with("| `--") || line.starts_with("| – |")) {
       EXPECT_TRUE(rows.contains(line)) << line;

@@ -239,7 +239,7 @@ class StepPlanner {
     if (std::ranges::any_of(facts_.nodes, is_old)) {
       plan_.problems.emplace_back(
           "Before Kubernetes 1.30, ndp labels nodes only with agent.labelNode=true "
-          "(docs/security.md). Add that value, or install Node Feature Discovery.");
+          "(docs/reference/security.md). Add that value, or install Node Feature Discovery.");
     }
   }
 

@@ -102,7 +102,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
       plugin.error = "the device plugin does not show its status: " + read.error().message();
       if (!pod.declares_port && !refused) {
         plugin.error += fmt::format(
-            ". If it is ndp, run `kubectl exec -n {} {} -c {} -- ndp status`; docs/image.md says "
+            ". If it is ndp, run `kubectl exec -n {} {} -c {} -- ndp status`; docs/install.md says "
             "how to open its status port",
             pod.name_space, pod.name, pod.container);
       }

@@ -137,7 +137,7 @@ std::vector<Condition> PodDevicesReader::conditions(config::Deployment deploymen
                     ask_error_,
          .next_step = fmt::format(
              "when those pods have ended, run a pod with the limit `{}: 0` on this node "
-             "(docs/image.md has the command); to avoid that step: {}",
+             "(docs/install.md has the command); to avoid that step: {}",
              ours == held.end() ? "nvidia.com/gpu" : *ours,
              config::HowToReachPodResources(deployment))});
   }

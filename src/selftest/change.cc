@@ -161,7 +161,7 @@ class GpuChange {
     const auto divided = started.ok() ? AwaitLayout() : started.error();
     if (!divided.ok() || divided->mig_devices.empty()) {
       Fail("MIG layout", divided.ok() ? "it has no MIG devices" : divided.error().message(),
-           "see the limits in docs/mig.md");
+           "see the limits in docs/sharing.md");
       return std::nullopt;
     }
     Add(Outcome::kPassed, "MIG layout", (own_layout ? "it keeps " : "it has ") + MigText(*divided));
@@ -198,8 +198,8 @@ class GpuChange {
   bool Reset() {
     list_.Begin(found_.name() + " reset");
     const Status done = AwaitReset();
-    return done.ok() || Fail("reset", done.error().message(),
-                             "see \"If the reset fails\" in docs/maintenance.md");
+    return done.ok() ||
+           Fail("reset", done.error().message(), "see \"If the reset fails\" in docs/repair.md");
   }
 
   void CompareUuids(const FoundGpu& before) {
@@ -207,7 +207,7 @@ class GpuChange {
     const auto after = AwaitLayout();
     if (!after.ok()) {
       Fail("MIG UUIDs", "the layout is not back after the reset: " + after.error().message(),
-           "see the limits in docs/mig.md");
+           "see the limits in docs/sharing.md");
       return;
     }
     const auto is_back = [&](const FoundMigDevice& mig) {

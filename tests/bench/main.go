@@ -3,7 +3,7 @@
 //
 // It plays the kubelet's part with the kubelet's own API package, on simulated nodes, and drives
 // any device plugin program the same way; run.sh makes the private folders for it. It never fails
-// on a number. docs/performance.md explains the lines.
+// on a number. docs/dev/performance.md explains the lines.
 package main
 
 import (
@@ -101,7 +101,7 @@ func (b *bench) run(ctx context.Context, ndp, sim, other string, parts []part) e
 		}
 	}
 	b.table.print(os.Stdout)
-	fmt.Printf("measured in %.0f s; docs/performance.md explains the lines\n",
+	fmt.Printf("measured in %.0f s; docs/dev/performance.md explains the lines\n",
 		time.Since(begin).Seconds())
 	return context.Cause(ctx)
 }

@@ -2,7 +2,7 @@
 
   tests/e2e/run.sh tests/cluster/measure_dra.py -s
 
-It fails if a driver does not do its work, never on a number. docs/performance.md explains the lines.
+It fails if a driver does not do its work, never on a number. docs/dev/performance.md explains the lines.
 """
 
 import json

@@ -145,7 +145,7 @@ def test_labels_arrive_as_an_object(cluster):
 
 
 def test_the_command_of_the_docs_prints_the_same_labels(cluster):
-    """docs/labels.md, for clusters in which nothing may label nodes."""
+    """docs/reference/labels.md, for clusters in which nothing may label nodes."""
     plugin = next(each for each in plugin_pod(cluster)["status"]["containerStatuses"] if each["name"] != "agent")
     command = "gpu-feature-discovery --oneshot --use-node-feature-api=false --output-file="
     printed = cluster.ctr("task", "exec", "--exec-id=labels", plugin["containerID"].removeprefix("containerd://"),

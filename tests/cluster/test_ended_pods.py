@@ -1,4 +1,4 @@
-"""The step that frees the GPUs of ended pods if the plugin cannot ask the kubelet, as docs/image.md prints it."""
+"""The step that frees the GPUs of ended pods if the plugin cannot ask the kubelet, as docs/install.md prints it."""
 
 import re
 import subprocess
@@ -11,7 +11,8 @@ SHARING = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2
 
 
 def test_a_pod_without_gpus_frees_those_of_ended_pods_only(cluster):
-    (recipe,) = re.findall(r"```sh\n(kubectl run forget-ended-pods.*?)```", (ROOT / "docs/image.md").read_text(), re.S)
+    page = (ROOT / "docs/install.md").read_text()
+    (recipe,) = re.findall(r"```sh\n(kubectl run forget-ended-pods.*?)```", page, re.S)
     script = recipe.replace("REGISTRY", "localhost").replace("NODE", cluster.name)
     env = {"PATH": f"{kubectl().parent}:/usr/bin:/bin", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}
     plugin = cluster.plugin("--device-list-strategy=cdi-cri", config={})

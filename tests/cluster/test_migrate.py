@@ -110,7 +110,7 @@ def admin(cluster, tmp_path, request):
 
 
 class Operator:
-    """Does what the GPU Operator would, with the values of docs/image.md and a ConfigMap."""
+    """Does what the GPU Operator would, with the values of docs/install.md and a ConfigMap."""
 
     def __init__(self, admin, node_labels):
         cluster = self.cluster = admin.cluster
@@ -127,7 +127,7 @@ class Operator:
         TOOLKIT_READY.touch()
         ready.write_text(f"NVIDIA_DRIVER_ROOT={driver}\nNVIDIA_DEV_ROOT={driver}\nDRIVER_ROOT_CTR_PATH=/driver-root\n")
 
-        spec = yaml.safe_load(recipe("image.md", "repository: REGISTRY").replace("REGISTRY", "localhost"))
+        spec = yaml.safe_load(recipe("install.md", "repository: REGISTRY").replace("REGISTRY", "localhost"))
         spec["devicePlugin"] |= {"config": {"name": "mine", "default": "whole"},
                                  "mps": {"root": str(cluster.dir / "operators-mps")}}
         spec |= {"hostPaths": {"driverInstallDir": str(driver)}, "toolkit": {"installDir": str(admin.folder)}}
@@ -233,7 +233,7 @@ def chart_like_nvidias(folder):
 def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster, admin):
     plugin = f"nvdp-{OURS}"
     (admin.folder / "VALUES.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
-    (admin.folder / "image.yaml").write_text(recipe("image.md", "tag: ").replace("REGISTRY", "localhost"))
+    (admin.folder / "image.yaml").write_text(recipe("install.md", "tag: ").replace("REGISTRY", "localhost"))
     cluster.label_node({CHOICE: "slices"})
     # The driver is not installed in the node's /.
     admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml "

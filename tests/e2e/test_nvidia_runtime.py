@@ -32,7 +32,7 @@ def test_it_injects_the_gpus_that_the_plugin_names(nvidia, node, plain_nvidia, s
     node.plugin(f"--device-list-strategy={strategy}", f"--device-id-strategy={names}")
     pod = node.pod(f"{strategy}-{names}", {GPU: 2}).running()
     added = Added(pod.view(), plain_nvidia)
-    # Its links of display nodes lie below the driver root; ours do not (docs/cdi.md).
+    # Its links of display nodes lie below the driver root; ours do not (docs/reference/cdi.md).
     added.links = {path.removeprefix(str(node.driver.root)): target for path, target in added.links.items()}
     gpus = node.held(pod)
     assert len(gpus) == 2

@@ -94,7 +94,7 @@ HEALTHY = {
 # The guest cannot see that the slot is narrow.
 FALSE_ALARMS = {"these slots in a guest": {(0, "PcieLinkNarrow")}}
 
-# Then the conditions. An empty set is a fault that ndp misses; docs/health.md names them.
+# Then the conditions. An empty set is a fault that ndp misses; docs/reference/health.md names them.
 BROKEN = {
     "one A40 shows ERR!": (
         {"gpus": cards(8, "NVIDIA A40", 46068, "8.6", 7), "driver": "535.161.08"},
@@ -162,5 +162,5 @@ def test_broken_machines_have_their_condition(node, name):
 
 def test_the_docs_have_the_number_of_faults_found():
     wanted = [*BROKEN_DUMPS.values(), *(row[2] for row in BROKEN.values())]
-    docs = (pathlib.Path(__file__).parents[2] / "docs/health.md").read_text()
+    docs = (pathlib.Path(__file__).parents[2] / "docs/reference/health.md").read_text()
     assert f"{sum(map(bool, wanted))} of {len(wanted)} broken" in docs

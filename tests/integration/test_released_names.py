@@ -52,7 +52,7 @@ def test_commands_and_flags():
 
 def test_options_chart_values_and_alerts():
     # option_test.cc checks that the rows of these pages are the options of the programs.
-    assert not released("option") - documented("configuration.md", "stability.md")
+    assert not released("option") - documented("reference/configuration.md", "reference/stability.md")
     assert not released("value") - paths(yaml.safe_load((ROOT / "deploy/chart/values.yaml").read_text()))
     rules = yaml.safe_load((ROOT / "deploy/chart/files/alerts.yaml").read_text())["groups"][0]["rules"]
     assert not released("alert") - {rule["alert"] for rule in rules}
@@ -66,7 +66,8 @@ def code(modules="*"):
 def test_every_stored_file_is_documented():
     names = re.findall(r'"/?(\.ndp[\w.-]*)"', code()) + re.findall(r'"(\.[\w-]+)"', code("mps"))
     not_stored = {".ndp-sim", ".ndp-waits-"}  # the simulator's directory, and a socket
-    assert names and not set(names) - not_stored - {name.split("/")[-1] for name in documented("stability.md")}
+    listed = {name.split("/")[-1] for name in documented("reference/stability.md")}
+    assert names and not set(names) - not_stored - listed
 
 
 def test_rare_metrics_are_not_renamed():
@@ -94,7 +95,7 @@ def test_reasons_keep_their_names_and_are_still_reported():
     wanted = {re.sub(r"^Xid\d+$", "Xid", name) for name in released("reason")}
     assert {name: table.get(name) for name in wanted} == {name: name for name in wanted}
     assert not wanted - reported_reasons()
-    assert not released("reason") - documented("conditions.md")
+    assert not released("reason") - documented("reference/conditions.md")
 
 
 def test_routes_metrics_and_status_keys(node, tmp_path):

@@ -65,7 +65,7 @@ def test_what_mig_parted_reads_and_runs(node):
 
 
 def test_a_profile_brings_the_mig_table_of_the_docs(node):
-    docs = (pathlib.Path(__file__).parents[2] / "docs/simulator.md").read_text()
+    docs = (pathlib.Path(__file__).parents[2] / "docs/dev/testing.md").read_text()
     table = yaml.safe_load(docs.split("```yaml\nmig:")[1].split("```")[0])
     gpu = {"name": "NVIDIA X", "memoryMiB": 32768, "computeCapability": "12.0", "architecture": 10, "pci": ["01:00"]}
     simmachine.up(node, [gpu | {"mig": table}])

@@ -34,7 +34,8 @@ def test_it_serves_on_a_port_and_is_off_by_default(node, pytestconfig):
         assert re.fullmatch(r"# (HELP|TYPE) \w+ .+|\w+(\{.*\})? ([-+0-9.eE]+|NaN|[+-]Inf)", line), line
     sources = [file.read_text() for file in (pytestconfig.rootpath / "src").rglob("*.cc") if "_test" not in file.name]
     metrics = set(re.findall(r'"(ndp_[a-z_]+)"', "".join(sources))) | set(re.findall(r"^# TYPE (\w+)", text, re.M))
-    pages = [(pytestconfig.rootpath / "docs" / page).read_text() for page in ("monitoring.md", "stability.md")]
+    docs = pytestconfig.rootpath / "docs"
+    pages = [(docs / page).read_text() for page in ("monitoring.md", "reference/stability.md")]
     documented = set(re.findall(r"`(ndp_\w+)`", "".join(pages)))
     assert metrics == documented
 

@@ -15,7 +15,7 @@ PAUSES_MS = [0, 0, 20, 100, 300, 700]
 # After such a pause, the lists, the status, the metrics and the events must come to agree.
 SETTLE_MS = 700
 
-# One of each class that docs/health.md knows, and a GSP timeout, which has rules of its own.
+# One of each class that docs/reference/health.md knows, and a GSP timeout, which has rules of its own.
 XIDS = [63, 31, 154, 61, 79, 119]
 # Calls that the plugin cannot do without.
 FUNCTIONS = [

@@ -14,9 +14,9 @@
 {{- if and (or .Ndp.opensDriver $changes_gpus) (not (or $v.securityContext $v.compatWithCPUManager .Ndp.labelsOnly)) }}{{ $more = list "are privileged" }}{{ end -}}
 {{- if and .Ndp.driverRoot (not $v.nvidiaDriverRoot) }}{{ $more = append $more "mount the node's /" }}{{ end -}}
 {{- if and $changes_gpus $more }}
-Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to {{ list (ternary "set up MIG layouts" "" .Ndp.migLayouts) (ternary "reset GPUs" "" .Ndp.resets) | compact | join " and " }}. See docs/security.md.
+Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to {{ list (ternary "set up MIG layouts" "" .Ndp.migLayouts) (ternary "reset GPUs" "" .Ndp.resets) | compact | join " and " }}. See docs/reference/security.md.
 {{- else if and .Ndp.dra $more (not .Ndp.opensDriver) }}
-Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, because DRA needs the driver's files. See docs/security.md.
+Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, because DRA needs the driver's files. See docs/reference/security.md.
 {{- else if and .Ndp.hasPods $more }}
 Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to use the node's driver. If the nodes have NVIDIA's container toolkit, avoid this with deviceListStrategy=envvar, and runtimeClassName=nvidia unless that is the default runtime.{{ if and .Ndp.dra (not $v.nvidiaDriverRoot) }} With DRA the mount stays.{{ end }} See docs/migrate.md.
 {{- end }}
@@ -33,7 +33,7 @@ Privileges: the privileged MPS pods run on all GPU nodes. To keep them to nodes 
 {{- $labels_node := eq (include "ndp.labelsNode" .) "true" -}}
 {{- if kindIs "bool" $v.nfd.enabled | ternary $v.nfd.enabled $v.gfd.enabled }}
 {{- if not $labels_node }}
-agent.labelNode: nothing in this release finds GPU nodes or labels them. Set agent.labelNode=true (see docs/security.md), or install Node Feature Discovery.
+agent.labelNode: nothing in this release finds GPU nodes or labels them. Set agent.labelNode=true (see docs/reference/security.md), or install Node Feature Discovery.
 {{- else }}
 nfd: ndp finds and labels GPU nodes itself, and does not install Node Feature Discovery. If you need its other labels, rules or taints, install it with its own chart.
 {{- end }}
@@ -100,7 +100,7 @@ mps.enableHostPID: MPS must see the processes of its clients. Set it to true.
 config.default: has no effect without config.map or config.name. It is the name of a file in one of them.
 {{- end }}
 {{- if and $v.networkPolicy.enabled (not $v.networkPolicy.from) }}
-networkPolicy.from: is empty, so neither Prometheus nor `kubectl ndp` can read the plugin's port. See docs/security.md.
+networkPolicy.from: is empty, so neither Prometheus nor `kubectl ndp` can read the plugin's port. See docs/reference/security.md.
 {{- end }}
 {{- if $v.devicePlugin.enableHostNetwork }}
 {{- if $v.networkPolicy.enabled }}
