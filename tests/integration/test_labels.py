@@ -196,6 +196,11 @@ def test_publishes_a_node_feature_object(node):
         return subprocess.run(command(node, "--oneshot", *options), capture_output=True, text=True, timeout=LIMIT_S,
                               check=False)
 
+    def requests_during_a_scan():
+        before, scans = len(api.requests), node.calls()["nvmlDeviceGetCount_v2"]
+        eventually(lambda: node.calls()["nvmlDeviceGetCount_v2"] > scans + 1, "it looks again", pause=0.1)
+        return len(api.requests) - before
+
     assert once().returncode == 0 and count() == "8"
     api.refuse = {"/nodefeatures": 403}
     failed = once()
@@ -205,9 +210,8 @@ def test_publishes_a_node_feature_object(node):
         node.sim("gpu --gpu 7 --remove")
         eventually(lambda: count() == "7", "the labels follow")
         eventually(lambda: "GET /api/v1/nodes?watch" in api.requests, "it watches")
-        before, scans = len(api.requests), node.calls()["nvmlDeviceGetCount_v2"]
-        eventually(lambda: node.calls()["nvmlDeviceGetCount_v2"] > scans + 1, "it looks again", pause=0.1)
-        assert len(api.requests) == before
+        # A scan that meets the removal sees only a part of it, so the next one may publish once more.
+        assert 0 in (requests_during_a_scan() for _ in range(3))
         process.terminate()
         assert process.wait(LIMIT_S) == 0 and not output.exists()
     assert count() == "7"
