@@ -1,5 +1,5 @@
 # The image of `make native-image`, for machines without Debian 12. Run it in a git clone:
-#   docker build --tag REGISTRY/ndp:0.1.0 .
+#   docker build --tag REGISTRY/ndp:0.4.0 .
 FROM debian:12 AS build
 WORKDIR /ndp
 COPY tools/install-deps.sh tools/

@@ -1,5 +1,6 @@
 # Writes ndp_version.h: cmake -DVERSION= -DSOURCE= -DOUTPUT= -P WriteVersion.cmake
-execute_process(COMMAND git -C ${SOURCE} describe --always --dirty --abbrev=10
+# The commit, also if it has a tag.
+execute_process(COMMAND git -C ${SOURCE} describe --always --dirty --abbrev=10 --exclude=*
   OUTPUT_VARIABLE commit OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
 if(NOT commit)
   set(commit unknown)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the files that are made from the Helm chart: the tables of values and the plain manifests.
+"""Writes the chart's version, and the files that are made from the chart: the tables of values and the plain manifests.
 
 Usage: deploy/generate.py HELM [FOLDER]    FOLDER: where to write instead of deploy/
 """
@@ -94,8 +94,14 @@ def plain_manifests(helm: str, name: str, version: str) -> str:
     return MANIFEST_HEAD.format(name=name, version=version) + re.sub(of_helm, "", manifests, flags=re.MULTILINE)
 
 
+def chart_with_version() -> str:
+    (version,) = re.findall(r"project\(ndp VERSION (\S+)", (DEPLOY.parent / "CMakeLists.txt").read_text())
+    return re.sub(r"^(version|appVersion): .*", rf"\1: {version}", (CHART / "Chart.yaml").read_text(), flags=re.MULTILINE)
+
+
 def main(helm: str, folder: str = str(DEPLOY)) -> None:
     (pathlib.Path(folder) / "chart/files").mkdir(parents=True, exist_ok=True)
+    (pathlib.Path(folder) / "chart/Chart.yaml").write_text(chart_with_version())
     (pathlib.Path(folder) / "chart/files/keys.json").write_text(table_for_templates())
     (pathlib.Path(folder) / "chart/README.md").write_text(table_of_values())
     for name, version in MANIFESTS.items():

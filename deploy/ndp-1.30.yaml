@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -45,7 +45,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   selector:
     matchLabels:
@@ -167,7 +167,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.1.0
+        image: localhost/ndp:0.4.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -183,7 +183,7 @@ spec:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.1.0
+        image: localhost/ndp:0.4.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -210,7 +210,7 @@ spec:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.1.0
+        image: localhost/ndp:0.4.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:
@@ -258,7 +258,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
 spec:
   failurePolicy: Fail
@@ -318,7 +318,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent-features
 spec:
   failurePolicy: Fail
@@ -353,7 +353,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent-events
 spec:
   failurePolicy: Fail
@@ -393,7 +393,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent
 spec:
   policyName: nvidia-device-plugin-agent
@@ -405,7 +405,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent-features
 spec:
   policyName: nvidia-device-plugin-agent-features
@@ -417,7 +417,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.4.0
   name: nvidia-device-plugin-agent-events
 spec:
   policyName: nvidia-device-plugin-agent-events

@@ -9,6 +9,7 @@ import pytest
 
 ROOT = pathlib.Path(__file__).parents[2]
 BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
+(VERSION,) = re.findall(r"project\(ndp VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())
 PROGRAMS = ["ndp", "ndp-kube"]
 LINKS = {"nvidia-device-plugin": "ndp", "mps-control-daemon": "ndp",
          "gpu-feature-discovery": "ndp-kube", "config-manager": "ndp-kube"}  # fmt: skip
@@ -40,7 +41,11 @@ def test_is_ten_megabytes_at_most_when_stripped(tmp_path, program):
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_says_version_and_commit(program):
     out = subprocess.run([str(BIN / program), "--version"], capture_output=True, text=True, check=True).stdout
-    assert re.fullmatch(r"ndp \d+\.\d+\.\d+ \(commit [0-9a-f]{7,}(-dirty)?\)\n", out), out
+    assert re.fullmatch(rf"ndp {re.escape(VERSION)} \(commit [0-9a-f]{{7,}}(-dirty)?\)\n", out), out
+
+
+def test_the_simulator_says_the_version():
+    assert subprocess.check_output([BIN / "ndp-sim", "--version"], text=True) == f"ndp-sim {VERSION}\n"
 
 
 @pytest.mark.parametrize("name", LINKS)
