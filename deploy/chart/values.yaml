@@ -4,9 +4,9 @@
 strictValues: false
 
 image:
-  # Repository of the image. There is no public image yet: push it to your registry, or import it on every node
+  # Repository of the image. A published chart names its own image. One at `localhost` must be imported on every node
   repository: localhost/ndp
-  # Tag, or digest (`sha256:…`); empty: the chart's appVersion
+  # Tag, digest (`sha256:…`) or both (`TAG@sha256:…`); empty: the chart's appVersion
   tag: ""
   # When nodes pull the image
   pullPolicy: IfNotPresent
