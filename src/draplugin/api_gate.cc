@@ -17,12 +17,10 @@ namespace ndp::draplugin {
 namespace {
 
 using config::Api;
+using dra::kOthersPoll;
 
 // For its first word after a start.
 constexpr Duration kAgentPatience = std::chrono::seconds(30);
-// A plugin that is killed causes no event.
-constexpr Duration kOthersPoll = std::chrono::seconds(1);
-constexpr char kPodsArrive[] = "for pods that are on their way";
 
 // The files that it imports come after the main one.
 std::optional<std::string> ReadContainerdConfig(const config::Common& common) {
@@ -70,17 +68,7 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
   const bool has_registry = HasRegistry(settings_);
   dra::ApiChoice choice = Choose(cluster, platform, has_registry);
   Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
-  if (choice.api != Api::kDra) opening_since_.reset();
-  if (choice.api != Api::kDevicePlugin || !store_.state().open) closing_since_.reset();
-
-  std::string obstacle;
-  if (choice.api == Api::kDra) {
-    obstacle = Open();
-  } else if (choice.api == Api::kDevicePlugin) {
-    obstacle = Close();
-  } else if (!store_.state().open) {
-    obstacle = "for the agent";
-  }
+  const std::string obstacle = Follow(choice.api);
   const bool open = store_.state().open;
   if (!obstacle.empty()) {
     duties.conditions.push_back(Changing(open ? "the device plugin" : "DRA", obstacle));
@@ -138,38 +126,20 @@ void ApiGate::Watch() {
       });
 }
 
-// Allocate cannot ask the file. So the gate opens only when no device plugin can be called for a
-// free GPU any more, and the kubelet has stored all that it got.
-std::string ApiGate::Open() {
-  if (store_.state().open) {
-    opening_since_.reset();
-    return "";
-  }
-  const MonoTime now = context_.clock.Now();
-  if (!opening_since_) {
-    opening_since_ = now;
-    // A process may have served until just before this one.
-    if (resources::ReadCheckpoint(settings_.plugin.socket_dir)
-            .value_or("")
-            .contains("nvidia.com/")) {
-      others_until_ = std::max(others_until_, now + kPodsInFlight);
-    }
-  }
-  if (instances_.AnotherGpuPluginRuns()) {
-    others_until_ = now + kOthersPoll + kPodsInFlight;
-    Reached(now + kOthersPoll);
-    return "until no other GPU plugin runs on this node";
-  }
-  const std::optional<MonoTime> withheld = withheld_(opening_since_.value_or(now));
-  if (!Reached(std::max(others_until_, withheld.value_or(now + kOthersPoll)))) return kPodsArrive;
-  return SetOpen(true);
-}
-
-// The lock makes this safe at any time. It waits only so that claims in flight are not left out.
-std::string ApiGate::Close() {
-  if (!store_.state().open) return "";
-  if (!closing_since_) closing_since_ = context_.clock.Now();
-  return Reached(*closing_since_ + kPodsInFlight) ? SetOpen(false) : kPodsArrive;
+std::string ApiGate::Follow(std::optional<Api> chosen) {
+  const auto kubelet_knows_gpus = [this] {
+    const auto checkpoint = resources::ReadCheckpoint(settings_.plugin.socket_dir);
+    return checkpoint.value_or("").contains("nvidia.com/");
+  };
+  const dra::GateStep step =
+      steps_.Next({.now = context_.clock.Now(),
+                   .chosen = chosen,
+                   .open = store_.state().open,
+                   .kubelet_knows_gpus = kubelet_knows_gpus,
+                   .others_run = [this] { return instances_.AnotherGpuPluginRuns(); },
+                   .withheld = withheld_});
+  if (step.wake_at) wake_at_ = std::min(wake_at_.value_or(*step.wake_at), *step.wake_at);
+  return step.open == store_.state().open ? std::string(step.waits) : SetOpen(step.open);
 }
 
 std::string ApiGate::SetOpen(bool open) {

@@ -13,14 +13,14 @@
 #include "base/conditions.h"
 #include "config/settings.h"
 #include "dra/api_choice.h"
+#include "dra/gate_step.h"
 #include "draplugin/claim_store.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
 
 namespace ndp::draplugin {
 
-// How long a pod may be on its way when a device is taken from the scheduler or the kubelet.
-inline constexpr Duration kPodsInFlight = std::chrono::seconds(10);
+using dra::kPodsInFlight;
 
 // The kubelet's directory plugins_registry.
 std::filesystem::path RegistryOf(const config::Settings& settings);
@@ -55,8 +55,7 @@ class ApiGate {
                         inventory::Platform platform, bool has_registry);
   void Watch();
   // Both return what must happen first; empty if it is done.
-  std::string Open();
-  std::string Close();
+  std::string Follow(std::optional<config::Api> chosen);
   std::string SetOpen(bool open);
   // Why we must not give out GPUs beside another program; empty if we may.
   std::string FindRival(const std::string& socket);
@@ -70,8 +69,7 @@ class ApiGate {
   const Withheld withheld_;
 
   const MonoTime started_ = context_.clock.Now();
-  std::optional<MonoTime> opening_since_, closing_since_;
-  MonoTime others_until_;  // until then, another plugin may have handed out a GPU
+  dra::GateSteps steps_;
   std::string rival_;
   bool foreign_driver_ = false;  // the rival is a DRA driver
   MonoTime rival_until_;
