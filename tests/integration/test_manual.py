@@ -44,7 +44,7 @@ def test_pages_that_programs_and_chart_name_exist():
     named = {
         link
         for file in [ROOT / "Makefile", *files("*", "src", "deploy")]
-        if file.suffix != ".pyc"
+        if file.suffix not in (".pyc", ".h")  # headers name pages only in comments
         for link in re.findall(r"\b(docs/[\w/-]+\.md)#?([\w-]*)", file.read_text(errors="replace"))
     }
     assert ("docs/install.md", "") in named
