@@ -22,6 +22,10 @@ dra:
   adminAccess: null
   # Whether Kubernetes evicts the pods of a faulty GPU. null: as in the configuration file, or else false
   evict: null
+  # Whether claims can ask for an amount of a GPU's memory, and so share the GPU. null: as in the configuration file, or else false
+  memoryShares: null
+  # Whether the class `gpu-memory.ndp.nvidia.com` also selects nodes that cannot enforce the amount
+  unenforcedShares: false
   # Whether to create the DeviceClasses. Those that exist and belong to another release are always left alone
   classes: true
   # More resource names that get a class, such as `nvidia.com/a100`. The usual ones and those in `config.map` have one

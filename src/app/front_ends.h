@@ -32,6 +32,9 @@ class FrontEnds final : public frontend::FrontEnd {
              const cdi::DriverAccess& access, bool awaits_pods) override;
   bool offers() const override { return device_plugin_.offers() || dra_.offers(); }
   bool uses_dra() const override { return dra_.uses_dra(); }
+  std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const override {
+    return dra_.MemorySharesOf(uuid);
+  }
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids,
                                        MonoTime blocked) const override;
   Status Ready() const override;

@@ -157,6 +157,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.driver.toolkit_version = toolkit_version_;
   out.driver.kernel_log_error = deps_.machine.kernel_log_error();
   for (report::GpuReport& gpu : out.gpus) {
+    gpu.memory_shares = deps_.front_end.MemorySharesOf(gpu.uuid);
     const auto use = deps_.machine.UseOf(gpu.uuid);
     if (!use) continue;
     gpu.use = {.load_percent = use->load_percent,

@@ -149,6 +149,8 @@ class Reason {
     kDraLimited,
     kApiChanging,
     kSlicesNotPublished,
+    kNoMemoryShares,
+    kMemoryShareReused,
     // Node and program
     kDriverUnavailable,
     kConfigInvalid,

@@ -206,6 +206,9 @@ std::vector<Option> PluginOptions() {
       Row("--dra-evict NDP_DRA_EVICT dra.evict", kPlugin, NDP_FIELD(dra.evict),
           "Taint a faulty GPU with NoExecute, so that Kubernetes evicts the pods whose claims hold "
           "it"),
+      Row("--dra-memory-shares NDP_DRA_MEMORY_SHARES dra.memoryShares", kPlugin,
+          NDP_FIELD(dra.memory_shares),
+          "Let claims ask for an amount of a GPU's memory, so that several of them share the GPU"),
       Row("--device-list-strategy DEVICE_LIST_STRATEGY flags.plugin.deviceListStrategy", kPlugin,
           NDP_FIELD(plugin.device_list_strategies, kListStrategies),
           "How containers get their devices. Several can be combined, except driver-mounts and "

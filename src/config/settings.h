@@ -84,6 +84,7 @@ struct Dra {
   Api api = Api::kDevicePlugin;  // the node's label wins over it
   bool admin_access = false;
   bool evict = false;
+  bool memory_shares = false;
 };
 
 // Which devices of a resource an entry of `sharing` is about.

@@ -61,6 +61,10 @@ class FrontEnd {
   virtual bool offers() const = 0;
   // Whether the node has chosen Dynamic Resource Allocation.
   virtual bool uses_dra() const { return false; }
+  // Not set unless the GPU is offered by memory.
+  virtual std::optional<report::MemoryShares> MemorySharesOf(const std::string& /*uuid*/) const {
+    return std::nullopt;
+  }
 
   // From when on no pod can get one of these GPUs or MIG devices without being among the holders.
   // They are blocked since `blocked`. Not set until the kubelet knows that.

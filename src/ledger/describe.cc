@@ -7,10 +7,35 @@
 namespace ndp::ledger {
 namespace {
 
+std::vector<report::ClaimMemoryReport> MemoryByClaim(const Ledger& ledger,
+                                                     const inventory::Gpu& gpu,
+                                                     const PodNames& names) {
+  using enum ClaimedDevice::Kind;
+  const auto name_of = [&names](const std::string& uid) {
+    return names.contains(uid) ? names.at(uid) : uid;
+  };
+  std::vector<report::ClaimMemoryReport> all;
+  for (const ClaimedDevice& held : ledger.claims) {
+    if (held.uuid != gpu.uuid || (held.kind != kWhole && held.kind != kMemory)) continue;
+    const std::string claim = name_of(held.claim);
+    auto entry = std::ranges::find(all, claim, &report::ClaimMemoryReport::claim);
+    if (entry == all.end()) {
+      entry = all.insert(entry, {.claim = claim});
+      for (const std::string& pod : held.pods) entry->pods.push_back(name_of(pod));
+    }
+    entry->memory_mib += held.kind == kWhole ? gpu.memory_bytes.value_or(0) >> 20 : held.memory_mib;
+  }
+  std::ranges::sort(all, [](const auto& a, const auto& b) {
+    return a.memory_mib != b.memory_mib ? a.memory_mib > b.memory_mib : a.claim < b.claim;
+  });
+  return all;
+}
+
 report::GpuReport DescribeGpu(const Ledger& ledger, const inventory::Gpu& gpu,
                               report::GpuReport out, const PodNames& names) {
   out.pods = ledger.PodsOf({{.gpu = gpu.uuid}}, names);
   out.claims = ledger.ClaimsOf({.gpu = gpu.uuid}, names);
+  out.claim_memory = MemoryByClaim(ledger, gpu, names);
   out.name = gpu.model();
   out.pci_bus_id = gpu.pci_bus_id;
   out.present = gpu.present;

@@ -97,10 +97,11 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
   const inventory::MachineState& machine = *ledger.machine;
   report::GpuReport row{.index = gpu.index, .uuid = gpu.uuid, .state = GpuState::kNotOffered};
   const Target whole{.gpu = gpu.uuid};
-  std::set<std::pair<Target, std::string_view>> claimed;  // several pods may share a claim
   for (const Holder& holder : ledger.holders) {
-    if (!holder.device.Overlaps(whole)) continue;
-    if (holder.claim.empty() || claimed.emplace(holder.device, holder.claim).second) ++row.in_use;
+    if (holder.claim.empty() && holder.device.Overlaps(whole)) ++row.in_use;
+  }
+  for (const ClaimedDevice& held : ledger.claims) {  // several pods may share a claim
+    if (TargetOf("", held.uuid, machine).Overlaps(whole)) ++row.in_use;
   }
   // A device that we cannot find may be one of the MIG devices that cannot be read.
   const auto is_lost = [&](const Holder& each) {
@@ -177,17 +178,17 @@ std::vector<std::string> Ledger::PodsOf(const std::vector<Target>& targets,
 }
 
 std::vector<std::string> Ledger::ClaimsOf(const Target& target, const PodNames& names) const {
-  std::set<std::string> claims;
+  std::set<std::string> found;
   for (const auto& [part, pod, claim] : holders) {
     if (claim.empty() || !target.Overlaps(part)) continue;
-    claims.insert(names.contains(claim) ? names.at(claim) : claim);
+    found.insert(names.contains(claim) ? names.at(claim) : claim);
   }
-  return {claims.begin(), claims.end()};
+  return {found.begin(), found.end()};
 }
 
 Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
                    std::span<const ClaimedDevice> claims) {
-  Ledger ledger{.machine = in.machine};
+  Ledger ledger{.machine = in.machine, .claims = {claims.begin(), claims.end()}};
   for (const ClaimedDevice& held : claims) {
     const Target target = TargetOf("", held.uuid, *in.machine);
     for (const std::string& pod : held.pods) ledger.holders.push_back({target, pod, held.claim});

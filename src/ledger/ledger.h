@@ -2,6 +2,7 @@
 // Each update builds one. The kubelet's lists and the node's report only read it, so they agree.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <memory>
 #include <set>
@@ -25,9 +26,18 @@ int CountConcerns(const std::string& gpu, const Conditions& conditions);
 
 // A device of a claim that is prepared.
 struct ClaimedDevice {
+  enum class Kind {
+    kWhole,
+    kMemory,   // a share of a GPU's memory
+    kReplica,  // a time-sliced share
+    kAdmin,    // adminAccess, which keeps no other claim away
+    kUnknown,  // known only from a CDI file, which may be that of another driver's share
+  };
   std::string claim;              // UID
   std::string uuid;               // of the GPU or MIG device
   std::vector<std::string> pods;  // UIDs
+  Kind kind = Kind::kWhole;
+  std::uint64_t memory_mib = 0;  // with kMemory
   bool operator==(const ClaimedDevice&) const = default;
 };
 
@@ -59,6 +69,7 @@ struct Ledger {
   std::vector<report::GpuReport> gpus;
   std::map<Target, DeviceRow> devices;  // by resources::Device::target
   std::vector<Holder> holders;          // also of devices that are gone
+  std::vector<ClaimedDevice> claims;
 
   // The pods that hold one of the targets or a part of it, sorted.
   std::vector<std::string> PodsOf(const std::vector<Target>& targets, const PodNames& names) const;

@@ -25,6 +25,7 @@ struct Format {
     io("serverVersion", cluster.server_version);
     io("containerRuntimeVersion", cluster.container_runtime_version);
     io("dropsTaints", cluster.drops_taints);
+    io("dropsShares", cluster.drops_shares, cluster.drops_shares);
     io("published", cluster.published);
     io("publishProblem", cluster.publish_problem);
   }

@@ -46,6 +46,7 @@ struct DraCluster {
   std::string server_version;             // the same form
   std::string container_runtime_version;  // "containerd://2.1.4"
   bool drops_taints = false;              // known after the first taint was sent
+  bool drops_shares = false;              // it lacks consumable capacity
   std::string published;                  // DigestOf what the API server has; empty if unknown
   std::string publish_problem;
 

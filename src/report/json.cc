@@ -20,6 +20,7 @@ struct ReportFormat {
   static doc::Names NamesOf(Availability) { return {"none", "some", "all"}; }
   static doc::Names NamesOf(Occupancy) { return {"unknown", "free", "held"}; }
   static doc::Names NamesOf(MigMode) { return {"disabled", "enabled"}; }
+  static doc::Names NamesOf(MemoryShares) { return {"enforced", "counted"}; }
   static doc::Names NamesOf(ConditionSource) {
     return {ConditionSourceNames().begin(), ConditionSourceNames().end()};
   }
@@ -64,6 +65,12 @@ struct ReportFormat {
     IfAny(io, "idleSince", use.idle_since);
   }
 
+  static void Fields(auto& io, doc::Is<ClaimMemoryReport> auto& held) {
+    io("claim", held.claim);
+    io("memoryMiB", held.memory_mib);
+    io("pods", held.pods);
+  }
+
   void Fields(auto& io, doc::Is<GpuReport> auto& gpu) const {
     io("index", gpu.index);
     io("uuid", gpu.uuid);
@@ -80,6 +87,8 @@ struct ReportFormat {
     io("inUse", gpu.in_use);
     io("pods", gpu.pods);
     IfAny(io, "claims", gpu.claims);
+    io("memoryShares", gpu.memory_shares);
+    IfAny(io, "claimMemory", gpu.claim_memory);
     IfAny(io, "migDevices", gpu.mig_devices);
     io("name", gpu.name);
     io("pciBusId", gpu.pci_bus_id);

@@ -25,6 +25,9 @@ enum class Availability { kNone, kSome, kAll };
 // Whether a pod holds a GPU or a part of it.
 enum class Occupancy { kUnknown, kFree, kHeld };
 enum class MigMode { kDisabled, kEnabled };
+// Whether the driver holds containers to the memory of their claims, or only the scheduler counts
+// it.
+enum class MemoryShares { kEnforced, kCounted };
 
 enum class Tone { kGood, kOff, kWarn, kBad };
 
@@ -63,6 +66,13 @@ struct UseReport {
   Time idle_since;
 };
 
+// What one claim has of a GPU's memory: its shares, or all of it.
+struct ClaimMemoryReport {
+  std::string claim;  // "namespace/name", or the UID if the name is not known
+  std::uint64_t memory_mib = 0;
+  std::vector<std::string> pods;  // in the same form
+};
+
 struct GpuReport {
   unsigned index = 0;
   std::string uuid;
@@ -79,6 +89,8 @@ struct GpuReport {
   int in_use = 0;                      // ids that pods hold
   std::vector<std::string> pods;       // "namespace/name", or the UID if the name is not known
   std::vector<std::string> claims;     // in the same form
+  std::optional<MemoryShares> memory_shares;    // set while the GPU is offered by memory
+  std::vector<ClaimMemoryReport> claim_memory;  // the largest first
   std::vector<MigReport> mig_devices;
   std::string name, pci_bus_id;
   bool present = true;

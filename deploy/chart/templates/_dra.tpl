@@ -33,6 +33,9 @@ Sets in .Ndp:
   {{- range list "gpu" "mig" -}}
     {{- $_ := set $classes (print . ".nvidia.com") (dict "selects" (printf "%s.type == '%s'" $device .)) -}}
   {{- end -}}
+  {{- /* Only GPUs that are shared by memory have the attribute. */ -}}
+  {{- $enforced := .Values.dra.unenforcedShares | ternary "hasValue()" "orValue(false)" -}}
+  {{- $_ := set $classes "gpu-memory.ndp.nvidia.com" (dict "selects" (printf "%s.?memoryEnforced.%s" $device $enforced)) -}}
   {{- range include "ndp.draResources" . | splitList " " | compact -}}
     {{- $name := trimPrefix "nvidia.com/" . -}}
     {{- /* Resource names may have capitals and underscores, and names of objects may not. */ -}}
