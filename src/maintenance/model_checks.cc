@@ -58,9 +58,9 @@ bool ModelNode::IsOffered(const Instance& instance, const Gpu& gpu) const {
     if (listed == instance.list->end()) return false;
     // A pod from before a change may have the device in another way.
     const auto is_in_the_way = [&](const Holder& each) {
-      return each.holds && each.gpu == gpu.index &&
-             (each.device == uuid ? each.resource != listed->second.resource
-                                  : is_whole || each.device == gpu.uuid);
+      const bool same_way = each.device == uuid && each.is_claim == instance.gate_open &&
+                            (each.is_claim || each.resource == listed->second.resource);
+      return each.holds && Overlap(each, uuid, gpu.index) && !same_way;
     };
     if (listed->second.unhealthy_since && std::ranges::none_of(holders_, is_in_the_way)) {
       return false;
@@ -125,7 +125,7 @@ void ModelNode::CheckOffered(const Instance& instance) {
       Violate("4: " + device + " is offered, but ndp has made it unusable");
     }
   }
-  if (IsInDoubt(instance)) return;
+  if (IsInDoubt(instance) || instance.gate_waits) return;
   const ModelLayout* layout = InForce(instance);
   if (layout == nullptr && instance.settings.common.mig_strategy == config::MigStrategy::kSingle) {
     // Then GPUs of different kinds block each other, unless they have trouble of their own.
@@ -213,6 +213,7 @@ bool ModelNode::RepairsItself(const Instance& instance, const Gpu& gpu) const {
 
 std::string ModelNode::Unsettled(const Instance& instance) const {
   if (!instance.list) return "there is no list";
+  if (instance.offers != instance.settings.dra.api) return "the API does not change";
   if (instance.state.rounds.in_round() || lock_owner_ != nullptr) return "a round does not end";
   if (!instance.scanned) return "the driver stays closed";
   const ModelLayout* layout = InForce(instance);

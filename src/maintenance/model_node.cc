@@ -17,8 +17,6 @@ namespace {
 using config::MigStrategy;
 using std::chrono::seconds;
 
-// The kubelet admits a pod within this time after it has chosen the devices.
-constexpr seconds kAdmission(10);
 constexpr seconds kFirstWait(11);
 
 ModelLayout MakeLayout(const std::string& name, const std::string& entries, ModelLayout::Fits fits,
@@ -72,13 +70,12 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
     ++index;
   }
   auto_reset_ = Pick(2) == 0;
-  // Both while a node moves from one API to the other.
-  const unsigned apis = 1 + Pick(3);
-  has_pods_ = (apis & 1) != 0;
-  has_claims_ = (apis & 2) != 0;
+  api_ = Pick(2) == 0 ? config::Api::kDra : config::Api::kDevicePlugin;
+  changes_api_ = Pick(3) == 0;
   if (traces_) {
-    Note("node", fmt::format("{} GPUs, Ampere {}, hides profiles {}, autoReset {}", gpus_.size(),
-                             ampere, hides_profiles, auto_reset_));
+    Note("node",
+         fmt::format("{} GPUs, Ampere {}, hides profiles {}, autoReset {}, DRA {}", gpus_.size(),
+                     ampere, hides_profiles, auto_reset_, api_ == config::Api::kDra));
   }
   Configure(nullptr);
   const ModelLayout& before = layout_->FitsWith(strategy_) ? *layout_ : ModelLayouts()[Pick(4)];
@@ -110,6 +107,7 @@ void ModelNode::RandomEvent() {
   Advance(std::chrono::milliseconds(1));
   next_wait_ = kFirstWait;
   if (instances_.empty()) return Start();
+  if (changes_api_ && Pick(2) == 0) return ApiEvent();
   Instance& newest = instances_.back();
   Gpu& gpu = gpus_[Pick(gpus_.size())];
   const unsigned event = Pick(100);
@@ -121,6 +119,7 @@ void ModelNode::RandomEvent() {
     if (holders_.empty()) return;
     const auto holder = holders_.begin() + Pick(holders_.size());
     Note("a holder ends", holder->uid);
+    claims_.Remove(holder->uid);
     holders_.erase(holder);
     Notify();
   } else if (event < 63) {
@@ -177,6 +176,7 @@ void ModelNode::Start() {
   Instance& instance = instances_.emplace_back(next_id_++ << 32, record_, clock_);
   instance.layout = layout_;
   instance.settings.common.mig_strategy = strategy_;
+  instance.settings.dra.api = api_;
   instance.settings.health.recovery.auto_reset = auto_reset_;
   instance.state.layouts.set_places(places_);
   instance.started = clock_.Now();
@@ -234,51 +234,6 @@ void ModelNode::Reboot() {
   orphan_ = nullptr;
   Start();
   if (Pick(2) == 0) GpuEvent(gpus_[Pick(gpus_.size())]);
-}
-
-// The kubelet or the scheduler chooses a device. The node learns of it later.
-void ModelNode::Schedule() {
-  const Instance& instance = Pick(2) == 0 ? instances_.back() : instances_.front();
-  if (!instance.list || instance.list->empty()) return;
-  const auto& [device, listed] = *std::next(instance.list->begin(), Pick(instance.list->size()));
-  Holder holder{.resource = listed.resource, .device = device, .gpu = listed.gpu};
-  holder.is_claim = has_claims_ && (!has_pods_ || Pick(2) == 0);
-  holder.tolerates_taints = holder.is_claim && Pick(2) == 0;
-  if (listed.unhealthy_since && !holder.tolerates_taints) return;
-  if (std::ranges::count(holders_, device, &Holder::device) > 0) return;
-  holder.uid = fmt::format("{}-{}", holder.is_claim ? "claim" : "pod", next_id_++);
-  for (unsigned pods = holder.is_claim ? Pick(3) : 0; pods > 0; --pods) {
-    holder.pods.push_back(fmt::format("pod-{}", next_id_++));
-  }
-  const unsigned latest = holder.is_claim ? 30 : kAdmission.count();
-  holder.arrives = clock_.Now() + seconds(Pick(2) == 0 ? 0 : Pick(latest));
-  Note("a device is chosen", holder.uid + " " + device);
-  holders_.push_back(std::move(holder));
-  Arrive();
-}
-
-// Allocate and Prepare. Only Prepare looks at the ledger, and it waits.
-void ModelNode::Arrive() {
-  std::erase_if(holders_, [&](Holder& holder) {
-    if (holder.holds || holder.arrives > clock_.Now()) return false;
-    const auto serves = [&](const Instance& each) {
-      return each.list && each.list->contains(holder.device);
-    };
-    const auto instance = std::ranges::find_if(instances_, serves);
-    if (instance == instances_.end()) return !holder.is_claim;
-    if (holder.is_claim) {
-      const ledger::DeviceRow& row = instance->ledger.devices.at(ledger::TargetOf(
-          instance->list->at(holder.device).resource, holder.device, *instance->ledger.machine));
-      if (holder.tolerates_taints ? !row.no_start.empty() : !row.blocked_by.empty()) {
-        ++seen_["Prepare waits"];
-        return false;
-      }
-    }
-    holder.holds = true;
-    Note(holder.is_claim ? "Prepare" : "Allocate", holder.uid);
-    Notify();
-    return false;
-  });
 }
 
 void ModelNode::GpuEvent(Gpu& gpu) {
@@ -477,8 +432,10 @@ void ModelNode::Update(Instance& instance) {
   const auto machine = instance.scan.machine;
   Conditions& conditions = instance.conditions;
   resources::Resources& resources = instance.resources;
+  const bool gate_has_timer = UpdateGate(instance);
   // Only to save time: from the same inputs, the ledger would be the same.
-  const std::string inputs = LedgerInputs();
+  const std::string inputs =
+      LedgerInputs() + (instance.gate_open ? 'o' : '-') + (instance.gate_waits ? 'w' : '-');
   const bool is_new =
       std::exchange(instance.ledger_of, inputs) != inputs || instance.built_for != machine;
   if (is_new) ReportHealth(instance);
@@ -496,6 +453,7 @@ void ModelNode::Update(Instance& instance) {
   const resources::Inputs in{settings, machine, pods, resources, conditions};
   if (is_new) {
     conditions.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_));
+    CheckApis(instance, in, claims);
     instance.ledger = ledger::BuildLedger(in, true, claims);
   }
 
@@ -511,6 +469,7 @@ void ModelNode::Update(Instance& instance) {
                              fmt::join(lines, "")));
   }
   Carry(instance, actions);
+  instance.has_timer = instance.has_timer || gate_has_timer;
   bool changed = actions.conditions != instance.reported;
   if (changed) {
     instance.reported = actions.conditions;
@@ -534,9 +493,9 @@ void ModelNode::Update(Instance& instance) {
 
 Facts ModelNode::Gather(const Instance& instance) const {
   static const ledger::PodNames names;
-  const auto withheld_from = [this, &instance](const std::set<std::string>& uuids, MonoTime) {
+  const auto withheld_from = [&instance](const std::set<std::string>& uuids, MonoTime) {
     std::optional<MonoTime> end = MonoTime();
-    if (!has_pods_ || !instance.list) return end;  // Prepare is the gate
+    if (instance.pods_until) return instance.pods_until;  // for claims, Prepare is the gate
     for (const std::string& uuid : uuids) {
       const auto listed = instance.list->find(uuid);
       if (listed == instance.list->end()) continue;
@@ -629,6 +588,7 @@ void ModelNode::Offer(Instance& instance) {
     }
   }
   instance.list = std::move(list);
+  ChooseSide(instance);
   if (is_first) CheckFirstList(instance);
   CheckOffered(instance);
 }
@@ -681,6 +641,7 @@ void ModelNode::Settle() {
   if (instances_.empty()) Start();
   bool changed = std::exchange(released_, false) || !holders_.empty();
   holders_.clear();
+  claims_.claims.clear();
   for (Gpu& gpu : gpus_) {
     changed = changed || gpu.fenced || gpu.reads_hang;
     if (gpu.reads_hang) instances_.back().scanned = false;

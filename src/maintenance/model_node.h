@@ -1,14 +1,17 @@
 // For the model test: a node with GPUs, a kubelet, a scheduler and instances of ndp.
 //
-// An instance runs the real step, jobs, resources, device conditions and ledger. The model stands
-// in for the driver session, the health monitor, the stored files and the front ends. It checks:
+// An instance runs the real step, jobs, resources, device conditions, ledger, gate between the APIs
+// and checks of claims. The model stands in for the driver session, the health monitor, the stored
+// files and the rest of the front ends. It checks:
 //
 //   1. No device that a pod or a claim holds is changed, and none that is offered.
 //   2. Once the first list is sent, a good GPU that needs no change is offered at every step.
 //   3. When the trouble ends, the node reaches the wanted state.
 //   4. No report says that something succeeded or failed unless it did.
+//   5. No GPU or MIG device, and no part of one, has holders of both APIs, or two claims.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <list>
 #include <map>
@@ -20,12 +23,17 @@
 #include <string_view>
 #include <vector>
 
+#include "dra/gate_step.h"
+#include "dra/state.h"
 #include "maintenance/model_gpu.h"
 #include "maintenance/step.h"
 #include "mps/status_files.h"
 #include "testing/manual_clock.h"
 
 namespace ndp::maintenance {
+
+// The kubelet admits a pod within this time after it has chosen the devices.
+inline constexpr std::chrono::seconds kAdmission(10);
 
 // A layout, and what the model expects of it. It does not ask the planner.
 struct ModelLayout {
@@ -106,6 +114,12 @@ class ModelNode {
     std::vector<RunningJob> jobs;
     std::vector<Reset> restores;
 
+    dra::GateSteps gate;
+    bool gate_open = false, gate_waits = false;  // at its last update
+    std::optional<config::Api> offers;           // the list; not set while the API changes
+    // Until then the kubelet may admit pods from its lists. Not set while it offers to pods.
+    std::optional<MonoTime> pods_until = MonoTime();
+
     // For the checks.
     MonoTime started{};
     bool waits_for_layout = false;  // nothing but ndp itself has delayed its layout
@@ -117,7 +131,6 @@ class ModelNode {
     std::string uid, resource, device;
     unsigned gpu = 0;
     bool is_claim = false;
-    bool tolerates_taints = false;
     std::vector<std::string> pods;  // of a claim
     MonoTime arrives{};             // at the node
     bool holds = false;
@@ -128,8 +141,6 @@ class ModelNode {
   void Start();
   void Kill(Instance& instance);
   void Reboot();
-  void Schedule();
-  void Arrive();
   void Advance(Duration time);
   void Notify();
   void GpuEvent(Gpu& gpu);
@@ -150,6 +161,18 @@ class ModelNode {
   bool ReadsHang() const;
   Gpu& GpuOf(const std::string& uuid) { return gpus_[static_cast<unsigned>(uuid.back() - '0')]; }
   void Note(std::string_view what, std::string_view detail = "");
+
+  // model_apis.cc: the kubelet, the scheduler, and the change between their APIs.
+  void ApiEvent();
+  void Schedule();
+  void Arrive();
+  bool Prepare(const Instance& instance, const Holder& holder);
+  // Returns whether it has a timer.
+  bool UpdateGate(Instance& instance);
+  static void CheckApis(const Instance& instance, const resources::Inputs& in,
+                        const std::vector<ledger::ClaimedDevice>& claims);
+  void ChooseSide(Instance& instance);
+  bool Overlap(const Holder& one, const std::string& device, unsigned gpu) const;
 
   // model_checks.cc: what must hold.
   void Violate(const std::string& what);
@@ -176,7 +199,9 @@ class ModelNode {
   const ModelLayout* layout_ = nullptr;
   config::MigStrategy strategy_ = config::MigStrategy::kNone;
   bool auto_reset_ = false;
-  bool has_pods_ = false, has_claims_ = false;
+  config::Api api_ = config::Api::kDevicePlugin;
+  bool changes_api_ = false;
+  bool kubelet_knows_gpus_ = false;
 
   std::vector<Gpu> gpus_;
   std::list<Instance> instances_;  // the oldest first
@@ -186,6 +211,7 @@ class ModelNode {
   MigRecord record_;
   MigPlaces places_;
   ResetRecords resets_;
+  dra::State claims_;
   Scan last_seen_;
   bool released_ = false;
   std::optional<Round> round_file_;

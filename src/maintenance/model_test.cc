@@ -65,12 +65,29 @@ TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
   }
   if (chosen != nullptr) return;
   // A model in which nothing happens would pass too.
-  for (const std::string_view what :
-       {"Allocate", "Prepare", "Prepare waits", "a GPU is reset", "a job has run", "a job hangs",
-        "a job runs beside a hanging call", "a kill during a job", "a reset has failed",
-        "a reset has worked", "a second instance", "ndp release", "persistence mode is restored",
-        "reboot", "strategy mixed, layout", "strategy none, layout", "strategy single, layout",
-        "the lock is refused"}) {
+  for (const std::string_view what : {"Allocate",
+                                      "Prepare",
+                                      "Prepare waits",
+                                      "a GPU is reset",
+                                      "a job has run",
+                                      "a job hangs",
+                                      "a job runs beside a hanging call",
+                                      "a kill during a job",
+                                      "a reset has failed",
+                                      "a reset has worked",
+                                      "a second instance",
+                                      "ndp release",
+                                      "persistence mode is restored",
+                                      "reboot",
+                                      "strategy mixed, layout",
+                                      "strategy none, layout",
+                                      "strategy single, layout",
+                                      "the lock is refused",
+                                      "the gate opens",
+                                      "the gate closes",
+                                      "holders of both APIs",
+                                      "an upgrade changes the API",
+                                      "a claim is deleted by force"}) {
     EXPECT_GE(seen[what], kSequences / 1000) << what;
   }
 }
