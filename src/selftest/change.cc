@@ -198,8 +198,8 @@ class GpuChange {
   bool Reset() {
     list_.Begin(found_.name() + " reset");
     const Status done = AwaitReset();
-    return done.ok() ||
-           Fail("reset", done.error().message(), "see \"If the reset fails\" in docs/repair.md");
+    return done.ok() || Fail("reset", done.error().message(),
+                             "see \"If the reset fails\" in docs/reference/conditions.md");
   }
 
   void CompareUuids(const FoundGpu& before) {
