@@ -5,6 +5,7 @@
 #include <cstdio>
 #include <limits>
 
+#include "base/suggest.h"
 #include "sim_cmd/commands.h"
 #include "sim_kubelet/commands.h"
 
@@ -53,6 +54,14 @@ class Program {
       return app_.exit(done);
     } catch (const CLI::ParseError& error) {
       const auto commands = app_.get_subcommands();
+      std::vector<std::string_view> names;
+      for (const CLI::App* each : std::as_const(app_).get_subcommands({})) {
+        names.emplace_back(each->get_name());
+      }
+      if (const auto meant = Suggest(commands.empty() && argc > 1 ? argv[1] : "", names)) {
+        fmt::print(stderr, "ndp-sim: unknown command: did you mean `ndp-sim {}`?\n", *meant);
+        return 2;
+      }
       fmt::print(stderr, "ndp-sim{}: {} (--help shows what there is)\n",
                  commands.empty() ? "" : " " + commands[0]->get_name(), error.what());
       return 2;

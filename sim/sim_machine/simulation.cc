@@ -4,6 +4,7 @@
 
 #include <fstream>
 
+#include "base/ids.h"
 #include "base/text.h"
 #include "os/file.h"
 #include "sim_machine/replay.h"
@@ -93,7 +94,7 @@ Result<Simulation> Simulation::Up(const fs::path& dir, const ProfileOptions& pro
 }
 
 Result<unsigned> Simulation::FindGpu(std::string_view text) const {
-  const auto number = ParseUnsigned(text);
+  const auto number = ParseGpuIndex(text);
   const auto pci = NormalizePciBusId(text);
   unsigned known = 0;
   for (unsigned slot = 0; slot < kMaxGpus; ++slot) {

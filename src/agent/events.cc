@@ -52,7 +52,7 @@ std::string FaultEvent::Text() const {
   for (const Part& part : sorted) {
     if (!text.empty()) text += " | ";
     if (!part.gpus.empty()) text += fmt::format("GPU {}: ", fmt::join(part.gpus, ", "));
-    text += part.message;
+    text += Printable(part.message);
   }
   return text;
 }

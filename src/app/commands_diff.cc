@@ -121,7 +121,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
       const auto gpu =
           std::ranges::find(deps_.ledger.gpus, each.gpu.uuid, &report::GpuReport::uuid);
       if (each.done() || gpu == deps_.ledger.gpus.end()) continue;
-      const bool fenced = gpu->state == GpuState::kFenced;
+      const bool fenced = gpu->fenced;
       if (!fenced && gpu->remedy <= Remedy::kWait) continue;
       diff.warnings.push_back(
           fmt::format("GPU {} gets its MIG layout only when it {}; see `ndp status`", gpu->index,

@@ -143,6 +143,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   report::NodeReport out =
       ledger::Describe(deps_.ledger, deps_.conditions,
                        hides_names ? ledger::PodNames() : deps_.front_end.holders().names);
+  ledger::DescribeSharing(deps_.config.resources(), out);
   out.version = deps_.version;
   out.time = FormatWallTime(deps_.clock.Wall());
   const driver::DriverSession& session = deps_.machine.session();

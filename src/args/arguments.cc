@@ -9,6 +9,7 @@
 #include "args/program.h"
 #include "base/one_line.h"
 #include "base/path.h"
+#include "base/suggest.h"
 #include "base/text.h"
 
 namespace ndp::args {
@@ -129,6 +130,38 @@ std::string CommandOf(const CLI::App& app) {
   const auto given = app.get_subcommands();
   return given.empty() ? app.get_name()
                        : fmt::format("{} {}", app.get_name(), given.front()->get_name());
+}
+
+std::vector<std::string_view> SubCommandsOf(const CLI::App& app) {
+  std::vector<std::string_view> names;
+  for (const CLI::App* sub : app.get_subcommands({})) names.emplace_back(sub->get_name());
+  return names;
+}
+
+// CLI11 only says that a sub-command is required, or that an argument was not expected.
+std::string ExplainWord(const CLI::App& app) {
+  const auto given = app.get_subcommands();
+  std::vector<std::string_view> flags;
+  for (const CLI::App* each : {&app, given.empty() ? &app : given.front()}) {
+    for (const CLI::Option* option : each->get_options()) {
+      flags.insert(flags.end(), option->get_lnames().begin(), option->get_lnames().end());
+    }
+  }
+  const std::vector<std::string_view> commands = SubCommandsOf(app);
+  for (const std::string& word : app.remaining(/*recurse=*/true)) {
+    if (word.starts_with("--") && word.size() > 2) {
+      const std::string_view flag = Split(std::string_view(word).substr(2), '=').front();
+      const auto meant = Suggest(flag, flags);
+      if (!meant || *meant == flag) return "";
+      return fmt::format("unknown option --{}: did you mean --{}?", flag, *meant);
+    }
+    if (!given.empty() || commands.empty() || word.starts_with('-')) continue;
+    const auto meant = Suggest(word, commands);
+    return fmt::format("unknown command \"{}\": {}", word,
+                       meant ? fmt::format("did you mean `{} {}`?", app.get_name(), *meant)
+                             : fmt::format("expected one of {}", fmt::join(commands, ", ")));
+  }
+  return "";
 }
 
 }  // namespace
@@ -259,11 +292,17 @@ void Arguments::RequireSubCommand() { app_->require_subcommand(1); }
 bool Arguments::chosen() const { return app_->parsed(); }
 
 std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
+  std::vector<std::string> reversed(args.rbegin(), args.rend());
+  if (!args.empty() && args.front() == "help") {
+    reversed.pop_back();
+    reversed.insert(reversed.begin(), "--help");
+  }
   try {
-    app_->parse(std::vector<std::string>(args.rbegin(), args.rend()));
+    app_->parse(reversed);
   } catch (const CLI::ParseError& error) {
     if (error.get_exit_code() == 0) return app_->exit(error);
-    return RefuseArguments(CommandOf(*app_), error.what());
+    const std::string why = ExplainWord(*app_);
+    return RefuseArguments(CommandOf(*app_), why.empty() ? error.what() : why);
   }
   return std::nullopt;
 }

@@ -72,5 +72,27 @@ TEST(CommandLineTest, ArgumentsThatAreNoOptionsAreRefused) {
   EXPECT_EQ(Parse({"--v", "3", "rubbish"}).exit, kUsage);
 }
 
+// What a command with sub-commands prints for these arguments.
+std::string Answer(const std::vector<std::string>& args, FILE* stream = stderr) {
+  std::string gpu;
+  std::string reason;
+  Arguments arguments("ndp health", "Fences.");
+  arguments.RequireSubCommand();
+  Arguments fence = arguments.SubCommand("fence", "keep pods off");
+  fence.Required("GPU", gpu, "which");
+  fence.Option("--reason", reason, "why");
+  CapturedOutput output(stream);
+  EXPECT_EQ(arguments.Parse(args), stream == stderr ? kUsage : kOk);
+  return output.Finish();
+}
+
+TEST(ArgumentsTest, MistypedWordsGetASuggestion) {
+  using testing::HasSubstr;
+  EXPECT_THAT(Answer({"fenec", "3"}), HasSubstr("\"fenec\": did you mean `ndp health fence`?"));
+  EXPECT_THAT(Answer({"drain", "3"}), HasSubstr("\"drain\": expected one of fence"));
+  EXPECT_THAT(Answer({"fence", "3", "--reasn=x"}), HasSubstr("--reasn: did you mean --reason?"));
+  EXPECT_THAT(Answer({"help", "fence"}, stdout), HasSubstr("--reason"));
+}
+
 }  // namespace
 }  // namespace ndp::args

@@ -1,11 +1,13 @@
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <csignal>
 #include <cstdio>
 #include <filesystem>
 
 #include "args/arguments.h"
 #include "args/program.h"
+#include "base/suggest.h"
 #include "base/text.h"
 #include "os/process.h"
 
@@ -59,6 +61,30 @@ complete -o default -F _{0} {0}
                      program);
 }
 
+// "status" for "stauts", "health fence" for "fence"; empty if nothing is close.
+std::string MeantCommand(std::string_view word, std::span<const Command> commands) {
+  std::vector<std::string_view> words;
+  std::vector<std::string> whole;
+  for (const Command& command : commands) {
+    if (command.summary.empty()) continue;
+    words.push_back(command.name);
+    whole.emplace_back(command.name);
+    if (command.sub_commands.empty()) continue;
+    for (const std::string_view sub : Split(command.sub_commands, ' ')) {
+      words.push_back(sub);
+      whole.push_back(fmt::format("{} {}", command.name, sub));
+    }
+  }
+  for (const std::string_view own : {"help", "version", "completion"}) {
+    words.push_back(own);
+    whole.emplace_back(own);
+  }
+  while (word.starts_with('-')) word.remove_prefix(1);
+  const auto meant = Suggest(word, words);
+  return meant ? whole[static_cast<std::size_t>(std::ranges::find(words, *meant) - words.begin())]
+               : "";
+}
+
 }  // namespace
 
 int RunProgram(std::string_view program, std::span<const Command> commands, int argc, char** argv) {
@@ -66,6 +92,10 @@ int RunProgram(std::string_view program, std::span<const Command> commands, int 
   const std::string called = std::filesystem::path(argv[0]).filename().string();
   for (const Command& command : commands) {
     if (!command.alias.empty() && called == command.alias) return Run(command, called, args);
+  }
+  if (args.size() > 1 && args[0] == "help" && args[1] != "help") {
+    args.erase(args.begin());
+    args.emplace_back("--help");
   }
   const std::string first = args.empty() ? "" : args[0];
   if (first == "--version" || first == "-v" || first == "version") {
@@ -84,6 +114,13 @@ int RunProgram(std::string_view program, std::span<const Command> commands, int 
     if (first != command.name) continue;
     args.erase(args.begin());
     return Run(command, fmt::format("{} {}", program, command.name), args);
+  }
+  if (const std::string meant = MeantCommand(first, commands); !meant.empty()) {
+    fmt::print(stderr,
+               "{0}: unknown command \"{1}\": did you mean `{0} {2}`?\n"
+               "{0} --help lists the commands\n",
+               program, Printable(first), meant);
+    return kUsage;
   }
   fmt::print(
       stderr, "{}: {}\n{}", program,

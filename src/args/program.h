@@ -28,6 +28,8 @@ struct Command {
   // Gets the name it was called by ("ndp health"), for its messages. Returns the exit status.
   int (*run)(const std::string& name, const std::vector<std::string>& args);
   bool has_loop = false;  // reads signals by an event loop
+  // Separated by blanks. `ndp fence` then suggests `ndp health fence`.
+  std::string_view sub_commands = {};
 };
 
 // Runs the command that the program's name or its first argument names. `program`: "ndp".

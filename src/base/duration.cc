@@ -5,8 +5,32 @@
 #include <fmt/core.h>
 
 #include <cstdint>
+#include <utility>
 
 namespace ndp {
+namespace {
+
+// As absl::ParseDuration, which knows neither days nor weeks. They come first: "1w2d12h".
+bool ParseWithDays(std::string text, absl::Duration& out) {
+  const bool negative = text.starts_with('-');
+  if (negative || text.starts_with('+')) text.erase(0, 1);
+  if (text.empty()) return false;
+  for (const auto& [unit, hours] : {std::pair('w', 7 * 24), std::pair('d', 24)}) {
+    const std::size_t end = text.find_first_not_of("0123456789.");
+    if (end == std::string::npos || text[end] != unit) continue;
+    absl::Duration part;
+    if (!absl::ParseDuration(text.substr(0, end) + "h", &part)) return false;
+    out += part * hours;
+    text.erase(0, end + 1);
+  }
+  absl::Duration rest;
+  if (text.starts_with('-') || text.starts_with('+')) return false;
+  if (!text.empty() && !absl::ParseDuration(text, &rest)) return false;
+  out = negative ? -(out + rest) : out + rest;
+  return true;
+}
+
+}  // namespace
 
 Result<Duration> ParseDuration(std::string_view text) {
   const auto invalid = [text](std::string_view why) {
@@ -16,13 +40,13 @@ Result<Duration> ParseDuration(std::string_view text) {
   const std::string ascii =
       absl::StrReplaceAll(std::string(text), {{"\xC2\xB5s", "us"}, {"\xCE\xBCs", "us"}});
   absl::Duration parsed;
-  const bool valid = absl::ParseDuration(ascii, &parsed) && !text.ends_with("inf");
+  const bool valid = ParseWithDays(ascii, parsed) && !text.ends_with("inf");
   // Abseil refuses a number beyond 64 bits like any other mistake.
   const bool huge = text.size() > 19 && text.find_first_not_of("+-0123456789") >= 19;
   if (valid ? absl::AbsDuration(parsed) > longest : huge) {
     return invalid(fmt::format("too long, expected at most {}h", absl::ToInt64Hours(longest)));
   }
-  if (!valid) return invalid("expected a number with a unit, such as 30s, 1m30s or 250ms");
+  if (!valid) return invalid("expected a number with a unit, such as 30s, 1m30s or 2d");
   const absl::Duration half = absl::Nanoseconds(parsed < absl::ZeroDuration() ? -0.5 : 0.5);
   return absl::ToChronoNanoseconds(parsed + half);
 }

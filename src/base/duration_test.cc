@@ -20,6 +20,15 @@ TEST(ParseDurationTest, TakesGoText) {
   EXPECT_THAT(ParseDuration("0"), IsOkAnd(Duration(0s)));
 }
 
+TEST(ParseDurationTest, TakesDaysAndWeeks) {
+  EXPECT_THAT(ParseDuration("2d"), IsOkAnd(Duration(48h)));
+  EXPECT_THAT(ParseDuration("1.5d"), IsOkAnd(Duration(36h)));
+  EXPECT_THAT(ParseDuration("-1w1d12h"), IsOkAnd(Duration(-204h)));
+  for (const char* text : {"d", "1d-1h", "1d5", "2days", "1dinf", "99999999d", "-"}) {
+    EXPECT_FALSE(ParseDuration(text).ok()) << text;
+  }
+}
+
 TEST(ParseDurationTest, RefusesWhatGoRefuses) {
   for (const char* text : {"", "5", "s", "1x", "1s5", ".s", "--1s", "1 s", "1e9s", "inf", "-inf"}) {
     EXPECT_THAT(ParseDuration(text), IsErrorThat(Code::kInvalidArgument, HasSubstr("such as 30s")))

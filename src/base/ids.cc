@@ -10,6 +10,10 @@ std::string_view StripReplica(std::string_view id) {
   return id;
 }
 
+std::optional<std::uint64_t> ParseGpuIndex(std::string_view text) {
+  return ParseUnsigned(EqualsIgnoreCase(text.substr(0, 3), "gpu") ? Trim(text.substr(3)) : text);
+}
+
 bool IsAllGpus(std::string_view device) { return device == "tegra" || device == "all"; }
 
 bool IsOwnIdForm(std::string_view id) {

@@ -21,5 +21,13 @@ TEST(IdsTest, KnowsOurOwnForms) {
   }
 }
 
+TEST(ParseGpuIndexTest, TakesWhatTablesPrint) {
+  for (const char* text : {"3", "GPU3", "gpu3", "GPU 3"})
+    EXPECT_EQ(ParseGpuIndex(text), 3U) << text;
+  for (const char* text : {"", "GPU", "GPU-3", "GPU3a", "-3"}) {
+    EXPECT_EQ(ParseGpuIndex(text), std::nullopt) << text;
+  }
+}
+
 }  // namespace
 }  // namespace ndp

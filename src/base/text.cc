@@ -20,13 +20,26 @@ std::string_view FromAbseil(absl::string_view text) { return {text.data(), text.
 char Lower(char c) { return absl::ascii_tolower(static_cast<unsigned char>(c)); }
 bool IsAlnumLower(char c) { return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9'); }
 
+// Control characters, and those that reorder text or that nobody can see: Unicode's "default
+// ignorable" ones, line separators and annotation marks. U+FE0E and U+FE0F only style an emoji.
+bool IsControl(unsigned code) {
+  constexpr std::pair<unsigned, unsigned> kRanges[] = {
+      {0, 0x1F},        {0x7F, 0x9F},       {0xAD, 0xAD},       {0x34F, 0x34F},    {0x61C, 0x61C},
+      {0x115F, 0x1160}, {0x17B4, 0x17B5},   {0x180B, 0x180F},   {0x200B, 0x200F},  {0x2028, 0x202E},
+      {0x2060, 0x206F}, {0x3164, 0x3164},   {0xFE00, 0xFE0D},   {0xFEFF, 0xFEFF},  {0xFFA0, 0xFFA0},
+      {0xFFF0, 0xFFFB}, {0x1BCA0, 0x1BCA3}, {0x1D173, 0x1D17A}, {0xE0000, 0xE0FFF}};
+  return std::ranges::any_of(
+      kRanges, [code](auto each) { return code >= each.first && code <= each.second; });
+}
+
 // The bytes of the UTF-8 character that the text begins with; 0 if it begins with none.
-std::size_t CharacterSize(std::string_view text) {
+std::size_t ReadCharacter(std::string_view text, unsigned& code) {
   const auto first = static_cast<unsigned char>(text[0]);
+  code = first;
   const auto size = static_cast<std::size_t>(std::countl_one(first));
   if (size == 0) return 1;
   if (size == 1 || size > 4 || size > text.size()) return 0;
-  unsigned code = first & (0x7FU >> size);
+  code = first & (0x7FU >> size);
   for (const char c : text.substr(1, size - 1)) {
     if ((c & 0xC0) != 0x80) return 0;
     code = code << 6 | (static_cast<unsigned char>(c) & 0x3FU);
@@ -51,11 +64,13 @@ std::string EscapeControls(std::string_view text,
     out += text.substr(0, plain);
     text.remove_prefix(plain);
     if (text.empty()) break;
-    const std::size_t size = CharacterSize(text);
+    unsigned code = 0;
+    const std::size_t size = ReadCharacter(text, code);
     const std::string_view bytes = text.substr(0, std::max<std::size_t>(size, 1));
-    const unsigned last = static_cast<unsigned char>(bytes.back());
-    if (size == 0 || last < 0x20 || last == 0x7F || (bytes[0] == '\xC2' && last < 0xA0)) {
-      out += escape(last, size > 0);
+    if (size == 0) {
+      out += escape(static_cast<unsigned char>(bytes[0]), false);
+    } else if (IsControl(code)) {
+      out += escape(code, true);
     } else {
       out += bytes;
     }
@@ -69,12 +84,16 @@ std::string EscapeControls(std::string_view text,
 std::string Printable(std::string_view text) {
   return EscapeControls(text, [](unsigned code, bool valid) -> std::string {
     if (code == '\n') return "\\n";
-    return fmt::format("\\{}{:02x}", valid && code >= 0x80 ? "u00" : "x", code);
+    if (!valid || code < 0x80) return fmt::format("\\x{:02x}", code);
+    return code > 0xFFFF ? fmt::format("\\U{:08x}", code) : fmt::format("\\u{:04x}", code);
   });
 }
 
 std::string EscapeJsonControls(std::string_view json) {
   return EscapeControls(json, [](unsigned code, bool valid) -> std::string {
+    if (code > 0xFFFF) {  // JSON needs a surrogate pair
+      return fmt::format("\\u{:04x}\\u{:04x}", 0xD7C0 + (code >> 10), 0xDC00 + (code & 0x3FF));
+    }
     return code == '\n' ? "\n" : fmt::format("\\u{:04x}", valid ? code : 0xFFFDU);
   });
 }

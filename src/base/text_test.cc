@@ -62,5 +62,14 @@ TEST(PrintableTest, EscapesControlCharactersAndBadUtf8) {
   EXPECT_EQ(EscapeJsonControls("[\n\"ä\x7f\xC2\x9B\xFF\"]"), "[\n\"ä\\u007f\\u009b\\ufffd\"]");
 }
 
+TEST(PrintableTest, EscapesWhatReversesOrHidesText) {
+  // NOLINTBEGIN(misc-misleading-bidirectional): that is the input
+  EXPECT_EQ(Printable("a\u202eb\u2066\u061c\u200b\u00ad\ufeff\u2028\U000e0041"),
+            R"(a\u202eb\u2066\u061c\u200b\u00ad\ufeff\u2028\U000e0041)");
+  EXPECT_EQ(EscapeJsonControls("\u202e\U000e0041"), R"(\u202e\udb40\udc41)");
+  // NOLINTEND(misc-misleading-bidirectional)
+  EXPECT_EQ(Printable("שלום ⚠\ufe0f"), "שלום ⚠\ufe0f");
+}
+
 }  // namespace
 }  // namespace ndp

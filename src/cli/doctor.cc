@@ -519,12 +519,12 @@ std::vector<Finding> Examine(const config::Inputs& inputs) { return Examination(
 
 std::string FindingsText(const std::vector<Finding>& findings, bool colour) {
   static constexpr std::pair<std::string_view, std::string_view> kLevels[] = {
-      {"ok", status::kGreen}, {"warning", status::kYellow}, {"failure", status::kRed}};
+      {"ok", kGreen}, {"warning", kYellow}, {"failure", kRed}};
   std::string out;
   for (const Finding& finding : findings) {
     const auto& [word, shade] = kLevels[static_cast<std::size_t>(finding.level)];
     std::string line = Wrap(fmt::format("{:8} {}: {}", word, finding.what, finding.text), 9);
-    if (colour) line.replace(0, word.size(), status::InColour(word, shade));
+    if (colour) line.replace(0, word.size(), InColour(word, shade));
     out += line;
     if (!finding.remedy.empty()) {
       out += status::WrapStep("         → " + finding.remedy, 11);

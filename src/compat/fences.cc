@@ -31,7 +31,7 @@ std::optional<std::chrono::sys_seconds> ParseExpiry(std::string text) {
 // Empty if the text does not fit the key. The key `gpu` takes every form.
 std::string GpuNamed(std::string_view key, const std::string& text) {
   const bool any = key == "gpu";
-  if (const auto index = ParseUnsigned(text))
+  if (const auto index = ParseGpuIndex(text))
     return any || key == "index" ? std::to_string(*index) : "";
   if (IsOwnIdForm(text)) return any || key == "uuid" ? text : "";
   return any || key.starts_with("pci") ? NormalizePciBusId(text).value_or("") : "";

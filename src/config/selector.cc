@@ -2,9 +2,8 @@
 
 #include <fmt/format.h>
 
-#include <limits>
-
 #include "base/ids.h"
+#include "base/quantity.h"
 #include "base/text.h"
 
 namespace ndp::config {
@@ -25,7 +24,7 @@ struct ConditionText {
 
 std::optional<int> ParseIndex(std::string_view text) {
   constexpr std::uint64_t kMaxIndex = 1023;
-  const auto value = ParseUnsigned(text);
+  const auto value = ParseGpuIndex(text);
   if (!value || *value > kMaxIndex) return std::nullopt;
   return static_cast<int>(*value);
 }
@@ -59,13 +58,9 @@ std::optional<Condition> ParseCondition(std::string_view text) {
 }
 
 std::optional<std::uint64_t> ParseMemory(std::string_view text) {
-  const int shift = text.ends_with("Gi") ? 30 : text.ends_with("Mi") ? 20 : 0;
-  if (shift == 0) return std::nullopt;
-  const auto value = ParseUnsigned(text.substr(0, text.size() - 2));
-  if (!value || *value == 0 || *value > std::numeric_limits<std::uint64_t>::max() >> shift) {
-    return std::nullopt;
-  }
-  return *value << shift;
+  // Limits count in MiB, and 0 means none. A smaller number has probably lost its unit.
+  const auto bytes = ParseQuantity(text);
+  return bytes >= 1U << 20 ? bytes : std::nullopt;
 }
 
 }  // namespace ndp::config

@@ -9,6 +9,7 @@ using testing::Optional;
 
 TEST(ParseConditionTest, TellsTheFormsApart) {
   EXPECT_THAT(ParseCondition("0"), Optional(Condition(GpuIndex{0})));
+  EXPECT_THAT(ParseCondition("GPU2"), Optional(Condition(GpuIndex{2})));
   EXPECT_THAT(ParseCondition("1:0"), Optional(Condition(MigIndex{1, 0})));
   EXPECT_THAT(ParseCondition("GPU-5f3a"), Optional(Condition(DeviceUuid{"GPU-5f3a"})));
   EXPECT_THAT(ParseCondition("MIG-5f3a"), Optional(Condition(DeviceUuid{"MIG-5f3a"})));
@@ -24,11 +25,13 @@ TEST(ParseConditionTest, RefusesWhatNamesNoDevice) {
 
 TEST(ParseMemoryTest, TakesQuantities) {
   EXPECT_THAT(ParseMemory("40Gi"), Optional(40ULL << 30));
+  EXPECT_THAT(ParseMemory("3G"), Optional(3'000'000'000ULL));
   EXPECT_THAT(ParseMemory("512Mi"), Optional(512ULL << 20));
 }
 
 TEST(ParseMemoryTest, RefusesNothingNegativeAndOverflow) {
-  for (const char* text : {"", "0", "0Gi", "-1Gi", "Gi", "1.5Gi", "40GB", "99999999999999Gi"}) {
+  for (const char* text :
+       {"", "0", "0Gi", "-1Gi", "Gi", "40", "3000m", "40GB", "99999999999999Gi"}) {
     EXPECT_EQ(ParseMemory(text), std::nullopt) << text;
   }
 }

@@ -82,10 +82,10 @@ SharingSection::Entry ReadSharingEntry(const Node& node, const Naming& naming) {
 // Only sharing.mps has computeLimit.
 void ReadLimits(const Node& node, SharedResource& resource) {
   if (const Node memory = node.At("memoryLimit"); memory.set()) {
-    resource.memory_limit = ParseMemory(memory.Text());
+    resource.memory_limit = ParseMemory(memory.NumberText());
     if (!resource.memory_limit) {
-      memory.Fail(
-          fmt::format("\"{}\" is not a valid memory size: expected e.g. 10Gi", memory.Text()));
+      memory.Fail(fmt::format("\"{}\" is not a valid memory size: expected e.g. 10Gi",
+                              memory.NumberText()));
     }
   }
   if (const Node compute = node.At("computeLimit"); compute.set()) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/ids.h"
 #include "base/text.h"
 
 namespace ndp::inventory {
@@ -54,7 +55,7 @@ const Gpu* MachineState::FindPci(std::string_view pci_bus_id) const {
 }
 
 const Gpu* MachineState::Find(std::string_view name) const {
-  if (const auto index = ParseUnsigned(name)) return FindIndex(*index);
+  if (const auto index = ParseGpuIndex(name)) return FindIndex(*index);
   if (const auto pci = NormalizePciBusId(name)) return FindPci(*pci);
   return FindUuid(name);
 }

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <limits>
 
+#include "base/ids.h"
 #include "base/text.h"
 
 namespace ndp::inventory {
@@ -99,7 +100,7 @@ std::vector<std::string> UnusedSelectors(const config::Devices& devices,
 }
 
 Status CheckNameIsClear(const MachineState& machine, std::string_view name) {
-  const auto index = ParseUnsigned(name);
+  const auto index = ParseGpuIndex(name);
   if (!index) return {};
   std::vector<std::string> with_index;
   for (const Gpu& gpu : machine.gpus) {
@@ -108,7 +109,7 @@ Status CheckNameIsClear(const MachineState& machine, std::string_view name) {
   }
   if (with_index.size() > 1) {
     return Error(Code::kInvalidArgument,
-                 fmt::format("several GPUs have the index {}; give a PCI address: {}", name,
+                 fmt::format("several GPUs have the index {}; give a PCI address: {}", *index,
                              Join(with_index, ", ")));
   }
   if (machine.indices_valid) return {};

@@ -136,4 +136,20 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
   return out;
 }
 
+void DescribeSharing(const resources::Resources& resources, report::NodeReport& node) {
+  for (const resources::Resource& resource : resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      const auto gpu = std::ranges::find(node.gpus, device.gpu_uuid, &report::GpuReport::uuid);
+      if (!device.shared() || gpu == node.gpus.end()) continue;
+      report::SharingReport sharing{.resource = resource.name,
+                                    .strategy = device.mps ? "mps" : "time-slicing",
+                                    .replicas = device.replicas};
+      const std::uint64_t limit = device.mps ? device.mps->memory_mib : device.share_limit_mib;
+      if (limit > 0) sharing.memory_limit_mib = limit;
+      if (device.mps) sharing.compute_percent = device.mps->percent;
+      if (std::ranges::count(gpu->sharing, sharing) == 0) gpu->sharing.push_back(sharing);
+    }
+  }
+}
+
 }  // namespace ndp::ledger

@@ -9,4 +9,7 @@ namespace ndp::ledger {
 report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
                             const PodNames& names);
 
+// Sets `sharing` of each GPU.
+void DescribeSharing(const resources::Resources& resources, report::NodeReport& node);
+
 }  // namespace ndp::ledger

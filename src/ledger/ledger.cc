@@ -92,6 +92,15 @@ void SetStateAndRemedy(const std::vector<const Condition*>& blocking, report::Gp
   row.reason = why->reason.name();
 }
 
+// People fence a GPU because it is broken, and the next shift must still see what it needs.
+void ShowFaultBehindFence(std::vector<const Condition*> blocking, report::GpuReport& row) {
+  std::erase_if(blocking, [](const Condition* each) { return each->cause != Cause::kFault; });
+  if (blocking.empty()) return;
+  const Remedy remedy = row.remedy;  // to wait does not end the fence
+  SetStateAndRemedy(blocking, row);
+  row.remedy = remedy;
+}
+
 report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
                         const Conditions& conditions, bool pods_known) {
   const inventory::MachineState& machine = *ledger.machine;
@@ -130,6 +139,7 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
     const Target& target = condition.target;
     const bool of_gpu = target == Target{} || target == whole;
     const auto overlaps = [&](const Target* part) { return target.Overlaps(*part); };
+    if (of_gpu && condition.reason == Reason::kFenced) row.fenced = true;
     if (of_gpu) row.health = report::Health::kUnhealthy;
     if (of_gpu || std::ranges::any_of(parts, overlaps)) blocking.push_back(&condition);
   }
@@ -140,6 +150,7 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
     std::ranges::stable_partition(blocking,
                                   [](const Condition* each) { return !each->target.gpu_instance; });
     SetStateAndRemedy(blocking, row);
+    if (row.state == GpuState::kFenced) ShowFaultBehindFence(blocking, row);
   } else if (usable < parts.size()) {  // it is one device with a GPU that is blocked
     row.state = GpuState::kUnhealthy;
     row.reason = ledger.devices.at(*parts.front()).blocked_by.name();

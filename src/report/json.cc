@@ -71,6 +71,14 @@ struct ReportFormat {
     io("pods", held.pods);
   }
 
+  static void Fields(auto& io, doc::Is<SharingReport> auto& sharing) {
+    io("resource", sharing.resource);
+    io("strategy", sharing.strategy);
+    io("replicas", sharing.replicas);
+    io("memoryLimitMiB", sharing.memory_limit_mib);
+    io("computePercent", sharing.compute_percent);
+  }
+
   void Fields(auto& io, doc::Is<GpuReport> auto& gpu) const {
     io("index", gpu.index);
     io("uuid", gpu.uuid);
@@ -90,6 +98,8 @@ struct ReportFormat {
     io("memoryShares", gpu.memory_shares);
     IfAny(io, "claimMemory", gpu.claim_memory);
     IfAny(io, "migDevices", gpu.mig_devices);
+    IfAny(io, "sharing", gpu.sharing);
+    io("fenced", gpu.fenced, gpu.fenced);
     io("name", gpu.name);
     io("pciBusId", gpu.pci_bus_id);
     io("present", gpu.present, !gpu.present);
@@ -185,6 +195,7 @@ struct ReportFormat {
 
   void Fields(auto& io, doc::Is<NodeReport> auto& report) const {
     const bool all = !node_file;
+    io("node", report.node_name, all && !report.node_name.empty());
     io("summary", report.summary, all);
     io("version", report.version, all);
     io("time", report.time, all);
@@ -274,8 +285,11 @@ Result<NodeReport> FromJson(const doc::Value& json) {
   const std::vector<doc::Value>& gpus = json.At("gpus").items();
   if (wrong.empty() && gpus.size() != report.gpus.size()) wrong = "gpus";
   if (!wrong.empty()) return refuse(fmt::format("'{}' has a value of the wrong kind", wrong));
-  for (std::size_t i = 0; i < gpus.size(); ++i)
-    report.gpus[i].state = StateNamed(gpus[i].TextAt("state"));
+  for (std::size_t i = 0; i < gpus.size(); ++i) {
+    GpuReport& gpu = report.gpus[i];
+    gpu.state = StateNamed(gpus[i].TextAt("state"));
+    gpu.fenced = gpu.fenced || gpu.state == GpuState::kFenced;  // older reports lack the key
+  }
   const auto fits = [&](const auto& list) { return list.size() == report.gpus.size(); };
   if (!fits(report.links) || !std::ranges::all_of(report.links, fits)) report.links.clear();
   if (json.Find("reportVersion") == nullptr) CompleteOlderReport(report);

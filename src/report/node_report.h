@@ -73,6 +73,15 @@ struct ClaimMemoryReport {
   std::vector<std::string> pods;  // in the same form
 };
 
+// How the GPU, or each of its MIG devices, is shared in one resource.
+struct SharingReport {
+  std::string resource, strategy;  // "time-slicing" or "mps"
+  int replicas = 0;
+  std::optional<std::uint64_t> memory_limit_mib;  // of each share
+  std::optional<int> compute_percent;             // of each share; only with MPS
+  bool operator==(const SharingReport&) const = default;
+};
+
 struct GpuReport {
   unsigned index = 0;
   std::string uuid;
@@ -92,6 +101,8 @@ struct GpuReport {
   std::optional<MemoryShares> memory_shares;    // set while the GPU is offered by memory
   std::vector<ClaimMemoryReport> claim_memory;  // the largest first
   std::vector<MigReport> mig_devices;
+  std::vector<SharingReport> sharing;
+  bool fenced = false;  // `state` says so only if nothing worse is wrong
   std::string name, pci_bus_id;
   bool present = true;
   std::string excluded;  // why
@@ -168,6 +179,7 @@ struct Change {
 };
 
 struct NodeReport {
+  std::string node_name;  // empty if it is not known
   std::string summary, version;
   Time time;
   DriverReport driver;

@@ -17,8 +17,7 @@ namespace {
 
 // In the order of Outcome.
 constexpr std::string_view kOutcomeWords[] = {"failed", "passed", "skipped", "planned"};
-constexpr std::string_view kOutcomeColours[] = {status::kRed, status::kGreen, status::kYellow,
-                                                status::kYellow};
+constexpr std::string_view kOutcomeColours[] = {kRed, kGreen, kYellow, kYellow};
 
 // The reader may have gone, and a GPU must be restored in spite of that. fmt::print would throw.
 void Show(std::FILE* to, const std::string& text) {
@@ -58,7 +57,7 @@ bool Checklist::Add(CheckResult check) {
   const auto outcome = std::to_underlying(check.outcome);
   const std::string word = fmt::format("{:8}", kOutcomeWords[outcome]);
   Show(lines(),
-       fmt::format("{} {}: {}\n", colour_ ? status::InColour(word, kOutcomeColours[outcome]) : word,
+       fmt::format("{} {}: {}\n", colour_ ? InColour(word, kOutcomeColours[outcome]) : word,
                    OneLine(check.name), OneLine(check.message)));
   if (!check.next_step.empty()) Show(lines(), "         → " + OneLine(check.next_step) + "\n");
   return checks_.emplace_back(std::move(check)).outcome != Outcome::kFailed;

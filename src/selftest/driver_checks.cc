@@ -8,6 +8,7 @@
 #include <set>
 #include <utility>
 
+#include "base/ids.h"
 #include "base/text.h"
 #include "doc/fields.h"
 #include "driver/platform.h"
@@ -280,7 +281,7 @@ CheckResult DriverResult(const doc::Value& said, bool in_pod) {
 }  // namespace
 
 bool FoundGpu::IsCalled(const std::string& text) const {
-  return text == uuid || text == std::to_string(index) || NormalizePciBusId(text) == pci_bus_id;
+  return text == uuid || ParseGpuIndex(text) == index || NormalizePciBusId(text) == pci_bus_id;
 }
 
 std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklist& list) {

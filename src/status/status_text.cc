@@ -391,10 +391,6 @@ Tone NodeTone(const NodeReport& node) {
   return warn ? Tone::kWarn : Tone::kGood;
 }
 
-std::string InColour(std::string_view text, std::string_view colour) {
-  return fmt::format("\x1b[{}m{}\x1b[0m", colour, text);
-}
-
 Result<GpuReport> FindGpu(const NodeReport& node, std::string_view name) {
   const std::string pci = NormalizePciBusId(name).value_or("none");
   const auto has_uuid = [name](const auto& device) { return device.uuid == name; };

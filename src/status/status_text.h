@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "base/table.h"
 #include "report/node_report.h"
 
 namespace ndp::status {
@@ -64,11 +65,6 @@ std::string WrapStep(std::string_view text, std::size_t indent);
 inline constexpr std::string_view kSettingsFromPod =
     "ndp.service has the settings of the plugin's pod, and ignores its own configuration file; "
     "change them where that pod is defined";
-
-inline constexpr std::string_view kRed = "31";
-inline constexpr std::string_view kGreen = "32";
-inline constexpr std::string_view kYellow = "33";
-std::string InColour(std::string_view text, std::string_view colour);
 
 // The addresses of missing GPUs that only the PCI bus knows.
 std::vector<std::string> UnlistedGpus(const report::NodeReport& node);
