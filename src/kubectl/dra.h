@@ -7,8 +7,9 @@
 
 namespace ndp::kubectl {
 
-// Gives the nodes that offer their GPUs by DRA the numbers of their slices and claims. Makes no
-// request if a device plugin offers GPUs on all nodes.
+// Gives the nodes that offer their GPUs by DRA the numbers of their slices and claims, and counts
+// the claims that are left on other nodes. Makes no request if all devices are allocatable through
+// device plugins.
 void ReadDraNodes(Cluster& cluster, Fleet& fleet);
 
 // Those of the pod's claims that may be about GPUs.

@@ -1,22 +1,25 @@
 #include "kubectl/fleet.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cctype>
 #include <functional>
-#include <numeric>
 #include <ranges>
 #include <tuple>
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "doc/json.h"
 #include "kube/object.h"
+#include "report/dra_files.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
+constexpr std::string_view kMoveAnnotation = "nvidia.com/ndp.move";
 // More healthy nodes are summed up by model.
 constexpr std::ptrdiff_t kMaxHealthyRows = 30;
 
@@ -62,58 +65,104 @@ void RaiseTo(const DeviceCounts& least, DeviceCounts& counts) {
 
 void SortByNeed(std::vector<NodeGpus>& nodes) {
   std::ranges::sort(nodes, {}, [](const NodeGpus& node) {
-    return std::tuple(!node.needs_attention(), -node.broken(), !node.cordoned,
+    return std::tuple(!node.needs_attention(), -node.broken(), node.held() == 0, !node.cordoned,
                       std::string_view(node.name));
   });
 }
 
+std::vector<std::string> AwaitedPods(const NodeGpus& node) {
+  if (node.held() == 0) return {};
+  const auto names = std::views::values(node.waits_for);
+  const std::set<std::string> sorted(names.begin(), names.end());
+  return {sorted.begin(), sorted.end()};
+}
+
+// The fault comes last, because it ends with the next step.
 std::string WhyOf(const NodeGpus& node) {
-  if (node.uses_dra && !node.needs_attention()) return "its GPUs are offered by DRA";
-  if (!node.offers_any() || node.missing() == 0) return node.fault;
-  return fmt::format("it lacks {} of its {} GPUs{}{}", node.missing(), node.gpus(),
-                     node.fault.empty() ? "" : "; ", node.fault);
+  std::vector<std::string> parts;
+  if (!node.moving_to.empty()) {
+    parts.push_back(fmt::format(
+        "its move is not finished: unless that still runs, run `kubectl ndp move {} --to {}`",
+        node.name, node.moving_to));
+  } else if (node.has_other_api()) {
+    parts.emplace_back(node.uses_dra ? "asked for the device plugin, but uses DRA"
+                                     : "asked for DRA, but keeps the device plugin");
+  }
+  if (const std::int64_t held = node.held(); held > 0) {
+    const std::vector<std::string> pods = AwaitedPods(node);
+    parts.push_back(fmt::format("{} {} for pods from before the change{}{}", held,
+                                held == 1 ? "device waits" : "devices wait",
+                                pods.empty() ? "" : ": ", fmt::join(pods, ", ")));
+  }
+  if (node.offers_any() && node.missing() > 0)
+    parts.push_back(fmt::format("it lacks {} of its {} GPUs", node.missing(), node.gpus()));
+  if (!node.fault.empty()) parts.push_back(node.fault);
+  return Join(parts, "; ");
+}
+
+// A cluster that has nothing to do with DRA needs no such column.
+bool ShowsApi(const Fleet& fleet) {
+  return std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) {
+    return node.uses_dra || node.has_other_api() || !node.moving_to.empty();
+  });
+}
+
+bool IsPlain(const NodeGpus& node) { return !node.needs_attention() && node.held() == 0; }
+
+// A device of a slice is listed once for each of its shares.
+std::int64_t CountDistinct(const std::vector<SliceDevice>& devices, std::size_t SliceDevice::* id) {
+  std::set<std::size_t> ids;
+  for (const SliceDevice& device : devices) ids.insert(device.*id);
+  return std::ssize(ids);
 }
 
 struct Totals {
-  std::int64_t nodes = 0, gpus = 0, allocatable = 0, used = 0, broken = 0;
+  std::int64_t nodes = 0, gpus = 0, allocatable = 0, used = 0, held = 0, broken = 0;
 
   Totals& Add(const NodeGpus& node) {
     ++nodes;
     gpus += node.gpus();
     allocatable += node.allocatable();
     used += node.used;
+    held += node.held();
     broken += node.broken();
     return *this;
   }
 };
 
-// If there are too many healthy nodes, they become one row for each model.
+// If there are too many healthy nodes, they become one row for each model and API.
 void ForEachRow(const Fleet& fleet, bool all,
                 const std::function<void(const Cells&, const std::string& why)>& each) {
+  const auto row = [&, shows_api = ShowsApi(fleet)](Cells cells, const std::string& why) {
+    if (!shows_api) cells.pop_back();
+    each(cells, why);
+  };
   const auto cells = [&fleet](const std::string& name, const std::string& model,
-                              const Totals& sum) {
+                              std::string_view api, const Totals& sum) {
     return Cells{OneLine(name),
                  OneLine(model),
                  fmt::to_string(sum.gpus),
                  fmt::to_string(sum.allocatable),
                  fleet.knows_used ? fmt::to_string(sum.used) : "?",
-                 fmt::to_string(sum.broken)};
+                 fmt::to_string(sum.broken),
+                 std::string(api.empty() ? "?" : api)};
   };
-  each({"NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN"}, "WHY");
-  const auto healthy = std::ranges::count_if(fleet.nodes, std::not_fn(&NodeGpus::needs_attention));
-  std::map<std::string, Totals> models;
+  row({"NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN", "API"}, "WHY");
+  const auto healthy = std::ranges::count_if(fleet.nodes, IsPlain);
+  std::map<std::pair<std::string, std::string_view>, Totals> kinds;
   for (const NodeGpus& node : fleet.nodes) {
-    if (!all && healthy > kMaxHealthyRows && !node.needs_attention()) {
-      models[node.model].Add(node);
+    if (!all && healthy > kMaxHealthyRows && IsPlain(node)) {
+      kinds[{node.model, node.api()}].Add(node);
       continue;
     }
-    std::string why = OneLine(WhyOf(node));
+    std::string why = Printable(WhyOf(node));
     if (node.cordoned) why += why.empty() ? "cordoned" : "; cordoned";
-    each(cells(node.name, node.model, Totals().Add(node)), why);
+    row(cells(node.name, node.model, node.api(), Totals().Add(node)), why);
   }
-  for (const auto& [model, sum] : models) {
-    each(cells(fmt::format("{} healthy node{}", sum.nodes, sum.nodes == 1 ? "" : "s"), model, sum),
-         "");
+  for (const auto& [kind, sum] : kinds) {
+    row(cells(fmt::format("{} healthy node{}", sum.nodes, sum.nodes == 1 ? "" : "s"), kind.first,
+              kind.second, sum),
+        "");
   }
 }
 
@@ -121,9 +170,10 @@ std::string Summary(const Fleet& fleet) {
   Totals sum;
   for (const NodeGpus& node : fleet.nodes) sum.Add(node);
   const auto attention = std::ranges::count_if(fleet.nodes, &NodeGpus::needs_attention);
-  return fmt::format("GPU nodes: {}, {}. Devices: {} allocatable{}, {} broken.", sum.nodes,
+  return fmt::format("GPU nodes: {}, {}. Devices: {} allocatable{}{}, {} broken.", sum.nodes,
                      attention == 0 ? "all healthy" : fmt::format("{} with problems", attention),
                      sum.allocatable, fleet.knows_used ? fmt::format(", {} in use", sum.used) : "",
+                     sum.held > 0 ? fmt::format(", {} waiting for pods", sum.held) : "",
                      sum.broken);
 }
 
@@ -140,7 +190,9 @@ ResourceKind KindOf(std::string_view resource) {
 std::string NodeFields() {
   std::string labels = "'nvidia.com/*.count', 'nvidia.com/*.product', nvidia.com/gpu.replicas";
   for (const auto& [label, value] : kGpuNodeLabels) labels.append(", ").append(label);
-  return "{metadata: {name, labels: {" + labels +
+  labels.append(", ").append(report::kApiLabel);
+  return "{metadata: {name, labels: {" + labels + "}, annotations: {" +
+         std::string(kMoveAnnotation) +
          "}}, spec: {unschedulable}, status: {"
          "capacity: {'nvidia.com/*'}, allocatable: {'nvidia.com/*'}, conditions: {type, status, "
          "message}}}";
@@ -158,6 +210,15 @@ NodeGpus::NodeGpus(const doc::Value& node)
   for (const auto& [resource, count] : Devices(status.At("capacity")))
     resources[resource] = {count, Quantity(status.At("allocatable").TextAt(resource))};
   const doc::Value& labels = node.At("metadata").At("labels");
+  if (const std::string asked = labels.TextAt(report::kApiLabel);
+      asked == kDraApiName || asked == kDevicePluginApiName)
+    asked_api = asked;
+  if (const std::string move = node.At("metadata").At("annotations").TextAt(kMoveAnnotation);
+      !move.empty()) {
+    const std::string to = doc::ParseJson(move).value_or(doc::Value()).TextAt("to");
+    // It becomes part of a command, so it must be one of our words.
+    moving_to = to == kDraApiName ? kDraApiName : kDevicePluginApiName;
+  }
   // Each model has its own labels, such as nvidia.com/gpu-Tesla-T4.count.
   constexpr std::string_view kModel = "nvidia.com/gpu-", kCount = ".count";
   for (const auto& [label, line, value] : labels.entries()) {
@@ -197,7 +258,13 @@ std::int64_t NodeGpus::Sum(std::int64_t NodeResource::* count) const {
 }
 
 std::int64_t NodeGpus::gpus() const {
-  return (labelled_gpus > 0 ? labelled_gpus : capacity()) + unlisted_gpus;
+  if (labelled_gpus > 0) return labelled_gpus + unlisted_gpus;
+  return (devices.empty() ? capacity() : CountDistinct(devices, &SliceDevice::gpu_id)) +
+         unlisted_gpus;
+}
+
+std::string_view NodeGpus::api() const {
+  return uses_dra ? kDraApiName : knows_api ? kDevicePluginApiName : "";
 }
 
 bool NodeGpus::LabelsConfirm(const std::string& resource) const {
@@ -219,29 +286,36 @@ bool NodeGpus::LabelsConfirm(const std::string& resource) const {
 // Each GPU is at least one device. Shares can be counted back only if all GPUs have one name.
 std::int64_t NodeGpus::missing() const {
   if (!offers_all) return 0;
+  if (faulty_while_changing) return unlisted_gpus;
   if (!offers_any()) return gpus();
-  const std::int64_t devices = capacity();
+  const std::int64_t listed =
+      devices.empty() ? capacity() : CountDistinct(devices, &SliceDevice::id);
   const bool alike =
-      devices % replicas == 0 &&
-      std::ranges::count(std::views::values(resources), devices, &NodeResource::capacity) == 1;
+      listed % replicas == 0 &&
+      std::ranges::count(std::views::values(resources), listed, &NodeResource::capacity) == 1;
   return std::max<std::int64_t>(
-             labelled_gpus - std::max(alike ? devices / replicas : devices, offered_gpus), 0) +
+             labelled_gpus - std::max(alike ? listed / replicas : listed, offered_gpus), 0) +
          unlisted_gpus;
 }
 
 std::int64_t NodeGpus::broken() const {
-  return std::max<std::int64_t>(capacity() - allocatable(), 0) + missing();
+  return faulty_while_changing.value_or(
+             std::max<std::int64_t>(capacity() - allocatable() - held(), 0)) +
+         missing();
 }
 
 std::int64_t NodeGpus::Free(const std::string& resource) const {
   const auto found = resources.find(resource);
   if (found == resources.end()) return 0;
   const NodeResource& counts = found->second;
-  return std::max<std::int64_t>(counts.allocatable - counts.used + counts.used_and_broken, 0);
+  return std::max<std::int64_t>(counts.allocatable - counts.used + counts.used_and_withheld, 0);
 }
 
 NodeGpus* Fleet::NodeOf(const doc::Value& object) {
-  const std::string name = object.At("spec").TextAt("nodeName");
+  return NodeNamed(object.At("spec").TextAt("nodeName"));
+}
+
+NodeGpus* Fleet::NodeNamed(const std::string& name) {
   const auto found = std::ranges::lower_bound(nodes, name, {}, &NodeGpus::name);
   return found != nodes.end() && found->name == name ? &*found : nullptr;
 }
@@ -251,13 +325,18 @@ bool HasEnded(const doc::Value& pod) {
   return phase == "Succeeded" || phase == "Failed";
 }
 
+std::string PodNameOf(const doc::Value& pod) {
+  return pod.At("metadata").TextAt("namespace") + "/" + pod.At("metadata").TextAt("name");
+}
+
 // The plugin names a pod by its UID if it is new, or if names are hidden.
+bool IsAmong(const doc::Value& pod, const std::vector<std::string>& names) {
+  const std::string name = PodNameOf(pod), uid = pod.At("metadata").TextAt("uid");
+  return std::ranges::any_of(names, [&](const auto& each) { return each == name || each == uid; });
+}
+
 bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu) {
-  const doc::Value& metadata = pod.At("metadata");
-  const std::string name = metadata.TextAt("namespace") + "/" + metadata.TextAt("name");
-  const std::string uid = metadata.TextAt("uid");
-  return std::ranges::any_of(gpu.pods,
-                             [&](const auto& each) { return each == name || each == uid; });
+  return IsAmong(pod, gpu.pods);
 }
 
 // Init containers run one after the other, before the others. But one that is always restarted goes
@@ -285,12 +364,23 @@ DeviceCounts RequestOf(const doc::Value& pod) {
 void CountPod(const doc::Value& pod, Fleet& fleet) {
   NodeGpus* const node = fleet.NodeOf(pod);
   if (node == nullptr || HasEnded(pod)) return;
-  // Its claim is counted.
-  if (node->uses_dra && pod.At("status").At("extendedResourceClaimStatus").is_map()) return;
+  const bool by_claim = pod.At("status").At("extendedResourceClaimStatus").is_map();
+  if (by_claim && node->uses_dra) return;  // its claim is counted
   for (const auto& [name, count] : RequestOf(pod)) {
-    const bool offered = !node->uses_dra && node->resources.contains(name);
-    if (offered) node->resources[name].used += count;
-    if (offered || KindOf(name) == ResourceKind::kGpu) node->used += count;
+    const auto resource = node->resources.find(name);
+    const bool offered = resource != node->resources.end();
+    if (by_claim && node->claims_counted) {
+      // Back on the device plugin, the scheduler subtracts its request from the other devices.
+      if (offered) resource->second.used_and_withheld -= count;
+      continue;
+    }
+    if (!offered && KindOf(name) != ResourceKind::kGpu) continue;
+    node->used += count;
+    if (offered) resource->second.used += count;
+    if (!node->uses_dra) continue;
+    // It has its devices from the device plugin, and they have taints.
+    if (offered) resource->second.used_and_withheld += count;
+    node->waits_for[pod.At("metadata").TextAt("uid")] = PodNameOf(pod);
   }
 }
 
@@ -299,18 +389,27 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
     return print("No node is known to have GPUs.\n");
   if (fleet.nodes.empty()) return print("No node has GPUs of a device plugin.\n");
   SortByNeed(fleet.nodes);
-  TableColumns columns{.sides = "<<>>>>"};
+  std::string sides = ShowsApi(fleet) ? "<<>>>><" : "<<>>>>";
+  TableColumns columns{.sides = sides};
   std::size_t longest_why = 0;
   ForEachRow(fleet, all || width == 0, [&](const Cells& cells, const std::string& why) {
     columns.Fit(cells);
-    longest_why = std::max(longest_why, why.size());
+    longest_why = std::max(longest_why, TextWidth(why));
   });
-  const std::size_t before =
-      std::accumulate(columns.widths.begin(), columns.widths.end(), 2 * columns.widths.size());
-  // The reasons get lines of their own if they do not fit beside the numbers.
-  const bool beside = width == 0 || before + longest_why <= width;
+  // The reasons get lines of their own if they do not fit beside the numbers. If even the numbers
+  // do not fit, the model gives way.
+  const bool beside = width == 0 || columns.width() + longest_why <= width;
+  const bool with_model = width == 0 || columns.width() <= width + 2;
+  if (!with_model) {
+    columns.sides = sides.erase(1, 1);
+    columns.widths.erase(columns.widths.begin() + 1);
+  }
   if (width > 0) print(Wrap(Summary(fleet), 0, width) + "\n");
-  ForEachRow(fleet, all || width == 0, [&](const Cells& cells, const std::string& why) {
+  ForEachRow(fleet, all || width == 0, [&](Cells cells, std::string why) {
+    if (!with_model) {
+      if (cells[0].contains(' ')) why = cells[1];  // only the model tells the sums of nodes apart
+      cells.erase(cells.begin() + 1);
+    }
     print(columns.Line(cells, beside ? why : ""));
     if (!beside && !why.empty() && why != "WHY") print(Wrap("    " + why, 4, width));
   });
@@ -326,18 +425,25 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
           name, doc::MapOf({{"capacity", counts.capacity}, {"allocatable", counts.allocatable}}));
       if (fleet.knows_used) resource.Set("used", counts.used);
     }
-    return doc::MapOf({{"name", node.name},
-                       {"model", node.model},
-                       {"gpus", node.gpus()},
-                       {"ready", node.ready},
-                       {"cordoned", node.cordoned},
-                       {"api", node.uses_dra ? "dra" : "device-plugin"},
-                       {"resources", std::move(resources)},
-                       {"broken", node.broken()},
-                       {"missing", node.missing()},
-                       {"why", WhyOf(node)}});
+    const std::vector<std::string> pods = AwaitedPods(node);
+    doc::Value json = doc::MapOf({{"name", node.name},
+                                  {"model", node.model},
+                                  {"gpus", node.gpus()},
+                                  {"ready", node.ready},
+                                  {"cordoned", node.cordoned},
+                                  {"api", node.api().empty() ? "unknown" : node.api()},
+                                  {"resources", std::move(resources)},
+                                  {"broken", node.broken()},
+                                  {"missing", node.missing()},
+                                  {"held", node.held()},
+                                  {"waitsFor", std::vector<doc::Value>(pods.begin(), pods.end())},
+                                  {"why", WhyOf(node)}});
+    if (fleet.knows_used) json.Set("used", node.used);
+    if (node.has_other_api()) json.Set("askedApi", node.asked_api);
+    if (!node.moving_to.empty()) json.Set("movingTo", node.moving_to);
+    return json;
   };
-  PrintJsonList("nodes", fleet.nodes.size(), item, fleet.unknown, print);
+  PrintJsonLists({{"nodes", fleet.nodes.size(), item}}, fleet.unknown, print);
 }
 
 }  // namespace ndp::kubectl

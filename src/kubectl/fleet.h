@@ -5,6 +5,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -12,6 +13,7 @@
 
 #include "doc/value.h"
 #include "kubectl/print.h"
+#include "kubectl/slices.h"
 #include "report/node_report.h"
 
 namespace ndp::kubectl {
@@ -33,10 +35,20 @@ inline constexpr std::string_view kPodFields =
 
 // The DeviceClasses of all GPUs and all MIG devices.
 inline constexpr std::string_view kGpuClass = "gpu.nvidia.com", kMigClass = "mig.nvidia.com";
+// That of the GPUs that share their memory.
+inline constexpr std::string_view kMemoryClass = "gpu-memory.ndp.nvidia.com";
+
+// The values of report::kApiLabel.
+inline constexpr std::string_view kDraApiName = "dra", kDevicePluginApiName = "device-plugin";
 
 struct NodeResource {
   std::int64_t capacity = 0, allocatable = 0, used = 0;
-  std::int64_t used_and_broken = 0;  // only with DRA does the scheduler know which are both
+  // The part of `used` that the scheduler does not subtract from `allocatable`. Only with DRA does
+  // it know which devices are both used and withheld.
+  std::int64_t used_and_withheld = 0;
+  std::int64_t held = 0;  // not allocatable only because pods from before a change still have them
+
+  std::int64_t withheld() const { return capacity > allocatable ? capacity - allocatable : 0; }
 };
 
 struct NodeGpus {
@@ -52,8 +64,16 @@ struct NodeGpus {
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
   // counts under the name of its class.
   std::map<std::string, NodeResource> resources;
-  std::map<std::string, NodeResource> classes;  // with DRA: the same devices by class
-  std::int64_t used = 0;                        // also of GPUs that have left the capacity
+  std::map<std::string, NodeResource> classes;   // with DRA: the same devices by class
+  std::int64_t used = 0;                         // also of GPUs that have left the capacity
+  std::vector<SliceDevice> devices;              // with DRA
+  std::string asked_api;                         // by its label or settings; empty: not known
+  std::map<std::string, std::string> waits_for;  // the pods that have the held devices, by UID
+  std::string moving_to;  // the API, while a move of `kubectl ndp move` is not finished
+  // Set while the plugin offers nothing because it changes the API. Then only it knows this.
+  std::optional<std::int64_t> faulty_while_changing;
+  bool knows_api = true;
+  bool claims_counted = false;  // claims have devices here, and `used` includes them
   bool ready = false;
   bool cordoned = false;
   bool labelled = false;   // as a GPU node, even if its driver has never worked
@@ -67,16 +87,23 @@ struct NodeGpus {
   std::int64_t Sum(std::int64_t NodeResource::* count) const;
   std::int64_t capacity() const { return Sum(&NodeResource::capacity); }
   std::int64_t allocatable() const { return Sum(&NodeResource::allocatable); }
+  std::int64_t held() const { return Sum(&NodeResource::held); }
   std::int64_t gpus() const;
+  // "dra" or "device-plugin"; empty if it is not known.
+  std::string_view api() const;
+  bool has_other_api() const { return knows_api && !asked_api.empty() && asked_api != api(); }
   // Whether the labels show that a resource of kind kUnknown stands for GPUs.
   bool LabelsConfirm(const std::string& resource) const;
   // Whether the kubelet knows any device. It forgets them minutes after the plugin has ended.
   bool offers_any() const { return capacity() > 0; }
   // GPUs that the labels or the plugin count, but the kubelet does not.
   std::int64_t missing() const;
-  // Devices that are Unhealthy, and missing GPUs.
+  // Devices that are Unhealthy but not held, and missing GPUs.
   std::int64_t broken() const;
-  bool needs_attention() const { return broken() > 0 || !ready || !fault.empty() || !offers_any(); }
+  bool needs_attention() const {
+    return broken() > 0 || !ready || !fault.empty() || !offers_any() || has_other_api() ||
+           !moving_to.empty();
+  }
   std::int64_t Free(const std::string& resource) const;
 };
 
@@ -85,16 +112,21 @@ struct Fleet {
   std::vector<std::string> unknown;     // what could not be read, and why
   std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
   std::set<std::string> without_class;  // resources of nodes with DRA that no class serves
+  std::set<std::string> capacities;     // the names that the devices of slices have
   bool knows_used = true;
 
   // The node in `spec.nodeName`, or null.
   NodeGpus* NodeOf(const doc::Value& object);
+  NodeGpus* NodeNamed(const std::string& name);
 };
 
 // The condition with this type in the object's status; null if there is none.
 const doc::Value& ConditionOf(const doc::Value& object, std::string_view type);
 
 bool HasEnded(const doc::Value& pod);
+std::string PodNameOf(const doc::Value& pod);  // namespace/name
+// `names`: from the plugin's report.
+bool IsAmong(const doc::Value& pod, const std::vector<std::string>& names);
 bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu);
 // What the scheduler reserves for a pod, without resources of kind kOther.
 DeviceCounts RequestOf(const doc::Value& pod);

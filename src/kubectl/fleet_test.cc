@@ -115,6 +115,27 @@ TEST(Fleet, JsonIsIndentedAsOneDocument) {
   }
 }
 
+TEST(Fleet, HealthyNodesAreSummedByApiUnlessTheyWaitForPods) {
+  Fleet fleet;
+  fleet.nodes.assign(40, Node("n", 8, 8));
+  fleet.nodes[0].uses_dra = true;
+  NodeGpus& moved = fleet.nodes.emplace_back(Node("x", 8, 7));
+  moved.uses_dra = true;
+  moved.resources["nvidia.com/gpu"].held = 1;
+  moved.waits_for["u1"] = "ml/train";
+  EXPECT_EQ(FleetText(fleet, false, 100),
+            "GPU nodes: 41, all healthy. Devices: 327 allocatable, 0 in use, 1 waiting for pods, 0 "
+            "broken.\n\n"
+            "NODE              MODEL           GPUS  ALLOCATABLE  USED  BROKEN  API\n"
+            "x                 H100-80GB-HBM3     8            7     0       0  dra\n"
+            "    1 device waits for pods from before the change: ml/train\n"
+            "39 healthy nodes  H100-80GB-HBM3   312          312     0       0  device-plugin\n"
+            "1 healthy node    H100-80GB-HBM3     8            8     0       0  dra\n");
+  EXPECT_THAT(
+      FleetText(fleet, false, 70),
+      HasSubstr("1 healthy node       8            8     0       0  dra\n    H100-80GB-HBM3\n"));
+}
+
 TEST(Fleet, ManyHealthyNodesAreOneRow) {
   Fleet fleet;
   fleet.nodes.assign(5000, Node("n", 8, 8));

@@ -1,7 +1,5 @@
 // `kubectl ndp`: the GPUs of a cluster, for people, with their own rights.
 #include <fmt/format.h>
-#include <sys/ioctl.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <csignal>
@@ -11,6 +9,7 @@
 #include "args/program.h"
 #include "base/duration.h"
 #include "base/one_line.h"
+#include "base/table.h"
 #include "base/text.h"
 #include "config/load.h"
 #include "kubectl/cluster.h"
@@ -26,13 +25,6 @@ namespace ndp::kubectl {
 namespace {
 
 constexpr const char* kName = "kubectl ndp";
-
-// 0 if the output is not a terminal.
-std::size_t TerminalWidth() {
-  winsize size{};
-  if (isatty(STDOUT_FILENO) == 0) return 0;
-  return ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_col > 0 ? size.ws_col : 100;
-}
 
 // Reduces `pod` to its name. Before a slash is a kind, as for kubectl, or a namespace.
 Status ParsePod(std::string& pod, std::string& name_space) {
@@ -142,6 +134,8 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
                    "of the pod, of the pods for top, or of the plugin");
   arguments.Option("-o,--output", output, "format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
+  bool only_version = false;
+  arguments.Flag("--version", only_version, "print the version of this program");
   arguments.Examples(
       {{"kubectl ndp", "all GPU nodes, and what is broken"},
        {"kubectl ndp top", "pods with GPUs, idle ones first"},
@@ -155,7 +149,13 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
   migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
+  const args::Arguments version =
+      arguments.SubCommand("version", "print the version of this program");
   if (const auto status = arguments.Parse(own_args)) return *status;
+  if (only_version || version.chosen()) {
+    ToStdout(args::VersionText() + "\n");
+    return args::kOk;
+  }
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
   if (why.chosen()) {
@@ -177,11 +177,11 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   if (name_space.empty()) name_space = "default";
   Cluster cluster(**loop, route, progress, *limit);
   const bool json = output == "json";
-  const Result<int> status = why.chosen() ? ExplainOne(cluster, name_space, pod)
-                             : migrate.chosen()
-                                 ? ShowMigration(cluster, choice, only, daemon_set, json)
-                             : top.chosen() ? EndList(PrintTop(cluster, only, json, ToStdout), json)
-                                            : EndList(ShowFleet(cluster, json, all), json);
+  const Result<int> status =
+      why.chosen()       ? ExplainOne(cluster, name_space, pod)
+      : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
+      : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
+                         : EndList(ShowFleet(cluster, json, all), json);
   return status.ok() ? *status : args::Fail(kName, WithProxyHint(status.error(), route));
 }
 

@@ -4,16 +4,27 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <numeric>
+#include <utility>
 
 #include "base/one_line.h"
 #include "base/text.h"
 #include "doc/json.h"
 
 namespace ndp::kubectl {
+namespace {
+
+constexpr std::size_t kGap = 2;
+
+}  // namespace
 
 void TableColumns::Fit(const Cells& cells) {
   for (std::size_t i = 0; i < cells.size(); ++i)
     widths[i] = std::max(widths[i], TextWidth(cells[i]));
+}
+
+std::size_t TableColumns::width() const {
+  return std::accumulate(widths.begin(), widths.end(), kGap * widths.size());
 }
 
 std::string TableColumns::Line(const Cells& cells, std::string_view last) const {
@@ -26,16 +37,43 @@ std::string TableColumns::Line(const Cells& cells, std::string_view last) const 
   return line.erase(line.find_last_not_of(' ') + 1) + '\n';
 }
 
-void PrintJsonList(std::string_view key, std::size_t count,
-                   const std::function<doc::Value(std::size_t)>& item,
-                   const std::vector<std::string>& unknown, const Print& print) {
+void PrintTable(const Cells& heading, const std::function<void(const TakeRow&)>& rows,
+                const TableFit& fit, const Print& print) {
+  const auto escaped = [](Cells cells) {
+    for (std::string& cell : cells) cell = Printable(cell);
+    return cells;
+  };
+  const std::string sides(heading.size(), '<');
+  TableColumns columns{.sides = sides};
+  columns.Fit(heading);
+  rows([&](Cells cells) { columns.Fit(escaped(std::move(cells))); });
+  if (fit.width == 0 || columns.width() <= fit.width + kGap) {
+    print(columns.Line(heading));
+    return rows([&](Cells cells) { print(columns.Line(escaped(std::move(cells)))); });
+  }
+  constexpr std::size_t kRowsAtOnce = 1000;
+  std::vector<TableRow> part = {{heading}};
+  rows([&](Cells cells) {
+    if (part.size() > kRowsAtOnce) print(TableText(std::exchange(part, {{heading}}), fit));
+    std::ranges::replace(cells, std::string(), std::string("-"));
+    part.push_back({std::move(cells)});
+  });
+  print(TableText(std::move(part), fit));
+}
+
+void PrintJsonLists(const std::vector<JsonList>& lists, const std::vector<std::string>& unknown,
+                    const Print& print) {
   const auto nested = [](const doc::Value& value, std::string_view new_line) {
     return fmt::to_string(fmt::join(Split(doc::ToJson(value, 2), '\n'), new_line));
   };
-  print(fmt::format("{{\n  \"{}\": [", key));
-  for (std::size_t i = 0; i < count; ++i)
-    print("\n    " + nested(item(i), "\n    ") + (i + 1 < count ? "," : "\n  "));
-  print(fmt::format("],\n  \"unknown\": {}\n}}\n",
+  print("{\n");
+  for (const auto& [key, count, item] : lists) {
+    print(fmt::format("  \"{}\": [", key));
+    for (std::size_t i = 0; i < count; ++i)
+      print("\n    " + nested(item(i), "\n    ") + (i + 1 < count ? "," : "\n  "));
+    print("],\n");
+  }
+  print(fmt::format("  \"unknown\": {}\n}}\n",
                     nested(std::vector<doc::Value>(unknown.begin(), unknown.end()), "\n  ")));
 }
 

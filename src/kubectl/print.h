@@ -7,6 +7,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/table.h"
 #include "doc/value.h"
 
 namespace ndp::kubectl {
@@ -21,14 +22,25 @@ struct TableColumns {
   std::vector<std::size_t> widths = std::vector<std::size_t>(sides.size());
 
   void Fit(const Cells& cells);
+  std::size_t width() const;  // with the gap after the last column
   // Empty cells become "-". `last` follows the columns as it is.
   std::string Line(const Cells& cells, std::string_view last = "") const;
 };
 
-// {"<key>": [item(0), item(1), …], "unknown": […]}
-void PrintJsonList(std::string_view key, std::size_t count,
-                   const std::function<doc::Value(std::size_t)>& item,
-                   const std::vector<std::string>& unknown, const Print& print);
+// Calls `rows` twice, so that a long table is never in memory as a whole. Cells are escaped, and
+// never cut.
+using TakeRow = std::function<void(Cells)>;
+void PrintTable(const Cells& heading, const std::function<void(const TakeRow&)>& rows,
+                const TableFit& fit, const Print& print);
+
+struct JsonList {
+  std::string_view key;
+  std::size_t count = 0;
+  std::function<doc::Value(std::size_t)> item;
+};
+// {"<key>": [item(0), item(1), …], …, "unknown": […]}
+void PrintJsonLists(const std::vector<JsonList>& lists, const std::vector<std::string>& unknown,
+                    const Print& print);
 
 // `text` and `next_step` have only our own words, and names that the API server has checked.
 struct Answer {

@@ -100,10 +100,44 @@ void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
   if (!pods.ok()) fleet.unknown.push_back("which GPUs are in use: " + pods.error);
 }
 
+// What the objects of the API server do not tell about a change of the API or of the shares.
+void SetChange(const report::NodeReport& said, NodeGpus& node) {
+  node.knows_api = true;
+  if (node.asked_api.empty()) node.asked_api = said.settings.At("api").TextAt("value");
+  if (said.HasCondition(Reason::kApiChanging))
+    node.faulty_while_changing = std::ranges::count_if(said.gpus, &report::GpuReport::faulty);
+  for (const report::ConditionReport& condition : said.conditions) {
+    if (condition.reason != Reason::kHeldByPod) continue;
+    for (const std::string& uid : condition.pods) {
+      const auto name = condition.pod_names.find(uid);
+      node.waits_for.try_emplace(uid, name == condition.pod_names.end() ? uid : name->second);
+    }
+  }
+  if (node.uses_dra) return;  // its taints are exact
+  node.uses_dra = said.uses_dra;
+  for (const report::ResourceReport& resource : said.resources) {
+    const auto counts = node.resources.find(resource.name);
+    if (counts == node.resources.end()) continue;
+    const auto held = resource.unhealthy.find(Reason(Reason::kHeldByPod).name());
+    counts->second.held = std::min<std::int64_t>(
+        held == resource.unhealthy.end() ? 0 : held->second, counts->second.withheld());
+  }
+}
+
+// Why the node does not offer its GPUs through the API that it was asked for; null if it does.
+const report::ConditionReport* FindApiObstacle(const report::NodeReport& said) {
+  for (const Reason::Id reason : {Reason::kDraUnavailable, Reason::kNoCdiInRuntime,
+                                  Reason::kApiChanging, Reason::kSlicesNotPublished}) {
+    if (const auto* found = said.FindCondition(reason)) return found;
+  }
+  return nullptr;
+}
+
 void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   if (node.needs_attention()) node.fault = plugin.error;
   if (!plugin.report) return;
   const report::NodeReport& said = *plugin.report;
+  SetChange(said, node);
   node.offered_gpus = std::ranges::count_if(
       said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
   if (node.missing() == 0) {  // otherwise the labels still count them
@@ -112,11 +146,17 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
           return each.reason == Reason::kGpuMissing && !each.index;
         });
   }
+  const report::ConditionReport* const obstacle = FindApiObstacle(said);
   // The summary names all that is wrong. The first fault adds a next step.
   if (const auto faults = FaultTexts(said); !faults.empty()) {
     node.fault = said.summary + (said.summary.empty() ? "" : " ") + faults.front();
-  } else if (node.needs_attention()) {
+  } else if (node.needs_attention() && obstacle == nullptr) {
     node.fault = "the device plugin says: " + said.summary;
+  }
+  if (obstacle != nullptr) {
+    node.fault += (node.fault.empty() ? "" : "; ") + obstacle->message;
+    // An unfinished move has its own next step.
+    if (node.moving_to.empty()) node.fault += ". Next step: " + obstacle->next_step;
   }
   if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
       unknown != nullptr && node.needs_attention()) {
@@ -126,18 +166,24 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
 }
 
 // A GPU that has not come back after a reboot is not in the labels either, so only the plugin knows
-// of it. In a large fleet, ask only the nodes whose number of GPUs is unusual.
-std::vector<NodeGpus*> MayLackAGpu(Fleet& fleet) {
+// of it. In a large fleet, ask only the nodes whose number of GPUs or whose API is unusual.
+std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
   std::map<std::pair<std::string, std::int64_t>, int> alike;
   for (const NodeGpus& node : fleet.nodes) ++alike[{node.model, node.gpus()}];
+  // A node that uses DRA without the label has it from a setting, which others may have too.
+  const bool dra_by_setting = std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) {
+    return node.uses_dra && node.offers_all && node.asked_api.empty();
+  });
   std::vector<NodeGpus*> nodes;
   for (NodeGpus& node : fleet.nodes) {
     if (node.needs_attention() || !node.offers_all) continue;
+    const bool may_lack_dra = dra_by_setting && !node.uses_dra && node.asked_api.empty();
     const auto having = [&](std::int64_t gpus) { return alike[{node.model, gpus}]; };
     const std::int64_t gpus = node.gpus();
     const bool usual = std::has_single_bit(static_cast<std::uint64_t>(gpus)) &&
                        having(gpus + 1) == 0 && having(2 * gpus) <= having(gpus);
-    if (!usual || fleet.nodes.size() <= kPluginsAtOnce) nodes.push_back(&node);
+    if (!usual || may_lack_dra || node.held() > 0 || fleet.nodes.size() <= kPluginsAtOnce)
+      nodes.push_back(&node);
   }
   std::ranges::stable_sort(
       nodes, {}, [&alike](const NodeGpus* node) { return alike[{node->model, node->gpus()}]; });
@@ -154,7 +200,7 @@ void ReadFaults(Cluster& cluster, Fleet& fleet) {
     node.fault = "no time left to read the reason; run `ndp status` there";
   }
   std::ranges::stable_sort(broken, std::greater(), &NodeGpus::broken);
-  std::ranges::copy(MayLackAGpu(fleet), std::back_inserter(broken));
+  std::ranges::copy(DoubtfulNodes(fleet), std::back_inserter(broken));
   const SystemClock clock;
   const MonoTime end = clock.Now() + kFaultsLimit;
   for (std::size_t done = 0; done < broken.size() && clock.Now() < end;) {

@@ -12,8 +12,10 @@
 #include <tuple>
 
 #include "base/one_line.h"
+#include "base/quantity.h"
 #include "kubectl/plugin.h"
 #include "kubectl/read.h"
+#include "kubectl/top_memory.h"
 #include "report/json.h"
 #include "report/use.h"
 
@@ -31,6 +33,7 @@ struct PodGpus {
   bool partial = false;           // it has a share or a MIG device, whose use is not known
   unsigned idle_gpus = 0;
   std::optional<std::uint64_t> memory_mib;
+  std::uint64_t share_mib = 0;  // the sum of its shares of their memory
   auto operator<=>(const PodGpus&) const = default;
 };
 
@@ -79,7 +82,9 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
   for (const report::GpuReport& gpu : node.gpus) {
     if (!HoldsGpu(pod, gpu)) continue;
     gpus.indices.push_back(gpu.index);
-    gpus.partial = gpus.partial || !gpu.mig_devices.empty() || gpu.pods.size() > 1 ||
+    gpus.share_mib += ShareOf(pod, gpu);
+    gpus.partial = gpus.partial || gpus.share_mib > 0 || !gpu.mig_devices.empty() ||
+                   gpu.pods.size() > 1 ||
                    std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
     const report::UseReport use = gpu.use.value_or(report::UseReport());
     AddKnown(use.load_percent, sum.load_percent);
@@ -100,7 +105,8 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
 }
 
 void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
-                     const std::string& name_space, PodUses& out, NodesByError& errors) {
+                     const std::string& name_space, PodUses& out, SharedGpus& shared,
+                     NodesByError& errors) {
   std::map<std::string, std::vector<doc::Value>> pods;  // by node
   Query query{.what = "pods", .paths = {}, .fields = kPodFields};
   for (const std::string& node : nodes) query.paths.push_back(PodsOfNode(node));
@@ -129,40 +135,40 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
     } else if (std::ranges::none_of(said->gpus, has_use)) {
       errors["the device plugin is older, or does not poll the GPUs now"].push_back(used[i]);
     }
+    if (said) shared.Add(used[i], *said, pods[used[i]]);
     for (const doc::Value& pod : pods[used[i]]) {
       PodGpus gpus;
       PodUse use = said ? UseOfPod(pod, *said, gpus) : PodUse();
       if (gpus.indices.empty() && std::ranges::none_of(RequestOf(pod), is_gpu)) continue;
       use.node = &*std::ranges::find(nodes, used[i]);
-      const doc::Value& about = pod.At("metadata");
-      out.Add(use, about.TextAt("namespace") + "/" + about.TextAt("name"), std::move(gpus));
+      out.Add(use, PodNameOf(pod), std::move(gpus));
     }
   }
 }
 
 Cells CellsOfPod(const PodUse& pod) {
-  const auto& [indices, partial, idle_gpus, memory_mib] = *pod.gpus;
+  const auto& [indices, partial, idle_gpus, memory_mib, share_mib] = *pod.gpus;
   report::UseTexts texts = report::TextsOf(pod.use(), memory_mib,
                                            idle_gpus > 0 ? std::optional(pod.idle) : std::nullopt);
   if (idle_gpus > 0 && idle_gpus < indices.size()) {
     texts.idle += fmt::format(" ({} of {})", idle_gpus, indices.size());
   }
+  if (share_mib > 0) texts.memory = MibText(share_mib) + " claimed";
   const std::string gpus = fmt::format("{}{}", partial ? "part of " : "", fmt::join(indices, ","));
-  return {OneLine(pod.name), OneLine(*pod.node), gpus,        texts.idle,
-          texts.load,        texts.memory,       texts.power, texts.temperature};
+  return {std::string(pod.name), *pod.node,        gpus, texts.idle, texts.load, texts.memory,
+          texts.power,           texts.temperature};
 }
 
-void PrintPodTable(const std::deque<PodUse>& pods, const Print& print) {
-  const Cells heading = {"POD", "NODE", "GPU", "IDLE", "LOAD", "MEMORY", "POWER", "TEMP"};
-  TableColumns columns{.sides = "<<<<<<<<"};
-  columns.Fit(heading);
-  for (const PodUse& pod : pods) columns.Fit(CellsOfPod(pod));
-  print(columns.Line(heading));
-  for (const PodUse& pod : pods) print(columns.Line(CellsOfPod(pod)));
+void PrintPodTable(const std::deque<PodUse>& pods, std::size_t width, const Print& print) {
+  const auto rows = [&pods](const TakeRow& take) {
+    for (const PodUse& pod : pods) take(CellsOfPod(pod));
+  };
+  PrintTable({"POD", "NODE", "GPU", "IDLE", "LOAD", "MEMORY", "POWER", "TEMP"}, rows,
+             {.width = width, .may_drop = {7, 6}, .may_wrap = {0, 1, 2}}, print);
 }
 
 doc::Value JsonOfPod(const PodUse& pod) {
-  const auto& [indices, partial, idle_gpus, memory_mib] = *pod.gpus;
+  const auto& [indices, partial, idle_gpus, memory_mib, share_mib] = *pod.gpus;
   doc::Value json = doc::MapOf({{"namespace", pod.name_space()},
                                 {"name", pod.name.substr(pod.name_space().size() + 1)},
                                 {"node", *pod.node},
@@ -170,6 +176,7 @@ doc::Value JsonOfPod(const PodUse& pod) {
                                 {"partial", partial},
                                 {"use", report::ToJson(pod.use())}});
   if (memory_mib) json.Set("memoryMiB", *memory_mib);
+  if (share_mib > 0) json.Set("claimedMiB", share_mib);
   if (idle_gpus > 0) {
     json.Set("idleGpus", idle_gpus);
     json.Set("idleSeconds", pod.idle.count());
@@ -180,15 +187,16 @@ doc::Value JsonOfPod(const PodUse& pod) {
 }  // namespace
 
 Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& name_space,
-                                          bool json, const Print& print) {
+                                          bool json, std::size_t width, const Print& print) {
   std::vector<std::string> nodes, unknown;
   NDP_TRY(ReadGpuNodes(cluster, [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
   PodUses uses;
+  SharedGpus shared(name_space);
   NodesByError errors;
   const std::size_t at_once = TopNodesAtOnce(nodes.size());
   for (std::size_t i = 0; i < nodes.size(); i += at_once) {
     const auto some = std::span(nodes).subspan(i, std::min(at_once, nodes.size() - i));
-    ReadUsesOfNodes(cluster, some, name_space, uses, errors);
+    ReadUsesOfNodes(cluster, some, name_space, uses, shared, errors);
   }
   for (const auto& [error, names] : errors) {
     const std::string more = names.size() > 1 ? fmt::format(" and {} more", names.size() - 1) : "";
@@ -201,14 +209,15 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
   });
   if (json) {
     const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };
-    PrintJsonList("pods", pods.size(), item, unknown, print);
+    PrintJsonLists({{"pods", pods.size(), item}, shared.AsJson()}, unknown, print);
   } else if (pods.empty()) {
     print(fmt::format("No pod{} {} a GPU.\n",
                       name_space.empty() ? "" : " in the namespace " + OneLine(name_space),
                       unknown.empty() ? "has" : "is known to have"));
   } else {
-    PrintPodTable(pods, print);
+    PrintPodTable(pods, width, print);
   }
+  if (!json) shared.PrintText(width, print);
   return unknown;
 }
 

@@ -255,6 +255,25 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
   return answer;
 }
 
+// The kubelet names the device of a claim by its CDI name, k8s.gpu.nvidia.com/claim=UID-gpu-3, or
+// else gpu.nvidia.com/POOL/gpu-3.
+std::string ClaimedDeviceText(const PodFacts& facts, const std::string& id) {
+  for (const PodClaim& claim : facts.claims) {
+    const std::string uid = claim.object.At("metadata").TextAt("uid");
+    for (const doc::Value& result : ResultsOf(claim.object)) {
+      const std::string device = result.TextAt("device");
+      if (id.ends_with(fmt::format("={}-{}", uid, device)) || id.ends_with("/" + device)) {
+        const std::string share = result.At("consumedCapacity").TextAt("memory");
+        return fmt::format("{}{} from the claim {}", share.empty() ? "" : share + " of ", device,
+                           claim.name);
+      }
+    }
+  }
+  // The claim cannot be read, or the scheduler has made it for a resource name.
+  const std::size_t name = id.rfind("gpu-");
+  return name == std::string::npos ? "a device from a claim" : id.substr(name) + " from a claim";
+}
+
 // The GPUs that the containers have, as the kubelet tells it from Kubernetes 1.36 on.
 struct ReceivedDevice {
   std::string text;
@@ -276,11 +295,12 @@ std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
           KindOf(name) != ResourceKind::kOther && !facts.other_devices.contains(name);
       for (const doc::Value& device : resource.At("resources").items()) {
         const std::string id = device.TextAt("resourceID"), health = device.TextAt("health");
-        // The device of a claim has its CDI name, or that of its driver.
-        if (!is_gpu && !(name.starts_with("claim:") && id.contains("gpu.nvidia.com/"))) continue;
+        const bool of_claim = id.contains("gpu.nvidia.com/");
+        if (!is_gpu && !(name.starts_with("claim:") && of_claim)) continue;
+        const std::string what = of_claim ? ClaimedDeviceText(facts, id)
+                                          : fmt::format("{} {}{}", name, id, gpu_index(id));
         devices.push_back(
-            {.text = fmt::format("Container {} has {} {}{}: {}", container.TextAt("name"), name, id,
-                                 gpu_index(id), health),
+            {.text = fmt::format("Container {} has {}: {}", container.TextAt("name"), what, health),
              .health = health});
       }
     }
@@ -288,10 +308,16 @@ std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
   return devices;
 }
 
-// After a change of names or shares, a pod's device is Unhealthy although nothing is broken.
+// After a change of names, shares or the API, a pod's device is Unhealthy although nothing is
+// broken.
 bool WaitsForPod(const PodFacts& facts) {
   const auto& plugin = facts.plugin.report;
-  return plugin && plugin->HasCondition(Reason::kHeldByPod) && FaultTexts(*plugin).empty();
+  if (!plugin) return false;
+  const std::string uid = facts.pod.At("metadata").TextAt("uid");
+  return std::ranges::any_of(plugin->conditions, [&](const report::ConditionReport& each) {
+    return (each.reason == Reason::kHeldByPod || each.reason == Reason::kApiChanging) &&
+           (std::ranges::count(each.pods, uid) > 0 || FaultTexts(*plugin).empty());
+  });
 }
 
 // A program can also crash because of it, so this comes before other problems.
@@ -399,6 +425,11 @@ Answer Runs(const PodFacts& facts) {
   const std::vector<std::string> held = GpusOfPod(facts);
   for (const ReceivedDevice& device : devices) answer.details.push_back(device.text);
   if (devices.empty()) answer.details = held;
+  if (std::ranges::count(devices, "Unhealthy", &ReceivedDevice::health) > 0 && WaitsForPod(facts)) {
+    answer.details.emplace_back(
+        "Unhealthy only keeps new pods off: the node has changed how it offers its GPUs, and this "
+        "pod keeps its own");
+  }
   const auto& plugin = facts.plugin.report;
   // Without a plugin, the kubelet only repeats what it has heard last.
   const bool kubelet_knows =

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <initializer_list>
+#include <map>
 #include <optional>
 #include <set>
 #include <string>
@@ -28,10 +29,14 @@ struct PodClaim {
   std::string missing_class = {};  // one that it asks for
 };
 
+// Which GPUs a DeviceClass selects by their memory shares.
+enum class ClassNeeds { kNothing, kShares, kEnforcedShares };
+
 // What is known about a pod. What could not be read is missing.
 struct PodFacts {
   doc::Value pod;
   std::vector<PodClaim> claims;  // without those that are known not to be about GPUs
+  std::map<std::string, ClassNeeds> gpu_classes;  // by name; read only for a pod with claims
   std::vector<doc::Value> events;
   bool knows_events = true;
   std::optional<Fleet> fleet;    // if the pod has no node
@@ -50,13 +55,18 @@ struct PodFacts {
 Answer ExplainPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
+// Nodes have enough free of `what`, and yet the scheduler has refused the pod.
+Answer MayNotRunThere(std::int64_t nodes, std::string_view what);
+// In why_memory.cc. No text if no claim asks for memory, or the slices do not explain it.
+// `refused`: the scheduler has tried.
+Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);
 std::vector<doc::Value> ResultsOf(const doc::Value& claim);
 // No text if all claims and their classes exist, and none has GPUs yet.
 Answer ExplainClaimObjects(const PodFacts& facts);
-// The least numbers of devices that the claims need of kGpuClass and kMigClass.
+// The least numbers of whole devices that the claims need of kGpuClass and kMigClass.
 DeviceCounts ClaimedCounts(const PodFacts& facts);
 // Whether they may not take just any free devices of these classes.
 bool ClaimsAreChoosy(const PodFacts& facts);

@@ -44,7 +44,8 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
               .next_step = "create the ResourceClaim in the namespace " + name_space};
     }
     if (!claim.missing_class.empty() && ResultsOf(claim.object).empty()) {
-      const bool is_ours = claim.missing_class == kGpuClass || claim.missing_class == kMigClass;
+      const bool is_ours = claim.missing_class == kGpuClass || claim.missing_class == kMigClass ||
+                           claim.missing_class == kMemoryClass;
       return {.text = fmt::format("its claim {} asks for the DeviceClass {}, which does not exist",
                                   claim.name, claim.missing_class),
               .next_step = is_ours ? "run `helm upgrade` with the value dra.enabled=true"
@@ -73,6 +74,7 @@ DeviceCounts ClaimedCounts(const PodFacts& facts) {
       const std::string name = exactly.TextAt("deviceClassName");
       if ((name != kGpuClass && name != kMigClass) || exactly.At("adminAccess").AsBool() == true)
         continue;
+      if (exactly.At("capacity").At("requests").Find("memory") != nullptr) continue;  // a share
       counts[name] +=
           std::clamp<std::int64_t>(exactly.At("count").AsInt().value_or(1), 1, 1'000'000);
     }

@@ -67,12 +67,13 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
 Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
                      const DeviceCounts& wanted, bool refused) {
   DeviceCounts largest;
-  std::int64_t broken = 0;
+  std::int64_t broken = 0, held = 0;
   for (const NodeGpus& node : fleet.nodes) {
     for (const auto& [name, counts] : node.resources) {
       if (counts.capacity > 0) largest[name] = std::max(largest[name], counts.capacity);
     }
     broken += node.broken();
+    held += node.held();
   }
   for (const auto& [name, count] : wanted) {
     if (!largest.contains(name)) return NotOffered(fleet, name, largest);
@@ -120,6 +121,10 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
         std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
     answer.next_step = any_used || broken == 0 ? "wait until other pods end, or add a node"
                                                : "repair a node, or add one";
+    if (held > 0) {
+      answer.details.push_back(
+          fmt::format("Devices that wait for pods from before a change: {}", held));
+    }
     if (broken > 0) {
       answer.details.push_back(fmt::format("Broken devices: {}", broken));
       answer.next_step += "; `kubectl ndp` shows what is broken";
@@ -127,27 +132,36 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     return answer;
   }
   if (!refused) return {};
-  answer.text = fmt::format("{} {} enough free GPUs, but {}", enough,
-                            enough == 1 ? "node has" : "nodes have", kMayNotRunThere);
-  answer.next_step =
-      "fix the reason that the scheduler gives: for example, add a toleration for a taint, or "
-      "change the nodeSelector";
-  return answer;
+  Answer refusal = MayNotRunThere(enough, "GPUs");
+  refusal.details = std::move(answer.details);
+  return refusal;
+}
+
+bool NamesOurClass(const PodFacts& facts) {
+  return std::ranges::any_of(facts.claims, [](const PodClaim& claim) {
+    return std::ranges::any_of(RequestsOf(claim.object), [](const doc::Value& request) {
+      const std::string name = request.TextAt("deviceClassName");
+      return name == kMemoryClass || name == kGpuClass || name == kMigClass;
+    });
+  });
 }
 
 // Claims get devices only on nodes with DRA, and count them by class.
 Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
   const DeviceCounts wanted = ClaimedCounts(facts);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::uses_dra));
-  if (wanted.empty() || (fleet.nodes.empty() && !fleet.unknown.empty())) return {};
   if (fleet.nodes.empty()) {
+    if (!fleet.unknown.empty() || !NamesOurClass(facts)) return {};
     return {.text = "its claims need a node that offers its GPUs by DRA, and none does",
             .next_step =
                 "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
                 "should use DRA already, `ndp status` there says why it does not"};
   }
-  for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
-  Answer answer = Unschedulable(fleet, std::nullopt, wanted, refused);
+  Answer answer = ExplainMemory(facts, fleet, refused);
+  if (answer.text.empty() && !wanted.empty()) {
+    for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
+    answer = Unschedulable(fleet, std::nullopt, wanted, refused);
+  }
   if (answer.text.ends_with(kMayNotRunThere) && ClaimsAreChoosy(facts)) {
     answer.text += ", or its claims do not accept them";
     answer.next_step =
@@ -173,6 +187,14 @@ void AddAutoscaler(const PodFacts& facts, Answer& answer) {
 }
 
 }  // namespace
+
+Answer MayNotRunThere(std::int64_t nodes, std::string_view what) {
+  return {.text = fmt::format("{} {} enough free {}, but {}", nodes,
+                              nodes == 1 ? "node has" : "nodes have", what, kMayNotRunThere),
+          .next_step =
+              "fix the reason that the scheduler gives: for example, add a toleration for a taint, "
+              "or change the nodeSelector"};
+}
 
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   if (const auto& gates = facts.pod.At("spec").At("schedulingGates").items(); !gates.empty()) {

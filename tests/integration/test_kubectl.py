@@ -210,7 +210,7 @@ def test_nodes_that_lack_a_gpu(fleet):
                   spec={"nodeName": "dra", "devices": [{"name": "gpu-0"}]})
     shown = {name: (node["gpus"], node["broken"], node["why"].split(";")[0]) for name, node in fleet.nodes().items()}
     assert shown == dict.fromkeys(["plain", "shared", "since-boot"], (8, 1, "it lacks 1 of its 8 GPUs")) | {
-        "seven": (7, 0, ""), "mig": (8, 0, ""), "half-shared": (8, 0, ""), "dra": (8, 0, "its GPUs are offered by DRA")}
+        "seven": (7, 0, ""), "mig": (8, 0, ""), "half-shared": (8, 0, ""), "dra": (8, 0, "")}
 
 
 @pytest.mark.parametrize(("left", "whole_nodes"), [(1, 0), (4, 25), (7, 25)])

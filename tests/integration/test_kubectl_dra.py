@@ -6,6 +6,7 @@ from simnode import GPU
 
 DRA = "/apis/resource.k8s.io/v1"
 DRIVER = "gpu.nvidia.com"
+API = "nvidia.com/ndp.api"
 REFUSED = [{"type": "PodScheduled", "message": "0/1 nodes"}]
 
 
@@ -22,20 +23,28 @@ def add_class(fleet, name, resource=None, driver=DRIVER):
                                                        "extendedResourceName": resource})
 
 
-def add_slice(fleet, node, count, tainted=(), resource=GPU, generation=1, by_ndp=True):
+def add_slice(fleet, node, count, tainted=(), resource=GPU, generation=1, by_ndp=True, held=()):
     named = {"resourceName": {"string": resource}} if resource else {}
     devices = [{"name": f"gpu-{i}", "attributes": {"type": {"string": "gpu"}} | named,
                 "taints": [{"effect": "NoSchedule" if i in tainted else "None"}]} for i in range(count)]
+    for i in held:
+        devices[i]["taints"].append({"key": f"{DRIVER}/unhealthy", "value": "HeldByPod", "effect": "NoSchedule"})
+    put_slice(fleet, node, devices, generation, by_ndp)
+
+
+def put_slice(fleet, node, devices, generation=1, by_ndp=True):
     fleet.api.put(f"{DRA}/resourceslices/{node}-{generation}",
                   metadata={"annotations": {"nvidia.com/ndp.writer" if by_ndp else "a": "b"}},
                   spec={"nodeName": node, "pool": {"generation": generation}, "devices": devices})
 
 
-def add_claim(fleet, name, has=(), admin=False, **request):
-    results = [{"driver": DRIVER, "pool": "n1", "device": f"gpu-{i}", "adminAccess": admin} for i in has]
+def add_claim(fleet, name, has=(), admin=False, pods=(), memory=None, **request):
+    share = {"consumedCapacity": {"memory": memory}} if memory else {}
+    users = [{"resource": "pods", "name": pod, "uid": f"uid-{pod}"} for pod in pods]
+    results = [{"driver": DRIVER, "pool": "n1", "device": f"gpu-{i}", "adminAccess": admin} | share for i in has]
     fleet.api.put(f"{DRA}/namespaces/ml/resourceclaims/{name}",
                   spec={"devices": {"requests": [{"exactly": {"deviceClassName": DRIVER} | request}]}},
-                  status={"allocation": {"devices": {"results": results}}})
+                  status={"allocation": {"devices": {"results": results}}, "reservedFor": users})
 
 
 def why(fleet, claim=None, **source):
@@ -132,3 +141,133 @@ def test_mistakes_and_faults_with_claims_get_a_step_that_helps(fleet):
     fleet.api.put("/api/v1/namespaces/ml/events/e", type="Warning", reason="FailedPrepareDynamicResources",
                   message="the strategy MPS is not supported", involvedObject={"kind": "Pod", "name": "p"})
     assert "a claim cannot be changed" in explain("both", node="n1", phase="Pending")
+
+
+def held(*uids, **names):
+    return {"reason": "HeldByPod", "blocks": True, "cause": "transition", "pods": [*uids, *names], "podNames": names}
+
+
+def uid_of(fleet, name):
+    return fleet.api.objects[f"/api/v1/namespaces/ml/pods/{name}"]["metadata"].setdefault("uid", f"uid-{name}")
+
+
+def row_of(fleet, node):
+    return next(" ".join(line.split()) for line in fleet.run().splitlines() if line.startswith(f"{node} "))
+
+
+def test_gpus_that_wait_for_the_device_plugins_pods_are_not_broken(fleet):
+    add_class(fleet, "gpu.ndp.nvidia.com", GPU)
+    fleet.add_node("plain")
+    fleet.add_node("n1", 3, 0, {"nvidia.com/gpu.count": "8", API: "dra"})
+    add_slice(fleet, "n1", 8, held=[0, 1, 2])
+    add_claim(fleet, "new", has=[7])
+    for name, gpus in ("train", 2), ("serve", 1):
+        fleet.add_pod(f"ml/{name}", "n1", gpus=gpus)
+        uid_of(fleet, name)
+    waits = "3 devices wait for pods from before the change: ml/serve, ml/train"
+    assert fleet.run().split()[:8] == ["NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN", "API", "WHY"]
+    assert row_of(fleet, "plain") == "plain L4 8 8 0 0 device-plugin"
+    assert row_of(fleet, "n1") == f"n1 L4 8 5 4 0 dra {waits}"
+    # The plugin hides their names.
+    fleet.add_plugin("n1", usesDra=True, conditions=[held(uid_of(fleet, "train"), uid_of(fleet, "serve"))])
+    node = fleet.nodes()["n1"]
+    assert (node["held"], node["used"], node["waitsFor"], node["why"]) == (3, 4, ["ml/serve", "ml/train"], waits)
+    assert node["resources"] == {GPU: {"capacity": 8, "allocatable": 5, "used": 4}}
+
+    fleet.api.delete("/api/v1/nodes/plain")
+    add_claim(fleet, "five", count=5)
+    answer = why(fleet, "five")
+    assert "4 on 1 node" in answer and "wait for pods from before a change: 3" in answer and "roken" not in answer
+
+
+def test_claims_are_counted_after_the_way_back(fleet):
+    fleet.add_node("n1", 8, 5, {"nvidia.com/gpu.count": "8"})
+    fleet.add_pod("ml/plain", "n1", gpus=2, extendedResourceClaimStatus={"resourceClaimName": "plain"})
+    fleet.add_pod("ml/new", "n1")
+    add_claim(fleet, "plain", has=[0, 1], pods=["plain"])
+    add_claim(fleet, "one", has=[2], pods=["a", "b"])
+    assert row_of(fleet, "n1") == "n1 L4 8 5 4 0 3 devices wait for pods from before the change: ml/a, ml/b, ml/plain"
+    assert fleet.nodes()["n1"]["resources"] == {GPU: {"capacity": 8, "allocatable": 5, "used": 4}}
+    # The scheduler counts the plain pod twice.
+    fleet.add_pod("ml/p", gpus=3, phase="Pending", conditions=REFUSED)
+    assert f"Free {GPU}: 2 on 1 node" in fleet.run("why", "ml/p")
+
+    # Only the plugin knows that one of them is broken too.
+    fault = {"reason": "Xid79", "blocks": True, "index": 2, "message": "XID 79"}
+    fleet.add_plugin("n1", conditions=[fault, held("uid-a")],
+                     resources=[{"name": GPU, "unhealthy": {"HeldByPod": 2, "Xid79": 1}}])
+    node = fleet.nodes()["n1"]
+    assert (node["held"], node["broken"]) == (2, 1) and node["why"].endswith("ml/plain; GPU 2: XID 79")
+
+
+def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):
+    eight = {"nvidia.com/gpu.count": "8"}
+    no_cdi = {"reason": "NoCdiInRuntime", "message": "no CDI", "nextStep": "use containerd 2"}
+    for i in range(30):  # so many are not all asked
+        fleet.add_node(f"plain{i}", labels=eight | {API: "device-plugin"})
+    fleet.add_node("labelled", labels=eight | {API: "dra"})
+    fleet.add_plugin("labelled", conditions=[no_cdi])
+    fleet.add_node("by-setting", labels=eight)
+    fleet.add_plugin("by-setting", conditions=[no_cdi], settings={"api": {"value": "dra"}})
+    fleet.add_node("n1", 0, 0, eight)
+    add_slice(fleet, "n1", 8)
+    fleet.add_node("changing", 1, 0, eight | {API: "dra"})
+    fleet.add_plugin("changing", usesDra=True, conditions=[{
+        "reason": "ApiChanging", "blocks": True, "cause": "transition", "message": "it waits", "nextStep": "none"}])
+    nodes = fleet.nodes()
+    for name in "labelled", "by-setting":
+        assert [nodes[name][key] for key in ("api", "askedApi", "broken", "why")] == [
+            "device-plugin", "dra", 0,
+            "asked for DRA, but keeps the device plugin; no CDI. Next step: use containerd 2"]
+    assert row_of(fleet, "changing") == "changing L4 8 0 0 0 dra it waits. Next step: none"
+    assert "askedApi" not in nodes["n1"]
+    fleet.api.refuse = {"/resourceslices": 403}
+    assert fleet.nodes()["n1"]["api"] == "unknown"
+
+
+def test_an_unfinished_move_comes_with_its_command(fleet):
+    for name, record in ("n1", '{"to": "dra", "uncordon": true}'), ("n2", '{"to": "; reboot"}'):
+        fleet.add_node(name)
+        fleet.api.objects[f"/api/v1/nodes/{name}"]["metadata"]["annotations"] = {"nvidia.com/ndp.move": record}
+    fleet.api.objects["/api/v1/nodes/n1"]["spec"] = {"unschedulable": True}
+    fleet.add_plugin("n1", conditions=[{"reason": "ApiChanging", "message": "it waits", "nextStep": "none"}])
+    assert row_of(fleet, "n1").endswith("run `kubectl ndp move n1 --to dra`; it waits; cordoned")
+    assert fleet.nodes()["n1"]["movingTo"] == "dra"
+    assert "reboot" not in fleet.run()
+
+
+def test_replicas_are_not_taken_for_gpus(fleet):
+    for node, labels in ("n1", {"nvidia.com/gpu.count": "3"}), ("bare", {"nvidia.com/gpu.present": "true"}):
+        fleet.add_node(node, 0, 0, labels)
+        put_slice(fleet, node, [{"name": f"gpu-{i}-r{replica}", "attributes": {"uuid": {"string": f"GPU-{i}"}}}
+                                for replica in range(4) for i in range(2)])
+    add_claim(fleet, "two", has=["0-r0", "0-r1"])
+    assert row_of(fleet, "bare") == "bare L4 2 8 0 0 dra"
+    assert row_of(fleet, "n1").startswith("n1 L4 3 8 2 1 dra it lacks 1 of its 3 GPUs")
+
+
+def test_why_a_running_pod_names_the_device_of_its_claim(fleet):
+    fleet.add_node("n1", 0, 0, {"nvidia.com/gpu.count": "2"})
+    add_claim(fleet, "llm", has=[1], memory="10Gi")
+    fleet.api.objects[f"{DRA}/namespaces/ml/resourceclaims/llm"]["metadata"]["uid"] = "1f"
+    devices = [{"resourceID": name, "health": "Healthy"}
+               for name in ("k8s.gpu.nvidia.com/claim=1f-gpu-1", "k8s.gpu.nvidia.com/claim=2e-gpu-0-mig-1g10gb-19-0")]
+    fleet.add_pod("ml/p", "n1", containerStatuses=[
+        {"name": "c", "allocatedResourcesStatus": [{"name": "claim:gpu", "resources": devices}]}])
+    fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["spec"]["resourceClaims"] = [{"resourceClaimName": "llm"}]
+    answer = fleet.run("why", "ml/p")
+    assert "Container c has 10Gi of gpu-1 from the claim llm: Healthy\n" in answer
+    assert "Container c has gpu-0-mig-1g10gb-19-0 from a claim: Healthy\n" in answer
+
+
+def test_why_does_not_tell_a_pod_from_before_the_change_to_go(fleet):
+    fleet.add_node("n1", 1, 0, {"nvidia.com/gpu.count": "2"})
+    fleet.add_pod("ml/p", "n1", containerStatuses=[
+        {"name": "c", "allocatedResourcesStatus": [{"name": GPU, "resources": [{"health": "Unhealthy"}]}]}])
+    uid = uid_of(fleet, "p")
+    of_another = {"reason": "Xid79", "blocks": True, "index": 1}
+    for reason in "ApiChanging", "HeldByPod":
+        fleet.add_plugin("n1", usesDra=True, gpus=[{"index": 0, "pods": [uid]}],
+                         conditions=[of_another, held(uid) | {"reason": reason}])
+        answer = fleet.run("why", "ml/p")
+        assert "nothing is wrong with its GPU" in answer and "only keeps new pods off" in answer
