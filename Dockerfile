@@ -1,11 +1,11 @@
-# The image of `make native-image`, for machines without Debian 12. Run it in a git clone:
-#   docker build --tag REGISTRY/ndp:0.4.0 .
+# The image of `make native-image`, for machines without Debian 12. `make push` runs it there.
+# It needs a git clone.
 FROM debian:12 AS build
 WORKDIR /ndp
 COPY tools/install-deps.sh tools/
 RUN tools/install-deps.sh
 COPY . .
-RUN make native-image && mv "build/image/$(dpkg --print-architecture)" /image
+RUN make native-image RELEASE_TARGETS="ndp ndp-kube" && mv "build/image/$(dpkg --print-architecture)" /image
 
 FROM scratch
 COPY --from=build /image /

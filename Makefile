@@ -6,6 +6,11 @@ PREFIX ?= /usr
 DESTDIR ?=
 JOBS ?= $(shell nproc)
 BIN := build/release/bin
+# What the release preset builds; empty: everything.
+RELEASE_TARGETS ?=
+# The program that runs the Dockerfile for `make push`. Debian 12 needs none, unless PLATFORM (linux/arm64) is given.
+BUILDER := $(if $(PLATFORM),auto,$(shell grep -qs '^12' /etc/debian_version || echo auto))
+NATIVE = $$(dpkg --print-architecture)=build/release
 # CI shows all errors of the compiler, not only the first.
 KEEP_GOING := $(if $(CI),-- -k 0)
 # Those that start threads or run on them, except those with gRPC: Debian's is not built for ThreadSanitizer.
@@ -23,7 +28,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
   release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test \
   image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
-  native-image-test lint-quick vet tidy-alone
+  native-image-test lint-quick vet tidy-alone registry push dist native-dist publish arm64-programs
 
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
@@ -52,7 +57,7 @@ integration: build/dev/build.ninja
 	tests/run-python.sh
 
 build: build/release/build.ninja  ## release programs into build/release/bin
-	cmake --build --preset release -j $(JOBS) $(KEEP_GOING)
+	cmake --build --preset release -j $(JOBS) $(if $(RELEASE_TARGETS),--target $(RELEASE_TARGETS)) $(KEEP_GOING)
 
 install: build  ## programs, man page and bash completion
 	cmake --install build/release --prefix $(PREFIX) --strip
@@ -62,15 +67,17 @@ install: build  ## programs, man page and bash completion
 	install -D -m 644 build/ndp.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/ndp
 
 image-host:
-	@grep -qs '^12' /etc/debian_version || { echo "The image needs Debian 12; use the Dockerfile (docs/install.md)" >&2; exit 1; }
+	@grep -qs '^12' /etc/debian_version || { echo "This needs Debian 12. On other systems, make push builds the image with the Dockerfile." >&2; exit 1; }
 	@git rev-parse HEAD >/dev/null || { echo "The image names its commit, so it needs a git clone" >&2; exit 1; }
 
-image: image-host build build/arm64/build.ninja  ## the container image for amd64 and arm64: build/image/ndp-VERSION.tar
-	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube
+arm64-programs: build/arm64/build.ninja
+	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube $(KEEP_GOING)
+
+image: image-host build arm64-programs  ## the container image for amd64 and arm64: build/image/ndp-VERSION.tar
 	deploy/image/build.py amd64=build/release arm64=build/arm64
 
 native-image: image-host build  ## the same for this machine alone, quickly: build/image/ndp-VERSION-ARCH.tar
-	deploy/image/build.py $$(dpkg --print-architecture)=build/release
+	deploy/image/build.py $(NATIVE)
 
 image-test: image  ## size, contents and programs of the image (as root)
 	tests/setup-venv.sh
@@ -80,13 +87,30 @@ native-image-test: native-image  ## the same for the image of this machine, whic
 	tests/setup-venv.sh
 	NDP_IMAGE_ARCH=amd64 build/venv/bin/python -m pytest -q tests/image
 
-package: build build/arm64/build.ninja build/chart/helm  ## .deb, .rpm and tar for amd64 and arm64, and the chart: build/package
-	@grep -qs '^12' /etc/debian_version || { echo "The packages need Debian 12; later libraries need a newer glibc" >&2; exit 1; }
-	tools/install-deps.sh package
-	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube
-	deploy/package/build.sh build/release build/arm64
+push dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
 
-package-test: package  ## their contents, and the .deb in a new Debian system with systemd (as root)
+registry:
+	@deploy/push.sh check "$(REGISTRY)"
+
+push: registry $(if $(BUILDER),,native-image)  ## pushes the image to REGISTRY/ndp, and writes its digest into build/image.yaml for Helm
+	deploy/push.sh $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")
+
+dist: image  ## all that users download, for amd64 and arm64: build/dist
+	tools/install-deps.sh package
+	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" amd64=build/release arm64=build/arm64
+
+native-dist: native-image  ## the same for this machine alone; needs no cross compiler
+	tools/install-deps.sh package
+	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" $(NATIVE)
+
+publish: registry dist  ## pushes the image and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
+	deploy/push.sh dist "$(REGISTRY)"
+
+package: dist  ## the old name of `make dist`, and of its directory
+	rm -rf build/package && ln -s dist build/package
+
+package-test: build dist build/chart/helm build/docker-registry  ## build/dist, linters, publishing, and the .deb under systemd (as root)
+	tools/install-deps.sh package-test
 	tests/setup-venv.sh
 	build/venv/bin/python -m pytest -q tests/package
 
@@ -107,7 +131,7 @@ build/chart/helm: tests/chart/helm/go.mod
 	tools/conda-program.sh kubernetes-helm=4.2.0 helm $@ || \
 	  { . tests/go-flags.sh && nice go build -C $(<D) -ldflags='-s -w' -o $(CURDIR)/$(@D)/ tool; }
 
-go-programs: build/chart/helm
+go-programs: build/chart/helm build/docker-registry
 	tests/e2e/programs.sh
 
 driver-test: build  ## NVIDIA's real libraries and MPS programs, without a GPU (as root)
@@ -148,10 +172,14 @@ page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chro
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
 	NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
 
-# Not installed, because Debian's package would start a server.
+# These two are not installed, because Debian's packages would start servers.
 build/promtool:
 	tools/unpack-debs.sh $$(dpkg --print-architecture) build/prometheus prometheus
 	ln -s prometheus/usr/bin/promtool $@
+
+build/docker-registry:
+	tools/unpack-debs.sh $$(dpkg --print-architecture) build/registry docker-registry
+	ln -s registry/usr/bin/docker-registry $@
 
 soak: build  ## restarts, reloads, leaks
 	tests/soak/run.sh

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|e2e|page|debian-root]...
+# Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|page|debian-root]...
 #
 # arm64 also unpacks the arm64 versions of the -dev packages into build/arm64-libraries, because
 # most cannot be installed for two architectures at once.
@@ -29,8 +29,10 @@ for purpose in "${@:-build}"; do
     lint) packages+=("${build[@]}" clang-19 clang-22 clang-tidy-22 clang-format-19 shellcheck) ;;
     release) packages+=(strace binutils groff-base) ;;
     package) packages+=(rpm file) ;;
+    package-test) packages+=(lintian rpmlint skopeo) ;;
+    push) packages+=(skopeo ca-certificates) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;
-    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev) ;;
+    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo) ;;
     debian-root) packages+=(mmdebstrap debian-archive-keyring) ;;
     *) echo "install-deps: unknown purpose '$purpose'; see the top of $0" >&2 && exit 2 ;;
   esac

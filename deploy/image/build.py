@@ -24,6 +24,7 @@ import urllib.parse
 
 ROOT = pathlib.Path(__file__).parents[2]
 OUT = ROOT / "build/image"
+LICENSE = ROOT / "LICENSE"
 ARCHIVE = OUT / "archive"  # its files, as an OCI image layout
 
 # As in the image of NVIDIA's plugin: its manifests rely on them.
@@ -105,6 +106,8 @@ def lay_out(arch: str, build: str) -> pathlib.Path:
     add_linked_packages(root, arch)
     (root / "usr/share/doc/ndp").mkdir()
     (root / "usr/share/doc/ndp/packages.spdx.json").write_text(json.dumps(list_packages(root, arch), indent=1))
+    if LICENSE.exists():
+        shutil.copyfile(LICENSE, root / "usr/share/doc/ndp/LICENSE")
     return root
 
 
@@ -120,12 +123,15 @@ def add_linked_packages(root: pathlib.Path, arch: str) -> None:
             shutil.copy(f"/usr/share/doc/{package}/copyright", root / "usr/share/doc" / package)
 
 
-def list_packages(root: pathlib.Path, arch: str) -> dict:
-    """The SPDX document about what dpkg's status file names."""
+def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> dict:
+    """The SPDX document about what dpkg's status file names, or about the part that is in our programs."""
+    suffix = "-programs" if only_linked else ""
     packages = [{"name": "ndp", "SPDXID": "SPDXRef-ndp", "versionInfo": VERSION, "downloadLocation": "NOASSERTION"}]
     relationships = [("SPDXRef-DOCUMENT", "DESCRIBES", "SPDXRef-ndp")]
     for line in dpkg_query(root, "-W", "-f", "${Package} ${Version} ${Architecture} ${source:Package}\n").splitlines():
         name, version, package_arch, source = line.split()
+        if only_linked and name in INSTALLED:
+            continue
         purl = f"pkg:deb/debian/{name}@{urllib.parse.quote(version)}?arch={package_arch}"
         packages.append({
             "name": name,
@@ -143,8 +149,8 @@ def list_packages(root: pathlib.Path, arch: str) -> dict:
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
         "SPDXID": "SPDXRef-DOCUMENT",
-        "name": f"ndp-{VERSION}-{arch}",
-        "documentNamespace": f"urn:ndp:{VERSION}:{COMMIT}:{arch}",
+        "name": f"ndp-{VERSION}-{arch}{suffix}",
+        "documentNamespace": f"urn:ndp:{VERSION}:{COMMIT}:{arch}{suffix}",
         "creationInfo": {"created": CREATED, "creators": ["Tool: deploy/image/build.py"]},
         "packages": packages,
         "relationships": [dict(zip(("spdxElementId", "relationshipType", "relatedSpdxElement"), relationship))
@@ -204,6 +210,10 @@ def add_image(arch: str, root: pathlib.Path) -> tuple[dict, dict]:
             {"Config": config_path, "RepoTags": [f"{REFERENCE}-{arch}"], "Layers": [layer_path]})  # fmt: skip
 
 
+def archive_of(architectures: list[str]) -> pathlib.Path:
+    return OUT / f"ndp-{VERSION}{'-' + architectures[0] if len(architectures) == 1 else ''}.tar"
+
+
 def main(arguments: list[str]) -> None:
     if not arguments or not all("=" in argument for argument in arguments):
         sys.exit(__doc__)
@@ -234,7 +244,7 @@ def main(arguments: list[str]) -> None:
     # Docker reads this file unless it uses containerd's image store. One name has one architecture there.
     (ARCHIVE / "manifest.json").write_text(json.dumps(docker_images))
 
-    archive = OUT / f"ndp-{VERSION}{'-' + next(iter(roots)) if len(roots) == 1 else ''}.tar"
+    archive = archive_of(list(roots))
     archive.write_bytes(pack(ARCHIVE))
     (OUT / "reference").write_text(REFERENCE + "\n")
     print(f"{archive.relative_to(ROOT)}: {REFERENCE}@{index['digest']}")

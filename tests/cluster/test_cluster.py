@@ -7,18 +7,23 @@ import threading
 
 import pytest
 from cluster import CHART, DAEMONSETS, OURS, PODS, Cluster, ClusterPod
-from realnode import KUBELET_ROOT, PROGRAMS, main_container
+from localregistry import readme_commands, running_registry
+from realnode import KUBELET_ROOT, PROGRAMS, ROOT, main_container
 from simnode import BIN, GPU, eventually
 
 HOOK = f"cdi.nvidiaHookPath={PROGRAMS}/nvidia-cdi-hook"
 
 
-def test_install_on_a_fresh_node(cluster):
+def test_install_on_a_fresh_node(cluster, tmp_path):
     """The node has the driver, and nothing else of NVIDIA's."""
     # Plain runc, with a mount by which the simulated libraries find their machine.
     cluster.api("POST", "/apis/node.k8s.io/v1/runtimeclasses", {"metadata": {"name": "sim"}, "handler": "simulated"})
-    cluster.deploy("install", "runtimeClassName=sim")
-    cluster.rolled_out()
+    with running_registry(tmp_path / "registry") as (host, env):
+        make, helm = readme_commands(f"{host}/team")
+        subprocess.run(["make", "-o", "native-image", *make], cwd=ROOT, env=env, check=True)
+        cluster.helm(*helm, f"--set=nvidiaDriverRoot={cluster.dir}/root,runtimeClassName=sim")
+        cluster.rolled_out()
+    assert f"{host}/team/ndp@sha256:" in cluster.ctr("images", "list", "--quiet")
     pod = cluster.pod("two", {GPU: 2}).running()
     assert len(cluster.held(pod)) == 2
     assert pod.gpu_nodes() == {f"/dev/nvidia{gpu['minor']}" for gpu in cluster.held(pod)}

@@ -40,6 +40,12 @@ def test_has_the_environment_that_manifests_rely_on(image):
     assert (image.root / "etc/debian_version").exists(), "NVIDIA's runtime asks it where libraries go"
 
 
+def test_names_its_version(image):
+    (version,) = re.findall(r"project\(ndp VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())
+    assert image.config["config"]["Labels"]["org.opencontainers.image.version"] == version
+    assert version.encode() in (image.root / "usr/bin/ndp").read_bytes()
+
+
 def test_knows_the_names_of_gpus(image):
     assert b"\t20b0  GA100 [A100 SXM4 40GB]\n" in (image.root / "usr/share/misc/pci.ids").read_bytes()
 

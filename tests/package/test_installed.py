@@ -8,7 +8,7 @@ import signal
 import subprocess
 
 import pytest
-from conftest import ROOT
+from conftest import DIST, ROOT, VERSION
 from simnode import LIMIT_S, eventually
 
 KUBELETS = ["kubelet", "k3s", "k3s-agent", "rke2-server", "rke2-agent", "k0sworker", "k0scontroller"]
@@ -81,8 +81,7 @@ def system(node, tmp_path):
 def test_install_upgrade_boot_and_remove(node, system):
     node.up()
     node.start_kubelet()
-    (deb,) = (ROOT / "build/package").glob("*-amd64.deb")
-    shutil.copy(deb, system.root / "ndp.deb")
+    shutil.copy(DIST / f"ndp-{VERSION}-amd64.deb", system.root / "ndp.deb")
     (system.root / "etc/ndp").mkdir()
     environment = system.root / "etc/ndp/environment"
     environment.write_text("HOST_ROOT=/srv/node/root\n")
@@ -91,7 +90,10 @@ def test_install_upgrade_boot_and_remove(node, system):
         policy = "/usr/sbin/policy-rc.d"
         system.run(f"printf '#!/bin/sh\\nexit 101\\n' >{policy}; chmod +x {policy}; dpkg --install /ndp.deb")
         assert system.show("ndp", "ActiveState") == "inactive"
-        system.run(f"rm {policy}; dpkg --purge ndp; dpkg --install /ndp.deb; kubectl-ndp --help")
+        # Earlier releases all had version 0.1.0, and the time of their commit.
+        system.run("dpkg-deb -R /ndp.deb /old; sed -i 's/^Version:.*/Version: 0.1.0-29991231235959/' /old/DEBIAN/control;"
+                   "dpkg-deb -Znone --build /old /old.deb")
+        system.run(f"rm {policy}; dpkg --purge ndp; dpkg --install /old.deb; kubectl-ndp --help")
         assert system.run("systemd-analyze verify --man=no ndp.service ndp-wait.service") == ""
         node.wait_for(allocatable=8)
         assert "libcuda.so" in str(node.allocate(1)["response"]["mounts"])
@@ -100,8 +102,8 @@ def test_install_upgrade_boot_and_remove(node, system):
         system.run("ndp health fence 6 --reason RMA-4711; echo '# mine' >>/etc/ndp/config.yaml; systemctl reload ndp")
         node.wait_for(allocatable=6)
         before = system.show("ndp", "MainPID")
-        system.run("dpkg-deb --raw-extract /ndp.deb /next; sed -i '/^Version:/s/$/.1/' /next/DEBIAN/control;"
-                   "dpkg-deb -Znone --build /next /next.deb; dpkg --install /next.deb; grep mine /etc/ndp/config.yaml")
+        system.run("dpkg --refuse-downgrade --install /ndp.deb; grep mine /etc/ndp/config.yaml")
+        assert system.run("dpkg-query --show ndp").startswith(f"ndp\t{VERSION}-")
         assert system.show("ndp", "MainPID") not in (before, "0")
         status = system.run("ndp status || true")
         assert "RMA-4711" in status and "XID 79" in status

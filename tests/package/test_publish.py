@@ -1,0 +1,79 @@
+"""`make push` and the release workflow's script, with a registry on this machine."""
+
+import hashlib
+import json
+import re
+import subprocess
+
+import pytest
+import yaml
+from conftest import HELM, ROOT, VERSION, output
+from localregistry import PASSWORD, USER, readme_commands, running_registry
+
+
+def images(manifests):
+    return set(re.findall(r" image: (.*)", manifests))
+
+
+def fetch_manifest(image, env):
+    return output("skopeo", "inspect", "--raw", f"docker://{image}", env=env)
+
+
+def refusal(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    assert done.returncode != 0, done.stdout
+    return done.stdout + done.stderr
+
+
+def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
+    """tests/cluster installs with these commands."""
+    with running_registry(tmp_path / "registry") as (host, env):
+        make, helm = readme_commands(f"{host}/team")
+
+        def push():
+            said = output("make", "-o", "build", *make, cwd=clone, env=env)
+            assert " ".join(helm) in said
+            (image,) = images(output(HELM, "template", *helm[2:], cwd=clone))
+            tag = f"{host}/team/ndp:{VERSION}"
+            assert image == f"{tag}@sha256:{hashlib.sha256(fetch_manifest(tag, env).encode()).hexdigest()}"
+            return image
+
+        first = push()
+        # It goes into the image, and needs no compiler.
+        (clone / "LICENSE").write_text("changed")
+        assert push() != first
+
+
+@pytest.mark.parametrize("registry", ["", "team", "registry.example/Team", "https://registry.example", "a.b/", "a.b c"])
+@pytest.mark.parametrize("target", ["push", "publish"])
+def test_a_wrong_registry_is_refused_before_the_build(target, registry):
+    said = refusal("make", target, f"REGISTRY={registry}", cwd=ROOT)
+    assert f'REGISTRY is "{registry}"; expected a host' in said and "cmake" not in said
+
+
+def test_a_tag_is_published_under_the_name_of_its_repository(clone, tmp_path):
+    for name in ["arm64", "image"]:
+        (clone / "build" / name).symlink_to(ROOT / "build" / name)
+    workflow = (ROOT / ".github/workflows/release.yml").read_text()
+    script = re.search(r"run: (deploy/\S+) ", workflow)[1]
+    with running_registry(tmp_path / "registry", with_password=True) as (host, env):
+        env |= {"GITHUB_ACTOR": USER, "REGISTRY_TOKEN": PASSWORD, "GITHUB_REPOSITORY": "Some-One/Fork",
+                "GITHUB_SERVER_URL": "https://git.example", "GITHUB_REF_NAME": f"v{VERSION}"}
+        command = [script, host, "-o", "image"]
+        assert f"expected the tag v{VERSION}" in refusal(*command, cwd=clone, env=env | {"GITHUB_REF_NAME": "v0.0.1"})
+        output(*command, cwd=clone, env=env)
+
+        notes = (clone / re.search(r"--notes-file (\S+)", workflow)[1]).read_text()
+        install = [*re.search(r"helm upgrade --install (.*)", notes)[1].split(), "--plain-http"]
+        image = f"{host}/some-one/fork/ndp:{VERSION}"
+        # Values that were written for NVIDIA's chart get the published image too.
+        for values in [[], ["--set=image.repository=nvcr.io/nvidia/k8s-device-plugin"]]:
+            assert images(output(HELM, "template", *install, *values, env=env)) == {image}
+        platforms = [each["platform"]["architecture"] for each in json.loads(fetch_manifest(image, env))["manifests"]]
+        assert platforms == ["amd64", "arm64"]
+        assert "names another image" in refusal("deploy/push.sh", "dist", f"{host}/other", cwd=clone, env=env)
+
+    dist = clone / "build/dist"
+    for platform in yaml.safe_load((dist / "kubectl-ndp.yaml").read_text())["spec"]["platforms"]:
+        folder, _, name = platform["uri"].rpartition("/")
+        assert folder == f"https://git.example/Some-One/Fork/releases/download/v{VERSION}" and (dist / name).exists()
