@@ -28,7 +28,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
   release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test \
   image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
-  native-image-test lint-quick vet tidy-alone registry push dist native-dist publish arm64-programs
+  native-image-test lint-quick vet tidy-alone includes registry push dist native-dist publish arm64-programs
 
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
@@ -216,6 +216,10 @@ tidy:  ## clang-tidy over the whole tree, or over PATHS
 tidy-alone:  ## the same for each source by itself, which shows every include that it lacks
 	tools/install-deps.sh lint
 	tools/tidy.py --alone $(PATHS)
+
+includes:  ## only the missing includes of our own headers, in much less time
+	tools/install-deps.sh lint
+	tools/tidy.py --includes $(PATHS)
 
 vet:  ## go vet
 	tools/lint-scripts.sh go

@@ -76,7 +76,7 @@ def write_krew_manifest(platforms: list[dict[str, Any]]) -> None:
         "spec": {
             "version": f"v{VERSION}",
             "shortDescription": "Show a cluster's NVIDIA GPUs and their faults",
-            "description": "Shows the GPUs of all nodes that run ndp, what is wrong with them, and why a pod gets none.",
+            "description": "Shows the GPUs of the nodes that run ndp, their faults, and why a pod gets no GPU.",
             "caveats": "It needs glibc 2.34 or later.",
             "platforms": platforms,
         },
@@ -134,7 +134,8 @@ def main() -> None:
         for arch, build in builds.items():
             notices = pathlib.Path(scratch, arch)
             write_notices(arch, notices)
-            subprocess.run([image.ROOT / "deploy/package/build.sh", VERSION, build, native_ndp, notices, OUT], check=True)
+            subprocess.run(["deploy/package/build.sh", VERSION, build, native_ndp, notices, OUT],
+                           cwd=image.ROOT, check=True)  # fmt: skip
             platforms.append(write_kubectl_plugin(arch, notices, options.downloads))
         write_krew_manifest(platforms)
     copy_license(OUT)

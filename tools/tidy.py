@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Runs clang-tidy over the whole tree, or over some of it.
 
-Usage: tools/tidy.py [--alone] [PATH...]
+Usage: tools/tidy.py [--alone | --includes] [PATH...]
 
 It checks the sources in the unity batches of the build, so that shared headers are read once for each batch.
 A PATH is a source or a directory, and chooses the batches with those sources. With --alone, each source is
 checked by itself, which takes five times as long and shows every include that it lacks.
+--includes only compiles each source by itself. That is quick, but misses the precompiled standard headers.
 """
 
 import argparse
@@ -97,14 +98,21 @@ def check(batch: Batch) -> str:
     return f"{findings}FAILED: clang-tidy ended with {done.returncode} in the batch of {batch.sources[0]}\n"
 
 
+def compile_only(batch: Batch) -> str:
+    done = subprocess.run(["clang++-22", "-fsyntax-only", "-w", *batch.flags, *batch.sources],
+                          stderr=subprocess.PIPE, text=True, errors="replace", check=False)
+    return f"{done.stderr}FAILED: {batch.sources[0]} does not compile by itself\n" if done.returncode else ""
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument("--alone", action="store_true")
+    parser.add_argument("--includes", action="store_true")
     parser.add_argument("paths", nargs="*", type=lambda path: pathlib.Path(path).resolve(), default=[ROOT])
     options = parser.parse_args()
 
     chosen = batches()
-    if options.alone:
+    if options.alone or options.includes:
         chosen = [Batch([source], batch.flags) for batch in chosen for source in batch.sources]
     chosen = [batch for batch in chosen
               if any(source.is_relative_to(path) for source in batch.sources for path in options.paths)]
@@ -119,7 +127,7 @@ def main() -> int:
         print(f"{header}: error: no source includes it")
         failed += 1
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
-        for findings in pool.map(check, chosen):
+        for findings in pool.map(compile_only if options.includes else check, chosen):
             print(findings, end="", flush=True)
             failed += bool(findings)
     print(f"tidy: {sum(len(batch.sources) for batch in chosen)} sources in {len(chosen)} batches, {failed} failed")

@@ -122,7 +122,8 @@ def test_native_dist_needs_no_go_or_cross_compiler_and_ships_a_license(clone, tm
     for name in ["go", "helm", "micromamba", "aarch64-linux-gnu-g++", "aarch64-linux-gnu-strip"]:
         (missing / name).symlink_to("/bin/false")
     assert not re.search("arm64|helm", output("make", "--dry-run", "native-dist", cwd=clone))
-    output("make", "-o", "build", "native-dist", cwd=clone, env=os.environ | {"PATH": f"{missing}:{os.environ['PATH']}"})
+    env = os.environ | {"PATH": f"{missing}:{os.environ['PATH']}"}
+    output("make", "-o", "build", "native-dist", cwd=clone, env=env)
 
     dist = clone / "build/dist"
     assert {file.name for file in dist.iterdir()} == downloads(["amd64"]) | {"LICENSE"}

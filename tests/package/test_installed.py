@@ -91,7 +91,8 @@ def test_install_upgrade_boot_and_remove(node, system):
         system.run(f"printf '#!/bin/sh\\nexit 101\\n' >{policy}; chmod +x {policy}; dpkg --install /ndp.deb")
         assert system.show("ndp", "ActiveState") == "inactive"
         # Earlier releases all had version 0.1.0, and the time of their commit.
-        system.run("dpkg-deb -R /ndp.deb /old; sed -i 's/^Version:.*/Version: 0.1.0-29991231235959/' /old/DEBIAN/control;"
+        system.run("dpkg-deb -R /ndp.deb /old;"
+                   "sed -i 's/^Version:.*/Version: 0.1.0-29991231235959/' /old/DEBIAN/control;"
                    "dpkg-deb -Znone --build /old /old.deb")
         system.run(f"rm {policy}; dpkg --purge ndp; dpkg --install /old.deb; kubectl-ndp --help")
         assert system.run("systemd-analyze verify --man=no ndp.service ndp-wait.service") == ""
