@@ -16,7 +16,7 @@ FILES = {"etc/ndp/config.yaml", "usr/bin/ndp", "usr/bin/ndp-kube", "usr/bin/kube
          "usr/share/man/man1/ndp.1.gz", "usr/share/bash-completion/completions/ndp"}
 DOC = "usr/share/doc/ndp"
 # The licence, the contact and the signature are the owner's to give. Static linking is intended.
-LINTIAN_ALLOWED = {"no-copyright-file", "malformed-contact", "embedded-library"}
+LINTIAN_ALLOWED = {"no-copyright-file", "malformed-contact", "bogus-mail-host-in-debian-changelog", "embedded-library"}
 RPMLINT_ALLOWED = {"no-signature", "no-packager-tag"}
 
 
@@ -40,7 +40,7 @@ def test_the_checksums_cover_every_download():
 def test_without_a_registry_the_chart_names_the_image_of_the_archive():
     manifests = output(HELM, "template", f"ndp-{VERSION}.tgz", "--namespace=kube-system")
     (index,) = json.loads(output("tar", "-xOf", f"ndp-image-{VERSION}.tar", "index.json"))["manifests"]
-    assert set(re.findall(r" image: (.*)", manifests)) == {index["annotations"]["io.containerd.image.name"]}
+    assert set(re.findall(r"(?m)^ +image: (.*)", manifests)) == {index["annotations"]["io.containerd.image.name"]}
 
 
 @pytest.mark.parametrize("arch,rpm_arch,machine", [("amd64", "x86_64", "X86-64"), ("arm64", "aarch64", "AArch64")])

@@ -12,7 +12,7 @@ from localregistry import PASSWORD, USER, readme_commands, running_registry
 
 
 def images(manifests):
-    return set(re.findall(r" image: (.*)", manifests))
+    return set(re.findall(r"(?m)^ +image: (.*)", manifests))
 
 
 def fetch_manifest(image, env):

@@ -33,6 +33,12 @@ def test_needs_glibc_2_34_at_most(program):
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
+def test_exports_no_cpp_symbol(program):
+    """A library of the driver would use it in place of its own."""
+    assert " _Z" not in subprocess.check_output(["nm", "--dynamic", "--defined-only", BIN / program], text=True)
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
 def test_is_ten_megabytes_at_most_when_stripped(tmp_path, program):
     subprocess.run(["strip", "-o", str(tmp_path / program), str(BIN / program)], check=True)
     assert (tmp_path / program).stat().st_size <= 10 * 1000 * 1000
