@@ -28,7 +28,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
   release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test \
   image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
-  native-image-test lint-quick vet tidy-alone includes registry push dist native-dist publish arm64-programs
+  native-image-test lint-quick vet tidy-alone includes registry skopeo push dist native-dist publish arm64-programs
 
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
@@ -92,7 +92,10 @@ push dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
 registry:
 	@deploy/push.sh check "$(REGISTRY)"
 
-push: registry $(if $(BUILDER),,native-image)  ## pushes the image to REGISTRY/ndp, and writes its digest into build/image.yaml for Helm
+skopeo:
+	@command -v skopeo >/dev/null || tools/install-deps.sh push
+
+push: registry $(if $(BUILDER),,skopeo native-image)  ## pushes the image to REGISTRY/ndp, and writes its digest into build/image.yaml for Helm
 	deploy/push.sh $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")
 
 dist: image  ## all that users download, for amd64 and arm64: build/dist
@@ -103,7 +106,7 @@ native-dist: native-image  ## the same for this machine alone; needs no cross co
 	tools/install-deps.sh package
 	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" $(NATIVE)
 
-publish: registry dist  ## pushes the image and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
+publish: registry skopeo dist  ## pushes the image and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
 	deploy/push.sh dist "$(REGISTRY)"
 
 package: dist  ## the old name of `make dist`, and of its directory

@@ -11,7 +11,7 @@ if [[ $GITHUB_REF_NAME != "v$version" ]]; then
   exit 1
 fi
 
-tools/install-deps.sh push
+make skopeo
 skopeo login --username "$GITHUB_ACTOR" --password-stdin "$host" <<<"$REGISTRY_TOKEN"
 # Names of images have no capitals.
 make "${@:2}" publish REGISTRY="$host/${GITHUB_REPOSITORY,,}" \

@@ -26,7 +26,6 @@ check_registry() {
 }
 
 copy() {
-  tools/install-deps.sh push
   skopeo copy --all --preserve-digests --retry-times 2 --digestfile "$digest_file" "$1" "docker://$2"
 }
 
