@@ -76,6 +76,8 @@ void DraAgent::CheckWrite() {
     if (!slice.ok()) return OnRefused("the agent cannot create ResourceSlices", slice);
     cluster_.drops_taints =
         std::ranges::none_of(slice.body.At("spec").At("devices").items(), IsBlocked);
+    cluster_.drops_shares =
+        std::ranges::none_of(slice.body.At("spec").At("devices").items(), IsShared);
     CheckClaims();
   });
 }
@@ -112,6 +114,7 @@ void DraAgent::WriteFile() {
   if (!cluster_.usable && cluster_.problem.empty()) return;  // not known yet
   if (slices_) {
     cluster_.drops_taints = slices_->drops_taints();
+    cluster_.drops_shares = cluster_.drops_shares || slices_->drops_shares();
     cluster_.published = slices_->published();
     cluster_.publish_problem = slices_->problem();
   }

@@ -142,6 +142,10 @@ bool IsBlocked(const doc::Value& device) {
   });
 }
 
+bool IsShared(const doc::Value& device) {
+  return device.At("allowMultipleAllocations") == doc::Value(true);
+}
+
 bool AreSameDevices(const doc::Value& a, const doc::Value& b) {
   doc::Value first = a.items(), second = b.items();  // the server leaves out an empty list
   Normalize(first);
@@ -206,8 +210,9 @@ kube::ApiRequest ChangeWriter(const DevicePool& pool, const doc::Value& present)
 
 kube::ApiRequest TrialSlice(const DevicePool& pool) {
   const doc::Value taint = doc::MapOf({{"key", "gpu.nvidia.com/trial"}, {"effect", "NoSchedule"}});
-  const doc::Value device =
-      doc::MapOf({{"name", "trial"}, {"taints", std::vector<doc::Value>(1, taint)}});
+  const doc::Value device = doc::MapOf({{"name", "trial"},
+                                        {"allowMultipleAllocations", true},
+                                        {"taints", std::vector<doc::Value>(1, taint)}});
   kube::ApiRequest request =
       PoolWrite(pool, kTrialIndex, 1, std::vector<doc::Value>(1, device), {});
   request.path += "?dryRun=All";

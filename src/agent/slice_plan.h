@@ -28,6 +28,8 @@ std::vector<doc::Value> CutIntoSlices(const std::vector<doc::Value>& devices);
 
 // Whether a taint keeps pods off the device.
 bool IsBlocked(const doc::Value& device);
+// Whether several claims can have the device.
+bool IsShared(const doc::Value& device);
 // Ignores the order of keys, and the times that the server adds to taints.
 bool AreSameDevices(const doc::Value& a, const doc::Value& b);
 
@@ -38,7 +40,7 @@ const doc::Value& FindSlice(const doc::Value& present, const std::string& name);
 std::vector<kube::ApiRequest> PlanSlices(const DevicePool& pool, const doc::Value& present);
 // Changes only the annotation of the first slice, which must be present.
 kube::ApiRequest ChangeWriter(const DevicePool& pool, const doc::Value& present);
-// A dry run that creates a slice with one tainted device.
+// A dry run that creates a slice with one device that is tainted and shared.
 kube::ApiRequest TrialSlice(const DevicePool& pool);
 
 }  // namespace ndp::agent

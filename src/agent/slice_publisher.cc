@@ -163,6 +163,9 @@ bool SlicePublisher::OnWritten(const doc::Value& sent, const doc::Value& stored)
   // Sending what the server has stored must not make us forget what it stands for.
   if (Written& last = written_[name]; !AreSameDevices(last.stored, now.sent)) last = now;
   // One of several API servers may be older than the one that got the trial.
+  if (std::ranges::any_of(now.sent.items(), IsShared)) {
+    drops_shares_ = drops_shares_ || std::ranges::none_of(now.stored.items(), IsShared);
+  }
   if (drops_taints_ || std::ranges::none_of(now.sent.items(), IsBlocked)) return false;
   drops_taints_ = std::ranges::none_of(now.stored.items(), IsBlocked);
   return drops_taints_;

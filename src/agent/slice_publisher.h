@@ -33,6 +33,7 @@ class SlicePublisher {
 
   // As in report::DraCluster.
   bool drops_taints() const { return drops_taints_; }
+  bool drops_shares() const { return drops_shares_; }
   const std::string& published() const { return published_; }
   std::string problem() const;
 
@@ -62,6 +63,7 @@ class SlicePublisher {
   const std::function<void()> changed_;
   DevicePool pool_;
   bool drops_taints_;
+  bool drops_shares_ = false;
   std::optional<report::DraSlices> wanted_;  // nullopt while no plugin runs that knows its devices
   std::map<std::string, Written> written_;   // by the name of the slice
   std::vector<doc::Value> invalid_;          // devices that the server has refused

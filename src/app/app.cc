@@ -114,7 +114,7 @@ void App::UpdateDevices() {
                              .pods = front_end_->ReadHolders().devices,
                              .resources = config_.resources(),
                              .conditions = conditions_};
-  const cdi::Names* names = cdi_files_.Update(in);
+  const cdi::Names* names = cdi_files_.Update(in, front_end_->uses_dra());
   driver_access_ = driver_access_finder_.Update(in);
   if (settings().sharing.strategy == config::SharingStrategy::kMps) {
     mps::PrepareDriverTurns(settings().plugin.socket_dir);

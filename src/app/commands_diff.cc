@@ -112,6 +112,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
       diff.warnings.emplace_back("this node reads no file of layouts yet; set mig.configFile");
     }
   }
+  const auto api = deps_.front_end.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
     inventory::ApplySelection(next.settings.devices, selected);
@@ -130,9 +131,9 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     diff.mig = MigChanges(plan, deps_.ledger, deps_.front_end.holders().names);
     const inventory::MachineState after = maintenance::MachineAfter(plan, selected);
     NDP_TRY(offered, resources::Build(next.settings, after, {}));
-    cdi::CheckMemoryLimits(next.settings, after, *offered);
+    cdi::CheckMemoryLimits(next.settings, after, *offered, api);
   } else if (offered) {
-    cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, *offered);
+    cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, *offered, api);
   }
   if (offered) {
     diff.resources = status::ResourceChanges(deps_.config.resources(), *offered,

@@ -85,7 +85,7 @@ std::vector<std::string> Names::OfShares(std::string_view uuid) const {
   }
 }
 
-const Names* CdiFiles::Update(const resources::Inputs& in) {
+const Names* CdiFiles::Update(const resources::Inputs& in, bool uses_dra) {
   const config::Settings& settings = in.settings;
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   const os::HostFs host(settings.common.host_root);
@@ -94,6 +94,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in) {
                            : std::nullopt;
   std::vector<Condition> of_limits;
   MemoryLimits limits = PlanMemoryLimits(settings, *in.machine, in.resources, program, of_limits);
+  if (uses_dra) of_limits.clear();  // claims have other needs, which their front end reports
   if (!settings.plugin.uses_cdi()) {
     watch_.reset();
     basis_ = {};

@@ -48,7 +48,7 @@ class CdiFiles {
   // Reports the source "cdi". Null: another instance is writing; `changed` is called in a moment.
   // Call it a few times a minute even if nothing has changed: after a failure each call tries
   // again, and nothing tells us about new devices of GDRCopy and MOFED.
-  const Names* Update(const resources::Inputs& in);
+  const Names* Update(const resources::Inputs& in, bool uses_dra = false);
   // For the start: another instance may hand out what the files have.
   void set_another_serves(bool serves) { another_serves_ = serves; }
 

@@ -18,14 +18,24 @@ constexpr int kMostShares = 64;
 // pod can set that one, and it is the same for all GPUs. So we give the hook the container's state
 // with another bundle, which has only our limit. Of two keys in the state, the last one counts.
 // The request is the soft limit; an early version of the hook does nothing without it.
-// Arguments: the limit in MiB, then the hook's command.
-constexpr char kRunWithLimit[] = R"sh(set -e
-mib=$1; shift
-case $("$@" --help) in *NVIDIA_GPU_MEMORY_LIMIT*) ;; *)
+// The parts of the script need the limit in $mib, and the hook's command as arguments.
+constexpr char kCheckHook[] = R"sh(case $("$@" --help) in *NVIDIA_GPU_MEMORY_LIMIT*) ;; *)
 echo "memoryLimit needs $1 from NVIDIA's container toolkit 1.20.1 or later" >&2; exit 1
 esac
 state=$(cat)
-dir=$(mktemp -d /run/ndp-limit.XXXXXX)
+)sh";
+// A container can have shares of one GPU from several claims, and the limit that is set last
+// counts. So each hook leaves its amount in the container's bundle, which goes with the container.
+// The state names the bundle before the annotations, which a pod can set.
+constexpr char kAddUpShares[] =
+    R"sh(bundle=${state#*\"bundle\"}; bundle=${bundle#*\"}; bundle=${bundle%%\"*}
+[ -f "$bundle/config.json" ] || { echo "the container's state names no bundle" >&2; exit 1; }
+echo "$mib" >"$bundle/ndp-share.$gpu.$entry"
+mib=0
+for file in "$bundle/ndp-share.$gpu".*; do read -r part <"$file"; mib=$((mib + part)); done
+[ "$mib" -le "$all" ] || mib=$all
+)sh";
+constexpr char kRunWithLimit[] = R"sh(dir=$(mktemp -d /run/ndp-limit.XXXXXX)
 trap 'rm -r "$dir"' EXIT
 printf '{"process":{"env":["NVIDIA_GPU_MEMORY_%s=%s","NVIDIA_GPU_MEMORY_%s=%s"]}}' \
 REQUEST "$mib" LIMIT "$mib" >"$dir/config.json"
@@ -38,12 +48,18 @@ Hook NvidiasLimitsHook(const CdiOptions& options, const std::string& uuid) {
   return hook;
 }
 
-Hook WithLimit(const Hook& nvidias, std::uint64_t mib) {
-  Hook hook{.path = kHostShell,
-            .args = {"sh", "-c", kRunWithLimit, "ndp", fmt::to_string(mib), nvidias.path},
-            .in_host_namespace = true};
+Hook InScript(const Hook& nvidias, const std::string& script,
+              const std::vector<std::string>& args) {
+  Hook hook{.path = kHostShell, .args = {"sh", "-c", script, "ndp"}, .in_host_namespace = true};
+  hook.args.insert(hook.args.end(), args.begin(), args.end());
+  hook.args.push_back(nvidias.path);
   hook.args.insert(hook.args.end(), nvidias.args.begin() + 1, nvidias.args.end());
   return hook;
+}
+
+Hook WithLimit(const Hook& nvidias, std::uint64_t mib) {
+  return InScript(nvidias, fmt::format("set -e\nmib=$1; shift\n{}{}", kCheckHook, kRunWithLimit),
+                  {fmt::to_string(mib)});
 }
 
 struct Obstacle {
@@ -52,7 +68,7 @@ struct Obstacle {
 
 std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
                                     const inventory::MachineState& machine,
-                                    const std::optional<HookProgram>& program) {
+                                    const std::optional<HookProgram>& program, config::Api api) {
   if (machine.platform != inventory::Platform::kNvml) {
     return {{.why = fmt::format("platform {} has no memory limits",
                                 inventory::PlatformName(machine.platform)),
@@ -68,7 +84,7 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
     found.push_back({"/sys/fs/cgroup is not cgroup v2", "boot the node with cgroup v2 only"});
   }
   // Another strategy beside CDI would hand out the GPU even if its entry is missing.
-  if (settings.plugin.uses_non_cdi()) {
+  if (api == config::Api::kDevicePlugin && settings.plugin.uses_non_cdi()) {
     found.push_back({"a device list strategy without CDI is in use",
                      "set deviceListStrategy to cdi-cri or cdi-annotations only"});
   }
@@ -77,7 +93,13 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
     found.push_back(
         {fmt::format("the hook {} is disabled", kMemoryLimitsHook), "change --cdi-disable-hooks"});
   }
-  // If we cannot see the program, kRunWithLimit checks it when a container starts.
+  // DRA works without a toolkit, so only a strategy with CDI says that there is one.
+  if (api == config::Api::kDra && !program && !settings.plugin.uses_cdi()) {
+    found.push_back({fmt::format("ndp does not see {}", cdi.hook_path),
+                     "install NVIDIA's container toolkit 1.20.1 or later; if the node has it, say "
+                     "so with the deviceListStrategy cdi-cri"});
+  }
+  // If we cannot see the program, kCheckHook checks it when a container starts.
   if (program && program->lacks.contains(kMemoryLimitsHook)) {
     found.push_back({fmt::format("{} lacks the hook {}", cdi.hook_path, kMemoryLimitsHook),
                      "install NVIDIA's container toolkit 1.20.1 or later"});
@@ -86,6 +108,19 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
     found.push_back({fmt::format("the node has no {}", kHostShell), "use MPS or MIG on this node"});
   }
   return found;
+}
+
+Condition NotEnforced(const std::string& resource, const std::string& subject,
+                      const std::vector<Obstacle>& obstacles) {
+  std::vector<std::string> whys, steps;
+  for (const Obstacle& obstacle : obstacles) {
+    whys.push_back(obstacle.why);
+    steps.push_back(obstacle.next_step);
+  }
+  return {.target = {.resource = resource},
+          .reason = Reason::kMemoryLimitNotEnforced,
+          .message = fmt::format("{} get no memory limit: {}", subject, Join(whys, "; ")),
+          .next_step = Join(steps, "; ")};
 }
 
 std::vector<std::uint64_t> LimitsByShares(const resources::Resource& resource,
@@ -116,7 +151,7 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
                               const inventory::MachineState& machine,
                               const resources::Resources& offered,
                               const std::optional<HookProgram>& program,
-                              std::vector<Condition>& conditions) {
+                              std::vector<Condition>& conditions, config::Api api) {
   MemoryLimits limits;
   for (const resources::Resource& resource : offered.resources) {
     MemoryLimits wanted;
@@ -131,36 +166,39 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
       }
     }
     std::vector<Obstacle> obstacles;
-    if (!wanted.empty()) obstacles = NodeObstacles(settings, machine, program);
+    if (!wanted.empty()) obstacles = NodeObstacles(settings, machine, program, api);
     if (obstacles.empty()) limits.merge(wanted);
     if (has_mig) {
       obstacles.push_back({"the driver cannot limit shares of MIG devices",
                            "use smaller MIG devices, and remove their memoryLimit"});
     }
     if (obstacles.empty()) continue;
-    std::vector<std::string> whys, steps;
-    for (const Obstacle& obstacle : obstacles) {
-      whys.push_back(obstacle.why);
-      steps.push_back(obstacle.next_step);
-    }
-    conditions.push_back({.target = {.resource = resource.name},
-                          .reason = Reason::kMemoryLimitNotEnforced,
-                          .message = fmt::format("shares of {} get no memory limit: {}",
-                                                 resource.name, Join(whys, "; ")),
-                          .next_step = Join(steps, "; ")});
+    conditions.push_back(NotEnforced(resource.name, "shares of " + resource.name, obstacles));
   }
   return limits;
 }
 
+std::optional<Condition> WhyClaimsAreNotLimited(const config::Settings& settings,
+                                                const inventory::MachineState& machine,
+                                                const std::optional<HookProgram>& program) {
+  const auto obstacles = NodeObstacles(settings, machine, program, config::Api::kDra);
+  if (obstacles.empty()) return std::nullopt;
+  return NotEnforced("", "claims for an amount of memory", obstacles);
+}
+
 void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
-                       resources::Resources& offered) {
+                       resources::Resources& offered, config::Api api) {
   std::optional<HookProgram> program;
-  if (settings.plugin.uses_cdi()) {
+  if (settings.plugin.uses_cdi() || api == config::Api::kDra) {
     program = HookProgramReader().Read(OptionsFrom(settings),
                                        os::HostFs(settings.common.driver_root_ctr_path),
                                        os::HostFs(settings.common.host_root));
   }
-  PlanMemoryLimits(settings, machine, offered, program, offered.conditions);
+  PlanMemoryLimits(settings, machine, offered, program, offered.conditions, api);
+  if (api != config::Api::kDra || !settings.dra.memory_shares) return;
+  if (const auto why = WhyClaimsAreNotLimited(settings, machine, program)) {
+    offered.conditions.push_back(*why);
+  }
 }
 
 void AddMemoryLimitsHook(const Discovery& discovery, const std::string& uuid, Edits& edits) {
@@ -181,6 +219,17 @@ void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices) 
       entry.edits.hooks.push_back(WithLimit(nvidias, limits[shares - 1]));
     }
   }
+}
+
+void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint64_t mib,
+                  std::uint64_t all_mib, Device& entry) {
+  const Hook nvidias = NvidiasLimitsHook(options, uuid);
+  std::erase(entry.edits.hooks, nvidias);  // it would obey the container's variables
+  entry.edits.hooks.push_back(
+      InScript(nvidias,
+               fmt::format("set -e\nmib=$1 all=$2 gpu=$3 entry=$4; shift 4\n{}{}{}", kCheckHook,
+                           kAddUpShares, kRunWithLimit),
+               {fmt::to_string(mib), fmt::to_string(all_mib), uuid, entry.name}));
 }
 
 }  // namespace ndp::cdi

@@ -1,5 +1,6 @@
-// Limits the GPU memory of containers with time-sliced shares. A GPU gets one more CDI entry for
-// each number of shares, and its hook passes the limit to the driver. One thread.
+// Limits the GPU memory of containers with shares of a GPU. A hook in their CDI entry passes the
+// limit to the driver. For the device plugin, a GPU gets one more entry for each number of shares.
+// With DRA, each share of a claim has an entry. One thread.
 #pragma once
 
 #include <optional>
@@ -26,14 +27,23 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
                               const inventory::MachineState& machine,
                               const resources::Resources& offered,
                               const std::optional<HookProgram>& program,
-                              std::vector<Condition>& conditions);
+                              std::vector<Condition>& conditions,
+                              config::Api api = config::Api::kDevicePlugin);
+// Why the node cannot hold claims to the amounts of memory that they ask for. Not set if it can.
+std::optional<Condition> WhyClaimsAreNotLimited(const config::Settings& settings,
+                                                const inventory::MachineState& machine,
+                                                const std::optional<HookProgram>& program);
 // Adds these conditions to `offered`, for a configuration that is not in use yet.
 void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
-                       resources::Resources& offered);
+                       resources::Resources& offered, config::Api api);
 
 // The hook as NVIDIA's generator writes it. It takes the limit from the container's variables.
 void AddMemoryLimitsHook(const Discovery& discovery, const std::string& uuid, Edits& edits);
 // Adds the entries for the shares of `devices`.
 void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices);
+// Makes the entry of a GPU one of a share with `mib` of its `all_mib`. A container with several
+// such entries of one GPU gets their sum.
+void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint64_t mib,
+                  std::uint64_t all_mib, Device& entry);
 
 }  // namespace ndp::cdi

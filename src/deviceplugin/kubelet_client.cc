@@ -4,6 +4,7 @@
 #include <grpcpp/create_channel_posix.h>
 #include <grpcpp/support/channel_arguments.h>
 
+#include <set>
 #include <thread>
 
 #include "os/memory.h"
@@ -17,7 +18,7 @@ constexpr std::chrono::seconds kPodResourcesDeadline(10);
 // The kubelet's own limit for this API (16 MiB); a node with many pods exceeds gRPC's 4 MiB.
 constexpr int kMaxBytes = 16 << 20;
 
-Result<resources::PodDevices> List(os::UniqueFd kubelet) {
+Result<v1::ListPodResourcesResponse> List(os::UniqueFd kubelet) {
   const auto stub = v1::PodResourcesLister::NewStub(KubeletChannel(std::move(kubelet), kMaxBytes));
   grpc::ClientContext context;
   context.set_deadline(std::chrono::system_clock::now() + kPodResourcesDeadline);
@@ -27,6 +28,10 @@ Result<resources::PodDevices> List(os::UniqueFd kubelet) {
     return Error(Code::kDeadlineExceeded, "the kubelet has not answered");
   }
   if (!status.ok()) return Error(Code::kInternal, status.error_message());
+  return reply;
+}
+
+resources::PodDevices DevicesIn(const v1::ListPodResourcesResponse& reply) {
   resources::PodDevices held;
   for (const v1::PodResources& pod : reply.pod_resources()) {
     const std::string name = pod.namespace_() + "/" + pod.name();
@@ -42,6 +47,36 @@ Result<resources::PodDevices> List(os::UniqueFd kubelet) {
   return held;
 }
 
+std::map<std::string, int> ClaimUsersIn(const v1::ListPodResourcesResponse& reply) {
+  std::map<std::string, int> users;
+  for (const v1::PodResources& pod : reply.pod_resources()) {
+    for (const v1::ContainerResources& container : pod.containers()) {
+      std::set<std::string> claims;  // it has one entry for each request that it names
+      for (const v1::DynamicResource& claim : container.dynamic_resources()) {
+        claims.insert(claim.claim_namespace() + "/" + claim.claim_name());
+      }
+      for (const std::string& claim : claims) ++users[claim];
+    }
+  }
+  return users;
+}
+
+template <typename T>
+void Ask(const std::filesystem::path& socket, T (*read)(const v1::ListPodResourcesResponse&),
+         std::move_only_function<void(Result<T>)> done) {
+  auto kubelet = os::ConnectUnix(socket);
+  if (!kubelet.ok()) return done(kubelet.error());
+  // Rare and short, so each call has its own thread.
+  std::thread([kubelet = *std::move(kubelet), read, done = std::move(done)]() mutable {
+    {
+      const auto reply = List(std::move(kubelet)).Context("list pod resources");
+      done(reply.ok() ? Result<T>(read(*reply)) : reply.error());
+    }
+    // The answer is large on a node with many pods.
+    os::TrimHeap();
+  }).detach();
+}
+
 }  // namespace
 
 std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_bytes) {
@@ -53,14 +88,12 @@ std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_byte
 
 void ListPodDevices(const std::filesystem::path& socket,
                     std::move_only_function<void(Result<resources::PodDevices>)> done) {
-  auto kubelet = os::ConnectUnix(socket);
-  if (!kubelet.ok()) return done(kubelet.error());
-  // Rare and short, so each call has its own thread.
-  std::thread([kubelet = *std::move(kubelet), done = std::move(done)]() mutable {
-    done(List(std::move(kubelet)).Context("list pod resources"));
-    // The answer is large on a node with many pods.
-    os::TrimHeap();
-  }).detach();
+  Ask(socket, DevicesIn, std::move(done));
+}
+
+void CountClaimUsers(const std::filesystem::path& socket,
+                     std::move_only_function<void(Result<std::map<std::string, int>>)> done) {
+  Ask(socket, ClaimUsersIn, std::move(done));
 }
 
 }  // namespace ndp::deviceplugin

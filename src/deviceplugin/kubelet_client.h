@@ -3,7 +3,9 @@
 
 #include <filesystem>
 #include <functional>
+#include <map>
 #include <memory>
+#include <string>
 
 #include "base/result.h"
 #include "os/unique_fd.h"
@@ -23,5 +25,8 @@ std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_byte
 // otherwise does only when a pod asks for a device.
 void ListPodDevices(const std::filesystem::path& socket,
                     std::move_only_function<void(Result<resources::PodDevices>)> done);
+// In the same way: how many containers use each claim, by its "namespace/name".
+void CountClaimUsers(const std::filesystem::path& socket,
+                     std::move_only_function<void(Result<std::map<std::string, int>>)> done);
 
 }  // namespace ndp::deviceplugin

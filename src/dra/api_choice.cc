@@ -65,10 +65,10 @@ std::optional<Condition> FindLackOfNode(const config::Settings& settings, const 
   if (settings.cluster.agent_dir.empty()) {
     return Lacks("DRA needs `ndp-kube agent`", "install the chart with dra.enabled");
   }
-  if (settings.sharing.strategy != config::SharingStrategy::kNone) {
+  if (settings.sharing.strategy == config::SharingStrategy::kMps) {
     return Lacks(fmt::format("`sharing` ({}) does not work through DRA",
                              config::Name(settings.sharing.strategy)),
-                 "give this node a configuration without `sharing`, or the api device-plugin");
+                 "give this node a configuration without `sharing.mps`, or the api device-plugin");
   }
   if (facts.platform == Platform::kTegra || facts.platform == Platform::kWsl) {
     return Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),

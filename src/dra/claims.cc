@@ -15,6 +15,8 @@
 namespace ndp::dra {
 namespace {
 
+using Kind = ledger::ClaimedDevice::Kind;
+
 // The limits of the API.
 constexpr std::size_t kMaxResults = 32;
 constexpr std::size_t kMaxConfigs = 64;
@@ -105,9 +107,6 @@ Status CheckResult(const report::DraResult& result, const std::string& pool,
   if (!IsDnsLabel(MainRequest(result.request))) {
     return Invalid(Quoted(result.request) + " is not the name of a request");
   }
-  if (!result.share_id.empty() || !result.consumed_capacity.empty()) {
-    return Invalid("shares of a device (consumedCapacity) are not supported");
-  }
   if (result.admin_access && !allows_admin_access) {
     return Invalid("adminAccess is off on this node; --dra-admin-access turns it on");
   }
@@ -143,7 +142,9 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
         fmt::format("the pod {} holds {} through the device plugin", holder.pod, device.name));
   }
   if (!is_new) return {};
-  if (row == nullptr) {
+  const std::optional<std::uint64_t> replica = ReplicaOf(device.name);
+  if (row == nullptr ||
+      (replica && (row->ids == 1 || std::cmp_greater_equal(*replica, row->ids)))) {
     return Invalid(fmt::format("this node does not offer {}; {}", device.name, kDeleteThePod));
   }
   const auto gpu = std::ranges::find(ledger.gpus, target.gpu, &report::GpuReport::uuid);
@@ -151,6 +152,74 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
     return NotYet(fmt::format("it is not known which pods hold {}", device.name));
   }
   return {};
+}
+
+// Whether two devices of claims cannot be held at once, whatever their amounts of memory.
+bool Exclude(const ClaimDevice& a, const ClaimDevice& b, const inventory::MachineState& machine) {
+  if (a.admin_access || b.admin_access) return false;
+  if (WithoutReplica(a.name) == WithoutReplica(b.name)) {
+    if (a.memory_mib > 0 && b.memory_mib > 0) return false;
+    return a.name == b.name || !ReplicaOf(a.name) || !ReplicaOf(b.name);
+  }
+  return !a.uuid.empty() && !b.uuid.empty() &&
+         ledger::TargetOf("", a.uuid, machine).Overlaps(ledger::TargetOf("", b.uuid, machine));
+}
+
+Status CheckMemory(const Claim& claim, const ClaimDevice& wanted,
+                   const inventory::MachineState& machine, const State& state, bool is_shared) {
+  const std::uint64_t amount = claim.MemoryOf(wanted.name);
+  // A GPU can have a little less after an upgrade of the driver. Its claims must still come back.
+  const Claim* stored = state.Find(claim.uid);
+  if (amount == 0 || (stored != nullptr && stored->MemoryOf(wanted.name) == amount)) return {};
+  const inventory::Gpu* gpu = machine.FindUuid(wanted.uuid);
+  const std::uint64_t all = gpu == nullptr ? 0 : gpu->memory_bytes.value_or(0) >> 20;
+  if (all == 0) return NotYet(fmt::format("the memory of {} is not known", wanted.name));
+  if (amount > all) {
+    return Invalid(fmt::format("it has {} MiB of {}, which has only {}; {}", amount, wanted.name,
+                               all, kDeleteThePod));
+  }
+  std::uint64_t taken = 0;
+  for (const Claim& other : state.claims) {
+    if (other.uid != claim.uid) taken += other.MemoryOf(wanted.name);
+  }
+  // The claim may have been allocated just before the setting was turned off.
+  if (taken > 0 && !is_shared) {
+    return NotYet(
+        fmt::format("other claims still hold {}, and dra.memoryShares is off", wanted.name));
+  }
+  if (taken + amount <= all) return {};
+  return NotYet(fmt::format("it needs {} MiB of {}, and other claims still hold {} of its {}",
+                            amount, wanted.name, taken, all));
+}
+
+Status CheckOneReplica(const Claim& claim) {
+  for (const ClaimDevice& device : claim.devices) {
+    const auto count = std::ranges::count_if(claim.devices, [&device](const ClaimDevice& each) {
+      return each.request == device.request && !each.admin_access && ReplicaOf(each.name);
+    });
+    if (count <= 1) continue;
+    return Invalid(fmt::format(
+        "maximum request size for time-sliced shares is 1; found {} (failRequestsGreaterThanOne)",
+        count));
+  }
+  return {};
+}
+
+// Whether the scheduler sees what a claim has of the device, in the way that it is offered now.
+bool SchedulerKnows(Kind kind, const resources::Device& device, const Shares& shares) {
+  switch (kind) {
+    case Kind::kWhole:
+      return !device.shared();
+    case Kind::kMemory:
+      return shares.by_memory.contains(device.uuid);
+    case Kind::kReplica:
+      return device.shared();
+    case Kind::kUnknown:
+      return !device.shared() && !shares.by_memory.contains(device.uuid);
+    case Kind::kAdmin:
+      break;
+  }
+  return true;
 }
 
 }  // namespace
@@ -182,9 +251,16 @@ Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answe
   for (const report::DraResult& result : answer.results) {
     NDP_TRY(CheckResult(result, pool, allows_admin_access));
     NDP_TRY(CheckConfigOf(result, answer.configs));
-    claim.devices.push_back({.request = MainRequest(result.request),
+    NDP_TRY(const std::uint64_t memory_mib, MemoryOfShare(result));
+    const ClaimDevice device{.request = MainRequest(result.request),
                              .name = result.device,
-                             .admin_access = result.admin_access});
+                             .admin_access = result.admin_access,
+                             .memory_mib = memory_mib,
+                             .share_id = result.share_id};
+    for (const ClaimDevice& earlier : claim.devices) {
+      if (Exclude(earlier, device, {})) return Invalid(fmt::format("it has {} twice", device.name));
+    }
+    claim.devices.push_back(device);
   }
   for (const report::DraPod& pod : answer.pods) {
     if (!IsUid(pod.uid) || !IsDns1123Subdomain(pod.name)) {
@@ -215,25 +291,38 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
 
 bool Has(const State& state, const Claim& claim) {
   const Claim* stored = state.Find(claim.uid);
-  return stored != nullptr && std::ranges::all_of(claim.devices, [stored](const auto& device) {
-           return std::ranges::count(stored->devices, device.name, &ClaimDevice::name) > 0;
+  return stored != nullptr && std::ranges::all_of(claim.devices, [&](const ClaimDevice& device) {
+           const auto same = std::ranges::find(stored->devices, device.name, &ClaimDevice::name);
+           return same != stored->devices.end() &&
+                  (KindOf(*stored, *same) == Kind::kUnknown ||
+                   stored->MemoryOf(device.name) == claim.MemoryOf(device.name));
          });
 }
 
-Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state) {
-  if (!state.open && !Has(state, claim)) return NotYet("this node does not use DRA now");
+Kind KindOf(const Claim& claim, const ClaimDevice& device) {
+  if (device.admin_access) return Kind::kAdmin;
+  if (device.memory_mib > 0) return Kind::kMemory;
+  if (ReplicaOf(device.name)) return Kind::kReplica;
+  return claim.name.empty() ? Kind::kUnknown : Kind::kWhole;
+}
+
+Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state,
+                const config::Settings& settings) {
+  const bool is_known = Has(state, claim);
+  if (!state.open && !is_known) return NotYet("this node does not use DRA now");
+  if (settings.sharing.fail_requests_greater_than_one && !is_known) NDP_TRY(CheckOneReplica(claim));
   for (const ClaimDevice& wanted : claim.devices) {
-    if (wanted.admin_access) continue;
-    const Target target = ledger::TargetOf("", wanted.uuid, machine);
     for (const Claim& other : state.claims) {
       const auto is_in_the_way = [&](const ClaimDevice& held) {
-        return !held.admin_access &&
-               (held.name == wanted.name ||
-                (!held.uuid.empty() && ledger::TargetOf("", held.uuid, machine).Overlaps(target)));
+        // Two shares from another driver would wait for each other after a reboot.
+        const bool was_beside = is_known && wanted.memory_mib > 0 && held.name == wanted.name &&
+                                KindOf(other, held) == Kind::kUnknown;
+        return !was_beside && Exclude(held, wanted, machine);
       };
       if (other.uid == claim.uid || std::ranges::none_of(other.devices, is_in_the_way)) continue;
       return NotYet(fmt::format("the claim {} still holds {}", other.Text(), wanted.name));
     }
+    NDP_TRY(CheckMemory(claim, wanted, machine, state, settings.dra.memory_shares || is_known));
   }
   const auto stored = std::ranges::find(state.claims, claim.uid, &Claim::uid);
   (stored == state.claims.end() ? state.claims.emplace_back() : *stored) = claim;
@@ -252,16 +341,17 @@ void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id,
 }
 
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
-                                       std::span<const ledger::ClaimedDevice> claims,
-                                       bool uses_dra) {
+                                       std::span<const ledger::ClaimedDevice> claims, bool uses_dra,
+                                       const Shares& shares) {
   struct Held {
     Target target;
     bool by_claim = false;
+    Kind kind = Kind::kWhole;
     std::string foreign_id;
   };
   std::vector<Held> all;
   for (const ledger::ClaimedDevice& claim : claims) {
-    all.push_back({ledger::TargetOf("", claim.uuid, *in.machine), true});
+    all.push_back({ledger::TargetOf("", claim.uuid, *in.machine), true, claim.kind});
   }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
@@ -277,7 +367,8 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
     for (const resources::Device& device : resource.devices) {
       const Target target = device.target("");
       const auto held = std::ranges::find_if(all, [&](const Held& each) {
-        const bool scheduler_knows = uses_dra && each.by_claim && each.target == target;
+        const bool scheduler_knows = uses_dra && each.by_claim && each.target == target &&
+                                     SchedulerKnows(each.kind, device, shares);
         return !scheduler_knows && each.target.Overlaps(target);
       });
       if (held == all.end()) continue;

@@ -9,6 +9,7 @@
 
 #include "base/conditions.h"
 #include "base/result.h"
+#include "dra/shares.h"
 #include "dra/state.h"
 #include "ledger/ledger.h"
 #include "report/dra_files.h"
@@ -28,22 +29,25 @@ Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answe
 Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
                   const Conditions& conditions);
 
-// Whether the node has the claim already, with the same devices.
+// Whether the node has the claim already, with the same devices and amounts.
 bool Has(const State& state, const Claim& claim);
 
-// Adds or replaces the claim, unless another one has one of its devices, or the node does not use
-// DRA. Call it under the lock of the file.
-Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state);
+// Adds or replaces the claim, unless another one has one of its devices or the memory that it
+// needs, or the node does not use DRA. Call it under the lock of the file.
+Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state,
+                const config::Settings& settings = {});
+
+ledger::ClaimedDevice::Kind KindOf(const Claim& claim, const ClaimDevice& device);
 
 // Follows the CDI files of claims that we have not prepared, such as those of NVIDIA's driver. The
 // kubelet does not prepare the claim of a running pod again, so its file is the only record.
 void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id, State& state);
 
 // Blocks the devices that are in use in a way that the scheduler does not see: through the other
-// API, or by a claim on their GPU or on a part of them. An id of another device plugin may mean
-// any.
+// API, by a claim on their GPU or on a part of them, or by a claim from when they were shared in
+// another way. An id of another device plugin may mean any.
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
-                                       std::span<const ledger::ClaimedDevice> claims,
-                                       bool uses_dra);
+                                       std::span<const ledger::ClaimedDevice> claims, bool uses_dra,
+                                       const Shares& shares = {});
 
 }  // namespace ndp::dra

@@ -9,6 +9,7 @@
 #include <ranges>
 #include <set>
 #include <span>
+#include <tuple>
 #include <utility>
 
 #include "base/text.h"
@@ -51,6 +52,17 @@ Value Capacity(std::uint64_t amount) {
   std::size_t unit = 0;
   for (; amount != 0 && amount % 1024 == 0 && unit + 1 < std::size(kUnits); ++unit) amount /= 1024;
   return doc::MapOf({{"value", fmt::format("{}{}", amount, kUnits[unit])}});
+}
+
+// A claim that names no amount gets all of it. The names are those of NVIDIA's driver.
+Value SharedMemory(std::uint64_t bytes) {
+  Value memory = Capacity(bytes >> 20 << 20);  // the API server wants a multiple of the step
+  const Value all = memory.At("value");
+  memory.Set(
+      "requestPolicy",
+      doc::MapOf({{"default", all},
+                  {"validRange", doc::MapOf({{"min", "1Mi"}, {"max", all}, {"step", "1Mi"}})}}));
+  return memory;
 }
 
 std::string MigName(const std::string& gpu, const inventory::MigDevice& mig) {
@@ -196,6 +208,9 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
   if (options.resource_names && resource.size() <= kMaxAttributeSize) {
     attributes.Text("resourceName", resource);
   }
+  if (device.shared()) {
+    attributes.Set("replicas", "int", std::min(device.replicas, options.shares.most_replicas));
+  }
   Value out = doc::MapOf({{"name", names.at(device.uuid)}});
   const auto mig = std::ranges::find(gpu.mig, device.uuid, &inventory::MigDevice::uuid);
   if (mig != gpu.mig.end()) {
@@ -206,7 +221,15 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
     if (in.machine->links != nullptr) {
       attributes.Set("nvlinkGroup", "int", NvLinkGroup(gpu, *in.machine->links, names));
     }
-    out.Set("capacity", doc::MapOf({{"memory", Capacity(gpu.memory_bytes.value_or(0))}}));
+    std::uint64_t bytes = gpu.memory_bytes.value_or(0);
+    if (device.share_limit_mib > 0) bytes = std::min(bytes, device.share_limit_mib << 20);
+    const bool by_memory = options.shares.by_memory.contains(device.uuid);
+    out.Set("capacity",
+            doc::MapOf({{"memory", by_memory ? SharedMemory(bytes) : Capacity(bytes)}}));
+    if (by_memory) {
+      out.Set("allowMultipleAllocations", true);
+      attributes.Set("memoryEnforced", "bool", options.enforces_memory);
+    }
   }
   out.Set("attributes", attributes.map());
   if (Value taints = TaintsOf(device.target(resource), in, options); !taints.items().empty()) {
@@ -308,24 +331,32 @@ DeviceNames NameDevices(const inventory::MachineState& machine,
 }
 
 std::string UuidOf(const DeviceNames& names, std::string_view name) {
-  const auto found = std::ranges::find(names, name, &DeviceNames::value_type::second);
+  const auto found =
+      std::ranges::find(names, WithoutReplica(name), &DeviceNames::value_type::second);
   return found == names.end() ? "" : found->first;
 }
 
 std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& names,
                                 const SliceOptions& options) {
   // GPUs with conditions come last. Two instances must agree, so names decide the rest, not
-  // indices.
-  std::map<std::pair<int, std::string>, Value> sorted;
+  // indices. The scheduler takes the first free device, so replicas spread if they take turns.
+  const bool spreads =
+      in.settings.plugin.shared_devices_allocation_policy == config::AllocationPolicy::kDistributed;
+  std::map<std::tuple<int, int, std::string, int>, Value> sorted;
   for (const resources::Resource& resource : in.resources.resources) {
     for (const resources::Device& device : resource.devices) {
       const Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
       if (gpu == nullptr || !names.contains(device.uuid) || !names.contains(gpu->uuid)) continue;
       // A blocked device has a taint, so it need not move.
       const bool blocked = in.conditions.Blocking(device.target(resource.name)) != nullptr;
-      sorted[{blocked ? 0 : ledger::CountConcerns(gpu->uuid, in.conditions),
-              fmt::format("{:>16} {}", names.at(gpu->uuid), names.at(device.uuid))}] =
-          DeviceOf(in, resource.name, device, *gpu, names, options);
+      const int concerns = blocked ? 0 : ledger::CountConcerns(gpu->uuid, in.conditions);
+      const std::string& name = names.at(device.uuid);
+      const std::string place = fmt::format("{:>16} {}", names.at(gpu->uuid), name);
+      Value listed = DeviceOf(in, resource.name, device, *gpu, names, options);
+      for (int n = 0; n < std::min(device.ids(), options.shares.most_replicas); ++n) {
+        if (device.shared()) listed.Set("name", ReplicaName(name, n));
+        sorted[{concerns, spreads ? n : 0, place, n}] = listed;
+      }
     }
   }
   std::vector<Value> devices;

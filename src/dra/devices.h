@@ -10,6 +10,7 @@
 
 #include "base/conditions.h"
 #include "doc/value.h"
+#include "dra/shares.h"
 #include "dra/state.h"
 #include "inventory/machine_state.h"
 #include "resources/inputs.h"
@@ -30,7 +31,7 @@ using DeviceNames = std::map<std::string, std::string, std::less<>>;
 DeviceNames NameDevices(const inventory::MachineState& machine,
                         const std::vector<GpuNumber>& numbers,
                         const std::map<std::string, std::string>& mig_names = {});
-// Empty if no device has the name.
+// Empty if no device has the name. It may be that of a replica.
 std::string UuidOf(const DeviceNames& names, std::string_view name);
 
 struct SliceOptions {
@@ -39,6 +40,8 @@ struct SliceOptions {
   // kubelet before 1.36 would start such a pod without its GPU.
   bool resource_names = false;
   bool harmless_taints = false;  // whether the API server knows the effect None
+  Shares shares;
+  bool enforces_memory = false;
 };
 
 // The devices of a ResourceSlice, in the order in which the scheduler is to try them.

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <span>
 
 #include "base/text.h"
 #include "doc/fields.h"
@@ -16,6 +17,8 @@ struct StateFormat {
     io("name", device.name);
     io("uuid", device.uuid);
     io("adminAccess", device.admin_access, device.admin_access);
+    io("memoryMiB", device.memory_mib, device.memory_mib > 0);
+    io("shareID", device.share_id, !device.share_id.empty());
   }
 
   static void Fields(auto& io, doc::Is<report::DraPod> auto& pod) {
@@ -49,6 +52,19 @@ struct StateFormat {
 };
 
 }  // namespace
+
+std::string Claim::EntryOf(std::size_t index) const {
+  const std::string& device = devices[index].name;
+  const auto earlier =
+      std::ranges::count(std::span(devices).first(index), device, &ClaimDevice::name);
+  return earlier == 0 ? device : fmt::format("{}.{}", device, earlier);
+}
+
+std::uint64_t Claim::MemoryOf(std::string_view device) const {
+  std::uint64_t sum = 0;
+  for (const ClaimDevice& each : devices) sum += each.name == device ? each.memory_mib : 0;
+  return sum;
+}
 
 const Claim* State::Find(std::string_view uid) const {
   const auto found = std::ranges::find(claims, uid, &Claim::uid);

@@ -1,6 +1,8 @@
 // What a node remembers of Dynamic Resource Allocation: the content of `.ndp-claims`. Plain data.
 #pragma once
 
+#include <cstddef>
+#include <cstdint>
 #include <map>
 #include <string>
 #include <string_view>
@@ -25,6 +27,8 @@ struct ClaimDevice {
   std::string name;     // "gpu-3": the scheduler allocates by it
   std::string uuid;     // of the GPU or MIG device that last had the name
   bool admin_access = false;
+  std::uint64_t memory_mib = 0;  // 0 unless it is a share of memory
+  std::string share_id;
   bool operator==(const ClaimDevice&) const = default;
 };
 
@@ -34,6 +38,12 @@ struct Claim : ClaimName {
   std::vector<ClaimDevice> devices;
   std::vector<report::DraPod> pods;
   bool in_doubt = false;  // another driver has listened since, and may have got its Unprepare
+
+  // The name of devices[index] in the claim's CDI file: "gpu-3", and for more shares of the same
+  // GPU "gpu-3.1" and so on. A container may get only some of them.
+  std::string EntryOf(std::size_t index) const;
+  // The sum of its shares of this device.
+  std::uint64_t MemoryOf(std::string_view device) const;
   bool operator==(const Claim&) const = default;
 };
 

@@ -5,9 +5,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/text.h"
 #include "cdi/cuda_links.h"
 #include "cdi/discovery.h"
 #include "cdi/driver_mounts.h"
+#include "cdi/memory_limits.h"
 #include "doc/yaml.h"
 #include "os/file.h"
 #include "os/host_fs.h"
@@ -18,11 +20,13 @@ namespace {
 constexpr std::string_view kClaimKind = "k8s.gpu.nvidia.com/claim";
 constexpr std::string_view kFilePrefix = "k8s.gpu.nvidia.com-claim_";
 constexpr std::string_view kFileSuffix = ".yaml";  // JSON is YAML too
+// Of an entry that is a share. It tells the amount if the file of the claims is lost.
+constexpr char kMemoryAnnotation[] = "gpu.nvidia.com/memory-mib";
 
 }  // namespace
 
-std::string CdiNameOf(std::string_view uid, std::string_view device) {
-  return fmt::format("{}={}-{}", kClaimKind, uid, device);
+std::string CdiNameOf(std::string_view uid, std::string_view entry) {
+  return fmt::format("{}={}-{}", kClaimKind, uid, entry);
 }
 
 std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid) {
@@ -40,14 +44,18 @@ std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory)
     for (const doc::Value& device : spec.At("devices").items()) {
       const std::string name = device.TextAt("name");
       if (!name.starts_with(claim.uid + "-")) continue;
-      claim.devices.push_back({.name = name.substr(claim.uid.size() + 1)});
+      const std::string entry = name.substr(claim.uid.size() + 1);
+      const auto mib = ParseUnsigned(device.At("annotations").TextAt(kMemoryAnnotation));
+      claim.devices.push_back({.name = entry.substr(0, entry.find('.')),
+                               .memory_mib = mib <= UINT32_MAX ? mib.value_or(0) : 0});
     }
     if (dra::IsUid(claim.uid)) claims.push_back(std::move(claim));
   }
   return claims;
 }
 
-std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in) {
+std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
+                                            const dra::Shares& shares) {
   const config::Settings& settings = in.settings;
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   const os::HostFs host(settings.common.host_root);
@@ -69,6 +77,12 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in) {
   }
 
   std::vector<Condition> conditions;
+  replica_limits_ = cdi::PlanMemoryLimits(settings, *in.machine, in.resources, program, conditions,
+                                          config::Api::kDra);
+  // Whatever the setting says now: shares keep their limits when it is turned off.
+  const auto no_limits = cdi::WhyClaimsAreNotLimited(settings, *in.machine, program);
+  enforces_memory_ = !no_limits;
+  if (no_limits && !shares.by_memory.empty() && !entries_.empty()) conditions.push_back(*no_limits);
   for (const resources::Resource& resource : in.resources.resources) {
     if (!error_.empty())
       return {{.reason = Reason::kNoCdiEntry, .message = error_, .blocks = true}};
@@ -126,6 +140,19 @@ std::string ClaimSpecs::WhyNoEntry(const std::string& uuid) const {
   return troubles_.contains(uuid) ? troubles_.at(uuid) : "the driver does not list the device";
 }
 
+std::uint64_t ClaimSpecs::MemoryOf(const std::string& uuid) const {
+  const inventory::Gpu* gpu = basis_.machine->FindUuid(uuid);
+  return (gpu == nullptr ? std::nullopt : gpu->memory_bytes).value_or(std::uint64_t{1} << 50) >> 20;
+}
+
+std::uint64_t ClaimSpecs::LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const {
+  if (device.admin_access) return 0;
+  if (dra::ReplicaOf(device.name)) {
+    return replica_limits_.contains(uuid) ? replica_limits_.at(uuid).front() : 0;
+  }
+  return enforces_memory_ && device.memory_mib < MemoryOf(uuid) ? device.memory_mib : 0;
+}
+
 Status ClaimSpecs::Check(const dra::Claim& claim) const {
   for (const dra::ClaimDevice& device : claim.devices) {
     if (entries_.contains(device.uuid)) continue;
@@ -138,14 +165,16 @@ Status ClaimSpecs::Check(const dra::Claim& claim) const {
 Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names) {
   // All that we know of it is from its file, which may have more than we would write.
   if (claim.name.empty()) return {};
-  std::map<std::string, std::string>& written = written_[claim.uid];
+  std::vector<Entry>& written = written_[claim.uid];
   // Without a driver we know no better than the file does.
   if (entries_.empty()) return {};
   // A device that has gone loses its entry, so that no container gets another GPU in its place.
-  std::map<std::string, std::string> devices;
-  for (const dra::ClaimDevice& device : claim.devices) {
+  std::vector<Entry> devices;
+  for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+    const dra::ClaimDevice& device = claim.devices[i];
     const std::string uuid = dra::UuidOf(names, device.name);
-    if (entries_.contains(uuid)) devices[device.name] = uuid;
+    if (!entries_.contains(uuid)) continue;
+    devices.push_back({claim.EntryOf(i), uuid, device.memory_mib, LimitOf(device, uuid)});
   }
   const std::filesystem::path file = ClaimFile(basis_.directory, claim.uid);
   if (devices.empty()) {  // runtimes refuse a file without devices
@@ -156,8 +185,11 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
   // Another instance may write other content. If that made us write, the two would never stop.
   if (devices == written && os::Identify(file).ok()) return {};
   cdi::Spec spec{.kind = std::string(kClaimKind), .edits = common_};
-  for (const auto& [name, uuid] : devices) {
-    spec.devices.push_back({.name = claim.uid + "-" + name, .edits = entries_.at(uuid)});
+  for (const auto& [name, uuid, share_mib, limit_mib] : devices) {
+    cdi::Device entry{.name = claim.uid + "-" + name, .edits = entries_.at(uuid)};
+    if (share_mib > 0) entry.annotations[kMemoryAnnotation] = fmt::to_string(share_mib);
+    if (limit_mib > 0) cdi::LimitToShare(basis_.options, uuid, limit_mib, MemoryOf(uuid), entry);
+    spec.devices.push_back(std::move(entry));
   }
   cdi::Simplify(spec);
   NDP_TRY(os::MakeDirectory(basis_.directory));

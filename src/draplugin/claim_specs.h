@@ -3,6 +3,7 @@
 // with the device nodes that the claim's GPUs have then. Loop thread only.
 #pragma once
 
+#include <cstdint>
 #include <filesystem>
 #include <map>
 #include <memory>
@@ -22,15 +23,18 @@
 namespace ndp::draplugin {
 
 // "k8s.gpu.nvidia.com/claim=UID-gpu-3"
-std::string CdiNameOf(std::string_view uid, std::string_view device);
+std::string CdiNameOf(std::string_view uid, std::string_view entry);
 std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid);
-// The claims that have a file, with only their UIDs and the names of their devices.
+// The claims that have a file, with only their UIDs, and the names and amounts of their devices.
 std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory);
 
 class ClaimSpecs {
  public:
-  // Finds out what containers need now. Returns why offered devices cannot be given to any.
-  std::vector<Condition> Discover(const resources::Inputs& in);
+  // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
+  // shares get no limit.
+  std::vector<Condition> Discover(const resources::Inputs& in, const dra::Shares& shares);
+  // Whether containers are held to the memory of their claims.
+  bool enforces_memory() const { return enforces_memory_; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
   // `names` says which device has a name now. Returns the failures.
   std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names);
@@ -50,6 +54,9 @@ class ClaimSpecs {
   };
   Status Build(const config::Settings& settings);
   std::string WhyNoEntry(const std::string& uuid) const;
+  // In MiB; 0: none.
+  std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const;
+  std::uint64_t MemoryOf(const std::string& uuid) const;
 
   cdi::HookProgramReader hook_program_;
   Basis basis_;
@@ -57,8 +64,15 @@ class ClaimSpecs {
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::map<std::string, std::string, std::less<>> troubles_;
   std::string error_;  // why no device has a CDI entry
-  // By UID: the name and UUID of each device in the file. Empty if the file is outdated.
-  std::map<std::string, std::map<std::string, std::string>> written_;
+  bool enforces_memory_ = false;
+  cdi::MemoryLimits replica_limits_;
+  struct Entry {
+    std::string name, uuid;
+    std::uint64_t share_mib = 0, limit_mib = 0;
+    bool operator==(const Entry&) const = default;
+  };
+  // By UID: the entries in the file. Empty if the file is outdated.
+  std::map<std::string, std::vector<Entry>> written_;
 };
 
 }  // namespace ndp::draplugin

@@ -11,6 +11,7 @@
 
 #include "base/log.h"
 #include "base/one_line.h"
+#include "config/enum_names.h"
 #include "dra/claims.h"
 #include "os/host_fs.h"
 
@@ -102,7 +103,8 @@ void DraPlugin::ListHolders() {
       // After a reboot, another MIG device may have the name.
       std::string uuid = dra::UuidOf(device_names_, device.name);
       if (uuid.empty()) uuid = device.uuid.empty() ? device.name : device.uuid;
-      claimed_.push_back({claim.uid, std::move(uuid), pods});
+      claimed_.push_back(
+          {claim.uid, std::move(uuid), pods, dra::KindOf(claim, device), device.memory_mib});
     }
   }
 }
@@ -186,18 +188,22 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
     std::ranges::move(more, std::back_inserter(conditions));
   };
   const bool open = store_.state().open;
+  shares_ =
+      open ? dra::PlanShares(in, agent_.cluster() && agent_.cluster()->drops_shares, conditions)
+           : dra::Shares();
   if (open || !store_.state().claims.empty()) {
     ForgetClaimsOfEarlierBoots();
     NameDevices(*in.machine);
     // The gate may have read claims of another instance.
     ListHolders();
-    add(dra::FindHeldDevices(in, claimed_, open));
-    std::vector<Condition> without_entry = specs_.Discover(in);
+    add(dra::FindHeldDevices(in, claimed_, open, shares_));
+    std::vector<Condition> without_entry = specs_.Discover(in, shares_);
     if (open) add(std::move(without_entry));
   } else {
     ListHolders();
   }
   add(specs_.Sync(store_.state().claims, device_names_));
+  add(share_watch_.Update(store_.state().claims, shares_, *in.machine));
   if (const auto trouble = store_.trouble()) add({*trouble});
   if (const auto trouble = PublishTrouble()) add({*trouble});
   if (const auto trouble = ListenTrouble()) add({*trouble});
@@ -272,17 +278,24 @@ void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledge
         in, device_names_,
         {.pcie_roots = pcie_roots_,
          .resource_names = dra::ServesPlainPods(*cluster),
-         .harmless_taints = report::IsKubernetesAtLeast(cluster->server_version, 35)});
+         .harmless_taints = report::IsKubernetesAtLeast(cluster->server_version, 35),
+         .shares = shares_,
+         .enforces_memory = specs_.enforces_memory()});
+  }
+  std::set<std::string> held;
+  for (const dra::Claim& claim : store_.state().claims) {
+    for (const dra::ClaimDevice& device : claim.devices) held.insert(device.name);
   }
   for (const doc::Value& listed : slices.devices) {
-    const std::string uuid = dra::UuidOf(device_names_, listed.TextAt("name"));
+    const std::string name = listed.TextAt("name");
+    const std::string uuid = dra::UuidOf(device_names_, name);
     for (const resources::Resource& resource : in.resources.resources) {
       const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
       if (device == resource.devices.end()) continue;
       const auto row = ledger.devices.find(device->target(resource.name));
       if (row == ledger.devices.end()) continue;
-      offered_.push_back(
-          {resource.name, uuid, device->index, row->second.blocked_by, row->second.claimed});
+      offered_.push_back({resource.name, uuid, device->index, name, row->second.blocked_by,
+                          device->shared() ? held.contains(name) : row->second.claimed});
     }
   }
   const Status written = agent_.Publish(slices);
@@ -337,8 +350,7 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
   }
   if (const auto& cluster = agent_.cluster()) {
     for (const Offered& device : offered_) {
-      const auto name = device_names_.find(device.uuid);
-      if (name != device_names_.end()) pools[name->second] = cluster->node_name;
+      pools[device.name] = cluster->node_name;
     }
   }
   std::vector<dra::DeviceHealth> health;
@@ -363,6 +375,12 @@ std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uui
     end = std::max<MonoTime>(end, tainted + kPodsInFlight);
   }
   return end;
+}
+
+std::optional<report::MemoryShares> DraPlugin::MemorySharesOf(const std::string& uuid) const {
+  if (!uses_dra() || !shares_.by_memory.contains(uuid)) return std::nullopt;
+  return specs_.enforces_memory() ? report::MemoryShares::kEnforced
+                                  : report::MemoryShares::kCounted;
 }
 
 Status DraPlugin::Ready() const {
@@ -398,7 +416,9 @@ std::vector<report::ResourceReport> DraPlugin::Report(bool with_ids) const {
     if (device.claimed) ++out.in_use;
     if (!with_ids) continue;
     using enum report::Health;
-    out.devices.push_back({device.uuid, healthy ? kHealthy : kUnhealthy, device.blocked_by.name()});
+    const auto replica = dra::ReplicaOf(device.name);
+    out.devices.push_back({replica ? fmt::format("{}::{}", device.uuid, *replica) : device.uuid,
+                           healthy ? kHealthy : kUnhealthy, device.blocked_by.name()});
   }
   std::vector<report::ResourceReport> all;
   for (auto& [name, resource] : by_name) all.push_back(std::move(resource));
@@ -416,7 +436,13 @@ Result<report::Preview> DraPlugin::Preview(const std::string& resource, int coun
   if (!has(out.resource)) return Error(Code::kNotFound, "this node does not offer " + out.resource);
   for (const Offered& device : offered_) {
     if (device.resource != out.resource || !device.blocked_by.empty() || device.claimed) continue;
-    if (std::cmp_less(out.free++, count)) out.devices.push_back(device.index);
+    if (std::cmp_greater_equal(out.free++, count)) continue;
+    out.devices.push_back(device.index);
+    if (!dra::ReplicaOf(device.name)) continue;
+    if (count > 1 && settings_.sharing.fail_requests_greater_than_one) {
+      return Error(Code::kInvalidArgument, "the pod would not start (failRequestsGreaterThanOne)");
+    }
+    out.policy = config::Name(settings_.plugin.shared_devices_allocation_policy);
   }
   if (std::cmp_less_equal(count, out.free)) return out;
   return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",

@@ -17,6 +17,7 @@
 #include "draplugin/claim_store.h"
 #include "draplugin/preparer.h"
 #include "draplugin/server.h"
+#include "draplugin/share_watch.h"
 #include "frontend/front_end.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
@@ -43,6 +44,7 @@ class DraPlugin final : public frontend::FrontEnd {
              const cdi::DriverAccess& access, bool awaits_pods) override;
   bool offers() const override { return !offered_.empty(); }
   bool uses_dra() const override { return duties_.chosen == config::Api::kDra; }
+  std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const override;
   // Prepare refuses a GPU in maintenance. This only gives claims in flight the time to come first.
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids,
                                        MonoTime blocked) const override;
@@ -57,6 +59,7 @@ class DraPlugin final : public frontend::FrontEnd {
  private:
   struct Offered {
     std::string resource, uuid, index;
+    std::string name;  // in the slice
     Reason blocked_by;
     bool claimed = false;
   };
@@ -78,6 +81,7 @@ class DraPlugin final : public frontend::FrontEnd {
   ClaimStore store_{context_, settings_};
   AgentLink agent_{context_};
   ClaimSpecs specs_;
+  ShareWatch share_watch_{context_, settings_};
   ApiGate gate_;
   Duties duties_;
   // Both are made when they are first needed.
@@ -89,6 +93,7 @@ class DraPlugin final : public frontend::FrontEnd {
 
   std::shared_ptr<const inventory::MachineState> machine_;  // null before the first Check
   dra::DeviceNames device_names_;
+  dra::Shares shares_;
   std::vector<ledger::ClaimedDevice> claimed_;
   ledger::PodNames holder_names_;
   const MonoTime started_ = context_.clock.Now();

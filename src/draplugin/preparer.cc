@@ -125,8 +125,9 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node) {
   if (is_new) NDP_TRY(node.takes_claims);
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
   NDP_TRY(deps_.specs.Check(claim));
-  NDP_TRY(deps_.store.Change(
-      [&](dra::State& state) { return dra::AddClaim(claim, *node.ledger.machine, state); }));
+  NDP_TRY(deps_.store.Change([&](dra::State& state) {
+    return dra::AddClaim(claim, *node.ledger.machine, state, deps_.settings);
+  }));
   // If this fails, the claim stays a holder. The kubelet still calls Unprepare.
   NDP_TRY(deps_.specs.Write(claim, node.names));
   return claim;

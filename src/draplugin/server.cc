@@ -91,12 +91,13 @@ std::string PreparedBytes(const Call::Outcomes& outcomes) {
       result.set_error(ForKubelet(claim.error().message()));
       continue;
     }
-    for (const dra::ClaimDevice& device : claim->devices) {
+    for (std::size_t i = 0; const dra::ClaimDevice& device : claim->devices) {
       auto& out = *result.add_devices();
       out.add_request_names(device.request);
       out.set_pool_name(claim->pool);
       out.set_device_name(device.name);
-      out.add_cdi_device_ids(CdiNameOf(uid, device.name));
+      out.add_cdi_device_ids(CdiNameOf(uid, claim->EntryOf(i++)));
+      out.set_share_id(device.share_id);
     }
   }
   return response.SerializeAsString();

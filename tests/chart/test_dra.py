@@ -63,6 +63,25 @@ def test_the_agent_reads_all_claims_only_if_the_server_cannot_limit_it():
     assert env(old.pod())["NDP_DRA_EVICT"] == env(old.pod())["NDP_DRA_ADMIN_ACCESS"] == "true"
 
 
+def test_the_class_for_memory_selects_nodes_that_enforce_it_unless_others_are_allowed():
+    def selects(release):
+        return release.specs("DeviceClass")["gpu-memory.ndp.nvidia.com"]["selectors"][0]["cel"]["expression"]
+
+    strict = Release({"api": "dra"}, NEW)
+    assert selects(strict).endswith(".?memoryEnforced.orValue(false)")
+    assert "NDP_DRA_MEMORY_SHARES" not in env(strict.pod())
+    lax = Release({"api": "dra", "dra": {"memoryShares": True, "unenforcedShares": True}}, NEW)
+    assert selects(lax).endswith(".?memoryEnforced.hasValue()") and env(lax.pod())["NDP_DRA_MEMORY_SHARES"] == "true"
+
+
+def test_the_names_of_time_sliced_shares_get_classes():
+    files = {"a": "sharing: {timeSlicing: {renameByDefault: true, resources: [{name: nvidia.com/gpu, replicas: 2}]}}",
+             "b": "sharing: {timeSlicing: {resources: [{name: gpu, rename: small, replicas: 2}, 3]}}",
+             "c": "sharing: {timeSlicing: [1]}", "d": "sharing: 1"}
+    release = Release({"api": "dra", "migStrategy": "none", "config": {"map": files, "default": "a"}}, NEW)
+    assert set(served(release)) == {"nvidia.com/gpu", "nvidia.com/gpu.shared", "nvidia.com/small"}
+
+
 def test_resource_names_get_classes():
     named = "resources: {gpus: [{pattern: '*A100*', name: A100_big}], mig: [{pattern: 1g.5gb, name: nvidia.com/small}]}"
     values = {"api": "dra", "dra": {"resources": ["nvidia.com/t4", "gpu"]}, "config": {"map": {"default": named}}}

@@ -25,7 +25,7 @@ class DraApi(FakeApi):
     def __init__(self, folder):
         super().__init__(folder)
         self.version = "v1.37.2"
-        self.drops_taints = False
+        self.drops_taints = self.drops_shares = False
         self.claim_readers = {"system:node:n1"}  # None: without impersonation
         self.writes = []
         self.put(NODE, status={"nodeInfo": {"kubeletVersion": "v1.36.1", "containerRuntimeVersion": "cri-o://1.36"}})
@@ -56,6 +56,8 @@ class DraApi(FakeApi):
                 taint.setdefault("timeAdded", f"write {len(self.writes)}")
             if self.drops_taints:
                 device.pop("taints", None)
+            if self.drops_shares:
+                device.pop("allowMultipleAllocations", None)
             for capacity in device.get("capacity", {}).values():
                 capacity["value"] = capacity["value"].replace("81920Mi", "80Gi")
         if not spec["devices"]:
@@ -227,6 +229,19 @@ def test_a_device_is_left_out_if_the_server_drops_its_taint_or_refuses_it(agents
     assert agent.read()["dropsTaints"]
     assert agent.publish(gpus(2, [1])) == ["PUT"]
     assert api.devices() == {"gpu-0": []}
+
+
+def test_the_plugin_learns_that_the_server_drops_shares(agents):
+    agent = agents().start()
+    shared = [each | {"allowMultipleAllocations": True} for each in gpus(2)]
+    agent.publish(shared[:1])
+    assert "dropsShares" not in agent.read()
+    agent.api.drops_shares = True
+    assert agent.publish(shared) == ["PUT"] and agent.read()["dropsShares"]
+    agent.stop()
+    agent = agents().start()
+    agent.publish(gpus(2))
+    assert agent.read()["dropsShares"]
 
 
 def test_the_later_agent_wins_until_it_is_gone(agents):

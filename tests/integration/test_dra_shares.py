@@ -1,0 +1,210 @@
+"""Shares of a GPU through DRA: by memory, and by time-slicing. tests/cluster has the scheduler and NVIDIA's hook."""
+
+import json
+import pathlib
+import subprocess
+import tempfile
+
+import pytest
+from simdra import Dra, results
+from simnode import GPU, eventually
+from test_dra import prepared
+from test_dra_api import HELD, healthy
+from test_memory_limits import HOOK, HOOKS_1_20_1, REASON, install
+from test_mig_layouts import on, own, until_condition
+
+ON = {"dra": {"memoryShares": True}}
+# In place of NVIDIA's hook: prints the GPU and the limit that it would set.
+PRINT_LIMIT = """#!/bin/sh
+case "$*" in *--help) echo NVIDIA_GPU_MEMORY_LIMIT; exit; esac
+for last; do :; done
+echo "$last" "$(sed 's/.*LIMIT=\\([0-9]*\\).*/\\1/' "$(sed 's/.*"bundle":"\\(.*\\)"}/\\1/')/config.json")"
+"""
+
+
+def up(node, gpus=2):
+    """A node that can enforce limits."""
+    node.up("dgx-h100", "--gpus", str(gpus))
+    node.sim("driver upgrade", "--version", "615.20.01")
+    install(node, "usr/bin/nvidia-ctk", HOOKS_1_20_1)
+    install(node, "bin/sh")
+    return Dra(node)
+
+
+def sliced(**entry):
+    return {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2} | entry]}}}
+
+
+def shares(*amounts):
+    """Each is a device and its memory, in a request of its own."""
+    return {"results": [results(device, request=f"r{n}", shareID=f"id{n}", consumedCapacity={"memory": memory})[0]
+                        for n, (device, memory) in enumerate(amounts)]}
+
+
+def prepare(dra, uid, *amounts):
+    """The names of the CDI entries."""
+    call = dra.call("Prepare", uid)
+    dra.answer(**{uid: shares(*amounts)})
+    outcome = call.outcomes()[uid]
+    assert isinstance(outcome, list), outcome
+    return [device[3].split("=")[1] for device in outcome]
+
+
+def limits(dra, *entries):
+    """Runs the hooks of a container with these entries, as a runtime does. Returns the last limit of each GPU."""
+    program = dra.node.dir / "print-limit"
+    program.write_text(PRINT_LIMIT)
+    program.chmod(0o755)
+    hooks = {entry["name"]: entry["containerEdits"].get("hooks", [])
+             for file in (dra.node.dir / "cdi").glob("k8s.gpu*") for entry in json.loads(file.read_text())["devices"]}
+    found = {}
+    with tempfile.TemporaryDirectory(dir=dra.node.dir) as bundle:
+        pathlib.Path(bundle, "config.json").touch()
+        state = json.dumps({"id": "c", "bundle": bundle, "annotations": {"bundle": "/set/by/the/pod"}})
+        for entry in entries:
+            mine = [hook["args"] for hook in hooks[entry] if HOOK in hook["args"]]
+            if mine and mine[0][0] == "sh":
+                (args,) = mine
+                args[2] = args[2].replace("/run/", f"{dra.node.dir}/")
+                args[args.index(HOOK) - (2 if "hook" in args else 1)] = str(program)
+                gpu, mib = subprocess.check_output(args, input=state, text=True).split()
+                found[gpu] = int(mib)
+    return found
+
+
+def memory(plugin, gpu=0):
+    return {each["claim"]: each["memoryMiB"] for each in plugin.status()["gpus"][gpu].get("claimMemory", [])}
+
+
+def test_a_container_gets_the_sum_of_its_shares_of_each_gpu(node):
+    dra = up(node, 3)
+    plugin = dra.serve(config=ON)
+    first, second = node.uuid(0), node.uuid(1)
+    device = dra.devices()["gpu-0"]
+    assert device["allowMultipleAllocations"] and device["attributes"]["memoryEnforced"] == {"bool": True}
+    assert plugin.status()["gpus"][0]["memoryShares"] == "enforced" and not plugin.conditions(reason=REASON)
+
+    a = prepare(dra, "a", ("gpu-0", "10Gi"), ("gpu-1", "12345Mi"), ("gpu-0", "20Gi"))
+    assert a == ["a-gpu-0", "a-gpu-1", "a-gpu-0.1"]
+    b = prepare(dra, "b", ("gpu-0", "1Gi"))
+    assert limits(dra, a[0]) == limits(dra, a[0], a[0]) == {first: 10240} and limits(dra, a[2]) == {first: 20480}
+    assert limits(dra, *a) == {first: 30720, second: 12345}
+    assert limits(dra, a[0], *b) == {first: 11264}
+    assert limits(dra, *prepare(dra, "whole", ("gpu-2", device["capacity"]["memory"]["value"]))) == {}
+    eventually(lambda: memory(plugin) == {"ns/a": 30720, "ns/b": 1024}, "the status has the amounts")
+
+    call = dra.call("Prepare", "bad", "good")
+    dra.answer(bad=shares(("gpu-0", "-1Gi")), good=shares(("gpu-0", "1Mi")))
+    outcomes = call.outcomes()
+    assert '"-1Gi"; expected e.g. 10Gi' in outcomes["bad"] and outcomes["good"][0][2] == "gpu-0"
+    dra.unprepare("good")
+
+    # The CDI files have the amounts too.
+    plugin.stop()
+    for file in node.kubelet_dir.glob(".ndp-claims*"):
+        file.unlink()
+    plugin = dra.serve(config=ON)
+    assert memory(plugin) == {"a": 30720, "b": 1024} and limits(dra, *a) == {first: 30720, second: 12345}
+    eventually(lambda: not dra.taints(), "the GPUs take more shares")
+    waiting = dra.call("Prepare", "big", "small")
+    dra.answer(big=shares(("gpu-0", "60Gi")), small=shares(("gpu-0", "2Gi")))
+    eventually(dra.cdi_file("small").exists, "the one that fits is prepared")
+    assert not dra.cdi_file("big").exists()
+    dra.unprepare("a")
+    assert waiting.outcomes()["big"][0][2] == "gpu-0"
+
+
+def test_the_setting_changes_under_holders(node):
+    dra = up(node)
+    plugin = dra.serve(config={})
+    assert dra.prepare("whole", "gpu-1") == prepared("whole", "gpu-1")
+    assert "memoryShares" not in plugin.status()["gpus"][0]
+    node.write_config(ON)
+    eventually(lambda: "allowMultipleAllocations" in dra.devices()["gpu-0"], "the GPUs are shared")
+    entries = prepare(dra, "a", ("gpu-0", "10Gi"))
+    assert not dra.taints() and not plugin.conditions(reason="NoMemoryShares")
+
+    node.write_config({})
+    eventually(lambda: dra.taints() == {"gpu-0": HELD}, "the shared GPU waits")
+    assert "allowMultipleAllocations" not in dra.devices()["gpu-0"]
+    dra.cdi_file("a").unlink()
+    eventually(dra.cdi_file("a").exists, "the file is written again")
+    assert limits(dra, *entries) == {node.uuid(0): 10240}
+    dra.unprepare("a")
+    eventually(lambda: not dra.taints(), "it is free")
+
+
+def test_conditions_name_what_the_node_or_the_cluster_lacks(node):
+    node.up("dgx-h100", "--gpus", "2")
+    dra = Dra(node)
+    plugin = dra.serve(config=ON)
+    assert not until_condition(plugin, REASON, "has no memory limits", "does not see /usr/bin/nvidia-ctk")["blocks"]
+    assert dra.devices()["gpu-0"]["attributes"]["memoryEnforced"] == {"bool": False}
+    assert plugin.status()["gpus"][0]["memoryShares"] == "counted"
+    assert limits(dra, *prepare(dra, "a", ("gpu-0", "10Gi"))) == {}
+
+    dra.prepare("b", "gpu-1")
+    until_condition(plugin, "NoMemoryShares", "the scheduler")
+    dra.unprepare("b")
+    eventually(lambda: not plugin.conditions(reason="NoMemoryShares"), "it ends with the claim")
+
+    dra.say(dropsShares=True)
+    until_condition(plugin, "NoMemoryShares", "the API server drops")
+    eventually(lambda: dra.taints() == {"gpu-0": HELD}, "no claim gets the GPU beside the share")
+    assert not any("memoryEnforced" in each["attributes"] for each in dra.devices().values())
+
+
+@pytest.mark.long
+def test_a_mig_layout_and_a_reset_wait_for_the_last_share(node):
+    dra = up(node, 1)
+    plugin = dra.serve(config=ON)
+    for uid in "ab":
+        prepare(dra, uid, ("gpu-0", "10Gi"))
+    node.write_config(ON | own(node, on("7g.80gb: 1")))
+    eventually(lambda: until_condition(plugin, "MigChangePending")["pods"] == ["uid-a", "uid-b"], "it waits")
+    dra.unprepare("a")
+    eventually(lambda: until_condition(plugin, "MigChangePending")["pods"] == ["uid-b"], "it still waits")
+    node.ndp("reset", "0", "--no-wait")
+    until_condition(plugin, "ResetWaits", "ns/pod-b")
+
+
+def test_replicas_have_the_limit_and_the_health_of_their_gpu(node):
+    dra = up(node)
+    plugin = dra.serve(config=sliced(memoryLimit="5Gi"))
+    assert list(dra.devices()) == ["gpu-0-share-0", "gpu-1-share-0", "gpu-0-share-1", "gpu-1-share-1"]
+    eventually(lambda: not plugin.conditions(reason=REASON), "DRA needs no strategy with CDI")
+    names = ["gpu-0-share-0", "gpu-1-share-0", "gpu-0-share-1"]
+    assert dra.prepare("a", *names) == prepared("a", *names)
+    entries = [f"a-{name}" for name in names]
+    assert limits(dra, *entries) == {node.uuid(0): 10240, node.uuid(1): 5120}
+    eventually(lambda: [plugin.status()["resources"][0][key] for key in ("capacity", "inUse")] == [4, 3], "they count")
+    node.write_config(sliced(memoryLimit="1Gi"))
+    eventually(lambda: limits(dra, entries[0]) == {node.uuid(0): 1024}, "the new limit counts")
+
+    stream = dra.watch()
+    node.await_events()
+    node.xid(1, 79)
+    broken = {"gpu-1-share-0", "gpu-1-share-1"}
+    eventually(lambda: set(dra.taints()) == broken, "all replicas of the GPU are tainted")
+    while {name for name, (health, _) in stream.health().items() if health == "Unhealthy"} != broken:
+        pass
+
+
+@pytest.mark.long
+def test_a_time_sliced_gpu_changes_its_api_when_its_pods_have_ended(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    dra = Dra(node)
+    dra.start(config=sliced())
+    node.wait_for(allocatable=4)
+    node.allocate(1, pod="old")
+    dra.say(api="dra")
+    dra.register()
+    eventually(lambda: dra.taints() == {"gpu-0-share-0": HELD, "gpu-0-share-1": HELD}, "one GPU waits", pause=0.1)
+    assert "through the device plugin" in dra.refusal("a", "gpu-0-share-1")
+    assert dra.prepare("a", "gpu-1-share-0") == prepared("a", "gpu-1-share-0")
+
+    dra.say(api="device-plugin")
+    eventually(lambda: healthy(node) == {f"{node.uuid(0)}::{n}" for n in (0, 1)}, "the other one waits", pause=0.1)
+    dra.unprepare("a")
+    node.wait_for(allocatable=4)
