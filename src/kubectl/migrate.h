@@ -2,6 +2,7 @@
 // Everything but ReadMigration is pure.
 #pragma once
 
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -32,8 +33,9 @@ struct Migration {
   doc::Value values = doc::Value::Map();
   std::vector<std::string> problems;  // until these are solved, the offer may not be the same
   std::vector<MigrationStep> steps;
-  std::vector<std::string> notes;  // what else is not carried over, or changes
-  bool knows_image = false;        // the values name it
+  std::vector<MigrationStep> way_back;  // empty if the manual has it
+  std::vector<std::string> notes;       // what else is not carried over, or changes
+  bool knows_image = false;             // the values name it
 };
 
 // The name under which the steps expect the output.
@@ -47,6 +49,11 @@ Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::str
 void CarryOver(const OldPlugin& old, const MigrationFacts& facts, Migration& plan);
 // Sets the steps, and the values that they need. After CarryOver.
 void PlanSteps(const OldPlugin& old, const MigrationFacts& facts, Migration& plan);
+
+// Sets the values that put our pods on the nodes of this one.
+void CopyPlacement(const doc::Value& pod, doc::Value& values);
+// The first few, and how many more there are.
+std::string FirstOf(std::span<const std::string> names);
 
 // A file of values for Helm, with everything else in comments.
 std::string MigrationYaml(const Migration& plan);

@@ -124,6 +124,23 @@ std::string CommandLine(std::string_view command) {
   return fmt::format("#      {}\n", line);
 }
 
+std::string StepList(const std::vector<MigrationStep>& steps) {
+  std::string out;
+  int number = 0;
+  for (const MigrationStep& step : steps) {
+    out += YamlComment(fmt::format("{}. ", ++number), step.text);
+    if (!step.command.empty()) out += CommandLine(step.command);
+  }
+  return out;
+}
+
+doc::Value StepsAsJson(const std::vector<MigrationStep>& steps) {
+  doc::Value list = doc::Value::List();
+  for (const MigrationStep& step : steps)
+    list.Append(doc::MapOf({{"text", step.text}, {"command", step.command}}));
+  return list;
+}
+
 }  // namespace
 
 std::string MigrationYaml(const Migration& plan) {
@@ -135,11 +152,8 @@ std::string MigrationYaml(const Migration& plan) {
   out += CommentList("Solve these first, or the offer may not be the same:", plan.problems);
   out +=
       plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (REGISTRY/ndp is your copy of the image):\n";
-  int number = 0;
-  for (const MigrationStep& step : plan.steps) {
-    out += YamlComment(fmt::format("{}. ", ++number), step.text);
-    if (!step.command.empty()) out += CommandLine(step.command);
-  }
+  out += StepList(plan.steps);
+  if (!plan.way_back.empty()) out += "#\n# The way back:\n" + StepList(plan.way_back);
   out += CommentList("Not carried over, or different:", plan.notes);
   WriteYaml(plan.values, 0, out);
   return out;
@@ -149,12 +163,10 @@ std::string MigrationJson(const Migration& plan) {
   const auto list = [](const std::vector<std::string>& texts) {
     return doc::Value(std::vector<doc::Value>(texts.begin(), texts.end()));
   };
-  doc::Value steps = doc::Value::List();
-  for (const MigrationStep& step : plan.steps)
-    steps.Append(doc::MapOf({{"text", step.text}, {"command", step.command}}));
   const doc::Value all = doc::MapOf({{"from", plan.from},
                                      {"problems", list(plan.problems)},
-                                     {"steps", steps},
+                                     {"steps", StepsAsJson(plan.steps)},
+                                     {"wayBack", StepsAsJson(plan.way_back)},
                                      {"notes", list(plan.notes)},
                                      {"values", plan.values}});
   return EscapeJsonControls(doc::ToJson(all, 2)) + "\n";

@@ -7,6 +7,7 @@
 
 #include "kubectl/cluster.h"
 #include "kubectl/migrate.h"
+#include "kubectl/migrate_dra.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -40,6 +41,20 @@ Result<doc::Value> ReadOne(Cluster& cluster, std::string_view kind, const std::s
   return std::move(answer.body);
 }
 
+Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFacts& facts) {
+  DraObjects objects;
+  for (const auto& [kind, list] : {std::pair{"resourceslices", &objects.slices},
+                                   {"deviceclasses", &objects.classes},
+                                   {"resourceclaims", &objects.claims},
+                                   {"resourceclaimtemplates", &objects.templates}}) {
+    NDP_TRY(ReadAll(cluster, kind, fmt::format("/apis/resource.k8s.io/v1/{}", kind),
+                    kTakeoverFields, *list)
+                .Context("to replace NVIDIA's DRA driver, which needs Kubernetes 1.34"));
+  }
+  NDP_TRY(ReadAll(cluster, "nodes", "/api/v1/nodes", kOldNodeFields, facts.nodes));
+  return PlanTakeover(driver, facts, objects);
+}
+
 }  // namespace
 
 Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::string_view name_space,
@@ -47,6 +62,7 @@ Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::str
   NDP_TRY(ReadAll(cluster, "DaemonSets", "/apis/apps/v1/daemonsets", kOldDaemonSetFields,
                   facts.daemon_sets));
   NDP_TRY(const DaemonSet daemon_set, FindOldPlugin(facts.daemon_sets, name_space, name));
+  if (!daemon_set.DraContainer().is_null()) return ReadTakeover(cluster, daemon_set, facts);
   const OldPlugin old(daemon_set);
   const std::string config_maps =
       fmt::format("/api/v1/namespaces/{}/configmaps", UrlEscaped(daemon_set.name_space()));
@@ -58,6 +74,7 @@ Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::str
   Migration plan;
   CarryOver(old, facts, plan);
   PlanSteps(old, facts, plan);
+  NoteDraDrivers(facts, plan);
   return plan;
 }
 

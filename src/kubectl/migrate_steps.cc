@@ -1,10 +1,8 @@
 // The steps from the old plugin to our chart. No command removes a plugin unless ndp is ready on
 // all nodes and offers GPUs, also if someone pastes all of them at once.
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
-#include <cctype>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -15,33 +13,16 @@
 #include "base/text.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate.h"
+#include "kubectl/migrate_commands.h"
 
 namespace ndp::kubectl {
 namespace {
 
-constexpr std::string_view kChartName = "nvidia-device-plugin";
-constexpr std::string_view kNameLabel = "app.kubernetes.io/name";
-constexpr std::string_view kInstanceLabel = "app.kubernetes.io/instance";
 constexpr std::string_view kMpsEnds = "This ends the programs that use MPS: stop their pods first.";
 
-std::string ShellWord(std::string_view text) {
-  const auto is_plain = [](char c) {
-    return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
-           std::string_view("_-./:=@,").contains(c);
-  };
-  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
-  return fmt::format("'{}'", fmt::join(Split(text, '\''), "'\\''"));
-}
-
-// As the chart names its DaemonSet.
-std::string DaemonSetOfRelease(const std::string& release) {
-  return release.contains(kChartName) ? release : fmt::format("{}-{}", release, kChartName);
-}
-
-class StepPlanner {
+class StepPlanner : StepCommands {
  public:
-  StepPlanner(const OldPlugin& old, const MigrationFacts& facts, Migration& plan)
-      : old_(old.daemon_set), facts_(facts), plan_(plan) {}
+  using StepCommands::StepCommands;
 
   void Plan() {
     const std::string name = fmt::format("DaemonSet {}/{}", old_.name_space(), old_.name());
@@ -59,36 +40,11 @@ class StepPlanner {
       plan_.from = "the " + name;
       FromManifest();
     }
-    if (old_.name_space() == "default") plan_.values.Set("allowDefaultNamespace", true);
     CompareOffer();
     Warn();
   }
 
  private:
-  std::string Annotation(std::string_view key) const {
-    return old_.metadata().At("annotations").TextAt(key);
-  }
-
-  // The program with the flags that choose the cluster and the namespace.
-  std::string Tool(std::string_view program, const std::string& name_space) const {
-    std::string command(program);
-    if (!facts_.kubeconfig.empty()) command += " --kubeconfig=" + ShellWord(facts_.kubeconfig);
-    if (!facts_.context.empty()) {
-      command += fmt::format(" --{}context={}", program == "helm" ? "kube-" : "",
-                             ShellWord(facts_.context));
-    }
-    return name_space.empty() ? command : command + " -n " + ShellWord(name_space);
-  }
-  std::string Kubectl() const { return Tool("kubectl", old_.name_space()); }
-  std::string Helm(std::string_view verb, const std::string& release,
-                   const std::string& name_space) const {
-    return fmt::format("{} {} {} deploy/chart -f {}{}", Tool("helm", name_space), verb, release,
-                       kValuesFile,
-                       plan_.knows_image ? "" : " --set image.repository=REGISTRY/ndp");
-  }
-  std::string Rollout(const std::string& daemon_set) const {
-    return fmt::format("{} rollout status daemonset/{}", Kubectl(), ShellWord(daemon_set));
-  }
   std::string Delete(const DaemonSet& daemon_set) const {
     return fmt::format("{} delete daemonset {} --cascade=foreground", Kubectl(),
                        ShellWord(daemon_set.name()));
@@ -114,18 +70,6 @@ class StepPlanner {
     });
   }
 
-  // In any namespace, because the chart's cluster roles are named after it.
-  std::string FreeReleaseName() const {
-    const auto is_taken = [this](const std::string& release) {
-      return std::ranges::any_of(facts_.daemon_sets, [&release](const doc::Value& each) {
-        return DaemonSet(each).name() == DaemonSetOfRelease(release);
-      });
-    };
-    std::string release(kChartName);
-    for (int i = 1; is_taken(release); ++i) release = i == 1 ? "ndp" : fmt::format("ndp{}", i);
-    return release;
-  }
-
   // How many of the old plugin's nodes have Healthy devices, as far as the counts tell.
   std::int64_t NodesWithOffer() const {
     const auto offers = [](const doc::Value& node) { return NodeGpus(node).allocatable() > 0; };
@@ -137,19 +81,10 @@ class StepPlanner {
   // A pod is ready also if all its devices are Unhealthy, and a node's status may still be that of
   // the old plugin. So this asks ndp's pods. Devices that wait for ndp's MPS pods count too.
   std::string CheckOffer(const std::string& release, bool mps_waits) const {
-    const std::string selector =
-        fmt::format("{}={},{}={}", kNameLabel, kChartName, kInstanceLabel, release);
-    const std::string port = plan_.values.At("devicePlugin").TextAt("port");
-    const std::string ask = fmt::format(
-        "{} get --raw /api/v1/namespaces/{}/pods/{{}}:{}/proxy/metrics | grep -Em1 "
-        "\"^ndp_devices_{}.* [1-9]\"",
-        Tool("kubectl", ""), ShellWord(old_.name_space()), port.empty() ? "9440" : port,
-        mps_waits ? "(healthy|unhealthy.*MpsNotReady)" : "healthy");
-    return fmt::format(
-        "{0} get pods -l {1} --no-headers -o custom-columns=:metadata.name | xargs -I{{}} sh -c "
-        "{2} "
-        "| awk 'END {{print \"ndp offers GPUs on\", NR, \"of {3} nodes\"; exit (NR < {3})}}'",
-        Kubectl(), selector, ShellWord(ask), NodesWithOffer());
+    return CheckPods(release,
+                     fmt::format("grep -Em1 \"^ndp_devices_{}.* [1-9]\"",
+                                 mps_waits ? "(healthy|unhealthy.*MpsNotReady)" : "healthy"),
+                     "ndp offers GPUs on", NodesWithOffer());
   }
 
   // `mps_ends`: a command that returns when the old MPS pods are gone; empty if there are none.
@@ -299,30 +234,14 @@ class StepPlanner {
                       "these nodes either, the steps wait for them.",
                       *count));
     }
-    for (const doc::Value& object : facts_.daemon_sets) {
-      if (const DaemonSet each(object); each.IsOfOurChart()) {
-        plan_.problems.push_back(fmt::format(
-            "ndp's chart runs already as the DaemonSet {}/{}. If that is for the same nodes, do "
-            "not install it again: go on with the steps that you had.",
-            each.name_space(), each.name()));
-      }
-    }
-    if (facts_.other_flags) {
-      plan_.problems.emplace_back(
-          "The steps do not repeat flags such as --server or --as. Make sure that kubectl and "
-          "helm reach the same cluster without them.");
-    }
+    CheckCircumstances();
   }
-
-  const DaemonSet old_;
-  const MigrationFacts& facts_;
-  Migration& plan_;
 };
 
 }  // namespace
 
 void PlanSteps(const OldPlugin& old, const MigrationFacts& facts, Migration& plan) {
-  StepPlanner(old, facts, plan).Plan();
+  StepPlanner(old.daemon_set, facts, plan).Plan();
 }
 
 }  // namespace ndp::kubectl

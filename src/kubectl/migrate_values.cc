@@ -50,12 +50,6 @@ constexpr std::string_view kOperatorsClientLabel = "nvidia.com/gpu.deploy.client
 constexpr std::string_view kOperatorsDriverLabel = "nvidia.com/gpu.deploy.driver";
 constexpr std::string_view kUsualKubeletDir = "/var/lib/kubelet";
 
-std::string SomeOf(std::span<const std::string> names) {
-  constexpr std::size_t kMost = 5;
-  const std::string first = Join(names.first(std::min(kMost, names.size())), ", ");
-  return names.size() <= kMost ? first : fmt::format("{} and {} more", first, names.size() - kMost);
-}
-
 bool IsUnset(const doc::Value& value) {
   return value.items().empty() && value.entries().empty() && value.Text().empty();
 }
@@ -262,7 +256,7 @@ class ValuesBuilder {
     plan_.problems.push_back(fmt::format(
         "The label nvidia.com/device-plugin.config names a configuration that this plugin does "
         "not have, on {}. Correct or remove it if the plugin runs there.",
-        SomeOf(lost)));
+        FirstOf(lost)));
   }
 
   // Only NVIDIA's versions 0.19.0 to 0.19.2 turn these on by default.
@@ -320,15 +314,8 @@ class ValuesBuilder {
     }
   }
 
-  // Helm merges maps with the chart's defaults, and only null removes one.
   void Placement() {
-    constexpr std::string_view kRequired = "requiredDuringSchedulingIgnoredDuringExecution";
-    Copy("nodeSelector", pod_.At("nodeSelector"));
-    const doc::Value& affinity = pod_.At("affinity");
-    Set("affinity", IsUnset(affinity) ? doc::Value() : affinity);
-    if (!IsUnset(affinity) && IsUnset(affinity.At("nodeAffinity").At(kRequired)))
-      Section("affinity.nodeAffinity").Set(kRequired, doc::Value());
-    Set("tolerations", pod_.At("tolerations").items());
+    CopyPlacement(pod_, plan_.values);
     if (const std::string node = pod_.TextAt("nodeName"); !node.empty()) {
       plan_.problems.push_back(
           fmt::format("The plugin is bound to the node {} by nodeName, which the chart does not "
@@ -411,7 +398,7 @@ class ValuesBuilder {
           "there too, and these nodes get no ndp, so they lose their GPU labels. If you need "
           "those, install a second release for these nodes, with devicePlugin.enabled=false and "
           "gfd.enabled=true.",
-          SomeOf(only_labelled)));
+          FirstOf(only_labelled)));
     }
     const std::string kubelet = policy.At("hostPaths").TextAt("kubeletRootDir");
     if (!kubelet.empty() && kubelet != kUsualKubeletDir) {
@@ -447,7 +434,7 @@ class ValuesBuilder {
           "ClusterPolicy removes the Operator's plugin from all nodes, but its step checks only "
           "one "
           "release. So run the patch by itself, when both are ready and offer their GPUs.",
-          SomeOf(in_container), SomeOf(on_host), directory, host));
+          FirstOf(in_container), FirstOf(on_host), directory, host));
     } else if (!container && !(installs_driver && host_is_known)) {
       plan_.problems.push_back(fmt::format(
           "The Operator does not install the driver, so nvidiaDriverRoot: {} is a guess. Set "
@@ -542,6 +529,25 @@ class ValuesBuilder {
 };
 
 }  // namespace
+
+std::string FirstOf(std::span<const std::string> names) {
+  constexpr std::size_t kMost = 5;
+  const std::string first = Join(names.first(std::min(kMost, names.size())), ", ");
+  return names.size() <= kMost ? first : fmt::format("{} and {} more", first, names.size() - kMost);
+}
+
+// Helm merges maps with the chart's defaults, and only null removes one.
+void CopyPlacement(const doc::Value& pod, doc::Value& values) {
+  constexpr std::string_view kRequired = "requiredDuringSchedulingIgnoredDuringExecution";
+  if (!IsUnset(pod.At("nodeSelector"))) values.Set("nodeSelector", pod.At("nodeSelector"));
+  doc::Value affinity = IsUnset(pod.At("affinity")) ? doc::Value() : pod.At("affinity");
+  if (!affinity.is_null() && IsUnset(affinity.At("nodeAffinity").At(kRequired))) {
+    if (affinity.Find("nodeAffinity") == nullptr) affinity.Set("nodeAffinity", doc::Value::Map());
+    affinity.Find("nodeAffinity")->Set(kRequired, doc::Value());
+  }
+  values.Set("affinity", std::move(affinity));
+  values.Set("tolerations", pod.At("tolerations").items());
+}
 
 void CarryOver(const OldPlugin& old, const MigrationFacts& facts, Migration& plan) {
   ValuesBuilder(old, facts, plan).Build();

@@ -225,6 +225,17 @@ const doc::Value& DaemonSet::ContainerThatRuns(std::string_view program) const {
   return NoContainer();
 }
 
+const doc::Value& DaemonSet::ContainerThatMentions(std::string_view program) const {
+  for (const doc::Value& container : pod().At("containers").items()) {
+    for (const char* field : {"command", "args"}) {
+      for (const doc::Value& word : container.At(field).items()) {
+        if (word.Text().contains(program)) return container;
+      }
+    }
+  }
+  return NoContainer();
+}
+
 std::string DaemonSet::ClusterPolicy() const {
   const std::string name =
       kube::ItemWith(metadata().At("ownerReferences"), "kind", "ClusterPolicy").TextAt("name");
@@ -239,26 +250,35 @@ bool DaemonSet::IsOfOurChart() const {
 
 Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                                 std::string_view name_space, std::string_view name) {
-  std::vector<DaemonSet> found;
-  std::vector<std::string> names, ours, not_chosen;
+  std::vector<DaemonSet> found, drivers;
+  std::vector<std::string> names, driver_names, ours, not_chosen;
   for (const doc::Value& object : daemon_sets) {
     const DaemonSet each(object);
-    if (each.PluginContainer().is_null()) continue;
+    const bool is_driver = !each.DraContainer().is_null();
+    if (each.PluginContainer().is_null() && !is_driver) continue;
     const std::string full_name = each.name_space() + "/" + each.name();
     if ((!name_space.empty() && each.name_space() != name_space) ||
         (!name.empty() && each.name() != name && full_name != name)) {
       if (!each.IsOfOurChart()) not_chosen.push_back(full_name);
       continue;
     }
-    (each.IsOfOurChart() ? ours : names).push_back(full_name);
-    if (!each.IsOfOurChart()) found.push_back(each);
+    (each.IsOfOurChart() ? ours : is_driver ? driver_names : names).push_back(full_name);
+    if (!each.IsOfOurChart()) (is_driver ? drivers : found).push_back(each);
+  }
+  // The Operator's plugin may have been taken off all nodes to make room for the DRA driver.
+  const auto is_idle = [](const DaemonSet& each) { return each.wanted_pods() == 0; };
+  const bool only_drivers = !drivers.empty() && std::ranges::all_of(found, is_idle);
+  if (only_drivers) {
+    found = std::move(drivers);
+    names = std::move(driver_names);
   }
   if (found.size() == 1) return found.front();
   if (found.size() > 1) {
-    return Error(Code::kInvalidArgument,
-                 fmt::format("the cluster has several device plugins: {}. Move them one by one, "
-                             "with -n NAMESPACE --daemonset NAME",
-                             fmt::join(names, ", ")));
+    return Error(
+        Code::kInvalidArgument,
+        fmt::format("the cluster has several {}: {}. Move them one by one, "
+                    "with -n NAMESPACE --daemonset NAME",
+                    only_drivers ? "DRA drivers" : "device plugins", fmt::join(names, ", ")));
   }
   if (!ours.empty()) {
     return Error(Code::kNotFound, fmt::format("nothing to move: {} is from ndp's chart already",
@@ -268,7 +288,7 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                                  ? "To install ndp on a cluster without one, see docs/install.md"
                                  : fmt::format("These do: {}", fmt::join(not_chosen, ", "));
   return Error(Code::kNotFound,
-               fmt::format("no DaemonSet{}{} runs NVIDIA's device plugin. {}",
+               fmt::format("no DaemonSet{}{} runs NVIDIA's device plugin or DRA driver. {}",
                            name.empty() ? "" : fmt::format(" named {}", name),
                            name_space.empty() ? "" : fmt::format(" in {}", name_space), advice));
 }
@@ -292,8 +312,8 @@ OldPlugin::OldPlugin(DaemonSet its_daemon_set) : daemon_set(its_daemon_set) {
   FindConfig(*this);
 }
 
-std::string OldPlugin::HostPathOf(std::string_view path) const {
-  const MountedPath mounted = FindMount(daemon_set.pod(), daemon_set.PluginContainer(), path);
+std::string DaemonSet::HostPathOf(const doc::Value& container, std::string_view path) const {
+  const MountedPath mounted = FindMount(pod(), container, path);
   std::string directory = mounted.volume->At("hostPath").TextAt("path");
   if (directory.empty()) return "";
   while (directory.ends_with('/')) directory.pop_back();

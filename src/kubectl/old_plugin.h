@@ -1,6 +1,8 @@
-// What a DaemonSet with NVIDIA's device plugin says about itself. Its image may be ndp's. Pure.
+// What a DaemonSet with NVIDIA's device plugin or DRA driver says about itself. The plugin's image
+// may be ndp's. Pure.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <string>
 #include <string_view>
@@ -22,10 +24,19 @@ class DaemonSet {
   std::string name() const { return metadata().TextAt("name"); }
   std::string name_space() const { return metadata().TextAt("namespace"); }
   std::string Label(std::string_view key) const { return metadata().At("labels").TextAt(key); }
+  std::int64_t wanted_pods() const {
+    return object_->At("status").At("desiredNumberScheduled").AsInt().value_or(0);
+  }
 
   // These are null if there is none.
   const doc::Value& PluginContainer() const;
+  const doc::Value& DraContainer() const { return ContainerThatMentions("gpu-kubelet-plugin"); }
   const doc::Value& ContainerThatRuns(std::string_view program) const;
+  // In its command or arguments, which may be a script.
+  const doc::Value& ContainerThatMentions(std::string_view program) const;
+
+  // The directory of the node that the container sees at `path`; empty if it is none.
+  std::string HostPathOf(const doc::Value& container, std::string_view path) const;
 
   // The name of the GPU Operator's ClusterPolicy that owns it; empty if there is none.
   std::string ClusterPolicy() const;
@@ -35,7 +46,8 @@ class DaemonSet {
   const doc::Value* object_;
 };
 
-// An error, with what to do, unless exactly one fits. `name_space` and `name` may be empty.
+// An error, with what to do, unless exactly one fits. `name_space` and `name` may be empty. A DRA
+// driver counts only if no device plugin fits.
 Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                                 std::string_view name_space, std::string_view name);
 
@@ -51,8 +63,9 @@ struct ConfigSource {
 struct OldPlugin {
   explicit OldPlugin(DaemonSet its_daemon_set);
 
-  // The directory of the node that the container sees at `path`; empty if it is none.
-  std::string HostPathOf(std::string_view path) const;
+  std::string HostPathOf(std::string_view path) const {
+    return daemon_set.HostPathOf(daemon_set.PluginContainer(), path);
+  }
 
   DaemonSet daemon_set;
   // Its flags and variables, each by the first variable of the option.
