@@ -6,6 +6,8 @@ from typing import Any
 
 DOCS = pathlib.Path(__file__).parents[2] / "docs"
 NVIDIAS = "nvidia-device-plugin-daemonset"
+DRA_CHART = "dra-driver-nvidia-gpu"
+DRA_DRIVER = f"{DRA_CHART}-kubelet-plugin"
 OPERATORS_MPS = "nvidia-device-plugin-mps-control-daemon"
 DEPLOY = "nvidia.com/gpu.deploy"
 SOCKETS = "/var/lib/kubelet/device-plugins"
@@ -131,4 +133,30 @@ def operator_daemonsets(policy: Object) -> list[Object]:
     for each in made:
         each["metadata"]["ownerReferences"] = [{"apiVersion": "nvidia.com/v1", "kind": "ClusterPolicy",
                                                 "name": policy["metadata"]["name"], "uid": policy["metadata"]["uid"]}]
+    return made
+
+
+def dra_driver(image: str = "localhost/dra-driver", gpus: bool = True, kubelet: str = "/var/lib/kubelet",
+               **env: str) -> Object:
+    """The DaemonSet of a release `nvidia` of the DRA driver's chart. Its containers only sleep."""
+
+    def container(name: str, program: str) -> Object:
+        return {"name": name, "image": image, "command": ["/bin/sh", "-c"],
+                "args": [f"# {program} -v 4\ntrap exit TERM; sleep 100000 & wait"],
+                "env": variables(CDI_ROOT="/var/run/cdi", KUBELET_PLUGINS_DIRECTORY_PATH=f"{kubelet}/plugins",
+                                 KUBELET_REGISTRAR_DIRECTORY_PATH=f"{kubelet}/plugins_registry", **env)}
+
+    containers = [container("compute-domains", "compute-domain-kubelet-plugin")]
+    containers += [container("gpus", "gpu-kubelet-plugin")] if gpus else []
+    terms = [{"matchExpressions": [{"key": key, "operator": "In", "values": ["true"]}]}
+             for key in ["feature.node.kubernetes.io/pci-10de.present", "nvidia.com/gpu.present"]]
+    pod = {"priorityClassName": "system-node-critical", "containers": containers,
+           "tolerations": [{"key": "nvidia.com/gpu", "operator": "Exists", "effect": "NoSchedule"}],
+           "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
+               "nodeSelectorTerms": terms}}}}
+    for path in f"{kubelet}/plugins_registry", f"{kubelet}/plugins", "/var/run/cdi":
+        mount(pod, containers, path, host(path))
+    made = daemonset(DRA_DRIVER, {f"{DRA_CHART}-component": "kubelet-plugin"}, pod)
+    made["metadata"]["labels"] = {"app.kubernetes.io/name": DRA_CHART, "app.kubernetes.io/instance": "nvidia",
+                                  "helm.sh/chart": f"{DRA_CHART}-0.5.0"}
     return made

@@ -1,0 +1,146 @@
+"""`kubectl ndp migrate` from NVIDIA's DRA driver. tests/cluster/test_takeover.py runs the steps that it prints."""
+
+import json
+
+import pytest
+import yaml
+from fakefleet import Fleet
+from nvidia_shapes import DEPLOY, DRA_DRIVER, NVIDIAS, dra_driver, plain_manifest, printed_commands
+from simnode import GPU
+from test_kubectl_migrate import NEW_OPERATOR, Plan, pod_of, put, put_operator
+
+DRA = "/apis/resource.k8s.io/v1"
+DRIVER = "gpu.nvidia.com"
+OF_HELM = {"meta.helm.sh/release-name": "nvidia", "meta.helm.sh/release-namespace": "gpu"}
+
+
+def add_node(fleet, name, kubelet="v1.37.2", driver=DRIVER, labels=None, **status):
+    fleet.api.put(f"/api/v1/nodes/{name}", labels=labels or {},
+                  status={"nodeInfo": {"kubeletVersion": kubelet}, **status})
+    fleet.api.put(f"{DRA}/resourceslices/00000-{driver}-{name}-x7k2p", spec={"driver": driver, "nodeName": name})
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    fleet = Fleet(tmp_path, with_kubectl=False)
+    add_node(fleet, "n1", labels=NEW_OPERATOR)
+    add_node(fleet, "network", "v1.33.0", "net.example.com")
+    yield fleet
+    fleet.api.stop()
+    assert all(request.startswith("GET ") for request in fleet.api.requests)
+
+
+def put_driver(fleet, pods=1, metadata=None, **more):
+    made = dra_driver(**more)
+    made["metadata"] |= {"annotations": OF_HELM} if metadata is None else metadata
+    put(fleet, made, pods=pods)
+    return made
+
+
+class Takeover:
+    def __init__(self, fleet, *args, status=0):
+        text = fleet.run("migrate", *args, status=status).split("\nsolve this first: ")[0]
+        print(text)
+        parts, _ = json.JSONDecoder().raw_decode(fleet.run("migrate", *args, "-o", "json", status=status))
+        self.values, self.problems, self.notes = parts["values"], parts["problems"], "\n".join(parts["notes"])
+        self.steps, self.way_back = parts["steps"], parts["wayBack"]
+        assert yaml.safe_load(text) == self.values
+        assert printed_commands(text) == [step["command"] for step in self.steps + self.way_back if step["command"]]
+
+    def problem(self, word):
+        (found,) = [each for each in self.problems if word in each]
+        return found
+
+
+def test_the_chart_with_its_defaults(fleet):
+    pod = pod_of(put_driver(fleet, NVIDIA_DRIVER_ROOT="/"))
+    plan = Takeover(fleet)
+    assert plan.values == {"api": "dra", "nvidiaDriverRoot": "/"} | {
+        key: pod[key] for key in ["affinity", "tolerations", "priorityClassName"]}
+    install, switch, _ = plan.steps
+    assert install["command"].endswith(" --set dra.classes=false")
+    check, _, off, classes, _ = switch["command"].split(" && ")
+    assert "of 1 nodes" in check and "ComputeDomains stay" in switch["text"] and "dra.classes" not in classes
+    assert off == ("helm -n gpu upgrade nvidia NVIDIAS_CHART --version 0.5.0 --reuse-values "
+                   "--set resources.gpus.enabled=false")
+    checkpoint, uninstall, on = plan.way_back
+    assert f"/var/lib/kubelet/plugins/{DRIVER}/checkpoint.json" in checkpoint["text"]
+    assert " uninstall " in uninstall["command"] and on["command"].endswith("resources.gpus.enabled=true")
+
+
+def test_its_settings_are_carried_over_or_named(fleet):
+    put_driver(fleet, pods=2, kubelet="/data/kubelet", NVIDIA_CDI_HOOK_PATH="/opt/hook", CONSUMABLE_SHARES="memory",
+               FEATURE_GATES="ConsumableShares=true,DynamicMIG=true,MPSSupport=true,PassthroughSupport=false,")
+    plan = Takeover(fleet, status=1)
+    assert plan.values.items() >= {"kubeletDir": "/data/kubelet", "cdi": {"nvidiaHookPath": "/opt/hook"},
+                                   "dra": {"memoryShares": True}, "failOnInitError": False}.items()
+    assert plan.problems == [plan.problem("DynamicMIG")]
+    assert "MPSSupport" in plan.notes and f"Keep /data/kubelet/plugins/{DRIVER}" in plan.notes
+    put_driver(fleet, CONSUMABLE_SHARES="4", FEATURE_GATES="ConsumableShares=true,")
+    assert Takeover(fleet, status=1).problem("consumableShares is 4")
+
+
+def test_claims_that_ndp_cannot_take_over_are_named(fleet):
+    def config(driver=DRIVER, kind="GpuConfig", **sharing):
+        return [{"opaque": {"driver": driver, "parameters": {"kind": kind, "sharing": sharing}}}]
+
+    def claim(name, configs=(), **result):
+        fleet.api.put(f"{DRA}/namespaces/a/resourceclaims/{name}", status={"allocation": {"devices": {
+            "results": [{"driver": DRIVER, "device": "gpu-0"} | result], "config": list(configs)}}})
+
+    put_driver(fleet)
+    claim("plain", config(strategy="TimeSlicing", timeSlicingConfig={"interval": "Default"}), adminAccess=False)
+    claim("foreign", config("net.example.com", strategy="MPS"), driver="net.example.com", adminAccess=True)
+    assert "dra" not in Takeover(fleet).values
+    claim("mps", config(strategy="MPS"))
+    claim("slow", config(strategy="TimeSlicing", timeSlicingConfig={"interval": "Long"}))
+    claim("monitor", adminAccess=True)
+    claim("share", shareID="1")
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaimtemplates/vm",
+                  spec={"spec": {"devices": {"config": config(kind="VfioDeviceConfig")}}})
+    fleet.api.put(f"{DRA}/deviceclasses/shared", spec={"config": config(strategy="MPS")})
+    plan = Takeover(fleet, status=1)
+    assert [each.rpartition(": ")[2] for each in plan.problems] == [
+        "a/mps (MPS), a/slow (time slice Long).", "a/vm (vfio), shared (MPS).", "a/monitor.", "a/share."]
+    assert plan.values["dra"] == {"adminAccess": True}
+
+
+def test_nodes_that_cannot_follow_are_named(fleet):
+    put_driver(fleet)
+    add_node(fleet, "old", "v1.34.1-gke.1")
+    add_node(fleet, "claims", "v1.35.0")
+    add_node(fleet, "both", capacity={GPU: "8"}, allocatable={GPU: "8"})
+    plan = Takeover(fleet, status=1)
+    assert plan.problem("1.34.2").endswith(" old.") and plan.problem("device plugin").endswith(" both.")
+    assert "That is so on claims." in plan.notes
+
+
+def test_beside_a_device_plugin_each_has_its_own_plan(fleet):
+    put(fleet, plain_manifest())
+    fleet.add_node("plugin")
+    put_driver(fleet, gpus=False)
+    assert "DRA" not in Plan(fleet).notes
+    assert "no DaemonSet" in fleet.run("migrate", "--daemonset", DRA_DRIVER, status=1)
+    put_driver(fleet)
+    assert f"--daemonset gpu/{DRA_DRIVER}" in Plan(fleet).notes
+    assert f"--daemonset gpu/{NVIDIAS}" in Takeover(fleet, "--daemonset", f"gpu/{DRA_DRIVER}").notes
+    put(fleet, plain_manifest(), pods=0)
+    assert Takeover(fleet).values["api"] == "dra"
+
+
+def test_the_operator_can_stop_ndp_before_it_changes_the_driver(fleet):
+    put_operator(fleet)
+    put_driver(fleet)
+    assert Takeover(fleet, "--daemonset", DRA_DRIVER).values["nodeSelector"] == {f"{DEPLOY}.client": "true"}
+    add_node(fleet, "n2")
+    plan = Takeover(fleet, "--daemonset", DRA_DRIVER)
+    assert "nodeSelector" not in plan.values and "ndp release" in plan.notes
+
+
+@pytest.mark.parametrize("metadata", [{}, {"ownerReferences": [{"kind": "GPUCluster", "name": "gpus"}]}])
+def test_without_helm_no_command_changes_nvidias_driver(fleet, metadata):
+    put_driver(fleet, metadata=metadata)
+    plan = Takeover(fleet, status=1 if metadata else 0)
+    assert [bool(step["command"]) for step in plan.steps] == [True, True, False, True, True]
+    assert ["GPUCluster" in each for each in plan.problems] == [True] * len(metadata)
+    assert "NVIDIAS_CHART" not in json.dumps(plan.steps + plan.way_back)
