@@ -63,9 +63,10 @@ void SharedGpus::PrintText(std::size_t width, const Print& print) const {
       const char* enforced = !gpu.shares                                     ? "?"
                              : gpu.shares == report::MemoryShares::kEnforced ? "yes"
                                                                              : "no";
-      for (const report::ClaimMemoryReport& claim : gpu.claims)
+      for (const report::ClaimMemoryReport& claim : gpu.claims) {
         take({gpu.node, index, claim.claim, MibText(claim.memory_mib), enforced,
               Join(claim.pods, ", ")});
+      }
       if (gpu.others_mib > 0) take({gpu.node, index, "(others)", MibText(gpu.others_mib), "", ""});
       take({gpu.node, index, "(free)", MibText(gpu.free_mib), "", ""});
     }

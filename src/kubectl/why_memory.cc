@@ -192,9 +192,11 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
   Answer answer{.text = ask.Text() + (ask.bytes ? ", and no single GPU has that much free"
                                                 : ", and none is free"),
                 .next_step = "wait until other pods end, or add a node"};
-  if (supply.shared == 0) {
-    answer.text =
-        ask.Text() + ", but memory shares are off: it needs a whole GPU, and none is free";
+  if (ask.class_name == kMigClass) {
+    answer.text = ask.Text() + ", and no MIG device of that size is free";
+  } else if (supply.shared == 0) {
+    answer.text = ask.Text() +
+                  ", but memory shares are off: it needs a whole GPU, and none that large is free";
     answer.next_step += fmt::format(". To share GPUs, {}", kTurnOn);
   } else if (supply.most_free > 0) {
     answer.details.push_back(fmt::format("The most that one GPU has free is {}, on {}",
@@ -211,9 +213,10 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
     answer.details.push_back("Nodes with a free GPU, but without memory shares: " +
                              NodesText(supply.unshared_with_room));
   }
-  if (supply.tainted > 0)
+  if (supply.tainted > 0) {
     answer.details.push_back(
         fmt::format("Devices with taints, which do not count: {}", supply.tainted));
+  }
   return answer;
 }
 

@@ -100,7 +100,10 @@ def test_memory_shares_that_are_off_or_not_enforced(fleet):
     assert "memory shares are off on all nodes" in answer and "dra.memoryShares=true" in answer
     assert "may not run there" in ask(fleet, "10Gi", DRIVER)
     add_claim(fleet, "first", has=[0])
-    assert "memory shares are off: it needs a whole GPU, and none is free" in ask(fleet, "10Gi", DRIVER)
+    assert "memory shares are off: it needs a whole GPU, and none that large is free" in ask(fleet, "10Gi", DRIVER)
+    add_class(fleet, "mig.nvidia.com")
+    fleet.api.objects[f"{DRA}/resourceslices/n1-1"]["spec"]["devices"][0]["attributes"]["type"]["string"] = "mig"
+    assert "no MIG device of that size is free" in ask(fleet, "10Gi", "mig.nvidia.com")
 
     add_node(fleet, "n2", enforced=False)
     answer = ask(fleet, "10Gi")
