@@ -35,6 +35,7 @@ class FrontEnds final : public frontend::FrontEnd {
   std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const override {
     return dra_.MemorySharesOf(uuid);
   }
+  report::ApiChange DescribeApi() const override { return dra_.DescribeApi(); }
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids,
                                        MonoTime blocked) const override;
   Status Ready() const override;

@@ -192,7 +192,14 @@ doc::Value Reporter::StatusJson(Audience audience) {
   report::NodeReport node = Report(audience, /*with_ids=*/audience == Audience::kNetwork);
   node.settings = config::ToJson(deps_.config.loaded());
   doc::Value json = report::ToJson(node);
-  if (audience == Audience::kNetwork) compat::AddStatusKeys(node, *deps_.ledger.machine, json);
+  if (audience != Audience::kNetwork) return json;
+  compat::AddStatusKeys(node, *deps_.ledger.machine, json);
+  if (settings().cluster.agent_dir.empty()) return json;
+  report::ApiChange change = deps_.front_end.DescribeApi();
+  for (const resources::Resource& resource : deps_.config.resources().resources) {
+    change.resources.push_back(resource.name);
+  }
+  report::AddToStatus(change, json);
   return json;
 }
 

@@ -15,13 +15,13 @@ namespace {
 
 using config::Api;
 
+constexpr std::string_view kKeeps = "the node keeps the device plugin instead of DRA: ";
 constexpr char kSeeAgent[] = "see the agent's log; it needs --dra and the API server";
 
 Condition Lacks(const std::string& what, std::string next_step,
                 Reason::Id reason = Reason::kDraUnavailable) {
-  return {.reason = reason,
-          .message = "the node keeps the device plugin instead of DRA: " + what,
-          .next_step = std::move(next_step)};
+  return {
+      .reason = reason, .message = std::string(kKeeps) + what, .next_step = std::move(next_step)};
 }
 
 // Earlier kubelets need two sockets.
@@ -60,42 +60,61 @@ std::optional<bool> RuntimeHasCdi(std::string_view runtime, const std::optional<
 }
 
 // What can be known without the agent.
-std::optional<Condition> FindLackOfNode(const config::Settings& settings, const ApiFacts& facts) {
+std::vector<Condition> FindLacksOfNode(const config::Settings& settings, const ApiFacts& facts) {
   using inventory::Platform;
+  std::vector<Condition> lacks;
   if (settings.cluster.agent_dir.empty()) {
-    return Lacks("DRA needs `ndp-kube agent`", "install the chart with dra.enabled");
+    lacks.push_back(Lacks("DRA needs `ndp-kube agent`", "install the chart with dra.enabled"));
   }
   if (settings.sharing.strategy == config::SharingStrategy::kMps) {
-    return Lacks(fmt::format("`sharing` ({}) does not work through DRA",
-                             config::Name(settings.sharing.strategy)),
-                 "give this node a configuration without `sharing.mps`, or the api device-plugin");
+    lacks.push_back(
+        Lacks(fmt::format("`sharing` ({}) does not work through DRA",
+                          config::Name(settings.sharing.strategy)),
+              "give this node a configuration without `sharing.mps`, or the api device-plugin"));
   }
   if (facts.platform == Platform::kTegra || facts.platform == Platform::kWsl) {
-    return Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),
-                 "give this node the api device-plugin");
+    lacks.push_back(
+        Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),
+              "give this node the api device-plugin"));
   }
   if (!facts.has_registry) {
-    return Lacks("the kubelet's directory plugins_registry is missing",
-                 "mount it beside device-plugins; the chart does so with dra.enabled");
+    lacks.push_back(Lacks("the kubelet's directory plugins_registry is missing",
+                          "mount it beside device-plugins; the chart does so with dra.enabled"));
   }
-  return std::nullopt;
+  return lacks;
 }
 
-std::optional<Condition> FindLackOfCluster(const report::DraCluster& cluster) {
+std::vector<Condition> FindLacksOfCluster(const config::Settings& settings,
+                                          const report::DraCluster& cluster,
+                                          const ApiFacts& facts) {
+  std::vector<Condition> lacks;
   if (!cluster.usable) {
-    return Lacks(OneLine(cluster.problem),
-                 "use Kubernetes 1.34 or later, and install the chart with dra.enabled");
+    lacks.push_back(Lacks(OneLine(cluster.problem),
+                          "use Kubernetes 1.34 or later, and install the chart with dra.enabled"));
+    if (cluster.kubelet_version.empty()) return lacks;  // the agent has not read the rest
   }
   if (!KubeletServesClaims(cluster.kubelet_version)) {
-    return Lacks(fmt::format("the kubelet is {}, and DRA needs 1.34.2 or later",
-                             OneLine(cluster.kubelet_version)),
-                 "upgrade the kubelet");
+    lacks.push_back(Lacks(fmt::format("the kubelet is {}, and DRA needs 1.34.2 or later",
+                                      OneLine(cluster.kubelet_version)),
+                          "upgrade the kubelet"));
   }
-  return std::nullopt;
+  const std::string runtime = OneLine(cluster.container_runtime_version);
+  const std::optional<bool> has_cdi =
+      RuntimeHasCdi(runtime, facts.containerd_config, settings.plugin.uses_cdi());
+  // A runtime without CDI would start the pods without their GPUs.
+  if (has_cdi != true) {
+    lacks.push_back(
+        Lacks(has_cdi.has_value() ? runtime + " has no CDI, or it is off"
+                                  : fmt::format("cannot tell whether {} uses CDI", runtime),
+              "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O; if the "
+              "runtime does use CDI, say so with the deviceListStrategy cdi-cri",
+              Reason::kNoCdiInRuntime));
+  }
+  return lacks;
 }
 
-void AddLimits(const config::Settings& settings, const report::DraCluster& cluster,
-               std::vector<Condition>& to) {
+std::vector<std::string> FindLimits(const config::Settings& settings,
+                                    const report::DraCluster& cluster) {
   std::vector<std::string> limits;
   if (!ServesPlainPods(cluster)) {
     limits.emplace_back(
@@ -127,10 +146,7 @@ void AddLimits(const config::Settings& settings, const report::DraCluster& clust
   if (settings.dra.evict && cluster.drops_taints) {
     limits.emplace_back("the API server drops taints, so --dra-evict has no effect");
   }
-  if (limits.empty()) return;
-  to.push_back({.reason = Reason::kDraLimited,
-                .message = Join(limits, "; "),
-                .next_step = "if that matters, give this node the api device-plugin"});
+  return limits;
 }
 
 // An API server that is away is not a reason to leave DRA.
@@ -141,34 +157,31 @@ ApiChoice AwaitAgent() {
 }
 
 ApiChoice ChooseForDra(const config::Settings& settings, const ApiFacts& facts) {
-  if (const auto lack = FindLackOfNode(settings, facts)) return {Api::kDevicePlugin, {*lack}};
+  if (const auto lacks = FindLacksOfNode(settings, facts); !lacks.empty()) {
+    return {Api::kDevicePlugin, {lacks.front()}};
+  }
   if (!facts.cluster) {
     if (facts.awaits_agent) return {};
     if (facts.is_open) return AwaitAgent();
     return {Api::kDevicePlugin, {Lacks("the agent does not answer", kSeeAgent)}};
   }
-  if (const auto lack = FindLackOfCluster(*facts.cluster)) return {Api::kDevicePlugin, {*lack}};
-
-  const std::string runtime = OneLine(facts.cluster->container_runtime_version);
-  const std::optional<bool> has_cdi =
-      RuntimeHasCdi(runtime, facts.containerd_config, settings.plugin.uses_cdi());
-  // A runtime without CDI would start the pods without their GPUs.
-  if (has_cdi != true) {
-    return {Api::kDevicePlugin,
-            {Lacks(has_cdi.has_value() ? runtime + " has no CDI, or it is off"
-                                       : fmt::format("cannot tell whether {} uses CDI", runtime),
-                   "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O; if the "
-                   "runtime does use CDI, say so with the deviceListStrategy cdi-cri",
-                   Reason::kNoCdiInRuntime)}};
+  if (const auto lacks = FindLacksOfCluster(settings, *facts.cluster, facts); !lacks.empty()) {
+    return {Api::kDevicePlugin, {lacks.front()}};
   }
   ApiChoice choice{.api = Api::kDra};
-  AddLimits(settings, *facts.cluster, choice.conditions);
+  if (const auto limits = FindLimits(settings, *facts.cluster); !limits.empty()) {
+    choice.conditions.push_back(
+        {.reason = Reason::kDraLimited,
+         .message = Join(limits, "; "),
+         .next_step = "if that matters, give this node the api device-plugin"});
+  }
   return choice;
 }
 
 }  // namespace
 
 Api AskedApi(const config::Settings& settings, const std::optional<report::DraCluster>& cluster) {
+  if (cluster && cluster->api == report::kLeavingDra) return Api::kDevicePlugin;
   return cluster ? config::FromName<Api>(cluster->api).value_or(settings.dra.api)
                  : settings.dra.api;
 }
@@ -177,14 +190,15 @@ ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts) {
   ApiChoice choice{.api = Api::kDevicePlugin};
   if (AskedApi(settings, facts.cluster) == Api::kDra) {
     choice = ChooseForDra(settings, facts);
-  } else if (facts.is_open && !facts.cluster) {  // the node may have the label
+  } else if ((facts.is_open || facts.beside_dra) && !facts.cluster) {  // it may have the label
     if (facts.awaits_agent) {
       choice.api.reset();
-    } else if (facts.has_registry && !settings.cluster.agent_dir.empty()) {
+    } else if (facts.is_open && facts.has_registry && !settings.cluster.agent_dir.empty()) {
       choice = AwaitAgent();
     }
   }
-  if (facts.cluster && !facts.cluster->api.empty() && !config::FromName<Api>(facts.cluster->api)) {
+  if (facts.cluster && !facts.cluster->api.empty() && facts.cluster->api != report::kLeavingDra &&
+      !config::FromName<Api>(facts.cluster->api)) {
     choice.conditions.push_back(
         {.reason = Reason::kConfigWarning,
          .message = fmt::format("the label {} is \"{}\"; expected device-plugin or dra",
@@ -192,6 +206,25 @@ ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts) {
          .next_step = "correct the label; until then the setting `api` counts"});
   }
   return choice;
+}
+
+report::ApiChange DescribeDra(const config::Settings& settings, const ApiFacts& facts) {
+  report::ApiChange change;
+  std::vector<Condition> lacks = FindLacksOfNode(settings, facts);
+  if (facts.cluster) {
+    change.label = facts.cluster->api;
+    change.limits = FindLimits(settings, *facts.cluster);
+    for (Condition& lack : FindLacksOfCluster(settings, *facts.cluster, facts)) {
+      lacks.push_back(std::move(lack));
+    }
+  } else if (lacks.empty()) {
+    lacks.push_back(Lacks("the agent does not answer", kSeeAgent));
+  }
+  for (const Condition& lack : lacks) {
+    change.obstacles.push_back(
+        fmt::format("{}. Next step: {}", lack.message.substr(kKeeps.size()), lack.next_step));
+  }
+  return change;
 }
 
 bool ServesPlainPods(const report::DraCluster& cluster) {

@@ -8,6 +8,7 @@
 #include "base/conditions.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
+#include "report/api_change.h"
 #include "report/dra_files.h"
 
 namespace ndp::dra {
@@ -21,6 +22,7 @@ struct ApiFacts {
   bool awaits_agent = false;                  // it has only just started
   bool is_open = false;                       // State::open
   bool has_registry = false;
+  bool beside_dra = false;  // another instance listens for DRA, so the node may be changing to it
   // The rest matters only if the node is asked for DRA.
   inventory::Platform platform = inventory::Platform::kUnknown;
   std::optional<std::string> containerd_config;  // not set if it cannot be read
@@ -31,6 +33,9 @@ struct ApiChoice {
   std::vector<Condition> conditions;
 };
 ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts);
+
+// What would keep the node from DRA, and what would not work there, whichever API it is asked for.
+report::ApiChange DescribeDra(const config::Settings& settings, const ApiFacts& facts);
 
 // Whether the kubelet serves pods that ask for nvidia.com/gpu through DRA.
 bool ServesPlainPods(const report::DraCluster& cluster);

@@ -379,5 +379,19 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
   EXPECT_THAT(ChooseApi({}, {}).conditions, IsEmpty());
 }
 
+TEST(ChooseApiTest, AnUpgradeDuringAChangeToDraListsNoDevices) {
+  EXPECT_EQ(ChooseApi({}, {.awaits_agent = true, .beside_dra = true}).api, std::nullopt);
+  EXPECT_EQ(ChooseApi({}, {.has_registry = true, .beside_dra = true}).api, Api::kDevicePlugin);
+}
+
+TEST(ChooseApiTest, ANodeThatLeavesDraIsAskedForTheDevicePlugin) {
+  config::Settings settings;
+  settings.dra.api = Api::kDra;
+  const ApiChoice choice =
+      ChooseApi(settings, {.cluster = report::DraCluster{.api = report::kLeavingDra}});
+  EXPECT_EQ(choice.api, Api::kDevicePlugin);
+  EXPECT_THAT(choice.conditions, IsEmpty());
+}
+
 }  // namespace
 }  // namespace ndp::dra

@@ -8,6 +8,7 @@
 
 #include "base/log.h"
 #include "base/one_line.h"
+#include "config/enum_names.h"
 #include "draplugin/server.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
@@ -66,7 +67,7 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
                        inventory::Platform platform, const std::string& socket) {
   wake_at_.reset();
   const bool has_registry = HasRegistry(settings_);
-  dra::ApiChoice choice = Choose(cluster, platform, has_registry);
+  dra::ApiChoice choice = Choose(cluster, platform, has_registry, socket);
   Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
   const std::string obstacle = Follow(choice.api);
   const bool open = store_.state().open;
@@ -101,17 +102,33 @@ Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
 }
 
 dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
-                               inventory::Platform platform, bool has_registry) {
-  dra::ApiFacts facts{.cluster = cluster,
-                      .is_open = store_.state().open,
-                      .has_registry = has_registry,
-                      .platform = platform};
+                               inventory::Platform platform, bool has_registry,
+                               const std::string& socket) {
+  facts_ = {.cluster = cluster,
+            .is_open = store_.state().open,
+            .has_registry = has_registry,
+            .platform = platform};
   const bool asked = dra::AskedApi(settings_, cluster) == Api::kDra;
-  if (!cluster && (asked || facts.is_open) && !settings_.cluster.agent_dir.empty()) {
-    facts.awaits_agent = !Reached(started_ + kAgentPatience);
+  if (!cluster && !settings_.cluster.agent_dir.empty()) {
+    facts_.beside_dra = has_registry && FindNeighbours(RegistryOf(settings_), socket).ndp;
+    if (asked || facts_.is_open || facts_.beside_dra) {
+      facts_.awaits_agent = !Reached(started_ + kAgentPatience);
+    }
   }
-  if (asked) facts.containerd_config = ReadContainerdConfig(settings_.common);
-  return dra::ChooseApi(settings_, facts);
+  if (asked) facts_.containerd_config = ReadContainerdConfig(settings_.common);
+  dra::ApiChoice choice = dra::ChooseApi(settings_, facts_);
+  chosen_ = choice.api;
+  return choice;
+}
+
+report::ApiChange ApiGate::Describe() const {
+  dra::ApiFacts facts = facts_;
+  facts.has_registry = HasRegistry(settings_);
+  if (facts.cluster) facts.containerd_config = ReadContainerdConfig(settings_.common);
+  report::ApiChange change = dra::DescribeDra(settings_, facts);
+  if (chosen_) change.chosen = config::Name(*chosen_);
+  change.takes_claims = store_.state().open;
+  return change;
 }
 
 void ApiGate::Watch() {
@@ -139,6 +156,9 @@ std::string ApiGate::Follow(std::optional<Api> chosen) {
                    .others_run = [this] { return instances_.AnotherGpuPluginRuns(); },
                    .withheld = withheld_});
   if (step.wake_at) wake_at_ = std::min(wake_at_.value_or(*step.wake_at), *step.wake_at);
+  if (store_.state().open && facts_.cluster && facts_.cluster->api == report::kLeavingDra) {
+    return "until `kubectl ndp move` has seen that all allocated claims are prepared";
+  }
   return step.open == store_.state().open ? std::string(step.waits) : SetOpen(step.open);
 }
 

@@ -17,6 +17,7 @@
 #include "draplugin/claim_store.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
+#include "report/api_change.h"
 
 namespace ndp::draplugin {
 
@@ -49,10 +50,12 @@ class ApiGate {
   // Opens or closes the gate when that is safe. `socket`: the name of our socket for DRA.
   Duties Update(const std::optional<report::DraCluster>& cluster, inventory::Platform platform,
                 const std::string& socket);
+  // As of the last Update.
+  report::ApiChange Describe() const;
 
  private:
   dra::ApiChoice Choose(const std::optional<report::DraCluster>& cluster,
-                        inventory::Platform platform, bool has_registry);
+                        inventory::Platform platform, bool has_registry, const std::string& socket);
   void Watch();
   // Both return what must happen first; empty if it is done.
   std::string Follow(std::optional<config::Api> chosen);
@@ -70,6 +73,8 @@ class ApiGate {
 
   const MonoTime started_ = context_.clock.Now();
   dra::GateSteps steps_;
+  dra::ApiFacts facts_;  // of the last Update
+  std::optional<config::Api> chosen_;
   std::string rival_;
   bool foreign_driver_ = false;  // the rival is a DRA driver
   MonoTime rival_until_;

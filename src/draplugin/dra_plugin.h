@@ -45,6 +45,7 @@ class DraPlugin final : public frontend::FrontEnd {
   bool offers() const override { return !offered_.empty(); }
   bool uses_dra() const override { return duties_.chosen == config::Api::kDra; }
   std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const override;
+  report::ApiChange DescribeApi() const override { return gate_.Describe(); }
   // Prepare refuses a GPU in maintenance. This only gives claims in flight the time to come first.
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids,
                                        MonoTime blocked) const override;

@@ -18,6 +18,7 @@
 #include "cdi/cdi_files.h"
 #include "cdi/driver_access.h"
 #include "ledger/ledger.h"
+#include "report/api_change.h"
 #include "report/node_report.h"
 #include "resources/inputs.h"
 #include "resources/pod_devices.h"
@@ -65,6 +66,8 @@ class FrontEnd {
   virtual std::optional<report::MemoryShares> MemorySharesOf(const std::string& /*uuid*/) const {
     return std::nullopt;
   }
+  // Without the names of the resources.
+  virtual report::ApiChange DescribeApi() const { return {}; }
 
   // From when on no pod can get one of these GPUs or MIG devices without being among the holders.
   // They are blocked since `blocked`. Not set until the kubelet knows that.

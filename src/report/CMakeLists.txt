@@ -1,5 +1,5 @@
 ndp_library(NAME report LAYER 2 COLD
-  SRCS dra_files.cc json.cc node_report.cc use.cc
-  HDRS dra_files.h json.h mig_labels.h node_report.h use.h
+  SRCS api_change.cc dra_files.cc json.cc node_report.cc use.cc
+  HDRS api_change.h dra_files.h json.h mig_labels.h node_report.h use.h
   DEPS base doc
   TESTS json_test.cc)
