@@ -16,6 +16,7 @@
 #include "kubectl/fleet.h"
 #include "kubectl/kubectl.h"
 #include "kubectl/migrate.h"
+#include "kubectl/move.h"
 #include "kubectl/read.h"
 #include "kubectl/top.h"
 #include "kubectl/why.h"
@@ -140,7 +141,8 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       {{"kubectl ndp", "all GPU nodes, and what is broken"},
        {"kubectl ndp top", "pods with GPUs, idle ones first"},
        {"kubectl ndp why train-0 -n team", "why this pod does not start"},
-       {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"}});
+       {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"},
+       {"kubectl ndp move gpu-7 --to dra --dry-run", "what would keep this node from DRA"}});
   args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
@@ -149,6 +151,10 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
   migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
+  args::Arguments move =
+      arguments.SubCommand("move", "move nodes to DRA or to the device plugin, without a drain");
+  MoveOptions moving;
+  moving.AddTo(move);
   const args::Arguments version =
       arguments.SubCommand("version", "print the version of this program");
   if (const auto status = arguments.Parse(own_args)) return *status;
@@ -158,9 +164,14 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   }
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
+  if ((why.chosen() || move.chosen()) && !output.empty())
+    return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
+  if (move.chosen()) {
+    if (const Status valid = moving.Check(); !valid.ok())
+      return args::RefuseArguments(kName, valid.error().message());
+    choice.patches = !moving.dry_run;
+  }
   if (why.chosen()) {
-    if (!output.empty())
-      return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
     const Status parsed = ParsePod(pod, name_space);
     if (!parsed.ok()) return args::RefuseArguments(kName, parsed.error().message());
   }
@@ -178,7 +189,9 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   Cluster cluster(**loop, route, progress, *limit);
   const bool json = output == "json";
   const Result<int> status =
-      why.chosen()       ? ExplainOne(cluster, name_space, pod)
+      why.chosen() ? ExplainOne(cluster, name_space, pod)
+      : move.chosen()
+          ? MoveNodes(**loop, route, cluster, moving, limit->value_or(std::chrono::minutes(1)))
       : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
       : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
                          : EndList(ShowFleet(cluster, json, all), json);

@@ -96,6 +96,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
     PluginStatus& plugin = plugins[asked[i]];
     const PluginPod& pod = *pods[asked[i]];
     const bool refused = answers[i].status == 401 || answers[i].status == 403;
+    plugin.api_change = report::ApiChangeIn(answers[i].body);
     if (auto read = ReportIn(std::move(answers[i])); read.ok()) {
       plugin.report = *std::move(read);
     } else if (pod.ready) {

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "report/api_change.h"
 #include "report/node_report.h"
 
 namespace ndp::kubectl {
@@ -15,6 +16,7 @@ struct PluginStatus {
   std::optional<report::NodeReport> report;
   std::string error;    // why there is no report
   bool absent = false;  // it is certain that the node has no plugin that is ready
+  std::optional<report::ApiChange> api_change = {};
 };
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes);
 

@@ -111,11 +111,19 @@ class KubectlProxy::Exchange {
  private:
   Status Start() {
     NDP_TRY(connection_, proxy_.Connect());
+    const bool is_patch = request_.method == kube::ApiRequest::Method::kPatch;
+    const std::string body = is_patch ? doc::ToJson(request_.body) : "";
+    std::string headers = proxy_.compressed_ ? "Accept-Encoding: gzip\r\n" : "";
+    if (is_patch) {
+      headers += fmt::format(
+          "Content-Type: application/strategic-merge-patch+json\r\nContent-Length: {}\r\n",
+          body.size());
+    }
     const std::string text = fmt::format(
-        "GET {}{} HTTP/1.0\r\nHost: {}\r\nUser-Agent: ndp-kube\r\nAccept: "
-        "application/json\r\n{}\r\n",
-        proxy_.access_.path_prefix, request_.path, proxy_.access_.address(),
-        proxy_.compressed_ ? "Accept-Encoding: gzip\r\n" : "");
+        "{} {}{} HTTP/1.0\r\nHost: {}\r\nUser-Agent: ndp-kube\r\nAccept: "
+        "application/json\r\n{}\r\n{}",
+        is_patch ? "PATCH" : "GET", proxy_.access_.path_prefix, request_.path,
+        proxy_.access_.address(), headers, body);
     if (send(connection_.get(), text.data(), text.size(), MSG_NOSIGNAL) != std::ssize(text)) {
       return ErrnoError(errno, "send");
     }
@@ -184,7 +192,7 @@ KubectlProxy::~KubectlProxy() {
 }
 
 Result<std::unique_ptr<KubectlProxy>> KubectlProxy::Start(os::EventLoop& loop, Progress& progress,
-                                                          const KubectlFlags& flags) {
+                                                          const KubectlFlags& flags, bool patches) {
   NDP_TRY(
       const std::string text,
       KubectlProcess(loop, progress).Output(WithFlags({"config", "view", "-o", "json"}, flags)));
@@ -192,13 +200,13 @@ Result<std::unique_ptr<KubectlProxy>> KubectlProxy::Start(os::EventLoop& loop, P
   auto proxy = std::make_unique<KubectlProxy>(loop);
   proxy->access_ = TargetOf(view, flags);
   proxy->compressed_ = flags.ValueOf("--disable-compression") != "true";
-  NDP_TRY(proxy->Listen(progress, flags));
+  NDP_TRY(proxy->Listen(progress, flags, patches));
   return proxy;
 }
 
 // The socket has the user's rights. It is removed as soon as we hold it, so other programs do not
 // find it, and nothing is left however this one ends.
-Status KubectlProxy::Listen(Progress& progress, const KubectlFlags& flags) {
+Status KubectlProxy::Listen(Progress& progress, const KubectlFlags& flags, bool patches) {
   NDP_TRY(const std::string directory, MakePrivateDirectory());
   const std::string path = directory + std::string(kSocketName);
   // The proxy keeps little, so collecting garbage early is cheap. It only copies bytes, and each
@@ -206,11 +214,12 @@ Status KubectlProxy::Listen(Progress& progress, const KubectlFlags& flags) {
   setenv("GOGC", "10", 0);
   setenv("GOMAXPROCS", "1", 0);
   process_ = std::make_unique<KubectlProcess>(loop_, progress);
-  const Status started =
-      process_->StartUntil(WithFlags({"proxy", "--unix-socket=" + path, "--accept-hosts=.*",
-                                      "--reject-methods=POST,PUT,PATCH,DELETE"},
-                                     flags),
-                           " on " + path, !flags.ValueOf("--v").empty());
+  const Status started = process_->StartUntil(
+      WithFlags(
+          {"proxy", "--unix-socket=" + path, "--accept-hosts=.*",
+           patches ? "--reject-methods=POST,PUT,DELETE" : "--reject-methods=POST,PUT,PATCH,DELETE"},
+          flags),
+      " on " + path, !flags.ValueOf("--v").empty());
   socket_file_ = os::UniqueFd(open(path.c_str(), O_PATH | O_CLOEXEC));
   unlink(path.c_str());
   rmdir(directory.c_str());

@@ -21,20 +21,20 @@ class KubectlProxy {
  public:
   // Runs the loop until kubectl listens. kNotFound: there is no kubectl in PATH.
   static Result<std::unique_ptr<KubectlProxy>> Start(os::EventLoop& loop, Progress& progress,
-                                                     const KubectlFlags& flags);
+                                                     const KubectlFlags& flags, bool patches);
   explicit KubectlProxy(os::EventLoop& loop);
   ~KubectlProxy();
 
   // The server and the namespace that kubectl uses, without credentials.
   const kube::ApiAccess& access() const { return access_; }
   bool compressed() const { return compressed_; }
-  // A kube::ApiClient::Carrier, only for GET.
+  // A kube::ApiClient::Carrier, only for GET, and with `patches` for PATCH.
   std::shared_ptr<void> Send(const kube::ApiRequest& request, Duration limit,
                              kube::ApiClient::Done done);
 
  private:
   class Exchange;
-  Status Listen(Progress& progress, const KubectlFlags& flags);
+  Status Listen(Progress& progress, const KubectlFlags& flags, bool patches);
   Result<os::UniqueFd> Connect() const;
 
   os::EventLoop& loop_;

@@ -39,7 +39,7 @@ Status ApiRoute::Open(RouteChoice choice) {
   if (!choice.context.empty()) choice.flags.given.push_back("--context=" + choice.context);
 
   progress_.Set("starting kubectl");
-  auto proxy = KubectlProxy::Start(loop_, progress_, choice.flags);
+  auto proxy = KubectlProxy::Start(loop_, progress_, choice.flags, choice.patches);
   progress_.Clear();
   if (proxy.ok()) {
     proxy_ = *std::move(proxy);

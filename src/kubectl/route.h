@@ -20,6 +20,7 @@ namespace ndp::kubectl {
 struct RouteChoice {
   std::string kubeconfig, context;  // may be empty
   KubectlFlags flags;
+  bool patches = false;  // otherwise kubectl passes on only requests that read
 };
 
 class ApiRoute {

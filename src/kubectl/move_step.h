@@ -1,0 +1,47 @@
+// The next step of `kubectl ndp move` on one node. All its state is on the Node, so any process can
+// go on from there (docs/adr/0021-a-move-keeps-its-state-on-the-node.md). Pure, any thread.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "doc/value.h"
+#include "kubectl/plugin.h"
+
+namespace ndp::kubectl {
+
+inline constexpr std::string_view kToDra = "dra", kToDevicePlugin = "device-plugin";
+
+// On a node whose move is not finished: {"to": "dra", "uncordon": true}. `uncordon` is set while
+// the node has a cordon that the move has made.
+inline constexpr std::string_view kMoveAnnotation = "nvidia.com/ndp.move";
+bool IsMoving(const doc::Value& node);
+
+struct MoveFacts {
+  PluginStatus plugin;
+  bool has_slices = false;
+  std::vector<doc::Value> claims;  // with devices of this node; only needed if `settled`
+  std::vector<doc::Value> pods;    // bound to it or nominated for it
+  doc::Value node;                 // must be read after the plugin's status
+  // Before all this was read, the scheduler has had the time to see our last change.
+  bool settled = false;
+};
+
+struct MoveAction {
+  enum class Kind { kDone, kPatch, kSettle, kWait, kFail };
+  Kind kind = Kind::kDone;
+  std::string text;  // "cordoning", "waiting for …", or why it has failed
+  // Of the Node; it is refused if that has changed. With kWait and kFail, it takes the move back,
+  // and is null if that needs more than one step.
+  doc::Value patch = {};
+};
+
+MoveAction NextMoveAction(std::string_view to, const MoveFacts& facts);
+
+// "namespace/name"
+std::string FullNameOf(const doc::Value& object);
+// "a, b, c and 5 more"
+std::string FewNames(const std::vector<std::string>& names);
+
+}  // namespace ndp::kubectl

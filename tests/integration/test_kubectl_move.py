@@ -1,0 +1,268 @@
+"""`kubectl ndp move` against a fake API server, whose nodes follow their label at once."""
+
+import json
+import os
+import pty
+import signal
+import subprocess
+
+import pytest
+from fakeapi import Refused
+from fakefleet import Fleet
+from simdra import Dra
+from simnode import BIN, GPU, LIMIT_S, eventually
+from test_dra import prepared
+from test_mig_layouts import until_condition
+
+DRA = "/apis/resource.k8s.io/v1"
+LABEL, RECORD = "nvidia.com/ndp.api", "nvidia.com/ndp.move"
+
+
+class Moving(Fleet):
+    def __init__(self, folder, with_kubectl=False):
+        super().__init__(folder, with_kubectl)
+        self.stuck = set()  # nodes whose plugin does not see the label
+        self.patches = []
+        self.after_patch = lambda: None
+        self.api.objects["/version"] = {"gitVersion": "v1.37.2"}
+        self.api.put(f"{DRA}/deviceclasses/gpu.ndp.nvidia.com",
+                     spec={"extendedResourceName": GPU, "selectors": [{"cel": {"expression": "gpu.nvidia.com"}}]})
+        self.plain_answer, self.api.answer = self.api.answer, self.answer
+
+    def answer(self, method, path, query, body):
+        if path.endswith("/priorityclasses"):
+            return {"items": [{"metadata": {"name": "system-node-critical"}}]}
+        answer = self.plain_answer(method, path, query, body)
+        if "labelSelector" in query:
+            key, value = query["labelSelector"].split("=")
+            answer["items"] = [each for each in answer["items"] if each["metadata"]["labels"].get(key) == value]
+        if method == "PATCH":
+            self.patches.append((answer["metadata"]["name"], body))
+            self.follow(answer["metadata"]["name"])
+            self.after_patch()
+        return answer
+
+    def node(self, name):
+        return self.api.objects[f"/api/v1/nodes/{name}"]
+
+    def status(self, name):
+        return self.api.objects[f"/api/v1/namespaces/gpu/pods/ndp-{name}:9440/proxy/status.json"]
+
+    def add(self, name, cordoned=False, obstacles=(), **labels):
+        self.add_node(name, labels=labels)
+        self.node(name)["spec"] = {"unschedulable": True} if cordoned else {}
+        self.node(name)["metadata"]["annotations"] = {}
+        self.node(name)["status"]["nodeInfo"] = {"kubeletVersion": "v1.37.2"}
+        self.add_plugin(name, summary="fine", gpus=[], conditions=[],
+                        apiChange={"resources": [GPU], "obstacles": list(obstacles)})
+        self.follow(name)
+
+    def follow(self, name):
+        if name in self.stuck:
+            return
+        label = self.node(name)["metadata"]["labels"].get(LABEL, "")
+        change = self.status(name)["apiChange"]
+        takes_claims = label == "dra" or (label == "leaving-dra" and change["takesClaims"])
+        change.update(label=label, chosen="dra" if label == "dra" else "device-plugin", takesClaims=takes_claims)
+        self.node(name)["status"]["allocatable"] = {GPU: "0" if takes_claims else "8"}
+        self.api.objects.pop(f"{DRA}/resourceslices/{name}", None)
+        if label == "dra":
+            self.api.put(f"{DRA}/resourceslices/{name}", spec={"nodeName": name})
+
+    def state(self, name):
+        """The label, the cordon and the record of the move."""
+        node = self.node(name)
+        return (node["metadata"]["labels"].get(LABEL), node["spec"].get("unschedulable", False),
+                json.loads(node["metadata"]["annotations"].get(RECORD, "null")))
+
+    def start(self, *args, **more):
+        return subprocess.Popen([BIN / "kubectl-ndp", "move", *args], env=self.env, text=True, stdout=subprocess.PIPE,
+                                stderr=subprocess.STDOUT, **{"stdin": subprocess.DEVNULL} | more)
+
+
+@pytest.fixture
+def fleet(tmp_path, request):
+    fleet = Moving(tmp_path, getattr(request, "param", False))
+    yield fleet
+    fleet.api.stop()
+
+
+def until_said(process, words):
+    assert any(words in line for line in process.stdout), words
+
+
+@pytest.mark.parametrize("fleet", [False, True], ids=["alone", "through kubectl"], indirect=True)
+def test_the_selected_nodes_move_one_at_a_time_and_keep_an_earlier_cordon(fleet):
+    fleet.add("n1", pool="a")
+    fleet.add("n2", cordoned=True, pool="a")
+    fleet.add("other", pool="b")
+    fleet.api.put("/api/v1/nodes/no-gpu", labels={"pool": "a"})
+    said = fleet.run("move", "-l", "pool=a", "--to", "dra")
+    assert "n1: cordoning" in said and "n2: cordoning" not in said and said.endswith("n2: uses DRA\n")
+    assert [name for name, _ in fleet.patches] == ["n1"] * 4 + ["n2"] * 2
+    first = fleet.patches[0][1]
+    assert first["spec"] == {"unschedulable": True} and json.loads(first["metadata"]["annotations"][RECORD])["uncordon"]
+    assert [fleet.state(name) for name in ["n1", "n2", "other"]] == [
+        ("dra", False, None), ("dra", True, None), (None, False, None)]
+    fleet.patches.clear()
+    assert fleet.run("move", "node/n1", "n1", "--to=dra") == "n1: uses DRA already\n" and not fleet.patches
+    fleet.run("move", "n2", "--to", "device-plugin")
+    assert fleet.state("n2") == ("device-plugin", True, None) and not any("spec" in body for _, body in fleet.patches)
+
+
+def test_wrong_arguments_change_nothing(fleet):
+    fleet.add("n1")
+    for args, status, words in [
+        ("n1", 2, "needs --to dra or --to device-plugin"),
+        ("n1 --to both", 2, "both"),
+        ("--to dra", 2, "either the names of nodes or -l"),
+        ("n1 -l a=b --to dra", 2, "either the names of nodes or -l"),
+        ("pod/n1 --to dra", 2, '"pod/n1" is not the name of a node'),
+        ("n1 --to dra --timeout soon", 2, "--timeout"),
+        ("n1 --to dra --timeout 0", 2, "more than 0"),
+        ("n1 --to dra -o json", 2, "-o is only for"),
+        ("n1 n9 --to dra", 1, "cannot read the node n9"),
+        ("-l pool=z --to dra", 1, 'no GPU node matches "pool=z"'),
+    ]:
+        assert words in fleet.run("move", *args.split(), status=status), args
+    assert not fleet.patches
+
+
+def test_a_dry_run_names_obstacles_losses_and_pods(fleet):
+    fleet.add("n1")
+    fleet.add("n2", obstacles=["mps \x1b[2J"])
+    fleet.add("old")
+    del fleet.status("old")["apiChange"]
+    fleet.node("old")["status"]["nodeInfo"]["kubeletVersion"] = "v1.35.1"
+    fleet.add_pod("ml/train", "n1", startTime="then")
+    fleet.status("n1")["gpus"] = [{"index": 0, "numaNode": 0}]
+    fleet.api.objects["/api/v1/nodes/n1/proxy/configz"] = {"kubeletconfig": {"topologyManagerPolicy": "restricted"}}
+    lost, warning, can = fleet.run("move", "n1", "--to", "dra", "--dry-run").splitlines()
+    assert "n1: lost: NUMA alignment" in lost and warning.endswith("reboot of the node: ml/train")
+    assert can == "n1: can move to DRA"
+    mps, kubelet, plugin = fleet.run("move", "n2", "old", "--to", "dra", "--dry-run", status=1).splitlines()
+    assert mps == r"n2: in the way: mps \x1b[2J" and "kubelet is v1.35.1" in kubelet and "dra.enabled" in plugin
+    assert not fleet.patches
+
+
+def test_it_stops_at_the_first_failure(fleet):
+    for name in "n1", "n2", "n3":
+        fleet.add(name, obstacles=["no CDI"] * (name == "n2"))
+    said = fleet.run("move", "n1", "n2", "n3", "--to", "dra", status=1)
+    assert said.startswith("n2: in the way: no CDI") and "n2: not moved" in said and "Not begun: n3" in said
+    assert {name for name, _ in fleet.patches} == {"n1"}
+
+
+def test_a_user_without_the_right_is_told_so(fleet):
+    fleet.add("n1")
+
+    def answer(method, path, *more):
+        if method == "PATCH":
+            raise Refused(403, "cannot patch nodes")
+        return fleet.answer(method, path, *more)
+
+    fleet.api.answer = answer
+    said = fleet.run("move", "n1", "--to", "dra", status=1)
+    assert "cannot patch nodes" in said and "still cordoned" not in said
+
+
+@pytest.mark.parametrize("then", ["dra", "device-plugin"])
+def test_after_an_interrupt_the_move_is_finished_or_undone(fleet, then):
+    fleet.add("n1")
+    fleet.stuck.add("n1")
+    with fleet.start("n1", "--to", "dra") as process:
+        until_said(process, "waiting for the plugin to see the label")
+        process.send_signal(signal.SIGINT)
+        assert "is still cordoned. The same command finishes the move" in process.stdout.read()
+    assert process.returncode == 130 and fleet.state("n1") == ("dra", True, {"to": "dra", "uncordon": True})
+    fleet.stuck.clear()
+    fleet.follow("n1")
+    fleet.run("move", "n1", "--to", then)
+    assert fleet.state("n1") == (then, False, None)
+
+
+def test_it_goes_on_after_lost_answers_and_a_lost_connection(fleet):
+    fleet.add("n1")
+
+    def lose_the_answer():
+        raise ConnectionResetError
+
+    fleet.after_patch = lose_the_answer
+    fleet.stuck.add("n1")
+    with fleet.start("n1", "--to", "dra") as process:
+        until_said(process, "waiting for the plugin to see the label")
+        fleet.api.stop()
+        until_said(process, "waiting for the API server")
+        fleet.stuck.clear()
+        fleet.follow("n1")
+        fleet.api.start()
+        process.stdout.read()
+    assert process.returncode == 0 and fleet.state("n1") == ("dra", False, None)
+
+
+def test_a_pod_that_is_never_admitted_does_not_leave_a_cordon(fleet):
+    fleet.add("n1")
+    fleet.add_pod("ml/slow", "n1", phase="Pending")
+    said = fleet.run("move", "n1", "--to", "dra", "--timeout", "1ms", status=1)
+    assert "pods that are on their way: ml/slow. The move was taken back" in said
+    assert fleet.state("n1") == (None, False, None) and len(fleet.patches) == 2
+
+
+def test_a_claim_that_is_never_prepared_keeps_the_node_on_dra(fleet):
+    fleet.add("n1", **{LABEL: "dra"})
+    for name, pool in ("slow", "n1"), ("elsewhere", "n2"):
+        fleet.api.put(f"{DRA}/namespaces/ml/resourceclaims/{name}", status={
+            "reservedFor": [{"uid": name}],
+            "allocation": {"devices": {"results": [{"driver": "gpu.nvidia.com", "pool": pool}]}}})
+    said = fleet.run("move", "n1", "--to", "device-plugin", "--timeout", "1ms", status=1)
+    assert "not yet prepared: ml/slow. The move was taken back" in said and fleet.state("n1") == ("dra", False, None)
+
+
+def test_on_a_terminal_it_asks_after_a_warning(fleet):
+    fleet.add("n1")
+    fleet.add_pod("ml/train", "n1", startTime="then")
+    ours, theirs = pty.openpty()
+    try:
+        for answer, status, label in (b"\n", 1, None), (b"y\n", 0, "dra"):
+            os.write(ours, answer)
+            with fleet.start("n1", "--to", "dra", stdin=theirs) as process:
+                assert "ml/train\nMove anyway? [y/N]" in process.communicate(timeout=LIMIT_S)[0]
+            assert (process.returncode, fleet.state("n1")[0]) == (status, label)
+    finally:
+        os.close(ours)
+        os.close(theirs)
+
+
+def api_change(plugin):
+    return json.loads(plugin.get("/status.json")[1])["apiChange"]
+
+
+def test_the_plugin_names_all_that_would_keep_it_from_dra(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    dra = Dra(node, kubeletVersion="v1.33.5", containerRuntimeVersion="containerd://1.6.9")
+    plugin = dra.start("--device-id-strategy=index")
+    node.wait_for(allocatable=1)
+    change = api_change(plugin)
+    assert (change["chosen"], change["takesClaims"], change["resources"]) == ("device-plugin", False, [GPU])
+    kubelet, cdi = change["obstacles"]
+    assert "v1.33.5" in kubelet and "no CDI" in cdi and "deviceIDStrategy" in change["limits"][-1]
+    assert not plugin.conditions(reason="DraUnavailable")
+
+
+@pytest.mark.long
+def test_a_plugin_that_leaves_dra_still_prepares_claims(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    dra = Dra(node)
+    plugin = dra.serve()
+    dra.say(api="leaving-dra")
+    eventually(lambda: not dra.read("slices")["wanted"], "the slices go")
+    until_condition(plugin, "ApiChanging", "kubectl ndp move")
+    plugin.kill()
+    plugin = dra.start("--api=dra")
+    dra.register()
+    assert dra.prepare("late", "gpu-0") == prepared("late", "gpu-0")
+    assert api_change(plugin)["takesClaims"] and not plugin.conditions(reason="ConfigWarning")
+    dra.say(api="device-plugin")
+    node.wait_for(capacity=2, allocatable=1)
