@@ -1,0 +1,161 @@
+"""`kubectl ndp move` to DRA and back, while pods run and others arrive.
+
+NDP_MOVE_ROUNDS=20 repeats the round in one cluster; with pytest's -s, it prints the counts after each.
+"""
+
+import collections
+import contextlib
+import datetime
+import itertools
+import os
+import pathlib
+import signal
+import statistics
+import subprocess
+import time
+
+import pytest
+from cluster import NODE, OURS, PODS, ClusterPod
+from fakefleet import kubectl
+from realnode import main_container
+from simnode import BIN, GPU, eventually
+from test_cluster import Load
+from test_dra import SLICES, make_claim, remove_pods
+
+VALUES = ["dra.enabled=true", "devicePlugin.env.HOST_ROOT=/driver-root"]
+PLUGIN = "nvidia-device-plugin-ctr"
+
+
+def holder(seconds, **more):
+    """Logs its GPUs when it begins and when it ends."""
+    say = "echo /dev/nvidia[0-9]*"
+    return main_container({GPU: 1}, command=["/bin/sh", "-c", f"{say}; trap exit TERM; sleep {seconds} & wait; {say}"],
+                          **more)
+
+
+class Arrivals(Load):
+    def _run(self):
+        spec = {"hostNetwork": True, "restartPolicy": "Never", "containers": [holder(2)]}
+        while not self.stop.wait(1):
+            if len(self.pods("Pending", "Running")) < self.most:
+                ClusterPod(self.cluster, f"load-{self.made}", spec)
+                self.made += 1
+
+
+def holdings(cluster):
+    """For each pod that has run: its GPU, from when and until when."""
+    for pod in cluster.list(PODS):
+        logs = pathlib.Path("/var/log/pods").glob(f"*_{pod['metadata']['uid']}/main/*.log")
+        lines = [line.split() for log in logs for line in log.read_text().splitlines()]
+        if pod["status"]["phase"] == "Failed":
+            continue
+        (gpu,) = {word for line in lines for word in line[3:]}
+        assert gpu.removeprefix("/dev/nvidia").isdigit(), f"{pod['metadata']['name']} ran without a GPU"
+        times = [datetime.datetime.fromisoformat(line[0]).timestamp() for line in lines]
+        yield gpu, min(times), max(times) if pod["status"]["phase"] == "Succeeded" else time.time()
+
+
+def pid_of(cluster, container):
+    (pod,) = cluster.plugin_pods(OURS)
+    (status,) = [each for each in pod["status"]["containerStatuses"] if each["name"] == container]
+    state = pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io")
+    return int((state / status["containerID"].removeprefix("containerd://") / "init.pid").read_text())
+
+
+def move(cluster, to, on_line=lambda _: None):
+    """Returns each line of the output, with its time."""
+    env = {"PATH": f"{kubectl().parent}:{BIN}", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}
+    lines = {}
+    with subprocess.Popen([kubectl(), "ndp", "move", "node", "--to", to, "--timeout=5m"], env=env, text=True,
+                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        for line in process.stdout:
+            print(time.strftime("%X"), line, end="", flush=True)
+            lines[line.strip()] = time.monotonic()
+            on_line(line)
+    assert process.returncode == 0
+    node = cluster.api("GET", NODE)
+    assert "unschedulable" not in node["spec"] and "nvidia.com/ndp.move" not in node["metadata"]["annotations"]
+    return lines
+
+
+def move_to_dra_and_kill_the_plugin(cluster):
+    """Returns the seconds of the cordon. While the agent is stopped, the move cannot get to its end."""
+    agent, plugin = (eventually(lambda name=name: pid_of(cluster, name), f"{name} runs") for name in ["agent", PLUGIN])
+    killed = []
+
+    def kill(line):
+        if "waiting for the plugin to see the label" in line and not killed:
+            killed.append(cluster.api("GET", NODE)["spec"].get("unschedulable"))
+            os.kill(plugin, signal.SIGKILL)
+            os.kill(agent, signal.SIGCONT)
+
+    os.kill(agent, signal.SIGSTOP)
+    try:
+        lines = move(cluster, "dra", kill)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(agent, signal.SIGCONT)
+    assert killed == [True] and cluster.list(SLICES) and cluster.offered_gpus() == 0
+    return lines["node: uncordoning"] - lines["node: cordoning"]
+
+
+def one_round(cluster, tag, counts, cordons):
+    old = cluster.pod("old", containers=[holder(9999)]).running()
+    load = Arrivals(cluster, most=3)
+    try:
+        with cluster.untouched(old):
+            load.one_more()
+            cordons.append(move_to_dra_and_kill_the_plugin(cluster))
+            make_claim(cluster, "claim")
+            by_name = cluster.pod("by-name", containers=[holder(9999)])
+            by_claim = cluster.pod("by-claim", containers=[holder(9999, resources={"claims": [{"name": "gpu"}]})],
+                                   resourceClaims=[{"name": "gpu", "resourceClaimName": "claim"}])
+            with cluster.untouched(by_name.running(), by_claim.running()):
+                cluster.deploy("upgrade", *VALUES, f"image.tag={tag}")
+                cluster.rolled_out(gpus=0)
+        # Each kind of pod must be able to restart after its API has closed.
+        cluster.kill(old)
+        old.restarted(1)
+        with cluster.untouched(old, by_name, by_claim):
+            said = move(cluster, "device-plugin")
+            assert any("twice" in line and by_name.name in line for line in said)
+            assert "node: cordoning" not in said and not cluster.list(SLICES)
+            load.one_more()
+        cluster.kill(by_name)
+        by_name.restarted(1)
+    finally:
+        load.stop.set()
+    failed = load.rejected()
+    pods = cluster.list(PODS)
+    pairs = itertools.combinations(holdings(cluster), 2)
+    # The kubelet gives a reason only to a pod that it has not admitted.
+    rejected = sum(pod["status"]["phase"] == "Failed" and "reason" in pod["status"] for pod in pods)
+    counts.update({"moves": 2, "pods": len(pods), "through DRA": sum(
+                       "extendedResourceClaimStatus" in pod["status"] for pod in pods) + 1,
+                   "rejected": rejected, "killed": len(failed) - rejected,
+                   "given twice": sum(a[0] == b[0] and a[1] < b[2] and b[1] < a[2] for a, b in pairs)})
+    print(*failed, sep="\n")
+    remove_pods(cluster)
+    eventually(lambda: cluster.offered_gpus() == 16, "the device plugin has all GPUs again", 180)
+
+
+@pytest.fixture
+def with_dra_enabled(machine):
+    machine.use_kubelet("1.37")
+    try:
+        machine.deploy("install", *VALUES)
+        machine.rolled_out()
+        yield machine
+    finally:
+        print(machine.plugin_logs(), "---- events", machine.warnings(), sep="\n")
+        machine.clean()
+        machine.reset_node()
+
+
+def test_a_node_moves_to_dra_and_back_under_load(with_dra_enabled):
+    cluster, counts, cordons = with_dra_enabled, collections.Counter(), []
+    for number in range(int(os.environ.get("NDP_MOVE_ROUNDS", "1"))):
+        one_round(cluster, cluster.version + ("" if number % 2 else "-next"), counts, cordons)
+        print(f"after round {number + 1}: {dict(counts)}; seconds of cordon: least {min(cordons):.1f}, "
+              f"median {statistics.median(cordons):.1f}, most {max(cordons):.1f}", flush=True)
+    assert counts["rejected"] == counts["killed"] == counts["given twice"] == 0
