@@ -78,7 +78,10 @@ class Step {
   // This needs no cordon: without slices, pods wait in the scheduler.
   MoveAction ToDevicePlugin() const {
     const report::ApiChange* const plugin = Plugin();
-    if (plugin == nullptr) return AwaitPlugin();
+    if (plugin == nullptr) {
+      const bool never_left = facts_.plugin.report && !facts_.has_slices && !IsMoving(facts_.node);
+      return never_left ? MoveAction() : AwaitPlugin();
+    }
     const bool asked =
         now_.label == kToDevicePlugin ||
         (now_.label.empty() && plugin->label.empty() && plugin->chosen == kToDevicePlugin);

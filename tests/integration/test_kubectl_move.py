@@ -142,6 +142,7 @@ def test_a_dry_run_names_obstacles_losses_and_pods(fleet):
     assert can == "n1: can move to DRA"
     mps, kubelet, plugin = fleet.run("move", "n2", "old", "--to", "dra", "--dry-run", status=1).splitlines()
     assert mps == r"n2: in the way: mps \x1b[2J" and "kubelet is v1.35.1" in kubelet and "dra.enabled" in plugin
+    assert fleet.run("move", "old", "--to", "device-plugin") == "old: uses the device plugin already\n"
     assert not fleet.patches
 
 
