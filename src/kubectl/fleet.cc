@@ -13,13 +13,13 @@
 #include "base/text.h"
 #include "doc/json.h"
 #include "kube/object.h"
+#include "kubectl/move_step.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
-constexpr std::string_view kMoveAnnotation = "nvidia.com/ndp.move";
 // More healthy nodes are summed up by model.
 constexpr std::ptrdiff_t kMaxHealthyRows = 30;
 

@@ -1,5 +1,5 @@
 // The next step of `kubectl ndp move` on one node. All its state is on the Node, so any process can
-// go on from there (docs/adr/0021-a-move-keeps-its-state-on-the-node.md). Pure, any thread.
+// go on from there (docs/adr/0022-a-move-keeps-its-state-on-the-node.md). Pure, any thread.
 #pragma once
 
 #include <string>
