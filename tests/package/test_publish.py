@@ -44,6 +44,21 @@ def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
         assert push() != first
 
 
+@pytest.mark.parametrize("push", ['echo "$VERSION: digest: $DIGEST size: 528"',
+                                  'echo --digestfile; [ "$2" = --help ] || echo "$DIGEST" >"$3"'],
+                         ids=["like docker", "like podman"])
+def test_another_platform_is_built_with_the_dockerfile(clone, tmp_path, push):
+    (tmp_path / "docker").write_text(f'#!/bin/sh\necho "$*" >>calls\n[ "$1" = push ] || exit 0\n{push}\n')
+    (tmp_path / "docker").chmod(0o755)
+    digest = "sha256:" + 64 * "a"
+    output("make", "push", "REGISTRY=registry.example", "PLATFORM=linux/arm64", cwd=clone,
+           env={"PATH": f"{tmp_path}:/usr/bin:/bin", "VERSION": VERSION, "DIGEST": digest})
+    calls = (clone / "calls").read_text()
+    assert calls.startswith(f"build --platform linux/arm64 --tag registry.example/ndp:{VERSION} ")
+    assert yaml.safe_load((clone / "build/image.yaml").read_text()) == {
+        "image": {"repository": "registry.example/ndp", "tag": f"{VERSION}@{digest}"}}
+
+
 @pytest.mark.parametrize("registry", ["", "team", "registry.example/Team", "https://registry.example", "a.b/", "a.b c"])
 @pytest.mark.parametrize("target", ["push", "publish"])
 def test_a_wrong_registry_is_refused_before_the_build(target, registry):
