@@ -26,7 +26,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned
 
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
-  release-integration deps dev-deps tsan fuzz page-test image native-image image-test arm64-test chart chart-test \
+  release-integration deps dev-deps tsan fuzz page-test picture image native-image image-test arm64-test chart chart-test \
   image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
   native-image-test lint-quick vet tidy-alone includes registry skopeo push dist native-dist publish arm64-programs
 
@@ -174,6 +174,9 @@ page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chro
 	build/venv/bin/pip install --quiet --disable-pip-version-check -r tests/page/requirements.txt
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
 	NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
+
+picture:  ## make the README's picture of the status page again
+	NDP_UPDATE_GOLDEN=1 $(MAKE) page-test
 
 # These two are not installed, because Debian's packages would start servers.
 build/promtool:

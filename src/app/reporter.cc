@@ -1,11 +1,14 @@
 #include "app/reporter.h"
 
+#include <sys/utsname.h>
+
 #include <chrono>
 #include <ranges>
 #include <utility>
 
 #include "app/handover.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "doc/json.h"
 #include "ledger/describe.h"
 #include "os/file.h"
@@ -13,7 +16,7 @@
 #include "report/mig_labels.h"
 #include "status/dcgm_metrics.h"
 #include "status/gauges.h"
-#include "status/status_text.h"
+#include "status/summary.h"
 #include "status/use_gauges.h"
 
 namespace ndp::app {
@@ -23,9 +26,24 @@ namespace {
 // updates. The delay lets them share one recording.
 constexpr Duration kRecordDelay = std::chrono::milliseconds(20);
 
+// What a kubelet calls its node by default. A pod has a host name of its own, so look for the
+// node's in the directories that are mounted from the node.
+std::string HostName(const config::Common& common) {
+  for (const std::string& root :
+       {common.host_root, common.driver_root == "/" ? common.driver_root_ctr_path : "/"}) {
+    if (root == "/") continue;
+    const std::string text = os::HostFs(root).Read("/etc/hostname").value_or("");
+    std::string name = ToLower(Trim(text));
+    if (IsDns1123Subdomain(name) && !name.starts_with("localhost")) return name;
+  }
+  utsname system{};
+  return uname(&system) == 0 ? ToLower(static_cast<const char*>(system.nodename)) : "";
+}
+
 }  // namespace
 
 bool Reporter::Start() {
+  host_name_ = HostName(settings().common);
   SetChangedSettings(deps_.config.loaded());
   const Status web = MoveWeb(settings().web.listen_address);
   if (web.ok()) return true;
@@ -144,6 +162,8 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
       ledger::Describe(deps_.ledger, deps_.conditions,
                        hides_names ? ledger::PodNames() : deps_.front_end.holders().names);
   ledger::DescribeSharing(deps_.config.resources(), out);
+  const std::string& node_name = settings().cluster.node_name;
+  out.node_name = node_name.empty() ? host_name_ : node_name;
   out.version = deps_.version;
   out.time = FormatWallTime(deps_.clock.Wall());
   const driver::DriverSession& session = deps_.machine.session();

@@ -82,6 +82,7 @@ class Reporter {
   std::unique_ptr<status::HttpServer> web_;
   std::string web_error_;  // why there is no status server
 
+  std::string host_name_;
   std::vector<report::ChangedSetting> changed_settings_;
   std::string toolkit_version_;
   labels::Labels labels_;

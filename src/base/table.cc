@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <tuple>
 
 #include "base/one_line.h"
 #include "base/text.h"
@@ -14,6 +15,7 @@ namespace ndp {
 namespace {
 
 constexpr std::size_t kGap = 2;
+constexpr std::size_t kNarrowest = 8;
 
 // Takes the words that fit from `text`. A longer word is divided.
 std::string_view TakeLine(std::string_view& text, std::size_t width) {
@@ -40,21 +42,24 @@ void Fit(const std::vector<TableRow>& rows, const TableFit& fit, std::vector<std
   // A list of names may take several lines before a column is given up for it.
   constexpr std::size_t kReadable = 24;
   std::vector<std::size_t> wanted = widths;
+  std::vector<std::size_t> longest(widths.size());  // word
   for (const std::size_t column : fit.may_wrap) {
-    std::size_t longest = kReadable;
     for (const TableRow& row : rows) {
       for (const std::string_view word : Split(row.cells[column], ' '))
-        longest = std::max(longest, TextWidth(word));
+        longest[column] = std::max(longest[column], TextWidth(word));
     }
-    wanted[column] = std::min(widths[column], longest);
+    wanted[column] = std::min(widths[column], std::max(longest[column], kReadable));
   }
   for (const std::size_t column : fit.may_drop) {
     if (too_wide(wanted)) wanted[column] = widths[column] = 0;
   }
   if (fit.may_wrap.empty()) return;
-  const auto spare = [&](std::size_t i) { return std::pair(widths[i] > wanted[i], widths[i]); };
+  // A word is divided only if no other column can give way.
+  const auto spare = [&](std::size_t i) {
+    return std::tuple(widths[i] > wanted[i], widths[i] > std::max(longest[i], kNarrowest),
+                      widths[i]);
+  };
   while (too_wide(widths)) {
-    constexpr std::size_t kNarrowest = 8;
     std::size_t& widest = widths[std::ranges::max(fit.may_wrap, {}, spare)];
     if (widest <= kNarrowest) break;
     --widest;

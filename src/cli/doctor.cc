@@ -20,6 +20,7 @@
 #include "app/service_settings.h"
 #include "base/one_line.h"
 #include "base/path.h"
+#include "base/table.h"
 #include "base/text.h"
 #include "cdi/device_nodes.h"
 #include "cdi/options.h"
@@ -36,6 +37,7 @@
 #include "os/file.h"
 #include "os/unix_socket.h"
 #include "status/status_text.h"
+#include "status/summary.h"
 
 namespace ndp::cli {
 namespace {

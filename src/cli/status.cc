@@ -7,6 +7,7 @@
 #include <thread>
 
 #include "base/one_line.h"
+#include "base/table.h"
 #include "base/text.h"
 #include "cli/command.h"
 #include "cli/control.h"
@@ -14,6 +15,7 @@
 #include "doc/json.h"
 #include "report/json.h"
 #include "status/status_text.h"
+#include "status/topology_text.h"
 
 namespace ndp::cli {
 namespace {
@@ -28,12 +30,14 @@ struct StatusOptions {
 
 Result<std::string> ShowStatus(const StatusOptions& options) {
   NDP_TRY(const auto answers, AskStatus(options.kubelet_socket));
+  const status::Terminal terminal{.width = TerminalWidth(), .colour = UsesColour()};
   if (!options.gpu.empty()) {
     NDP_TRY(const report::NodeReport node, report::FromJson(answers.front()));
     NDP_TRY(const report::GpuReport gpu, status::FindGpu(node, options.gpu));
     if (options.json) return EscapeJsonControls(doc::ToJson(report::ToJson(node, gpu), 2)) + "\n";
     return status::GpuText(node, gpu,
-                           gpu.minor ? UsersOfNode(fmt::format("/dev/nvidia{}", *gpu.minor)) : "");
+                           gpu.minor ? UsersOfNode(fmt::format("/dev/nvidia{}", *gpu.minor)) : "",
+                           terminal);
   }
   if (options.json) return EscapeJsonControls(doc::ToJson(answers.front(), 2)) + "\n";
   std::string text;
@@ -41,7 +45,7 @@ Result<std::string> ShowStatus(const StatusOptions& options) {
     // During an upgrade there are two, and only one of them may be in trouble.
     if (!text.empty()) text += "\n== Another instance runs on this node, as during an upgrade:\n";
     NDP_TRY(const report::NodeReport node, report::FromJson(instance));
-    text += status::StatusText(node, UsesColour());
+    text += status::StatusText(node, terminal);
   }
   return text;
 }
@@ -99,7 +103,7 @@ int RunTopology(const std::string& name, const std::vector<std::string>& args) {
     if (!devices.ok()) return Fail(name, devices.error());
     fmt::print("{}\n", status::RequestText(*node, devices->front()));
   }
-  std::fputs(status::TopologyText(*node).c_str(), stdout);
+  std::fputs(status::TopologyText(*node, TerminalWidth()).c_str(), stdout);
   return kOk;
 }
 

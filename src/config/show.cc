@@ -3,6 +3,7 @@
 
 #include <functional>
 
+#include "base/quantity.h"
 #include "config/enum_names.h"
 #include "config/load.h"
 
@@ -43,6 +44,34 @@ Value SharingDocument(const Sharing& sharing) {
                       })}});
   if (!sharing.fallback.empty()) out.Set("fallback", SharingDocument(sharing.fallback.front()));
   return out;
+}
+
+// Of a SharingDocument: "time-slicing (nvidia.com/gpu: 4 shares, 3 GiB each)"
+std::string SharingInWords(const Value& sharing) {
+  std::vector<std::string> parts;
+  for (const Value& entry : sharing.At("resources").items()) {
+    std::string text = entry.TextAt("name");
+    if (entry.At("devices") != "all") {
+      const bool count = entry.At("devices").is_scalar();
+      text +=
+          fmt::format(", {}devices {}", count ? "number of " : "", ShortText(entry.At("devices")));
+    }
+    text += ": " + entry.TextAt("replicas") + " shares";
+    if (entry.At("offeredAs") != entry.At("name")) text += " as " + entry.TextAt("offeredAs");
+    if (const auto bytes = entry.At("memoryLimit").AsInt()) {
+      text += ", " + MibText(static_cast<std::uint64_t>(*bytes) >> 20) + " each";
+    }
+    if (const auto percent = entry.At("computeLimit").AsInt()) {
+      text += fmt::format(", {}% compute each", *percent);
+    }
+    parts.push_back(std::move(text));
+  }
+  if (sharing.At("failRequestsGreaterThanOne") == true)
+    parts.emplace_back("one share for each request");
+  std::string out = sharing.TextAt("strategy");
+  if (!parts.empty()) out += fmt::format(" ({})", fmt::join(parts, "; "));
+  const Value* fallback = sharing.Find("fallback");
+  return fallback == nullptr ? out : out + ", or else " + SharingInWords(*fallback);
 }
 
 Value RulesDocument(const std::vector<NameRule>& rules) {
@@ -102,6 +131,7 @@ std::string Origin::Text() const {
 // "{strategy: mps, resources: {name: nvidia.com/gpu, replicas: 4}}".
 std::string ShortText(const doc::Value& value) {
   if (value.is_scalar()) return value.Text();
+  if (value.Find("failRequestsGreaterThanOne") != nullptr) return SharingInWords(value);
   std::vector<std::string> parts;
   for (const Value& item : value.items()) parts.push_back(ShortText(item));
   for (const auto& [key, line, member] : value.entries()) {

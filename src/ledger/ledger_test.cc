@@ -99,8 +99,12 @@ TEST_F(LedgerTest, TheMostDrasticRemedyDecidesAndWordsDoNot) {
   EXPECT_EQ(With({wait, other}).gpus[0].remedy, Remedy::kNone);
   EXPECT_EQ(With({wait, reset}).gpus[0].state, GpuState::kNeedsReset);
   EXPECT_EQ(With({reset, reboot}).gpus[0].state, GpuState::kNeedsReboot);
-  const report::GpuReport fenced = With({{.reason = Reason::kFenced}, reset}).gpus[0];
-  EXPECT_EQ(fenced.state, GpuState::kFenced);
+  const Condition fence{.reason = Reason::kFenced, .cause = Cause::kOperator};
+  EXPECT_EQ(With({fence}).gpus[0].state, GpuState::kFenced);
+  EXPECT_EQ(With({fence, wait}).gpus[0].remedy, Remedy::kNone);
+  const report::GpuReport fenced = With({fence, reset}).gpus[0];
+  EXPECT_EQ(fenced.state, GpuState::kNeedsReset);
+  EXPECT_TRUE(fenced.fenced);
   EXPECT_EQ(fenced.remedy, Remedy::kReset);
 }
 

@@ -195,7 +195,7 @@ struct ReportFormat {
 
   void Fields(auto& io, doc::Is<NodeReport> auto& report) const {
     const bool all = !node_file;
-    io("node", report.node_name, all && !report.node_name.empty());
+    io("nodeName", report.node_name, all && !report.node_name.empty());
     io("summary", report.summary, all);
     io("version", report.version, all);
     io("time", report.time, all);

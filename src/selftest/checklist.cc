@@ -9,8 +9,8 @@
 
 #include "args/program.h"
 #include "base/one_line.h"
+#include "base/table.h"
 #include "doc/json.h"
-#include "status/status_text.h"
 
 namespace ndp::selftest {
 namespace {

@@ -96,7 +96,13 @@ std::string ConfigDiffText(const ConfigDiff& diff) {
     return shown.empty() ? "none" : OneLine(shown);
   };
   for (const auto& [name, line, change] : diff.settings.entries()) {
-    fmt::format_to(append, "{}: {} → {}\n", name, text(change.At("was")), text(change.At("value")));
+    const std::string was = text(change.At("was"));
+    const std::string now = text(change.At("value"));
+    const std::string short_form = fmt::format("{}: {} → {}", name, was, now);
+    constexpr std::size_t kLongest = 100;
+    out += TextWidth(short_form) <= kLongest
+               ? short_form + "\n"
+               : name + ":\n" + Wrap("  was: " + was, 7) + Wrap("  now: " + now, 7);
   }
   return out.empty() ? "nothing would change\n" : out;
 }

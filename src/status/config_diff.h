@@ -15,7 +15,7 @@ std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resourc
                                                         const resources::Resources& next,
                                                         const resources::PodDevices& held);
 
-// One line for each change.
+// One line for each change; a setting with long values gets more.
 std::string ConfigDiffText(const ConfigDiff& diff);
 
 }  // namespace ndp::status

@@ -48,5 +48,18 @@ TEST(ConfigDiffTest, SettingsAreShort) {
             "device-list-strategy: envvar → envvar,cdi-cri\nmps-root: none → /run/mps\n");
 }
 
+TEST(ConfigDiffTest, SharingIsInWords) {
+  ConfigDiff diff;
+  diff.resources.emplace();
+  diff.settings = doc::ParseJson(R"({"sharing": {
+      "was": {"strategy": "none", "failRequestsGreaterThanOne": false, "resources": []},
+      "value": {"strategy": "time-slicing", "failRequestsGreaterThanOne": false, "resources": [
+        {"name": "nvidia.com/gpu", "offeredAs": "nvidia.com/gpu", "devices": "all", "replicas": 4,
+         "origin": "line 3", "memoryLimit": 3221225472}]}}})")
+                      .value();
+  EXPECT_EQ(ConfigDiffText(diff),
+            "sharing: none → time-slicing (nvidia.com/gpu: 4 shares, 3 GiB each)\n");
+}
+
 }  // namespace
 }  // namespace ndp::status

@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "status/status_text.h"
+#include "status/gpu_words.h"
 
 namespace ndp::status {
 

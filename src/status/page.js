@@ -13,6 +13,19 @@ const change = (old, now) => {
   after.forEach((node, i) => before[i] ? change(before[i], node) : old.append(node));
   before.slice(after.length).forEach((node) => node.remove());
 };
+document.documentElement.classList.add('scripted');
+document.addEventListener('click', async ({target}) => {
+  if (!target.matches('.copy')) return;
+  const code = target.previousSibling;
+  try {
+    await navigator.clipboard.writeText(code.textContent);
+  } catch {
+    // Browsers have this clipboard only for HTTPS and localhost.
+    getSelection().selectAllChildren(code);
+    if (!document.execCommand('copy')) return;
+  }
+  target.classList.add('done');  // until the next update
+});
 const lost = document.getElementById('lost');
 let last = new Date();
 const update = async () => {

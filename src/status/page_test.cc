@@ -29,7 +29,26 @@ TEST(PageTest, GpusWithTheSameConditionShareABox) {
       {"index":1,"message":"too hot","blocks":true,"nextStep":"see `nvidia-smi`"},
       {"message":"no driver","blocks":true,"remedy":"wait"}]})");
   EXPECT_THAT(page, AllOf(HasSubstr("GPUs 0, 1</strong> too hot"),
-                          HasSubstr("see <code>nvidia-smi</code>"), HasSubstr("<p>no driver")));
+                          HasSubstr("<code>nvidia-smi</code><button class=\"copy\""),
+                          HasSubstr("<p>no driver")));
+}
+
+TEST(PageTest, TheHeadlineHasOnlyTheWorstProblem) {
+  report::NodeReport node{.node_name = "n1", .summary = "s"};
+  for (unsigned i = 0; i < 16; ++i) {
+    node.gpus.push_back({.index = i, .state = i < 3 ? GpuState::kFenced : GpuState::kNeedsReset});
+  }
+  EXPECT_THAT(RenderPage(node, ""),
+              AllOf(HasSubstr("<title>n1: s<"), HasSubstr("<em>13 GPUs need a reset.</em></h1>"),
+                    HasSubstr(">GPUs 0, 1, 2 are fenced.<")));
+}
+
+TEST(PageTest, MemoryIsShownByClaim) {
+  EXPECT_THAT(
+      Page(R"({"gpus":[{"memoryMiB":8192,"memoryShares":"enforced","claimMemory":[
+                       {"claim":"ns/a","memoryMiB":4096},{"claim":"ns/b","memoryMiB":1024}]}]})"),
+      AllOf(HasSubstr("<rect x=\"4096\" y=\"-1\" width=\"1024\""), HasSubstr("3 GiB unclaimed"),
+            HasSubstr("ns/b</th><td class=\"n\">0</td><td class=\"n\">1 GiB<")));
 }
 
 TEST(PageTest, TheColourFitsTheAnswer) {

@@ -46,6 +46,13 @@ RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
   for (const report::ResourceReport& resource : status.resources) {
     const report::RegistrationReport& registration = resource.registration;
     if (registration.registered != true) continue;
+    if (status.uses_dra) {  // it registers once, for all resources
+      facts["DRA"] = {.value = fmt::to_string(registration.registrations),
+                      .begun = "the kubelet has accepted the DRA driver",
+                      .ended = "the kubelet no longer uses the DRA driver",
+                      .time = registration.since};
+      break;
+    }
     const std::string& name = resource.name;
     facts[name] = {.value = fmt::to_string(registration.registrations),
                    .begun = name + " registered at the kubelet",

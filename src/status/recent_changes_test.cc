@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "status/status_text.h"
+#include "status/gpu_words.h"
 #include "testing/test_report.h"
 
 namespace ndp::status {

@@ -3,6 +3,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "status/summary.h"
+#include "status/topology_text.h"
 #include "testing/result_matchers.h"
 #include "testing/test_report.h"
 
@@ -22,7 +24,7 @@ TEST(SummaryTest, SaysHowManyGpusAreAvailableAndWhatTheOthersNeed) {
     "gpus": [{"index": 0, "state": "available"}, {"index": 1, "state": "needs a reset"},
              {"index": 2, "state": "fenced"}, {"index": 3, "state": "needs a reset"}],
     "unreadableGpus": [{"index": 2}, {"index": 4}]})"),
-            "5 GPUs, 1 available. GPUs 1, 3 need a reset. GPU 2 is fenced. GPU 4 is unreadable.");
+            "5 GPUs, 1 available. GPU 4 is unreadable. GPUs 1, 3 need a reset. GPU 2 is fenced.");
 }
 
 TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
@@ -32,8 +34,8 @@ TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
     "gpus": [{"index": 0, "state": "waiting for MPS"}, {"index": 1, "state": "waiting for MPS"}],
     "driver": {"releasedSince": "T"}, "conditions": [{"reason": "ConfigInvalid"}],
     "resources": [{"name": "r", "registration": {"registered": false}}]})"),
-            "2 GPUs, 0 available. All are waiting for MPS. The driver is released until `ndp "
-            "resume`. r is not registered at the kubelet. The configuration is invalid.");
+            "2 GPUs, 0 available. r is not registered at the kubelet. The driver is released until "
+            "`ndp resume`. The configuration is invalid. All are waiting for MPS.");
 }
 
 TEST(SummaryTest, SaysIfTheNodeDoesNotDoWhatIsConfigured) {
@@ -79,25 +81,86 @@ constexpr std::string_view kNode = R"({
   "resources": [{"name": "nvidia.com/gpu", "capacity": 2, "healthy": 1}]})";
 
 TEST(StatusTextTest, TheAnswerComesFirstThenATableThenWhatToDo) {
-  EXPECT_EQ(StatusText(TestReport(kNode), /*colour=*/false),
-            R"(3 GPUs, 2 available. GPU 1 needs a reset.
+  NodeReport node = TestReport(kNode);
+  node.node_name = "n1";
+  EXPECT_EQ(StatusText(node, {.width = 80}), R"(3 GPUs, 2 available. GPU 1 needs a reset.
+Node n1, 3 × H100 80GB HBM3
 
-GPU  MODEL           STATE                  OFFERED AS       PODS
-  0  H100 80GB HBM3  available              1 × gpu          default/train-0
-  1  H100 80GB HBM3  needs a reset (Xid79)  1 × gpu
-  3  H100 80GB HBM3  available              7 × mig-1g.10gb  team-a/a-pod-with-…
+GPU  STATE              OFFERED AS       PODS
+  0  available          1 × gpu          default/train-0
+  1  needs a reset      1 × gpu
+     (Xid79)
+  3  available          7 × mig-1g.10gb  team-a/a-pod-with-a-rather-long-name-0,
+                                         team-a/a-pod-with-a-rather-long-name-1
 
 GPU 1: XID 79: GPU has fallen off the bus (Xid79, 3 times, 3 minutes ago)
   next: when its pods are gone, reset the GPU: ndp release;
   nvidia-smi --gpu-reset -i 1; ndp resume
+
 nvidia.com/gpu: 2 devices, 1 Healthy
 
 recent changes:
   3 minutes ago  GPU 1: XID 79
   24 hours ago   Driver 580
 )");
-  const std::string on_terminal = StatusText(TestReport(kNode), /*colour=*/true);
-  EXPECT_THAT(on_terminal, HasSubstr("\x1b[31m  1  H100"));
+  EXPECT_THAT(StatusText(node), HasSubstr("long-name-0, team-a/a-pod-with-a-rather-long-name-1\n"));
+}
+
+TEST(StatusTextTest, BrokenDegradedAndFencedRowsDiffer) {
+  const NodeReport node = TestReport(R"({"gpus": [
+    {"index": 0, "state": "needs a reboot", "reason": "GpuLost", "fenced": true},
+    {"index": 1, "state": "available", "degraded": true}, {"index": 2, "state": "fenced"},
+    {"index": 3, "state": "fenced", "degraded": true}]})");
+  EXPECT_THAT(
+      StatusText(node, {.colour = true}),
+      AllOf(HasSubstr("[31m  0  needs a reboot (GpuLost, fenced)"), HasSubstr("[33m  1  degraded"),
+            HasSubstr("[36m  2  fenced"), HasSubstr("[33m  3  degraded (fenced)")));
+}
+
+TEST(StatusTextTest, GpusWithTheSameFaultShareItsTextButNotItsCommand) {
+  const NodeReport node = TestReport(R"({
+    "gpus": [{"index": 0, "uuid": "GPU-a", "state": "fenced"},
+             {"index": 1, "uuid": "GPU-b", "state": "needs a reset"},
+             {"index": 2, "uuid": "GPU-c", "state": "needs a reset"}],
+    "conditions": [
+      {"reason": "Fenced", "gpu": "GPU-a", "message": "f", "count": 1},
+      {"reason": "Xid48", "gpu": "GPU-b", "message": "m", "count": 1, "pods": ["u"],
+       "podNames": {"u": "ns/p"}, "nextStep": "end its pods: ndp reset GPU-b; or reboot"},
+      {"reason": "Xid48", "gpu": "GPU-c", "message": "m", "count": 1,
+       "nextStep": "end its pods: ndp reset GPU-c; or reboot"}]})");
+  EXPECT_THAT(StatusText(node), HasSubstr(R"(
+GPUs 1, 2: m (Xid48)
+  next: end its pods: ndp reset <GPU>; or reboot
+    ndp reset GPU-b  # GPU 1
+    ndp reset GPU-c  # GPU 2
+  pods: ns/p
+
+GPU 0: f (Fenced)
+)"));
+}
+
+TEST(StatusTextTest, SharesAreShownWithTheirLimitsAndClaims) {
+  const NodeReport node = TestReport(R"({"gpus": [
+    {"index": 0, "uuid": "GPU-a", "sharing": [{"strategy": "mps", "replicas": 4,
+                                               "memoryLimitMiB": 3072, "computePercent": 25}]},
+    {"index": 1, "uuid": "GPU-b", "memoryMiB": 81559, "memoryShares": "counted", "claimMemory": [
+      {"claim": "ns/a", "memoryMiB": 51200, "pods": ["ns/p"]}, {"claim": "ns/b", "memoryMiB": 512}]}]})");
+  EXPECT_THAT(
+      StatusText(node),
+      AllOf(HasSubstr("4 shares, MPS, 3 GiB and 25% compute each"),
+            HasSubstr("by memory, 29.1 GiB unclaimed (not enforced)"),
+            HasSubstr(
+                "CLAIM  GPU  MEMORY   PODS\nns/a     1  50 GiB   ns/p\nns/b     1  512 MiB\n")));
+  EXPECT_THAT(GpuText(node, node.gpus[1], ""), HasSubstr("claimed    50 GiB by ns/a"));
+}
+
+TEST(StatusTextTest, ADraDriverIsNotCalledRegistered) {
+  const NodeReport node = TestReport(R"({"usesDra": true, "resources": [
+    {"name": "a", "registration": {"registered": false}},
+    {"name": "b", "registration": {"registered": false}}]})");
+  EXPECT_THAT(Summary(node),
+              testing::EndsWith("available. The kubelet has not accepted the DRA driver."));
+  EXPECT_THAT(StatusText(node), testing::Not(HasSubstr("registered")));
 }
 
 TEST(StatusTextTest, ConditionsOfManyDevicesAreCounted) {
@@ -105,9 +168,8 @@ TEST(StatusTextTest, ConditionsOfManyDevicesAreCounted) {
     "conditions": [
       {"reason": "HeldByPod", "gpu": "GPU-a", "resource": "r", "message": "m", "count": 1},
       {"reason": "HeldByPod", "gpu": "GPU-b", "resource": "r", "message": "m", "count": 1}],
-    "resources": [{"name": "r", "capacity": 2, "healthy": 0}]})"),
-                                      false);
-  EXPECT_THAT(text, HasSubstr("r: 2 devices, 0 Healthy\nr: m (HeldByPod, 2 devices)"));
+    "resources": [{"name": "r", "capacity": 2, "healthy": 0}]})"));
+  EXPECT_THAT(text, HasSubstr("r: m (HeldByPod, 2 devices)\n\nr: 2 devices, 0 Healthy\n"));
 }
 
 TEST(StatusTextTest, NothingIsLeftOut) {
@@ -118,8 +180,7 @@ TEST(StatusTextTest, NothingIsLeftOut) {
                    {"reason": "OtherPlugin", "resource": "r", "message": "m", "count": 1},
                    {"reason": "ConfigInvalid", "message": "no", "count": 1}],
     "resources": [{"name": "s", "capacity": 3, "healthy": 0, "unhealthy": {"HeldByPod": 3},
-                   "registration": {"registered": false, "lastError": "refused"}}]})"),
-                                      false);
+                   "registration": {"registered": false, "lastError": "refused"}}]})"));
   EXPECT_THAT(text, AllOf(HasSubstr("GPU-gone: m (GpuMissing)"), HasSubstr("r: m (OtherPlugin)"),
                           HasSubstr("node: no (ConfigInvalid)"), HasSubstr("driver: released T"),
                           HasSubstr("s: 3 devices, 0 Healthy, not registered at the kubelet: "),
@@ -158,7 +219,7 @@ TEST(StatusTextTest, ACommandStaysInOneLine) {
 TEST(StatusTextTest, ALongAgeDoesNotTouchItsChange) {
   NodeReport node = TestReport(kNode);
   node.recent_changes[1].time = "2026-01-02T03:08:20Z";
-  EXPECT_THAT(StatusText(node, false), HasSubstr("100 seconds ago Driver 580"));
+  EXPECT_THAT(StatusText(node), HasSubstr("100 seconds ago Driver 580"));
 }
 
 TEST(StatusTextTest, ControlCharactersAreEscaped) {
@@ -167,7 +228,7 @@ TEST(StatusTextTest, ControlCharactersAreEscaped) {
   gpu.pods = {"\x1b[2J"};
   gpu.name = gpu.reason = node.summary = node.driver.version = node.links[0][1] = gpu.pods[0];
   node.conditions[0].message = node.recent_changes[0].text = node.resources[0].name = gpu.pods[0];
-  EXPECT_THAT(StatusText(node, false) + GpuText(node, gpu, gpu.name) + TopologyText(node),
+  EXPECT_THAT(StatusText(node) + GpuText(node, gpu, gpu.name) + TopologyText(node),
               AllOf(testing::Not(HasSubstr("\x1b")), HasSubstr("\\x1b[2J")));
 }
 

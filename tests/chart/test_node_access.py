@@ -62,6 +62,11 @@ def test_pod_names_can_be_left_out():
     assert env(Release({"devicePlugin": {"hidePodNames": True}}).pod())["HIDE_POD_NAMES"] == "true"
 
 
+def test_the_plugin_knows_the_name_of_its_node():
+    plugin = Release({"runtimeClassName": "nvidia"}).pod()["containers"][0]
+    assert {"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}} in plugin["env"]
+
+
 def test_dcgm_metrics_get_the_name_of_the_node_and_no_privilege():
     pod = Release({"runtimeClassName": "nvidia", "devicePlugin": {"dcgmMetrics": True}}).pod()
     plugin = pod["containers"][0]

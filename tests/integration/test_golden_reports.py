@@ -18,6 +18,8 @@ GAUGES = r"(?m)^(?:# TYPE )?ndp_(?:devices\w*|registered|conditions|gpu_pods|gpu
 
 def start(node, config):
     (node.dir / "agent").mkdir()
+    (node.root / "etc").mkdir(exist_ok=True)
+    (node.root / "etc/hostname").write_text("n1\n")
     node.start_kubelet()
     plugin = node.start_plugin(f"--agent-dir={node.dir / 'agent'}", config=CONFIG | config)
     eventually(lambda: plugin.status()["driver"]["linksRead"] and plugin.get("/readyz")[0] == 200, "it is ready")
@@ -68,7 +70,7 @@ def outputs(node, plugin):
 
     def text(*args):
         shown = node.ndp(*args).split("\nrecent changes:")[0]
-        shown = re.sub(r"\n  (?=[^\s\d])(?!next:)", " ", shown)  # the length of a time moves the line breaks
+        shown = re.sub(r"\n  (?=[^\s\d])(?!next:|pods:)", " ", shown)  # the length of a time moves the line breaks
         shown = re.sub(r"(?m)^processes .*\n(?: .*\n)*", "", shown)
         return f"$ ndp {' '.join(args)}\n" + re.sub(r"just\s+now|\d+\s+seconds\s+ago", "AGO", stable(shown))
 

@@ -1,7 +1,11 @@
 """Commands that inspect a node: ndp status, topology and doctor."""
 
+import contextlib
 import json
+import os
+import socket
 import subprocess
+import termios
 
 import pytest
 from simnode import BIN, LASTING, eventually
@@ -12,6 +16,51 @@ def doctor(node, *args):
         [str(BIN / "ndp"), "doctor", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}",
          f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
         capture_output=True, text=True, timeout=60, check=False)  # fmt: skip
+
+
+def on_terminal(node, columns):
+    """What `ndp status` prints on a terminal of this width."""
+    ours, its = os.openpty()
+    termios.tcsetwinsize(its, (50, columns))
+    with subprocess.Popen([BIN / "ndp", "status", f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}"], stdout=its,
+                          env=os.environ | {"NO_COLOR": "1"}):
+        os.close(its)
+        shown = b""
+        with contextlib.suppress(OSError):  # that is how a terminal ends
+            while part := os.read(ours, 4096):
+                shown += part
+    os.close(ours)
+    return shown.decode()
+
+
+@pytest.mark.parametrize(("args", "says"), [
+    ("stauts", "did you mean `ndp status`?"), ("fence 5", "did you mean `ndp health fence`?"),
+    ("help rest", "did you mean `ndp reset`?"), ("config dif x", "did you mean `ndp config diff`?"),
+    ("reset 5 --dryrun", "did you mean --dry-run?"), ("help reset", "--dry-run"), ("help health fence", "--reason")])
+def test_a_mistyped_command_gets_a_suggestion(args, says):
+    done = subprocess.run([BIN / "ndp", *args.split()], capture_output=True, text=True, timeout=60, check=False)
+    assert says in done.stdout + done.stderr
+    assert done.returncode == (2 if "did you mean" in says else 0)
+
+
+def test_the_node_is_named_and_usual_spellings_work(node):
+    sharing = {"timeSlicing": {"resources": [{"name": "nvidia.com/gpu", "replicas": 2, "memoryLimit": "3G"}]}}
+    plugin = node.serve("pcie-t4", 6, config=LASTING | {"sharing": sharing, "devices": {"exclude": ["GPU3"]}})
+    assert f"\nNode {socket.gethostname().lower()}, 4 × T4\n" in node.ndp("status")
+    assert "2 shares, time-slicing, 2861 MiB each (not enforced)" in node.ndp("status", "GPU0")
+    assert node.uuid(2) in node.ndp("health", "fence", "gpu2", "--reason=ticket", "--for=2d")
+    assert "GPU 1: " in node.ndp("reset", "GPU1", "--cancel", ok=False)
+    node.sim("gpu --gpu GPU2 --state lost")
+    eventually(lambda: "GPU 2 needs a reboot (fenced)." in plugin.status()["summary"], "the fence hides nothing")
+    shown = node.ndp("status")
+    assert shown.index("reboot the node") < shown.index("ndp health unfence 2")
+    assert plugin.status()["gpus"][2]["fenced"]
+
+    plugin.stop()
+    (node.root / "etc").mkdir(exist_ok=True)
+    (node.root / "etc/hostname").write_text("Of-The-Node\n")
+    plugin = node.start_plugin()
+    eventually(lambda: plugin.status().get("nodeName") == "of-the-node", "a pod reads the name of its host")
 
 
 def test_a_broken_gpu_is_named_with_its_remedy(node):
@@ -91,7 +140,7 @@ def test_a_gpu_is_not_mistaken_for_the_one_that_has_its_index_now(node):
     node.sim("gpu", "--gpu", "1", "--remove")
     eventually(lambda: [gpu["index"] for gpu in plugin.status()["gpus"]].count(1) == 2, "the others move up")
     assert f"GPU 1 ({gone['pciBusId']}) " in plugin.status()["summary"]
-    assert f"\n  1 ({gone['pciBusId']})  H100" in node.ndp("status")
+    assert f"\n  1 ({gone['pciBusId']})  needs a reboot" in node.ndp("status")
     assert "-i 1;" not in json.dumps(plugin.conditions()), "that would reset a healthy GPU"
     assert gone["pciBusId"] in node.ndp("status", "1", ok=False)
     assert "recent changes" not in node.ndp("status", node.uuid(2))
@@ -118,8 +167,13 @@ def test_mig_devices_and_shares(node):
         "failRequestsGreaterThanOne": True, "resources": [{"name": "nvidia.com/gpu", "replicas": 2}]}}})  # fmt: skip
     node.wait_for("nvidia.com/mig-2g.10gb", allocatable=1)
     (device,) = node.allocate(1, "nvidia.com/mig-2g.10gb", pod="inference-server-7d9f8b6c5")["devices"]
-    eventually(lambda: "inference" in node.ndp("status"), "the pod is shown", pause=0.1)
-    assert max(map(len, node.ndp("status").splitlines())) <= 80
+    eventually(lambda: "default/inference" in node.ndp("status"), "the pod is shown", pause=0.1)
+    assert "2 shares, time-slicing" in node.ndp("status") and "…" not in node.ndp("status")
+    for columns in (80, 200):
+        lines = on_terminal(node, columns).splitlines()
+        assert max(map(len, lines)) <= columns
+        assert any(line.endswith(" default/inference-server-7d9f8b6c5") for line in lines), lines
+        assert ("POWER" in lines[3]) == (columns == 200)
     assert "2g.10gb: inference" in node.ndp("status", device).replace("default/", "")
     assert "would get GPU 0:" in node.ndp("topology", "--request=1", "--resource=mig-1g.5gb")
     assert "would be rejected" in node.ndp("topology", "--request=2", ok=False)

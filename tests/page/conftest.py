@@ -1,9 +1,11 @@
 """Fixtures of the tests of the status page: a simulated node (see ../integration/simnode.py) and a browser."""
 
+import json
 import pathlib
 import shutil
 import socket
 import sys
+import urllib.request
 
 import pytest
 from selenium import webdriver
@@ -46,6 +48,7 @@ def serve(node, browser):
         node.start_kubelet()
         started = node.start_plugin(f"--listen-address=127.0.0.1:{port}", listen=False, **plugin)
         started.url = f"http://127.0.0.1:{port}/"
+        started.status = lambda: json.load(urllib.request.urlopen(started.url + "status.json"))
         node.wait_for(resource, capacity=capacity, allocatable=capacity)
         node.await_events()
         browser.get(started.url)

@@ -23,11 +23,12 @@ def problems(browser):
 
 
 def test_a_fault_appears_live_and_says_what_to_do(node, serve, browser):
-    plugin = serve(config=LASTING)
+    plugin = serve(config=LASTING, env={"NODE_NAME": "gpu-17"})
+    assert text(browser, "#node") == "gpu-17"
     assert text(browser, "h1") == "8 GPUs, 8 available."
     assert "NUMA node 1" in text(browser)
     node.allocate(2, pod="trainer-0")
-    eventually(lambda: text(browser).count("trainer-0") == 4, "its two GPUs and their use name the pod", pause=0.2)
+    eventually(lambda: text(browser).count("trainer-0") == 2, "its two GPUs name the pod", pause=0.2)
     eventually(lambda: len(browser.find_elements(By.CSS_SELECTOR, "svg path")) == 28, "each pair of GPUs is linked",
                pause=0.2)
 
@@ -37,7 +38,7 @@ def test_a_fault_appears_live_and_says_what_to_do(node, serve, browser):
     node.xid(5, 48)
     eventually(lambda: "GPU 5 needs a reset." in text(browser, "h1"), "the fault appears", pause=0.2)
     assert "XID 48" in text(browser, "#g5"), "its details are still open"
-    assert browser.title == "8 GPUs, 7 available. GPU 5 needs a reset."
+    assert browser.title == "gpu-17: 8 GPUs, 7 available. GPU 5 needs a reset."
     browser.switch_to.active_element.send_keys(Keys.ESCAPE)
     assert not browser.find_element(By.ID, "g5").is_displayed()
     assert browser.switch_to.active_element == tile
@@ -72,10 +73,47 @@ def test_everybody_can_use_it(node, serve, browser):
     browser.set_window_size(1280, 900)
 
 
+def test_many_faults_keep_the_headline_short_and_their_commands_can_be_copied(node, serve, browser):
+    plugin = serve(config=LASTING)
+    eventually(lambda: plugin.status().get("links"), "the links are read")
+    node.sim("set --gpu 0 --load 97 --nvlinks-down 6")
+    node.xid(5, 48)
+    node.xid(6, 48)
+    for gpu in (5, 6):
+        plugin.until_unhealthy(node.uuid(gpu), "Xid48")
+        plugin.until_unhealthy(node.uuid(gpu), "RecoveryAction")
+    node.sim("gpu --gpu 7 --state lost")
+    node.ndp("health", "fence", "7", "--reason=ticket \u202e1174")
+    node.ndp("health", "fence", "1", "--reason=slow")
+    head = ("8 GPUs, 4 available. GPU 7 needs a reboot (fenced). "
+            "GPUs 5, 6 need a reset. GPU 0 is degraded. GPU 1 is fenced.")
+    eventually(lambda: plugin.status()["summary"] == head, "the plugin has seen all of it")
+    browser.get(plugin.url)
+    assert text(browser, "h1") == "8 GPUs, 4 available.\nGPU 7 needs a reboot (fenced)."
+    assert head in " ".join(text(browser).split())
+    assert len(browser.find_elements(By.CSS_SELECTOR, ":not(.panel)>.todo>li")) == 4, "GPUs 5 and 6 share a box"
+    assert text(browser, ".todo li").startswith("GPU 7 ") and r"ticket \u202e1174" in text(browser, ".todo li")
+    assert browser.find_element(By.CSS_SELECTOR, "#t0 meter").get_attribute("value") == "97"
+    dashes = [browser.find_element(By.CSS_SELECTOR, f".l3.l{other}").value_of_css_property("stroke-dasharray")
+              for other in (0, 2, 7)]
+    assert len(set(dashes)) == 3, "links to a degraded, a healthy and a lost GPU"
+
+    browser.execute_cdp_cmd("Browser.grantPermissions", {"permissions": ["clipboardReadWrite"]})
+    browser.execute_script("window.clipboard = navigator.clipboard")
+    for gpu in (5, 6):
+        command = f"ndp reset {node.uuid(gpu)}"
+        browser.find_element(By.CSS_SELECTOR, f":not(.panel)>.todo [aria-label='Copy {command}']").click()
+        eventually(lambda command=command: command == browser.execute_async_script(
+            "clipboard.readText().then(arguments[0])"), "it is copied")
+        # The second time as on a node's address, for which browsers have no clipboard.
+        browser.execute_script("Object.defineProperty(navigator, 'clipboard', {configurable: true})")
+
+
 def test_without_scripts_it_has_the_same_facts(node, serve, browser):
     plugin = serve(config={"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}}, capacity=32)
     node.allocate(3, pod="shared")
     with_script = eventually(lambda: "of 4 in use" in text(browser) and text(browser), "shares are counted", pause=0.2)
+    assert "4 shares, time-slicing" in text(browser, "#t0")
     assert "sharing" in with_script and "file: sharing (line" in with_script
     browser.execute_cdp_cmd("Emulation.setScriptExecutionDisabled", {"value": True})
     browser.get(plugin.url)

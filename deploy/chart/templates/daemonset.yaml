@@ -89,7 +89,7 @@ spec:
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         env:
           {{- include "ndp.env" (list . dict) | trim | nindent 8 }}
-        {{- if and .Values.devicePlugin.dcgmMetrics (not .Values.devicePlugin.env.NODE_NAME) }}
+        {{- if and $plugin (not .Values.devicePlugin.env.NODE_NAME) }}
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         {{- end }}
         {{- if $plugin }}

@@ -1,0 +1,237 @@
+#include "status/problems.h"
+
+#include <algorithm>
+#include <chrono>
+#include <tuple>
+
+#include "base/ids.h"
+#include "base/text.h"
+#include "status/summary.h"
+
+namespace ndp::status {
+namespace {
+
+constexpr std::string_view kAnyGpu = "<GPU>";
+
+// The length of the command that `text` begins with; 0 if there is none. "ndp tries again" is not
+// a command.
+std::size_t CommandLength(std::string_view text) {
+  for (const std::string_view command : {"ndp reset", "ndp health clear", "ndp health unfence",
+                                         "ndp release", "ndp resume", "ndp doctor"}) {
+    if (!text.starts_with(command)) continue;
+    const std::string_view rest = text.substr(command.size());
+    if (rest.empty() || std::string_view(";,.").contains(rest[0])) return command.size();
+    if (rest[0] != ' ') return 0;
+    std::string_view word = rest.substr(1, rest.find_first_of(" ;,", 1) - 1);
+    if (word.ends_with('.')) word.remove_suffix(1);
+    const bool is_gpu =
+        ParseUnsigned(word) || IsOwnIdForm(word) || NormalizePciBusId(word) || word == kAnyGpu;
+    return command.size() + (is_gpu ? word.size() + 1 : 0);
+  }
+  return 0;
+}
+
+// A step with "<GPU>" in place of its own GPU, so that it equals the same step of other GPUs.
+struct GeneralStep {
+  std::string text;
+  std::string command;  // the first one that named the GPU
+};
+GeneralStep Generalize(const ConditionReport& condition) {
+  GeneralStep step{.text = condition.next_step};
+  const std::string_view text = condition.next_step;
+  const std::vector<TextPart> parts = SplitCode(text);
+  // From the end, so that earlier positions stay valid.
+  for (auto part = parts.rbegin(); part != parts.rend(); ++part) {
+    if (!part->code || !part->text.starts_with("ndp ")) continue;
+    const std::string_view gpu = Split(part->text, ' ').back();
+    if (gpu.empty() || (gpu != condition.target.gpu && gpu != NumberText(condition.index)))
+      continue;
+    step.text.replace(static_cast<std::size_t>(gpu.data() - text.data()), gpu.size(), kAnyGpu);
+    step.command = part->text;
+  }
+  return step;
+}
+
+// The conditions of one GPU, of one resource or of the node.
+struct Subject {
+  std::string name;
+  bool is_gpu = false;
+  int rank = 0;
+  Tone tone = Tone::kWarn;
+  std::vector<Problem::Line> lines;
+};
+
+bool SaysTheSame(const ConditionReport& a, const ConditionReport& b) {
+  return a.reason == b.reason && a.message == b.message;
+}
+
+void AddPods(const ConditionReport& condition, Problem::Line& line) {
+  if (!condition.next_step.contains("pod")) return;
+  for (const std::string& uid : condition.pods) {
+    const auto named = condition.pod_names.find(uid);
+    const std::string& name = named == condition.pod_names.end() ? uid : named->second;
+    if (std::ranges::count(line.pods, name) == 0) line.pods.push_back(name);
+  }
+}
+
+Tone ToneOfCondition(const Condition& condition) {
+  if (condition.reason == Reason::kFenced) return Tone::kOff;
+  return condition.blocks && condition.cause == Cause::kFault ? Tone::kBad : Tone::kWarn;
+}
+
+bool Concerns(const Condition& condition, const GpuReport& gpu) {
+  const Target& target = condition.target;
+  if (!target.gpu.empty()) return target.gpu == gpu.uuid;
+  return condition.blocks && (target.resource.empty() || gpu.offered.contains(target.resource));
+}
+
+std::vector<Subject> SubjectsOf(const NodeReport& node, const GpuReport* only) {
+  std::vector<const ConditionReport*> conditions;
+  for (const ConditionReport& each : node.conditions) {
+    if (only == nullptr || Concerns(each, *only)) conditions.push_back(&each);
+  }
+  std::ranges::stable_sort(conditions, {}, [](const ConditionReport* each) {
+    return std::tuple(each->index, each->reason == Reason::kFenced, !each->blocks,
+                      -static_cast<int>(each->remedy));
+  });
+  std::vector<Subject> subjects;
+  for (const ConditionReport* condition : conditions) {
+    const Target& target = condition->target;
+    const auto gpu = target.gpu.empty()
+                         ? node.gpus.end()
+                         : std::ranges::find(node.gpus, target.gpu, &GpuReport::uuid);
+    const auto index = gpu == node.gpus.end() ? condition->index : gpu->index;
+    const std::string name = index                     ? GpuName(node, *index, target.gpu)
+                             : target.resource.empty() ? target.gpu
+                                                       : target.resource;
+    const int rank = gpu == node.gpus.end() ? RankOf(*condition) : RankOf(*gpu);
+    // The conditions of the node have little to do with each other.
+    auto at = std::ranges::find_if(subjects, [&](const Subject& each) {
+      return each.name == name &&
+             (!name.empty() || each.lines.front().condition->reason == condition->reason);
+    });
+    if (at == subjects.end()) {
+      at = subjects.insert(at, {name, index.has_value(), rank, Tone::kOff, {}});
+    }
+    at->rank = std::min(at->rank, rank);
+    at->tone = std::max(at->tone, ToneOfCondition(*condition));
+    auto line = std::ranges::find_if(
+        at->lines, [&](const auto& each) { return SaysTheSame(*each.condition, *condition); });
+    if (line == at->lines.end())
+      line = at->lines.insert(line, {.condition = condition, .devices = 0});
+    ++line->devices;
+    AddPods(*condition, *line);
+  }
+  std::ranges::stable_sort(subjects, {}, [](const Subject& each) {
+    return std::pair(each.rank, -static_cast<int>(each.tone));
+  });
+  return subjects;
+}
+
+bool AreAlike(const Subject& a, const Subject& b) {
+  return a.is_gpu && b.is_gpu &&
+         std::ranges::equal(a.lines, b.lines, [](const auto& one, const auto& other) {
+           return SaysTheSame(*one.condition, *other.condition) &&
+                  Generalize(*one.condition).text == Generalize(*other.condition).text;
+         });
+}
+
+Problem Merge(const std::vector<const Subject*>& alike) {
+  const Subject& first = *alike.front();
+  std::vector<std::string> names;
+  names.reserve(alike.size());
+  for (const Subject* each : alike) names.push_back(each->name);
+  Problem problem{first.is_gpu ? GpusText(names) : first.name, first.tone, first.lines};
+  for (std::size_t i = 0; i < problem.lines.size(); ++i) {
+    Problem::Line& line = problem.lines[i];
+    const ConditionReport& condition = *line.condition;
+    // Several faults often need the same reset. A repair makes a milder one needless, and the
+    // advice for a warning can wait until after it.
+    const bool can_wait = !condition.blocks || condition.remedy != Remedy::kNone;
+    const bool told = std::any_of(&problem.lines.front(), &line, [&](const Problem::Line& earlier) {
+      const Condition& before = *earlier.condition;
+      return before.next_step.starts_with(condition.next_step) ||
+             (can_wait && before.blocks && !earlier.step.empty() &&
+              before.remedy > std::max(condition.remedy, Remedy::kWait));
+    });
+    if (told || condition.next_step.empty()) {
+      line.pods.clear();
+      continue;
+    }
+    line.step = alike.size() == 1 ? condition.next_step : Generalize(condition).text;
+    for (std::size_t n = 0; alike.size() > 1 && n < alike.size(); ++n) {
+      const Problem::Line& its = alike[n]->lines[i];
+      const std::string command = Generalize(*its.condition).command;
+      if (!command.empty()) line.commands.push_back({names[n], command});
+      line.devices = std::max(line.devices, its.devices);
+      for (const std::string& pod : its.pods) {
+        if (std::ranges::count(line.pods, pod) == 0) line.pods.push_back(pod);
+      }
+    }
+  }
+  return problem;
+}
+
+}  // namespace
+
+std::vector<Problem> ProblemsOf(const NodeReport& node, const GpuReport* gpu) {
+  const std::vector<Subject> subjects = SubjectsOf(node, gpu);
+  std::vector<std::vector<const Subject*>> groups;
+  for (const Subject& subject : subjects) {
+    auto group = std::ranges::find_if(
+        groups, [&](const auto& each) { return AreAlike(*each.front(), subject); });
+    if (group == groups.end()) group = groups.emplace(group);
+    group->push_back(&subject);
+  }
+  std::vector<Problem> problems;
+  problems.reserve(groups.size());
+  for (const auto& group : groups) problems.push_back(Merge(group));
+  return problems;
+}
+
+std::vector<TextPart> SplitCode(std::string_view text) {
+  std::vector<TextPart> parts;
+  std::size_t plain = 0;  // where the text before the next code begins
+  for (std::size_t at = 0; at < text.size();) {
+    const std::size_t closing = text[at] == '`' ? text.find('`', at + 1) : std::string_view::npos;
+    const bool quoted = closing != std::string_view::npos;
+    const bool begins_word = at == 0 || text[at - 1] == ' ';
+    const std::size_t length =
+        quoted ? closing + 1 - at : (begins_word ? CommandLength(text.substr(at)) : 0);
+    if (length == 0) {
+      ++at;
+      continue;
+    }
+    parts.push_back({text.substr(plain, at - plain)});
+    parts.push_back({quoted ? text.substr(at + 1, length - 2) : text.substr(at, length), true});
+    plain = at += length;
+  }
+  parts.push_back({text.substr(plain)});
+  return parts;
+}
+
+std::vector<MergedChange> ChangesOf(const NodeReport& node, std::string_view uuid) {
+  std::vector<MergedChange> merged;
+  for (const report::Change& change : node.recent_changes) {
+    if (!uuid.empty() && change.gpu != uuid) continue;
+    if (!change.index) {
+      merged.push_back({.change = &change});
+      continue;
+    }
+    const std::string name = GpuName(node, *change.index, change.gpu);
+    auto same = std::ranges::find_if(merged, [&](const MergedChange& each) {
+      if (each.gpus.empty() || each.change->text != change.text) return false;
+      const auto newer = ParseWallTime(each.change->time);
+      const auto older = ParseWallTime(change.time);
+      return newer && older && *newer - *older < std::chrono::seconds(10) &&
+             std::ranges::count(each.gpus, name) == 0;
+    });
+    if (same == merged.end()) same = merged.insert(same, {.change = &change});
+    same->gpus.push_back(name);
+    std::ranges::sort(same->gpus, {},
+                      [](const auto& each) { return std::pair(each.size(), each); });
+  }
+  return merged;
+}
+
+}  // namespace ndp::status

@@ -1,0 +1,196 @@
+#include "status/summary.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <map>
+
+#include "base/text.h"
+
+namespace ndp::status {
+namespace {
+
+// Conditions that block no device, but that the headline must not leave out.
+struct NodeNotice {
+  Reason::Id reason;
+  std::string_view text;
+  Tone tone;
+};
+constexpr NodeNotice kNodeNotices[] = {
+    {Reason::kOtherPlugin, "Another device plugin runs on this node.", Tone::kWarn},
+    {Reason::kDraUnavailable, "DRA cannot be used.", Tone::kWarn},
+    {Reason::kNoCdiInRuntime, "DRA needs CDI in the container runtime.", Tone::kWarn},
+    {Reason::kSlicesNotPublished, "The scheduler does not have the present devices.", Tone::kBad},
+    {Reason::kConfigInvalid, "The configuration is invalid.", Tone::kBad},
+    {Reason::kMigModeIgnored, "GPUs in MIG mode are offered whole, and pods cannot use them.",
+     Tone::kBad},
+    {Reason::kMigLayoutRefused, "The MIG layout is refused.", Tone::kWarn},
+    {Reason::kMigManagerRuns, "The MIG layout is left to NVIDIA's MIG manager.", Tone::kWarn},
+    {Reason::kMemoryLimitNotEnforced, "Memory limits are not enforced.", Tone::kWarn},
+    {Reason::kNoMemoryShares, "The cluster cannot share GPUs by memory.", Tone::kWarn},
+    {Reason::kMpsLimitRefused, "MPS has refused a limit.", Tone::kWarn}};
+
+// The worst first. Ranks leave gaps for what is not the state of a GPU.
+constexpr GpuState kWorstFirst[] = {
+    GpuState::kNeedsReplacement, GpuState::kNeedsReboot,     GpuState::kMissing,
+    GpuState::kNeedsBusReset,    GpuState::kHangs,           GpuState::kUnreadable,
+    GpuState::kNeedsReset,       GpuState::kTooHot,          GpuState::kUnhealthy,
+    GpuState::kWaitingForDriver, GpuState::kWaitingForMps,   GpuState::kRecovering,
+    GpuState::kPartlyAvailable,  GpuState::kWaitingForReset, GpuState::kWaitingForPod,
+    GpuState::kInMaintenance,    GpuState::kAvailable,       GpuState::kFenced,
+    GpuState::kNotOffered,       GpuState::kExcluded};
+
+constexpr int RankOfState(GpuState state) {
+  return 2 + 2 * static_cast<int>(std::ranges::find(kWorstFirst, state) - kWorstFirst);
+}
+constexpr int kStopsAllGpus = 0;
+constexpr int kNodeFailure = RankOfState(GpuState::kUnhealthy) + 1;
+constexpr int kNodeWarning = RankOfState(GpuState::kAvailable) + 1;
+
+// "`ndp resume`", or "2026-01-02 03:10:00 UTC"
+std::string ReleaseEnd(const report::DriverReport& driver) {
+  if (driver.released_until.empty()) return "`ndp resume`";
+  std::string time = driver.released_until.substr(0, driver.released_until.find_first_of(".Z"));
+  std::ranges::replace(time, 'T', ' ');
+  return time + " UTC";
+}
+
+void AddGpuFindings(const NodeReport& node, std::vector<Finding>& findings) {
+  const std::vector<GpuReport> gpus = AllGpus(node);
+  const std::vector<std::string> unlisted = UnlistedGpus(node);
+  struct Alike {
+    GpuReport first;
+    std::vector<std::string> names;
+  };
+  std::map<std::string, Alike> by_state;
+  const auto note = [&](const GpuReport& gpu) {
+    Alike& alike = by_state.try_emplace(StateWords(gpu), Alike{gpu, {}}).first->second;
+    alike.names.push_back(GpuName(node, gpu.index, gpu.uuid));
+  };
+  for (GpuReport gpu : gpus) {
+    if (ToneOf(gpu) != Tone::kGood) note(gpu);
+    if (gpu.degraded && gpu.state == GpuState::kPartlyAvailable) {
+      gpu.state = GpuState::kAvailable;
+      note(gpu);
+    }
+  }
+  for (const auto& [state, alike] : by_state) {
+    constexpr std::size_t kMostNames = 12;  // characters
+    const std::size_t count = alike.names.size();
+    const std::string predicate = " " + Predicate(alike.first, count > 1) + ".";
+    const bool all = count > 1 && count == gpus.size() + unlisted.size();
+    const std::string text = (all ? "All" : GpusText(alike.names)) + predicate;
+    const bool is_long = !all && count > 1 && Join(alike.names, ", ").size() > kMostNames;
+    findings.push_back({text, is_long ? fmt::format("{} GPUs{}", count, predicate) : text,
+                        RankOf(alike.first), ToneOf(alike.first)});
+  }
+  for (const std::string& address : unlisted) {
+    const std::string text = fmt::format("GPU {} is missing.", address);
+    findings.push_back({text, text, RankOfState(GpuState::kMissing), Tone::kBad});
+  }
+}
+
+}  // namespace
+
+int RankOf(const GpuReport& gpu) {
+  return RankOfState(gpu.degraded && gpu.state == GpuState::kFenced ? GpuState::kAvailable
+                                                                    : gpu.state);
+}
+
+int RankOf(const Condition& condition) {
+  const Reason& reason = condition.reason;
+  if (reason == Reason::kFenced) return RankOfState(GpuState::kFenced);
+  if (reason == Reason::kGpuMissing) return RankOfState(GpuState::kMissing);
+  if (reason == Reason::kSlicesNotPublished || reason == Reason::kNvSwitchError ||
+      (condition.is_fault() && condition.target == Target{})) {
+    return kStopsAllGpus;
+  }
+  const auto* notice = std::ranges::find(kNodeNotices, reason.id(), &NodeNotice::reason);
+  const bool bad = notice != std::end(kNodeNotices) && notice->tone == Tone::kBad;
+  return bad || condition.is_fault() ? kNodeFailure : kNodeWarning;
+}
+
+std::string CountSentence(const NodeReport& node) {
+  const std::vector<GpuReport> gpus = AllGpus(node);
+  const std::vector<std::string> unlisted = UnlistedGpus(node);
+  const std::size_t total = gpus.size() + unlisted.size();
+  const auto available = std::ssize(gpus) - std::ranges::count(gpus, report::Availability::kNone,
+                                                               &GpuReport::availability);
+  std::string out = fmt::format("{} GPU{}, {} available.", total, total == 1 ? "" : "s", available);
+  const report::DriverReport& driver = node.driver;
+  const std::vector<report::ResourceReport>& resources = node.resources;
+  if (total == 0 && !resources.empty()) {  // on Tegra and WSL, one device stands for all GPUs
+    out = fmt::format("All GPUs are one device, {}.", resources.front().healthy == 0
+                                                          ? "which is not available"
+                                                          : "which is available");
+  } else if (total == 0) {
+    const bool is_starting = driver.platform == "unknown" && driver.error.empty();
+    out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
+  }
+  if (total > 1 && (driver.platform == "tegra" || driver.platform == "wsl")) {
+    out += " They are offered as one device.";
+  }
+  return out;
+}
+
+std::vector<Finding> Findings(const NodeReport& node) {
+  std::vector<Finding> findings;
+  const auto add = [&findings](const std::string& text, int rank, Tone tone) {
+    findings.push_back({text, text, rank, tone});
+  };
+  const report::DriverReport& driver = node.driver;
+  if (!driver.released_since.empty()) {
+    add(fmt::format("The driver is released until {}.", ReleaseEnd(driver)), kNodeFailure,
+        Tone::kWarn);
+  } else if (!driver.error.empty() || node.HasCondition(Reason::kDriverUnavailable)) {
+    add("The driver cannot be used.", kStopsAllGpus, Tone::kBad);
+  }
+  for (const report::ResourceReport& resource : node.resources) {
+    if (resource.registration.registered != false) continue;
+    add(node.uses_dra ? "The kubelet has not accepted the DRA driver."
+                      : fmt::format("{} is not registered at the kubelet.", resource.name),
+        kStopsAllGpus, Tone::kBad);
+    if (node.uses_dra) break;
+  }
+  if (node.HasCondition(Reason::kNvSwitchError)) {
+    add("An NVSwitch had a fatal error.", kStopsAllGpus, Tone::kBad);
+  }
+  AddGpuFindings(node, findings);
+  for (const NodeNotice& each : kNodeNotices) {
+    if (const Condition* condition = node.FindCondition(each.reason)) {
+      add(std::string(each.text), RankOf(*condition), each.tone);
+    }
+  }
+  std::ranges::stable_sort(findings, {}, &Finding::rank);
+  return findings;
+}
+
+std::string Summary(const NodeReport& node) {
+  std::string out = CountSentence(node);
+  for (const Finding& finding : Findings(node)) out.append(" ").append(finding.text);
+  return out;
+}
+
+Tone NodeTone(const NodeReport& node) {
+  if (node.HasCondition(Reason::kDriverUnavailable)) return Tone::kBad;
+  bool has_healthy = false;
+  for (const report::ResourceReport& resource : node.resources) {
+    if (resource.registration.registered == false) return Tone::kBad;
+    has_healthy = has_healthy || resource.healthy != 0;
+  }
+  if (!has_healthy || node.HasCondition(Reason::kGpuMissing)) return Tone::kBad;
+  bool warn = !node.driver.released_since.empty() || node.HasCondition(Reason::kNvSwitchError);
+  for (const NodeNotice& each : kNodeNotices) {
+    if (!node.HasCondition(each.reason)) continue;
+    if (each.tone == Tone::kBad) return Tone::kBad;
+    warn = true;
+  }
+  for (const GpuReport& gpu : AllGpus(node)) {
+    if (report::InfoOf(gpu.state).tone == Tone::kBad) return Tone::kBad;
+    warn = warn || (ToneOf(gpu) != Tone::kGood && gpu.state != GpuState::kExcluded);
+  }
+  return warn ? Tone::kWarn : Tone::kGood;
+}
+
+}  // namespace ndp::status

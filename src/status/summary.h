@@ -1,0 +1,34 @@
+// The answer to "is this node well?" in a few sentences. Pure, any thread.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "status/gpu_words.h"
+
+namespace ndp::status {
+
+// "8 GPUs, 7 available."
+std::string CountSentence(const NodeReport& node);
+
+struct Finding {
+  std::string text;   // "GPUs 1, 2, 3, 4, 5 need a reset."
+  std::string brief;  // "5 GPUs need a reset."; the same as `text` if that names few GPUs
+  int rank = 0;       // see RankOf
+  Tone tone = Tone::kWarn;
+};
+// What is wrong or unusual, the worst first.
+std::vector<Finding> Findings(const NodeReport& node);
+
+// Lower is worse.
+int RankOf(const GpuReport& gpu);
+// Of a condition that is not about a GPU of the report.
+int RankOf(const Condition& condition);
+
+// All of it in one line: "8 GPUs, 7 available. GPU 5 needs a reset."
+std::string Summary(const NodeReport& node);
+
+// How bad the summary is; never kOff.
+Tone NodeTone(const NodeReport& node);
+
+}  // namespace ndp::status
