@@ -103,7 +103,8 @@ std::string WhyOf(const NodeGpus& node) {
 // A cluster that has nothing to do with DRA needs no such column.
 bool ShowsApi(const Fleet& fleet) {
   return std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) {
-    return node.uses_dra || node.has_other_api() || !node.moving_to.empty();
+    return node.uses_dra || node.has_other_api() || node.faulty_while_changing.has_value() ||
+           !node.moving_to.empty();
   });
 }
 

@@ -104,8 +104,15 @@ void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
 void SetChange(const report::NodeReport& said, NodeGpus& node) {
   node.knows_api = true;
   if (node.asked_api.empty()) node.asked_api = said.settings.At("api").TextAt("value");
-  if (said.HasCondition(Reason::kApiChanging))
+  if (said.HasCondition(Reason::kApiChanging)) {
     node.faulty_while_changing = std::ranges::count_if(said.gpus, &report::GpuReport::faulty);
+    // The Node is up to ten seconds behind, so its numbers may belong to either API.
+    for (NodeResource& counts : std::views::values(node.resources)) counts.held = 0;
+    node.uses_dra = said.uses_dra;
+    return;
+  }
+  // Its slices have not come yet, so its claims were taken for those of an earlier time.
+  if (said.uses_dra && !node.uses_dra) node.waits_for.clear();
   for (const report::ConditionReport& condition : said.conditions) {
     if (condition.reason != Reason::kHeldByPod) continue;
     for (const std::string& uid : condition.pods) {

@@ -212,6 +212,9 @@ def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):
     fleet.add_node("n1", 0, 0, eight)
     add_slice(fleet, "n1", 8)
     fleet.add_node("changing", 1, 0, eight | {API: "dra"})
+    add_claim(fleet, "stays", has=[0], pods=["stays"])
+    fleet.api.objects[f"{DRA}/namespaces/ml/resourceclaims/stays"]["status"]["allocation"]["devices"]["results"][0][
+        "pool"] = "changing"
     fleet.add_plugin("changing", usesDra=True, conditions=[{
         "reason": "ApiChanging", "blocks": True, "cause": "transition", "message": "it waits", "nextStep": "none"}])
     nodes = fleet.nodes()
@@ -219,7 +222,7 @@ def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):
         assert [nodes[name][key] for key in ("api", "askedApi", "broken", "why")] == [
             "device-plugin", "dra", 0,
             "asked for DRA, but keeps the device plugin; no CDI. Next step: use containerd 2"]
-    assert row_of(fleet, "changing") == "changing L4 8 0 0 0 dra it waits. Next step: none"
+    assert row_of(fleet, "changing") == "changing L4 8 0 1 0 dra it waits. Next step: none"
     assert "askedApi" not in nodes["n1"]
     fleet.api.refuse = {"/resourceslices": 403}
     assert fleet.nodes()["n1"]["api"] == "unknown"
