@@ -29,6 +29,8 @@ LAYOUTS = {
     "hgx-16": ["1g.10gb*7"] * 16,
     "rtx-pro-6000": ["1g.24gb+gfx,1g.24gb-me,2g.48gb+me.all"],
 }
+# These have time-slicing, with more replicas than one slice holds. The others share by memory.
+REPLICAS = {"pcie-t4": ("gpu", 40), "dgx-b200": ("mig-1g.23gb", 3)}
 
 
 def check_profile(cluster, profile, folder):
@@ -55,8 +57,12 @@ def check_profile(cluster, profile, folder):
 
     try:
         root = yaml.safe_load((ROOT / f"sim/profiles/{profile}.yaml").read_text()).get("driverRoot", "/")
+        config = LASTING | {"dra": {"memoryShares": True}}
+        if profile in REPLICAS:
+            name, replicas = REPLICAS[profile]
+            config["sharing"] = {"timeSlicing": {"resources": [{"name": f"nvidia.com/{name}", "replicas": replicas}]}}
         node.start_plugin("--api=dra", "--dra-evict", f"--agent-dir={shared}", f"--driver-root={root}",
-                          *(["--dev-root=/"] if profile == "gke" else []), config=LASTING, driver_root=root.strip("/"))
+                          *(["--dev-root=/"] if profile == "gke" else []), config=config, driver_root=root.strip("/"))
         eventually(lambda: set(devices()) == uuids, f"{profile}: all devices are published", 180, pause=0.1)
         node.ndp("health", "fence", "0", "--reason=test")
         eventually(lambda: any(devices().values()), f"{profile}: a device is tainted", 180, pause=0.1)
@@ -87,4 +93,4 @@ def folder():
 def test_the_slices_of_every_profile_are_valid(machine, folder):
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         counts = list(pool.map(lambda profile: check_profile(machine, profile, folder / profile), PROFILES))
-    assert dict(zip(PROFILES, counts, strict=True)) == dict.fromkeys(PROFILES, 1) | {"hgx-16": 2}
+    assert dict(zip(PROFILES, counts, strict=True)) == dict.fromkeys(PROFILES, 1) | {"hgx-16": 2, "pcie-t4": 3}

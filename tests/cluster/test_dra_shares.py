@@ -1,0 +1,92 @@
+"""The scheduler packs claims by memory and spreads time-sliced pods, and NVIDIA's hook passes on each limit."""
+
+import json
+import re
+
+import pytest
+from realnode import main_container
+from simnode import GPU, eventually
+from test_dra import VALUES, devices, make_claim, pod_with, remove_pods, request_of
+from test_kubectl_why import EVENTS
+from test_memory_limit_hook import hook
+from test_reboot import uuids_in
+
+__all__ = ["hook"]
+
+SLICED = "nvidia.com/gpu.shared"
+# Three GPUs are shared by memory, and two by time-slicing.
+CONFIG = {
+    "version": "v1",
+    "devices": {"include": [{"index": index} for index in range(5)]},
+    "sharing": {"timeSlicing": {"renameByDefault": True, "resources": [
+        {"name": GPU, "devices": [3, 4], "replicas": 3, "memoryLimit": "2Gi"}]}},
+}
+
+
+@pytest.fixture
+def node(cluster):
+    """For `hook`."""
+    return cluster
+
+
+@pytest.fixture
+def shares(cluster, hook, request):
+    def ready():
+        found = devices(cluster).values()
+        return len(found) == 5 and all("nvlinkGroup" in each["attributes"] and "taints" not in each for each in found)
+
+    try:
+        cluster.deploy("install", *VALUES, "dra.memoryShares=true", "devicePlugin.env.ENABLE_RESOURCE_NAMING=true",
+                       f"cdi.nvidiaHookPath={hook}", configs={"default": json.dumps(CONFIG)})
+        cluster.rolled_out(gpus=0)
+        eventually(ready, "the GPUs are published", 180)
+        yield cluster
+    finally:
+        if getattr(request.node, "failed", False):
+            print(cluster.plugin_logs(), "---- events", cluster.warnings(), sep="\n")
+        remove_pods(cluster)
+        cluster.clean()
+        cluster.reset_node()
+        (cluster.root / ".ndp-sim/memory-limits").unlink(missing_ok=True)
+
+
+def claim_memory(cluster, name, amount):
+    make_claim(cluster, name, request_of(deviceClassName="gpu-memory.ndp.nvidia.com",
+                                         capacity={"requests": {"memory": amount}}))
+
+
+def limits_of(cluster, pod):
+    """The GiB that the driver has last got for the pod's present container, by GPU."""
+    (cgroup,) = re.findall(r"^0::(.*)$", (pod.view().proc / "cgroup").read_text(), re.MULTILINE)
+    lines = [line.split() for line in (cluster.root / ".ndp-sim/memory-limits").read_text().splitlines()]
+    return {gpu: int(hard) / (1 << 30) for gpu, _, hard, path in lines if path == f"/sys/fs/cgroup{cgroup}"}
+
+
+def test_claims_share_gpus_and_the_driver_gets_each_amount_also_after_a_reboot(shares):
+    gpus = [shares.uuid(index) for index in range(5)]
+    expected = {}
+    for gib, gpu in (50, 0), (20, 0), (5, 0), (10, 1):
+        claim_memory(shares, f"c{gib}", f"{gib}Gi")
+        expected[pod_with(shares, f"c{gib}").running()] = {gpus[gpu]: gib}
+    expected[shares.pod("whole", {GPU: 1}).running()] = {}
+    assert uuids_in(shares, [*expected][-1]) == {gpus[2]}
+    for gpu in 3, 4:
+        expected[shares.pod("sliced", {SLICED: 1}).running()] = {gpus[gpu]: 2}
+
+    # One container has a claim of its own, and that of another pod.
+    claim_memory(shares, "c7", "7Gi")
+    own = [{"name": "NVIDIA_GPU_MEMORY_LIMIT", "value": "70000"}]
+    container = main_container({}, env=own, resources={"claims": [{"name": "c10"}, {"name": "c7"}]})
+    both = shares.pod("both", containers=[container],
+                      resourceClaims=[{"name": name, "resourceClaimName": name} for name in ("c10", "c7")])
+    expected[both.running()] = {gpus[1]: 17}
+    assert {pod: limits_of(shares, pod) for pod in expected} == expected
+    assert all(uuids_in(shares, pod) == set(limits) for pod, limits in expected.items() if limits)
+    eventually(lambda: any("2 containers use the claim default/c10" in each["message"] for each in shares.list(EVENTS)
+                           if each["reason"] == "MemoryShareReused"), "the node has a warning", 180, pause=0.2)
+
+    containers = {pod: pod.reported_container() for pod in expected}
+    with shares.powered_off():
+        shares.sim("boot")
+    assert all(pod.survives(container) for pod, container in containers.items())
+    assert {pod: limits_of(shares, pod) for pod in expected} == expected
