@@ -187,7 +187,8 @@ class TextWriter {
         for (const auto& [gpu, command] : line.commands) {
           // A comment, so that the whole line can be pasted.
           const bool names_it = command.ends_with(" " + gpu);
-          out_ += "    " + OneLine(names_it ? command : command + "  # GPU " + gpu) + '\n';
+          out_ += "    " + OneLine(names_it ? command : fmt::format("{}  # GPU {}", command, gpu)) +
+                  '\n';
         }
         if (!line.pods.empty()) Add("  pods: " + Join(line.pods, ", "), 8);
       }
