@@ -335,6 +335,10 @@ void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id,
     return claim.name.empty() && (claim.boot_id.empty() || claim.boot_id == boot_id) &&
            std::ranges::count(in_files, claim.uid, &Claim::uid) == 0;
   });
+  for (Claim& claim : state.claims) {
+    const bool has_file = std::ranges::count(in_files, claim.uid, &Claim::uid) > 0;
+    if (claim.name.empty() && has_file) claim.boot_id = boot_id;  // it was prepared again
+  }
   for (const Claim& claim : in_files) {
     if (state.Find(claim.uid) == nullptr) state.claims.emplace_back(claim).boot_id = boot_id;
   }

@@ -291,6 +291,7 @@ std::vector<GpuNumber> NumberGpus(const inventory::MachineState& machine,
   const auto is_used = [&](unsigned number) {
     return std::ranges::count(known, number, &GpuNumber::number) > 0;
   };
+  std::ranges::stable_partition(left, &Gpu::present);  // a missing GPU may have lost its minor
   for (const Gpu* gpu : std::exchange(left, {})) {
     if (gpu->minor && !is_used(*gpu->minor)) {
       known.push_back({*gpu->minor, gpu->uuid, gpu->pci_bus_id});

@@ -214,6 +214,12 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
 void DraPlugin::NameDevices(const inventory::MachineState& machine) {
   const dra::DeviceNames before = device_names_;
   const auto renew = [&](dra::State& state) {
+    // NVIDIA's driver names GPUs by their present minor numbers, and its claims have only names.
+    bool follows = duties_.beside_driver, has_own = false;
+    for (const dra::Claim& claim : state.claims) {
+      if (claim.boot_id == store_.boot_id()) (claim.name.empty() ? follows : has_own) = true;
+    }
+    if (follows && !has_own && !machine.gpus.empty()) state.gpus.clear();
     state.gpus = dra::NumberGpus(machine, std::move(state.gpus));
     device_names_ = dra::NameDevices(machine, state.gpus, state.mig_names);
     // Only after a change of our own: two instances may not have seen the same layout yet.
