@@ -130,7 +130,7 @@ class TakeoverPlanner : StepCommands {
         KubeletDirectory("KUBELET_REGISTRAR_DIRECTORY_PATH", "plugins_registry");
     const std::string kubelet = registry.substr(0, registry.rfind('/'));
     if (kubelet != "/var/lib/kubelet") plan_.values.Set("kubeletDir", kubelet);
-    const std::string cdi = old_.HostPathOf(container_, Variable("CDI_ROOT", "/var/run/cdi"));
+    const std::string cdi = old_.HostPathOf(container_, Variable("CDI_ROOT", "/etc/cdi"));
     if (!cdi.empty() && cdi != "/var/run/cdi" && cdi != "/run/cdi") {
       Problem(
           "ndp finds the claims of running pods only in /var/run/cdi. Drain the nodes, because "

@@ -96,7 +96,7 @@ class OtherDriver(threading.Thread):
                     f"--kubelet-socket={self.dir}/device-plugins/kubelet.sock"]
         env = {"NVIDIA_DRIVER_ROOT": root, "DRIVER_ROOT_CTR_PATH": root, "HOST_ROOT": root, "NODE_NAME": "node",
                "NVIDIA_CDI_HOOK_PATH": hook, "KUBECONFIG": self.cluster.kubeconfig, "IMAGE_NAME": "unused",
-               "ALT_PROC_DEVICES_PATH": root / "proc/devices"}
+               "CDI_ROOT": "/var/run/cdi"}
         with (self.cluster.dir / "other-driver.log").open("a") as log:
             self.process = subprocess.Popen([OTHER] if OTHER else stand_in, env=env, stdout=log, stderr=log)
 
