@@ -118,6 +118,7 @@ def test_the_setting_changes_under_holders(node):
     dra = up(node)
     plugin = dra.serve(config={})
     assert dra.prepare("whole", "gpu-1") == prepared("whole", "gpu-1")
+    eventually(lambda: memory(plugin, 1), "the claim is a holder")
     assert "memoryShares" not in plugin.status()["gpus"][0]
     node.write_config(ON)
     eventually(lambda: "allowMultipleAllocations" in dra.devices()["gpu-0"], "the GPUs are shared")
