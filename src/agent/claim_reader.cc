@@ -83,7 +83,7 @@ ClaimReader::ClaimReader(const NodeProgram& program, os::DirectoryWatcher& direc
       asked_file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
                   report::DraAsked::kFile),
       answers_file_(loop_, asked_file_.parent_path() / report::DraAnswers::kFile,
-                    "cannot pass on claims") {
+                    "cannot pass on claims", {.transient = true}) {
   watch_ = directories.Watch(asked_file_.parent_path(),
                              [this](os::DirectoryChange change, std::string_view name) {
                                if (change == os::DirectoryChange::kCreated) return;

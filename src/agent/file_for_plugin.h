@@ -6,14 +6,16 @@
 #include <utility>
 
 #include "os/event_loop.h"
+#include "os/file.h"
 
 namespace ndp::agent {
 
 class FileForPlugin {
  public:
   // `trouble`: the log message if it fails.
-  FileForPlugin(os::EventLoop& loop, std::filesystem::path path, std::string trouble)
-      : loop_(loop), path_(std::move(path)), trouble_(std::move(trouble)) {}
+  FileForPlugin(os::EventLoop& loop, std::filesystem::path path, std::string trouble,
+                os::WriteOptions options = {})
+      : loop_(loop), path_(std::move(path)), trouble_(std::move(trouble)), options_(options) {}
 
   const std::filesystem::path& path() const { return path_; }
   // Does not touch a file that has this content.
@@ -23,6 +25,7 @@ class FileForPlugin {
   os::EventLoop& loop_;
   const std::filesystem::path path_;
   const std::string trouble_;
+  const os::WriteOptions options_;
   os::EventLoop::Handle retry_;
 };
 

@@ -1,6 +1,6 @@
 #include "cdi/spec.h"
 
-#include <fmt/format.h>
+#include <absl/strings/str_replace.h>
 
 #include <algorithm>
 #include <cctype>
@@ -176,15 +176,9 @@ void Simplify(Spec& spec) {
 Value ToDocument(const Spec& spec) { return doc::Write(SpecFormat(), spec); }
 
 std::string DocumentToJson(const Value& document) {
-  std::string escaped;
-  for (const char c : doc::ToJson(document)) {
-    if (c == '<' || c == '>' || c == '&') {  // as Go's encoder does; JSON has them only in texts
-      escaped += fmt::format("\\u{:04x}", static_cast<unsigned>(c));
-    } else {
-      escaped += c;
-    }
-  }
-  return escaped;
+  // As Go's encoder does. JSON has these characters only in texts.
+  return absl::StrReplaceAll(doc::ToJson(document),
+                             {{"<", "\\u003c"}, {">", "\\u003e"}, {"&", "\\u0026"}});
 }
 
 std::string ToYaml(const Spec& spec) { return "---\n" + doc::ToYaml(ToDocument(spec)); }

@@ -60,6 +60,8 @@ Json ToNlohmann(const Value& value) {
     }
     case Kind::kMap: {
       Json map = Json::object();
+      // When it grows, it copies all that is in it.
+      map.get_ref<Json::object_t&>().reserve(value.entries().size());
       for (const Value::Entry& entry : value.entries()) map[entry.key] = ToNlohmann(entry.value);
       return map;
     }

@@ -55,7 +55,8 @@ void AgentLink::Start(const std::string& directory) {
         const bool cluster = name.empty() || name == report::DraCluster::kFile;
         const bool answers =
             !asked_.claims.empty() && (name.empty() || name == report::DraAnswers::kFile);
-        const bool ours_lost = change == os::DirectoryChange::kVanished && name.starts_with("dra-");
+        const bool ours_lost = change == os::DirectoryChange::kVanished &&
+                               name.starts_with("dra-") && !os::Identify(directory_ / name).ok();
         cluster_changed_ = cluster_changed_ || cluster;
         answers_changed_ = answers_changed_ || answers;
         if (cluster || answers || ours_lost) context_.changed();
@@ -113,7 +114,8 @@ void AgentLink::Forget(const std::string& request) {
 }
 
 void AgentLink::Flush() {
-  const Status written = Write(report::DraAsked::kFile, report::DraFileText(asked_));
+  const Status written =
+      Write(report::DraAsked::kFile, report::DraFileText(asked_), {.transient = true});
   ask_error_ = written.ok() ? "" : written.error().message();
 }
 
@@ -121,9 +123,9 @@ Status AgentLink::Publish(const report::DraSlices& slices) {
   return Write(report::DraSlices::kFile, report::DraFileText(slices));
 }
 
-Status AgentLink::Write(const char* name, const std::string& text) {
+Status AgentLink::Write(const char* name, const std::string& text, os::WriteOptions options) {
   if (directory_.empty()) return Error(Code::kNotFound, "--agent-dir is not set");
-  NDP_TRY(os::AtomicWriteFile(directory_ / name, text));
+  NDP_TRY(os::AtomicWriteFile(directory_ / name, text, options));
   return {};
 }
 

@@ -10,6 +10,7 @@
 
 #include "base/result.h"
 #include "dra/state.h"
+#include "os/file.h"
 #include "os/part_context.h"
 #include "report/dra_files.h"
 
@@ -40,7 +41,7 @@ class AgentLink {
   Status Publish(const report::DraSlices& slices);
 
  private:
-  Status Write(const char* name, const std::string& text);
+  Status Write(const char* name, const std::string& text, os::WriteOptions options = {});
 
   const os::PartContext context_;
   std::filesystem::path directory_;

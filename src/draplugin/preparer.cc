@@ -15,6 +15,7 @@ namespace ndp::draplugin {
 namespace {
 
 constexpr Duration kUnprepareRetry = std::chrono::milliseconds(10);
+constexpr Duration kUsualAnswer = std::chrono::milliseconds(50);
 constexpr Duration kRefreshPause = std::chrono::minutes(1);
 constexpr double kPrepareBounds[] = {0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5, 15, 45};
 
@@ -39,8 +40,9 @@ void Preparer::Take(Call call) {
     deps_.agent.Flush();
   });
   if (!pending->call.prepare) return AdvanceUnprepare(pending);
+  bool asks = false;
   // The agent can begin while the update waits for the driver.
-  Advance(pending, [this](Wait& wait) -> Result<dra::Claim> {
+  Advance(pending, [this, &asks](Wait& wait) -> Result<dra::Claim> {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
     // While the node was down, the claim may have been allocated again.
@@ -48,11 +50,14 @@ void Preparer::Take(Call call) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
+      asks = true;
     }
     return wait.why;
   });
   deps_.agent.Flush();
-  deps_.changed();
+  if (!asks) return deps_.changed();
+  // The agent's answer causes an update. One before that would only compete with the agent.
+  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
 }
 
 void Preparer::Update(const Node& node) {

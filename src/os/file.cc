@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstdio>
 #include <cstdlib>
 #include <string>
 #include <utility>
@@ -98,6 +99,12 @@ Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view
   if (auto status = Fill(std::move(fd), content, options); !status.ok()) {
     unlink(temporary.c_str());
     return status.error().WithContext(context);
+  }
+  // ext4 begins to write a file that replaces another one by rename, but not by exchange.
+  if (options.transient &&
+      renameat2(AT_FDCWD, temporary.c_str(), AT_FDCWD, path.c_str(), RENAME_EXCHANGE) == 0) {
+    unlink(temporary.c_str());
+    return true;
   }
   if (rename(temporary.c_str(), path.c_str()) != 0) {
     const Error error = ErrnoError(errno, context + ": rename into place");

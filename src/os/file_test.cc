@@ -42,6 +42,15 @@ TEST(AtomicWriteFileTest, SameContentIsLeftUntouched) {
   EXPECT_EQ(dir.Read("f"), "next");
 }
 
+TEST(AtomicWriteFileTest, ATransientFileIsCreatedAndReplacedAndLeavesNoOther) {
+  const TempDir dir;
+  for (const char* text : {"first", "second"}) {
+    EXPECT_THAT(AtomicWriteFile(dir / "f", text, {.transient = true}), IsOkAnd(true));
+    EXPECT_EQ(dir.Read("f"), text);
+    EXPECT_EQ(std::distance(std::filesystem::directory_iterator(dir.path()), {}), 1);
+  }
+}
+
 TEST(MakeDirectoryTest, NewDirectoriesAreReadableForAllWhateverTheUmaskIs) {
   const TempDir dir;
   const mode_t before = umask(077);
