@@ -17,8 +17,8 @@ std::string Join(std::span<const std::string> parts, std::string_view separator)
 std::string ToLower(std::string_view text);
 bool EqualsIgnoreCase(std::string_view a, std::string_view b);
 
-// For text from outside that a terminal may show. Escapes control characters (C0, DEL and C1) and
-// bytes that are not UTF-8: \n, \x1b, \u009b, \xff.
+// For text from outside that a terminal may show. Escapes control characters, characters that
+// reverse or hide text, and bytes that are not UTF-8: \n, \x1b, \u202e, \xff.
 std::string Printable(std::string_view text);
 // The same for JSON, which keeps its meaning and its line ends. Bad bytes become U+FFFD.
 std::string EscapeJsonControls(std::string_view json);

@@ -61,7 +61,7 @@ struct DeviceSelector {
 // "0", "1:0", "GPU-…", "MIG-…", "0000:07:00.0" or a name with a wildcard, "*A100*".
 std::optional<Condition> ParseCondition(std::string_view text);
 
-// "40Gi" or "512Mi", in bytes.
+// A Kubernetes quantity of at least 1Mi ("40Gi", "3G"), in bytes.
 std::optional<std::uint64_t> ParseMemory(std::string_view text);
 
 }  // namespace ndp::config
