@@ -125,6 +125,14 @@ TEST_F(SharesTest, OnlyWholeGpusAreSharedByMemory) {
   EXPECT_TRUE(Plan().by_memory.empty());
 }
 
+// Otherwise each pod with two containers on one claim would break up another whole GPU.
+TEST_F(SharesTest, AReusedShareDoesNotMoveItsGpuInTheList) {
+  const Texts before = Listed();
+  conditions_.Report(ConditionSource::kDra,
+                     {{.target = {.gpu = "GPU-0"}, .reason = Reason::kMemoryShareReused}});
+  EXPECT_EQ(Listed(), before);
+}
+
 TEST_F(SharesTest, TheSumNeverExceedsTheGpu) {
   EXPECT_EQ(Add("a", {"gpu-0 500Mi", "gpu-0 100Mi", "gpu-1 1Mi"}), "ok");
   EXPECT_EQ(state_.claims[0].EntryOf(1), "gpu-0.1");

@@ -165,6 +165,8 @@ int CountConcerns(const std::string& gpu, const Conditions& conditions) {
   for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
     if (each.target.gpu == gpu) reasons.insert(each.reason.id());
   }
+  // Any pod can cause it. If its GPU came last, each such pod would break up another whole GPU.
+  reasons.erase(Reason::kMemoryShareReused);
   return static_cast<int>(reasons.size());
 }
 
