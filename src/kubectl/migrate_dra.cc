@@ -50,6 +50,15 @@ std::string RefusedConfig(const doc::Value& configs) {
   return "";
 }
 
+bool IsShare(const doc::Value& result) { return !result.TextAt("shareID").empty(); }
+
+// A share that ndp would not give: it could not prepare the claim again after a reboot.
+bool IsRefusedShare(const doc::Value& result) {
+  const doc::Value& capacity = result.At("consumedCapacity");
+  return IsShare(result) && (result.TextAt("device").contains("-mig-") ||
+                             capacity.entries().size() != 1 || capacity.TextAt("memory") == "0");
+}
+
 std::string PathOfObject(const doc::Value& object) {
   const doc::Value& metadata = object.At("metadata");
   const std::string name_space = metadata.TextAt("namespace");
@@ -99,6 +108,9 @@ class TakeoverPlanner : StepCommands {
   }
   bool HasGate(std::string_view gate) const {
     return ("," + Variable("FEATURE_GATES")).contains(fmt::format(",{}=true", gate));
+  }
+  std::string SharesMode() const {
+    return HasGate("ConsumableShares") ? Variable("CONSUMABLE_SHARES") : "";
   }
   std::string KubeletDirectory(std::string_view variable, std::string_view name) const {
     const std::string path = Variable(variable, fmt::format("/var/lib/kubelet/{}", name));
@@ -155,11 +167,12 @@ class TakeoverPlanner : StepCommands {
       (each.changes_offer ? plan_.problems : plan_.notes)
           .push_back(fmt::format("{} is on. {}", each.gate, each.text));
     }
-    const std::string shares = HasGate("ConsumableShares") ? Variable("CONSUMABLE_SHARES") : "";
+    const std::string shares = SharesMode();
     if (shares == "memory") {
       SetDra("memoryShares");
       plan_.notes.emplace_back(
-          "ndp enforces the memory that a claim asks for, and NVIDIA's driver does not.");
+          "ndp enforces the memory that a claim asks for, and NVIDIA's driver does not. "
+          "ndp gives a MIG device to only one claim.");
     } else if (!shares.empty() && shares != "disabled") {
       plan_.problems.push_back(fmt::format(
           "consumableShares is {}, and ndp has no capacity named shares. Use time-slicing "
@@ -195,7 +208,7 @@ class TakeoverPlanner : StepCommands {
 
   // ndp knows the claims of running pods only from their CDI files, which have just the devices.
   void CheckClaims() {
-    std::vector<std::string> refused, admins, shares, later;
+    std::vector<std::string> refused, admins, shares, kept_shares, later;
     for (const doc::Value& claim : objects_.claims) {
       const doc::Value& devices = claim.At("status").At("allocation").At("devices");
       const auto any = [&devices](bool (*has)(const doc::Value&)) {
@@ -207,8 +220,10 @@ class TakeoverPlanner : StepCommands {
         refused.push_back(fmt::format("{} ({})", PathOfObject(claim), what));
       if (any([](const doc::Value& result) { return result.TextAt("adminAccess") == "true"; }))
         admins.push_back(PathOfObject(claim));
-      if (any([](const doc::Value& result) { return !result.TextAt("shareID").empty(); }))
-        shares.push_back(PathOfObject(claim));
+      if (any(IsShare)) {
+        const bool is_kept = SharesMode() == "memory" && !any(IsRefusedShare);
+        (is_kept ? kept_shares : shares).push_back(PathOfObject(claim));
+      }
     }
     for (const auto* list : {&objects_.templates, &objects_.classes}) {
       for (const doc::Value& each : *list) {
@@ -228,9 +243,15 @@ class TakeoverPlanner : StepCommands {
         "ndp would take them for ordinary holders of their GPUs",
         admins);
     Problem(
-        "End the pods of these claims for shares first. ndp would take each for the only holder "
-        "of its GPU",
+        "End the pods of these claims for shares first. ndp shares only the memory of whole GPUs, "
+        "and cannot prepare them again",
         shares);
+    if (!kept_shares.empty()) {
+      plan_.notes.push_back(
+          fmt::format("Until a reboot, the pods of these claims get no memory limit, and their "
+                      "GPUs get no new claim until they have ended: {}.",
+                      FirstOf(kept_shares)));
+    }
     if (!admins.empty()) SetDra("adminAccess");
   }
 

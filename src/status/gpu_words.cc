@@ -158,7 +158,9 @@ std::string SharingText(const NodeReport& node, const GpuReport& gpu) {
     }
     parts.push_back(std::move(text));
   }
-  if (IsSharedByMemory(gpu)) {
+  if (IsSharedByMemory(gpu) && HasOnGpu(node, Reason::kHeldByPod, gpu)) {
+    parts.emplace_back("by memory");  // no claim can get the rest, and its size may not be known
+  } else if (IsSharedByMemory(gpu)) {
     std::uint64_t free = gpu.memory_mib.value_or(0);
     for (const auto& claim : gpu.claim_memory) free -= std::min(free, claim.memory_mib);
     const bool counted = gpu.memory_shares == report::MemoryShares::kCounted;

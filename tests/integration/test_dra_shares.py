@@ -9,7 +9,7 @@ import pytest
 from simdra import Dra, results
 from simnode import GPU, eventually
 from test_dra import prepared
-from test_dra_api import HELD, healthy
+from test_dra_api import HELD, healthy, prepare_as_nvidia
 from test_memory_limits import HOOK, HOOKS_1_20_1, REASON, install
 from test_mig_layouts import on, own, until_condition
 
@@ -101,10 +101,11 @@ def test_a_container_gets_the_sum_of_its_shares_of_each_gpu(node):
 
     # The CDI files have the amounts too.
     plugin.stop()
-    for file in node.kubelet_dir.glob(".ndp-claims*"):
+    for file in *node.kubelet_dir.glob(".ndp-claims*"), dra.agent / "dra-slices.json":
         file.unlink()
     plugin = dra.serve(config=ON)
-    assert memory(plugin) == {"a": 30720, "b": 1024} and limits(dra, *a) == {first: 30720, second: 12345}
+    eventually(lambda: memory(plugin) == {"a": 30720, "b": 1024}, "the amounts are back")
+    assert limits(dra, *a) == {first: 30720, second: 12345}
     eventually(lambda: not dra.taints(), "the GPUs take more shares")
     waiting = dra.call("Prepare", "big", "small")
     dra.answer(big=shares(("gpu-0", "60Gi")), small=shares(("gpu-0", "2Gi")))
@@ -133,6 +134,20 @@ def test_the_setting_changes_under_holders(node):
     assert limits(dra, *entries) == {node.uuid(0): 10240}
     dra.unprepare("a")
     eventually(lambda: not dra.taints(), "it is free")
+
+
+def test_shares_of_nvidias_driver_hold_their_gpu_until_their_amounts_are_known(node):
+    dra = up(node)
+    for uid in "ab":
+        prepare_as_nvidia(dra, uid, "gpu-0")
+    plugin = dra.serve(config=ON)
+    eventually(lambda: dra.taints() == {"gpu-0": HELD}, "only their GPU waits")
+    until_condition(plugin, "HeldByPod")
+    eventually(lambda: node.ndp("status").count("unclaimed") == 1, "only the other GPU has room", pause=0.1)
+    for uid in "ab":
+        assert prepare(dra, uid, ("gpu-0", "10Gi")) == [f"{uid}-gpu-0"]
+    assert limits(dra, "a-gpu-0") == limits(dra, "b-gpu-0") == {node.uuid(0): 10240}
+    eventually(lambda: not dra.taints(), "it takes more shares")
 
 
 def test_conditions_name_what_the_node_or_the_cluster_lacks(node):

@@ -105,6 +105,22 @@ def test_claims_that_ndp_cannot_take_over_are_named(fleet):
     assert plan.values["dra"] == {"adminAccess": True}
 
 
+def test_shares_of_the_memory_of_whole_gpus_need_not_end(fleet):
+    def claim(name, device, **capacity):
+        result = {"driver": DRIVER, "device": device, "shareID": "1", "consumedCapacity": capacity}
+        fleet.api.put(f"{DRA}/namespaces/a/resourceclaims/{name}",
+                      status={"allocation": {"devices": {"results": [result]}}})
+
+    put_driver(fleet, CONSUMABLE_SHARES="memory", FEATURE_GATES="ConsumableShares=true,")
+    claim("part", "gpu-0", memory="4Gi")
+    notes = Takeover(fleet).notes
+    assert "have ended: a/part." in notes and "MIG device" in notes
+    claim("mig", "gpu-1-mig-1g10gb-19-0", memory="4Gi")
+    claim("counted", "gpu-0", memory="4Gi", shares="1")
+    claim("unlimited", "gpu-0", memory="0")
+    assert Takeover(fleet, status=1).problem("for shares").endswith(": a/mig, a/counted, a/unlimited.")
+
+
 def test_nodes_that_cannot_follow_are_named(fleet):
     put_driver(fleet)
     add_node(fleet, "old", "v1.34.1-gke.1")
