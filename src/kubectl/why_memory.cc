@@ -167,8 +167,8 @@ Answer CannotEnforce(const Ask& ask, std::string_view what, const std::set<std::
 // No text if some device has room for it.
 Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
   constexpr char kTurnOn[] =
-      "set the chart's value dra.memoryShares=true. If it is set, `ndp status` on a node says why "
-      "it has no effect";
+      "set the chart's value dra.memoryShares=true. It has no effect on GPUs with time-slicing or "
+      "MIG; for other GPUs, `ndp status` on their node says what is missing";
   const auto too_large = [&ask](std::string_view which, std::int64_t largest) {
     return Answer{.text = fmt::format("{}, more than any GPU{} has", ask.Text(), which),
                   .details = {fmt::format("The largest has {}", MemoryText(largest))},
@@ -176,13 +176,18 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
                       "ask for at most {}; a share cannot span GPUs. For several GPUs, set `count`",
                       MemoryText(largest))};
   };
-  if (ask.bytes > supply.largest) return too_large("", supply.largest);
   if (supply.selected == 0 && supply.unenforced.empty()) {
     return {.text = fmt::format(
                 "{}, but memory shares are off on all nodes, so the class {} has no GPU",
                 ask.Text(), ask.class_name),
             .next_step = kTurnOn};
   }
+  if (ask.bytes > supply.largest && ask.class_name == kMigClass) {
+    return {.text = ask.Text() + ", more than any MIG device has",
+            .next_step = fmt::format("ask for at most {}, or make larger MIG devices",
+                                     MemoryText(supply.largest))};
+  }
+  if (ask.bytes > supply.largest) return too_large("", supply.largest);
   if (supply.selected == 0) return CannotEnforce(ask, "share their GPUs", supply.unenforced);
   if (knows_used ? supply.has_room : supply.could_ever_fit) return {};
   if (!supply.unenforced_with_room.empty() && knows_used)

@@ -98,12 +98,16 @@ def test_memory_shares_that_are_off_or_not_enforced(fleet):
     add_node(fleet, "n1", gpus=1, enforced=None)
     answer = ask(fleet, "10Gi")
     assert "memory shares are off on all nodes" in answer and "dra.memoryShares=true" in answer
+    # Less would not help, and `ndp status` has no condition for GPUs that are divided in another way.
+    assert "off on all nodes" in ask(fleet, "100Gi") and "time-slicing or MIG" in answer
     assert "may not run there" in ask(fleet, "10Gi", DRIVER)
     add_claim(fleet, "first", has=[0])
     assert "memory shares are off: it needs a whole GPU, and none that large is free" in ask(fleet, "10Gi", DRIVER)
     add_class(fleet, "mig.nvidia.com")
     fleet.api.objects[f"{DRA}/resourceslices/n1-1"]["spec"]["devices"][0]["attributes"]["type"]["string"] = "mig"
     assert "no MIG device of that size is free" in ask(fleet, "10Gi", "mig.nvidia.com")
+    answer = ask(fleet, "100Gi", "mig.nvidia.com")
+    assert "more than any MIG device has" in answer and "share" not in answer
 
     add_node(fleet, "n2", enforced=False)
     answer = ask(fleet, "10Gi")
