@@ -11,7 +11,6 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
-#include "doc/json.h"
 #include "kube/object.h"
 #include "kubectl/move_step.h"
 #include "report/dra_files.h"
@@ -214,12 +213,7 @@ NodeGpus::NodeGpus(const doc::Value& node)
   if (const std::string asked = labels.TextAt(report::kApiLabel);
       asked == kDraApiName || asked == kDevicePluginApiName)
     asked_api = asked;
-  if (const std::string move = node.At("metadata").At("annotations").TextAt(kMoveAnnotation);
-      !move.empty()) {
-    const std::string to = doc::ParseJson(move).value_or(doc::Value()).TextAt("to");
-    // It becomes part of a command, so it must be one of our words.
-    moving_to = to == kDraApiName ? kDraApiName : kDevicePluginApiName;
-  }
+  moving_to = MovingTo(node);
   // Each model has its own labels, such as nvidia.com/gpu-Tesla-T4.count.
   constexpr std::string_view kModel = "nvidia.com/gpu-", kCount = ".count";
   for (const auto& [label, line, value] : labels.entries()) {
@@ -326,13 +320,13 @@ bool HasEnded(const doc::Value& pod) {
   return phase == "Succeeded" || phase == "Failed";
 }
 
-std::string PodNameOf(const doc::Value& pod) {
-  return pod.At("metadata").TextAt("namespace") + "/" + pod.At("metadata").TextAt("name");
+std::string FullNameOf(const doc::Value& object) {
+  return object.At("metadata").TextAt("namespace") + "/" + object.At("metadata").TextAt("name");
 }
 
 // The plugin names a pod by its UID if it is new, or if names are hidden.
 bool IsAmong(const doc::Value& pod, const std::vector<std::string>& names) {
-  const std::string name = PodNameOf(pod), uid = pod.At("metadata").TextAt("uid");
+  const std::string name = FullNameOf(pod), uid = pod.At("metadata").TextAt("uid");
   return std::ranges::any_of(names, [&](const auto& each) { return each == name || each == uid; });
 }
 
@@ -381,7 +375,7 @@ void CountPod(const doc::Value& pod, Fleet& fleet) {
     if (!node->uses_dra) continue;
     // It has its devices from the device plugin, and they have taints.
     if (offered) resource->second.used_and_withheld += count;
-    node->waits_for[pod.At("metadata").TextAt("uid")] = PodNameOf(pod);
+    node->waits_for[pod.At("metadata").TextAt("uid")] = FullNameOf(pod);
   }
 }
 

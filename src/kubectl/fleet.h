@@ -124,7 +124,7 @@ struct Fleet {
 const doc::Value& ConditionOf(const doc::Value& object, std::string_view type);
 
 bool HasEnded(const doc::Value& pod);
-std::string PodNameOf(const doc::Value& pod);  // namespace/name
+std::string FullNameOf(const doc::Value& object);  // namespace/name
 // `names`: from the plugin's report.
 bool IsAmong(const doc::Value& pod, const std::vector<std::string>& names);
 bool HoldsGpu(const doc::Value& pod, const report::GpuReport& gpu);

@@ -2,7 +2,6 @@
 // Everything but ReadMigration is pure.
 #pragma once
 
-#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -52,8 +51,6 @@ void PlanSteps(const OldPlugin& old, const MigrationFacts& facts, Migration& pla
 
 // Sets the values that put our pods on the nodes of this one.
 void CopyPlacement(const doc::Value& pod, doc::Value& values);
-// The first few, and how many more there are.
-std::string FirstOf(std::span<const std::string> names);
 
 // A file of values for Helm, with everything else in comments.
 std::string MigrationYaml(const Migration& plan);

@@ -13,6 +13,7 @@
 #include "kube/object.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate_commands.h"
+#include "kubectl/print.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {

@@ -7,7 +7,6 @@
 #include <cstdint>
 #include <optional>
 #include <set>
-#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -17,6 +16,7 @@
 #include "kube/object.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate.h"
+#include "kubectl/print.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -529,12 +529,6 @@ class ValuesBuilder {
 };
 
 }  // namespace
-
-std::string FirstOf(std::span<const std::string> names) {
-  constexpr std::size_t kMost = 5;
-  const std::string first = Join(names.first(std::min(kMost, names.size())), ", ");
-  return names.size() <= kMost ? first : fmt::format("{} and {} more", first, names.size() - kMost);
-}
 
 // Helm merges maps with the chart's defaults, and only null removes one.
 void CopyPlacement(const doc::Value& pod, doc::Value& values) {

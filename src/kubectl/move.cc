@@ -7,6 +7,8 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <functional>
+#include <map>
 #include <optional>
 #include <set>
 #include <utility>
@@ -18,6 +20,7 @@
 #include "kubectl/fleet.h"
 #include "kubectl/move_check.h"
 #include "kubectl/move_step.h"
+#include "kubectl/print.h"
 #include "os/process.h"
 #include "report/dra_files.h"
 
@@ -25,14 +28,15 @@ namespace ndp::kubectl {
 namespace {
 
 using Kind = MoveAction::Kind;
+using Each = std::function<void(const doc::Value&)>;
 
 // The scheduler does not say what it has seen. Its watches are usually milliseconds behind.
 constexpr Duration kSettleTime = std::chrono::seconds(2);
 constexpr Duration kPoll = std::chrono::milliseconds(400);
 constexpr char kResourceApi[] = "/apis/resource.k8s.io/v1";
 constexpr std::string_view kMovePodFields =
-    "{metadata: {name, namespace, uid}, status: {phase, startTime, nominatedNodeName, "
-    "extendedResourceClaimStatus}, spec: {nodeName, containers: {resources}, "
+    "{metadata: {name, namespace, uid, deletionTimestamp}, status: {phase, startTime, "
+    "nominatedNodeName, extendedResourceClaimStatus}, spec: {nodeName, containers: {resources}, "
     "initContainers: {restartPolicy, resources}}}";
 
 std::string NodePath(const std::string& name) { return "/api/v1/nodes/" + UrlEscaped(name); }
@@ -73,7 +77,7 @@ class Mover {
 
   Result<int> Run() {
     NDP_TRY(const std::vector<std::string> names, ChooseNodes());
-    if (options_.to == kToDra) NDP_TRY(ReadSurroundings());
+    NDP_TRY(options_.to == kDraApiName ? ReadSurroundings() : ReadClaims());
     std::set<std::string> blocked;
     bool warned = false;
     for (const std::string& name : names) {
@@ -93,7 +97,7 @@ class Mover {
       const std::vector<std::string> rest(name + 1, names.end());
       return Error(moved.error().code(),
                    fmt::format("{}: {}{}", *name, moved.error().message(),
-                               rest.empty() ? "" : ". Not begun: " + FewNames(rest)));
+                               rest.empty() ? "" : ". Not begun: " + FirstOf(rest)));
     }
     return args::kOk;
   }
@@ -114,17 +118,43 @@ class Mover {
       add(node.body);
     }
     if (options_.selector.empty()) return names;
-    const auto add_with_gpus = [&add](const doc::Value& node) {
-      if (IsMoving(node) || NodeGpus(node).has_gpus()) add(node);
-    };
-    NDP_TRY(StatusOf(
-        cluster_.ForEach("nodes",
-                         "/api/v1/nodes?limit=500&labelSelector=" + UrlEscaped(options_.selector),
-                         "{metadata: {name, labels, annotations}, status: {capacity, allocatable}}",
-                         add_with_gpus),
-        "read the nodes"));
+    // With DRA, a node may have neither a capacity nor labels that show its GPUs.
+    std::set<std::string> with_slices;
+    if (options_.to != kDraApiName) {
+      NDP_TRY(ForEachSlice("&limit=500", [&with_slices](const doc::Value& slice) {
+        with_slices.insert(slice.At("spec").TextAt("nodeName"));
+      }));
+    }
+    NDP_TRY(ForEachNode(options_.selector, [&](const doc::Value& node) {
+      const NodeGpus gpus(node);
+      if (IsMoving(node) || gpus.has_gpus() || with_slices.contains(gpus.name)) add(node);
+    }));
+    // An interrupted move may have changed the label by which it had chosen its node.
+    if (options_.selector.contains(report::kApiLabel)) {
+      NDP_TRY(ForEachNode(report::kApiLabel, [&](const doc::Value& node) {
+        if (MovingTo(node) == options_.to) add(node);
+      }));
+    }
     if (!names.empty()) return names;
     return Error(Code::kNotFound, fmt::format("no GPU node matches \"{}\"", options_.selector));
+  }
+
+  Status ForEachNode(std::string_view selector, const Each& each) {
+    return StatusOf(
+        cluster_.ForEach("nodes", "/api/v1/nodes?limit=500&labelSelector=" + UrlEscaped(selector),
+                         "{metadata: {name, labels, annotations}, status: {capacity, allocatable}}",
+                         each),
+        "read the nodes");
+  }
+
+  // `more`: continues the query after the selector of the driver.
+  Status ForEachSlice(const std::string& more, const Each& each) {
+    return StatusOfDraList(
+        cluster_.ForEach("resource slices",
+                         fmt::format("{}/resourceslices?fieldSelector=spec.driver%3D{}{}",
+                                     kResourceApi, report::kDraDriver, more),
+                         "{metadata: {name}, spec: {nodeName}}", each),
+        "read the ResourceSlices");
   }
 
   Status ReadSurroundings() {
@@ -150,14 +180,19 @@ class Mover {
   }
 
   Result<MoveCheck> CheckNode(const std::string& name) {
-    NDP_TRY(const MoveFacts facts, Observe(name, /*settled=*/false));
+    const Result<MoveFacts> seen = Observe(name, /*settled=*/false);
+    if (!seen.ok() && seen.error().code() == Code::kNotFound) return MoveCheck();
+    if (!seen.ok()) return seen.error();
+    const MoveFacts& facts = *seen;
+    around_.now = SystemClock().Wall();
     const bool is_there = NextMoveAction(options_.to, facts).kind == Kind::kDone;
-    if (options_.to == kToDra && !is_there && !IsMoving(facts.node)) {
+    if (options_.to == kDraApiName && !is_there && !IsMoving(facts.node)) {
       const Query config{.what = "the kubelet's configuration",
                          .paths = {NodePath(name) + "/proxy/configz"},
                          .quick = true};
-      around_.topology_policy =
-          cluster_.Read(config).front().body.At("kubeletconfig").TextAt("topologyManagerPolicy");
+      const doc::Value kubelet = cluster_.Read(config).front().body.At("kubeletconfig");
+      around_.topology_policy = kubelet.TextAt("topologyManagerPolicy");
+      around_.gate_is_off = kubelet.At("featureGates").At("DRAExtendedResource").AsBool() == false;
     }
     MoveCheck check = CheckMove(options_.to, facts, around_);
     for (const std::string& text : check.obstacles) Say(name, "in the way: " + text);
@@ -173,15 +208,10 @@ class Mover {
   Result<MoveFacts> Observe(const std::string& name, bool settled) {
     MoveFacts facts{.plugin = std::move(ReadPlugins(cluster_, {name}).front()), .settled = settled};
     const std::string node = UrlEscaped(name);
-    NDP_TRY(StatusOfDraList(
-        cluster_.ForEach("resource slices",
-                         fmt::format("{}/resourceslices?fieldSelector=spec.driver%3D{},"
-                                     "spec.nodeName%3D{}",
-                                     kResourceApi, report::kDraDriver, node),
-                         "{metadata: {name}}",
-                         [&facts](const doc::Value&) { facts.has_slices = true; }),
-        "read the ResourceSlices"));
-    if (settled && options_.to != kToDra) NDP_TRY(ReadClaims(name, facts));
+    NDP_TRY(ForEachSlice(",spec.nodeName%3D" + node,
+                         [&facts](const doc::Value&) { facts.has_slices = true; }));
+    if (settled && options_.to != kDraApiName) NDP_TRY(ReadClaims());
+    facts.claims = claims_[name];
     // The nominated ones first: a pod that is bound in between must not be missed.
     for (const std::string& selector :
          {fmt::format("status.nominatedNodeName%3D{},spec.nodeName%3D", node),
@@ -197,19 +227,22 @@ class Mover {
           "read the pods"));
     }
     kube::ApiResponse answer = cluster_.Get("a node", NodePath(name));
+    if (answer.status == 404) return Error(Code::kNotFound, "is no longer in the cluster");
     NDP_TRY(StatusOf(answer, "read the node"));
     facts.node = std::move(answer.body);
     return facts;
   }
 
   // The API server cannot select them by node.
-  Status ReadClaims(const std::string& name, MoveFacts& facts) {
-    const auto is_here = [&name](const doc::Value& result) {
-      return result.TextAt("driver") == report::kDraDriver && result.TextAt("pool") == name;
-    };
-    const auto keep = [&](const doc::Value& claim) {
+  Status ReadClaims() {
+    claims_.clear();
+    const auto keep = [this](const doc::Value& claim) {
       const doc::Value& results = claim.At("status").At("allocation").At("devices").At("results");
-      if (std::ranges::any_of(results.items(), is_here)) facts.claims.push_back(claim);
+      for (const doc::Value& result : results.items()) {
+        if (result.TextAt("driver") != report::kDraDriver) continue;
+        claims_[result.TextAt("pool")].push_back(claim);
+        break;  // all are on one node
+      }
     };
     return StatusOfDraList(
         cluster_.ForEach("resource claims",
@@ -224,7 +257,7 @@ class Mover {
     // The terminal also ends kubectl, so there is no way left to change the node.
     const auto on_signal = [&](int signal) {
       return loop_.OnSignal(signal, [this, &name, signal] {
-        fmt::print(stderr, "\n{}: interrupted{}\n", name, unfinished_ ? HowToGoOn() : "");
+        fmt::print(stderr, "\n{}: interrupted{}\n", name, unfinished_ ? HowToGoOn(name) : "");
         std::_Exit(128 + signal);
       });
     };
@@ -233,22 +266,33 @@ class Mover {
     Status status = TakeSteps(name);
     os::RestoreSignals(mask);
     if (status.ok() || !unfinished_) return status;
-    return Error(status.error().code(), status.error().message() + HowToGoOn());
+    return Error(status.error().code(), status.error().message() + HowToGoOn(name));
   }
 
   Status TakeSteps(const std::string& name) {
     const SystemClock clock;
     const MonoTime deadline = clock.Now() + options_.timeout;
     unfinished_ = cordoned_ = false;
-    bool settled = false, changed = false;
+    bool settled = false, changed = false, begun = false;
     for (std::string said;;) {
       const Result<MoveFacts> facts = Observe(name, settled);
+      if (!facts.ok() && facts.error().code() == Code::kNotFound) {  // as by an autoscaler
+        Say(name, facts.error().message());
+        return {};
+      }
       if (!facts.ok() && facts.error().code() != Code::kUnavailable) return facts.error();
       MoveAction action;
       if (facts.ok()) {
         action = NextMoveAction(options_.to, *facts);
         unfinished_ = IsMoving(facts->node);
         cordoned_ = facts->node.At("spec").At("unschedulable").AsBool() == true;
+        // Two commands would otherwise turn the node back and forth.
+        const bool is_ours = MovingTo(facts->node) == options_.to;
+        if (begun && !is_ours && (unfinished_ || action.kind == Kind::kPatch)) {
+          unfinished_ = false;
+          return Error(Code::kUnavailable, "another command has undone the move");
+        }
+        begun = begun || is_ours;
       } else {
         action = {Kind::kWait, "waiting for the API server: " + facts.error().message()};
       }
@@ -293,9 +337,10 @@ class Mover {
     cordoned_ = cordoned_ || patch.At("spec").At("unschedulable").AsBool() == true;
     std::optional<kube::ApiResponse> answer;
     const auto client = route_.NewClient(limit_, 2);
-    client->Send(
-        {.method = kube::ApiRequest::Method::kPatch, .path = NodePath(name), .body = patch},
-        [&answer](kube::ApiResponse got) { answer = std::move(got); });
+    client->Send({.method = kube::ApiRequest::Method::kPatch,
+                  .path = fmt::format("{}?fieldManager={}", NodePath(name), kMoveManager),
+                  .body = patch},
+                 [&answer](kube::ApiResponse got) { answer = std::move(got); });
     while (!answer) loop_.RunOnce();
     if (answer->status >= 400 && answer->status < 500) unfinished_ = before;
     return StatusOf(*answer, "change the node");
@@ -307,12 +352,16 @@ class Mover {
     while (!over) loop_.RunOnce();
   }
 
-  std::string_view ApiText() const { return options_.to == kToDra ? "DRA" : "the device plugin"; }
+  std::string_view ApiText() const {
+    return options_.to == kDraApiName ? "DRA" : "the device plugin";
+  }
 
-  std::string HowToGoOn() const {
-    return fmt::format(". The node {}. The same command finishes the move, and --to {} undoes it",
-                       cordoned_ ? "is still cordoned" : "may offer no GPUs",
-                       options_.to == kToDra ? kToDevicePlugin : kToDra);
+  std::string HowToGoOn(const std::string& name) const {
+    return fmt::format(
+        ". The node {}. The same command finishes the move, and `kubectl ndp move {} --to {}` "
+        "undoes it",
+        cordoned_ ? "is still cordoned" : "may offer no GPUs", name,
+        options_.to == kDraApiName ? kDevicePluginApiName : kDraApiName);
   }
 
   os::EventLoop& loop_;
@@ -321,7 +370,8 @@ class Mover {
   const MoveOptions& options_;
   const Duration limit_;
   MoveSurroundings around_;
-  bool unfinished_ = false, cordoned_ = false;  // the present node, as far as we know
+  std::map<std::string, std::vector<doc::Value>> claims_;  // by node, as last read
+  bool unfinished_ = false, cordoned_ = false;             // the present node, as far as we know
 };
 
 }  // namespace
@@ -329,7 +379,8 @@ class Mover {
 void MoveOptions::AddTo(args::Arguments& command) {
   command.List("NODE", nodes, "nodes to move, one after the other");
   command.Option("-l,--selector", selector, "instead of names: the GPU nodes with these labels");
-  command.Option("--to", to, "the API", {std::string(kToDra), std::string(kToDevicePlugin)});
+  command.Option("--to", to, "the API",
+                 {std::string(kDraApiName), std::string(kDevicePluginApiName)});
   command.Flag("--dry-run", dry_run, "only say what is in the way, and what pods lose");
   command.Flag("-y,--yes", yes, "on a terminal, do not ask after a warning");
   command.Option("--timeout", timeout_text, "how long one node may take [2m]");

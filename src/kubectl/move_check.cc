@@ -7,6 +7,7 @@
 
 #include "doc/json.h"
 #include "kubectl/fleet.h"
+#include "kubectl/print.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
@@ -38,6 +39,20 @@ GpuPods SortPods(const std::vector<doc::Value>& pods) {
     }
   }
   return sorted;
+}
+
+// Those that wait for something else, such as a volume. The kubelet prepares claims after that.
+std::vector<std::string> StuckPods(const MoveFacts& facts, WallTime now) {
+  const auto claims = UnpreparedClaims(facts);
+  std::vector<std::string> names;
+  for (const doc::Value& pod : facts.pods) {
+    const WallTime since = ParseWallTime(pod.At("status").TextAt("startTime")).value_or(now);
+    if (claims.contains(pod.At("metadata").TextAt("uid")) &&
+        now - since > std::chrono::minutes(1)) {
+      names.push_back(FullNameOf(pod));
+    }
+  }
+  return names;
 }
 
 // Of several classes for a name, Kubernetes uses the newest.
@@ -117,12 +132,19 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
   if (ConditionOf(facts.node, "Ready").TextAt("status") != "True") {
     check.obstacles.emplace_back("the node is not ready");
   }
-  if (to == kToDra) {
+  if (to == kDraApiName) {
     CheckVersion("API server", around.server_version, check.obstacles);
     CheckVersion("kubelet", facts.node.At("status").At("nodeInfo").TextAt("kubeletVersion"),
                  check.obstacles);
+    if (around.gate_is_off) {
+      check.obstacles.emplace_back(
+          "pods that ask for nvidia.com/gpu need the kubelet's feature gate DRAExtendedResource. "
+          "Next step: turn it on");
+    }
   }
   if (!facts.plugin.report || !facts.plugin.api_change) {
+    if (to != kDraApiName && facts.plugin.report && !facts.has_slices)
+      return check;  // only the label
     check.obstacles.push_back(
         facts.plugin.report ? "its plugin has no agent, or is a release without DRA. Next step: "
                               "run `helm upgrade` with dra.enabled=true"
@@ -136,14 +158,20 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
   }
 
   const GpuPods pods = SortPods(facts.pods);
-  if (to != kToDra) {
+  if (to != kDraApiName) {
     check.losses.emplace_back("claims: a new pod that has one gets no GPU here");
+    if (const auto stuck = StuckPods(facts, around.now); !stuck.empty()) {
+      check.warnings.push_back(
+          "the move would wait, and the node offer no GPUs, until these pods start or are "
+          "deleted: " +
+          FirstOf(stuck));
+    }
     if (pods.by_dra_name.empty()) return check;
     check.warnings.push_back(fmt::format(
         "Kubernetes counts the GPUs of these pods twice until they end: {}. As many free GPUs "
         "stay unused. And if the kubelet restarts while the plugin is away, it can end newer GPU "
         "pods",
-        FewNames(pods.by_dra_name)));
+        FirstOf(pods.by_dra_name)));
     return check;
   }
   check.obstacles.insert(check.obstacles.end(), change.obstacles.begin(), change.obstacles.end());
@@ -152,12 +180,12 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
   check.losses.insert(check.losses.end(), change.limits.begin(), change.limits.end());
   if (!pods.by_plugin.empty()) {
     check.warnings.push_back("these pods would not come back after a reboot of the node: " +
-                             FewNames(pods.by_plugin));
+                             FirstOf(pods.by_plugin));
   }
   if (!pods.by_plugin_for_init.empty()) {
     check.warnings.push_back(
         "a restart of the kubelet would end these pods, because an init container had a GPU: " +
-        FewNames(pods.by_plugin_for_init));
+        FirstOf(pods.by_plugin_for_init));
   }
   return check;
 }

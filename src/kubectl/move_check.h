@@ -6,17 +6,20 @@
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "doc/value.h"
 #include "kubectl/move_step.h"
 
 namespace ndp::kubectl {
 
-// Only a move to DRA needs these.
 struct MoveSurroundings {
+  WallTime now = {};
+  // Only a move to DRA needs the rest.
   std::string server_version;
   std::vector<doc::Value> device_classes;
   std::optional<bool> preempts;  // a PriorityClass for users can; not set if that is not known
   std::string topology_policy;   // of the kubelet; empty if it is not known
+  bool gate_is_off = false;      // the kubelet's DRAExtendedResource
 };
 
 struct MoveCheck {

@@ -3,13 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <ranges>
 #include <set>
-#include <span>
 #include <utility>
 
 #include "base/text.h"
 #include "doc/json.h"
 #include "kubectl/fleet.h"
+#include "kubectl/print.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
@@ -38,12 +39,27 @@ struct Marks {
   Marks Ended() const { return Uncordoned().Moving(""); }
 };
 
+// After an interrupted move, someone may have ended our cordon, and later have set another.
+bool HasForeignCordon(const doc::Value& node) {
+  bool found = false;
+  for (const doc::Value& writer : node.At("metadata").At("managedFields").items()) {
+    if (!writer.At("fieldsV1").At("f:spec").At("f:unschedulable").is_map()) continue;
+    if (writer.TextAt("manager") == kMoveManager) return false;
+    found = true;
+  }
+  return found;
+}
+
+bool WillNotStart(const doc::Value& pod) {
+  return HasEnded(pod) || !pod.At("metadata").TextAt("deletionTimestamp").empty();
+}
+
 Marks MarksOf(const doc::Value& node) {
   const doc::Value record = doc::ParseJson(RecordText(node)).value_or(doc::Value());
   return {.label = node.At("metadata").At("labels").TextAt(report::kApiLabel),
           .cordoned = node.At("spec").At("unschedulable").AsBool() == true,
           .to = record.TextAt("to"),
-          .uncordon = record.At("uncordon").AsBool() == true};
+          .uncordon = record.At("uncordon").AsBool() == true && !HasForeignCordon(node)};
 }
 
 class Step {
@@ -54,22 +70,23 @@ class Step {
   // learns that up to 10 s later. The cordon covers only this time.
   MoveAction ToDra() const {
     const report::ApiChange* const plugin = Plugin();
-    const bool asked = now_.label == kToDra ||
-                       (now_.label.empty() && plugin != nullptr && plugin->chosen == kToDra);
+    const bool asked = now_.label == kDraApiName ||
+                       (now_.label.empty() && plugin != nullptr && plugin->chosen == kDraApiName);
     if (!asked) return AskForDra();
     if (plugin == nullptr) return AwaitPlugin();
     const bool follows = plugin->label == now_.label && !plugin->chosen.empty();
-    if (follows && plugin->chosen != kToDra) {
+    if (follows && plugin->chosen != kDraApiName) {
       return {Kind::kFail, "the plugin cannot use DRA: " + Join(plugin->obstacles, "; "),
-              Undo(now_.Labelled(kToDevicePlugin))};
+              Undo(now_.Labelled(kDevicePluginApiName))};
     }
     const bool is_offered = std::ranges::any_of(
         plugin->resources, [this](const std::string& name) { return IsAllocatable(name); });
-    if (is_offered && !now_.cordoned) return Patch("cordoning", now_.Moving(kToDra).Cordoned());
+    if (is_offered && !now_.cordoned)
+      return Patch("cordoning", now_.Moving(kDraApiName).Cordoned());
     // A plugin that has just been killed also leaves the node without GPUs, but only for a moment.
     if (!follows) return Wait("for the plugin to see the label");
     if (is_offered) return Wait("for the kubelet to report that the device plugin has no GPUs");
-    if (now_.uncordon) return Patch("uncordoning", now_.Uncordoned());
+    if (now_.uncordon) return Patch("uncordoning", now_.Moving(kDraApiName).Uncordoned());
     if (!plugin->takes_claims) return AwaitGate();
     if (!facts_.has_slices) return Wait("for the node's ResourceSlices");
     return Finish();
@@ -79,16 +96,14 @@ class Step {
   MoveAction ToDevicePlugin() const {
     const report::ApiChange* const plugin = Plugin();
     if (plugin == nullptr) {
-      const bool never_left = facts_.plugin.report && !facts_.has_slices && !IsMoving(facts_.node);
-      return never_left ? MoveAction() : AwaitPlugin();
+      if (facts_.plugin.report && !facts_.has_slices) return ForgetDra();
+      // It may be DRA that keeps the plugin from running.
+      return now_.to == kDraApiName && now_.label == kDraApiName ? Withdraw() : AwaitPlugin();
     }
     const bool asked =
-        now_.label == kToDevicePlugin ||
-        (now_.label.empty() && plugin->label.empty() && plugin->chosen == kToDevicePlugin);
-    if (!asked && now_.label != report::kLeavingDra) {
-      return Patch("withdrawing its GPUs from DRA",
-                   now_.Moving(kToDevicePlugin).Labelled(report::kLeavingDra));
-    }
+        now_.label == kDevicePluginApiName ||
+        (now_.label.empty() && plugin->label.empty() && plugin->chosen == kDevicePluginApiName);
+    if (!asked && now_.label != report::kLeavingDra) return Withdraw();
     if (plugin->label != now_.label || plugin->chosen.empty()) {
       return Wait("for the plugin to see the label");
     }
@@ -106,11 +121,15 @@ class Step {
   MoveAction AskForDra() const {
     const report::ApiChange* const plugin = Plugin();
     // The way back needs more than one step to be undone.
-    const doc::Value undo = now_.to == kToDra ? Undo(now_) : doc::Value();
+    const doc::Value undo = now_.to == kDraApiName ? Undo(now_) : doc::Value();
     if (plugin == nullptr) return AwaitPlugin(undo);
-    const Marks moving = now_.Moving(kToDra);
+    // The check of this node may be long ago. Only the kubelet's report ends a cordon.
+    if (ConditionOf(facts_.node, "Ready").TextAt("status") != "True") {
+      return Wait("for the node to be ready", undo);
+    }
+    const Marks moving = now_.Moving(kDraApiName);
     if (now_.label == report::kLeavingDra && plugin->label == now_.label && plugin->takes_claims) {
-      return Patch("giving its GPUs to DRA again", moving.Labelled(kToDra));
+      return Patch("giving its GPUs to DRA again", moving.Labelled(kDraApiName));
     }
     if (!plugin->obstacles.empty()) {
       return Wait("until DRA is possible: " + Join(plugin->obstacles, "; "), undo);
@@ -120,28 +139,40 @@ class Step {
     }
     // A nominated pod may wait long for its volumes or victims, so that comes before the cordon.
     if (const auto pods = PodsOnTheirWay(/*also_bound=*/now_.cordoned); !pods.empty()) {
-      return Wait("for pods that are on their way: " + FewNames(pods), undo);
+      return Wait("for pods that are on their way: " + FirstOf(pods), undo);
     }
     if (!now_.cordoned) return Patch("cordoning", moving.Cordoned());
-    return Patch("closing the device plugin", moving.Labelled(kToDra));
+    return Patch("closing the device plugin", moving.Labelled(kDraApiName));
+  }
+
+  MoveAction Withdraw() const {
+    return Patch("withdrawing its GPUs from DRA",
+                 now_.Moving(kDevicePluginApiName).Labelled(report::kLeavingDra));
+  }
+
+  // For a plugin without DRA, as after a rollback. The next upgrade would obey the label.
+  MoveAction ForgetDra() const {
+    if (now_.label != kDraApiName && now_.label != report::kLeavingDra) return Finish();
+    return Patch("correcting its label",
+                 now_.Moving(kDevicePluginApiName).Labelled(kDevicePluginApiName));
   }
 
   // Kubernetes never allocates the claim of a bound pod again. If the plugin did not prepare it
   // any more, the pod would wait for ever.
   MoveAction LeaveDra(bool takes_claims) const {
     if (takes_claims) {
-      const doc::Value undo = PatchTo(now_.Labelled(kToDra).Ended());
+      const doc::Value undo = PatchTo(now_.Labelled(kDraApiName).Ended());
       if (facts_.has_slices) return Wait("for the node's ResourceSlices to go", undo);
       if (!facts_.settled) {
         return {Kind::kSettle, "waiting for the scheduler to see that the slices are gone"};
       }
       if (const auto claims = ClaimsOnTheirWay(); !claims.empty()) {
-        return Wait("for claims that are allocated, but not yet prepared: " + FewNames(claims),
+        return Wait("for claims that are allocated, but not yet prepared: " + FirstOf(claims),
                     undo);
       }
     }
     return Patch("opening the device plugin",
-                 now_.Moving(kToDevicePlugin).Labelled(kToDevicePlugin));
+                 now_.Moving(kDevicePluginApiName).Labelled(kDevicePluginApiName));
   }
 
   MoveAction Finish() const {
@@ -166,7 +197,7 @@ class Step {
   std::vector<std::string> PodsOnTheirWay(bool also_bound) const {
     std::vector<std::string> names;
     for (const doc::Value& pod : facts_.pods) {
-      if (RequestOf(pod).empty() || HasEnded(pod)) continue;
+      if (RequestOf(pod).empty() || WillNotStart(pod)) continue;
       const bool is_bound = !pod.At("spec").TextAt("nodeName").empty();
       if (pod.At("status").TextAt("startTime").empty() && (also_bound || !is_bound)) {
         names.push_back(FullNameOf(pod));
@@ -176,26 +207,10 @@ class Step {
   }
 
   std::vector<std::string> ClaimsOnTheirWay() const {
-    std::set<std::string> prepared, started;
-    for (const report::GpuReport& gpu : Report().gpus) {
-      prepared.insert(gpu.claims.begin(), gpu.claims.end());
-    }
-    for (const doc::Value& pod : facts_.pods) {
-      if (HasEnded(pod) || pod.At("status").TextAt("phase") == "Running") {
-        started.insert(pod.At("metadata").TextAt("uid"));
-      }
-    }
-    std::vector<std::string> names;
-    for (const doc::Value& claim : facts_.claims) {
-      const bool is_awaited = std::ranges::any_of(
-          claim.At("status").At("reservedFor").items(),
-          [&started](const doc::Value& pod) { return !started.contains(pod.TextAt("uid")); });
-      if (is_awaited && !prepared.contains(FullNameOf(claim)) &&
-          !prepared.contains(claim.At("metadata").TextAt("uid"))) {
-        names.push_back(FullNameOf(claim));
-      }
-    }
-    return names;
+    const auto claims = UnpreparedClaims(facts_);
+    std::set<std::string> names;
+    for (const std::string& name : std::views::values(claims)) names.insert(name);
+    return {names.begin(), names.end()};
   }
 
   const report::ApiChange* Plugin() const {
@@ -254,19 +269,37 @@ class Step {
 
 bool IsMoving(const doc::Value& node) { return !RecordText(node).empty(); }
 
+std::string_view MovingTo(const doc::Value& node) {
+  if (!IsMoving(node)) return "";
+  // It becomes part of a command, so it must be one of our words.
+  return MarksOf(node).to == kDraApiName ? kDraApiName : kDevicePluginApiName;
+}
+
 MoveAction NextMoveAction(std::string_view to, const MoveFacts& facts) {
-  return to == kToDra ? Step(facts).ToDra() : Step(facts).ToDevicePlugin();
+  return to == kDraApiName ? Step(facts).ToDra() : Step(facts).ToDevicePlugin();
 }
 
-std::string FullNameOf(const doc::Value& object) {
-  return object.At("metadata").TextAt("namespace") + "/" + object.At("metadata").TextAt("name");
-}
-
-std::string FewNames(const std::vector<std::string>& names) {
-  constexpr std::size_t kMost = 3;
-  if (names.size() <= kMost) return Join(names, ", ");
-  return fmt::format("{} and {} more", Join(std::span(names).first(kMost), ", "),
-                     names.size() - kMost);
+std::multimap<std::string, std::string> UnpreparedClaims(const MoveFacts& facts) {
+  std::set<std::string> prepared, served;
+  if (facts.plugin.report) {
+    for (const report::GpuReport& gpu : facts.plugin.report->gpus) {
+      prepared.insert(gpu.claims.begin(), gpu.claims.end());
+    }
+  }
+  for (const doc::Value& pod : facts.pods) {
+    if (WillNotStart(pod) || pod.At("status").TextAt("phase") == "Running") {
+      served.insert(pod.At("metadata").TextAt("uid"));
+    }
+  }
+  std::multimap<std::string, std::string> claims;
+  for (const doc::Value& claim : facts.claims) {
+    const std::string name = FullNameOf(claim);
+    if (prepared.contains(name) || prepared.contains(claim.At("metadata").TextAt("uid"))) continue;
+    for (const doc::Value& pod : claim.At("status").At("reservedFor").items()) {
+      if (!served.contains(pod.TextAt("uid"))) claims.emplace(pod.TextAt("uid"), name);
+    }
+  }
+  return claims;
 }
 
 }  // namespace ndp::kubectl

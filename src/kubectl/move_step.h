@@ -2,26 +2,30 @@
 // go on from there (docs/adr/0022-a-move-keeps-its-state-on-the-node.md). Pure, any thread.
 #pragma once
 
+#include <map>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "doc/value.h"
+#include "kubectl/fleet.h"
 #include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
-
-inline constexpr std::string_view kToDra = "dra", kToDevicePlugin = "device-plugin";
 
 // On a node whose move is not finished: {"to": "dra", "uncordon": true}. `uncordon` is set while
 // the node has a cordon that the move has made.
 inline constexpr std::string_view kMoveAnnotation = "nvidia.com/ndp.move";
 bool IsMoving(const doc::Value& node);
+// kDraApiName or kDevicePluginApiName; empty if the node is not moving.
+std::string_view MovingTo(const doc::Value& node);
+// The `fieldManager` of a move's patches. It tells our cordon from one that has replaced it.
+inline constexpr std::string_view kMoveManager = "kubectl-ndp";
 
 struct MoveFacts {
   PluginStatus plugin;
   bool has_slices = false;
-  std::vector<doc::Value> claims;  // with devices of this node; only needed if `settled`
+  std::vector<doc::Value> claims;  // with devices of this node; up to date if `settled`
   std::vector<doc::Value> pods;    // bound to it or nominated for it
   doc::Value node;                 // must be read after the plugin's status
   // Before all this was read, the scheduler has had the time to see our last change.
@@ -39,9 +43,7 @@ struct MoveAction {
 
 MoveAction NextMoveAction(std::string_view to, const MoveFacts& facts);
 
-// "namespace/name"
-std::string FullNameOf(const doc::Value& object);
-// "a, b, c and 5 more"
-std::string FewNames(const std::vector<std::string>& names);
+// The claims that are allocated, but not yet prepared, by the UID of a pod that waits for them.
+std::multimap<std::string, std::string> UnpreparedClaims(const MoveFacts& facts);
 
 }  // namespace ndp::kubectl

@@ -48,7 +48,8 @@ struct MovingNode {
         "{metadata: {name: n1, resourceVersion: '7'}, status: {allocatable: {nvidia.com/gpu: '8'}, "
         "nodeInfo: {kubeletVersion: v1.37.2}, conditions: [{type: Ready, status: 'True'}]}}");
     if (cordoned) Merge(Object("{spec: {unschedulable: true}}"), facts.node);
-    if (api == kToDra) Merge(Object("{metadata: {labels: {nvidia.com/ndp.api: dra}}}"), facts.node);
+    if (api == kDraApiName)
+      Merge(Object("{metadata: {labels: {nvidia.com/ndp.api: dra}}}"), facts.node);
     plugin.resources = {kGpu};
     while (Follow()) {
     }
@@ -58,14 +59,14 @@ struct MovingNode {
     return facts.node.At("metadata").At("labels").TextAt(report::kApiLabel);
   }
   bool cordoned() const { return facts.node.At("spec").TextAt("unschedulable") == "true"; }
-  bool lists() const { return plugin.chosen != kToDra && !plugin.takes_claims; }
+  bool lists() const { return plugin.chosen != kDraApiName && !plugin.takes_claims; }
   bool allocatable() const { return facts.node.At("status").At("allocatable").TextAt(kGpu) != "0"; }
 
   bool Follow() {
-    const bool wants_dra = plugin.chosen == kToDra;
+    const bool wants_dra = plugin.chosen == kDraApiName;
     if (plugin.label != label() || plugin.chosen.empty()) {
       plugin.label = label();
-      plugin.chosen = label() == kToDra ? kToDra : kToDevicePlugin;
+      plugin.chosen = label() == kDraApiName ? kDraApiName : kDevicePluginApiName;
     } else if (allocatable() != lists()) {
       facts.node.Find("status")->Find("allocatable")->Set(kGpu, lists() ? "8" : "0");
     } else if (facts.has_slices != (wants_dra && plugin.takes_claims)) {
@@ -99,7 +100,7 @@ struct MovingNode {
         facts.settled = false;
         patches.push_back(action.text);
       }
-      EXPECT_FALSE(allocatable() && !cordoned() && (!lists() || label() == kToDra))
+      EXPECT_FALSE(allocatable() && !cordoned() && (!lists() || label() == kDraApiName))
           << "a pod could be rejected after: " << action.text;
     }
     return patches;
@@ -111,22 +112,23 @@ struct MovingNode {
 };
 
 TEST(MoveStepTest, TheCordonEndsBeforeThePluginTakesClaims) {
-  MovingNode node(kToDevicePlugin);
-  EXPECT_THAT(node.Run(kToDra, 6),
+  MovingNode node(kDevicePluginApiName);
+  EXPECT_THAT(node.Run(kDraApiName, 6),
               ElementsAre("cordoning", "closing the device plugin", "uncordoning"));
   EXPECT_FALSE(node.cordoned() || node.plugin.takes_claims);
-  EXPECT_THAT(node.Run(kToDra), ElementsAre("finishing"));
-  EXPECT_THAT(node.Run(kToDra), IsEmpty());
-  EXPECT_THAT(node.Run(kToDevicePlugin), ElementsAre("withdrawing its GPUs from DRA",
-                                                     "opening the device plugin", "finishing"));
-  EXPECT_THAT(node.Run(kToDevicePlugin), IsEmpty());
+  EXPECT_THAT(node.Run(kDraApiName), ElementsAre("finishing"));
+  EXPECT_THAT(node.Run(kDraApiName), IsEmpty());
+  EXPECT_THAT(
+      node.Run(kDevicePluginApiName),
+      ElementsAre("withdrawing its GPUs from DRA", "opening the device plugin", "finishing"));
+  EXPECT_THAT(node.Run(kDevicePluginApiName), IsEmpty());
 }
 
 TEST(MoveStepTest, AMoveThatStopsAnywhereCanBeFinishedOrUndone) {
   for (int n = 0; n < 12 * 12 * 8; ++n) {
     const bool cordoned = (n & 1) != 0;
-    const std::string_view from = (n & 2) != 0 ? kToDra : kToDevicePlugin;
-    const std::string_view other = from == kToDra ? kToDevicePlugin : kToDra;
+    const std::string_view from = (n & 2) != 0 ? kDraApiName : kDevicePluginApiName;
+    const std::string_view other = from == kDraApiName ? kDevicePluginApiName : kDraApiName;
     const std::string_view end = (n & 4) != 0 ? from : other;
     SCOPED_TRACE(n);
     MovingNode node(from, cordoned);
@@ -136,68 +138,97 @@ TEST(MoveStepTest, AMoveThatStopsAnywhereCanBeFinishedOrUndone) {
     ASSERT_EQ(node.Next(end).kind, Kind::kDone) << node.Next(end).text;
     EXPECT_EQ(node.cordoned(), cordoned);
     EXPECT_FALSE(IsMoving(node.facts.node));
-    EXPECT_EQ(node.facts.has_slices, end == kToDra);
-    EXPECT_EQ(node.allocatable(), end != kToDra);
+    EXPECT_EQ(node.facts.has_slices, end == kDraApiName);
+    EXPECT_EQ(node.allocatable(), end != kDraApiName);
   }
 }
 
 TEST(MoveStepTest, TheDevicePluginStaysOpenForPodsOnTheirWay) {
-  MovingNode node(kToDevicePlugin);
+  MovingNode node(kDevicePluginApiName);
   node.facts.pods = {GpuPod("nominated", "phase: Pending", "nodeName: ''"),
                      GpuPod("bound", "phase: Pending"), GpuPod("rejected", "phase: Failed"),
                      GpuPod("admitted", "phase: Pending, startTime: now")};
-  EXPECT_THAT(node.Run(kToDra), IsEmpty());
-  EXPECT_EQ(node.Next(kToDra).text, "waiting for pods that are on their way: ml/nominated");
+  EXPECT_THAT(node.Run(kDraApiName), IsEmpty());
+  EXPECT_EQ(node.Next(kDraApiName).text, "waiting for pods that are on their way: ml/nominated");
   node.facts.pods.erase(node.facts.pods.begin());
-  EXPECT_THAT(node.Run(kToDra), ElementsAre("cordoning"));
-  const MoveAction wait = node.Next(kToDra);
+  EXPECT_THAT(node.Run(kDraApiName), ElementsAre("cordoning"));
+  const MoveAction wait = node.Next(kDraApiName);
   EXPECT_EQ(wait.text, "waiting for pods that are on their way: ml/bound");
   Merge(wait.patch, node.facts.node);
   EXPECT_FALSE(node.cordoned() || IsMoving(node.facts.node) || !node.label().empty());
 }
 
-TEST(MoveStepTest, APluginThatWasKilledDoesNotEndTheCordon) {
-  MovingNode node(kToDevicePlugin);
-  node.Run(kToDra, 3);
-  node.facts.node.Find("status")->Find("allocatable")->Set(kGpu, "0");
-  EXPECT_EQ(node.Next(kToDra).text, "waiting for the plugin to see the label");
+TEST(MoveStepTest, PodsThatAreBeingDeletedAreNotAwaited) {
+  for (const bool from_dra : {false, true}) {
+    const std::string_view to = from_dra ? kDevicePluginApiName : kDraApiName;
+    MovingNode node(from_dra ? kDraApiName : kDevicePluginApiName);
+    node.facts.claims = {Claim("stuck")};
+    node.facts.pods = {GpuPod("stuck", "phase: Pending")};
+    Merge(Object("{metadata: {deletionTimestamp: then}}"), node.facts.pods.front());
+    node.Run(to);
+    EXPECT_EQ(node.Next(to).kind, Kind::kDone) << node.Next(to).text;
+  }
+}
+
+TEST(MoveStepTest, ANodeThatIsNoLongerReadyIsNotCordoned) {
+  MovingNode node(kDevicePluginApiName);
+  Merge(Object("{status: {conditions: []}}"), node.facts.node);
+  EXPECT_THAT(node.Run(kDraApiName), IsEmpty());
+  EXPECT_EQ(node.Next(kDraApiName).text, "waiting for the node to be ready");
+}
+
+TEST(MoveStepTest, APluginThatDoesNotRunWithDraLosesTheLabelWhenTheMoveIsUndone) {
+  MovingNode node(kDevicePluginApiName);
+  node.Run(kDraApiName, 3);
   node.facts.plugin = {.error = "not ready"};
-  const MoveAction wait = NextMoveAction(kToDra, node.facts);
+  Merge(NextMoveAction(kDevicePluginApiName, node.facts).patch, node.facts.node);
+  EXPECT_EQ(node.label(), report::kLeavingDra);
+  EXPECT_TRUE(node.cordoned());
+  EXPECT_EQ(NextMoveAction(kDevicePluginApiName, node.facts).kind, Kind::kWait);
+}
+
+TEST(MoveStepTest, APluginThatWasKilledDoesNotEndTheCordon) {
+  MovingNode node(kDevicePluginApiName);
+  node.Run(kDraApiName, 3);
+  node.facts.node.Find("status")->Find("allocatable")->Set(kGpu, "0");
+  EXPECT_EQ(node.Next(kDraApiName).text, "waiting for the plugin to see the label");
+  node.facts.plugin = {.error = "not ready"};
+  const MoveAction wait = NextMoveAction(kDraApiName, node.facts);
   EXPECT_EQ(wait.text, "waiting for the plugin: not ready");
   EXPECT_TRUE(wait.patch.is_null());
 }
 
 TEST(MoveStepTest, APluginThatRefusesDraEndsTheMove) {
-  MovingNode node(kToDevicePlugin);
-  node.Run(kToDra, 3);
+  MovingNode node(kDevicePluginApiName);
+  node.Run(kDraApiName, 3);
   node.plugin = {.label = "dra", .chosen = "device-plugin", .obstacles = {"no CDI"}};
-  const MoveAction failure = node.Next(kToDra);
+  const MoveAction failure = node.Next(kDraApiName);
   EXPECT_EQ(failure.kind, Kind::kFail);
   EXPECT_THAT(failure.text, HasSubstr("no CDI"));
   Merge(failure.patch, node.facts.node);
-  EXPECT_EQ(node.label(), kToDevicePlugin);
+  EXPECT_EQ(node.label(), kDevicePluginApiName);
   EXPECT_FALSE(node.cordoned() || IsMoving(node.facts.node));
 }
 
 TEST(MoveStepTest, DraStaysOpenForClaimsOnTheirWay) {
-  MovingNode node(kToDra);
+  MovingNode node(kDraApiName);
   for (const char* name : {"unbound", "slow", "pulls", "hidden", "ended"}) {
     node.facts.claims.push_back(Claim(name));
   }
   node.facts.pods = {GpuPod("slow", "phase: Pending"), GpuPod("pulls", "phase: Pending"),
                      GpuPod("ended", "phase: Succeeded")};
   node.said.gpus.emplace_back().claims = {"ml/pulls", "uid-hidden"};
-  EXPECT_THAT(node.Run(kToDevicePlugin), ElementsAre("withdrawing its GPUs from DRA"));
-  const MoveAction wait = node.Next(kToDevicePlugin);
-  EXPECT_THAT(wait.text, testing::EndsWith("not yet prepared: ml/unbound, ml/slow"));
+  EXPECT_THAT(node.Run(kDevicePluginApiName), ElementsAre("withdrawing its GPUs from DRA"));
+  const MoveAction wait = node.Next(kDevicePluginApiName);
+  EXPECT_THAT(wait.text, testing::EndsWith("not yet prepared: ml/slow, ml/unbound"));
   EXPECT_TRUE(node.plugin.takes_claims && !node.cordoned());
   Merge(wait.patch, node.facts.node);
-  EXPECT_EQ(node.label(), kToDra);
+  EXPECT_EQ(node.label(), kDraApiName);
 }
 
 class MoveCheckTest : public testing::Test {
  protected:
-  MoveCheck Check(std::string_view to = kToDra) {
+  MoveCheck Check(std::string_view to = kDraApiName) {
     node_.Next(to);
     return CheckMove(to, node_.facts, around_);
   }
@@ -207,7 +238,7 @@ class MoveCheckTest : public testing::Test {
                "}, spec: {extendedResourceName: nvidia.com/gpu, selectors: [" + driver + "]}}"));
   }
 
-  MovingNode node_{kToDevicePlugin};
+  MovingNode node_{kDevicePluginApiName};
   MoveSurroundings around_{.server_version = "v1.36.0", .preempts = false};
 };
 
@@ -224,7 +255,7 @@ TEST_F(MoveCheckTest, NamesAllObstacles) {
               ElementsAre("the node is not ready", HasSubstr("API server is v1.35.9"),
                           HasSubstr("kubelet is v1.34.2"), "mps", HasSubstr("DeviceClass b"),
                           HasSubstr("no DeviceClass serves nvidia.com/a100")));
-  EXPECT_THAT(Check(kToDevicePlugin).obstacles, IsEmpty());
+  EXPECT_THAT(Check(kDevicePluginApiName).obstacles, IsEmpty());
 }
 
 TEST_F(MoveCheckTest, NamesOnlyTheLossesThatApply) {
@@ -255,7 +286,7 @@ TEST_F(MoveCheckTest, WarnsOfThePodsThatCouldBeEnded) {
   EXPECT_THAT(Check().warnings, ElementsAre(testing::EndsWith("node: ml/init, ml/sidecar"),
                                             testing::EndsWith("had a GPU: ml/init")));
   Merge(Object("{metadata: {labels: {nvidia.com/ndp.api: dra}}}"), node_.facts.node);
-  EXPECT_THAT(Check(kToDevicePlugin).warnings, ElementsAre(HasSubstr("they end: ml/by-dra.")));
+  EXPECT_THAT(Check(kDevicePluginApiName).warnings, ElementsAre(HasSubstr("they end: ml/by-dra.")));
 }
 
 }  // namespace

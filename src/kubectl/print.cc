@@ -96,6 +96,12 @@ std::string Quoted(std::string_view text) {
   return fmt::format("\"{}\"", inner);
 }
 
+std::string FirstOf(std::span<const std::string> names) {
+  constexpr std::size_t kMost = 5;
+  const std::string first = Join(names.first(std::min(kMost, names.size())), ", ");
+  return names.size() <= kMost ? first : fmt::format("{} and {} more", first, names.size() - kMost);
+}
+
 std::string AnswerText(const std::string& subject, const Answer& answer,
                        const std::vector<std::string>& unknown, std::size_t width) {
   std::string out = Wrap(fmt::format("{}: {}.", subject, answer.text), 0, width);

@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <functional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -54,6 +55,8 @@ struct Answer {
 std::string WithoutAdvice(std::string_view text);
 // The same in quotes, for what a tenant can write: events, variables, a container's last words.
 std::string Quoted(std::string_view text);
+// "a, b, c, d, e and 2 more"
+std::string FirstOf(std::span<const std::string> names);
 
 std::string AnswerText(const std::string& subject, const Answer& answer,
                        const std::vector<std::string>& unknown, std::size_t width);

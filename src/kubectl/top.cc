@@ -141,7 +141,7 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
       PodUse use = said ? UseOfPod(pod, *said, gpus) : PodUse();
       if (gpus.indices.empty() && std::ranges::none_of(RequestOf(pod), is_gpu)) continue;
       use.node = &*std::ranges::find(nodes, used[i]);
-      out.Add(use, PodNameOf(pod), std::move(gpus));
+      out.Add(use, FullNameOf(pod), std::move(gpus));
     }
   }
 }

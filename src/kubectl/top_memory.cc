@@ -43,7 +43,7 @@ void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
       for (const doc::Value& pod : pods) {
         if (!IsAmong(pod, claim.pods)) continue;
         wanted = true;
-        std::ranges::replace(claim.pods, pod.At("metadata").TextAt("uid"), PodNameOf(pod));
+        std::ranges::replace(claim.pods, pod.At("metadata").TextAt("uid"), FullNameOf(pod));
       }
       if (wanted) {
         shared.claims.push_back(std::move(claim));

@@ -85,7 +85,11 @@ def move_to_dra_and_kill_the_plugin(cluster):
 
     def kill(line):
         if "waiting for the plugin to see the label" in line and not killed:
-            killed.append(cluster.api("GET", NODE)["spec"].get("unschedulable"))
+            node = cluster.api("GET", NODE)
+            killed.append(node["spec"].get("unschedulable"))
+            # By this the command knows its own cordon.
+            assert [each["manager"] for each in node["metadata"]["managedFields"]
+                    if "f:unschedulable" in each["fieldsV1"].get("f:spec", {})] == ["kubectl-ndp"]
             os.kill(plugin, signal.SIGKILL)
             os.kill(agent, signal.SIGCONT)
 

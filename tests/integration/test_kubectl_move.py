@@ -34,9 +34,12 @@ class Moving(Fleet):
             return {"items": [{"metadata": {"name": "system-node-critical"}}]}
         answer = self.plain_answer(method, path, query, body)
         if "labelSelector" in query:
-            key, value = query["labelSelector"].split("=")
-            answer["items"] = [each for each in answer["items"] if each["metadata"]["labels"].get(key) == value]
+            key, _, value = query["labelSelector"].partition("=")
+            answer["items"] = [each for each in answer["items"]
+                               if key in each["metadata"]["labels"] and value in ("", each["metadata"]["labels"][key])]
         if method == "PATCH":
+            if "spec" in body:
+                self.set_cordon(answer["metadata"]["name"], body["spec"]["unschedulable"], query.get("fieldManager"))
             self.patches.append((answer["metadata"]["name"], body))
             self.follow(answer["metadata"]["name"])
             self.after_patch()
@@ -47,6 +50,29 @@ class Moving(Fleet):
 
     def status(self, name):
         return self.api.objects[f"/api/v1/namespaces/gpu/pods/ndp-{name}:9440/proxy/status.json"]
+
+    def set_cordon(self, name, cordoned, manager):
+        self.node(name)["spec"] = {"unschedulable": True} if cordoned else {}
+        fields = {"f:spec": {"f:unschedulable": {}}} if cordoned else {}
+        self.node(name)["metadata"]["managedFields"] = [{"manager": manager, "fieldsV1": fields}]
+
+    def add_claim(self, name, node):
+        """For the pod with this name."""
+        self.api.put(f"{DRA}/namespaces/ml/resourceclaims/{name}", status={
+            "reservedFor": [{"uid": f"uid-{name}"}],
+            "allocation": {"devices": {"results": [{"driver": "gpu.nvidia.com", "pool": node}]}}})
+
+    def interrupt(self, name, *args):
+        """Starts a move, and ends it when the node has its new label."""
+        self.stuck.add(name)
+        with self.start(*args) as process:
+            until_said(process, "waiting for the plugin to see the label")
+            process.send_signal(signal.SIGINT)
+            said = process.stdout.read()
+        assert process.returncode == 130
+        self.stuck.clear()
+        self.follow(name)
+        return said
 
     def add(self, name, cordoned=False, obstacles=(), **labels):
         self.add_node(name, labels=labels)
@@ -170,16 +196,80 @@ def test_a_user_without_the_right_is_told_so(fleet):
 @pytest.mark.parametrize("then", ["dra", "device-plugin"])
 def test_after_an_interrupt_the_move_is_finished_or_undone(fleet, then):
     fleet.add("n1")
-    fleet.stuck.add("n1")
-    with fleet.start("n1", "--to", "dra") as process:
-        until_said(process, "waiting for the plugin to see the label")
-        process.send_signal(signal.SIGINT)
-        assert "is still cordoned. The same command finishes the move" in process.stdout.read()
-    assert process.returncode == 130 and fleet.state("n1") == ("dra", True, {"to": "dra", "uncordon": True})
-    fleet.stuck.clear()
-    fleet.follow("n1")
+    assert "is still cordoned. The same command finishes the move" in fleet.interrupt("n1", "n1", "--to", "dra")
+    assert fleet.state("n1") == ("dra", True, {"to": "dra", "uncordon": True})
     fleet.run("move", "n1", "--to", then)
     assert fleet.state("n1") == (then, False, None)
+
+
+def test_a_selector_finds_the_node_whose_label_the_move_has_changed(fleet):
+    fleet.add("n1", **{LABEL: "dra"})
+    fleet.add("n2", **{LABEL: "device-plugin"})
+    command = "-l", f"{LABEL}=dra", "--to", "device-plugin"
+    assert "`kubectl ndp move n1 --to dra` undoes it" in fleet.interrupt("n1", *command)
+    assert "n2" not in fleet.run("move", *command) and fleet.state("n1") == ("device-plugin", False, None)
+
+
+def test_a_selector_finds_a_node_whose_gpus_are_only_in_slices(fleet):
+    fleet.add("n1", pool="a", **{LABEL: "dra"})
+    del fleet.node("n1")["metadata"]["labels"]["nvidia.com/gpu.product"]
+    fleet.node("n1")["status"].update(capacity={}, allocatable={})
+    assert "n1: can move" in fleet.run("move", "-l", "pool=a", "--to", "device-plugin", "--dry-run")
+
+
+def test_a_cordon_that_another_has_set_after_an_interrupt_stays(fleet):
+    fleet.add("n1")
+    fleet.interrupt("n1", "n1", "--to", "dra")
+    fleet.set_cordon("n1", True, "kubectl")  # after `kubectl uncordon`
+    fleet.run("move", "n1", "--to", "dra")
+    assert fleet.state("n1") == ("dra", True, None)
+
+
+def test_a_move_is_undone_after_a_rollback_to_a_release_without_dra(fleet):
+    fleet.add("n1")
+    fleet.add("n2", **{LABEL: "dra"})
+    fleet.interrupt("n1", "n1", "--to", "dra")
+    for name in "n1", "n2":
+        fleet.stuck.add(name)
+        del fleet.status(name)["apiChange"], fleet.api.objects[f"{DRA}/resourceslices/{name}"]
+    fleet.run("move", "n1", "n2", "--to", "device-plugin", "--timeout=1ms")
+    # With the label dra, the next upgrade would change the API without a cordon.
+    assert fleet.state("n1") == fleet.state("n2") == ("device-plugin", False, None)
+
+
+def test_a_move_stops_if_another_command_undoes_it(fleet):
+    fleet.add("n1")
+    fleet.add_pod("ml/slow", "n1", phase="Pending")
+    with fleet.start("n1", "--to", "dra") as process:
+        try:
+            until_said(process, "waiting for pods")
+            fleet.run("move", "n1", "--to", "device-plugin")
+            until_said(process, "another command has undone the move")
+            assert process.wait(LIMIT_S) == 1 and fleet.state("n1") == (None, False, None)
+        finally:
+            process.kill()
+
+
+def test_a_node_that_leaves_the_cluster_does_not_stop_the_others(fleet):
+    fleet.add("n1", **{LABEL: "dra"})
+    fleet.add("n2", **{LABEL: "dra"})
+    fleet.after_patch = lambda: fleet.api.objects.pop("/api/v1/nodes/n1", None)
+    assert "n1: is no longer in the cluster" in fleet.run("move", "n1", "n2", "--to", "device-plugin")
+    assert fleet.state("n2") == ("device-plugin", False, None)
+
+
+def test_without_the_right_to_list_claims_the_node_keeps_its_slices(fleet):
+    fleet.add("n1", **{LABEL: "dra"})
+    fleet.api.refuse["/resourceclaims"] = 403
+    assert "cannot read the ResourceClaims" in fleet.run("move", "n1", "--to", "device-plugin", status=1)
+    assert not fleet.patches
+
+
+def test_a_kubelet_without_the_feature_gate_is_in_the_way(fleet):
+    fleet.add("n1")
+    fleet.api.objects["/api/v1/nodes/n1/proxy/configz"] = {
+        "kubeletconfig": {"featureGates": {"DRAExtendedResource": False}}}
+    assert "DRAExtendedResource" in fleet.run("move", "n1", "--to", "dra", "--dry-run", status=1)
 
 
 def test_it_goes_on_after_lost_answers_and_a_lost_connection(fleet):
@@ -211,11 +301,11 @@ def test_a_pod_that_is_never_admitted_does_not_leave_a_cordon(fleet):
 
 def test_a_claim_that_is_never_prepared_keeps_the_node_on_dra(fleet):
     fleet.add("n1", **{LABEL: "dra"})
-    for name, pool in ("slow", "n1"), ("elsewhere", "n2"):
-        fleet.api.put(f"{DRA}/namespaces/ml/resourceclaims/{name}", status={
-            "reservedFor": [{"uid": name}],
-            "allocation": {"devices": {"results": [{"driver": "gpu.nvidia.com", "pool": pool}]}}})
+    fleet.add_claim("slow", "n1")
+    fleet.add_claim("elsewhere", "n2")
+    fleet.add_pod("ml/slow", "n1", gpus=0, phase="Pending", startTime="2020-01-01T00:00:00Z")
     said = fleet.run("move", "n1", "--to", "device-plugin", "--timeout", "1ms", status=1)
+    assert "start or are deleted: ml/slow\n" in said
     assert "not yet prepared: ml/slow. The move was taken back" in said and fleet.state("n1") == ("dra", False, None)
 
 
