@@ -468,10 +468,7 @@ TEST(NotDefaultTest, HasWhatWasSetToAnotherValue) {
               ElementsAre(testing::Pair("config-file", testing::EndsWith("/c.yaml")),
                           testing::Pair("driver-root", "/run/driver"),
                           testing::Pair("device-list-strategy", "envvar,cdi-cri"),
-                          testing::Pair("sharing",
-                                        "{strategy: time-slicing, failRequestsGreaterThanOne: "
-                                        "false, resources: {name: nvidia.com/gpu, offeredAs: "
-                                        "nvidia.com/gpu, devices: all, replicas: 4}}")));
+                          testing::Pair("sharing", "time-slicing (nvidia.com/gpu: 4 shares)")));
 }
 
 TEST(ChangesTest, HasWhatIsAnotherValueNow) {
