@@ -5,6 +5,7 @@
 
 #include "doc/json.h"
 #include "doc/yaml.h"
+#include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -134,6 +135,25 @@ TEST(Fleet, HealthyNodesAreSummedByApiUnlessTheyWaitForPods) {
   EXPECT_THAT(
       FleetText(fleet, false, 70),
       HasSubstr("1 healthy node       8            8     0       0  dra\n    H100-80GB-HBM3\n"));
+}
+
+TEST(Fleet, TheWorstFaultComesFirstAndAFenceLast) {
+  report::NodeReport node;
+  const auto add = [&node](unsigned gpu, const Reason& reason, const char* text, Remedy remedy) {
+    report::ConditionReport& fault = node.conditions.emplace_back();
+    fault.index = gpu;
+    fault.reason = reason;
+    fault.message = text;
+    fault.remedy = remedy;
+    fault.blocks = true;
+  };
+  add(2, Reason::kFenced, "fenced", Remedy::kNone);
+  add(0, Reason::kMaintenance, "busy", Remedy::kWait);
+  add(1, Reason::kGpuMissing, "missing", Remedy::kNone);
+  add(2, Reason::kRecoveryAction, "reset", Remedy::kReset);
+  add(3, Reason::kGpuLost, "lost", Remedy::kReboot);
+  EXPECT_THAT(FaultTexts(node), ElementsAre("GPU 3: lost", "GPU 2: reset", "GPU 1: missing",
+                                            "GPU 0: busy", "GPU 2: fenced"));
 }
 
 TEST(Fleet, ManyHealthyNodesAreOneRow) {

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <set>
+#include <tuple>
 
 #include "kubectl/cluster.h"
 #include "kubectl/fleet.h"
@@ -118,14 +119,23 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
 
 std::vector<std::string> FaultTexts(const report::NodeReport& report,
                                     const std::optional<std::string>& pod_uid) {
+  std::vector<const report::ConditionReport*> faults;
+  for (const report::ConditionReport& each : report.conditions) {
+    if (!each.is_fault() || (pod_uid && std::ranges::count(each.pods, *pod_uid) == 0)) continue;
+    faults.push_back(&each);
+  }
+  // A node's line shows only the first, and "unfence" is not the next step for a broken GPU.
+  std::ranges::stable_sort(faults, {}, [](const report::ConditionReport* each) {
+    return std::tuple(each->reason == Reason::kFenced, each->remedy == Remedy::kWait,
+                      -static_cast<int>(each->remedy));
+  });
   std::vector<std::string> texts;
   std::map<std::string, std::set<unsigned>> gpus;
-  for (const report::ConditionReport& fault : report.conditions) {
-    if (!fault.is_fault() || (pod_uid && std::ranges::count(fault.pods, *pod_uid) == 0)) continue;
+  for (const report::ConditionReport* fault : faults) {
     const std::string text =
-        fault.message + (fault.next_step.empty() ? "" : ". Next step: " + fault.next_step);
+        fault->message + (fault->next_step.empty() ? "" : ". Next step: " + fault->next_step);
     if (gpus.try_emplace(text).second) texts.push_back(text);
-    if (fault.index) gpus[text].insert(*fault.index);
+    if (fault->index) gpus[text].insert(*fault->index);
   }
   for (std::string& text : texts) {
     if (!gpus[text].empty()) text = fmt::format("GPU {}: {}", fmt::join(gpus[text], ", "), text);
