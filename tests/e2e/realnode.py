@@ -250,6 +250,8 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
             "resolvConf": "", "localStorageCapacityIsolation": False,
             # Otherwise a container that ends a second time restarts only after 10 s.
             **({"crashLoopBackOff": {"maxContainerRestartPeriod": "1s"}} if newest else {}),
+            # Otherwise an image that one test has pulled must be pulled again under each other name.
+            **({"imagePullCredentialsVerificationPolicy": "NeverVerify"} if newest else {}),
             "imageGCHighThresholdPercent": 100,
             "evictionHard": {f"{what}.{how}": "0%" for what, how in [
                 ("memory", "available"), ("nodefs", "available"), ("nodefs", "inodesFree"),
