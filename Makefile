@@ -152,9 +152,10 @@ conformance: build  ## the kubelet's device manager and NVIDIA's CDI generator a
 abi:  ## our view of libnvidia-ml against NVIDIA's own header (needs a C++ compiler and Go)
 	tests/conformance/nvml_abi/run.sh
 
+# Directories or patterns of files. Each gets a node of its own.
 E2E := tests/e2e tests/cluster
 e2e: native-image build/chart/helm  ## real containers, and a whole cluster with the image and the chart (needs Go and root)
-	@failed=; for tests in $(E2E); do tests/e2e/run.sh $$tests || failed=1; done; test -z "$$failed"
+	@failed=; $(foreach tests,$(E2E),tests/e2e/run.sh $(tests) || failed=1;) test -z "$$failed"
 
 bench: build  ## measurements; a bad number does not fail it; OTHER=<binary> adds a second column
 	bench/run.sh

@@ -90,7 +90,7 @@ class ClusterPod(Pod):
 
 class Cluster(RealNode):
     name = "node"
-    logs = ROOT / "build/e2e/cluster-logs"
+    logs = ROOT / "build/e2e" / os.environ.get("NDP_CLUSTER_LOGS", "cluster-logs")
     snapshotter = "overlayfs"
     pod_type = ClusterPod
     kubelet_version = ""
