@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/one_line.h"
 #include "base/text.h"
 #include "health/machine.h"
 #include "nvml/dl_driver.h"
