@@ -65,7 +65,8 @@ TEST_F(LedgerTest, EveryConditionAboutAGpuCountsAgainstAllItsDevices) {
     conditions_.Report(ConditionSource::kCdi, {{.target = {.gpu = "GPU-0"}, .reason = reason},
                                                {.reason = Reason::kConfigWarning}});
     With({});
-    EXPECT_EQ(concerns(whole), 1) << reason;
+    // That one is about a pod, and says nothing about the GPU.
+    EXPECT_EQ(concerns(whole), reason == Reason::kMemoryShareReused ? 0 : 1) << reason;
     EXPECT_EQ(concerns(second), 0) << reason;
   }
   With({{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = Reason::Xid(94)},
