@@ -1,5 +1,5 @@
 // What `ndp service` and the plugin's pod share on a node that has both. Only the service offers
-// GPUs there. The pod hands its settings over, and relays the status (docs/service.md). The
+// GPUs there. The pod hands its settings over, and relays the status (docs/reboots.md). The
 // option table says what a path of the pod means for the service.
 #pragma once
 

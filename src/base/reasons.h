@@ -1,5 +1,5 @@
 // The sources and reasons of conditions. reasons.cc has the table of their names and properties.
-// The names are released: docs/conditions.md lists them. Pure, any thread.
+// The names are released: docs/reference/conditions.md lists them. Pure, any thread.
 #pragma once
 
 #include <cstdint>

@@ -1,6 +1,6 @@
 // The table of options: the one place that knows the flag, variables, key and meaning of each
 // option. The command line is built from it, Load reads by it, and a test compares
-// docs/configuration.md with it. The defaults are those of Settings.
+// docs/reference/configuration.md with it. The defaults are those of Settings.
 //
 // Built once, never changed; any thread.
 #pragma once

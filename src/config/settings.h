@@ -322,7 +322,7 @@ struct ConfigManager {
 
 enum class MigSinglePartial { kNone, kMajority };
 
-// Options of earlier releases; see docs/stability.md.
+// Options of earlier releases; see docs/reference/stability.md.
 struct Deprecated {
   MigSinglePartial mig_single_partial = MigSinglePartial::kNone;
   std::string fences_file = "/etc/ndp/fences.yaml";  // empty: none

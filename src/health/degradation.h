@@ -1,4 +1,4 @@
-// Notices that a GPU works, but worse than it should. Pure. docs/health.md has the rules.
+// Notices that a GPU works, but worse than it should. Pure. docs/reference/health.md has the rules.
 #pragma once
 
 #include <map>

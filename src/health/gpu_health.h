@@ -1,7 +1,7 @@
 // What is wrong with a GPU, and when to probe it again.
 //
 // A fault ends after a hold-off, which doubles with each relapse, and several good probes. Some
-// faults also need evidence that the GPU was reset. docs/health.md has the rules.
+// faults also need evidence that the GPU was reset. docs/reference/health.md has the rules.
 #pragma once
 
 #include <array>
