@@ -24,11 +24,18 @@ option(NDP_PCH "Use precompiled headers" ON)
 set(ndp_pch_headers <algorithm> <chrono> <expected> <filesystem> <functional> <map> <memory>
     <optional> <set> <span> <string> <string_view> <vector> <fmt/format.h>
     <atomic> <condition_variable> <deque> <mutex> <ranges> <thread> <unordered_map> <variant>)
+# ndp_add_pch(<target> <compiler option>...)
+function(ndp_add_pch target)
+  file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/pch.cc CONTENT "int NdpPch();\nint NdpPch() { return 0; }\n")
+  add_library(${target} STATIC EXCLUDE_FROM_ALL ${CMAKE_BINARY_DIR}/pch.cc)
+  target_precompile_headers(${target} PRIVATE ${ndp_pch_headers})
+  target_compile_options(${target} PRIVATE ${ARGN})
+  target_link_libraries(${target} PRIVATE ndp_options)
+endfunction()
 if(NDP_PCH)
-  file(WRITE ${CMAKE_BINARY_DIR}/pch.cc "int NdpPch();\nint NdpPch() { return 0; }\n")
-  add_library(ndp_pch STATIC ${CMAKE_BINARY_DIR}/pch.cc)
-  target_precompile_headers(ndp_pch PRIVATE ${ndp_pch_headers})
-  target_link_libraries(ndp_pch PRIVATE ndp_options)
+  ndp_add_pch(ndp_pch)
+  # A precompiled header needs the same definitions as its users, and -Os sets __OPTIMIZE_SIZE__.
+  ndp_add_pch(ndp_cold_pch -Os)
 endif()
 # Optimising tests takes longer than running them.
 set(ndp_test_options $<$<CONFIG:Release>:-Og>)
@@ -41,7 +48,8 @@ if(NDP_TESTS AND NDP_PCH)
 endif()
 
 # Files of a module include mostly the same headers and use the same templates. Compiled several at
-# a time, they take half as long.
+# a time, they take half as long. The presets compile a whole module at a time, which saves another
+# quarter, except `dev`, where a small change must be quick.
 option(NDP_UNITY "Compile several files of a module at a time" ON)
 
 # Compiles the files of `target` several at a time, except those in ARGN.
@@ -49,7 +57,7 @@ function(ndp_unity target)
   if(NOT NDP_UNITY)
     return()
   endif()
-  set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 8)
+  set_target_properties(${target} PROPERTIES UNITY_BUILD ON)
   set_source_files_properties(${ARGN} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   # Warns about classes in .cc files that use types of an anonymous namespace. It is meant for
   # headers.
@@ -78,15 +86,16 @@ function(ndp_library)
   if(A_SRCS)
     add_library(ndp_${A_NAME} STATIC ${A_SRCS} ${A_HDRS})
     set(scope PUBLIC)
-    # The precompiled header needs the same definitions, and -Os sets __OPTIMIZE_SIZE__.
-    if(NDP_PCH AND NOT (A_COLD AND CMAKE_BUILD_TYPE STREQUAL Release))
-      target_precompile_headers(ndp_${A_NAME} REUSE_FROM ndp_pch)
+    set(pch ndp_pch)
+    if(A_COLD AND CMAKE_BUILD_TYPE STREQUAL Release)
+      target_compile_options(ndp_${A_NAME} PRIVATE -Os)
+      set(pch ndp_cold_pch)
+    endif()
+    if(NDP_PCH)
+      target_precompile_headers(ndp_${A_NAME} REUSE_FROM ${pch})
     endif()
     ndp_unity(ndp_${A_NAME} ${A_APART})
     target_link_libraries(ndp_${A_NAME} PRIVATE ${A_LINK})
-    if(A_COLD)
-      target_compile_options(ndp_${A_NAME} PRIVATE $<$<CONFIG:Release>:-Os>)
-    endif()
   else()
     add_library(ndp_${A_NAME} INTERFACE)
     set(scope INTERFACE)

@@ -18,7 +18,7 @@ using ::testing::IsEmpty;
 using namespace std::chrono_literals;
 namespace fs = std::filesystem;
 
-constexpr const char* kGpu = "nvidia.com/gpu";
+constexpr const char* kResource = "nvidia.com/gpu";
 
 class PodDevicesReaderTest : public testing::Test {
  protected:
@@ -58,7 +58,7 @@ class PodDevicesReaderTest : public testing::Test {
   const PodDevices& Held() { return reader_.Read(directory_); }
   static PodDevices Held(const std::string& id) {
     PodDevices held;
-    held.Add(kGpu, id);
+    held.Add(kResource, id);
     return held;
   }
 
@@ -91,7 +91,7 @@ TEST_F(PodDevicesReaderTest, NoListIsRepeatedIfTheAnswerHasOneDeviceOfEachPod) {
   Write(R"(GPU-0","GPU-1)");
   Held();
   for (int i = 0; i < 3; ++i) AnswerNextWhenAllowed(Held("GPU-0"));
-  EXPECT_TRUE(Held().Holds(kGpu, "GPU-1"));
+  EXPECT_TRUE(Held().Holds(kResource, "GPU-1"));
   EXPECT_EQ(lists_, 0);
 }
 
@@ -101,7 +101,7 @@ TEST_F(PodDevicesReaderTest, AnAnswerOlderThanTheFileIsNotUsed) {
   reader_.AskWhile(true);
   Write("GPU-0", "uid-2");
   PodDevices answer;
-  answer.Add(kGpu, "GPU-0", "default/first");
+  answer.Add(kResource, "GPU-0", "default/first");
   AnswerNext(answer);
   EXPECT_THAT(reader_.names(), IsEmpty());
 }
@@ -110,7 +110,7 @@ TEST_F(PodDevicesReaderTest, IfTheKubeletCannotBeAskedTheFileCounts) {
   Write("GPU-0");
   reader_.Read(directory_);
   for (int i = 0; i < 3; ++i) AnswerNextWhenAllowed(Error(Code::kNotFound, "no such file"));
-  EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
+  EXPECT_TRUE(Held().Holds(kResource, "GPU-0"));
   EXPECT_EQ(lists_, 3) << "the kubelet writes the file for each list";
 }
 
@@ -124,8 +124,8 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
     reader_.AskWhile(false);
   }
   PodDevices answer;
-  answer.Add(kGpu, "GPU-0", "default/trainer");
-  answer.Add(kGpu, "GPU-1", "default/other");
+  answer.Add(kResource, "GPU-0", "default/trainer");
+  answer.Add(kResource, "GPU-1", "default/other");
   asked_.front()(answer);
   asked_.clear();
   while (reader_.names().empty()) loop_->RunOnce();
@@ -138,7 +138,7 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
   for (reader_.AskWhile(false); asked_.empty(); reader_.AskWhile(false)) loop_->RunOnce();
   asked_.front()(PodDevices());
   while (lists_ == 0) loop_->RunOnce();
-  EXPECT_TRUE(Held().Holds(kGpu, "GPU-0")) << "an answer is not enough to hand it out";
+  EXPECT_TRUE(Held().Holds(kResource, "GPU-0")) << "an answer is not enough to hand it out";
 }
 
 TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
@@ -146,7 +146,7 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   reader_.Read(directory_);
   std::ofstream(directory_ / "kubelet_internal_checkpoint") << "{";
   reader_.Read(directory_);
-  EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
+  EXPECT_TRUE(Held().Holds(kResource, "GPU-0"));
   EXPECT_FALSE(reader_.known());
   ASSERT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
   EXPECT_EQ(reader_.conditions(config::Deployment::kNdp)[0].reason, Reason::kCheckpointUnreadable);
@@ -154,7 +154,7 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   fs::remove(directory_ / "kubelet_internal_checkpoint");
   const auto socket = os::UnixSocketFile::Open(directory_ / "kubelet_internal_checkpoint", 0600);
   ASSERT_THAT(socket, IsOk());  // it cannot be opened as a file, not even by root
-  EXPECT_TRUE(Held().Holds(kGpu, "GPU-0"));
+  EXPECT_TRUE(Held().Holds(kResource, "GPU-0"));
   EXPECT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
 }
 
