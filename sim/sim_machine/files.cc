@@ -9,7 +9,7 @@
 #include <cerrno>
 #include <cstddef>
 #include <fstream>
-#include <iterator>
+#include <sstream>
 
 #include "base/text.h"
 #include "os/file.h"
@@ -381,7 +381,10 @@ Result<std::string> OwnFile(const std::string& name) {
     return Error(Code::kNotFound,
                  fmt::format("no {} in {} or ../lib/ndp-sim", name, directory.string()));
   }
-  return std::string(std::istreambuf_iterator<char>(file), {});
+  // Not byte by byte: with sanitizers, that was a third of the time of the integration tests.
+  std::ostringstream content;
+  content << file.rdbuf();
+  return std::move(content).str();
 }
 
 // A function is hidden by a change of its name's first letter: dlsym then does not find it.
