@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <utility>
 
 #include "doc/fields.h"
 #include "doc/json.h"
@@ -56,6 +57,21 @@ void Sort(Edits& edits) {
   std::ranges::sort(edits.additional_gids);
   const auto repeats = std::ranges::unique(edits.additional_gids);
   edits.additional_gids.erase(repeats.begin(), repeats.end());
+}
+
+void SimplifyDevices(Spec& spec) {
+  for (Device& device : spec.devices) {
+    DropRepeats(device.edits, {});
+    Edits own = device.edits;
+    own.additional_gids.clear();
+    DropRepeats(own, spec.edits);
+    if (!own.empty()) {  // runtimes refuse a device without edits of its own
+      own.additional_gids = std::move(device.edits.additional_gids);
+      device.edits = std::move(own);
+    }
+    Sort(device.edits);
+  }
+  std::ranges::stable_sort(spec.devices, {}, &Device::name);
 }
 
 std::string MinimumVersion(const Spec& spec) {
@@ -124,10 +140,14 @@ struct SpecFormat {
     io("containerEdits", device.edits);
   }
 
-  static void Fields(auto& io, const Spec& spec) {
+  static void FieldsBeforeEdits(auto& io, const Spec& spec) {
     io("cdiVersion", MinimumVersion(spec));
     io("kind", spec.kind);
     io("devices", spec.devices);
+  }
+
+  static void Fields(auto& io, const Spec& spec) {
+    FieldsBeforeEdits(io, spec);
     io("containerEdits", spec.edits);
   }
 };
@@ -159,18 +179,7 @@ bool IsValidName(std::string_view name, bool of_device) {
 void Simplify(Spec& spec) {
   DropRepeats(spec.edits, {});
   Sort(spec.edits);
-  for (Device& device : spec.devices) {
-    DropRepeats(device.edits, {});
-    Edits own = device.edits;
-    own.additional_gids.clear();
-    DropRepeats(own, spec.edits);
-    if (!own.empty()) {  // runtimes refuse a device without edits of its own
-      own.additional_gids = std::move(device.edits.additional_gids);
-      device.edits = std::move(own);
-    }
-    Sort(device.edits);
-  }
-  std::ranges::stable_sort(spec.devices, {}, &Device::name);
+  SimplifyDevices(spec);
 }
 
 Value ToDocument(const Spec& spec) { return doc::Write(SpecFormat(), spec); }
@@ -179,6 +188,22 @@ std::string DocumentToJson(const Value& document) {
   // As Go's encoder does. JSON has these characters only in texts.
   return absl::StrReplaceAll(doc::ToJson(document),
                              {{"<", "\\u003c"}, {">", "\\u003e"}, {"&", "\\u0026"}});
+}
+
+SpecWriter::SpecWriter(std::string kind, Edits common)
+    : spec_{.kind = std::move(kind), .edits = std::move(common)} {
+  Simplify(spec_);
+  common_json_ = DocumentToJson(doc::Write(SpecFormat(), spec_.edits));
+}
+
+std::string SpecWriter::ToJson(std::vector<Device> devices) {
+  spec_.devices = std::move(devices);
+  SimplifyDevices(spec_);
+  doc::Writer<SpecFormat> head;
+  SpecFormat::FieldsBeforeEdits(head, spec_);
+  std::string text = DocumentToJson(head.map);
+  text.insert(text.rfind('}'), R"(,"containerEdits":)" + common_json_);
+  return text;
 }
 
 std::string ToYaml(const Spec& spec) { return "---\n" + doc::ToYaml(ToDocument(spec)); }

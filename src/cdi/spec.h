@@ -83,6 +83,19 @@ doc::Value ToDocument(const Spec& spec);
 std::string DocumentToJson(const doc::Value& document);
 inline std::string ToJson(const Spec& spec) { return DocumentToJson(ToDocument(spec)); }
 
+// Writes many specs that differ only in their devices. Their common edits are most of the text, and
+// are converted only once.
+class SpecWriter {
+ public:
+  SpecWriter(std::string kind, Edits common);
+  // What Simplify and ToJson would give.
+  std::string ToJson(std::vector<Device> devices);
+
+ private:
+  Spec spec_;
+  std::string common_json_;
+};
+
 // For people.
 std::string ToYaml(const Spec& spec);
 

@@ -50,6 +50,22 @@ TEST(SpecTest, DevicesLoseWhatIsCommonUnlessNothingWouldBeLeft) {
   EXPECT_EQ(spec.devices[1].edits.device_nodes.size(), 1U);
 }
 
+TEST(SpecTest, AWriterGivesTheSameTextAsEachSpecByItself) {
+  const Edits common{.env = {"A=<", "A=<"},
+                     .device_nodes = {{.path = "/dev/nvidiactl"}},
+                     .mounts = {{"/a/b", "/a/b"}, {"/c", "/c"}}};
+  const Device plain{.name = "b", .edits = {.device_nodes = {{.path = "/dev/nvidiactl"}, {"/b"}}}};
+  const Device needs_newer_version{.name = "a", .edits = {.additional_gids = {44}}};
+  for (const Edits& edits : {common, Edits()}) {
+    SpecWriter writer("nvidia.com/gpu", edits);
+    for (const auto& devices : {std::vector{plain, needs_newer_version}, std::vector{plain}}) {
+      Spec spec{.kind = "nvidia.com/gpu", .devices = devices, .edits = edits};
+      Simplify(spec);
+      EXPECT_EQ(writer.ToJson(devices), ToJson(spec));
+    }
+  }
+}
+
 TEST(SpecTest, DirectoriesComeBeforeWhatIsInThem) {
   Spec spec;
   spec.edits.mounts = {{"/a/z/c", "/a/z/c"}, {"/b/z", "/b/z"}, {"/c", "/c"}};

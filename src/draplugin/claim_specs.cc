@@ -107,31 +107,32 @@ Status ClaimSpecs::Build(const config::Settings& settings) {
   cdi::Built built = cdi::Build(options, *basis_.machine, driver, host);
   if (!built.gpu_trouble.empty()) return Error(Code::kNotFound, built.gpu_trouble);
   troubles_ = std::move(built.troubles);
-  common_ = {};
+  cdi::Edits common;
   entries_.clear();
   for (const cdi::Spec& spec : built.specs) {
-    common_.Append(spec.edits);
+    common.Append(spec.edits);
     for (const cdi::Device& device : spec.devices) {
       const inventory::Gpu* gpu = basis_.machine->FindUuid(device.id);
       if (device.id.empty()) {
-        common_.Append(device.edits);  // IMEX, GDS and the like
+        common.Append(device.edits);  // IMEX, GDS and the like
       } else if (gpu != nullptr &&
                  gpu->present) {  // another GPU may have the node of a missing one
         entries_[device.id] = device.edits;
       }
     }
   }
-  if (!basis_.by_mounts || entries_.empty()) return {};
-
-  // As the strategy driver-mounts does. A mount of /dev/null is a word for NVIDIA's runtime.
-  std::erase_if(common_.mounts, [](const auto& mount) { return mount.host_path != "/dev/null"; });
-  NDP_TRY(auto mounts,
-          cdi::DiscoverMounts({options, driver, host}, *basis_.machine, basis_.extras));
-  if (!basis_.options.disabled_hooks.contains("update-ldcache") &&
-      cdi::WriteCudaLinks(settings).ok()) {
-    mounts.push_back(cdi::CudaLinksMount(settings));
+  if (basis_.by_mounts && !entries_.empty()) {
+    // As the strategy driver-mounts does. A mount of /dev/null is a word for NVIDIA's runtime.
+    std::erase_if(common.mounts, [](const auto& mount) { return mount.host_path != "/dev/null"; });
+    NDP_TRY(auto mounts,
+            cdi::DiscoverMounts({options, driver, host}, *basis_.machine, basis_.extras));
+    if (!basis_.options.disabled_hooks.contains("update-ldcache") &&
+        cdi::WriteCudaLinks(settings).ok()) {
+      mounts.push_back(cdi::CudaLinksMount(settings));
+    }
+    common.Append({.env = {"TRITON_LIBCUDA_PATH=/usr/lib64"}, .mounts = std::move(mounts)});
   }
-  common_.Append({.env = {"TRITON_LIBCUDA_PATH=/usr/lib64"}, .mounts = std::move(mounts)});
+  writer_ = cdi::SpecWriter(std::string(kClaimKind), std::move(common));
   return {};
 }
 
@@ -184,16 +185,15 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
   }
   // Another instance may write other content. If that made us write, the two would never stop.
   if (devices == written && os::Identify(file).ok()) return {};
-  cdi::Spec spec{.kind = std::string(kClaimKind), .edits = common_};
+  std::vector<cdi::Device> in_file;
   for (const auto& [name, uuid, share_mib, limit_mib] : devices) {
     cdi::Device entry{.name = claim.uid + "-" + name, .edits = entries_.at(uuid)};
     if (share_mib > 0) entry.annotations[kMemoryAnnotation] = fmt::to_string(share_mib);
     if (limit_mib > 0) cdi::LimitToShare(basis_.options, uuid, limit_mib, MemoryOf(uuid), entry);
-    spec.devices.push_back(std::move(entry));
+    in_file.push_back(std::move(entry));
   }
-  cdi::Simplify(spec);
   NDP_TRY(os::MakeDirectory(basis_.directory));
-  NDP_TRY(os::AtomicWriteFile(file, cdi::ToJson(spec)));
+  NDP_TRY(os::AtomicWriteFile(file, writer_->ToJson(std::move(in_file))));
   written = std::move(devices);
   return {};
 }

@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -60,7 +61,7 @@ class ClaimSpecs {
 
   cdi::HookProgramReader hook_program_;
   Basis basis_;
-  cdi::Edits common_;
+  std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::map<std::string, std::string, std::less<>> troubles_;
   std::string error_;  // why no device has a CDI entry
