@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "doc/json.h"
 #include "kube/api_task.h"
+#include "os/file.h"
 #include "os/host_fs.h"
 
 namespace ndp::agent {
@@ -84,11 +85,13 @@ ClaimReader::ClaimReader(const NodeProgram& program, os::DirectoryWatcher& direc
                   report::DraAsked::kFile),
       answers_file_(loop_, asked_file_.parent_path() / report::DraAnswers::kFile,
                     "cannot pass on claims", {.transient = true}) {
-  watch_ = directories.Watch(asked_file_.parent_path(),
-                             [this](os::DirectoryChange change, std::string_view name) {
-                               if (change == os::DirectoryChange::kCreated) return;
-                               if (name.empty() || name == report::DraAsked::kFile) ReadQuestions();
-                             });
+  watch_ = directories.Watch(
+      asked_file_.parent_path(), [this](os::DirectoryChange change, std::string_view name) {
+        if (!name.empty() && name != report::DraAsked::kFile) return;
+        const bool replaced =
+            change == os::DirectoryChange::kVanished && os::Identify(asked_file_).ok();
+        if (change != os::DirectoryChange::kCreated && !replaced) ReadQuestions();
+      });
   ReadQuestions();
 }
 
@@ -113,9 +116,10 @@ void ClaimReader::ReadQuestions() {
                         {{"file", asked_file_.string()}, {"error", asked.error().message()}});
   }
   const std::vector<report::DraQuestion> now = asked.value_or({}).claims;
-  std::erase_if(questions_, [&now](const auto& each) {
+  const auto closed = std::erase_if(questions_, [&now](const auto& each) {
     return std::ranges::count(now, each.second.asked) == 0;
   });
+  bool answers_changed = closed > 0;
   for (const report::DraQuestion& question : now) {
     const auto [entry, is_new] = questions_.try_emplace(question.request, Question{question});
     if (!is_new) continue;
@@ -123,9 +127,10 @@ void ClaimReader::ReadQuestions() {
       Ask(question);
     } else {
       entry->second.answer = Refusal(question, "this is not a valid name of a claim");
+      answers_changed = true;
     }
   }
-  if (text.ok()) WriteAnswers();
+  if (text.ok() && answers_changed) WriteAnswers();
 }
 
 void ClaimReader::Ask(const report::DraQuestion& question) {

@@ -58,23 +58,24 @@ void AgentLink::Start(const std::string& directory) {
         const bool ours_lost = change == os::DirectoryChange::kVanished &&
                                name.starts_with("dra-") && !os::Identify(directory_ / name).ok();
         cluster_changed_ = cluster_changed_ || cluster;
-        answers_changed_ = answers_changed_ || answers;
+        if (answers) ReadAnswers();
         if (cluster || answers || ours_lost) context_.changed();
       });
 }
 
-void AgentLink::Read() {
-  if (std::exchange(cluster_changed_, false)) {
-    auto read = ReadFromAgent<report::DraCluster>(directory_);
-    if (read.ok()) {
-      cluster_ = *std::move(read);
-    } else if (read.error().code() == Code::kNotFound) {
-      cluster_.reset();
-    } else {
-      log::Warning("ignoring a file of the agent", {{"why", read.error().message()}});
-    }
+void AgentLink::ReadCluster() {
+  if (!std::exchange(cluster_changed_, false)) return;
+  auto read = ReadFromAgent<report::DraCluster>(directory_);
+  if (read.ok()) {
+    cluster_ = *std::move(read);
+  } else if (read.error().code() == Code::kNotFound) {
+    cluster_.reset();
+  } else {
+    log::Warning("ignoring a file of the agent", {{"why", read.error().message()}});
   }
-  if (!std::exchange(answers_changed_, false)) return;
+}
+
+void AgentLink::ReadAnswers() {
   auto read = ReadFromAgent<report::DraAnswers>(directory_);
   answers_error_ =
       read.ok() || read.error().code() == Code::kNotFound ? "" : read.error().message();
@@ -85,6 +86,7 @@ void AgentLink::Read() {
       answers_[request] = std::move(answer);
     }
   }
+  if (!answers_.empty()) answered_();
 }
 
 std::string AgentLink::Ask(const dra::ClaimName& claim) {

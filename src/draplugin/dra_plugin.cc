@@ -74,7 +74,7 @@ void DraPlugin::Stop() {
 
 frontend::Holders DraPlugin::ReadHolders() {
   store_.Read();
-  agent_.Read();
+  agent_.ReadCluster();
   ListHolders();
   return holders();
 }
@@ -135,8 +135,10 @@ void DraPlugin::Decide() {
                          server_ == nullptr ? "" : server_->registration().endpoint);
   if (!duties_.listens) return Stop();
   if (server_ == nullptr) {
-    server_ =
-        std::make_unique<Server>(context_, [this](Call call) { preparer_->Take(std::move(call)); });
+    server_ = std::make_unique<Server>(context_, [this](Call call) {
+      preparer_->Take(std::move(call));
+      AdvanceCalls();
+    });
     preparer_ =
         std::make_unique<Preparer>(Preparer::Deps{context_, settings_, store_, agent_, specs_});
     cdi_watch_ = context_.directories.Watch(
@@ -181,6 +183,7 @@ std::optional<Condition> DraPlugin::ListenTrouble() const {
 
 void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
                       const cdi::DriverAccess& /*access*/) {
+  node_.reset();
   machine_ = in.machine;
   Decide();
   std::vector<Condition> conditions = duties_.conditions;
@@ -254,12 +257,15 @@ void DraPlugin::ForgetClaimsOfEarlierBoots() {
 void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
                       const cdi::Names& /*names*/, const cdi::DriverAccess& /*access*/,
                       bool /*awaits_pods*/) {
-  if (preparer_ != nullptr) {
-    preparer_->Update(
-        {ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver});
-  }
+  node_.emplace(ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver);
+  AdvanceCalls();
   if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
   SendHealth(&in);
+}
+
+// Like Allocate, Prepare is answered from the last update.
+void DraPlugin::AdvanceCalls() {
+  if (preparer_ != nullptr && node_) preparer_->Update(*node_);
 }
 
 void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledger) {

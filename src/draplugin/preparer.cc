@@ -40,9 +40,9 @@ void Preparer::Take(Call call) {
     deps_.agent.Flush();
   });
   if (!pending->call.prepare) return AdvanceUnprepare(pending);
-  bool asks = false;
-  // The agent can begin while the update waits for the driver.
-  Advance(pending, [this, &asks](Wait& wait) -> Result<dra::Claim> {
+  // What it waits for may be something that only the next poll would notice.
+  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
+  Advance(pending, [this](Wait& wait) -> Result<dra::Claim> {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
     // While the node was down, the claim may have been allocated again.
@@ -50,14 +50,10 @@ void Preparer::Take(Call call) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
-      asks = true;
     }
     return wait.why;
   });
   deps_.agent.Flush();
-  if (!asks) return deps_.changed();
-  // The agent's answer causes an update. One before that would only compete with the agent.
-  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
 }
 
 void Preparer::Update(const Node& node) {

@@ -1,5 +1,5 @@
 // Takes the kubelet's calls of Prepare and Unprepare to their answers. Prepare asks the agent what
-// the claim has, and is answered by an update. Unprepare needs only the file. Loop thread only.
+// the claim has, and is answered by Update. Unprepare needs only the file. Loop thread only.
 #pragma once
 
 #include <list>
@@ -32,7 +32,7 @@ class Preparer {
 
   void Take(Call call);
 
-  // Of the present update.
+  // As of the last update of the program.
   struct Node {
     const ledger::Ledger& ledger;
     const Conditions& conditions;

@@ -54,7 +54,8 @@ class FrontEnd {
   virtual void Check(const resources::Inputs& in, const cdi::Names* names,
                      const cdi::DriverAccess& access) = 0;
   // Tells the kubelet which devices it may hand out, if that has changed. `awaits_pods`: the caller
-  // waits until pods end, so the holders must be kept up to date.
+  // waits until pods end, so the holders must be kept up to date. The front end may use `ledger`
+  // and `in.conditions` until the next Check.
   virtual void Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
                      const cdi::Names& names, const cdi::DriverAccess& access,
                      bool awaits_pods) = 0;
