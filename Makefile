@@ -28,7 +28,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 .PHONY: demo check test unit integration build install conformance abi e2e bench soak release-test tidy format lint clean \
   release-integration deps dev-deps tsan fuzz page-test picture image native-image image-test arm64-test chart chart-test \
   image-host driver-test gpu-test debian13-test go-programs arm64-build tsan-build fuzz-build package package-test \
-  native-image-test lint-quick vet tidy-alone includes registry skopeo push dist native-dist publish arm64-programs
+  native-image-test lint-quick vet tidy-alone includes registry skopeo push dist native-dist publish arm64-programs conformance-build
 
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
@@ -146,6 +146,10 @@ gpu-test: build  ## builds ndp, and tests this machine's real GPUs with it (docs
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo
 
+# Fills Go's cache with what only the older kubelet needs.
+conformance-build:
+	. tests/go-flags.sh && go list -C tests/conformance -modfile=kubelet-1.34.mod -tags=kubelet134 -export -deps -test . >/dev/null
+
 conformance: build  ## the kubelet's device manager and NVIDIA's CDI generator against the built program (needs Go)
 	tests/conformance/run.sh
 
@@ -244,7 +248,8 @@ build/arm64/build.ninja: deps
 # With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
 build/dev/build.ninja: dev-deps
 	@cmp -s CMakePresets.json $(@D)/presets.json || { \
-	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined} && cp CMakePresets.json $(@D)/presets.json; }
+	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined -DCMAKE_UNITY_BUILD_BATCH_SIZE=0} && \
+	  cp CMakePresets.json $(@D)/presets.json; }
 
 build/%/build.ninja: deps
 	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}

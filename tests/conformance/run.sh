@@ -52,10 +52,10 @@ export NDP_CDI_SCHEMA="$programs/cdischema" NDP_NVCDI="$programs/nvcdi"
 export NDP_NVIDIA_CTK="$programs/nvidia-ctk"
 status=0
 # The tests mostly wait, so more of them run at a time than there are cores.
-suite=(go test -v -count=1 -parallel=4 -timeout=20m)
+# `make vet` checks the tests. Here it would read all of Kubernetes once more.
+suite=(go test -v -count=1 -parallel=4 -timeout=20m -vet=off)
 echo "== device manager of kubelet 1.37"
-# `make vet` checks this variant.
-"${suite[@]}" -vet=off "$@" . 2>&1 | grep -v '^=== ' | tee -a "$output" || status=1
+"${suite[@]}" "$@" . 2>&1 | grep -v '^=== ' | tee -a "$output" || status=1
 echo "== device manager of kubelet 1.34"
 "${suite[@]}" -modfile=kubelet-1.34.mod -tags=kubelet134 "$@" . 2>&1 | grep -v '^=== ' |
   tee -a "$output" || status=1
