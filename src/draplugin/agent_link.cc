@@ -58,24 +58,27 @@ void AgentLink::Start(const std::string& directory) {
         const bool ours_lost = change == os::DirectoryChange::kVanished &&
                                name.starts_with("dra-") && !os::Identify(directory_ / name).ok();
         cluster_changed_ = cluster_changed_ || cluster;
-        if (answers) ReadAnswers();
+        answers_changed_ = answers_changed_ || answers;
+        if (answers && change == os::DirectoryChange::kMovedIn &&
+            context_.directories.trouble().empty()) {
+          context_.loop.Post(answered_);
+        }
         if (cluster || answers || ours_lost) context_.changed();
       });
 }
 
-void AgentLink::ReadCluster() {
-  if (!std::exchange(cluster_changed_, false)) return;
-  auto read = ReadFromAgent<report::DraCluster>(directory_);
-  if (read.ok()) {
-    cluster_ = *std::move(read);
-  } else if (read.error().code() == Code::kNotFound) {
-    cluster_.reset();
-  } else {
-    log::Warning("ignoring a file of the agent", {{"why", read.error().message()}});
+void AgentLink::Read() {
+  if (std::exchange(cluster_changed_, false)) {
+    auto read = ReadFromAgent<report::DraCluster>(directory_);
+    if (read.ok()) {
+      cluster_ = *std::move(read);
+    } else if (read.error().code() == Code::kNotFound) {
+      cluster_.reset();
+    } else {
+      log::Warning("ignoring a file of the agent", {{"why", read.error().message()}});
+    }
   }
-}
-
-void AgentLink::ReadAnswers() {
+  if (!std::exchange(answers_changed_, false)) return;
   auto read = ReadFromAgent<report::DraAnswers>(directory_);
   answers_error_ =
       read.ok() || read.error().code() == Code::kNotFound ? "" : read.error().message();
@@ -86,7 +89,6 @@ void AgentLink::ReadAnswers() {
       answers_[request] = std::move(answer);
     }
   }
-  if (!answers_.empty()) answered_();
 }
 
 std::string AgentLink::Ask(const dra::ClaimName& claim) {

@@ -22,15 +22,16 @@ Result<std::string> ReadAgentFile(const std::filesystem::path& file);
 
 class AgentLink {
  public:
-  // `answered` is called when there may be a new answer to an open question.
+  // `answered` is posted when the agent has replaced its answers, after any update that earlier
+  // changes have asked for. Not while directories are polled: then the order is not known.
   AgentLink(os::PartContext context, std::function<void()> answered)
       : context_(std::move(context)), answered_(std::move(answered)) {}
   AgentLink(const AgentLink&) = delete;
   AgentLink& operator=(const AgentLink&) = delete;
 
   void Start(const std::string& directory);
-  // Reads the file of cluster(), if it has changed.
-  void ReadCluster();
+  // Reads the files that have changed.
+  void Read();
   // If the file is damaged, the last good one.
   const std::optional<report::DraCluster>& cluster() const { return cluster_; }
 
@@ -44,14 +45,13 @@ class AgentLink {
   Status Publish(const report::DraSlices& slices);
 
  private:
-  void ReadAnswers();
   Status Write(const char* name, const std::string& text, os::WriteOptions options = {});
 
   const os::PartContext context_;
   const std::function<void()> answered_;
   std::filesystem::path directory_;
   std::unique_ptr<os::DirectoryWatch> watch_;
-  bool cluster_changed_ = false;
+  bool cluster_changed_ = false, answers_changed_ = false;
   std::optional<report::DraCluster> cluster_;
   report::DraAsked asked_;
   std::map<std::string, report::DraAnswer> answers_;  // to open questions

@@ -68,13 +68,14 @@ void DraPlugin::Start() {
 }
 
 void DraPlugin::Stop() {
+  node_.reset();
   hidden_timer_.Cancel();
   if (server_ != nullptr) server_->Close();
 }
 
 frontend::Holders DraPlugin::ReadHolders() {
   store_.Read();
-  agent_.ReadCluster();
+  agent_.Read();
   ListHolders();
   return holders();
 }
@@ -135,10 +136,8 @@ void DraPlugin::Decide() {
                          server_ == nullptr ? "" : server_->registration().endpoint);
   if (!duties_.listens) return Stop();
   if (server_ == nullptr) {
-    server_ = std::make_unique<Server>(context_, [this](Call call) {
-      preparer_->Take(std::move(call));
-      AdvanceCalls();
-    });
+    server_ =
+        std::make_unique<Server>(context_, [this](Call call) { preparer_->Take(std::move(call)); });
     preparer_ =
         std::make_unique<Preparer>(Preparer::Deps{context_, settings_, store_, agent_, specs_});
     cdi_watch_ = context_.directories.Watch(
@@ -257,15 +256,19 @@ void DraPlugin::ForgetClaimsOfEarlierBoots() {
 void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
                       const cdi::Names& /*names*/, const cdi::DriverAccess& /*access*/,
                       bool /*awaits_pods*/) {
-  node_.emplace(ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver);
-  AdvanceCalls();
+  if (preparer_ != nullptr) {
+    preparer_->Update(node_.emplace(ledger, in.conditions, device_names_, duties_.takes_claims,
+                                    duties_.beside_driver));
+  }
   if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
   SendHealth(&in);
 }
 
-// Like Allocate, Prepare is answered from the last update.
-void DraPlugin::AdvanceCalls() {
-  if (preparer_ != nullptr && node_) preparer_->Update(*node_);
+// The node has not changed since the last update, so Prepare need not wait for the next one.
+void DraPlugin::OnAgentAnswered() {
+  if (!node_) return;
+  agent_.Read();
+  preparer_->Update(*node_);
 }
 
 void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledger) {

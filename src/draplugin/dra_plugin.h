@@ -71,7 +71,7 @@ class DraPlugin final : public frontend::FrontEnd {
   void NameDevices(const inventory::MachineState& machine);
   void ForgetClaimsOfEarlierBoots();
   void ListHolders();
-  void AdvanceCalls();
+  void OnAgentAnswered();
   void Publish(const resources::Inputs& in, const ledger::Ledger& ledger);
   void NoteTaints();
   void SendHealth(const resources::Inputs* in);
@@ -81,7 +81,7 @@ class DraPlugin final : public frontend::FrontEnd {
   const os::PartContext context_;
   const config::Settings& settings_;
   ClaimStore store_{context_, settings_};
-  AgentLink agent_{context_, [this] { AdvanceCalls(); }};
+  AgentLink agent_{context_, [this] { OnAgentAnswered(); }};
   ClaimSpecs specs_;
   ShareWatch share_watch_{context_, settings_};
   ApiGate gate_;
@@ -89,7 +89,7 @@ class DraPlugin final : public frontend::FrontEnd {
   // Both are made when they are first needed.
   std::unique_ptr<Server> server_;
   std::unique_ptr<Preparer> preparer_;
-  std::optional<Preparer::Node> node_;  // from Offer until the next Check
+  std::optional<Preparer::Node> node_;  // from Offer until the next Check or Stop
   std::unique_ptr<os::DirectoryWatch> cdi_watch_;
   os::EventLoop::Handle hidden_timer_;
   bool reads_claim_files_ = true;  // at the start, and beside another driver

@@ -40,9 +40,8 @@ void Preparer::Take(Call call) {
     deps_.agent.Flush();
   });
   if (!pending->call.prepare) return AdvanceUnprepare(pending);
-  // What it waits for may be something that only the next poll would notice.
-  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
-  Advance(pending, [this](Wait& wait) -> Result<dra::Claim> {
+  bool asks = false;
+  Advance(pending, [this, &asks](Wait& wait) -> Result<dra::Claim> {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
     // While the node was down, the claim may have been allocated again.
@@ -50,10 +49,14 @@ void Preparer::Take(Call call) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
+      asks = true;
     }
     return wait.why;
   });
   deps_.agent.Flush();
+  if (!asks) return deps_.changed();
+  // An update now would only compete with the agent, whose answer needs none.
+  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
 }
 
 void Preparer::Update(const Node& node) {

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import socket
 
 import pytest
@@ -220,6 +221,22 @@ def test_of_two_instances_only_one_hands_out_gpus(node):
     assert claimed not in healthy(node)
     assert "no other GPU plugin" in new.refusal("b", other)
     eventually(lambda: not new.devices(), "the other instance gives up its slices")
+
+
+def test_a_rival_that_came_just_before_the_agents_answer_is_noticed_first(node):
+    dra = up(node)
+    plugin = dra.serve()
+    call = dra.call("Prepare", "a")
+    dra.question("a")
+    plugin.signal(signal.SIGSTOP)  # so that it learns of both at once
+    with listening(node, "kubelet/nvidia-gpu.sock"):
+        dra.answer(a={"results": results("gpu-0")})
+        plugin.signal(signal.SIGCONT)
+        until_condition(plugin, "OtherPlugin")
+        eventually(lambda: not dra.read("asked")["claims"], "it has taken the answer")
+        assert not dra.cdi_file("a").exists() and plugin.metric("ndp_prepares_total") == 0
+        dra.unprepare("a")
+        assert "unprepared meanwhile" in call.outcomes()["a"]
 
 
 @pytest.mark.parametrize("rival", ["plugins_registry/gpu.nvidia.com-reg.sock", "kubelet/nvidia-gpu.sock"])
