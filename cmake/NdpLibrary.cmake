@@ -47,17 +47,16 @@ if(NDP_TESTS AND NDP_PCH)
   target_link_libraries(ndp_test_pch PRIVATE ndp_options GTest::gmock GTest::gtest_main)
 endif()
 
-# Files of a module include mostly the same headers and use the same templates. Compiled several at
-# a time, they take half as long. The presets compile a whole module at a time, which saves another
-# quarter, except `dev`, where a small change must be quick.
-option(NDP_UNITY "Compile several files of a module at a time" ON)
+# Files of a module include mostly the same headers and use the same templates. Compiled together,
+# they take less than half as long.
+option(NDP_UNITY "Compile the files of a module together" ON)
 
-# Compiles the files of `target` several at a time, except those in ARGN.
+# Compiles the files of `target` together, except those in ARGN.
 function(ndp_unity target)
   if(NOT NDP_UNITY)
     return()
   endif()
-  set_target_properties(${target} PROPERTIES UNITY_BUILD ON)
+  set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
   set_source_files_properties(${ARGN} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   # Warns about classes in .cc files that use types of an anonymous namespace. It is meant for
   # headers.
