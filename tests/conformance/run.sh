@@ -52,7 +52,7 @@ export NDP_CDI_SCHEMA="$programs/cdischema" NDP_NVCDI="$programs/nvcdi"
 export NDP_NVIDIA_CTK="$programs/nvidia-ctk"
 status=0
 # The tests mostly wait, so more of them run at a time than there are cores.
-# `make vet` checks the tests. Here it would read all of Kubernetes once more.
+# Vet would read all of Kubernetes once more. `make vet` checks the tests, except kubelet_v134.go.
 suite=(go test -v -count=1 -parallel=4 -timeout=20m -vet=off)
 echo "== device manager of kubelet 1.37"
 "${suite[@]}" "$@" . 2>&1 | grep -v '^=== ' | tee -a "$output" || status=1
