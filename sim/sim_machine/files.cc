@@ -381,7 +381,7 @@ Result<std::string> OwnFile(const std::string& name) {
     return Error(Code::kNotFound,
                  fmt::format("no {} in {} or ../lib/ndp-sim", name, directory.string()));
   }
-  // Not byte by byte: with sanitizers, that was a third of the time of the integration tests.
+  // Not byte by byte, which is very slow with sanitizers.
   std::ostringstream content;
   content << file.rdbuf();
   return std::move(content).str();
