@@ -1,11 +1,11 @@
-# ndp_library(NAME <module> LAYER <n> [COLD] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
+# ndp_library(NAME <module> LAYER <n> [COLD|HOT] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
 #             APART <source>...)
 #
 # A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only modules of a
 # lower layer, and include only headers of modules in its DEPS: CMake refuses everything else. Its
 # tests are one program, `<module>_test`; TEST_DEPS names more modules for them, also ones
-# that are added later. COLD: optimised for size. APART: sources that are not compiled together with
-# others (see ndp_unity).
+# that are added later. COLD: optimised for size. HOT: also optimised with AddressSanitizer, because
+# the tests spend much time in it. APART: sources that are not compiled together with others (see ndp_unity).
 
 # Fails if the file includes a header of a module that is neither `module` nor in ARGN.
 function(ndp_check_includes module file)
@@ -65,7 +65,7 @@ function(ndp_unity target)
 endfunction()
 
 function(ndp_library)
-  cmake_parse_arguments(A "COLD" "NAME;LAYER" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
+  cmake_parse_arguments(A "COLD;HOT" "NAME;LAYER" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
   set_property(GLOBAL PROPERTY NDP_LAYER_${A_NAME} ${A_LAYER})
   foreach(dep IN LISTS A_DEPS)
     get_property(dep_layer GLOBAL PROPERTY NDP_LAYER_${dep})
@@ -89,8 +89,11 @@ function(ndp_library)
     if(A_COLD AND CMAKE_BUILD_TYPE STREQUAL Release)
       target_compile_options(ndp_${A_NAME} PRIVATE -Os)
       set(pch ndp_cold_pch)
+    elseif(A_HOT AND NDP_SANITIZE MATCHES address)
+      target_compile_options(ndp_${A_NAME} PRIVATE -O2)
+      set(pch "")
     endif()
-    if(NDP_PCH)
+    if(NDP_PCH AND pch)
       target_precompile_headers(ndp_${A_NAME} REUSE_FROM ${pch})
     endif()
     ndp_unity(ndp_${A_NAME} ${A_APART})
