@@ -9,7 +9,6 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "config/enum_names.h"
-#include "draplugin/server.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "resources/pod_devices.h"
@@ -46,13 +45,9 @@ Condition Changing(std::string_view to, const std::string& obstacle) {
 
 }  // namespace
 
-std::filesystem::path RegistryOf(const config::Settings& settings) {
-  return std::filesystem::path(settings.plugin.socket_dir).parent_path() / "plugins_registry";
-}
-
 bool HasRegistry(const config::Settings& settings) {
   std::error_code ignored;
-  return std::filesystem::is_directory(RegistryOf(settings), ignored);
+  return std::filesystem::is_directory(instances::RegistryOf(settings.plugin.socket_dir), ignored);
 }
 
 ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
@@ -110,7 +105,7 @@ dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
             .platform = platform};
   const bool asked = dra::AskedApi(settings_, cluster) == Api::kDra;
   if (!cluster && !settings_.cluster.agent_dir.empty()) {
-    facts_.beside_dra = has_registry && FindNeighbours(RegistryOf(settings_), socket).ndp;
+    facts_.beside_dra = instances_.OtherDraPlugins(socket).ndp;
     if (asked || facts_.is_open || facts_.beside_dra) {
       facts_.awaits_agent = !Reached(started_ + kAgentPatience);
     }
@@ -133,7 +128,7 @@ report::ApiChange ApiGate::Describe() const {
 
 void ApiGate::Watch() {
   if (registry_watch_ != nullptr) return;
-  registry_watch_ = context_.directories.Watch(RegistryOf(settings_),
+  registry_watch_ = context_.directories.Watch(instances::RegistryOf(settings_.plugin.socket_dir),
                                                [this](os::DirectoryChange, std::string_view name) {
                                                  if (!name.starts_with('.')) context_.changed();
                                                });
@@ -174,20 +169,26 @@ std::string ApiGate::SetOpen(bool open) {
 
 std::string ApiGate::FindRival(const std::string& socket) {
   const MonoTime now = context_.clock.Now();
-  const Neighbours neighbours = FindNeighbours(RegistryOf(settings_), socket);
+  const instances::DraPlugins others = instances_.OtherDraPlugins(socket);
+  std::error_code ignored;
+  // The kubelet would go on trying them.
+  for (const std::filesystem::path& dead : others.dead) std::filesystem::remove(dead, ignored);
+  // An instance that obeys the gate has a socket for DRA for as long as its other sockets. It may
+  // start or end while a snapshot looks at both, so a second snapshot must agree.
+  const auto ignores_gate = [&socket](const instances::Instances& node) {
+    return !node.OtherDraPlugins(socket).ndp && node.AnotherServes();
+  };
   std::string found;
-  if (!neighbours.foreign.empty()) {
+  if (!others.other_driver.empty()) {
     found = fmt::format("another DRA driver serves {} here ({})", report::kDraDriver,
-                        OneLine(neighbours.foreign));
-  } else if (store_.state().open && !neighbours.ndp &&
-             instances::Instances(settings_.plugin.socket_dir).AnotherServes() &&
-             !FindNeighbours(RegistryOf(settings_), socket).ndp) {
-    // An instance that obeys the gate has a socket for DRA for as long as its other sockets.
+                        OneLine(others.other_driver));
+  } else if (store_.state().open && ignores_gate(instances_) &&
+             ignores_gate(instances::Instances(settings_.plugin.socket_dir))) {
     found = "a device plugin that does not know claims offers the GPUs of this node";
   }
   if (!found.empty()) {
     rival_ = found;
-    foreign_driver_ = !neighbours.foreign.empty();
+    foreign_driver_ = !others.other_driver.empty();
     rival_until_ = now + kOthersPoll + kPodsInFlight;  // it may only be restarting
     Reached(now + kOthersPoll);
   }

@@ -23,9 +23,7 @@ namespace ndp::draplugin {
 
 using dra::kPodsInFlight;
 
-// The kubelet's directory plugins_registry.
-std::filesystem::path RegistryOf(const config::Settings& settings);
-// Whether this process sees it. The chart mounts it only for DRA.
+// Whether this process sees the kubelet's plugins_registry.
 bool HasRegistry(const config::Settings& settings);
 
 // What this instance may do now.

@@ -52,6 +52,7 @@ DraPlugin::DraPlugin(os::PartContext context, const config::Settings& settings,
                      const instances::Instances& instances, const frontend::FrontEnd& device_plugin)
     : context_(std::move(context)),
       settings_(settings),
+      instances_(instances),
       gate_(context_, settings, instances, store_, [this, &device_plugin](MonoTime blocked) {
         return machine_ == nullptr ? std::nullopt
                                    : device_plugin.WithheldFrom(AllUuids(*machine_), blocked);
@@ -146,23 +147,23 @@ void DraPlugin::Decide() {
           if (lost || name.empty()) context_.changed();
         });
   }
-  Listen();
+  Listen(instances_);
 }
 
 // The kubelet sends all calls to the instance that has registered last. So a new one stays hidden
 // while it could not prepare a claim, and an older one is there.
-void DraPlugin::Listen() {
-  const std::filesystem::path registry = RegistryOf(settings_);
+void DraPlugin::Listen(const instances::Instances& instances) {
   const bool has_gpus =
       machine_ != nullptr && (!machine_->gpus.empty() || store_.state().gpus.empty());
   const bool can_prepare = has_gpus && agent_.cluster() && agent_.cluster()->usable;
   const bool is_shown = server_->listens() && !server_->is_hidden();
   const bool hidden = !can_prepare && !is_shown &&
-                      FindNeighbours(registry, server_->registration().endpoint).ndp_shown;
-  server_->Listen(registry, hidden);
+                      instances.OtherDraPlugins(server_->registration().endpoint).ndp_shown;
+  server_->Listen(instances::RegistryOf(settings_.plugin.socket_dir), hidden);
   // Before the first scan, no update would notice that the other one has ended.
   if (hidden) {
-    hidden_timer_ = context_.loop.After(kHiddenPoll, [this] { Listen(); });
+    hidden_timer_ = context_.loop.After(
+        kHiddenPoll, [this] { Listen(instances::Instances(settings_.plugin.socket_dir)); });
   } else {
     hidden_timer_.Cancel();
   }

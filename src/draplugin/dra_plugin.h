@@ -66,7 +66,7 @@ class DraPlugin final : public frontend::FrontEnd {
   };
 
   void Decide();
-  void Listen();
+  void Listen(const instances::Instances& instances);
   void FollowOtherDriver();
   void NameDevices(const inventory::MachineState& machine);
   void ForgetClaimsOfEarlierBoots();
@@ -80,6 +80,7 @@ class DraPlugin final : public frontend::FrontEnd {
 
   const os::PartContext context_;
   const config::Settings& settings_;
+  const instances::Instances& instances_;
   ClaimStore store_{context_, settings_};
   AgentLink agent_{context_, [this] { OnAgentAnswered(); }};
   ClaimSpecs specs_;

@@ -20,16 +20,11 @@
 #include "deviceplugin/queue.h"
 #include "dra.pb.h"
 #include "draplugin/claim_specs.h"
-#include "os/host_fs.h"
+#include "instances/socket_name.h"
 #include "os/unix_socket.h"
 
 namespace ndp::draplugin {
 namespace {
-
-// It must not look like the socket of NVIDIA's driver, which begins with the driver's name.
-constexpr std::string_view kSocketPrefix = "ndp-dra-";
-// The kubelet ignores names that begin with a dot.
-constexpr std::string_view kHiddenPrefix = ".ndp-waits-";
 
 constexpr std::string_view kGetInfo = "/pluginregistration.Registration/GetInfo";
 constexpr std::string_view kNotify = "/pluginregistration.Registration/NotifyRegistrationStatus";
@@ -181,8 +176,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
   void Listen(const std::filesystem::path& directory, bool hidden) {
     if (listener_ != nullptr && listener_->Intact() && hidden == is_hidden()) return;
     // The kubelet may still be leaving the last name.
-    registration_.endpoint = fmt::format("{}{:08x}{}", hidden ? kHiddenPrefix : kSocketPrefix,
-                                         std::random_device()(), hidden ? "" : ".sock");
+    registration_.endpoint = instances::DraSocketName(hidden, std::random_device()());
     if (registration_.registered == true) ++registration_.losses;
     registration_.registered = false;
     auto opened = os::UnixListener::Open(
@@ -213,7 +207,9 @@ class Server::Service : public std::enable_shared_from_this<Service> {
   }
 
   bool listens() const { return listener_ != nullptr; }
-  bool is_hidden() const { return registration_.endpoint.starts_with(kHiddenPrefix); }
+  bool is_hidden() const {
+    return instances::KindOfDraSocket(registration_.endpoint) == instances::SocketKind::kDraHidden;
+  }
   const report::RegistrationReport& registration() const { return registration_; }
 
  private:
@@ -355,25 +351,5 @@ void Server::SetHealth(std::vector<dra::DeviceHealth> devices) {
 }
 const report::RegistrationReport& Server::registration() const { return service_->registration(); }
 void Server::Ping(std::function<void()> done) { service_->Ping(std::move(done)); }
-
-Neighbours FindNeighbours(const std::filesystem::path& directory, const std::string& own) {
-  Neighbours found;
-  for (const std::string& name : os::HostFs(directory).List("/").value_or({})) {
-    const bool hidden = name.starts_with(kHiddenPrefix);
-    const bool of_ndp = hidden || name.starts_with(kSocketPrefix);
-    if (name == own || !(hidden || name.ends_with(".sock"))) continue;
-    if (!of_ndp && !name.starts_with(report::kDraDriver)) continue;
-    const auto connection = os::ConnectUnix(directory / name);
-    if (os::SomebodyListens(connection)) {
-      found.ndp = found.ndp || of_ndp;
-      found.ndp_shown = found.ndp_shown || (of_ndp && !hidden);
-      if (!of_ndp) found.foreign = name;
-    } else if (of_ndp && connection.error().code() == Code::kUnavailable) {
-      std::error_code ignored;  // the kubelet would only go on trying it
-      std::filesystem::remove(directory / name, ignored);
-    }
-  }
-  return found;
-}
 
 }  // namespace ndp::draplugin

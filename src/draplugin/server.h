@@ -53,13 +53,4 @@ class Server {
   const std::shared_ptr<Service> service_;
 };
 
-// The other plugins for gpu.nvidia.com that listen in plugins_registry.
-struct Neighbours {
-  bool ndp = false;        // another instance
-  bool ndp_shown = false;  // one whose socket is not hidden
-  std::string foreign;     // the socket of another program
-};
-// `own`: the name of our socket. Removes those of instances that were killed.
-Neighbours FindNeighbours(const std::filesystem::path& directory, const std::string& own);
-
 }  // namespace ndp::draplugin

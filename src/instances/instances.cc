@@ -6,11 +6,15 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 
 namespace ndp::instances {
+
+std::filesystem::path RegistryOf(const std::filesystem::path& plugins) {
+  // The path may end with a slash.
+  return (plugins / "").parent_path().parent_path() / "plugins_registry";
+}
 
 std::vector<Instances::Socket>& Instances::Sockets() const {
   if (sockets_) return *sockets_;
@@ -27,55 +31,91 @@ std::vector<Instances::Socket>& Instances::Sockets() const {
   };
   for (const std::string& name : list(directory_ / kControlDirectory)) {
     if (!name.ends_with(".sock")) continue;
-    sockets.push_back({std::string(kControlDirectory) + "/" + name, Kind::kControl});
+    sockets.push_back({directory_ / kControlDirectory / name, Kind::kControl});
   }
   for (const std::string& name : list(directory_)) {
     // Our files begin with a dot, and so does a socket of ours before it gets its name.
     if (name == "kubelet.sock" || name.starts_with('.')) continue;
-    sockets.push_back({name, IsGpuPluginSocket(name) ? Kind::kGpuPlugin : Kind::kForeign});
+    sockets.push_back(
+        {directory_ / name, IsGpuPluginSocket(name) ? Kind::kGpuPlugin : Kind::kForeign});
   }
   return sockets;
 }
 
-Instances::Listener Instances::ListenerOf(Socket& socket) const {
+std::vector<Instances::Socket>& Instances::DraSockets() const {
+  if (dra_sockets_) return *dra_sockets_;
+  std::vector<Socket>& sockets = dra_sockets_.emplace();
+  const std::filesystem::path registry = RegistryOf(directory_);
+  for (const std::string& name : os::HostFs(registry).List("/").value_or({})) {
+    const Kind kind = KindOfDraSocket(name);
+    if (kind != Kind::kForeign) sockets.push_back({registry / name, kind});
+  }
+  return sockets;
+}
+
+Instances::Listener Instances::ListenerOf(Socket& socket) {
   if (socket.listener) return *socket.listener;
-  const auto connection = os::ConnectUnix(directory_ / socket.name);
+  const auto connection = os::ConnectUnix(socket.path);
   // Two pods are both process 1, but the kernel gives the ID as this process would see it.
   ucred peer{};
   socklen_t size = sizeof peer;
   const bool ours = connection.ok() &&
                     getsockopt(connection->get(), SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 &&
                     peer.pid == getpid();
-  return socket.listener.emplace(ours                              ? Listener::kThisProcess
-                                 : os::SomebodyListens(connection) ? Listener::kAnother
-                                                                   : Listener::kNone);
+  if (ours) return socket.listener.emplace(Listener::kThisProcess);
+  if (os::SomebodyListens(connection)) return socket.listener.emplace(Listener::kAnother);
+  const bool refused = connection.error().code() == Code::kUnavailable;
+  return socket.listener.emplace(refused ? Listener::kDead : Listener::kNone);
 }
 
-bool Instances::AnotherListens(Kind kind) const {
-  return std::ranges::any_of(Sockets(), [&](Socket& socket) {
+bool Instances::AnotherListens(std::vector<Socket>& sockets, Kind kind) {
+  return std::ranges::any_of(sockets, [&](Socket& socket) {
     return socket.kind == kind && ListenerOf(socket) == Listener::kAnother;
   });
 }
 
+// Each instance of ndp has a control socket, so those for DRA need not be tried.
+bool Instances::IsAlone() const {
+  return !AnotherGpuPluginRuns() && !AnotherListens(DraSockets(), Kind::kOtherDraDriver);
+}
+
 bool Instances::AnotherGpuPluginRuns() const {
-  return AnotherListens(Kind::kControl) || AnotherListens(Kind::kGpuPlugin) ||
+  return AnotherListens(Sockets(), Kind::kControl) || AnotherListens(Sockets(), Kind::kGpuPlugin) ||
          unreadable_.has_value();
 }
 
 bool Instances::AnotherServes(std::string_view resource) const {
   return std::ranges::any_of(Sockets(), [&](Socket& socket) {
-    return ServesResource(socket.name, resource) && ListenerOf(socket) == Listener::kAnother;
+    return ServesResource(socket.path.filename().native(), resource) &&
+           ListenerOf(socket) == Listener::kAnother;
   });
 }
 
-bool Instances::ForeignPluginRuns() const { return AnotherListens(Kind::kForeign); }
+bool Instances::ForeignPluginRuns() const { return AnotherListens(Sockets(), Kind::kForeign); }
 
 Result<bool> Instances::NdpRuns() const {
-  const bool runs = std::ranges::any_of(Sockets(), [this](Socket& socket) {
-    return socket.kind == Kind::kControl && ListenerOf(socket) != Listener::kNone;
+  const bool runs = std::ranges::any_of(Sockets(), [](Socket& socket) {
+    return socket.kind == Kind::kControl && (ListenerOf(socket) == Listener::kThisProcess ||
+                                             ListenerOf(socket) == Listener::kAnother);
   });
   if (!runs && unreadable_) return *unreadable_;
   return runs;
+}
+
+DraPlugins Instances::OtherDraPlugins(std::string_view own) const {
+  DraPlugins found;
+  for (Socket& socket : DraSockets()) {
+    if (socket.path.filename() == own) continue;
+    const bool listens = ListenerOf(socket) == Listener::kAnother;
+    if (socket.kind == Kind::kOtherDraDriver) {
+      if (listens) found.other_driver = socket.path.filename();
+      continue;
+    }
+    found.ndp |= listens;
+    found.ndp_shown |= listens && socket.kind == Kind::kDraShown;
+    if (ListenerOf(socket) == Listener::kDead) found.dead.push_back(socket.path);
+  }
+  return found;
 }
 
 }  // namespace ndp::instances

@@ -1,9 +1,9 @@
 // Which other plugins and instances of ndp run on the node, by their sockets in the kubelet's
-// directory. One thread only.
+// directories. One thread only.
 //
 // This is a snapshot: the same question always gets the same answer, and each update makes a new
-// one. Making it costs nothing. The first question lists the directory, and no socket is tried
-// twice. So ask only if the answer matters, and an ordinary update touches no socket.
+// one. Making it costs nothing. A directory is listed when a question needs it, and no socket is
+// tried twice. So ask only if the answer matters, and an ordinary update touches no socket.
 #pragma once
 
 #include <filesystem>
@@ -14,40 +14,59 @@
 #include <vector>
 
 #include "base/result.h"
+#include "instances/socket_name.h"
 
 namespace ndp::instances {
+
+// The kubelet's plugins_registry, by its directory for device plugins. The chart mounts it only for
+// DRA. Without it, no DRA driver can be seen.
+std::filesystem::path RegistryOf(const std::filesystem::path& plugins);
+
+// The other plugins for gpu.nvidia.com in plugins_registry.
+struct DraPlugins {
+  bool ndp = false;                         // another instance
+  bool ndp_shown = false;                   // one whose socket is not hidden
+  std::string other_driver;                 // the socket of another program
+  std::vector<std::filesystem::path> dead;  // sockets of instances that were killed
+};
 
 class Instances {
  public:
   explicit Instances(std::filesystem::path directory) : directory_(std::move(directory)) {}
 
-  // Whether NVIDIA's plugin or another ndp runs, of any release, even if it offers nothing yet.
-  // Also true if the directory cannot be read.
+  // Whether no other program can hand out the GPUs, through either API. Only then is one changed.
+  bool IsAlone() const;
+  // Whether NVIDIA's device plugin or another ndp runs, of any release, even if it offers nothing
+  // yet. Also true if the directory cannot be read.
   bool AnotherGpuPluginRuns() const;
   // Whether one of them has a socket for this resource.
   bool AnotherServes(std::string_view resource) const;
   // For any resource.
-  bool AnotherServes() const { return AnotherListens(Kind::kGpuPlugin); }
+  bool AnotherServes() const { return AnotherListens(Sockets(), Kind::kGpuPlugin); }
   // Whether a device plugin of any other kind runs.
   bool ForeignPluginRuns() const;
   // Whether an instance of ndp runs, which may be this process. An error if we cannot tell.
   Result<bool> NdpRuns() const;
+  // `own`: the name of our socket there, so that it is not tried.
+  DraPlugins OtherDraPlugins(std::string_view own) const;
 
  private:
-  enum class Kind { kControl, kGpuPlugin, kForeign };
-  enum class Listener { kNone, kThisProcess, kAnother };
+  using Kind = SocketKind;
+  // kDead: the file is there, and refuses connections.
+  enum class Listener { kNone, kDead, kThisProcess, kAnother };
   struct Socket {
-    std::string name;  // relative to the directory
+    std::filesystem::path path;
     Kind kind = Kind::kForeign;
     std::optional<Listener> listener = {};  // not set until it is tried
   };
 
   std::vector<Socket>& Sockets() const;
-  Listener ListenerOf(Socket& socket) const;
-  bool AnotherListens(Kind kind) const;
+  std::vector<Socket>& DraSockets() const;
+  static Listener ListenerOf(Socket& socket);
+  static bool AnotherListens(std::vector<Socket>& sockets, Kind kind);
 
   std::filesystem::path directory_;
-  mutable std::optional<std::vector<Socket>> sockets_;
+  mutable std::optional<std::vector<Socket>> sockets_, dra_sockets_;
   mutable std::optional<Error> unreadable_;
 };
 

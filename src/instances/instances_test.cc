@@ -58,9 +58,43 @@ TEST_F(InstancesTest, TellsPluginsApartByTheirSockets) {
     const auto socket = OfAnother(each.socket);
     const Instances now = Now();
     EXPECT_EQ(now.AnotherGpuPluginRuns(), each.gpu_plugin);
+    EXPECT_EQ(now.IsAlone(), !each.gpu_plugin);
     EXPECT_EQ(now.AnotherServes("nvidia.com/gpu"), each.serves);
     EXPECT_EQ(now.ForeignPluginRuns(), each.foreign);
     EXPECT_THAT(now.NdpRuns(), IsOkAnd(each.ndp));
+  }
+}
+
+TEST_F(InstancesTest, SeesDraDriversInTheRegistry) {
+  struct Case {
+    const char* socket;
+    bool ndp, shown, other_driver;
+  };
+  dir_.Write("plugins_registry/not-a-socket", "");
+  for (const Case& each : {Case{"ndp-dra-5f3a90c1.sock", true, true, false},
+                           {".ndp-waits-5f3a90c1", true, false, false},
+                           {"gpu.nvidia.com-reg.sock", false, false, true},
+                           {"gpu.nvidia.com-0a1b-reg.sock", false, false, true},
+                           {"compute-domain.nvidia.com-reg.sock", false, false, false}}) {
+    SCOPED_TRACE(each.socket);
+    const std::string name = std::string("plugins_registry/") + each.socket;
+    std::optional socket(OfAnother(name.c_str()));
+    const Instances now(dir_ / "device-plugins");
+    EXPECT_FALSE(now.OtherDraPlugins(each.socket).ndp);
+    EXPECT_EQ(Connections(*socket), 0) << "our own socket is not tried";
+    const DraPlugins found = now.OtherDraPlugins("");
+    EXPECT_EQ(found.ndp, each.ndp);
+    EXPECT_EQ(found.ndp_shown, each.shown);
+    EXPECT_EQ(found.other_driver, each.other_driver ? each.socket : "");
+    EXPECT_EQ(now.IsAlone(), !each.other_driver);
+    EXPECT_TRUE(found.dead.empty());
+
+    socket->LeaveFile();
+    socket.reset();
+    const Instances killed(dir_ / "device-plugins");
+    EXPECT_TRUE(killed.IsAlone());
+    EXPECT_EQ(killed.OtherDraPlugins("").dead.size(), each.ndp ? 1U : 0U);
+    std::filesystem::remove(dir_ / name);
   }
 }
 

@@ -10,6 +10,10 @@ namespace {
 constexpr std::string_view kPrefix = "nvidia-";
 constexpr std::string_view kSuffix = ".sock";
 constexpr std::size_t kDigits = 8;
+constexpr std::string_view kDraPrefix = "ndp-dra-";
+constexpr std::string_view kHiddenDraPrefix = ".ndp-waits-";
+// NVIDIA's socket begins with the name of the driver.
+constexpr std::string_view kOtherDriverPrefix = "gpu.nvidia.com";
 
 // What is between prefix and suffix; empty if the name has another form.
 std::string_view Stem(std::string_view file) {
@@ -42,6 +46,18 @@ std::string FixedSocketName(std::string_view resource) {
 
 std::string RegistrationSocketName(std::string_view resource, std::uint32_t number) {
   return fmt::format("{}{}-{:08x}{}", kPrefix, SocketStem(resource), number, kSuffix);
+}
+
+std::string DraSocketName(bool hidden, std::uint32_t number) {
+  return hidden ? fmt::format("{}{:08x}", kHiddenDraPrefix, number)
+                : fmt::format("{}{:08x}{}", kDraPrefix, number, kSuffix);
+}
+
+SocketKind KindOfDraSocket(std::string_view file) {
+  if (file.starts_with(kHiddenDraPrefix)) return SocketKind::kDraHidden;
+  if (!file.ends_with(kSuffix)) return SocketKind::kForeign;
+  if (file.starts_with(kDraPrefix)) return SocketKind::kDraShown;
+  return file.starts_with(kOtherDriverPrefix) ? SocketKind::kOtherDraDriver : SocketKind::kForeign;
 }
 
 bool IsPluginSocket(std::string_view file) { return !Stem(file).empty(); }

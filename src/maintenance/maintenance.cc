@@ -100,7 +100,7 @@ Facts Maintenance::Gather(const MaintenanceInputs& in) const {
                      .scanned = session.scanned(),
                      .closed = session.sessions_closed() && !of_job,
                      .old_session = session.has_old_session() || of_job},
-          .others_run = [this] { return deps_.instances.AnotherGpuPluginRuns(); },
+          .others_run = [this] { return !deps_.instances.IsAlone(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
           .withheld_from = deps_.withheld_from};
 }

@@ -211,7 +211,7 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
   const std::string hang = rounds.HangInTheWay(facts, gpu.uuid, /*needs_closed_driver=*/true);
   if (!hang.empty()) obstacles.push_back("it would wait " + hang);
   if (facts.others_run()) {
-    obstacles.emplace_back("it would wait until only one device plugin runs on this node");
+    obstacles.emplace_back("it would wait until no other GPU plugin runs on this node");
   }
   return obstacles;
 }

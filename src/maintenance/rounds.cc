@@ -173,7 +173,7 @@ std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& action
     return "until it is known which pods hold the GPU";
   }
   if (facts.driver.released) return "for `ndp resume`";
-  if (!alone_) return "until only one device plugin runs on this node";
+  if (!alone_) return "until no other GPU plugin runs on this node";
   if (!AdmissionsAreOver(job, facts, actions)) {
     return "some seconds, in case the kubelet is admitting a pod";
   }

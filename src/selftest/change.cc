@@ -8,9 +8,6 @@
 
 #include "base/text.h"
 #include "instances/instances.h"
-#include "os/host_fs.h"
-#include "os/unix_socket.h"
-#include "report/dra_files.h"
 #include "report/mig_labels.h"
 #include "selftest/device_checks.h"
 #include "selftest/gpu_use.h"
@@ -251,18 +248,12 @@ class GpuChange {
 
 std::string FindOtherPlugin(const SelftestOptions& options) {
   const std::filesystem::path& directory = options.kubelet_directory;
-  if (instances::Instances(directory).AnotherGpuPluginRuns()) {
-    return fmt::format("another GPU plugin runs in {}, or we may not look there",
-                       directory.string());
+  const instances::Instances others(directory);
+  if (others.IsAlone()) return "";
+  if (const std::string socket = others.OtherDraPlugins("").other_driver; !socket.empty()) {
+    return "another GPU plugin runs: " + (instances::RegistryOf(directory) / socket).string();
   }
-  const os::HostFs registry(directory.parent_path() / "plugins_registry");
-  for (const std::string& name : registry.List("/").value_or({})) {
-    if (name.starts_with(report::kDraDriver) &&
-        os::SomebodyListens(os::ConnectUnix(registry.Path(name)))) {
-      return "another GPU plugin runs: " + registry.Path(name).string();
-    }
-  }
-  return "";
+  return fmt::format("another GPU plugin runs in {}, or we may not look there", directory.string());
 }
 
 void CheckChanges(const SelftestOptions& options, const FoundGpu& gpu, Checklist& list) {

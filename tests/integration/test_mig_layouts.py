@@ -251,7 +251,7 @@ def test_it_gives_way_to_nvidias_service_and_to_a_second_instance(node):
     plugin = node.start_plugin(config=config("all-3g.40gb"))
     until_condition(plugin, "MigManagerRuns")
     link.unlink()
-    until_condition(plugin, "MigChangePending", "only one")
+    until_condition(plugin, "MigChangePending", "no other")
     assert not CHANGES & set(node.calls())
     old.stop()
     node.wait_for(MIG + "3g.40gb", allocatable=2)

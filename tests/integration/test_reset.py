@@ -40,7 +40,7 @@ def test_a_gpu_is_reset_once_when_its_pod_has_ended_and_the_others_keep_working(
     eventually(lambda: node.xid(gpu, 48) or all(each.reasons(gpu) for each in (first, second)), "both hear", pause=0.1)
     assert f"ndp reset {gpu}" in first.until_unhealthy(gpu, "Xid48")["nextStep"]
     plan = said(node, gpu, "--dry-run")
-    assert all(words in plan for words in ["persistence mode off", "--gpu-reset", "wait for pod", "train", "only one"])
+    assert all(words in plan for words in ["persistence mode off", "--gpu-reset", "wait for pod", "train", "no other"])
     assert not second.conditions(reason="ResetWaits")
 
     hold = smi.hold("--gpu-reset")
@@ -50,7 +50,7 @@ def test_a_gpu_is_reset_once_when_its_pod_has_ended_and_the_others_keep_working(
             until(plugin, "default/train", reason="ResetWaits", gpu=gpu)
         node.do("release", pod="train", keep_checkpoint=True)
         for plugin in (first, second):
-            until(plugin, "only one device plugin", reason="ResetWaits", gpu=gpu)
+            until(plugin, "no other GPU plugin", reason="ResetWaits", gpu=gpu)
         assert not smi.calls()
         first.stop()
         smi.until_held()
@@ -139,7 +139,7 @@ def test_it_waits_until_no_other_plugin_runs_and_finishes_before_it_stops(node):
         earlier_release.bind(str(node.kubelet_dir / ".ndp/1-00000000.sock"))
         said(node, "3", "--no-wait", ok=True)
         earlier_release.listen(1000)
-        until(plugin, "only one device plugin", reason="ResetWaits")
+        until(plugin, "no other GPU plugin", reason="ResetWaits")
         node.until_heard(5)  # the driver stays open meanwhile
         assert plugin.status()["driver"]["open"] and not smi.calls()
         # The earlier release cannot begin a round, which would fail and count as an attempt.

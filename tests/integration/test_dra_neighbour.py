@@ -1,0 +1,39 @@
+"""No GPU is changed while NVIDIA's DRA driver runs: it could prepare a claim for that GPU at any moment."""
+
+import pytest
+from simnode import eventually
+from simsmi import Smi
+from test_dra_api import listening
+from test_mig_layouts import CHANGES, MIG, config, until_condition, up
+from test_reset import ONE_RESET, said
+
+WAITS = "until no other GPU plugin runs"
+
+
+@pytest.mark.long
+def test_a_reset_waits_for_it(node):
+    up(node, gpus=2)
+    (node.dir / "plugins_registry").mkdir()
+    smi = Smi(node)
+    # The other driver of NVIDIA's chart hands out no GPUs.
+    with listening(node, "plugins_registry/compute-domain.nvidia.com-reg.sock"):
+        plugin = node.start_plugin()
+        node.wait_for(allocatable=2)
+        with listening(node):
+            assert WAITS in said(node, "1", "--dry-run")
+            said(node, "1", "--no-wait", ok=True)
+            until_condition(plugin, "ResetWaits", WAITS)
+            assert not smi.calls()
+        eventually(lambda: smi.calls() == ONE_RESET, "the GPU is reset", pause=0.1)
+        node.wait_for(allocatable=2)
+
+
+@pytest.mark.long
+def test_a_layout_waits_for_it(node):
+    up(node)
+    (node.dir / "plugins_registry").mkdir()
+    with listening(node):
+        plugin = node.start_plugin(config=config("all-3g.40gb"))
+        until_condition(plugin, "MigChangePending", WAITS)
+        assert not CHANGES & set(node.calls())
+    node.wait_for(MIG + "3g.40gb", allocatable=2)
