@@ -42,10 +42,15 @@ void Maintenance::Start() {
 
 std::vector<Condition> Maintenance::Update(const MaintenanceInputs& in) {
   ReadChoice(in.settings);
-  Actions actions = Step(state_, Gather(in));
+  const Facts facts = Gather(in);
+  if (!kept_resets_ && facts.resets.ok() && !facts.resets->empty()) {
+    kept_resets_.emplace(deps_, resets_file_.file()).KeepMerged(resets_file_.Unchanged());
+  }
+  Actions actions = Step(state_, facts);
   Carry(in, actions);
   for (const auto& trouble :
-       {record_file_.trouble(), places_file_ ? places_file_->trouble() : std::nullopt}) {
+       {record_file_.trouble(), places_file_ ? places_file_->trouble() : std::nullopt,
+        kept_resets_ ? kept_resets_->trouble() : std::nullopt}) {
     if (trouble) actions.conditions.push_back(*trouble);
   }
   return std::move(actions.conditions);

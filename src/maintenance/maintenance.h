@@ -77,6 +77,7 @@ class Maintenance {
   Deps deps_;
   RoundFiles round_files_;
   const ResetFile resets_file_;
+  std::optional<store::StoredFile> kept_resets_;  // the same file, from the first reset on
   store::StoredFile record_file_;
   std::optional<store::StoredFile> places_file_;  // from the first layout on
   State state_;

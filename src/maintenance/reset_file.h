@@ -1,14 +1,17 @@
 // The resets of a node, in a file that all its instances share. So each of them withholds a GPU
-// that waits, and the next one knows what a killed one has left. Any thread.
+// that waits, and the next one knows what a killed one has left. If the file is deleted, its
+// last content counts. Any thread; copies share that content.
 #pragma once
 
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/mutex.h"
 #include "base/result.h"
 #include "store/file.h"
 
@@ -35,16 +38,28 @@ class ResetFile {
 
   explicit ResetFile(const store::Place& place) : file_(store::Id::kResets, place) {}
 
+  const store::File& file() const { return file_; }
   Result<ResetRecords> Read() const;
   // Reads, changes, writes and syncs under a lock. If `change` fails, nothing is written.
   // kUnavailable: another instance has the lock. The loop must not have patience.
   Status Change(const std::string& gpu, const std::function<Status(ResetRecord&)>& change,
                 Duration patience = {}) const;
+  // Changes nothing. For StoredFile, which writes a deleted file again.
+  store::File::Change Unchanged() const;
 
  private:
-  ResetRecords FromDoc(const doc::Value& json) const;
+  struct LastSeen {
+    Mutex mutex;
+    ResetRecords records NDP_GUARDED_BY(mutex);
+  };
+
+  // `json` is null if there is no file.
+  ResetRecords RecordsOf(const doc::Value& json) const;
+  void Remember(ResetRecords records) const;
+  doc::Value ToDoc(const ResetRecords& records) const;
 
   store::File file_;
+  std::shared_ptr<LastSeen> last_seen_ = std::make_shared<LastSeen>();
 };
 
 }  // namespace ndp::maintenance

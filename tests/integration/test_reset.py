@@ -102,6 +102,31 @@ def test_a_waiting_reset_outlasts_the_plugin_and_can_be_cancelled(node):
 
 
 @pytest.mark.long
+def test_a_deleted_file_loses_no_reset(node):
+    plugin, smi = serve(node, "pcie-t4", capacity=4)
+    file = node.kubelet_dir / ".ndp-maintenance-v1/resets.json"
+    node.allocate(4, pod="train")
+    said(node, "3", "--no-wait", ok=True)
+    node.wait_for(allocatable=3)
+    whole, lists = file.read_text(), len(node.lists())
+    file.unlink()
+    assert eventually(file.read_text, "it is written again") == whole
+    assert len(node.lists()) == lists
+    file.write_text("{")
+    until(plugin, "resets.json", reason="ResetsNotSaved")
+    file.unlink()  # as that condition says
+    assert eventually(file.read_text, "it is written again") == whole
+
+    hold = smi.hold("-pm 0")
+    node.do("release", pod="train", keep_checkpoint=True)
+    smi.until_held()
+    file.unlink()
+    hold.unlink()
+    node.wait_for(allocatable=4)
+    assert smi.calls() == ONE_RESET and smi.has_persistence(3) and not plugin.conditions(reason="ResetFailed")
+
+
+@pytest.mark.long
 def test_it_waits_until_the_driver_has_shut_down(node):
     _, smi = serve(node, "pcie-t4", capacity=4)
     node.sim("function --function nvmlShutdown --latency 2s")
