@@ -21,7 +21,7 @@
 #include "os/host_fs.h"
 #include "report/dra_files.h"
 #include "status/http_server.h"
-#include "store/table.h"
+#include "store/file.h"
 
 namespace ndp::app {
 namespace {
@@ -99,7 +99,9 @@ class ServiceRelay {
       const auto text =
           name == kNodeFile ? os::HostFs(from).Read(name) : draplugin::ReadAgentFile(from / name);
       if (!text.ok()) continue;
-      const auto written = os::AtomicWriteFile(to / name, *text);
+      const auto written = name == report::DraCluster::kFile
+                               ? cluster_file_.Write(*text)
+                               : os::AtomicWriteFile(to / name, *text);
       if (written.ok()) continue;
       error_ = written.error().message();
       if (std::exchange(logged_error_, error_) != error_) {
@@ -115,12 +117,11 @@ class ServiceRelay {
                             os::Identify(agent_ / report::DraCluster::kFile).ok())) {
       return;
     }
-    const std::filesystem::path word = paths_.agent / report::DraCluster::kFile;
     const std::filesystem::path claims = paths_.plugins / store::RowOf(store::Id::kClaims).name;
-    if (!os::Identify(word).ok() && !os::Identify(claims).ok()) return;
+    if (!os::Identify(cluster_file_.path()).ok() && !os::Identify(claims).ok()) return;
     // If this fails, the handover fails too, and says so.
-    std::ignore = os::AtomicWriteFile(
-        word, report::DraFileText(report::DraCluster{.problem = "the pod is not set up for DRA"}));
+    std::ignore = cluster_file_.Write(
+        report::DraFileText(report::DraCluster{.problem = "the pod is not set up for DRA"}));
   }
 
   // Our own answer to /readyz. nullopt: the service answers.
@@ -157,6 +158,7 @@ class ServiceRelay {
   const config::Inputs& inputs_;
   const config::Settings& settings_;
   const ServicePaths paths_{.plugins = settings_.plugin.socket_dir};
+  const store::File cluster_file_{store::Id::kPodCluster, {.plugins = paths_.plugins}};
   os::DirectoryWatcher directories_{loop_};
   HandoverWriter handover_{loop_, directories_, inputs_, paths_, nullptr};
   const std::filesystem::path agent_ = settings_.cluster.agent_dir;  // may be empty

@@ -12,6 +12,10 @@ namespace {
 
 constexpr Duration kLockRetry = std::chrono::milliseconds(10);
 
+bool IsDamaged(const Result<dra::State>& read) {
+  return !read.ok() && read.error().code() == Code::kInvalidArgument;
+}
+
 }  // namespace
 
 void ClaimStore::Start() {
@@ -38,12 +42,11 @@ void ClaimStore::Read() {
   if (!std::exchange(may_exist_, false) && !exists_) return;
   // Before it is read: if it is replaced in between, the next Read notices.
   const auto version = os::Identify(path_);
-  if (version.ok()) {
-    if (version_ == *version && known()) return;
+  if (version.ok() && (version_ != *version || !known())) {
     version_ = *version;
     Load();
   }
-  if (exists_ && (!version.ok() || !version_)) {
+  if (exists_ && (!version.ok() || damaged_)) {
     read_error_.clear();
     std::ignore = Change([](dra::State&) { return Status(); });  // trouble() has a failure
   }
@@ -55,28 +58,27 @@ void ClaimStore::Load() {
   auto read = json.ok() ? dra::StateFromJson(*json) : json.error();
   const bool had_state = std::exchange(exists_, true);
   read_error_.clear();
+  damaged_ = IsDamaged(read);
   if (read.ok()) {
     state_ = *std::move(read);
     return;
   }
   // Each claim whose containers can run has a CDI file, so one bad file does not cost all GPUs.
   if (!had_state) state_ = {.claims = ClaimsInCdiFiles(settings_.cdi.spec_dir)};
-  if (read.error().code() != Code::kInvalidArgument) {
+  if (!damaged_) {
     read_error_ = read.error().message();
     return;
   }
   log::Warning("the file of the claims is damaged; writing it again",
                {{"why", read.error().message()}, {"claims", state_.claims.size()}});
-  std::error_code ignored;  // then Change fails
-  std::filesystem::remove(path_, ignored);
-  version_.reset();
 }
 
 Status ClaimStore::Change(const std::function<Status(dra::State&)>& change) {
   dra::State next;
   Status refusal;
   Status written = file().Try([&](const doc::Value& stored) -> Result<doc::Value> {
-    NDP_TRY(next, stored.is_null() ? Result<dra::State>(state_) : dra::StateFromJson(stored));
+    auto read = stored.is_null() ? Result<dra::State>(state_) : dra::StateFromJson(stored);
+    NDP_TRY(next, IsDamaged(read) ? Result<dra::State>(state_) : std::move(read));
     refusal = change(next);
     NDP_TRY(refusal);
     return dra::ToJson(next);
@@ -90,6 +92,7 @@ Status ClaimStore::Change(const std::function<Status(dra::State&)>& change) {
   if (std::exchange(write_error_, error) != error) context_.changed();
   if (!written.ok()) return written;
   exists_ = true;
+  damaged_ = false;
   if (std::exchange(state_, std::move(next)) != state_) context_.changed();
   return {};
 }

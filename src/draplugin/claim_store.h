@@ -51,6 +51,7 @@ class ClaimStore {
   std::unique_ptr<store::StoredFile> file_;  // null until it is needed
   bool may_exist_ = true;
   bool exists_ = false;
+  bool damaged_ = false;
   std::optional<os::FileIdentity> version_;  // of what state_ was read from
   dra::State state_;
   std::string read_error_, write_error_;

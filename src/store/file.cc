@@ -156,9 +156,9 @@ Result<bool> File::Update(const Change& change, Duration patience) const {
   const bool merges = row_->merge != Merge::kLastWriter;
   if (!stored.ok()) {
     const Code why = stored.error().code();
-    const bool replaceable = row_->merge == Merge::kLaterEntry
-                                 ? why == Code::kInvalidArgument
-                                 : !merges && why != Code::kUnsupported;
+    const bool replaceable =
+        merges ? why == Code::kInvalidArgument && row_->merge != Merge::kFileIsMaster
+               : why != Code::kUnsupported;
     if (!replaceable) return stored.error();
   }
   NDP_TRY(doc::Value content, change(merges ? stored.value_or({}) : doc::Value()));

@@ -381,7 +381,8 @@ TEST(TableTest, TheDocumentationHasEveryRowAndNoOtherEntry) {
   const std::string page = os::HostFs(NDP_DOCS).Read("/reference/stability.md").value_or("");
   const std::map<Merge, std::string> merges = {{Merge::kLastWriter, "the last writer"},
                                                {Merge::kLaterEntry, "the later entry"},
-                                               {Merge::kFileIsMaster, "the file"}};
+                                               {Merge::kFileIsMaster, "the file"},
+                                               {Merge::kFileUnlessDamaged, "the file"}};
   const std::map<Format, std::string> formats = {{Format::kJson, "JSON, `version` 1"},
                                                  {Format::kConfig, "configuration, `version` v1"},
                                                  {Format::kText, "text"}};

@@ -101,10 +101,15 @@ constexpr Row kRows[] = {
      .consequence = "a restart would forget the last MIG layout that worked"},
     {.id = Id::kClaims,
      .name = ".ndp-claims",
-     .merge = Merge::kFileIsMaster,
+     .merge = Merge::kFileUnlessDamaged,
      .lock = Lock::kLockFile,
      .spare = true,
      .consequence = "no claim can be prepared, and the node cannot change its API"},
+    {.id = Id::kPodCluster,
+     .name = ".ndp-service-v1/agent/dra-cluster.json",
+     .format = Format::kText,
+     .reason = Reason::kConfigNotSaved,
+     .consequence = "ndp.service does not learn whether the cluster allows DRA"},
 };
 
 // These have no state: the spares, the control sockets, and the links of `driver-mounts`.

@@ -29,6 +29,7 @@ enum class Id {
   kPodAgent,
   kMigLayout,
   kClaims,
+  kPodCluster,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.
@@ -44,9 +45,10 @@ enum class Lifetime {
 };
 
 enum class Merge {
-  kLastWriter,    // a writer replaces all of it
-  kLaterEntry,    // of two entries for one GPU, the later one counts
-  kFileIsMaster,  // no instance has a copy, so a damaged file is an error and is not replaced
+  kLastWriter,         // a writer replaces all of it
+  kLaterEntry,         // of two entries for one GPU, the later one counts
+  kFileIsMaster,       // no instance has a copy, so a damaged file is an error and is not replaced
+  kFileUnlessDamaged,  // the same, but the owner can restore a damaged file from other sources
 };
 
 enum class Lock {

@@ -1,5 +1,6 @@
 """The plugin as a DRA driver: its devices, its claims, and what it does with a bad agent."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -278,6 +279,14 @@ def test_a_lost_file_loses_no_claim(node):
     for lose in file.unlink, lambda: file.write_text("{"):
         lose()
         eventually(lambda: file.read_text() == whole, "it is written again")
+    # Another instance that has the lock may be about to repair it.
+    with open(f"{file}.lock") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        warnings = plugin.log().count("is damaged")
+        file.write_text("[")
+        eventually(lambda: plugin.log().count("is damaged") > warnings, "it has read the file")
+        assert not plugin.conditions(blocks=True) and file.read_text() == "["
+    eventually(lambda: file.read_text() == whole, "it is written again")
 
     for content in '{"version": 1, "claims": 3}', '{"version": 2}':
         plugin.stop()
