@@ -1,6 +1,7 @@
 #include "base/text.h"
 
 #include <absl/strings/ascii.h>
+#include <absl/strings/escaping.h>
 #include <absl/strings/match.h>
 #include <absl/strings/str_join.h>
 #include <absl/strings/str_split.h>
@@ -116,6 +117,16 @@ std::string Join(std::span<const std::string> parts, std::string_view separator)
 }
 
 std::string ToLower(std::string_view text) { return absl::AsciiStrToLower(ToAbseil(text)); }
+
+std::string ToUpper(std::string_view text) { return absl::AsciiStrToUpper(ToAbseil(text)); }
+
+std::string ToBase64(std::string_view bytes) { return absl::Base64Escape(ToAbseil(bytes)); }
+
+std::optional<std::string> FromBase64(std::string_view text) {
+  std::string bytes;
+  if (!absl::Base64Unescape(ToAbseil(text), &bytes)) return std::nullopt;
+  return bytes;
+}
 
 bool EqualsIgnoreCase(std::string_view a, std::string_view b) {
   return absl::EqualsIgnoreCase(ToAbseil(a), ToAbseil(b));

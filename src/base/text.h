@@ -15,7 +15,11 @@ std::string_view Trim(std::string_view text);
 std::vector<std::string_view> Split(std::string_view text, char separator);
 std::string Join(std::span<const std::string> parts, std::string_view separator);
 std::string ToLower(std::string_view text);
+std::string ToUpper(std::string_view text);
 bool EqualsIgnoreCase(std::string_view a, std::string_view b);
+std::string ToBase64(std::string_view bytes);
+// Blanks and line ends are ignored. nullopt if it is not base64.
+std::optional<std::string> FromBase64(std::string_view text);
 
 // For text from outside that a terminal may show. Escapes control characters, characters that
 // reverse or hide text, and bytes that are not UTF-8: \n, \x1b, \u202e, \xff.

@@ -22,6 +22,12 @@ TEST(TextTest, NumbersMustBeWhole) {
   EXPECT_EQ(ParseHex("0x10DE"), 0x10DEU);
 }
 
+TEST(TextTest, Base64MayBeWrappedAsInKubeconfigs) {
+  EXPECT_EQ(ToBase64("\xfb\xff?ab"), "+/8/YWI=");
+  EXPECT_EQ(FromBase64(" +/8/\r\n  YWI=\n"), "\xfb\xff?ab");
+  EXPECT_EQ(FromBase64("-----BEGIN"), std::nullopt);
+}
+
 TEST(TextTest, WildcardIsTheOnlySpecialCharacter) {
   EXPECT_TRUE(WildcardMatch("*A100*", "NVIDIA A100-SXM4-40GB"));
   EXPECT_TRUE(WildcardMatch("*", ""));

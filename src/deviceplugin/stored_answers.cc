@@ -1,6 +1,5 @@
 #include "deviceplugin/stored_answers.h"
 
-#include <absl/strings/escaping.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
@@ -276,11 +275,11 @@ Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::DriverAcce
   NDP_TRY(auto entries, resources::ParseCheckpointEntries(text));
   AnswerCheck check(in, access);
   for (resources::CheckpointEntry& entry : entries) {
-    std::string bytes;
+    const std::optional<std::string> bytes = FromBase64(entry.answer);
     StoredAnswer answer;
     // The kubelet, too, skips an entry that it cannot decode.
-    if (entry.ids.empty() || !std::ranges::all_of(entry.ids, IsOwnIdForm) ||
-        !absl::Base64Unescape(entry.answer, &bytes) || !answer.ParseFromString(bytes)) {
+    if (entry.ids.empty() || !std::ranges::all_of(entry.ids, IsOwnIdForm) || !bytes ||
+        !answer.ParseFromString(*bytes)) {
       continue;
     }
     for (const auto& variable : answer.envs()) {

@@ -2,10 +2,8 @@
 
 #include <event2/http.h>
 #include <fmt/format.h>
-#include <openssl/evp.h>
 
 #include <algorithm>
-#include <cctype>
 #include <limits>
 
 #include "base/path.h"
@@ -51,25 +49,12 @@ Result<void> RefuseKeys(const doc::Value& map, std::initializer_list<std::string
   return {};
 }
 
-// Empty if it is not base64.
-std::string FromBase64(std::string text) {
-  std::erase_if(text, [](unsigned char c) { return std::isspace(c) != 0; });
-  std::string bytes(text.size(), '\0');
-  const int size = EVP_DecodeBlock(reinterpret_cast<unsigned char*>(bytes.data()),
-                                   reinterpret_cast<const unsigned char*>(text.data()),
-                                   static_cast<int>(text.size()));
-  // The size includes what the padding stands for.
-  const auto padding = std::ranges::count(text, '=');
-  bytes.resize(size > padding ? static_cast<std::size_t>(size - padding) : 0);
-  return bytes;
-}
-
 // What `<key>-data` has, or else the file that `key` names. Empty if there is neither.
 Result<std::string> ReadPem(const doc::Value& map, const std::string& key,
                             const std::filesystem::path& directory) {
   std::string pem;
   if (const std::string data = map.TextAt(key + "-data"); !data.empty()) {
-    pem = FromBase64(data);
+    pem = FromBase64(data).value_or("");
     if (!pem.contains("-----BEGIN ")) {
       return Error(Code::kInvalidArgument, key + "-data: expected PEM in base64");
     }
@@ -92,11 +77,7 @@ std::filesystem::path PemFile(const Part& part, const std::string& key) {
 Result<doc::Value> WithCaData(Part cluster) {
   NDP_TRY(const std::string pem,
           ReadPem(cluster.value, "certificate-authority", cluster.directory));
-  std::string data(pem.size() / 3 * 4 + 5, '\0');
-  data.resize(static_cast<std::size_t>(EVP_EncodeBlock(
-      reinterpret_cast<unsigned char*>(data.data()),
-      reinterpret_cast<const unsigned char*>(pem.data()), static_cast<int>(pem.size()))));
-  if (!data.empty()) cluster.value.Set("certificate-authority-data", data);
+  if (!pem.empty()) cluster.value.Set("certificate-authority-data", ToBase64(pem));
   return std::move(cluster.value);
 }
 

@@ -59,6 +59,7 @@ void StoreItem(const Parameter& parameter, char* item, std::string_view text) {
 
 }  // namespace
 
+// Not Abseil's, because the simulator compiles this file into a library that links no other.
 std::string ToHex(std::string_view bytes) {
   constexpr std::string_view kDigits = "0123456789abcdef";
   std::string text;

@@ -4,7 +4,6 @@
 #include <sys/utsname.h>
 
 #include <algorithm>
-#include <cctype>
 #include <cstdint>
 #include <optional>
 #include <string_view>
@@ -12,6 +11,7 @@
 #include <vector>
 
 #include "base/metrics.h"
+#include "base/text.h"
 #include "health/xid.h"
 
 namespace ndp::status {
@@ -95,10 +95,7 @@ using Entities = std::map<metrics::Labels, Entity>;
 using Samples = std::vector<std::pair<metrics::Labels, double>>;
 
 // As NVML writes it: "00000000:9B:00.0".
-std::string LongPciBusId(std::string id) {
-  for (char& c : id) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return fmt::format("{:0>16}", id);
-}
+std::string LongPciBusId(std::string_view id) { return fmt::format("{:0>16}", ToUpper(id)); }
 
 // A sample for each of several pods would count their GPU several times.
 metrics::Labels WithPod(metrics::Labels labels, const std::vector<std::string>& pods,
