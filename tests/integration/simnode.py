@@ -36,6 +36,8 @@ BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", pathlib.Path(__file__).parents[
 GPU = "nvidia.com/gpu"
 # Sanitized builds on a busy machine are slow; only a failing test waits this long.
 LIMIT_S = 60.0
+# Halves the cost of the many short commands of ndp-sim. The tests of the simulator itself run without it.
+QUICK_ASAN = "malloc_context_size=0:detect_stack_use_after_return=0:"
 
 
 def eventually(condition: Callable[[], Any], what: str, limit_s: float = LIMIT_S, pause: float = 0.01) -> Any:
@@ -212,6 +214,7 @@ class Node:
         done = subprocess.run(
             [str(BIN / "ndp-sim"), *command.split(), "--dir", str(self.dir), *args],
             capture_output=True, text=True, timeout=60, check=False,
+            env=os.environ | {"ASAN_OPTIONS": QUICK_ASAN + os.environ.get("ASAN_OPTIONS", "")},
         )  # fmt: skip
         if ok:
             assert done.returncode == 0, f"ndp-sim {command} {args}: {done.stderr}{done.stdout}"
