@@ -1,5 +1,6 @@
-// What a container needs to use its devices: variables, mounts, device nodes and CDI names. It is
-// the same for every protocol of the kubelet. Pure, any thread.
+// What a container needs to use its devices: variables, mounts, device nodes and CDI names. It does
+// not depend on the form of Allocate. A claim has all of this in its CDI file instead. Pure, any
+// thread.
 #pragma once
 
 #include <cstddef>
