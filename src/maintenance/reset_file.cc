@@ -23,21 +23,16 @@ struct ResetFormat {
 }  // namespace
 
 ResetRecords ResetFile::RecordsOf(const doc::Value& json) const {
-  if (json.is_null()) {
-    MutexLock lock(last_seen_->mutex);
-    return last_seen_->records;
-  }
-  auto records = doc::Read<ResetRecords>(ResetFormat(), json.At("gpus"));
-  if (!file_.IsOfThisBoot(json)) {
-    for (auto& [uuid, record] : records) record = {.automatic = record.automatic};
-  }
-  Remember(records);
-  return records;
+  if (!json.is_null()) return FromDoc(json);
+  MutexLock lock(last_seen_->mutex);
+  return last_seen_->records;
 }
 
-void ResetFile::Remember(ResetRecords records) const {
-  MutexLock lock(last_seen_->mutex);
-  last_seen_->records = std::move(records);
+ResetRecords ResetFile::FromDoc(const doc::Value& json) const {
+  auto records = doc::Read<ResetRecords>(ResetFormat(), json.At("gpus"));
+  if (file_.IsOfThisBoot(json)) return records;
+  for (auto& [uuid, record] : records) record = {.automatic = record.automatic};
+  return records;
 }
 
 doc::Value ResetFile::ToDoc(const ResetRecords& records) const {
@@ -46,8 +41,11 @@ doc::Value ResetFile::ToDoc(const ResetRecords& records) const {
 }
 
 Result<ResetRecords> ResetFile::Read() const {
+  // Also while the file is read, so that this cannot replace what Change has written since.
+  MutexLock lock(last_seen_->mutex);
   NDP_TRY(const doc::Value json, file_.Read());
-  return RecordsOf(json);
+  if (!json.is_null()) last_seen_->records = FromDoc(json);
+  return last_seen_->records;
 }
 
 Status ResetFile::Change(const std::string& gpu, const std::function<Status(ResetRecord&)>& change,
@@ -60,7 +58,8 @@ Status ResetFile::Change(const std::string& gpu, const std::function<Status(Rese
     return ToDoc(records);
   };
   NDP_TRY(file_.Update(changed, patience));
-  Remember(std::move(records));
+  MutexLock lock(last_seen_->mutex);
+  last_seen_->records = std::move(records);
   return {};
 }
 

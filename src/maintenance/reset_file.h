@@ -55,7 +55,7 @@ class ResetFile {
 
   // `json` is null if there is no file.
   ResetRecords RecordsOf(const doc::Value& json) const;
-  void Remember(ResetRecords records) const;
+  ResetRecords FromDoc(const doc::Value& json) const;
   doc::Value ToDoc(const ResetRecords& records) const;
 
   store::File file_;

@@ -47,7 +47,7 @@ enum class Lifetime {
 enum class Merge {
   kLastWriter,         // a writer replaces all of it
   kLaterEntry,         // of two entries for one GPU, the later one counts
-  kFileIsMaster,       // no instance has a copy, so a damaged file is an error and is not replaced
+  kFileIsMaster,       // a damaged file is an error, and is not replaced
   kFileUnlessDamaged,  // the same, but the owner can restore a damaged file from other sources
 };
 
