@@ -132,9 +132,11 @@ void DraPlugin::FollowOtherDriver() {
 
 void DraPlugin::Decide() {
   FollowOtherDriver();
+  const bool was_beside_driver = duties_.beside_driver;
   duties_ = gate_.Update(agent_.cluster(),
                          machine_ == nullptr ? inventory::Platform::kUnknown : machine_->platform,
                          server_ == nullptr ? "" : server_->registration().endpoint);
+  if (was_beside_driver || duties_.beside_driver) other_driver_until_ = context_.clock.Now();
   if (!duties_.listens) return Stop();
   if (server_ == nullptr) {
     server_ =
@@ -381,6 +383,11 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
 std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uuids,
                                                 MonoTime blocked) const {
   MonoTime end;
+  // Its slices have no taints, and ours replace them only from then on.
+  if (other_driver_until_ && uses_dra()) {
+    blocked = std::max(blocked, *other_driver_until_);
+    end = *other_driver_until_ + kPodsInFlight;
+  }
   for (const Offered& device : offered_) {
     if (!uuids.contains(device.uuid)) continue;
     // The wait has an end, so that a GPU can be reset while the API server is away.

@@ -93,7 +93,8 @@ class DraPlugin final : public frontend::FrontEnd {
   std::optional<Preparer::Node> node_;  // from Offer until the next Check or Stop
   std::unique_ptr<os::DirectoryWatch> cdi_watch_;
   os::EventLoop::Handle hidden_timer_;
-  bool reads_claim_files_ = true;  // at the start, and beside another driver
+  bool reads_claim_files_ = true;               // at the start, and beside another driver
+  std::optional<MonoTime> other_driver_until_;  // when we last gave way to it
 
   std::shared_ptr<const inventory::MachineState> machine_;  // null before the first Check
   dra::DeviceNames device_names_;

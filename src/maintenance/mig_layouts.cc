@@ -130,8 +130,10 @@ std::vector<Job> MigLayouts::Step(const Facts& facts, const Rounds& rounds, Acti
   TrackDivided(pass);
   WithholdDivided(pass);
   if (waits) not_ready_.clear();  // a layout may still come
+  // What another plugin has offered must be replaced before its devices change.
+  waited_for_others_ = waited_for_others_ || !pass.alone;
   // The step that ends a round still blocks its devices.
-  delays_first_list_ = started_ && age < kFirstListPatience &&
+  delays_first_list_ = started_ && !waited_for_others_ && age < kFirstListPatience &&
                        (pass.soon || (delays_first_list_ && rounds.in_round()));
   if (pass.poll || delays_first_list_) actions.WakeAt(facts.now + kMigPoll);
   return std::move(pass.jobs);

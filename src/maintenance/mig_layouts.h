@@ -78,6 +78,7 @@ class MigLayouts {
   std::optional<report::MigLayoutReport> status_;
   std::optional<MonoTime> started_;  // when there were GPUs for the first time
   bool delays_first_list_ = false;
+  bool waited_for_others_ = false;
 };
 
 }  // namespace ndp::maintenance

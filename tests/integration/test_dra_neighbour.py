@@ -1,10 +1,13 @@
 """No GPU is changed while NVIDIA's DRA driver runs: it could prepare a claim for that GPU at any moment."""
 
+import time
+
 import pytest
+from simdra import Dra
 from simnode import eventually
 from simsmi import Smi
 from test_dra_api import listening
-from test_mig_layouts import CHANGES, MIG, config, until_condition, up
+from test_mig_layouts import CHANGES, MIG, config, profiles, until_condition, up
 from test_reset import ONE_RESET, said
 
 WAITS = "until no other GPU plugin runs"
@@ -37,3 +40,19 @@ def test_a_layout_waits_for_it(node):
         until_condition(plugin, "MigChangePending", WAITS)
         assert not CHANGES & set(node.calls())
     node.wait_for(MIG + "3g.40gb", allocatable=2)
+
+
+@pytest.mark.long
+def test_after_a_takeover_a_layout_waits_until_the_scheduler_has_had_the_taint(node):
+    up(node)
+    dra = Dra(node, published="the slices of the other driver")
+    (dra.agent / "mig.json").write_text('{"version": 1, "labels": {}}')
+    with listening(node):
+        plugin = dra.start("--api=dra", config=config("all-3g.40gb"))
+        until_condition(plugin, "MigChangePending", WAITS)
+    eventually(dra.taints, "the plugin wants the taint")
+    # Claims in flight get 10 s, and nothing shows that those have passed.
+    time.sleep(12)
+    assert profiles(node) == [None]
+    dra.say()
+    eventually(lambda: profiles(node) == [["3g.40gb", "3g.40gb"]], "the layout changes", pause=0.5)
