@@ -129,6 +129,9 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
                       fenced ? "is no longer fenced" : "works again"));
     }
     diff.mig = MigChanges(plan, deps_.ledger, deps_.front_end.holders().names);
+    if (!diff.mig->empty() && deps_.maintenance.others_run()) {
+      diff.warnings.emplace_back("no GPU is changed while another GPU plugin runs on this node");
+    }
     const inventory::MachineState after = maintenance::MachineAfter(plan, selected);
     NDP_TRY(offered, resources::Build(next.settings, after, {}));
     cdi::CheckMemoryLimits(next.settings, after, *offered, api);

@@ -105,7 +105,7 @@ Facts Maintenance::Gather(const MaintenanceInputs& in) const {
                      .scanned = session.scanned(),
                      .closed = session.sessions_closed() && !of_job,
                      .old_session = session.has_old_session() || of_job},
-          .others_run = [this] { return !deps_.instances.IsAlone(); },
+          .others_run = [this] { return others_run(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
           .withheld_from = deps_.withheld_from};
 }
@@ -216,6 +216,9 @@ Status Maintenance::Request(const MaintenanceInputs& in, const inventory::Gpu& g
   NDP_TRY(CheckRequest(Gather(in), gpu));
   NDP_TRY(ToolsFor(in, gpu.uuid).FindSmi());
   deps_.changed();
+  // An older instance could begin the round before our next update. That one ends the reservation
+  // if we are alone.
+  if (!in_round()) round_files_.Reserve(true);
   return resets_file_.Change(gpu.uuid, [](ResetRecord& record) {
     RequestReset(IdText(RandomNumber()), record);
     return Status();

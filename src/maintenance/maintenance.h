@@ -51,6 +51,8 @@ class Maintenance {
   bool in_round() const { return state_.rounds.in_round(); }
   bool acting() const { return state_.rounds.acting(deps_.machine.session().released()); }
   bool waits_for_pods() const { return state_.rounds.waits_for_pods(); }
+  // Whether another GPU plugin keeps all changes waiting.
+  bool others_run() const { return !deps_.instances.IsAlone(); }
 
   // For `ndp reset`; see reset_steps.h.
   Status Request(const MaintenanceInputs& in, const inventory::Gpu& gpu);

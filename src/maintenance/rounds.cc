@@ -21,6 +21,8 @@ constexpr Duration kCloseLimit = std::chrono::seconds(30);
 // The check after a round makes several slow calls.
 constexpr int kWatchdogsPerCheck = 5;
 constexpr char kAfterHang[] = "look for NVRM messages in the kernel log; drain and reboot the node";
+constexpr char kUntilAlone[] = "until no other GPU plugin runs on this node";
+constexpr char kEndOthers[] = "none during an upgrade; otherwise remove the other GPU plugin";
 
 bool AnyOverlaps(const std::vector<Target>& targets, const Target& device) {
   return std::ranges::any_of(targets, [&](const Target& each) { return each.Overlaps(device); });
@@ -102,10 +104,13 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
     const Job& job = jobs[i];
     if (IsUnderWay(job)) continue;
     const bool hang = !HangInTheWay(facts, job.gpu, job.needs_closed_driver).empty();
+    std::string next_step = job.next_step;
+    if (hang) next_step = kAfterHang;
+    if (obstacles[i] == kUntilAlone) next_step = kEndOthers;
     AddForTargets({.reason = job.reason,
                    .message = job.what + " waits " +
                               (obstacles[i].empty() ? "for other maintenance" : obstacles[i]),
-                   .next_step = hang ? kAfterHang : job.next_step,
+                   .next_step = std::move(next_step),
                    .cause = Cause::kTransition,
                    .remedy = Remedy::kWait},
                   job.gpu, job.targets, conditions);
@@ -173,7 +178,7 @@ std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& action
     return "until it is known which pods hold the GPU";
   }
   if (facts.driver.released) return "for `ndp resume`";
-  if (!alone_) return "until no other GPU plugin runs on this node";
+  if (!alone_) return kUntilAlone;
   if (!AdmissionsAreOver(job, facts, actions)) {
     return "some seconds, in case the kubelet is admitting a pod";
   }

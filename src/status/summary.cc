@@ -18,7 +18,7 @@ struct NodeNotice {
   Tone tone;
 };
 constexpr NodeNotice kNodeNotices[] = {
-    {Reason::kOtherPlugin, "Another device plugin runs on this node.", Tone::kWarn},
+    {Reason::kOtherPlugin, "Another GPU plugin runs on this node.", Tone::kWarn},
     {Reason::kDraUnavailable, "DRA cannot be used.", Tone::kWarn},
     {Reason::kNoCdiInRuntime, "DRA needs CDI in the container runtime.", Tone::kWarn},
     {Reason::kSlicesNotPublished, "The scheduler does not have the present devices.", Tone::kBad},

@@ -7,7 +7,7 @@ from simdra import Dra
 from simnode import eventually
 from simsmi import Smi
 from test_dra_api import listening
-from test_mig_layouts import CHANGES, MIG, config, profiles, until_condition, up
+from test_mig_layouts import CHANGES, MIG, config, diff, profiles, until_condition, up
 from test_reset import ONE_RESET, said
 
 WAITS = "until no other GPU plugin runs"
@@ -38,6 +38,7 @@ def test_a_layout_waits_for_it(node):
     with listening(node):
         plugin = node.start_plugin(config=config("all-3g.40gb"))
         until_condition(plugin, "MigChangePending", WAITS)
+        assert "another GPU plugin" in diff(node, config("all-1g.10gb"))
         assert not CHANGES & set(node.calls())
     node.wait_for(MIG + "3g.40gb", allocatable=2)
 
