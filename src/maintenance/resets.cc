@@ -18,6 +18,9 @@ constexpr Duration kLongestPause = std::chrono::hours(1);
 constexpr Duration kFailureShown = std::chrono::hours(1);
 // nvidia-smi makes several slow calls.
 constexpr int kWatchdogsPerReset = 5;
+constexpr char kRepairFile[] =
+    "remove resets.json if it is damaged; otherwise make the kubelet's device-plugins directory "
+    "writable";
 
 Error Refusal(std::string why) { return {Code::kUnsupported, std::move(why)}; }
 
@@ -219,12 +222,26 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
 std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Actions& actions) {
   const Result<ResetRecords>& records = facts.resets;
   std::vector<Condition>& conditions = actions.conditions;
+  if (records.ok()) {
+    waiting_.clear();
+    for (const auto& [uuid, record] : *records) {
+      if (record.state == ResetState::kWaiting) waiting_.insert(uuid);
+    }
+  }
   if (!records.ok() || facts.now < paused_until_) {
     conditions.push_back({.reason = Reason::kResetsNotSaved,
                           .message = "no GPU can be reset: " +
                                      (records.ok() ? write_error_ : records.error().message()),
-                          .next_step = "make the kubelet's device-plugins directory writable; "
-                                       "remove the file if it is damaged"});
+                          .next_step = kRepairFile});
+    for (const std::string& uuid : waiting_) {
+      conditions.push_back({.target = {.gpu = uuid},
+                            .reason = Reason::kResetWaits,
+                            .message = "the reset waits until resets.json can be used",
+                            .next_step = kRepairFile,
+                            .blocks = true,
+                            .cause = Cause::kTransition,
+                            .remedy = Remedy::kWait});
+    }
     return {};
   }
   if (records->empty() && !facts.settings.health.recovery.auto_reset) return {};

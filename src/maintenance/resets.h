@@ -61,7 +61,8 @@ class Resets {
   std::map<std::string, Pause> pauses_;      // by UUID: after an automatic reset has failed
   std::set<std::string> finishing_;          // GPUs whose result is not stored yet
   std::string write_error_;
-  MonoTime paused_until_{};  // after that error
+  MonoTime paused_until_{};        // after that error
+  std::set<std::string> waiting_;  // UUIDs, as the records last said
 };
 
 }  // namespace ndp::maintenance

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import ctypes
 import fcntl
 import json
 import os
@@ -111,11 +112,12 @@ def test_a_deleted_file_loses_no_reset(node):
     whole, lists = file.read_text(), len(node.lists())
     file.unlink()
     assert eventually(file.read_text, "it is written again") == whole
-    assert len(node.lists()) == lists
     file.write_text("{")
     until(plugin, "resets.json", reason="ResetsNotSaved")
+    assert plugin.conditions("resets.json", reason="ResetWaits", gpu=node.uuid(3), blocks=True)
     file.unlink()  # as that condition says
     assert eventually(file.read_text, "it is written again") == whole
+    assert len(node.lists()) == lists
 
     hold = smi.hold("-pm 0")
     node.do("release", pod="train", keep_checkpoint=True)
@@ -164,7 +166,7 @@ def test_it_waits_until_no_other_plugin_runs_and_finishes_before_it_stops(node):
         earlier_release.bind(str(node.kubelet_dir / ".ndp/1-00000000.sock"))
         said(node, "3", "--no-wait", ok=True)
         earlier_release.listen(1000)
-        until(plugin, "no other GPU plugin", reason="ResetWaits")
+        assert "other GPU plugin" in until(plugin, "no other GPU plugin", reason="ResetWaits")["nextStep"]
         node.until_heard(5)  # the driver stays open meanwhile
         assert plugin.status()["driver"]["open"] and not smi.calls()
         # The earlier release cannot begin a round, which would fail and count as an attempt.
@@ -177,6 +179,22 @@ def test_it_waits_until_no_other_plugin_runs_and_finishes_before_it_stops(node):
     eventually(lambda: "finishing the change" in plugin.log(), "it has the signal")
     hold.unlink()
     assert plugin.process.wait(60) == 0 and smi.calls() == ONE_RESET
+
+
+def test_an_earlier_release_cannot_begin_a_reset_that_was_just_requested(node):
+    """It would do so at once if the GPU has long been Unhealthy, and then fail."""
+    plugin, _ = serve(node, "pcie-t4", capacity=4)
+    folder = node.kubelet_dir / ".ndp-maintenance-v1"
+    folder.mkdir()
+    libc, in_create = ctypes.CDLL(None), 0x100
+    with socket.socket(socket.AF_UNIX) as earlier_release, open(libc.inotify_init(), "rb", buffering=0) as events:
+        earlier_release.bind(str(node.kubelet_dir / "nvidia-gpu.shared.sock"))
+        earlier_release.listen(1000)
+        assert libc.inotify_add_watch(events.fileno(), bytes(folder), in_create) > 0
+        said(node, "3", "--no-wait", ok=True)
+        until(plugin, "no other GPU plugin", reason="ResetWaits")
+        created = events.read(4096)
+    assert created.index(b"lock") < created.index(b"resets.json")
 
 
 def test_the_driver_is_closed_during_the_round_of_another_instance(node):
