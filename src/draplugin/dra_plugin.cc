@@ -383,7 +383,7 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
 std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uuids,
                                                 MonoTime blocked) const {
   MonoTime end;
-  // Its slices have no taints, and ours replace them only from then on.
+  // The other driver's slices have no taints, and ours replace them only after it has ended.
   if (other_driver_until_ && uses_dra()) {
     blocked = std::max(blocked, *other_driver_until_);
     end = *other_driver_until_ + kPodsInFlight;

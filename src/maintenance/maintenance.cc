@@ -216,8 +216,8 @@ Status Maintenance::Request(const MaintenanceInputs& in, const inventory::Gpu& g
   NDP_TRY(CheckRequest(Gather(in), gpu));
   NDP_TRY(ToolsFor(in, gpu.uuid).FindSmi());
   deps_.changed();
-  // An older instance could begin the round before our next update. That one ends the reservation
-  // if we are alone.
+  // An older instance could begin the round before our next update. If we are alone, that update
+  // ends the reservation.
   if (!in_round()) round_files_.Reserve(true);
   return resets_file_.Change(gpu.uuid, [](ResetRecord& record) {
     RequestReset(IdText(RandomNumber()), record);

@@ -53,7 +53,7 @@ class ResetFile {
     ResetRecords records NDP_GUARDED_BY(mutex);
   };
 
-  // `json` is null if there is no file.
+  // The last seen records if `json` is null, which means that the file is missing.
   ResetRecords RecordsOf(const doc::Value& json) const;
   ResetRecords FromDoc(const doc::Value& json) const;
   doc::Value ToDoc(const ResetRecords& records) const;
