@@ -67,9 +67,10 @@ bool IsReported(const Conditions& conditions, const Condition& wanted) {
   });
 }
 
-// The nodes may go before a driver call has failed.
+// The nodes may go before a driver call has failed, and return after the driver answers again.
 bool DriverIsAway(const resources::Inputs& in) {
-  return IsReported(in.conditions, {.reason = Reason::kDriverUnavailable}) ||
+  return in.machine->driver_in_grace ||
+         IsReported(in.conditions, {.reason = Reason::kDriverUnavailable}) ||
          (!in.machine->device_nodes.contains("/dev/nvidiactl") &&
           !os::HostFs(in.settings.common.host_root).Exists("/proc/driver/nvidia/version"));
 }

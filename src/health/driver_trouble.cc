@@ -23,8 +23,10 @@ void DriverTrouble::Begin(const std::string& why) {
   if (why_ == why) return;
   if (!active()) {
     since_ = clock_.Wall();
+    in_grace_ = has_worked_;
     grace_timer_ = loop_.After(settings_.grace, [this] {
-      grace_over_ = true;
+      in_grace_ = false;
+      grace_over_ = active();
       callbacks_.changed();
     });
   }
@@ -43,8 +45,8 @@ void DriverTrouble::OnGoodScan() {
 
 void DriverTrouble::OnGoodProbe() {
   in_probes_ = false;
+  has_worked_ = true;
   if (!active()) return;
-  grace_timer_.Cancel();
   why_.clear();
   grace_over_ = false;
   refreshes_ = 0;

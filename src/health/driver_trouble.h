@@ -45,6 +45,8 @@ class DriverTrouble {
   bool in_probes() const { return in_probes_; }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* gone() const { return grace_over_ ? &why_ : nullptr; }
+  // The driver had worked, and its trouble began less than a grace period ago. It may be over.
+  bool in_grace() const { return in_grace_; }
   std::optional<Condition> condition() const;
 
  private:
@@ -56,6 +58,8 @@ class DriverTrouble {
 
   std::string why_;  // empty if the driver works
   WallTime since_{};
+  bool has_worked_ = false;
+  bool in_grace_ = false;
   bool grace_over_ = false;
   bool in_probes_ = false;
   std::optional<MonoTime> last_refresh_;

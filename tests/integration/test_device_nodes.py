@@ -1,7 +1,7 @@
 """Device nodes: GPUs are Unhealthy without them, and pods keep them when systemd reloads."""
 
 import pytest
-from simnode import GPU, eventually
+from simnode import GPU, eventually, quick
 
 
 def inject_driver(node):
@@ -25,6 +25,44 @@ def test_a_missing_node_blocks_from_the_first_list_until_it_is_there(node, strat
     node.wait_for(capacity=4, allocatable=3)
     node.add_device("/dev/nvidia2", 195, 2)
     node.wait_for(capacity=4, allocatable=4)
+
+
+def bring_driver_back_without(node, plugin, path):
+    """The driver answers again, and one of its nodes is still missing."""
+    eventually(lambda: plugin.conditions(reason="DriverUnavailable"), "the driver is away")
+    node.sim("function --function nvmlInitWithFlags --error unknown")
+    node.sim("driver back")
+    node.remove_device(path)
+    node.sim("function --function nvmlInitWithFlags --ok")
+    eventually(lambda: not plugin.conditions(reason="DriverUnavailable"), "the driver is back")
+
+
+@pytest.mark.parametrize("path", ["/dev/nvidia-uvm", "/dev/nvidiactl", "/dev/nvidia2"])
+def test_a_node_that_returns_after_the_driver_has_the_rest_of_the_grace_period(node, path):
+    plugin = node.serve("pcie-t4", 4, config=quick(grace="1h"))
+    node.sim("driver gone")
+    bring_driver_back_without(node, plugin, path)
+    assert plugin.conditions(blocks=True) == [] and len(node.lists()) == 1
+
+
+@pytest.mark.long
+def test_a_node_that_does_not_return_blocks_after_the_grace_period(node):
+    plugin = node.serve("pcie-t4", 4, config=quick(grace="4s"))
+    node.sim("driver gone")
+    bring_driver_back_without(node, plugin, "/dev/nvidia-uvm")
+    eventually(lambda: plugin.conditions("UvmNodeMissing", blocks=True), "the grace period is over")
+    node.wait_for(capacity=4, allocatable=0)
+
+
+def test_a_driver_that_comes_late_at_boot_has_no_grace_for_its_nodes(node):
+    node.up("pcie-t4")
+    node.sim("driver gone")
+    node.start_kubelet()
+    plugin = node.start_plugin("--fail-on-init-error=false", config=quick(grace="1h"))
+    bring_driver_back_without(node, plugin, "/dev/nvidia-uvm")
+    node.wait_for(capacity=4, allocatable=0)
+    assert plugin.conditions("UvmNodeMissing", blocks=True)
+    assert [each["healthy"] for each in node.lists() if each["healthy"]] == []
 
 
 def test_auto_passes_the_nodes_that_exist_although_a_runtime_brings_them(node):
