@@ -115,10 +115,11 @@ Place PlaceOf(const fs::path& plugins, const fs::path& host_root) {
 Result<doc::Value> ReadJson(const fs::path& path) {
   NDP_TRY(const doc::Value text, ReadText(path));
   if (text.is_null()) return doc::Value();
-  NDP_TRY(doc::Value content, doc::ParseJson(text.Text()).Context(path.string()));
+  const std::string damaged = path.string() + " is damaged";
+  NDP_TRY(doc::Value content, doc::ParseJson(text.Text()).Context(damaged));
   const doc::Value& version = content.At("version");
   if (version.AsInt() == kJsonVersion) return content;
-  if (version.is_null()) return Error(Code::kInvalidArgument, path.string() + " has no version");
+  if (version.is_null()) return Error(Code::kInvalidArgument, damaged + ": it has no version");
   return UnknownVersion(path, doc::ToJson(version));
 }
 
@@ -156,9 +157,10 @@ Result<bool> File::Update(const Change& change, Duration patience) const {
   const bool merges = row_->merge != Merge::kLastWriter;
   if (!stored.ok()) {
     const Code why = stored.error().code();
-    const bool replaceable =
-        merges ? why == Code::kInvalidArgument && row_->merge != Merge::kFileIsMaster
-               : why != Code::kUnsupported;
+    if (why == Code::kInvalidArgument && row_->merge == Merge::kFileIsMaster) {
+      return Error(why, stored.error().message() + "; remove the file and try again");
+    }
+    const bool replaceable = merges ? why == Code::kInvalidArgument : why != Code::kUnsupported;
     if (!replaceable) return stored.error();
   }
   NDP_TRY(doc::Value content, change(merges ? stored.value_or({}) : doc::Value()));

@@ -269,8 +269,8 @@ TEST_F(StoreTest, ADamagedFileIsReplacedUnlessItIsTheOnlyCopy) {
     for (const std::string_view damage : {R"({"version": 1, "wo)", "", "3", "{}"}) {
       Replace(file, damage);
       if (file.row().format == Format::kJson) {
-        EXPECT_THAT(file.Read(),
-                    IsErrorThat(Code::kInvalidArgument, HasSubstr(file.path().string())));
+        EXPECT_THAT(file.Read(), IsErrorThat(Code::kInvalidArgument,
+                                             HasSubstr(file.path().string() + " is damaged: ")));
       }
       const bool stays = file.row().merge == Merge::kFileIsMaster;
       EXPECT_EQ(WriteWord(file, "one").ok(), !stays);

@@ -115,6 +115,8 @@ def test_a_deleted_file_loses_no_reset(node):
     file.write_text("{")
     until(plugin, "resets.json", reason="ResetsNotSaved")
     assert plugin.conditions("resets.json", reason="ResetWaits", gpu=node.uuid(3), blocks=True)
+    refusal = said(node, "3", "--cancel")
+    assert "resets.json is damaged: " in refusal and "remove the file" in refusal
     file.unlink()  # as that condition says
     assert eventually(file.read_text, "it is written again") == whole
     assert len(node.lists()) == lists
