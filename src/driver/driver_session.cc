@@ -338,6 +338,14 @@ MonoTime DriverSession::FirstScanDeadline() const {
 }
 
 void DriverSession::OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply) {
+  // A new count shows whether the driver has gone during the scan, or only this GPU says so.
+  if (!reply && reply.error().driver_gone() && scan_ != repeated_scan_) {
+    scanning_ = false;
+    scan_deadline_.reset();
+    Scan();
+    repeated_scan_ = scan_;
+    return;
+  }
   OnAnswer();
   slots_[index] = std::move(reply);
   // After the deadline, report each late answer.

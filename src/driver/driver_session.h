@@ -150,7 +150,8 @@ class DriverSession {
   std::optional<WallTime> last_answer_;
   DriverFingerprint fingerprint_;
 
-  std::uint64_t scan_ = 0;  // only answers to this scan count
+  std::uint64_t scan_ = 0;           // only answers to this scan count
+  std::uint64_t repeated_scan_ = 0;  // it replaces one during which the driver seemed gone
   bool scanning_ = false;
   bool scanned_ = false;  // a scan of this session is done
   bool rescan_wanted_ = false;

@@ -168,6 +168,31 @@ TEST_F(DriverSessionTest, ResumedWhileItStillClosesItOpensAgain) {
   EXPECT_TRUE(session_->open());
 }
 
+TEST_F(DriverSessionTest, ADriverThatGoesDuringAScanLeavesNoGpuUnreadable) {
+  for (const int status : {nvml::kUninitialized, nvml::kDriverNotLoaded}) {
+    machine_.SetSessionStatus(nvml::kSuccess);
+    Settle();
+    failures_.clear();
+    session_->Rescan("test");
+    queries_.Finish("driver");
+    queries_.Finish("0000:00:00.0");
+    machine_.SetSessionStatus(status);
+    while (queries_.waiting() > 0) {
+      queries_.Finish(queries_.keys().front());
+      EXPECT_THAT(counts_, Each(4));
+    }
+    EXPECT_THAT(failures_, testing::Contains(HasSubstr("count GPUs")));
+  }
+}
+
+TEST_F(DriverSessionTest, AGpuThatAloneSaysThatTheDriverIsGoneCostsNoOtherGpu) {
+  machine_.Edit("0000:01:00.0", [](auto& gpu) { gpu.status = nvml::kDriverNotLoaded; });
+  session_->Start();
+  queries_.FinishAll();
+  EXPECT_THAT(counts_, ElementsAre(3));
+  EXPECT_THAT(failures_, ElementsAre());
+}
+
 // With persistence mode off a driver initialises one GPU after the other.
 TEST_F(DriverSessionTest, TheFirstScanWaitsForSlowGpusThatAnswerInTurn) {
   session_->Start();
