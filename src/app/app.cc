@@ -109,11 +109,14 @@ void App::UpdateDevices() {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
     return Stop(EXIT_FAILURE);
   }
-  const resources::Inputs in{.settings = settings(),
-                             .machine = machine_.state(),
-                             .pods = front_end_->ReadHolders().devices,
-                             .resources = config_.resources(),
-                             .conditions = conditions_};
+  const resources::Inputs in{
+      .settings = settings(),
+      .machine = machine_.state(),
+      .pods = front_end_->ReadHolders().devices,
+      .resources = config_.resources(),
+      .conditions = conditions_,
+      // A claim that is prepared now would never get a late node.
+      .nodes_in_grace = machine_.nodes_in_grace() && !front_end_->uses_dra()};
   const cdi::Names* names = cdi_files_.Update(in, front_end_->uses_dra());
   driver_access_ = driver_access_finder_.Update(in);
   if (settings().sharing.strategy == config::SharingStrategy::kMps) {

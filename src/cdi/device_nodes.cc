@@ -59,18 +59,19 @@ void CheckDevice(const inventory::MachineState& machine, const resources::Resour
   }
 }
 
+// With `wanted.blocks`, a warning does not count.
 bool IsReported(const Conditions& conditions, const Condition& wanted) {
   return std::ranges::any_of(conditions.all(), [&](const auto& source) {
     return std::ranges::any_of(source.second, [&](const Condition& each) {
-      return each.reason == wanted.reason && each.target == wanted.target;
+      return each.reason == wanted.reason && each.target == wanted.target &&
+             (each.blocks || !wanted.blocks);
     });
   });
 }
 
-// The nodes may go before a driver call has failed, and return after the driver answers again.
+// The nodes may go before a driver call has failed.
 bool DriverIsAway(const resources::Inputs& in) {
-  return in.machine->driver_in_grace ||
-         IsReported(in.conditions, {.reason = Reason::kDriverUnavailable}) ||
+  return IsReported(in.conditions, {.reason = Reason::kDriverUnavailable}) ||
          (!in.machine->device_nodes.contains("/dev/nvidiactl") &&
           !os::HostFs(in.settings.common.host_root).Exists("/proc/driver/nvidia/version"));
 }
@@ -125,9 +126,14 @@ std::vector<Condition> FindMissingNodes(const resources::Inputs& in, bool by_mou
   if (lacks_control) conditions.push_back(NodeMissing({}, "/dev/nvidiactl"));
   if (lacks_uvm) conditions.push_back(UvmMissing());
   // For nodes that went with the driver, health.grace decides.
-  if (by_runtime && !handed_out && DriverIsAway(in)) {
+  if (!by_runtime || handed_out) return conditions;
+  if (DriverIsAway(in)) {
     std::erase_if(conditions,
                   [&](const Condition& each) { return !IsReported(in.conditions, each); });
+  } else if (in.nodes_in_grace && !plugin.uses_cdi() &&
+             !plugin.uses(config::DeviceListStrategy::kAuto)) {
+    // CDI and `auto` name the nodes that exist, so their containers would never get a late one.
+    for (Condition& each : conditions) each.blocks = IsReported(in.conditions, each);
   }
   return conditions;
 }

@@ -74,7 +74,8 @@ TEST_F(DeviceNodesTest, NodesThatGoWithTheDriverDoNotEndItsGracePeriod) {
   node_.File("/proc/driver/nvidia/version");
   EXPECT_THAT(Reasons(), testing::SizeIs(4));
   conditions_.Report(ConditionSource::kDriverFiles,
-                     {{.reason = Reason::kDriverUnavailable}, {.reason = Reason::kUvmNodeMissing}});
+                     {{.reason = Reason::kDriverUnavailable},
+                      {.reason = Reason::kUvmNodeMissing, .blocks = true}});
   EXPECT_THAT(Reasons(), ElementsAre("UvmNodeMissing")) << "it was missing before";
 }
 

@@ -23,12 +23,16 @@ void DriverTrouble::Begin(const std::string& why) {
   if (why_ == why) return;
   if (!active()) {
     since_ = clock_.Wall();
-    in_grace_ = has_worked_;
     grace_timer_ = loop_.After(settings_.grace, [this] {
-      in_grace_ = false;
-      grace_over_ = active();
+      grace_over_ = true;
       callbacks_.changed();
     });
+    if (had_gpus_ && !nodes_timer_) {
+      nodes_timer_ = loop_.After(settings_.grace, [this] {
+        nodes_timer_.Cancel();
+        callbacks_.changed();
+      });
+    }
   }
   why_ = why;
   callbacks_.changed();
@@ -39,14 +43,15 @@ void DriverTrouble::BeginInProbes(const std::string& why) {
   Begin(why);
 }
 
-void DriverTrouble::OnGoodScan() {
+void DriverTrouble::OnGoodScan(bool found_gpus) {
+  had_gpus_ = had_gpus_ || found_gpus;
   if (!in_probes_) OnGoodProbe();
 }
 
 void DriverTrouble::OnGoodProbe() {
   in_probes_ = false;
-  has_worked_ = true;
   if (!active()) return;
+  grace_timer_.Cancel();
   why_.clear();
   grace_over_ = false;
   refreshes_ = 0;

@@ -32,7 +32,7 @@ class DriverTrouble {
   void Begin(const std::string& why);
   // For trouble that scans do not show. Only a good probe ends it.
   void BeginInProbes(const std::string& why);
-  void OnGoodScan();
+  void OnGoodScan(bool found_gpus);
   void OnGoodProbe();
   // A call has begun to hang. Returns whether its GPU is to blame. The driver has locks that all
   // GPUs share, so calls that hang soon after the first one may only wait for it.
@@ -45,8 +45,9 @@ class DriverTrouble {
   bool in_probes() const { return in_probes_; }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* gone() const { return grace_over_ ? &why_ : nullptr; }
-  // The driver had worked, and its trouble began less than a grace period ago. It may be over.
-  bool in_grace() const { return in_grace_; }
+  // The driver may answer again before its device nodes exist. So they get a whole grace period,
+  // even if the trouble ends earlier. Not at boot, and more trouble does not extend it.
+  bool nodes_in_grace() const { return static_cast<bool>(nodes_timer_); }
   std::optional<Condition> condition() const;
 
  private:
@@ -58,8 +59,7 @@ class DriverTrouble {
 
   std::string why_;  // empty if the driver works
   WallTime since_{};
-  bool has_worked_ = false;
-  bool in_grace_ = false;
+  bool had_gpus_ = false;
   bool grace_over_ = false;
   bool in_probes_ = false;
   std::optional<MonoTime> last_refresh_;
@@ -67,6 +67,7 @@ class DriverTrouble {
   std::optional<MonoTime> last_hang_;  // that a GPU was blamed for
 
   os::EventLoop::Handle grace_timer_;
+  os::EventLoop::Handle nodes_timer_;
   os::EventLoop::Handle settle_timer_;
   os::EventLoop::Handle refresh_timer_;
 };

@@ -167,7 +167,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   if (found.gpus.empty() && !found.unreadable.empty()) {
     trouble_.Begin(found.unreadable.front().reason);
   } else {
-    trouble_.OnGoodScan();
+    trouble_.OnGoodScan(!found.gpus.empty());
   }
   UpdateWatchedGpus();
   for (auto& [uuid, gpu] : gpus_) {

@@ -132,7 +132,7 @@ class GpuMonitor {
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }
-  bool driver_in_grace() const { return trouble_.in_grace(); }
+  bool nodes_in_grace() const { return trouble_.nodes_in_grace(); }
 
   // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
   // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older.

@@ -349,7 +349,6 @@ void Machine::Publish() {
   if (first_poll_) return;
   inventory::MachineState next = scanned_;
   next.links = links_;
-  next.driver_in_grace = monitor_.driver_in_grace();
   monitor_.AddUse(next);
   if (next != *state_) state_ = std::make_shared<const inventory::MachineState>(std::move(next));
   deps_.changed();

@@ -66,6 +66,7 @@ class Machine {
   // Why the program needs a new container: a runtime has put driver files into this one, and they
   // are outdated. Empty if it does not.
   std::string StaleDriver() const;
+  bool nodes_in_grace() const { return monitor_.nodes_in_grace(); }
   const driver::DriverSession& session() const { return session_; }
 
   // For maintenance. If the driver is suspended before Start, the state has the GPUs as last seen.

@@ -86,8 +86,6 @@ struct MachineState {
   bool has_nvswitch = false;
   // NVIDIA's device nodes that exist, as container paths.
   std::set<std::string, std::less<>> device_nodes;
-  // The driver went away less than health.grace ago. Its nodes may return later than it does.
-  bool driver_in_grace = false;
   // False if GPUs came or went since the last full scan. Then an index may mean another GPU.
   bool indices_valid = true;
   std::shared_ptr<const Links> links;  // null until read

@@ -18,6 +18,8 @@ struct Inputs {
   const PodDevices& pods;      // ids that pods hold, by resource
   const Resources& resources;  // made of settings and machine
   Conditions& conditions;
+  // The driver went away less than health.grace ago, and its device nodes may still return.
+  bool nodes_in_grace = false;
 };
 
 }  // namespace ndp::resources

@@ -1,6 +1,7 @@
 """Device nodes: GPUs are Unhealthy without them, and pods keep them when systemd reloads."""
 
 import pytest
+from simdra import Dra
 from simnode import GPU, eventually, quick
 
 
@@ -42,16 +43,41 @@ def test_a_node_that_returns_after_the_driver_has_the_rest_of_the_grace_period(n
     plugin = node.serve("pcie-t4", 4, config=quick(grace="1h"))
     node.sim("driver gone")
     bring_driver_back_without(node, plugin, path)
-    assert plugin.conditions(blocks=True) == [] and len(node.lists()) == 1
+    assert plugin.conditions(path, blocks=False) and len(node.lists()) == 1
 
 
 @pytest.mark.long
-def test_a_node_that_does_not_return_blocks_after_the_grace_period(node):
-    plugin = node.serve("pcie-t4", 4, config=quick(grace="4s"))
+@pytest.mark.parametrize("again", [False, True])
+def test_a_node_that_does_not_return_blocks_after_the_grace_period(node, again):
+    plugin = node.serve("pcie-t4", 4, config=quick(grace="5s"))
+
+    def lose_driver():
+        node.sim("driver gone")
+        bring_driver_back_without(node, plugin, "/dev/nvidia-uvm")
+
+    def is_blocked():
+        if again:
+            lose_driver()
+        return plugin.conditions("UvmNodeMissing", blocks=True)
+
+    lose_driver()
+    eventually(is_blocked, "the grace period is over")
+    node.wait_for(capacity=4, allocatable=0)
+
+
+@pytest.mark.parametrize("way", ["auto", "envvar,cdi-cri", "dra"])
+def test_a_late_node_blocks_at_once_if_the_answer_would_lack_it(node, way):
+    node.up("pcie-t4")
+    if way == "dra":
+        plugin = Dra(node).serve(config=quick(grace="1h"))
+    else:
+        inject_driver(node)
+        node.start_kubelet()
+        plugin = node.start_plugin(f"--device-list-strategy={way}", config=quick(grace="1h"))
+        node.wait_for(capacity=4, allocatable=4)
     node.sim("driver gone")
     bring_driver_back_without(node, plugin, "/dev/nvidia-uvm")
-    eventually(lambda: plugin.conditions("UvmNodeMissing", blocks=True), "the grace period is over")
-    node.wait_for(capacity=4, allocatable=0)
+    assert plugin.conditions("UvmNodeMissing", blocks=True)
 
 
 def test_a_driver_that_comes_late_at_boot_has_no_grace_for_its_nodes(node):
