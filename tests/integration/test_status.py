@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import termios
@@ -140,7 +141,8 @@ def test_a_gpu_is_not_mistaken_for_the_one_that_has_its_index_now(node):
     node.sim("gpu", "--gpu", "1", "--remove")
     eventually(lambda: [gpu["index"] for gpu in plugin.status()["gpus"]].count(1) == 2, "the others move up")
     assert f"GPU 1 ({gone['pciBusId']}) " in plugin.status()["summary"]
-    assert f"\n  1 ({gone['pciBusId']})  needs a reboot" in node.ndp("status")
+    # Which of the two depends on whether a poll has found it lost before the scan.
+    assert re.search(rf"\n  1 \({gone['pciBusId']}\)  (needs a reboot|missing) ", node.ndp("status"))
     assert "-i 1;" not in json.dumps(plugin.conditions()), "that would reset a healthy GPU"
     assert gone["pciBusId"] in node.ndp("status", "1", ok=False)
     assert "recent changes" not in node.ndp("status", node.uuid(2))
