@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import re
 import socket
 import subprocess
 import termios
@@ -138,11 +137,13 @@ def test_bash_completes_commands_and_options():
 def test_a_gpu_is_not_mistaken_for_the_one_that_has_its_index_now(node):
     plugin = node.serve(config=LASTING)
     gone = plugin.status()["gpus"][1]
+    # If a scan saw the removal before a poll did, the GPU would only be "missing".
+    node.sim("gpu", "--gpu", "1", "--state", "lost")
+    plugin.until_unhealthy(gone["uuid"], "GpuLost")
     node.sim("gpu", "--gpu", "1", "--remove")
     eventually(lambda: [gpu["index"] for gpu in plugin.status()["gpus"]].count(1) == 2, "the others move up")
     assert f"GPU 1 ({gone['pciBusId']}) " in plugin.status()["summary"]
-    # Which of the two depends on whether a poll has found it lost before the scan.
-    assert re.search(rf"\n  1 \({gone['pciBusId']}\)  (needs a reboot|missing) ", node.ndp("status"))
+    assert f"\n  1 ({gone['pciBusId']})  needs a reboot" in node.ndp("status")
     assert "-i 1;" not in json.dumps(plugin.conditions()), "that would reset a healthy GPU"
     assert gone["pciBusId"] in node.ndp("status", "1", ok=False)
     assert "recent changes" not in node.ndp("status", node.uuid(2))
