@@ -26,11 +26,7 @@ include(NdpLibrary)
 enable_testing()
 
 add_subdirectory(proto)
-# Lowest layer first: a module can use only modules that exist already.
-foreach(module base os doc instances store report config args nvml record inventory driver health resources labels mps cdi ledger maintenance dra frontend deviceplugin draplugin status compat app selftest cli
-    kube agent kubectl ndp_kube)
-  add_subdirectory(src/${module})
-endforeach()
+add_subdirectory(src)
 foreach(dir sim bench fuzz)
   add_subdirectory(${dir})
 endforeach()

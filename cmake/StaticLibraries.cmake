@@ -12,7 +12,7 @@ else()
   set(static_runtime -static-libstdc++ -static-libgcc)
 endif()
 # For glibc 2.34. The linker's -z pack-relative-relocs would need 2.36 too.
-add_library(ndp_glibc OBJECT ${CMAKE_SOURCE_DIR}/src/glibc/glibc_2_34.cc)
+add_library(ndp_glibc OBJECT ${CMAKE_SOURCE_DIR}/src/lib/glibc/glibc_2_34.cc)
 ndp_third_party(ndp_runtime ${static_runtime} $<TARGET_OBJECTS:ndp_glibc> ndp_glibc
   -Wl,--wrap=arc4random,--wrap=arc4random_buf,--wrap=_dl_find_object)
 ndp_third_party(ndp_yaml ${yaml-cpp_a})

@@ -1,7 +1,7 @@
 # The simulated libcuda, built like sim_nvml.
 add_library(sim_cuda SHARED cuda_api.cc devices.cc ptx.cc
-  ${CMAKE_SOURCE_DIR}/sim/sim_state/state.cc ${CMAKE_SOURCE_DIR}/src/base/result.cc)
-target_include_directories(sim_cuda PRIVATE ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src)
+  ${CMAKE_SOURCE_DIR}/sim/sim_state/state.cc ${CMAKE_SOURCE_DIR}/src/lib/base/result.cc)
+target_include_directories(sim_cuda PRIVATE ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src/lib ${CMAKE_SOURCE_DIR}/src/gpu)
 target_compile_options(sim_cuda PRIVATE $<TARGET_PROPERTY:sim_nvml,COMPILE_OPTIONS>)
 target_link_options(sim_cuda PRIVATE
   -static-libstdc++ -static-libgcc -Wl,--gc-sections -Wl,--no-undefined

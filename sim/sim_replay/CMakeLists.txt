@@ -1,6 +1,6 @@
 # The driver library of a replayed machine. It has every function that nvml/library.h has, so a new
 # function needs no code here. Built like sim_nvml, and for the same reasons.
-set(table ${CMAKE_SOURCE_DIR}/src/nvml/library.h)
+set(table ${CMAKE_SOURCE_DIR}/src/gpu/nvml/library.h)
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${table})
 file(READ ${table} text)
 string(REGEX MATCHALL "[a-z0-9_]+{[ \n]*handle_,[^}]*}" members "${text}")
@@ -14,9 +14,9 @@ foreach(member IN LISTS members)
 endforeach()
 file(CONFIGURE OUTPUT functions.inc CONTENT "${functions}")
 
-add_library(sim_replay SHARED library.cc ${CMAKE_SOURCE_DIR}/src/record/arguments.cc)
+add_library(sim_replay SHARED library.cc ${CMAKE_SOURCE_DIR}/src/gpu/record/arguments.cc)
 target_include_directories(sim_replay PRIVATE
-  ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src ${CMAKE_CURRENT_BINARY_DIR})
+  ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src/lib ${CMAKE_SOURCE_DIR}/src/gpu ${CMAKE_CURRENT_BINARY_DIR})
 foreach(property COMPILE_OPTIONS LINK_OPTIONS LINK_DEPENDS LIBRARY_OUTPUT_DIRECTORY)
   get_target_property(value sim_nvml ${property})
   set_property(TARGET sim_replay PROPERTY ${property} ${value})

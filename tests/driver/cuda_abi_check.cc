@@ -1,4 +1,4 @@
-// Compiles only if src/selftest/cuda_abi.h agrees with NVIDIA's cuda.h.
+// Compiles only if src/node/selftest/cuda_abi.h agrees with NVIDIA's cuda.h.
 #include <cuda.h>
 
 #include <type_traits>

@@ -11,7 +11,7 @@ from simnode import BIN, LIMIT_S
 
 ROOT = pathlib.Path(__file__).parents[2]
 CUDA = ROOT / "build/driver/cuda/nvidia"
-ABI = (ROOT / "src/selftest/cuda_abi.h").read_text()
+ABI = (ROOT / "src/node/selftest/cuda_abi.h").read_text()
 
 
 @pytest.mark.parametrize(("folder", "oldest", "newest"), [("cuda_nvcc", "35", "90"), ("cu13", "75", "121")])

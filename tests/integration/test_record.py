@@ -183,15 +183,15 @@ def test_every_call_that_reaches_the_driver_is_recorded_and_every_function_is_re
     assert set(finished) - set(counted) <= {"nvmlSystemGetCudaDriverVersion"}
     assert max(call["us"] for call in calls if call["call"] == "nvmlDeviceGetPciInfo_v3") >= 50_000
 
-    table = set(re.findall(r'"(nvml\w+)"', (REPOSITORY / "src/nvml/library.h").read_text()))
+    table = set(re.findall(r'"(nvml\w+)"', (REPOSITORY / "src/gpu/nvml/library.h").read_text()))
     library = (BIN / "libnvml-replay.so").read_bytes()
     assert len(table) > 60 and [name for name in table if f"\0{name}\0".encode() not in library] == []
 
 
 def test_the_recorder_knows_each_field_that_can_identify_a_machine():
-    """For a new one, extend StructParameter in src/nvml/signature.h."""
+    """For a new one, extend StructParameter in src/gpu/nvml/signature.h."""
     structs = "".join(
-        re.findall(r"^struct \w+ \{.*?^\};", (REPOSITORY / "src/nvml/abi.h").read_text(), re.DOTALL | re.MULTILINE)
+        re.findall(r"^struct \w+ \{.*?^\};", (REPOSITORY / "src/gpu/nvml/abi.h").read_text(), re.DOTALL | re.MULTILINE)
     )
     assert set(re.findall(r"\w*(?:uuid|serial|guid|host|\*)\w*", re.sub("//.*", "", structs))) == {"cluster_uuid"}
 

@@ -59,7 +59,7 @@ def test_options_chart_values_and_alerts():
 
 
 def code(modules="*"):
-    files = [file for suffix in ("cc", "h") for file in ROOT.glob(f"src/{modules}/*.{suffix}")]
+    files = [file for suffix in ("cc", "h") for file in ROOT.glob(f"src/*/{modules}/**/*.{suffix}")]
     return "".join(file.read_text() for file in files if "_test" not in file.name and file.parent.name != "compat")
 
 
@@ -80,8 +80,8 @@ def reported_reasons():
     """The values of the enum that the parts of a node put into conditions, and not only look for."""
     readers = {"agent", "base", "cli", "compat", "kubectl", "labels", "report", "status"}
     text = ""
-    for file in [*ROOT.glob("src/*/*.cc"), *ROOT.glob("src/*/*.h")]:
-        if file.parent.name not in readers and "_test" not in file.name:
+    for file in [*ROOT.glob("src/**/*.cc"), *ROOT.glob("src/**/*.h")]:
+        if file.relative_to(ROOT).parts[2] not in readers and "_test" not in file.name:
             text += file.read_text()
     looks_for = r"(?:[=!]=|case|(?:Has|Find)Condition\()\s*Reason::\w+|Reason::\w+\s*[=!]="
     # The records of b98f13e have other names, which a table and `return` statements translate.
@@ -91,7 +91,7 @@ def reported_reasons():
 
 def test_reasons_keep_their_names_and_are_still_reported():
     """No single node has them all, so this looks at the code, where each name stands once."""
-    table = dict(re.findall(r'\{Reason::k(\w+),\s*\{\s*\.name = "(\w+)"', (ROOT / "src/base/reasons.cc").read_text()))
+    table = dict(re.findall(r'\{Reason::k(\w+),\s*\{\s*\.name = "(\w+)"', (ROOT / "src/lib/base/reasons.cc").read_text()))
     wanted = {re.sub(r"^Xid\d+$", "Xid", name) for name in released("reason")}
     assert {name: table.get(name) for name in wanted} == {name: name for name in wanted}
     assert not wanted - reported_reasons()

@@ -16,7 +16,7 @@
 {{ and (eq (include "ndp.labelsNode" .) "true") (kindIs "bool" $nfd | ternary $nfd (not (empty (.Values.gfd).enabled))) }}
 {{- end }}
 
-{{/* A regular expression for the names of src/labels. Others in nvidia.com choose configurations and start pods. */}}
+{{/* A regular expression for the names of src/offer/labels. Others in nvidia.com choose configurations and start pods. */}}
 {{- define "ndp.ownLabels" -}}
 ^nvidia[.]com/({{ list
   "gfd[.]timestamp"

@@ -1,5 +1,5 @@
 // Compares what we believe about NVML's binary interface with NVIDIA's own header. It only has to
-// compile: run.sh does that, and writes functions.inc from the functions that src/nvml loads.
+// compile: run.sh does that, and writes functions.inc from the functions that src/gpu/nvml loads.
 #define NVML_NO_UNVERSIONED_FUNC_DEFS
 #include "nvml.h"
 
