@@ -58,7 +58,7 @@ def unused_headers() -> list[pathlib.Path]:
     """A header is checked with the sources that include it."""
     code = files("src/**/*.cc", "sim/**/*.cc", "fuzz/*.cc", "src/**/*.h", "sim/**/*.h", "testing/*.h")
     used = {name for file in code for name in re.findall('#include "(.*)"', file.read_text())}
-    return sorted(file for file in code if file.suffix == ".h" and f"{file.parent.name}/{file.name}" not in used)
+    return sorted(file for file in code if file.suffix == ".h" and not any(file.match(name) for name in used))
 
 
 def precompile(chosen: list[Batch]) -> None:

@@ -1,11 +1,18 @@
+# Each command has a directory. access/ is the way to the API server. The files here are the list of
+# nodes, which is the default command, and what all commands share.
 ndp_library(NAME kubectl LAYER 11 COLD
-  SRCS cluster.cc dra.cc flags.cc fleet.cc kubectl.cc migrate_commands.cc migrate_dra.cc migrate_print.cc migrate_read.cc migrate_steps.cc migrate_values.cc
-    old_plugin.cc plugin.cc print.cc process.cc progress.cc proxy.cc read.cc route.cc
-    slices.cc top.cc top_memory.cc why.cc why_claims.cc why_events.cc why_memory.cc why_waits.cc
-    move.cc move_check.cc move_step.cc
-  HDRS cluster.h dra.h flags.h fleet.h kubectl.h migrate.h migrate_commands.h migrate_dra.h
-    old_plugin.h plugin.h print.h process.h progress.h proxy.h read.h
-    route.h slices.h top.h top_memory.h why.h
-    move.h move_check.h move_step.h
+  SRCS dra.cc fleet.cc kubectl.cc plugin.cc print.cc read.cc slices.cc
+    access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc
+    migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
+    migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
+    move/move.cc move/move_check.cc move/move_step.cc
+    why/why.cc why/why_claims.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
+    top/top.cc top/top_memory.cc
+  HDRS dra.h fleet.h kubectl.h plugin.h print.h read.h slices.h
+    access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
+    migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
+    move/move.h move/move_check.h move/move_step.h
+    why/why.h
+    top/top.h top/top_memory.h
   DEPS base os doc config args kube report
-  TESTS fleet_test.cc slices_test.cc why_test.cc move_test.cc)
+  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc)

@@ -1,9 +1,9 @@
 // What `kubectl ndp` reads of Dynamic Resource Allocation: slices, claims and classes.
 #pragma once
 
-#include "kubectl/cluster.h"
+#include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
-#include "kubectl/why.h"
+#include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
 

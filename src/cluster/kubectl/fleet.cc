@@ -12,7 +12,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "kube/object.h"
-#include "kubectl/move_step.h"
+#include "kubectl/move/move_step.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {

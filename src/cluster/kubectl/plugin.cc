@@ -7,7 +7,7 @@
 #include <set>
 #include <tuple>
 
-#include "kubectl/cluster.h"
+#include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "report/json.h"
 

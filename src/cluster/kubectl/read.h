@@ -4,9 +4,9 @@
 #include <string>
 
 #include "base/result.h"
-#include "kubectl/cluster.h"
+#include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
-#include "kubectl/why.h"
+#include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
 

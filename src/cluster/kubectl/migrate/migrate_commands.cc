@@ -1,0 +1,92 @@
+#include "kubectl/migrate/migrate_commands.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <cctype>
+
+#include "base/text.h"
+
+namespace ndp::kubectl {
+
+std::string DaemonSetOfRelease(const std::string& release) {
+  return release.contains(kChartName) ? release : fmt::format("{}-{}", release, kChartName);
+}
+
+std::string StepCommands::ShellWord(std::string_view text) {
+  const auto is_plain = [](char c) {
+    return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
+           std::string_view("_-./:=@,").contains(c);
+  };
+  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
+  return fmt::format("'{}'", fmt::join(Split(text, '\''), "'\\''"));
+}
+
+std::string StepCommands::Annotation(std::string_view key) const {
+  return old_.metadata().At("annotations").TextAt(key);
+}
+
+std::string StepCommands::Tool(std::string_view program, const std::string& name_space) const {
+  std::string command(program);
+  if (!facts_.kubeconfig.empty()) command += " --kubeconfig=" + ShellWord(facts_.kubeconfig);
+  if (!facts_.context.empty()) {
+    command +=
+        fmt::format(" --{}context={}", program == "helm" ? "kube-" : "", ShellWord(facts_.context));
+  }
+  return name_space.empty() ? command : command + " -n " + ShellWord(name_space);
+}
+
+std::string StepCommands::Helm(std::string_view verb, const std::string& release,
+                               const std::string& name_space) const {
+  return fmt::format("{} {} {} deploy/chart -f {}{}", Tool("helm", name_space), verb, release,
+                     kValuesFile, plan_.knows_image ? "" : " --set image.repository=REGISTRY/ndp");
+}
+
+std::string StepCommands::Rollout(const std::string& daemon_set) const {
+  return fmt::format("{} rollout status daemonset/{}", Kubectl(), ShellWord(daemon_set));
+}
+
+std::string StepCommands::FreeReleaseName() const {
+  const auto is_taken = [this](const std::string& release) {
+    return std::ranges::any_of(facts_.daemon_sets, [&release](const doc::Value& each) {
+      return DaemonSet(each).name() == DaemonSetOfRelease(release);
+    });
+  };
+  std::string release(kChartName);
+  for (int i = 1; is_taken(release); ++i) release = i == 1 ? "ndp" : fmt::format("ndp{}", i);
+  return release;
+}
+
+std::string StepCommands::CheckPods(const std::string& release, std::string_view filter,
+                                    std::string_view says, std::int64_t nodes) const {
+  const std::string selector =
+      fmt::format("{}={},{}={}", kNameLabel, kChartName, kInstanceLabel, release);
+  const std::string port = plan_.values.At("devicePlugin").TextAt("port");
+  const std::string ask = fmt::format(
+      "{} get --raw /api/v1/namespaces/{}/pods/{{}}:{}/proxy/metrics | {}", Tool("kubectl", ""),
+      ShellWord(old_.name_space()), port.empty() ? "9440" : port, filter);
+  return fmt::format(
+      "{0} get pods -l {1} --no-headers -o custom-columns=:metadata.name | xargs -I{{}} sh -c {2} "
+      "| awk 'END {{print \"{3}\", NR, \"of {4} nodes\"; exit (NR < {4})}}'",
+      Kubectl(), selector, ShellWord(ask), says, nodes);
+}
+
+void StepCommands::CheckCircumstances() {
+  if (old_.name_space() == "default") plan_.values.Set("allowDefaultNamespace", true);
+  for (const doc::Value& object : facts_.daemon_sets) {
+    if (const DaemonSet each(object); each.IsOfOurChart()) {
+      plan_.problems.push_back(fmt::format(
+          "ndp's chart runs already as the DaemonSet {}/{}. If that is for the same nodes, do "
+          "not install it again: go on with the steps that you had.",
+          each.name_space(), each.name()));
+    }
+  }
+  if (facts_.other_flags) {
+    plan_.problems.emplace_back(
+        "The steps do not repeat flags such as --server or --as. Make sure that kubectl and "
+        "helm reach the same cluster without them.");
+  }
+}
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,48 @@
+// The shell commands in the steps of `kubectl ndp migrate`. Pure.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "kubectl/migrate/migrate.h"
+
+namespace ndp::kubectl {
+
+// Of NVIDIA's chart for the device plugin, and of ours.
+inline constexpr std::string_view kChartName = "nvidia-device-plugin";
+inline constexpr std::string_view kNameLabel = "app.kubernetes.io/name";
+inline constexpr std::string_view kInstanceLabel = "app.kubernetes.io/instance";
+
+// As the chart names its DaemonSet.
+std::string DaemonSetOfRelease(const std::string& release);
+
+class StepCommands {
+ public:
+  StepCommands(DaemonSet old, const MigrationFacts& facts, Migration& plan)
+      : old_(old), facts_(facts), plan_(plan) {}
+
+ protected:
+  static std::string ShellWord(std::string_view text);
+  std::string Annotation(std::string_view key) const;
+  // The program with the flags that choose the cluster and the namespace.
+  std::string Tool(std::string_view program, const std::string& name_space) const;
+  std::string Kubectl() const { return Tool("kubectl", old_.name_space()); }
+  // For our chart.
+  std::string Helm(std::string_view verb, const std::string& release,
+                   const std::string& name_space) const;
+  std::string Rollout(const std::string& daemon_set) const;
+  // In any namespace, because the chart's cluster roles are named after it.
+  std::string FreeReleaseName() const;
+  // Fails unless `filter` prints a line for the metrics of at least so many pods of the release.
+  std::string CheckPods(const std::string& release, std::string_view filter, std::string_view says,
+                        std::int64_t nodes) const;
+  // Adds the values and problems that any plan can need.
+  void CheckCircumstances();
+
+  const DaemonSet old_;
+  const MigrationFacts& facts_;
+  Migration& plan_;
+};
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,406 @@
+// ndp waits beside NVIDIA's DRA driver, and takes its claims when it has gone. So the steps install
+// ndp first, and turn that driver off only when ndp has found the GPUs of all its nodes.
+#include "kubectl/migrate/migrate_dra.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+#include <string>
+#include <utility>
+
+#include "base/text.h"
+#include "kube/object.h"
+#include "kubectl/fleet.h"
+#include "kubectl/migrate/migrate_commands.h"
+#include "kubectl/print.h"
+#include "report/dra_files.h"
+
+namespace ndp::kubectl {
+namespace {
+
+struct DriverFeature {
+  std::string_view gate, text;
+  bool changes_offer = false;
+};
+constexpr DriverFeature kDriverFeatures[] = {
+    {"DynamicMIG",
+     "ndp makes no MIG devices on demand. It offers those that exist, and leaves them when their "
+     "claims end. A reboot removes them, also under a claim. Choose a layout with mig.layout.",
+     true},
+    {"PassthroughSupport", "ndp offers no vfio devices. Keep NVIDIA's driver on nodes for them.",
+     true},
+    {"FabricManagerPartitioning",
+     "ndp does not activate partitions of Fabric Manager, and lacks their attributes.", true},
+    {"MPSSupport", "ndp refuses claims that ask for MPS."},
+    {"TimeSlicingSettings", "ndp refuses claims with another time slice than Default."},
+    {"DeviceMetadata", "ndp gives containers no files with the attributes of their devices."},
+    {"DRAListTypeAttributes", "ndp publishes no attributes that are lists."}};
+
+// What ndp refuses in a list of configurations; empty if nothing.
+std::string RefusedConfig(const doc::Value& configs) {
+  for (const doc::Value& config : configs.items()) {
+    if (config.At("opaque").TextAt("driver") != report::kDraDriver) continue;
+    const doc::Value& parameters = config.At("opaque").At("parameters");
+    const doc::Value& sharing = parameters.At("sharing");
+    const std::string interval = sharing.At("timeSlicingConfig").TextAt("interval");
+    if (parameters.TextAt("kind") == "VfioDeviceConfig") return "vfio";
+    if (sharing.TextAt("strategy") == "MPS") return "MPS";
+    if (!interval.empty() && interval != "Default") return "time slice " + interval;
+  }
+  return "";
+}
+
+bool IsShare(const doc::Value& result) { return !result.TextAt("shareID").empty(); }
+
+// A share that ndp would not give: it could not prepare the claim again after a reboot.
+bool IsRefusedShare(const doc::Value& result) {
+  const doc::Value& capacity = result.At("consumedCapacity");
+  return IsShare(result) && (result.TextAt("device").contains("-mig-") ||
+                             capacity.entries().size() != 1 || capacity.TextAt("memory") == "0");
+}
+
+std::string PathOfObject(const doc::Value& object) {
+  const doc::Value& metadata = object.At("metadata");
+  const std::string name_space = metadata.TextAt("namespace");
+  return (name_space.empty() ? "" : name_space + "/") + metadata.TextAt("name");
+}
+
+class TakeoverPlanner : StepCommands {
+ public:
+  TakeoverPlanner(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects,
+                  Migration& plan)
+      : StepCommands(driver, facts, plan), objects_(objects), container_(driver.DraContainer()) {
+    std::set<std::string> names;
+    for (const doc::Value& slice : objects.slices) {
+      const doc::Value& spec = slice.At("spec");
+      if (spec.TextAt("driver") == report::kDraDriver) names.insert(spec.TextAt("nodeName"));
+    }
+    for (const doc::Value& node : facts.nodes) {
+      if (names.contains(PathOfObject(node))) nodes_.push_back(&node);
+    }
+  }
+
+  void Plan() {
+    plan_.from = fmt::format("NVIDIA's DRA driver, the DaemonSet {}", PathOfObject(old_.object()));
+    plan_.values.Set("api", "dra");
+    Directories();
+    Placement();
+    Features();
+    CheckNodes();
+    CheckClaims();
+    Neighbours();
+    Steps();
+    CheckCircumstances();
+    plan_.notes.push_back(fmt::format(
+        "Keep {} on the nodes while pods from before run: their containers need the hook program "
+        "in it to restart.",
+        StateDirectory()));
+    if (plan_.values.Find("cdi") != nullptr) return;
+    plan_.notes.emplace_back(
+        "ndp brings no hook program. On nodes without NVIDIA's container toolkit, new containers "
+        "get the driver as mounts (docs/cdi.md), and no memory limit is enforced.");
+  }
+
+ private:
+  std::string Variable(std::string_view name, std::string_view otherwise = "") const {
+    const std::string value = kube::ItemWith(container_.At("env"), "name", name).TextAt("value");
+    return value.empty() ? std::string(otherwise) : value;
+  }
+  bool HasGate(std::string_view gate) const {
+    return ("," + Variable("FEATURE_GATES")).contains(fmt::format(",{}=true", gate));
+  }
+  std::string SharesMode() const {
+    return HasGate("ConsumableShares") ? Variable("CONSUMABLE_SHARES") : "";
+  }
+  std::string KubeletDirectory(std::string_view variable, std::string_view name) const {
+    const std::string path = Variable(variable, fmt::format("/var/lib/kubelet/{}", name));
+    const std::string on_node = old_.HostPathOf(container_, path);
+    return on_node.empty() ? path : on_node;
+  }
+  std::string StateDirectory() const {
+    return fmt::format("{}/{}", KubeletDirectory("KUBELET_PLUGINS_DIRECTORY_PATH", "plugins"),
+                       report::kDraDriver);
+  }
+  bool IsOfOperator() const {
+    return !kube::ItemWith(old_.metadata().At("ownerReferences"), "kind", "GPUCluster").is_null();
+  }
+  void SetDra(std::string_view key) {
+    if (plan_.values.Find("dra") == nullptr) plan_.values.Set("dra", doc::Value::Map());
+    plan_.values.Find("dra")->Set(key, true);
+  }
+  void Problem(std::string_view text, const std::vector<std::string>& names) {
+    if (!names.empty()) plan_.problems.push_back(fmt::format("{}: {}.", text, FirstOf(names)));
+  }
+
+  void Directories() {
+    const std::string root =
+        Variable("NVIDIA_DRIVER_ROOT", old_.HostPathOf(container_, "/driver-root"));
+    if (!root.empty()) plan_.values.Set("nvidiaDriverRoot", root);
+    if (const std::string hook = Variable("NVIDIA_CDI_HOOK_PATH"); !hook.empty())
+      plan_.values.Set("cdi", doc::MapOf({{"nvidiaHookPath", hook}}));
+    const std::string registry =
+        KubeletDirectory("KUBELET_REGISTRAR_DIRECTORY_PATH", "plugins_registry");
+    const std::string kubelet = registry.substr(0, registry.rfind('/'));
+    if (kubelet != "/var/lib/kubelet") plan_.values.Set("kubeletDir", kubelet);
+    const std::string cdi = old_.HostPathOf(container_, Variable("CDI_ROOT", "/etc/cdi"));
+    if (!cdi.empty() && cdi != "/var/run/cdi" && cdi != "/run/cdi") {
+      Problem(
+          "ndp finds the claims of running pods only in /var/run/cdi. Drain the nodes, because "
+          "their CDI files are in",
+          {cdi});
+    }
+  }
+
+  void Placement() {
+    CopyPlacement(old_.pod(), plan_.values);
+    plan_.values.Set("priorityClassName", old_.pod().TextAt("priorityClassName"));
+    if (const doc::Value& secrets = old_.pod().At("imagePullSecrets"); !secrets.items().empty())
+      plan_.values.Set("imagePullSecrets", secrets);
+    // Its pods wait for a driver on nodes without one.
+    if (std::cmp_greater(old_.wanted_pods(), nodes_.size()))
+      plan_.values.Set("failOnInitError", false);
+  }
+
+  void Features() {
+    for (const DriverFeature& each : kDriverFeatures) {
+      if (!HasGate(each.gate)) continue;
+      (each.changes_offer ? plan_.problems : plan_.notes)
+          .push_back(fmt::format("{} is on. {}", each.gate, each.text));
+    }
+    const std::string shares = SharesMode();
+    if (shares == "memory") {
+      SetDra("memoryShares");
+      plan_.notes.emplace_back(
+          "ndp enforces the memory that a claim asks for, and NVIDIA's driver does not. "
+          "ndp gives a MIG device to only one claim.");
+    } else if (!shares.empty() && shares != "disabled") {
+      plan_.problems.push_back(fmt::format(
+          "consumableShares is {}, and ndp has no capacity named shares. Use time-slicing "
+          "(docs/sharing.md) or dra.memoryShares, and change the claims that ask for shares.",
+          shares));
+    }
+  }
+
+  void CheckNodes() {
+    std::vector<std::string> too_old, only_claims, both;
+    for (const doc::Value* node : nodes_) {
+      const std::string version = node->At("status").At("nodeInfo").TextAt("kubeletVersion");
+      const std::string plain = version.substr(0, version.find_first_of("-+"));
+      if (!report::IsKubernetesAtLeast(version, 34) || plain == "v1.34.0" || plain == "v1.34.1") {
+        too_old.push_back(PathOfObject(*node));
+      } else if (!report::IsKubernetesAtLeast(version, 36)) {
+        only_claims.push_back(PathOfObject(*node));
+      }
+      if (NodeGpus(*node).allocatable() > 0) both.push_back(PathOfObject(*node));
+    }
+    Problem("ndp needs kubelet 1.34.2 or later for DRA. Upgrade", too_old);
+    Problem("ndp gives out nothing beside a device plugin. Take that plugin off", both);
+    if (nodes_.empty()) {
+      plan_.problems.emplace_back(
+          "NVIDIA's driver has published no ResourceSlice, so the steps cannot check ndp's nodes.");
+    }
+    if (only_claims.empty()) return;
+    plan_.notes.push_back(
+        fmt::format("Before kubelet 1.36, ndp serves claims, but no pod that asks for "
+                    "nvidia.com/gpu. That is so on {}.",
+                    FirstOf(only_claims)));
+  }
+
+  // ndp knows the claims of running pods only from their CDI files, which have just the devices.
+  void CheckClaims() {
+    std::vector<std::string> refused, admins, shares, kept_shares, later;
+    for (const doc::Value& claim : objects_.claims) {
+      const doc::Value& devices = claim.At("status").At("allocation").At("devices");
+      const auto any = [&devices](bool (*has)(const doc::Value&)) {
+        return std::ranges::any_of(devices.At("results").items(), [has](const doc::Value& result) {
+          return result.TextAt("driver") == report::kDraDriver && has(result);
+        });
+      };
+      if (const std::string what = RefusedConfig(devices.At("config")); !what.empty())
+        refused.push_back(fmt::format("{} ({})", PathOfObject(claim), what));
+      if (any([](const doc::Value& result) { return result.TextAt("adminAccess") == "true"; }))
+        admins.push_back(PathOfObject(claim));
+      if (any(IsShare)) {
+        const bool is_kept = SharesMode() == "memory" && !any(IsRefusedShare);
+        (is_kept ? kept_shares : shares).push_back(PathOfObject(claim));
+      }
+    }
+    for (const auto* list : {&objects_.templates, &objects_.classes}) {
+      for (const doc::Value& each : *list) {
+        const doc::Value& spec = each.At("spec");
+        const std::string what = RefusedConfig(
+            (list == &objects_.classes ? spec : spec.At("spec").At("devices")).At("config"));
+        if (!what.empty()) later.push_back(fmt::format("{} ({})", PathOfObject(each), what));
+      }
+    }
+    Problem(
+        "End the pods of these claims first. ndp cannot prepare them again, and only NVIDIA's "
+        "driver can undo what they have changed",
+        refused);
+    Problem("ndp refuses new claims from these templates and classes", later);
+    Problem(
+        "End the pods of these claims with adminAccess first, and start them again afterwards. "
+        "ndp would take them for ordinary holders of their GPUs",
+        admins);
+    Problem(
+        "End the pods of these claims for shares first. ndp shares only the memory of whole GPUs, "
+        "and cannot prepare them again",
+        shares);
+    if (!kept_shares.empty()) {
+      plan_.notes.push_back(
+          fmt::format("Until a reboot, the pods of these claims get no memory limit, and their "
+                      "GPUs get no new claim until they have ended: {}.",
+                      FirstOf(kept_shares)));
+    }
+    if (!admins.empty()) SetDra("adminAccess");
+  }
+
+  void Neighbours() {
+    bool has_operator = false;
+    for (const doc::Value& object : facts_.daemon_sets) {
+      const DaemonSet each(object);
+      has_operator = has_operator || !each.ClusterPolicy().empty();
+      if (each.wanted_pods() == 0 || each.IsOfOurChart()) continue;
+      if (!each.PluginContainer().is_null()) {
+        plan_.notes.push_back(
+            fmt::format("The device plugin {0} stays. To replace it too, run kubectl ndp migrate "
+                        "--daemonset {0}.",
+                        PathOfObject(object)));
+      } else if (each.name().contains("gpu-feature-discovery")) {
+        plan_.notes.push_back(
+            fmt::format("ndp labels its nodes. Remove the DaemonSet {} from them, or the two undo "
+                        "each other's labels.",
+                        PathOfObject(object)));
+      }
+    }
+    if (IsOfOperator()) {
+      plan_.problems.emplace_back(
+          "The GPU Operator runs this driver for a GPUCluster, which cannot turn off only its "
+          "GPUs. "
+          "ndp has not been tried with that. The nodeSelector is the Operator's, and "
+          "nvidiaDriverRoot is right only if the Operator installs the driver.");
+    } else if (has_operator) {
+      FollowOperator();
+    }
+  }
+
+  // The Operator changes this label to end the programs that have the driver open.
+  void FollowOperator() {
+    constexpr std::string_view kClient = "nvidia.com/gpu.deploy.client";
+    const auto is_client = [kClient](const doc::Value* node) {
+      return node->At("metadata").At("labels").Find(kClient) != nullptr;
+    };
+    if (!std::ranges::all_of(nodes_, is_client)) {
+      plan_.notes.push_back(
+          fmt::format("Not all nodes have the label {}, which the GPU Operator sets from version "
+                      "26.7 on. So it "
+                      "cannot stop ndp before it changes the driver or MIG: run ndp release first.",
+                      kClient));
+      return;
+    }
+    if (plan_.values.Find("nodeSelector") == nullptr)
+      plan_.values.Set("nodeSelector", doc::Value::Map());
+    plan_.values.Find("nodeSelector")->Set(kClient, "true");
+  }
+
+  // The command that turns the GPUs of NVIDIA's release on or off; empty if Helm does not know it.
+  std::string SwitchGpus(bool on) const {
+    const std::string release = Annotation("meta.helm.sh/release-name");
+    // The label has "NAME-VERSION", and both may have dashes.
+    const std::string chart = old_.Label("helm.sh/chart"), name = old_.Label(kNameLabel) + "-";
+    if (!IsDns1123Subdomain(release) || !chart.starts_with(name)) return "";
+    std::string version = chart.substr(name.size());
+    std::ranges::replace(version, '_', '+');
+    std::string name_space = Annotation("meta.helm.sh/release-namespace");
+    if (!IsDns1123Subdomain(name_space)) name_space = old_.name_space();
+    // The objects of a subchart look the same, and the upgrade would remove all others.
+    return fmt::format(
+        "{0} get metadata {1} | grep -xE 'CHART: (dra-driver-nvidia-gpu|nvidia-dra-driver-gpu)' && "
+        "{0} upgrade {1} NVIDIAS_CHART --version {2} --reuse-values --set "
+        "resources.gpus.enabled={3}",
+        Tool("helm", name_space), release, ShellWord(version), on);
+  }
+
+  void Steps() {
+    const std::string release = FreeReleaseName(), name_space = old_.name_space();
+    // Ours for nvidia.com/gpu would win over NVIDIA's, and finds no device of that driver.
+    plan_.steps.push_back(
+        {.text = "Install ndp without its DeviceClasses. Its pods wait for NVIDIA's driver to go, "
+                 "and are not ready until then.",
+         .command = Helm("install", release, name_space) + " --set dra.classes=false"});
+    const std::string check =
+        CheckPods(release,
+                  R"(awk "/^ndp_(dra|gpus|driver_up) [1-9]/ {n++} )"
+                  R"(/^ndp_conditions.*NoCdiEntry/ {n = -9} END {if (n == 3) print n}")",
+                  "ndp can take over on", std::ssize(nodes_));
+    const std::string finish =
+        fmt::format("{} --reset-values && {}", Helm("upgrade", release, name_space),
+                    Rollout(DaemonSetOfRelease(release)));
+    constexpr std::string_view kTooFew =
+        "If the command stops at too few nodes, try again when ndp's pods run; ndp status in them "
+        "says what is wrong.";
+    const std::string_view domains =
+        old_.ContainerThatMentions("compute-domain-kubelet-plugin").is_null()
+            ? ""
+            : " Its ComputeDomains stay, so do not uninstall it.";
+    const std::string off = SwitchGpus(false);
+    if (off.empty()) {
+      plan_.steps.push_back(
+          {.text = fmt::format("Check that ndp can take over. {}", kTooFew), .command = check});
+      plan_.steps.push_back(
+          {.text = fmt::format("In the tool that has installed NVIDIA's driver, remove its "
+                               "container for GPUs and its DeviceClasses for them. In its chart, "
+                               "that is resources.gpus.enabled=false.{}",
+                               domains)});
+      plan_.steps.push_back(
+          {.text = "Create ndp's classes at once: new GPU pods wait for them.", .command = finish});
+    } else {
+      plan_.steps.push_back(
+          {.text = fmt::format(
+               "When ndp can take over on all nodes, turn off the GPUs in NVIDIA's release, and "
+               "create ndp's classes.{} NVIDIAS_CHART is the chart that you installed it from. "
+               "Running pods keep their GPUs, and new ones wait for up to two minutes. {} It does "
+               "nothing if NVIDIA's chart is only a part of your own; then set that value there, "
+               "and run the rest.",
+               domains, kTooFew),
+           .command = fmt::format("{} && {} && {}", check, off, finish)});
+    }
+    plan_.steps.push_back({.text = "Look at the offer.", .command = Tool("kubectl ndp", "")});
+
+    plan_.way_back = {
+        {.text = fmt::format(
+             "On each node, delete {}/checkpoint.json. Until a reboot it has the claims that have "
+             "ended under ndp, and NVIDIA's driver would refuse their GPUs.",
+             StateDirectory())},
+        {.text = "Remove ndp with its classes. Running pods keep their GPUs, but cannot end until "
+                 "the next step.",
+         .command = fmt::format("{} uninstall {} --cascade foreground --wait",
+                                Tool("helm", name_space), release)},
+        {.text = "Turn the GPUs of NVIDIA's driver on again.", .command = SwitchGpus(true)}};
+  }
+
+  const DraObjects& objects_;
+  const doc::Value& container_;
+  std::vector<const doc::Value*> nodes_;  // that have slices
+};
+
+}  // namespace
+
+Migration PlanTakeover(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects) {
+  Migration plan;
+  TakeoverPlanner(driver, facts, objects, plan).Plan();
+  return plan;
+}
+
+void NoteDraDrivers(const MigrationFacts& facts, Migration& plan) {
+  for (const doc::Value& object : facts.daemon_sets) {
+    if (DaemonSet(object).DraContainer().is_null()) continue;
+    plan.notes.push_back(fmt::format(
+        "NVIDIA's DRA driver {0} also offers GPUs, and stays. Keep the two on different "
+        "nodes. To replace it too, run kubectl ndp migrate --daemonset {0}.",
+        PathOfObject(object)));
+  }
+}
+
+}  // namespace ndp::kubectl

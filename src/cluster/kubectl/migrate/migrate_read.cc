@@ -1,0 +1,81 @@
+// The requests of `kubectl ndp migrate`. All of them only read.
+#include <fmt/format.h>
+
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "kubectl/access/cluster.h"
+#include "kubectl/migrate/migrate.h"
+#include "kubectl/migrate/migrate_dra.h"
+
+namespace ndp::kubectl {
+namespace {
+
+constexpr std::string_view kOldDaemonSetFields =
+    "{metadata: {name, namespace, labels, ownerReferences, annotations: {'meta.helm.sh/*'}}, "
+    "spec: {selector, template, updateStrategy}, "
+    "status: {desiredNumberScheduled, numberUnavailable}}";
+constexpr std::string_view kOldNodeFields =
+    "{metadata: {name, labels: {'nvidia.com/gpu.deploy.*', nvidia.com/device-plugin.config}}, "
+    "status: {capacity: {'nvidia.com/*'}, allocatable: {'nvidia.com/*'}, "
+    "nodeInfo: {kubeletVersion}}}";
+
+Error CannotRead(std::string_view what, const kube::ApiResponse& answer) {
+  return {Code::kUnavailable, fmt::format("cannot read {}: {}", what, answer.error)};
+}
+
+Status ReadAll(Cluster& cluster, std::string_view what, const std::string& path,
+               std::string_view fields, std::vector<doc::Value>& objects) {
+  const kube::ApiResponse answer = cluster.ForEach(
+      what, path + "?limit=500", fields, [&](const doc::Value& each) { objects.push_back(each); });
+  if (!answer.ok()) return CannotRead(fmt::format("the {}", what), answer);
+  return {};
+}
+
+Result<doc::Value> ReadOne(Cluster& cluster, std::string_view kind, const std::string& list,
+                           const std::string& name) {
+  if (name.empty()) return doc::Value();
+  kube::ApiResponse answer = cluster.Get(kind, fmt::format("{}/{}", list, UrlEscaped(name)));
+  if (!answer.ok()) return CannotRead(fmt::format("the {} {}", kind, name), answer);
+  return std::move(answer.body);
+}
+
+Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFacts& facts) {
+  DraObjects objects;
+  for (const auto& [kind, list] : {std::pair{"resourceslices", &objects.slices},
+                                   {"deviceclasses", &objects.classes},
+                                   {"resourceclaims", &objects.claims},
+                                   {"resourceclaimtemplates", &objects.templates}}) {
+    NDP_TRY(ReadAll(cluster, kind, fmt::format("/apis/resource.k8s.io/v1/{}", kind),
+                    kTakeoverFields, *list)
+                .Context("to replace NVIDIA's DRA driver, which needs Kubernetes 1.34"));
+  }
+  NDP_TRY(ReadAll(cluster, "nodes", "/api/v1/nodes", kOldNodeFields, facts.nodes));
+  return PlanTakeover(driver, facts, objects);
+}
+
+}  // namespace
+
+Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::string_view name_space,
+                                std::string_view name) {
+  NDP_TRY(ReadAll(cluster, "DaemonSets", "/apis/apps/v1/daemonsets", kOldDaemonSetFields,
+                  facts.daemon_sets));
+  NDP_TRY(const DaemonSet daemon_set, FindOldPlugin(facts.daemon_sets, name_space, name));
+  if (!daemon_set.DraContainer().is_null()) return ReadTakeover(cluster, daemon_set, facts);
+  const OldPlugin old(daemon_set);
+  const std::string config_maps =
+      fmt::format("/api/v1/namespaces/{}/configmaps", UrlEscaped(daemon_set.name_space()));
+  NDP_TRY(facts.config_map, ReadOne(cluster, "ConfigMap", config_maps, old.config.config_map));
+  NDP_TRY(facts.cluster_policy,
+          ReadOne(cluster, "ClusterPolicy", "/apis/nvidia.com/v1/clusterpolicies",
+                  daemon_set.ClusterPolicy()));
+  NDP_TRY(ReadAll(cluster, "nodes", "/api/v1/nodes", kOldNodeFields, facts.nodes));
+  Migration plan;
+  CarryOver(old, facts, plan);
+  PlanSteps(old, facts, plan);
+  NoteDraDrivers(facts, plan);
+  return plan;
+}
+
+}  // namespace ndp::kubectl

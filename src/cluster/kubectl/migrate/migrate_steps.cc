@@ -1,0 +1,247 @@
+// The steps from the old plugin to our chart. No command removes a plugin unless ndp is ready on
+// all nodes and offers GPUs, also if someone pastes all of them at once.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/text.h"
+#include "kubectl/fleet.h"
+#include "kubectl/migrate/migrate.h"
+#include "kubectl/migrate/migrate_commands.h"
+
+namespace ndp::kubectl {
+namespace {
+
+constexpr std::string_view kMpsEnds = "This ends the programs that use MPS: stop their pods first.";
+
+class StepPlanner : StepCommands {
+ public:
+  using StepCommands::StepCommands;
+
+  void Plan() {
+    const std::string name = fmt::format("DaemonSet {}/{}", old_.name_space(), old_.name());
+    const std::string release = Annotation("meta.helm.sh/release-name");
+    if (!facts_.cluster_policy.is_null()) {
+      plan_.from = fmt::format("the GPU Operator's {}", name);
+      FromOperator();
+    } else if (IsDns1123Subdomain(release)) {
+      plan_.from = fmt::format("the {} of the Helm release {}", name, release);
+      FromRelease(release);
+    } else if (!old_.Label("helm.sh/chart").empty()) {
+      plan_.from = fmt::format("the {} of the chart {}", name, old_.Label("helm.sh/chart"));
+      FromRenderedChart();
+    } else {
+      plan_.from = "the " + name;
+      FromManifest();
+    }
+    CompareOffer();
+    Warn();
+  }
+
+ private:
+  std::string Delete(const DaemonSet& daemon_set) const {
+    return fmt::format("{} delete daemonset {} --cascade=foreground", Kubectl(),
+                       ShellWord(daemon_set.name()));
+  }
+
+  // The DaemonSets that came with the old plugin.
+  std::vector<DaemonSet> Companions(const std::function<bool(const DaemonSet&)>& wanted) const {
+    std::vector<DaemonSet> found;
+    for (const doc::Value& object : facts_.daemon_sets) {
+      const DaemonSet each(object);
+      if (&object != &old_.object() && each.name_space() == old_.name_space() &&
+          each.ClusterPolicy() == old_.ClusterPolicy() &&
+          each.Label(kInstanceLabel) == old_.Label(kInstanceLabel) && wanted(each)) {
+        found.push_back(each);
+      }
+    }
+    return found;
+  }
+  std::vector<DaemonSet> RunningMps() const {
+    return Companions([](const DaemonSet& each) {
+      return !each.ContainerThatRuns("mps-control-daemon").is_null() &&
+             each.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0) > 0;
+    });
+  }
+
+  // How many of the old plugin's nodes have Healthy devices, as far as the counts tell.
+  std::int64_t NodesWithOffer() const {
+    const auto offers = [](const doc::Value& node) { return NodeGpus(node).allocatable() > 0; };
+    return std::min<std::int64_t>(
+        std::ranges::count_if(facts_.nodes, offers),
+        old_.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0));
+  }
+
+  // A pod is ready also if all its devices are Unhealthy, and a node's status may still be that of
+  // the old plugin. So this asks ndp's pods. Devices that wait for ndp's MPS pods count too.
+  std::string CheckOffer(const std::string& release, bool mps_waits) const {
+    return CheckPods(release,
+                     fmt::format("grep -Em1 \"^ndp_devices_{}.* [1-9]\"",
+                                 mps_waits ? "(healthy|unhealthy.*MpsNotReady)" : "healthy"),
+                     "ndp offers GPUs on", NodesWithOffer());
+  }
+
+  // `mps_ends`: a command that returns when the old MPS pods are gone; empty if there are none.
+  void InstallBeside(const MigrationStep& removal, const std::string& mps_ends) {
+    const std::string release = FreeReleaseName(), ready = Rollout(DaemonSetOfRelease(release));
+    if (doc::Value* labels = plan_.values.Find("selectorLabelsOverride"))
+      labels->Set(kInstanceLabel, release);
+    MigrationStep install{.text = "Install ndp beside the old plugin.",
+                          .command = Helm("install", release, old_.name_space())};
+    if (!mps_ends.empty()) {
+      install.text += " Its MPS pods must wait, because a node can have only one.";
+      install.command += " --set mps.nodeSelector.migration=pending";
+    }
+    plan_.steps.push_back(std::move(install));
+    plan_.steps.push_back(
+        {.text = fmt::format("When ndp is ready on all nodes and offers their GPUs, {} If the "
+                             "command stops at too few nodes, ndp status in their pods says why.",
+                             removal.text),
+         .command = fmt::format("{} && {} && {}", ready, CheckOffer(release, !mps_ends.empty()),
+                                removal.command)});
+    if (mps_ends.empty()) return;
+    plan_.steps.push_back({.text = "When the old MPS pods are gone, start ndp's.",
+                           .command = fmt::format("{} && {} && {}", ready, mps_ends,
+                                                  Helm("upgrade", release, old_.name_space()))});
+  }
+
+  void FromOperator() {
+    const std::vector<DaemonSet> mps = RunningMps();
+    std::string text =
+        "turn off the Operator's plugin, and its feature discovery, which would undo ndp's labels.";
+    if (!mps.empty()) text += fmt::format(" {}", kMpsEnds);
+    InstallBeside({.text = text,
+                   .command = fmt::format(
+                       "{} patch clusterpolicies.nvidia.com {} --type=merge -p {}",
+                       Tool("kubectl", ""), old_.ClusterPolicy(),
+                       R"('{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}')")},
+                  mps.empty() ? ""
+                              : fmt::format("{} wait --for=delete pod --timeout=10m -l "
+                                            "app=nvidia-device-plugin-mps-control-daemon",
+                                            Kubectl()));
+    plan_.steps.push_back(
+        {.text = "Put devicePlugin.enabled=false and gfd.enabled=false into the Operator's own "
+                 "values too. Otherwise its next upgrade can bring both back."});
+  }
+
+  void FromManifest() {
+    const std::vector<DaemonSet> mps = RunningMps();
+    InstallBeside({.text = "remove the old plugin. Also remove its manifest from whatever applies "
+                           "it again.",
+                   .command = Delete(old_)},
+                  mps.empty() ? "" : Delete(mps.front()));
+    if (!mps.empty()) plan_.steps.back().text += fmt::format(" {}", kMpsEnds);
+    for (const doc::Value& object : facts_.daemon_sets) {
+      const DaemonSet each(object);
+      if (each.name().contains("gpu-feature-discovery")) {
+        plan_.notes.push_back(
+            fmt::format("ndp labels its nodes. Remove the DaemonSet {}/{} from them, or the two "
+                        "undo each other's labels.",
+                        each.name_space(), each.name()));
+      }
+    }
+  }
+
+  // The chart's DaemonSet takes the place of the old one, whose name and selector cannot change.
+  void KeepNames(const std::string& release) {
+    if (old_.name() != DaemonSetOfRelease(release))
+      plan_.values.Set("fullnameOverride", old_.name());
+    const doc::Value& selector = old_.object().At("spec").At("selector").At("matchLabels");
+    if (selector.entries().size() != 2 || selector.TextAt(kNameLabel) != kChartName ||
+        selector.TextAt(kInstanceLabel) != release) {
+      plan_.values.Set("selectorLabelsOverride", selector);
+    }
+    if (Companions([](const DaemonSet& each) {
+          return each.Label(kNameLabel) == "node-feature-discovery" ||
+                 !each.ContainerThatRuns("nfd-worker").is_null();
+        }).empty()) {
+      return;
+    }
+    plan_.values.Set("nfd", doc::MapOf({{"enabled", true}}));
+    plan_.notes.emplace_back(
+        "Node Feature Discovery leaves with the old chart, and ndp finds the GPU nodes instead. "
+        "The nodes keep their labels. If you need its other labels, install it with its own "
+        "chart.");
+    const auto is_old = [](const doc::Value& node) {
+      return WildcardMatch("v1.2*.*", node.At("status").At("nodeInfo").TextAt("kubeletVersion"));
+    };
+    if (std::ranges::any_of(facts_.nodes, is_old)) {
+      plan_.problems.emplace_back(
+          "Before Kubernetes 1.30, ndp labels nodes only with agent.labelNode=true "
+          "(docs/reference/security.md). Add that value, or install Node Feature Discovery.");
+    }
+  }
+
+  void FromRelease(const std::string& release) {
+    std::string name_space = Annotation("meta.helm.sh/release-namespace");
+    if (!IsDns1123Subdomain(name_space)) name_space = old_.name_space();
+    if (name_space != old_.name_space()) plan_.values.Set("namespaceOverride", old_.name_space());
+    KeepNames(release);
+    // The objects of a subchart look the same, and the upgrade would remove all others.
+    MigrationStep upgrade{
+        .text =
+            "Upgrade the release. Kubernetes replaces the pods node by node, and stops if one "
+            "does not get ready. The command does nothing if NVIDIA's chart is only a part of "
+            "your own; then replace that part with ndp's chart and these values.",
+        .command = fmt::format("{} get metadata {} | grep -x 'CHART: {}' && ",
+                               Tool("helm", name_space), release, kChartName)};
+    for (const DaemonSet& mps : RunningMps()) {
+      upgrade.text += fmt::format(" The old MPS pods go first. {}", kMpsEnds);
+      upgrade.command += Delete(mps) + " && ";
+    }
+    upgrade.command += Helm("upgrade", release, name_space);
+    plan_.steps.push_back(std::move(upgrade));
+    plan_.steps.push_back({.text = "Wait for the new pods.", .command = Rollout(old_.name())});
+  }
+
+  void FromRenderedChart() {
+    KeepNames(old_.Label(kInstanceLabel));
+    std::string text =
+        "Helm does not know this release, so a tool such as Argo CD renders the chart. There, "
+        "replace NVIDIA's chart by ndp's and the values by these, and keep the release's name.";
+    if (!plan_.knows_image) text += " Add image.repository.";
+    if (!RunningMps().empty())
+      text += fmt::format(" Let it remove the old MPS pods first. {}", kMpsEnds);
+    plan_.steps.push_back({.text = std::move(text)});
+    plan_.steps.push_back({.text = "Wait for the new pods.", .command = Rollout(old_.name())});
+  }
+
+  void CompareOffer() {
+    std::map<std::string, std::int64_t> offer;
+    for (const doc::Value& node : facts_.nodes) {
+      const NodeGpus gpus(node);
+      for (const auto& [name, counts] : gpus.resources) offer[name] += counts.allocatable;
+    }
+    std::vector<std::string> amounts;
+    for (const auto& [name, count] : offer) {
+      if (count > 0) amounts.push_back(fmt::format("{} {}", count, name));
+    }
+    plan_.steps.push_back({.text = fmt::format("Compare the offer. The cluster now has {}.",
+                                               amounts.empty() ? "no GPUs" : Join(amounts, ", ")),
+                           .command = Tool("kubectl ndp", "")});
+  }
+
+  void Warn() {
+    if (const auto count = old_.object().At("status").At("numberUnavailable").AsInt()) {
+      plan_.notes.push_back(
+          fmt::format("{} of the old plugin's pods are not ready. If ndp's do not get ready on "
+                      "these nodes either, the steps wait for them.",
+                      *count));
+    }
+    CheckCircumstances();
+  }
+};
+
+}  // namespace
+
+void PlanSteps(const OldPlugin& old, const MigrationFacts& facts, Migration& plan) {
+  StepPlanner(old.daemon_set, facts, plan).Plan();
+}
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,193 @@
+#include "kubectl/move/move_check.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+
+#include "doc/json.h"
+#include "kubectl/fleet.h"
+#include "kubectl/print.h"
+#include "report/dra_files.h"
+
+namespace ndp::kubectl {
+namespace {
+
+// The pods that have GPUs now, by how they got them.
+struct GpuPods {
+  std::vector<std::string> by_plugin, by_plugin_for_init, by_dra_name;
+};
+
+GpuPods SortPods(const std::vector<doc::Value>& pods) {
+  const auto ends_with_gpu = [](const doc::Value& init) {
+    return init.TextAt("restartPolicy") != "Always" &&
+           !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{init}}})}}))
+                .empty();
+  };
+  GpuPods sorted;
+  for (const doc::Value& pod : pods) {
+    if (HasEnded(pod) || pod.At("spec").TextAt("nodeName").empty() || RequestOf(pod).empty()) {
+      continue;
+    }
+    if (pod.At("status").At("extendedResourceClaimStatus").is_map()) {
+      sorted.by_dra_name.push_back(FullNameOf(pod));
+      continue;
+    }
+    sorted.by_plugin.push_back(FullNameOf(pod));
+    if (std::ranges::any_of(pod.At("spec").At("initContainers").items(), ends_with_gpu)) {
+      sorted.by_plugin_for_init.push_back(FullNameOf(pod));
+    }
+  }
+  return sorted;
+}
+
+// Those that wait for something else, such as a volume. The kubelet prepares claims after that.
+std::vector<std::string> StuckPods(const MoveFacts& facts, WallTime now) {
+  const auto claims = UnpreparedClaims(facts);
+  std::vector<std::string> names;
+  for (const doc::Value& pod : facts.pods) {
+    const WallTime since = ParseWallTime(pod.At("status").TextAt("startTime")).value_or(now);
+    if (claims.contains(pod.At("metadata").TextAt("uid")) &&
+        now - since > std::chrono::minutes(1)) {
+      names.push_back(FullNameOf(pod));
+    }
+  }
+  return names;
+}
+
+// Of several classes for a name, Kubernetes uses the newest.
+void CheckClasses(const std::vector<std::string>& resources, const std::vector<doc::Value>& classes,
+                  std::vector<std::string>& obstacles) {
+  const auto time = [](const doc::Value& each) {
+    return each.At("metadata").TextAt("creationTimestamp");
+  };
+  for (const std::string& resource : resources) {
+    const doc::Value* newest = nullptr;
+    for (const doc::Value& each : classes) {
+      if (each.At("spec").TextAt("extendedResourceName") != resource) continue;
+      if (newest == nullptr || time(each) > time(*newest)) newest = &each;
+    }
+    if (newest == nullptr) {
+      obstacles.push_back(fmt::format(
+          "no DeviceClass serves {}. Next step: run `helm upgrade` with dra.enabled=true{}",
+          resource, resource == "nvidia.com/gpu" ? "" : ", and with this name in dra.resources"));
+    } else if (!doc::ToJson(newest->At("spec").At("selectors")).contains(report::kDraDriver)) {
+      obstacles.push_back(
+          fmt::format("the DeviceClass {} serves {}, but does not select {}. Next step: delete it",
+                      newest->At("metadata").TextAt("name"), resource, report::kDraDriver));
+    }
+  }
+}
+
+void CheckVersion(std::string_view part, const std::string& version,
+                  std::vector<std::string>& obstacles) {
+  if (report::IsKubernetesAtLeast(version, 36)) return;
+  obstacles.push_back(
+      fmt::format("the {} is {}, and pods that ask for nvidia.com/gpu need 1.36 with DRA. Next "
+                  "step: upgrade it",
+                  part, version.empty() ? "of an unknown version" : version));
+}
+
+// With a switch, all pairs are alike, and the choice does not matter.
+bool NvLinksDiffer(const report::NodeReport& node) {
+  std::set<std::string> kinds;
+  for (std::size_t row = 0; row < node.links.size(); ++row) {
+    for (std::size_t column = row + 1; column < node.links[row].size(); ++column) {
+      const std::string& link = node.links[row][column];
+      kinds.insert(link.starts_with("NV") ? link : "");
+    }
+  }
+  return kinds.size() > 1;
+}
+
+void AddLosses(const report::NodeReport& node, const MoveSurroundings& around,
+               std::vector<std::string>& losses) {
+  if (around.preempts != false) {
+    losses.emplace_back("preemption: a pod of higher priority cannot take the GPU of another pod");
+  }
+  std::set<int> numa_nodes;
+  for (const report::GpuReport& gpu : node.gpus) {
+    if (gpu.numa_node) numa_nodes.insert(*gpu.numa_node);
+  }
+  const std::string& policy = around.topology_policy;
+  if (policy.empty() ? numa_nodes.size() > 1 : policy != "none" && !numa_nodes.empty()) {
+    losses.push_back(
+        fmt::format("NUMA alignment: the kubelet's topologyManagerPolicy ({}) ignores GPUs of DRA",
+                    policy.empty() ? "if it has one" : policy));
+  }
+  if (NvLinksDiffer(node)) {
+    losses.emplace_back(
+        "the choice by NVLink: a pod gets linked GPUs only if its claim matches nvlinkGroup");
+  }
+}
+
+}  // namespace
+
+MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around) {
+  MoveCheck check;
+  // What was begun must be finished or undone, even if the plugin is just restarting.
+  if (IsMoving(facts.node) || NextMoveAction(to, facts).kind == MoveAction::Kind::kDone) {
+    return check;
+  }
+  if (ConditionOf(facts.node, "Ready").TextAt("status") != "True") {
+    check.obstacles.emplace_back("the node is not ready");
+  }
+  if (to == kDraApiName) {
+    CheckVersion("API server", around.server_version, check.obstacles);
+    CheckVersion("kubelet", facts.node.At("status").At("nodeInfo").TextAt("kubeletVersion"),
+                 check.obstacles);
+    if (around.gate_is_off) {
+      check.obstacles.emplace_back(
+          "pods that ask for nvidia.com/gpu need the kubelet's feature gate DRAExtendedResource. "
+          "Next step: turn it on");
+    }
+  }
+  if (!facts.plugin.report || !facts.plugin.api_change) {
+    if (to != kDraApiName && facts.plugin.report && !facts.has_slices)
+      return check;  // only the label
+    check.obstacles.push_back(
+        facts.plugin.report ? "its plugin has no agent, or is a release without DRA. Next step: "
+                              "run `helm upgrade` with dra.enabled=true"
+                            : facts.plugin.error);
+    return check;
+  }
+  const report::NodeReport& node = *facts.plugin.report;
+  const report::ApiChange& change = *facts.plugin.api_change;
+  if (const report::ConditionReport* other = node.FindCondition(Reason::kOtherPlugin)) {
+    check.obstacles.push_back(fmt::format("{}. Next step: {}", other->message, other->next_step));
+  }
+
+  const GpuPods pods = SortPods(facts.pods);
+  if (to != kDraApiName) {
+    check.losses.emplace_back("claims: a new pod that has one gets no GPU here");
+    if (const auto stuck = StuckPods(facts, around.now); !stuck.empty()) {
+      check.warnings.push_back(
+          "the move would wait, and the node offer no GPUs, until these pods start or are "
+          "deleted: " +
+          FirstOf(stuck));
+    }
+    if (pods.by_dra_name.empty()) return check;
+    check.warnings.push_back(fmt::format(
+        "Kubernetes counts the GPUs of these pods twice until they end: {}. As many free GPUs "
+        "stay unused. And if the kubelet restarts while the plugin is away, it can end newer GPU "
+        "pods",
+        FirstOf(pods.by_dra_name)));
+    return check;
+  }
+  check.obstacles.insert(check.obstacles.end(), change.obstacles.begin(), change.obstacles.end());
+  CheckClasses(change.resources, around.device_classes, check.obstacles);
+  AddLosses(node, around, check.losses);
+  check.losses.insert(check.losses.end(), change.limits.begin(), change.limits.end());
+  if (!pods.by_plugin.empty()) {
+    check.warnings.push_back("these pods would not come back after a reboot of the node: " +
+                             FirstOf(pods.by_plugin));
+  }
+  if (!pods.by_plugin_for_init.empty()) {
+    check.warnings.push_back(
+        "a restart of the kubelet would end these pods, because an init container had a GPU: " +
+        FirstOf(pods.by_plugin_for_init));
+  }
+  return check;
+}
+
+}  // namespace ndp::kubectl

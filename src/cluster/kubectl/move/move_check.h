@@ -1,0 +1,33 @@
+// What `kubectl ndp move` says before it changes a node. Pure, any thread.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "doc/value.h"
+#include "kubectl/move/move_step.h"
+
+namespace ndp::kubectl {
+
+struct MoveSurroundings {
+  WallTime now = {};
+  // Only a move to DRA needs the rest.
+  std::string server_version;
+  std::vector<doc::Value> device_classes;
+  std::optional<bool> preempts;  // a PriorityClass for users can; not set if that is not known
+  std::string topology_policy;   // of the kubelet; empty if it is not known
+  bool gate_is_off = false;      // the kubelet's DRAExtendedResource
+};
+
+struct MoveCheck {
+  std::vector<std::string> obstacles;
+  std::vector<std::string> losses;    // of new pods
+  std::vector<std::string> warnings;  // what could end pods
+};
+
+MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around);
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,258 @@
+#include "kubectl/why/why.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "doc/yaml.h"
+#include "report/json.h"
+
+namespace ndp::kubectl {
+namespace {
+
+using testing::ElementsAre;
+using testing::HasSubstr;
+using testing::StartsWith;
+
+// Wants two GPUs. `spec` and `status`: entries in YAML, each with a comma at the end.
+PodFacts Pod(const std::string& spec, const std::string& status) {
+  PodFacts facts;
+  facts.pod = *doc::ParseYaml("metadata: {name: p, uid: u1}\nspec: {" + spec +
+                              " containers: [{name: c, resources: {limits: {nvidia.com/gpu: 2}}}]}"
+                              "\nstatus: {" +
+                              status + "}");
+  return facts;
+}
+
+report::NodeReport Report(const char* yaml) { return *report::FromJson(*doc::ParseYaml(yaml)); }
+
+NodeGpus Node(int capacity, int allocatable, int used, const std::string& resource = "gpu") {
+  NodeGpus node{doc::Value()};
+  node.resources["nvidia.com/" + resource] = {capacity, allocatable, used};
+  node.ready = true;
+  return node;
+}
+
+TEST(Why, NoNodeHasEnough) {
+  PodFacts facts =
+      Pod("", "phase: Pending, conditions: [{type: PodScheduled, message: 0/3 nodes}]");
+  facts.fleet.emplace().nodes = {Node(8, 8, 8), Node(8, 7, 7), Node(8, 8, 7)};
+  Answer answer = ExplainPod(facts);
+  EXPECT_EQ(answer.text, "no node has 2 nvidia.com/gpu free");
+  EXPECT_THAT(answer.details, ElementsAre("Free nvidia.com/gpu: 1 on 1 node, 0 on 2 nodes",
+                                          "Broken devices: 1", "The scheduler says: 0/3 nodes"));
+
+  facts.fleet->nodes.push_back(Node(8, 8, 0));
+  EXPECT_EQ(ExplainPod(facts).text, "1 node has enough free GPUs, but the pod may not run there");
+  facts.fleet->nodes = {Node(1, 1, 0)};
+  EXPECT_EQ(ExplainPod(facts).text, "no node has 2 nvidia.com/gpu, even if all are free");
+  facts.fleet->nodes = {Node(7, 7, 0, "mig-1g.10gb")};
+  answer = ExplainPod(facts);
+  EXPECT_EQ(answer.text, "no node offers nvidia.com/gpu");
+  EXPECT_THAT(answer.details[0], HasSubstr("offer nvidia.com/mig-1g.10gb"));
+  facts.fleet.reset();
+  EXPECT_EQ(ExplainPod(facts).text, "the scheduler finds no node for it and its 2 nvidia.com/gpu");
+}
+
+TEST(Why, AsksForNoGpu) {
+  PodFacts facts;
+  facts.pod = *doc::ParseYaml(
+      "spec: {containers: [{name: c, env: [{name: NVIDIA_VISIBLE_DEVICES, value: all}]}]}");
+  const Answer answer = ExplainPod(facts);
+  EXPECT_EQ(answer.text, "no container asks for a GPU, so none gets one");
+  EXPECT_THAT(answer.details, ElementsAre(StartsWith("Container c sets NVIDIA_VISIBLE_DEVICES")));
+}
+
+TEST(Why, OnlyTheHolderOfAGpuHasItsOutdatedAllocation) {
+  PodFacts facts = Pod("nodeName: n1,", "phase: Running");
+  report::NodeReport& plugin = facts.plugin.report.emplace();
+  plugin.gpus.emplace_back().uuid = "GPU-a";
+  plugin.conditions.push_back(
+      {{.target = {.gpu = "GPU-a"}, .reason = Reason::kOutdatedAllocation}});
+  plugin.gpus[0].pods = {"u1"};
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("have changed since it got its GPU"));
+  plugin.gpus[0].pods = {"u2"};
+  EXPECT_THAT(ExplainPod(facts).text, StartsWith("it runs"));
+  plugin.gpus[0].pods = {"u1", "u2"};
+  EXPECT_THAT(ExplainPod(facts).text, StartsWith("it runs"));
+}
+
+TEST(Why, APodThatIsRejectedLongAfterItsStartWasLostInAReboot) {
+  const auto rejected_at = [](const std::string& time) {
+    PodFacts facts = Pod("nodeName: n1,",
+                         "phase: Failed, reason: UnexpectedAdmissionError, startTime: "
+                         "'2026-01-01T08:00:00Z', message: no healthy devices nvidia.com/gpu");
+    facts.pod.Set("metadata", *doc::ParseYaml("managedFields: [{time: '" + time +
+                                              "', fieldsV1: {'f:status': {'f:reason': {}}}}]"));
+    return ExplainPod(facts).text;
+  };
+  EXPECT_THAT(rejected_at("2026-01-01T08:00:02Z"), StartsWith("node n1 has rejected it"));
+  EXPECT_THAT(rejected_at("2026-01-01T10:00:00Z"), StartsWith("it was lost in a reboot"));
+}
+
+TEST(Why, RejectedByTheKubelet) {
+  const Answer answer =
+      ExplainPod(Pod("nodeName: n1,",
+                     "phase: Failed, reason: UnexpectedAdmissionError, message: 'Allocate failed "
+                     "due to no healthy devices present; cannot allocate unhealthy devices'"));
+  EXPECT_THAT(answer.text, StartsWith("node n1 has rejected it: at that moment, no device was"));
+  EXPECT_THAT(answer.next_step, HasSubstr("never starts"));
+}
+
+TEST(Why, AdvisesToRemoveOnlyARuntimeClassThatIsNotNeeded) {
+  const auto next_step = [](const std::string& runtime, const char* strategy) {
+    PodFacts facts = Pod("nodeName: n1, runtimeClassName: " + runtime + ",", "phase: Pending");
+    facts.plugin.report = Report("gpus: []");
+    facts.plugin.report->device_list.emplace().strategy = strategy;
+    // As CRI-O says it.
+    facts.events = {
+        *doc::ParseYaml("{reason: FailedCreatePodSandBox, lastTimestamp: '2026', message: failed "
+                        "to find runtime handler}")};
+    return ExplainPod(facts).next_step;
+  };
+  EXPECT_THAT(next_step("nvidia", "driver-mounts"), StartsWith("remove runtimeClassName"));
+  EXPECT_THAT(next_step("nvidia", "cdi-cri"), StartsWith("remove runtimeClassName"));
+  EXPECT_THAT(next_step("nvidia", "envvar"), StartsWith("install NVIDIA's"));
+  EXPECT_THAT(next_step("nvidia", ""), StartsWith("install NVIDIA's"));
+  EXPECT_THAT(next_step("gvisor", "driver-mounts"), StartsWith("install that runtime"));
+}
+
+TEST(Why, DoesNotStart) {
+  PodFacts facts = Pod("nodeName: n1, runtimeClassName: nvidia,", "phase: Pending");
+  EXPECT_EQ(ExplainPod(facts).text, "it is starting on node n1");
+  facts.events = {
+      *doc::ParseYaml("{reason: FailedCreatePodSandBox, message: 'no runtime for "
+                      "\"nvidia\" is configured', lastTimestamp: '2026'}")};
+  EXPECT_EQ(ExplainPod(facts).text,
+            "node n1 does not have the runtime of its RuntimeClass \"nvidia\"");
+}
+
+TEST(Why, RunsWithABrokenGpu) {
+  PodFacts facts =
+      Pod("nodeName: n1,", R"(phase: Running, conditions: [{type: Ready, status: "True"}],
+    containerStatuses: [{name: c, allocatedResourcesStatus: [{name: nvidia.com/gpu,
+      resources: [{resourceID: GPU-a, health: Unhealthy}, {resourceID: GPU-b, health: Healthy}]}]}])");
+  EXPECT_THAT(ExplainPod(facts).details,
+              ElementsAre("Container c has nvidia.com/gpu GPU-a: Unhealthy"));
+  facts.plugin.report = Report(R"(
+    gpus: [{index: 3, uuid: GPU-a}]
+    conditions: [{reason: Xid79, blocks: true, message: XID 79, index: 3, gpu: GPU-a, pods: [u1]}])");
+  const Answer answer = ExplainPod(facts);
+  EXPECT_EQ(answer.text, "it is on node n1, and its GPU is Unhealthy");
+  EXPECT_THAT(
+      answer.details,
+      ElementsAre("GPU 3: XID 79", "Container c has nvidia.com/gpu GPU-a (GPU 3): Unhealthy"));
+}
+
+TEST(Why, RunsAndMaySeeNoGpu) {
+  PodFacts facts = Pod("nodeName: n1,", "phase: Running");
+  facts.events = {*doc::ParseYaml("{reason: FailedMount, message: old}")};
+  facts.plugin.report = Report("gpus: [{}]\ndeviceList: {strategy: envvar}");
+  EXPECT_THAT(ExplainPod(facts).next_step, HasSubstr("nvidia-smi"));
+  facts.runtimes = {"nvidia"};
+  EXPECT_THAT(ExplainPod(facts).next_step, HasSubstr("set `runtimeClassName: nvidia`"));
+  doc::Value& container = facts.pod.Find("spec")->Find("containers")->items()[0];
+  container.Set("env", std::vector<doc::Value>{
+                           doc::MapOf({{"name", "NVIDIA_VISIBLE_DEVICES"}, {"value", "none"}})});
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("container c sets NVIDIA_VISIBLE_DEVICES=none"));
+  facts.plugin.report = Report("gpus: [{}]\ndeviceList: {strategy: driver-mounts}");
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("nothing is wrong"));
+}
+
+TEST(Why, AMissingPodMayNotHaveBeenCreated) {
+  const std::vector<doc::Value> events = {*doc::ParseYaml(
+      "{reason: FailedCreate, message: 'RuntimeClass \"nvidia\" not found', involvedObject: {kind: "
+      "ReplicaSet, name: train-5d9}}")};
+  EXPECT_THAT(ExplainMissingPod("train", events).text, HasSubstr("ReplicaSet train-5d9 cannot"));
+  EXPECT_EQ(ExplainMissingPod("other", events).text, "there is no such pod");
+  // The pod has no node, so we do not know whether it gets a GPU without its class.
+  EXPECT_THAT(ExplainMissingPod("train", events).next_step,
+              testing::StartsWith("create the RuntimeClass"));
+}
+
+doc::Value Event(const char* reason, const char* time, const char* field = "lastTimestamp") {
+  return doc::MapOf({{"reason", reason},
+                     {field, time},
+                     {"involvedObject", doc::MapOf({{"kind", "Job"}, {"name", "train"}})}});
+}
+
+TEST(Why, OnlyTheOwnerOfAMissingPodIsBlamed) {
+  const auto may_create = [](const char* kind, const char* owner, const char* pod) {
+    return MayCreate(doc::MapOf({{"kind", kind}, {"name", owner}}), pod);
+  };
+  EXPECT_TRUE(may_create("Job", "train", "train-x7k2p"));
+  EXPECT_TRUE(may_create("Job", "train", "train-12-x7k2p"));
+  EXPECT_TRUE(may_create("Job", "train-29345678", "train"));
+  EXPECT_TRUE(may_create("StatefulSet", "train", "train-0"));
+  EXPECT_FALSE(may_create("Job", "train", "trainer-0"));
+  EXPECT_FALSE(may_create("Job", "train", "train-big-0"));
+  EXPECT_FALSE(may_create("Job", "train-2", "train"));
+  EXPECT_FALSE(may_create("StatefulSet", "train", "train-eval-0"));
+  EXPECT_FALSE(may_create("ReplicaSet", "train-api-5d9", "train"));
+  EXPECT_FALSE(may_create("run this command:", "train", "train"));
+  EXPECT_EQ(
+      ExplainMissingPod("train", {Event("SuccessfulCreate", "2"), Event("FailedCreate", "1")}).text,
+      "there is no such pod");
+}
+
+TEST(Why, OnlyTheNewestEventCounts) {
+  PodFacts facts = Pod("nodeName: n1,", "phase: Pending");
+  facts.events = {Event("Pulling", "1"), Event("FailedMount", "1")};
+  EXPECT_EQ(ExplainPod(facts).text, "it is starting on node n1: its image is being pulled");
+  facts.events.push_back(Event("FailedMount", "2", "eventTime"));
+  EXPECT_EQ(ExplainPod(facts).text, "it does not start on node n1");
+  facts.events.clear();
+  facts.knows_events = false;
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("not known"));
+
+  facts = Pod("", "phase: Pending");
+  facts.fleet.emplace();
+  facts.events = {Event("TriggeredScaleUp", "1")};
+  EXPECT_EQ(ExplainPod(facts).text, "it waits for a node that the autoscaler is adding");
+  facts.events.push_back(Event("FailedScaleUp", "2"));
+  EXPECT_EQ(ExplainPod(facts).text, "no node offers nvidia.com/gpu");
+}
+
+TEST(Why, FreeGpusOfANodeThatTakesNoPodsDoNotCount) {
+  PodFacts facts = Pod("", "phase: Pending");
+  facts.fleet.emplace().nodes = {Node(8, 8, 0), Node(8, 8, 8)};
+  EXPECT_EQ(ExplainPod(facts).text, "it has no node yet; the reason is not known");
+  facts.fleet->nodes[0].cordoned = true;
+  EXPECT_EQ(ExplainPod(facts).text, "each node with 2 nvidia.com/gpu free is cordoned");
+  facts.fleet->nodes[0].ready = false;
+  EXPECT_EQ(ExplainPod(facts).text, "each node with 2 nvidia.com/gpu free is not ready");
+}
+
+TEST(Why, HealthIsThatOfGpusAndMustBeKnown) {
+  const auto with = [](const std::string& health) {
+    return Pod("nodeName: n1,",
+               "phase: Running, containerStatuses: [{allocatedResourcesStatus: ["
+               "{name: nvidia.com/hostdev, resources: [{health: Unhealthy}]}, "
+               "{name: nvidia.com/gpu, resources: [{health: " +
+                   health + "}]}]}]");
+  };
+  EXPECT_THAT(ExplainPod(with("Unknown")).text, HasSubstr("not known"));
+  PodFacts facts = with("Healthy");
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("nothing is wrong"));
+  facts.plugin.absent = true;
+  EXPECT_THAT(ExplainPod(facts).text, HasSubstr("not known"));
+}
+
+TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
+  const Answer answer =
+      ExplainPod(Pod("nodeName: n1,", R"(phase: Running, containerStatuses: [{name: c,
+      state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {reason: Error,
+      exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])"));
+  EXPECT_EQ(answer.text, "its program ends again and again");
+  EXPECT_THAT(answer.details,
+              ElementsAre("c: Error, exit code 1, with the message \"nvidia-container-cli' …\""));
+}
+
+TEST(Why, Text) {
+  EXPECT_EQ(
+      AnswerText("ml/p", {.text = "no node", .details = {"one two three"}, .next_step = "wait"},
+                 {"events"}, 12),
+      "ml/p: no\nnode.\n  one two\n  three\n  Not known:\n  events\nNext step:\nwait\n");
+}
+
+}  // namespace
+}  // namespace ndp::kubectl

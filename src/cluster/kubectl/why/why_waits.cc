@@ -1,0 +1,240 @@
+// Why a pod has no node.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <functional>
+#include <ranges>
+
+#include "kubectl/why/why.h"
+
+namespace ndp::kubectl {
+namespace {
+
+constexpr std::string_view kMayNotRunThere = "the pod may not run there";
+
+// "4 nvidia.com/gpu"
+std::string CountsText(const DeviceCounts& devices) {
+  std::vector<std::string> texts;
+  for (const auto& [name, count] : devices) texts.push_back(fmt::format("{} {}", count, name));
+  return fmt::format("{}", fmt::join(texts, " and "));
+}
+
+// "Free nvidia.com/gpu: 2 on 3 nodes, 0 on 12 nodes"
+std::string FreeText(const std::vector<NodeGpus>& nodes, const std::string& resource) {
+  std::map<std::int64_t, int, std::greater<>> tally;
+  for (const NodeGpus& node : nodes) {
+    if (node.ready && node.resources.contains(resource)) ++tally[node.Free(resource)];
+  }
+  std::vector<std::string> texts;
+  for (const auto& [free, count] : tally) {
+    texts.push_back(fmt::format("{} on {} {}", free, count, count == 1 ? "node" : "nodes"));
+  }
+  if (texts.empty()) texts.emplace_back("none on nodes that are ready");
+  return fmt::format("Free {}: {}", resource, fmt::join(texts, ", "));
+}
+
+Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCounts& offered) {
+  Answer answer{
+      .text = fmt::format("no node offers {}", name),
+      .details = {offered.empty() ? "No node offers GPUs at all"
+                                  : fmt::format("The nodes offer {}",
+                                                fmt::join(std::views::keys(offered), ", "))},
+      .next_step = "ask for a resource that the nodes offer"};
+  const auto could_offer = [&](const NodeGpus& node) {
+    return !node.offers_any() && (offered.empty() || node.resources.contains(name));
+  };
+  if (fleet.without_class.contains(name)) {
+    answer.details = {"Nodes with DRA have it, but no DeviceClass serves this name"};
+    answer.next_step = "add it to the chart's value dra.resources, and run `helm upgrade`";
+  } else if (fleet.nodes.empty()) {
+    answer.next_step = "add a GPU node. If there is one, label it nvidia.com/gpu.present=true";
+  } else if (std::ranges::any_of(fleet.nodes, [&](const NodeGpus& node) {
+               return node.ready && could_offer(node);
+             })) {
+    answer.next_step = "check that the device plugin runs: kubectl ndp";
+  } else if (std::ranges::any_of(fleet.nodes, could_offer)) {
+    answer.next_step = "check the GPU nodes that are not ready; `kubectl ndp` lists them";
+  } else if (name.starts_with("nvidia.com/") && (offered.contains(std::string(kGpuClass)) ||
+                                                 offered.contains(std::string(kMigClass)))) {
+    answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
+    answer.next_step = "ask for a GPU by a resource claim, or upgrade these nodes";
+  }
+  return answer;
+}
+
+// No text if the nodes do not explain it. `refused`: the scheduler has tried.
+Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
+                     const DeviceCounts& wanted, bool refused) {
+  DeviceCounts largest;
+  std::int64_t broken = 0, held = 0;
+  for (const NodeGpus& node : fleet.nodes) {
+    for (const auto& [name, counts] : node.resources) {
+      if (counts.capacity > 0) largest[name] = std::max(largest[name], counts.capacity);
+    }
+    broken += node.broken();
+    held += node.held();
+  }
+  for (const auto& [name, count] : wanted) {
+    if (!largest.contains(name)) return NotOffered(fleet, name, largest);
+    if (largest[name] < count) {
+      return {.text = fmt::format("no node has {} {}, even if all are free", count, name),
+              .details = {fmt::format("The largest node has {}", largest[name])},
+              .next_step = fmt::format("ask for at most {} in one pod{}", largest[name],
+                                       broken > 0 ? "; `kubectl ndp` shows what is broken" : "")};
+    }
+  }
+  if (!fleet.knows_used) return {};
+  const auto fits = [&](const NodeGpus& node) {
+    return std::ranges::all_of(
+        wanted, [&](const auto& device) { return node.Free(device.first) >= device.second; });
+  };
+  std::int64_t enough = 0, cordoned = 0, dead = 0;
+  for (const NodeGpus& node : fleet.nodes) {
+    if (fits(node)) ++(!node.ready ? dead : node.cordoned ? cordoned : enough);
+  }
+  Answer answer;
+  for (const std::string& name : std::views::keys(wanted)) {
+    answer.details.push_back(FreeText(fleet.nodes, name));
+  }
+  if (dead > 0)
+    answer.details.push_back(fmt::format("Nodes with enough that are not ready: {}", dead));
+  if (cordoned > 0)
+    answer.details.push_back(fmt::format("Nodes with enough that are cordoned: {}", cordoned));
+  if (enough == 0 && dead + cordoned > 0) {
+    answer.text = fmt::format("each node with {} free is {}", CountsText(wanted),
+                              cordoned == 0 ? "not ready"
+                              : dead == 0   ? "cordoned"
+                                            : "not ready or cordoned");
+    answer.next_step = "bring such a node back, or add one; `kubectl ndp` lists them";
+    return answer;
+  }
+  if (enough == 0) {
+    answer.text = fmt::format("no node has {} free", CountsText(wanted));
+    if (stuck) {
+      answer.details.push_back(
+          fmt::format("Node {} withholds devices for pods that may have ended", stuck->name));
+      answer.next_step = fmt::format("node {}: {}", stuck->name, stuck->next_step);
+      return answer;
+    }
+    const bool any_used =
+        std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
+    answer.next_step = any_used || broken == 0 ? "wait until other pods end, or add a node"
+                                               : "repair a node, or add one";
+    if (held > 0) {
+      answer.details.push_back(
+          fmt::format("Devices that wait for pods from before a change: {}", held));
+    }
+    if (broken > 0) {
+      answer.details.push_back(fmt::format("Broken devices: {}", broken));
+      answer.next_step += "; `kubectl ndp` shows what is broken";
+    }
+    return answer;
+  }
+  if (!refused) return {};
+  Answer refusal = MayNotRunThere(enough, "GPUs");
+  refusal.details = std::move(answer.details);
+  return refusal;
+}
+
+bool NamesOurClass(const PodFacts& facts) {
+  return std::ranges::any_of(facts.claims, [](const PodClaim& claim) {
+    return std::ranges::any_of(RequestsOf(claim.object), [](const doc::Value& request) {
+      const std::string name = request.TextAt("deviceClassName");
+      return name == kMemoryClass || name == kGpuClass || name == kMigClass;
+    });
+  });
+}
+
+// Claims get devices only on nodes with DRA, and count them by class.
+Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
+  const DeviceCounts wanted = ClaimedCounts(facts);
+  std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::uses_dra));
+  if (fleet.nodes.empty()) {
+    if (!fleet.unknown.empty() || !NamesOurClass(facts)) return {};
+    return {.text = "its claims need a node that offers its GPUs by DRA, and none does",
+            .next_step =
+                "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
+                "should use DRA already, `ndp status` there says why it does not"};
+  }
+  Answer answer = ExplainMemory(facts, fleet, refused);
+  if (answer.text.empty() && !wanted.empty()) {
+    for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
+    answer = Unschedulable(fleet, std::nullopt, wanted, refused);
+  }
+  if (answer.text.ends_with(kMayNotRunThere) && ClaimsAreChoosy(facts)) {
+    answer.text += ", or its claims do not accept them";
+    answer.next_step =
+        "see what the scheduler says, and compare the claims' selectors and constraints with "
+        "`kubectl get resourceslices -o yaml`";
+  }
+  return answer;
+}
+
+// The events are those of the Cluster Autoscaler and of Karpenter.
+void AddAutoscaler(const PodFacts& facts, Answer& answer) {
+  const doc::Value event = NewestEvent(
+      facts.events, {"NotTriggerScaleUp", "TriggeredScaleUp", "Nominated", "FailedScaleUp"});
+  if (event.is_null()) return;
+  const std::string reason = event.TextAt("reason");
+  if (reason == "TriggeredScaleUp" || reason == "Nominated") {
+    answer.details.insert(answer.details.begin(), "So far, " + answer.text);
+    answer.text = "it waits for a node that the autoscaler is adding";
+    answer.next_step =
+        "wait some minutes. If the node has come and offers no GPUs, `kubectl ndp` says why";
+  }
+  answer.details.push_back("An event about scaling says: " + Quoted(event.TextAt("message")));
+}
+
+}  // namespace
+
+Answer MayNotRunThere(std::int64_t nodes, std::string_view what) {
+  return {.text = fmt::format("{} {} enough free {}, but {}", nodes,
+                              nodes == 1 ? "node has" : "nodes have", what, kMayNotRunThere),
+          .next_step =
+              "fix the reason that the scheduler gives: for example, add a toleration for a taint, "
+              "or change the nodeSelector"};
+}
+
+Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
+  if (const auto& gates = facts.pod.At("spec").At("schedulingGates").items(); !gates.empty()) {
+    return {
+        .text = fmt::format("it waits for the scheduling gate {}", gates.front().TextAt("name")),
+        .next_step = "ask the program that removes this gate, such as a queue for jobs"};
+  }
+  const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
+  Answer answer = ExplainClaimObjects(facts);
+  if (answer.text.empty() && message.contains("CEL runtime error")) {
+    answer.text = "a selector of its claims fails for some device";
+    answer.next_step =
+        "correct the selector, or let it check first that the attribute exists; "
+        "`kubectl get resourceslices -o yaml` shows the attributes";
+  }
+  if (answer.text.empty() && facts.fleet) {
+    answer = facts.claims.empty()
+                 ? Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty())
+                 : ClaimsUnschedulable(facts, *facts.fleet, !message.empty());
+  }
+  const std::string nominated = facts.pod.At("status").TextAt("nominatedNodeName");
+  if (!nominated.empty()) {
+    answer.text =
+        fmt::format("the scheduler has chosen node {}, and waits until it can go there", nominated);
+    answer.next_step = "wait; pods of a lower priority may have to end first";
+  } else if (answer.text.empty() && message.empty()) {
+    answer.text = "it has no node yet; the reason is not known";
+    answer.next_step = "ask again in a minute; then check that its scheduler runs";
+  } else if (answer.text.empty()) {
+    answer.text = fmt::format("the scheduler finds no node for it and its {}",
+                              facts.claims.empty() ? CountsText(wanted) : "claims");
+    answer.next_step = "see what the scheduler says: for example, wait until other pods end";
+  }
+  if (nominated.empty()) AddAutoscaler(facts, answer);
+  if (message.empty()) {
+    answer.details.push_back("The scheduler has not said anything about it yet");
+  } else {
+    answer.details.push_back("The scheduler says: " + WithoutAdvice(message));
+  }
+  return answer;
+}
+
+}  // namespace ndp::kubectl
