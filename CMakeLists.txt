@@ -27,7 +27,7 @@ enable_testing()
 
 add_subdirectory(proto)
 add_subdirectory(src)
-foreach(dir sim bench fuzz)
+foreach(dir sim testing/model bench fuzz)
   add_subdirectory(${dir})
 endforeach()
 include(Package)

@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "kube/fake_api_server.h"
+#include "testing/fake_api_server.h"
 #include "testing/manual_clock.h"
 #include "testing/run_until.h"
 

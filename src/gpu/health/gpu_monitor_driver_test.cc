@@ -4,7 +4,7 @@
 
 #include <thread>
 
-#include "health/gpu_monitor_fixture.h"
+#include "testing/gpu_monitor_fixture.h"
 
 namespace ndp::health {
 namespace {

@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "health/gpu_monitor_fixture.h"
+#include "testing/gpu_monitor_fixture.h"
 
 namespace ndp::health {
 namespace {

@@ -1,6 +1,6 @@
 // All that maintenance decides, as one step from a state and facts to actions. It reads no clock,
 // file or driver, and State is a plain value. Maintenance carries the actions out on a node, and
-// model_test.cc in a model.
+// testing/model in a model.
 #pragma once
 
 #include <cstdint>

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "dra/claims.h"
-#include "maintenance/model_node.h"
+#include "testing/model/model_node.h"
 
 namespace ndp::maintenance {
 

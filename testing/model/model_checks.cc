@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
-#include "maintenance/model_node.h"
 #include "report/mig_labels.h"
+#include "testing/model/model_node.h"
 
 namespace ndp::maintenance {
 namespace {

@@ -25,10 +25,10 @@
 
 #include "dra/gate_step.h"
 #include "dra/state.h"
-#include "maintenance/model_gpu.h"
 #include "maintenance/step.h"
 #include "mps/status_files.h"
 #include "testing/manual_clock.h"
+#include "testing/model/model_gpu.h"
 
 namespace ndp::maintenance {
 

@@ -11,7 +11,7 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "maintenance/model_node.h"
+#include "testing/model/model_node.h"
 
 namespace ndp::maintenance {
 namespace {

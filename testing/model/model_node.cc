@@ -1,4 +1,4 @@
-#include "maintenance/model_node.h"
+#include "testing/model/model_node.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
