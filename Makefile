@@ -248,7 +248,8 @@ build/arm64/build.ninja: deps
 # With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
 build/dev/build.ninja: dev-deps
 	@cmp -s CMakePresets.json $(@D)/presets.json || { \
-	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined} && cp CMakePresets.json $(@D)/presets.json; }
+	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined -DNDP_UNITY_BATCH=0} && \
+	  cp CMakePresets.json $(@D)/presets.json; }
 
 build/%/build.ninja: deps
 	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}

@@ -1,21 +1,31 @@
-# ndp_library(NAME <module> LAYER <n> [COLD|HOT] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
+# ndp_library(NAME <module> [HOT] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
 #             APART <source>...)
 #
-# A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only modules of a
-# lower layer, and include only headers of modules in its DEPS: CMake refuses everything else. Its
-# tests are one program, `<module>_test`; TEST_DEPS names more modules for them, also ones
-# that are added later. COLD: optimised for size. HOT: also optimised with AddressSanitizer, because
-# the tests spend much time in it. APART: sources that are not compiled together with others (see ndp_unity).
+# A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only earlier modules
+# of the groups that its own group uses, and include only headers of modules in its DEPS: the build
+# refuses everything else. Its tests are one program, `<module>_test`; TEST_DEPS names more modules for
+# them, also later ones. HOT: also optimised with AddressSanitizer, because the tests spend much time
+# in it. APART: sources that are not compiled together with others (see ndp_unity).
 
-# Fails if the file includes a header of a module that is neither `module` nor in ARGN.
-function(ndp_check_includes module file)
-  file(STRINGS ${file} lines REGEX "^#include \"[a-z_]+/")
-  foreach(line IN LISTS lines)
-    string(REGEX REPLACE "^#include \"([a-z_]+)/.*" "\\1" used "${line}")
-    if(NOT used STREQUAL module AND NOT used IN_LIST ARGN)
-      message(FATAL_ERROR "${file}: module '${module}' includes '${used}/' but does not list it in DEPS")
-    endif()
+# ndp_group(<directory> MODULES <module>... USES <group>...)
+function(ndp_group ndp_current_group)
+  cmake_parse_arguments(G "" "" "MODULES;USES" ${ARGN})
+  set(ndp_usable_groups ${ndp_current_group} ${G_USES})
+  foreach(module IN LISTS G_MODULES)
+    add_subdirectory(${ndp_current_group}/${module})
   endforeach()
+endfunction()
+
+# ndp_check_includes(<target> FILES <file>... ALLOWED <module>...)
+# Part of the build, because CMake itself does not run again when a source changes.
+function(ndp_check_includes target)
+  cmake_parse_arguments(C "" "" "FILES;ALLOWED" ${ARGN})
+  set(stamp ${CMAKE_CURRENT_BINARY_DIR}/${target}.includes)
+  add_custom_command(OUTPUT ${stamp} DEPENDS ${C_FILES} WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR} VERBATIM
+    COMMENT "Checking the includes of ${target}"
+    COMMAND ${CMAKE_COMMAND} "-DFILES=${C_FILES}" "-DALLOWED=${C_ALLOWED}" -P ${CMAKE_SOURCE_DIR}/cmake/CheckIncludes.cmake
+    COMMAND ${CMAKE_COMMAND} -E touch ${stamp})
+  target_sources(${target} PRIVATE ${stamp})
 endfunction()
 
 # The standard headers and fmt are half of a file's compile time, and gMock is most of a test's. So
@@ -24,18 +34,11 @@ option(NDP_PCH "Use precompiled headers" ON)
 set(ndp_pch_headers <algorithm> <chrono> <expected> <filesystem> <functional> <map> <memory>
     <optional> <set> <span> <string> <string_view> <vector> <fmt/format.h>
     <atomic> <condition_variable> <deque> <mutex> <ranges> <thread> <unordered_map> <variant>)
-# ndp_add_pch(<target> <compiler option>...)
-function(ndp_add_pch target)
-  file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/pch.cc CONTENT "int NdpPch();\nint NdpPch() { return 0; }\n")
-  add_library(${target} STATIC EXCLUDE_FROM_ALL ${CMAKE_BINARY_DIR}/pch.cc)
-  target_precompile_headers(${target} PRIVATE ${ndp_pch_headers})
-  target_compile_options(${target} PRIVATE ${ARGN})
-  target_link_libraries(${target} PRIVATE ndp_options)
-endfunction()
 if(NDP_PCH)
-  ndp_add_pch(ndp_pch)
-  # A precompiled header needs the same definitions as its users, and -Os sets __OPTIMIZE_SIZE__.
-  ndp_add_pch(ndp_cold_pch -Os)
+  file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/pch.cc CONTENT "int NdpPch();\nint NdpPch() { return 0; }\n")
+  add_library(ndp_pch STATIC EXCLUDE_FROM_ALL ${CMAKE_BINARY_DIR}/pch.cc)
+  target_precompile_headers(ndp_pch PRIVATE ${ndp_pch_headers})
+  target_link_libraries(ndp_pch PRIVATE ndp_options)
 endif()
 # Optimising tests takes longer than running them.
 set(ndp_test_options $<$<CONFIG:Release>:-Og>)
@@ -50,13 +53,14 @@ endif()
 # Files of a module include mostly the same headers and use the same templates. Compiled together,
 # they take less than half as long.
 option(NDP_UNITY "Compile the files of a module together" ON)
+set(NDP_UNITY_BATCH 0 CACHE STRING "Files that are compiled together, or 0 for the whole module")
 
 # Compiles the files of `target` together, except those in ARGN.
 function(ndp_unity target)
   if(NOT NDP_UNITY)
     return()
   endif()
-  set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
+  set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE ${NDP_UNITY_BATCH})
   set_source_files_properties(${ARGN} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   # Warns about classes in .cc files that use types of an anonymous namespace. It is meant for
   # headers.
@@ -65,36 +69,27 @@ function(ndp_unity target)
 endfunction()
 
 function(ndp_library)
-  cmake_parse_arguments(A "COLD;HOT" "NAME;LAYER" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
-  set_property(GLOBAL PROPERTY NDP_LAYER_${A_NAME} ${A_LAYER})
+  cmake_parse_arguments(A "HOT" "NAME" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
+  set_property(GLOBAL PROPERTY NDP_GROUP_${A_NAME} "${ndp_current_group}")
   foreach(dep IN LISTS A_DEPS)
-    get_property(dep_layer GLOBAL PROPERTY NDP_LAYER_${dep})
-    if(dep_layer STREQUAL "")
-      message(FATAL_ERROR "module '${A_NAME}' depends on unknown module '${dep}'")
+    if(NOT TARGET ndp::${dep})
+      message(FATAL_ERROR "module '${A_NAME}' may use only earlier modules, and '${dep}' is not one")
     endif()
-    if(NOT dep_layer LESS A_LAYER)
-      message(FATAL_ERROR
-        "module '${A_NAME}' (layer ${A_LAYER}) may not use module '${dep}' (layer ${dep_layer})")
+    get_property(group GLOBAL PROPERTY NDP_GROUP_${dep})
+    if(ndp_current_group AND NOT group IN_LIST ndp_usable_groups)
+      message(FATAL_ERROR "module '${A_NAME}' may not use '${dep}': group '${ndp_current_group}' does not use '${group}'")
     endif()
     list(APPEND dep_targets ndp::${dep})
-  endforeach()
-  foreach(file IN LISTS A_SRCS A_HDRS)
-    ndp_check_includes(${A_NAME} ${CMAKE_CURRENT_SOURCE_DIR}/${file} ${A_DEPS})
   endforeach()
 
   if(A_SRCS)
     add_library(ndp_${A_NAME} STATIC ${A_SRCS} ${A_HDRS})
     set(scope PUBLIC)
-    set(pch ndp_pch)
-    if(A_COLD AND CMAKE_BUILD_TYPE STREQUAL Release)
-      target_compile_options(ndp_${A_NAME} PRIVATE -Os)
-      set(pch ndp_cold_pch)
-    elseif(A_HOT AND NDP_SANITIZE MATCHES address)
+    ndp_check_includes(ndp_${A_NAME} FILES ${A_SRCS} ${A_HDRS} ALLOWED ${A_NAME} ${A_DEPS})
+    if(A_HOT AND NDP_SANITIZE MATCHES address)
       target_compile_options(ndp_${A_NAME} PRIVATE -O2)
-      set(pch "")
-    endif()
-    if(NDP_PCH AND pch)
-      target_precompile_headers(ndp_${A_NAME} REUSE_FROM ${pch})
+    elseif(NDP_PCH)
+      target_precompile_headers(ndp_${A_NAME} REUSE_FROM ndp_pch)
     endif()
     ndp_unity(ndp_${A_NAME} ${A_APART})
     target_link_libraries(ndp_${A_NAME} PRIVATE ${A_LINK})
@@ -109,12 +104,10 @@ function(ndp_library)
   target_link_libraries(ndp_${A_NAME} ${scope} ${dep_targets} ndp_options)
 
   if(A_TESTS AND NDP_TESTS)
-    foreach(file IN LISTS A_TESTS)
-      ndp_check_includes(${A_NAME} ${CMAKE_CURRENT_SOURCE_DIR}/${file} ${A_DEPS} ${A_TEST_DEPS} testing)
-    endforeach()
     set(test_targets ${A_TEST_DEPS})
     list(TRANSFORM test_targets PREPEND ndp::)
     add_executable(${A_NAME}_test ${A_TESTS})
+    ndp_check_includes(${A_NAME}_test FILES ${A_TESTS} ALLOWED ${A_NAME} ${A_DEPS} ${A_TEST_DEPS} testing)
     ndp_unity(${A_NAME}_test)
     target_compile_options(${A_NAME}_test PRIVATE ${ndp_test_options})
     if(NDP_PCH)

@@ -1,3 +1,15 @@
-foreach(module lib/base lib/os lib/doc shared/instances shared/store shared/report shared/config shared/args gpu/nvml gpu/record gpu/inventory gpu/driver gpu/health offer/resources offer/labels offer/mps offer/cdi offer/ledger offer/maintenance kubelet/dra kubelet/frontend kubelet/deviceplugin kubelet/draplugin cluster/kube cluster/agent cluster/kubectl cluster/ndp_kube node/status node/compat node/app node/selftest node/cli)
-  add_subdirectory(${module})
-endforeach()
+# The groups and their modules, lowest first. docs/dev/design.md says what each is for.
+# lib/glibc is linked by cmake/StaticLibraries.cmake.
+ndp_group(lib MODULES base os doc)
+ndp_group(shared MODULES instances store report config args
+  USES lib)
+ndp_group(gpu MODULES nvml record inventory driver health
+  USES lib shared)
+ndp_group(offer MODULES resources labels mps cdi ledger maintenance
+  USES lib shared gpu)
+ndp_group(kubelet MODULES dra frontend deviceplugin draplugin
+  USES lib shared gpu offer)
+ndp_group(cluster MODULES kube agent kubectl ndp_kube
+  USES lib shared gpu offer)
+ndp_group(node MODULES status compat app selftest cli
+  USES lib shared gpu offer kubelet)

@@ -1,4 +1,4 @@
-ndp_library(NAME sim_cmd LAYER 7
+ndp_library(NAME sim_cmd
   SRCS demo.cc kubelet_commands.cc machine_commands.cc nvidia_smi.cc
   HDRS commands.h kubelet_directory.h
   DEPS base os doc sim_state sim_machine sim_kubelet

@@ -1,5 +1,5 @@
 # The kubelet stand-in of ndp-sim. Unit tests of plugins use it too.
-ndp_library(NAME sim_kubelet LAYER 3
+ndp_library(NAME sim_kubelet
   SRCS commands.cc kubelet.cc listener.cc
   HDRS commands.h json.h kubelet.h listener.h plugin_connection.h
   DEPS base os doc

@@ -10,7 +10,7 @@ endforeach()
 file(GENERATE OUTPUT ${CMAKE_CURRENT_BINARY_DIR}/built_in.cc
   CONTENT "${profiles}  };\n}\n\n}  // namespace ndp::sim\n")
 
-ndp_library(NAME sim_machine LAYER 4
+ndp_library(NAME sim_machine
   SRCS controls.cc files.cc mig_layout.cc profile.cc replay.cc simulation.cc
   HDRS controls.h files.h mig_layout.h profile.h replay.h simulation.h
   DEPS base os doc nvml record sim_state

@@ -1,4 +1,4 @@
-ndp_library(NAME agent LAYER 10 COLD
+ndp_library(NAME agent
   SRCS agent.cc config_manager.cc events.cc feature_discovery.cc gpu_finder.cc node_config.cc node_feature.cc
        mig_labels.cc node_labeler.cc node_program.cc presence_labels.cc
        claim_reader.cc dra_agent.cc file_for_plugin.cc slice_plan.cc slice_publisher.cc

@@ -1,4 +1,4 @@
-ndp_library(NAME kube LAYER 3 COLD
+ndp_library(NAME kube
   SRCS api_access.cc api_answer.cc api_client.cc api_connection.cc api_task.cc api_tls.cc api_watch.cc exec_credential.cc
   HDRS api_access.h api_answer.h api_client.h api_connection.h api_task.h api_tls.h api_watch.h exec_credential.h
     object.h

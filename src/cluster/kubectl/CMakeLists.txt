@@ -1,6 +1,6 @@
 # Each command has a directory. access/ is the way to the API server. The files here are the list of
 # nodes, which is the default command, and what all commands share.
-ndp_library(NAME kubectl LAYER 11 COLD
+ndp_library(NAME kubectl
   SRCS dra.cc fleet.cc kubectl.cc plugin.cc print.cc read.cc slices.cc
     access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc
     migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc

@@ -1,4 +1,4 @@
-ndp_library(NAME driver LAYER 5 COLD
+ndp_library(NAME driver
   SRCS driver_fingerprint.cc driver_session.cc injection.cc platform.cc
   HDRS driver_fingerprint.h driver_session.h injection.h platform.h
   DEPS base os doc config nvml inventory

@@ -1,4 +1,4 @@
-ndp_library(NAME health LAYER 6 COLD
+ndp_library(NAME health
   SRCS advice.cc degradation.cc degraded_file.cc driver_trouble.cc event_watcher.cc fences.cc
        gpu_health.cc gpu_monitor.cc gpu_monitor_degraded.cc gpu_monitor_driver.cc gpu_monitor_log.cc
        health_files.cc kernel_log.cc kernel_record.cc machine.cc probe.cc sample_document.cc

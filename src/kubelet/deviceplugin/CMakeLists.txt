@@ -1,4 +1,4 @@
-ndp_library(NAME deviceplugin LAYER 11
+ndp_library(NAME deviceplugin
   SRCS allocate.cc device_plugin.cc device_plugin_report.cc grpc_runtime.cc kubelet_client.cc
        listed_ids.cc peers.cc plugin_server.cc queue.cc registration.cc resource_server.cc
        resource_view.cc pod_resources_socket.cc stored_answers.cc

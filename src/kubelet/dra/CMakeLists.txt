@@ -1,4 +1,4 @@
-ndp_library(NAME dra LAYER 10 COLD
+ndp_library(NAME dra
   SRCS api_choice.cc claims.cc devices.cc gate_step.cc shares.cc state.cc
   HDRS api_choice.h claims.h devices.h gate_step.h shares.h state.h
   DEPS base doc report config nvml inventory resources ledger

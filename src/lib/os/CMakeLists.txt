@@ -1,4 +1,4 @@
-ndp_library(NAME os LAYER 1
+ndp_library(NAME os
   SRCS event_loop.cc file.cc file_watch.cc directory_watcher.cc host_fs.cc memory.cc process.cc unix_socket.cc
   HDRS event_loop.h file.h file_observer.h file_watch.h directory_watcher.h host_fs.h memory.h part_context.h process.h
        unique_fd.h unix_socket.h

@@ -1,4 +1,4 @@
-ndp_library(NAME app LAYER 13 COLD
+ndp_library(NAME app
   SRCS app.cc commands.cc commands_diff.cc front_ends.cc journal.cc live_config.cc reporter.cc run.cc
     app_maintenance.cc handover.cc handover_writer.cc service.cc service_relay.cc service_settings.cc
   HDRS app.h commands.h front_ends.h journal.h live_config.h reporter.h run.h

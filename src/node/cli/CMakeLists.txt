@@ -1,4 +1,4 @@
-ndp_library(NAME cli LAYER 15 COLD
+ndp_library(NAME cli
   SRCS cdi.cc cleanup.cc config.cc control.cc doctor.cc inventory.cc mps.cc reset.cc status.cc
     selftest.cc validate.cc
   HDRS cleanup.h command.h control.h doctor.h validate.h

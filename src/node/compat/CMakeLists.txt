@@ -1,5 +1,5 @@
 # What release b98f13e offered and today's design does not need. docs/reference/stability.md lists it.
-ndp_library(NAME compat LAYER 10 COLD
+ndp_library(NAME compat
   SRCS cdi_check.cc commands.cc fences.cc fences_file.cc views.cc
   HDRS cdi_check.h commands.h fences.h fences_file.h views.h
   DEPS base os doc store report config args nvml inventory health cdi

@@ -1,4 +1,4 @@
-ndp_library(NAME selftest LAYER 14 COLD
+ndp_library(NAME selftest
   SRCS change.cc checklist.cc child.cc container.cc device_checks.cc driver_checks.cc gpu_use.cc
     kernel.cc plugin_client.cc selftest.cc survey.cc temporary_plugin.cc
   HDRS change.h checklist.h child.h container.h cuda_abi.h device_checks.h driver_checks.h gpu_use.h

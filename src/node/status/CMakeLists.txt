@@ -1,4 +1,4 @@
-ndp_library(NAME status LAYER 8 COLD
+ndp_library(NAME status
   SRCS config_diff.cc control_answers.cc
     control_socket.cc dcgm_metrics.cc gauges.cc gpu_words.cc html.cc http_server.cc listen.cc page.cc
     page_machine.cc problems.cc recent_changes.cc status_text.cc summary.cc topology_text.cc use_gauges.cc

@@ -1,4 +1,4 @@
-ndp_library(NAME cdi LAYER 8 COLD
+ndp_library(NAME cdi
   SRCS build.cc cdi_files.cc cuda_links.cc device_nodes.cc devices.cc discovery.cc driver_access.cc
        driver_files.cc driver_mounts.cc generate.cc hook_program.cc libraries.cc memory_limits.cc
        options.cc spec.cc tegra.cc wsl.cc

@@ -1,4 +1,4 @@
-ndp_library(NAME labels LAYER 8 COLD
+ndp_library(NAME labels
   SRCS labels.cc vgpu.cc without_nvml.cc
   HDRS labels.h vgpu.h without_nvml.h
   DEPS base os config nvml inventory resources

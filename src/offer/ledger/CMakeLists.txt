@@ -1,4 +1,4 @@
-ndp_library(NAME ledger LAYER 9
+ndp_library(NAME ledger
   SRCS describe.cc device_conditions.cc ledger.cc
   HDRS describe.h device_conditions.h ledger.h
   DEPS base report config resources mps

@@ -1,4 +1,4 @@
-ndp_library(NAME maintenance LAYER 10 COLD
+ndp_library(NAME maintenance
   SRCS
     mig_layouts.cc mig_placement.cc mig_plan.cc mig_step.cc reset_steps.cc resets.cc rounds.cc step.cc
     maintenance.cc mig_files.cc node_tools.cc reset_file.cc reset_programs.cc round_files.cc

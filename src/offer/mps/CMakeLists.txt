@@ -1,4 +1,4 @@
-ndp_library(NAME mps LAYER 8 COLD
+ndp_library(NAME mps
   SRCS commands.cc compute_mode.cc control_log.cc daemon.cc driver_turn.cc programs.cc spec.cc
        status_files.cc supervisor.cc
   HDRS commands.h compute_mode.h control_log.h daemon.h driver_turn.h programs.h spec.h status_files.h

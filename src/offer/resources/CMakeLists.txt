@@ -1,4 +1,4 @@
-ndp_library(NAME resources LAYER 7
+ndp_library(NAME resources
   SRCS best_group.cc build.cc device_pool.cc models.cc offered_devices.cc pair_scores.cc pod_devices.cc
        pod_devices_reader.cc preferred.cc resources.cc shared_policy.cc sharing.cc
   HDRS best_group.h build.h device_pool.h inputs.h models.h offered_devices.h pair_scores.h pod_devices.h

@@ -6,7 +6,7 @@ add_custom_target(ndp_version
   BYPRODUCTS ${NDP_VERSION_DIR}/ndp_version.h)
 
 # version.cc is compiled again after each commit, so it is not compiled together with others.
-ndp_library(NAME args LAYER 3 COLD
+ndp_library(NAME args
   SRCS arguments.cc program.cc version.cc
   HDRS arguments.h program.h
   DEPS base os config

@@ -1,4 +1,4 @@
-ndp_library(NAME config LAYER 2 COLD
+ndp_library(NAME config
   SRCS choice.cc codec.cc deployment.cc file.cc load.cc load_files.cc mistakes.cc option_table.cc resolve.cc
        mig_configs.cc sections.cc selector.cc sharing.cc show.cc variables.cc
   HDRS choice.h codec.h enum_names.h file.h load.h mistakes.h option.h resolve.h sections.h selector.h

@@ -1,4 +1,4 @@
-ndp_library(NAME instances LAYER 2
+ndp_library(NAME instances
   SRCS instances.cc socket_name.cc
   HDRS instances.h socket_name.h
   DEPS base os

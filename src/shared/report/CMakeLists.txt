@@ -1,4 +1,4 @@
-ndp_library(NAME report LAYER 2 COLD
+ndp_library(NAME report
   SRCS api_change.cc dra_files.cc json.cc node_report.cc use.cc
   HDRS api_change.h dra_files.h json.h mig_labels.h node_report.h use.h
   DEPS base doc

@@ -1,4 +1,4 @@
-ndp_library(NAME store LAYER 2 COLD
+ndp_library(NAME store
   SRCS file.cc stored_file.cc table.cc
   HDRS file.h stored_file.h table.h
   DEPS base os doc

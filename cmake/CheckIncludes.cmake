@@ -1,0 +1,11 @@
+# Fails if one of FILES includes a header of a module that is not in ALLOWED. ndp_library runs it.
+cmake_minimum_required(VERSION 3.25)
+foreach(file IN LISTS FILES)
+  file(STRINGS ${file} lines REGEX "^#include \"[a-z_.]+/")
+  foreach(line IN LISTS lines)
+    string(REGEX REPLACE "^#include \"([a-z_.]+)/.*" "\\1" used "${line}")
+    if(NOT used IN_LIST ALLOWED)
+      message(FATAL_ERROR "${file} includes '${used}/', which is not in the DEPS of its module")
+    endif()
+  endforeach()
+endforeach()
