@@ -9,13 +9,13 @@
 #include <vector>
 
 #include "device_plugin.pb.h"
-#include "frontend/container_edits.h"
+#include "deviceplugin/container_edits.h"
 
 namespace ndp::deviceplugin {
 namespace {
 
 using v1beta1::ContainerAllocateResponse;
-using Grants = std::vector<frontend::Grant>;
+using Grants = std::vector<Grant>;
 
 // A random (version 4) UUID.
 std::string RandomUuid(std::mt19937_64& random) {
@@ -41,7 +41,7 @@ Result<Grants> FindGrants(const ResourceView& view, std::span<const std::string_
   Grants grants;
   bool replicas = false;
   for (const std::uint32_t slot : slots) {
-    const frontend::Unit* unit = &view.resource().units[view.pool().DeviceOf(slot)];
+    const Unit* unit = &view.resource().units[view.pool().DeviceOf(slot)];
     replicas = replicas || unit->replicas > 0;
     if (!grants.empty() && grants.back().unit == unit) {
       ++grants.back().shares;
@@ -58,8 +58,8 @@ Result<Grants> FindGrants(const ResourceView& view, std::span<const std::string_
   return grants;
 }
 
-void FillAnswer(frontend::ContainerEdits edits, const frontend::EditOptions& options,
-                std::mt19937_64& random, ContainerAllocateResponse& answer) {
+void FillAnswer(ContainerEdits edits, const EditOptions& options, std::mt19937_64& random,
+                ContainerAllocateResponse& answer) {
   for (auto& [name, value] : edits.env) (*answer.mutable_envs())[name] = std::move(value);
   for (auto& each : edits.mounts) {
     v1beta1::Mount& mount = *answer.add_mounts();
@@ -100,11 +100,11 @@ Result<std::vector<std::string>> Allocate(const ResourceView& view,
                                           ContainerAllocateResponse& answer) {
   std::vector<std::string> unhealthy;
   if (ids.empty()) return unhealthy;
-  const frontend::EditOptions& options = view.resource().options;
+  const EditOptions& options = view.resource().options;
   NDP_TRY(const Grants grants, FindGrants(view, ids));
-  NDP_TRY(frontend::ContainerEdits edits, frontend::EditsFor(view.name(), options, grants));
+  NDP_TRY(ContainerEdits edits, EditsFor(view.name(), options, grants));
   FillAnswer(std::move(edits), options, random, answer);
-  for (const frontend::Grant& each : grants) {
+  for (const Grant& each : grants) {
     if (!each.unit->healthy) unhealthy.push_back(each.unit->uuid);
   }
   return unhealthy;

@@ -36,7 +36,7 @@ Resource Mixed() {
                  .mig = true,
                  .device_nodes = {"/dev/nvidia2", "/dev/nvidia-caps/nvidia-cap39"}}},
       .devices = {{.id = "GPU-z"}, {.id = "GPU-a"}, {.id = "MIG-b"}, {.id = "MIG-a"}}};
-  for (frontend::Unit& unit : resource.units) {
+  for (Unit& unit : resource.units) {
     unit.cdi_name = "k8s.device-plugin.nvidia.com/gpu=" + unit.uuid;
   }
   return resource;
@@ -76,7 +76,7 @@ class AllocateTest : public ::testing::Test {
   }
 
   Resource resource_ = Mixed();
-  frontend::EditOptions& options_ = resource_.options;
+  EditOptions& options_ = resource_.options;
   std::mt19937_64 random_{1};
 };
 

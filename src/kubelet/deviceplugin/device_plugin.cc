@@ -10,9 +10,9 @@
 
 #include "base/ids.h"
 #include "base/log.h"
+#include "deviceplugin/container_edits.h"
 #include "deviceplugin/kubelet_client.h"
 #include "deviceplugin/pod_resources_socket.h"
-#include "frontend/container_edits.h"
 #include "instances/socket_name.h"
 #include "resources/build.h"
 
@@ -210,7 +210,7 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
   Resource out{.name = resource.name,
                .scores = scores_,
                .policy = in.settings.plugin.shared_devices_allocation_policy,
-               .options = frontend::OptionsOf(in, resource, names, access)};
+               .options = OptionsOf(in, resource, names, access)};
   out.pre_start = in.settings.health.pre_start_check;
   out.devices.reserve(resource.ids());
   for (const resources::Device& device : resource.devices) {
@@ -218,7 +218,7 @@ Resource DevicePlugin::Describe(const Inputs& in, const ledger::Ledger& ledger,
     const Reason& why = row.blocked_by;
     waits_for_pods_ =
         waits_for_pods_ || why == Reason::kHeldByPod || why == Reason::kOutdatedAllocation;
-    out.units.push_back(frontend::UnitOf(in, device, row, names, access));
+    out.units.push_back(UnitOf(in, device, row, names, access));
     for (int n = 0; n < device.ids(); ++n) {
       if (out.pre_start && !row.no_start.empty()) {
         out.refused_starts[device.Id(n)] = fmt::format(

@@ -6,10 +6,10 @@
 namespace ndp::deviceplugin {
 namespace {
 
-resources::DevicePool PoolOf(const std::vector<frontend::Unit>& units) {
+resources::DevicePool PoolOf(const std::vector<Unit>& units) {
   std::vector<resources::PoolDevice> devices;
   devices.reserve(units.size());
-  for (const frontend::Unit& unit : units) {
+  for (const Unit& unit : units) {
     devices.push_back({.uuid = unit.uuid,
                        .gpu = unit.gpu,
                        .replicas = unit.replicas,

@@ -11,7 +11,7 @@
 
 #include "base/reasons.h"
 #include "config/settings.h"
-#include "frontend/container_edits.h"
+#include "deviceplugin/container_edits.h"
 #include "resources/device_pool.h"
 #include "resources/pair_scores.h"
 
@@ -28,12 +28,12 @@ struct ListedDevice {
 };
 
 struct Resource {
-  std::string name;                   // "nvidia.com/gpu"
-  std::vector<frontend::Unit> units;  // by index: the order of every answer
+  std::string name;         // "nvidia.com/gpu"
+  std::vector<Unit> units;  // by index: the order of every answer
   std::vector<ListedDevice> devices;
   std::shared_ptr<const resources::PairScores> scores;  // null: all pairs are equal
   config::AllocationPolicy policy = config::AllocationPolicy::kDistributed;
-  frontend::EditOptions options;
+  EditOptions options;
   // Whether the kubelet calls PreStartContainer. Then no container starts while we are away.
   bool pre_start = false;
   std::map<std::string, std::string> refused_starts;  // by id: why that call fails

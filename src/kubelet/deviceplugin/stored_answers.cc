@@ -13,9 +13,9 @@
 #include "cdi/device_nodes.h"
 #include "cdi/discovery.h"
 #include "device_plugin.pb.h"
+#include "deviceplugin/container_edits.h"
 #include "doc/json.h"
 #include "driver/injection.h"
-#include "frontend/container_edits.h"
 #include "ledger/ledger.h"
 
 namespace ndp::deviceplugin {
@@ -133,7 +133,7 @@ class AnswerCheck {
     for (const auto& node : answer.devices()) out.AddDevice(node.container_path());
     for (const auto& mount : answer.mounts()) {
       const std::string& path = mount.container_path();
-      if (ParentPath(path) == frontend::kDeviceMounts) out.AddDevice(BaseName(path));
+      if (ParentPath(path) == kDeviceMounts) out.AddDevice(BaseName(path));
       out.AddFile(path);
     }
     for (const std::string_view name : CdiNamesOf(answer)) ResolveCdi(name, out);

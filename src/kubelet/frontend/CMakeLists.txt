@@ -1,4 +1,3 @@
 ndp_library(NAME frontend
-  SRCS container_edits.cc
-  HDRS container_edits.h front_end.h
+  HDRS front_end.h
   DEPS base report config inventory resources cdi ledger)

@@ -20,7 +20,7 @@
 #include "resources/inputs.h"
 #include "resources/resources.h"
 
-namespace ndp::frontend {
+namespace ndp::deviceplugin {
 
 // Strategy volume-mounts: NVIDIA's runtime reads the names of the files that are mounted here.
 inline constexpr std::string_view kDeviceMounts = "/var/run/nvidia-container-devices";
@@ -108,4 +108,4 @@ struct ContainerEdits {
 Result<ContainerEdits> EditsFor(const std::string& resource, const EditOptions& options,
                                 std::span<const Grant> grants);
 
-}  // namespace ndp::frontend
+}  // namespace ndp::deviceplugin

@@ -1,4 +1,4 @@
-#include "frontend/container_edits.h"
+#include "deviceplugin/container_edits.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -8,11 +8,10 @@
 
 #include "ledger/device_conditions.h"
 
-namespace ndp::frontend {
+namespace ndp::deviceplugin {
 namespace {
 
 using config::DeviceListStrategy;
-using Grants = std::span<const Grant>;
 
 // Nodes that every container with a GPU needs; those that exist.
 std::vector<std::string> ControlNodes(const inventory::MachineState& machine) {
@@ -32,7 +31,8 @@ void AddDeviceNode(const EditOptions& options, const std::string& path, Containe
   edits.device_nodes.push_back({path, options.dev_root == "/" ? path : options.dev_root + path});
 }
 
-Status AddCdiNames(const EditOptions& options, Grants grants, ContainerEdits& edits) {
+Status AddCdiNames(const EditOptions& options, std::span<const Grant> grants,
+                   ContainerEdits& edits) {
   for (const auto& [unit, shares] : grants) {
     const std::vector<std::string>& limited = unit->limited_cdi_names;
     if (!limited.empty() && shares > limited.size()) {
@@ -50,7 +50,7 @@ Status AddCdiNames(const EditOptions& options, Grants grants, ContainerEdits& ed
   return {};
 }
 
-void AddMps(const std::string& resource, const EditOptions& options, Grants grants,
+void AddMps(const std::string& resource, const EditOptions& options, std::span<const Grant> grants,
             ContainerEdits& edits) {
   std::optional<resources::MpsShare> share;
   std::size_t shares = 0;
@@ -74,7 +74,8 @@ void AddMps(const std::string& resource, const EditOptions& options, Grants gran
 }
 
 // By the one strategy besides CDI that counts: driver-mounts, volume-mounts or envvar.
-void AddVisibleDevices(const EditOptions& options, Grants grants, ContainerEdits& edits) {
+void AddVisibleDevices(const EditOptions& options, std::span<const Grant> grants,
+                       ContainerEdits& edits) {
   std::string& visible = edits.env["NVIDIA_VISIBLE_DEVICES"];
   if (options.driver_mounts != nullptr) {
     // If the node has NVIDIA's runtime too, it would add all GPUs.
@@ -210,4 +211,4 @@ Result<ContainerEdits> EditsFor(const std::string& resource, const EditOptions& 
   return edits;
 }
 
-}  // namespace ndp::frontend
+}  // namespace ndp::deviceplugin
