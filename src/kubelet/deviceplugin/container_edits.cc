@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "cdi/driver_mounts.h"
 #include "ledger/device_conditions.h"
 
 namespace ndp::deviceplugin {
@@ -80,8 +81,7 @@ void AddVisibleDevices(const EditOptions& options, std::span<const Grant> grants
   if (options.driver_mounts != nullptr) {
     // If the node has NVIDIA's runtime too, it would add all GPUs.
     visible = "void";
-    // Triton (torch.compile) looks in the loader's cache, which only a hook could update.
-    edits.env["TRITON_LIBCUDA_PATH"] = "/usr/lib64";
+    edits.env[cdi::kTritonVariable] = cdi::kTritonDirectory;
     for (const cdi::Mount& mount : *options.driver_mounts) {
       edits.mounts.push_back({mount.container_path, mount.host_path, /*read_only=*/true});
     }

@@ -6,7 +6,6 @@
 #include <utility>
 
 #include "base/text.h"
-#include "cdi/cuda_links.h"
 #include "cdi/discovery.h"
 #include "cdi/driver_mounts.h"
 #include "cdi/memory_limits.h"
@@ -68,6 +67,9 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
   basis.by_mounts = settings.plugin.uses(config::DeviceListStrategy::kDriverMounts) || !program;
   cdi::DisableUnknownHooks(program, basis.options);
   basis.extras = cdi::DiscoverExtraClasses({basis.options, driver, host});
+  if (basis.by_mounts && !in.resources.resources.empty()) {
+    basis.links = cdi::ProvideCudaLinks(settings);
+  }
   if (basis != basis_ || !error_.empty()) {
     basis_ = std::move(basis);
     const Status built = Build(settings);
@@ -76,7 +78,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
     for (auto& [uid, devices] : written_) devices.clear();
   }
 
-  std::vector<Condition> conditions;
+  std::vector<Condition> conditions = warnings_;
   replica_limits_ = cdi::PlanMemoryLimits(settings, *in.machine, in.resources, program, conditions,
                                           config::Api::kDra);
   // Whatever the setting says now: shares keep their limits when it is turned off.
@@ -102,6 +104,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
 Status ClaimSpecs::Build(const config::Settings& settings) {
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   const os::HostFs host(settings.common.host_root);
+  warnings_.clear();
   cdi::CdiOptions options = basis_.options;
   if (basis_.by_mounts) options.disabled_hooks.emplace("all");
   cdi::Built built = cdi::Build(options, *basis_.machine, driver, host);
@@ -124,13 +127,12 @@ Status ClaimSpecs::Build(const config::Settings& settings) {
   if (basis_.by_mounts && !entries_.empty()) {
     // As the strategy driver-mounts does. A mount of /dev/null is a word for NVIDIA's runtime.
     std::erase_if(common.mounts, [](const auto& mount) { return mount.host_path != "/dev/null"; });
-    NDP_TRY(auto mounts,
-            cdi::DiscoverMounts({options, driver, host}, *basis_.machine, basis_.extras));
-    if (!basis_.options.disabled_hooks.contains("update-ldcache") &&
-        cdi::WriteCudaLinks(settings).ok()) {
-      mounts.push_back(cdi::CudaLinksMount(settings));
-    }
-    common.Append({.env = {"TRITON_LIBCUDA_PATH=/usr/lib64"}, .mounts = std::move(mounts)});
+    NDP_TRY(cdi::DriverMounts files,
+            cdi::BuildDriverMounts({options, driver, host}, *basis_.machine, basis_.extras,
+                                   basis_.links));
+    warnings_ = std::move(files.warnings);
+    common.Append({.env = {fmt::format("{}={}", cdi::kTritonVariable, cdi::kTritonDirectory)},
+                   .mounts = std::move(files.mounts)});
   }
   writer_ = cdi::SpecWriter(std::string(kClaimKind), std::move(common));
   return {};

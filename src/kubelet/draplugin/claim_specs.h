@@ -16,6 +16,7 @@
 #include "base/result.h"
 #include "cdi/build.h"
 #include "cdi/devices.h"
+#include "cdi/driver_mounts.h"
 #include "cdi/hook_program.h"
 #include "dra/devices.h"
 #include "dra/state.h"
@@ -50,6 +51,7 @@ class ClaimSpecs {
     cdi::CdiOptions options;
     cdi::ExtraClasses extras;
     bool by_mounts = false;
+    cdi::CudaLinks links;
     std::string directory;
     bool operator==(const Basis&) const = default;
   };
@@ -65,6 +67,7 @@ class ClaimSpecs {
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::map<std::string, std::string, std::less<>> troubles_;
   std::string error_;  // why no device has a CDI entry
+  std::vector<Condition> warnings_;
   bool enforces_memory_ = false;
   cdi::MemoryLimits replica_limits_;
   struct Entry {

@@ -9,7 +9,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "cdi/cuda_links.h"
 #include "cdi/device_nodes.h"
 #include "cdi/driver_mounts.h"
 #include "config/enum_names.h"
@@ -110,32 +109,20 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, const os::HostF
   Basis basis{.machine = in.machine, .options = OptionsFrom(in.settings)};
   const Discovery discovery(basis.options, driver, host);
   basis.extras = DiscoverExtraClasses(discovery);
-  // The links do the job of this hook. Docker would refuse a pod with a volume at their path.
-  const bool wants_links = !basis.options.disabled_hooks.contains("update-ldcache") &&
-                           !driver.Exists("/run/cri-dockerd.sock");
-  const Status links = wants_links ? WriteCudaLinks(in.settings) : Status();
-  basis.has_links = wants_links && links.ok();
-  if (!links.ok() && links.error().code() != Code::kNotFound)
-    basis.links_error = links.error().message();
+  basis.links = ProvideCudaLinks(in.settings);
   const bool found_before = access_.mounts != nullptr && !access_.mounts->empty();
   if (basis == basis_ && found_before) return;
 
-  auto found = DiscoverMounts(discovery, *in.machine, basis.extras);
+  auto found = BuildDriverMounts(discovery, *in.machine, basis.extras, basis.links);
   conditions_ = OptionalProblems(basis.extras, discovery.warnings());
-  if (!basis.links_error.empty()) {
-    conditions_.push_back(
-        {.reason = Reason::kCudaLinksNotWritten,
-         .message = "images built on nvidia/cuda may not find the driver: " + basis.links_error,
-         .next_step = "make the directory writable, and check the disk"});
-  }
   access_.device_nodes.clear();
   std::vector<Mount> mounts;
   if (!found.ok()) {
     conditions_.push_back(
         {.reason = Reason::kNoDriverMounts, .message = found.error().message(), .blocks = true});
   } else {
-    mounts = *std::move(found);
-    if (basis.has_links) mounts.push_back(CudaLinksMount(in.settings));
+    mounts = std::move(found->mounts);
+    conditions_.insert(conditions_.end(), found->warnings.begin(), found->warnings.end());
     for (const auto& [device_class, edits] : basis.extras) {
       for (const DeviceNode& node : edits.device_nodes) access_.device_nodes.push_back(node.path);
     }

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "cdi/devices.h"
+#include "cdi/driver_mounts.h"
 #include "cdi/options.h"
 #include "cdi/spec.h"
 #include "resources/inputs.h"
@@ -42,8 +43,7 @@ class DriverAccessFinder {
     std::shared_ptr<const inventory::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
-    bool has_links = false;
-    std::string links_error;
+    CudaLinks links;
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "cdi/cuda_links.h"
 #include "cdi/driver_files.h"
 
 namespace ndp::cdi {
@@ -51,9 +52,20 @@ void AddLibrary(const Discovery& discovery, const DriverLibraries& driver, const
 
 }  // namespace
 
-Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
-                                          const inventory::MachineState& machine,
-                                          const ExtraClasses& extras) {
+CudaLinks ProvideCudaLinks(const config::Settings& settings) {
+  // The links do the job of this hook. Docker would refuse a pod with a volume at their path.
+  if (settings.cdi.disabled_hooks.contains("update-ldcache") ||
+      os::HostFs(settings.common.driver_root_ctr_path).Exists("/run/cri-dockerd.sock")) {
+    return {};
+  }
+  const Status written = WriteCudaLinks(settings);
+  if (written.ok()) return {.mount = CudaLinksMount(settings)};
+  return {.error = written.error().code() == Code::kNotFound ? "" : written.error().message()};
+}
+
+Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
+                                       const inventory::MachineState& machine,
+                                       const ExtraClasses& extras, const CudaLinks& links) {
   if (machine.platform != inventory::Platform::kNvml) {
     return Error(Code::kUnsupported,
                  fmt::format("--device-list-strategy=driver-mounts does not work on platform {}: "
@@ -85,7 +97,15 @@ Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
   for (const auto& [device_class, edits] : extras) {
     for (const Mount& mount : edits.mounts) AddOnce(mount, mounts);
   }
-  return mounts;
+  if (links.mount) mounts.push_back(*links.mount);
+  DriverMounts built{.mounts = std::move(mounts)};
+  if (!links.error.empty()) {
+    built.warnings.push_back(
+        {.reason = Reason::kCudaLinksNotWritten,
+         .message = "images built on nvidia/cuda may not find the driver: " + links.error,
+         .next_step = "make the directory writable, and check the disk"});
+  }
+  return built;
 }
 
 }  // namespace ndp::cdi

@@ -1,17 +1,38 @@
-// The driver as plain mounts, for the strategy driver-mounts. One thread.
+// The driver as plain mounts, for both APIs: the strategy driver-mounts. One thread.
 #pragma once
 
+#include <optional>
+#include <string>
 #include <vector>
 
+#include "base/conditions.h"
 #include "cdi/devices.h"
 #include "cdi/discovery.h"
 
 namespace ndp::cdi {
 
+// Goes with the mounts. Triton (torch.compile) looks in the loader's cache, which only a hook could
+// update.
+inline constexpr char kTritonVariable[] = "TRITON_LIBCUDA_PATH";
+inline constexpr char kTritonDirectory[] = "/usr/lib64";
+
+// See cuda_links.h.
+struct CudaLinks {
+  std::optional<Mount> mount;  // not set if containers get no links
+  std::string error;           // why they could not be written
+  bool operator==(const CudaLinks&) const = default;
+};
+// Writes the links, if containers on this node should get them.
+CudaLinks ProvideCudaLinks(const config::Settings& settings);
+
+struct DriverMounts {
+  std::vector<Mount> mounts;
+  std::vector<Condition> warnings;
+};
 // What a CDI device contains besides the GPU's own nodes, without hooks: each library is mounted
 // under every name that programs use to open it.
-Result<std::vector<Mount>> DiscoverMounts(const Discovery& discovery,
-                                          const inventory::MachineState& machine,
-                                          const ExtraClasses& extras);
+Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
+                                       const inventory::MachineState& machine,
+                                       const ExtraClasses& extras, const CudaLinks& links);
 
 }  // namespace ndp::cdi
