@@ -11,6 +11,7 @@
 #include "kube/api_task.h"
 #include "os/file.h"
 #include "os/host_fs.h"
+#include "report/dra_rules.h"
 
 namespace ndp::agent {
 namespace {
@@ -40,26 +41,10 @@ report::DraAnswer AnswerOf(const report::DraQuestion& question, const doc::Value
   if (!status.At("allocation").is_map()) return Refusal(question, "the claim is not allocated");
   const doc::Value& devices = status.At("allocation").At("devices");
 
-  report::DraAnswer answer{.request = question.request, .uid = question.uid};
-  for (const doc::Value& item : devices.At("results").items()) {
-    if (item.TextAt("driver") != report::kDraDriver) continue;
-    report::DraResult result{.request = item.TextAt("request"),
-                             .pool = item.TextAt("pool"),
-                             .device = item.TextAt("device"),
-                             .admin_access = item.At("adminAccess").AsBool() == true,
-                             .share_id = item.TextAt("shareID")};
-    for (const doc::Value::Entry& capacity : item.At("consumedCapacity").entries())
-      result.consumed_capacity[capacity.key] = capacity.value.Text();
-    answer.results.push_back(std::move(result));
-  }
-  for (const doc::Value& item : devices.At("config").items()) {
-    if (item.At("opaque").TextAt("driver") != report::kDraDriver) continue;
-    report::DraConfig config{.source = item.TextAt("source"),
-                             .parameters = item.At("opaque").At("parameters")};
-    for (const doc::Value& name : item.At("requests").items())
-      config.requests.push_back(name.Text());
-    answer.configs.push_back(std::move(config));
-  }
+  report::DraAnswer answer{.request = question.request,
+                           .uid = question.uid,
+                           .results = report::ReadResults(devices.At("results")),
+                           .configs = report::ReadConfigs(devices.At("config"))};
   for (const doc::Value& user : status.At("reservedFor").items()) {
     if (user.TextAt("resource") == "pods" && user.TextAt("apiGroup").empty())
       answer.pods.push_back({.name = user.TextAt("name"), .uid = user.TextAt("uid")});

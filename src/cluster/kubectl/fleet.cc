@@ -10,6 +10,7 @@
 #include <tuple>
 
 #include "base/one_line.h"
+#include "base/quantity.h"
 #include "base/text.h"
 #include "kube/object.h"
 #include "kubectl/move/move_step.h"
@@ -40,10 +41,8 @@ constexpr std::string_view kGpuResources[] = {"gpu",   "gpu.*", "gpu-*", "gpu_*"
 
 // "8", or "2k".
 std::int64_t Quantity(std::string_view text) {
-  const bool thousands = text.ends_with('k');
-  if (thousands) text.remove_suffix(1);
-  constexpr std::int64_t kMost = 1'000'000'000;  // so that sums cannot overflow
-  return std::clamp<std::int64_t>(ParseSigned(text).value_or(0), 0, kMost) * (thousands ? 1000 : 1);
+  constexpr std::uint64_t kMost = 1'000'000'000;  // so that sums cannot overflow
+  return static_cast<std::int64_t>(std::min(ParseQuantity(text).value_or(0), kMost));
 }
 
 DeviceCounts Devices(const doc::Value& quantities) {

@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "config/enum_names.h"
 #include "dra/devices.h"
+#include "report/dra_rules.h"
 
 namespace ndp::dra {
 namespace {
@@ -22,14 +23,6 @@ Condition Lacks(const std::string& what, std::string next_step,
                 Reason::Id reason = Reason::kDraUnavailable) {
   return {
       .reason = reason, .message = std::string(kKeeps) + what, .next_step = std::move(next_step)};
-}
-
-// Earlier kubelets need two sockets.
-bool KubeletServesClaims(std::string_view version) {
-  for (const std::string_view early : {"v1.34.0", "v1.34.1"}) {
-    if (version.substr(0, version.find_first_of("-+")) == early) return false;
-  }
-  return report::IsKubernetesAtLeast(version, 34);
 }
 
 std::optional<bool> EnableCdiIn(std::string_view toml) {
@@ -93,7 +86,7 @@ std::vector<Condition> FindLacksOfCluster(const config::Settings& settings,
                           "use Kubernetes 1.34 or later, and install the chart with dra.enabled"));
     if (cluster.kubelet_version.empty()) return lacks;  // the agent has not read the rest
   }
-  if (!KubeletServesClaims(cluster.kubelet_version)) {
+  if (!report::KubeletServesClaims(cluster.kubelet_version)) {
     lacks.push_back(Lacks(fmt::format("the kubelet is {}, and DRA needs 1.34.2 or later",
                                       OneLine(cluster.kubelet_version)),
                           "upgrade the kubelet"));
@@ -228,7 +221,7 @@ report::ApiChange DescribeDra(const config::Settings& settings, const ApiFacts& 
 }
 
 bool ServesPlainPods(const report::DraCluster& cluster) {
-  return report::IsKubernetesAtLeast(cluster.kubelet_version, 36);
+  return report::ServesPlainPods(cluster.kubelet_version);
 }
 
 }  // namespace ndp::dra

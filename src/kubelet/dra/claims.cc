@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <initializer_list>
 #include <ranges>
 #include <string_view>
 #include <utility>
@@ -11,6 +10,7 @@
 #include "base/ids.h"
 #include "base/one_line.h"
 #include "base/text.h"
+#include "report/dra_rules.h"
 
 namespace ndp::dra {
 namespace {
@@ -22,78 +22,12 @@ constexpr std::size_t kMaxResults = 32;
 constexpr std::size_t kMaxConfigs = 64;
 constexpr std::size_t kMaxPods = 256;
 
-constexpr std::string_view kConfigVersion = "resource.nvidia.com/v1beta1";
-constexpr std::string_view kGpuConfig = "GpuConfig";
-constexpr std::string_view kMigConfig = "MigDeviceConfig";
 // Kubernetes never allocates the claim of a bound pod again.
 constexpr std::string_view kDeleteThePod = "delete the pod, so that it gets another device";
 
 Error Invalid(std::string why) { return {Code::kInvalidArgument, std::move(why)}; }
 Error NotYet(std::string why) { return {Code::kUnavailable, std::move(why)}; }
 std::string Quoted(std::string_view text) { return fmt::format("\"{}\"", OneLine(text)); }
-
-// "a" for the subrequest "a/b".
-std::string MainRequest(const std::string& request) { return request.substr(0, request.find('/')); }
-
-Status CheckKeys(const doc::Value& map, std::string_view where,
-                 std::initializer_list<std::string_view> known) {
-  if (!map.is_map() && !map.is_null()) return Invalid(fmt::format("{} is not a map", where));
-  for (const doc::Value::Entry& entry : map.entries()) {
-    if (std::ranges::count(known, entry.key) > 0) continue;
-    return Invalid(fmt::format("{}: the field {} is not supported", where, Quoted(entry.key)));
-  }
-  return {};
-}
-
-Status CheckKind(const doc::Value& parameters) {
-  const std::string kind = parameters.TextAt("kind");
-  const std::string version = parameters.TextAt("apiVersion");
-  if (version != kConfigVersion || (kind != kGpuConfig && kind != kMigConfig)) {
-    return Invalid(
-        fmt::format("the configuration {} of {} is not supported; expected {} or {} of {}",
-                    Quoted(kind), Quoted(version), kGpuConfig, kMigConfig, kConfigVersion));
-  }
-  return CheckKeys(parameters, kind, {"apiVersion", "kind", "sharing"});
-}
-
-// The processes of one claim take turns on its GPU anyway, so that much needs no change of the GPU.
-Status CheckSharing(const doc::Value& parameters) {
-  const doc::Value& sharing = parameters.At("sharing");
-  if (sharing.is_null()) return {};
-  const std::string where = parameters.TextAt("kind") + ".sharing";
-  if (const std::string strategy = sharing.TextAt("strategy"); strategy != "TimeSlicing") {
-    return Invalid(fmt::format("{}: the strategy {} is not supported; expected TimeSlicing", where,
-                               Quoted(strategy)));
-  }
-  NDP_TRY(CheckKeys(sharing, where, {"strategy", "timeSlicingConfig"}));
-  const doc::Value& slicing = sharing.At("timeSlicingConfig");
-  NDP_TRY(CheckKeys(slicing, where + ".timeSlicingConfig", {"interval"}));
-  const doc::Value& interval = slicing.At("interval");
-  if (interval.is_null() || interval.Text() == "Default") return {};
-  return Invalid(
-      fmt::format("{}.timeSlicingConfig: the interval {} is not supported; expected Default", where,
-                  Quoted(interval.Text())));
-}
-
-// One of the claim wins over one of the class, and a later one over an earlier one.
-Status CheckConfigOf(const report::DraResult& result,
-                     const std::vector<report::DraConfig>& configs) {
-  const std::string_view fitting = result.device.contains("-mig-") ? kMigConfig : kGpuConfig;
-  const report::DraConfig* chosen = nullptr;
-  for (const report::DraConfig& config : configs) {
-    const bool named = std::ranges::any_of(config.requests, [&](const std::string& request) {
-      return request == result.request || request == MainRequest(result.request);
-    });
-    if (!named && !config.requests.empty()) continue;
-    NDP_TRY(CheckKind(config.parameters));
-    if (const std::string kind = config.parameters.TextAt("kind"); kind != fitting) {
-      if (named) return Invalid(fmt::format("{} does not fit {}", kind, result.device));
-    } else if (chosen == nullptr || config.source == "FromClaim" || chosen->source != "FromClaim") {
-      chosen = &config;
-    }
-  }
-  return chosen == nullptr ? Status() : CheckSharing(chosen->parameters);
-}
 
 Status CheckResult(const report::DraResult& result, const std::string& pool,
                    bool allows_admin_access) {
@@ -104,7 +38,7 @@ Status CheckResult(const report::DraResult& result, const std::string& pool,
   if (!IsDnsLabel(result.device)) {
     return Invalid(Quoted(result.device) + " is not the name of a device");
   }
-  if (!IsDnsLabel(MainRequest(result.request))) {
+  if (!IsDnsLabel(report::MainRequest(result.request))) {
     return Invalid(Quoted(result.request) + " is not the name of a request");
   }
   if (result.admin_access && !allows_admin_access) {
@@ -250,9 +184,9 @@ Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answe
   claim.pool = pool;
   for (const report::DraResult& result : answer.results) {
     NDP_TRY(CheckResult(result, pool, allows_admin_access));
-    NDP_TRY(CheckConfigOf(result, answer.configs));
+    NDP_TRY(report::CheckConfigOf(result, answer.configs));
     NDP_TRY(const std::uint64_t memory_mib, MemoryOfShare(result));
-    const ClaimDevice device{.request = MainRequest(result.request),
+    const ClaimDevice device{.request = report::MainRequest(result.request),
                              .name = result.device,
                              .admin_access = result.admin_access,
                              .memory_mib = memory_mib,

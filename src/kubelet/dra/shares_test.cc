@@ -159,13 +159,13 @@ TEST_F(SharesTest, TheSumNeverExceedsTheGpu) {
 }
 
 TEST_F(SharesTest, AnAmountIsAPositiveQuantity) {
-  for (const char* good : {"2Mi", "2048Ki", "2097152", "2M", "2000k", "2e6", "1048577"}) {
+  for (const char* good :
+       {"2Mi", "2048Ki", "2097152", "2M", "2000k", "2e6", "1048577", "1.5Mi", "+2Mi"}) {
     EXPECT_EQ(Add("a", {std::string("gpu-0 ") + good}), "ok");
     EXPECT_EQ(state_.claims.at(0).MemoryOf("gpu-0"), 2U) << good;
   }
-  for (const char* bad :
-       {"", "0", "0Gi", "-1Gi", "+1Gi", "Gi", "1.5Gi", "1m", "1ki", "1Gib", "1e", "1e-3",
-        "1e99999999999", "16Ei", "17179869184Gi", "18446744073709551617"}) {
+  for (const char* bad : {"", "0", "0Gi", "-1Gi", "Gi", "1ki", "1Gib", "1e", "1e99999999999",
+                          "16Ei", "17179869184Gi", "18446744073709551617"}) {
     EXPECT_THAT(Add("b", {std::string("gpu-1 ") + bad}), testing::HasSubstr("expected e.g. 10Gi"))
         << bad;
   }

@@ -86,8 +86,6 @@ Result<State> StateFromJson(const doc::Value& json) {
   return Error(Code::kInvalidArgument, fmt::format("'{}' has a wrong value", wrong));
 }
 
-bool IsUid(std::string_view text) { return IsDnsLabel(ToLower(text)); }
-
 bool IsDnsLabel(std::string_view text) {
   return text.size() <= 63 && !text.contains('.') && IsDns1123Subdomain(text);
 }

@@ -11,6 +11,7 @@
 #include "base/result.h"
 #include "doc/value.h"
 #include "report/dra_files.h"
+#include "report/dra_rules.h"
 
 namespace ndp::dra {
 
@@ -73,7 +74,7 @@ doc::Value ToJson(const State& state);
 Result<State> StateFromJson(const doc::Value& json);
 
 // Whether it can be a part of the name of a file or a CDI device.
-bool IsUid(std::string_view text);
+using report::IsUid;
 bool IsDnsLabel(std::string_view text);
 
 }  // namespace ndp::dra

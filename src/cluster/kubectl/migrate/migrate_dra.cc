@@ -15,6 +15,7 @@
 #include "kubectl/migrate/migrate_commands.h"
 #include "kubectl/print.h"
 #include "report/dra_files.h"
+#include "report/dra_rules.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -39,25 +40,17 @@ constexpr DriverFeature kDriverFeatures[] = {
 
 // What ndp refuses in a list of configurations; empty if nothing.
 std::string RefusedConfig(const doc::Value& configs) {
-  for (const doc::Value& config : configs.items()) {
-    if (config.At("opaque").TextAt("driver") != report::kDraDriver) continue;
-    const doc::Value& parameters = config.At("opaque").At("parameters");
-    const doc::Value& sharing = parameters.At("sharing");
-    const std::string interval = sharing.At("timeSlicingConfig").TextAt("interval");
-    if (parameters.TextAt("kind") == "VfioDeviceConfig") return "vfio";
-    if (sharing.TextAt("strategy") == "MPS") return "MPS";
-    if (!interval.empty() && interval != "Default") return "time slice " + interval;
+  for (const report::DraConfig& config : report::ReadConfigs(configs)) {
+    if (std::string feature = report::RefusedFeature(config); !feature.empty()) return feature;
   }
   return "";
 }
 
-bool IsShare(const doc::Value& result) { return !result.TextAt("shareID").empty(); }
+bool IsShare(const report::DraResult& result) { return !result.share_id.empty(); }
 
 // A share that ndp would not give: it could not prepare the claim again after a reboot.
-bool IsRefusedShare(const doc::Value& result) {
-  const doc::Value& capacity = result.At("consumedCapacity");
-  return IsShare(result) && (result.TextAt("device").contains("-mig-") ||
-                             capacity.entries().size() != 1 || capacity.TextAt("memory") == "0");
+bool IsRefusedShare(const report::DraResult& result) {
+  return IsShare(result) && !report::ConsumedMemory(result).ok();
 }
 
 std::string PathOfObject(const doc::Value& object) {
@@ -186,10 +179,9 @@ class TakeoverPlanner : StepCommands {
     std::vector<std::string> too_old, only_claims, both;
     for (const doc::Value* node : nodes_) {
       const std::string version = node->At("status").At("nodeInfo").TextAt("kubeletVersion");
-      const std::string plain = version.substr(0, version.find_first_of("-+"));
-      if (!report::IsKubernetesAtLeast(version, 34) || plain == "v1.34.0" || plain == "v1.34.1") {
+      if (!report::KubeletServesClaims(version)) {
         too_old.push_back(PathOfObject(*node));
-      } else if (!report::IsKubernetesAtLeast(version, 36)) {
+      } else if (!report::ServesPlainPods(version)) {
         only_claims.push_back(PathOfObject(*node));
       }
       if (NodeGpus(*node).allocatable() > 0) both.push_back(PathOfObject(*node));
@@ -212,17 +204,14 @@ class TakeoverPlanner : StepCommands {
     std::vector<std::string> refused, admins, shares, kept_shares, later;
     for (const doc::Value& claim : objects_.claims) {
       const doc::Value& devices = claim.At("status").At("allocation").At("devices");
-      const auto any = [&devices](bool (*has)(const doc::Value&)) {
-        return std::ranges::any_of(devices.At("results").items(), [has](const doc::Value& result) {
-          return result.TextAt("driver") == report::kDraDriver && has(result);
-        });
-      };
+      const std::vector<report::DraResult> results = report::ReadResults(devices.At("results"));
       if (const std::string what = RefusedConfig(devices.At("config")); !what.empty())
         refused.push_back(fmt::format("{} ({})", PathOfObject(claim), what));
-      if (any([](const doc::Value& result) { return result.TextAt("adminAccess") == "true"; }))
+      if (std::ranges::any_of(results, &report::DraResult::admin_access))
         admins.push_back(PathOfObject(claim));
-      if (any(IsShare)) {
-        const bool is_kept = SharesMode() == "memory" && !any(IsRefusedShare);
+      if (std::ranges::any_of(results, IsShare)) {
+        const bool is_kept =
+            SharesMode() == "memory" && std::ranges::none_of(results, IsRefusedShare);
         (is_kept ? kept_shares : shares).push_back(PathOfObject(claim));
       }
     }

@@ -9,6 +9,7 @@
 #include "kubectl/fleet.h"
 #include "kubectl/print.h"
 #include "report/dra_files.h"
+#include "report/dra_rules.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -81,7 +82,7 @@ void CheckClasses(const std::vector<std::string>& resources, const std::vector<d
 
 void CheckVersion(std::string_view part, const std::string& version,
                   std::vector<std::string>& obstacles) {
-  if (report::IsKubernetesAtLeast(version, 36)) return;
+  if (report::ServesPlainPods(version)) return;
   obstacles.push_back(
       fmt::format("the {} is {}, and pods that ask for nvidia.com/gpu need 1.36 with DRA. Next "
                   "step: upgrade it",
