@@ -13,10 +13,11 @@ namespace {
 
 constexpr std::string_view kModule = "/sys/module/nvidia";
 
-// The directory has a new inode if the module was loaded again.
+// The directory has a new inode if the module was loaded again. Its device number says nothing:
+// each network namespace, and so each pod, has a sysfs with a number of its own.
 std::string ModuleIdentity(const os::HostFs& host) {
   const auto identity = os::Identify(host.Path(kModule));
-  return identity.ok() ? fmt::format("{}:{}", identity->device, identity->inode) : std::string();
+  return identity.ok() ? std::to_string(identity->inode) : std::string();
 }
 
 }  // namespace

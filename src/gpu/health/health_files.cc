@@ -2,6 +2,7 @@
 
 #include <chrono>
 #include <filesystem>
+#include <string_view>
 #include <utility>
 
 namespace ndp::health {
@@ -15,6 +16,13 @@ store::File HealthFile(store::Id id, const store::Place& place, const config::He
   std::filesystem::path path = place.boot_id.empty() ? "" : settings.state_file;
   if (!path.empty() && id != store::Id::kHealth) path.replace_filename(store::RowOf(id).name);
   return {id, place, std::move(path)};
+}
+
+// Of "DEVICE:INODE".
+std::string InodeOf(const std::string& module) { return module.substr(module.find(':') + 1); }
+
+doc::Value ModuleToDoc(const std::string& inode, const store::Place& place) {
+  return doc::MapOf({{"boot", place.boot_id}, {"inode", inode}});
 }
 
 // Only a damaged file is replaced. Otherwise its content is still there, and a new fence would
@@ -37,30 +45,64 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
                          const config::Health& settings, Fences& fences,
                          std::function<HealthMemory()> current)
     : loop_(context.loop),
+      directories_(context.directories),
       place_(place),
       settings_(settings),
       fences_(fences),
       current_(std::move(current)),
       state_(context, HealthFile(store::Id::kHealth, place, settings)),
-      degraded_(context, HealthFile(store::Id::kDegraded, place, settings)) {
+      degraded_(context, HealthFile(store::Id::kDegraded, place, settings)),
+      module_(context, HealthFile(store::Id::kModule, place, settings)) {
   const Result<doc::Value> stored = state_.file().Read();
   if (!stored.ok()) lost_ = stored.error();
   SavedState state = OfBoot(FromDoc(stored.value_or({})), place.boot_id);
   fences_.Add(state.fences);
   fences_.set_pins(state.pins);
   saved_pins_ = std::move(state.pins);
-  saved_.module = std::move(state.module);
+  // After an earlier release has run, .ndp-module may be older than the faults.
+  saved_.module = state.module.empty() ? module_.Load().TextAt("inode") : InodeOf(state.module);
   if (settings.recovery.enabled) saved_.gpus = std::move(state.gpus);
   saved_.degraded = DegradedFromDoc(degraded_.Load());
+  WatchEarlierReleases();
+}
+
+void HealthFiles::WatchEarlierReleases() {
+  watch_.reset();
+  const std::filesystem::path& file = state_.file().path();
+  if (file.empty()) return;
+  const auto look_soon = [this] { move_module_ = loop_.After({}, [this] { MoveModule(); }); };
+  watch_ = directories_.Watch(file.parent_path(), [look_soon, ours = file.filename().string()](
+                                                      os::DirectoryChange, std::string_view name) {
+    if (name.empty() || name == ours) look_soon();
+  });
+  look_soon();
+}
+
+void HealthFiles::MoveModule() {
+  if (module_.pending() || state_.pending()) return;
+  const doc::Value stored = state_.file().Read().value_or({});
+  const std::string named = stored.TextAt("module");
+  if (named.empty() || !state_.file().IsOfThisBoot(stored)) return;
+  // Otherwise the other instance has seen a new module before us, and its name must stay.
+  if (InodeOf(named) == current_().module) state_.SaveMerged(Merging());
+}
+
+std::string HealthFiles::SaveModule(const std::string& inode) {
+  if (inode.empty()) return "";
+  module_.Save(ModuleToDoc(inode, place_));
+  // A new fault must never be stored with an old module, or it would end at the next start.
+  return module_.pending() ? "0:" + inode : "";
 }
 
 void HealthFiles::Configure(const config::Health& settings) {
   const bool moved = settings.state_file != settings_.state_file;
   settings_ = settings;
   if (!moved) return;
+  module_.MoveTo(HealthFile(store::Id::kModule, place_, settings));
   state_.MoveTo(HealthFile(store::Id::kHealth, place_, settings));
   state_.SaveMerged(Merging());
   degraded_.MoveTo(HealthFile(store::Id::kDegraded, place_, settings));
+  WatchEarlierReleases();
 }
 
 HealthMemory HealthFiles::Current() const {
@@ -74,7 +116,7 @@ doc::Value HealthFiles::Merged(const doc::Value& stored, const FencesByUuid& mor
   fences_.Add(others.fences);
   HealthMemory ours = Current();
   return ToDoc(Merge(others, {.boot_id = place_.boot_id,
-                              .module = std::move(ours.module),
+                              .module = SaveModule(ours.module),
                               .gpus = std::move(ours.gpus),
                               .fences = LaterFences(more, fences_.all()),
                               .pins = fences_.pins()}));
@@ -110,6 +152,7 @@ void HealthFiles::Save() {
   } else if (changed) {
     return;
   } else if (!saved_.gpus.empty() || !fences_.all().empty() || !saved_pins_.empty()) {
+    if (!now.module.empty()) module_.Keep(ModuleToDoc(now.module, place_));
     state_.KeepMerged(Merging());
   }
   if (changed || state_.pending()) {
@@ -150,6 +193,7 @@ std::vector<Condition> HealthFiles::conditions(std::optional<Condition> of_anoth
     trouble = store::NotSaved(state_.file().row(), store::kNoBootId);
   }
   if (!trouble) trouble = degraded_.trouble();
+  if (!trouble) trouble = module_.trouble();
   if (!trouble) trouble = std::move(of_another_file);
   if (trouble) conditions.push_back(*std::move(trouble));
   return conditions;

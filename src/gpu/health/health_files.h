@@ -1,5 +1,9 @@
 // Keeps the faults, the fences and the degraded GPUs over a restart, in health.stateFile and in
-// .ndp-degraded beside it. Loop thread only.
+// .ndp-degraded and .ndp-module beside it. Loop thread only.
+//
+// Releases up to 0.4 name the nvidia module in the state file, in a way that differs in each pod,
+// and take another name for a reset. They compare nothing if the name is empty. So we keep it
+// empty, and a pod of such a release that starts later, as in a rollback, keeps the faults.
 #pragma once
 
 #include <functional>
@@ -49,18 +53,25 @@ class HealthFiles {
   doc::Value Merged(const doc::Value& stored, const FencesByUuid& more = {});
   store::File::Change Merging();
   void Save();
+  // Returns the module's name for the state file, which is written next.
+  std::string SaveModule(const std::string& inode);
+  void WatchEarlierReleases();
+  // If an earlier release has named the module in the state file, moves it to .ndp-module.
+  void MoveModule();
 
   os::EventLoop& loop_;
+  os::DirectoryWatcher& directories_;
   const store::Place place_;
   config::Health settings_;
   Fences& fences_;
   const std::function<HealthMemory()> current_;
-  store::StoredFile state_, degraded_;
+  store::StoredFile state_, degraded_, module_;
   HealthMemory saved_;
   FencePins saved_pins_;
   std::optional<Error> lost_;           // why the state could not be read
   std::shared_ptr<const bool> posted_;  // the posted task runs only while this exists
-  os::EventLoop::Handle pause_;
+  std::unique_ptr<os::DirectoryWatch> watch_;
+  os::EventLoop::Handle pause_, move_module_;
 };
 
 }  // namespace ndp::health

@@ -10,7 +10,7 @@
 namespace ndp::health {
 
 struct HealthMemory {
-  std::string module;  // identifies the loaded nvidia module; a new one means a reset
+  std::string module;  // the inode of /sys/module/nvidia; a new one means a reset
   std::map<std::string, GpuRecord> gpus;  // by UUID
   SavedDegraded degraded;
 };

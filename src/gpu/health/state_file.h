@@ -13,7 +13,8 @@ namespace ndp::health {
 
 struct SavedState {
   std::string boot_id;
-  std::string module;  // identifies the loaded nvidia module; a new one means a reset
+  // "DEVICE:INODE" of /sys/module/nvidia. If it is empty, .ndp-module has the inode.
+  std::string module;
   std::map<std::string, GpuRecord> gpus = {};  // by UUID
   FencesByUuid fences = {};
   FencePins pins = {};

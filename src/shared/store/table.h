@@ -16,6 +16,7 @@ enum class Id {
   kHealth,
   kGpus,
   kDegraded,
+  kModule,
   kFencesFile,
   kRelease,
   kChanges,

@@ -1,0 +1,103 @@
+"""What a plugin has stored means the same to the next one, which has other namespaces."""
+
+import json
+
+import pytest
+from simnode import eventually, quick
+from test_released_files import replace, stored_health
+
+RELEASES = ["b98f13e", "3f2e651", "fbdd589"]
+SOON = quick()
+
+
+@pytest.fixture
+def old_driver(node):
+    """It has no recovery action, so only ndp knows that a GPU needs a reset."""
+    node.up("dgx-h100")
+    node.sim("set --recovery-action -1")
+    node.start_kubelet()
+    return node
+
+
+def of_another_pod(node, release):
+    """The health file of that release with XID 119, from a pod whose sysfs had another device number."""
+    state = stored_health(node, release)
+    device, inode = state["module"].split(":")
+    return state | {"module": f"{int(device) + 39}:{inode}", "fences": {}}
+
+
+def stored(node):
+    return json.loads((node.kubelet_dir / ".ndp-health").read_text())
+
+
+def awaits_reset(node):
+    return [uuid for uuid, record in stored(node)["gpus"].items() if record["awaitsReset"]]
+
+
+def start(node):
+    """Returns when the plugin has looked at the module."""
+    plugin = node.start_plugin(config=SOON)
+    eventually(lambda: plugin.status()["resources"], "the first list")
+    return plugin
+
+
+def load_module_again(node):
+    node.sim("driver gone")
+    (node.root / "sys/module/another").mkdir()  # a disk would give the same inode again
+    node.sim("driver back")
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_upgrade_keeps_faults_until_the_module_is_loaded_again(old_driver, release):
+    node = old_driver
+    replace(node.kubelet_dir / ".ndp-health", json.dumps(of_another_pod(node, release)))
+    (broken,) = awaits_reset(node)
+    for _ in ("the upgrade", "the next rollout"):
+        plugin = start(node)
+        assert plugin.conditions(reason="Xid119", gpu=broken)[0]["remedy"] == "reset"
+        assert plugin.stop() == 0
+        assert awaits_reset(node) == [broken]
+    load_module_again(node)
+    plugin = start(node)
+    eventually(lambda: not plugin.conditions(blocks=True), "the GPU is back")
+
+
+def test_an_earlier_release_finds_no_module_to_compare(old_driver):
+    """So it keeps the faults when it starts beside this one, or after it in a rollback."""
+    node, file = old_driver, old_driver.kubelet_dir / ".ndp-health"
+    old = json.dumps(of_another_pod(node, "fbdd589"))
+    replace(file, old)
+    broken = awaits_reset(node)
+    start(node)
+    eventually(lambda: stored(node)["module"] == "", "the module is taken out at the start")
+    replace(file, old)
+    eventually(lambda: stored(node)["module"] == "", "and again after the old pod has written")
+    assert awaits_reset(node) == broken
+
+
+def test_a_fault_from_the_time_of_a_rollback_belongs_to_the_module_of_that_time(old_driver):
+    node = old_driver
+    plugin = start(node)
+    node.ndp("health", "fence", "7", "--reason", "so that the files are written")
+    plugin.stop()
+    assert json.loads((node.kubelet_dir / ".ndp-module").read_text())["inode"]
+    load_module_again(node)
+    replace(node.kubelet_dir / ".ndp-health", json.dumps(of_another_pod(node, "fbdd589")))
+    for _ in ("the second upgrade", "the next rollout"):
+        assert start(node).stop() == 0
+        assert awaits_reset(node)
+
+
+def test_a_module_that_cannot_be_stored_is_named_beside_the_faults(old_driver):
+    node = old_driver
+    (node.kubelet_dir / ".ndp-module").write_text('{"version": 2}')
+    plugin = start(node)
+    node.await_events()
+    node.xid(1, 48)
+    eventually(lambda: plugin.conditions(".ndp-module", reason="StateNotSaved"), "it says why")
+    plugin.stop()
+    assert start(node).stop() == 0
+    assert awaits_reset(node) == [node.uuid(1)]
+    load_module_again(node)
+    plugin = start(node)
+    eventually(lambda: not plugin.conditions(blocks=True), "the GPU is back")
