@@ -1,6 +1,7 @@
 """What the values `api` and `dra` add, and that nothing is added without them."""
 
 import json
+import pathlib
 import re
 
 import pytest
@@ -72,6 +73,13 @@ def test_the_class_for_memory_selects_nodes_that_enforce_it_unless_others_are_al
     assert "NDP_DRA_MEMORY_SHARES" not in env(strict.pod())
     lax = Release({"api": "dra", "dra": {"memoryShares": True, "unenforcedShares": True}}, NEW)
     assert selects(lax).endswith(".?memoryEnforced.hasValue()") and env(lax.pod())["NDP_DRA_MEMORY_SHARES"] == "true"
+
+
+def test_released_classes_stay():
+    files = (pathlib.Path(__file__).parents[1] / "integration/released").glob("*/names.txt")
+    released = {name for file in files for name in re.findall("(?m)^class (.*)", file.read_text())}
+    classes = Release({"api": "dra", "dra": {"memoryShares": True}}, NEW).specs("DeviceClass")
+    assert released and not released - classes.keys()
 
 
 def test_the_names_of_time_sliced_shares_get_classes():

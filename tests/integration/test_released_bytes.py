@@ -1,23 +1,30 @@
 """Today's programs store the same names and bytes as the last release. See released/README.md."""
 
+import json
 import os
 import pathlib
 import re
+import shutil
 import stat
 import time
 
 import pytest
+from simdra import Dra
 from simmps import Mps
 from simnode import GPU, eventually, quick
+from simrecord import read, record
 from simservice import start_service
 from simsmi import Smi
-from test_agent import agent
-from test_agent_labels import label, start
+from test_agent import NODE, agent
+from test_agent_dra import CLAIMS, DRIVER, FIRST, agents
+from test_agent_labels import label, labels, start
+from test_dra_api import prepare_as_nvidia
+from test_memory_limits import HOOKS_1_20_1, install
 from test_missing_gpus import put_on_bus
 
-__all__ = ["agent"]
+__all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/fbdd589"
+LAST = pathlib.Path(__file__).parent / "released/db5c22a"
 BOOT_ID = "11111111-2222-3333-4444-555555555555"  # in the samples
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
@@ -27,6 +34,15 @@ mig-configs:
   mine:
   - {devices: all, mig-enabled: true, mig-devices: {3g.40gb: 1, 1g.10gb: 2}}
 """
+FENCES = "fences:\n- {index: 1, reason: RMA 4712}\n"
+SHARES = {"flags": {"migStrategy": "mixed"}, "dra": {"memoryShares": True, "adminAccess": True}}
+# What the scheduler has given to each claim.
+ALLOCATED = {
+    "whole": {"device": "gpu-0"},
+    "share": {"device": "gpu-1", "shareID": "id", "consumedCapacity": {"memory": "10Gi"}},
+    "mig": {"device": "gpu-2-mig-3g40gb-9-0"},
+    "monitor": {"device": "gpu-0", "adminAccess": True},
+}
 
 
 def boot_id(node):
@@ -37,10 +53,6 @@ def comparable(text):
     """Without what differs between two runs, and without text for people."""
     text = re.sub(r'"(message|nextStep|text|what|PcieLinkNarrow|module|id)":"(\\.|[^"\\])*"', r'"\1":TEXT', text)
     text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
-    # When the samples were made, the simulated H100 had 80 GiB, a cluster UUID and no PCI class.
-    text = text.replace(f":{81920 << 20},", f":{81559 << 20},").replace('"81920"', '"81559"')
-    text = re.sub(r'"cluster":\[[\d,]+\]|"nvidia.com/gpu.(clique|mode)":"[^"]*",', "", text)
-    text = re.sub(r'"nvidia.com/mig-disabled.count":"\d+",', "", text)  # newer than the samples
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
     return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
 
@@ -84,12 +96,6 @@ def kinds_of_changes(text):
     """Their number and order vary."""
     head, changes, tail = re.fullmatch(r"(.*?\[)(.*)(\].*)", comparable(text), re.S).groups()
     return head, {re.sub(r"GPU-[\w-]+|\d+", "", each) for each in re.findall("{.*?}", changes)}, tail
-
-
-def with_sorted_variables(text):
-    """Every release reads them into a map."""
-    head, variables, tail = re.fullmatch(r'(.*?"variables":{)(.*?)(}.*)', text, re.S).groups()
-    return head, sorted(variables.split(",")), tail
 
 
 def until_stored(file, words):
@@ -167,17 +173,134 @@ def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
     until_stored(shared / "node.json", '"nvidia.com/mig.config.state":"success"')
     until_stored(node.kubelet_dir / ".ndp-mig", "GPU-")
-    same(node, "from-pod", (stored / "from-pod").read_text, with_sorted_variables)
+    same(node, "from-pod", (stored / "from-pod").read_text)
     same(node, "mig-configs", (stored / "mig-configs").read_text)
     same(node, "mig.json", (shared / "mig.json").read_text)
     same(node, "mig.json", (stored / "agent/mig.json").read_text)
     same(node, "ndp-mig", (node.kubelet_dir / ".ndp-mig").read_text)
+    same(node, "ndp-mig-layout", (node.kubelet_dir / ".ndp-mig-layout").read_text)
+    same(node, "pod-agent", (stored / "pod-agent").read_text)
     same(node, "ndp-gpus-mig", (node.kubelet_dir / ".ndp-gpus").read_text)
     same_names(node, "files-of-a-service.txt", node.kubelet_dir)
     node.await_events()
     node.xid(0, 48)
     until_stored(shared / "node.json", "Xid48")
     same(node, "node.json", (shared / "node.json").read_text)
+    eventually(lambda: labels(agent.api)["nvidia.com/mig.config.state"] == "success", "the node has the labels")
+    same(node, "annotations-of-the-node.json", lambda: annotations(agent.api))
+
+
+def annotations(api):
+    return json.dumps(api.objects[NODE]["metadata"]["annotations"], sort_keys=True, separators=(",", ":"))
+
+
+def test_the_fences_file_through_the_pod_to_the_service(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    (node.dir / "fences.yaml").write_text(FENCES)
+    start_service(node)
+    node.start_plugin(config={"health": {"fencesFile": str(node.dir / "fences.yaml")}})
+    node.wait_for(capacity=2, allocatable=1)
+    stored = node.kubelet_dir / ".ndp-service-v1"
+    same(node, "fences", (stored / "fences").read_text)
+    same(node, "from-pod-with-fences", (stored / "from-pod").read_text)
+    same(node, "ndp-fences", (node.kubelet_dir / ".ndp-fences").read_text)
+
+
+def machine_for_claims(node):
+    """Four GPUs that can enforce limits of memory. The third has a MIG device."""
+    node.up("dgx-h100", "--gpus", "4")
+    node.sim("driver upgrade", "--version", "615.20.01")
+    node.partition(2, "3g.40gb")
+    install(node, "usr/bin/nvidia-ctk", HOOKS_1_20_1)
+    install(node, "bin/sh")
+
+
+def put_claims(api):
+    for name, result in ALLOCATED.items():
+        results = [{"request": "gpu", "driver": DRIVER, "pool": "n1"} | result]
+        api.put(f"{CLAIMS}/{name}".replace("/default/", "/ns/"), metadata={"uid": name}, status={
+            "allocation": {"devices": {"results": results}},
+            "reservedFor": [{"resource": "pods", "name": f"pod-{name}", "uid": f"uid-{name}"}]})
+
+
+def without_requests(text):
+    """Each question has a random name."""
+    return re.sub(r'"request":"(?!gpu")[^"]*"', '"request":RANDOM', comparable(text))
+
+
+def without_the_driver(text):
+    """The files of the driver may be corrected. tests/golden has them."""
+    spec = json.loads(text)
+    assert spec.pop("containerEdits")["mounts"]
+    return json.dumps(spec)
+
+
+@pytest.mark.long
+def test_claims_from_the_api_server_through_the_agent_to_their_files(node, agents):
+    machine_for_claims(node)
+    agent = agents()
+    dra = Dra(node)
+    dra.agent = agent.link.parent
+    put_claims(agent.api)
+    prepare_as_nvidia(dra, "theirs", "gpu-3")
+    agent.start()
+    dra.serve(config=SHARES)
+    eventually(lambda: "nvlinkGroup" in dra.devices()["gpu-0"]["attributes"], "the links are read")
+    for name in ALLOCATED:
+        assert isinstance(outcome := dra.prepare(name), list), outcome
+    same(node, "ndp-claims", (node.kubelet_dir / ".ndp-claims").read_text)
+    for name in ALLOCATED:
+        same(node, f"claim-{name}.yaml", dra.cdi_file(name).read_text, without_the_driver)
+    same_names(node, "files-of-cdi.txt", node.dir / "cdi")
+    same_names(node, "files-of-dra.txt", node.kubelet_dir)
+    node.await_events()
+    node.xid(3, 48)
+    eventually(lambda: agent.api.devices()["gpu-3"], "the slice has the taint")
+    same(node, "dra-slices.json", (dra.agent / "dra-slices.json").read_text)
+    same(node, "dra-cluster.json", (dra.agent / "dra-cluster.json").read_text)
+    same(node, "resource-slice.json", lambda: json.dumps(agent.api.objects[FIRST]["spec"], sort_keys=True),
+         lambda text: re.sub(r'"(generation|timeAdded)": [^,}]+', "", text))
+    same_names(node, "files-of-an-agent.txt", dra.agent)
+
+
+def test_the_question_about_a_claim_and_its_answer(node, agents):
+    """Each is there only while the other program is silent."""
+    node.up("dgx-h100", "--gpus", "1")
+    dra = Dra(node)
+    dra.serve()
+    waiting = dra.call("Prepare", "share")
+    dra.question("share")
+    same(node, "dra-asked.json", (dra.agent / "dra-asked.json").read_text, without_requests)
+    waiting.socket.close()
+
+    agent = agents()
+    put_claims(agent.api)
+    shutil.copy(pathlib.Path(RECORD or LAST, "dra-asked.json"), agent.link.parent)
+    agent.start()
+    until_stored(agent.link.parent / "dra-answers.json", "10Gi")
+    same(node, "dra-answers.json", (agent.link.parent / "dra-answers.json").read_text)
+
+
+def test_the_service_keeps_what_the_agent_has_said_about_dra(node):
+    node.up("dgx-h100", "--gpus", "1")
+    start_service(node)
+    Dra(node).start("--api=dra")
+    same(node, "dra-cluster-of-a-service.json", (node.kubelet_dir / ".ndp-service-v1/agent/dra-cluster.json").read_text)
+
+
+def kinds_of_lines(text):
+    """The version, and the keys and types of each kind of line. Which calls a selftest makes is not a format."""
+    lines = [json.loads(line) for line in text.splitlines()]
+    return lines[0]["ndpRecording"], {tuple((key, type(value)) for key, value in line.items()) for line in lines}
+
+
+def test_a_recording(node):
+    node.up("a30", "--gpus", "2")
+    node.partition(1, "2g.12gb*2")
+    file = record(node)
+    assert read(file)[-1]["exitStatus"] == 0
+    same(node, "recording.jsonl", file.read_text, kinds_of_lines)
 
 
 def test_mps(node):

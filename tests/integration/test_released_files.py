@@ -10,15 +10,25 @@ import shutil
 import time
 
 import pytest
+from simdra import Dra
 from simmps import Mps
 from simnode import GPU, LASTING, eventually
 from simservice import start_service
 from simsmi import Smi
-from test_agent import Agent
+from test_agent import NODE, agent
+from test_agent_dra import FIRST, agents
+from test_agent_labels import labels
+from test_agent_labels import start as start_labeler
+from test_dra import prepared
+from test_dra_api import prepare_as_nvidia
 from test_missing_gpus import put_on_bus
-from test_released_bytes import BOOT_ID, boot_id
+from test_recordings import check_replay
+from test_released_bytes import ALLOCATED, BOOT_ID, SHARES, boot_id, machine_for_claims
+
+__all__ = ["agent", "agents"]
 
 RELEASED = pathlib.Path(__file__).parent / "released"
+since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a"])
 
 
 @pytest.fixture
@@ -36,15 +46,15 @@ def stored_health(node, release):
         "module": f"{module.st_dev}:{module.st_ino}"}
 
 
-def restore(node, sample, file):
-    """Puts a sample of fbdd589 there, as if it had been stored on this node a minute ago. Returns its text."""
+def restore(node, release, name, file):
+    """Puts the sample there, as if it had been stored on this node a minute ago. Returns its text."""
     def parse(text):
         return datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
 
-    recorded = parse(json.loads((RELEASED / "fbdd589/ndp-release").read_text())["since"])
+    recorded = parse(json.loads((RELEASED / release / "ndp-release").read_text())["since"])
     age = datetime.timedelta(seconds=int(time.time() - recorded.timestamp()) - 60)
     module = (node.root / "sys/module/nvidia").stat()
-    text = (RELEASED / "fbdd589" / sample).read_text().replace(BOOT_ID, boot_id(node))
+    text = (RELEASED / release / name).read_text().replace(BOOT_ID, boot_id(node))
     for pattern, now in [
         (r"\d{4}-[\d-]+T[\d:.]+Z", lambda old: (parse(old[0]) + age).isoformat(timespec="milliseconds")[:-6] + "Z"),
         (r"\b\d{19}\b", lambda old: str(int(old[0]) + int(age.total_seconds()) * 10**9)),
@@ -87,7 +97,8 @@ def test_faults_and_fences(upgraded, release):
 
 
 @pytest.mark.parametrize("where", ["", ".ndp-spare-v1"], ids=["in place", "spares"])
-def test_all_that_a_plugin_stores(node, where):
+@since_0_3
+def test_all_that_a_plugin_stores(node, release, where):
     node.up("dgx-h100", "--gpus", "6")
     node.sim("set --recovery-action -1")
     node.sim("set --gpu 3 --pcie-lanes 4")
@@ -97,12 +108,12 @@ def test_all_that_a_plugin_stores(node, where):
         node.sim(f"gpu --gpu {gpu} --remove")
         put_on_bus(node, gpus[gpu]["pci"])
     node.start_kubelet()
-    stored = {name: restore(node, name, node.kubelet_dir / where / f".{name}")
+    stored = {name: restore(node, release, name, node.kubelet_dir / where / f".{name}")
               for name in ("ndp-health", "ndp-gpus", "ndp-degraded", "ndp-changes", "ndp-config")}
-    release = json.loads(restore(node, "ndp-release", node.kubelet_dir / ".ndp-release"))
+    released = json.loads(restore(node, release, "ndp-release", node.kubelet_dir / ".ndp-release"))
     plugin = node.start_plugin(config="version: v7")
-    eventually(lambda: plugin.status()["driver"]["releasedSince"] == release["since"], "the release goes on")
-    assert not node.calls() and plugin.status()["driver"]["releasedUntil"] == release["until"]
+    eventually(lambda: plugin.status()["driver"]["releasedSince"] == released["since"], "the release goes on")
+    assert not node.calls() and plugin.status()["driver"]["releasedUntil"] == released["until"]
     changes = plugin.status()["recentChanges"]
     assert all(change in changes for change in json.loads(stored["ndp-changes"])["changes"])
 
@@ -123,18 +134,19 @@ def test_all_that_a_plugin_stores(node, where):
     assert json.loads((node.kubelet_dir / ".ndp-degraded").read_text()) == json.loads(stored["ndp-degraded"])
 
 
-def test_resets_and_the_round_of_an_older_instance(node):
+@since_0_3
+def test_resets_and_the_round_of_an_older_instance(node, release):
     node.up("dgx-h100", "--gpus", "2")
     node.start_kubelet()
     smi, directory = Smi(node), node.kubelet_dir / ".ndp-maintenance-v1"
-    restore(node, "resets-running.json", directory / "resets.json")
-    restore(node, "round.json", directory / "round.json")
+    restore(node, release, "resets-running.json", directory / "resets.json")
+    restore(node, release, "round.json", directory / "round.json")
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         plugin = node.start_plugin()
         eventually(lambda: plugin.conditions(reason="Maintenance", gpu=node.uuid(1)), "it knows of the round")
         assert not node.calls()
-        before = json.loads(restore(node, "resets.json", directory / "resets.new"))
+        before = json.loads(restore(node, release, "resets.json", directory / "resets.new"))
         (directory / "resets.new").rename(directory / "resets.json")
         (directory / "round.json").unlink()
     eventually(lambda: plugin.conditions(reason="ResetWaits", gpu=node.uuid(0)), "the other reset still waits")
@@ -144,32 +156,34 @@ def test_resets_and_the_round_of_an_older_instance(node):
     assert json.loads((directory / "resets.json").read_text())["gpus"][node.uuid(1)] == before["gpus"][node.uuid(1)]
 
 
-def test_the_service_boots_with_the_settings_of_the_pod_and_the_mig_places(node):
+@since_0_3
+def test_the_service_boots_with_the_settings_of_the_pod_and_the_mig_places(node, release):
     node.up("dgx-h100", "--gpus", "1")
     node.partition(0, "")
     node.start_kubelet()
     shared = node.kubelet_dir / ".ndp-service-v1"
-    for sample, file in [("from-pod", shared / "from-pod"), ("mig-configs", shared / "mig-configs"),
+    for name, file in [("from-pod", shared / "from-pod"), ("mig-configs", shared / "mig-configs"),
                          ("mig.json", shared / "agent/mig.json"), ("ndp-gpus-mig", node.kubelet_dir / ".ndp-gpus")]:
-        restore(node, sample, file)
-    places = restore(node, "ndp-mig", node.kubelet_dir / ".ndp-mig")
+        restore(node, release, name, file)
+    places = restore(node, release, "ndp-mig", node.kubelet_dir / ".ndp-mig")
     node.sim("boot")
     service = start_service(node)
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
     node.wait_for("nvidia.com/mig-3g.40gb", allocatable=1)
     assert service.status()["settings"]["device-list-strategy"]["value"] == ["driver-mounts"]
-    (gpu,) = json.loads((RELEASED / "fbdd589/ndp-gpus-mig").read_text())["gpus"]
+    (gpu,) = json.loads((RELEASED / release / "ndp-gpus-mig").read_text())["gpus"]
     assert {mig["gi"] for mig in node.gpus()[0]["mig"]} == {mig["gpuInstance"] for mig in gpu["migDevices"]}
     service.stop()
     assert (node.kubelet_dir / ".ndp-mig").read_text() == places
 
 
-def test_the_compute_modes_that_mps_has_to_give_back(node):
+@since_0_3
+def test_the_compute_modes_that_mps_has_to_give_back(node, release):
     node.up("dgx-h100", "--gpus", "3")
     node.sim("set --compute-mode 3")
     node.write_config({})
     daemon = Mps(node)
-    restore(node, "mps-exclusive-gpus", daemon.root / ".exclusive-gpus")
+    restore(node, release, "mps-exclusive-gpus", daemon.root / ".exclusive-gpus")
     daemon.start()
     try:
         eventually(lambda: daemon.modes() == [0, 0, 3], "two GPUs have their mode back", pause=0.1)
@@ -269,7 +283,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a"])
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -283,17 +297,131 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589"])
-def test_the_file_for_the_agent(tmp_path, node, release):
-    agent = Agent(tmp_path, node)
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a"])
+def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
     agent.start("--node-condition")
-    try:
-        labels = json.loads(file.read_text())["labels"]
-        agent.until_published(**{name.removeprefix("nvidia.com/"): value for name, value in labels.items()})
-        eventually(lambda: agent.api.objects["/api/v1/nodes/n1"]["status"]["conditions"][0]["reason"] == "Xid48",
-                   "the node has the fault")
-    finally:
-        agent.stop()
-        agent.api.stop()
+    stored = json.loads(file.read_text())["labels"]
+    agent.until_published(**{name.removeprefix("nvidia.com/"): value for name, value in stored.items()})
+    eventually(lambda: agent.api.objects[NODE]["status"]["conditions"][0]["reason"] == "Xid48", "it has the fault")
+
+
+def sample(name):
+    return json.loads((RELEASED / "db5c22a" / name).read_text())
+
+
+def test_the_last_valid_fences(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    restore(node, "db5c22a", "ndp-fences", node.kubelet_dir / ".ndp-fences")
+    (node.dir / "fences.yaml").write_text("- index: three")
+    plugin = start(node, config={"health": {"fencesFile": str(node.dir / "fences.yaml")}})
+    assert blocked(plugin) == {1: "Fenced"} and plugin.conditions("RMA 4712")
+
+
+def test_the_last_mig_layout_that_worked(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "")
+    node.start_kubelet()
+    file = node.kubelet_dir / ".ndp-mig-layout"
+    stored = restore(node, "db5c22a", "ndp-mig-layout", file)
+    layouts = node.dir / "layouts.yaml"
+    layouts.write_text("version: [")
+    plugin = node.start_plugin("--mig-strategy=mixed", "--mig-layout=mine", f"--mig-config-file={layouts}")
+    node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
+    node.wait_for("nvidia.com/mig-3g.40gb", allocatable=1)
+    plugin.stop()
+    assert file.read_text() == stored
+
+
+def test_the_service_has_the_fences_and_the_cluster_of_the_pod(node):
+    node.up("dgx-h100", "--gpus", "2")
+    shared = node.kubelet_dir / ".ndp-service-v1"
+    (node.dir / "plugins_registry").mkdir()
+    for name, file in [("from-pod-with-fences", "from-pod"), ("fences", "fences"), ("pod-agent", "pod-agent"),
+                       ("dra-cluster-of-a-service.json", "agent/dra-cluster.json")]:
+        restore(node, "db5c22a", name, shared / file)
+    (shared / "from-pod").chmod(0o700)
+    service = start_service(node, "--api=dra")
+    eventually(lambda: service.status()["usesDra"] and service.conditions("RMA 4712", index=1), "it has both")
+    assert not service.conditions(reason="DraUnavailable")
+
+
+def restore_claim_files(node):
+    machine_for_claims(node)
+    dra = Dra(node)
+    for name in ALLOCATED:
+        restore(node, "db5c22a", f"claim-{name}.yaml", dra.cdi_file(name))
+    return dra
+
+
+def test_prepared_claims(node):
+    dra = restore_claim_files(node)
+    prepare_as_nvidia(dra, "theirs", "gpu-3")
+    file = node.kubelet_dir / ".ndp-claims"
+    stored = restore(node, "db5c22a", "ndp-claims", file)
+    plugin = dra.serve(config=SHARES)
+    for name, result in ALLOCATED.items():  # with no word from the agent
+        assert dra.prepare(name) == prepared(name, result["device"])
+    gpus = plugin.status()["gpus"]
+    assert all(name in gpus[gpu]["claims"] for gpu, name in enumerate(["ns/whole", "ns/share", "ns/mig", "theirs"]))
+    assert [(each["claim"], each["memoryMiB"]) for each in gpus[1]["claimMemory"]] == [("ns/share", 10240)]
+
+    assert dra.prepare("new", "gpu-0", adminAccess=True) == prepared("new", "gpu-0")
+    dra.unprepare("new")
+    plugin.stop()
+    assert file.read_text() == stored
+
+
+def test_claims_come_back_from_their_cdi_files(node):
+    dra = restore_claim_files(node)
+    plugin = dra.serve(config=SHARES)
+    assert [sorted(gpu.get("claims", [])) for gpu in plugin.status()["gpus"]] == [
+        ["monitor", "whole"], ["share"], ["mig"], []]
+    stored = {claim["uid"]: claim for claim in json.loads((node.kubelet_dir / ".ndp-claims").read_text())["claims"]}
+    assert stored["share"]["devices"][0]["memoryMiB"] == 10240
+
+
+def test_what_the_agent_says_about_the_cluster_and_a_claim(node):
+    machine_for_claims(node)
+    dra = Dra(node)
+    restore(node, "db5c22a", "dra-cluster.json", dra.agent / "dra-cluster.json")
+    plugin = dra.serve(config=SHARES)
+    call = dra.call("Prepare", "share")
+    (asked,) = sample("dra-asked.json")["claims"]
+    answers = (RELEASED / "db5c22a/dra-answers.json").read_text()
+    dra.write("answers", answers.replace(asked["request"], dra.question("share")))
+    assert call.outcomes() == {"share": prepared("share", "gpu-1")}
+    gpu = eventually(lambda: (now := plugin.status()["gpus"][1])["pods"] and now, "the claim is a holder")
+    assert (gpu["pods"], gpu["claimMemory"][0]["memoryMiB"]) == (["ns/pod-share"], 10240)
+
+
+def test_the_devices_for_the_agent(agents):
+    agent = agents()
+    shutil.copy(RELEASED / "db5c22a/dra-slices.json", agent.link.parent)
+    agent.start()
+    eventually(lambda: agent.read()["published"] == sample("dra-cluster.json")["published"], "they are published")
+    published, wanted = agent.api.objects[FIRST]["spec"]["devices"], sample("resource-slice.json")["devices"]
+    for device in *published, *wanted:
+        for taint in device.get("taints", []):
+            del taint["timeAdded"]
+    assert published == wanted
+
+
+def test_the_labels_that_an_earlier_agent_has_set_go(agent):
+    annotations = sample("annotations-of-the-node.json")
+    earlier = dict.fromkeys(annotations["nvidia.com/ndp.labels"].split(","), "1")
+    agent.api.put(NODE, labels=earlier | {"nvidia.com/other": "1"},
+                  metadata={"annotations": annotations | {"nvidia.com/ndp.writer": "2020-01-01T00:00:00.000Z"}})
+    agent.write({"gpu.count": "8"})
+    start_labeler(agent)
+    eventually(lambda: labels(agent.api)["nvidia.com/gpu.count"] == "8", "the node has the new labels")
+    assert earlier.keys() & labels(agent.api).keys() == {"nvidia.com/gpu.count"}
+    assert "nvidia.com/other" in labels(agent.api)
+
+
+def test_a_recording(node):
+    check_replay(node, RELEASED / "db5c22a/recording.jsonl")
+    assert {name: len(each["devices"]) for name, each in node.resources().items()} == {
+        GPU: 1, "nvidia.com/mig-2g.12gb": 2}

@@ -8,7 +8,9 @@ import subprocess
 
 import pytest
 import yaml
+from simdra import Dra
 from simnode import BIN, GPU, LASTING, eventually
+from test_released_bytes import SHARES, machine_for_claims
 
 ROOT = pathlib.Path(__file__).parents[2]
 
@@ -58,9 +60,23 @@ def test_options_chart_values_and_alerts():
     assert not released("alert") - {rule["alert"] for rule in rules}
 
 
-def code(modules="*"):
-    files = [file for suffix in ("cc", "h") for file in ROOT.glob(f"src/*/{modules}/**/*.{suffix}")]
-    return "".join(file.read_text() for file in files if "_test" not in file.name and file.parent.name != "compat")
+def sources():
+    """Those of the product, by module. Tests and their support are not among them."""
+    files = [file for suffix in ("cc", "h") for file in ROOT.glob(f"src/*/*/**/*.{suffix}")]
+    found = [(file.relative_to(ROOT).parts[2], file.read_text()) for file in files]
+    return [(module, text) for module, text in found if not re.search(r'#include [<"](gtest|gmock|testing)/', text)]
+
+
+def code(only=None):
+    return "".join(text for module, text in sources() if module != "compat" and only in (None, module))
+
+
+def test_make_targets():
+    database = subprocess.run(["make", "--print-data-base", "--question", "--no-builtin-rules", "Makefile"], cwd=ROOT,
+                              capture_output=True, text=True, timeout=60, check=False).stdout
+    # A name that is only in .PHONY has neither a prerequisite nor a recipe, and would do nothing.
+    rules = re.findall(r"^([\w-]+):( .+)?\n((?:#.*\n)*)(\t)?", database, re.M)
+    assert not released("target") - {name for name, prerequisites, _, recipe in rules if prerequisites or recipe}
 
 
 def test_every_stored_file_is_documented():
@@ -79,10 +95,7 @@ def test_rare_metrics_are_not_renamed():
 def reported_reasons():
     """The values of the enum that the parts of a node put into conditions, and not only look for."""
     readers = {"agent", "base", "cli", "compat", "kubectl", "labels", "report", "status"}
-    text = ""
-    for file in [*ROOT.glob("src/**/*.cc"), *ROOT.glob("src/**/*.h")]:
-        if file.relative_to(ROOT).parts[2] not in readers and "_test" not in file.name:
-            text += file.read_text()
+    text = "".join(text for module, text in sources() if module not in readers)
     looks_for = r"(?:[=!]=|case|(?:Has|Find)Condition\()\s*Reason::\w+|Reason::\w+\s*[=!]="
     # The records of b98f13e have other names, which a table and `return` statements translate.
     translates = r'\{"[a-z-]+",\s*Reason::\w+\}|(?:starts_with|ends_with)\(.*Reason::.*'
@@ -91,7 +104,7 @@ def reported_reasons():
 
 def test_reasons_keep_their_names_and_are_still_reported():
     """No single node has them all, so this looks at the code, where each name stands once."""
-    table = dict(re.findall(r'\{Reason::k(\w+),\s*\{\s*\.name = "(\w+)"', (ROOT / "src/lib/base/reasons.cc").read_text()))
+    table = dict(re.findall(r'\{Reason::k(\w+),\s*\{\s*\.name = "(\w+)"', code("base")))
     wanted = {re.sub(r"^Xid\d+$", "Xid", name) for name in released("reason")}
     assert {name: table.get(name) for name in wanted} == {name: name for name in wanted}
     assert not wanted - reported_reasons()
@@ -131,6 +144,21 @@ def test_routes_metrics_and_status_keys(node, tmp_path):
     assert f"   1  {node.uuid(1)}  Unhealthy  XID 119: GSP RPC timeout\n" in node.ndp("health")
     node.write_config("version: v7")
     eventually(lambda: plugin.metric("ndp_config_error") == 1 and plugin.status()["configError"], "it is refused")
+
+
+def test_names_of_dra(node):
+    """tests/chart has the classes."""
+    machine_for_claims(node)
+    dra = Dra(node)
+    replicas = {"resources": [{"name": GPU, "replicas": 2, "devices": [3]}]}
+    plugin = dra.serve(config=SHARES | {"sharing": {"timeSlicing": replicas}})
+    with_replicas = paths(list(dra.devices().values()))
+    node.write_config(SHARES)
+    eventually(lambda: not released("dra-device") - with_replicas - paths(list(dra.devices().values())), "all keys")
+    assert isinstance(dra.prepare("a", "gpu-1", shareID="id", consumedCapacity={"memory": "10Gi"}), list)
+    eventually(lambda: not released("dra-status") - paths(plugin.status()), "the status has all keys")
+    assert not released("dra-metric") - set(re.findall("^# TYPE (.*)", plugin.get("/metrics")[1], re.M))
+    assert not released("taint") - set(re.findall(r'"(?:gpu\.nvidia\.com/)?([\w-]+)"', code("dra")))
 
 
 def test_examine(node):
