@@ -150,10 +150,10 @@ def test_names_of_dra(node):
     """tests/chart has the classes."""
     machine_for_claims(node)
     dra = Dra(node)
-    replicas = {"resources": [{"name": GPU, "replicas": 2, "devices": [3]}]}
-    plugin = dra.serve(config=SHARES | {"sharing": {"timeSlicing": replicas}})
+    plugin = dra.serve(config=SHARES | {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}})
     with_replicas = paths(list(dra.devices().values()))
     node.write_config(SHARES)
+    node.ndp("health", "fence", "3", "--reason=so that it has a taint")
     eventually(lambda: not released("dra-device") - with_replicas - paths(list(dra.devices().values())), "all keys")
     assert isinstance(dra.prepare("a", "gpu-1", shareID="id", consumedCapacity={"memory": "10Gi"}), list)
     eventually(lambda: not released("dra-status") - paths(plugin.status()), "the status has all keys")
