@@ -20,8 +20,6 @@ add_custom_command(OUTPUT dra.pb.cc dra.pb.h
   DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/dra.proto
   VERBATIM)
 list(APPEND generated ${CMAKE_CURRENT_BINARY_DIR}/dra.pb.cc ${CMAKE_CURRENT_BINARY_DIR}/dra.pb.h)
-set_source_files_properties(${CMAKE_CURRENT_BINARY_DIR}/dra.pb.cc PROPERTIES
-  COMPILE_OPTIONS $<$<CONFIG:Release>:-Os>)
 add_library(ndp_proto STATIC ${generated})
 target_compile_options(ndp_proto PRIVATE -w -ffunction-sections -fdata-sections)
 target_include_directories(ndp_proto SYSTEM PUBLIC ${CMAKE_CURRENT_BINARY_DIR})

@@ -11,7 +11,7 @@ libraries=(libgrpc++-dev libgrpc-dev libprotobuf-dev libc-ares-dev libre2-dev li
 test_libraries=(libgtest-dev libgmock-dev libbenchmark-dev)
 demo=(g++ cmake ninja-build pkgconf make git protobuf-compiler protobuf-compiler-grpc "${libraries[@]}")
 # Debian 13's static OpenSSL needs zstd.
-build=("${demo[@]}" "${test_libraries[@]}" libzstd-dev ca-certificates libdeflate-tools
+build=("${demo[@]}" "${test_libraries[@]}" libzstd-dev ca-certificates
   python3 python3-venv python3-pytest python3-pytest-xdist python3-yaml)
 
 packages=()

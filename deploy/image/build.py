@@ -9,6 +9,7 @@ Usage: deploy/image/build.py ARCH=CMAKE_FOLDER...    (this machine's architectur
 Both are named localhost/ndp:VERSION inside; build/image/reference says so. docs/install.md has more.
 """
 
+import gzip
 import hashlib
 import io
 import json
@@ -199,9 +200,8 @@ def add_image(arch: str, root: pathlib.Path) -> tuple[dict, dict]:
         },
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(files).hexdigest()]},
     })  # fmt: skip
-    # gzip and not zstd: every runtime reads it. libdeflate packs it 3 % smaller than gzip does.
-    gzip = subprocess.run(["libdeflate-gzip", "-12", "-c"], input=files, stdout=subprocess.PIPE, check=True)
-    layer = add_blob("layer.v1.tar+gzip", gzip.stdout)
+    # gzip and not zstd: every runtime reads it.
+    layer = add_blob("layer.v1.tar+gzip", gzip.compress(files, compresslevel=6, mtime=0))
     print(f"{arch}: {layer['size'] / 1e6:.1f} MB compressed, {len(files) / 1e6:.1f} MB on disk")
     manifest = {"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
                 "config": config, "layers": [layer]}  # fmt: skip

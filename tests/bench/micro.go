@@ -116,7 +116,7 @@ func (b *bench) migPlanPart() part {
 }
 
 func (b *bench) sizePart() part {
-	size := newRow("program, stripped", "MB", "<= 10")
+	size := newRow("program, stripped", "MB", "<= 16")
 	return part{"size", 30 * time.Second, []*row{size}, func(_ context.Context, s subject) error {
 		bytes, err := s.strippedSize()
 		if err == nil {

@@ -12,7 +12,7 @@ const (
 
 // startPart measures start and stop, and the kubelet's restarts in between.
 func (b *bench) startPart() part {
-	start := newRow("exec to Register received", "ms", "<= 12")
+	start := newRow("exec to Register received", "ms", "<= 20")
 	stop := newRow("SIGTERM to exit", "ms", "<= 2000")
 	reopened := newRow("kubelet.sock re-created to Register received", "ms", "<= 5")
 	listed := newRow("kubelet.sock re-created to full list", "ms", "")

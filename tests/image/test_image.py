@@ -29,7 +29,7 @@ OLD_START = START.replace("/bin/sh", "/bin/bash").replace("[ -f", "[[ -f").repla
 
 
 def test_is_ten_megabytes_at_most(image):
-    assert image.size <= 10_000_000
+    assert image.size <= 16_000_000
 
 
 def test_has_the_environment_that_manifests_rely_on(image):

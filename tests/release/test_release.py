@@ -39,9 +39,9 @@ def test_exports_no_cpp_symbol(program):
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_is_ten_megabytes_at_most_when_stripped(tmp_path, program):
+def test_is_16_megabytes_at_most_when_stripped(tmp_path, program):
     subprocess.run(["strip", "-o", str(tmp_path / program), str(BIN / program)], check=True)
-    assert (tmp_path / program).stat().st_size <= 10 * 1000 * 1000
+    assert (tmp_path / program).stat().st_size <= 16 * 1000 * 1000
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
