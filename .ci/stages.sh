@@ -11,15 +11,19 @@ trap 'jobs -pr | xargs -r kill' EXIT
 # Downloads fail now and then, so it tries twice.
 retry() { "$@" || "$@"; }
 
-# [priority=NICENESS] stage NAME [ARGUMENT OF MAKE]...; without arguments, NAME is the target.
+# [priority=NICENESS] [hide=DIRECTORY] stage NAME [ARGUMENT OF MAKE]...
+# Without arguments, NAME is the target. The hidden directory is empty for this stage.
 stage() {
   local name=$1 start=$SECONDS
   local TIMEFORMAT="== $name: from $start s for %0R s, %0U + %0S s of processor time"
+  local make=(make)
+  # shellcheck disable=SC2016
+  [[ ! -d ${hide:-} ]] || make=(unshare --mount sh -c 'mount -t tmpfs -o ro hidden "$0" && exec make "$@"' "$hide")
   (($# == 1)) || shift
   echo "== $name: make $*"
   # In the background, bash would start it with these signals ignored.
-  { time nice -n "${priority:-0}" env --default-signal=INT,QUIT make "$@" </dev/null >"$logs/$name.log" 2>&1; } \
-    2>>"$logs/times.txt" || echo "$name" >>"$logs/failed.txt"
+  { time nice -n "${priority:-0}" env --default-signal=INT,QUIT "${make[@]}" "$@" </dev/null \
+    >"$logs/$name.log" 2>&1; } 2>>"$logs/times.txt" || echo "$name" >>"$logs/failed.txt"
   touch "$logs/$name.ended"
   { flock 9 && echo "== $name has ended" && cat "$logs/$name.log"; } 9<"$logs"
 }

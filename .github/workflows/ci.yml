@@ -17,7 +17,7 @@ jobs:
           - make -k test page-test
           - make -k release-test release-integration driver-test soak
           - make -k chart-test conformance native-image-test e2e
-          - make -k tsan fuzz lint
+          - make -k lint
           - .ci/release
         include:
           - {debian: "13", command: make -k demo test}

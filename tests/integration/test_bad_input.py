@@ -59,6 +59,6 @@ def test_too_few_open_files_are_refused_and_a_low_soft_limit_is_raised(node):
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     node.wait_for(capacity=4, allocatable=4)
-    done = subprocess.run(["bash", "-c", f"ulimit -n 32; exec {BIN}/ndp device-plugin"], capture_output=True, text=True,
-                          timeout=60, check=False)
+    done = subprocess.run(["bash", "-c", f"ulimit -n 32; exec '{BIN}/ndp' device-plugin"], capture_output=True,
+                          text=True, timeout=60, check=False)
     assert done.returncode == 1 and "ulimit -n" in done.stderr, done.stderr

@@ -35,7 +35,7 @@ def test_a_file_is_checked_without_a_plugin(node, content, args, status, says):
 
 
 def test_a_file_can_be_a_pipe(node):
-    command = f"{BIN / 'ndp'} config validate --kubelet-socket={node.kubelet_dir}/kubelet.sock <(echo 'flags: 7')"
+    command = f"'{BIN}/ndp' config validate --kubelet-socket={node.kubelet_dir}/kubelet.sock <(echo 'flags: 7')"
     done = subprocess.run(["/bin/bash", "-c", command], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1 and "flags (line 1)" in done.stderr, done
 

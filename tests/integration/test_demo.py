@@ -103,7 +103,7 @@ def test_a_kept_node_can_be_played_with_until_a_signal_ends_it(start, tmp_path):
 # The hanging program has a child, which must end too.
 @pytest.mark.parametrize(("text", "at", "programs"), [
     ("sleep 1000.1 $0 & wait", "--kubelet-socket", 1),
-    ('if [ $1 = status ]; then sleep 1000.1 & wait; fi; exec {ndp} "$@"', "NVIDIA_VISIBLE_DEVICES", 2)])
+    ('if [ $1 = status ]; then sleep 1000.1 & wait; fi; exec "{ndp}" "$@"', "NVIDIA_VISIBLE_DEVICES", 2)])
 def test_a_signal_ends_what_hangs(start, tmp_path, text, at, programs):
     pids = tmp_path / "pids"
     script = f'#!/bin/bash\necho $$ >> {pids}; {text.format(ndp=BIN / "ndp")}\n'

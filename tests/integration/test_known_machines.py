@@ -4,9 +4,9 @@ import pathlib
 
 import pytest
 import simmachine
+from real_dumps import BROKEN as BROKEN_DUMPS
 from simnode import eventually
 from test_missing_gpus import put_on_bus
-from test_real_dumps import BROKEN as BROKEN_DUMPS
 
 
 def cards(count, name, memory, capability, architecture, first=0, **more):

@@ -422,12 +422,15 @@ def test_works_with_nvidias_daemon(node, daemon):
 def test_mount_shm(node):
     if os.getuid() != 0:
         pytest.skip("needs root")
-    command = f"{BIN}/mps-control-daemon mount-shm --mps-root-ctr-path={node.dir}/mps"
+    command = f"'{BIN}/mps-control-daemon' mount-shm --mps-root-ctr-path={node.dir}/mps"
     shm = node.dir / "mps/shm"
     # Running pods keep the file system that they started with, so the second run must keep it too.
     script = f"{command} && touch {shm}/used && {command} && test -e {shm}/used && grep {shm} /proc/mounts"
+    script += f" && stat --file-system --format='%b %S' {shm}"
     done = subprocess.run(["unshare", "-m", "sh", "-c", script],
                           capture_output=True, text=True, timeout=LIMIT_S, check=True)
-    lines = done.stdout.splitlines()
-    assert len(lines) == 1
-    assert lines[0].startswith("shm ") and "rw,nosuid,nodev,noexec,relatime,size=" in lines[0]
+    mount, size = done.stdout.splitlines()
+    assert mount.startswith("shm ") and {"rw", "nosuid", "nodev", "noexec"} <= set(mount.split()[3].split(","))
+    # The kernel does not list a size that equals its own default.
+    blocks, block = map(int, size.split())
+    assert abs(blocks * block - os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2) <= block

@@ -58,6 +58,8 @@ TEST(OptionTableTest, DefaultsAreThoseOfSettings) {
     // Without it, the output of labels depends on the directories of this machine.
     if (program == Program::kFeatureDiscovery) expected.cluster.pod_name = "pod";
     const auto env = [&expected](const std::string& name) -> std::optional<std::string> {
+      // Without it, the deployment is detected from this machine's kubelet.
+      if (name == "DEPLOYED_BY") return "ndp";
       if (name != "POD_NAME" || expected.cluster.pod_name.empty()) return std::nullopt;
       return expected.cluster.pod_name;
     };

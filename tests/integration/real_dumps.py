@@ -1,6 +1,6 @@
 """Dumps of real machines, from `nvidia-smi -q`, as simulated nodes with a pod on each busy GPU.
 
-The dumps belong to other projects, so they are not in this one. CI has them beside its clone.
+The dumps belong to other projects, so they are not in this one. `make dumps-test DUMPS=DIRECTORY` runs this file.
 """
 
 import os
@@ -12,15 +12,12 @@ import simmachine
 import smidump
 from simnode import eventually
 
-DUMPS = pathlib.Path(__file__).resolve().parents[3] / "shared/machines"
+DUMPS = os.environ.get("NDP_DUMPS")
 FILES = [
     file
-    for file in sorted(DUMPS.glob("*/*"))
+    for file in (sorted(pathlib.Path(DUMPS).glob("*/*")) if DUMPS else [])
     if file.suffix == ".xml" or "NVSMI LOG" in file.read_text(errors="replace")
 ]
-# A CI that has the directory above them must not lose these tests silently.
-EXPECTED = DUMPS.is_dir() or (os.environ.get("CI") == "true" and DUMPS.parent.is_dir())
-pytestmark = pytest.mark.skipif(not EXPECTED, reason=f"no dumps of real machines in {DUMPS}")
 
 # All others are healthy. An empty set is a fault that ndp misses.
 BROKEN = {
@@ -55,7 +52,6 @@ def place_pods(node, busy):
 
 
 def test_all_dumps_are_there():
-    assert DUMPS.is_dir(), f"CI has no {DUMPS}, so ndp was NOT tested against the dumps of real machines"
     assert len(FILES) >= 39 and BROKEN.keys() <= {file.stem for file in FILES}
 
 

@@ -1,0 +1,190 @@
+# The stages of CI and of a release, and the steps that the targets of the Makefile share.
+
+# Those that start threads or run on them, except those with gRPC: Debian's is not built for ThreadSanitizer.
+TSAN_MODULES := base os store nvml inventory driver health maintenance
+# Their unit tests run for arm64 too, under qemu.
+ARM64_MODULES := base os doc config cdi
+
+.PHONY: unit integration image-host arm64-programs native-image image-test native-image-test registry skopeo \
+  native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
+  conformance-build conformance abi e2e release-test release-integration dumps-test vm-test page-test picture \
+  soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps
+
+unit: build/dev/build.ninja
+	cmake --build --preset dev -j $(JOBS) $(KEEP_GOING)
+	JOBS=$(JOBS) tests/run-unit.sh
+
+integration: build/dev/build.ninja
+	cmake --build --preset dev -j $(JOBS)
+	tests/run-python.sh
+
+image-host:
+	@grep -qs '^12' /etc/debian_version || { echo "This needs Debian 12. On other systems, make push builds the image with the Dockerfile." >&2; exit 1; }
+	@git rev-parse HEAD >/dev/null || { echo "The image names its commit, so it needs a git clone" >&2; exit 1; }
+
+arm64-programs: build/arm64/build.ninja
+	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube $(KEEP_GOING)
+
+native-image: image-host build  ## the image for this machine alone, quickly: build/image/ndp-VERSION-ARCH.tar
+	deploy/image/build.py $(NATIVE)
+
+image-test: image  ## size, contents and programs of the image (as root)
+	tests/setup-venv.sh
+	build/venv/bin/python -m pytest -q tests/image
+
+native-image-test: native-image  ## the same for the image of this machine, which must be amd64
+	tests/setup-venv.sh
+	NDP_IMAGE_ARCH=amd64 build/venv/bin/python -m pytest -q tests/image
+
+push dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
+
+registry:
+	@deploy/push.sh check "$(REGISTRY)"
+
+skopeo:
+	@command -v skopeo >/dev/null || tools/install-deps.sh push
+
+native-dist: native-image  ## what users download, for this machine alone; needs no cross compiler
+	tools/install-deps.sh package
+	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" $(NATIVE)
+
+package: dist  ## the old name of `make dist`, and of its directory
+	rm -rf build/package && ln -s dist build/package
+
+package-test: build dist build/chart/helm build/docker-registry  ## build/dist, linters, publishing, and the .deb under systemd (as root)
+	tools/install-deps.sh package-test
+	tests/setup-venv.sh
+	build/venv/bin/python -m pytest -q tests/package
+
+arm64-build: build/arm64/build.ninja
+	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube ndp-sim $(ARM64_MODULES:%=%_test)
+
+arm64-test: arm64-build  ## unit tests and a simulated GB200, compiled for arm64, under qemu
+	tests/setup-venv.sh
+	build/venv/bin/python -m pytest -q tests/arm64
+
+chart-test: deps build/chart/helm  ## the Helm chart (needs Go)
+	/usr/bin/python3 -m pytest -q tests/chart
+
+build/chart/helm: tests/chart/helm/go.mod
+	tools/conda-program.sh kubernetes-helm=4.2.0 helm $@ || \
+	  { . tests/go-flags.sh && nice go build -C $(<D) -ldflags='-s -w' -o "$(CURDIR)/$(@D)/" tool; }
+
+go-programs: build/chart/helm build/docker-registry
+	tests/e2e/programs.sh
+
+driver-test: build  ## NVIDIA's real libraries and MPS programs, without a GPU (as root)
+	tests/driver/run.sh
+
+debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
+	tools/in-debian.sh trixie make demo
+
+# Fills Go's cache with what only the older kubelet needs.
+conformance-build:
+	. tests/go-flags.sh && go list -C tests/conformance -modfile=kubelet-1.34.mod -tags=kubelet134 -export -deps -test . >/dev/null
+
+conformance: build  ## the kubelet's device manager and NVIDIA's CDI generator against the built program (needs Go)
+	tests/conformance/run.sh
+
+abi:  ## our view of libnvidia-ml against NVIDIA's own header (needs a C++ compiler and Go)
+	tests/conformance/nvml_abi/run.sh
+
+# Directories or patterns of files. Each gets a node of its own.
+E2E := tests/e2e tests/cluster
+e2e: native-image build/chart/helm  ## real containers, and a whole cluster with the image and the chart (needs Go and root)
+	@failed=; $(foreach tests,$(E2E),tests/e2e/run.sh $(tests) || failed=1;) test -z "$$failed"
+
+release-test: build build/promtool  ## the release: size, dependencies, system calls, metrics, where it is installed
+	tools/install-deps.sh release
+	tests/setup-venv.sh
+	$(BIN)/model_test --gtest_brief=1
+	build/venv/bin/python -m pytest -q tests/release
+
+release-integration: build  ## the integration tests with the shipped programs, which GCC compiles
+	NDP_BIN_DIR="$(CURDIR)/$(BIN)" tests/run-python.sh
+
+dumps-test: build/dev/build.ninja  ## machines rebuilt from the dumps of nvidia-smi in DUMPS
+ifeq ($(DUMPS),)
+	@echo "dumps-test is skipped: DUMPS names no directory with dumps of real machines"
+else
+	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
+	NDP_DUMPS="$(DUMPS)" tests/run-python.sh tests/integration/real_dumps.py
+endif
+
+vm-test: build native-dist build/chart/helm go-programs  ## the image, the chart and the .deb in a guest under qemu (needs Go and root)
+	tests/vm/run.sh
+
+page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chromium)
+	tools/install-deps.sh page
+	tests/setup-venv.sh
+	build/venv/bin/pip install --quiet --disable-pip-version-check -r tests/page/requirements.txt
+	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
+	NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
+
+picture:  ## make the README's picture of the status page again
+	NDP_UPDATE_GOLDEN=1 $(MAKE) page-test
+
+# These two are not installed, because Debian's packages would start servers.
+build/promtool:
+	tools/unpack-debs.sh $$(dpkg --print-architecture) build/prometheus prometheus
+	ln -s prometheus/usr/bin/promtool $@
+
+build/docker-registry:
+	tools/unpack-debs.sh $$(dpkg --print-architecture) build/registry docker-registry
+	ln -s registry/usr/bin/docker-registry $@
+
+soak: build  ## restarts, reloads, leaks
+	tests/soak/run.sh
+
+tsan-build: dev-deps build/tsan/build.ninja
+	cmake --build --preset tsan -j $(JOBS) --target $(TSAN_MODULES:%=%_test)
+
+tsan: tsan-build  ## unit tests with ThreadSanitizer
+	failed=; for module in $(TSAN_MODULES); do \
+	  timeout 300 build/tsan/bin/$${module}_test --gtest_brief=1 || { echo "FAILED: $${module}_test"; failed=1; }; \
+	done; test -z "$$failed"
+
+fuzz-build: dev-deps build/fuzz/build.ninja
+	cmake --build --preset fuzz -j $(JOBS) --target fuzzers
+
+fuzz: fuzz-build  ## a short run of each fuzzer; SECONDS_EACH=600 for a long one
+	fuzz/run.sh
+
+lint-quick:  ## clang-format, ruff, mypy and shellcheck
+	tools/install-deps.sh lint
+	git ls-files '*.h' '*.cc' | xargs clang-format-19 --dry-run -Werror; format=$$?; \
+	  tools/lint-scripts.sh && exit $$format
+
+tidy:  ## clang-tidy over the whole tree, or over PATHS
+	tools/install-deps.sh lint
+	tools/tidy.py $(PATHS)
+
+tidy-alone:  ## the same for each source by itself, which shows every include that it lacks
+	tools/install-deps.sh lint
+	tools/tidy.py --alone $(PATHS)
+
+includes:  ## only the missing includes of our own headers, in much less time
+	tools/install-deps.sh lint
+	tools/tidy.py --includes $(PATHS)
+
+vet:  ## go vet
+	tools/lint-scripts.sh go
+
+deps:
+	@tools/install-deps.sh
+
+dev-deps:
+	@tools/install-deps.sh dev
+
+build/arm64/build.ninja: deps
+	tools/install-deps.sh arm64
+	@test -f $@ || cmake --preset arm64
+
+# With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
+build/dev/build.ninja: dev-deps
+	@cmp -s CMakePresets.json $(@D)/presets.json || { \
+	  cmake --preset dev --fresh $${CI:+-DNDP_SANITIZE=address,undefined -DNDP_UNITY_BATCH=0} && \
+	  cp CMakePresets.json $(@D)/presets.json; }
+
+build/%/build.ninja: deps
+	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}
