@@ -18,7 +18,7 @@ from typing import Any
 
 NFD = "/apis/nfd.k8s-sigs.io/v1alpha1/namespaces"
 LISTS = ("/nodes", "/pods", "/events", "/daemonsets", "/runtimeclasses", "/resourceslices", "/resourceclaims",
-         "/deviceclasses", "/resourceclaimtemplates")
+         "/deviceclasses", "/resourceclaimtemplates", "/resourcequotas")
 
 
 def merge(old: Any, new: Any) -> Any:

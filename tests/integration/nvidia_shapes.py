@@ -26,8 +26,8 @@ def recipe(page: str, text: str) -> str:
 
 
 def printed_commands(output: str) -> list[str]:
-    """Those of `kubectl ndp migrate`."""
-    return re.findall(r"^# {6}(.*)", output, re.MULTILINE)
+    """Those of `kubectl ndp migrate`, each on one line."""
+    return re.findall(r"^# {6}(.*)", re.sub(r"&&\n# +", "&& ", output), re.MULTILINE)
 
 
 def variables(**values: str) -> list[Object]:

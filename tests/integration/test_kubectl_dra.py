@@ -274,3 +274,34 @@ def test_why_does_not_tell_a_pod_from_before_the_change_to_go(fleet):
                          conditions=[of_another, held(uid) | {"reason": reason}])
         answer = fleet.run("why", "ml/p")
         assert "nothing is wrong with its GPU" in answer and "only keeps new pods off" in answer
+
+
+def test_devices_that_the_slices_leave_out_are_broken(fleet):
+    fleet.add_node("n1", 0, 0, {"nvidia.com/gpu.count": "8"})
+    add_slice(fleet, "n1", 7, resource=None)
+    fleet.add_plugin("n1", summary="GPU 7 needs a reset.", usesDra=True, conditions=[],
+                     gpus=[{"index": i, "offered": {GPU: 1}, "faulty": i == 7} for i in range(8)],
+                     resources=[{"name": GPU, "capacity": 8, "healthy": 7}])
+    assert fleet.nodes()["n1"]["broken"] == 1
+
+
+def test_why_a_claim_for_all_devices_waits(fleet):
+    fleet.add_node("n1", 0, 0)
+    add_slice(fleet, "n1", 8, tainted=[3])
+    add_claim(fleet, "all", allocationMode="All", adminAccess=True)
+    said = " ".join(why(fleet, "all").split())
+    assert "a device of node n1 has a taint" in said and "tolerations: [{operator: Exists}]" in said
+    add_claim(fleet, "all", allocationMode="All", adminAccess=True, tolerations=[{"operator": "Exists"}])
+    assert "asks for all devices" not in why(fleet, "all")
+    add_slice(fleet, "n1", 40)
+    assert "node n1 has 40, but a claim may have only 32" in " ".join(why(fleet, "all").split())
+
+
+def test_why_a_pod_that_names_its_node_is_rejected(fleet):
+    fleet.add_node("n1", 0, 0)
+    fleet.add_plugin("n1", summary="fine", usesDra=True, gpus=[], conditions=[])
+    fleet.add_pod("ml/p", "n1", phase="Failed", reason=f"OutOf{GPU}", message=f"not enough resource: {GPU}")
+    assert "nodeName" not in fleet.run("why", "ml/p")
+    fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["metadata"]["managedFields"] = [
+        {"fieldsV1": {"f:spec": {"f:nodeName": {}}}}]
+    assert "nodeSelector: {kubernetes.io/hostname: n1}" in " ".join(fleet.run("why", "ml/p").split())

@@ -30,6 +30,8 @@ SLICES = f"version: v1\nsharing:\n  timeSlicing:\n    resources:\n    - {{name: 
 MPS = SLICES.replace("timeSlicing", "mps")
 OLD_OPERATOR = {f"{DEPLOY}.device-plugin": "true", f"{DEPLOY}.driver": "true"}
 NEW_OPERATOR = OLD_OPERATOR | {f"{DEPLOY}.client": "true"}
+ANY_NODE = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
+    "nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}}}
 RELEASE = {"app.kubernetes.io/name": "nvidia-device-plugin", "app.kubernetes.io/instance": "nvdp"}
 
 
@@ -155,35 +157,69 @@ def test_nodes_that_have_only_the_operators_feature_discovery(fleet):
     assert not Plan(fleet).problems
 
 
-HEALTHY = f'ndp_devices_healthy{{resource="{GPU}"}} 10\n'
-BLOCKED = HEALTHY.replace("10", "0") + f'ndp_devices_unhealthy{{resource="{GPU}",reason="%s"}} 8\n'
+def report(healthy=0, *blocks, **more):
+    """Of a node with one GPU."""
+    return {"summary": "", "driver": {"open": True}, "gpus": [{"index": 0, "uuid": "GPU-0"}],
+            "resources": [{"name": GPU, "capacity": 1, "healthy": healthy}],
+            "conditions": [{"reason": each, "message": f"it has {each}", "blocks": True} for each in blocks]} | more
 
 
-@pytest.mark.parametrize(("metrics", "mps", "removes"), [
-    (HEALTHY * 2, 0, True), (BLOCKED % "NoCdiEntry", 0, False), ("", 0, False),
-    (BLOCKED % "MpsNotReady", 0, False), (BLOCKED % "MpsNotReady", 1, True), (BLOCKED % "NoCdiEntry", 1, False),
+@pytest.mark.parametrize(("status", "mps", "says"), [
+    (report(1), 0, ""), (report(0, "NoCdiEntry"), 0, "it has NoCdiEntry"), (None, 0, "does not show its status"),
+    (report(0, "MpsNotReady"), 0, "it has MpsNotReady"), (report(0, "MpsNotReady"), 1, ""),
+    (report(0, "MpsNotReady", "NoCdiEntry"), 1, "it has NoCdiEntry"),
+    (report(1, driver={"open": False, "error": "gone"}), 0, "cannot use the driver: gone"),
 ])
-def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, metrics, mps, removes):
+def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, status, mps, says):
     put_operator(fleet, mps_pods=mps)
     fleet.api.objects[f"/apis/apps/v1/namespaces/gpu/daemonsets/{NVIDIAS}"]["status"]["desiredNumberScheduled"] = 3
     fleet.add_node("n2", labels=NEW_OPERATOR)
     fleet.add_node("broken", healthy=0, labels=NEW_OPERATOR)
-    command = Plan(fleet).commands[1]
-    for pod, text in {"a": HEALTHY * 2, "b": metrics, "c": BLOCKED % "Xid79"}.items():
-        (fleet.folder / pod).write_text(text)
-    program = fleet.folder / "bin/kubectl"
-    program.write_text("""#!/bin/sh
-case "$*" in
-  *"get pods"*) printf 'a\\nb\\nc\\n' ;;
-  *--raw*) pod=${3#*/pods/}; cat "${pod%:9440/proxy/metrics}" ;;
-  patch*) touch removed ;;
-esac
-""")
-    program.chmod(0o755)
-    done = subprocess.run(["sh", "-c", command], cwd=fleet.folder, env={"PATH": f"{program.parent}:/usr/bin:/bin"},
-                          capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert (done.stdout, done.stderr) == (f"ndp offers GPUs on {1 + removes} of 2 nodes\n", "")
-    assert (fleet.folder / "removed").exists() == removes
+    plan = Plan(fleet)
+    assert max(len(line) for line in plan.text.splitlines()) < 160
+    _, check, patch = plan.commands[1].split(" && ")
+    assert patch.startswith("kubectl patch ")
+    for node, each in {"n1": report(1), "n2": status, "broken": report(0, "Xid79")}.items():
+        fleet.add_plugin(node, **each or {})
+        if each is None:
+            fleet.api.refuse[f"ndp-{node}:9440"] = 503
+    *reasons, last = fleet.run(*check.split()[2:], status=1 if says else 0).splitlines()
+    assert last == f"ndp offers GPUs on {1 if says else 2} of 2 nodes" and reasons[0] == "broken: it has Xid79"
+    assert [each.startswith("n2: ") and says in each for each in reasons[1:]] == [True] * bool(says)
+    assert any("labelSelector=app.kubernetes.io%2Finstance%3Dnvidia-device-plugin" in path for path, _ in fleet.seen)
+
+
+def test_the_check_fails_without_pods_and_refuses_wrong_arguments(fleet):
+    assert fleet.run("check", "ndp", status=1) == "ndp offers GPUs on 0 of 1 nodes\n"
+    assert "--nodes is not a number" in fleet.run("check", "ndp", "--nodes", "all", status=2)
+    assert "is not the name of a release" in fleet.run("check", "a,b", status=2)
+
+
+FLUX = {"helm.toolkit.fluxcd.io/name": "nvdp", "helm.toolkit.fluxcd.io/namespace": "infra"}
+KUSTOMIZE = {key.replace("helm", "kustomize"): value for key, value in FLUX.items()}
+
+
+def test_what_a_tool_applies_from_git_is_changed_in_git(fleet):
+    def changes(owner):
+        plan = Plan(fleet)
+        assert f"{owner} would undo" in " ".join(plan.text.replace("#", "").split()) and "null" not in plan.text
+        return [word for word in ["install", "upgrade", "delete", "patch"] if f" {word} " in " ".join(plan.commands)]
+
+    made = of_release(NVIDIAS, pod_of(plain_manifest()))
+    made["metadata"]["labels"] |= FLUX
+    put(fleet, made)
+    assert changes("Flux's HelmRelease infra/nvdp") == []
+    made["metadata"] |= {"labels": RELEASE | {"helm.sh/chart": "nvidia-device-plugin-0.14.0"}, "annotations": {
+        "argocd.argoproj.io/tracking-id": f"gpus:apps/DaemonSet:gpu/{NVIDIAS}"}}
+    put(fleet, made)
+    assert changes("Argo CD's Application gpus") == []
+    made = plain_manifest()
+    made["metadata"]["labels"] = KUSTOMIZE
+    put(fleet, made)
+    assert changes("Flux's Kustomization infra/nvdp") == ["install"]
+    put_operator(fleet)
+    fleet.api.objects[POLICY]["metadata"]["labels"] = FLUX
+    assert changes("Flux's HelmRelease infra/nvdp") == ["install"]
 
 
 @pytest.mark.parametrize(("version", "on", "note"), [
@@ -295,7 +331,7 @@ def test_a_manifest_with_flags_and_a_file(fleet):
         "cdi": {"nvidiaHookPath": "/ctk"}, "nvidiaDriverRoot": "/opt/driver",
         "devicePlugin": {"env": {"DP_DISABLE_HEALTHCHECKS": "109", "NVIDIA_VISIBLE_DEVICES": "0,1"}},
         "kubeletDir": "/var/snap/var/lib/kubelet", "devicePluginsDir": f"/var/snap{SOCKETS}", "tolerations": [],
-        "affinity": pod["affinity"] | {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": None}},
+        "affinity": pod["affinity"] | ANY_NODE,
         "priorityClassName": "system-node-critical", "securityContext": pod["containers"][0]["securityContext"]}
     assert "HTTPS_PROXY" in plan.notes and "load-modules" in plan.notes and "secret" not in plan.text
 
@@ -303,7 +339,7 @@ def test_a_manifest_with_flags_and_a_file(fleet):
 def test_a_manifest_that_also_runs_on_nodes_without_gpus(fleet):
     put(fleet, plain_manifest(), pods=3)
     values = Plan(fleet).values
-    assert (values["affinity"], values["failOnInitError"], values["deviceListStrategy"]) == (None, False, "envvar")
+    assert (values["affinity"], values["failOnInitError"], values["deviceListStrategy"]) == (ANY_NODE, False, "envvar")
 
 
 @pytest.mark.parametrize(("container", "problem"), [
@@ -365,10 +401,8 @@ def test_the_steps_reach_the_cluster_that_was_read(fleet):
     kubeconfig.write_text(fleet.api.kubeconfig.read_text())
     install, remove, _ = Plan(fleet, f"--kubeconfig={kubeconfig}", "--context=c").commands
     assert shlex.split(install)[:3] == ["helm", f"--kubeconfig={kubeconfig}", "--kube-context=c"]
-    assert [shlex.split(each)[:3] for each in remove.split(" && ")] == [
+    assert [shlex.split(each.replace("kubectl ndp", "kubectl"))[:3] for each in remove.split(" && ")] == [
         ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]] * 3
-    words = shlex.split(remove)
-    assert shlex.split(words[words.index("-c") + 1])[:3] == ["kubectl", f"--kubeconfig={kubeconfig}", "--context=c"]
 
 
 def test_texts_of_the_cluster_stay_texts(fleet):

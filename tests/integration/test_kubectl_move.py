@@ -357,3 +357,50 @@ def test_a_plugin_that_leaves_dra_still_prepares_claims(node):
     assert api_change(plugin)["takesClaims"] and not plugin.conditions(reason="ConfigWarning")
     dra.say(api="device-plugin")
     node.wait_for(capacity=2, allocatable=1)
+
+
+def test_programs_that_need_allocatable_gpus_are_named_and_a_script_still_moves(fleet):
+    fleet.add("n1", **{"karpenter.sh/nodepool": "a", "k8s.amazonaws.com/accelerator": "l4"})
+    fleet.add("n2", **{"cloud.google.com/gke-accelerator": "l4", "cloud.google.com/gke-gpu-dra-driver": "true"})
+    fleet.add_pod("ml/batch", "n1", startTime="then")
+    fleet.api.objects["/api/v1/namespaces/ml/pods/batch"]["spec"]["schedulerName"] = "volcano"
+    for node, env in ("n1", []), ("n2", [{"name": "KUBERNETES_ENABLE_DRA", "value": "true"}]):
+        fleet.api.put(f"/api/v1/namespaces/gpu/pods/dcgm-{node}", status={"phase": "Running"},
+                      spec={"nodeName": node, "containers": [{"image": "nvidia/dcgm-exporter:4", "env": env}]})
+    assert fleet.run("move", "n2", "--to", "dra", "--dry-run") == "n2: can move to DRA\n"
+    fleet.api.objects["/apis/kueue.x-k8s.io"] = {"name": "kueue.x-k8s.io"}
+    warnings = [line for line in fleet.run("move", "n1", "--to", "dra", "--dry-run").splitlines()
+                if line.startswith("n1: warning: ")]
+    for line, words in zip(warnings, ["reboot", "Karpenter", "cluster autoscaler", "scheduler volcano", "Kueue",
+                                      "gpu/dcgm-n1"], strict=True):
+        assert words in line
+    assert fleet.run("move", "n1", "--to", "dra").endswith("n1: uses DRA\n")
+
+
+def test_quotas_with_gaps_are_named_with_the_lines_that_close_them(fleet):
+    def key(name):
+        return f"{name}.nvidia.com.deviceclass.resource.k8s.io/devices"
+
+    def gaps():
+        *lines, can = sorted(fleet.run("move", "n1", "--to", "dra", "--dry-run").splitlines(), reverse=True)
+        assert can == "n1: can move to DRA"
+        return {line.partition("namespaces: ")[2].partition(".")[0]: line.partition("ResourceQuota: ")[2]
+                for line in lines}
+
+    def put_quota(path, hard):
+        fleet.api.put("/api/v1/namespaces/{}/resourcequotas/{}".format(*path.split("/")), spec={"hard": hard})
+
+    fleet.add("n1")
+    for name in "gpu", "mig":
+        fleet.api.put(f"{DRA}/deviceclasses/{name}.nvidia.com",
+                      spec={"selectors": [{"cel": {"expression": "gpu.nvidia.com"}}]})
+    put_quota("a/q", {f"requests.{GPU}": "2"})
+    put_quota("b/q", {f"requests.{GPU}": "1"})
+    put_quota("c/q", {key("gpu"): "4"})
+    put_quota("cpu/q", {"requests.cpu": "4"})
+    assert gaps() == {"a, b": f'{{{key("gpu")}: "0", {key("mig")}: "0"}}', "c": f'{{requests.{GPU}: "4"}}'}
+    put_quota("a/more", {key("gpu"): "0", key("mig"): "0"})
+    put_quota("c/more", {f"requests.{GPU}": "4", key("mig"): "0"})
+    assert set(gaps()) == {"b"}
+    fleet.api.refuse = {"/resourcequotas": 403}
+    assert "quotas: not known: " in fleet.run("move", "n1", "--to", "dra")

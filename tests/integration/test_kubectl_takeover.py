@@ -7,7 +7,7 @@ import yaml
 from fakefleet import Fleet
 from nvidia_shapes import DEPLOY, DRA_DRIVER, NVIDIAS, dra_driver, plain_manifest, printed_commands
 from simnode import GPU
-from test_kubectl_migrate import NEW_OPERATOR, Plan, pod_of, put, put_operator
+from test_kubectl_migrate import FLUX, NEW_OPERATOR, Plan, pod_of, put, put_operator, report
 
 DRA = "/apis/resource.k8s.io/v1"
 DRIVER = "gpu.nvidia.com"
@@ -60,7 +60,8 @@ def test_the_chart_with_its_defaults(fleet):
     install, switch, _ = plan.steps
     assert install["command"].endswith(" --set dra.classes=false")
     check, _, off, classes, _ = switch["command"].split(" && ")
-    assert "of 1 nodes" in check and "ComputeDomains stay" in switch["text"] and "dra.classes" not in classes
+    assert check == "kubectl ndp -n gpu check nvidia-device-plugin --nodes 1 --before-takeover"
+    assert "ComputeDomains stay" in switch["text"] and "dra.classes" not in classes
     assert off == ("helm -n gpu upgrade nvidia NVIDIAS_CHART --version 0.5.0 --reuse-values "
                    "--set resources.gpus.enabled=false")
     checkpoint, uninstall, on = plan.way_back
@@ -160,3 +161,55 @@ def test_without_helm_no_command_changes_nvidias_driver(fleet, metadata):
     assert [bool(step["command"]) for step in plan.steps] == [True, True, False, True, True]
     assert ["GPUCluster" in each for each in plan.problems] == [True] * len(metadata)
     assert "NVIDIAS_CHART" not in json.dumps(plan.steps + plan.way_back)
+
+
+@pytest.mark.parametrize(("root", "dev_root"), [
+    ("/home/kubernetes/bin/nvidia", "/"), ("/usr/local", "/"), ("/run/nvidia/driver", None), ("/", None)])
+def test_a_driver_root_without_device_nodes(fleet, root, dev_root):
+    put_driver(fleet, NVIDIA_DRIVER_ROOT=root)
+    plan = Takeover(fleet)
+    assert plan.values.get("nvidiaDevRoot") == dev_root and ("nvidiaDevRoot" in plan.notes) == (root != "/")
+
+
+def test_the_settings_of_its_pod_are_carried_over_or_named(fleet):
+    made = put_driver(fleet, ADDITIONAL_XIDS_TO_IGNORE="79,94", MASK_NVIDIA_DRIVER_PARAMS="true", HTTP_ENDPOINT="")
+    limits = {"limits": {"memory": "1Gi"}}
+    pod_of(made)["containers"][1]["resources"] = limits
+    made["spec"]["template"]["metadata"] = {"annotations": {"a": "b"}, "labels": {"team": "ml"}}
+    made["spec"]["updateStrategy"] = {"rollingUpdate": {"maxUnavailable": "100%"}}
+    put(fleet, made)
+    plan = Takeover(fleet)
+    assert plan.values.items() >= {"resources": limits, "podAnnotations": {"a": "b"},
+                                   "devicePlugin": {"env": {"DP_DISABLE_HEALTHCHECKS": "79,94"}}}.items()
+    for words in "read them: MASK_NVIDIA_DRIVER_PARAMS.", "the label team", "maxUnavailable of 100%":
+        assert words in plan.notes
+
+
+def test_a_release_of_flux_is_changed_in_git(fleet):
+    made = put_driver(fleet)
+    made["metadata"]["labels"] |= FLUX
+    put(fleet, made)
+    plan = Takeover(fleet)
+    assert "Flux's HelmRelease infra/nvdp" in plan.steps[2]["text"]
+    assert "NVIDIAS_CHART" not in json.dumps(plan.steps + plan.way_back)
+
+
+def test_quotas_that_the_new_classes_get_around_are_named(fleet):
+    put_driver(fleet)
+    fleet.api.put("/api/v1/namespaces/ml/resourcequotas/gpus", spec={"hard": {f"requests.{GPU}": "2"}})
+    key = "deviceclass.resource.k8s.io/devices"
+    assert Takeover(fleet, status=1).problem("namespaces: ml.").endswith(
+        f'{{gpu-memory.ndp.nvidia.com.{key}: "0", gpu.ndp.nvidia.com.{key}: "0"}}.')
+    fleet.api.refuse = {"/resourcequotas": 403}
+    assert "cannot read the ResourceQuotas" in Takeover(fleet).notes
+
+
+@pytest.mark.parametrize(("blocks", "dra", "says"), [
+    (["OtherPlugin"], True, "ndp can take over on 1 of 1 nodes"),
+    (["OtherPlugin", "NoCdiEntry"], True, "n1: it has NoCdiEntry"),
+    (["OtherPlugin"], False, "n1: it does not use DRA yet"),
+])
+def test_the_check_lets_only_nvidias_driver_be_in_the_way(fleet, blocks, dra, says):
+    fleet.add_plugin("n1", **report(0, *blocks, usesDra=dra))
+    said = fleet.run("check", "ndp", "-n", "gpu", "--before-takeover", status=int(says.startswith("n1")))
+    assert said.splitlines()[0] == says

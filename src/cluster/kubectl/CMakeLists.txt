@@ -1,16 +1,16 @@
 # Each command has a directory. access/ is the way to the API server. The files here are the list of
 # nodes, which is the default command, and what all commands share.
 ndp_library(NAME kubectl
-  SRCS dra.cc fleet.cc kubectl.cc plugin.cc print.cc read.cc slices.cc
+  SRCS dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
     access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc
-    migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
+    migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
     move/move.cc move/move_check.cc move/move_step.cc
     why/why.cc why/why_claims.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
-  HDRS dra.h fleet.h kubectl.h plugin.h print.h read.h slices.h
+  HDRS dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
-    migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
+    migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
     move/move.h move/move_check.h move/move_step.h
     why/why.h
     top/top.h top/top_memory.h

@@ -294,7 +294,7 @@ std::int64_t NodeGpus::missing() const {
 
 std::int64_t NodeGpus::broken() const {
   return faulty_while_changing.value_or(
-             std::max<std::int64_t>(capacity() - allocatable() - held(), 0)) +
+             std::max<std::int64_t>(capacity() - allocatable() - held(), 0) + left_out) +
          missing();
 }
 

@@ -60,6 +60,8 @@ struct NodeGpus {
   std::int64_t replicas = 1;  // of each GPU, if the labels tell it
   // If the plugin was asked: the GPUs that it offers, and those that only the PCI bus has.
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
+  // If the plugin was asked: faulty devices that its slices omit, because the server drops taints.
+  std::int64_t left_out = 0;
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
   // counts under the name of its class.

@@ -15,6 +15,7 @@
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/kubectl.h"
+#include "kubectl/migrate/check.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/move/move.h"
 #include "kubectl/read.h"
@@ -151,6 +152,10 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
   migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
+  args::Arguments check =
+      arguments.SubCommand("check", "fail unless the pods of a release can serve GPUs");
+  CheckOptions checking;
+  checking.AddTo(check);
   args::Arguments move =
       arguments.SubCommand("move", "move nodes to DRA or to the device plugin, without a drain");
   MoveOptions moving;
@@ -164,12 +169,16 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   }
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
-  if ((why.chosen() || move.chosen()) && !output.empty())
+  if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty())
     return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
   if (move.chosen()) {
     if (const Status valid = moving.Check(); !valid.ok())
       return args::RefuseArguments(kName, valid.error().message());
     choice.patches = !moving.dry_run;
+  }
+  if (check.chosen()) {
+    if (const Status valid = checking.Check(); !valid.ok())
+      return args::RefuseArguments(kName, valid.error().message());
   }
   if (why.chosen()) {
     const Status parsed = ParsePod(pod, name_space);
@@ -192,6 +201,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       why.chosen() ? ExplainOne(cluster, name_space, pod)
       : move.chosen()
           ? MoveNodes(**loop, route, cluster, moving, limit->value_or(std::chrono::minutes(1)))
+      : check.chosen()   ? CheckRelease(cluster, name_space, checking, ToStdout)
       : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
       : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
                          : EndList(ShowFleet(cluster, json, all), json);

@@ -23,6 +23,7 @@ struct PluginPod {
   bool ready = false;
   std::string container;
   bool declares_port = false;  // only our own manifests do
+  bool pending = false;        // it has no log yet
 };
 
 // A tenant can give a pod any name, label and owner. But Pod Security forbids a hostPath, and a
@@ -47,7 +48,8 @@ std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
                      .port = ports.empty() ? "9440" : ports.front().TextAt("containerPort"),
                      .ready = ConditionOf(pod, "Ready").TextAt("status") == "True",
                      .container = name,
-                     .declares_port = !ports.empty()};
+                     .declares_port = !ports.empty(),
+                     .pending = pod.At("status").TextAt("phase") == "Pending"};
   }
   return std::nullopt;
 }
@@ -109,8 +111,8 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
             pod.name_space, pod.name, pod.container);
       }
     } else {
-      plugin.error = fmt::format("the device plugin is not ready; see `kubectl logs -n {} {}`",
-                                 pod.name_space, pod.name);
+      plugin.error = fmt::format("the device plugin is not ready; see `kubectl {} -n {} {}`",
+                                 pod.pending ? "describe pod" : "logs", pod.name_space, pod.name);
       plugin.absent = true;
     }
   }

@@ -147,6 +147,16 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   SetChange(said, node);
   node.offered_gpus = std::ranges::count_if(
       said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
+  if (!node.devices.empty() && std::ranges::any_of(said.gpus, &report::GpuReport::faulty)) {
+    std::int64_t unhealthy = 0;
+    for (const report::ResourceReport& resource : said.resources) {
+      const auto held = resource.unhealthy.find(Reason(Reason::kHeldByPod).name());
+      unhealthy += resource.capacity - resource.healthy -
+                   (held == resource.unhealthy.end() ? 0 : held->second);
+    }
+    // With taints, the slices have them all.
+    if (node.capacity() == node.allocatable()) node.left_out = unhealthy;
+  }
   if (node.missing() == 0) {  // otherwise the labels still count them
     node.unlisted_gpus =
         std::ranges::count_if(said.conditions, [](const report::ConditionReport& each) {

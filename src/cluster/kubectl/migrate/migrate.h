@@ -52,6 +52,9 @@ void PlanSteps(const OldPlugin& old, const MigrationFacts& facts, Migration& pla
 // Sets the values that put our pods on the nodes of this one.
 void CopyPlacement(const doc::Value& pod, doc::Value& values);
 
+// Sets the resources and annotations, and notes the settings of the pod that have no value.
+void CopyPodDetails(DaemonSet old, const doc::Value& container, Migration& plan);
+
 // A file of values for Helm, with everything else in comments.
 std::string MigrationYaml(const Migration& plan);
 std::string MigrationJson(const Migration& plan);

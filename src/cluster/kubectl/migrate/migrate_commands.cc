@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <utility>
 
 #include "base/text.h"
 
@@ -12,6 +13,23 @@ namespace ndp::kubectl {
 
 std::string DaemonSetOfRelease(const std::string& release) {
   return release.contains(kChartName) ? release : fmt::format("{}-{}", release, kChartName);
+}
+
+std::string GitOwnerOf(const doc::Value& object) {
+  const doc::Value& labels = object.At("metadata").At("labels");
+  for (const auto& [group, kind] :
+       {std::pair{"helm", "HelmRelease"}, std::pair{"kustomize", "Kustomization"}}) {
+    const std::string prefix = fmt::format("{}.toolkit.fluxcd.io/", group);
+    if (const std::string name = labels.TextAt(prefix + "name"); !name.empty())
+      return fmt::format("Flux's {} {}/{}", kind, labels.TextAt(prefix + "namespace"), name);
+  }
+  // APPLICATION:GROUP/KIND:NAMESPACE/NAME. A copy in another object does not count.
+  const std::string id =
+      object.At("metadata").At("annotations").TextAt("argocd.argoproj.io/tracking-id");
+  const std::string application = id.ends_with("/" + object.At("metadata").TextAt("name"))
+                                      ? id.substr(0, id.find(':'))
+                                      : labels.TextAt("argocd.argoproj.io/instance");
+  return application.empty() ? "" : "Argo CD's Application " + application;
 }
 
 std::string StepCommands::ShellWord(std::string_view text) {
@@ -58,18 +76,10 @@ std::string StepCommands::FreeReleaseName() const {
   return release;
 }
 
-std::string StepCommands::CheckPods(const std::string& release, std::string_view filter,
-                                    std::string_view says, std::int64_t nodes) const {
-  const std::string selector =
-      fmt::format("{}={},{}={}", kNameLabel, kChartName, kInstanceLabel, release);
-  const std::string port = plan_.values.At("devicePlugin").TextAt("port");
-  const std::string ask = fmt::format(
-      "{} get --raw /api/v1/namespaces/{}/pods/{{}}:{}/proxy/metrics | {}", Tool("kubectl", ""),
-      ShellWord(old_.name_space()), port.empty() ? "9440" : port, filter);
-  return fmt::format(
-      "{0} get pods -l {1} --no-headers -o custom-columns=:metadata.name | xargs -I{{}} sh -c {2} "
-      "| awk 'END {{print \"{3}\", NR, \"of {4} nodes\"; exit (NR < {4})}}'",
-      Kubectl(), selector, ShellWord(ask), says, nodes);
+std::string StepCommands::CheckPods(const std::string& release, std::string_view flag,
+                                    std::int64_t nodes) const {
+  return fmt::format("{} check {} --nodes {}{}{}", Tool("kubectl ndp", old_.name_space()), release,
+                     nodes, flag.empty() ? "" : " ", flag);
 }
 
 void StepCommands::CheckCircumstances() {

@@ -17,6 +17,10 @@ inline constexpr std::string_view kInstanceLabel = "app.kubernetes.io/instance";
 // As the chart names its DaemonSet.
 std::string DaemonSetOfRelease(const std::string& release);
 
+// "Flux's HelmRelease infra/nvdp", if a tool applies the object from Git and would undo a change by
+// hand. Otherwise empty.
+std::string GitOwnerOf(const doc::Value& object);
+
 class StepCommands {
  public:
   StepCommands(DaemonSet old, const MigrationFacts& facts, Migration& plan)
@@ -34,8 +38,8 @@ class StepCommands {
   std::string Rollout(const std::string& daemon_set) const;
   // In any namespace, because the chart's cluster roles are named after it.
   std::string FreeReleaseName() const;
-  // Fails unless `filter` prints a line for the metrics of at least so many pods of the release.
-  std::string CheckPods(const std::string& release, std::string_view filter, std::string_view says,
+  // Fails unless the release can serve on so many nodes. `flag`: of `kubectl ndp check`, or empty.
+  std::string CheckPods(const std::string& release, std::string_view flag,
                         std::int64_t nodes) const;
   // Adds the values and problems that any plan can need.
   void CheckCircumstances();

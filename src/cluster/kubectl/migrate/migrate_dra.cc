@@ -14,6 +14,7 @@
 #include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate_commands.h"
 #include "kubectl/print.h"
+#include "kubectl/quotas.h"
 #include "report/dra_files.h"
 #include "report/dra_rules.h"
 
@@ -37,6 +38,25 @@ constexpr DriverFeature kDriverFeatures[] = {
     {"TimeSlicingSettings", "ndp refuses claims with another time slice than Default."},
     {"DeviceMetadata", "ndp gives containers no files with the attributes of their devices."},
     {"DRAListTypeAttributes", "ndp publishes no attributes that are lists."}};
+
+// Those that the plan reads.
+constexpr std::string_view kKnownDriverVariables[] = {"NVIDIA_DRIVER_ROOT",
+                                                      "NVIDIA_CDI_HOOK_PATH",
+                                                      "CDI_ROOT",
+                                                      "FEATURE_GATES",
+                                                      "CONSUMABLE_SHARES",
+                                                      "KUBELET_REGISTRAR_DIRECTORY_PATH",
+                                                      "KUBELET_PLUGINS_DIRECTORY_PATH",
+                                                      "ADDITIONAL_XIDS_TO_IGNORE"};
+// Those that NVIDIA's chart always sets, and that describe only its pod.
+constexpr std::string_view kDriverPodVariables[] = {"NODE_NAME",
+                                                    "NAMESPACE",
+                                                    "SERVICE_ACCOUNT_NAME",
+                                                    "IMAGE_NAME",
+                                                    "IMAGE_PULL_SECRETS",
+                                                    "IMAGE_PULL_POLICY",
+                                                    "NVIDIA_VISIBLE_DEVICES",
+                                                    "NVIDIA_MIG_CONFIG_DEVICES"};
 
 // What ndp refuses in a list of configurations; empty if nothing.
 std::string RefusedConfig(const doc::Value& configs) {
@@ -79,9 +99,11 @@ class TakeoverPlanner : StepCommands {
     plan_.values.Set("api", "dra");
     Directories();
     Placement();
+    OtherSettings();
     Features();
     CheckNodes();
     CheckClaims();
+    CheckQuotas();
     Neighbours();
     Steps();
     CheckCircumstances();
@@ -92,7 +114,7 @@ class TakeoverPlanner : StepCommands {
     if (plan_.values.Find("cdi") != nullptr) return;
     plan_.notes.emplace_back(
         "ndp brings no hook program. On nodes without NVIDIA's container toolkit, new containers "
-        "get the driver as mounts (docs/cdi.md), and no memory limit is enforced.");
+        "get the driver as mounts (docs/reference/cdi.md), and no memory limit is enforced.");
   }
 
  private:
@@ -130,6 +152,17 @@ class TakeoverPlanner : StepCommands {
     const std::string root =
         Variable("NVIDIA_DRIVER_ROOT", old_.HostPathOf(container_, "/driver-root"));
     if (!root.empty()) plan_.values.Set("nvidiaDriverRoot", root);
+    // NVIDIA's driver uses the node's /dev if the root has no dev. Only a driver container has one.
+    if (root.contains("/run/nvidia/driver")) {
+      plan_.notes.push_back(fmt::format(
+          "If {} has no directory dev, as a driver container has, set nvidiaDevRoot to /.", root));
+    } else if (root.find_first_not_of('/') != std::string::npos) {
+      plan_.values.Set("nvidiaDevRoot", "/");
+      plan_.notes.push_back(
+          fmt::format("nvidiaDevRoot is /, which NVIDIA's driver uses unless {} has a directory "
+                      "dev. If the GPUs' device nodes are in there, remove this value.",
+                      root));
+    }
     if (const std::string hook = Variable("NVIDIA_CDI_HOOK_PATH"); !hook.empty())
       plan_.values.Set("cdi", doc::MapOf({{"nvidiaHookPath", hook}}));
     const std::string registry =
@@ -153,6 +186,63 @@ class TakeoverPlanner : StepCommands {
     // Its pods wait for a driver on nodes without one.
     if (std::cmp_greater(old_.wanted_pods(), nodes_.size()))
       plan_.values.Set("failOnInitError", false);
+  }
+
+  void OtherSettings() {
+    CopyPodDetails(old_, container_, plan_);
+    if (const std::string xids = Variable("ADDITIONAL_XIDS_TO_IGNORE"); !xids.empty()) {
+      plan_.values.Set("devicePlugin", doc::Value::Map())
+          .Set("env", doc::Value::Map())
+          .Set("DP_DISABLE_HEALTHCHECKS", xids);
+    }
+    std::vector<std::string> left_out;
+    for (const doc::Value& variable : container_.At("env").items()) {
+      const std::string name = variable.TextAt("name");
+      if (std::ranges::count(kKnownDriverVariables, name) > 0) {
+        if (variable.Find("valueFrom") == nullptr) continue;
+        plan_.problems.push_back(
+            fmt::format("{} gets its value only when the pod starts. Add it to the values.", name));
+      } else if (std::ranges::count(kDriverPodVariables, name) == 0 &&
+                 (!variable.TextAt("value").empty() || variable.Find("valueFrom") != nullptr)) {
+        left_out.push_back(name);
+      }
+    }
+    if (!container_.At("envFrom").items().empty()) {
+      plan_.problems.emplace_back(
+          "NVIDIA's driver takes variables from envFrom. Add those that ndp needs to the values.");
+    }
+    if (!left_out.empty()) {
+      plan_.notes.push_back(fmt::format(
+          "These variables are left out, as ndp does not read them: {}.", Join(left_out, ", ")));
+    }
+    plan_.notes.emplace_back(
+        "The security contexts, probes, metrics, network policy and webhook of NVIDIA's chart are "
+        "not carried over. ndp has its own metrics (docs/monitoring.md), and refuses a wrong claim "
+        "when its pod starts.");
+    if (!HasGate("NVMLDeviceHealthCheck")) {
+      plan_.notes.emplace_back(
+          "ndp keeps new pods off a faulty GPU, which NVIDIA's driver does only with "
+          "NVMLDeviceHealthCheck.");
+    }
+  }
+
+  // With the classes that the chart will make for these values.
+  void CheckQuotas() {
+    const auto is_new = [](const doc::Value* node) {
+      return report::IsKubernetesAtLeast(node->At("status").At("nodeInfo").TextAt("kubeletVersion"),
+                                         36);
+    };
+    GpuClasses classes = {{std::string(kGpuClass), ""},
+                          {std::string(kMigClass), ""},
+                          {std::string(kMemoryClass), ""}};
+    if (std::ranges::all_of(nodes_, is_new)) {
+      classes[std::string(kGpuClass)] = "nvidia.com/gpu";
+      classes["gpu.ndp.nvidia.com"] = "";
+    } else if (std::ranges::any_of(nodes_, is_new)) {
+      classes["gpu.ndp.nvidia.com"] = "nvidia.com/gpu";
+    }
+    for (const std::string& gap : QuotaGaps(objects_.quotas, classes))
+      plan_.problems.push_back(gap + ".");
   }
 
   void Features() {
@@ -293,8 +383,9 @@ class TakeoverPlanner : StepCommands {
     plan_.values.Find("nodeSelector")->Set(kClient, "true");
   }
 
-  // The command that turns the GPUs of NVIDIA's release on or off; empty if Helm does not know it.
+  // The command that turns the GPUs of NVIDIA's release on or off; empty if Helm does not own it.
   std::string SwitchGpus(bool on) const {
+    if (!GitOwnerOf(old_.object()).empty()) return "";
     const std::string release = Annotation("meta.helm.sh/release-name");
     // The label has "NAME-VERSION", and both may have dashes.
     const std::string chart = old_.Label("helm.sh/chart"), name = old_.Label(kNameLabel) + "-";
@@ -318,17 +409,12 @@ class TakeoverPlanner : StepCommands {
         {.text = "Install ndp without its DeviceClasses. Its pods wait for NVIDIA's driver to go, "
                  "and are not ready until then.",
          .command = Helm("install", release, name_space) + " --set dra.classes=false"});
-    const std::string check =
-        CheckPods(release,
-                  R"(awk "/^ndp_(dra|gpus|driver_up) [1-9]/ {n++} )"
-                  R"(/^ndp_conditions.*NoCdiEntry/ {n = -9} END {if (n == 3) print n}")",
-                  "ndp can take over on", std::ssize(nodes_));
+    const std::string check = CheckPods(release, "--before-takeover", std::ssize(nodes_));
     const std::string finish =
         fmt::format("{} --reset-values && {}", Helm("upgrade", release, name_space),
                     Rollout(DaemonSetOfRelease(release)));
     constexpr std::string_view kTooFew =
-        "If the command stops at too few nodes, try again when ndp's pods run; ndp status in them "
-        "says what is wrong.";
+        "If the check finds too few nodes, it says why; try again when ndp's pods run.";
     const std::string_view domains =
         old_.ContainerThatMentions("compute-domain-kubelet-plugin").is_null()
             ? ""
@@ -337,11 +423,14 @@ class TakeoverPlanner : StepCommands {
     if (off.empty()) {
       plan_.steps.push_back(
           {.text = fmt::format("Check that ndp can take over. {}", kTooFew), .command = check});
+      const std::string owner = GitOwnerOf(old_.object());
       plan_.steps.push_back(
-          {.text = fmt::format("In the tool that has installed NVIDIA's driver, remove its "
-                               "container for GPUs and its DeviceClasses for them. In its chart, "
-                               "that is resources.gpus.enabled=false.{}",
-                               domains)});
+          {.text =
+               fmt::format("In {}, remove the driver's container for GPUs and its DeviceClasses "
+                           "for them. In its chart, that is resources.gpus.enabled=false.{}",
+                           owner.empty() ? "the tool that has installed NVIDIA's driver"
+                                         : "the Git source of " + owner,
+                           domains)});
       plan_.steps.push_back(
           {.text = "Create ndp's classes at once: new GPU pods wait for them.", .command = finish});
     } else {

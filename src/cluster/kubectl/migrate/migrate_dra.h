@@ -11,7 +11,7 @@ namespace ndp::kubectl {
 
 // Of the whole cluster.
 struct DraObjects {
-  std::vector<doc::Value> slices, classes, claims, templates;
+  std::vector<doc::Value> slices, classes, claims, templates, quotas;
 };
 
 // What PlanTakeover reads of each of them, as Query::fields.

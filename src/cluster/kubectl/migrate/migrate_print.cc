@@ -121,6 +121,12 @@ std::string CommandLine(std::string_view command) {
     for (std::size_t at = line.find(end); at != std::string::npos; at = line.find(end))
       line.replace(at, end.size(), AsciiOnly(end, ""));
   }
+  // A shell goes on reading after &&.
+  constexpr std::string_view kAnd = " && ";
+  for (std::size_t at = line.find(kAnd); at != std::string::npos; at = line.find(kAnd, at + 1)) {
+    if (std::ranges::count(line.substr(0, at), '\'') % 2 == 0)
+      line.replace(at, kAnd.size(), " &&\n#        ");
+  }
   return fmt::format("#      {}\n", line);
 }
 

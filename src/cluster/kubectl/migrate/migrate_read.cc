@@ -8,12 +8,14 @@
 #include "kubectl/access/cluster.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/migrate/migrate_dra.h"
+#include "kubectl/quotas.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kOldDaemonSetFields =
-    "{metadata: {name, namespace, labels, ownerReferences, annotations: {'meta.helm.sh/*'}}, "
+    "{metadata: {name, namespace, labels, ownerReferences, "
+    "annotations: {'meta.helm.sh/*', argocd.argoproj.io/tracking-id}}, "
     "spec: {selector, template, updateStrategy}, "
     "status: {desiredNumberScheduled, numberUnavailable}}";
 constexpr std::string_view kOldNodeFields =
@@ -52,7 +54,11 @@ Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFact
                 .Context("to replace NVIDIA's DRA driver, which needs Kubernetes 1.34"));
   }
   NDP_TRY(ReadAll(cluster, "nodes", "/api/v1/nodes", kOldNodeFields, facts.nodes));
-  return PlanTakeover(driver, facts, objects);
+  const auto quotas = ReadQuotas(cluster);
+  if (quotas.ok()) objects.quotas = *quotas;
+  Migration plan = PlanTakeover(driver, facts, objects);
+  if (!quotas.ok()) plan.notes.push_back(fmt::format("This command {}.", quotas.error().message()));
+  return plan;
 }
 
 }  // namespace

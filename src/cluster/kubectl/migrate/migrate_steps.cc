@@ -30,6 +30,11 @@ class StepPlanner : StepCommands {
     if (!facts_.cluster_policy.is_null()) {
       plan_.from = fmt::format("the GPU Operator's {}", name);
       FromOperator();
+    } else if (const std::string owner = GitOwnerOf(old_.object());
+               !owner.empty() &&
+               (IsDns1123Subdomain(release) || !old_.Label("helm.sh/chart").empty())) {
+      plan_.from = fmt::format("the {} of {}", name, owner);
+      FromChartInGit(owner, IsDns1123Subdomain(release) ? release : old_.Label(kInstanceLabel));
     } else if (IsDns1123Subdomain(release)) {
       plan_.from = fmt::format("the {} of the Helm release {}", name, release);
       FromRelease(release);
@@ -78,17 +83,10 @@ class StepPlanner : StepCommands {
         old_.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0));
   }
 
-  // A pod is ready also if all its devices are Unhealthy, and a node's status may still be that of
-  // the old plugin. So this asks ndp's pods. Devices that wait for ndp's MPS pods count too.
-  std::string CheckOffer(const std::string& release, bool mps_waits) const {
-    return CheckPods(release,
-                     fmt::format("grep -Em1 \"^ndp_devices_{}.* [1-9]\"",
-                                 mps_waits ? "(healthy|unhealthy.*MpsNotReady)" : "healthy"),
-                     "ndp offers GPUs on", NodesWithOffer());
-  }
-
+  // `owner`: see GitOwnerOf. Then the removal is a change in Git, and has no command.
   // `mps_ends`: a command that returns when the old MPS pods are gone; empty if there are none.
-  void InstallBeside(const MigrationStep& removal, const std::string& mps_ends) {
+  void InstallBeside(const MigrationStep& removal, const std::string& owner,
+                     const std::string& mps_ends) {
     const std::string release = FreeReleaseName(), ready = Rollout(DaemonSetOfRelease(release));
     if (doc::Value* labels = plan_.values.Find("selectorLabelsOverride"))
       labels->Set(kInstanceLabel, release);
@@ -99,12 +97,22 @@ class StepPlanner : StepCommands {
       install.command += " --set mps.nodeSelector.migration=pending";
     }
     plan_.steps.push_back(std::move(install));
-    plan_.steps.push_back(
-        {.text = fmt::format("When ndp is ready on all nodes and offers their GPUs, {} If the "
-                             "command stops at too few nodes, ndp status in their pods says why.",
-                             removal.text),
-         .command = fmt::format("{} && {} && {}", ready, CheckOffer(release, !mps_ends.empty()),
-                                removal.command)});
+    const std::string check =
+        fmt::format("{} && {}", ready,
+                    CheckPods(release, mps_ends.empty() ? "" : "--before-mps", NodesWithOffer()));
+    if (owner.empty()) {
+      plan_.steps.push_back(
+          {.text = "When ndp is ready on all nodes and offers their GPUs, " + removal.text,
+           .command = fmt::format("{} && {}", check, removal.command)});
+    } else {
+      plan_.steps.back().text += " Or add the chart with these values to Git.";
+      plan_.steps.push_back({.text = "Check that ndp is ready on all nodes and offers their GPUs.",
+                             .command = check});
+      plan_.steps.push_back(
+          {.text = fmt::format("{} would undo a change by hand. Only if the check has passed, "
+                               "change its source in Git: {}",
+                               owner, removal.text)});
+    }
     if (mps_ends.empty()) return;
     plan_.steps.push_back({.text = "When the old MPS pods are gone, start ndp's.",
                            .command = fmt::format("{} && {} && {}", ready, mps_ends,
@@ -115,16 +123,20 @@ class StepPlanner : StepCommands {
     const std::vector<DaemonSet> mps = RunningMps();
     std::string text =
         "turn off the Operator's plugin, and its feature discovery, which would undo ndp's labels.";
+    const std::string owner = GitOwnerOf(facts_.cluster_policy);
+    if (!owner.empty()) text += " That is devicePlugin.enabled=false and gfd.enabled=false.";
     if (!mps.empty()) text += fmt::format(" {}", kMpsEnds);
     InstallBeside({.text = text,
                    .command = fmt::format(
                        "{} patch clusterpolicies.nvidia.com {} --type=merge -p {}",
                        Tool("kubectl", ""), old_.ClusterPolicy(),
                        R"('{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}')")},
+                  owner,
                   mps.empty() ? ""
                               : fmt::format("{} wait --for=delete pod --timeout=10m -l "
                                             "app=nvidia-device-plugin-mps-control-daemon",
                                             Kubectl()));
+    if (!owner.empty()) return;
     plan_.steps.push_back(
         {.text = "Put devicePlugin.enabled=false and gfd.enabled=false into the Operator's own "
                  "values too. Otherwise its next upgrade can bring both back."});
@@ -132,10 +144,13 @@ class StepPlanner : StepCommands {
 
   void FromManifest() {
     const std::vector<DaemonSet> mps = RunningMps();
-    InstallBeside({.text = "remove the old plugin. Also remove its manifest from whatever applies "
-                           "it again.",
-                   .command = Delete(old_)},
-                  mps.empty() ? "" : Delete(mps.front()));
+    const std::string owner = GitOwnerOf(old_.object());
+    InstallBeside(
+        {.text = owner.empty() ? "remove the old plugin. Also remove its manifest from "
+                                 "whatever applies it again."
+                               : "remove the old plugin's manifests, and let it prune them.",
+         .command = Delete(old_)},
+        owner, mps.empty() ? "" : Delete(mps.front()));
     if (!mps.empty()) plan_.steps.back().text += fmt::format(" {}", kMpsEnds);
     for (const doc::Value& object : facts_.daemon_sets) {
       const DaemonSet each(object);
@@ -178,10 +193,16 @@ class StepPlanner : StepCommands {
     }
   }
 
-  void FromRelease(const std::string& release) {
+  // Returns that of the release.
+  std::string KeepNamespace() {
     std::string name_space = Annotation("meta.helm.sh/release-namespace");
     if (!IsDns1123Subdomain(name_space)) name_space = old_.name_space();
     if (name_space != old_.name_space()) plan_.values.Set("namespaceOverride", old_.name_space());
+    return name_space;
+  }
+
+  void FromRelease(const std::string& release) {
+    const std::string name_space = KeepNamespace();
     KeepNames(release);
     // The objects of a subchart look the same, and the upgrade would remove all others.
     MigrationStep upgrade{
@@ -200,11 +221,27 @@ class StepPlanner : StepCommands {
     plan_.steps.push_back({.text = "Wait for the new pods.", .command = Rollout(old_.name())});
   }
 
+  void FromChartInGit(const std::string& owner, const std::string& release) {
+    KeepNamespace();
+    std::string_view fields = "the chart and its values";
+    if (owner.contains("HelmRelease ")) fields = "spec.chart (or spec.chartRef) and spec.values";
+    if (owner.starts_with("Argo")) fields = "spec.source and its helm.valuesObject";
+    ReplaceChart(release,
+                 fmt::format("{} would undo a helm upgrade. In Git, set {} to your copy of ndp's "
+                             "chart and to these values. Remove the old values, and keep the "
+                             "release's name.",
+                             owner, fields));
+  }
+
   void FromRenderedChart() {
-    KeepNames(old_.Label(kInstanceLabel));
-    std::string text =
+    ReplaceChart(
+        old_.Label(kInstanceLabel),
         "Helm does not know this release, so a tool such as Argo CD renders the chart. There, "
-        "replace NVIDIA's chart by ndp's and the values by these, and keep the release's name.";
+        "replace NVIDIA's chart by ndp's and the values by these, and keep the release's name.");
+  }
+
+  void ReplaceChart(const std::string& release, std::string text) {
+    KeepNames(release);
     if (!plan_.knows_image) text += " Add image.repository.";
     if (!RunningMps().empty())
       text += fmt::format(" Let it remove the old MPS pods first. {}", kMpsEnds);

@@ -339,25 +339,11 @@ class ValuesBuilder {
   void Pod() {
     Copy("runtimeClassName", pod_.At("runtimeClassName"));
     Set("priorityClassName", pod_.TextAt("priorityClassName"));
-    Copy("resources", container_.At("resources"));
     Copy("securityContext", container_.At("securityContext"));
     Copy("podSecurityContext", pod_.At("securityContext"));
     if (pod_.At("hostNetwork").AsBool().value_or(false))
       Set("devicePlugin.enableHostNetwork", true);
-    const std::string old_name = container_.TextAt("name");
-    const doc::Value& metadata = old_.daemon_set.object().At("spec").At("template").At("metadata");
-    for (const doc::Value::Entry& annotation : metadata.At("annotations").entries()) {
-      const std::string& key = annotation.key;
-      // Those of AppArmor and of the toolkit's NRI plugin name a container.
-      if (key.ends_with("/" + old_name) || key.ends_with("/container." + old_name)) {
-        Section("podAnnotations")
-            .Set(key.substr(0, key.size() - old_name.size()) + "nvidia-device-plugin-ctr",
-                 annotation.value);
-      } else if (key != "rollme" && key != "checksum/config" && !key.starts_with("container.") &&
-                 !key.starts_with("kubectl.kubernetes.io/")) {
-        Section("podAnnotations").Set(key, annotation.value);
-      }
-    }
+    CopyPodDetails(old_.daemon_set, container_, plan_);
   }
 
   void BesideOperator() {
@@ -477,11 +463,6 @@ class ValuesBuilder {
       plan_.notes.push_back(
           fmt::format("These containers of the old pod are left out: {}.", Join(containers, ", ")));
     }
-    if (old_.daemon_set.object().At("spec").At("updateStrategy").TextAt("type") == "OnDelete") {
-      plan_.notes.emplace_back(
-          "The update strategy OnDelete is left out, because the steps wait for a rollout. You can "
-          "set updateStrategy.type afterwards.");
-    }
   }
 
   // Those that neither NVIDIA's deployments nor an option explain.
@@ -530,17 +511,70 @@ class ValuesBuilder {
 
 }  // namespace
 
-// Helm merges maps with the chart's defaults, and only null removes one.
+// Helm merges maps with the chart's defaults. Null would remove the default affinity, but Argo CD
+// and Kustomize can lose a null. So a term that all nodes match replaces the default terms.
 void CopyPlacement(const doc::Value& pod, doc::Value& values) {
   constexpr std::string_view kRequired = "requiredDuringSchedulingIgnoredDuringExecution";
   if (!IsUnset(pod.At("nodeSelector"))) values.Set("nodeSelector", pod.At("nodeSelector"));
-  doc::Value affinity = IsUnset(pod.At("affinity")) ? doc::Value() : pod.At("affinity");
-  if (!affinity.is_null() && IsUnset(affinity.At("nodeAffinity").At(kRequired))) {
-    if (affinity.Find("nodeAffinity") == nullptr) affinity.Set("nodeAffinity", doc::Value::Map());
-    affinity.Find("nodeAffinity")->Set(kRequired, doc::Value());
+  doc::Value affinity = IsUnset(pod.At("affinity")) ? doc::Value::Map() : pod.At("affinity");
+  if (IsUnset(affinity.At("nodeAffinity").At(kRequired))) {
+    if (!affinity.At("nodeAffinity").is_map()) affinity.Set("nodeAffinity", doc::Value::Map());
+    const doc::Value any_node = doc::MapOf({{"key", "kubernetes.io/os"}, {"operator", "Exists"}});
+    doc::Value term = doc::Value::Map(), required = doc::Value::Map();
+    term.Set("matchExpressions", doc::Value::List()).Append(any_node);
+    required.Set("nodeSelectorTerms", doc::Value::List()).Append(std::move(term));
+    affinity.Find("nodeAffinity")->Set(kRequired, std::move(required));
   }
   values.Set("affinity", std::move(affinity));
   values.Set("tolerations", pod.At("tolerations").items());
+}
+
+void CopyPodDetails(DaemonSet old, const doc::Value& container, Migration& plan) {
+  if (!IsUnset(container.At("resources"))) plan.values.Set("resources", container.At("resources"));
+  const doc::Value& spec = old.object().At("spec");
+  const doc::Value& metadata = spec.At("template").At("metadata");
+  const std::string old_name = container.TextAt("name");
+  doc::Value annotations = doc::Value::Map();
+  for (const doc::Value::Entry& annotation : metadata.At("annotations").entries()) {
+    const std::string& key = annotation.key;
+    // Those of AppArmor and of the toolkit's NRI plugin name a container.
+    if (key.ends_with("/" + old_name) || key.ends_with("/container." + old_name)) {
+      annotations.Set(key.substr(0, key.size() - old_name.size()) + "nvidia-device-plugin-ctr",
+                      annotation.value);
+    } else if (key != "rollme" && key != "checksum/config" && !key.starts_with("container.") &&
+               !key.starts_with("kubectl.kubernetes.io/")) {
+      annotations.Set(key, annotation.value);
+    }
+  }
+  if (!IsUnset(annotations)) plan.values.Set("podAnnotations", std::move(annotations));
+
+  std::vector<std::string> left_out;
+  for (const doc::Value::Entry& label : metadata.At("labels").entries()) {
+    if (spec.At("selector").At("matchLabels").Find(label.key) == nullptr &&
+        !label.key.starts_with("app.kubernetes.io/") && label.key != "helm.sh/chart") {
+      left_out.push_back("the label " + label.key);
+    }
+  }
+  for (const char* field : {"hostPID", "hostIPC", "hostAliases", "dnsConfig"}) {
+    if (!IsUnset(old.pod().At(field)) && old.pod().At(field).AsBool() != false)
+      left_out.emplace_back(field);
+  }
+  if (!left_out.empty()) {
+    plan.notes.push_back(fmt::format("The chart's pod lacks these settings of the old one: {}.",
+                                     Join(left_out, ", ")));
+  }
+  const doc::Value& strategy = spec.At("updateStrategy");
+  const std::string at_once = strategy.At("rollingUpdate").TextAt("maxUnavailable");
+  if (strategy.TextAt("type") == "OnDelete") {
+    plan.notes.emplace_back(
+        "The update strategy OnDelete is left out, because the steps wait for a rollout. You can "
+        "set updateStrategy.type afterwards.");
+  } else if (!at_once.empty() && at_once != "0" && at_once != "1") {
+    plan.notes.push_back(
+        fmt::format("The update strategy's maxUnavailable of {} is left out, so that a pod that "
+                    "fails stops the rollout. You can set updateStrategy afterwards.",
+                    at_once));
+  }
 }
 
 void CarryOver(const OldPlugin& old, const MigrationFacts& facts, Migration& plan) {

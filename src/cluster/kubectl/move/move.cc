@@ -21,6 +21,7 @@
 #include "kubectl/move/move_check.h"
 #include "kubectl/move/move_step.h"
 #include "kubectl/print.h"
+#include "kubectl/quotas.h"
 #include "os/process.h"
 #include "report/dra_files.h"
 
@@ -36,7 +37,8 @@ constexpr Duration kPoll = std::chrono::milliseconds(400);
 constexpr char kResourceApi[] = "/apis/resource.k8s.io/v1";
 constexpr std::string_view kMovePodFields =
     "{metadata: {name, namespace, uid, deletionTimestamp}, status: {phase, startTime, "
-    "nominatedNodeName, extendedResourceClaimStatus}, spec: {nodeName, containers: {resources}, "
+    "nominatedNodeName, extendedResourceClaimStatus}, spec: {nodeName, schedulerName, "
+    "containers: {image, env: {name, value}, resources}, "
     "initContainers: {restartPolicy, resources}}}";
 
 std::string NodePath(const std::string& name) { return "/api/v1/nodes/" + UrlEscaped(name); }
@@ -85,6 +87,7 @@ class Mover {
       if (!check.obstacles.empty()) blocked.insert(name);
       warned = warned || (blocked.empty() && !check.warnings.empty());
     }
+    if (!resources_.empty()) warned = WarnOfQuotas() || warned;
     if (options_.dry_run) return blocked.empty() ? args::kOk : args::kFailed;
     if (warned && !options_.yes && isatty(STDIN_FILENO) != 0 && !UserAgrees()) {
       return Error(Code::kUnavailable, "no node was moved");
@@ -171,12 +174,26 @@ class Mover {
         cluster_.ForEach("priority classes", "/apis/scheduling.k8s.io/v1/priorityclasses?limit=500",
                          "{metadata: {name}, preemptionPolicy}", note);
     if (priorities.ok()) around_.preempts = preempts;
+    around_.has_kueue =
+        cluster_.Read({.what = "an API group", .paths = {"/apis/kueue.x-k8s.io"}}).front().ok();
     return StatusOfDraList(
         cluster_.ForEach(
             "device classes", fmt::format("{}/deviceclasses?limit=500", kResourceApi),
             "{metadata: {name, creationTimestamp}, spec}",
             [this](const doc::Value& each) { around_.device_classes.push_back(each); }),
         "read the DeviceClasses");
+  }
+
+  // Returns whether one has a gap. The command needs no right to read them.
+  bool WarnOfQuotas() {
+    const auto quotas = ReadQuotas(cluster_);
+    if (!quotas.ok()) {
+      Say("quotas", "not known: " + quotas.error().message());
+      return false;
+    }
+    const auto gaps = QuotaGaps(*quotas, ClassesFor(resources_, around_.device_classes));
+    for (const std::string& gap : gaps) Say("quotas", "warning: " + gap);
+    return !gaps.empty();
   }
 
   Result<MoveCheck> CheckNode(const std::string& name) {
@@ -192,6 +209,8 @@ class Mover {
                          .quick = true};
       const doc::Value kubelet = cluster_.Read(config).front().body.At("kubeletconfig");
       around_.topology_policy = kubelet.TextAt("topologyManagerPolicy");
+      if (const auto& change = facts.plugin.api_change)
+        resources_.insert(change->resources.begin(), change->resources.end());
       around_.gate_is_off = kubelet.At("featureGates").At("DRAExtendedResource").AsBool() == false;
     }
     MoveCheck check = CheckMove(options_.to, facts, around_);
@@ -370,6 +389,7 @@ class Mover {
   const MoveOptions& options_;
   const Duration limit_;
   MoveSurroundings around_;
+  std::set<std::string> resources_;  // of the nodes that would begin to use DRA
   std::map<std::string, std::vector<doc::Value>> claims_;  // by node, as last read
   bool unfinished_ = false, cordoned_ = false;             // the present node, as far as we know
 };

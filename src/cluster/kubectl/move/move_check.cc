@@ -3,9 +3,11 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <map>
 #include <set>
 
 #include "doc/json.h"
+#include "kube/object.h"
 #include "kubectl/fleet.h"
 #include "kubectl/print.h"
 #include "report/dra_files.h"
@@ -122,7 +124,79 @@ void AddLosses(const report::NodeReport& node, const MoveSurroundings& around,
   }
 }
 
+// The cluster autoscaler expects allocatable GPUs on a node with one of these.
+constexpr std::string_view kAutoscalerGpuLabels[] = {
+    "k8s.amazonaws.com/accelerator", "kubernetes.azure.com/accelerator",
+    "cloud.google.com/gke-accelerator", "cluster-api/accelerator"};
+
+bool IsExporterWithoutDra(const doc::Value& container) {
+  return container.TextAt("image").contains("dcgm-exporter") &&
+         kube::ItemWith(container.At("env"), "name", "KUBERNETES_ENABLE_DRA").TextAt("value") !=
+             "true";
+}
+
+// Programs that read the allocatable nvidia.com/gpu, which is 0 with DRA. docs/dra.md lists them.
+void WarnOfNeighbours(const MoveFacts& facts, const MoveSurroundings& around,
+                      std::vector<std::string>& warnings) {
+  const doc::Value& labels = facts.node.At("metadata").At("labels");
+  if (labels.Find("karpenter.sh/nodepool") != nullptr) {
+    warnings.emplace_back(
+        "Karpenter manages this node. It never consolidates a node that it has started for "
+        "nvidia.com/gpu and that uses DRA, and by default starts none for claims");
+  }
+  for (const std::string_view label : kAutoscalerGpuLabels) {
+    if (labels.Find(label) == nullptr ||
+        labels.TextAt("cloud.google.com/gke-gpu-dra-driver") == "true") {
+      continue;
+    }
+    warnings.push_back(
+        fmt::format("the cluster autoscaler, if you use it, takes a node with the label {} and "
+                    "with DRA for unready. With many such nodes, it stops all scaling",
+                    label));
+  }
+  std::map<std::string, std::vector<std::string>> by_scheduler;
+  std::vector<std::string> exporters;
+  for (const doc::Value& pod : facts.pods) {
+    if (HasEnded(pod)) continue;
+    const std::string scheduler = pod.At("spec").TextAt("schedulerName");
+    if (!scheduler.empty() && scheduler != "default-scheduler" && !RequestOf(pod).empty())
+      by_scheduler[scheduler].push_back(FullNameOf(pod));
+    if (std::ranges::any_of(pod.At("spec").At("containers").items(), IsExporterWithoutDra))
+      exporters.push_back(FullNameOf(pod));
+  }
+  for (const auto& [scheduler, pods] : by_scheduler) {
+    warnings.push_back(fmt::format(
+        "the scheduler {} may find no nvidia.com/gpu on a node with DRA, as Volcano 1.15 and KAI "
+        "0.16 do not. It has placed {}",
+        scheduler, FirstOf(pods)));
+  }
+  if (around.has_kueue) {
+    warnings.emplace_back(
+        "Kueue is installed. Its topology-aware scheduling finds no GPUs on a node with DRA, and "
+        "its quotas count claims only with deviceClassMappings");
+  }
+  if (!exporters.empty()) {
+    warnings.push_back(
+        "the metrics of dcgm-exporter lose their pod labels unless it has "
+        "KUBERNETES_ENABLE_DRA=true: " +
+        FirstOf(exporters));
+  }
+}
+
 }  // namespace
+
+GpuClasses ClassesFor(const std::set<std::string>& resources,
+                      const std::vector<doc::Value>& classes) {
+  GpuClasses found;
+  for (const doc::Value& each : classes) {
+    const std::string resource = each.At("spec").TextAt("extendedResourceName");
+    if (doc::ToJson(each.At("spec").At("selectors")).contains(report::kDraDriver) &&
+        (resource.empty() || resource == "nvidia.com/gpu" || resources.contains(resource))) {
+      found[each.At("metadata").TextAt("name")] = resource;
+    }
+  }
+  return found;
+}
 
 MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around) {
   MoveCheck check;
@@ -188,6 +262,7 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
         "a restart of the kubelet would end these pods, because an init container had a GPU: " +
         FirstOf(pods.by_plugin_for_init));
   }
+  WarnOfNeighbours(facts, around, check.warnings);
   return check;
 }
 

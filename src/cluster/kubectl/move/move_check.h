@@ -2,6 +2,7 @@
 #pragma once
 
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -9,6 +10,7 @@
 #include "base/clock.h"
 #include "doc/value.h"
 #include "kubectl/move/move_step.h"
+#include "kubectl/quotas.h"
 
 namespace ndp::kubectl {
 
@@ -17,6 +19,7 @@ struct MoveSurroundings {
   // Only a move to DRA needs the rest.
   std::string server_version;
   std::vector<doc::Value> device_classes;
+  bool has_kueue = false;
   std::optional<bool> preempts;  // a PriorityClass for users can; not set if that is not known
   std::string topology_policy;   // of the kubelet; empty if it is not known
   bool gate_is_off = false;      // the kubelet's DRAExtendedResource
@@ -25,9 +28,13 @@ struct MoveSurroundings {
 struct MoveCheck {
   std::vector<std::string> obstacles;
   std::vector<std::string> losses;    // of new pods
-  std::vector<std::string> warnings;  // what could end pods
+  std::vector<std::string> warnings;  // what could end pods, or break other programs
 };
 
 MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around);
+
+// Those that give out the devices of nodes with these resource names.
+GpuClasses ClassesFor(const std::set<std::string>& resources,
+                      const std::vector<doc::Value>& classes);
 
 }  // namespace ndp::kubectl

@@ -99,6 +99,23 @@ void ExplainReboot(const PodFacts& facts, Answer& answer) {
             "kubelet. If the node has it, see docs/reboots.md";
 }
 
+// Only the scheduler makes the claim for a resource name. Its binding leaves no managed field.
+bool SkippedSchedulerOnDra(const PodFacts& facts) {
+  const auto names_node = [](const doc::Value& writer) {
+    return writer.At("fieldsV1").At("f:spec").Find("f:nodeName") != nullptr;
+  };
+  return facts.plugin.report && facts.plugin.report->uses_dra && !RequestOf(facts.pod).empty() &&
+         !facts.pod.At("status").At("extendedResourceClaimStatus").is_map() &&
+         std::ranges::any_of(facts.pod.At("metadata").At("managedFields").items(), names_node);
+}
+
+void ExplainNodeName(const PodFacts& facts, Answer& answer) {
+  answer.text += ": it sets nodeName, and with DRA only the scheduler can give it a GPU";
+  answer.next_step = fmt::format(
+      "create it again with `nodeSelector: {{kubernetes.io/hostname: {}}}` in place of nodeName",
+      NodeOf(facts.pod));
+}
+
 // The node's kubelet has refused it. Such a pod never starts.
 Answer Rejected(const PodFacts& facts) {
   const doc::Value& status = facts.pod.At("status");
@@ -128,8 +145,17 @@ Answer Rejected(const PodFacts& facts) {
                                     : "none if its owner has created a new pod. You can delete "
                                       "this one, because a rejected pod never starts";
   const bool about_gpus = message.contains("nvidia.com/");
-  if (reason == "UnexpectedAdmissionError" && about_gpus && RanBefore(facts))
+  if (about_gpus && SkippedSchedulerOnDra(facts)) {
+    answer.text = fmt::format("node {} has rejected it", node);
+    ExplainNodeName(facts, answer);
+  } else if (about_gpus && reason.starts_with("OutOf") &&
+             status.At("extendedResourceClaimStatus").is_map()) {
+    answer.next_step +=
+        ". A kubelet before 1.36 rejects all such pods on a node with DRA: upgrade it, or run "
+        "`helm upgrade` with dra.oneGpuClass=false";
+  } else if (reason == "UnexpectedAdmissionError" && about_gpus && RanBefore(facts)) {
     ExplainReboot(facts, answer);
+  }
   for (const doc::Value& owner : owners) {
     answer.details.push_back("Its owner is " +
                              Quoted(owner.TextAt("kind") + " " + owner.TextAt("name")));
@@ -441,6 +467,11 @@ Answer Runs(const PodFacts& facts) {
     answer.text = fmt::format("it runs on node {}; the state of its GPU is not known", node);
   }
   if (answer.details.empty() && plugin && NamesAllHolders(*plugin)) {
+    if (SkippedSchedulerOnDra(facts)) {
+      answer.text = fmt::format("it runs on node {} without a GPU", node);
+      ExplainNodeName(facts, answer);
+      return answer;
+    }
     answer.text =
         fmt::format("it runs on node {}, but the device plugin finds no GPU that it holds", node);
     answer.next_step = "if it sees no GPU, delete it and create it again";

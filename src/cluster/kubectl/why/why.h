@@ -66,6 +66,8 @@ std::vector<doc::Value> RequestsOf(const doc::Value& claim);
 std::vector<doc::Value> ResultsOf(const doc::Value& claim);
 // No text if all claims and their classes exist, and none has GPUs yet.
 Answer ExplainClaimObjects(const PodFacts& facts);
+// No text unless a claim asks for all devices of a node, and no node can give them.
+Answer ExplainClaimOfAll(const PodFacts& facts, const Fleet& fleet);
 // The least numbers of whole devices that the claims need of kGpuClass and kMigClass.
 DeviceCounts ClaimedCounts(const PodFacts& facts);
 // Whether they may not take just any free devices of these classes.

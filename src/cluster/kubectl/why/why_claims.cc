@@ -2,11 +2,45 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstdint>
+#include <optional>
 
+#include "doc/json.h"
 #include "kubectl/why/why.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
+namespace {
+
+constexpr std::int64_t kMostDevicesOfClaim = 32;
+
+// Nullopt if the node has no device of the request's class, and no text if it may get them all.
+std::optional<Answer> ObstacleToAll(const doc::Value& request, const NodeGpus& node) {
+  const auto found = node.classes.find(request.TextAt("deviceClassName"));
+  if (found == node.classes.end()) return std::nullopt;
+  const NodeResource& devices = found->second;
+  // We cannot evaluate selectors, but that of the manual leaves out only replicas.
+  const bool selects = !request.At("selectors").items().empty();
+  if (selects && !doc::ToJson(request.At("selectors")).contains(".?replica.")) return Answer();
+  if (devices.withheld() > 0 && request.At("tolerations").items().empty()) {
+    return Answer{.text = fmt::format("a device of node {} has a taint", node.name),
+                  .next_step =
+                      "for a monitor, add `tolerations: [{operator: Exists}]` to the request. "
+                      "Otherwise ask for a `count`, or repair the GPU; `kubectl ndp` says how"};
+  }
+  if (!selects && devices.capacity > kMostDevicesOfClaim) {
+    return Answer{.text = fmt::format("node {} has {}, but a claim may have only {}", node.name,
+                                      devices.capacity, kMostDevicesOfClaim),
+                  .next_step = "select fewer; docs/dra.md has a claim for monitors"};
+  }
+  if (!selects && devices.used > 0 && request.At("adminAccess").AsBool() != true) {
+    return Answer{.text = fmt::format("other claims have some of node {}", node.name),
+                  .next_step = "wait until their pods end. A monitor needs `adminAccess: true`"};
+  }
+  return Answer();
+}
+
+}  // namespace
 
 std::vector<doc::Value> RequestsOf(const doc::Value& claim) {
   std::vector<doc::Value> requests;
@@ -61,6 +95,36 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
             .next_step =
                 "see what the scheduler says about that node, and `kubectl ndp` about its GPUs. "
                 "The claim is free again when all its pods have ended"};
+  }
+  return {};
+}
+
+Answer ExplainClaimOfAll(const PodFacts& facts, const Fleet& fleet) {
+  const doc::Value& affinity = facts.pod.At("spec").At("affinity").At("nodeAffinity");
+  // A DaemonSet names the node of its pod in this way.
+  const std::string required =
+      doc::ToJson(affinity.At("requiredDuringSchedulingIgnoredDuringExecution"));
+  const auto may_run_on = [&required](const NodeGpus& node) {
+    return !required.contains("\"metadata.name\"") ||
+           required.contains(fmt::format("\"{}\"", node.name));
+  };
+  for (const PodClaim& claim : facts.claims) {
+    for (const doc::Value& request : claim.object.At("spec").At("devices").At("requests").items()) {
+      const doc::Value& exactly = request.At("exactly");
+      if (exactly.TextAt("allocationMode") != "All") continue;
+      Answer first;
+      for (const NodeGpus& node : fleet.nodes) {
+        if (!may_run_on(node)) continue;
+        const std::optional<Answer> obstacle = ObstacleToAll(exactly, node);
+        if (!obstacle) continue;
+        if (first.text.empty() || obstacle->text.empty()) first = *obstacle;
+        if (obstacle->text.empty()) break;
+      }
+      if (first.text.empty()) continue;
+      first.text = fmt::format("its claim {} asks for all devices of a node, and {}", claim.name,
+                               first.text);
+      return first;
+    }
   }
   return {};
 }

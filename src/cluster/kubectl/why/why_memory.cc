@@ -180,7 +180,9 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
     return {.text = fmt::format(
                 "{}, but memory shares are off on all nodes, so the class {} has no GPU",
                 ask.Text(), ask.class_name),
-            .next_step = kTurnOn};
+            .next_step = fmt::format("{}. Shares need Kubernetes 1.36; before that, the class {} "
+                                     "gives a whole GPU with at least this much memory",
+                                     kTurnOn, kGpuClass)};
   }
   if (ask.bytes > supply.largest && ask.class_name == kMigClass) {
     return {.text = ask.Text() + ", more than any MIG device has",

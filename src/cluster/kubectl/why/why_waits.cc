@@ -157,7 +157,8 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
                 "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
                 "should use DRA already, `ndp status` there says why it does not"};
   }
-  Answer answer = ExplainMemory(facts, fleet, refused);
+  Answer answer = ExplainClaimOfAll(facts, fleet);
+  if (answer.text.empty()) answer = ExplainMemory(facts, fleet, refused);
   if (answer.text.empty() && !wanted.empty()) {
     for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
     answer = Unschedulable(fleet, std::nullopt, wanted, refused);
@@ -214,6 +215,14 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
     answer = facts.claims.empty()
                  ? Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty())
                  : ClaimsUnschedulable(facts, *facts.fleet, !message.empty());
+  }
+  const std::string scheduler = facts.pod.At("spec").TextAt("schedulerName");
+  if (answer.text.ends_with(kMayNotRunThere) && facts.claims.empty() && !scheduler.empty() &&
+      scheduler != "default-scheduler" && facts.fleet &&
+      std::ranges::any_of(facts.fleet->nodes, &NodeGpus::uses_dra)) {
+    answer.next_step = fmt::format(
+        "check that the scheduler {} finds GPUs on nodes with DRA (docs/dra.md). If it does, {}",
+        scheduler, answer.next_step);
   }
   const std::string nominated = facts.pod.At("status").TextAt("nominatedNodeName");
   if (!nominated.empty()) {

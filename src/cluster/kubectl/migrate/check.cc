@@ -1,0 +1,129 @@
+#include "kubectl/migrate/check.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <map>
+#include <utility>
+#include <vector>
+
+#include "args/program.h"
+#include "base/one_line.h"
+#include "base/text.h"
+#include "kubectl/access/cluster.h"
+#include "kubectl/fleet.h"
+#include "kubectl/migrate/migrate_commands.h"
+#include "report/json.h"
+
+namespace ndp::kubectl {
+namespace {
+
+// A pod is ready also if all its devices are Unhealthy, and the node's status may still be that of
+// the old plugin. So only the pod's report can tell. Empty if it can serve.
+std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions& options) {
+  if (!node.driver.open) return "it cannot use the driver: " + node.driver.error;
+  if (options.before_takeover && !node.uses_dra) {
+    for (const Reason::Id reason : {Reason::kDraUnavailable, Reason::kNoCdiInRuntime}) {
+      if (const auto* found = node.FindCondition(reason)) return found->message;
+    }
+    return "it does not use DRA yet";
+  }
+  const auto ends_with_old_plugin = [&options](Reason reason) {
+    return (options.before_takeover &&
+            (reason == Reason::kOtherPlugin || reason == Reason::kHeldByPod)) ||
+           (options.before_mps && reason == Reason::kMpsNotReady);
+  };
+  std::vector<const report::ConditionReport*> obstacles;
+  for (const report::ConditionReport& each : node.conditions) {
+    if (each.blocks && !ends_with_old_plugin(each.reason)) obstacles.push_back(&each);
+  }
+  const auto is_clear = [&obstacles](const report::GpuReport& gpu) {
+    return gpu.present && gpu.excluded.empty() &&
+           std::ranges::none_of(obstacles, [&gpu](const report::ConditionReport* each) {
+             return each->target.gpu.empty() || each->target.gpu == gpu.uuid;
+           });
+  };
+  const bool waits = std::ranges::any_of(
+      node.conditions, [&](const auto& each) { return ends_with_old_plugin(each.reason); });
+  if (std::ranges::any_of(node.resources, [](const auto& each) { return each.healthy > 0; }) ||
+      (waits && std::ranges::any_of(node.gpus, is_clear))) {
+    return "";
+  }
+  return obstacles.empty() ? "it offers no GPU" : obstacles.front()->message;
+}
+
+}  // namespace
+
+void CheckOptions::AddTo(args::Arguments& command) {
+  command.Required("RELEASE", release, "the name of ndp's Helm release");
+  command.Option("--nodes", nodes_text, "how many nodes must be able to serve [all with a pod]");
+  command.Flag("--before-takeover", before_takeover, "NVIDIA's DRA driver may still have the GPUs");
+  command.Flag("--before-mps", before_mps, "devices may still wait for ndp's MPS pods");
+}
+
+Status CheckOptions::Check() {
+  if (!IsDns1123Subdomain(release)) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("\"{}\" is not the name of a release", OneLine(release)));
+  }
+  if (nodes_text.empty()) return {};
+  const auto number = ParseUnsigned(nodes_text);
+  if (!number) return Error(Code::kInvalidArgument, "--nodes is not a number; expected e.g. 12");
+  nodes = *number;
+  return {};
+}
+
+Result<int> CheckRelease(Cluster& cluster, const std::string& name_space,
+                         const CheckOptions& options, const Print& print) {
+  const std::string pods = fmt::format("/api/v1/namespaces/{}/pods", UrlEscaped(name_space));
+  Query reports{.what = "the status of ndp's pods", .paths = {}, .quick = true};
+  std::vector<std::string> node_names;
+  const auto add = [&](const doc::Value& pod) {
+    if (HasEnded(pod) || !pod.At("metadata").At("deletionTimestamp").is_null()) return;
+    for (const doc::Value& container : pod.At("spec").At("containers").items()) {
+      const auto& ports = container.At("ports").items();
+      if (container.TextAt("name") != "nvidia-device-plugin-ctr") continue;
+      reports.paths.push_back(fmt::format(
+          "{}/{}:{}/proxy/status.json", pods, UrlEscaped(pod.At("metadata").TextAt("name")),
+          ports.empty() ? "9440" : UrlEscaped(ports.front().TextAt("containerPort"))));
+      node_names.push_back(pod.At("spec").TextAt("nodeName"));
+    }
+  };
+  const kube::ApiResponse listed = cluster.ForEach(
+      "pods",
+      fmt::format("{}?limit=500&labelSelector={}", pods,
+                  UrlEscaped(fmt::format("{}={}", kInstanceLabel, options.release))),
+      "{metadata: {name, deletionTimestamp}, spec: {nodeName, containers: {name, ports}}, "
+      "status: {phase}}",
+      add);
+  if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the pods: " + listed.error);
+
+  std::map<std::string, std::string> obstacles;  // by node, which has two pods in an upgrade
+  std::size_t i = 0;
+  for (kube::ApiResponse& answer : cluster.Read(reports)) {
+    std::string& obstacle = obstacles[node_names[i++]];
+    if (!obstacle.empty()) continue;
+    if (!answer.ok()) {
+      obstacle = "its pod does not show its status: " + answer.error;
+      continue;
+    }
+    const auto node = report::FromPartialJson(std::move(answer.body));
+    obstacle = node.ok() ? WhyItCannotServe(*node, options) : node.error().message();
+  }
+  std::uint64_t able = 0;
+  for (const auto& [node, obstacle] : obstacles) {
+    if (obstacle.empty()) {
+      ++able;
+    } else {
+      print(Printable(fmt::format("{}: {}", node, obstacle)) + "\n");
+    }
+  }
+  const std::uint64_t wanted =
+      options.nodes_text.empty() ? std::max<std::uint64_t>(obstacles.size(), 1) : options.nodes;
+  print(fmt::format("ndp {} on {} of {} nodes\n",
+                    options.before_takeover ? "can take over" : "offers GPUs", able, wanted));
+  return able >= wanted ? args::kOk : args::kFailed;
+}
+
+}  // namespace ndp::kubectl
