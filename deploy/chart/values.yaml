@@ -28,6 +28,8 @@ dra:
   unenforcedShares: false
   # Whether to create the DeviceClasses. Those that exist and belong to another release are always left alone
   classes: true
+  # Whether the class `gpu.nvidia.com` also serves pods that ask for `nvidia.com/gpu`, so that quotas count them together with claims. null: unless GPUs may have other names, `migStrategy` is `single`, or a kubelet is older than 1.36
+  oneGpuClass: null
   # More resource names that get a class, such as `nvidia.com/a100`. The usual ones and those in `config.map` have one
   resources: []
   # Whether the agent reads claims in the name of its node, which shows it only those of that node. false: it may get any claim by name. null: from Kubernetes 1.36 on

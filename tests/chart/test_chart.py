@@ -474,4 +474,6 @@ def test_the_pod_of_helm_test(render):
     assert not selector.items() <= pod["metadata"]["labels"].items()
     assert (pod["spec"]["runtimeClassName"], pod["spec"]["nodeSelector"]) == ("nvidia", {"a": "b"})
     assert pod["spec"]["containers"][0]["resources"] == {"limits": {"nvidia.com/mig-1g.10gb": 1}}
+    user = pod["spec"]["containers"][0]["securityContext"]
+    assert (user["runAsUser"], user.get("runAsNonRoot"), user["capabilities"]) == (0, None, {"drop": ["ALL"]})
     assert name not in render({}, "--skip-tests") and name not in render({"test": {"enabled": False}})

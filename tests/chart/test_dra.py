@@ -110,3 +110,41 @@ def test_resource_names_get_classes():
 def test_values_that_cannot_work_are_refused(tmp_path, values, version, message):
     result = run_helm(tmp_path, values, version)
     assert result.returncode != 0 and message in result.stderr
+
+
+def with_file(text):
+    return {"config": {"map": {"default": text}}}
+
+
+@pytest.mark.parametrize(("values", "why"), [
+    ({}, ""),
+    (with_file("sharing: {timeSlicing: {renameByDefault: false, resources: [{name: gpu, replicas: 2}]}}"), ""),
+    ({"dra": {"resources": ["mig-9g.1gb"]}}, ""),
+    ({"config": {"name": "mine"}, "dra": {"oneGpuClass": True}}, ""),
+    ({"config": {"name": "mine"}}, "config.name"),
+    ({"dra": {"oneGpuClass": False}}, "dra.oneGpuClass is false"),
+    ({"migStrategy": "single"}, "migStrategy single"),
+    (with_file("flags: {migStrategy: single}"), "migStrategy single"),
+    ({"dra": {"resources": ["a100"]}}, "other resource names"),
+    (with_file("resources: {gpus: [{pattern: '*A100*', name: a100}]}"), "other resource names"),
+    (with_file("sharing: {timeSlicing: {renameByDefault: true, resources: [{name: gpu}]}}"), "other resource names"),
+])
+def test_one_class_serves_claims_and_plain_pods_or_a_warning_says_why_not(values, why):
+    release = Release({"api": "dra"} | values, NEW)
+    serving = [name for name, spec in release.specs("DeviceClass").items()
+               if spec.get("extendedResourceName") == "nvidia.com/gpu"]
+    assert serving == ["gpu.ndp.nvidia.com" if why else "gpu.nvidia.com"]
+    assert ("Quotas: " in release.warnings) == bool(why) and why in release.warnings
+
+
+def test_before_1_36_the_test_pod_has_a_claim_and_quotas_need_the_class():
+    old = Release({"api": "dra"}, "--kube-version=1.34.3")
+    name = f"{NAME}-test"
+    pod = old.specs("Pod")[name]
+    assert pod["containers"][0]["resources"] == {"claims": [{"name": "gpu"}]}
+    assert pod["resourceClaims"] == [{"name": "gpu", "resourceClaimTemplateName": name}]
+    assert name in old.specs("ResourceClaimTemplate") and "counts no claim" in old.warnings
+    mig = Release({"api": "dra", "test": {"resource": "nvidia.com/mig-1g.10gb"}}, "--kube-version=1.34.3")
+    assert "== '1g.10gb'" in str(mig.specs("ResourceClaimTemplate")[name])
+    for release in Release({"api": "dra"}, NEW), Release({"dra": {"enabled": True}}, "--kube-version=1.34.3"):
+        assert "resourceClaims" not in release.specs("Pod")[name] and not release.specs("ResourceClaimTemplate")

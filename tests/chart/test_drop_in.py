@@ -161,7 +161,7 @@ def test_nvidias_image_is_replaced(given, used):
 def test_each_daemonset_selects_only_its_pods(override):
     values = nested(["componentSelectorLabels.enabled", "gfd.enabled", "mps.enabled"], True)
     daemonsets = Release(values | {"selectorLabelsOverride": override}).daemonsets
-    usual = {"name": "nvidia-device-plugin", "instance": "r", "component": "device-plugin"}
+    usual = {"name": "nvidia-device-plugin", "instance": "r", "component": "k8s-device-plugin"}
     wanted = override or {f"app.kubernetes.io/{key}": value for key, value in usual.items()}
     assert daemonsets[NAME]["selector"]["matchLabels"] == wanted and len(daemonsets) == 3
     for one in daemonsets.values():

@@ -86,8 +86,9 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=(), claims=None):
-        daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet", "spec": {"template": {"spec": pod}}}
+    def render(values, pod, nodes=(), claims=None, selector=None):
+        daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet",
+                     "spec": {"selector": {"matchLabels": selector or {}}, "template": {"spec": pod}}}
         answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{NAME}"] = daemonset
         answers["/api/v1/nodes"] = {"apiVersion": "v1", "kind": "NodeList", "items": nodes}
         options = ["--dry-run=server", "--is-upgrade", "--disable-openapi-validation"]
@@ -173,3 +174,23 @@ def test_other_effects_than_in_3f2e651_are_warnings(upgrade):
     assert "driverRootPropagation:" in upgrade({}, {"containers": [plugin]}).warnings
     warnings = upgrade({"runtimeClassName": "nvidia"}, {"containers": [plugin]}).warnings
     assert "was auto" in warnings and "no longer privileged" in warnings
+
+
+@pytest.mark.parametrize("component", ["device-plugin", "k8s-device-plugin"], ids=["ndp 0.4", "NVIDIA 0.20.1"])
+def test_the_component_in_the_selector_stays(upgrade, component):
+    label = {"app.kubernetes.io/component": component}
+    release = upgrade({"componentSelectorLabels": {"enabled": True}}, POD, selector=label)
+    assert release.daemonsets[NAME]["selector"]["matchLabels"].items() >= label.items()
+
+
+@pytest.mark.parametrize(("labels", "version", "serving"), [
+    ({"nvidia.com/gpu.present": "true"}, "v1.35.2-gke.1", "gpu.ndp.nvidia.com"),
+    ({"nvidia.com/gpu.present": "true"}, "v1.36.0", "gpu.nvidia.com"),
+    ({}, "v1.35.2", "gpu.nvidia.com"),
+])
+def test_pods_that_ask_for_a_name_are_kept_off_gpu_nodes_with_an_old_kubelet(upgrade, labels, version, serving):
+    nodes = [{"metadata": {"name": "n1", "labels": labels}, "status": {"nodeInfo": {"kubeletVersion": version}}}]
+    release = upgrade({"api": "dra"}, POD, nodes, claims=[])
+    assert [name for name, spec in release.specs("DeviceClass").items()
+            if spec.get("extendedResourceName") == "nvidia.com/gpu"] == [serving]
+    assert ("older than 1.36 on n1" in release.warnings) == (serving == "gpu.ndp.nvidia.com")

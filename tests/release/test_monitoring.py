@@ -5,7 +5,9 @@ import pathlib
 import re
 import subprocess
 
+import pytest
 import yaml
+from simdra import Dra
 from simnode import GPU, eventually
 
 ROOT = pathlib.Path(__file__).parents[2]
@@ -19,9 +21,12 @@ ALERTS = [
     ("ndp_gpu_degraded{", "0x60 1x9", "1x70", "NdpGpuDegraded"),
     ('ndp_conditions{reason="NvSwitchError",', "1x10", "1x70", "NdpNvSwitchError"),
     ('ndp_registered{resource="gpu",', "1x68 0 0", "0x70", "NdpNotRegistered"),
+    ('ndp_conditions{reason="SlicesNotPublished",', "1x10", "1x70", "NdpSlicesNotPublished"),
     ("ndp_driver_last_answer_timestamp_seconds{", "0+60x70", "0x70", "NdpDriverSilent"),
     ('ndp_conditions{reason="ConfigInvalid",', "1x10", "1x70", "NdpConfigInvalid"),
     ('ndp_conditions{reason="MigLayoutRefused",', "1x10", "1x70", "NdpConfigNotInForce"),
+    ('ndp_conditions{reason="DraUnavailable",', "1x10", "1x70", "NdpConfigNotInForce"),
+    ("ndp_prepare_errors_total{", "5x70", "0x65 1x4", "NdpAllocationsRefused"),
     ('ndp_allocation_errors_total{resource="gpu",', "5x70", "0x65 1x4", "NdpAllocationsRefused"),
     ("ndp_driver_released{", "0x40 1x29", "1x70", "NdpReleased"),
 ]
@@ -43,16 +48,21 @@ def check_queries(folder: pathlib.Path, series: dict[str, str], at: str, queries
     promtool("test", "rules", folder / "test.yaml")
 
 
-def test_each_panel_of_the_dashboard_shows_what_happened(node):
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_each_panel_of_the_dashboard_shows_what_happened(node, api):
     def scrape() -> dict[str, str]:
         text = plugin.get("/metrics")[1]
         promtool("check", "metrics", text=text)
         return dict(re.findall(r"^(ndp_.*) (\S+)$", text, re.MULTILINE))
 
-    plugin = node.serve()
+    dra = Dra(node) if api == "dra" else None
+    plugin = (dra or node).serve()
     node.await_events()
     before = scrape()
-    node.allocate(1, pod="train")
+    if dra:
+        assert isinstance(dra.prepare("train", "gpu-0"), list)
+    else:
+        node.allocate(1, pod="train")
     eventually(lambda: plugin.metric("ndp_gpu_pods"), "the pod is known")
     node.xid(3, 79)
     eventually(lambda: plugin.metric("ndp_devices_unhealthy", resource=GPU, reason="Xid79") == 1, "it is counted")
@@ -68,7 +78,7 @@ def test_each_panel_of_the_dashboard_shows_what_happened(node):
 
 def test_each_alert_fires_for_the_bad_node_only_and_has_a_runbook(tmp_path):
     rules = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]
-    assert [rule["alert"] for rule in rules] == [alert for *_, alert in ALERTS]
+    assert [rule["alert"] for rule in rules] == list(dict.fromkeys(alert for *_, alert in ALERTS))
     docs = (ROOT / "docs/monitoring.md").read_text()
     for name, good, bad, alert in ALERTS:
         assert f"### `{alert}`" in docs and f"`{name.split('{')[0]}`" in docs

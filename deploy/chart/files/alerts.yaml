@@ -45,6 +45,13 @@ groups:
     annotations:
       summary: "the kubelet of {{ or $labels.node $labels.instance }} does not have {{ $labels.resource }}, so no pod gets it"
       description: "Check that the kubelet runs. Then run `ndp doctor` in the node's ndp pod."
+  - alert: NdpSlicesNotPublished
+    expr: ndp_conditions{reason="SlicesNotPublished"} > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: "the scheduler does not learn the GPUs and faults of {{ or $labels.node $labels.instance }}"
+      description: "Run `ndp status` in the node's ndp pod, and read the log of its container agent."
   - alert: NdpDriverSilent
     expr: time() - ndp_driver_last_answer_timestamp_seconds > 300 and ndp_driver_released == 0
     for: 5m
@@ -60,18 +67,18 @@ groups:
       summary: "{{ or $labels.node $labels.instance }} does not use its configuration, which is invalid or missing"
       description: "`ndp status` in the node's ndp pod shows the error. Correct the file or the node's label."
   - alert: NdpConfigNotInForce
-    expr: ndp_conditions{reason=~"MigLayoutRefused|MigModeIgnored|MemoryLimitNotEnforced"} > 0
+    expr: ndp_conditions{reason=~"MigLayoutRefused|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"} > 0
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: "the MIG setup or the memory limits of {{ or $labels.node $labels.instance }} are not as configured ({{ $labels.reason }})"
+      summary: "the API, the MIG setup or the memory limits of {{ or $labels.node $labels.instance }} are not as configured ({{ $labels.reason }})"
       description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
   - alert: NdpAllocationsRefused
-    expr: sum without (resource) (increase(ndp_allocation_errors_total[10m])) > 0
+    expr: sum without (resource) (increase(ndp_allocation_errors_total[10m])) > 0 or increase(ndp_prepare_errors_total[10m]) > 0
     labels: {severity: warning}
     annotations:
       summary: "pods on {{ or $labels.node $labels.instance }} were refused their GPUs"
-      description: "Find the failed pods of the node, and run `kubectl ndp why NAMESPACE/POD`."
+      description: "Find the failed or pending pods of the node, and run `kubectl ndp why NAMESPACE/POD`."
   - alert: NdpReleased
     expr: ndp_driver_released == 1
     for: 1h

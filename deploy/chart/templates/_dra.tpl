@@ -21,15 +21,28 @@ Sets in .Ndp:
   classes         the specs of the DeviceClasses of this release, by name
   foreignClasses  the names of those that we need, but that exist and are not ours. Helm would refuse to install them
   rivalClasses    the names of other classes that serve nvidia.com/gpu
+  twoGpuClasses   why gpu.ndp.nvidia.com serves nvidia.com/gpu, and not gpu.nvidia.com; empty if it does not
+  oldKubelets     the GPU nodes that can run only pods with claims
 */}}
 {{- define "ndp.findClasses" -}}
 {{- $classes := dict -}}
 {{- $foreign := list -}}
 {{- $rivals := list -}}
-{{- if .Ndp.dra }}{{ include "ndp.validateDra" . }}{{ end -}}
+{{- $two := "" -}}
+{{- $old := list -}}
+{{- if .Ndp.dra -}}
+  {{- include "ndp.validateDra" . -}}
+  {{- range (lookup "v1" "Node" "" "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- if and (dig "status" "nodeInfo" "kubeletVersion" "" . | regexMatch `^v1\.3[45]\.`)
+          (deepEqual $labels (merge dict $.Values.nodeSelector $labels)) (include "ndp.matchesAffinity" (list $.Values.affinity $labels)) -}}
+      {{- $old = append $old .metadata.name -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $_ := set .Ndp "oldKubelets" $old -}}
 {{- if and .Ndp.dra .Values.dra.classes -}}
   {{- $device := "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com']" -}}
-  {{- /* Unlike NVIDIA's, these serve no resource name: an older kubelet would start such a pod without its GPU. */ -}}
   {{- range list "gpu" "mig" -}}
     {{- $_ := set $classes (print . ".nvidia.com") (dict "selects" (printf "%s.type == '%s'" $device .)) -}}
   {{- end -}}
@@ -51,10 +64,32 @@ Sets in .Ndp:
       {{- if hasKey $classes .metadata.name }}{{ $foreign = append $foreign .metadata.name }}{{ $_ := unset $classes .metadata.name }}{{ end -}}
     {{- end -}}
   {{- end -}}
+  {{- /* Quotas count claims and plain pods together only if one class serves both. */ -}}
+  {{- with get $classes "gpu.ndp.nvidia.com" -}}
+    {{- $two = hasKey $classes "gpu.nvidia.com" | ternary (include "ndp.whyTwoGpuClasses" $) "gpu.nvidia.com has another owner" -}}
+    {{- if not $two }}{{ $_ := set (get $classes "gpu.nvidia.com") "resource" .resource }}{{ $_ := unset . "resource" }}{{ end -}}
+  {{- end -}}
 {{- end -}}
+{{- $_ := set .Ndp "twoGpuClasses" $two -}}
 {{- $_ := set .Ndp "classes" $classes -}}
 {{- $_ := set .Ndp "foreignClasses" $foreign -}}
 {{- $_ := set .Ndp "rivalClasses" $rivals -}}
+{{- end }}
+
+{{/* Empty if gpu.nvidia.com, which has all whole GPUs, has just the devices that plain pods should get as nvidia.com/gpu. */}}
+{{- define "ndp.whyTwoGpuClasses" -}}
+{{- $v := .Values -}}
+{{- $files := "" -}}
+{{- range $v.config.map }}{{ $files = fromYaml . | toJson | lower | print $files }}{{ end -}}
+{{- $renames := regexMatch `"resources":\{"|"rename":"[^"]|"renamebydefault":"?true` $files -}}
+{{- range join "," $v.dra.resources | splitList "," | compact }}{{ $renames = or $renames (not (regexMatch `^(nvidia\.com/)?(gpu$|mig-)` .)) }}{{ end -}}
+{{- if kindIs "bool" $v.dra.oneGpuClass }}{{ $v.dra.oneGpuClass | ternary "" "dra.oneGpuClass is false" }}
+{{- else if .Ndp.oldKubelets }}the kubelet is older than 1.36 on {{ join ", " .Ndp.oldKubelets | abbrev 200 }}
+{{- else if or (eq ($v.devicePlugin.env.MIG_STRATEGY | default $v.migStrategy | toString) "single") (contains `"migstrategy":"single"` $files) -}}
+  MIG devices have that name too with migStrategy single
+{{- else if $renames }}some GPUs have other resource names
+{{- else if $v.config.name }}the files of config.name may rename GPUs (if they do not, and lack migStrategy single, set dra.oneGpuClass=true)
+{{- end -}}
 {{- end }}
 
 {{/* The resource names that pods can ask for on nodes with DRA, separated by spaces. */}}
@@ -109,6 +144,12 @@ dra.enabled: stays on, because claims still have GPUs, and their pods could not 
 {{- end }}
 {{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
 DRA: before Kubernetes 1.36, nodes with DRA run only pods with claims, and none that asks for nvidia.com/gpu. Run `helm upgrade` again after the cluster's upgrade.
+{{- end }}
+{{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
+Quotas: before Kubernetes 1.36, requests.nvidia.com/gpu counts no claim. Give each GPU quota the key gpu.nvidia.com.deviceclass.resource.k8s.io/devices too. See docs/dra.md.
+{{- end }}
+{{- with .Ndp.twoGpuClasses }}
+Quotas: claims of gpu.nvidia.com and pods that ask for nvidia.com/gpu are counted apart, because {{ . }}. Give each GPU quota both keys: requests.nvidia.com/gpu and gpu.nvidia.com.deviceclass.resource.k8s.io/devices. See docs/dra.md.
 {{- end }}
 {{- with .Ndp.foreignClasses }}
 dra.classes: this release leaves {{ join ", " . | abbrev 200 }} to their present owner. If you remove that, such as NVIDIA's DRA driver, run `helm upgrade` again at once: new claims need the classes.

@@ -33,10 +33,14 @@ releases keep the name, because the selector of a DaemonSet cannot change.
 {{ dict "app.kubernetes.io/name" (include "ndp.name" .) "app.kubernetes.io/instance" .Release.Name | merge dict .Values.selectorLabelsOverride | toYaml }}
 {{- end }}
 
-{{/* Of the plugin's pods. */}}
+{{/* Of the plugin's pods. Up to 0.4 the component had another name than in NVIDIA's chart, and a selector cannot change. */}}
 {{- define "ndp.podLabels" -}}
+{{- $installed := dict -}}
+{{- if .Values.componentSelectorLabels.enabled -}}
+  {{- $installed = lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) | dig "spec" "selector" "matchLabels" dict -}}
+{{- end -}}
 {{ include "ndp.releaseLabels" . }}
-{{- include "ndp.componentLabel" (list . "device-plugin") }}
+{{- include "ndp.componentLabel" (list . (get $installed "app.kubernetes.io/component" | default "k8s-device-plugin")) }}
 {{- end }}
 
 {{- define "ndp.selectorLabels" -}}

@@ -1,10 +1,39 @@
 {{- include "ndp.prepare" . }}
 {{- if and .Values.test.enabled .Values.devicePlugin.enabled }}
+{{- /* Before 1.36, a node with DRA gives GPUs only to claims. */}}
+{{- $by_claim := and .Ndp.draByDefault (or (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) .Ndp.oldKubelets) }}
+{{- $name := print (include "ndp.fullname" .) "-test" | toYaml }}
+{{- if $by_claim }}
+# Helm 3 wants a pod's log for each hook of a test, so this has the name of the pod.
+apiVersion: resource.k8s.io/v1
+kind: ResourceClaimTemplate
+metadata:
+  name: {{ $name }}
+  namespace: {{ include "ndp.namespace" . | toYaml }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  spec:
+    devices:
+      requests:
+      - name: gpu
+        {{- $profile := regexFind "/mig-.+" .Values.test.resource | trimPrefix "/mig-" }}
+        {{- if $profile }}
+        exactly:
+          deviceClassName: mig.nvidia.com
+          selectors: [{cel: {expression: {{ printf "device.attributes['gpu.nvidia.com'].profile.replace('+', '.') == '%s'" $profile | quote }}}}]
+        {{- else }}
+        firstAvailable: [{name: whole, deviceClassName: gpu.nvidia.com}, {name: part, deviceClassName: mig.nvidia.com}]
+        {{- end }}
+---
+{{- end }}
 # For `helm test`. It stays until the next test, so that its log can be read.
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ print (include "ndp.fullname" .) "-test" | toYaml }}
+  name: {{ $name }}
   namespace: {{ include "ndp.namespace" . | toYaml }}
   # With the labels of the release, the DaemonSet would take it for one of its pods.
   labels:
@@ -16,14 +45,22 @@ spec:
   restartPolicy: Never
   {{- merge (pick .Values.test "nodeSelector" "tolerations") (pick .Values "runtimeClassName" "imagePullSecrets")
       | include "ndp.podFields" | nindent 2 }}
+  {{- if $by_claim }}
+  resourceClaims: [{name: gpu, resourceClaimTemplateName: {{ $name }}}]
+  {{- end }}
   containers:
   - name: selftest
     image: {{ include "ndp.image" . }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
     command: [ndp, selftest]
     terminationMessagePolicy: FallbackToLogsOnError
+    # Root owns the device nodes. If their mode is 0660, other users need a group whose number differs between systems.
     securityContext:
-      {{- include "ndp.agentSecurityContext" . | nindent 6 }}
+      {{- mergeOverwrite (omit (include "ndp.agentSecurityContext" . | fromYaml) "runAsNonRoot" "runAsUser") (dict "runAsUser" 0) | toYaml | nindent 6 }}
     resources:
+      {{- if $by_claim }}
+      claims: [{name: gpu}]
+      {{- else }}
       limits: {{ dict .Values.test.resource 1 | toJson }}
+      {{- end }}
 {{- end }}

@@ -1,0 +1,153 @@
+"""What the chart's classes mean for quotas, monitors and pods that skip the scheduler."""
+
+import re
+import urllib.error
+
+import pytest
+import yaml
+from cluster import NODE, OURS, PODS
+from realnode import ROOT, main_container
+from simnode import GPU, eventually
+from test_dra import (
+    CLAIMS,
+    DRA,
+    TEMPLATES,
+    VALUES,
+    devices,
+    event_of,
+    installed,
+    make_claim,
+    pod_with,
+    published,
+    remove_pods,
+    request_of,
+)
+from test_kubectl_why import until_printed
+from test_reboot import uuids_in
+
+QUOTAS = "/api/v1/namespaces/default/resourcequotas"
+BY_CLASS = "gpu.nvidia.com.deviceclass.resource.k8s.io/devices"
+
+
+def example(heading):
+    return yaml.safe_load(re.search(f"## {heading}\n.*?```yaml(.*?)```", (ROOT / "docs/dra.md").read_text(), re.S)[1])
+
+
+def set_quota(cluster, hard):
+    cluster.api("POST", QUOTAS, {"metadata": {"name": "gpus"}, "spec": {"hard": hard}})
+    # This cluster does not run the controller that would do it.
+    cluster.api("PATCH", f"{QUOTAS}/gpus/status", {"status": {"hard": hard, "used": dict.fromkeys(hard, "0")}})
+
+
+def exceeds_quota(cluster, **request):
+    """Whether the API server would refuse a claim with this request."""
+    try:
+        cluster.api("POST", f"{CLAIMS}?dryRun=All",
+                    {"metadata": {"name": "trial"}, "spec": {"devices": {"requests": [request_of(**request)]}}})
+    except urllib.error.HTTPError as error:
+        return b"exceeded quota" in error.read()
+    return False
+
+
+def failure_of(cluster, pod):
+    return eventually(lambda: cluster.api("GET", f"{PODS}/{pod.name}")["status"]["reason"], "it is rejected", 180)
+
+
+def lists_no_gpus(cluster):
+    eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][GPU] == "0", "the node lists the resource")
+
+
+def serving(cluster):
+    return [each["metadata"]["name"] for each in cluster.list(f"{DRA}/deviceclasses")
+            if each["spec"].get("extendedResourceName") == GPU]
+
+
+@pytest.fixture(scope="class")
+def installation(machine):
+    with installed(machine, "1.37", 16, "dra.adminAccess=true"):
+        yield machine
+
+
+@pytest.fixture
+def dra(installation, request):
+    yield installation
+    if getattr(request.node, "failed", False):
+        print(installation.plugin_logs(), "---- events", installation.warnings(), sep="\n")
+    installation.api("DELETE", QUOTAS)
+    remove_pods(installation)
+
+
+class TestOneInstallation:
+    def test_the_quota_of_the_manual_counts_plain_pods_and_claims_together(self, dra):
+        set_quota(dra, example("Quotas")["spec"]["hard"])
+        eventually(lambda: exceeds_quota(dra, count=3), "the quota counts")
+        for name in "gpu.ndp", "gpu-memory.ndp", "mig":
+            assert exceeds_quota(dra, deviceClassName=f"{name}.nvidia.com")
+        assert len(uuids_in(dra, dra.pod("plain", {GPU: 1}).running())) == 1
+        assert exceeds_quota(dra, count=2)
+        make_claim(dra, "one")
+        assert exceeds_quota(dra)
+        with pytest.raises(urllib.error.HTTPError, match="Forbidden"):
+            dra.pod("more", {GPU: 1})
+
+    def test_a_quota_for_the_class_counts_plain_pods(self, dra):
+        set_quota(dra, {BY_CLASS: "1"})
+        eventually(lambda: exceeds_quota(dra, count=2), "the quota counts")
+        assert "exceeded quota" in event_of(dra, dra.pod("plain", {GPU: 3}), "FailedScheduling")
+        assert not dra.names(CLAIMS)
+
+    def test_a_pod_that_names_its_node_is_rejected(self, dra):
+        lists_no_gpus(dra)
+        pod = dra.pod("named", {GPU: 1}, nodeName="node")
+        assert failure_of(dra, pod) == f"OutOf{GPU}"
+        until_printed(dra, "kubernetes.io/hostname", "why", pod.name)
+        assert uuids_in(dra, dra.pod("selects", {GPU: 1}, nodeSelector={"kubernetes.io/hostname": "node"}).running())
+
+    def test_plain_pods_run_after_the_other_class_has_served_them_and_after_rollbacks(self, dra):
+        """Up to 0.4, it always did."""
+        first = dra.pod("first", {GPU: 1}).running()
+        with dra.untouched(first):
+            dra.deploy("upgrade", *VALUES, "dra.adminAccess=true", "dra.oneGpuClass=false")
+            for revision, name in [("", "gpu.ndp"), ("1", "gpu"), ("2", "gpu.ndp"), ("1", "gpu")]:
+                if revision:
+                    dra.helm("rollback", OURS, revision)
+                assert serving(dra) == [f"{name}.nvidia.com"]
+                assert uuids_in(dra, dra.pod("plain", {GPU: 1}).running())
+
+    def test_the_monitor_of_the_manual_runs_on_a_faulty_node_with_time_slicing(self, dra):
+        sliced = f"version: v1\nsharing: {{timeSlicing: {{resources: [{{name: {GPU}, replicas: 3}}]}}}}"
+        dra.deploy("upgrade", *VALUES, "dra.adminAccess=true", configs={"default": sliced})
+        published(dra, 16)
+        eventually(lambda: all("replica" in each["attributes"] for each in devices(dra).values()), "GPUs are shared")
+        fenced = next(iter(devices(dra)))
+        label = "resource.kubernetes.io/admin-access"
+        dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: "true"}}})
+        dra.ndp("health", "fence", fenced, "--reason", "RMA")
+        try:
+            eventually(lambda: devices(dra)[fenced]["taints"], "the GPU has a taint")
+            make_claim(dra, "naive", request_of(allocationMode="All", adminAccess=True))
+            until_printed(dra, "has a taint", "why", pod_with(dra, "naive").name)
+            dra.api("POST", TEMPLATES, example("Monitor all GPUs"))
+            monitor = dra.pod("monitor", containers=[main_container({}, resources={"claims": [{"name": "gpus"}]})],
+                              resourceClaims=[{"name": "gpus", "resourceClaimTemplateName": "monitor"}])
+            assert uuids_in(dra, monitor.running()) == set(devices(dra))
+        finally:
+            dra.ndp("health", "unfence", fenced)
+            dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: None}}})
+
+
+def test_an_old_kubelet_passes_helm_test_and_starts_no_pod_without_its_gpu(machine):
+    with installed(machine, "1.34", 16) as notes:
+        try:
+            assert "older than 1.36 on node" in notes and serving(machine) == ["gpu.ndp.nvidia.com"]
+            assert "passed" in machine.helm("test", OURS, "--logs")
+            # As if the node had joined later, or `helm template` had not seen it.
+            machine.deploy("upgrade", *VALUES, "dra.oneGpuClass=true")
+            lists_no_gpus(machine)
+            pod = machine.pod("plain", {GPU: 1})
+            assert failure_of(machine, pod) == f"OutOf{GPU}"
+            until_printed(machine, "dra.oneGpuClass=false", "why", pod.name)
+        finally:
+            for path in "/api/v1/namespaces/kube-system/pods", f"{DRA}/namespaces/kube-system/resourceclaimtemplates":
+                machine.api("DELETE", f"{path}?fieldSelector=metadata.name%3D{OURS}-test")
+            remove_pods(machine)
