@@ -315,3 +315,15 @@ def test_each_claim_gets_its_own_answer(agents):
     api.start()
     assert agent.answer("late")["results"]
     assert agent.process.wait(LIMIT_S) == 0
+
+
+def test_the_node_lists_the_resource_names_of_its_devices_with_the_amount_0(agents):
+    agent = agents()
+    agent.api.objects[NODE]["status"]["capacity"] = {"nvidia.com/old": "8"}
+    devices = gpus(2)
+    for device, name in zip(devices, ["old", "a100"], strict=True):
+        device["attributes"]["resourceName"] = {"string": f"nvidia.com/{name}"}
+    agent.start().publish(devices)
+    added = {"nvidia.com/gpu": "0", "nvidia.com/a100": "0"}
+    eventually(lambda: agent.api.objects[NODE]["status"]["allocatable"] == added, "the names are listed")
+    assert agent.api.objects[NODE]["status"]["capacity"] == added | {"nvidia.com/old": "8"}

@@ -188,6 +188,7 @@ def test_replicas_have_the_limit_and_the_health_of_their_gpu(node):
     dra = up(node)
     plugin = dra.serve(config=sliced(memoryLimit="5Gi"))
     assert list(dra.devices()) == ["gpu-0-share-0", "gpu-1-share-0", "gpu-0-share-1", "gpu-1-share-1"]
+    assert [each["attributes"]["replica"]["int"] for each in dra.devices().values()] == [0, 0, 1, 1]
     eventually(lambda: not plugin.conditions(reason=REASON), "DRA needs no strategy with CDI")
     names = ["gpu-0-share-0", "gpu-1-share-0", "gpu-0-share-1"]
     assert dra.prepare("a", *names) == prepared("a", *names)

@@ -55,6 +55,7 @@ def test_each_panel_of_the_dashboard_shows_what_happened(node, api):
         promtool("check", "metrics", text=text)
         return dict(re.findall(r"^(ndp_.*) (\S+)$", text, re.MULTILINE))
 
+    node.up("dgx-h100")
     dra = Dra(node) if api == "dra" else None
     plugin = (dra or node).serve()
     node.await_events()

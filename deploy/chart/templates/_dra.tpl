@@ -158,6 +158,6 @@ dra.classes: this release leaves {{ join ", " . | abbrev 200 }} to their present
 dra.classes: the DeviceClass {{ join ", " . | abbrev 200 }} also serves nvidia.com/gpu, and Kubernetes uses the newest class. ndp's class finds no GPU on nodes with NVIDIA's DRA driver. See docs/dra.md.
 {{- end }}
 {{- if and .Ndp.dra (ne (include "ndp.hasPolicies" .) "true") }}
-agent.admissionPolicies: without them, the agent of one node can change the devices of all nodes and of other DRA drivers.
+agent.admissionPolicies: without them, the agent of one node can change the devices of all nodes and of other DRA drivers. It also cannot keep a pod with nodeName from starting without its GPU.
 {{- end }}
 {{- end }}

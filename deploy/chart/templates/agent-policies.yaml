@@ -10,10 +10,18 @@
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations
   - expression: >-
-      variables.changedStatus.all(k, k == 'conditions') &&
+      variables.changedStatus.all(k, k == 'conditions'{{ if .Ndp.dra }} || k in ['capacity', 'allocatable']{{ end }}) &&
       object.status.?conditions.orValue([]).filter(c, c.type != 'GPUHealthy') ==
       oldObject.status.?conditions.orValue([]).filter(c, c.type != 'GPUHealthy')
     message: ndp can change only the condition GPUHealthy in the status of a node
+  {{- if .Ndp.dra }}
+  {{- range list "capacity" "allocatable" }}
+  - expression: >-
+      ({{ include "ndp.changedKeys" (print "?status.?" .) }}).all(k, k.startsWith('nvidia.com/') &&
+      !(k in dyn(oldObject).?status.?{{ . }}.orValue({})) && dyn(object).status.{{ . }}[k] == '0')
+    message: ndp can only add its resource names to a node's {{ . }}, with the amount 0
+  {{- end }}
+  {{- end }}
 ---
 {{ include "ndp.policyHead" (list . "-agent-features" "-service-account" "nfd.k8s-sigs.io" "nodefeatures") }}
   validations:

@@ -19,6 +19,10 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 {{- end }}
 {{- if .Ndp.dra }}
+{{- if eq (include "ndp.hasPolicies" .) "true" }}
+# To list resource names with the amount 0, so that the kubelet starts no pod without its GPU.
+- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+{{- end }}
 - {apiGroups: [resource.k8s.io], resources: [resourceslices], verbs: [list, watch, create, update, delete]}
 {{- if eq (include "ndp.impersonatesNode" .) "true" }}
 # Only to get a claim, and only as the node of the token's pod.

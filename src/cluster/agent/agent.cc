@@ -14,6 +14,7 @@
 #include "agent/node_labeler.h"
 #include "agent/node_program.h"
 #include "agent/presence_labels.h"
+#include "agent/zero_capacity.h"
 #include "base/log.h"
 #include "config/choice.h"
 #include "config/load.h"
@@ -54,7 +55,11 @@ class Agent {
     }
     std::function<void(const doc::Value&)> on_whole_node;
     if (program.settings.cluster.dra) {
-      on_whole_node = [this](const doc::Value& node) { dra_.OnNodeStatus(node.At("status")); };
+      zero_capacity_.emplace(program, directories_);
+      on_whole_node = [this](const doc::Value& node) {
+        dra_.OnNodeStatus(node.At("status"));
+        if (zero_capacity_) zero_capacity_->OnNode(node);
+      };
     }
     watch_ = WatchNode(
         program.api, program.settings.cluster.node_name,
@@ -146,6 +151,7 @@ class Agent {
   os::DirectoryWatcher directories_;
   os::FileWatch node_file_watch_;
   DraAgent dra_;
+  std::optional<ZeroCapacity> zero_capacity_;
 };
 
 }  // namespace

@@ -356,6 +356,7 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
       Value listed = DeviceOf(in, resource.name, device, *gpu, names, options);
       for (int n = 0; n < std::min(device.ids(), options.shares.most_replicas); ++n) {
         if (device.shared()) listed.Set("name", ReplicaName(name, n));
+        if (device.shared()) listed.Find("attributes")->Set("replica", doc::MapOf({{"int", n}}));
         sorted[{concerns, spreads ? n : 0, place, n}] = listed;
       }
     }
