@@ -148,3 +148,10 @@ def test_before_1_36_the_test_pod_has_a_claim_and_quotas_need_the_class():
     assert "== '1g.10gb'" in str(mig.specs("ResourceClaimTemplate")[name])
     for release in Release({"api": "dra"}, NEW), Release({"dra": {"enabled": True}}, "--kube-version=1.34.3"):
         assert "resourceClaims" not in release.specs("Pod")[name] and not release.specs("ResourceClaimTemplate")
+
+
+@pytest.mark.parametrize("one", [True, False])
+def test_a_class_gives_up_its_name_before_another_takes_it(one):
+    specs = Release({"api": "dra", "dra": {"oneGpuClass": one}}, NEW).specs("DeviceClass").values()
+    serves = ["extendedResourceName" in spec for spec in specs]
+    assert serves == sorted(serves)

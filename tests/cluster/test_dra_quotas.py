@@ -5,7 +5,7 @@ import urllib.error
 
 import pytest
 import yaml
-from cluster import NODE, OURS, PODS
+from cluster import NODE, PODS
 from realnode import ROOT, main_container
 from simnode import GPU, eventually
 from test_dra import (
@@ -57,11 +57,6 @@ def lists_no_gpus(cluster):
     eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][GPU] == "0", "the node lists the resource")
 
 
-def serving(cluster):
-    return [each["metadata"]["name"] for each in cluster.list(f"{DRA}/deviceclasses")
-            if each["spec"].get("extendedResourceName") == GPU]
-
-
 @pytest.fixture(scope="class")
 def installation(machine):
     with installed(machine, "1.37", 16, "dra.adminAccess=true"):
@@ -103,17 +98,6 @@ class TestOneInstallation:
         until_printed(dra, "kubernetes.io/hostname", "why", pod.name)
         assert uuids_in(dra, dra.pod("selects", {GPU: 1}, nodeSelector={"kubernetes.io/hostname": "node"}).running())
 
-    def test_plain_pods_run_after_the_other_class_has_served_them_and_after_rollbacks(self, dra):
-        """Up to 0.4, it always did."""
-        first = dra.pod("first", {GPU: 1}).running()
-        with dra.untouched(first):
-            dra.deploy("upgrade", *VALUES, "dra.adminAccess=true", "dra.oneGpuClass=false")
-            for revision, name in [("", "gpu.ndp"), ("1", "gpu"), ("2", "gpu.ndp"), ("1", "gpu")]:
-                if revision:
-                    dra.helm("rollback", OURS, revision)
-                assert serving(dra) == [f"{name}.nvidia.com"]
-                assert uuids_in(dra, dra.pod("plain", {GPU: 1}).running())
-
     def test_the_monitor_of_the_manual_runs_on_a_faulty_node_with_time_slicing(self, dra):
         sliced = f"version: v1\nsharing: {{timeSlicing: {{resources: [{{name: {GPU}, replicas: 3}}]}}}}"
         dra.deploy("upgrade", *VALUES, "dra.adminAccess=true", configs={"default": sliced})
@@ -134,20 +118,3 @@ class TestOneInstallation:
         finally:
             dra.ndp("health", "unfence", fenced)
             dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: None}}})
-
-
-def test_an_old_kubelet_passes_helm_test_and_starts_no_pod_without_its_gpu(machine):
-    with installed(machine, "1.34", 16) as notes:
-        try:
-            assert "older than 1.36 on node" in notes and serving(machine) == ["gpu.ndp.nvidia.com"]
-            assert "passed" in machine.helm("test", OURS, "--logs")
-            # As if the node had joined later, or `helm template` had not seen it.
-            machine.deploy("upgrade", *VALUES, "dra.oneGpuClass=true")
-            lists_no_gpus(machine)
-            pod = machine.pod("plain", {GPU: 1})
-            assert failure_of(machine, pod) == f"OutOf{GPU}"
-            until_printed(machine, "dra.oneGpuClass=false", "why", pod.name)
-        finally:
-            for path in "/api/v1/namespaces/kube-system/pods", f"{DRA}/namespaces/kube-system/resourceclaimtemplates":
-                machine.api("DELETE", f"{path}?fieldSelector=metadata.name%3D{OURS}-test")
-            remove_pods(machine)

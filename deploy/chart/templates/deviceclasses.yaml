@@ -1,6 +1,9 @@
 {{- include "ndp.prepare" . }}
 {{- $labels := (include "ndp.metadata" (list . "") | fromYaml).labels }}
-{{- range $name, $class := .Ndp.classes }}
+{{- /* The scheduler forgets a resource name when any class gives it up. So those without a name must change first. */}}
+{{- range $serves := list false true }}
+{{- range $name, $class := $.Ndp.classes }}
+{{- if eq (hasKey $class "resource") $serves }}
 ---
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
@@ -15,4 +18,6 @@ spec:
   {{- with $class.resource }}
   extendedResourceName: {{ . }}
   {{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
