@@ -10,7 +10,6 @@ from realnode import ROOT, main_container
 from simnode import GPU, eventually
 from test_dra import (
     CLAIMS,
-    DRA,
     TEMPLATES,
     VALUES,
     devices,
