@@ -130,3 +130,5 @@ def test_the_doctor_names_what_a_reload_of_systemd_endangers(node, option, at_ri
     text = doctor()
     assert "/dev/char has no link" not in text
     assert ("set PASS_DEVICE_SPECS=true" in text) == at_risk
+    (node.root / "dev/char/236:2").unlink()
+    assert "/dev/char has no link to nvidia-cap2." in doctor()

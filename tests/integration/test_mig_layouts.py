@@ -115,6 +115,18 @@ def test_after_a_boot_the_first_list_has_the_same_devices(node, strategy):
     assert before in str(answer) if "envvar" in strategy else "nvidia-caps" in f"{answer}{node.cdi()}"
 
 
+def test_new_device_nodes_get_links_in_dev_char(node):
+    up(node)
+    if not (node.root / "dev/nvidiactl").exists():
+        pytest.skip("needs the right to create device nodes")
+    (node.root / "dev/char").mkdir()
+    (node.root / "dev/char/236:3").symlink_to("../of-an-earlier-driver")
+    node.start_plugin("--device-list-strategy=driver-mounts", config=own(node, on("7g.80gb: 1")))
+    node.wait_for(MIG + "7g.80gb", allocatable=1)
+    assert {link.name: str(link.readlink()) for link in (node.root / "dev/char").iterdir()} == {
+        f"236:{minor}": f"../nvidia-caps/nvidia-cap{minor}" for minor in (3, 4)}
+
+
 def test_the_first_list_waits_for_new_device_nodes_also_between_sessions(node):
     up(node)
     if not (node.root / "dev/nvidiactl").exists():

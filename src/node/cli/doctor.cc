@@ -334,11 +334,11 @@ class Examination {
               ", then restart the GPU pods");
     }
     std::vector<std::string> unlinked;
-    for (const std::string& name : Devices().Devices("/dev", "nvidia")) {
-      const auto node = Devices().Device("/dev/" + name);
+    for (const std::string& path : inventory::ReadDeviceNodes(Devices())) {
+      const auto node = Devices().Device(path);
       if (node.ok() &&
           FirstOnHost({fmt::format("/dev/char/{}:{}", node->major, node->minor)}).empty()) {
-        unlinked.push_back(name);
+        unlinked.push_back(path.substr(path.rfind('/') + 1));
       }
     }
     if (unlinked.empty()) {

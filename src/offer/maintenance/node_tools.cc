@@ -1,11 +1,13 @@
 #include "maintenance/node_tools.h"
 
+#include <fmt/format.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
 #include <algorithm>
 #include <cerrno>
 
+#include "base/log.h"
 #include "base/one_line.h"
 #include "base/text.h"
 #include "health/machine.h"
@@ -44,6 +46,20 @@ Result<unsigned> CapabilityMajor(const os::HostFs& host, const os::HostFs& devic
   }
   NDP_TRY(const os::DeviceNode config, devices.Device("/dev/nvidia-caps/nvidia-cap1"));
   return config.major;
+}
+
+// As nvidia-modprobe does. Some versions of runc and systemd know a device only by this link, and
+// `systemctl daemon-reload` takes other devices from running pods. The node works without it.
+void LinkByNumber(const os::HostFs& devices, const std::string& node, dev_t number) {
+  if (!devices.IsDirectory("/dev/char")) return;
+  const auto link = devices.Path(fmt::format("/dev/char/{}:{}", major(number), minor(number)));
+  const auto target = std::filesystem::path(node).lexically_relative("/dev/char");
+  std::error_code error;
+  if (std::filesystem::read_symlink(link, error) == target) return;
+  std::filesystem::remove(link, error);
+  if (!error) std::filesystem::create_symlink(target, link, error);
+  if (!error) return;
+  log::Warning("cannot link a device node", {{"link", link.string()}, {"why", error.message()}});
 }
 
 // The advice if nvidia-smi says that the GPU is in use. See Processes and FindGpuUsers.
@@ -145,9 +161,11 @@ Status CreateCapabilityNode(const config::Common& common, const std::string& pat
   const std::filesystem::path file = devices.Path(path);
   NDP_TRY(os::MakeDirectory(file.parent_path()));
   constexpr mode_t kMode = 0444;  // the driver's default
-  if (mknod(file.c_str(), S_IFCHR | kMode, makedev(kind, static_cast<unsigned>(*number))) != 0) {
-    return errno == EEXIST ? Status() : ErrnoError(errno, "create " + file.string());
-  }
+  const dev_t device = makedev(kind, static_cast<unsigned>(*number));
+  const bool made = mknod(file.c_str(), S_IFCHR | kMode, device) == 0;
+  if (!made && errno != EEXIST) return ErrnoError(errno, "create " + file.string());
+  LinkByNumber(devices, path, device);
+  if (!made) return {};
   // The umask may have cut the mode.
   return chmod(file.c_str(), kMode) == 0 ? Status() : ErrnoError(errno, "chmod " + file.string());
 }

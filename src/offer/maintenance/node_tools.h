@@ -55,7 +55,8 @@ class NodeTools final : public GpuTools {
   Place place_;
 };
 
-// Creates a node of /dev/nvidia-caps on the host. NVML does that only in the caller's own /dev.
+// Creates a node of /dev/nvidia-caps on the host, with its link in /dev/char. NVML does that only
+// in the caller's own /dev.
 Status CreateCapabilityNode(const config::Common& common, const std::string& path);
 
 }  // namespace ndp::maintenance
