@@ -1,5 +1,7 @@
 #include "sim_nvml/library.h"
 
+#include <fcntl.h>
+
 #include <algorithm>
 #include <cinttypes>
 #include <cstdio>
@@ -51,11 +53,26 @@ std::string OwnPath() {
 
 // The state file is in the machine's root, and the library somewhere below that. In a container the
 // machine's root can be /.
-std::shared_ptr<StateFile> FindState(std::filesystem::path directory) {
-  for (;; directory = directory.parent_path()) {
+std::shared_ptr<StateFile> FindState(const std::filesystem::path& library,
+                                     std::filesystem::path& directory) {
+  for (directory = library.parent_path();; directory = directory.parent_path()) {
     if (auto state = StateFile::Open(directory / kStatePath); state.ok()) return *std::move(state);
     if (!directory.has_relative_path()) return nullptr;
   }
+}
+
+// The real library keeps these nodes open, so /proc shows its clients as users of the GPUs. Only
+// the paths are held: on a machine with GPUs, to open the nodes would reach the real driver.
+std::vector<os::UniqueFd> HoldNodes(const std::filesystem::path& root, const Machine& machine,
+                                    const View& view) {
+  const std::string prefix = root / (machine.gke ? "" : machine.driver_root) / "dev/nvidia";
+  std::vector<os::UniqueFd> nodes;
+  nodes.reserve(view.slots.size() + 1);
+  nodes.emplace_back(open((prefix + "ctl").c_str(), O_PATH | O_CLOEXEC));
+  for (const unsigned slot : view.slots) {
+    nodes.emplace_back(open((prefix + std::to_string(slot)).c_str(), O_PATH | O_CLOEXEC));
+  }
+  return nodes;
 }
 
 }  // namespace
@@ -76,7 +93,7 @@ Return Library::Init(unsigned function, unsigned flags) {
   {
     const std::lock_guard lock(mutex_);
     // Another machine may have been made in the same directory.
-    if (references_ == 0) state_ = FindState(std::filesystem::path(path_).parent_path());
+    if (references_ == 0) state_ = FindState(path_, root_);
     if (state_ == nullptr) return kDriverNotLoaded;
   }
   Count(function);
@@ -121,7 +138,10 @@ Return Library::Init(unsigned function, unsigned flags) {
       });
     }
   }
-  if (references_ == 0) view_ = std::move(view);
+  if (references_ == 0) {
+    nodes_ = HoldNodes(root_, state_->machine(), *view);
+    view_ = std::move(view);
+  }
   ++references_;
   if (session_.client != nullptr) session_.client->references = references_;
   return kSuccess;
@@ -137,6 +157,7 @@ Return Library::Shutdown() {
   event_sets_.clear();
   view_.reset();
   session_ = {};
+  nodes_.clear();
   return kSuccess;
 }
 

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <atomic>
+#include <filesystem>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -10,6 +11,7 @@
 #include <vector>
 
 #include "nvml/abi.h"
+#include "os/unique_fd.h"
 #include "sim_state/mig.h"
 #include "sim_state/state.h"
 
@@ -96,6 +98,8 @@ class Library {
   std::shared_ptr<StateFile> state_;
   std::shared_ptr<const View> view_;  // null: no session
   StateFile::Session session_;
+  std::filesystem::path root_;  // of the machine
+  std::vector<os::UniqueFd> nodes_;
   unsigned references_ = 0;
   std::map<Handle, std::shared_ptr<EventSet>> event_sets_;
 

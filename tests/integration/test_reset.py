@@ -11,7 +11,7 @@ import socket
 
 import pytest
 from simmps import Mps
-from simnode import GPU, Node, eventually
+from simnode import BIN, GPU, Node, eventually, open_files
 from simsmi import Smi
 
 ONE_RESET = ["-pm 0", "--gpu-reset", "-pm 1"]
@@ -256,6 +256,29 @@ def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):
     show_process(node, 2, "kthreadd")
     assert said(node, "3", "--dry-run").endswith("In the way: - a program has the GPU open: 40, nv-hostengine")
     assert "cannot see" not in said(node, "4", "--dry-run", ok=True)
+
+
+def test_a_dry_run_knows_ndp_under_all_its_names(node):
+    serve(node)
+    show_process(node, 2, "kthreadd")
+    for pid, (name, file) in enumerate([("nvidia-device-p", "/usr/bin/ndp (deleted)"), ("renamed", BIN / "ndp"),
+                                        ("mps-control-dae", None), ("gpu-feature-dis", "/usr/bin/ndp-kube"),
+                                        ("nvidia-device-p", "/usr/bin/nvidia-device-plugin")], 40):
+        show_process(node, pid, name, "/dev/nvidia3")
+        if file:
+            (node.root / f"proc/{pid}/exe").symlink_to(file)
+    # The last one is NVIDIA's.
+    assert said(node, "3", "--dry-run").endswith("In the way: - a program has the GPU open: 44, nvidia-device-p")
+
+
+def test_the_plugin_holds_the_device_nodes_and_is_not_in_its_own_way(node):
+    plugin, _ = serve(node)
+    if not (node.root / "dev/nvidiactl").exists():
+        pytest.skip("needs the right to create device nodes")
+    assert str(node.root / "dev/nvidia3") in open_files(plugin)
+    show_process(node, 2, "kthreadd")
+    (node.root / "proc/40").symlink_to(f"/proc/{plugin.process.pid}")
+    assert "In the way" not in said(node, "3", "--dry-run", ok=True)
 
 
 def test_a_dry_run_names_the_fabric_manager_for_an_a100_without_links(node):

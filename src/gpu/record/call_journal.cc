@@ -1,4 +1,5 @@
 // Writes the NVML calls of this process to the journal.
+#include <fcntl.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 #include <unistd.h>
@@ -16,8 +17,8 @@
 namespace ndp::record {
 namespace {
 
-// The real library opens a device of the kernel's driver. A simulated one has no reason to, and
-// without that driver it cannot.
+// The real library opens a device of the kernel's driver. The simulated one holds only its path,
+// which needs no driver.
 bool HasDriverOpen() {
   constexpr unsigned kNvidiaMajor = 195;
   std::error_code error;
@@ -25,6 +26,8 @@ bool HasDriverOpen() {
        fd.increment(error)) {
     struct stat info{};
     if (stat(fd->path().c_str(), &info) != 0 || !S_ISCHR(info.st_mode)) continue;
+    const int number = static_cast<int>(ParseUnsigned(fd->path().filename().native()).value_or(0));
+    if ((fcntl(number, F_GETFL) & O_PATH) != 0) continue;
     std::error_code closed;
     const std::string file = std::filesystem::read_symlink(fd->path(), closed);
     // WSL and Tegra have drivers of their own.
