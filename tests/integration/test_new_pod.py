@@ -1,6 +1,7 @@
 """What a plugin has stored means the same to the next one, which has other namespaces."""
 
 import json
+import os
 
 import pytest
 from simnode import eventually, quick
@@ -101,3 +102,20 @@ def test_a_module_that_cannot_be_stored_is_named_beside_the_faults(old_driver):
     load_module_again(node)
     plugin = start(node)
     eventually(lambda: not plugin.conditions(blocks=True), "the GPU is back")
+
+
+def test_pods_may_read_the_cuda_links_whichever_program_has_made_the_directory(node):
+    node.up("pcie-t4")
+    node.start_kubelet()
+    (node.root / "sys/fs/selinux").mkdir()
+    links = node.kubelet_dir / ".ndp-cuda-links-v1"
+    links.mkdir()
+    try:
+        os.setxattr(links, "security.selinux", b"system_u:object_r:container_var_lib_t:s0\0")
+    except OSError:
+        pytest.skip("needs the right to set SELinux labels")
+    node.start_plugin("--device-list-strategy=driver-mounts")
+    node.wait_for(capacity=4)
+    assert (links / "lib64/libcuda.so.1").is_symlink()
+    assert {os.getxattr(path, "security.selinux", follow_symlinks=False) for path in [links, *links.rglob("*")]} == {
+        b"system_u:object_r:container_file_t:s0\0"}

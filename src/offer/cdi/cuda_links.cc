@@ -9,6 +9,7 @@
 #include "driver/injection.h"
 #include "os/file.h"
 #include "os/host_fs.h"
+#include "os/selinux.h"
 
 namespace ndp::cdi {
 namespace {
@@ -36,14 +37,19 @@ Status WriteCudaLinks(const config::Settings& settings) {
   const std::filesystem::path parent = settings.plugin.socket_dir;
   NDP_TRY(os::Identify(parent));
   const std::filesystem::path directory = parent / kCudaLinksDirectory;
-  for (const char* name : kDirectories) NDP_TRY(os::MakeDirectory(directory / name));
+  const os::HostFs host(settings.common.host_root);
+  for (const char* name : kDirectories) {
+    NDP_TRY(os::MakeDirectory(directory / name));
+    NDP_TRY(os::LabelForContainers(host, directory / name));
+  }
   for (const char* name : kLinks) {
     const std::string link = directory / name;
     if (symlink(JoinPath("/usr", name).c_str(), link.c_str()) != 0 && errno != EEXIST) {
       return ErrnoError(errno, "create " + link);
     }
+    NDP_TRY(os::LabelForContainers(host, link));
   }
-  return {};
+  return os::LabelForContainers(host, directory);
 }
 
 Mount CudaLinksMount(const config::Settings& settings) {

@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <sys/mman.h>
-#include <sys/xattr.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,6 +16,7 @@
 #include "base/text.h"
 #include "os/file.h"
 #include "os/host_fs.h"
+#include "os/selinux.h"
 
 namespace ndp::mps {
 namespace {
@@ -38,16 +38,7 @@ constexpr const char* kServerAdvice =
 
 Status MakeDirectories(const std::filesystem::path& directory) {
   for (const char* name : {"pipe", "log"}) NDP_TRY(os::MakeDirectory(directory / name));
-  std::error_code ignored;
-  if (!std::filesystem::exists("/sys/fs/selinux", ignored)) return {};
-  // Otherwise SELinux keeps containers out of it.
-  constexpr std::string_view kLabel = "system_u:object_r:container_file_t:s0";
-  const std::string pipe = directory / "pipe";
-  if (setxattr(pipe.c_str(), "security.selinux", kLabel.data(), kLabel.size() + 1, 0) != 0 &&
-      errno != ENOTSUP) {
-    return ErrnoError(errno, "set the SELinux label of " + pipe);
-  }
-  return {};
+  return os::LabelForContainers(os::HostFs(), directory / "pipe");
 }
 
 // "2 clients: 4711 (python3 in trainer-0), 4712 (python3 in trainer-1)". A pod's name is the host
