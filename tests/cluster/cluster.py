@@ -11,6 +11,7 @@ import shutil
 import signal
 import ssl
 import subprocess
+import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -42,6 +43,19 @@ NETWORK = {
     "plugins": [{"type": "bridge", "bridge": "pods", "isDefaultGateway": True,
                  "ipam": {"type": "host-local", "subnet": "10.88.0.0/16", "dataDir": "/run/pod-addresses"}}],
 }  # fmt: skip
+# A directory of the container's own sysfs stands for /sys/module/nvidia. As on a node, it has the same inode in all
+# pods, and another device number in each. The hook runs in the container's root; the file $0 names the directory.
+SHOW_MODULE = """set -e
+read -r directory <"$0"
+[ -d ".$directory" ] || exit 0  # it has another /sys
+mount -n -t tmpfs -o mode=0755 modules sys/module
+mkdir sys/module/nvidia
+mount -n --bind ".$directory" sys/module/nvidia"""
+# The same for a container that runs, and may have no program `mount`.
+REPLACE_MODULE = """import ctypes, os, sys
+libc, MS_BIND = ctypes.CDLL(None), 4096
+sys.exit(libc.setns(os.open(f"/proc/{sys.argv[1]}/ns/mnt", os.O_RDONLY), 0)
+         or libc.mount(sys.argv[2].encode(), b"/sys/module/nvidia", None, MS_BIND, None))"""
 
 
 class ClusterPod(Pod):
@@ -112,6 +126,11 @@ class Cluster(RealNode):
                     + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))
         (self.dir / "cni").mkdir()
         (self.dir / "cni/pods.conflist").write_text(json.dumps(NETWORK))
+        self.module_directories = iter(sorted(pathlib.Path("/sys/class").iterdir()))
+        (self.dir / "module").write_text(f"{next(self.module_directories)}\n")
+        self.container_hooks = {"createContainer": [{
+            "path": "/bin/sh", "args": ["sh", "-c", SHOW_MODULE, str(self.dir / "module")],
+            "env": ["PATH=/usr/bin:/bin"]}]}
         self.start_containerd()
         self.image = (IMAGES / "reference").read_text().strip()
         self.version = self.image.rpartition(":")[2]
@@ -153,6 +172,7 @@ class Cluster(RealNode):
             f"--token-auth-file={self.dir / 'tokens.csv'}", "--authorization-mode=Node,RBAC",
             "--service-account-issuer=tests", f"--service-account-signing-key-file={key}",
             f"--service-account-key-file={key}", "--allow-privileged=true",
+            "--kubelet-preferred-address-types=InternalIP",  # for `kubectl exec` and logs; the node's name has no address
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
             # The pods of NVIDIA's chart do not ask for their token.
             "--disable-admission-plugins=TaintNodesByCondition" + ("" if NVIDIA_DEPLOYMENTS else ",ServiceAccount"))
@@ -217,6 +237,17 @@ class Cluster(RealNode):
             yield
         finally:
             self._start_own_kubelet()
+
+    def load_module_again(self) -> None:
+        """As `rmmod nvidia` and `modprobe nvidia`."""
+        self.sim("driver gone")
+        directory = str(next(self.module_directories))
+        (self.dir / "module").write_text(f"{directory}\n")
+        for file in pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io").glob("*/init.pid"):
+            pid = file.read_text()
+            if pathlib.Path(f"/proc/{pid}/root/sys/module/nvidia").exists():
+                subprocess.run([sys.executable, "-c", REPLACE_MODULE, pid, directory], check=True)
+        self.sim("driver back")
 
     def _kill_containers(self) -> bool:
         """Returns whether containerd still had any."""

@@ -37,7 +37,6 @@ def test_install_on_a_fresh_node(cluster, tmp_path):
     assert said.count("numbers are right, in a container") == 14 and said.count("holds it") == 2, said
 
     readme = (CHART.parents[1] / "README.md").read_text()
-    # This API server cannot reach the kubelet for logs.
     command = re.search(r"^helm (test .*) --logs$", readme, re.MULTILINE)[1].split()
 
     def helm_test(ok: bool) -> str:

@@ -121,6 +121,7 @@ class RealNode(Node):
     logs = ROOT / "build/e2e/logs"
     snapshotter = "native"
     pod_type = Pod
+    container_hooks: dict[str, Any] | None = None  # OCI hooks of all containers
 
     def __init__(self, folder: pathlib.Path, cgroup: str) -> None:
         super().__init__(folder)
@@ -152,6 +153,12 @@ class RealNode(Node):
         """With `runtime` for every container: runc, or NVIDIA's (nvidia-container-runtime)."""
         # NVIDIA's runtime gives a container the simulated libnvidia-ml, which looks for its machine there.
         spec = json.loads(self.ctr("oci", "spec"))
+        plain = ""
+        if self.container_hooks:
+            spec["hooks"] = self.container_hooks
+            del spec["process"]["rlimits"]  # as containerd does if it has no base spec
+            (self.dir / "plain-spec.json").write_text(json.dumps(spec))
+            plain = f'base_runtime_spec = "{self.dir}/plain-spec.json"'
         spec["mounts"].append({"destination": "/.ndp-sim", "type": "bind", "source": str(self.dir / "root/.ndp-sim"),
                                "options": ["bind", "ro"]})
         (self.dir / "spec.json").write_text(json.dumps(spec))
@@ -177,6 +184,9 @@ bin_dirs = ["{ROOT}/build/e2e/debian/usr/lib/cni"]
 conf_dir = "{self.dir}/cni"
 [plugins.'io.containerd.cri.v1.runtime'.containerd]
 default_runtime_name = "{runtime}"
+[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+{plain}
 [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.simulated]
 runtime_type = "io.containerd.runc.v2"
 base_runtime_spec = "{self.dir}/spec.json"
