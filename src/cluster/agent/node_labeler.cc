@@ -12,8 +12,6 @@
 namespace ndp::agent {
 namespace {
 
-constexpr Duration kTimeToObject = std::chrono::seconds(10);
-
 // As a patch: null removes a label.
 doc::Value LabelChanges(const doc::Value& node, const labels::Labels& wanted) {
   const doc::Value& present = node.At("labels");
@@ -42,10 +40,9 @@ kube::ApiRequest NodeMetadataPatch(const doc::Value& seen, doc::Value changes) {
 }
 
 NodeLabeler::NodeLabeler(os::EventLoop& loop, const Clock& clock, kube::ApiClient& api)
-    : loop_(loop),
-      clock_(clock),
-      api_(api),
-      writer_(FormatWallTime(clock.Wall())),
+    : api_(api),
+      election_(loop, clock, FormatWallTime(clock.Wall()), std::chrono::minutes(1),
+                [this] { task_.Start(); }),
       task_(loop, "the node's labels are not set",
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
 
@@ -70,22 +67,20 @@ void NodeLabeler::Send(kube::ApiClient::Done done) {
   doc::Value changes = LabelChanges(node_, *wanted_);
   const bool right =
       changes.entries().empty() && node_.At("annotations").TextAt(kLabelsAnnotation) == names;
-  doc::Value annotations = doc::MapOf({{kWriterAnnotation, writer_}});
+  doc::Value annotations = doc::MapOf({{kWriterAnnotation, election_.name()}});
 
-  if (writer > writer_) {
-    // The newer agent may be gone after a rollback, and we cannot read pods. So change only the
-    // annotation. If that agent still runs, it changes it back, and no label has moved.
-    applied_ = false;
-    if (right || !TakeTurn()) return done({.status = 304});
+  // Labels that are right still get our name if the node has an older one, or has never had ours.
+  const bool is_signed = writer >= election_.name() || (writer.empty() && applied_);
+  if (is_signed) applied_ = writer <= election_.name() && (applied_ || right);
+  if (right && is_signed) return done({.status = 304});
+  const Election::Move move = election_.Decide(writer, applied_);
+  if (move == Election::Move::kWait) return done({.status = 304});
+  if (move == Election::Move::kAsk) {
     return Patch(doc::MapOf({{"annotations", std::move(annotations)}}),
                  [this, done = std::move(done)](kube::ApiResponse answer) mutable {
-                   Wait(objection_, kTimeToObject);
+                   election_.OnAsked();
                    done(std::move(answer));
                  });
-  }
-  if (writer == writer_ || (writer.empty() && applied_)) {
-    applied_ = applied_ || right;
-    if (right || objection_ || (applied_ && !TakeTurn())) return done({.status = 304});
   }
   annotations.Set(kLabelsAnnotation, names);
   const std::size_t count = changes.entries().size();
@@ -106,21 +101,6 @@ void NodeLabeler::Patch(doc::Value changes, kube::ApiClient::Done done) {
               if (answer.ok()) outdated_version_ = version;
               done(std::move(answer));
             });
-}
-
-bool NodeLabeler::TakeTurn() {
-  if (next_turn_) return false;
-  const MonoTime now = clock_.Now();
-  if (now - std::exchange(last_turn_, now) > std::chrono::minutes(2)) turns_.Reset();
-  Wait(next_turn_, turns_.Next());
-  return true;
-}
-
-void NodeLabeler::Wait(os::EventLoop::Handle& timer, Duration time) {
-  timer = loop_.After(time, [this, &timer] {
-    timer.Cancel();
-    task_.Start();
-  });
 }
 
 }  // namespace ndp::agent

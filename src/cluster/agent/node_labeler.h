@@ -5,6 +5,7 @@
 #include <string>
 #include <string_view>
 
+#include "agent/election.h"
 #include "base/clock.h"
 #include "doc/value.h"
 #include "kube/api_client.h"
@@ -16,8 +17,6 @@ namespace ndp::agent {
 
 // The names of the labels that ndp has set, with commas. Only these are ever removed.
 inline constexpr std::string_view kLabelsAnnotation = "nvidia.com/ndp.labels";
-// When the agent that writes the labels was started. During an upgrade the later one wins.
-inline constexpr std::string_view kWriterAnnotation = "nvidia.com/ndp.writer";
 
 // Changes the metadata of a node, but only if it still is `seen`. Otherwise the answer is 409.
 kube::ApiRequest NodeMetadataPatch(const doc::Value& seen, doc::Value changes);
@@ -33,22 +32,13 @@ class NodeLabeler {
  private:
   void Send(kube::ApiClient::Done done);
   void Patch(doc::Value changes, kube::ApiClient::Done done);
-  // Whether we may undo another program's change now. Each time, the next one must wait longer.
-  bool TakeTurn();
-  void Wait(os::EventLoop::Handle& timer, Duration time);
 
-  os::EventLoop& loop_;
-  const Clock& clock_;
   kube::ApiClient& api_;
-  const std::string writer_;
   std::optional<labels::Labels> wanted_;
   bool applied_ = false;          // the node has had wanted_
   doc::Value node_;               // its metadata
   std::string outdated_version_;  // of node_; the watch will bring a newer one
-  kube::Backoff turns_;
-  MonoTime last_turn_;
-  os::EventLoop::Handle next_turn_;
-  os::EventLoop::Handle objection_;  // runs while a newer agent can take the labels back
+  Election election_;
   kube::ApiTask task_;
 };
 

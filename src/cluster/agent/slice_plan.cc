@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <utility>
 
-#include "agent/node_labeler.h"
+#include "agent/election.h"
 #include "kube/object.h"
 #include "report/dra_files.h"
 

@@ -5,26 +5,21 @@
 #include <algorithm>
 #include <utility>
 
-#include "agent/node_labeler.h"
 #include "base/log.h"
 #include "os/host_fs.h"
 
 namespace ndp::agent {
-namespace {
-
-constexpr Duration kTimeForNewerAgent = std::chrono::seconds(10);
-
-}  // namespace
 
 SlicePublisher::SlicePublisher(const NodeProgram& program, os::DirectoryWatcher& directories,
                                DevicePool pool, bool drops_taints, std::function<void()> changed)
-    : program_(program),
-      api_(program.api, {.per_second = 10, .burst = 20, .retry = std::chrono::seconds(30)}),
+    : api_(program.api, {.per_second = 10, .burst = 20, .retry = std::chrono::seconds(30)}),
       file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
             report::DraSlices::kFile),
       changed_(std::move(changed)),
       pool_(std::move(pool)),
       drops_taints_(drops_taints),
+      election_(program.loop, program.clock, pool_.writer, std::chrono::seconds(30),
+                [this] { task_.Start(); }),
       task_(program.loop, "the node's devices are not published",
             [this](kube::ApiClient::Done done) { Publish(std::move(done)); }),
       file_watch_(program.loop, directories, file_,
@@ -117,18 +112,10 @@ void SlicePublisher::OnList(const doc::Value& present, kube::ApiClient::Done don
   if (plan.empty()) return SendAll({}, digest, std::move(done));
 
   published_.clear();
-  if (writer > pool_.writer) {
-    // As for the labels: the newer agent may be gone after a rollback. If it still runs, it changes
-    // the annotation back, and no device has moved.
-    applied_ = false;
-    if (!TakeTurn()) return done({.status = 304});
-    Wait(objection_, kTimeForNewerAgent);
-    return api_.Send(ChangeWriter(pool_, present), std::move(done));
-  }
-  // An older agent waits for our objection, and limits its own tries.
-  const bool of_older_agent = !writer.empty() && writer < pool_.writer;
-  if ((writer == pool_.writer && objection_) || (applied_ && !of_older_agent && !TakeTurn()))
-    return done({.status = 304});
+  if (writer > pool_.writer) applied_ = false;
+  const Election::Move move = election_.Decide(writer, applied_);
+  if (move == Election::Move::kWait) return done({.status = 304});
+  if (move == Election::Move::kAsk) return api_.Send(ChangeWriter(pool_, present), std::move(done));
   SendAll({plan.begin(), plan.end()}, digest, std::move(done));
 }
 
@@ -190,21 +177,6 @@ bool SlicePublisher::LeaveOutInvalid(const doc::Value& sent, const kube::ApiResp
     }
   }
   return invalid_.size() > known;
-}
-
-bool SlicePublisher::TakeTurn() {
-  if (next_turn_) return false;
-  const MonoTime now = program_.clock.Now();
-  if (now - std::exchange(last_turn_, now) > std::chrono::minutes(1)) turns_.Reset();
-  Wait(next_turn_, turns_.Next());
-  return true;
-}
-
-void SlicePublisher::Wait(os::EventLoop::Handle& timer, Duration time) {
-  timer = program_.loop.After(time, [this, &timer] {
-    timer.Cancel();
-    task_.Start();
-  });
 }
 
 }  // namespace ndp::agent

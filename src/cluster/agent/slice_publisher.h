@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "agent/election.h"
 #include "agent/node_program.h"
 #include "agent/slice_plan.h"
 #include "doc/value.h"
@@ -53,11 +54,7 @@ class SlicePublisher {
   // Both return whether the slices must be planned again.
   bool OnWritten(const doc::Value& sent, const doc::Value& stored);
   bool LeaveOutInvalid(const doc::Value& sent, const kube::ApiResponse& refusal);
-  // Whether we may undo another program's change now. Each time, the next one must wait longer.
-  bool TakeTurn();
-  void Wait(os::EventLoop::Handle& timer, Duration time);
 
-  const NodeProgram& program_;
   kube::ApiClient api_;  // of its own, so that a taint does not wait for events
   const std::filesystem::path file_;
   const std::function<void()> changed_;
@@ -70,10 +67,7 @@ class SlicePublisher {
   bool applied_ = false;                     // the server has had wanted_
   std::string published_;
   std::string file_problem_, request_problem_, invalid_problem_;
-  kube::Backoff turns_{std::chrono::seconds(30)};
-  MonoTime last_turn_;
-  os::EventLoop::Handle next_turn_;
-  os::EventLoop::Handle objection_;  // runs while a newer agent can take the slices back
+  Election election_;
   kube::ApiTask task_;
   os::FileWatch file_watch_;
   kube::ApiWatch watch_;
