@@ -92,6 +92,8 @@ agent:
   labelNode: null
   # Whether admission policies limit it to its own node and ndp's labels. null: from Kubernetes 1.30 on
   admissionPolicies: null
+  # Its request and limit of memory, each only if `resources` has one for the plugin
+  memory: 32Mi
 
 gfd:
   # Whether GPU nodes are found without a label (see `nfd.enabled`), and labelled even with `devicePlugin.enabled=false`. The plugin always makes labels

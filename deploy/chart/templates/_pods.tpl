@@ -113,7 +113,7 @@ FALLBACK_STRATEGIES: {{ quote .Values.config.fallbackStrategies }}
 {{- range $kind, $amounts := pick .Values.resources "requests" "limits" }}
 {{ $kind }}:
   {{- range $name := keys ($amounts | default dict) | sortAlpha }}
-  {{- with get (dict "cpu" "50m" "memory" "32Mi") $name }}
+  {{- with get (dict "cpu" "50m" "memory" ($.Values.agent.memory | default "32Mi")) $name }}
   {{ $name }}: {{ . }}
   {{- end }}
   {{- end }}

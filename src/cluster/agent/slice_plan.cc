@@ -4,9 +4,12 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <functional>
+#include <iterator>
 #include <utility>
 
 #include "agent/election.h"
+#include "doc/json.h"
 #include "kube/object.h"
 #include "report/dra_files.h"
 
@@ -123,7 +126,7 @@ std::string SliceName(const std::string& node_name, std::size_t index) {
   return fmt::format("{}-{}-{:02}", node_name, report::kDraDriver, index);
 }
 
-std::vector<doc::Value> CutIntoSlices(const std::vector<doc::Value>& devices) {
+std::vector<doc::Value> CutIntoSlices(std::vector<doc::Value> devices) {
   std::vector<doc::Value> slices(1, doc::Value::List());
   for (std::size_t begin = 0, end = 0; begin < devices.size(); begin = end) {
     const std::string gpu = ParentOf(devices[begin]);
@@ -131,7 +134,7 @@ std::vector<doc::Value> CutIntoSlices(const std::vector<doc::Value>& devices) {
       ++end;
     if (slices.back().items().size() + (end - begin) > kDevicesPerSlice)
       slices.push_back(doc::Value::List());
-    for (std::size_t i = begin; i < end; ++i) slices.back().Append(devices[i]);
+    for (std::size_t i = begin; i < end; ++i) slices.back().Append(std::move(devices[i]));
   }
   return slices;
 }
@@ -153,6 +156,12 @@ bool AreSameDevices(const doc::Value& a, const doc::Value& b) {
   return first == second;
 }
 
+std::size_t HashOfDevices(const doc::Value& devices) {
+  doc::Value list = devices.items();
+  Normalize(list);
+  return std::hash<std::string>()(doc::ToJson(list));
+}
+
 const doc::Value& FindSlice(const doc::Value& present, const std::string& name) {
   static const doc::Value none;
   for (const doc::Value& slice : present.items()) {
@@ -161,7 +170,7 @@ const doc::Value& FindSlice(const doc::Value& present, const std::string& name) 
   return none;
 }
 
-std::vector<kube::ApiRequest> PlanSlices(const DevicePool& pool, const doc::Value& present) {
+std::vector<kube::ApiRequest> PlanSlices(DevicePool pool, const doc::Value& present) {
   const std::size_t count = pool.slices.size();
   std::int64_t generation = 0;
   for (const doc::Value& slice : present.items())
@@ -194,10 +203,11 @@ std::vector<kube::ApiRequest> PlanSlices(const DevicePool& pool, const doc::Valu
     if (renew || changed[i] ||
         kube::ItemWith(metadata.At("ownerReferences"), "uid", pool.node_uid).is_null() ||
         (i == 0 && metadata.At("annotations").TextAt(kWriterAnnotation) != pool.writer)) {
-      requests.push_back(PoolWrite(pool, i, generation + (renew ? 1 : 0), pool.slices[i], old));
+      requests.push_back(
+          PoolWrite(pool, i, generation + (renew ? 1 : 0), std::move(pool.slices[i]), old));
     }
   }
-  requests.insert(requests.end(), deletions.begin(), deletions.end());
+  std::ranges::move(deletions, std::back_inserter(requests));
   return requests;
 }
 

@@ -24,7 +24,7 @@ std::string SlicesPath(const std::string& node_name);
 std::string SliceName(const std::string& node_name, std::size_t index);
 
 // At least one list. The devices of a GPU stay together, so that its fault changes one slice.
-std::vector<doc::Value> CutIntoSlices(const std::vector<doc::Value>& devices);
+std::vector<doc::Value> CutIntoSlices(std::vector<doc::Value> devices);
 
 // Whether a taint keeps pods off the device.
 bool IsBlocked(const doc::Value& device);
@@ -32,12 +32,14 @@ bool IsBlocked(const doc::Value& device);
 bool IsShared(const doc::Value& device);
 // Ignores the order of keys, and the times that the server adds to taints.
 bool AreSameDevices(const doc::Value& a, const doc::Value& b);
+// Equal for the same devices.
+std::size_t HashOfDevices(const doc::Value& devices);
 
 // Of the list of slices; null if it is not there.
 const doc::Value& FindSlice(const doc::Value& present, const std::string& name);
 
 // To be sent in this order. `present` is the list of slices.
-std::vector<kube::ApiRequest> PlanSlices(const DevicePool& pool, const doc::Value& present);
+std::vector<kube::ApiRequest> PlanSlices(DevicePool pool, const doc::Value& present);
 // Changes only the annotation of the first slice, which must be present.
 kube::ApiRequest ChangeWriter(const DevicePool& pool, const doc::Value& present);
 // A dry run that creates a slice with one device that is tainted and shared.

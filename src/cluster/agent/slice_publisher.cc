@@ -3,16 +3,32 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "base/log.h"
+#include "doc/json.h"
+#include "os/file.h"
 #include "os/host_fs.h"
+#include "os/memory.h"
 
 namespace ndp::agent {
+namespace {
+
+// Each Prepare changes the directory, and that must not cost a read of all devices.
+Result<std::string> VersionOfFile(const std::filesystem::path& file) {
+  NDP_TRY(const os::FileIdentity identity, os::Identify(file));
+  return fmt::format("{} {}", identity.inode, identity.modified_ns);
+}
+
+doc::Value DevicesOfSlice(const std::string& json) { return *doc::ParseJson(json); }
+
+}  // namespace
 
 SlicePublisher::SlicePublisher(const NodeProgram& program, os::DirectoryWatcher& directories,
                                DevicePool pool, bool drops_taints, std::function<void()> changed)
-    : api_(program.api, {.per_second = 10, .burst = 20, .retry = std::chrono::seconds(30)}),
+    : loop_(program.loop),
+      api_(program.api, {.per_second = 10, .burst = 20, .retry = std::chrono::seconds(30)}),
       file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
             report::DraSlices::kFile),
       changed_(std::move(changed)),
@@ -22,11 +38,13 @@ SlicePublisher::SlicePublisher(const NodeProgram& program, os::DirectoryWatcher&
                 [this] { task_.Start(); }),
       task_(program.loop, "the node's devices are not published",
             [this](kube::ApiClient::Done done) { Publish(std::move(done)); }),
-      file_watch_(program.loop, directories, file_,
-                  [this] {
-                    ReadFile();
-                    changed_();
-                  }),
+      file_watch_(
+          program.loop, directories, file_,
+          [this] {
+            ReadFile();
+            changed_();
+          },
+          [this] { return VersionOfFile(file_); }),
       watch_(
           api_, SlicesPath(pool_.node_name),
           [this](kube::ApiWatch::Change, const doc::Value&) { task_.Start(); },
@@ -50,21 +68,29 @@ std::string SlicePublisher::problem() const {
   return request_problem_.empty() ? invalid_problem_ : request_problem_;
 }
 
+Result<report::DraSlices> SlicePublisher::ParseFile() const {
+  NDP_TRY(const std::string text, os::HostFs().Read(file_.string(), report::kMaxDraFileSize));
+  return report::ParseDraFile<report::DraSlices>(text);
+}
+
 void SlicePublisher::ReadFile() {
   file_problem_.clear();
-  const auto text = os::HostFs().Read(file_.string(), report::kMaxDraFileSize);
-  if (!text.ok() && text.error().code() == Code::kNotFound) return wanted_.reset();
-  auto wanted = text.ok() ? report::ParseDraFile<report::DraSlices>(*text) : text.error();
+  auto wanted = ParseFile();
+  if (!wanted.ok() && wanted.error().code() == Code::kNotFound) return wanted_.reset();
   if (!wanted.ok()) {
     file_problem_ = wanted.error().WithContext(report::DraSlices::kFile).message();
     return log::Warning("cannot read what the plugin has written", {{"error", file_problem_}});
   }
-  wanted_ = *std::move(wanted);
-  applied_ = false;
-  std::erase_if(invalid_, [this](const doc::Value& device) {
-    return std::ranges::count(wanted_->devices, device) == 0;
+  std::erase_if(invalid_, [&wanted](const doc::Value& device) {
+    return std::ranges::count(wanted->devices, device) == 0;
   });
   if (invalid_.empty()) invalid_problem_.clear();
+  wanted_ = Wanted{.slices = {}, .digest = report::DigestOf(*wanted)};
+  if (wanted->wanted) {
+    for (const doc::Value& devices : CutIntoSlices(std::move(wanted->devices)))
+      wanted_->slices.push_back(doc::ToJson(devices));
+  }
+  applied_ = false;
   task_.Start();
   task_.RetryNow();
 }
@@ -84,18 +110,20 @@ void SlicePublisher::Publish(kube::ApiClient::Done done) {
 }
 
 std::vector<doc::Value> SlicePublisher::WantedSlices(const doc::Value& present) const {
-  if (!wanted_ || !wanted_->wanted) return {};
+  if (!wanted_) return {};
   // Devices are left out after the cut, so that no other device moves to another slice.
-  std::vector<doc::Value> slices = CutIntoSlices(wanted_->devices);
-  for (std::size_t i = 0; i < slices.size(); ++i) {
+  std::vector<doc::Value> slices;
+  for (std::size_t i = 0; i < wanted_->slices.size(); ++i) {
+    slices.push_back(DevicesOfSlice(wanted_->slices[i]));
     std::erase_if(slices[i].items(), [this](const doc::Value& device) {
       return (drops_taints_ && IsBlocked(device)) || std::ranges::count(invalid_, device) > 0;
     });
     const std::string name = SliceName(pool_.node_name, i);
     const auto last = written_.find(name);
-    if (last != written_.end() && AreSameDevices(last->second.sent, slices[i]) &&
-        AreSameDevices(last->second.stored, FindSlice(present, name).At("spec").At("devices"))) {
-      slices[i] = last->second.stored.items();
+    const doc::Value& stored = FindSlice(present, name).At("spec").At("devices");
+    if (last != written_.end() && last->second.sent == HashOfDevices(slices[i]) &&
+        last->second.stored == HashOfDevices(stored)) {
+      slices[i] = stored.items();
     }
   }
   return slices;
@@ -107,8 +135,8 @@ void SlicePublisher::OnList(const doc::Value& present, kube::ApiClient::Done don
   DevicePool pool = pool_;
   pool.slices = WantedSlices(present);
   pool.writer = std::max(writer, pool_.writer);
-  const std::vector<kube::ApiRequest> plan = PlanSlices(pool, present);
-  const std::string digest = report::DigestOf(wanted_.value_or(report::DraSlices()));
+  std::vector<kube::ApiRequest> plan = PlanSlices(std::move(pool), present);
+  const std::string digest = wanted_ ? wanted_->digest : "";
   if (plan.empty()) return SendAll({}, digest, std::move(done));
 
   published_.clear();
@@ -116,13 +144,15 @@ void SlicePublisher::OnList(const doc::Value& present, kube::ApiClient::Done don
   const Election::Move move = election_.Decide(writer, applied_);
   if (move == Election::Move::kWait) return done({.status = 304});
   if (move == Election::Move::kAsk) return api_.Send(ChangeWriter(pool_, present), std::move(done));
-  SendAll({plan.begin(), plan.end()}, digest, std::move(done));
+  SendAll({std::make_move_iterator(plan.begin()), std::make_move_iterator(plan.end())}, digest,
+          std::move(done));
 }
 
 void SlicePublisher::SendAll(std::deque<kube::ApiRequest> requests, std::string digest,
                              kube::ApiClient::Done done) {
   if (requests.empty()) {
-    applied_ = wanted_ && digest == report::DigestOf(*wanted_);
+    applied_ = wanted_ && digest == wanted_->digest;
+    trim_ = loop_.After(std::chrono::seconds(5), [] { os::TrimHeap(); });
     published_ = std::move(digest);
     return done({.status = 304});
   }
@@ -145,16 +175,18 @@ void SlicePublisher::SendAll(std::deque<kube::ApiRequest> requests, std::string 
 bool SlicePublisher::OnWritten(const doc::Value& sent, const doc::Value& stored) {
   if (sent.Find("spec") == nullptr) return false;  // a deletion
   const std::string name = sent.At("metadata").TextAt("name");
-  const Written now{sent.At("spec").At("devices"), stored.At("spec").At("devices")};
-  log::Info("devices published", {{"slice", name}, {"devices", now.sent.items().size()}});
+  const doc::Value& ours = sent.At("spec").At("devices");
+  const doc::Value& theirs = stored.At("spec").At("devices");
+  const Written now{HashOfDevices(ours), HashOfDevices(theirs)};
+  log::Info("devices published", {{"slice", name}, {"devices", ours.items().size()}});
   // Sending what the server has stored must not make us forget what it stands for.
-  if (Written& last = written_[name]; !AreSameDevices(last.stored, now.sent)) last = now;
+  if (Written& last = written_[name]; last.stored != now.sent) last = now;
   // One of several API servers may be older than the one that got the trial.
-  if (std::ranges::any_of(now.sent.items(), IsShared)) {
-    drops_shares_ = drops_shares_ || std::ranges::none_of(now.stored.items(), IsShared);
+  if (std::ranges::any_of(ours.items(), IsShared)) {
+    drops_shares_ = drops_shares_ || std::ranges::none_of(theirs.items(), IsShared);
   }
-  if (drops_taints_ || std::ranges::none_of(now.sent.items(), IsBlocked)) return false;
-  drops_taints_ = std::ranges::none_of(now.stored.items(), IsBlocked);
+  if (drops_taints_ || std::ranges::none_of(ours.items(), IsBlocked)) return false;
+  drops_taints_ = std::ranges::none_of(theirs.items(), IsBlocked);
   return drops_taints_;
 }
 
@@ -162,13 +194,18 @@ bool SlicePublisher::LeaveOutInvalid(const doc::Value& sent, const kube::ApiResp
   if (refusal.status != 422 || !wanted_) return false;
   const std::size_t known = invalid_.size();
   const std::vector<doc::Value>& devices = sent.At("spec").At("devices").items();
+  std::vector<doc::Value> all;  // as the plugin has written them
+  for (std::size_t i = 0; i < wanted_->slices.size(); ++i) {
+    if (SliceName(pool_.node_name, i) == sent.At("metadata").TextAt("name"))
+      all = DevicesOfSlice(wanted_->slices[i]).items();
+  }
   for (std::size_t i = 0; i < devices.size(); ++i) {
     const auto is_about_it = [field = fmt::format("spec.devices[{}]", i)](const doc::Value& cause) {
       return cause.TextAt("field").starts_with(field);
     };
     if (std::ranges::none_of(refusal.body.At("details").At("causes").items(), is_about_it))
       continue;
-    for (const doc::Value& device : wanted_->devices) {
+    for (const doc::Value& device : all) {
       if (device.At("name") != devices[i].At("name") || std::ranges::count(invalid_, device) > 0)
         continue;
       invalid_.push_back(device);

@@ -39,13 +39,19 @@ class SlicePublisher {
   std::string problem() const;
 
  private:
-  // The devices of a slice as we sent them, and as the server has stored them. It drops fields of
+  // A tree of devices is ten times as large as its JSON, so we keep none between two changes.
+  struct Wanted {
+    std::vector<std::string> slices;  // the list of devices of each, as JSON
+    std::string digest;
+  };
+  // HashOfDevices of a slice as we sent them, and as the server has stored them. It drops fields of
   // features that are off, and rewrites quantities.
   struct Written {
-    doc::Value sent, stored;
+    std::size_t sent = 0, stored = 0;
   };
 
   void ReadFile();
+  Result<report::DraSlices> ParseFile() const;
   void Publish(kube::ApiClient::Done done);
   void OnList(const doc::Value& present, kube::ApiClient::Done done);
   std::vector<doc::Value> WantedSlices(const doc::Value& present) const;
@@ -55,18 +61,20 @@ class SlicePublisher {
   bool OnWritten(const doc::Value& sent, const doc::Value& stored);
   bool LeaveOutInvalid(const doc::Value& sent, const kube::ApiResponse& refusal);
 
+  os::EventLoop& loop_;
   kube::ApiClient api_;  // of its own, so that a taint does not wait for events
   const std::filesystem::path file_;
   const std::function<void()> changed_;
   DevicePool pool_;
   bool drops_taints_;
   bool drops_shares_ = false;
-  std::optional<report::DraSlices> wanted_;  // nullopt while no plugin runs that knows its devices
-  std::map<std::string, Written> written_;   // by the name of the slice
-  std::vector<doc::Value> invalid_;          // devices that the server has refused
-  bool applied_ = false;                     // the server has had wanted_
+  std::optional<Wanted> wanted_;            // nullopt while no plugin runs that knows its devices
+  std::map<std::string, Written> written_;  // by the name of the slice
+  std::vector<doc::Value> invalid_;         // devices that the server has refused
+  bool applied_ = false;                    // the server has had wanted_
   std::string published_;
   std::string file_problem_, request_problem_, invalid_problem_;
+  os::EventLoop::Handle trim_;
   Election election_;
   kube::ApiTask task_;
   os::FileWatch file_watch_;
