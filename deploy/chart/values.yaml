@@ -88,6 +88,12 @@ agent:
   enabled: true
   # Whether it also sets the condition `GPUHealthy` on the Node object. Needs Kubernetes 1.30 or later
   nodeCondition: false
+  # The type of a second condition, such as `AcceleratedHardwareReady`, which is `False` if the node needs a reboot or a replacement. Needs the same
+  repairCondition: ""
+  # How many GPUs must be broken for that
+  repairGpus: 1
+  # How long the driver must have failed for that
+  repairDriverWait: 15m
   # Whether it puts the labels on its node itself. null: if admission policies limit it
   labelNode: null
   # Whether admission policies limit it to its own node and ndp's labels. null: from Kubernetes 1.30 on

@@ -51,6 +51,20 @@
 {{- if and $v.agent.enabled $v.agent.nodeCondition (ne (include "ndp.hasPolicies" .) "true") -}}
 {{- fail "agent.nodeCondition: needs Kubernetes 1.30 or later, and agent.admissionPolicies" -}}
 {{- end -}}
+{{- with $v.agent.repairCondition | toString -}}
+{{- if or (not (regexMatch `^[\w./-]+$` .)) (has . (list "Ready" "MemoryPressure" "DiskPressure" "PIDPressure" "NetworkUnavailable" "GPUHealthy")) -}}
+{{- fail (printf "agent.repairCondition: '%s' is not a free type of condition; expected e.g. AcceleratedHardwareReady" .) -}}
+{{- end -}}
+{{- if not (and $v.agent.enabled (eq (include "ndp.hasPolicies" $) "true")) -}}
+{{- fail "agent.repairCondition: needs Kubernetes 1.30 or later, agent.enabled and agent.admissionPolicies" -}}
+{{- end -}}
+{{- if not (regexMatch `^[1-9][0-9]{0,3}$` (toString $v.agent.repairGpus)) -}}
+{{- fail (printf "agent.repairGpus: '%v' is not a number of GPUs; expected 1 or more" $v.agent.repairGpus) -}}
+{{- end -}}
+{{- if not (regexMatch `^([0-9]+[smh])+$` (toString $v.agent.repairDriverWait)) -}}
+{{- fail (printf "agent.repairDriverWait: '%v' is not a duration; expected e.g. 15m" $v.agent.repairDriverWait) -}}
+{{- end -}}
+{{- end -}}
 {{- if and $v.config.map $v.config.default (not (hasKey $v.config.map $v.config.default)) -}}
 {{- fail (printf "config.default: config.map has no '%s'" $v.config.default) -}}
 {{- end -}}

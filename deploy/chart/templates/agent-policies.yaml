@@ -9,11 +9,13 @@
     message: ndp can change only its own labels
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations
+  {{- $repair := .Values.agent.repairCondition }}
+  {{- $others := print "c.type != 'GPUHealthy'" (empty $repair | ternary "" (printf " && c.type != '%s'" $repair)) }}
   - expression: >-
       variables.changedStatus.all(k, k == 'conditions'{{ if .Ndp.dra }} || k in ['capacity', 'allocatable']{{ end }}) &&
-      object.status.?conditions.orValue([]).filter(c, c.type != 'GPUHealthy') ==
-      oldObject.status.?conditions.orValue([]).filter(c, c.type != 'GPUHealthy')
-    message: ndp can change only the condition GPUHealthy in the status of a node
+      object.status.?conditions.orValue([]).filter(c, {{ $others }}) ==
+      oldObject.status.?conditions.orValue([]).filter(c, {{ $others }})
+    message: ndp can change only the condition GPUHealthy{{ with $repair }} and {{ . }}{{ end }} in the status of a node
   {{- if .Ndp.dra }}
   {{- range list "capacity" "allocatable" }}
   - expression: >-

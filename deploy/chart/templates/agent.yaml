@@ -14,7 +14,7 @@ rules:
 {{- if eq (include "ndp.labelsNode" .) "true" }}
 - {apiGroups: [""], resources: [nodes], verbs: [patch]}
 {{- end }}
-{{- if .Values.agent.nodeCondition }}
+{{- if or .Values.agent.nodeCondition .Values.agent.repairCondition }}
 - {apiGroups: [""], resources: [nodes], verbs: [get]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 {{- end }}

@@ -175,6 +175,11 @@ spec:
         {{- if and $plugin .Values.agent.nodeCondition }}
         - {name: NODE_CONDITION, value: "true"}
         {{- end }}
+        {{- if and $plugin .Values.agent.repairCondition }}
+        - {name: REPAIR_CONDITION, value: {{ quote .Values.agent.repairCondition }}}
+        - {name: REPAIR_GPUS, value: {{ quote .Values.agent.repairGpus }}}
+        - {name: REPAIR_DRIVER_WAIT, value: {{ quote .Values.agent.repairDriverWait }}}
+        {{- end }}
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext:
           {{- include "ndp.agentSecurityContext" . | nindent 10 }}

@@ -4,16 +4,22 @@
 #include <filesystem>
 #include <memory>
 #include <optional>
+#include <utility>
+#include <vector>
 
 #include "agent/commands.h"
 #include "agent/dra_agent.h"
+#include "agent/election.h"
 #include "agent/events.h"
 #include "agent/mig_labels.h"
+#include "agent/node_condition.h"
 #include "agent/node_config.h"
 #include "agent/node_feature.h"
 #include "agent/node_labeler.h"
 #include "agent/node_program.h"
+#include "agent/plugin_watch.h"
 #include "agent/presence_labels.h"
+#include "agent/verdicts.h"
 #include "agent/zero_capacity.h"
 #include "base/log.h"
 #include "config/choice.h"
@@ -26,6 +32,9 @@
 namespace ndp::agent {
 namespace {
 
+// After SIGTERM, for the plugin to end and for our last word to reach the API server.
+constexpr Duration kLastWordTime = std::chrono::seconds(2);
+
 class Agent {
  public:
   explicit Agent(NodeProgram& program)
@@ -36,7 +45,16 @@ class Agent {
         mig_labels_(program.loop, program.settings.cluster.agent_dir),
         directories_(program.loop),
         node_file_watch_(program.loop, directories_, node_file_, [this] { OnNodeFileChange(); }),
+        plugin_(program, [this] { OnPluginChange(); }),
         dra_(program, directories_) {
+    const config::Cluster& cluster = program.settings.cluster;
+    if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {});
+    if (!cluster.repair_condition.empty())
+      repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); });
+    if (healthy_ || repair_) {
+      program.finish = [this, of_dra = std::move(program.finish)] { Finish(of_dra); };
+    }
+    dra_.OnPluginLife(plugin_.facts().life);
     if (program.settings.cluster.label_node) {
       labeler_.emplace(program.loop, program.clock, program.api);
       presence_.emplace(program.loop, program.api);
@@ -54,17 +72,18 @@ class Agent {
                       });
     }
     std::function<void(const doc::Value&)> on_whole_node;
-    if (program.settings.cluster.dra) {
-      zero_capacity_.emplace(program, directories_);
+    if (cluster.dra) zero_capacity_.emplace(program, directories_);
+    if (cluster.dra || healthy_ || repair_) {
       on_whole_node = [this](const doc::Value& node) {
-        dra_.OnNodeStatus(node.At("status"));
+        if (program_.settings.cluster.dra) dra_.OnNodeStatus(node.At("status"));
+        if (healthy_) healthy_->OnNode(node);
+        if (repair_) repair_->OnNode(node);
         if (zero_capacity_) zero_capacity_->OnNode(node);
       };
     }
     watch_ = WatchNode(
         program.api, program.settings.cluster.node_name,
         [this, label = manager.node_label](const doc::Value& node) {
-          faults_.OnNode(node.TextAt("uid"));
           if (mig_labels_.OnNode(node) && report_.mig_layout) PublishLabels();
           if (labeler_) labeler_->OnNode(node);
           feature_.OnNode(node);
@@ -111,8 +130,81 @@ class Agent {
                           {{"file", node_file_.string()}, {"error", report.error().message()}});
     }
     report_ = *report;
+    has_report_ = true;
     PublishLabels();
-    faults_.Update(*report);
+    SendEvents();
+    SetConditions();
+  }
+
+  void OnPluginChange() {
+    dra_.OnPluginLife(plugin_.facts().life);
+    if (finish_) return SayLastWord();
+    // The report of a plugin that has come back must not be judged by that of the last one.
+    if (plugin_.facts().life == PluginLife::kRuns) return ReadNodeFile();
+    SendEvents();
+    SetConditions();
+  }
+
+  void SendEvents() {
+    const std::string& node = program_.settings.cluster.node_name;
+    const PluginFacts& plugin = plugin_.facts();
+    const bool is_down = plugin.life == PluginLife::kDown;
+    std::vector<FaultEvent> own;
+    const auto add = [&](const std::string& reason, const std::string& time, std::string text) {
+      own.push_back({.uid = node,
+                     .reason = reason,
+                     .time = time,
+                     .parts = {{.gpus = {}, .message = std::move(text)}}});
+    };
+    if (is_down && !finish_) {
+      const Verdict why = VerdictOfDownPlugin(plugin);
+      add(why.reason, plugin.trouble_since, why.message);
+    }
+    if (repair_ && !repair_->other_writer_since().empty()) {
+      add("ConditionHasOtherWriter", repair_->other_writer_since(),
+          "another program has set the condition " + repair_->type() +
+              ", so ndp does not. Next step: choose another type, or stop that program and remove "
+              "its condition");
+    }
+    faults_.Update(is_down ? report::NodeReport() : report_, own);
+  }
+
+  void SetConditions() {
+    const PluginFacts& plugin = plugin_.facts();
+    const bool runs = plugin.life == PluginLife::kRuns;
+    if (finish_ || (runs && !has_report_)) return;
+    if (healthy_) {
+      if (const auto verdict = HealthVerdict(report_, plugin)) healthy_->Set(*verdict, runs);
+    }
+    if (repair_) {
+      const int gpus = program_.settings.cluster.repair_gpus;
+      if (const auto verdict = RepairVerdict(report_, plugin, gpus)) repair_->Set(*verdict, runs);
+    }
+  }
+
+  // `of_dra`, if it is set, takes longer than we do, and stops the loop.
+  void Finish(const std::function<void()>& of_dra) {
+    if (of_dra) of_dra();
+    finish_ = program_.loop.Every(std::chrono::milliseconds(50), [this, waits = of_dra != nullptr,
+                                                                  start = program_.clock.Now()] {
+      const bool is_done = !plugin_.is_locked() && (!healthy_ || healthy_->is_sent()) &&
+                           (!repair_ || repair_->is_sent());
+      if (!waits && (is_done || program_.clock.Now() - start >= kLastWordTime))
+        program_.loop.Stop();
+    });
+    plugin_.ExpectEnd();
+  }
+
+  // The next pod may never come, so no True is left behind, unless that pod is here already.
+  void SayLastWord() {
+    const std::string writer = node_.At("annotations").TextAt(kWriterAnnotation);
+    if (plugin_.facts().life != PluginLife::kDown || (labeler_ && writer > labeler_->name()))
+      return;
+    for (std::optional<NodeCondition>* each : {&healthy_, &repair_}) {
+      if (!each->has_value() || !(*each)->is_true()) continue;
+      (*each)->Set({"Unknown", kPluginNotRunning, "ndp's pod on this node was stopped"},
+                   /*insists=*/false);
+    }
   }
 
   void PublishLabels() {
@@ -143,6 +235,9 @@ class Agent {
   FaultReporter faults_;
   MigLabels mig_labels_;
   report::NodeReport report_;  // as last read
+  bool has_report_ = false;
+  std::optional<NodeCondition> healthy_, repair_;
+  os::EventLoop::Handle finish_;  // set after SIGTERM
   std::optional<NodeConfig> config_;
   std::unique_ptr<kube::ApiWatch> watch_;
   kube::Backoff changes_{std::chrono::seconds(10)};
@@ -150,6 +245,7 @@ class Agent {
   os::EventLoop::Handle pause_;
   os::DirectoryWatcher directories_;
   os::FileWatch node_file_watch_;
+  PluginWatch plugin_;
   DraAgent dra_;
   std::optional<ZeroCapacity> zero_capacity_;
 };
@@ -160,6 +256,7 @@ int RunAgent(const std::string& name, const std::vector<std::string>& args) {
   return RunNodeProgram(config::Program::kAgent, name, args,
                         [](NodeProgram& program) -> Result<std::shared_ptr<void>> {
                           NDP_TRY(NodeFeature::Check(program.settings.cluster));
+                          NDP_TRY(CheckRepairType(program.settings.cluster.repair_condition));
                           return std::make_shared<Agent>(program);
                         });
 }

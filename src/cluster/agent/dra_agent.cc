@@ -17,6 +17,8 @@ constexpr int kRefusalsOfACheck = 3;
 // After SIGTERM. The plugin gets the signal at the same time, and first ends the calls that it has.
 constexpr Duration kShortestFinish = std::chrono::seconds(2);
 constexpr Duration kLongestFinish = std::chrono::seconds(30);
+// A restart of the API server is noticed sooner, by the watch of the slices.
+constexpr Duration kUpgradePoll = std::chrono::minutes(5);
 
 }  // namespace
 
@@ -51,6 +53,22 @@ void DraAgent::OnNode(const doc::Value& metadata) {
   if (claims_ || !cluster_.api.empty() || os::HostFs().Exists(file_.path().string())) WriteFile();
 }
 
+void DraAgent::OnPluginLife(PluginLife life) {
+  plugin_ = life;
+  if (slices_) slices_->SetPluginLife(life);
+}
+
+void DraAgent::LookForUpgrade() {
+  if (checking_ || finishing_) return;
+  program_.api.Send({.path = "/version"}, [this](const kube::ApiResponse& version) {
+    const std::string now = version.body.TextAt("gitVersion");
+    if (checking_ || !version.ok() || now == cluster_.server_version) return;
+    log::Info("the API server has another version", {{"version", now}});
+    checking_ = true;
+    CheckVersion();
+  });
+}
+
 void DraAgent::CheckVersion() {
   program_.api.Send({.path = "/version"}, [this](const kube::ApiResponse& version) {
     if (!version.ok()) return OnRefused("cannot read the version of the API server", version);
@@ -78,6 +96,7 @@ void DraAgent::CheckWrite() {
         std::ranges::none_of(slice.body.At("spec").At("devices").items(), IsBlocked);
     cluster_.drops_shares =
         std::ranges::none_of(slice.body.At("spec").At("devices").items(), IsShared);
+    if (slices_) slices_->SetDropsTaints(cluster_.drops_taints);
     CheckClaims();
   });
 }
@@ -89,7 +108,14 @@ void DraAgent::CheckClaims() {
     if (finishing_) return;
     cluster_.usable = true;
     cluster_.problem.clear();
-    slices_.emplace(program_, directories_, pool_, cluster_.drops_taints, [this] { WriteFile(); });
+    checking_ = false;
+    refusals_ = 0;
+    if (!slices_) {
+      slices_.emplace(program_, directories_, pool_, cluster_.drops_taints, plugin_,
+                      SlicePublisher::Callbacks{.changed = [this] { WriteFile(); },
+                                                .reconnected = [this] { LookForUpgrade(); }});
+      upgrade_poll_ = program_.loop.Every(kUpgradePoll, [this] { LookForUpgrade(); });
+    }
     WriteFile();
   });
 }
@@ -99,7 +125,8 @@ void DraAgent::OnRefused(std::string_view step, const kube::ApiResponse& answer)
   if (std::exchange(last_error_, error) != error)
     log::Warning("cannot use DRA; trying again", {{"error", error}});
   refusals_ = kube::IsRefused(answer) ? refusals_ + 1 : 0;
-  if (refusals_ >= kRefusalsOfACheck) {
+  // A node that has served DRA keeps it, also if the checks after an upgrade fail.
+  if (refusals_ >= kRefusalsOfACheck && !cluster_.usable) {
     cluster_.problem = error;
     WriteFile();
   }

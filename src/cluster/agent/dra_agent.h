@@ -9,6 +9,7 @@
 #include "agent/claim_reader.h"
 #include "agent/file_for_plugin.h"
 #include "agent/node_program.h"
+#include "agent/plugin_watch.h"
 #include "agent/slice_publisher.h"
 #include "doc/value.h"
 #include "kube/api_client.h"
@@ -24,6 +25,7 @@ class DraAgent {
   // Call these whenever the Node object has changed, in this order. The first only with --dra.
   void OnNodeStatus(const doc::Value& status);
   void OnNode(const doc::Value& metadata);
+  void OnPluginLife(PluginLife life);
 
  private:
   // Each step calls the next one, or OnRefused.
@@ -31,6 +33,8 @@ class DraAgent {
   void CheckList();
   void CheckWrite();
   void CheckClaims();
+  // Repeats the checks if the API server has another version than at the last ones.
+  void LookForUpgrade();
   void OnRefused(std::string_view step, const kube::ApiResponse& answer);
   void WriteFile();
   void Finish();
@@ -40,11 +44,13 @@ class DraAgent {
   FileForPlugin file_;
   DevicePool pool_;
   report::DraCluster cluster_;
+  PluginLife plugin_ = PluginLife::kAwaited;
+  bool checking_ = true;
   int refusals_ = 0;  // in a row
   std::string last_error_;
   bool finishing_ = false;
   kube::Backoff backoff_{std::chrono::minutes(5)};
-  os::EventLoop::Handle retry_, finish_;
+  os::EventLoop::Handle retry_, finish_, upgrade_poll_;
   std::optional<ClaimReader> claims_;
   std::optional<SlicePublisher> slices_;
 };

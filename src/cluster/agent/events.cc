@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "kube/object.h"
+#include "doc/value.h"
 #include "report/mig_labels.h"
 
 namespace ndp::agent {
@@ -70,36 +70,18 @@ std::vector<FaultEvent> EventsOf(const report::NodeReport& report, const std::st
   return of_node;
 }
 
-doc::Value GpuHealthyCondition(const report::NodeReport& report) {
-  const auto blocking = std::ranges::find_if(report.conditions, &Condition::is_fault);
-  if (blocking == report.conditions.end()) {
-    return MapOf({{"type", "GPUHealthy"},
-                  {"status", "True"},
-                  {"reason", "NoFaults"},
-                  {"message", "no fault keeps pods from the GPUs"}});
-  }
-  const std::vector<FaultEvent> events = EventsOf(report, "");
-  const auto event = std::ranges::find(events, blocking->reason.name(), &FaultEvent::reason);
-  return MapOf({{"type", "GPUHealthy"},
-                {"status", "False"},
-                {"reason", event->reason},
-                {"message", event->Text()}});
-}
-
 FaultReporter::FaultReporter(os::EventLoop& loop, const Clock& clock, kube::ApiClient& api,
                              const config::Cluster& cluster)
     : clock_(clock),
       api_(api),
       node_(cluster.node_name),
-      sets_condition_(cluster.node_condition),
       oldest_(FormatWallTime(clock.Wall() - kEventLife)),
       events_task_(loop, "events about faults are not sent",
-                   [this](kube::ApiClient::Done done) { SendEvents(std::move(done)); }),
-      condition_task_(loop, "the node's condition GPUHealthy is not set",
-                      [this](kube::ApiClient::Done done) { SendCondition(std::move(done)); }) {}
+                   [this](kube::ApiClient::Done done) { SendEvents(std::move(done)); }) {}
 
-void FaultReporter::Update(const report::NodeReport& report) {
+void FaultReporter::Update(const report::NodeReport& report, const std::vector<FaultEvent>& own) {
   wanted_ = EventsOf(report, node_);
+  wanted_.insert(wanted_.end(), own.begin(), own.end());
   recovered_.clear();
   FaultEvent::Part healthy{.gpus = {}, .message = "Healthy again"};
   for (const report::GpuReport& gpu : report.gpus) {
@@ -120,17 +102,6 @@ void FaultReporter::Update(const report::NodeReport& report) {
     return std::ranges::find(wanted_, known.first, &FaultEvent::Name) == wanted_.end();
   });
   events_task_.Start();
-  if (!sets_condition_) return;
-  condition_ = GpuHealthyCondition(report);
-  condition_task_.Start();
-}
-
-void FaultReporter::OnNode(const std::string& uid) {
-  const std::string before = std::exchange(node_uid_, uid);
-  if (!sets_condition_ || before.empty() || before == uid) return;
-  ++node_replaced_;
-  known_condition_ = {};
-  condition_task_.Start();
 }
 
 bool FaultReporter::IsPending(const FaultEvent& event) const {
@@ -196,38 +167,6 @@ void FaultReporter::SendEvents(kube::ApiClient::Done done) {
           });
         }
         SendEvents(std::move(done));
-      });
-}
-
-void FaultReporter::SendCondition(kube::ApiClient::Done done) {
-  if (condition_ == known_condition_) return done({.status = 304});
-  const std::string path = "/api/v1/nodes/" + node_;
-  kube::ReadAndChange(
-      api_, path,
-      [this, path, wanted = condition_](const doc::Value& now) -> std::optional<kube::ApiRequest> {
-        // The node may be replaced before the watch has seen it.
-        if (node_uid_.empty()) node_uid_ = now.At("metadata").TextAt("uid");
-        const auto& before =
-            kube::ItemWith(now.At("status").At("conditions"), "type", "GPUHealthy");
-        const auto is_same = [&before](const doc::Value::Entry& entry) {
-          return before.TextAt(entry.key) == entry.value.Text();
-        };
-        if (std::ranges::all_of(wanted.entries(), is_same)) return std::nullopt;
-        const std::string time = FormatWallTime(clock_.Wall());
-        const bool same_status = before.TextAt("status") == wanted.TextAt("status");
-        doc::Value condition = wanted;
-        condition.Set("lastHeartbeatTime", time);
-        condition.Set("lastTransitionTime",
-                      same_status ? before.TextAt("lastTransitionTime") : time);
-        return kube::ApiRequest{
-            .method = kube::ApiRequest::Method::kPatch,
-            .path = path + "/status",
-            .body = MapOf({{"status", MapOf({{"conditions", std::vector{condition}}})}})};
-      },
-      [this, sent = condition_, replaced = node_replaced_,
-       done = std::move(done)](kube::ApiResponse answer) mutable {
-        if (answer.ok() && replaced == node_replaced_) known_condition_ = std::move(sent);
-        done(std::move(answer));
       });
 }
 

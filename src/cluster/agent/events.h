@@ -1,5 +1,4 @@
-// Tells the cluster what is wrong with this node: events, and the condition GPUHealthy. Loop thread
-// only.
+// Tells the cluster in events what is wrong with this node. Loop thread only.
 #pragma once
 
 #include <map>
@@ -9,7 +8,6 @@
 
 #include "base/clock.h"
 #include "config/settings.h"
-#include "doc/value.h"
 #include "kube/api_client.h"
 #include "kube/api_task.h"
 #include "os/event_loop.h"
@@ -39,39 +37,28 @@ struct FaultEvent {
 // The events of the node come first, then those of the pods whose names are known. Pure.
 std::vector<FaultEvent> EventsOf(const report::NodeReport& report, const std::string& node);
 
-// The condition without its times. Pure.
-doc::Value GpuHealthyCondition(const report::NodeReport& report);
-
 class FaultReporter {
  public:
   FaultReporter(os::EventLoop& loop, const Clock& clock, kube::ApiClient& api,
                 const config::Cluster& cluster);
 
-  void Update(const report::NodeReport& report);
-  // A node that was deleted and made again has another UID, and has lost the condition.
-  void OnNode(const std::string& uid);
+  // `own`: what the agent itself has to say about the node.
+  void Update(const report::NodeReport& report, const std::vector<FaultEvent>& own);
 
  private:
   bool IsPending(const FaultEvent& event) const;
   void SendEvents(kube::ApiClient::Done done);
-  void SendCondition(kube::ApiClient::Done done);
 
   const Clock& clock_;
   kube::ApiClient& api_;
   const std::string node_;
-  const bool sets_condition_;
   const std::string oldest_;  // faults that began earlier get no event
 
   std::vector<FaultEvent> wanted_;
   std::map<std::string, std::string> known_;  // the time of events that the server has, by name
   std::set<std::string> unhealthy_;           // UUIDs of GPUs whose recovery will be an event
   std::set<std::string> recovered_;           // those of them that are Healthy now
-  doc::Value condition_;
-  doc::Value known_condition_;
-  std::string node_uid_;
-  int node_replaced_ = 0;  // how often
   kube::ApiTask events_task_;
-  kube::ApiTask condition_task_;
 };
 
 }  // namespace ndp::agent

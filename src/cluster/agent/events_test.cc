@@ -3,8 +3,6 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "doc/json.h"
-
 namespace ndp::agent {
 namespace {
 
@@ -53,13 +51,6 @@ TEST(Events, EachGpuKeepsItsOwnNextStep) {
   node.conditions[1].next_step = "reboot";
   EXPECT_EQ(EventsOf(node, "n1")[0].Text(),
             "GPU 3: XID 79. Next step: reset the GPU | GPU 5: XID 79. Next step: reboot");
-}
-
-TEST(Events, TheNodesCondition) {
-  EXPECT_EQ(doc::ToJson(GpuHealthyCondition(FaultyNode())),
-            R"({"type":"GPUHealthy","status":"False","reason":"Xid79",)"
-            R"("message":"GPU 3, 5: XID 79. Next step: reset the GPU"})");
-  EXPECT_EQ(GpuHealthyCondition(report::NodeReport()).TextAt("status"), "True");
 }
 
 }  // namespace

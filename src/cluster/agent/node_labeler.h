@@ -25,6 +25,8 @@ class NodeLabeler {
  public:
   NodeLabeler(os::EventLoop& loop, const Clock& clock, kube::ApiClient& api);
 
+  // In kWriterAnnotation.
+  const std::string& name() const { return election_.name(); }
   void Publish(const labels::Labels& labels);
   // Call this whenever the Node object has changed.
   void OnNode(const doc::Value& metadata);

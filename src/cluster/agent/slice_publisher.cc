@@ -26,14 +26,16 @@ doc::Value DevicesOfSlice(const std::string& json) { return *doc::ParseJson(json
 }  // namespace
 
 SlicePublisher::SlicePublisher(const NodeProgram& program, os::DirectoryWatcher& directories,
-                               DevicePool pool, bool drops_taints, std::function<void()> changed)
+                               DevicePool pool, bool drops_taints, PluginLife plugin,
+                               Callbacks callbacks)
     : loop_(program.loop),
       api_(program.api, {.per_second = 10, .burst = 20, .retry = std::chrono::seconds(30)}),
       file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
             report::DraSlices::kFile),
-      changed_(std::move(changed)),
+      callbacks_(std::move(callbacks)),
       pool_(std::move(pool)),
       drops_taints_(drops_taints),
+      plugin_(plugin),
       election_(program.loop, program.clock, pool_.writer, std::chrono::seconds(30),
                 [this] { task_.Start(); }),
       task_(program.loop, "the node's devices are not published",
@@ -42,18 +44,25 @@ SlicePublisher::SlicePublisher(const NodeProgram& program, os::DirectoryWatcher&
           program.loop, directories, file_,
           [this] {
             ReadFile();
-            changed_();
+            callbacks_.changed();
           },
           [this] { return VersionOfFile(file_); }),
       watch_(
           api_, SlicesPath(pool_.node_name),
           [this](kube::ApiWatch::Change, const doc::Value&) { task_.Start(); },
           [this](const std::string& error) {
-            if (error.empty()) return task_.RetryNow();
+            if (error.empty()) {
+              callbacks_.reconnected();
+              return task_.RetryNow();
+            }
             log::Warning("cannot watch the node's ResourceSlices; trying again",
                          {{"error", error}});
           }) {
-  watch_.AfterEachList([this] { task_.Start(); });
+  watch_.AfterEachList([this] {
+    if (has_listed_) callbacks_.reconnected();
+    has_listed_ = true;
+    task_.Start();
+  });
   ReadFile();
 }
 
@@ -61,6 +70,21 @@ void SlicePublisher::SetNodeUid(const std::string& uid) {
   if (std::exchange(pool_.node_uid, uid) == uid) return;
   applied_ = false;
   task_.Start();
+}
+
+void SlicePublisher::SetPluginLife(PluginLife life) {
+  if (plugin_ == life) return;
+  plugin_ = life;
+  file_watch_.Update();
+  ReadFile();
+}
+
+void SlicePublisher::SetDropsTaints(bool drops) {
+  drops_taints_ = drops;
+  drops_shares_ = false;
+  written_.clear();
+  invalid_.clear();
+  ReadFile();
 }
 
 std::string SlicePublisher::problem() const {
@@ -75,7 +99,8 @@ Result<report::DraSlices> SlicePublisher::ParseFile() const {
 
 void SlicePublisher::ReadFile() {
   file_problem_.clear();
-  auto wanted = ParseFile();
+  if (plugin_ == PluginLife::kAwaited) return wanted_.reset();
+  auto wanted = plugin_ == PluginLife::kDown ? report::DraSlices() : ParseFile();
   if (!wanted.ok() && wanted.error().code() == Code::kNotFound) return wanted_.reset();
   if (!wanted.ok()) {
     file_problem_ = wanted.error().WithContext(report::DraSlices::kFile).message();
@@ -99,7 +124,7 @@ void SlicePublisher::Publish(kube::ApiClient::Done done) {
   if (!wanted_) return done({.status = 304});
   kube::ApiClient::Done tell = [this, done = std::move(done)](kube::ApiResponse answer) mutable {
     if (answer.status != 409) request_problem_ = answer.error;
-    changed_();
+    callbacks_.changed();
     done(std::move(answer));
   };
   api_.Send({.path = SlicesPath(pool_.node_name)},
@@ -132,6 +157,9 @@ std::vector<doc::Value> SlicePublisher::WantedSlices(const doc::Value& present) 
 void SlicePublisher::OnList(const doc::Value& present, kube::ApiClient::Done done) {
   const doc::Value& first = FindSlice(present, SliceName(pool_.node_name, 0));
   const std::string writer = first.At("metadata").At("annotations").TextAt(kWriterAnnotation);
+  // The other pod of an upgrade may serve the node. If it does not, the kubelet deletes its slices.
+  if (plugin_ == PluginLife::kDown && !writer.empty() && writer != pool_.writer)
+    return done({.status = 304});
   DevicePool pool = pool_;
   pool.slices = WantedSlices(present);
   pool.writer = std::max(writer, pool_.writer);

@@ -13,6 +13,7 @@
 
 #include "agent/election.h"
 #include "agent/node_program.h"
+#include "agent/plugin_watch.h"
 #include "agent/slice_plan.h"
 #include "doc/value.h"
 #include "kube/api_client.h"
@@ -25,9 +26,17 @@ namespace ndp::agent {
 
 class SlicePublisher {
  public:
-  // `changed` is called when drops_taints, published or problem may have changed.
+  struct Callbacks {
+    std::function<void()> changed;      // drops_taints, published or problem may have changed
+    std::function<void()> reconnected;  // the API server may have been restarted
+  };
   SlicePublisher(const NodeProgram& program, os::DirectoryWatcher& directories, DevicePool pool,
-                 bool drops_taints, std::function<void()> changed);
+                 bool drops_taints, PluginLife plugin, Callbacks callbacks);
+
+  // The slices go while the plugin is down: nothing could prepare a claim.
+  void SetPluginLife(PluginLife life);
+  // For an API server of another version. Forgets what we have learned about the last one.
+  void SetDropsTaints(bool drops);
 
   // A node that was deleted and has registered again has another uid.
   void SetNodeUid(const std::string& uid);
@@ -64,10 +73,12 @@ class SlicePublisher {
   os::EventLoop& loop_;
   kube::ApiClient api_;  // of its own, so that a taint does not wait for events
   const std::filesystem::path file_;
-  const std::function<void()> changed_;
+  const Callbacks callbacks_;
   DevicePool pool_;
   bool drops_taints_;
   bool drops_shares_ = false;
+  PluginLife plugin_;
+  bool has_listed_ = false;
   std::optional<Wanted> wanted_;            // nullopt while no plugin runs that knows its devices
   std::map<std::string, Written> written_;  // by the name of the slice
   std::vector<doc::Value> invalid_;         // devices that the server has refused

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "driver/injection.h"
+#include "inventory/pci_bus.h"
 #include "inventory/scan.h"
 #include "inventory/selection.h"
 
@@ -334,9 +335,17 @@ void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
 
 void Machine::OnDriverFailed(const Error& why) {
   driver_error_ = why.message();
+  driver_error_code_ = why.code();
   monitor_.OnDriverFailed(why.message());
   // Even without GPUs we must list the devices that pods still hold.
   SetReady();
+}
+
+bool Machine::DriverHasFailed() const {
+  if (driver_error_.empty()) return false;
+  if (driver_error_code_ == Code::kDeadlineExceeded) return true;
+  return driver_error_code_ == Code::kUnavailable && !host_.Exists("/sys/module/nvidia") &&
+         !inventory::ReadPciBus(host_).gpus.empty();
 }
 
 void Machine::SetReady() {

@@ -63,6 +63,9 @@ class Machine {
 
   // Why the driver cannot be used; empty if it can.
   const std::string& driver_error() const { return driver_error_; }
+  // Whether that is so because it hangs, or because it is installed and its kernel module is not
+  // loaded for the GPUs on the bus. No setting of ndp causes either.
+  bool DriverHasFailed() const;
   // Why the program needs a new container: a runtime has put driver files into this one, and they
   // are outdated. Empty if it does not.
   std::string StaleDriver() const;
@@ -123,6 +126,7 @@ class Machine {
   bool first_poll_ =
       false;  // the first GPUs were found, and are not published until they are checked
   std::string driver_error_;
+  Code driver_error_code_ = Code::kInternal;
   std::filesystem::path library_;  // that was loaded last
 
   Fences fences_;

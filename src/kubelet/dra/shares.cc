@@ -37,8 +37,8 @@ Shares PlanShares(const resources::Inputs& in, bool server_drops_shares,
     conditions.push_back(
         {.reason = Reason::kNoMemoryShares,
          .message = "claims get whole GPUs, because the API server drops the fields for shares",
-         .next_step = "use Kubernetes 1.36 or later, or turn on the feature gate "
-                      "DRAConsumableCapacity; then restart the plugin's pod"});
+         .next_step = "use Kubernetes 1.36 or later; or turn on the feature gate "
+                      "DRAConsumableCapacity, and restart the plugin's pod"});
   }
   for (const resources::Resource& resource : in.resources.resources) {
     int replicas = 0;

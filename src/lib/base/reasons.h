@@ -43,6 +43,9 @@ struct ReasonProperties {
   bool usual_at_boot = false;     // a node that is booting has it for a while
   bool outlasts_reset = false;    // it ends only some time after a good reset
   bool always_an_event = false;   // also if it is not a fault of a device
+  // A fault of the machine, which no setting and no operator causes. Only these can have a node
+  // replaced, and only if they block and their remedy is a reset or more.
+  bool of_hardware = false;
 };
 
 // An enum whose values can also be an XID with its number, or a name that another release has

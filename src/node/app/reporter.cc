@@ -14,6 +14,7 @@
 #include "os/file.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
+#include "report/plugin_state.h"
 #include "status/dcgm_metrics.h"
 #include "status/gauges.h"
 #include "status/summary.h"
@@ -58,6 +59,12 @@ bool Reporter::Start() {
 
 void Reporter::Stop() {
   if (record_timer_) Record();
+  // Without a driver, the program may end before its first record.
+  if (!changes_.started() && deps_.machine.state() != nullptr &&
+      !settings().cluster.agent_dir.empty()) {
+    if (const Status written = WritePluginState(); !written.ok())
+      log::Warning("cannot tell the agent why we end", {{"error", written.error().message()}});
+  }
   web_.reset();
 }
 
@@ -251,11 +258,34 @@ void Reporter::Record() {
   deps_.conditions.Report(ConditionSource::kJournal, deps_.journal.conditions());
 }
 
+Status Reporter::WritePluginState() const {
+  using report::DriverState;
+  report::PluginState state{.started = FormatWallTime(started_),
+                            .resets_gpus = settings().health.recovery.auto_reset};
+  if (deps_.machine.session().released()) {
+    state.driver = DriverState::kReleased;
+  } else if (!deps_.machine.driver_error().empty()) {
+    state.driver = deps_.machine.DriverHasFailed() ? DriverState::kFailed : DriverState::kUnusable;
+    state.driver_error = deps_.machine.driver_error();
+  }
+  NDP_TRY(os::AtomicWriteFile(settings().cluster.agent_dir + "/" + report::PluginState::kFile,
+                              report::PluginStateText(state)));
+  return {};
+}
+
 void Reporter::WriteNodeFile(const report::NodeReport& node) {
   const std::string& directory = settings().cluster.agent_dir;
   if (directory.empty()) return;
-  const auto written =
-      os::AtomicWriteFile(directory + "/node.json", doc::ToJson(report::ToNodeFile(node)) + "\n");
+  const Status written = [&]() -> Status {
+    NDP_TRY(WritePluginState());
+    NDP_TRY(os::AtomicWriteFile(directory + "/node.json",
+                                doc::ToJson(report::ToNodeFile(node)) + "\n"));
+    return {};
+  }();
+  // The agent holds the lock for a moment when it tests it. The next record then tries again.
+  if (!agent_lock_) {
+    if (auto lock = os::FileLock::OfDirectory(directory); lock.ok()) agent_lock_ = *std::move(lock);
+  }
   const std::string error = written.ok() ? "" : written.error().message();
   if (std::exchange(node_file_error_, error) != error) deps_.changed();
 }

@@ -4,6 +4,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -21,6 +22,7 @@
 #include "labels/labels.h"
 #include "ledger/ledger.h"
 #include "maintenance/mig_layouts.h"
+#include "os/file.h"
 #include "os/part_context.h"
 #include "report/node_report.h"
 #include "status/http_server.h"
@@ -77,6 +79,7 @@ class Reporter {
   // Adds to the recent changes, and writes node.json.
   void Record();
   void WriteNodeFile(const report::NodeReport& node);
+  Status WritePluginState() const;
 
   const Deps deps_;
   std::unique_ptr<status::HttpServer> web_;
@@ -89,6 +92,9 @@ class Reporter {
   bool labels_outdated_ = false;
   labels::HostFacts host_facts_;
   std::shared_ptr<const inventory::MachineState> host_facts_for_;
+
+  const WallTime started_ = deps_.clock.Wall();
+  std::optional<os::FileLock> agent_lock_;  // see report/plugin_state.h
 
   status::RecentChanges changes_;
   compat::HealthChanges health_changes_;

@@ -20,6 +20,7 @@
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "report/dra_files.h"
+#include "report/plugin_state.h"
 #include "status/http_server.h"
 #include "store/file.h"
 
@@ -34,8 +35,8 @@ constexpr int kTicksUntilTakeover = 6;
 constexpr Duration kAgentSilence = std::chrono::seconds(30);
 
 constexpr std::string_view kNodeFile = "node.json";
-constexpr std::string_view kFromService[] = {kNodeFile, report::DraSlices::kFile,
-                                             report::DraAsked::kFile};
+constexpr std::string_view kFromService[] = {report::PluginState::kFile, kNodeFile,
+                                             report::DraSlices::kFile, report::DraAsked::kFile};
 constexpr std::string_view kFromAgent[] = {report::DraCluster::kFile, report::DraAnswers::kFile};
 
 class ServiceRelay {
@@ -80,6 +81,11 @@ class ServiceRelay {
       return;
     }
     if (!error_.empty()) RelayAll();
+    // For the agent we stand for the service, as soon as that has reported.
+    if (!agent_lock_ && !agent_.empty() && ticks_alone_ == 0 &&
+        os::Identify(paths_.agent / kNodeFile).ok()) {
+      if (auto lock = os::FileLock::OfDirectory(agent_); lock.ok()) agent_lock_ = *std::move(lock);
+    }
     // Not at the start: /readyz must tell whether the service has accepted our settings.
     if (web_ == nullptr && !settings_.web.listen_address.off()) OpenWeb();
   }
@@ -165,6 +171,7 @@ class ServiceRelay {
   std::string error_;                                                // why a file is not relayed
   std::string logged_error_;
   int ticks_alone_ = 0;
+  std::optional<os::FileLock> agent_lock_;  // see report/plugin_state.h
   std::unique_ptr<status::HttpServer> web_;
   std::optional<int> exit_code_;
 };

@@ -303,6 +303,10 @@ struct Cluster {
   std::string agent_dir;        // that the plugin and `ndp-kube agent` share; empty: none
   bool node_condition = false;  // whether the agent sets GPUHealthy
   bool dra = false;             // whether the agent publishes ResourceSlices and reads claims
+
+  std::string repair_condition;  // the type of the condition that asks for a repair; empty: none
+  int repair_gpus = 1;
+  Duration repair_driver_wait = std::chrono::minutes(15);
 };
 
 enum class FallbackStrategy { kNamed, kSingle, kEmpty };

@@ -1,0 +1,89 @@
+#include "agent/plugin_watch.h"
+
+#include <utility>
+
+#include "base/log.h"
+#include "os/file.h"
+#include "os/host_fs.h"
+#include "report/dra_files.h"
+
+namespace ndp::agent {
+namespace {
+
+// The end of a lock causes no event.
+constexpr Duration kLockPoll = std::chrono::seconds(1);
+// The kubelet restarts a container at once, and the second time after 10 s. After 30 s it deletes
+// the slices of a driver that is gone, and by then we must have stopped putting them back.
+constexpr Duration kShortRestart = std::chrono::seconds(20);
+// The kubelet starts a failing container at least every five minutes. An older file says nothing
+// about why it fails now.
+constexpr Duration kLifeOfLastWords = std::chrono::minutes(10);
+
+}  // namespace
+
+PluginWatch::PluginWatch(const NodeProgram& program, std::function<void()> changed)
+    : program_(program),
+      directory_(std::filesystem::absolute(program.settings.cluster.agent_dir)),
+      changed_(std::move(changed)),
+      last_seen_(program.clock.Now()) {
+  const config::Cluster& cluster = program.settings.cluster;
+  if (!cluster.dra && !cluster.node_condition && cluster.repair_condition.empty()) return;
+  facts_ = Look();
+  poll_ = program.loop.Every(kLockPoll, [this] { Poll(); });
+}
+
+void PluginWatch::ExpectEnd() {
+  expects_end_ = true;
+  poll_ = program_.loop.Every(kLockPoll / 20, [this] { Poll(); });
+  Poll();
+}
+
+PluginFacts PluginWatch::Look() {
+  const os::HostFs files(directory_);
+  const MonoTime now = program_.clock.Now();
+  const WallTime wall = program_.clock.Wall();
+  // In this order, because the plugin writes the file before it takes the lock.
+  is_locked_ = os::IsLocked(directory_);
+  const bool has_reported = files.Exists("node.json") || files.Exists(report::DraSlices::kFile);
+  const auto text = files.Read(report::PluginState::kFile);
+  // An earlier release takes no lock.
+  const bool runs = is_locked_ || (has_reported && !text.ok());
+  if (runs) {
+    last_seen_ = now;
+    was_seen_ = true;
+  }
+
+  PluginFacts facts;
+  if (!runs && (expects_end_ || now - last_seen_ >= kShortRestart)) {
+    facts.life = PluginLife::kDown;
+  } else if (!was_seen_) {
+    facts.life = PluginLife::kAwaited;
+  }
+  const auto state = text.ok() ? report::ParsePluginState(*text) : text.error();
+  if (state.ok() &&
+      (facts.life == PluginLife::kRuns || state->started > FormatWallTime(wall - kLifeOfLastWords)))
+    facts.state = *state;
+
+  if (facts.state.driver != report::DriverState::kFailed) {
+    driver_failed_at_.reset();
+  } else {
+    driver_failed_at_ = driver_failed_at_.value_or(now);
+    facts.driver_stays_away =
+        now - *driver_failed_at_ >= program_.settings.cluster.repair_driver_wait;
+  }
+  if (facts.life == PluginLife::kDown || !facts.state.driver_error.empty())
+    facts.trouble_since =
+        facts_.trouble_since.empty() ? FormatWallTime(wall) : facts_.trouble_since;
+  return facts;
+}
+
+void PluginWatch::Poll() {
+  PluginFacts facts = Look();
+  if (facts == facts_) return;
+  if (facts.life == PluginLife::kDown && facts_.life != PluginLife::kDown && !expects_end_)
+    log::Warning("the plugin is not running");
+  facts_ = std::move(facts);
+  changed_();
+}
+
+}  // namespace ndp::agent

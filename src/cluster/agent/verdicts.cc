@@ -1,0 +1,134 @@
+#include "agent/verdicts.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstddef>
+#include <set>
+#include <tuple>
+#include <utility>
+#include <vector>
+
+#include "agent/events.h"
+#include "base/text.h"
+
+namespace ndp::agent {
+namespace {
+
+using report::ConditionReport;
+using report::DriverState;
+
+// `faults` is not empty. The text has all GPUs with the reason of the worst.
+Verdict VerdictOfWorst(std::vector<ConditionReport> faults) {
+  const Reason worst = std::ranges::max_element(faults, {}, [](const Condition& each) {
+                         return std::tuple(each.cause == Cause::kFault,
+                                           each.reason == Reason::kDriverUnavailable, each.remedy);
+                       })->reason;
+  std::erase_if(faults, [&worst](const Condition& each) { return each.reason != worst; });
+  report::NodeReport only;
+  only.conditions = std::move(faults);
+  return {"False", worst.name(), EventsOf(only, "").front().Text()};
+}
+
+// Not set if the driver works.
+std::optional<Verdict> VerdictOfDriver(const report::NodeReport& report,
+                                       const PluginFacts& plugin) {
+  if (plugin.state.driver == DriverState::kReleased)
+    return Verdict{"Unknown", "DriverReleased", "the driver is released; `ndp resume` ends that"};
+  const Reason reason = Reason::kDriverUnavailable;
+  if (const Condition* trouble = report.FindCondition(reason))
+    return Verdict{"Unknown", reason.name(), Printable(trouble->message)};
+  if (plugin.state.driver == DriverState::kWorks) return std::nullopt;
+  return Verdict{"Unknown", reason.name(),
+                 "the driver cannot be reached: " + Printable(plugin.state.driver_error)};
+}
+
+// Whether ndp or an operator is at work on the GPU, so that a reset may still cure it.
+bool ResetMayCome(const report::NodeReport& report, const PluginFacts& plugin,
+                  const std::string& gpu) {
+  bool may_come = plugin.state.resets_gpus;
+  bool is_under_way = false;
+  for (const Condition& each : report.conditions) {
+    if (each.reason == Reason::kResetsNotSaved) may_come = false;
+    if (!each.target.Overlaps({.gpu = gpu})) continue;
+    if (each.reason == Reason::kAutoResetSkipped || each.reason == Reason::kResetFailed)
+      may_come = false;
+    if (each.reason == Reason::kMaintenance && each.is_fault()) return false;  // it hangs
+    is_under_way = is_under_way || each.reason == Reason::kResetWaits ||
+                   each.reason == Reason::kMaintenance ||
+                   (each.blocks && each.cause == Cause::kOperator);
+  }
+  return may_come || is_under_way;
+}
+
+bool NeedsRepair(const Condition& fault, const report::NodeReport& report,
+                 const PluginFacts& plugin) {
+  if (!fault.blocks || fault.cause != Cause::kFault || !fault.reason.properties().of_hardware)
+    return false;
+  if (fault.remedy == Remedy::kReset) return !ResetMayCome(report, plugin, fault.target.gpu);
+  return fault.remedy > Remedy::kReset;
+}
+
+}  // namespace
+
+Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
+  if (plugin.state.driver_error.empty()) {
+    return {"Unknown", kPluginNotRunning,
+            "the plugin is not running, so nothing watches the GPUs. Next step: see the log of "
+            "ndp's pod on this node"};
+  }
+  return {"False", Reason(Reason::kDriverUnavailable).name(),
+          fmt::format("the plugin has ended, because the driver cannot be reached: {}. Next step: "
+                      "check the driver on the host",
+                      Printable(plugin.state.driver_error))};
+}
+
+std::optional<Verdict> HealthVerdict(const report::NodeReport& report, const PluginFacts& plugin) {
+  if (plugin.life == PluginLife::kAwaited) return std::nullopt;
+  if (plugin.life == PluginLife::kDown) return VerdictOfDownPlugin(plugin);
+  std::vector<ConditionReport> faults = report.conditions;
+  std::erase_if(faults, [](const Condition& each) { return !each.is_fault(); });
+  if (!faults.empty()) return VerdictOfWorst(std::move(faults));
+  return VerdictOfDriver(report, plugin)
+      .value_or(Verdict{"True", "NoFaults", "no fault keeps pods from the GPUs"});
+}
+
+std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const PluginFacts& plugin,
+                                     int least_gpus) {
+  if (plugin.life == PluginLife::kAwaited) return std::nullopt;
+  std::optional<Verdict> trouble = plugin.life == PluginLife::kDown
+                                       ? VerdictOfDownPlugin(plugin)
+                                       : VerdictOfDriver(report, plugin);
+  if (trouble) trouble->status = plugin.driver_stays_away ? "False" : "Unknown";
+  if (plugin.life == PluginLife::kDown || plugin.state.driver == DriverState::kReleased ||
+      plugin.driver_stays_away) {
+    return trouble;
+  }
+
+  std::set<std::string> all, broken;  // a GPU that only the PCI bus knows has its address
+  for (const report::GpuReport& gpu : report.gpus) all.insert(gpu.uuid);
+  std::vector<ConditionReport> faults = report.conditions;
+  std::erase_if(faults, [&](const Condition& each) { return !NeedsRepair(each, report, plugin); });
+  bool is_whole_node = false;
+  for (const Condition& each : faults) {
+    is_whole_node = is_whole_node || each.target.gpu.empty();
+    all.insert(each.target.gpu);
+    broken.insert(each.target.gpu);
+  }
+  if (!faults.empty() &&
+      (is_whole_node || broken == all || std::cmp_greater_equal(broken.size(), least_gpus))) {
+    return VerdictOfWorst(std::move(faults));
+  }
+  if (trouble) return trouble;
+  const auto is_offered = [](const report::GpuReport& gpu) {
+    return gpu.availability != report::Availability::kNone;
+  };
+  if (std::ranges::none_of(report.gpus, is_offered))
+    return Verdict{"Unknown", "NoGpuOffered", "no GPU is offered; `ndp status` says why"};
+  if (broken.empty()) return Verdict{"True", "NoRepairNeeded", "no GPU needs a repair of the node"};
+  return Verdict{"True", "FewGpusBroken",
+                 fmt::format("{} of {} GPUs are broken, and a repair takes {}", broken.size(),
+                             all.size(), least_gpus)};
+}
+
+}  // namespace ndp::agent

@@ -1,0 +1,151 @@
+#include "agent/verdicts.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <set>
+#include <string>
+
+#include "agent/node_condition.h"
+
+namespace ndp::agent {
+namespace {
+
+using report::DriverState;
+
+class VerdictsTest : public testing::Test {
+ protected:
+  VerdictsTest() {
+    for (unsigned index = 0; index < 4; ++index) {
+      node_.gpus.push_back({.index = index,
+                            .uuid = "GPU-" + std::to_string(index),
+                            .availability = report::Availability::kAll});
+    }
+  }
+
+  Condition& Add(unsigned gpu, const Reason& reason, Remedy remedy, Cause cause = Cause::kFault) {
+    report::ConditionReport& added = node_.conditions.emplace_back();
+    added.target.gpu = node_.gpus[gpu].uuid;
+    added.index = gpu;
+    added.reason = reason;
+    added.message = "about " + reason.name();
+    added.blocks = true;
+    added.cause = cause;
+    added.remedy = remedy;
+    return added;
+  }
+  static std::string Short(const std::optional<Verdict>& verdict) {
+    return verdict ? verdict->status + " " + verdict->reason : "stays";
+  }
+  std::string Health() const { return Short(HealthVerdict(node_, plugin_)); }
+  std::string Repair(int gpus = 1) const { return Short(RepairVerdict(node_, plugin_, gpus)); }
+
+  report::NodeReport node_;
+  PluginFacts plugin_;
+};
+
+// A reason that is not in this list never has a node replaced, whatever its condition says.
+TEST_F(VerdictsTest, OnlyFaultsOfHardwareAskForARepair) {
+  std::set<std::string> repaired;
+  for (int id = Reason::kFenced; id < Reason::kCount; ++id) {
+    const Reason reason = static_cast<Reason::Id>(id);
+    for (const Cause cause : {Cause::kFault, Cause::kOperator, Cause::kTransition}) {
+      for (const Remedy remedy : {Remedy::kNone, Remedy::kWait, Remedy::kReset, Remedy::kBusReset,
+                                  Remedy::kReboot, Remedy::kReplace}) {
+        for (const bool blocks : {false, true}) {
+          node_.conditions.clear();
+          Add(0, reason, remedy, cause).blocks = blocks;
+          if (!Repair().starts_with("False")) continue;
+          EXPECT_TRUE(blocks && cause == Cause::kFault && remedy >= Remedy::kReset) << reason;
+          EXPECT_EQ(Health(), Repair());
+          repaired.insert(reason.name());
+        }
+      }
+    }
+  }
+  EXPECT_THAT(repaired, testing::UnorderedElementsAre(
+                            "Xid", "RecoveryAction", "GpuLost", "ResetPending", "GpuMissing",
+                            "GpuHangs", "GpuUnreadable", "DriverError", "RowRemapFailed",
+                            "RowRemapPending", "PageRetirementPending", "NvSwitchError",
+                            "MemoryUnrepairable", "SramThresholdExceeded", "UncorrectableEcc"));
+  node_.conditions.clear();
+  Add(0, Reason::Named("OfALaterRelease"), Remedy::kReplace);
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+}
+
+TEST_F(VerdictsTest, TheWorstFaultIsNamed) {
+  EXPECT_EQ(Health(), "True NoFaults");
+  Add(0, Reason::kFenced, Remedy::kNone, Cause::kOperator);
+  EXPECT_EQ(Health(), "False Fenced");
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  Add(1, Reason::kComputeProhibited, Remedy::kNone);
+  EXPECT_EQ(Health(), "False ComputeProhibited");
+  Add(2, Reason::Xid(79), Remedy::kReboot);
+  Add(3, Reason::Xid(79), Remedy::kReboot);
+  EXPECT_EQ(HealthVerdict(node_, plugin_), (Verdict{"False", "Xid79", "GPU 2, 3: about Xid79"}));
+  EXPECT_EQ(Repair(), "False Xid79");
+}
+
+TEST_F(VerdictsTest, AResetHasItsChanceFirst) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  EXPECT_EQ(Repair(), "False Xid48");
+  for (const Reason::Id busy : {Reason::kResetWaits, Reason::kMaintenance, Reason::kFenced}) {
+    Add(0, busy, Remedy::kWait, busy == Reason::kFenced ? Cause::kOperator : Cause::kTransition);
+    EXPECT_EQ(Repair(), "True NoRepairNeeded") << busy;
+    node_.conditions.pop_back();
+  }
+  plugin_.state.resets_gpus = true;
+  Add(1, Reason::kResetFailed, Remedy::kNone).blocks = false;
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  for (const Reason::Id end : {Reason::kResetFailed, Reason::kAutoResetSkipped}) {
+    Add(0, end, Remedy::kNone).blocks = false;
+    EXPECT_EQ(Repair(), "False Xid48") << end;
+    node_.conditions.pop_back();
+  }
+  Add(0, Reason::kMaintenance, Remedy::kReboot);
+  EXPECT_EQ(Repair(), "False Xid48");
+}
+
+TEST_F(VerdictsTest, GpusAreCountedOnce) {
+  Add(0, Reason::Xid(79), Remedy::kReboot);
+  Add(0, Reason::kGpuLost, Remedy::kReboot);
+  EXPECT_EQ(Repair(2), "True FewGpusBroken");
+  Add(1, Reason::Xid(79), Remedy::kReboot);
+  EXPECT_EQ(Repair(2), "False Xid79");
+  EXPECT_EQ(Repair(8), "True FewGpusBroken");
+  node_.gpus.resize(2);
+  EXPECT_EQ(Repair(8), "False Xid79");
+  node_.conditions.clear();
+  Add(0, Reason::kNvSwitchError, Remedy::kReboot).target = {};
+  EXPECT_EQ(Repair(8), "False NvSwitchError");
+}
+
+TEST_F(VerdictsTest, NothingIsTrueWithoutPluginOrDriver) {
+  plugin_.life = PluginLife::kAwaited;
+  EXPECT_EQ(Health() + ", " + Repair(), "stays, stays");
+  plugin_.life = PluginLife::kDown;
+  EXPECT_EQ(Health() + ", " + Repair(), "Unknown PluginNotRunning, Unknown PluginNotRunning");
+  plugin_.state = {.driver = DriverState::kFailed, .driver_error = "not loaded"};
+  EXPECT_EQ(Health() + ", " + Repair(), "False DriverUnavailable, Unknown DriverUnavailable");
+  plugin_.life = PluginLife::kRuns;
+  EXPECT_EQ(Health() + ", " + Repair(), "Unknown DriverUnavailable, Unknown DriverUnavailable");
+  plugin_.driver_stays_away = true;
+  EXPECT_EQ(Repair(), "False DriverUnavailable");
+  plugin_ = {.state = {.driver = DriverState::kReleased}};
+  EXPECT_EQ(Health(), "Unknown DriverReleased");
+  Add(0, Reason::Xid(79), Remedy::kReboot);
+  EXPECT_EQ(Repair(), "Unknown DriverReleased");
+  plugin_ = {};
+  node_ = {};
+  EXPECT_EQ(Repair(), "Unknown NoGpuOffered");
+}
+
+TEST(RepairTypeTest, TheKubeletsTypesAreRefused) {
+  for (const char* type : {"AcceleratedHardwareReady", "example.com/GpusWork"})
+    EXPECT_TRUE(CheckRepairType(type).ok()) << type;
+  for (const char* type : {"Ready", "DiskPressure", "GPUHealthy", "two words", "it's"})
+    EXPECT_FALSE(CheckRepairType(type).ok()) << type;
+}
+
+}  // namespace
+}  // namespace ndp::agent

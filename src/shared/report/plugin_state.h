@@ -1,0 +1,35 @@
+// plugin.json in --agent-dir: what the agent must know even if the plugin ends before it can write
+// node.json. A plugin that writes this file also locks the directory, from its first node.json
+// until its end. So without the lock, the files there are those of a plugin that has ended. Pure,
+// any thread.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "base/result.h"
+
+namespace ndp::report {
+
+enum class DriverState {
+  kUnusable,  // the cause is not known, or may be a setting or an upgrade
+  kWorks,
+  kReleased,
+  kFailed,  // it hangs, or it is installed and its kernel module is not loaded for the node's GPUs
+};
+
+struct PluginState {
+  static constexpr char kFile[] = "plugin.json";
+
+  std::string started;  // as FormatWallTime writes it
+  DriverState driver = DriverState::kWorks;
+  std::string driver_error;
+  bool resets_gpus = false;  // health.recovery.autoReset
+
+  bool operator==(const PluginState&) const = default;
+};
+
+std::string PluginStateText(const PluginState& state);
+Result<PluginState> ParsePluginState(std::string_view text);
+
+}  // namespace ndp::report
