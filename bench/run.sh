@@ -28,5 +28,7 @@ for benchmark in build/release/bin/*_bench; do
 done
 echo "== kubectl ndp"
 bench/kubectl_bench.py || echo "bench: kubectl ndp was not measured"
+echo "== DRA with many devices"
+bench/dra_bench.py || echo "bench: DRA has missed a target, or was not measured"
 echo "== the program on simulated nodes"
 exec tests/bench/run.sh

@@ -38,7 +38,7 @@ FAULT_SECONDS = 5
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 PREPARE = "Prepare, median, ms"
-WANTED = {PREPARE: "ratio <= 0.5", "peak memory, MiB": "ratio <= 0.5", "writes of slices at rest": "0",
+WANTED = {PREPARE: "<= 20", "peak memory, MiB": "ratio <= 0.5", "writes of slices at rest": "0",
           "writes of slices for one fault": "1"}  # fmt: skip
 
 

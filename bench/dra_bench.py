@@ -1,0 +1,133 @@
+#!/usr/bin/env python3
+"""What a Prepare costs, and how much memory the agent needs, with 8, 80 and 1,024 devices.
+
+    NDP_BIN_DIR=build/release/bin bench/dra_bench.py [--claims 50] [--devices 8 80 1024]
+
+It runs the real plugin and agent on eight simulated GPUs with time-slicing. The kubelet and the API
+server are stand-ins from tests/integration. It exits with 1 if a target is missed.
+"""
+
+import argparse
+import os
+import pathlib
+import re
+import statistics
+import sys
+import tempfile
+import time
+from typing import NamedTuple
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+PYTHON = ROOT / "build/venv/bin/python"
+if __name__ == "__main__" and pathlib.Path(sys.executable).parent != PYTHON.parent:
+    if os.spawnl(os.P_WAIT, ROOT / "tests/setup-venv.sh", "setup-venv.sh"):
+        sys.exit("cannot set up build/venv")
+    os.execv(PYTHON, [str(PYTHON), *sys.argv])
+os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
+sys.path.insert(0, str(ROOT / "tests/integration"))
+
+import yaml  # noqa: E402
+from simdra import Dra  # noqa: E402
+from simnode import GPU, Node, eventually  # noqa: E402
+from test_agent_dra import CLAIMS, DRIVER, DraAgent, DraApi  # noqa: E402
+
+GPUS = 8
+MOST_MS = 20
+MOST_GROWTH = 3
+MOST_OF_LIMIT = 0.75
+# Longer than all delays after a call, so that each Prepare pays for the work that follows it.
+PAUSE_S = 0.15
+
+
+class Figures(NamedTuple):
+    answer_ms: float
+    plugin_ms: float
+    agent_ms: float
+    agent_mib: float
+
+
+def processor_ms(pid: int) -> float:
+    tasks = pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(each.read_text().split()[0]) for each in tasks) / 1e6
+
+
+def peak_mib(pid: int) -> float:
+    """Without the pages of the program, which the kernel can drop."""
+    kib = dict(re.findall(r"(\w+):\s+(\d+) kB", pathlib.Path(f"/proc/{pid}/status").read_text()))
+    return (int(kib["VmHWM"]) - int(kib["RssFile"])) / 1024
+
+
+def measure(node: Node, agent: DraAgent, devices: int, claims: int) -> Figures:
+    api = agent.api
+    node.up()
+    dra = Dra(node, "shared")
+    (dra.agent / "dra-cluster.json").unlink()  # the real agent writes it
+    agent.start()
+    shared = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": devices // GPUS}]}}}
+    plugin = dra.serve(config=shared if devices > GPUS else {})
+    eventually(lambda: len(api.devices()) == devices, "all devices are published", pause=0.1)
+    result = {"request": "gpu", "driver": DRIVER, "pool": "n1", "device": next(iter(api.devices()))}
+    time.sleep(2)  # until both are at rest
+
+    pids = plugin.process.pid, agent.process.pid
+    answers, costs = [], []
+    for number in range(claims):
+        uid = f"claim-{number}"
+        api.put(f"{CLAIMS.replace('default', 'ns')}/{uid}", metadata={"uid": uid}, status={
+            "allocation": {"devices": {"results": [result]}},
+            "reservedFor": [{"resource": "pods", "name": f"pod-{number}", "uid": f"uid-{number}"}]})
+        before, start = [processor_ms(pid) for pid in pids], time.perf_counter()
+        outcome = dra.call("Prepare", uid).outcomes()[uid]
+        answers.append((time.perf_counter() - start) * 1000)
+        assert isinstance(outcome, list), outcome
+        time.sleep(PAUSE_S)
+        costs.append([processor_ms(pid) - used for pid, used in zip(pids, before, strict=True)])
+        assert dra.call("Unprepare", uid).outcomes()[uid] == []
+        time.sleep(PAUSE_S)
+
+    node.xid(GPUS - 1, 79)
+    eventually(lambda: any(api.devices().values()), "the fault is published", pause=0.1)
+    time.sleep(2)  # the agent reads its slices back
+    return Figures(statistics.median(answers), statistics.median(each[0] for each in costs),
+                   statistics.median(each[1] for each in costs), peak_mib(pids[1]))
+
+
+def run(devices: int, claims: int) -> Figures:
+    with tempfile.TemporaryDirectory(prefix="ndp-") as name:
+        folder = pathlib.Path(name)
+        node, api = Node(folder), DraApi(folder)
+        agent = DraAgent(folder, node, api)
+        try:
+            return measure(node, agent, devices, claims)
+        finally:
+            agent.stop()
+            node.close()
+            api.stop()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--claims", type=int, default=50)
+    parser.add_argument("--devices", type=int, nargs="+", default=[8, 80, 1024], choices=range(GPUS, 1025, GPUS),
+                        metavar="N", help="multiples of 8, up to 1024")
+    options = parser.parse_args()
+    limit = int(yaml.safe_load((ROOT / "deploy/chart/values.yaml").read_text())["agent"]["memory"].removesuffix("Mi"))
+    print("| devices | Prepare, median | processor time of the plugin | … of the agent | the agent's peak memory |")
+    print("|---|---|---|---|---|")
+    rows = []
+    for devices in sorted(options.devices):
+        row = run(devices, options.claims)
+        rows.append(row)
+        print(f"| {devices:,} | {row.answer_ms:.1f} ms | {row.plugin_ms:.1f} ms | {row.agent_ms:.1f} ms "
+              f"| {row.agent_mib:.1f} MiB |", flush=True)
+    growth = (rows[-1].plugin_ms + rows[-1].agent_ms) / (rows[0].plugin_ms + rows[0].agent_ms)
+    targets = [("the slowest median of Prepare, ms", max(row.answer_ms for row in rows), MOST_MS),
+               ("processor time, most devices to fewest", growth, MOST_GROWTH),
+               (f"the agent's peak under a limit of {limit} MiB", rows[-1].agent_mib, MOST_OF_LIMIT * limit)]
+    for what, value, most in targets:
+        print(f"{what}: {value:.1f}; wanted at most {most:g}{'' if value <= most else '; MISSED'}")
+    return int(any(value > most for _, value, most in targets))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
