@@ -289,6 +289,20 @@ def test_the_node_condition_comes_with_a_policy(render):
     assert env(spec, "agent")["NODE_CONDITION"] == "true"
 
 
+def test_the_repair_condition_is_the_only_other_type(render, tmp_path):
+    objects = render({"agent": {"repairCondition": "GpusWork", "repairGpus": 2, "memory": "48Mi"},
+                      "resources": {"limits": {"memory": "1Gi"}}})
+    policy = objects["ValidatingAdmissionPolicy", "nvidia-device-plugin-agent"]["spec"]
+    assert any(each["expression"].count("c.type != 'GPUHealthy' && c.type != 'GpusWork')") == 2
+               for each in policy["validations"])
+    spec = objects["DaemonSet", "nvidia-device-plugin"]["spec"]["template"]["spec"]
+    assert env(spec, "agent").items() >= {"REPAIR_CONDITION": "GpusWork", "REPAIR_GPUS": "2"}.items()
+    assert spec["containers"][1]["resources"] == {"limits": {"memory": "48Mi"}}
+    for kind in "Ready", "DiskPressure", "GPUHealthy", "it's":
+        result = run_helm(tmp_path, {"agent": {"repairCondition": kind}}, "--kube-version=1.34")
+        assert result.returncode != 0 and "is not a free type" in result.stderr
+
+
 def test_the_node_condition_needs_the_policy(tmp_path):
     result = run_helm(tmp_path, {"agent": {"nodeCondition": True}}, "--kube-version=1.29")
     assert result.returncode != 0 and "agent.nodeCondition: needs Kubernetes 1.30" in result.stderr

@@ -53,7 +53,9 @@ class Agent:
             events = [each for *_, each in self.api.events if each.get("involvedObject", {}).get("kind") == "Node"]
             healthy = [each["status"] for each in self.api.objects[NODE].get("status", {}).get("conditions", [])]
         faults = {each["reason"] for each in status["conditions"] if each["blocks"] and each["cause"] != "transition"}
-        if healthy != [str(not faults)]:
+        no_driver = not faults and (status["driver"].get("error") or status["driver"].get("releasedSince") or any(
+            each["reason"] == "DriverUnavailable" for each in status["conditions"]))
+        if healthy != ["Unknown" if no_driver else str(not faults)]:
             yield f"GPUHealthy is {healthy} with the faults {faults}"
         if untold := faults - {event["reason"] for event in events}:
             yield f"no event for {untold}"

@@ -1,0 +1,152 @@
+"""The two conditions of the Node, through the real plugin and `ndp-kube agent`."""
+
+import subprocess
+
+import pytest
+from simnode import BIN, LASTING, LIMIT_S, eventually
+from test_agent import NODE, agent
+from test_missing_gpus import put_on_bus
+
+__all__ = ["agent"]
+
+REPAIR = "AcceleratedHardwareReady"
+BOTH = ["--node-condition", f"--repair-condition={REPAIR}"]
+
+
+def conditions(agent):
+    return {each["type"]: each for each in agent.api.objects[NODE].get("status", {}).get("conditions", [])}
+
+
+def until(agent, health, repair):
+    def now():
+        return [f"{conditions(agent)[kind]['status']} {conditions(agent)[kind]['reason']}"
+                for kind in ("GPUHealthy", REPAIR)]
+
+    try:
+        eventually(lambda: now() == [health, repair], "the conditions are set")
+    except pytest.fail.Exception:
+        assert now() == [health, repair]
+
+
+def history(agent, kind):
+    with agent.api.changed:
+        return {each["status"] for _, _, path, node in agent.api.events if path == NODE
+                for each in node.get("status", {}).get("conditions", []) if each["type"] == kind}
+
+
+def without_driver(agent, node, *args, files=False, on_bus=True):
+    node.up()
+    address = node.gpus()[0]["pci"]
+    node.sim("driver gone", *(["--files"] if files else []))
+    if on_bus:
+        (node.root / "sys/bus/pci/devices").mkdir(parents=True, exist_ok=True)
+        put_on_bus(node, address)
+    else:
+        for file in node.root.glob("sys/bus/pci/devices/*/vendor"):
+            file.write_text("0x8086\n")
+    node.start_kubelet()
+    return node.start_plugin(f"--agent-dir={agent.link.parent}", *args, config={"health": {"grace": "3s"}})
+
+
+def test_a_fence_asks_for_no_repair_and_a_lost_gpu_does(agent, node):
+    agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    agent.fence(0)
+    until(agent, "False Fenced", "True NoRepairNeeded")
+    since = conditions(agent)["GPUHealthy"]["lastTransitionTime"]
+    node.xid(1, 79)
+    until(agent, "False Xid79", "False Xid79")
+    assert conditions(agent)["GPUHealthy"]["lastTransitionTime"] == since
+    agent.start(*BOTH, "--repair-gpus=2")
+    until(agent, "False Xid79", "True FewGpusBroken")
+
+
+def test_a_release_asks_for_no_repair(agent, node):
+    agent.serve()
+    agent.start(*BOTH, "--repair-driver-wait=0s")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    node.ndp("release")
+    node.sim("driver gone")
+    eventually(lambda: conditions(agent)[REPAIR]["reason"] == "DriverReleased", "the release is reported")
+    assert conditions(agent)["GPUHealthy"]["status"] != "True"
+    node.sim("driver back")
+    node.ndp("resume")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    assert "False" not in history(agent, REPAIR)
+
+
+def test_a_crash_is_unknown_and_a_short_restart_is_nothing(agent, node):
+    plugin = agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    plugin.kill()
+    plugin = node.start_plugin(f"--agent-dir={agent.link.parent}", config=LASTING)
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "it is back")
+    agent.fence(0)
+    until(agent, "False Fenced", "True NoRepairNeeded")
+    assert history(agent, REPAIR) == {"True"}
+    plugin.kill()
+    until(agent, "Unknown PluginNotRunning", "Unknown PluginNotRunning")
+    agent.until_event("n1", "PluginNotRunning", "not running")
+    node.start_plugin(f"--agent-dir={agent.link.parent}", config=LASTING)
+    until(agent, "False Fenced", "True NoRepairNeeded")
+
+
+def test_a_pod_that_is_stopped_leaves_no_true(agent):
+    plugin = agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    plugin.stop()
+    agent.stop()
+    until(agent, "Unknown PluginNotRunning", "Unknown PluginNotRunning")
+
+
+@pytest.mark.parametrize(("wait", "machine", "repair"), [
+    ("0s", {}, "False"), ("1h", {}, "Unknown"), ("0s", {"files": True}, "Unknown"),
+    ("0s", {"on_bus": False}, "Unknown")], ids=["stays away", "may come", "not installed", "no GPU"])
+def test_a_plugin_that_ends_without_a_driver(agent, node, wait, machine, repair):
+    agent.write()  # from before the reboot
+    assert without_driver(agent, node, **machine).process.wait(LIMIT_S) == 1
+    agent.start(*BOTH, f"--repair-driver-wait={wait}")
+    until(agent, "False DriverUnavailable", f"{repair} DriverUnavailable")
+    agent.until_event("n1", "DriverUnavailable", "driver cannot be reached")
+    assert history(agent, "GPUHealthy") == {"False"} and history(agent, REPAIR) == {repair}
+
+
+def test_a_plugin_that_waits_for_its_driver(agent, node):
+    agent.start(*BOTH)
+    without_driver(agent, node, "--fail-on-init-error=false")
+    until(agent, "False DriverUnavailable", "Unknown DriverUnavailable")
+    assert "True" not in history(agent, "GPUHealthy") | history(agent, REPAIR)
+    node.sim("driver back")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+
+
+def test_another_writer_is_a_warning(agent, node):
+    def write(*kinds, **fields):
+        with agent.api.changed:
+            kept = [each for each in conditions(agent).values() if each["type"] not in kinds]
+            agent.api.put(NODE, status={"conditions": kept + [{"type": kind, **fields} for kind in kinds if fields]})
+
+    agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    write(REPAIR, status="True", reason="Theirs", message="all is well")
+    agent.until_event("n1", "ConditionHasOtherWriter", REPAIR)
+    node.xid(1, 79)
+    until(agent, "False Xid79", "True Theirs")
+    agent.until_event("n1", "Xid79", "GPU 1")
+    assert history(agent, REPAIR) == {"True"}
+    write(REPAIR)
+    until(agent, "False Xid79", "False Xid79")
+    # As the agent of a new pod whose plugin does not start.
+    write("GPUHealthy", status="Unknown", reason="PluginNotRunning", message="")
+    until(agent, "False Xid79", "False Xid79")
+
+
+def test_a_type_of_the_kubelet_is_refused(agent):
+    done = subprocess.run([BIN / "ndp-kube", "agent", f"--agent-dir={agent.link.parent}", "--node-name=n1",
+                           f"--kubeconfig={agent.api.kubeconfig}", "--namespace=gpu", "--pod-name=ndp-1",
+                           "--repair-condition=Ready"], capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert done.returncode != 0 and '"Ready" is not a free type' in done.stderr
