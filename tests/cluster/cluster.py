@@ -117,13 +117,7 @@ class Cluster(RealNode):
         # Pods that want to see later mounts below the driver root need a shared mount, as / is on most hosts.
         subprocess.run(["mount", "--make-shared", str(self.dir)], check=True)
         self.start_control_plane()
-        client = f"--kubeconfig={self.kubeconfig}"
-        self._spawn("kube-scheduler", client, "--leader-elect=false")
-        self._spawn("kube-controller-manager", client, "--leader-elect=false",
-                    f"--root-ca-file={self.dir / 'certificates/apiserver.crt'}", "--controllers=daemonset-controller,"
-                    "garbage-collector-controller,root-ca-certificate-publisher-controller,"
-                    "resourceclaim-controller,device-taint-eviction-controller"
-                    + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))
+        self.start_controllers()
         (self.dir / "cni").mkdir()
         (self.dir / "cni/pods.conflist").write_text(json.dumps(NETWORK))
         self.module_directories = iter(sorted(pathlib.Path("/sys/class").iterdir()))
@@ -156,6 +150,16 @@ class Cluster(RealNode):
         self._start_api_server()
         eventually(lambda: "kube-system" in self.names("/api/v1/namespaces"), "the API server has its namespaces", 180)
         self.kubeconfig = self._write_kubeconfig(TOKEN)
+
+    def start_controllers(self) -> None:
+        """The scheduler and the controller manager."""
+        client = f"--kubeconfig={self.kubeconfig}"
+        self._spawn("kube-scheduler", client, "--leader-elect=false")
+        self._spawn("kube-controller-manager", client, "--leader-elect=false",
+                    f"--root-ca-file={self.dir / 'certificates/apiserver.crt'}", "--controllers=daemonset-controller,"
+                    "garbage-collector-controller,root-ca-certificate-publisher-controller,"
+                    "resourceclaim-controller,device-taint-eviction-controller"
+                    + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))
 
     def _api_is_ready(self) -> bool:
         request = urllib.request.Request(f"{API}/readyz", headers={"Authorization": f"Bearer {TOKEN}"})

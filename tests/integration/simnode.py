@@ -36,6 +36,8 @@ BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", pathlib.Path(__file__).parents[
 GPU = "nvidia.com/gpu"
 # Sanitized builds on a busy machine are slow; only a failing test waits this long.
 LIMIT_S = 60.0
+# Multiplies the limits of waits, for an emulated machine.
+SLOWDOWN = float(os.environ.get("NDP_TEST_SLOWDOWN", "1"))
 # Halves the cost of the many short commands of ndp-sim. The tests of the simulator itself run without it.
 QUICK_ASAN = "malloc_context_size=0:detect_stack_use_after_return=0:"
 
@@ -45,6 +47,7 @@ def eventually(condition: Callable[[], Any], what: str, limit_s: float = LIMIT_S
 
     `pause`: for a condition that starts a process, 0.1 saves processor time.
     """
+    limit_s *= SLOWDOWN
     end = time.monotonic() + limit_s
     while True:
         try:
