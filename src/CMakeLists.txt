@@ -7,7 +7,7 @@ ndp_group(gpu MODULES nvml record inventory driver health
   USES lib shared)
 ndp_group(offer MODULES resources labels mps cdi ledger maintenance
   USES lib shared gpu)
-ndp_group(kubelet MODULES dra frontend deviceplugin draplugin
+ndp_group(kubelet MODULES dra rpc holders deviceplugin draplugin apis
   USES lib shared gpu offer)
 ndp_group(cluster MODULES kube agent kubectl ndp_kube
   USES lib shared gpu offer)

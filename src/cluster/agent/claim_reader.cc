@@ -69,7 +69,7 @@ ClaimReader::ClaimReader(const NodeProgram& program, os::DirectoryWatcher& direc
       asked_file_(std::filesystem::absolute(program.settings.cluster.agent_dir) /
                   report::DraAsked::kFile),
       answers_file_(loop_, asked_file_.parent_path() / report::DraAnswers::kFile,
-                    "cannot pass on claims", {.transient = true}) {
+                    "cannot pass on claims") {
   watch_ = directories.Watch(
       asked_file_.parent_path(), [this](os::DirectoryChange change, std::string_view name) {
         if (!name.empty() && name != report::DraAsked::kFile) return;

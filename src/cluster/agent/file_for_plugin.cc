@@ -6,7 +6,7 @@
 namespace ndp::agent {
 
 void FileForPlugin::Write(const std::string& content) {
-  const auto written = os::AtomicWriteFile(path_, content, options_);
+  const auto written = os::AtomicWriteFile(path_, content);
   if (written.ok()) return retry_.Cancel();
   if (!retry_) log::Warning(trouble_, {{"error", written.error().message()}});
   retry_ = loop_.After(std::chrono::seconds(5), [this, content] { Write(content); });

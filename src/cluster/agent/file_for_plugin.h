@@ -6,16 +6,14 @@
 #include <utility>
 
 #include "os/event_loop.h"
-#include "os/file.h"
 
 namespace ndp::agent {
 
 class FileForPlugin {
  public:
   // `trouble`: the log message if it fails.
-  FileForPlugin(os::EventLoop& loop, std::filesystem::path path, std::string trouble,
-                os::WriteOptions options = {})
-      : loop_(loop), path_(std::move(path)), trouble_(std::move(trouble)), options_(options) {}
+  FileForPlugin(os::EventLoop& loop, std::filesystem::path path, std::string trouble)
+      : loop_(loop), path_(std::move(path)), trouble_(std::move(trouble)) {}
 
   const std::filesystem::path& path() const { return path_; }
   // Does not touch a file that has this content.
@@ -25,7 +23,6 @@ class FileForPlugin {
   os::EventLoop& loop_;
   const std::filesystem::path path_;
   const std::string trouble_;
-  const os::WriteOptions options_;
   os::EventLoop::Handle retry_;
 };
 

@@ -11,10 +11,10 @@
 #include "base/ids.h"
 #include "base/log.h"
 #include "deviceplugin/container_edits.h"
-#include "deviceplugin/kubelet_client.h"
-#include "deviceplugin/pod_resources_socket.h"
+#include "holders/pod_resources_socket.h"
 #include "instances/socket_name.h"
 #include "resources/build.h"
+#include "rpc/kubelet_client.h"
 
 namespace ndp::deviceplugin {
 namespace {
@@ -47,7 +47,7 @@ DevicePlugin::DevicePlugin(os::PartContext deps, const config::Settings& setting
       pod_devices_(
           deps_.loop,
           [this](auto answer) {
-            ListPodDevices(FindPodResourcesSocket(settings_), std::move(answer));
+            rpc::ListPodDevices(holders::FindPodResourcesSocket(settings_), std::move(answer));
           },
           [this] { RepeatList(); }, deps_.changed) {}
 
@@ -62,12 +62,12 @@ void DevicePlugin::Start() {
 
 void DevicePlugin::Stop() { servers_.clear(); }
 
-frontend::Holders DevicePlugin::ReadHolders() {
+holders::Holders DevicePlugin::ReadHolders() {
   pod_devices_.Read(settings_.plugin.socket_dir);
   return holders();
 }
 
-frontend::Holders DevicePlugin::holders() const {
+holders::Holders DevicePlugin::holders() const {
   return {.devices = pod_devices_.held(),
           .known = pod_devices_.known(),
           .names = pod_devices_.names(),

@@ -1,4 +1,4 @@
-// The front end for the kubelet's device plugin API: one server for each resource, with its own
+// The server side of the kubelet's device plugin API: one server for each resource, with its own
 // socket and registration. Loop thread only.
 #pragma once
 
@@ -16,43 +16,44 @@
 #include "cdi/driver_access.h"
 #include "deviceplugin/resource_server.h"
 #include "deviceplugin/stored_answers.h"
-#include "frontend/front_end.h"
+#include "holders/holders.h"
+#include "holders/pod_devices_reader.h"
 #include "instances/instances.h"
 #include "ledger/ledger.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/part_context.h"
+#include "report/node_report.h"
 #include "resources/inputs.h"
-#include "resources/pod_devices_reader.h"
 
 namespace ndp::deviceplugin {
 
-class DevicePlugin final : public frontend::FrontEnd {
+class DevicePlugin {
  public:
   // `settings` and `instances` must always be those of the present update.
   DevicePlugin(os::PartContext deps, const config::Settings& settings,
                const instances::Instances& instances);
+  DevicePlugin(const DevicePlugin&) = delete;
+  DevicePlugin& operator=(const DevicePlugin&) = delete;
 
-  void Start() override;
+  void Start();
   // Ends all streams without a further list and removes the sockets.
-  void Stop() override;
-  frontend::Holders ReadHolders() override;
-  frontend::Holders holders() const override;
+  void Stop();
+  holders::Holders ReadHolders();
+  holders::Holders holders() const;
   // Reports the sources kPods, kKubelet and kAnswers.
-  void Check(const resources::Inputs& in, const cdi::Names* names,
-             const cdi::DriverAccess& access) override;
+  void Check(const resources::Inputs& in, const cdi::Names* names, const cdi::DriverAccess& access);
   // Sends a list to the kubelet for each resource that has changed.
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
-             const cdi::DriverAccess& access, bool awaits_pods) override;
-  bool offers() const override { return !servers_.empty(); }
+             const cdi::DriverAccess& access, bool awaits_pods);
+  bool offers() const { return !servers_.empty(); }
   // Some seconds after the kubelet has got them as Unhealthy: it may be admitting a pod.
-  std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids,
-                                       MonoTime blocked) const override;
+  std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const;
   // Whether every resource is registered.
-  Status Ready() const override;
-  void Ping(const std::function<void()>& done) override;
-  std::vector<report::ResourceReport> Report(bool with_ids) const override;
-  Result<report::Preview> Preview(const std::string& resource, int count) const override;
+  Status Ready() const;
+  void Ping(const std::function<void()>& done);
+  std::vector<report::ResourceReport> Report(bool with_ids) const;
+  Result<report::Preview> Preview(const std::string& resource, int count) const;
 
   // Whether some devices are withheld because pods hold them.
   bool waits_for_pods() const { return waits_for_pods_; }
@@ -80,7 +81,7 @@ class DevicePlugin final : public frontend::FrontEnd {
   os::PartContext deps_;
   const config::Settings& settings_;
   const instances::Instances& instances_;
-  resources::PodDevicesReader pod_devices_;
+  holders::PodDevicesReader pod_devices_;
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why
   bool waits_for_pods_ = false;

@@ -20,12 +20,15 @@
 
 #include "device_plugin.grpc.pb.h"
 #include "deviceplugin/allocate.h"
-#include "deviceplugin/kubelet_client.h"
 #include "deviceplugin/list_stream.h"
-#include "deviceplugin/queue.h"
 #include "resources/preferred.h"
+#include "rpc/kubelet_client.h"
+#include "rpc/queue.h"
 
 namespace ndp::deviceplugin {
+
+using rpc::Queue;
+using rpc::Tag;
 
 // The calls and streams of one resource. After Serve was posted to the queue, only the queue's
 // thread uses it.
@@ -297,7 +300,7 @@ class Service::RegisterCall final : public Tag {
   RegisterCall(Service& service, os::UniqueFd kubelet, std::string endpoint)
       : service_(service),
         endpoint_(std::move(endpoint)),
-        stub_(v1beta1::Registration::NewStub(KubeletChannel(std::move(kubelet)))) {
+        stub_(v1beta1::Registration::NewStub(rpc::KubeletChannel(std::move(kubelet)))) {
     v1beta1::RegisterRequest message;
     message.set_version("v1beta1");
     message.set_endpoint(endpoint_);

@@ -17,9 +17,12 @@
 #include "deviceplugin/resource_view.h"
 #include "os/unique_fd.h"
 
+namespace ndp::rpc {
+class Queue;
+}
+
 namespace ndp::deviceplugin {
 
-class Queue;
 class Service;
 
 // What a server reports to its owner.
@@ -97,7 +100,7 @@ class PluginServer {
   std::shared_ptr<const ResourceView> view_;
   std::uint64_t version_ = 1;
   std::unique_ptr<Service> service_;
-  std::unique_ptr<Queue> queue_;
+  std::unique_ptr<rpc::Queue> queue_;
 };
 
 }  // namespace ndp::deviceplugin

@@ -23,7 +23,7 @@ struct GateFacts {
   bool open = false;
   std::function<bool()> kubelet_knows_gpus;  // from any device plugin
   std::function<bool()> others_run;          // GPU plugins, also other instances
-  // As FrontEnd::WithheldFrom, for all devices of our own device plugin.
+  // As Apis::WithheldFrom, for all devices of our own device plugin.
   std::function<std::optional<MonoTime>(MonoTime blocked)> withheld;
 };
 

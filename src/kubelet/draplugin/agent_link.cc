@@ -59,10 +59,6 @@ void AgentLink::Start(const std::string& directory) {
                                name.starts_with("dra-") && !os::Identify(directory_ / name).ok();
         cluster_changed_ = cluster_changed_ || cluster;
         answers_changed_ = answers_changed_ || answers;
-        if (answers && change == os::DirectoryChange::kMovedIn &&
-            context_.directories.trouble().empty()) {
-          context_.loop.Post(answered_);
-        }
         if (cluster || answers || ours_lost) context_.changed();
       });
 }
@@ -118,8 +114,7 @@ void AgentLink::Forget(const std::string& request) {
 }
 
 void AgentLink::Flush() {
-  const Status written =
-      Write(report::DraAsked::kFile, report::DraFileText(asked_), {.transient = true});
+  const Status written = Write(report::DraAsked::kFile, report::DraFileText(asked_));
   ask_error_ = written.ok() ? "" : written.error().message();
 }
 
@@ -127,9 +122,9 @@ Status AgentLink::Publish(const report::DraSlices& slices) {
   return Write(report::DraSlices::kFile, report::DraFileText(slices));
 }
 
-Status AgentLink::Write(const char* name, const std::string& text, os::WriteOptions options) {
+Status AgentLink::Write(const char* name, const std::string& text) {
   if (directory_.empty()) return Error(Code::kNotFound, "--agent-dir is not set");
-  NDP_TRY(os::AtomicWriteFile(directory_ / name, text, options));
+  NDP_TRY(os::AtomicWriteFile(directory_ / name, text));
   return {};
 }
 

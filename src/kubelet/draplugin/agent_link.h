@@ -3,7 +3,6 @@
 #pragma once
 
 #include <filesystem>
-#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -11,7 +10,6 @@
 
 #include "base/result.h"
 #include "dra/state.h"
-#include "os/file.h"
 #include "os/part_context.h"
 #include "report/dra_files.h"
 
@@ -22,10 +20,7 @@ Result<std::string> ReadAgentFile(const std::filesystem::path& file);
 
 class AgentLink {
  public:
-  // `answered` is posted when the agent has replaced its answers, after any update that earlier
-  // changes have asked for. Not while directories are polled: then the order is not known.
-  AgentLink(os::PartContext context, std::function<void()> answered)
-      : context_(std::move(context)), answered_(std::move(answered)) {}
+  explicit AgentLink(os::PartContext context) : context_(std::move(context)) {}
   AgentLink(const AgentLink&) = delete;
   AgentLink& operator=(const AgentLink&) = delete;
 
@@ -45,10 +40,9 @@ class AgentLink {
   Status Publish(const report::DraSlices& slices);
 
  private:
-  Status Write(const char* name, const std::string& text, os::WriteOptions options = {});
+  Status Write(const char* name, const std::string& text);
 
   const os::PartContext context_;
-  const std::function<void()> answered_;
   std::filesystem::path directory_;
   std::unique_ptr<os::DirectoryWatch> watch_;
   bool cluster_changed_ = false, answers_changed_ = false;

@@ -5,53 +5,14 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/text.h"
 #include "cdi/discovery.h"
 #include "cdi/driver_mounts.h"
 #include "cdi/memory_limits.h"
-#include "doc/yaml.h"
+#include "holders/claim_files.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 
 namespace ndp::draplugin {
-namespace {
-
-constexpr std::string_view kClaimKind = "k8s.gpu.nvidia.com/claim";
-constexpr std::string_view kFilePrefix = "k8s.gpu.nvidia.com-claim_";
-constexpr std::string_view kFileSuffix = ".yaml";  // JSON is YAML too
-// Of an entry that is a share. It tells the amount if the file of the claims is lost.
-constexpr char kMemoryAnnotation[] = "gpu.nvidia.com/memory-mib";
-
-}  // namespace
-
-std::string CdiNameOf(std::string_view uid, std::string_view entry) {
-  return fmt::format("{}={}-{}", kClaimKind, uid, entry);
-}
-
-std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid) {
-  return directory / fmt::format("{}{}{}", kFilePrefix, uid, kFileSuffix);
-}
-
-std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory) {
-  std::vector<dra::Claim> claims;
-  const os::HostFs files(directory);
-  for (const std::string& file : files.List("/").value_or({})) {
-    if (!file.starts_with(kFilePrefix) || !file.ends_with(kFileSuffix)) continue;
-    dra::Claim claim;
-    claim.uid = std::filesystem::path(file.substr(kFilePrefix.size())).stem();
-    const doc::Value spec = doc::ParseYaml(files.Read(file).value_or("")).value_or({});
-    for (const doc::Value& device : spec.At("devices").items()) {
-      const std::string name = device.TextAt("name");
-      if (!name.starts_with(claim.uid + "-")) continue;
-      const std::string entry = name.substr(claim.uid.size() + 1);
-      const auto mib = ParseUnsigned(device.At("annotations").TextAt(kMemoryAnnotation));
-      claim.devices.push_back({.name = entry.substr(0, entry.find('.')),
-                               .memory_mib = mib <= UINT32_MAX ? mib.value_or(0) : 0});
-    }
-    if (dra::IsUid(claim.uid)) claims.push_back(std::move(claim));
-  }
-  return claims;
-}
 
 std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
                                             const dra::Shares& shares) {
@@ -134,7 +95,7 @@ Status ClaimSpecs::Build(const config::Settings& settings) {
     common.Append({.env = {fmt::format("{}={}", cdi::kTritonVariable, cdi::kTritonDirectory)},
                    .mounts = std::move(files.mounts)});
   }
-  writer_ = cdi::SpecWriter(std::string(kClaimKind), std::move(common));
+  writer_ = cdi::SpecWriter(std::string(holders::kClaimKind), std::move(common));
   return {};
 }
 
@@ -179,7 +140,7 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
     if (!entries_.contains(uuid)) continue;
     devices.push_back({claim.EntryOf(i), uuid, device.memory_mib, LimitOf(device, uuid)});
   }
-  const std::filesystem::path file = ClaimFile(basis_.directory, claim.uid);
+  const std::filesystem::path file = holders::ClaimFile(basis_.directory, claim.uid);
   if (devices.empty()) {  // runtimes refuse a file without devices
     std::error_code error;
     std::filesystem::remove(file, error);
@@ -190,7 +151,7 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
   std::vector<cdi::Device> in_file;
   for (const auto& [name, uuid, share_mib, limit_mib] : devices) {
     cdi::Device entry{.name = claim.uid + "-" + name, .edits = entries_.at(uuid)};
-    if (share_mib > 0) entry.annotations[kMemoryAnnotation] = fmt::to_string(share_mib);
+    if (share_mib > 0) entry.annotations[holders::kMemoryAnnotation] = fmt::to_string(share_mib);
     if (limit_mib > 0) cdi::LimitToShare(basis_.options, uuid, limit_mib, MemoryOf(uuid), entry);
     in_file.push_back(std::move(entry));
   }
@@ -206,7 +167,7 @@ std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
   std::erase_if(written_, [&](const auto& entry) {
     if (std::ranges::count(claims, entry.first, &dra::Claim::uid) > 0) return false;
     std::error_code ignored;  // Unprepare has reported it
-    std::filesystem::remove(ClaimFile(basis_.directory, entry.first), ignored);
+    std::filesystem::remove(holders::ClaimFile(basis_.directory, entry.first), ignored);
     return true;
   });
   std::vector<Condition> conditions;

@@ -24,12 +24,6 @@
 
 namespace ndp::draplugin {
 
-// "k8s.gpu.nvidia.com/claim=UID-gpu-3"
-std::string CdiNameOf(std::string_view uid, std::string_view entry);
-std::filesystem::path ClaimFile(const std::filesystem::path& directory, std::string_view uid);
-// The claims that have a file, with only their UIDs, and the names and amounts of their devices.
-std::vector<dra::Claim> ClaimsInCdiFiles(const std::filesystem::path& directory);
-
 class ClaimSpecs {
  public:
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why

@@ -13,6 +13,7 @@
 #include "base/one_line.h"
 #include "config/enum_names.h"
 #include "dra/claims.h"
+#include "dra/gate_step.h"
 #include "os/host_fs.h"
 
 namespace ndp::draplugin {
@@ -37,58 +38,18 @@ std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
   return rest.substr(0, rest.find('/'));
 }
 
-std::set<std::string> AllUuids(const inventory::MachineState& machine) {
-  std::set<std::string> uuids;
-  for (const inventory::Gpu& gpu : machine.gpus) {
-    uuids.insert(gpu.uuid);
-    for (const inventory::MigDevice& mig : gpu.mig) uuids.insert(mig.uuid);
-  }
-  return uuids;
-}
-
 }  // namespace
 
-DraPlugin::DraPlugin(os::PartContext context, const config::Settings& settings,
-                     const instances::Instances& instances, const frontend::FrontEnd& device_plugin)
-    : context_(std::move(context)),
-      settings_(settings),
-      instances_(instances),
-      gate_(context_, settings, instances, store_, [this, &device_plugin](MonoTime blocked) {
-        return machine_ == nullptr ? std::nullopt
-                                   : device_plugin.WithheldFrom(AllUuids(*machine_), blocked);
-      }) {}
-
-void DraPlugin::Start() {
-  store_.Start();
-  agent_.Start(settings_.cluster.agent_dir);
-  ReadHolders();
-  FollowOtherDriver();
-  if (!store_.exists()) return;
-  Decide();
-  SendHealth(nullptr);
-}
+DraPlugin::DraPlugin(const Deps& deps)
+    : context_(static_cast<const os::PartContext&>(deps)),
+      settings_(deps.settings),
+      instances_(deps.instances),
+      store_(deps.store),
+      agent_(deps.agent) {}
 
 void DraPlugin::Stop() {
-  node_.reset();
   hidden_timer_.Cancel();
   if (server_ != nullptr) server_->Close();
-}
-
-frontend::Holders DraPlugin::ReadHolders() {
-  store_.Read();
-  agent_.Read();
-  ListHolders();
-  return holders();
-}
-
-frontend::Holders DraPlugin::holders() const {
-  static const resources::PodDevices no_devices;
-  static const std::map<std::string, std::string> no_containers;
-  return {.devices = no_devices,
-          .known = store_.known(),
-          .names = holder_names_,
-          .containers = no_containers,
-          .claims = claimed_};
 }
 
 void DraPlugin::ListHolders() {
@@ -111,31 +72,10 @@ void DraPlugin::ListHolders() {
   }
 }
 
-// Not at other times: then a file without a claim is one that an instance is about to remove.
-void DraPlugin::FollowOtherDriver() {
-  if (!std::exchange(reads_claim_files_, false) && !duties_.beside_driver) return;
-  // Without it we would never hear that those claims have ended.
-  if (!HasRegistry(settings_)) return;
-  const std::vector<dra::Claim> in_files = ClaimsInCdiFiles(settings_.cdi.spec_dir);
-  if (in_files.empty() && store_.state().claims.empty()) return;
-  const auto follow = [&](dra::State& state) {
-    dra::AdoptClaims(in_files, store_.boot_id(), state);
-    for (dra::Claim& claim : state.claims) {
-      if (duties_.beside_driver && !claim.name.empty()) claim.in_doubt = true;
-    }
-    return Status();
-  };
-  dra::State state = store_.state();
-  std::ignore = follow(state);
-  if (state != store_.state()) reads_claim_files_ = !store_.Change(follow).ok();
-}
-
-void DraPlugin::Decide() {
-  FollowOtherDriver();
+void DraPlugin::Follow(Duties duties, std::shared_ptr<const inventory::MachineState> machine) {
   const bool was_beside_driver = duties_.beside_driver;
-  duties_ = gate_.Update(agent_.cluster(),
-                         machine_ == nullptr ? inventory::Platform::kUnknown : machine_->platform,
-                         server_ == nullptr ? "" : server_->registration().endpoint);
+  duties_ = std::move(duties);
+  machine_ = std::move(machine);
   if (was_beside_driver || duties_.beside_driver) other_driver_until_ = context_.clock.Now();
   if (!duties_.listens) return Stop();
   if (server_ == nullptr) {
@@ -150,6 +90,7 @@ void DraPlugin::Decide() {
         });
   }
   Listen(instances_);
+  if (machine_ == nullptr) SendHealth(nullptr);
 }
 
 // The kubelet sends all calls to the instance that has registered last. So a new one stays hidden
@@ -183,11 +124,7 @@ std::optional<Condition> DraPlugin::ListenTrouble() const {
                        "ended; the chart does so with dra.enabled"};
 }
 
-void DraPlugin::Check(const resources::Inputs& in, const cdi::Names* /*names*/,
-                      const cdi::DriverAccess& /*access*/) {
-  node_.reset();
-  machine_ = in.machine;
-  Decide();
+void DraPlugin::Check(const resources::Inputs& in) {
   std::vector<Condition> conditions = duties_.conditions;
   const auto add = [&conditions](std::vector<Condition> more) {
     std::ranges::move(more, std::back_inserter(conditions));
@@ -256,22 +193,13 @@ void DraPlugin::ForgetClaimsOfEarlierBoots() {
   });
 }
 
-void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger,
-                      const cdi::Names& /*names*/, const cdi::DriverAccess& /*access*/,
-                      bool /*awaits_pods*/) {
+void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger) {
   if (preparer_ != nullptr) {
-    preparer_->Update(node_.emplace(ledger, in.conditions, device_names_, duties_.takes_claims,
-                                    duties_.beside_driver));
+    preparer_->Update(
+        {ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver});
   }
   if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
   SendHealth(&in);
-}
-
-// The node has not changed since the last update, so Prepare need not wait for the next one.
-void DraPlugin::OnAgentAnswered() {
-  if (!node_) return;
-  agent_.Read();
-  preparer_->Update(*node_);
 }
 
 void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledger) {
@@ -380,13 +308,12 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
   server_->SetHealth(std::move(health));
 }
 
-std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uuids,
-                                                MonoTime blocked) const {
+MonoTime DraPlugin::WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const {
   MonoTime end;
   // The other driver's slices have no taints, and ours replace them only after it has ended.
   if (other_driver_until_ && uses_dra()) {
     blocked = std::max(blocked, *other_driver_until_);
-    end = *other_driver_until_ + kPodsInFlight;
+    end = *other_driver_until_ + dra::kPodsInFlight;
   }
   for (const Offered& device : offered_) {
     if (!uuids.contains(device.uuid)) continue;
@@ -395,7 +322,7 @@ std::optional<MonoTime> DraPlugin::WithheldFrom(const std::set<std::string>& uui
     const auto since = tainted_since_.find(device.uuid);
     const MonoTime tainted =
         since == tainted_since_.end() ? latest : std::clamp(since->second, blocked, latest);
-    end = std::max<MonoTime>(end, tainted + kPodsInFlight);
+    end = std::max<MonoTime>(end, tainted + dra::kPodsInFlight);
   }
   return end;
 }

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <chrono>
-#include <filesystem>
 #include <iterator>
 #include <tuple>
 #include <utility>
@@ -10,12 +9,12 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "dra/claims.h"
+#include "holders/claim_files.h"
 
 namespace ndp::draplugin {
 namespace {
 
 constexpr Duration kUnprepareRetry = std::chrono::milliseconds(10);
-constexpr Duration kUsualAnswer = std::chrono::milliseconds(50);
 constexpr Duration kRefreshPause = std::chrono::minutes(1);
 constexpr double kPrepareBounds[] = {0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5, 15, 45};
 
@@ -40,8 +39,7 @@ void Preparer::Take(Call call) {
     deps_.agent.Flush();
   });
   if (!pending->call.prepare) return AdvanceUnprepare(pending);
-  bool asks = false;
-  Advance(pending, [this, &asks](Wait& wait) -> Result<dra::Claim> {
+  Advance(pending, [this](Wait& wait) -> Result<dra::Claim> {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
     // While the node was down, the claim may have been allocated again.
@@ -49,14 +47,11 @@ void Preparer::Take(Call call) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
-      asks = true;
     }
     return wait.why;
   });
   deps_.agent.Flush();
-  if (!asks) return deps_.changed();
-  // An update now would only compete with the agent, whose answer needs none.
-  pending->retry = deps_.loop.After(kUsualAnswer, deps_.changed);
+  deps_.changed();
 }
 
 void Preparer::Update(const Node& node) {
@@ -154,10 +149,7 @@ Result<dra::Claim> Preparer::Unprepare(const std::string& uid) {
       return Status();
     }));
   }
-  std::error_code error;
-  const std::filesystem::path file = ClaimFile(deps_.settings.cdi.spec_dir, uid);
-  std::filesystem::remove(file, error);
-  if (error) return ErrnoError(error.value(), "remove " + file.string());
+  NDP_TRY(holders::RemoveClaimFile(deps_.settings.cdi.spec_dir, uid));
   return dra::Claim();
 }
 

@@ -1,5 +1,5 @@
 // Takes the kubelet's calls of Prepare and Unprepare to their answers. Prepare asks the agent what
-// the claim has, and is answered by Update. Unprepare needs only the file. Loop thread only.
+// the claim has, and is answered by an update. Unprepare needs only the file. Loop thread only.
 #pragma once
 
 #include <list>
@@ -13,8 +13,8 @@
 #include "dra/devices.h"
 #include "draplugin/agent_link.h"
 #include "draplugin/claim_specs.h"
-#include "draplugin/claim_store.h"
 #include "draplugin/server.h"
+#include "holders/claim_store.h"
 #include "ledger/ledger.h"
 #include "os/part_context.h"
 
@@ -24,7 +24,7 @@ class Preparer {
  public:
   struct Deps : os::PartContext {
     const config::Settings& settings;
-    ClaimStore& store;
+    holders::ClaimStore& store;
     AgentLink& agent;
     ClaimSpecs& specs;
   };
@@ -32,7 +32,7 @@ class Preparer {
 
   void Take(Call call);
 
-  // As of the last update of the program.
+  // Of the present update.
   struct Node {
     const ledger::Ledger& ledger;
     const Conditions& conditions;

@@ -17,11 +17,11 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "base/text.h"
-#include "deviceplugin/queue.h"
 #include "dra.pb.h"
-#include "draplugin/claim_specs.h"
+#include "holders/claim_files.h"
 #include "instances/socket_name.h"
 #include "os/unix_socket.h"
+#include "rpc/queue.h"
 
 namespace ndp::draplugin {
 namespace {
@@ -91,7 +91,7 @@ std::string PreparedBytes(const Call::Outcomes& outcomes) {
       out.add_request_names(device.request);
       out.set_pool_name(claim->pool);
       out.set_device_name(device.name);
-      out.add_cdi_device_ids(CdiNameOf(uid, claim->EntryOf(i++)));
+      out.add_cdi_device_ids(holders::CdiNameOf(uid, claim->EntryOf(i++)));
       out.set_share_id(device.share_id);
     }
   }
@@ -124,7 +124,7 @@ std::string HealthBytes(const std::vector<dra::DeviceHealth>& devices, bool know
 }
 
 // An operation whose end is handled on the loop.
-class LoopTag final : public deviceplugin::Tag {
+class LoopTag final : public rpc::Tag {
  public:
   LoopTag(os::EventLoop::Poster loop, std::function<void(bool)> done)
       : loop_(std::move(loop)), done_(std::move(done)) {}
@@ -155,7 +155,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
     auto queue = builder.AddCompletionQueue();
     server_ = builder.BuildAndStart();
     NDP_CHECK(server_ != nullptr);  // without a port to bind, nothing can fail
-    queue_ = std::make_unique<deviceplugin::Queue>(std::move(queue));
+    queue_ = std::make_unique<rpc::Queue>(std::move(queue));
   }
   ~Service() { server_->Shutdown(std::chrono::system_clock::now()); }
   Service(const Service&) = delete;
@@ -224,7 +224,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
   };
   using RpcPointer = std::shared_ptr<Rpc>;
 
-  deviceplugin::Tag* Then(std::function<void(bool)> done) {
+  rpc::Tag* Then(std::function<void(bool)> done) {
     return new LoopTag(context_.loop.poster(),
                        [alive = weak_from_this(), done = std::move(done)](bool ok) {
                          if (!alive.expired()) done(ok);
@@ -325,7 +325,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
   const os::PartContext context_;
   const std::function<void(Call)> on_call_;
   grpc::AsyncGenericService generic_;
-  std::unique_ptr<deviceplugin::Queue> queue_;
+  std::unique_ptr<rpc::Queue> queue_;
   std::unique_ptr<grpc::Server> server_;
   std::unique_ptr<os::UnixListener> listener_;
   report::RegistrationReport registration_{.registered = false};

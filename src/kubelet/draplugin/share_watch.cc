@@ -8,8 +8,8 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "deviceplugin/kubelet_client.h"
-#include "deviceplugin/pod_resources_socket.h"
+#include "holders/pod_resources_socket.h"
+#include "rpc/kubelet_client.h"
 
 namespace ndp::draplugin {
 namespace {
@@ -102,8 +102,8 @@ void ShareWatch::AskAfter(Duration time) {
   timer_ = context_.loop.After(time, [this] {
     timer_.Cancel();
     asks_soon_ = false;
-    deviceplugin::CountClaimUsers(
-        deviceplugin::FindPodResourcesSocket(settings_),
+    rpc::CountClaimUsers(
+        holders::FindPodResourcesSocket(settings_),
         [this, loop = context_.loop.poster()](Result<std::map<std::string, int>> answer) mutable {
           loop.Post([this, answer = std::move(answer)] {
             if (!answer.ok()) {

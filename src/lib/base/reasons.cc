@@ -119,6 +119,8 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kSlicesNotPublished, {.name = "SlicesNotPublished"}},
     {Reason::kNoMemoryShares, {.name = "NoMemoryShares", .always_an_event = true}},
     {Reason::kMemoryShareReused, {.name = "MemoryShareReused", .always_an_event = true}},
+    {Reason::kStaleClaim,
+     {.name = "StaleClaim", .state = GpuState::kWaitingForPod, .always_an_event = true}},
     {Reason::kDriverUnavailable,
      {.name = "DriverUnavailable", .state = GpuState::kWaitingForDriver, .usual_at_boot = true}},
     {Reason::kConfigInvalid, {.name = "ConfigInvalid", .always_an_event = true}},

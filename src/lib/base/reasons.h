@@ -154,6 +154,7 @@ class Reason {
     kSlicesNotPublished,
     kNoMemoryShares,
     kMemoryShareReused,
+    kStaleClaim,
     // Node and program
     kDriverUnavailable,
     kConfigInvalid,

@@ -100,12 +100,6 @@ Result<bool> AtomicWriteFile(const std::filesystem::path& path, std::string_view
     unlink(temporary.c_str());
     return status.error().WithContext(context);
   }
-  // ext4 begins to write a file that replaces another one by rename, but not by exchange.
-  if (options.transient &&
-      renameat2(AT_FDCWD, temporary.c_str(), AT_FDCWD, path.c_str(), RENAME_EXCHANGE) == 0) {
-    unlink(temporary.c_str());
-    return true;
-  }
   if (rename(temporary.c_str(), path.c_str()) != 0) {
     const Error error = ErrnoError(errno, context + ": rename into place");
     unlink(temporary.c_str());

@@ -16,9 +16,6 @@ namespace ndp::os {
 struct WriteOptions {
   mode_t mode = 0644;  // the umask does not change it
   bool sync = false;   // for files that must survive a power failure
-  // For a message to another process. It need not reach the disk, so a busy disk does not delay it.
-  // Watchers see the name vanish and come back, although the file is never missing.
-  bool transient = false;
 };
 
 // Replaces the file in one step, so that readers see either the old or the new content. Does

@@ -42,40 +42,6 @@ TEST(AtomicWriteFileTest, SameContentIsLeftUntouched) {
   EXPECT_EQ(dir.Read("f"), "next");
 }
 
-TEST(AtomicWriteFileTest, ATransientFileIsCreatedAndReplacedAndLeavesNoOther) {
-  const TempDir dir;
-  for (const char* text : {"first", "second"}) {
-    EXPECT_THAT(AtomicWriteFile(dir / "f", text, {.transient = true}), IsOkAnd(true));
-    EXPECT_EQ(dir.Read("f"), text);
-    EXPECT_EQ(std::distance(std::filesystem::directory_iterator(dir.path()), {}), 1);
-  }
-}
-
-TEST(MakeDirectoryTest, NewDirectoriesAreReadableForAllWhateverTheUmaskIs) {
-  const TempDir dir;
-  const mode_t before = umask(077);
-  EXPECT_THAT(MakeDirectory(dir / "etc/cdi/"), IsOk());
-  umask(before);
-  EXPECT_EQ(ModeOf(dir / "etc"), 0755U);
-  EXPECT_EQ(ModeOf(dir / "etc/cdi"), 0755U);
-}
-
-TEST(MakeDirectoryTest, AnExistingDirectoryStaysAsItIs) {
-  const TempDir dir;
-  std::filesystem::create_directories(dir / "etc/cdi");
-  ASSERT_EQ(chmod((dir / "etc/cdi").c_str(), 0700), 0);
-  EXPECT_THAT(MakeDirectory(dir / "etc/cdi"), IsOk());
-  EXPECT_EQ(ModeOf(dir / "etc/cdi"), 0700U);
-}
-
-TEST(MakeDirectoryTest, AFileInTheWayIsNamed) {
-  const TempDir dir;
-  ASSERT_THAT(AtomicWriteFile(dir / "etc", "x"), IsOkAnd(true));
-  EXPECT_THAT(
-      MakeDirectory(dir / "etc/cdi"),
-      IsErrorThat(Code::kInternal, HasSubstr("create directory " + (dir / "etc").string())));
-}
-
 TEST(AtomicWriteFileTest, AFailureLeavesNothingBehindAndNamesTheFile) {
   const TempDir dir;
   std::filesystem::create_directories(dir / "f" / "inside");

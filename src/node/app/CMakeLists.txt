@@ -1,8 +1,8 @@
 ndp_library(NAME app
-  SRCS app.cc commands.cc commands_diff.cc front_ends.cc journal.cc live_config.cc reporter.cc run.cc
+  SRCS app.cc commands.cc commands_diff.cc journal.cc live_config.cc reporter.cc run.cc
     app_maintenance.cc handover.cc handover_writer.cc service.cc service_relay.cc service_settings.cc
-  HDRS app.h commands.h front_ends.h journal.h live_config.h reporter.h run.h
+  HDRS app.h commands.h journal.h live_config.h reporter.h run.h
     handover.h handover_writer.h service.h service_relay.h service_settings.h
   DEPS base os doc instances store report config nvml inventory driver health resources labels mps cdi ledger maintenance
-    frontend deviceplugin draplugin status compat
+    rpc holders draplugin apis status compat
   TESTS app_test.cc handover_test.cc)

@@ -8,7 +8,6 @@
 #include <iterator>
 #include <utility>
 
-#include "app/front_ends.h"
 #include "base/log.h"
 #include "ledger/device_conditions.h"
 #include "mps/driver_turn.h"
@@ -33,16 +32,15 @@ App::App(config::Loaded loaded, Deps deps)
       fences_file_({context_, machine_}),
       mps_status_(context_),
       cdi_files_(context_),
-      front_end_(std::make_unique<FrontEnds>(context_, settings(), instances_)),
-      maintenance_(
-          {context_, machine_, conditions_,
-           std::bind_front(&frontend::FrontEnd::WithheldFrom, front_end_.get()), instances_},
-          settings()),
+      apis_(std::make_unique<apis::Apis>(context_, settings(), instances_)),
+      maintenance_({context_, machine_, conditions_,
+                    std::bind_front(&apis::Apis::WithheldFrom, apis_.get()), instances_},
+                   settings()),
       reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_,
-                 maintenance_.layouts(), *front_end_, conditions_, journal_,
+                 maintenance_.layouts(), *apis_, conditions_, journal_,
                  [this] { return Ready(); }}),
-      commands_(
-          {context_, config_, machine_, ledger_, maintenance_, *front_end_, journal_, reporter_}) {}
+      commands_({context_, config_, machine_, ledger_, maintenance_, *apis_, journal_, reporter_}) {
+}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -71,7 +69,7 @@ void App::Start() {
     machine_.Start();
   }
   // Meanwhile another thread opens the driver.
-  front_end_->Start();
+  apis_->Start();
   cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
   config_.Watch();
@@ -105,37 +103,36 @@ void App::UpdateDevices() {
   machine_.Report(conditions_);
   if (MustEnd()) return Stop(EXIT_FAILURE);
   if (config_.BuildResources()) OnResourcesBuilt();
-  if (!config_.misfit().empty() && settings().common.fail_on_init_error && !front_end_->offers()) {
+  if (!config_.misfit().empty() && settings().common.fail_on_init_error && !apis_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
     return Stop(EXIT_FAILURE);
   }
-  const resources::Inputs in{
-      .settings = settings(),
-      .machine = machine_.state(),
-      .pods = front_end_->ReadHolders().devices,
-      .resources = config_.resources(),
-      .conditions = conditions_,
-      // A claim that is prepared now would never get a late node.
-      .nodes_in_grace = machine_.nodes_in_grace() && !front_end_->uses_dra()};
-  const cdi::Names* names = cdi_files_.Update(in, front_end_->uses_dra());
+  const resources::Inputs in{.settings = settings(),
+                             .machine = machine_.state(),
+                             .pods = apis_->ReadHolders().devices,
+                             .resources = config_.resources(),
+                             .conditions = conditions_,
+                             // A claim that is prepared now would never get a late node.
+                             .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra()};
+  const cdi::Names* names = cdi_files_.Update(in, apis_->uses_dra());
   driver_access_ = driver_access_finder_.Update(in);
   if (settings().sharing.strategy == config::SharingStrategy::kMps) {
     mps::PrepareDriverTurns(settings().plugin.socket_dir);
   }
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
-  front_end_->Check(in, names, driver_access_);
+  apis_->Check(in, names, driver_access_);
   BuildLedger(in);
   machine_.SetUnused(ledger::UnusedGpus(ledger_, in.resources));
   // No source after this one may block devices.
   UpdateMaintenance(in);
   // CDI files must be complete before a list contains their devices.
   if (names == nullptr) return;
-  if (!front_end_->offers() && !MigIsSetUp().ok()) return;
-  front_end_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
+  if (!apis_->offers() && !MigIsSetUp().ok()) return;
+  apis_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
 }
 
 void App::BuildLedger(const resources::Inputs& in) {
-  const frontend::Holders holders = front_end_->holders();
+  const holders::Holders holders = apis_->holders();
   ledger_ = ledger::BuildLedger(in, holders.known, holders.claims);
 }
 
@@ -205,7 +202,7 @@ void App::Stop(int code) {
   if (std::exchange(stopping_, true)) return;
   machine_.SaveHealth();
   reporter_.Stop();
-  front_end_->Stop();
+  apis_->Stop();
   commands_.Stop();
   journal_.Flush();
   store::SyncAll(settings().plugin.socket_dir);
@@ -234,7 +231,7 @@ Status App::Started() const {
   // Also if something is offered: while the driver was away, that was the devices that pods hold.
   NDP_TRY(MigIsSetUp());
   if (config_.built_for() == nullptr ||
-      (!front_end_->offers() && !config_.resources().resources.empty())) {
+      (!apis_->offers() && !config_.resources().resources.empty())) {
     return Error(Code::kUnavailable, "checking the GPUs");
   }
   return {};
@@ -243,8 +240,8 @@ Status App::Started() const {
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
   NDP_TRY(maintenance_.layouts().Ready());
-  if (!front_end_->offers()) NDP_TRY(MigIsSetUp());
-  return front_end_->Ready();
+  if (!apis_->offers()) NDP_TRY(MigIsSetUp());
+  return apis_->Ready();
 }
 
 }  // namespace ndp::app

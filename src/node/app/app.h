@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "apis/apis.h"
 #include "app/commands.h"
 #include "app/journal.h"
 #include "app/live_config.h"
@@ -24,7 +25,6 @@
 #include "cdi/driver_access.h"
 #include "compat/fences_file.h"
 #include "config/load.h"
-#include "frontend/front_end.h"
 #include "health/machine.h"
 #include "instances/instances.h"
 #include "ledger/ledger.h"
@@ -68,7 +68,7 @@ class App {
   // Whether a kubelet that starts now gets the GPUs, or what a booting node may still bring.
   Status Started() const;
   void Reload(const std::string& why) { config_.Reload(why); }
-  void Ping(const std::function<void()>& done) { front_end_->Ping(done); }
+  void Ping(const std::function<void()>& done) { apis_->Ping(done); }
   Result<std::unique_ptr<status::HttpServer>> OpenWeb(const config::ListenAddress& at) {
     return reporter_.OpenWeb(at);
   }
@@ -115,7 +115,7 @@ class App {
   cdi::DriverAccessFinder driver_access_finder_;
   cdi::DriverAccess driver_access_;
   ledger::Ledger ledger_;
-  const std::unique_ptr<frontend::FrontEnd> front_end_;
+  const std::unique_ptr<apis::Apis> apis_;
   maintenance::Maintenance maintenance_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
   Journal journal_{context_, settings()};

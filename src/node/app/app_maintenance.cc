@@ -8,8 +8,7 @@ namespace ndp::app {
 void App::UpdateMaintenance(const resources::Inputs& in) {
   // The status server shows the messages too.
   const ledger::PodNames none;
-  const ledger::PodNames& names =
-      settings().web.hide_pod_names ? none : front_end_->holders().names;
+  const ledger::PodNames& names = settings().web.hide_pod_names ? none : apis_->holders().names;
   std::vector<Condition> all = maintenance_.Update({settings(), in.resources, ledger_, names});
   const bool changed = std::exchange(maintenance_conditions_, all) != all;
   if (changed) conditions_.Report(ConditionSource::kMaintenance, std::move(all));

@@ -68,7 +68,7 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
     case Command::kStatus:
       return answer(status::StatusAnswer{deps_.reporter.StatusJson(Reporter::Audience::kNode)});
     case Command::kPrefer: {
-      const auto preview = deps_.front_end.Preview(request.resource, request.count);
+      const auto preview = deps_.apis.Preview(request.resource, request.count);
       return preview.ok() ? answer(*preview) : answer(preview.error());
     }
     case Command::kDiff:
@@ -128,7 +128,7 @@ Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
     return Error(Code::kUnavailable, "the plugin has not found any GPU yet; see `ndp status`");
   }
   const maintenance::MaintenanceInputs in{settings(), deps_.config.resources(), deps_.ledger,
-                                          deps_.front_end.holders().names};
+                                          deps_.apis.holders().names};
   NDP_TRY(const inventory::Gpu* gpu,
           maintenance::FindGpuToReset(*deps_.ledger.machine, request.gpu));
   const std::string name = "GPU " + std::to_string(gpu->index);

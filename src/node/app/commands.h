@@ -8,12 +8,12 @@
 #include <utility>
 #include <vector>
 
+#include "apis/apis.h"
 #include "app/journal.h"
 #include "app/live_config.h"
 #include "app/reporter.h"
 #include "base/conditions.h"
 #include "base/result.h"
-#include "frontend/front_end.h"
 #include "health/machine.h"
 #include "ledger/ledger.h"
 #include "maintenance/maintenance.h"
@@ -30,7 +30,7 @@ class Commands {
     health::Machine& machine;
     const ledger::Ledger& ledger;
     maintenance::Maintenance& maintenance;
-    const frontend::FrontEnd& front_end;
+    const apis::Apis& apis;
     Journal& journal;
     Reporter& reporter;
   };

@@ -112,7 +112,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
       diff.warnings.emplace_back("this node reads no file of layouts yet; set mig.configFile");
     }
   }
-  const auto api = deps_.front_end.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
+  const auto api = deps_.apis.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
     inventory::ApplySelection(next.settings.devices, selected);
@@ -128,7 +128,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
           fmt::format("GPU {} gets its MIG layout only when it {}; see `ndp status`", gpu->index,
                       fenced ? "is no longer fenced" : "works again"));
     }
-    diff.mig = MigChanges(plan, deps_.ledger, deps_.front_end.holders().names);
+    diff.mig = MigChanges(plan, deps_.ledger, deps_.apis.holders().names);
     if (!diff.mig->empty() && deps_.maintenance.others_run()) {
       diff.warnings.emplace_back("no GPU is changed while another GPU plugin runs on this node");
     }
@@ -139,8 +139,8 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, *offered, api);
   }
   if (offered) {
-    diff.resources = status::ResourceChanges(deps_.config.resources(), *offered,
-                                             deps_.front_end.holders().devices);
+    diff.resources =
+        status::ResourceChanges(deps_.config.resources(), *offered, deps_.apis.holders().devices);
     for (const Condition& condition : offered->conditions) {
       const bool is_new =
           std::ranges::find(deps_.config.resources().conditions, condition.message,

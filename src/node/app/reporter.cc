@@ -112,7 +112,7 @@ Result<std::unique_ptr<status::HttpServer>> Reporter::OpenWeb(const config::List
   if (at.off()) return std::unique_ptr<status::HttpServer>();
   return status::HttpServer::Open(
       deps_.loop, at,
-      {.live = [this](const std::function<void()>& done) { deps_.front_end.Ping(done); },
+      {.live = [this](const std::function<void()>& done) { deps_.apis.Ping(done); },
        .ready = deps_.ready,
        .metrics = [this] { return MetricsText(); },
        .status = [this] { return StatusJson(Audience::kNetwork); },
@@ -167,7 +167,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   const bool hides_names = audience == Audience::kNetwork && settings().web.hide_pod_names;
   report::NodeReport out =
       ledger::Describe(deps_.ledger, deps_.conditions,
-                       hides_names ? ledger::PodNames() : deps_.front_end.holders().names);
+                       hides_names ? ledger::PodNames() : deps_.apis.holders().names);
   ledger::DescribeSharing(deps_.config.resources(), out);
   const std::string& node_name = settings().cluster.node_name;
   out.node_name = node_name.empty() ? host_name_ : node_name;
@@ -185,7 +185,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.driver.toolkit_version = toolkit_version_;
   out.driver.kernel_log_error = deps_.machine.kernel_log_error();
   for (report::GpuReport& gpu : out.gpus) {
-    gpu.memory_shares = deps_.front_end.MemorySharesOf(gpu.uuid);
+    gpu.memory_shares = deps_.apis.MemorySharesOf(gpu.uuid);
     const auto use = deps_.machine.UseOf(gpu.uuid);
     if (!use) continue;
     gpu.use = {.load_percent = use->load_percent,
@@ -195,11 +195,11 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
                .temperature = use->temperature,
                .idle_since = report::TimeOf(use->idle_since)};
   }
-  out.resources = deps_.front_end.Report(with_ids);
+  out.resources = deps_.apis.Report(with_ids);
   for (const resources::NotOffered& device : deps_.config.resources().not_offered) {
     out.not_offered.push_back({device.index, device.uuid, device.reason});
   }
-  out.uses_dra = deps_.front_end.uses_dra();
+  out.uses_dra = deps_.apis.uses_dra();
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {
@@ -222,7 +222,7 @@ doc::Value Reporter::StatusJson(Audience audience) {
   if (audience != Audience::kNetwork) return json;
   compat::AddStatusKeys(node, *deps_.ledger.machine, json);
   if (settings().cluster.agent_dir.empty()) return json;
-  report::ApiChange change = deps_.front_end.DescribeApi();
+  report::ApiChange change = deps_.apis.DescribeApi();
   for (const resources::Resource& resource : deps_.config.resources().resources) {
     change.resources.push_back(resource.name);
   }
@@ -238,7 +238,7 @@ std::string Reporter::MetricsText() {
   if (!settings().web.dcgm_metrics) return deps_.metrics.Text();
   return deps_.metrics.Text() + status::DcgmMetricsText(node, deps_.machine,
                                                         settings().cluster.node_name,
-                                                        deps_.front_end.holders().containers);
+                                                        deps_.apis.holders().containers);
 }
 
 void Reporter::Record() {

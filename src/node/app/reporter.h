@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "apis/apis.h"
 #include "app/journal.h"
 #include "app/live_config.h"
 #include "base/conditions.h"
@@ -17,7 +18,6 @@
 #include "compat/views.h"
 #include "config/load.h"
 #include "doc/value.h"
-#include "frontend/front_end.h"
 #include "health/machine.h"
 #include "labels/labels.h"
 #include "ledger/ledger.h"
@@ -39,7 +39,7 @@ class Reporter {
     const cdi::DriverAccess& driver_access;
     const ledger::Ledger& ledger;
     const maintenance::MigLayouts& mig_layouts;
-    frontend::FrontEnd& front_end;
+    apis::Apis& apis;
     Conditions& conditions;
     Journal& journal;
     std::function<Status()> ready;  // for the probe

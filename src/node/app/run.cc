@@ -18,13 +18,13 @@
 #include "app/service_relay.h"
 #include "base/log.h"
 #include "base/text.h"
-#include "deviceplugin/grpc_runtime.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "os/memory.h"
 #include "os/process.h"
+#include "rpc/grpc_runtime.h"
 #include "store/file.h"
 
 namespace ndp::app {
@@ -101,7 +101,7 @@ Error RunApp(os::EventLoop& loop, const config::Inputs& inputs, Result<config::L
   log::Init(loaded->settings.log);
   log::Info("starting", {{"version", version}, {"settings", ChangedSettings(*loaded)}});
 
-  const std::jthread grpc_start = deviceplugin::StartGrpc();
+  const std::jthread grpc_start = rpc::StartGrpc();
   const SystemClock clock;
   App app(*std::move(loaded), {.loop = loop, .clock = clock, .inputs = inputs, .version = version});
   app.Start();

@@ -10,12 +10,12 @@
 #include <tuple>
 #include <utility>
 
+#include "apis/api_gate.h"
 #include "app/app.h"
 #include "app/handover.h"
 #include "app/handover_writer.h"
 #include "base/log.h"
 #include "draplugin/agent_link.h"
-#include "draplugin/api_gate.h"
 #include "instances/instances.h"
 #include "os/file.h"
 #include "os/host_fs.h"
@@ -119,8 +119,8 @@ class ServiceRelay {
   // The service keeps the last word over an upgrade and a reboot, so that it keeps its API. The
   // agent of a pod that is set up for DRA may only be waiting for the API server.
   void EndWordOfEarlierAgent() const {
-    if (!agent_.empty() && (draplugin::HasRegistry(settings_) ||
-                            os::Identify(agent_ / report::DraCluster::kFile).ok())) {
+    if (!agent_.empty() &&
+        (apis::HasRegistry(settings_) || os::Identify(agent_ / report::DraCluster::kFile).ok())) {
       return;
     }
     const std::filesystem::path claims = paths_.plugins / store::RowOf(store::Id::kClaims).name;

@@ -2,8 +2,8 @@ ndp_library(NAME cli
   SRCS cdi.cc cleanup.cc config.cc control.cc doctor.cc inventory.cc mps.cc reset.cc status.cc
     selftest.cc validate.cc
   HDRS cleanup.h command.h control.h doctor.h validate.h
-  DEPS base os doc store instances report config args nvml record inventory driver health resources labels mps cdi maintenance deviceplugin
-    dra draplugin status compat app selftest
+  DEPS base os doc store instances report config args nvml record inventory driver health resources labels mps cdi maintenance
+    dra rpc holders status compat app selftest
   TESTS cleanup_test.cc control_test.cc doctor_test.cc)
 
 add_executable(ndp main.cc)

@@ -10,15 +10,15 @@
 #include "cdi/options.h"
 #include "cli/command.h"
 #include "config/settings.h"
-#include "deviceplugin/kubelet_client.h"
-#include "deviceplugin/pod_resources_socket.h"
 #include "dra/state.h"
-#include "draplugin/claim_specs.h"
+#include "holders/claim_files.h"
+#include "holders/pod_resources_socket.h"
 #include "instances/instances.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 #include "resources/pod_devices.h"
+#include "rpc/kubelet_client.h"
 #include "store/file.h"
 #include "store/table.h"
 
@@ -37,8 +37,8 @@ Result<resources::PodDevices> ReadHeld(const std::filesystem::path& plugin_direc
   std::promise<Result<resources::PodDevices>> answer;
   config::Settings settings;
   settings.plugin.socket_dir = plugin_directory;
-  deviceplugin::ListPodDevices(deviceplugin::FindPodResourcesSocket(settings),
-                               [&answer](auto held) { answer.set_value(std::move(held)); });
+  rpc::ListPodDevices(holders::FindPodResourcesSocket(settings),
+                      [&answer](auto held) { answer.set_value(std::move(held)); });
   const auto now = answer.get_future().get();
   return now.ok() ? written.OfPodsIn(*now) : written;
 }
@@ -93,7 +93,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
   NDP_TRY(remove_if(options.cdi_directory, [&](const std::string& name, const auto& path) {
     // The files of other claims belong to NVIDIA's DRA driver.
     for (const dra::Claim& claim : claims) {
-      if (path == draplugin::ClaimFile(options.cdi_directory, claim.uid)) return true;
+      if (path == holders::ClaimFile(options.cdi_directory, claim.uid)) return true;
     }
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");
   }));

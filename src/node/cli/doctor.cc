@@ -27,10 +27,10 @@
 #include "cli/command.h"
 #include "cli/control.h"
 #include "config/deployment.h"
-#include "deviceplugin/pod_resources_socket.h"
 #include "doc/json.h"
 #include "driver/platform.h"
 #include "health/probe.h"
+#include "holders/pod_resources_socket.h"
 #include "inventory/pci_bus.h"
 #include "inventory/scan.h"
 #include "nvml/driver_search.h"
@@ -263,7 +263,7 @@ class Examination {
       return;
     }
     Add(Level::kFine, what, socket);
-    const std::filesystem::path pods = deviceplugin::FindPodResourcesSocket(loaded_.settings);
+    const std::filesystem::path pods = holders::FindPodResourcesSocket(loaded_.settings);
     if (!os::SomebodyListens(os::ConnectUnix(pods))) {
       Add(Level::kWarning, what, fmt::format("{} does not answer", pods.string()),
           fmt::format("the plugin needs it to see which pods have ended: {}. Then run this check "

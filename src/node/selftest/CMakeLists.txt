@@ -4,6 +4,6 @@ ndp_library(NAME selftest
   HDRS change.h checklist.h child.h container.h cuda_abi.h device_checks.h driver_checks.h gpu_use.h
     kernel.h plugin_client.h plugin_status.h selftest.h survey.h temporary_plugin.h
   DEPS base os doc instances store report config args nvml inventory driver health resources cdi
-    maintenance dra deviceplugin status app
+    maintenance dra rpc holders status app
   LINK ndp_proto ${CMAKE_DL_LIBS}
   APART plugin_client.cc)

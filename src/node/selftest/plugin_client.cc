@@ -9,10 +9,10 @@
 #include <set>
 
 #include "device_plugin.pb.h"
-#include "deviceplugin/kubelet_client.h"
 #include "doc/fields.h"
 #include "instances/socket_name.h"
 #include "os/unix_socket.h"
+#include "rpc/kubelet_client.h"
 #include "selftest/child.h"
 
 namespace ndp::selftest {
@@ -106,7 +106,7 @@ Status CheckEachSize(grpc::GenericStub& stub, const std::set<std::string>& healt
 
 Status AskForResource(const std::filesystem::path& socket, DeviceAnswers& answers) {
   NDP_TRY(os::UniqueFd connection, os::ConnectUnix(socket));
-  grpc::GenericStub stub(deviceplugin::KubeletChannel(std::move(connection)));
+  grpc::GenericStub stub(rpc::KubeletChannel(std::move(connection)));
   v1beta1::ListAndWatchResponse list;
   NDP_TRY(CallPlugin(stub, "ListAndWatch", v1beta1::Empty(), list));
   std::set<std::string> healthy;

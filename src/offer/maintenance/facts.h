@@ -46,7 +46,7 @@ struct Facts {
   // These are asked only if the answer matters. They change nothing.
   std::function<bool()> others_run;                     // another GPU plugin, or another instance
   std::function<bool(const std::string& gpu)> checked;  // see health::Machine::Checked
-  // See frontend::FrontEnd::WithheldFrom.
+  // See apis::Apis::WithheldFrom.
   std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
       withheld_from;
 

@@ -33,7 +33,7 @@ class Maintenance {
   struct Deps : os::PartContext {
     health::Machine& machine;
     const Conditions& conditions;
-    // See frontend::FrontEnd::WithheldFrom.
+    // See apis::Apis::WithheldFrom.
     std::function<std::optional<MonoTime>(const std::set<std::string>& uuids, MonoTime blocked)>
         withheld_from;
     const instances::Instances& instances;  // new in each update

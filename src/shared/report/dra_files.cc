@@ -36,6 +36,11 @@ struct Format {
     io("uid", question.uid);
   }
   static void Fields(auto& io, doc::Is<DraAsked> auto& asked) { io("claims", asked.claims); }
+  static void Fields(auto& io, doc::Is<DraToleration> auto& toleration) {
+    io("key", toleration.key);
+    io("exists", toleration.exists);
+    io("value", toleration.value);
+  }
   static void Fields(auto& io, doc::Is<DraResult> auto& result) {
     io("request", result.request);
     io("pool", result.pool);
@@ -43,6 +48,7 @@ struct Format {
     io("adminAccess", result.admin_access, result.admin_access);
     io("shareID", result.share_id, !result.share_id.empty());
     io("consumedCapacity", result.consumed_capacity, !result.consumed_capacity.empty());
+    io("tolerations", result.tolerations, !result.tolerations.empty());
   }
   static void Fields(auto& io, doc::Is<DraConfig> auto& config) {
     io("source", config.source);
@@ -60,6 +66,7 @@ struct Format {
     io("results", answer.results);
     io("configs", answer.configs);
     io("pods", answer.pods);
+    io("absent", answer.absent, !answer.absent.empty());
   }
   static void Fields(auto& io, doc::Is<DraAnswers> auto& all) { io("answers", all.answers); }
 };

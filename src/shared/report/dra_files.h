@@ -71,6 +71,15 @@ struct DraAsked {
   bool operator==(const DraAsked&) const = default;
 };
 
+// Of a request. The allocation has a copy.
+struct DraToleration {
+  std::string key;      // empty: any
+  bool exists = false;  // any value
+  std::string value;
+
+  bool operator==(const DraToleration&) const = default;
+};
+
 // Of status.allocation.devices.results.
 struct DraResult {
   std::string request;  // the name in the claim; "a/b" for a subrequest
@@ -79,6 +88,7 @@ struct DraResult {
   bool admin_access = false;
   std::string share_id;
   std::map<std::string, std::string> consumed_capacity;
+  std::vector<DraToleration> tolerations;  // of the effect NoSchedule
 
   bool operator==(const DraResult&) const = default;
 };
@@ -100,6 +110,11 @@ struct DraPod {
   bool operator==(const DraPod&) const = default;
 };
 
+// It is deleted or not allocated.
+inline constexpr char kClaimGone[] = "gone";
+// It is deleted, and another one has its name.
+inline constexpr char kClaimReplaced[] = "replaced";
+
 // Results and configurations are only those of kDraDriver.
 struct DraAnswer {
   std::string request;  // of the question
@@ -108,6 +123,9 @@ struct DraAnswer {
   std::vector<DraResult> results;
   std::vector<DraConfig> configs;
   std::vector<DraPod> pods;
+  // With an error, if the API server has said so: kClaimGone or kClaimReplaced. Any other error,
+  // and each one of an agent before 0.5, tells nothing about the claim.
+  std::string absent;
 
   bool operator==(const DraAnswer&) const = default;
 };

@@ -1,4 +1,4 @@
-#include "draplugin/api_gate.h"
+#include "apis/api_gate.h"
 
 #include <fmt/format.h>
 
@@ -13,11 +13,12 @@
 #include "os/host_fs.h"
 #include "resources/pod_devices.h"
 
-namespace ndp::draplugin {
+namespace ndp::apis {
 namespace {
 
 using config::Api;
 using dra::kOthersPoll;
+using dra::kPodsInFlight;
 
 // For its first word after a start.
 constexpr Duration kAgentPatience = std::chrono::seconds(30);
@@ -51,19 +52,20 @@ bool HasRegistry(const config::Settings& settings) {
 }
 
 ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
-                 const instances::Instances& instances, ClaimStore& store, Withheld withheld)
+                 const instances::Instances& instances, holders::ClaimStore& store,
+                 Withheld withheld)
     : context_(std::move(context)),
       settings_(settings),
       instances_(instances),
       store_(store),
       withheld_(std::move(withheld)) {}
 
-Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
-                       inventory::Platform platform, const std::string& socket) {
+draplugin::Duties ApiGate::Update(const std::optional<report::DraCluster>& cluster,
+                                  inventory::Platform platform, const std::string& socket) {
   wake_at_.reset();
   const bool has_registry = HasRegistry(settings_);
   dra::ApiChoice choice = Choose(cluster, platform, has_registry, socket);
-  Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
+  draplugin::Duties duties{.chosen = choice.api, .conditions = std::move(choice.conditions)};
   const std::string obstacle = Follow(choice.api);
   const bool open = store_.state().open;
   if (!obstacle.empty()) {
@@ -201,4 +203,4 @@ bool ApiGate::Reached(MonoTime time) {
   return false;
 }
 
-}  // namespace ndp::draplugin
+}  // namespace ndp::apis

@@ -1,4 +1,4 @@
-#include "resources/pod_devices_reader.h"
+#include "holders/pod_devices_reader.h"
 
 #include <fmt/format.h>
 
@@ -6,7 +6,7 @@
 
 #include "config/deployment.h"
 
-namespace ndp::resources {
+namespace ndp::holders {
 
 PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<void()> repeat_list,
                                    std::function<void()> changed, Duration ask_every)
@@ -19,12 +19,12 @@ PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<v
 void PodDevicesReader::Watch(os::DirectoryWatcher& directories,
                              const std::filesystem::path& directory) {
   watch_ = directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
-    if (name.empty() || name == kCheckpoint) changed_();
+    if (name.empty() || name == resources::kCheckpoint) changed_();
   });
 }
 
-const PodDevices& PodDevicesReader::Read(const std::filesystem::path& directory) {
-  file_ = directory / kCheckpoint;
+const resources::PodDevices& PodDevicesReader::Read(const std::filesystem::path& directory) {
+  file_ = directory / resources::kCheckpoint;
   // Before it is read: if it is replaced in between, the next Read notices.
   const auto version = os::Identify(file_);
   if (version.ok() && version_ == *version && known()) return held_;
@@ -34,8 +34,9 @@ const PodDevices& PodDevicesReader::Read(const std::filesystem::path& directory)
     held_ = {};  // no kubelet has handed out anything yet
     return held_;
   }
-  const auto text = version.ok() ? ReadCheckpoint(directory) : version.error();
-  auto written = text.ok() ? ParseCheckpoint(*text).Context(file_.string()) : text.error();
+  const auto text = version.ok() ? resources::ReadCheckpoint(directory) : version.error();
+  auto written =
+      text.ok() ? resources::ParseCheckpoint(*text).Context(file_.string()) : text.error();
   if (!written) {
     // What was held before counts until the file can be read again.
     file_error_ = written.error().message();
@@ -83,13 +84,14 @@ void PodDevicesReader::AskWhile(bool devices_wait) {
   if ((!devices_wait && !status_waits_) || asking_ || again_) return;
   asking_ = true;
   status_waits_ = false;
-  ask_([this, loop = loop_.poster(), asked = held_](Result<PodDevices> answer) mutable {
+  ask_([this, loop = loop_.poster(), asked = held_](Result<resources::PodDevices> answer) mutable {
     loop.Post(
         [this, asked = std::move(asked), answer = std::move(answer)] { OnAnswer(asked, answer); });
   });
 }
 
-void PodDevicesReader::OnAnswer(const PodDevices& asked, const Result<PodDevices>& answer) {
+void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
+                                const Result<resources::PodDevices>& answer) {
   asking_ = false;
   // Pods that still run may do so for days.
   again_ = loop_.After(answers_ >= 2 ? kSlowFactor * ask_every_ : ask_every_, [this] {
@@ -108,7 +110,7 @@ void PodDevicesReader::OnAnswer(const PodDevices& asked, const Result<PodDevices
   const auto names = names_;
   containers_ = answer->containers();
   for (const std::string& resource : held_.ResourceNames()) {
-    const PodDevices::PodsById& pods = held_.Ids(resource);
+    const resources::PodDevices::PodsById& pods = held_.Ids(resource);
     for (const auto& [id, name] : answer->Ids(resource)) {
       const auto pod = pods.find(id);
       if (pod != pods.end() && !name.empty()) names_[pod->second] = name;
@@ -144,4 +146,4 @@ std::vector<Condition> PodDevicesReader::conditions(config::Deployment deploymen
   return conditions;
 }
 
-}  // namespace ndp::resources
+}  // namespace ndp::holders

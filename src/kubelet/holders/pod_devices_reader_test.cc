@@ -1,4 +1,4 @@
-#include "resources/pod_devices_reader.h"
+#include "holders/pod_devices_reader.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
@@ -10,7 +10,7 @@
 #include "testing/result_matchers.h"
 #include "testing/temp_dir.h"
 
-namespace ndp::resources {
+namespace ndp::holders {
 namespace {
 
 using ::testing::ElementsAre;
@@ -38,7 +38,7 @@ class PodDevicesReaderTest : public testing::Test {
   }
 
   // Answers the next question, and runs the loop until that has been noticed.
-  void AnswerNext(Result<PodDevices> held) {
+  void AnswerNext(Result<resources::PodDevices> held) {
     reader_.AskWhile(true);
     ASSERT_EQ(asked_.size(), 1U);
     const int before = changes_;
@@ -47,7 +47,7 @@ class PodDevicesReaderTest : public testing::Test {
     while (changes_ == before) loop_->RunOnce();
   }
   // A question whose timer is still running is not asked.
-  void AnswerNextWhenAllowed(const Result<PodDevices>& held) {
+  void AnswerNextWhenAllowed(const Result<resources::PodDevices>& held) {
     while (asked_.empty()) {
       reader_.AskWhile(true);
       if (asked_.empty()) loop_->RunOnce();
@@ -55,9 +55,9 @@ class PodDevicesReaderTest : public testing::Test {
     AnswerNext(held);
   }
 
-  const PodDevices& Held() { return reader_.Read(directory_); }
-  static PodDevices Held(const std::string& id) {
-    PodDevices held;
+  const resources::PodDevices& Held() { return reader_.Read(directory_); }
+  static resources::PodDevices Held(const std::string& id) {
+    resources::PodDevices held;
     held.Add(kResource, id);
     return held;
   }
@@ -100,7 +100,7 @@ TEST_F(PodDevicesReaderTest, AnAnswerOlderThanTheFileIsNotUsed) {
   Held();
   reader_.AskWhile(true);
   Write("GPU-0", "uid-2");
-  PodDevices answer;
+  resources::PodDevices answer;
   answer.Add(kResource, "GPU-0", "default/first");
   AnswerNext(answer);
   EXPECT_THAT(reader_.names(), IsEmpty());
@@ -123,7 +123,7 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
     loop_->RunOnce();
     reader_.AskWhile(false);
   }
-  PodDevices answer;
+  resources::PodDevices answer;
   answer.Add(kResource, "GPU-0", "default/trainer");
   answer.Add(kResource, "GPU-1", "default/other");
   asked_.front()(answer);
@@ -136,7 +136,7 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
   EXPECT_EQ(lists_, 0);
 
   for (reader_.AskWhile(false); asked_.empty(); reader_.AskWhile(false)) loop_->RunOnce();
-  asked_.front()(PodDevices());
+  asked_.front()(resources::PodDevices());
   while (lists_ == 0) loop_->RunOnce();
   EXPECT_TRUE(Held().Holds(kResource, "GPU-0")) << "an answer is not enough to hand it out";
 }
@@ -159,4 +159,4 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
 }
 
 }  // namespace
-}  // namespace ndp::resources
+}  // namespace ndp::holders

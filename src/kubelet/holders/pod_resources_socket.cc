@@ -1,4 +1,4 @@
-#include "deviceplugin/pod_resources_socket.h"
+#include "holders/pod_resources_socket.h"
 
 #include <set>
 #include <string>
@@ -9,7 +9,7 @@
 #include "nvml/driver_root.h"
 #include "os/unix_socket.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::holders {
 namespace {
 
 constexpr const char* kPodResourcesSocket = "pod-resources/kubelet.sock";
@@ -63,4 +63,4 @@ std::filesystem::path FindPodResourcesSocket(const config::Settings& settings,
   return files.Path(usual.string()) / kPodResourcesSocket;
 }
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::holders

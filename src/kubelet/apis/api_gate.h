@@ -14,40 +14,28 @@
 #include "config/settings.h"
 #include "dra/api_choice.h"
 #include "dra/gate_step.h"
-#include "draplugin/claim_store.h"
+#include "draplugin/duties.h"
+#include "holders/claim_store.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
 #include "report/api_change.h"
 
-namespace ndp::draplugin {
-
-using dra::kPodsInFlight;
+namespace ndp::apis {
 
 // Whether this process sees the kubelet's plugins_registry.
 bool HasRegistry(const config::Settings& settings);
 
-// What this instance may do now.
-struct Duties {
-  std::optional<config::Api> chosen = config::Api::kDevicePlugin;  // not set until it is known
-  bool lists_devices = true;                                       // through the device plugin
-  bool listens = false;                                            // for the kubelet's calls of DRA
-  bool publishes = false;
-  bool beside_driver = false;  // another driver for gpu.nvidia.com runs, or has just ended
-  Status takes_claims = Error(Code::kUnavailable, "this node does not use DRA now");
-  std::vector<Condition> conditions;
-};
-
 class ApiGate {
  public:
-  // As FrontEnd::WithheldFrom, for all devices of our own device plugin.
+  // As Apis::WithheldFrom, for all devices of our own device plugin.
   using Withheld = std::function<std::optional<MonoTime>(MonoTime blocked)>;
 
   ApiGate(os::PartContext context, const config::Settings& settings,
-          const instances::Instances& instances, ClaimStore& store, Withheld withheld);
+          const instances::Instances& instances, holders::ClaimStore& store, Withheld withheld);
 
   // Opens or closes the gate when that is safe. `socket`: the name of our socket for DRA.
-  Duties Update(const std::optional<report::DraCluster>& cluster, inventory::Platform platform,
-                const std::string& socket);
+  draplugin::Duties Update(const std::optional<report::DraCluster>& cluster,
+                           inventory::Platform platform, const std::string& socket);
   // As of the last Update.
   report::ApiChange Describe() const;
 
@@ -66,7 +54,7 @@ class ApiGate {
   const os::PartContext context_;
   const config::Settings& settings_;
   const instances::Instances& instances_;
-  ClaimStore& store_;
+  holders::ClaimStore& store_;
   const Withheld withheld_;
 
   const MonoTime started_ = context_.clock.Now();
@@ -81,4 +69,4 @@ class ApiGate {
   std::unique_ptr<os::DirectoryWatch> registry_watch_, plugins_watch_;
 };
 
-}  // namespace ndp::draplugin
+}  // namespace ndp::apis

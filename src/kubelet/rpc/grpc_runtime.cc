@@ -1,4 +1,4 @@
-#include "deviceplugin/grpc_runtime.h"
+#include "rpc/grpc_runtime.h"
 
 #include <grpc/grpc.h>
 #include <grpc/support/log.h>
@@ -11,7 +11,7 @@
 
 #include "base/log.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 namespace {
 
 // gRPC reports the mistakes of clients (garbage on a socket) as errors. Operators do not need them.
@@ -56,4 +56,4 @@ std::jthread StartGrpc() {
   });
 }
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

@@ -13,7 +13,7 @@ namespace grpc {
 class ServerCompletionQueue;
 }
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 
 // An operation that has started. gRPC returns it to the queue when it is done.
 class Tag {
@@ -51,4 +51,4 @@ class Queue {
   std::thread thread_;  // last: it uses everything above
 };
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

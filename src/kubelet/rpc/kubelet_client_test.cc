@@ -1,4 +1,4 @@
-#include "deviceplugin/kubelet_client.h"
+#include "rpc/kubelet_client.h"
 
 #include <gmock/gmock.h>
 #include <grpcpp/server.h>
@@ -11,7 +11,7 @@
 #include "testing/result_matchers.h"
 #include "testing/temp_dir.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 namespace {
 
 using ::testing::ElementsAre;
@@ -106,4 +106,4 @@ TEST_F(KubeletClientTest, AMissingSocketIsAnErrorToo) {
 }
 
 }  // namespace
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

@@ -9,11 +9,11 @@
 #include "config/settings.h"
 #include "os/host_fs.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::holders {
 
 // The first socket that accepts a connection; else the one beside the plugin directory. `files`:
 // the root of this process.
 std::filesystem::path FindPodResourcesSocket(const config::Settings& settings,
                                              const os::HostFs& files = os::HostFs());
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::holders

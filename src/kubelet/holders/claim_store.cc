@@ -1,13 +1,14 @@
-#include "draplugin/claim_store.h"
+#include "holders/claim_store.h"
 
 #include <chrono>
 #include <tuple>
 #include <utility>
 
 #include "base/log.h"
-#include "draplugin/claim_specs.h"
+#include "dra/claims.h"
+#include "holders/claim_files.h"
 
-namespace ndp::draplugin {
+namespace ndp::holders {
 namespace {
 
 constexpr Duration kLockRetry = std::chrono::milliseconds(10);
@@ -97,10 +98,25 @@ Status ClaimStore::Change(const std::function<Status(dra::State&)>& change) {
   return {};
 }
 
+Status ClaimStore::Adopt(bool beside_driver) {
+  const std::vector<dra::Claim> in_files = ClaimsInCdiFiles(settings_.cdi.spec_dir);
+  if (in_files.empty() && state_.claims.empty()) return {};
+  const auto follow = [&](dra::State& state) {
+    dra::AdoptClaims(in_files, boot_id(), state);
+    for (dra::Claim& claim : state.claims) {
+      if (beside_driver && !claim.name.empty()) claim.in_doubt = true;
+    }
+    return Status();
+  };
+  dra::State state = state_;
+  std::ignore = follow(state);
+  return state == state_ ? Status() : Change(follow);
+}
+
 std::optional<Condition> ClaimStore::trouble() const {
   const std::string& error = known() ? write_error_ : read_error_;
   if (!error.empty()) return store::NotSaved(store::RowOf(store::Id::kClaims), error);
   return file_ == nullptr ? std::nullopt : file_->trouble();
 }
 
-}  // namespace ndp::draplugin
+}  // namespace ndp::holders

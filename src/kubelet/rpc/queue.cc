@@ -1,11 +1,11 @@
-#include "deviceplugin/queue.h"
+#include "rpc/queue.h"
 
 #include <grpcpp/alarm.h>
 #include <grpcpp/completion_queue.h>
 
 #include <utility>
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 
 class Queue::Wake final : public Tag {
  public:
@@ -56,4 +56,4 @@ void Queue::Drain() {
   for (Task& task : tasks) task();
 }
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

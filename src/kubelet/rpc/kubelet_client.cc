@@ -1,4 +1,4 @@
-#include "deviceplugin/kubelet_client.h"
+#include "rpc/kubelet_client.h"
 
 #include <grpcpp/client_context.h>
 #include <grpcpp/create_channel_posix.h>
@@ -11,7 +11,7 @@
 #include "os/unix_socket.h"
 #include "pod_resources.grpc.pb.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 namespace {
 
 constexpr std::chrono::seconds kPodResourcesDeadline(10);
@@ -96,4 +96,4 @@ void CountClaimUsers(const std::filesystem::path& socket,
   Ask(socket, ClaimUsersIn, std::move(done));
 }
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

@@ -16,7 +16,7 @@
 #include "os/part_context.h"
 #include "store/stored_file.h"
 
-namespace ndp::draplugin {
+namespace ndp::holders {
 
 class ClaimStore {
  public:
@@ -38,6 +38,9 @@ class ClaimStore {
   // An error of `change` is returned, and nothing is written. If another instance has the lock, the
   // error is kUnavailable, and an update follows in a moment.
   Status Change(const std::function<Status(dra::State&)>& change);
+  // Adds the claims that only have a CDI file. `beside_driver`: another driver may get the calls
+  // for ours, so they are doubted.
+  Status Adopt(bool beside_driver);
   std::optional<Condition> trouble() const;
 
  private:
@@ -58,4 +61,4 @@ class ClaimStore {
   os::EventLoop::Handle retry_timer_;
 };
 
-}  // namespace ndp::draplugin
+}  // namespace ndp::holders

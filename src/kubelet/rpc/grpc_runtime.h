@@ -3,10 +3,10 @@
 
 #include <thread>
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 
 // Call it once, before anything else uses gRPC. The work is done on the returned thread, so that
 // the driver can be opened meanwhile. Servers need not wait for it.
 [[nodiscard]] std::jthread StartGrpc();
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

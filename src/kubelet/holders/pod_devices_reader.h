@@ -30,11 +30,11 @@
 #include "os/file.h"
 #include "resources/pod_devices.h"
 
-namespace ndp::resources {
+namespace ndp::holders {
 
 class PodDevicesReader {
  public:
-  using Answer = std::move_only_function<void(Result<PodDevices>)>;
+  using Answer = std::move_only_function<void(Result<resources::PodDevices>)>;
   // Asks the kubelet. The answer may come on any thread.
   using Ask = std::function<void(Answer)>;
 
@@ -53,15 +53,15 @@ class PodDevicesReader {
   // Calls `changed` when the checkpoint in this directory changes.
   void Watch(os::DirectoryWatcher& directories, const std::filesystem::path& directory);
   // Reads the checkpoint in the kubelet's plugin directory, if it has changed.
-  const PodDevices& Read(const std::filesystem::path& directory);
+  const resources::PodDevices& Read(const std::filesystem::path& directory);
   // What Read returned last.
-  const PodDevices& held() const { return held_; }
+  const resources::PodDevices& held() const { return held_; }
   // False while the checkpoint cannot be read. Then held() may lack devices.
   bool known() const { return file_error_.empty(); }
   // "namespace/name" of the pods that hold devices, by UID. Names of new pods come later. A pod
   // with devices only in init containers has none.
   const std::map<std::string, std::string>& names() const { return names_; }
-  // They come with the names; see PodDevices.
+  // They come with the names; see resources::PodDevices.
   const std::map<std::string, std::string>& containers() const { return containers_; }
   // Whether devices are withheld because pods hold them. While they are, the kubelet is asked
   // whether those pods still run.
@@ -73,7 +73,7 @@ class PodDevicesReader {
   // Drops the names of ended pods, and has the kubelet asked for those of new ones.
   void UpdateNames();
   void AskAfter(Duration time, os::EventLoop::Handle& timer);
-  void OnAnswer(const PodDevices& asked, const Result<PodDevices>& answer);
+  void OnAnswer(const resources::PodDevices& asked, const Result<resources::PodDevices>& answer);
 
   os::EventLoop& loop_;
   const Ask ask_;
@@ -83,7 +83,7 @@ class PodDevicesReader {
   std::unique_ptr<os::DirectoryWatch> watch_;
   std::filesystem::path file_;
   std::optional<os::FileIdentity> version_;  // nullopt: no file
-  PodDevices held_;
+  resources::PodDevices held_;
   int answers_ = 0;  // also errors; since held_ has changed or devices began to wait
   std::string file_error_;
   std::string ask_error_;
@@ -97,4 +97,4 @@ class PodDevicesReader {
   os::EventLoop::Handle again_;
 };
 
-}  // namespace ndp::resources
+}  // namespace ndp::holders

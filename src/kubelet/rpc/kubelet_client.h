@@ -15,7 +15,7 @@ namespace grpc {
 class Channel;
 }
 
-namespace ndp::deviceplugin {
+namespace ndp::rpc {
 
 // `kubelet` is an open connection. `max_bytes` limits the size of an answer.
 std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_bytes = 4 << 20);
@@ -29,4 +29,4 @@ void ListPodDevices(const std::filesystem::path& socket,
 void CountClaimUsers(const std::filesystem::path& socket,
                      std::move_only_function<void(Result<std::map<std::string, int>>)> done);
 
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::rpc

@@ -1,4 +1,4 @@
-#include "deviceplugin/pod_resources_socket.h"
+#include "holders/pod_resources_socket.h"
 
 #include <gtest/gtest.h>
 
@@ -7,7 +7,7 @@
 #include "os/unix_socket.h"
 #include "testing/temp_dir.h"
 
-namespace ndp::deviceplugin {
+namespace ndp::holders {
 namespace {
 
 class PodResourcesSocketTest : public testing::Test {
@@ -61,4 +61,4 @@ TEST_F(PodResourcesSocketTest, TheVolumesOfPodsShowAnotherRootDirectory) {
 }
 
 }  // namespace
-}  // namespace ndp::deviceplugin
+}  // namespace ndp::holders
