@@ -298,6 +298,8 @@ def test_each_claim_gets_its_own_answer(agents):
         "configs": [{"source": "FromClaim", "requests": ["a"], "parameters": {"kind": "GpuConfig"}}]}
     for name, error in errors.items():
         assert error in agent.answer(name)["error"] and not agent.answer(name)["results"]
+    absent = {name: agent.answer(name).get("absent") for name in ("again", "free", "elsewhere", "huge")}
+    assert absent == {"again": "replaced", "free": "gone", "elsewhere": None, "huge": None}
     assert api.requests.count(f"GET {CLAIMS}/good") == 1
 
     # `helm upgrade` can change the rights without a restart.

@@ -172,7 +172,9 @@ def test_a_fault_is_a_taint_and_reaches_the_pods(node):
     eventually(lambda: [each.get("podNames") for each in json.loads((dra.agent / "node.json").read_text())["conditions"]
                         if each["reason"] == "Xid48"] == [{"uid-2": "ns/second"}], "its pods get events")
     assert "gpu-1 needs a reset" in dra.refusal("a")
-    assert dra.prepare("tolerant", "gpu-2") == prepared("tolerant", "gpu-2")
+    assert "gpu-2 takes no new pods (Fenced: " in dra.refusal("hasty", "gpu-2")
+    fenced = [{"key": "gpu.nvidia.com/unhealthy", "value": "Fenced"}]
+    assert dra.prepare("tolerant", "gpu-2", tolerations=fenced) == prepared("tolerant", "gpu-2")
 
     dra.say(publishProblem="forbidden")
     until_condition(plugin, "SlicesNotPublished", "forbidden")

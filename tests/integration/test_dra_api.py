@@ -110,8 +110,17 @@ def test_claims_that_have_ended_under_another_driver_are_forgotten(node):
     with listening(node):
         eventually(lambda: not dra.socket.exists(), "it leaves")
     dra.register()
-    dra.answer(ended={"error": "not found"}, runs={"results": results("gpu-1")})
-    eventually(lambda: claims(plugin) == [[], ["ns/runs"], []], "only the claim that runs is left")
+    dra.answer(ended={"error": "not found", "absent": "gone"}, runs={"results": results("gpu-1")})
+
+    def only_one_is_left():
+        gone = {"error": "not found", "absent": "gone"}
+        asked = [each["request"] for each in dra.read("asked")["claims"] if each["uid"] == "ended"]
+        dra.write("answers", {"answers": [{"request": each, "uid": "ended"} | gone for each in asked]})
+        return claims(plugin) == [[], ["ns/runs"], []]
+
+    eventually(lambda: "inDoubt" not in json.loads((node.kubelet_dir / ".ndp-claims").read_text())["claims"][-1],
+               "it has taken the answers")
+    eventually(only_one_is_left, "only the claim that runs is left", pause=0.2)
     assert dra.prepare("new", "gpu-0") == prepared("new", "gpu-0") and not dra.cdi_file("ended").exists()
     assert dra.prepare("runs") == prepared("runs", "gpu-1")
 

@@ -94,7 +94,7 @@ def test_claims_that_ndp_cannot_take_over_are_named(fleet):
     claim("foreign", config("net.example.com", strategy="MPS"), driver="net.example.com", adminAccess=True)
     assert "dra" not in Takeover(fleet).values
     claim("mps", config(strategy="MPS"))
-    claim("slow", config(strategy="TimeSlicing", timeSlicingConfig={"interval": "Long"}))
+    claim("slow", config(strategy="TimeSlicing", timeSlicingConfig={"interval": "Slow"}))
     claim("monitor", adminAccess=True)
     claim("share", shareID="1")
     fleet.api.put(f"{DRA}/namespaces/a/resourceclaimtemplates/vm",
@@ -102,7 +102,7 @@ def test_claims_that_ndp_cannot_take_over_are_named(fleet):
     fleet.api.put(f"{DRA}/deviceclasses/shared", spec={"config": config(strategy="MPS")})
     plan = Takeover(fleet, status=1)
     assert [each.rpartition(": ")[2] for each in plan.problems] == [
-        "a/mps (MPS), a/slow (time slice Long).", "a/vm (vfio), shared (MPS).", "a/monitor.", "a/share."]
+        "a/mps (MPS), a/slow (time slice Slow).", "a/vm (vfio), shared (MPS).", "a/monitor.", "a/share."]
     assert plan.values["dra"] == {"adminAccess": True}
 
 

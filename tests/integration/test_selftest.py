@@ -242,6 +242,14 @@ def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
     assert run("--change=1")[0] == 1
 
 
+def test_it_tests_the_gpus_of_a_pod_that_only_the_checkpoint_has(node):
+    plugin = node.serve()
+    node.allocate(8, pod="ended")
+    plugin.stop()
+    node.do("release", pod="ended", keep_checkpoint=True)
+    assert results(selftest(node), "kernel") == ["passed"] * 8
+
+
 def test_it_respects_claims_and_other_dra_drivers(node):
     node.up("pcie-t4", "--gpus", "2")
     node.kubelet_dir.mkdir(exist_ok=True)

@@ -30,15 +30,24 @@ std::size_t SizeOf(const report::DraAnswer& answer) {
   return report::DraFileText(report::DraAnswers{{answer}}).size();
 }
 
-report::DraAnswer Refusal(const report::DraQuestion& question, std::string error) {
-  return {.request = question.request, .uid = question.uid, .error = std::move(error)};
+// `absent`: only if the API server has said so. The plugin may then free the claim's devices.
+report::DraAnswer Refusal(const report::DraQuestion& question, std::string error,
+                          std::string absent = "") {
+  return {.request = question.request,
+          .uid = question.uid,
+          .error = std::move(error),
+          .absent = std::move(absent)};
 }
 
 report::DraAnswer AnswerOf(const report::DraQuestion& question, const doc::Value& claim) {
-  if (claim.At("metadata").TextAt("uid") != question.uid)
-    return Refusal(question, "the claim was deleted, and another one has its name");
+  if (claim.At("metadata").TextAt("uid") != question.uid) {
+    return Refusal(question, "the claim was deleted, and another one has its name",
+                   report::kClaimReplaced);
+  }
   const doc::Value& status = claim.At("status");
-  if (!status.At("allocation").is_map()) return Refusal(question, "the claim is not allocated");
+  if (!status.At("allocation").is_map()) {
+    return Refusal(question, "the claim is not allocated", report::kClaimGone);
+  }
   const doc::Value& devices = status.At("allocation").At("devices");
 
   report::DraAnswer answer{.request = question.request,
@@ -140,7 +149,10 @@ void ClaimReader::OnClaim(Question& question, const kube::ApiResponse& claim) {
   const bool is_unreadable = claim.status == 200 && !claim.cut_off;
   if (claim.status == 403 ? ++question.refusals == kRefusalsToBelieve
                           : kube::IsRefused(claim) || is_unreadable) {
-    question.answer = Refusal(asked, claim.error);
+    // A server without this version of the API answers 404 too, but names no claim.
+    const bool is_gone =
+        claim.status == 404 && claim.body.At("details").TextAt("name") == asked.name;
+    question.answer = Refusal(asked, claim.error, is_gone ? report::kClaimGone : "");
     return WriteAnswers();
   }
   const std::chrono::milliseconds pause(100 << std::min(question.failures++, 4));

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "config/enum_names.h"
+#include "instances/kubelet_roots.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "resources/pod_devices.h"
@@ -129,11 +130,14 @@ report::ApiChange ApiGate::Describe() const {
 }
 
 void ApiGate::Watch() {
-  if (registry_watch_ != nullptr) return;
-  registry_watch_ = context_.directories.Watch(instances::RegistryOf(settings_.plugin.socket_dir),
-                                               [this](os::DirectoryChange, std::string_view name) {
-                                                 if (!name.starts_with('.')) context_.changed();
-                                               });
+  // A service that starts before the kubelet may find its root only later.
+  const std::filesystem::path registry = instances::RegistryOf(settings_.plugin.socket_dir);
+  if (registry == watched_registry_) return;
+  watched_registry_ = registry;
+  registry_watch_ =
+      context_.directories.Watch(registry, [this](os::DirectoryChange, std::string_view name) {
+        if (!name.starts_with('.')) context_.changed();
+      });
   plugins_watch_ = context_.directories.Watch(
       settings_.plugin.socket_dir, [this](os::DirectoryChange, std::string_view name) {
         if (store_.state().open && instances::IsGpuPluginSocket(name)) context_.changed();

@@ -3,6 +3,7 @@
 // business. Loop thread only.
 #pragma once
 
+#include <filesystem>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -66,6 +67,7 @@ class ApiGate {
   MonoTime rival_until_;
   std::optional<MonoTime> wake_at_;
   os::EventLoop::Handle timer_;
+  std::filesystem::path watched_registry_;
   std::unique_ptr<os::DirectoryWatch> registry_watch_, plugins_watch_;
 };
 

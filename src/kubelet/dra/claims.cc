@@ -10,6 +10,7 @@
 #include "base/ids.h"
 #include "base/one_line.h"
 #include "base/text.h"
+#include "dra/devices.h"
 #include "report/dra_rules.h"
 
 namespace ndp::dra {
@@ -71,7 +72,7 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
     return NotYet(fmt::format("{} {}", device.name, row->no_start));
   }
   for (const ledger::Holder& holder : ledger.holders) {
-    if (!holder.claim.empty() || !holder.device.Overlaps(target)) continue;
+    if (device.admin_access || !holder.claim.empty() || !holder.device.Overlaps(target)) continue;
     return NotYet(
         fmt::format("the pod {} holds {} through the device plugin", holder.pod, device.name));
   }
@@ -97,6 +98,17 @@ bool Exclude(const ClaimDevice& a, const ClaimDevice& b, const inventory::Machin
   }
   return !a.uuid.empty() && !b.uuid.empty() &&
          ledger::TargetOf("", a.uuid, machine).Overlaps(ledger::TargetOf("", b.uuid, machine));
+}
+
+// Whether the stored claim keeps another one from the device. `is_known`: that one is stored too.
+bool Keeps(const Claim& stored, const ClaimDevice& wanted, bool is_known,
+           const inventory::MachineState& machine) {
+  return std::ranges::any_of(stored.devices, [&](const ClaimDevice& held) {
+    // Two shares from another driver would wait for each other after a reboot.
+    const bool was_beside = is_known && wanted.memory_mib > 0 && held.name == wanted.name &&
+                            KindOf(stored, held) == Kind::kUnknown;
+    return !was_beside && Exclude(held, wanted, machine);
+  });
 }
 
 Status CheckMemory(const Claim& claim, const ClaimDevice& wanted,
@@ -223,6 +235,29 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
   return {};
 }
 
+Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& results,
+                   const ledger::Ledger& ledger, const Conditions& conditions) {
+  for (const report::DraResult& result : results) {
+    const auto device = std::ranges::find(claim.devices, result.device, &ClaimDevice::name);
+    if (device == claim.devices.end() || result.admin_access) continue;
+    const Target target = ledger::TargetOf("", device->uuid, *ledger.machine);
+    if (const Condition* why = FindUntolerated(target, conditions, result.tolerations)) {
+      return NotYet(fmt::format("{} takes no new pods ({}: {}); {}", device->name,
+                                why->reason.name(), why->message, kDeleteThePod));
+    }
+  }
+  return {};
+}
+
+std::string IgnoredInterval(const std::vector<report::DraConfig>& configs) {
+  for (const report::DraConfig& config : configs) {
+    const std::string interval =
+        config.parameters.At("sharing").At("timeSlicingConfig").TextAt("interval");
+    if (!interval.empty() && interval != "Default") return OneLine(interval);
+  }
+  return "";
+}
+
 bool Has(const State& state, const Claim& claim) {
   const Claim* stored = state.Find(claim.uid);
   return stored != nullptr && std::ranges::all_of(claim.devices, [&](const ClaimDevice& device) {
@@ -237,7 +272,7 @@ Kind KindOf(const Claim& claim, const ClaimDevice& device) {
   if (device.admin_access) return Kind::kAdmin;
   if (device.memory_mib > 0) return Kind::kMemory;
   if (ReplicaOf(device.name)) return Kind::kReplica;
-  return claim.name.empty() ? Kind::kUnknown : Kind::kWhole;
+  return claim.is_adopted() ? Kind::kUnknown : Kind::kWhole;
 }
 
 Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state,
@@ -247,13 +282,7 @@ Status AddClaim(const Claim& claim, const inventory::MachineState& machine, Stat
   if (settings.sharing.fail_requests_greater_than_one && !is_known) NDP_TRY(CheckOneReplica(claim));
   for (const ClaimDevice& wanted : claim.devices) {
     for (const Claim& other : state.claims) {
-      const auto is_in_the_way = [&](const ClaimDevice& held) {
-        // Two shares from another driver would wait for each other after a reboot.
-        const bool was_beside = is_known && wanted.memory_mib > 0 && held.name == wanted.name &&
-                                KindOf(other, held) == Kind::kUnknown;
-        return !was_beside && Exclude(held, wanted, machine);
-      };
-      if (other.uid == claim.uid || std::ranges::none_of(other.devices, is_in_the_way)) continue;
+      if (other.uid == claim.uid || !Keeps(other, wanted, is_known, machine)) continue;
       return NotYet(fmt::format("the claim {} still holds {}", other.Text(), wanted.name));
     }
     NDP_TRY(CheckMemory(claim, wanted, machine, state, settings.dra.memory_shares || is_known));
@@ -263,15 +292,36 @@ Status AddClaim(const Claim& claim, const inventory::MachineState& machine, Stat
   return {};
 }
 
+void FindRivals(const Claim& claim, const inventory::MachineState& machine, const State& state,
+                Rivals& rivals) {
+  const bool is_known = Has(state, claim);
+  for (const ClaimDevice& wanted : claim.devices) {
+    const Status memory = CheckMemory(claim, wanted, machine, state, /*is_shared=*/true);
+    const bool lacks_memory = !memory.ok() && memory.error().code() == Code::kUnavailable;
+    for (const Claim& other : state.claims) {
+      if (other.uid == claim.uid) continue;
+      const bool keeps = Keeps(other, wanted, is_known, machine);
+      if (!keeps && !(lacks_memory && other.MemoryOf(wanted.name) > 0)) continue;
+      const auto is_the_same = [&wanted](const ClaimDevice& held) {
+        return held.name == wanted.name && held.memory_mib == 0 && !held.admin_access;
+      };
+      const bool overtakes =
+          keeps && wanted.memory_mib == 0 && std::ranges::any_of(other.devices, is_the_same);
+      Rivalry& rivalry = rivals[other.uid];
+      rivalry = std::max(rivalry, overtakes ? Rivalry::kOvertakes : Rivalry::kWaits);
+    }
+  }
+}
+
 void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id, State& state) {
   // A reboot removes the files, but the kubelet may prepare the claims again.
   std::erase_if(state.claims, [&](const Claim& claim) {
-    return claim.name.empty() && (claim.boot_id.empty() || claim.boot_id == boot_id) &&
+    return StateOf(claim, boot_id) == ClaimState::kAdopted &&
            std::ranges::count(in_files, claim.uid, &Claim::uid) == 0;
   });
   for (Claim& claim : state.claims) {
     const bool has_file = std::ranges::count(in_files, claim.uid, &Claim::uid) > 0;
-    if (claim.name.empty() && has_file) claim.boot_id = boot_id;  // it was prepared again
+    if (claim.is_adopted() && has_file) claim.boot_id = boot_id;  // it was prepared again
   }
   for (const Claim& claim : in_files) {
     if (state.Find(claim.uid) == nullptr) state.claims.emplace_back(claim).boot_id = boot_id;
@@ -289,6 +339,7 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
   };
   std::vector<Held> all;
   for (const ledger::ClaimedDevice& claim : claims) {
+    if (claim.kind == Kind::kAdmin) continue;
     all.push_back({ledger::TargetOf("", claim.uuid, *in.machine), true, claim.kind});
   }
   for (const std::string& resource : in.pods.ResourceNames()) {

@@ -3,6 +3,7 @@
 // An error with kUnavailable may end by itself, so Prepare waits. Any other one fails the claim.
 #pragma once
 
+#include <map>
 #include <span>
 #include <string>
 #include <vector>
@@ -25,9 +26,16 @@ Result<Claim> CheckAnswer(const ClaimName& asked, const report::DraAnswer& answe
                           const std::string& pool, bool allows_admin_access);
 
 // Whether its pods may start now, apart from other claims. Its devices must have their UUIDs.
-// Taints are left to the scheduler, because a claim may tolerate them.
 Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
                   const Conditions& conditions);
+
+// For a new claim. The scheduler may not have seen a taint yet, so a fault or a fence keeps the
+// claim off a device unless its request tolerates that.
+Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& results,
+                   const ledger::Ledger& ledger, const Conditions& conditions);
+
+// A time-slice interval that the claim asks for in vain; empty if there is none.
+std::string IgnoredInterval(const std::vector<report::DraConfig>& configs);
 
 // Whether the node has the claim already, with the same devices and amounts.
 bool Has(const State& state, const Claim& claim);
@@ -37,6 +45,17 @@ bool Has(const State& state, const Claim& claim);
 Status AddClaim(const Claim& claim, const inventory::MachineState& machine, State& state,
                 const config::Settings& settings = {});
 
+// How a claim that the scheduler has allocated meets a stored one.
+enum class Rivalry {
+  kNone,
+  kWaits,      // for memory, or for another part of the GPU
+  kOvertakes,  // it has the very device, so the scheduler no longer counts the stored one
+};
+using Rivals = std::map<std::string, Rivalry>;  // by the UID of the stored claim
+// Adds the stored claims for which AddClaim would make this one wait.
+void FindRivals(const Claim& claim, const inventory::MachineState& machine, const State& state,
+                Rivals& rivals);
+
 ledger::ClaimedDevice::Kind KindOf(const Claim& claim, const ClaimDevice& device);
 
 // Follows the CDI files of claims that we have not prepared, such as those of NVIDIA's driver. The
@@ -45,7 +64,7 @@ void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id,
 
 // Blocks the devices that are in use in a way that the scheduler does not see: through the other
 // API, by a claim on their GPU or on a part of them, or by a claim from when they were shared in
-// another way. An id of another device plugin may mean any.
+// another way. An id of another device plugin may mean any. A claim with adminAccess blocks none.
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
                                        std::span<const ledger::ClaimedDevice> claims, bool uses_dra,
                                        const Shares& shares = {});

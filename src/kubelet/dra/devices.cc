@@ -167,33 +167,45 @@ std::pair<std::string_view, std::string> TaintOf(const Reason& reason) {
   return {"unhealthy", IsUid(reason.name()) ? reason.name() : ""};
 }
 
-// One for each key. The most important condition gives the value.
-Value TaintsOf(const Target& device, const resources::Inputs& in, const SliceOptions& options) {
-  Value taints = Value::List();
-  for (const auto& [source, conditions] : in.conditions.all()) {
+// The conditions that give the device a taint, the most important first.
+std::vector<std::pair<ConditionSource, const Condition*>> TaintingConditions(const Target& device,
+                                                                             const Conditions& all,
+                                                                             bool harmless_too) {
+  std::vector<std::pair<ConditionSource, const Condition*>> found;
+  for (const auto& [source, conditions] : all.all()) {
     // What an XID has caused is found a moment later, and would cost another write.
     const bool has_xid = std::ranges::any_of(conditions, [&](const Condition& each) {
       return each.blocks && each.reason.xid() && each.target.Overlaps(device);
     });
     for (const Condition& each : conditions) {
       if (has_xid && each.blocks && !each.reason.xid()) continue;
-      const bool tells = options.harmless_taints && each.reason == Reason::kEventsNotWatched;
-      if (!(each.blocks || tells) || !each.target.Overlaps(device)) continue;
-      const auto [name, value] = TaintOf(each.reason);
-      const std::string key = fmt::format("{}/{}", report::kDraDriver, name);
-      std::vector<Value>& all = taints.items();
-      auto taint = std::ranges::find(all, key, [](const Value& one) { return one.TextAt("key"); });
-      if (taint == all.end()) {
-        taint = all.insert(taint, doc::MapOf({{"key", key}}));
-        if (!value.empty()) taint->Set("value", value);
-        taint->Set("effect", each.blocks ? "NoSchedule" : "None");
-      }
-      // Only for a fault of this GPU: a restart of the driver must not empty the node.
-      if (in.settings.dra.evict && each.blocks && each.cause == Cause::kFault &&
-          source == ConditionSource::kGpu && !each.target.gpu.empty() &&
-          !each.reason.properties().usual_at_boot) {
-        taint->Set("effect", "NoExecute");
-      }
+      const bool tells = harmless_too && each.reason == Reason::kEventsNotWatched;
+      if ((each.blocks || tells) && each.target.Overlaps(device)) found.emplace_back(source, &each);
+    }
+  }
+  return found;
+}
+
+// One for each key. The most important condition gives the value.
+Value TaintsOf(const Target& device, const resources::Inputs& in, const SliceOptions& options) {
+  Value taints = Value::List();
+  for (const auto& [source, condition] :
+       TaintingConditions(device, in.conditions, options.harmless_taints)) {
+    const Condition& each = *condition;
+    const auto [name, value] = TaintOf(each.reason);
+    const std::string key = fmt::format("{}/{}", report::kDraDriver, name);
+    std::vector<Value>& all = taints.items();
+    auto taint = std::ranges::find(all, key, [](const Value& one) { return one.TextAt("key"); });
+    if (taint == all.end()) {
+      taint = all.insert(taint, doc::MapOf({{"key", key}}));
+      if (!value.empty()) taint->Set("value", value);
+      taint->Set("effect", each.blocks ? "NoSchedule" : "None");
+    }
+    // Only for a fault of this GPU: a restart of the driver must not empty the node.
+    if (in.settings.dra.evict && each.blocks && each.cause == Cause::kFault &&
+        source == ConditionSource::kGpu && !each.target.gpu.empty() &&
+        !each.reason.properties().usual_at_boot) {
+      taint->Set("effect", "NoExecute");
     }
   }
   return taints;
@@ -365,6 +377,24 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
   for (auto& [key, device] : sorted) devices.push_back(std::move(device));
   FillGaps(devices);
   return devices;
+}
+
+const Condition* FindUntolerated(const Target& device, const Conditions& conditions,
+                                 const std::vector<report::DraToleration>& tolerations) {
+  std::map<std::string, std::string> taints;  // as the scheduler will see them
+  for (const auto& [source, each] : TaintingConditions(device, conditions, false)) {
+    const auto [name, own_value] = TaintOf(each->reason);
+    const std::string key = fmt::format("{}/{}", report::kDraDriver, name);
+    const std::string& value = taints.try_emplace(key, own_value).first->second;
+    const bool is_change =
+        each->cause == Cause::kTransition ||
+        (source == ConditionSource::kMaintenance && each->cause != Cause::kFault);
+    const auto tolerates = [&](const report::DraToleration& one) {
+      return (one.key.empty() || one.key == key) && (one.exists || one.value == value);
+    };
+    if (!is_change && std::ranges::none_of(tolerations, tolerates)) return each;
+  }
+  return nullptr;
 }
 
 DeviceHealth HealthOf(std::string pool, std::string device, std::string_view uuid,

@@ -13,6 +13,7 @@
 #include "dra/shares.h"
 #include "dra/state.h"
 #include "inventory/machine_state.h"
+#include "report/dra_files.h"
 #include "resources/inputs.h"
 
 namespace ndp::dra {
@@ -47,6 +48,11 @@ struct SliceOptions {
 // The devices of a ResourceSlice, in the order in which the scheduler is to try them.
 std::vector<doc::Value> SliceDevices(const resources::Inputs& in, const DeviceNames& names,
                                      const SliceOptions& options);
+
+// A fault or fence that blocks the device, and whose taint is not among `tolerations`; null if
+// there is none. Changes that are under way do not count: they wait for claims that are in flight.
+const Condition* FindUntolerated(const Target& device, const Conditions& conditions,
+                                 const std::vector<report::DraToleration>& tolerations);
 
 // For the status of pods.
 struct DeviceHealth {

@@ -248,7 +248,12 @@ TEST_F(DraNodeTest, WhatOneApiHoldsIsBlockedForTheOther) {
   const ledger::Ledger ledger = ledger::BuildLedger(In(), true, claims);
   EXPECT_EQ(ledger.gpus[1].in_use, 1);
   EXPECT_THAT(ledger.PodsOf({{.gpu = "GPU-1"}, {.gpu = "GPU-4"}}, {}), ElementsAre("b", "p", "q"));
-  EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-0", true), true, ledger, conditions_)),
+  // A monitor keeps no pod away, and no pod keeps it away.
+  const std::vector<ledger::ClaimedDevice> monitor = {
+      {"m", "GPU-2", {}, ledger::ClaimedDevice::Kind::kAdmin}};
+  EXPECT_EQ(FindHeldDevices(In(), monitor, /*uses_dra=*/false).size(), 0U);
+  EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-0", true), true, ledger, conditions_)), "ok");
+  EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-0"), true, ledger, conditions_)),
             "the pod old holds gpu-0 through the device plugin");
   EXPECT_EQ(Why(CheckStart(ClaimOf("c", "gpu-2"), true, ledger, conditions_)), "ok");
   EXPECT_EQ(
@@ -269,7 +274,8 @@ TEST(CheckAnswerTest, AConfigurationThatIsNotSupportedIsNamed) {
   const std::pair<std::vector<report::DraConfig>, const char*> cases[] = {
       {{config(plain)}, "ok"},
       {{config(slicing + "{interval: Default}}")}, "ok"},
-      {{config(slicing + "{interval: Long}}")}, "the interval \"Long\" is not supported"},
+      {{config(slicing + "{interval: Long}}")}, "ok"},
+      {{config(slicing + "{interval: Slow}}")}, "\"Slow\" is not an interval"},
       {{config(mps)}, "GpuConfig.sharing: the strategy \"MPS\" is not supported"},
       {{config(mps, "FromClaim", {"other"})}, "ok"},
       {{config(mps, "FromClaim", {"gpu"})}, "MPS"},

@@ -24,6 +24,7 @@ using report::WithoutReplica;
 struct Shares {
   std::set<std::string> by_memory;  // UUIDs of GPUs
   int most_replicas = kMaxDevices;  // of one device
+  bool operator==(const Shares&) const = default;
 };
 // Adds conditions for what the settings ask for in vain.
 Shares PlanShares(const resources::Inputs& in, bool server_drops_shares,

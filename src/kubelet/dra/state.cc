@@ -66,6 +66,14 @@ std::uint64_t Claim::MemoryOf(std::string_view device) const {
   return sum;
 }
 
+ClaimState StateOf(const Claim& claim, std::string_view boot_id) {
+  if (!claim.boot_id.empty() && !boot_id.empty() && claim.boot_id != boot_id) {
+    return ClaimState::kOfEarlierBoot;
+  }
+  if (claim.is_adopted()) return ClaimState::kAdopted;
+  return claim.in_doubt ? ClaimState::kDoubted : ClaimState::kOurs;
+}
+
 const Claim* State::Find(std::string_view uid) const {
   const auto found = std::ranges::find(claims, uid, &Claim::uid);
   return found == claims.end() ? nullptr : &*found;

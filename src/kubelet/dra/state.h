@@ -40,6 +40,8 @@ struct Claim : ClaimName {
   std::vector<report::DraPod> pods;
   bool in_doubt = false;  // another driver has listened since, and may have got its Unprepare
 
+  // Whether all that we know of it is from its CDI file.
+  bool is_adopted() const { return name.empty(); }
   // The name of devices[index] in the claim's CDI file: "gpu-3", and for more shares of the same
   // GPU "gpu-3.1" and so on. A container may get only some of them.
   std::string EntryOf(std::size_t index) const;
@@ -47,6 +49,15 @@ struct Claim : ClaimName {
   std::uint64_t MemoryOf(std::string_view device) const;
   bool operator==(const Claim&) const = default;
 };
+
+enum class ClaimState {
+  kOurs,           // we have prepared it in this boot, and expect its Unprepare
+  kAdopted,        // another driver has prepared it, or the file of the claims was lost
+  kDoubted,        // ours, but another driver may have got its Unprepare
+  kOfEarlierBoot,  // no container runs with it until the kubelet prepares it again
+};
+// `boot_id`: of the present boot; empty if it is not known.
+ClaimState StateOf(const Claim& claim, std::string_view boot_id);
 
 // The 3 of "gpu-3".
 struct GpuNumber {

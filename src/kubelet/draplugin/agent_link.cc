@@ -118,10 +118,6 @@ void AgentLink::Flush() {
   ask_error_ = written.ok() ? "" : written.error().message();
 }
 
-Status AgentLink::Publish(const report::DraSlices& slices) {
-  return Write(report::DraSlices::kFile, report::DraFileText(slices));
-}
-
 Status AgentLink::Write(const char* name, const std::string& text) {
   if (directory_.empty()) return Error(Code::kNotFound, "--agent-dir is not set");
   NDP_TRY(os::AtomicWriteFile(directory_ / name, text));

@@ -10,6 +10,7 @@
 
 #include "base/result.h"
 #include "dra/state.h"
+#include "os/file.h"
 #include "os/part_context.h"
 #include "report/dra_files.h"
 
@@ -37,7 +38,11 @@ class AgentLink {
   void Forget(const std::string& request);
   void Flush();
 
-  Status Publish(const report::DraSlices& slices);
+  // `text`: of report::DraSlices.
+  Status Publish(const std::string& text) { return Write(report::DraSlices::kFile, text); }
+  Result<os::FileIdentity> IdentifySlices() const {
+    return os::Identify(directory_ / report::DraSlices::kFile);
+  }
 
  private:
   Status Write(const char* name, const std::string& text);

@@ -119,7 +119,7 @@ std::uint64_t ClaimSpecs::LimitOf(const dra::ClaimDevice& device, const std::str
 
 Status ClaimSpecs::Check(const dra::Claim& claim) const {
   for (const dra::ClaimDevice& device : claim.devices) {
-    if (entries_.contains(device.uuid)) continue;
+    if (HasEntry(device.uuid)) continue;
     return Error(Code::kUnavailable,
                  fmt::format("{} has no CDI entry: {}", device.name, WhyNoEntry(device.uuid)));
   }
@@ -128,7 +128,7 @@ Status ClaimSpecs::Check(const dra::Claim& claim) const {
 
 Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names) {
   // All that we know of it is from its file, which may have more than we would write.
-  if (claim.name.empty()) return {};
+  if (claim.is_adopted()) return {};
   std::vector<Entry>& written = written_[claim.uid];
   // Without a driver we know no better than the file does.
   if (entries_.empty()) return {};

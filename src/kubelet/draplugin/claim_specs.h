@@ -35,6 +35,7 @@ class ClaimSpecs {
   // `names` says which device has a name now. Returns the failures.
   std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names);
 
+  bool HasEntry(const std::string& uuid) const { return entries_.contains(uuid); }
   // kUnavailable if a device of the claim has no entry.
   Status Check(const dra::Claim& claim) const;
   Status Write(const dra::Claim& claim, const dra::DeviceNames& names);

@@ -4,39 +4,18 @@
 
 #include <algorithm>
 #include <chrono>
-#include <filesystem>
 #include <iterator>
 #include <tuple>
 #include <utility>
 
-#include "base/log.h"
-#include "base/one_line.h"
-#include "config/enum_names.h"
 #include "dra/claims.h"
 #include "dra/gate_step.h"
-#include "os/host_fs.h"
+#include "instances/kubelet_roots.h"
 
 namespace ndp::draplugin {
 namespace {
 
-// The first slices wait for the NVLinks, or else each start would write them twice.
-constexpr Duration kLinksPatience = std::chrono::seconds(3);
-constexpr Duration kPublishPatience = std::chrono::minutes(1);
-// A kubelet that has started prepares the claims of its pods when it reaches the API server.
-constexpr Duration kRebootPatience = std::chrono::minutes(10);
 constexpr Duration kHiddenPoll = std::chrono::seconds(1);
-
-// "pci0000:00"; empty if it is not known.
-std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
-  std::error_code unknown;
-  const std::string target =
-      std::filesystem::read_symlink(host.Path("/sys/bus/pci/devices/" + address), unknown);
-  constexpr std::string_view kDevices = "/devices/";
-  const std::size_t at = target.find(fmt::format("{}pci", kDevices));
-  if (at == std::string::npos) return "";
-  const std::string rest = target.substr(at + kDevices.size());
-  return rest.substr(0, rest.find('/'));
-}
 
 }  // namespace
 
@@ -81,8 +60,8 @@ void DraPlugin::Follow(Duties duties, std::shared_ptr<const inventory::MachineSt
   if (server_ == nullptr) {
     server_ =
         std::make_unique<Server>(context_, [this](Call call) { preparer_->Take(std::move(call)); });
-    preparer_ =
-        std::make_unique<Preparer>(Preparer::Deps{context_, settings_, store_, agent_, specs_});
+    preparer_ = std::make_unique<Preparer>(
+        Preparer::Deps{context_, settings_, store_, agent_, specs_, checker_});
     cdi_watch_ = context_.directories.Watch(
         settings_.cdi.spec_dir, [this](os::DirectoryChange change, std::string_view name) {
           const bool lost = change == os::DirectoryChange::kVanished && !name.starts_with('.');
@@ -133,21 +112,23 @@ void DraPlugin::Check(const resources::Inputs& in) {
   shares_ =
       open ? dra::PlanShares(in, agent_.cluster() && agent_.cluster()->drops_shares, conditions)
            : dra::Shares();
-  if (open || !store_.state().claims.empty()) {
-    ForgetClaimsOfEarlierBoots();
-    NameDevices(*in.machine);
-    // The gate may have read claims of another instance.
+  const bool has_claims = open || !store_.state().claims.empty();
+  if (has_claims) NameDevices(*in.machine);
+  // The gate may have read claims of another instance.
+  ListHolders();
+  if (store_.exists()) {
+    add(checker_.Update(in, claimed_, duties_.beside_driver));
     ListHolders();
+  }
+  if (has_claims) {
     add(dra::FindHeldDevices(in, claimed_, open, shares_));
     std::vector<Condition> without_entry = specs_.Discover(in, shares_);
     if (open) add(std::move(without_entry));
-  } else {
-    ListHolders();
   }
   add(specs_.Sync(store_.state().claims, device_names_));
   add(share_watch_.Update(store_.state().claims, shares_, *in.machine));
   if (const auto trouble = store_.trouble()) add({*trouble});
-  if (const auto trouble = PublishTrouble()) add({*trouble});
+  if (const auto trouble = slices_.trouble()) add({*trouble});
   if (const auto trouble = ListenTrouble()) add({*trouble});
   if (conditions.empty() && in.conditions.Of(ConditionSource::kDra).empty()) return;
   in.conditions.Report(ConditionSource::kDra, std::move(conditions));
@@ -159,7 +140,9 @@ void DraPlugin::NameDevices(const inventory::MachineState& machine) {
     // NVIDIA's driver names GPUs by their present minor numbers, and its claims have only names.
     bool follows = duties_.beside_driver, has_own = false;
     for (const dra::Claim& claim : state.claims) {
-      if (claim.boot_id == store_.boot_id()) (claim.name.empty() ? follows : has_own) = true;
+      const dra::ClaimState is = dra::StateOf(claim, store_.boot_id());
+      if (is == dra::ClaimState::kAdopted) follows = true;
+      if (is == dra::ClaimState::kOurs || is == dra::ClaimState::kDoubted) has_own = true;
     }
     if (follows && !has_own && !machine.gpus.empty()) state.gpus.clear();
     state.gpus = dra::NumberGpus(machine, std::move(state.gpus));
@@ -178,111 +161,16 @@ void DraPlugin::NameDevices(const inventory::MachineState& machine) {
   if (state != store_.state() && store_.known()) std::ignore = store_.Change(renew);
 }
 
-// No container runs with such a claim, and its Unprepare may have gone to another driver.
-void DraPlugin::ForgetClaimsOfEarlierBoots() {
-  if (context_.clock.Now() - started_ < kRebootPatience) return;
-  const auto is_old = [this](const dra::Claim& claim) {
-    return !claim.boot_id.empty() && !store_.boot_id().empty() && claim.boot_id != store_.boot_id();
-  };
-  if (std::ranges::none_of(store_.state().claims, is_old)) return;
-  log::Info("forgetting claims that the kubelet has not prepared since the reboot");
-  // The next update tries again.
-  std::ignore = store_.Change([&](dra::State& state) {
-    std::erase_if(state.claims, is_old);
-    return Status();
-  });
-}
-
 void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger) {
   if (preparer_ != nullptr) {
-    preparer_->Update(
-        {ledger, in.conditions, device_names_, duties_.takes_claims, duties_.beside_driver});
+    preparer_->Update({ledger, in.conditions, device_names_, duties_.takes_claims});
   }
-  if (duties_.chosen && (store_.exists() || agent_.cluster())) Publish(in, ledger);
+  if (duties_.chosen && (store_.exists() || agent_.cluster())) {
+    slices_.Update(in, ledger,
+                   {duties_.publishes, device_names_, shares_, specs_.enforces_memory()},
+                   store_.state().claims);
+  }
   SendHealth(&in);
-}
-
-void DraPlugin::Publish(const resources::Inputs& in, const ledger::Ledger& ledger) {
-  report::DraSlices slices{.wanted = duties_.publishes};
-  const MonoTime now = context_.clock.Now();
-  if (slices.wanted && in.machine->links == nullptr && !in.machine->gpus.empty()) {
-    if (!links_awaited_until_) {
-      links_awaited_until_ = now + kLinksPatience;
-      links_timer_ =
-          context_.loop.After(kLinksPatience + std::chrono::milliseconds(10), context_.changed);
-    }
-    if (now < *links_awaited_until_) return;
-  }
-  offered_.clear();
-  if (const auto& cluster = agent_.cluster(); cluster && slices.wanted) {
-    for (const inventory::Gpu& gpu : in.machine->gpus) {
-      if (pcie_roots_.contains(gpu.pci_bus_id)) continue;
-      const std::string root = PcieRootOf(os::HostFs(settings_.common.host_root), gpu.pci_bus_id);
-      if (!root.empty()) pcie_roots_[gpu.pci_bus_id] = root;
-    }
-    slices.devices = dra::SliceDevices(
-        in, device_names_,
-        {.pcie_roots = pcie_roots_,
-         .resource_names = dra::ServesPlainPods(*cluster),
-         .harmless_taints = report::IsKubernetesAtLeast(cluster->server_version, 35),
-         .shares = shares_,
-         .enforces_memory = specs_.enforces_memory()});
-  }
-  std::set<std::string> held;
-  for (const dra::Claim& claim : store_.state().claims) {
-    for (const dra::ClaimDevice& device : claim.devices) held.insert(device.name);
-  }
-  for (const doc::Value& listed : slices.devices) {
-    const std::string name = listed.TextAt("name");
-    const std::string uuid = dra::UuidOf(device_names_, name);
-    for (const resources::Resource& resource : in.resources.resources) {
-      const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
-      if (device == resource.devices.end()) continue;
-      const auto row = ledger.devices.find(device->target(resource.name));
-      if (row == ledger.devices.end()) continue;
-      offered_.push_back({resource.name, uuid, device->index, name, row->second.blocked_by,
-                          device->shared() ? held.contains(name) : row->second.claimed});
-    }
-  }
-  const Status written = agent_.Publish(slices);
-  const std::string error = written.ok() || !slices.wanted ? "" : written.error().message();
-  if (std::exchange(publish_error_, error) != error) context_.changed();
-  const std::string digest = slices.wanted ? report::DigestOf(slices) : "";
-  if (std::exchange(digest_, digest) != digest) digest_since_ = now;
-  NoteTaints();
-}
-
-void DraPlugin::NoteTaints() {
-  // An agent that has published nothing, and has no problem, cannot be behind.
-  const std::optional<report::DraCluster>& cluster = agent_.cluster();
-  const bool published =
-      cluster && (cluster->published == digest_ ||
-                  (cluster->published.empty() && cluster->publish_problem.empty()));
-  std::map<std::string, MonoTime> tainted;
-  for (const Offered& device : offered_) {
-    if (device.blocked_by.empty()) continue;
-    if (const auto since = tainted_since_.find(device.uuid); since != tainted_since_.end()) {
-      tainted.insert(*since);
-    } else if (published) {
-      tainted[device.uuid] = context_.clock.Now();
-      context_.changed();  // maintenance may wait for it
-    }
-  }
-  tainted_since_ = std::move(tainted);
-}
-
-std::optional<Condition> DraPlugin::PublishTrouble() const {
-  const std::optional<report::DraCluster>& cluster = agent_.cluster();
-  if (digest_.empty() || !cluster) return std::nullopt;
-  std::string why = publish_error_.empty() ? OneLine(cluster->publish_problem) : publish_error_;
-  if (why.empty() && cluster->published != digest_ &&
-      context_.clock.Now() - digest_since_ >= kPublishPatience) {
-    why = "the agent has not sent them";
-  }
-  if (why.empty()) return std::nullopt;
-  return Condition{.reason = Reason::kSlicesNotPublished,
-                   .message = "the scheduler does not have the present devices: " + why,
-                   .next_step = "see the agent's log"};
 }
 
 // `in`: null before the first scan.
@@ -291,13 +179,16 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
   std::map<std::string, std::string> pools;  // by the name of a device
   for (const dra::Claim& claim : store_.state().claims) {
     for (const dra::ClaimDevice& device : claim.devices) {
-      if (!claim.pool.empty()) pools[device.name] = claim.pool;
+      if (!claim.pool.empty() && !slices_.Has(device.name)) pools[device.name] = claim.pool;
     }
   }
-  if (const auto& cluster = agent_.cluster()) {
-    for (const Offered& device : offered_) {
-      pools[device.name] = cluster->node_name;
-    }
+  const std::string node = agent_.cluster() ? agent_.cluster()->node_name : "";
+  // If nothing is offered, the slices do not tell whether the node has changed.
+  HealthBasis basis{slices_.version(), node, pools};
+  if (in != nullptr && offers() && basis == health_basis_) return;
+  health_basis_ = std::move(basis);
+  if (agent_.cluster()) {
+    for (const Slices::Offered& device : slices_.offered()) pools[device.name] = node;
   }
   std::vector<dra::DeviceHealth> health;
   for (const auto& [name, pool] : pools) {
@@ -309,22 +200,10 @@ void DraPlugin::SendHealth(const resources::Inputs* in) {
 }
 
 MonoTime DraPlugin::WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const {
-  MonoTime end;
   // The other driver's slices have no taints, and ours replace them only after it has ended.
-  if (other_driver_until_ && uses_dra()) {
-    blocked = std::max(blocked, *other_driver_until_);
-    end = *other_driver_until_ + dra::kPodsInFlight;
-  }
-  for (const Offered& device : offered_) {
-    if (!uuids.contains(device.uuid)) continue;
-    // The wait has an end, so that a GPU can be reset while the API server is away.
-    const MonoTime latest = blocked + kPublishPatience;
-    const auto since = tainted_since_.find(device.uuid);
-    const MonoTime tainted =
-        since == tainted_since_.end() ? latest : std::clamp(since->second, blocked, latest);
-    end = std::max<MonoTime>(end, tainted + dra::kPodsInFlight);
-  }
-  return end;
+  if (!other_driver_until_ || !uses_dra()) return slices_.WithheldFrom(uuids, blocked);
+  return std::max<MonoTime>(*other_driver_until_ + dra::kPodsInFlight,
+                            slices_.WithheldFrom(uuids, std::max(blocked, *other_driver_until_)));
 }
 
 std::optional<report::MemoryShares> DraPlugin::MemorySharesOf(const std::string& uuid) const {
@@ -339,7 +218,7 @@ Status DraPlugin::Ready() const {
   if (const auto trouble = ListenTrouble()) return Error(Code::kUnavailable, trouble->message);
   if (!uses_dra()) return {};
   if (!duties_.listens) return duties_.takes_claims;
-  if (!publish_error_.empty()) return Error(Code::kUnavailable, publish_error_);
+  if (!slices_.error().empty()) return Error(Code::kUnavailable, slices_.error());
   const report::RegistrationReport& registration = server_->registration();
   if (registration.registered == true) return {};
   if (server_->is_hidden()) return Error(Code::kUnavailable, "waiting for the driver");
@@ -355,48 +234,9 @@ void DraPlugin::Ping(const std::function<void()>& done) {
 }
 
 std::vector<report::ResourceReport> DraPlugin::Report(bool with_ids) const {
-  std::map<std::string, report::ResourceReport> by_name;
-  for (const Offered& device : offered_) {
-    report::ResourceReport& out = by_name[device.resource];
-    out.name = device.resource;
-    out.registration = server_->registration();
-    const bool healthy = device.blocked_by.empty();
-    ++out.capacity;
-    ++(healthy ? out.healthy : out.unhealthy[device.blocked_by.name()]);
-    if (device.claimed) ++out.in_use;
-    if (!with_ids) continue;
-    using enum report::Health;
-    const auto replica = dra::ReplicaOf(device.name);
-    out.devices.push_back({replica ? fmt::format("{}::{}", device.uuid, *replica) : device.uuid,
-                           healthy ? kHealthy : kUnhealthy, device.blocked_by.name()});
-  }
-  std::vector<report::ResourceReport> all;
-  for (auto& [name, resource] : by_name) all.push_back(std::move(resource));
+  std::vector<report::ResourceReport> all = slices_.Report(with_ids);
+  for (report::ResourceReport& resource : all) resource.registration = server_->registration();
   return all;
-}
-
-// The scheduler takes the first devices that fit.
-Result<report::Preview> DraPlugin::Preview(const std::string& resource, int count) const {
-  const auto has = [this](const std::string& name) {
-    return std::ranges::count(offered_, name, &Offered::resource) > 0;
-  };
-  report::Preview out{.resource = resource.empty() ? "nvidia.com/gpu" : resource};
-  if (!has(out.resource) && resource.empty() && offers()) out.resource = offered_.front().resource;
-  if (has("nvidia.com/" + resource)) out.resource = "nvidia.com/" + resource;
-  if (!has(out.resource)) return Error(Code::kNotFound, "this node does not offer " + out.resource);
-  for (const Offered& device : offered_) {
-    if (device.resource != out.resource || !device.blocked_by.empty() || device.claimed) continue;
-    if (std::cmp_greater_equal(out.free++, count)) continue;
-    out.devices.push_back(device.index);
-    if (!dra::ReplicaOf(device.name)) continue;
-    if (count > 1 && settings_.sharing.fail_requests_greater_than_one) {
-      return Error(Code::kInvalidArgument, "the pod would not start (failRequestsGreaterThanOne)");
-    }
-    out.policy = config::Name(settings_.plugin.shared_devices_allocation_policy);
-  }
-  if (std::cmp_less_equal(count, out.free)) return out;
-  return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",
-                                               out.resource, count, out.free));
 }
 
 }  // namespace ndp::draplugin

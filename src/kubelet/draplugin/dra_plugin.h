@@ -2,6 +2,7 @@
 // node has left DRA. Loop thread only.
 #pragma once
 
+#include <cstdint>
 #include <functional>
 #include <map>
 #include <memory>
@@ -12,11 +13,13 @@
 
 #include "dra/devices.h"
 #include "draplugin/agent_link.h"
+#include "draplugin/claim_checker.h"
 #include "draplugin/claim_specs.h"
 #include "draplugin/duties.h"
 #include "draplugin/preparer.h"
 #include "draplugin/server.h"
 #include "draplugin/share_watch.h"
+#include "draplugin/slices.h"
 #include "holders/claim_store.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
@@ -56,30 +59,28 @@ class DraPlugin {
   MonoTime WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const;
 
   // As in Apis.
-  bool offers() const { return !offered_.empty(); }
+  bool offers() const { return !slices_.offered().empty(); }
   bool uses_dra() const { return duties_.chosen == config::Api::kDra; }
   std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const;
   Status Ready() const;
   void Ping(const std::function<void()>& done);
   std::vector<report::ResourceReport> Report(bool with_ids) const;
-  Result<report::Preview> Preview(const std::string& resource, int count) const;
+  Result<report::Preview> Preview(const std::string& resource, int count) const {
+    return slices_.Preview(resource, count);
+  }
 
  private:
-  struct Offered {
-    std::string resource, uuid, index;
-    std::string name;  // in the slice
-    Reason blocked_by;
-    bool claimed = false;
+  // What the health of the devices was made of.
+  struct HealthBasis {
+    std::uint64_t slices = 0;
+    std::string node;
+    std::map<std::string, std::string> not_offered;  // the pools of claimed devices
+    bool operator==(const HealthBasis&) const = default;
   };
 
   void Listen(const instances::Instances& instances);
   void NameDevices(const inventory::MachineState& machine);
-  void ForgetClaimsOfEarlierBoots();
-  void ListHolders();
-  void Publish(const resources::Inputs& in, const ledger::Ledger& ledger);
-  void NoteTaints();
   void SendHealth(const resources::Inputs* in);
-  std::optional<Condition> PublishTrouble() const;
   std::optional<Condition> ListenTrouble() const;
 
   const os::PartContext context_;
@@ -88,6 +89,8 @@ class DraPlugin {
   holders::ClaimStore& store_;
   AgentLink& agent_;
   ClaimSpecs specs_;
+  ClaimChecker checker_{context_, store_, agent_};
+  Slices slices_{context_, settings_, agent_};
   ShareWatch share_watch_{context_, settings_};
   Duties duties_;
   // Both are made when they are first needed.
@@ -102,16 +105,7 @@ class DraPlugin {
   dra::Shares shares_;
   std::vector<ledger::ClaimedDevice> claimed_;
   ledger::PodNames holder_names_;
-  const MonoTime started_ = context_.clock.Now();
-
-  std::map<std::string, std::string> pcie_roots_;
-  std::vector<Offered> offered_;  // in the order of the slices
-  std::optional<MonoTime> links_awaited_until_;
-  os::EventLoop::Handle links_timer_;
-  std::string digest_;  // of the slices that the agent was given; empty if it was given none
-  MonoTime digest_since_;
-  std::string publish_error_;
-  std::map<std::string, MonoTime> tainted_since_;  // at the API server, by UUID
+  HealthBasis health_basis_;
 };
 
 }  // namespace ndp::draplugin

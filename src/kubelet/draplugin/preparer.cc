@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <chrono>
 #include <iterator>
-#include <tuple>
 #include <utility>
 
 #include "base/log.h"
@@ -15,11 +14,16 @@ namespace ndp::draplugin {
 namespace {
 
 constexpr Duration kUnprepareRetry = std::chrono::milliseconds(10);
-constexpr Duration kRefreshPause = std::chrono::minutes(1);
 constexpr double kPrepareBounds[] = {0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5, 15, 45};
 
-// Not one that was restored from its CDI file.
-bool IsComplete(const dra::Claim* claim) { return claim != nullptr && !claim->name.empty(); }
+// A monitor that claims all GPUs must start although one has gone.
+void DropMissingAdminDevices(const ClaimSpecs& specs, dra::Claim& claim) {
+  const auto is_missing = [&specs](const dra::ClaimDevice& device) {
+    return device.admin_access && !specs.HasEntry(device.uuid);
+  };
+  // If all are missing, the driver may be late.
+  if (!std::ranges::all_of(claim.devices, is_missing)) std::erase_if(claim.devices, is_missing);
+}
 
 }  // namespace
 
@@ -42,8 +46,10 @@ void Preparer::Take(Call call) {
   Advance(pending, [this](Wait& wait) -> Result<dra::Claim> {
     NDP_TRY(dra::CheckName(wait.name));
     const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
-    // While the node was down, the claim may have been allocated again.
-    if (IsComplete(stored) && stored->boot_id == deps_.store.boot_id() && !stored->in_doubt) {
+    // Any other claim may have been allocated again.
+    if (stored != nullptr &&
+        dra::StateOf(*stored, deps_.store.boot_id()) == dra::ClaimState::kOurs &&
+        !deps_.checker.IsDisputed(stored->uid)) {
       wait.claim = *stored;
     } else {
       wait.request = deps_.agent.Ask(wait.name);
@@ -55,11 +61,13 @@ void Preparer::Take(Call call) {
 }
 
 void Preparer::Update(const Node& node) {
+  dra::Rivals rivals;
   for (auto next = pending_.begin(); next != pending_.end();) {
     const auto pending = next++;
-    if (pending->call.prepare) Advance(pending, [&](Wait& wait) { return Prepare(wait, node); });
+    if (!pending->call.prepare) continue;
+    Advance(pending, [&](Wait& wait) { return Prepare(wait, node, rivals); });
   }
-  RefreshClaims(node);
+  deps_.checker.SetRivals(std::move(rivals));
   deps_.agent.Flush();
 }
 
@@ -109,24 +117,33 @@ Result<dra::Claim> Preparer::Lookup(Wait& wait) {
   if (!cluster) return Error(Code::kUnavailable, "the agent has not started; see its log");
   // The node may have left DRA, and the agent may have lost its rights.
   const dra::Claim* stored = deps_.store.state().Find(wait.name.uid);
-  if (!cluster->usable && IsComplete(stored)) return *stored;
+  if (!cluster->usable && stored != nullptr && !stored->is_adopted()) return *stored;
   NDP_TRY(const report::DraAnswer answer, deps_.agent.TakeAnswer(wait.request));
   NDP_TRY(wait.claim,
           dra::CheckAnswer(wait.name, answer, cluster->node_name, deps_.settings.dra.admin_access));
+  wait.results = answer.results;
+  if (const std::string interval = dra::IgnoredInterval(answer.configs); !interval.empty()) {
+    log::Warning("a claim asks for a time-slice interval; the GPU keeps its own",
+                 {{"uid", wait.name.uid}, {"interval", interval}});
+  }
   return wait.claim.value_or(dra::Claim());
 }
 
-Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node) {
+Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& rivals) {
   NDP_TRY(dra::Claim claim, Lookup(wait));
   claim.boot_id = deps_.store.boot_id();
   for (dra::ClaimDevice& device : claim.devices) device.uuid = dra::UuidOf(node.names, device.name);
+  DropMissingAdminDevices(deps_.specs, claim);
+  dra::FindRivals(claim, *node.ledger.machine, deps_.store.state(), rivals);
   const bool is_new = !dra::Has(deps_.store.state(), claim);
   if (is_new) NDP_TRY(node.takes_claims);
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
+  if (is_new) NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions));
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {
     return dra::AddClaim(claim, *node.ledger.machine, state, deps_.settings);
   }));
+  deps_.checker.OnPrepared(claim.uid);
   // If this fails, the claim stays a holder. The kubelet still calls Unprepare.
   NDP_TRY(deps_.specs.Write(claim, node.names));
   return claim;
@@ -151,61 +168,6 @@ Result<dra::Claim> Preparer::Unprepare(const std::string& uid) {
   }
   NDP_TRY(holders::RemoveClaimFile(deps_.settings.cdi.spec_dir, uid));
   return dra::Claim();
-}
-
-// The kubelet prepares a shared claim only for its first pod. The others matter when a device is
-// blocked: they get events, and a reset waits for them. And only the agent can tell whether a claim
-// in doubt has ended.
-void Preparer::RefreshClaims(const Node& node) {
-  const std::optional<report::DraCluster>& cluster = deps_.agent.cluster();
-  const bool settles_doubt = !node.beside_driver && cluster && cluster->usable;
-  const dra::State state = deps_.store.state();
-  std::erase_if(refreshes_, [&](const auto& entry) {
-    if (state.Find(entry.first) != nullptr) return false;
-    deps_.agent.Forget(entry.second.request);
-    return true;
-  });
-  for (const dra::Claim& claim : state.claims) {
-    Refresh& refresh = refreshes_[claim.uid];
-    if (refresh.request.empty()) {
-      const bool blocked = std::ranges::any_of(claim.devices, [&](const dra::ClaimDevice& device) {
-        const Condition* why =
-            node.conditions.Blocking(ledger::TargetOf("", device.uuid, *node.ledger.machine));
-        return why != nullptr && !why->target.gpu.empty();
-      });
-      if ((blocked || (claim.in_doubt && settles_doubt)) && IsComplete(&claim) &&
-          deps_.clock.Now() >= refresh.next) {
-        refresh.request = deps_.agent.Ask(claim);
-      }
-      continue;
-    }
-    const auto answer = deps_.agent.TakeAnswer(refresh.request);
-    if (!answer.ok()) continue;
-    refresh = {.next = deps_.clock.Now() + kRefreshPause};
-    TakeRefresh(claim, *answer, settles_doubt && claim.in_doubt);
-  }
-}
-
-void Preparer::TakeRefresh(const dra::Claim& claim, const report::DraAnswer& answer,
-                           bool settles_doubt) {
-  const auto now = dra::CheckAnswer(claim, answer, claim.pool, /*allows_admin_access=*/true);
-  const bool is_used = now.ok() && !now->pods.empty() && dra::Has(deps_.store.state(), *now);
-  if (!settles_doubt && (!is_used || now->pods == claim.pods)) return;
-  if (!is_used) {
-    log::Info("forgetting a claim that has ended under another driver", {{"uid", claim.uid}});
-  }
-  // After a failure, the next answer tries again.
-  std::ignore = deps_.store.Change([&](dra::State& stored) {
-    const auto same = std::ranges::find(stored.claims, claim.uid, &dra::Claim::uid);
-    if (same == stored.claims.end()) return Status();
-    if (is_used) {
-      same->pods = now->pods;
-      if (settles_doubt) same->in_doubt = false;
-    } else if (same->in_doubt) {  // else it was prepared again meanwhile
-      stored.claims.erase(same);
-    }
-    return Status();
-  });
 }
 
 }  // namespace ndp::draplugin

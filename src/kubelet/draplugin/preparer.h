@@ -3,7 +3,6 @@
 #pragma once
 
 #include <list>
-#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -12,6 +11,7 @@
 #include "config/settings.h"
 #include "dra/devices.h"
 #include "draplugin/agent_link.h"
+#include "draplugin/claim_checker.h"
 #include "draplugin/claim_specs.h"
 #include "draplugin/server.h"
 #include "holders/claim_store.h"
@@ -27,6 +27,7 @@ class Preparer {
     holders::ClaimStore& store;
     AgentLink& agent;
     ClaimSpecs& specs;
+    ClaimChecker& checker;
   };
   explicit Preparer(Deps deps);
 
@@ -38,7 +39,6 @@ class Preparer {
     const Conditions& conditions;
     const dra::DeviceNames& names;
     const Status& takes_claims;  // that are new
-    bool beside_driver = false;  // see Duties
   };
   void Update(const Node& node);
 
@@ -46,8 +46,9 @@ class Preparer {
   // One claim of a call.
   struct Wait {
     dra::ClaimName name;
-    std::string request;              // of the question to the agent
-    std::optional<dra::Claim> claim;  // once it is known what it has
+    std::string request;                     // of the question to the agent
+    std::optional<dra::Claim> claim;         // once it is known what it has
+    std::vector<report::DraResult> results;  // of the agent's answer
     Error why{Code::kUnavailable, "the GPUs are not checked yet"};
   };
   struct Pending {
@@ -63,19 +64,12 @@ class Preparer {
   void Advance(std::list<Pending>::iterator pending, const Step& step, bool last = false);
   void AdvanceUnprepare(std::list<Pending>::iterator pending);
   void Finish(const Pending& pending);
-  Result<dra::Claim> Prepare(Wait& wait, const Node& node);
+  Result<dra::Claim> Prepare(Wait& wait, const Node& node, dra::Rivals& rivals);
   Result<dra::Claim> Lookup(Wait& wait);
   Result<dra::Claim> Unprepare(const std::string& uid);
-  void RefreshClaims(const Node& node);
-  void TakeRefresh(const dra::Claim& claim, const report::DraAnswer& answer, bool settles_doubt);
 
   const Deps deps_;
   std::list<Pending> pending_;
-  struct Refresh {
-    std::string request;  // empty if it is answered
-    MonoTime next;
-  };
-  std::map<std::string, Refresh> refreshes_;  // by UID
   metrics::Counter& prepared_;
   metrics::Counter& failed_;
   metrics::Histogram& seconds_;

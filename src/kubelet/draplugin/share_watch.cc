@@ -8,8 +8,7 @@
 
 #include "base/log.h"
 #include "base/text.h"
-#include "holders/pod_resources_socket.h"
-#include "rpc/kubelet_client.h"
+#include "holders/node_holders.h"
 
 namespace ndp::draplugin {
 namespace {
@@ -102,18 +101,16 @@ void ShareWatch::AskAfter(Duration time) {
   timer_ = context_.loop.After(time, [this] {
     timer_.Cancel();
     asks_soon_ = false;
-    rpc::CountClaimUsers(
-        holders::FindPodResourcesSocket(settings_),
-        [this, loop = context_.loop.poster()](Result<std::map<std::string, int>> answer) mutable {
-          loop.Post([this, answer = std::move(answer)] {
-            if (!answer.ok()) {
-              log::Debug("cannot count the containers of claims",
-                         {{"error", answer.error().message()}});
-            }
-            containers_ = answer.value_or({});
-            context_.changed();
-          });
-        });
+    holders::AskKubeletAboutClaims(settings_, [this, loop = context_.loop.poster()](
+                                                  Result<holders::KubeletView> view) mutable {
+      loop.Post([this, view = std::move(view)] {
+        if (!view.ok()) {
+          log::Debug("cannot count the containers of claims", {{"error", view.error().message()}});
+        }
+        containers_ = view.value_or({}).containers;
+        context_.changed();
+      });
+    });
   });
 }
 

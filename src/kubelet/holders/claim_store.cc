@@ -104,7 +104,7 @@ Status ClaimStore::Adopt(bool beside_driver) {
   const auto follow = [&](dra::State& state) {
     dra::AdoptClaims(in_files, boot_id(), state);
     for (dra::Claim& claim : state.claims) {
-      if (beside_driver && !claim.name.empty()) claim.in_doubt = true;
+      if (beside_driver && !claim.is_adopted()) claim.in_doubt = true;
     }
     return Status();
   };

@@ -4,7 +4,7 @@
 #include <grpcpp/create_channel_posix.h>
 #include <grpcpp/support/channel_arguments.h>
 
-#include <set>
+#include <map>
 #include <thread>
 
 #include "os/memory.h"
@@ -47,18 +47,27 @@ resources::PodDevices DevicesIn(const v1::ListPodResourcesResponse& reply) {
   return held;
 }
 
-std::map<std::string, int> ClaimUsersIn(const v1::ListPodResourcesResponse& reply) {
-  std::map<std::string, int> users;
+std::vector<PodClaims> ClaimsIn(const v1::ListPodResourcesResponse& reply) {
+  std::vector<PodClaims> pods;
   for (const v1::PodResources& pod : reply.pod_resources()) {
+    PodClaims& out = pods.emplace_back();
+    out.name = pod.namespace_() + "/" + pod.name();
     for (const v1::ContainerResources& container : pod.containers()) {
-      std::set<std::string> claims;  // it has one entry for each request that it names
+      std::map<std::string, PodClaims::Use>
+          uses;  // it has one entry for each request that it names
       for (const v1::DynamicResource& claim : container.dynamic_resources()) {
-        claims.insert(claim.claim_namespace() + "/" + claim.claim_name());
+        PodClaims::Use& use = uses[claim.claim_name()];
+        use.claim_namespace = claim.claim_namespace();
+        use.claim_name = claim.claim_name();
+        for (const v1::ClaimResource& resource : claim.claim_resources()) {
+          for (const auto& device : resource.cdi_devices())
+            use.cdi_devices.push_back(device.name());
+        }
       }
-      for (const std::string& claim : claims) ++users[claim];
+      for (auto& [name, use] : uses) out.uses.push_back(std::move(use));
     }
   }
-  return users;
+  return pods;
 }
 
 template <typename T>
@@ -91,9 +100,9 @@ void ListPodDevices(const std::filesystem::path& socket,
   Ask(socket, DevicesIn, std::move(done));
 }
 
-void CountClaimUsers(const std::filesystem::path& socket,
-                     std::move_only_function<void(Result<std::map<std::string, int>>)> done) {
-  Ask(socket, ClaimUsersIn, std::move(done));
+void ListPodClaims(const std::filesystem::path& socket,
+                   std::move_only_function<void(Result<std::vector<PodClaims>>)> done) {
+  Ask(socket, ClaimsIn, std::move(done));
 }
 
 }  // namespace ndp::rpc

@@ -3,9 +3,9 @@
 
 #include <filesystem>
 #include <functional>
-#include <map>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "os/unique_fd.h"
@@ -25,8 +25,19 @@ std::shared_ptr<grpc::Channel> KubeletChannel(os::UniqueFd kubelet, int max_byte
 // otherwise does only when a pod asks for a device.
 void ListPodDevices(const std::filesystem::path& socket,
                     std::move_only_function<void(Result<resources::PodDevices>)> done);
-// In the same way: how many containers use each claim, by its "namespace/name".
-void CountClaimUsers(const std::filesystem::path& socket,
-                     std::move_only_function<void(Result<std::map<std::string, int>>)> done);
+
+// A pod that has not ended.
+struct PodClaims {
+  std::string name;  // "namespace/name"
+  // One for each container and claim.
+  struct Use {
+    std::string claim_namespace, claim_name;
+    std::vector<std::string> cdi_devices;  // empty until the claim is prepared
+  };
+  std::vector<Use> uses;
+};
+// In the same way: all pods, also those without claims.
+void ListPodClaims(const std::filesystem::path& socket,
+                   std::move_only_function<void(Result<std::vector<PodClaims>>)> done);
 
 }  // namespace ndp::rpc

@@ -8,6 +8,7 @@
 #include <iterator>
 #include <utility>
 
+#include "app/update_order.h"
 #include "base/log.h"
 #include "ledger/device_conditions.h"
 #include "mps/driver_turn.h"
@@ -87,7 +88,8 @@ void App::Update() {
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
   instances_ = instances::Instances(settings().plugin.socket_dir);
-  UpdateDevices();
+  // No list before the GPUs have been scanned and checked.
+  if (machine_.state() != nullptr) UpdateInOrder(*this);
   if (stopping_) return;
   // These can wait until the kubelet has its lists.
   commands_.Update();
@@ -96,39 +98,53 @@ void App::Update() {
   reporter_.Update();
 }
 
-void App::UpdateDevices() {
-  // No list before the GPUs have been scanned and checked.
-  if (machine_.state() == nullptr) return;
+bool App::ReportHealth() {
   conditions_.Report(ConditionSource::kFencesFile, fences_file_.Update(settings()));
   machine_.Report(conditions_);
-  if (MustEnd()) return Stop(EXIT_FAILURE);
+  if (MustEnd()) Stop(EXIT_FAILURE);
+  return !stopping_;
+}
+
+bool App::BuildResources() {
   if (config_.BuildResources()) OnResourcesBuilt();
   if (!config_.misfit().empty() && settings().common.fail_on_init_error && !apis_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
-    return Stop(EXIT_FAILURE);
+    Stop(EXIT_FAILURE);
   }
-  const resources::Inputs in{.settings = settings(),
-                             .machine = machine_.state(),
-                             .pods = apis_->ReadHolders().devices,
-                             .resources = config_.resources(),
-                             .conditions = conditions_,
-                             // A claim that is prepared now would never get a late node.
-                             .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra()};
-  const cdi::Names* names = cdi_files_.Update(in, apis_->uses_dra());
+  return !stopping_;
+}
+
+resources::Inputs App::ReadHolders() {
+  return {.settings = settings(),
+          .machine = machine_.state(),
+          .pods = apis_->ReadHolders().devices,
+          .resources = config_.resources(),
+          .conditions = conditions_,
+          // A claim that is prepared now would never get a late node.
+          .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra()};
+}
+
+void App::WriteCdiFiles(const resources::Inputs& in) {
+  cdi_names_ = cdi_files_.Update(in, apis_->uses_dra());
   driver_access_ = driver_access_finder_.Update(in);
+}
+
+void App::CheckDevices(const resources::Inputs& in) {
   if (settings().sharing.strategy == config::SharingStrategy::kMps) {
     mps::PrepareDriverTurns(settings().plugin.socket_dir);
   }
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
-  apis_->Check(in, names, driver_access_);
-  BuildLedger(in);
-  machine_.SetUnused(ledger::UnusedGpus(ledger_, in.resources));
-  // No source after this one may block devices.
-  UpdateMaintenance(in);
+}
+
+void App::CheckApis(const resources::Inputs& in) { apis_->Check(in, cdi_names_, driver_access_); }
+
+bool App::MayOffer() const {
   // CDI files must be complete before a list contains their devices.
-  if (names == nullptr) return;
-  if (!apis_->offers() && !MigIsSetUp().ok()) return;
-  apis_->Offer(in, ledger_, *names, driver_access_, maintenance_.waits_for_pods());
+  return cdi_names_ != nullptr && (apis_->offers() || MigIsSetUp().ok());
+}
+
+void App::Offer(const resources::Inputs& in) {
+  apis_->Offer(in, ledger_, *cdi_names_, driver_access_, maintenance_.waits_for_pods());
 }
 
 void App::BuildLedger(const resources::Inputs& in) {

@@ -76,8 +76,19 @@ class App {
  private:
   void RequestUpdate();
   void Update();
-  void UpdateDevices();
+  // The parts of the update. update_order.h has their order.
+  template <typename Parts>
+  friend void UpdateInOrder(Parts& parts);
+  bool ReportHealth();
+  bool BuildResources();
+  resources::Inputs ReadHolders();
+  void WriteCdiFiles(const resources::Inputs& in);
+  void CheckDevices(const resources::Inputs& in);
+  void CheckApis(const resources::Inputs& in);
   void BuildLedger(const resources::Inputs& in);
+  bool MayOffer() const;
+  void Offer(const resources::Inputs& in);
+
   void OnResourcesBuilt();
   // Gives a new configuration to the parts, unless its listen address cannot be used.
   Status Apply(const config::Loaded& next);
@@ -89,8 +100,9 @@ class App {
   bool SocketDirectoryIsDeleted() const;
   Status Ready() const;
 
-  // app_maintenance.cc. Builds the ledger again if it blocks or frees devices.
-  void UpdateMaintenance(const resources::Inputs& in);
+  // app_maintenance.cc. Both return whether they have blocked or freed devices.
+  bool Maintain(const resources::Inputs& in);
+  bool CompareMigLayouts();
   // An error while the first device list waits for the MIG layout.
   Status MigIsSetUp() const;
 
@@ -112,6 +124,7 @@ class App {
   compat::FencesFile fences_file_;
   mps::StatusReader mps_status_;
   cdi::CdiFiles cdi_files_;
+  const cdi::Names* cdi_names_ = nullptr;  // of this update; null while CDI files are missing
   cdi::DriverAccessFinder driver_access_finder_;
   cdi::DriverAccess driver_access_;
   ledger::Ledger ledger_;

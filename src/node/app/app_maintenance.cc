@@ -5,18 +5,21 @@
 
 namespace ndp::app {
 
-void App::UpdateMaintenance(const resources::Inputs& in) {
+bool App::Maintain(const resources::Inputs& in) {
+  machine_.SetUnused(ledger::UnusedGpus(ledger_, in.resources));
   // The status server shows the messages too.
   const ledger::PodNames none;
   const ledger::PodNames& names = settings().web.hide_pod_names ? none : apis_->holders().names;
   std::vector<Condition> all = maintenance_.Update({settings(), in.resources, ledger_, names});
   const bool changed = std::exchange(maintenance_conditions_, all) != all;
   if (changed) conditions_.Report(ConditionSource::kMaintenance, std::move(all));
-  // Only now is it known which devices are withheld.
+  return changed;
+}
+
+bool App::CompareMigLayouts() {
   const bool compared = config_.CompareMigLayouts();
   if (compared) OnResourcesBuilt();
-  if (!changed && !compared) return;
-  BuildLedger(in);
+  return compared;
 }
 
 Status App::MigIsSetUp() const {

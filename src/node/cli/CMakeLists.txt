@@ -1,5 +1,5 @@
 ndp_library(NAME cli
-  SRCS cdi.cc cleanup.cc config.cc control.cc doctor.cc inventory.cc mps.cc reset.cc status.cc
+  SRCS cdi.cc cleanup.cc config.cc control.cc doctor.cc forget.cc inventory.cc mps.cc reset.cc status.cc
     selftest.cc validate.cc
   HDRS cleanup.h command.h control.h doctor.h validate.h
   DEPS base os doc store instances report config args nvml record inventory driver health resources labels mps cdi maintenance

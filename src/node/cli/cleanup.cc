@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 
 #include <cstdio>
-#include <future>
 
 #include "base/ids.h"
 #include "cdi/options.h"
@@ -12,39 +11,21 @@
 #include "config/settings.h"
 #include "dra/state.h"
 #include "holders/claim_files.h"
-#include "holders/pod_resources_socket.h"
+#include "holders/node_holders.h"
 #include "instances/instances.h"
 #include "instances/socket_name.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 #include "resources/pod_devices.h"
-#include "rpc/kubelet_client.h"
-#include "store/file.h"
 #include "store/table.h"
 
 namespace ndp::cli {
 namespace {
 
-// What pods hold. The kubelet's checkpoint also has pods that have ended, until another pod asks
-// for a device, so the kubelet is asked if it runs.
-Result<resources::PodDevices> ReadHeld(const std::filesystem::path& plugin_directory) {
-  const auto text = resources::ReadCheckpoint(plugin_directory);
-  if (!text.ok() && text.error().code() == Code::kNotFound) return resources::PodDevices();
-  if (!text.ok()) return text.error();
-  NDP_TRY(const resources::PodDevices written,
-          resources::ParseCheckpoint(*text).Context(
-              "read the kubelet's checkpoint (--force ignores it)"));
-  std::promise<Result<resources::PodDevices>> answer;
-  config::Settings settings;
-  settings.plugin.socket_dir = plugin_directory;
-  rpc::ListPodDevices(holders::FindPodResourcesSocket(settings),
-                      [&answer](auto held) { answer.set_value(std::move(held)); });
-  const auto now = answer.get_future().get();
-  return now.ok() ? written.OfPodsIn(*now) : written;
-}
-
 Status RefuseIfHeld(const std::filesystem::path& plugin_directory) {
-  NDP_TRY(const resources::PodDevices held, ReadHeld(plugin_directory));
+  NDP_TRY(const resources::PodDevices held,
+          holders::ReadPodDevices(plugin_directory)
+              .Context("read the kubelet's checkpoint (--force ignores it)"));
   for (const std::string& resource : held.ResourceNames()) {
     for (const auto& [id, pod] : held.Ids(resource)) {
       if (!IsOwnIdForm(id)) continue;
@@ -67,13 +48,15 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
         "nvidia-device-plugin --namespace kube-system` or `systemctl stop ndp`");
   }
   if (!options.force) NDP_TRY(RefuseIfHeld(options.plugin_directory));
-  const store::File stored(store::Id::kClaims, {.plugins = options.plugin_directory});
-  const auto claims = dra::StateFromJson(stored.Read().value_or({})).value_or({}).claims;
-  if (!options.force && !claims.empty()) {
+  auto claims = holders::ReadClaims(options.plugin_directory).value_or({});
+  // An adopted claim and its file may be those of NVIDIA's DRA driver.
+  std::erase_if(claims, [](const holders::StoredClaim& each) { return each.claim.is_adopted(); });
+  for (const auto& [claim, evidence] : claims) {
+    if (options.force || evidence == holders::Evidence::kEnded) continue;
     return Error(Code::kUnavailable,
                  fmt::format("the claim {} is still prepared: its pod needs the plugin to end. "
                              "Install it again until then, or use --force",
-                             claims.front().Text()));
+                             claim.Text()));
   }
   const auto remove_if = [&](const std::filesystem::path& directory,
                              const auto& is_ours) -> Status {
@@ -91,8 +74,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
     return {};
   };
   NDP_TRY(remove_if(options.cdi_directory, [&](const std::string& name, const auto& path) {
-    // The files of other claims belong to NVIDIA's DRA driver.
-    for (const dra::Claim& claim : claims) {
+    for (const auto& [claim, evidence] : claims) {
       if (path == holders::ClaimFile(options.cdi_directory, claim.uid)) return true;
     }
     return name.starts_with(cdi::kVendor) && name.ends_with(".json");

@@ -27,6 +27,7 @@ int RunCdi(const std::string& name, const std::vector<std::string>& args);
 int RunCleanup(const std::string& name, const std::vector<std::string>& args);
 int RunConfig(const std::string& name, const std::vector<std::string>& args);
 int RunDoctor(const std::string& name, const std::vector<std::string>& args);
+int RunForget(const std::string& name, const std::vector<std::string>& args);
 int RunHealth(const std::string& name, const std::vector<std::string>& args);
 int RunInventory(const std::string& name, const std::vector<std::string>& args);
 int RunMps(const std::string& name, const std::vector<std::string>& args);

@@ -61,6 +61,7 @@ constexpr Command kCommands[] = {
      "validate diff"},
     {"release", "", "close the driver for your own work with nvidia-smi", RunRelease},
     {"resume", "", "end a release", RunResume},
+    {"forget", "", "free the GPUs of a claim that has ended", RunForget},
     {"inventory", "", "print what the driver reports about this node, as JSON", RunInventory},
     {"cdi", "", "write a Container Device Interface file of this node's GPUs", RunAnyCdi, false,
      "generate"},

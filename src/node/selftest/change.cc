@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "instances/instances.h"
+#include "instances/kubelet_roots.h"
 #include "report/mig_labels.h"
 #include "selftest/device_checks.h"
 #include "selftest/gpu_use.h"

@@ -9,12 +9,12 @@
 #include "base/text.h"
 #include "config/load.h"
 #include "dra/state.h"
+#include "holders/node_holders.h"
 #include "maintenance/reset_programs.h"
 #include "nvml/dl_driver.h"
 #include "resources/pod_devices.h"
 #include "selftest/child.h"
 #include "selftest/plugin_status.h"
-#include "store/file.h"
 
 namespace ndp::selftest {
 namespace {
@@ -45,31 +45,25 @@ std::string PodKnownToPlugin(const SelftestOptions& options, const FoundGpu& gpu
                              : fmt::format("pod {} holds it", Join(known->pods, ", "));
 }
 
-std::string PodInCheckpoint(const SelftestOptions& options, const FoundGpu& gpu) {
-  const auto text = resources::ReadCheckpoint(options.kubelet_directory);
-  if (!text.ok() && text.error().code() == Code::kNotFound) return "";
-  const auto entries = text.ok() ? resources::ParseCheckpointEntries(*text) : text.error();
-  if (!entries.ok()) return "it is not known which pods hold it: " + entries.error().message();
-  for (const resources::CheckpointEntry& entry : *entries) {
-    for (const std::string& id : entry.ids) {
-      if (IsPartOf(gpu, id)) return fmt::format("pod {} holds it", entry.pod);
-      if (entry.resource.starts_with("nvidia.com/") && !id.contains("GPU-") &&
-          !id.contains("MIG-")) {
-        return fmt::format("pod {} holds {} of another plugin, which may be this GPU", entry.pod,
-                           id);
+std::string PodOnGpu(const SelftestOptions& options, const FoundGpu& gpu) {
+  const auto held = holders::ReadPodDevices(options.kubelet_directory);
+  if (!held.ok()) return "it is not known which pods hold it: " + held.error().message();
+  for (const std::string& resource : held->ResourceNames()) {
+    for (const auto& [id, pod] : held->Ids(resource)) {
+      if (IsPartOf(gpu, id)) return fmt::format("pod {} holds it", pod);
+      if (resource.starts_with("nvidia.com/") && !id.contains("GPU-") && !id.contains("MIG-")) {
+        return fmt::format("pod {} holds {} of another plugin, which may be this GPU", pod, id);
       }
     }
   }
   return "";
 }
 
-std::string StoredClaim(const SelftestOptions& options, const FoundGpu& gpu) {
-  const auto stored =
-      store::File(store::Id::kClaims, {.plugins = options.kubelet_directory}).Read();
-  if (stored.ok() && stored->is_null()) return "";
-  const auto state = stored.ok() ? dra::StateFromJson(*stored) : stored.error();
-  if (!state.ok()) return "it is not known which claims hold it: " + state.error().message();
-  for (const dra::Claim& claim : state->claims) {
+std::string ClaimOnGpu(const SelftestOptions& options, const FoundGpu& gpu) {
+  const auto claims = holders::ReadClaims(options.kubelet_directory);
+  if (!claims.ok()) return "it is not known which claims hold it: " + claims.error().message();
+  for (const auto& [claim, evidence] : *claims) {
+    if (evidence == holders::Evidence::kEnded) continue;
     for (const dra::ClaimDevice& device : claim.devices) {
       if (device.uuid.empty() || IsPartOf(gpu, device.uuid)) {
         return fmt::format("claim {} holds it", claim.Text());
@@ -77,6 +71,17 @@ std::string StoredClaim(const SelftestOptions& options, const FoundGpu& gpu) {
     }
   }
   return "";
+}
+
+// In a child, because the question to the kubelet starts threads.
+std::string StoredHolder(const SelftestOptions& options, const FoundGpu& gpu) {
+  const auto holder = AskChild(options.limit, [&] {
+    BeginStep("the question to the kubelet");
+    const std::string pod = PodOnGpu(options, gpu);
+    SendValue(pod.empty() ? ClaimOnGpu(options, gpu) : pod);
+  });
+  return holder.ok() ? holder->Text()
+                     : "it is not known which pods hold it: " + holder.error().message();
 }
 
 // Only in a child. nvidia-smi does not list the processes of other containers, nor those that only
@@ -140,8 +145,7 @@ std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundG
   std::string user;
   if (!options.in_pod) {
     user = PodKnownToPlugin(options, gpu);
-    if (user.empty()) user = PodInCheckpoint(options, gpu);
-    if (user.empty()) user = StoredClaim(options, gpu);
+    if (user.empty()) user = StoredHolder(options, gpu);
   } else if (config::ProcessEnv("NVIDIA_VISIBLE_DEVICES") == "all") {
     user = "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it";
   }

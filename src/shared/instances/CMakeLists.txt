@@ -1,5 +1,5 @@
 ndp_library(NAME instances
-  SRCS instances.cc socket_name.cc
-  HDRS instances.h socket_name.h
+  SRCS instances.cc kubelet_roots.cc socket_name.cc
+  HDRS instances.h kubelet_roots.h socket_name.h
   DEPS base os
-  TESTS instances_test.cc socket_name_test.cc)
+  TESTS instances_test.cc kubelet_roots_test.cc socket_name_test.cc)

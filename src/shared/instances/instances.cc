@@ -6,15 +6,11 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "instances/kubelet_roots.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 
 namespace ndp::instances {
-
-std::filesystem::path RegistryOf(const std::filesystem::path& plugins) {
-  // The path may end with a slash.
-  return (plugins / "").parent_path().parent_path() / "plugins_registry";
-}
 
 std::vector<Instances::Socket>& Instances::Sockets() const {
   if (sockets_) return *sockets_;

@@ -18,10 +18,6 @@
 
 namespace ndp::instances {
 
-// The kubelet's plugins_registry, by its directory for device plugins. The chart mounts it only for
-// DRA. Without it, no DRA driver can be seen.
-std::filesystem::path RegistryOf(const std::filesystem::path& plugins);
-
 // The other plugins for gpu.nvidia.com in plugins_registry.
 struct DraPlugins {
   bool ndp = false;                         // another instance

@@ -88,7 +88,7 @@ struct DraResult {
   bool admin_access = false;
   std::string share_id;
   std::map<std::string, std::string> consumed_capacity;
-  std::vector<DraToleration> tolerations;  // of the effect NoSchedule
+  std::vector<DraToleration> tolerations;
 
   bool operator==(const DraResult&) const = default;
 };

@@ -59,11 +59,15 @@ std::optional<RefusedSharing> RefuseSharing(const doc::Value& sharing) {
         fmt::format(": the strategy {} is not supported; expected TimeSlicing", Quoted(strategy))};
   }
   const doc::Value& interval = sharing.At("timeSlicingConfig").At("interval");
-  if (interval.is_null() || interval.Text() == "Default") return std::nullopt;
+  // NVIDIA's guide has Long. The pod works without it, so the plugin only warns.
+  constexpr std::string_view kIntervals[] = {"Default", "Short", "Medium", "Long"};
+  if (interval.is_null() || std::ranges::count(kIntervals, interval.Text()) > 0)
+    return std::nullopt;
   return RefusedSharing{
       "time slice " + interval.Text(),
-      fmt::format(".timeSlicingConfig: the interval {} is not supported; expected Default",
-                  Quoted(interval.Text()))};
+      fmt::format(
+          ".timeSlicingConfig: {} is not an interval; expected Default, Short, Medium or Long",
+          Quoted(interval.Text()))};
 }
 
 Status CheckSharing(const doc::Value& parameters) {
@@ -122,6 +126,10 @@ std::vector<DraResult> ReadResults(const doc::Value& list) {
                      .share_id = item.TextAt("shareID")};
     for (const doc::Value::Entry& capacity : item.At("consumedCapacity").entries())
       result.consumed_capacity[capacity.key] = capacity.value.Text();
+    for (const doc::Value& each : item.At("tolerations").items()) {
+      result.tolerations.push_back(
+          {each.TextAt("key"), each.TextAt("operator") == "Exists", each.TextAt("value")});
+    }
     results.push_back(std::move(result));
   }
   return results;

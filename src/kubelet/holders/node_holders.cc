@@ -1,0 +1,112 @@
+#include "holders/node_holders.h"
+
+#include <algorithm>
+#include <future>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "holders/pod_resources_socket.h"
+#include "os/host_fs.h"
+#include "rpc/kubelet_client.h"
+#include "store/file.h"
+
+namespace ndp::holders {
+namespace {
+
+config::Settings SettingsFor(const std::filesystem::path& plugins) {
+  config::Settings settings;
+  settings.plugin.socket_dir = plugins;
+  return settings;
+}
+
+template <typename T>
+Result<T> Await(const auto& ask) {
+  std::promise<Result<T>> answer;
+  std::future<Result<T>> future = answer.get_future();
+  ask([answer = std::move(answer)](Result<T> said) mutable { answer.set_value(std::move(said)); });
+  return future.get();
+}
+
+// A kubelet that has never prepared a claim has no such file.
+std::optional<std::string> ReadClaimRecord(const std::filesystem::path& root) {
+  auto text = os::HostFs(root).Read("dra_manager_state", /*limit=*/64 << 20);
+  if (text.ok()) return *std::move(text);
+  return text.error().code() == Code::kNotFound ? std::optional("") : std::nullopt;
+}
+
+KubeletView ViewOf(const std::vector<rpc::PodClaims>& pods) {
+  KubeletView view;
+  for (const rpc::PodClaims& pod : pods) {
+    view.pods.insert(pod.name);
+    for (const rpc::PodClaims::Use& use : pod.uses) {
+      const dra::ClaimName name{use.claim_namespace, use.claim_name};
+      ++view.containers[name.Text()];
+      if (use.cdi_devices.empty()) view.without_devices.insert(name.Text());
+      for (const std::string& device : use.cdi_devices) view.prepared[device] = name;
+    }
+  }
+  return view;
+}
+
+// The kubelet removes the volumes of a pod when its containers have ended.
+bool HasVolumes(const std::filesystem::path& root, const std::string& pod) {
+  const os::HostFs volumes(root / "pods" / pod / "volumes");
+  return std::ranges::any_of(volumes.List("/").value_or({}), [&](const std::string& type) {
+    return !volumes.List(type).value_or({}).empty();
+  });
+}
+
+}  // namespace
+
+void AskKubeletAboutClaims(const config::Settings& settings,
+                           std::move_only_function<void(Result<KubeletView>)> done) {
+  const std::filesystem::path socket = FindPodResourcesSocket(settings);
+  rpc::ListPodClaims(socket, [root = FindKubeletRoot(settings, socket), done = std::move(done)](
+                                 const Result<std::vector<rpc::PodClaims>>& pods) mutable {
+    if (!pods.ok()) return done(pods.error());
+    KubeletView view = ViewOf(*pods);
+    if (root) view.record = ReadClaimRecord(*root);
+    done(std::move(view));
+  });
+}
+
+Result<resources::PodDevices> ReadPodDevices(const std::filesystem::path& plugins) {
+  const auto text = resources::ReadCheckpoint(plugins);
+  if (!text.ok() && text.error().code() == Code::kNotFound) return resources::PodDevices();
+  if (!text.ok()) return text.error();
+  NDP_TRY(const resources::PodDevices written, resources::ParseCheckpoint(*text));
+  if (written.ResourceNames().empty()) return written;
+
+  const config::Settings settings = SettingsFor(plugins);
+  const std::filesystem::path socket = FindPodResourcesSocket(settings);
+  auto listed = Await<resources::PodDevices>(
+      [&socket](auto done) { rpc::ListPodDevices(socket, std::move(done)); });
+  if (!listed.ok()) return written;
+  // The answer leaves out a pod that has devices only in init containers.
+  if (const auto root = FindKubeletRoot(settings, socket)) {
+    for (const std::string& resource : written.ResourceNames()) {
+      for (const auto& [id, pod] : written.Ids(resource)) {
+        if (HasVolumes(*root, pod)) listed->Add(resource, id);
+      }
+    }
+  }
+  return written.OfPodsIn(*listed);
+}
+
+Result<std::vector<StoredClaim>> ReadClaims(const std::filesystem::path& plugins) {
+  NDP_TRY(const doc::Value json, store::File(store::Id::kClaims, {.plugins = plugins}).Read());
+  std::vector<StoredClaim> claims;
+  if (json.is_null()) return claims;
+  NDP_TRY(const dra::State state, dra::StateFromJson(json));
+  if (state.claims.empty()) return claims;
+  const auto view = Await<KubeletView>(
+      [&plugins](auto done) { AskKubeletAboutClaims(SettingsFor(plugins), std::move(done)); });
+  for (const dra::Claim& claim : state.claims) {
+    const ApiWord api = claim.is_adopted() ? ApiWord::kNone : ApiWord::kRefused;
+    claims.push_back({claim, Judge(claim, {api, view.ok() ? &*view : nullptr})});
+  }
+  return claims;
+}
+
+}  // namespace ndp::holders

@@ -1,0 +1,86 @@
+// `ndp forget`. It changes the file that all instances watch, so it works with and without them.
+#include <fmt/format.h>
+
+#include <chrono>
+#include <filesystem>
+
+#include "base/one_line.h"
+#include "cli/command.h"
+#include "config/settings.h"
+#include "dra/state.h"
+#include "holders/claim_files.h"
+#include "holders/node_holders.h"
+#include "store/file.h"
+
+namespace ndp::cli {
+namespace {
+
+Result<holders::StoredClaim> FindClaim(const std::filesystem::path& plugins,
+                                       const std::string& wanted) {
+  NDP_TRY(const auto all, holders::ReadClaims(plugins).Context("read the stored claims"));
+  std::vector<holders::StoredClaim> found;
+  std::string names;
+  for (const holders::StoredClaim& each : all) {
+    if (each.claim.uid == wanted || each.claim.Text() == wanted) found.push_back(each);
+    names += (names.empty() ? "" : ", ") + OneLine(each.claim.Text());
+  }
+  if (found.size() == 1) return found.front();
+  if (!found.empty()) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("several claims have had the name {}; give the UID", OneLine(wanted)));
+  }
+  return Error(Code::kNotFound, fmt::format("this node has no claim {}; it has {}", OneLine(wanted),
+                                            names.empty() ? "none" : names));
+}
+
+Status ForgetClaim(const std::filesystem::path& plugins, const std::string& cdi_directory,
+                   const std::string& uid) {
+  const store::File file(store::Id::kClaims, {.plugins = plugins});
+  const auto remove = [&uid](const doc::Value& stored) -> Result<doc::Value> {
+    NDP_TRY(dra::State state, dra::StateFromJson(stored));
+    state.Remove(uid);
+    return dra::ToJson(state);
+  };
+  NDP_TRY(file.Update(remove, std::chrono::seconds(5)));
+  NDP_TRY(file.Sync());
+  // Otherwise the next instance would adopt it again.
+  return holders::RemoveClaimFile(cdi_directory, uid);
+}
+
+}  // namespace
+
+int RunForget(const std::string& name, const std::vector<std::string>& args) {
+  Arguments arguments(name,
+                      "Frees the GPUs of a ResourceClaim that has ended without a call from the "
+                      "kubelet. The condition StaleClaim names such a claim.");
+  std::string wanted;
+  arguments.Required("CLAIM", wanted, "its UID, or NAMESPACE/NAME");
+  std::string kubelet_socket;
+  AddSocketOption(arguments, kubelet_socket);
+  std::string cdi_directory = config::Cdi().spec_dir;
+  arguments.OptionOrEnv("--cdi-spec-dir", "CDI_SPEC_DIR", cdi_directory,
+                        "directory with the plugin's CDI files");
+  bool force = false;
+  arguments.Flag("--force", force, "even if the kubelet still has the claim");
+  if (const auto status = arguments.Parse(args)) return *status;
+  if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
+    return Fail(name, valid.error());
+  }
+  const std::filesystem::path plugins = SocketDirectory(kubelet_socket);
+  const auto found = FindClaim(plugins, wanted);
+  if (!found.ok()) return Fail(name, found.error());
+  const std::string claim = OneLine(found->claim.Text());
+  if (found->evidence == holders::Evidence::kUsed && !force) {
+    return Fail(name, Error(Code::kUnavailable,
+                            fmt::format("the kubelet still has the claim {}: delete its pods, or "
+                                        "use --force",
+                                        claim)));
+  }
+  if (const Status done = ForgetClaim(plugins, cdi_directory, found->claim.uid); !done.ok()) {
+    return Fail(name, done.error());
+  }
+  fmt::print("the claim {} no longer holds any GPU\n", claim);
+  return kOk;
+}
+
+}  // namespace ndp::cli

@@ -1,0 +1,77 @@
+#include "instances/kubelet_roots.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "base/text.h"
+
+namespace ndp::instances {
+namespace {
+
+constexpr char kRegistry[] = "plugins_registry";
+
+bool IsMountPoint(const std::filesystem::path& directory) {
+  struct statx info{};
+  return statx(AT_FDCWD, directory.c_str(), 0, 0, &info) == 0 &&
+         (info.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
+}
+
+}  // namespace
+
+std::vector<std::filesystem::path> UsualKubeletRoots(const std::filesystem::path& plugins) {
+  // The path may end with a slash.
+  const std::filesystem::path usual = (plugins / "").parent_path().parent_path();
+  return {usual, usual.parent_path() / "k0s/kubelet"};
+}
+
+std::vector<std::filesystem::path> KubeletRootsInMounts(const std::filesystem::path& plugins,
+                                                        const os::HostFs& files) {
+  // Any other plugin directory belongs to a second kubelet, which the mounts do not tell from the
+  // first.
+  if (plugins / "" != std::filesystem::path(kUsualPluginDirectory) / "") return {};
+  // A volume is at ROOT-DIR/pods/UID/volumes/kubernetes.io~TYPE/NAME.
+  constexpr std::size_t kMountPoint = 4;
+  const std::string mounts = files.Read("/proc/self/mountinfo").value_or("");
+  std::set<std::filesystem::path> roots;
+  for (const std::string_view line : Split(mounts, '\n')) {
+    const std::vector<std::string_view> fields = Split(line, ' ');
+    if (fields.size() <= kMountPoint) continue;
+    const std::size_t volumes = fields[kMountPoint].find("/volumes/kubernetes.io~");
+    if (volumes == std::string_view::npos) continue;
+    const auto pods = std::filesystem::path(fields[kMountPoint].substr(0, volumes)).parent_path();
+    if (pods.filename() == "pods") roots.insert(pods.parent_path());
+  }
+  return {roots.begin(), roots.end()};
+}
+
+std::filesystem::path RegistryOf(const std::filesystem::path& plugins, const os::HostFs& files) {
+  // Other programs create empty directories in the usual place, so the socket decides.
+  const auto has_socket = [&files](const std::filesystem::path& root) {
+    return files.Exists((root / kPodResourcesSocket).string());
+  };
+  const auto registry = [&files](const std::filesystem::path& root) {
+    return files.root() == "/" ? root / kRegistry : files.Path((root / kRegistry).string());
+  };
+  const std::vector<std::filesystem::path> usual = UsualKubeletRoots(plugins);
+  for (const std::filesystem::path& root : usual) {
+    if (has_socket(root)) return registry(root);
+  }
+  // A pod must use the mounts that it was given, even if it can see the node's / too.
+  if (!IsMountPoint(files.Path(plugins.string()))) {
+    for (const std::filesystem::path& root : KubeletRootsInMounts(plugins, files)) {
+      if (has_socket(root) && access(registry(root).c_str(), W_OK) == 0) return registry(root);
+    }
+  }
+  // No kubelet runs yet.
+  for (const std::filesystem::path& root : usual) {
+    if (files.IsDirectory((root / kRegistry).string())) return registry(root);
+  }
+  return registry(usual.front());
+}
+
+}  // namespace ndp::instances
