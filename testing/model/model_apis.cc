@@ -41,15 +41,22 @@ void ModelNode::Schedule() {
   holder.is_claim = instance.offers == Api::kDra;
   const bool tolerates_taints = holder.is_claim && Pick(2) == 0;
   if (listed.unhealthy_since && !tolerates_taints) return;
+  holder.admin = holder.is_claim && troubles_claims_ && Pick(5) == 0;
+  holder.only_init_container = holder.is_claim && !holder.admin && Pick(4) == 0;
   const auto has_it = [&](const Holder& each) {
-    return each.is_claim == holder.is_claim && each.device == holder.device;
+    return each.is_claim == holder.is_claim && each.device == holder.device && !each.admin &&
+           !each.deleted && !holder.admin;
   };
-  if (std::ranges::any_of(holders_, has_it)) {
+  if (const auto old = std::ranges::find_if(holders_, has_it); old != holders_.end()) {
     if (!holder.is_claim || Pick(4) != 0) return;
-    Note("a claim is deleted by force", device);  // but its pod still runs
+    Note("a claim is deleted by force", device);
+    // Its container still runs. If that takes long, only the kubelet's own record shows it.
+    old->deleted = true;
+    if (!sees_record_ || Pick(2) == 0) old->ends_at = clock_.Now() + kAdmission;
+    if (!old->holds) holders_.erase(old);
   }
   holder.uid = fmt::format("{}-{}", holder.is_claim ? "claim" : "pod", next_id_++);
-  for (unsigned pods = holder.is_claim ? Pick(3) : 0; pods > 0; --pods) {
+  for (unsigned pods = holder.is_claim ? 1 + Pick(2) : 0; pods > 0; --pods) {
     holder.pods.push_back(fmt::format("pod-{}", next_id_++));
   }
   const unsigned latest = holder.is_claim ? 30 : kAdmission.count();
@@ -61,6 +68,11 @@ void ModelNode::Schedule() {
 
 // Allocate and Prepare. Only Prepare looks at the ledger, and it waits.
 void ModelNode::Arrive() {
+  const auto is_over = [this](const Holder& each) {
+    return each.ends_at && *each.ends_at <= clock_.Now();
+  };
+  while (std::ranges::any_of(holders_, is_over))
+    EndHolder(std::ranges::find_if(holders_, is_over)->uid);
   for (auto holder = holders_.begin(); holder != holders_.end(); ++holder) {
     if (holder->holds || holder->arrives > clock_.Now()) continue;
     const auto serves = [&](const Instance& each) {
@@ -74,6 +86,7 @@ void ModelNode::Arrive() {
     }
     Note(holder->is_claim ? "Prepare" : "Allocate", holder->uid);
     for (const Holder& other : holders_) {
+      if (other.admin || holder->admin) continue;
       if (!other.holds || !(other.is_claim || holder->is_claim)) continue;
       if (other.is_claim != holder->is_claim) ++seen_["holders of both APIs"];
       // A reboot destroys MIG devices, also those of claims.
@@ -94,13 +107,17 @@ void ModelNode::Arrive() {
 }
 
 // As Preparer::Prepare. The instance may not have seen the last change of the file.
-bool ModelNode::Prepare(const Instance& instance, const Holder& holder) {
-  dra::Claim claim;
-  claim.uid = holder.uid;
-  claim.devices.push_back({.name = holder.device, .uuid = holder.device});
-  return instance.gate_open &&
-         dra::CheckStart(claim, /*is_new=*/true, instance.ledger, instance.conditions).ok() &&
-         dra::AddClaim(claim, *instance.ledger.machine, claims_).ok();
+bool ModelNode::Prepare(Instance& instance, const Holder& holder) {
+  const dra::Claim claim = ClaimOf(holder);
+  if (!instance.gate_open ||
+      !dra::CheckStart(claim, /*is_new=*/true, instance.ledger, instance.conditions).ok() ||
+      !dra::AddClaim(claim, *instance.ledger.machine, claims_).ok()) {
+    return false;
+  }
+  if (holder.admin) Note("a claim has adminAccess");
+  instance.prepared.insert(holder.uid);
+  was_prepared_[holder.uid] = holder;
+  return true;
 }
 
 // As ApiGate::Update.
@@ -122,9 +139,10 @@ bool ModelNode::UpdateGate(Instance& instance) {
 }
 
 // As DraPlugin::Check.
-void ModelNode::CheckApis(const Instance& instance, const resources::Inputs& in,
-                          const std::vector<ledger::ClaimedDevice>& claims) {
-  std::vector<Condition> conditions = dra::FindHeldDevices(in, claims, instance.gate_open);
+void ModelNode::CheckApis(const Instance& instance, const resources::Inputs& in) {
+  std::vector<Condition> conditions =
+      dra::FindHeldDevices(in, instance.claimed, instance.gate_open);
+  conditions.insert(conditions.begin(), instance.stale.begin(), instance.stale.end());
   if (instance.gate_waits) {
     conditions.push_back({.reason = Reason::kApiChanging,
                           .blocks = true,

@@ -60,9 +60,10 @@ bool ModelNode::IsOffered(const Instance& instance, const Gpu& gpu) const {
     const auto is_in_the_way = [&](const Holder& each) {
       const bool same_way = each.device == uuid && each.is_claim == instance.gate_open &&
                             (each.is_claim || each.resource == listed->second.resource);
-      return each.holds && Overlap(each, uuid, gpu.index) && !same_way;
+      return each.holds && !each.admin && Overlap(each, uuid, gpu.index) && !same_way;
     };
-    if (listed->second.unhealthy_since && std::ranges::none_of(holders_, is_in_the_way)) {
+    if (listed->second.unhealthy_since && std::ranges::none_of(holders_, is_in_the_way) &&
+        !IsDisputed(instance, uuid, gpu.index)) {
       return false;
     }
   }
@@ -158,7 +159,11 @@ void ModelNode::CheckFirstList(const Instance& instance) {
     const auto holds_it = [&](const Holder& each) {
       return each.holds && instance.ledger.machine->gpus[gpu.index].Has(each.device);
     };
+    const auto is_claimed = [&](const dra::Claim& claim) {
+      return instance.ledger.machine->gpus[gpu.index].Has(claim.devices[0].name);
+    };
     if (IsGood(instance, gpu) && !gpu.Has(layout->Of(gpu)) &&
+        std::ranges::none_of(claims_.claims, is_claimed) &&
         std::ranges::none_of(holders_, holds_it)) {
       Violate("2: the first list does not wait for the layout of " + gpu.uuid);
     }
@@ -215,6 +220,7 @@ std::string ModelNode::Unsettled(const Instance& instance) const {
   if (!instance.list) return "there is no list";
   if (instance.offers != instance.settings.dra.api) return "the API does not change";
   if (instance.state.rounds.in_round() || lock_owner_ != nullptr) return "a round does not end";
+  if (!claims_.claims.empty()) return claims_.claims[0].uid + " has ended, but stays";
   if (!instance.scanned) return "the driver stays closed";
   const ModelLayout* layout = InForce(instance);
   for (const Gpu& gpu : gpus_) {

@@ -7,6 +7,7 @@
 #include <ranges>
 #include <utility>
 
+#include "app/update_order.h"
 #include "ledger/device_conditions.h"
 #include "resources/build.h"
 #include "resources/offered_devices.h"
@@ -72,6 +73,9 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
   auto_reset_ = Pick(2) == 0;
   api_ = Pick(2) == 0 ? config::Api::kDra : config::Api::kDevicePlugin;
   changes_api_ = Pick(3) == 0;
+  troubles_claims_ = api_ == config::Api::kDra && Pick(2) == 0;
+  impersonates_ = Pick(2) == 0;
+  sees_record_ = Pick(2) == 0;
   if (traces_) {
     Note("node",
          fmt::format("{} GPUs, Ampere {}, hides profiles {}, autoReset {}, DRA {}", gpus_.size(),
@@ -108,6 +112,7 @@ void ModelNode::RandomEvent() {
   next_wait_ = kFirstWait;
   if (instances_.empty()) return Start();
   if (changes_api_ && Pick(2) == 0) return ApiEvent();
+  if (troubles_claims_ && Pick(2) == 0) return ClaimEvent();
   Instance& newest = instances_.back();
   Gpu& gpu = gpus_[Pick(gpus_.size())];
   const unsigned event = Pick(100);
@@ -117,11 +122,7 @@ void ModelNode::RandomEvent() {
     Schedule();
   } else if (event < 41) {
     if (holders_.empty()) return;
-    const auto holder = holders_.begin() + Pick(holders_.size());
-    Note("a holder ends", holder->uid);
-    claims_.Remove(holder->uid);
-    holders_.erase(holder);
-    Notify();
+    EndHolder(holders_[Pick(holders_.size())].uid);
   } else if (event < 63) {
     GpuEvent(gpu);
   } else if (event < 80) {
@@ -230,6 +231,11 @@ void ModelNode::Reboot() {
   }
   for (auto& [uuid, record] : resets_) record = {.automatic = record.automatic};
   std::erase_if(holders_, [&](const Holder& each) { return !each.is_claim && Pick(2) == 0; });
+  boot_id_ += '+';
+  // The kubelet prepares the claims of its pods again.
+  for (dra::Claim& claim : claims_.claims) {
+    if (FindHolder(claim.uid) != nullptr) claim.boot_id = boot_id_;
+  }
   released_ = false;
   orphan_ = nullptr;
   Start();
@@ -425,69 +431,108 @@ std::string ModelNode::LedgerInputs() const {
   return inputs;
 }
 
-// In the order of App::UpdateDevices and App::UpdateMaintenance.
+// For app::UpdateInOrder. Only to save time, a part does nothing if its inputs are the same.
+struct ModelNode::Parts {
+  ModelNode& node;
+  Instance& instance;
+  const std::shared_ptr<const inventory::MachineState> machine = instance.scan.machine;
+  resources::PodDevices pods = {};
+  bool is_new = false, has_timer = false, maintenance_changed = false, saw_no_round = false;
+
+  bool ReportHealth() {
+    const std::string inputs = node.LedgerInputs();
+    is_new = instance.ledger_of != inputs || instance.built_for != machine;
+    instance.ledger_of = inputs;
+    if (is_new) node.ReportHealth(instance);
+    return true;
+  }
+
+  bool BuildResources() {
+    if (instance.built_for == machine) return true;
+    instance.built_for = machine;
+    instance.resources = *resources::Build(instance.settings, *machine, {.devices_change = true});
+    resources::CompareMigLayouts(instance.settings, *machine, instance.conditions,
+                                 instance.resources);
+    instance.conditions.Report(ConditionSource::kResources, instance.resources.conditions);
+    return true;
+  }
+
+  resources::Inputs ReadHolders() {
+    for (const Holder& each : node.holders_) {
+      if (each.holds && !each.is_claim) pods.Add(each.resource, each.device, each.uid);
+    }
+    return {instance.settings, machine, pods, instance.resources, instance.conditions};
+  }
+
+  static void WriteCdiFiles(const resources::Inputs& /*in*/) {}
+
+  void CheckDevices(const resources::Inputs& in) {
+    if (!is_new) return;
+    in.conditions.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, node.mps_));
+  }
+
+  void CheckApis(const resources::Inputs& in) {
+    const std::pair gate(instance.gate_open, instance.gate_waits);
+    has_timer = node.UpdateGate(instance);
+    const bool claims_changed = node.CheckClaims(instance, in, has_timer);
+    is_new = is_new || claims_changed || gate != std::pair(instance.gate_open, instance.gate_waits);
+    if (is_new) ModelNode::CheckApis(instance, in);
+  }
+
+  void BuildLedger(const resources::Inputs& in) {
+    if (is_new || maintenance_changed)
+      instance.ledger = ledger::BuildLedger(in, true, instance.claimed);
+  }
+
+  bool Maintain(const resources::Inputs& in) {
+    const bool was_idle = !instance.state.rounds.in_round();
+    Actions actions = Step(instance.state, node.Gather(instance));
+    if (node.traces_) {
+      std::vector<std::string> lines;
+      for (const Condition& each : actions.conditions) {
+        lines.push_back(fmt::format("\n            {} {}: {}", each.target.gpu,
+                                    each.target.gpu_instance.value_or(0), each.message));
+      }
+      const bool is_newest = &instance == &node.instances_.back();
+      node.Note("step", fmt::format("{}{}", is_newest ? "" : "of the older instance",
+                                    fmt::join(lines, "")));
+    }
+    node.Carry(instance, actions);
+    instance.has_timer = instance.has_timer || has_timer;
+    saw_no_round = was_idle && actions.store_results.empty();
+    maintenance_changed = actions.conditions != instance.reported;
+    if (!maintenance_changed) return false;
+    instance.reported = actions.conditions;
+    in.conditions.Report(ConditionSource::kMaintenance, std::move(actions.conditions));
+    return true;
+  }
+
+  bool CompareMigLayouts() {
+    if ((!is_new && !maintenance_changed) ||
+        !resources::CompareMigLayouts(instance.settings, *machine, instance.conditions,
+                                      instance.resources)) {
+      return false;
+    }
+    instance.conditions.Report(ConditionSource::kResources, instance.resources.conditions);
+    return true;
+  }
+
+  bool MayOffer() {
+    if (saw_no_round && node.lock_owner_ == nullptr && node.orphan_ == nullptr &&
+        !instance.state.rounds.in_round()) {
+      instance.changed_lately.clear();
+    }
+    node.CheckLayoutReport(instance);
+    return instance.list || !instance.state.layouts.delays_first_list();
+  }
+
+  void Offer(const resources::Inputs& /*in*/) { node.Offer(instance); }
+};
+
 void ModelNode::Update(Instance& instance) {
   ++seen_["steps"];
-  const config::Settings& settings = instance.settings;
-  const auto machine = instance.scan.machine;
-  Conditions& conditions = instance.conditions;
-  resources::Resources& resources = instance.resources;
-  const bool gate_has_timer = UpdateGate(instance);
-  // Only to save time: from the same inputs, the ledger would be the same.
-  const std::string inputs =
-      LedgerInputs() + (instance.gate_open ? 'o' : '-') + (instance.gate_waits ? 'w' : '-');
-  const bool is_new =
-      std::exchange(instance.ledger_of, inputs) != inputs || instance.built_for != machine;
-  if (is_new) ReportHealth(instance);
-  if (std::exchange(instance.built_for, machine) != machine) {
-    resources = *resources::Build(settings, *machine, {.devices_change = true});
-    resources::CompareMigLayouts(settings, *machine, conditions, resources);
-    conditions.Report(ConditionSource::kResources, resources.conditions);
-  }
-  resources::PodDevices pods;
-  std::vector<ledger::ClaimedDevice> claims;
-  for (const Holder& each : holders_) {
-    if (each.holds && each.is_claim) claims.push_back({each.uid, each.device, each.pods});
-    if (each.holds && !each.is_claim) pods.Add(each.resource, each.device, each.uid);
-  }
-  const resources::Inputs in{settings, machine, pods, resources, conditions};
-  if (is_new) {
-    conditions.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_));
-    CheckApis(instance, in, claims);
-    instance.ledger = ledger::BuildLedger(in, true, claims);
-  }
-
-  const bool was_idle = !instance.state.rounds.in_round();
-  Actions actions = Step(instance.state, Gather(instance));
-  if (traces_) {
-    std::vector<std::string> lines;
-    for (const Condition& each : actions.conditions) {
-      lines.push_back(fmt::format("\n            {} {}: {}", each.target.gpu,
-                                  each.target.gpu_instance.value_or(0), each.message));
-    }
-    Note("step", fmt::format("{}{}", &instance == &instances_.back() ? "" : "of the older instance",
-                             fmt::join(lines, "")));
-  }
-  Carry(instance, actions);
-  instance.has_timer = instance.has_timer || gate_has_timer;
-  bool changed = actions.conditions != instance.reported;
-  if (changed) {
-    instance.reported = actions.conditions;
-    conditions.Report(ConditionSource::kMaintenance, std::move(actions.conditions));
-  }
-  if ((is_new || changed) &&
-      resources::CompareMigLayouts(settings, *machine, conditions, resources)) {
-    conditions.Report(ConditionSource::kResources, resources.conditions);
-    changed = true;
-  }
-  if (changed) instance.ledger = ledger::BuildLedger(in, true, claims);
-
-  if (was_idle && actions.store_results.empty() && lock_owner_ == nullptr && orphan_ == nullptr &&
-      !instance.state.rounds.in_round()) {
-    instance.changed_lately.clear();
-  }
-  CheckLayoutReport(instance);
-  if (instance.list || !instance.state.layouts.delays_first_list()) Offer(instance);
+  Parts parts{*this, instance};
+  app::UpdateInOrder(parts);
   Arrive();
 }
 
@@ -591,6 +636,7 @@ void ModelNode::Offer(Instance& instance) {
   ChooseSide(instance);
   if (is_first) CheckFirstList(instance);
   CheckOffered(instance);
+  CheckFreeDevices(instance);
 }
 
 void ModelNode::Run(Instance& instance, RunningJob& running, int effects_until_kill) {
@@ -640,8 +686,13 @@ void ModelNode::Settle() {
   while (instances_.size() > 1) Kill(instances_.front());
   if (instances_.empty()) Start();
   bool changed = std::exchange(released_, false) || !holders_.empty();
-  holders_.clear();
-  claims_.claims.clear();
+  // The claims whose Unprepare is lost must go without it.
+  for (const Holder& each : std::exchange(holders_, {})) claims_.Remove(each.uid);
+  for (const std::string& uid : late_unprepares_) claims_.Remove(uid);
+  changed = changed || troubles_claims_;
+  late_unprepares_.clear();
+  api_server_ = ApiServer::kAnswers;
+  kubelet_answers_ = sees_record_ = true;
   for (Gpu& gpu : gpus_) {
     changed = changed || gpu.fenced || gpu.reads_hang;
     if (gpu.reads_hang) instances_.back().scanned = false;

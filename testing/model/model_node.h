@@ -1,14 +1,15 @@
 // For the model test: a node with GPUs, a kubelet, a scheduler and instances of ndp.
 //
-// An instance runs the real step, jobs, resources, device conditions, ledger, gate between the APIs
-// and checks of claims. The model stands in for the driver session, the health monitor, the stored
-// files and the rest of the front ends. It checks:
+// An instance runs the real order of the update, both steps, jobs, resources, device conditions,
+// ledger, gate between the APIs and checks of claims. The model stands in for the driver session,
+// the health monitor, the stored files and the rest of both APIs. It checks:
 //
 //   1. No device that a pod or a claim holds is changed, and none that is offered.
 //   2. Once the first list is sent, a good GPU that needs no change is offered at every step.
 //   3. When the trouble ends, the node reaches the wanted state.
 //   4. No report says that something succeeded or failed unless it did.
 //   5. No GPU or MIG device, and no part of one, has holders of both APIs, or two claims.
+//   6. A device that stays offered as free can be prepared.
 #pragma once
 
 #include <chrono>
@@ -25,6 +26,7 @@
 
 #include "dra/gate_step.h"
 #include "dra/state.h"
+#include "holders/claim_step.h"
 #include "maintenance/step.h"
 #include "mps/status_files.h"
 #include "testing/manual_clock.h"
@@ -120,6 +122,14 @@ class ModelNode {
     // Until then the kubelet may admit pods from its lists. Not set while it offers to pods.
     std::optional<MonoTime> pods_until = MonoTime();
 
+    holders::ClaimSteps claim_steps;
+    std::vector<ledger::ClaimedDevice> claimed;
+    std::vector<Condition> stale;  // of the last step for claims
+    std::set<std::string> asked;   // open questions to the API server, by UID
+    bool asked_kubelet = false;
+    std::set<std::string> prepared;              // since the last step
+    std::map<std::string, MonoTime> in_the_way;  // stored claims for which a Prepare waits
+
     // For the checks.
     MonoTime started{};
     bool waits_for_layout = false;  // nothing but ndp itself has delayed its layout
@@ -134,7 +144,13 @@ class ModelNode {
     std::vector<std::string> pods;  // of a claim
     MonoTime arrives{};             // at the node
     bool holds = false;
+    // Of a claim.
+    bool admin = false, only_init_container = false;
+    bool deleted = false;             // by force: only its container is left
+    std::optional<MonoTime> ends_at;  // of that container
   };
+  enum class ApiServer { kAnswers, kRefuses, kAway };
+  struct Parts;
 
   // model_node.cc: what happens.
   void Configure(Instance* instance);
@@ -166,13 +182,27 @@ class ModelNode {
   void ApiEvent();
   void Schedule();
   void Arrive();
-  bool Prepare(const Instance& instance, const Holder& holder);
+  bool Prepare(Instance& instance, const Holder& holder);
   // Returns whether it has a timer.
   bool UpdateGate(Instance& instance);
-  static void CheckApis(const Instance& instance, const resources::Inputs& in,
-                        const std::vector<ledger::ClaimedDevice>& claims);
+  static void CheckApis(const Instance& instance, const resources::Inputs& in);
   void ChooseSide(Instance& instance);
   bool Overlap(const Holder& one, const std::string& device, unsigned gpu) const;
+
+  // model_claims.cc: how claims end, and what the API server and the kubelet say about them.
+  void ClaimEvent();
+  void EndHolder(std::string uid);
+  void LoseClaimsFile();
+  dra::Claim ClaimOf(const Holder& holder) const;
+  const Holder* FindHolder(const std::string& uid) const;
+  holders::ApiReply AskApi(const std::string& uid) const;
+  Result<holders::KubeletView> AskKubelet() const;
+  std::vector<ledger::ClaimedDevice> ClaimedDevices() const;
+  // Returns whether the holders or the conditions have changed.
+  bool CheckClaims(Instance& instance, const resources::Inputs& in, bool& has_timer);
+  // Whether a stored claim is a reason not to offer the device.
+  bool IsDisputed(const Instance& instance, const std::string& device, unsigned gpu) const;
+  void CheckFreeDevices(const Instance& instance);
 
   // model_checks.cc: what must hold.
   void Violate(const std::string& what);
@@ -205,7 +235,15 @@ class ModelNode {
 
   std::vector<Gpu> gpus_;
   std::list<Instance> instances_;  // the oldest first
-  std::vector<Holder> holders_;
+  std::vector<Holder> holders_;    // the truth, which the stored claims may not show
+
+  bool troubles_claims_ = false;
+  ApiServer api_server_ = ApiServer::kAnswers;
+  bool impersonates_ = false;  // then the API server refuses for a claim that is gone
+  bool kubelet_answers_ = true, sees_record_ = false;
+  std::set<std::string> late_unprepares_;
+  std::map<std::string, Holder> was_prepared_;  // by UID
+  std::string boot_id_ = "boot";
 
   // The stored files.
   MigRecord record_;

@@ -87,7 +87,16 @@ TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
                                       "the gate closes",
                                       "holders of both APIs",
                                       "an upgrade changes the API",
-                                      "a claim is deleted by force"}) {
+                                      "a claim is deleted by force",
+                                      "Unprepare is lost",
+                                      "Unprepare is late",
+                                      "a claim is adopted",
+                                      "a claim is forgotten",
+                                      "a claim has adminAccess",
+                                      "a device is withheld",
+                                      "the API server refuses",
+                                      "the API server is away",
+                                      "the node is reset and joins again"}) {
     EXPECT_GE(seen[what], kSequences / 1000) << what;
   }
 }
