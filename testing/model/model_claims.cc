@@ -63,6 +63,8 @@ void ModelNode::LoseClaimsFile() {
     file.devices = {{.name = claim.devices[0].name}};
   }
   dra::AdoptClaims(in_files, boot_id_, claims_);
+  // For the step they are new claims, so their time begins again.
+  for (Instance& each : instances_) each.in_the_way.clear();
 }
 
 dra::Claim ModelNode::ClaimOf(const Holder& holder) const {

@@ -91,10 +91,10 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
     gpu.monitored = trouble < 2;
     gpu.ignores_reset = trouble == 2;
   }
-  gpus_[0].changes_hang = trouble == 3;
+  gpus_[0].changes_hang = trouble == 3 || trouble == 4 || trouble == 5;
   if (trouble < 2) Note("monitoring runs");
   if (trouble == 2) Note("resets have no effect");
-  if (trouble == 3) Note("changes hang", gpus_[0].uuid);
+  if (gpus_[0].changes_hang) Note("changes hang", gpus_[0].uuid);
   Start();
   while (Work()) {
   }

@@ -75,7 +75,10 @@ ClaimActions ClaimSteps::Next(const ClaimFacts& facts) {
     TakeNews(facts, claim, watch, actions);
     const Evidence evidence = Weigh(facts, claim, watch);
     // If it cannot be stored, the next step says so again.
-    if (IsOver(facts, claim, watch)) actions.changes.push_back({claim, std::nullopt});
+    if (IsOver(facts, claim, watch)) {
+      actions.changes.push_back({claim, std::nullopt});
+      continue;
+    }
     Check(facts, claim, watch, actions);
     Report(facts, watch, evidence, actions);
   }
