@@ -370,6 +370,11 @@ void ModelNode::CloseDriver(Instance& instance) {
 
 bool ModelNode::ReadsHang() const { return std::ranges::any_of(gpus_, &Gpu::reads_hang); }
 
+bool ModelNode::HasHangingCall() const {
+  return std::ranges::any_of(instances_,
+                             [this](const Instance& each) { return HasOldSession(each); });
+}
+
 bool ModelNode::HasOldSession(const Instance& instance) const {
   // A reset hangs in another process.
   return instance.closing || std::ranges::any_of(instance.jobs, [](const RunningJob& each) {

@@ -63,6 +63,7 @@ class ModelNode {
   void Wait();
   // Ends all trouble that ndp cannot end, and checks the third invariant.
   void Settle();
+  bool HasHangingCall() const;
   unsigned Pick(std::size_t count) { return random_() % count; }
 
   // The first invariant that was broken; empty if none.

@@ -29,8 +29,9 @@ void RunSequence(ModelNode& node) {
     // So that the next event meets a round at any of its steps.
     for (unsigned steps = node.Pick(2) == 0 ? 1 : node.Pick(9); steps > 0; --steps) node.GoOn();
   }
-  // Some trouble lasts for minutes.
-  for (unsigned turns = node.Pick(12) == 0 ? 6 : 0; turns > 0; --turns) node.Wait();
+  // Some trouble lasts for minutes. Only then does a job run beside a call that hangs.
+  const bool lasts = node.Pick(12) == 0 || node.HasHangingCall();
+  for (unsigned turns = lasts ? 6 : 0; turns > 0; --turns) node.Wait();
   node.Settle();
 }
 
