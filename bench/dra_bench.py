@@ -27,9 +27,9 @@ os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT /
 sys.path.insert(0, str(ROOT / "tests/integration"))
 
 import yaml  # noqa: E402
-from simdra import Dra  # noqa: E402
-from simnode import GPU, Node, eventually  # noqa: E402
-from test_agent_dra import CLAIMS, DRIVER, DraAgent, DraApi  # noqa: E402
+from simdra import Dra  # type: ignore[import-not-found]  # noqa: E402
+from simnode import GPU, Node, eventually  # type: ignore[import-not-found]  # noqa: E402
+from test_agent_dra import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]  # noqa: E402
 
 GPUS = 8
 MOST_MS = 20
