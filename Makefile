@@ -25,11 +25,12 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
 
 .PHONY: help demo check test build install image push dist publish chart gpu-test bench format lint clean
 
+# The plugin gets none of the user's variables, and leaves the CDI files of this machine alone.
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
 	@tools/install-deps.sh demo
 	@test -f build/demo/build.ninja || cmake --preset demo
 	cmake --build --preset demo -j $(JOBS)
-	@build/demo/bin/ndp-sim run --profile dgx-h100
+	@env -i PATH="$$PATH" TERM="$$TERM" CDI_SPEC_DIR="$(CURDIR)/build/demo/cdi" build/demo/bin/ndp-sim run --profile dgx-h100
 
 help:  ## this list
 	@awk -F ':.*## ' 'FNR == 1 && NR > 1 { print "\nFor CI and releases:" } \

@@ -9,4 +9,10 @@ export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/dev/bin}"
 export ASAN_OPTIONS="detect_container_overflow=0:${ASAN_OPTIONS:-}"
 tests/setup-venv.sh
 [[ " $*" == *" tests/"* ]] || set -- tests/integration tests/python "$@"
-exec build/venv/bin/python -m pytest -q -n "${NDP_TEST_JOBS:-$(($(nproc) * 4))}" "$@"
+# The browser and NVIDIA's real libraries need more of the machine. They are not a part of `make test`.
+if [[ " $*" != *" tests/page"* && " $*" != *" tests/driver"* ]]; then
+  isolate=tests/isolate.sh
+  NDP_KUBECTL=$(tools/kubectl.sh)  # now, because the tests have no network
+  export NDP_KUBECTL
+fi
+exec ${isolate:-} build/venv/bin/python -m pytest -q -n "${NDP_TEST_JOBS:-$(($(nproc) * 4))}" "$@"

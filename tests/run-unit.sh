@@ -8,7 +8,7 @@ mkdir -p passed
 
 run() {
   rm -f "passed/$1"
-  if timeout 300 "bin/$1" --gtest_brief=1 >"passed/$1.log" 2>&1; then
+  if timeout 300 ../../tests/isolate.sh "bin/$1" --gtest_brief=1 >"passed/$1.log" 2>&1; then
     touch "passed/$1"
   else
     cat "passed/$1.log"

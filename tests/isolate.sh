@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# Runs a command where it cannot reach this machine's GPUs, kubelet, processes, network or files. It sees
+# the system's programs, the clone, an empty /tmp and a few variables. This guards against mistakes of
+# tests. It is not a barrier against attacks.
+# Usage: tests/isolate.sh COMMAND...     with NDP_TEST_ISOLATION=off, only the variables are removed
+set -euo pipefail
+script=$(realpath "$0")
+clone=${script%/tests/*}
+
+# bind PATH [OPTIONS]: shows the machine's PATH, if it exists, in the new root.
+bind() {
+  if [[ -d $1 ]]; then mkdir -p "$root$1"; elif [[ -e $1 ]]; then install -D /dev/null "$root$1"; else return 0; fi
+  mount --rbind "$1" "$root$1"
+  [[ -z ${2:-} ]] || mount -o "remount,bind,$2" "$root$1"
+}
+
+# In new namespaces: makes the root, and runs the command as the user who has called the script.
+enter() {
+  local user=$1 group=$2 directory=$PWD path as_user=()
+  shift 2
+  # The simulator makes nodes with the numbers of real GPUs. With nodev, they cannot be opened.
+  root=/sys
+  mount -t tmpfs -o nodev,mode=755 tests $root
+  mkdir -p $root/{dev/pts,etc,proc,run,sys,var}
+  mkdir -m 1777 $root/{tmp,dev/shm,var/tmp}
+  ln -s ../run $root/var/run
+  ln -s /proc/self/fd $root/dev/fd
+  ln -s fd/0 $root/dev/stdin && ln -s fd/1 $root/dev/stdout && ln -s fd/2 $root/dev/stderr
+  ln -s pts/ptmx $root/dev/ptmx
+  mount -t devpts -o newinstance,ptmxmode=666 pts $root/dev/pts
+  mount -t proc proc $root/proc
+  for path in /dev/{null,zero,full,random,urandom,tty}; do bind "$path"; done
+  for path in /usr /bin /sbin /lib /lib64 /etc/{alternatives,chromium.d,fonts,ssl}; do
+    if [[ -L $path ]]; then cp -P "$path" "$root$path"; else bind "$path" ro; fi
+  done
+  for path in /etc/{debian_version,group,hosts,ld.so.cache,nsswitch.conf,os-release,passwd}; do
+    [[ ! -e $path ]] || cp "$path" "$root$path"
+  done
+  for path in "$root"/usr/{,local/}{lib,lib64,lib/*-linux-gnu{,/nvidia/current}}/lib{nvidia-ml,cuda}.so* \
+    "$root"/usr/{,local/}{bin,sbin}/nvidia-*; do
+    [[ ! -f $path || -L $path ]] || mount --bind /dev/null "$path"
+  done
+  bind "$clone" nodev
+  for path in "$clone"/build "$clone"/build/* "${NDP_BIN_DIR:-}" "${NDP_DUMPS:-}" "${NDP_KUBECTL:-}" \
+    "${NVIDIA_DEPLOYMENTS:-}"; do
+    [[ ! -e $path || -e $root$(realpath "$path") ]] || bind "$(realpath "$path")"
+  done
+  # Only ioctl or netlink brings the loopback up, and iproute2 may be missing.
+  /usr/bin/python3 -ISc 'import fcntl, socket; fcntl.ioctl(socket.socket(), 0x8914, b"lo".ljust(16, b"\0") + b"\1" + bytes(23))'
+  cd $root
+  mkdir old
+  pivot_root . old
+  umount --lazy --no-mtab /old
+  rmdir /old
+  cd "$directory"
+  ((user == 0)) || as_user=(unshare --map-user="$user" --map-group="$group")
+  # This shell stays as process 1, and collects the orphans.
+  "${as_user[@]}" "$@"
+}
+
+if [[ ${1:-} == --enter ]]; then
+  enter "${@:2}"
+  exit
+fi
+
+variables=(PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/nonexistent LANG=C.UTF-8)
+for name in $(compgen -e); do
+  case $name in
+    NDP_BIN_DIR | NDP_DUMPS | NDP_KUBECTL | NDP_MODEL_* | NDP_RECORD_RELEASE | NDP_STOP_WITHIN_S | NDP_TEST_* | \
+      NDP_UPDATE_GOLDEN | NVIDIA_DEPLOYMENTS | *SAN_OPTIONS | CI | TERM) variables+=("$name=${!name}") ;;
+  esac
+done
+
+if [[ ${NDP_TEST_ISOLATION:-} != off ]]; then
+  isolated=(env -i "${variables[@]}" unshare --mount --net --ipc --pid --kill-child)
+  ((EUID == 0)) || isolated+=(--map-root-user)
+  isolated+=("$script" --enter "$EUID" "$(id -g)")
+  if why=$("${isolated[@]}" true 2>&1); then exec "${isolated[@]}" "$@"; fi
+  for path in /dev/nvidiactl /dev/dxg /dev/nvmap /var/lib/kubelet/device-plugins/kubelet.sock; do
+    [[ -e $path ]] || continue
+    echo "The tests do not run, because this machine has $path and they cannot be kept from it ($why)." >&2
+    echo "Run them as root or in a container without GPUs, or allow user namespaces." >&2
+    exit 1
+  done
+  echo "The tests are not isolated ($why), but this machine has no GPU and no kubelet." >&2
+fi
+exec env -i "${variables[@]}" "$@"
