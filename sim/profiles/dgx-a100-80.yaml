@@ -12,6 +12,7 @@ gpus:
   pciId: 0x20B210DE
   subsystemId: 0x146310DE
   mig: a100-80
+  migIdleMiB: 36
   shutdownTemperature: 92
   pci: ["07:00", "0F:00", "47:00", "4E:00", "87:00", "90:00", "B7:00", "BD:00"]
   numa: [0, 0, 0, 0, 1, 1, 1, 1]

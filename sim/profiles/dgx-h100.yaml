@@ -12,6 +12,7 @@ gpus:
   pciId: 0x233010DE
   subsystemId: 0x16C110DE
   mig: h100
+  migIdleMiB: 8
   shutdownTemperature: 92
   pci: ["1B:00", "43:00", "52:00", "61:00", "9D:00", "C3:00", "D1:00", "DF:00"]
   numa: [0, 0, 0, 0, 1, 1, 1, 1]

@@ -11,6 +11,7 @@ gpus:
   pciId: 0x2BB510DE
   subsystemId: 0x204E10DE
   mig: rtx-pro-6000
+  migIdleMiB: 64
   shutdownTemperature: 95
   pci: ["3B:00", "3C:00", "AF:00", "B0:00"]
   numa: [0, 0, 1, 1]

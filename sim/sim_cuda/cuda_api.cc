@@ -106,7 +106,8 @@ CUDA_API int cuDeviceGet(int* device, int ordinal) {
 
 CUDA_API int cuDeviceGetUuid_v2(unsigned char* uuid, int device) {
   if (const int refused = process.Check(device)) return refused;
-  std::string digits = process.devices[static_cast<unsigned>(device)].uuid.substr(4);
+  std::string digits = process.devices[static_cast<unsigned>(device)].uuid;
+  if (digits.starts_with("GPU-") || digits.starts_with("MIG-")) digits.erase(0, 4);
   std::erase(digits, '-');
   digits.resize(32, '0');
   for (std::size_t i = 0; i < 16; ++i) {

@@ -54,8 +54,10 @@ std::vector<CudaDevice> CudaMachine::Devices() const {
   for (unsigned i = 0; i < machine().gpu_count; ++i) {
     const unsigned slot = machine().order[i];
     const Gpu& gpu = machine().gpus[slot];
-    if (gpu.state == GpuState::kLost || !HasNode("/dev/nvidia" + std::to_string(slot), slot))
-      continue;
+    const bool has_node = machine().platform == Platform::kWsl
+                              ? HasNode("/dev/dxg", 125)
+                              : HasNode("/dev/nvidia" + std::to_string(slot), slot);
+    if (gpu.state == GpuState::kLost || !has_node) continue;
     if (!gpu.mig_mode) devices.push_back({slot, gpu.uuid});
     for (const MigDevice& mig : gpu.mig) {
       const unsigned minor = InstanceMinor(slot, mig.gpu_instance);

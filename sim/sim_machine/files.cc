@@ -488,7 +488,12 @@ Files FilesOf(const Machine& machine) {
   files["sys/fs/cgroup/cgroup.controllers"] = Text("cpuset cpu io memory pids dmem\n");
   files["sys/class/dmi/id/product_name"] = Text(std::string(machine.profile) + "\n");
   files["sys/module/firmware_class/parameters/path"] = Text("\n", 0644);
-  for (unsigned i = 0; i < machine.gpu_count; ++i) AddPciDevice(files, machine, machine.order[i]);
+  // On WSL, the kernel module and the PCI devices are those of Windows.
+  const bool is_wsl = machine.platform == Platform::kWsl;
+  for (unsigned i = 0; i < machine.gpu_count; ++i) {
+    const unsigned slot = machine.order[i];
+    if (!is_wsl && machine.gpus[slot].on_pci_bus) AddPciDevice(files, machine, slot);
+  }
   std::string root = machine.driver_root;
   if (!root.empty()) root += "/";
   const std::string dev_root = machine.gke ? "" : root;  // GKE's installer brings no /dev
@@ -496,12 +501,12 @@ Files FilesOf(const Machine& machine) {
   files[dev_root + "dev.list"] = Text("", 0644);
   files[KernelLogPath(machine)] = Text("", 0644);
   if (machine.driver_installed) AddPackage(files, machine, root);
-  if (machine.driver_loaded) {
+  if (machine.driver_loaded && !is_wsl) {
     AddModule(files, machine);
     AddDriverDevices(files, machine, dev_root);
   }
   if (machine.platform == Platform::kTegra) AddTegra(files);
-  if (machine.platform == Platform::kWsl) AddWsl(files);
+  if (is_wsl) AddWsl(files);
   return files;
 }
 

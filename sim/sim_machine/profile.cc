@@ -182,6 +182,15 @@ Gpu::Number CoresOf(unsigned pci_id) {
   return -1;
 }
 
+// nvidia-smi on an Orin shows N/A for all of these.
+void MakeIntegrated(Gpu& gpu) {
+  gpu.on_pci_bus = false;
+  gpu.event_types = 0;
+  gpu.load = gpu.power = gpu.temperature = gpu.display = gpu.ecc_errors = gpu.compute_mode = -1;
+  gpu.remap_pending = gpu.remap_failure = gpu.unrepairable = gpu.sram_threshold = -1;
+  gpu.clock_reasons = gpu.pcie_replay_rate = gpu.encoder_load = gpu.decoder_load = -1;
+}
+
 // One entry stands for as many GPUs as it has PCI addresses.
 void ReadGpus(const Value& map, const std::string& identity, unsigned most, Machine& machine,
               std::string& mistake) {
@@ -199,6 +208,9 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   fields.ReadNumber("addressingMode", gpu.addressing_mode);
   fields.ReadNumber("portLanes", gpu.port_lanes);
   fields.ReadNumber("shutdownTemperature", gpu.shutdown_temperature);
+  fields.ReadNumber("memoryUsedMiB", gpu.memory_used_mib);
+  fields.ReadNumber("displayActive", gpu.display);
+  fields.ReadNumber("migIdleMiB", gpu.mig_idle_mib);
   // ECC errors and XIDs. Newer GPUs also report poison, unavailability and the recovery action, and
   // remap rows of their memory. Older ones retire pages.
   gpu.event_types = 0x1 | 0x2 | 0x8 | 0xF000;
@@ -216,6 +228,10 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   std::vector<int> numa;
   fields.ReadList("pci", addresses);
   fields.ReadList("numa", numa);
+  if (addresses.empty() && machine.platform == Platform::kTegra) {
+    MakeIntegrated(gpu);
+    addresses = {"00:00"};
+  }
   if (addresses.empty()) fields.Mistake("pci must list an address for each GPU");
   for (std::size_t i = 0; i < addresses.size() && machine.gpu_count < most; ++i) {
     const auto pci = ParsePci(addresses[i]);
@@ -225,7 +241,8 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
     machine.gpus[slot] = gpu;
     machine.gpus[slot].pci = *pci;
     machine.gpus[slot].numa_node = i < numa.size() ? numa[i] : -1;
-    SetText(machine.gpus[slot].uuid, "GPU-" + UuidOf(fmt::format("{}/{}", identity, slot)));
+    SetText(machine.gpus[slot].uuid,
+            (gpu.on_pci_bus ? "GPU-" : "") + UuidOf(fmt::format("{}/{}", identity, slot)));
   }
 }
 

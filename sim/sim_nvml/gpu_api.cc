@@ -139,11 +139,13 @@ NVML_API int nvmlDeviceGetIndex(Handle device, unsigned* index) {
 }
 NVML_API int nvmlDeviceGetMinorNumber(Handle device, unsigned* minor) {
   NVML_BEGIN_ON(device, kGpu);
+  if (Library::Get().state()->machine().platform == Platform::kWsl) return kNotSupported;
   return Set(minor, target.slot);
 }
 NVML_API int nvmlDeviceGetPciInfo_v3(Handle device, abi::PciInfo* info) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   if (info == nullptr) return kInvalidArgument;
+  if (!target.gpu.on_pci_bus) return kNotSupported;
   FillPci(target.gpu.pci, target.gpu.pci_id, target.gpu.pci_subsystem_id, info);
   return kSuccess;
 }
@@ -181,7 +183,7 @@ NVML_API int nvmlDeviceGetAddressingMode(Handle device, abi::AddressingMode* mod
 }
 NVML_API int nvmlDeviceGetComputeMode(Handle device, int* mode) {
   NVML_BEGIN_ON(device, kGpu);
-  return Set(mode, target.gpu.compute_mode);
+  return SetSupported(mode, target.gpu.compute_mode);
 }
 NVML_API int nvmlDeviceSetComputeMode(Handle device, int mode) {
   NVML_BEGIN_ON(device, kGpu);

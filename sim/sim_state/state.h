@@ -21,7 +21,7 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x364D'4953'5044'4E;  // "NDPSIM6": the layout's version
+inline constexpr std::uint64_t kMagic = 0x374D'4953'5044'4E;  // "NDPSIM7": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU
@@ -90,6 +90,7 @@ struct Gpu {
   unsigned pci_id = 0, pci_subsystem_id = 0;
   int numa_node = -1;
   unsigned port_lanes = 0;  // of the PCIe port above it; 0: sysfs shows none
+  bool on_pci_bus = true;   // false: as an Orin, whose NVML tells little more than its name
   unsigned addressing_mode = 0;
   unsigned compute_major = 0, compute_minor = 0;
   unsigned brand = 0, architecture = 0;
@@ -101,6 +102,7 @@ struct Gpu {
   static constexpr std::int64_t kShutDown = -1;
 
   MigTable mig_table;
+  unsigned mig_idle_mib = 0;  // what each slice of a GPU instance takes without any process
   bool mig_mode = false, mig_pending = false;
   bool mig_monitor = true;  // whether clients may see the whole GPU while it is in MIG mode
   MigLayout mig;
@@ -148,8 +150,18 @@ struct Gpu {
     return fabric_state == 3 && fabric_suspended && has_instances() ? 2 : fabric_state;
   }
   std::uint64_t reserved_bytes() const { return (memory_mib << 20U) / 128; }  // by the driver
+  Number idle_mib() const {
+    Number slices = 0;
+    for (const MigDevice& each : mig) {
+      const auto first = std::ranges::find_if(mig, [&](const MigDevice& other) {
+        return other.exists() && other.gpu_instance == each.gpu_instance;
+      });
+      if (first != mig.end() && &*first == &each) slices += mig_table.profiles[each.profile].slices;
+    }
+    return slices * mig_idle_mib;
+  }
   std::uint64_t used_bytes() const {
-    return std::min(static_cast<std::uint64_t>(std::max<Number>(memory_used_mib, 0)) << 20U,
+    return std::min(static_cast<std::uint64_t>(std::max(memory_used_mib, idle_mib())) << 20U,
                     (memory_mib << 20U) - reserved_bytes());
   }
 };

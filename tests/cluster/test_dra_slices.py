@@ -17,7 +17,7 @@ from simnode import BIN, LASTING, Node, eventually
 from test_dra import SLICES
 
 # These keep the device plugin, or have no GPU.
-WITHOUT_DRA = {"jetson", "thor", "wsl", "none"}
+WITHOUT_DRA = {"jetson", "orin", "thor", "wsl", "wsl-nvml", "none"}
 PROFILES = sorted({path.stem for path in (ROOT / "sim/profiles").iterdir()} - WITHOUT_DRA)
 # For the first GPUs.
 LAYOUTS = {

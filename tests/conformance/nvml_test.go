@@ -17,6 +17,10 @@ func TestGoBindingsSeeEveryProfile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, name, func(n *node) {
 				p := readProfile(t, name)
+				if name == "orin" || name == "wsl-nvml" {
+					n.session(func(library nvml.Interface) { checkPartialNVML(n, library, &p) })
+					return
+				}
 				if len(p.gpus()) == 0 {
 					n.checkNoNVML()
 					return
@@ -25,6 +29,21 @@ func TestGoBindingsSeeEveryProfile(t *testing.T) {
 				n.checkMIG(&p)
 			})
 		})
+	}
+}
+
+// checkPartialNVML: WSL tells no minor number, and an Orin no PCI address.
+func checkPartialNVML(n *node, library nvml.Interface, p *profile) {
+	n.t.Helper()
+	device, ret := library.DeviceGetHandleByIndex(0)
+	n.ok("open a GPU", ret)
+	_, ret = device.GetPciInfo()
+	if p.Platform == "wsl" {
+		n.ok("read the PCI address", ret)
+		_, ret = device.GetMinorNumber()
+	}
+	if ret != nvml.ERROR_NOT_SUPPORTED {
+		n.t.Errorf("the call that %s lacks returns %d, want NOT_SUPPORTED", p.Platform, int(ret))
 	}
 }
 

@@ -66,7 +66,9 @@ class Containers:
         every = {path: path for path in [*system, str(BIN.resolve())]}
         # NVIDIA's runtime adds the driver's libraries and programs.
         every |= {"/injected": node.root, "/sys": node.root / "sys", "/proc/driver": node.root / "proc/driver"} | mounts
-        (library,) = node.root.glob("usr/lib/*-linux-gnu")
+        if not (node.root / "proc/driver").exists():  # as on WSL
+            del every["/proc/driver"]
+        library = max(node.root.glob("usr/lib/*-linux-gnu"), key=lambda each: (each / "libnvidia-ml.so.1").exists())
         env = {key: value for key, value in os.environ.items() if key.endswith("SAN_OPTIONS")} | RUNTIME | {
             "PATH": f"{BIN.resolve()}:/injected/usr/bin:/usr/bin:/bin", "KUBERNETES_SERVICE_HOST": "127.0.0.1",
             "LD_LIBRARY_PATH": f"/injected/{library.relative_to(node.root)}", "KERNEL_LOG": "false"} | env

@@ -84,8 +84,21 @@ def read(name):
 
 NAMES = sorted(file.stem for file in PROFILES.glob("*.yaml"))
 
+# These lack a function that LIST_GPUS needs.
+PARTIAL = {"orin": "nvmlDeviceGetPciInfo", "wsl-nvml": "nvmlDeviceGetMinorNumber"}
 
-@pytest.mark.parametrize("name", [name for name in NAMES if read(name)["gpus"]])
+
+@pytest.mark.parametrize(("name", "function"), PARTIAL.items())
+def test_jetson_and_wsl_have_a_part_of_nvml(up, name, function):
+    assert up(name).client(f"""
+try:
+    result = str(pynvml.{function}(pynvml.nvmlDeviceGetHandleByIndex(0)))
+except pynvml.NVMLError_NotSupported:
+    result = "not supported"
+""") == "not supported"
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if read(name)["gpus"] and name not in PARTIAL])
 def test_lists_what_the_profile_says(up, name):
     machine = up(name)
     profile = read(name)
