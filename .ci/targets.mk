@@ -108,7 +108,7 @@ ifeq ($(DUMPS),)
 	@echo "dumps-test is skipped: DUMPS names no directory with dumps of real machines"
 else
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_DUMPS="$(DUMPS)" tests/run-python.sh tests/integration/real_dumps.py
+	NDP_DUMPS="$(DUMPS)" tests/run-python.sh tests/integration/real_dumps.py tests/integration/real_dumps_selftest.py
 endif
 
 vm-test: build native-dist build/chart/helm go-programs  ## the image, the chart and the .deb in a guest under qemu (needs Go and root)

@@ -104,7 +104,7 @@ def plugin_status(node: int, is_broken: bool) -> dict[str, object]:
              "message": "XID 48: double bit ECC error",
              "nextStep": f"end its pods and reset the GPU: ndp reset {gpus[0]['uuid']}; if that is not possible, "
                          "drain and reboot the node"}
-    return {"summary": "8 GPUs, 7 available. GPU 0 needs a reset." if is_broken else "8 GPUs, all available.",
+    return {"summary": "8 GPUs, 7 healthy, 7 free. GPU 0 needs a reset." if is_broken else "8 GPUs, 8 healthy, 8 free.",
             "gpus": gpus, "conditions": [fault] if is_broken else [],
             "links": [["NV18"] * GPUS_PER_NODE] * GPUS_PER_NODE,
             "labels": {f"{GPU}.fact{i}": "1" for i in range(30)}}

@@ -79,11 +79,11 @@ CUDA_API int cuInit(unsigned flags) {
   if (flags != 0) return kInvalidValue;
   if (!process.devices.empty()) return kCudaSuccess;
   process.machine = CudaMachine::Find();
-  if (process.machine == nullptr || !process.machine->machine().driver_loaded ||
-      !process.machine->HasNode("/dev/nvidiactl", 255)) {
-    return kNoDevice;
+  if (process.machine == nullptr || !process.machine->machine().driver_loaded) return kNoDevice;
+  if (process.machine->machine().platform != Platform::kWsl) {
+    if (!process.machine->HasNode("/dev/nvidiactl", 255)) return kNoDevice;
+    if (!process.machine->HasNode("/dev/nvidia-uvm", 0)) return kCudaUnknown;
   }
-  if (!process.machine->HasNode("/dev/nvidia-uvm", 0)) return kCudaUnknown;
   process.devices = process.machine->Devices();
   return process.devices.empty() ? kNoDevice : kCudaSuccess;
 }

@@ -33,7 +33,7 @@ def test_degraded_gpus_have_warnings_come_last_and_can_block(node):
     until_found(plugin, set(enumerate(faults)))
     eventually(lambda: plugin.status()["links"][0][1] == "NV16", "the links are read again")
     assert all(each["nextStep"] and not each["blocks"] for each in plugin.conditions())
-    assert plugin.status()["summary"] == "8 GPUs, 8 available. GPUs 0, 1, 2, 3, 4, 5 are degraded."
+    assert plugin.status()["summary"] == "8 GPUs, 8 healthy, 8 free. GPUs 0, 1, 2, 3, 4, 5 are degraded."
     assert plugin.metric("ndp_gpu_degraded") == 6
     good = {node.uuid(6), node.uuid(7)}
     for count in (1, 2, 3):

@@ -102,3 +102,21 @@ def test_only_root_may_give_commands_and_mistakes_are_told(node):
     assert "soon" in node.ndp("release", "--for", "soon", ok=False)
     assert plugin.stop() == 0
     node.ndp("status", ok=False)
+
+
+def test_a_command_that_changes_nothing_says_so(node):
+    plugin = node.serve("pcie-t4", 4, config=LASTING)
+    nothing = "nothing has changed: "
+    node.ndp("health", "fence", "1", "--reason=RMA")
+    node.wait_for(allocatable=3)
+    assert node.ndp("health", "unfence", "0") == f"{nothing}{node.uuid(0)} is not fenced; GPU 1 is\n"
+    assert node.ndp("health", "clear", "1").startswith(f"{nothing}{node.uuid(1)} has no fault")
+    assert node.ndp("health", "unfence", "1") == f"unfenced {node.uuid(1)}\n"
+    assert node.ndp("health", "clear", "all").startswith(f"{nothing}no GPU has a fault")
+    node.await_events()
+    node.xid(2, 48)
+    plugin.until_unhealthy(node.uuid(2), "Xid48")
+    assert node.ndp("health", "clear", "all") == f"cleared {node.uuid(2)}\n"
+    for command, done in [("release", "released in 1 instance"), ("resume", "resumed in 1 instance")]:
+        assert node.ndp(command).startswith(done)
+        assert node.ndp(command).startswith(nothing)

@@ -90,6 +90,12 @@ HEALTHY = {
     ),
     "WSL": ("wsl", []),
     "Jetson Orin": ("jetson", []),
+    "WSL with NVML": ("wsl-nvml", ["set --memory-used 2152 --display 0"]),
+    "desktop whose screen is off": ("desktop", ["set --memory-used 1128 --display 0"]),
+    "workstation laptop with the heat bit": (
+        {"gpus": cards(1, "NVIDIA RTX A2000 Laptop GPU", 4096, "8.6", 7, brand=13)},
+        ["set --temperature 38 --clock-reasons 32"],
+    ),
 }
 # The guest cannot see that the slot is narrow.
 FALSE_ALARMS = {"these slots in a guest": {(0, "PcieLinkNarrow")}}

@@ -39,7 +39,7 @@ def test_a_gpu_whose_only_mig_device_is_blocked_is_not_available(node):
     mig = node.gpus()[0]["mig"][0]
     node.xid(0, 61, "--gi", str(mig["gi"]))
     plugin.until_unhealthy(mig["uuid"], "Xid61")
-    assert plugin.status()["summary"].startswith("2 GPUs, 1 available. GPU 0 is recovering.")
+    assert plugin.status()["summary"].startswith("2 GPUs, 1 healthy, 1 free. GPU 0 is recovering.")
 
 
 def test_a_bus_reset_is_not_called_a_reboot(node):

@@ -51,7 +51,7 @@ def test_it_outlasts_restarts_and_reboots_until_it_is_accepted(node):
         (missing,) = plugin.conditions(blocks=True)
         assert missing["gpu"] == gpu["uuid"] and f"ndp health clear {gpu['uuid']}" in missing["nextStep"]
         until_registered(plugin)
-        assert plugin.status()["summary"] == f"8 GPUs, 7 available. GPU 5 ({gpu['pci']}) is missing."
+        assert plugin.status()["summary"] == f"8 GPUs, 7 healthy, 7 free. GPU 5 ({gpu['pci']}) is missing."
     assert gpu["uuid"] in node.ndp("health", "clear", gpu["pci"])
     node.wait_for(capacity=7, allocatable=7)
     plugin = restart(node, plugin)
@@ -133,7 +133,7 @@ def test_a_gpu_that_only_the_bus_knows(node):
     assert [each["gpu"] for each in plugin.conditions(reason="GpuMissing")] == ["0000:f0:00.0", "0000:f1:00.0"]
     assert counts(plugin) == (4, 4) and plugin.metric("ndp_conditions", reason="GpuMissing") == 2
     assert plugin.metric("ndp_gpus") == 6
-    assert node.ndp("status").startswith("6 GPUs, 4 available. GPU 0000:f0:00.0 is missing.")
+    assert node.ndp("status").startswith("6 GPUs, 4 healthy, 4 free. GPU 0000:f0:00.0 is missing.")
     node.ndp("health", "clear", "f1:00.0")
     plugin = restart(node, plugin, "boot")
     assert [each["gpu"] for each in plugin.conditions(blocks=True)] == ["0000:f0:00.0"]

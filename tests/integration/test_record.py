@@ -80,7 +80,7 @@ class View:
         if not status["resources"]:
             return not status["gpus"] and status["conditions"]
         listed = {name: len(each["devices"]) for name, each in self.node.resources().items()}
-        has_nvml = "GPU-" in self.inventory
+        has_nvml = UUID.search(self.inventory)
         return all(listed.get(each["name"]) == len(each["devices"]) for each in status["resources"]) and (
             not has_nvml or status["driver"]["linksRead"] and all("use" in gpu for gpu in status["gpus"])
         )
@@ -206,10 +206,13 @@ def test_the_file_has_no_uuid_serial_number_or_name(node):
     node.sim("log", "--message", "sshd: a session of carol")
     for path, text in {
         "proc/driver/nvidia/version": f"NVRM version: 580.65.06 Release Build (carol@{socket.gethostname()}) Mon\n",
-        f"proc/driver/nvidia/gpus/{gpu['pci']}/information": f"GPU UUID: \t {gpu['uuid']}\nSerial: \t 1654922011234\n",
+        f"proc/driver/nvidia/gpus/{gpu['pci']}/information": (
+            f"GPU UUID: \t {gpu['uuid']}\nSerial: \t 1654922011234\nDevice Minor: \t 0\n"),
+        "proc/devices": "Character devices:\n195 nvidia\n240 secret-module\n",
         f"sys/bus/pci/devices/{gpu['pci']}/vendor": "0x10de\n",
         f"sys/bus/pci/devices/{gpu['pci']}/config": "\0" * 256 + "1654922011234",
-        "etc/ld.so.conf": f"/home/carol/lib\n/net/{host}/lib\n",
+        "etc/ld.so.conf": f"# carol\n/home/carol/lib # secret-job\n/net/{host}/lib\ninclude /etc/ld.so.conf.d/*\n",
+        "etc/ld.so.conf.d/cuda.conf": "# carol@secret-host\n/usr/local/cuda/lib64\n",
         f"net/{host}/lib/libother.so": "",
         "proc/self/mountinfo": f"1 1 0:1 / /var/lib/kubelet/pods/secret-pod rw - nfs {host}:/ rw\n",
     }.items():
@@ -235,13 +238,33 @@ def test_the_file_has_no_uuid_serial_number_or_name(node):
 
     lines = read(file)
     files = {line["path"]: line.get("text", line.get("hex")) for line in lines if "path" in line}
-    first = next(iter(answers(lines, "nvmlDeviceGetUUID", 1).values()))
-    assert files[f"/proc/driver/nvidia/gpus/{gpu['pci']}/information"] == f"GPU UUID: \t {first}\nSerial: \t serial-1\n"
+    assert files[f"/proc/driver/nvidia/gpus/{gpu['pci']}/information"] == "Device Minor: \t 0\n"
     assert files["/dev/kmsg"].endswith("13, pid=7, name=process\n")
-    assert files["/etc/ld.so.conf"] == "/home/user/lib\n/net/host/lib\n"
+    assert files["/etc/ld.so.conf"] == "/home/user/lib\n/net/host/lib\ninclude /etc/ld.so.conf.d/*\n"
+    assert files["/etc/ld.so.conf.d/cuda.conf"] == "/usr/local/cuda/lib64\n"
     assert "(user@host)" in files["/proc/driver/nvidia/version"]
     assert files[f"/sys/bus/pci/devices/{gpu['pci']}/config"] == "00" * 256
     assert all(UUID.search(out) for out in answers(lines, "nvmlDeviceGetGpuFabricInfoV", 1).values())
+
+
+@pytest.mark.parametrize("to", ["-", "/dev/stdout"])
+def test_the_command_of_the_manual_gets_a_recording_out_of_a_pod(node, to):
+    (command,) = re.findall(r"^kubectl .* exec POD -- (ndp selftest --record - >\S+)",
+                            (REPOSITORY / "docs/selftest.md").read_text(), re.MULTILINE)
+    node.up("pcie-t4", "--gpus", "1")
+    env = os.environ | {"PATH": f"{BIN.resolve()}:{os.environ['PATH']}", "DRIVER_ROOT_CTR_PATH": str(node.root),
+                        "HOST_ROOT": str(node.root), "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}
+
+    def run(line):
+        return subprocess.run(line, shell=True, cwd=node.dir, env=env, capture_output=True, text=True, check=False,
+                              timeout=10 * LIMIT_S)
+
+    # kubectl is a pipe.
+    assert "selftest passed" in run(command.replace(" - >", f" {to} | cat >")).stderr
+    assert read(node.dir / "gpus.jsonl")[-1]["exitStatus"] == 0 and not (node.dir / "-").exists()
+    assert run(f"ndp selftest --record {to} -o json").returncode == 2
+    replay(node, node.dir / "gpus.jsonl")
+    assert "a replay cannot run a kernel" in run("ndp selftest").stdout
 
 
 def test_a_call_that_hangs_is_in_the_file_before_the_end_and_hangs_in_the_replay(node):

@@ -11,7 +11,7 @@ import socket
 
 import pytest
 from simmps import Mps
-from simnode import BIN, GPU, Node, eventually, open_files
+from simnode import BIN, GPU, Node, eventually, open_files, quick
 from simsmi import Smi
 
 ONE_RESET = ["-pm 0", "--gpu-reset", "-pm 1"]
@@ -435,3 +435,18 @@ def test_a_reset_that_hangs_does_not_stop_that_of_another_gpu(node):
     hold.unlink()
     eventually(lambda: plugin.log().count("GPU was reset") == 2, "the first reset ends too")
     eventually(lambda: not plugin.conditions(reason="Maintenance"), "both are checked")
+
+
+def test_a_dry_run_and_a_reset_both_name_a_call_that_hangs_first(node):
+    node.up("pcie-t4", "--gpus", "2")
+    plugin, smi = without_kubelet(node, config=quick(watchdog="2s"))
+    eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
+    node.sim("gpu --gpu 1 --state hung")
+    until(plugin, reason="GpuHangs")
+    hang = "for a driver call of GPU 1 that hangs"
+    assert f"In the way: - it would wait {hang}" in said(node, "0", "--dry-run")
+    said(node, "0", "--no-wait", ok=True)
+    assert "reboot" in until(plugin, hang, reason="ResetWaits")["nextStep"]
+    assert plugin.status()["driver"]["open"] and not smi.calls()
+    node.sim("clear")
+    eventually(lambda: "GPU was reset" in plugin.log(), "the reset follows when the call has returned")

@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 from simcontainer import Containers
-from simnode import BIN, LIMIT_S, eventually
+from simnode import BIN, LIMIT_S, eventually, quick
 
 CAN_MOUNT = subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode == 0
 needs_root = pytest.mark.skipif(not CAN_MOUNT, reason="needs root")
@@ -33,8 +33,11 @@ def finish(node, process, status):
     assert process.returncode == status, lines
     assert not list((node.dir / "tmp").iterdir())
     checks = json.loads(out)["checks"]
-    assert all(each["nextStep"] for each in checks if each["result"] == "failed"), lines
-    return {each["name"]: f"{each['result']}: {each['message']}; {each['nextStep']}" for each in checks}
+    needs_step = [each for each in checks if each["result"] == "failed" or each["warning"]
+                  or (each["result"] == "skipped" and each["name"].endswith("kernel"))]
+    assert all(each["nextStep"] for each in needs_step), lines
+    return {each["name"]: f"{'warning' if each['warning'] else each['result']}: {each['message']}; {each['nextStep']}"
+            for each in checks}
 
 
 def selftest(node, *args, status=0, **how):
@@ -65,6 +68,7 @@ def test_a_good_machine_passes_and_stays_as_it_is(node, profile, driver_root):
     assert len(kernels) == sum(len(gpu["mig"]) or 1 for gpu in node.gpus())
     assert all(text.startswith("passed") and WHERE in text for text in kernels), checks
     assert checks["driver rules"].startswith("passed") and checks["plugin"].startswith("passed")
+    assert "warning" not in results(checks, ""), checks
     assert files(node.root) == before and not node.kubelet_dir.joinpath(".ndp").exists()
 
 
@@ -75,7 +79,7 @@ def test_each_mig_device_computes_also_without_a_namespace(node):
     assert results(selftest(node), "kernel") == ["passed", "passed", "passed", "skipped"]
     process = start(node, before=WITHOUT_RIGHT)
     lines = process.communicate(timeout=10 * LIMIT_S)[0].splitlines()
-    assert process.returncode == 0 and lines[-1] == "selftest passed: 11 checks, 2 skipped"
+    assert process.returncode == 0 and lines[-1] == "selftest passed in part: only 3 of 4 kernels have run"
     assert any(line.startswith("skipped  container: kernels run without a mount namespace") for line in lines)
     assert "passed   GPU 0 MIG 1 (1g.10gb) kernel: 16507 numbers are right, without a container" in lines
 
@@ -229,8 +233,8 @@ def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
     dev = pod.folder("dev")
     os.mknod(dev / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
 
-    def run(*args, visible="void"):
-        done = pod.run(["ndp", "selftest", *args], {"/dev": dev}, {"NVIDIA_VISIBLE_DEVICES": visible})
+    def run(*args, visible="void", **env):
+        done = pod.run(["ndp", "selftest", *args], {"/dev": dev}, {"NVIDIA_VISIBLE_DEVICES": visible} | env)
         return done.returncode, done.stdout
 
     status, said = run()
@@ -239,6 +243,10 @@ def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
     status, said = run()
     assert status == 0 and "GPU 1 kernel: 16507 numbers are right, in this pod" in said and "GPU 0" not in said
     assert run(visible="all")[0] == 3
+    # The test pod of the chart says that it has asked for one GPU.
+    assert run(visible="all", NDP_GPU_REQUESTED="true")[0] == 0
+    (dev / "nvidia0").touch()
+    assert run(visible="all", NDP_GPU_REQUESTED="true")[0] == 3
     assert run("--change=1")[0] == 1
 
 
@@ -248,6 +256,91 @@ def test_it_tests_the_gpus_of_a_pod_that_only_the_checkpoint_has(node):
     plugin.stop()
     node.do("release", pod="ended", keep_checkpoint=True)
     assert results(selftest(node), "kernel") == ["passed"] * 8
+
+
+def in_pod(node, devices, visible="void"):
+    """Runs it in a pod that has these nodes of the machine. Returns its exit status and its output."""
+    pod = Containers(node)
+    dev = pod.folder("dev")
+    shutil.rmtree(dev)
+    dev.mkdir()
+    os.mknod(dev / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
+    for name in devices:
+        (dev / name).parent.mkdir(exist_ok=True)
+        (dev / name).touch()
+    libraries = ":".join(f"/injected/{each.relative_to(node.root)}"
+                         for pattern in ["usr/lib/wsl/lib", "usr/lib/*-linux-gnu"] for each in node.root.glob(pattern))
+    done = pod.run(["ndp", "selftest"], {"/dev": dev},
+                   {"NVIDIA_VISIBLE_DEVICES": visible, "LD_LIBRARY_PATH": libraries})
+    return done.returncode, done.stdout
+
+
+@needs_root
+@pytest.mark.parametrize(("profile", "device", "visible"), [
+    ("desktop", "nvidia0", "void"), ("wsl-nvml", "dxg", "all"), ("orin", "nvidia0", "all")])
+def test_a_first_gpu_passes_in_a_pod_and_does_not_fail_on_the_node(node, profile, device, visible):
+    node.up(profile)
+    assert results(selftest(node, status=3), "kernel") == ["skipped"]
+    status, said = in_pod(node, [device], visible)
+    assert status == 0 and "numbers are right, in this pod" in said and "selftest passed: " in said, said
+
+
+@pytest.mark.parametrize("function", ["nvmlSystemGetDriverVersion", "nvmlSystemGetCudaDriverVersion"])
+def test_a_jetson_need_not_tell_its_versions(node, function):
+    node.up("orin")
+    node.sim(f"function --function {function}{'_v2' * ('Cuda' in function)} --error not-supported")
+    checks = selftest(node, status=3)
+    assert checks["driver"].startswith("warning") and checks["GPU 0"].startswith("passed")
+    node.start_kubelet()
+    node.start_plugin()
+    node.wait_for(capacity=1, allocatable=1)
+
+
+@pytest.mark.parametrize(("profile", "layout", "idle"), [
+    ("dgx-a100-80", "3g.40gb,2g.20gb,1g.10gb*2", 252), ("rtx-pro-6000", "1g.24gb*4", 256)])
+def test_the_idle_memory_of_mig_slices_is_not_a_process(node, profile, layout, idle):
+    node.up(profile, "--gpus", "2")
+    for gpu in range(2):
+        node.partition(gpu, layout)
+    assert results(selftest(node), "kernel") == ["passed"] * 8
+    node.sim(f"set --gpu 1 --memory-used {idle + 100}")
+    lines = start(node).communicate(timeout=10 * LIMIT_S)[0].splitlines()
+    assert [line for line in lines if "GPU 1" in line and "kernel" in line] == [
+        f"skipped  GPU 1 kernel (4 devices): the whole GPU must be free, but a process uses {idle + 100} MiB of its "
+        "memory"]
+    assert lines[-1] == "selftest passed in part: only 4 of 8 kernels have run"
+
+
+def test_the_file_cache_in_the_memory_of_a_gb200_is_not_a_process(node):
+    node.up("gb200", "--gpus", "1")
+    node.sim("set --memory-used 9000")
+    assert results(selftest(node), "kernel") == ["passed"]
+
+
+def test_degraded_gpus_are_warnings_also_without_a_plugin(node):
+    node.up("dgx-h100", "--gpus", "4")
+    node.sim("set --gpu 0 --unrepairable 1")
+    node.sim("set --gpu 1 --nvlinks-down 18")
+    for gpu in (2, 3):
+        node.sim(f"set --gpu {gpu} --pcie-lanes 1")
+    assert {name for name, text in selftest(node).items() if text.startswith("warning")} == {
+        "GPU 0 MemoryUnrepairable", "GPU 1 NvLinkDown", "GPU 2 PcieLinkNarrow", "GPU 3 PcieLinkNarrow"}
+    lines = start(node).communicate(timeout=10 * LIMIT_S)[0].splitlines()
+    assert "warning  GPUs 2, 3 PcieLinkNarrow: the PCIe link has only 1 of 16 lanes" in lines
+    assert lines[-1].startswith("selftest passed with warnings: ") and lines[-1].endswith("; 4 warnings")
+
+
+def test_it_fails_for_what_the_plugin_of_the_node_blocks(node):
+    plugin = node.serve("pcie-t4", 4, config=quick(degraded={"memory": "block"}))
+    node.ndp("health", "fence", "0", "--reason=new")
+    assert set(results(selftest(node), "GPU")) == {"passed"}
+    node.sim("set --gpu 2 --unrepairable 1")
+    node.sim("gpu --gpu 3 --remove")
+    eventually(lambda: plugin.conditions(reason="GpuMissing") and plugin.conditions(reason="MemoryUnrepairable"),
+               "the plugin knows both", pause=0.1)
+    checks = selftest(node, status=1)
+    assert checks["GPU 3 GpuMissing"].startswith("failed") and checks["GPU 2 kernel"].startswith("failed")
+    assert sum("cannot be repaired" in text for text in checks.values()) == 1, checks
 
 
 def test_it_respects_claims_and_other_dra_drivers(node):

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import termios
@@ -67,15 +68,15 @@ def test_a_broken_gpu_is_named_with_its_remedy(node):
     plugin = node.serve(config=LASTING)
     eventually(lambda: plugin.status().get("links"), "the links are read")
     eventually(lambda: plugin.get("/readyz")[0] == 200, "it is registered")
-    assert "8 GPUs, 8 available.\n" in node.ndp("status")
+    assert "8 GPUs, 8 healthy, 8 free.\n" in node.ndp("status")
     healthy = doctor(node)
     assert healthy.returncode == 0 and "failure" not in healthy.stdout, healthy.stdout
     node.await_events()
     node.xid(5, 48)
     node.wait_for(capacity=8, allocatable=7)
 
-    assert plugin.status()["summary"] == "8 GPUs, 7 available. GPU 5 needs a reset."
-    assert node.ndp("status").startswith("8 GPUs, 7 available. GPU 5 needs a reset.\n")
+    assert plugin.status()["summary"] == "8 GPUs, 7 healthy, 7 free. GPU 5 needs a reset."
+    assert node.ndp("status").startswith("8 GPUs, 7 healthy, 7 free. GPU 5 needs a reset.\n")
     assert max(map(len, node.ndp("status").splitlines())) <= 80
     shown = node.ndp("status", "5")
     assert shown.startswith("GPU 5 needs a reset (Xid48).\n")
@@ -245,3 +246,28 @@ def test_the_links_of_sixteen_gpus_fit_80_columns(node):
     eventually(lambda: plugin.status()["links"], "the links are read")
     text = node.ndp("topology")
     assert text.count(" X ") == 16 and max(map(len, text.splitlines())) <= 80
+
+
+def test_a_gpu_shows_the_xids_of_programs_and_the_headline_counts_free_gpus(node):
+    plugin = node.serve("pcie-t4", 4, config=LASTING)
+    node.allocate(3)
+    node.await_events()
+
+    def recent():
+        return [[(each["xid"], each["count"]) for each in gpu.get("recentXids", [])] for gpu in plugin.status()["gpus"]]
+
+    node.xid(1, 31, "--count=20")
+    eventually(lambda: recent() == [[], [(31, 20)], [], []], "all are counted")
+    node.xid(1, 43)
+    eventually(lambda: recent()[1] == [(43, 1), (31, 20)], "the newest is first")
+    shown = " ".join(node.ndp("status", "1").split())
+    assert re.search(r"XID 43 \(.+\): once, .+ XID 31 \(.+\): 20 times, last (just now|.+ ago)", shown), shown
+    eventually(lambda: plugin.status()["summary"] == "4 GPUs, 4 healthy, 1 free.", "the pod is seen")
+
+
+def test_without_a_kubelet_the_status_has_a_next_step(node):
+    node.up("pcie-t4")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    plugin = node.start_plugin()
+    eventually(lambda: plugin.status()["resources"], "it has its resource")
+    assert "next: check that the kubelet runs" in node.ndp("status")

@@ -25,9 +25,9 @@ def problems(browser):
 def test_a_fault_appears_live_and_says_what_to_do(node, serve, browser):
     plugin = serve(config=LASTING, env={"NODE_NAME": "gpu-17"})
     assert text(browser, "#node") == "gpu-17"
-    assert text(browser, "h1") == "8 GPUs, 8 available."
+    assert text(browser, "h1") == "8 GPUs, 8 healthy, 8 free."
     assert "NUMA node 1" in text(browser)
-    node.allocate(2, pod="trainer-0")
+    held = node.allocate(2, pod="trainer-0")["devices"]
     eventually(lambda: text(browser).count("trainer-0") == 2, "its two GPUs name the pod", pause=0.2)
     eventually(lambda: len(browser.find_elements(By.CSS_SELECTOR, "svg path")) == 28, "each pair of GPUs is linked",
                pause=0.2)
@@ -38,7 +38,7 @@ def test_a_fault_appears_live_and_says_what_to_do(node, serve, browser):
     node.xid(5, 48)
     eventually(lambda: "GPU 5 needs a reset." in text(browser, "h1"), "the fault appears", pause=0.2)
     assert "XID 48" in text(browser, "#g5"), "its details are still open"
-    assert browser.title == "gpu-17: 8 GPUs, 7 available. GPU 5 needs a reset."
+    assert browser.title == f"gpu-17: 8 GPUs, 7 healthy, {5 + (node.uuid(5) in held)} free. GPU 5 needs a reset."
     browser.switch_to.active_element.send_keys(Keys.ESCAPE)
     assert not browser.find_element(By.ID, "g5").is_displayed()
     assert browser.switch_to.active_element == tile
@@ -85,11 +85,11 @@ def test_many_faults_keep_the_headline_short_and_their_commands_can_be_copied(no
     node.sim("gpu --gpu 7 --state lost")
     node.ndp("health", "fence", "7", "--reason=ticket \u202e1174")
     node.ndp("health", "fence", "1", "--reason=slow")
-    head = ("8 GPUs, 4 available. GPU 7 needs a reboot (fenced). "
+    head = ("8 GPUs, 4 healthy, 4 free. GPU 7 needs a reboot (fenced). "
             "GPUs 5, 6 need a reset. GPU 0 is degraded. GPU 1 is fenced.")
     eventually(lambda: plugin.status()["summary"] == head, "the plugin has seen all of it")
     browser.get(plugin.url)
-    assert text(browser, "h1") == "8 GPUs, 4 available.\nGPU 7 needs a reboot (fenced)."
+    assert text(browser, "h1") == "8 GPUs, 4 healthy, 4 free.\nGPU 7 needs a reboot (fenced)."
     assert head in " ".join(text(browser).split())
     assert len(browser.find_elements(By.CSS_SELECTOR, ":not(.panel)>.todo>li")) == 4, "GPUs 5 and 6 share a box"
     assert text(browser, ".todo li").startswith("GPU 7 ") and r"ticket \u202e1174" in text(browser, ".todo li")
@@ -117,7 +117,7 @@ def test_without_scripts_it_has_the_same_facts(node, serve, browser):
     assert "sharing" in with_script and "file: sharing (line" in with_script
     browser.execute_cdp_cmd("Emulation.setScriptExecutionDisabled", {"value": True})
     browser.get(plugin.url)
-    assert "8 GPUs, 8 available." in text(browser) and "of 4 in use" in text(browser)
+    assert "8 GPUs, 8 healthy, 5 free." in text(browser) and "of 4 in use" in text(browser)
     browser.find_element(By.ID, "t1").click()
     assert "GPU 1" in text(browser, "#g1")
     browser.execute_cdp_cmd("Emulation.setScriptExecutionDisabled", {"value": False})

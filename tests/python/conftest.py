@@ -53,7 +53,9 @@ class Machine:
     @property
     def libraries(self):
         """The folder of libnvidia-ml.so.1; some profiles put the driver into a folder of theirs."""
-        return next((self.dir / "root").rglob("libnvidia-ml.so.1")).parent
+        found = (self.dir / "root").rglob("libnvidia-ml.so.1")
+        # The file in WSL's driver store is only a stub.
+        return next(each for each in found if "drivers" not in each.parts).parent
 
     def client(self, code):
         """Runs Python code in a process of its own, with the machine's driver on the library path.

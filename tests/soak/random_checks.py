@@ -102,7 +102,7 @@ def status_differences(lists: dict[str, list[Json]], pods: list[Json], status: J
         holders = {pod["pod"] for pod in pods if any(id_.split("::")[0] in uuids for id_ in pod["devices"])}
         if holders != {name.split("/")[-1] for name in gpu["pods"]}:
             yield f"{holders} hold {gpu}"
-    if status["gpus"] and f", {available} available." not in status["summary"]:
+    if status["gpus"] and f", {available} healthy" not in status["summary"]:
         yield f"{available} GPUs have Healthy devices, but: {status['summary']}"
 
 

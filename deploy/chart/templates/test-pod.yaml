@@ -53,6 +53,8 @@ spec:
     image: {{ include "ndp.image" . }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
     command: [ndp, selftest]
+    # So the GPU is its own, also if the runtime leaves the image's NVIDIA_VISIBLE_DEVICES=all.
+    env: [{name: NDP_GPU_REQUESTED, value: "true"}]
     terminationMessagePolicy: FallbackToLogsOnError
     # Root owns the device nodes. If their mode is 0660, other users need a group whose number differs between systems.
     securityContext:

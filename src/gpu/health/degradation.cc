@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <thread>
 #include <utility>
 
 #include "base/text.h"
@@ -95,9 +96,9 @@ std::string JudgeUntrainedLinks(const ProbeResult& probe, const DegradationConte
   return bad ? "the node has NVSwitches, but no NVLink is up" : "";
 }
 
-std::string JudgeLeftover(const ProbeResult& probe) {
-  const nvml::UseSample& use = probe.sample.use;
-  if (!MuchMemoryInUse(use) || probe.display_active == true) return "";
+std::string JudgeLeftover(const nvml::UseSample& use, const MemoryFacts& memory, bool has_display) {
+  const MemoryUser user = UserOfMemory(memory, use.memory_used_mib, has_display);
+  if (user != MemoryUser::kProcess || !MuchMemoryInUse(use)) return "";
   return fmt::format("{:.0f} GiB of its memory have stayed in use without a pod",
                      use.memory_used_mib.value_or(0) / 1024.0);
 }
@@ -126,7 +127,40 @@ std::string JudgeFabricHealth(unsigned mask) {
   return found.empty() ? "" : "the NVLink fabric reports " + Join(found, ", ");
 }
 
+// The reasons for a slowdown that DCGM's diagnostic accepts on these models.
+std::uint64_t UsualClockReasons(const inventory::Gpu& gpu) {
+  switch (gpu.pci_id >> 16U) {
+    case 0x1DF6:  // V100S
+      return nvml::abi::kClocksSoftwareThermal;
+    case 0x1E30:  // Quadro RTX 6000 and 8000
+      return nvml::abi::kClocksSoftwareThermal | nvml::abi::kClocksHardwareThermal |
+             nvml::abi::kClocksHardwareSlowdown;
+    default:
+      return 0;
+  }
+}
+
+bool IsInLaptop(const inventory::Gpu& gpu) {
+  return gpu.model().contains("Laptop") || gpu.model().contains("with Max-Q");
+}
+
 }  // namespace
+
+DegradationContext WithModelAndPeers(DegradationContext context, const inventory::Gpu& gpu,
+                                     const std::vector<DegradationPeer>& gpus) {
+  context.nvlinks_off = gpu.mig_enabled();
+  context.desktop_card = IsConsumerCard(gpu) || IsInLaptop(gpu);
+  context.usual_clock_reasons = UsualClockReasons(gpu);
+  for (const DegradationPeer& peer : gpus) {
+    if (peer.gpu->name != gpu.name) continue;
+    context.peer_nvlinks = std::max(context.peer_nvlinks, peer.record->nvlinks);
+    context.peer_pcie_lanes = std::max(context.peer_pcie_lanes, peer.record->pcie_lanes);
+    context.peer_in_fabric |= peer.in_fabric;
+    context.peer_stays_cool |= peer.stays_cool;
+    if (!context.switched && peer.gpu->mig_enabled()) context.nvlinks_off = true;
+  }
+  return context;
+}
 
 bool MuchMemoryInUse(const nvml::UseSample& use) { return use.memory_used_mib >= 1024U; }
 
@@ -164,7 +198,10 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
   const std::uint64_t reasons = sample.clock_reasons.value_or(0) & ~context.usual_clock_reasons;
   Note(kHardwareSlowdown.reason, JudgeSlowdown(reasons));
   Note(kThermalSlowdown.reason, JudgeHeat(reasons, context));
-  if (context.unused) Note(kLeftoverMemory.reason, JudgeLeftover(probe));
+  if (probe.display_active == true) had_display_ = true;
+  if (context.unused) {
+    Note(kLeftoverMemory.reason, JudgeLeftover(sample.use, context.memory, had_display_));
+  }
   // A guest gets its licence some time after the boot.
   Note(kVgpuUnlicensed.reason,
        sample.vgpu_licensed == false ? "the vGPU has no licence, so NVIDIA slows it down" : "");
@@ -254,6 +291,51 @@ std::vector<Condition> Degradation::conditions(const std::string& uuid,
                    .next_step = check.next_step,
                    .blocks = reaction == config::Reaction::kBlock,
                    .remedy = check.remedy});
+  }
+  return all;
+}
+
+std::vector<Condition> FindDegraded(nvml::Driver& driver, const inventory::MachineState& machine,
+                                    const os::HostFs& host,
+                                    const std::function<void(const inventory::Gpu&)>& before_call) {
+  constexpr Duration kPause = std::chrono::milliseconds(100);
+  const std::size_t count = machine.gpus.size();
+  std::vector<Degradation> degradations(count);
+  std::vector<nvml::NvLinkCount> links(count);
+  std::vector<DegradationPeer> peers;
+  DegradationContext of_node{.switched = machine.has_nvswitch,
+                             .node_has_nvswitch = machine.has_nvswitch};
+  for (std::size_t i = 0; i < count; ++i) {
+    const inventory::Gpu& gpu = machine.gpus[i];
+    peers.push_back({&gpu, &degradations[i].record()});
+    of_node.switched |= inventory::InFabric(gpu.fabric);
+    // Only once, because it can take many seconds.
+    do {
+      before_call(gpu);
+      links[i] = driver.CountLinks(gpu.pci_bus_id, links[i]);
+    } while (links[i].next != 0 && !links[i].complete);
+  }
+  // In the first poll, the peers are not known yet.
+  for (int poll = 0; poll <= kPollsInARow; ++poll) {
+    if (poll > 0) std::this_thread::sleep_for(kPause);
+    for (std::size_t i = 0; i < count; ++i) {
+      const inventory::Gpu& gpu = machine.gpus[i];
+      before_call(gpu);
+      ProbeResult probe = Probe(driver, gpu.pci_bus_id);
+      if (probe.failure || probe.fails_queries()) continue;
+      probe.nvlinks = links[i];
+      probe.pcie = inventory::ReadPcieLink(host, gpu.pci_bus_id);
+      if (poll == 0) probe.sram_threshold_exceeded = driver.SramThresholdExceeded(gpu.pci_bus_id);
+      peers[i].in_fabric = inventory::InFabric(probe.sample.fabric);
+      peers[i].stays_cool = StaysCool(probe.sample);
+      degradations[i].OnPoll(probe, WithModelAndPeers(of_node, gpu, peers), SystemClock().Now());
+    }
+  }
+  std::vector<Condition> all;
+  for (std::size_t i = 0; i < count; ++i) {
+    for (Condition& each : degradations[i].conditions(machine.gpus[i].uuid, {})) {
+      all.push_back(std::move(each));
+    }
   }
   return all;
 }

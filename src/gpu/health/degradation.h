@@ -1,6 +1,7 @@
 // Notices that a GPU works, but worse than it should. Pure. docs/reference/health.md has the rules.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -9,7 +10,10 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "config/settings.h"
+#include "health/memory_use.h"
 #include "health/probe.h"
+#include "inventory/machine_state.h"
+#include "os/host_fs.h"
 
 namespace ndp::health {
 
@@ -32,7 +36,18 @@ struct DegradationContext {
   bool peer_stays_cool = false;           // under load
   std::uint64_t usual_clock_reasons = 0;  // healthy GPUs of the model have them too
   bool unused = false;  // no pod holds it, and nothing else is meant to use its memory
+  MemoryFacts memory;
 };
+
+// What a GPU is compared with. It is one of its own peers.
+struct DegradationPeer {
+  const inventory::Gpu* gpu;
+  const DegradedRecord* record;
+  bool in_fabric = false, stays_cool = false;
+};
+// `context` has what is known of the node. This adds the model and the peers among `gpus`.
+DegradationContext WithModelAndPeers(DegradationContext context, const inventory::Gpu& gpu,
+                                     const std::vector<DegradationPeer>& gpus);
 
 // Whether more memory is in use than an idle MPS server, a desktop or monitoring takes.
 bool MuchMemoryInUse(const nvml::UseSample& use);
@@ -70,6 +85,13 @@ class Degradation {
   std::map<std::string, int> differing_;  // by reason: polls in a row that differ from the record
   std::optional<unsigned> replays_;
   MonoTime replays_read_{};
+  bool had_display_ = false;  // a desktop keeps its memory while the screen is off
 };
+
+// For a program that looks only once: the conditions that polls would come to, without those that
+// need the past or the pods. Blocks on the driver. `before_call` gets each GPU before it is asked.
+std::vector<Condition> FindDegraded(nvml::Driver& driver, const inventory::MachineState& machine,
+                                    const os::HostFs& host,
+                                    const std::function<void(const inventory::Gpu&)>& before_call);
 
 }  // namespace ndp::health

@@ -88,6 +88,15 @@ TEST_F(DegradationTest, MemoryMustStayInUseForThreePollsWithoutAPod) {
   EXPECT_EQ(After(1), "");
 }
 
+TEST_F(DegradationTest, ADesktopKeepsItsMemoryWhileTheScreenIsOff) {
+  context_.unused = true;
+  probe_.sample.use.memory_used_mib = 3534;
+  for (const bool active : {true, false}) {
+    probe_.display_active = active;
+    EXPECT_EQ(After(9), "");
+  }
+}
+
 TEST_F(DegradationTest, TheSramThresholdLastsOverPollsThatDoNotReadIt) {
   probe_.sram_threshold_exceeded = true;
   EXPECT_EQ(After(1), "SramThresholdExceeded");

@@ -43,6 +43,12 @@ struct GpuUse : nvml::UseSample {
 // is older than the others.
 using LastXids = std::map<std::optional<unsigned>, std::uint64_t>;
 
+// An XID that does not by itself make the GPU Unhealthy, such as one that a program has caused.
+struct RecentXid {
+  std::uint64_t xid = 0, count = 0;
+  WallTime last;
+};
+
 class GpuMonitor {
  public:
   struct Deps {
@@ -129,6 +135,8 @@ class GpuMonitor {
   LastXids LastXidsOf(const std::string& uuid) const {
     return gpus_.contains(uuid) ? gpus_.at(uuid)->last_xids : LastXids();
   }
+  // Those that last came within a day, the newest first.
+  std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const;
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }
@@ -164,6 +172,7 @@ class GpuMonitor {
     os::EventLoop::Handle first_read, second_read;  // of the recovery action
     std::optional<GpuUse> use;
     LastXids last_xids;
+    std::vector<RecentXid> recent_xids;
     Degradation degradation;
     bool in_fabric = false, stays_cool = false;  // for its peers to compare with
     bool unused = false;
@@ -198,6 +207,7 @@ class GpuMonitor {
   void OnEvent(const EventCount& event, bool asks_for_reset = false);
   XidClass ClassOf(std::uint64_t xid, bool asks_for_reset) const;
   void OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class);
+  void NoteRecentXid(Gpu& gpu, const EventCount& event);
   void LogEvent(const std::string& gpu, const EventCount& event, XidClass xid_class);
   void OnRegistered(const std::map<std::string, nvml::Failure>& not_registered);
   void OnWaitFailed(const nvml::Failure& failure);

@@ -3,45 +3,12 @@
 #include <ranges>
 
 #include "health/gpu_monitor.h"
-#include "nvml/abi.h"
 
 namespace ndp::health {
-namespace {
-
-bool IsDesktopCard(const inventory::Gpu& gpu) {
-  constexpr unsigned kBrands[] = {nvml::abi::kBrandGeForce, nvml::abi::kBrandTitan,
-                                  nvml::abi::kBrandGeForceRtx, nvml::abi::kBrandTitanRtx};
-  return gpu.brand && std::ranges::count(kBrands, *gpu.brand) != 0;
-}
-
-// The reasons for a slowdown that DCGM's diagnostic accepts on these models.
-std::uint64_t UsualClockReasons(const inventory::Gpu& gpu) {
-  switch (gpu.pci_id >> 16U) {
-    case 0x1DF6:  // V100S
-      return nvml::abi::kClocksSoftwareThermal;
-    case 0x1E30:  // Quadro RTX 6000 and 8000
-      return nvml::abi::kClocksSoftwareThermal | nvml::abi::kClocksHardwareThermal |
-             nvml::abi::kClocksHardwareSlowdown;
-    default:
-      return 0;
-  }
-}
-
-// The system may use such a GPU's memory too, as a file cache for example.
-bool SharesMemory(const inventory::Gpu& gpu) {
-  if (gpu.addressing_mode) return gpu.addressing_mode == nvml::abi::kAddressingAts;
-  // Drivers before 580 do not tell the mode.
-  constexpr std::string_view kWithGrace[] = {"GH200", "GB200", "GB300", "GB10"};
-  return std::ranges::any_of(kWithGrace,
-                             [&](std::string_view name) { return gpu.model().contains(name); });
-}
-
-}  // namespace
 
 void GpuMonitor::SetUnused(const std::set<std::string>& uuids) {
   for (auto& [uuid, gpu] : gpus_) {
-    gpu->unused =
-        uuids.contains(uuid) && platform_ == inventory::Platform::kNvml && !SharesMemory(gpu->seen);
+    gpu->unused = uuids.contains(uuid) && !MemoryFactsOf(gpu->seen, platform_).shared;
     if (!gpu->unused) gpu->degradation.OnUsed();
   }
 }
@@ -62,24 +29,42 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
   // Other probes come in bursts, so several in a row prove nothing.
   if (why != Why::kInterval) return gpu.degradation.OnSample(probe.sample);
 
-  DegradationContext context{.switched = FabricExpected(),
-                             .nvlinks_off = gpu.seen.mig_enabled(),
-                             .node_has_nvswitch = has_nvswitch_,
-                             .desktop_card = IsDesktopCard(gpu.seen),
-                             .usual_clock_reasons = UsualClockReasons(gpu.seen),
-                             .unused = gpu.unused};
-  for (const auto& peer : std::views::values(gpus_)) {
-    if (!peer->present || peer->seen.name != gpu.seen.name) continue;
-    const DegradedRecord& best = peer->degradation.record();
-    context.peer_nvlinks = std::max(context.peer_nvlinks, best.nvlinks);
-    context.peer_pcie_lanes = std::max(context.peer_pcie_lanes, best.pcie_lanes);
-    context.peer_in_fabric |= peer->in_fabric;
-    context.peer_stays_cool |= peer->stays_cool;
-    if (!context.switched && peer->seen.mig_enabled()) context.nvlinks_off = true;
+  std::vector<DegradationPeer> peers;
+  for (const auto& each : std::views::values(gpus_)) {
+    if (!each->present) continue;
+    peers.push_back({&each->seen, &each->degradation.record(), each->in_fabric, each->stays_cool});
   }
-  gpu.degradation.OnPoll(probe, context, deps_.clock.Now());
+  const DegradationContext context{.switched = FabricExpected(),
+                                   .node_has_nvswitch = has_nvswitch_,
+                                   .unused = gpu.unused,
+                                   .memory = MemoryFactsOf(gpu.seen, platform_)};
+  gpu.degradation.OnPoll(probe, WithModelAndPeers(context, gpu.seen, peers), deps_.clock.Now());
   gpu.nvlinks = probe.nvlinks.complete ? nvml::NvLinkCount() : probe.nvlinks;
   if (probe.nvlinks.complete) callbacks_.links_counted(gpu.seen.uuid, probe.nvlinks.up);
+}
+
+void GpuMonitor::NoteRecentXid(Gpu& gpu, const EventCount& event) {
+  constexpr std::size_t kMostRecentXids = 8;
+  if (event.count == 0) return;  // the kernel log had it first
+  std::vector<RecentXid> recent = RecentXidsOf(gpu.seen.uuid);
+  RecentXid newest{.xid = event.event.data, .count = event.count, .last = deps_.clock.Wall()};
+  if (const auto earlier = std::ranges::find(recent, newest.xid, &RecentXid::xid);
+      earlier != recent.end()) {
+    newest.count += earlier->count;
+    recent.erase(earlier);
+  }
+  recent.insert(recent.begin(), newest);
+  recent.resize(std::min(recent.size(), kMostRecentXids));
+  gpu.recent_xids = std::move(recent);
+}
+
+std::vector<RecentXid> GpuMonitor::RecentXidsOf(const std::string& uuid) const {
+  const auto gpu = gpus_.find(uuid);
+  if (gpu == gpus_.end()) return {};
+  std::vector<RecentXid> recent = gpu->second->recent_xids;
+  const WallTime oldest = deps_.clock.Wall() - std::chrono::hours(24);
+  std::erase_if(recent, [oldest](const RecentXid& each) { return each.last < oldest; });
+  return recent;
 }
 
 void GpuMonitor::ForgetUse() {

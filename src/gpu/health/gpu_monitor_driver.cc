@@ -171,6 +171,9 @@ void GpuMonitor::OnEvent(const EventCount& event, bool asks_for_reset) {
     return;
   }
   if (is_xid) {
+    if (xid_class == XidClass::kApplication || xid_class == XidClass::kDriver) {
+      NoteRecentXid(*gpu, event);
+    }
     OnXid(*gpu, event, xid_class);
     // After a GSP timeout, each query may hang for 45 s.
     if (gpu->health.cautious()) return;

@@ -57,6 +57,9 @@ class Machine {
   void Report(Conditions& conditions) const;
   std::optional<GpuUse> UseOf(const std::string& uuid) const { return monitor_.UseOf(uuid); }
   LastXids LastXidsOf(const std::string& uuid) const { return monitor_.LastXidsOf(uuid); }
+  std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const {
+    return monitor_.RecentXidsOf(uuid);
+  }
   void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
@@ -70,6 +73,7 @@ class Machine {
   // are outdated. Empty if it does not.
   std::string StaleDriver() const;
   bool nodes_in_grace() const { return monitor_.nodes_in_grace(); }
+  bool call_hangs() const { return worker_.any_set_aside(); }
   const driver::DriverSession& session() const { return session_; }
 
   // For maintenance. If the driver is suspended before Start, the state has the GPUs as last seen.

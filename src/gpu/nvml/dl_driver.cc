@@ -129,7 +129,10 @@ Reply<DriverInfo> DlDriver::Info() {
   info.nvml_version = lib().CallForText(lib().system_nvml_version).value_or("");
   info.cuda_version = Optional<int>(lib(), lib().system_cuda_version).value_or(0);
   // Last, so that it fails if the driver has gone during the other calls.
-  NDP_TRY(info.driver_version, lib().CallForText(lib().system_driver_version));
+  const auto version = lib().CallForText(lib().system_driver_version);
+  // Some releases of JetPack do not tell it.
+  if (!version && version.error().status != kNotSupported) return std::unexpected(version.error());
+  info.driver_version = version.value_or("");
   return info;
 }
 

@@ -56,6 +56,7 @@ class QueryWorker final : public Queries {
 
   bool Run(std::string key, Query query) override;
   bool set_aside(const std::string& key) const override { return set_aside_.contains(key); }
+  bool any_set_aside() const { return !set_aside_.empty(); }
   // No query waits, runs or hangs.
   bool idle() const;
 

@@ -71,6 +71,40 @@ std::string DriverEntries(std::string_view cache) {
   return paths;
 }
 
+// What ndp reads of a line of this file. The rest can name people, hosts and other software.
+std::string_view UsedPart(std::string_view path, std::string_view line, bool is_first) {
+  const auto only_if = [&line](bool used) { return used ? line : std::string_view(); };
+  if (path.starts_with("/etc/ld.so.")) {
+    line = Trim(line.substr(0, line.find('#')));
+    return only_if(line.starts_with('/') || line.starts_with("include"));
+  }
+  if (path.ends_with(".csv")) return only_if(!Trim(line).starts_with('#'));
+  if (path == "/proc/devices") return only_if(line.contains("nvidia") || line.ends_with(':'));
+  if (path == "/proc/modules") return only_if(line.starts_with("nvidia"));
+  if (path.ends_with("/information")) return only_if(line.starts_with("Device Minor:"));
+  return only_if(is_first);
+}
+
+std::string UsedParts(std::string_view path, std::string_view text) {
+  constexpr std::array<std::string_view, 8> kPartlyUsed = {"/etc/ld.so.*",
+                                                           "/etc/*.csv",
+                                                           "/etc/nv_tegra_release",
+                                                           "/proc/devices",
+                                                           "/proc/meminfo",
+                                                           "/proc/modules",
+                                                           "/proc/driver/nvidia/version",
+                                                           "/proc/driver/*/information"};
+  if (!MatchesAny(kPartlyUsed, path)) return std::string(text);
+  std::string parts;
+  bool is_first = true;
+  for (const std::string_view line : Split(text, '\n')) {
+    const std::string_view part = UsedPart(path, line, is_first);
+    if (!part.empty()) parts.append(part).append("\n");
+    is_first = false;
+  }
+  return parts;
+}
+
 // One of the roots.
 class Tree {
  public:
@@ -128,7 +162,7 @@ class Tree {
     if (path == "/etc/ld.so.cache") return NodeFile{FileKind::kLoaderCache, DriverEntries(text)};
     const std::size_t limit =
         path.ends_with("/config") && path.starts_with("/sys/") ? kBasicPciConfig : kMaxContentBytes;
-    return NodeFile{.text = std::string(text.substr(0, limit))};
+    return NodeFile{.text = UsedParts(path, text.substr(0, limit))};
   }
 
   // Reads no file of /proc or /sys: that could wait for a driver that hangs.

@@ -1,5 +1,6 @@
 #include "app/commands.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/one_line.h"
@@ -22,6 +23,40 @@ status::ResetAnswer::State StateToAnswer(maintenance::ResetState state) {
       return State::kFailed;
   }
   return State::kNone;
+}
+
+bool HasConditionOf(const report::NodeReport& node, const std::string& uuid,
+                    ConditionSource source) {
+  return std::ranges::any_of(node.conditions, [&](const report::ConditionReport& each) {
+    return each.source == source && each.target.gpu == uuid;
+  });
+}
+
+// These two get the node as it was before the command.
+std::string WhyNothingIsUnfenced(const report::NodeReport& before, const std::string& uuid) {
+  if (HasConditionOf(before, uuid, ConditionSource::kFence)) return "";
+  if (HasConditionOf(before, uuid, ConditionSource::kFencesFile)) {
+    return "the fence of " + uuid + " is in health.fencesFile; remove it there";
+  }
+  std::string why = uuid + " is not fenced";
+  for (const report::GpuReport& gpu : before.gpus) {
+    if (gpu.fenced) why += "; GPU " + std::to_string(gpu.index) + " is";
+  }
+  return why;
+}
+
+status::GpusAnswer ClearAnswer(const report::NodeReport& before, const std::string& name,
+                               std::vector<std::string> cleared) {
+  const std::string subject =
+      name == "all" || cleared.empty() ? "no GPU has a" : cleared[0] + " has no";
+  if (name == "all" && before.HasCondition(Reason::kNvSwitchError)) return {std::move(cleared)};
+  std::erase_if(cleared, [&](const std::string& uuid) {
+    const auto gpu = std::ranges::find(before.gpus, uuid, &report::GpuReport::uuid);
+    return gpu != before.gpus.end() && gpu->present &&
+           !HasConditionOf(before, uuid, ConditionSource::kGpu);
+  });
+  if (!cleared.empty()) return {std::move(cleared)};
+  return {.gpus = {}, .unchanged = subject + " fault that can be cleared; see `ndp status`"};
 }
 
 }  // namespace
@@ -59,11 +94,6 @@ void Commands::OpenSocket() {
 
 void Commands::OnRequest(const Request& request, const Answer& answer) {
   using Command = Request::Command;
-  const auto fence = [&](health::Fence with) {
-    deps_.machine.SetFence(request.gpu, std::move(with), [answer](const Result<std::string>& gpu) {
-      return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
-    });
-  };
   switch (request.command) {
     case Command::kStatus:
       return answer(status::StatusAnswer{deps_.reporter.StatusJson(Reporter::Audience::kNode)});
@@ -75,16 +105,27 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
     case Command::kDiffLayouts:
       return RequestDiff(request, answer);
     case Command::kClear: {
+      const report::NodeReport before = deps_.reporter.Report(Reporter::Audience::kNode);
       const auto cleared = deps_.machine.Clear(request.gpu);
-      return cleared.ok() ? answer(status::GpusAnswer{*cleared}) : answer(cleared.error());
+      if (!cleared.ok()) return answer(cleared.error());
+      return answer(ClearAnswer(before, request.gpu, *cleared));
     }
     case Command::kFence: {
       health::Fence with{.reason = OneLine(request.reason)};
       if (request.for_time) with.until = deps_.clock.Wall() + *request.for_time;
-      return fence(std::move(with));
+      return deps_.machine.SetFence(
+          request.gpu, std::move(with), [answer](const Result<std::string>& gpu) {
+            return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
+          });
     }
     case Command::kUnfence:
-      return fence({.lifted = true});
+      return deps_.machine.SetFence(
+          request.gpu, {.lifted = true},
+          [answer, before = deps_.reporter.Report(Reporter::Audience::kNode)](
+              const Result<std::string>& gpu) {
+            if (!gpu.ok()) return answer(gpu.error());
+            answer(status::GpusAnswer{{*gpu}, WhyNothingIsUnfenced(before, *gpu)});
+          });
     case Command::kReset:
     case Command::kResetPlan:
     case Command::kResetProgress:
@@ -95,11 +136,13 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
       return;
     case Command::kRelease:
       return Release(request.for_time, answer);
-    case Command::kResume:
+    case Command::kResume: {
+      const bool released = deps_.machine.session().released();
       deps_.machine.Resume();
       deps_.journal.SaveRelease(std::nullopt);
       deps_.changed();
-      return answer(status::GpusAnswer());
+      return answer(status::GpusAnswer{{}, released ? "" : "the driver is not released"});
+    }
   }
 }
 
@@ -113,11 +156,14 @@ void Commands::Release(std::optional<Duration> for_time, const Answer& answer) {
     deps_.journal.SaveRelease(release);
     deps_.changed();
   };
-  deps_.machine.Release(for_time, [this, save, answer](const Status& closed) {
+  const bool is_same = deps_.machine.session().released() && deps_.machine.session().closed() &&
+                       !for_time && !deps_.journal.release_end();
+  deps_.machine.Release(for_time, [this, save, answer, is_same](const Status& closed) {
     save();  // the operator's time begins now
     if (!closed.ok()) return answer(closed.error());
-    answer(
-        status::ReleaseAnswer{.mps = settings().sharing.strategy == config::SharingStrategy::kMps});
+    answer(status::ReleaseAnswer{
+        .mps = settings().sharing.strategy == config::SharingStrategy::kMps,
+        .unchanged = is_same ? "the driver is released already, until `ndp resume`" : ""});
   });
   save();  // closing takes seconds, and another instance may start meanwhile
 }

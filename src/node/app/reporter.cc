@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "doc/json.h"
+#include "health/xid.h"
 #include "ledger/describe.h"
 #include "os/file.h"
 #include "report/json.h"
@@ -186,6 +187,10 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.driver.kernel_log_error = deps_.machine.kernel_log_error();
   for (report::GpuReport& gpu : out.gpus) {
     gpu.memory_shares = deps_.apis.MemorySharesOf(gpu.uuid);
+    for (const auto& [xid, count, last] : deps_.machine.RecentXidsOf(gpu.uuid)) {
+      gpu.recent_xids.push_back(
+          {xid, count, std::string(health::XidMeaning(xid)), report::TimeOf(last)});
+    }
     const auto use = deps_.machine.UseOf(gpu.uuid);
     if (!use) continue;
     gpu.use = {.load_percent = use->load_percent,

@@ -67,12 +67,12 @@ class Reporter {
   doc::Value StatusJson(Audience audience);
   // A further status server.
   Result<std::unique_ptr<status::HttpServer>> OpenWeb(const config::ListenAddress& at);
+  report::NodeReport Report(Audience audience, bool with_ids = false);
 
  private:
   const config::Settings& settings() const { return deps_.config.settings(); }
   // If the new address cannot be used, the old one stays in use.
   Status MoveWeb(const config::ListenAddress& to);
-  report::NodeReport Report(Audience audience, bool with_ids = false);
   std::string MetricsText();
   void SetChangedSettings(const config::Loaded& loaded);
   void UpdateLabels();

@@ -67,6 +67,16 @@ std::string Instances(std::size_t count) {
   return fmt::format("{} instance{}", count, count == 1 ? "" : "s");
 }
 
+// The answer of an instance that has changed something. If there is none, says so and returns null.
+// That is not an error, so that scripts can repeat a command.
+template <typename Answer>
+const Answer* ChangeOrSayNone(const std::vector<Answer>& answers) {
+  const auto changed = std::ranges::find(answers, std::string(), &Answer::unchanged);
+  if (changed != answers.end()) return &*changed;
+  fmt::print("nothing has changed: {}\n", answers.front().unchanged);
+  return nullptr;
+}
+
 }  // namespace
 
 Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
@@ -166,7 +176,9 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   }
   const auto answers = AskAll<status::GpusAnswer>(kubelet_socket, request);
   if (!answers.ok()) return Fail(name, answers.error());
-  for (const std::string& uuid : answers->front().gpus) fmt::print("{} {}\n", done, uuid);
+  if (const status::GpusAnswer* change = ChangeOrSayNone(*answers)) {
+    for (const std::string& uuid : change->gpus) fmt::print("{} {}\n", done, uuid);
+  }
   return kOk;
 }
 
@@ -185,8 +197,10 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
   const auto answers = AskAll<status::ReleaseAnswer>(
       kubelet_socket, {.command = ControlRequest::Command::kRelease, .for_time = *time});
   if (!answers.ok()) return Fail(name, answers.error());
-  fmt::print("released in {}; no GPU is watched {}\n", Instances(answers->size()),
-             *time ? fmt::format("for {}", FormatDuration(**time)) : "until `ndp resume`");
+  if (ChangeOrSayNone(*answers) != nullptr) {
+    fmt::print("released in {}; no GPU is watched {}\n", Instances(answers->size()),
+               *time ? fmt::format("for {}", FormatDuration(**time)) : "until `ndp resume`");
+  }
   if (std::ranges::any_of(*answers, &status::ReleaseAnswer::mps)) {
     fmt::print(
         "This node uses MPS. An MPS server keeps its GPUs open after its last client, and a reset "
@@ -204,7 +218,9 @@ int RunResume(const std::string& name, const std::vector<std::string>& args) {
   const auto answers =
       AskAll<status::GpusAnswer>(kubelet_socket, {.command = ControlRequest::Command::kResume});
   if (!answers.ok()) return Fail(name, answers.error());
-  fmt::print("resumed in {}\n", Instances(answers->size()));
+  if (ChangeOrSayNone(*answers) != nullptr) {
+    fmt::print("resumed in {}\n", Instances(answers->size()));
+  }
   return kOk;
 }
 

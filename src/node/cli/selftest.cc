@@ -1,6 +1,9 @@
 // The command line of `ndp selftest`.
 #include "selftest/selftest.h"
 
+#include <sys/stat.h>
+#include <unistd.h>
+
 #include "base/duration.h"
 #include "base/path.h"
 #include "cli/command.h"
@@ -21,6 +24,12 @@ bool IsWorkloadPod(const selftest::SelftestOptions& options) {
          !os::HostFs(options.kubelet_directory).IsDirectory("/");
 }
 
+bool IsStandardOutput(const std::string& file) {
+  struct stat named{}, output{};
+  return stat(file.c_str(), &named) == 0 && fstat(STDOUT_FILENO, &output) == 0 &&
+         named.st_dev == output.st_dev && named.st_ino == output.st_ino;
+}
+
 }  // namespace
 
 int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
@@ -30,7 +39,8 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
                       "0 passed, 1 failed, 3 no kernel has run.");
   arguments.Examples({{"ndp selftest", "on a node, or in a pod that has a GPU"},
                       {"ndp selftest --even-if-used 0", "on a GPU that drives your desktop"},
-                      {"ndp selftest --change 0 --dry-run", "what --change would do"}});
+                      {"ndp selftest --change 0 --dry-run", "what --change would do"},
+                      {"ndp selftest --record - >gpus.jsonl", "get a recording out of a pod"}});
   selftest::SelftestOptions options;
   std::string& driver_root = options.common.driver_root_ctr_path;
   std::string& host_root = options.common.host_root;
@@ -52,8 +62,9 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
                    "for a spare machine: reset and divide this GPU (index, UUID or PCI address), "
                    "and restore it");
   arguments.Flag("--dry-run", options.dry_run, "with --change: only show what it would do");
-  arguments.Path("--record", recording,
-                 "write what the driver answers to this file, without UUIDs and names");
+  arguments.Option("--record", recording,
+                   "write what the driver answers to this file, without UUIDs and names; -: to "
+                   "standard output, and the checks to standard error");
   AddSocketOption(arguments, kubelet_socket);
   arguments.Path("--driver-root-ctr-path", driver_root,
                  "where this process sees the driver root [detected] [$DRIVER_ROOT_CTR_PATH]");
@@ -75,6 +86,12 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   if (!options.even_if_used.empty() && !options.change.empty()) {
     return RefuseArguments(name, "--change needs a free GPU; leave out --even-if-used");
   }
+  recording = recording == "-" ? "/dev/stdout" : AbsoluteFrom(recording);
+  const bool records_to_output = IsStandardOutput(recording);
+  if (records_to_output && output == "json") {
+    return RefuseArguments(
+        name, "the recording and -o json cannot both go to standard output; give --record a file");
+  }
   options.limit = ParseDuration(timeout).value_or({});
   if (options.limit < std::chrono::seconds(1) || options.limit > std::chrono::hours(1)) {
     return RefuseArguments(name, "--timeout: expected a time from 1s to 1h, e.g. 120s");
@@ -93,6 +110,8 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   options.is_recorded = !recording.empty();
 
   const auto run = [&] {
+    // This is then a child of the recorder, which keeps the standard output.
+    if (records_to_output) dup2(STDERR_FILENO, STDOUT_FILENO);
     selftest::Checklist list(output == "json", UsesColour());
     selftest::RunChecks(options, list);
     return list.Finish();

@@ -1,7 +1,8 @@
-// The results of the checks: prints each one as it comes, and gives the verdict.
+// The results of the checks: prints them as they come, and gives the verdict.
 #pragma once
 
 #include <cstdio>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -9,7 +10,8 @@
 
 namespace ndp::selftest {
 
-enum class Outcome { kFailed, kPassed, kSkipped, kPlanned };
+// kWarning: it has passed, but something is wrong.
+enum class Outcome { kFailed, kPassed, kSkipped, kPlanned, kWarning };
 
 struct CheckResult {
   Outcome outcome = Outcome::kFailed;
@@ -34,18 +36,24 @@ class Checklist {
   // Returns whether it has not failed.
   bool Add(CheckResult check);
   void AddKernel(CheckResult check);
+  // Whether a check of this outcome or a failed one has said this. With `gpu` ("GPU 3"), only its
+  // own checks count.
+  bool HasSaid(const std::string& gpu, const std::string& message, Outcome outcome) const;
   // Prints the verdict, and returns the exit status.
   int Finish();
 
  private:
   void EndProgress();
+  // Prints the checks that are not printed yet, which all say the same, as one line.
+  void PrintWaiting();
   std::FILE* lines() const { return json_ ? stderr : stdout; }
 
   bool json_;
   bool colour_;
   bool shows_progress_ = false;
   std::vector<CheckResult> checks_;
-  int kernels_passed_ = 0;
+  std::size_t printed_ = 0;
+  std::map<Outcome, int> kernels_;
 };
 
 }  // namespace ndp::selftest

@@ -9,7 +9,9 @@
 #include "base/path.h"
 #include "base/text.h"
 #include "cdi/cuda_links.h"
+#include "config/load.h"
 #include "selftest/change.h"
+#include "selftest/conditions.h"
 #include "selftest/container.h"
 #include "selftest/gpu_use.h"
 #include "selftest/plugin_client.h"
@@ -24,12 +26,14 @@ void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
     std::vector<std::pair<std::string, std::string>> devices;  // name and UUID
     if (!gpu.mig_on) devices.emplace_back(gpu.name() + " kernel", gpu.uuid);
     for (const FoundMigDevice& mig : gpu.mig_devices) {
-      devices.emplace_back(
-          fmt::format("{} MIG {} ({}) kernel", gpu.name(), devices.size(), mig.profile), mig.uuid);
+      const std::string profile = mig.profile.empty() ? "" : " (" + mig.profile + ")";
+      devices.emplace_back(fmt::format("{} MIG {}{} kernel", gpu.name(), devices.size(), profile),
+                           mig.uuid);
     }
     if (devices.empty()) {
-      list.Add(
-          {Outcome::kSkipped, gpu.name() + " kernel", "it is in MIG mode, and has no devices"});
+      list.AddKernel({Outcome::kSkipped, gpu.name() + " kernel",
+                      "it is in MIG mode, and has no devices",
+                      "give it a MIG layout, or turn MIG mode off"});
     }
     for (const auto& [name, uuid] : devices) {
       if (Interrupted()) return;
@@ -66,13 +70,14 @@ DeviceAnswer WithOwnLinks(DeviceAnswer answer, const TemporaryPlugin& plugin) {
   return answer;
 }
 
-// GPUs that the driver does not list have had no check so far.
-void AddMissingGpus(const report::NodeReport& node, Checklist& list) {
-  for (const report::ConditionReport& each : node.conditions) {
-    if (each.reason != Reason::kGpuMissing) continue;
-    list.Add({Outcome::kFailed, "PCI bus", each.message,
-              each.next_step.empty() ? kKernelLogStep : each.next_step});
+// An image can give its container all GPUs, without the kubelet's knowledge. But ndp's own answer
+// is the same on Tegra and WSL, and older CRI-O lets the image's value win over that of CDI.
+bool MayBeOfOtherPods(const FoundMachine& machine) {
+  if (machine.platform != "nvml" || config::ProcessEnv("NVIDIA_VISIBLE_DEVICES") != "all") {
+    return false;
   }
+  const bool has_one = machine.gpus.size() == 1 && machine.gpus.front().mig_devices.size() <= 1;
+  return !has_one || config::ProcessEnv("NDP_GPU_REQUESTED") != "true";
 }
 
 }  // namespace
@@ -84,7 +89,7 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
   std::vector<std::string> resources;
   std::vector<std::string> offers;
   if (node.ok()) {
-    AddMissingGpus(*node, list);
+    CheckTemporaryPlugin(*node, list);
     for (const report::ResourceReport& each : node->resources) {
       resources.push_back(each.name);
       offers.push_back(fmt::format("{} × {}", each.healthy, each.name));
@@ -116,7 +121,10 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
       return {Outcome::kFailed, "", found->second.error, kDoctorStep};
     if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
     // As late as possible, because a pod can come at any time.
-    if (auto user = FindUser(options, gpu)) return *std::move(user);
+    if (auto user = FindUser(options, gpu)) {
+      if (gpu.mig_on) user->message = "the whole GPU must be free, but " + user->message;
+      return *std::move(user);
+    }
     const DeviceAnswer answer = WithOwnLinks(found->second, plugin);
     CheckResult result = contained.ok()
                              ? RunKernelInContainer(options, plugin.directory(), uuid, answer)
@@ -128,11 +136,18 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
   });
 }
 
-void CheckOwnDevices(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
-                     Checklist& list) {
-  ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
-    if (auto user = FindUser(options, gpu)) return *std::move(user);
-    CheckResult result = RunKernelHere(options, uuid);
+void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
+  // Tegra may have a GPU without NVML.
+  const auto gpus = machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus;
+  // It is not known whether CUDA and NVML give an integrated GPU the same UUID.
+  const bool by_uuid = machine.platform != "tegra" || gpus.size() > 1;
+  ForEachDevice(gpus, list, [&](const FoundGpu&, const std::string& uuid) -> CheckResult {
+    if (MayBeOfOtherPods(machine)) {
+      return {Outcome::kSkipped, "",
+              "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
+              "ask for one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
+    }
+    CheckResult result = RunKernelHere(options, by_uuid ? uuid : "");
     if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
     return result;
   });

@@ -12,9 +12,8 @@ namespace ndp::selftest {
 void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
                   const std::vector<FoundGpu>& gpus, Checklist& list);
 
-// Of a pod, which has got them already.
-void CheckOwnDevices(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
-                     Checklist& list);
+// Of a pod. The kubelet has given them to it, so other processes on them do not count.
+void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list);
 
 inline constexpr char kDoctorStep[] = "run `ndp doctor`";
 

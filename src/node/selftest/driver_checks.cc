@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <functional>
 #include <memory>
 #include <set>
 #include <utility>
@@ -12,9 +13,11 @@
 #include "base/text.h"
 #include "doc/fields.h"
 #include "driver/platform.h"
+#include "health/degradation.h"
 #include "health/probe.h"
 #include "inventory/scan.h"
 #include "nvml/dl_driver.h"
+#include "report/json.h"
 #include "selftest/child.h"
 
 namespace ndp::selftest {
@@ -29,6 +32,11 @@ struct FoundFormat {
     io("profile", mig.profile);
     io("place", mig.place);
   }
+  static void Fields(auto& io, doc::Is<health::MemoryFacts> auto& memory) {
+    io("shared", memory.shared);
+    io("mayDriveDesktop", memory.may_drive_desktop);
+    io("idleMiB", memory.idle_mib);
+  }
   static void Fields(auto& io, doc::Is<FoundGpu> auto& gpu) {
     io("index", gpu.index);
     io("uuid", gpu.uuid);
@@ -37,6 +45,7 @@ struct FoundFormat {
     io("migOn", gpu.mig_on);
     io("migPending", gpu.mig_pending);
     io("migDevices", gpu.mig_devices);
+    io("memory", gpu.memory);
     io("migInstances", gpu.mig_instances);
     io("migObstacle", gpu.mig_obstacle);
   }
@@ -73,13 +82,14 @@ bool PodHas(const std::vector<std::string>& nodes) {
   return std::ranges::all_of(nodes, [](const auto& node) { return os::HostFs().Exists(node); });
 }
 
-FoundGpu Describe(const inventory::Gpu& gpu, bool in_pod) {
+FoundGpu Describe(const inventory::Gpu& gpu, inventory::Platform platform, bool in_pod) {
   FoundGpu found{.index = gpu.index,
                  .uuid = gpu.uuid,
                  .pci_bus_id = gpu.pci_bus_id,
                  .has_mig = gpu.mig_mode.has_value(),
                  .mig_on = gpu.mig_enabled(),
-                 .mig_pending = gpu.mig_mode && gpu.mig_mode->pending};
+                 .mig_pending = gpu.mig_mode && gpu.mig_mode->pending,
+                 .memory = health::MemoryFactsOf(gpu, platform)};
   std::vector<nvml::GpuInstance> instances;
   if (gpu.mig_setup && *gpu.mig_setup) {
     instances = (*gpu.mig_setup)->instances;
@@ -115,10 +125,18 @@ Status Believe(bool holds, std::string otherwise) {
   return holds ? Status() : Error(Code::kUnsupported, std::move(otherwise));
 }
 
-Status CheckIdentity(nvml::Driver& driver, const inventory::Gpu& gpu) {
-  NDP_TRY(Believe(gpu.uuid.starts_with("GPU-"), "its UUID is " + gpu.uuid));
-  NDP_TRY(Believe(NormalizePciBusId(gpu.pci_bus_id) == gpu.pci_bus_id,
-                  "its PCI address is " + gpu.pci_bus_id));
+bool HasPciAddress(const inventory::Gpu& gpu) {
+  return NormalizePciBusId(gpu.pci_bus_id) == gpu.pci_bus_id;
+}
+
+// On Tegra and WSL, pods do not get a GPU by its name. An Orin has no PCI address, and its UUID has
+// no prefix.
+Status CheckIdentity(nvml::Driver& driver, const inventory::Gpu& gpu,
+                     inventory::Platform platform) {
+  if (platform == inventory::Platform::kNvml) {
+    NDP_TRY(Believe(gpu.uuid.starts_with("GPU-"), "its UUID is " + gpu.uuid));
+    NDP_TRY(Believe(HasPciAddress(gpu), "its PCI address is " + gpu.pci_bus_id));
+  }
   const auto identity = driver.Identify(gpu.pci_bus_id);
   if (!identity) return identity.error().ToError();
   return Believe(identity->uuid == gpu.uuid && identity->index == gpu.index,
@@ -138,28 +156,32 @@ Status CheckEvents(nvml::Driver& driver, const std::string& pci_bus_id) {
   return Expected((*events)->Wait(std::chrono::milliseconds(20)));
 }
 
-Status CheckAnswers(nvml::Driver& driver, const inventory::Gpu& gpu) {
+Status CheckAnswers(nvml::Driver& driver, const inventory::Gpu& gpu, inventory::Platform platform) {
   BeginStep("the search by its PCI address");
-  NDP_TRY(CheckIdentity(driver, gpu));
+  NDP_TRY(CheckIdentity(driver, gpu, platform));
   BeginStep("the query of its memory");
   const auto used = driver.UsedMemory(gpu.pci_bus_id);
   NDP_TRY(Expected(used));
   NDP_TRY(Believe(!used || !gpu.memory_bytes || *used <= *gpu.memory_bytes,
                   "it uses more memory than it has"));
+  // Their NVML has only a part of the functions, and ndp does without the others.
+  if (platform != inventory::Platform::kNvml) return {};
   BeginStep("the query of its NVLinks");
   NDP_TRY(Expected(driver.ActiveLinks(gpu.pci_bus_id)));
   BeginStep("the wait for its events");
   return CheckEvents(driver, gpu.pci_bus_id);
 }
 
-CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu, bool has_nvswitch) {
-  if (const Status answers = CheckAnswers(driver, gpu); !answers.ok()) {
+CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu,
+                     const inventory::MachineState& machine, bool in_pod) {
+  if (const Status answers = CheckAnswers(driver, gpu, machine.platform); !answers.ok()) {
     return {Outcome::kFailed, "", answers.error().message(),
             answers.error().code() == Code::kUnsupported ? kReportStep : kKernelLogStep};
   }
   BeginStep("the query of its health");
   const health::ProbeResult probe = health::Probe(driver, gpu.pci_bus_id);
-  const health::Judgement judged = health::Judge(probe, {}, {.fabric_expected = has_nvswitch});
+  const health::Judgement judged =
+      health::Judge(probe, {}, {.fabric_expected = machine.has_nvswitch});
   if (judged.lost) return {Outcome::kFailed, "", judged.lost->Message(), kKernelLogStep};
   if (!judged.bad.empty()) {
     const health::Finding& first = judged.bad.front();
@@ -172,13 +194,19 @@ CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu, bool has_n
             "the driver asks for recovery action " + health::RecoveryActionText(action),
             "reset the GPU with `ndp reset`, or drain and reboot the node"};
   }
-  std::string message = fmt::format("{} at {} answers as expected", gpu.model(), gpu.pci_bus_id);
-  for (const health::Finding& each : judged.warnings) message += "; but " + each.message;
+  std::string message = fmt::format("{}{} answers as expected", gpu.model(),
+                                    HasPciAddress(gpu) ? " at " + gpu.pci_bus_id : "");
+  std::string next_step;
+  for (const health::Finding& each : judged.warnings) {
+    if (in_pod && each.reason == Reason::kNoPermission) continue;  // it needs no more rights
+    message += "; but " + each.message;
+    if (next_step.empty()) next_step = each.next_step;
+  }
   // A poll allows these too: some laptops cannot read their power.
   for (const nvml::Failure& each : probe.sample.failures) {
     if (!each.no_permission()) message += "; but " + each.Message();
   }
-  return {Outcome::kPassed, "", message};
+  return {next_step.empty() ? Outcome::kPassed : Outcome::kWarning, "", message, next_step};
 }
 
 // Sends what the driver says of itself. Then, for each GPU from `first` on, its index and its
@@ -208,10 +236,13 @@ void ExamineGpus(const SelftestOptions& options, unsigned first) {
     }
     const inventory::MachineState machine = session.MachineWith({read});
     for (const inventory::Gpu& gpu : machine.gpus) {
-      if (options.in_pod && !PodHas(gpu.device_nodes)) continue;
-      SendValue(doc::MapOf({{"check", CheckToDoc(CheckGpu(**driver, gpu, machine.has_nvswitch))},
-                            {"gpu", doc::Write(FoundFormat(), Describe(gpu, options.in_pod))},
-                            {"platform", inventory::PlatformName(machine.platform)}}));
+      // On Tegra and WSL, a pod has all GPUs, and other device nodes.
+      const bool has_own_node = machine.platform == inventory::Platform::kNvml;
+      if (options.in_pod && has_own_node && !PodHas(gpu.device_nodes)) continue;
+      SendValue(doc::MapOf(
+          {{"check", CheckToDoc(CheckGpu(**driver, gpu, machine, options.in_pod))},
+           {"gpu", doc::Write(FoundFormat(), Describe(gpu, machine.platform, options.in_pod))},
+           {"platform", inventory::PlatformName(machine.platform)}}));
     }
   }
   SendValue(doc::MapOf({{"index", *count}}));
@@ -261,21 +292,34 @@ CheckResult RulesResult(const SelftestOptions& options, const std::vector<FoundG
 }
 
 CheckResult DriverResult(const doc::Value& said, bool in_pod) {
-  const std::string no_gpu = in_pod ? "give the pod a GPU: resources.limits nvidia.com/gpu: 1"
-                                    : "check that this machine has a GPU; `ndp doctor` tells more";
+  const std::string no_gpu =
+      in_pod ? "give the pod a GPU: resources.limits nvidia.com/gpu: 1; if it has one and only a "
+               "group may open /dev/nvidia*, add that group to its supplementalGroups"
+             : "check that this machine has a GPU; `ndp doctor` tells more";
   if (said.Find("error") != nullptr) {
     return {Outcome::kFailed, "driver", said.TextAt("error"), no_gpu};
   }
   const std::string version = said.TextAt("version");
-  if (said.TextAt("platform") != "nvml" && version.empty()) {
+  if (said.TextAt("platform") != "nvml" && version.empty() && said.At("count").AsInt() == 0) {
     return {Outcome::kSkipped, "driver", "this system has no NVML"};
   }
   if (said.At("count").AsInt() == 0) return {Outcome::kFailed, "driver", "it has no GPU", no_gpu};
   const std::int64_t cuda = said.At("cuda").AsInt().value_or(0);
   const std::string text =
       fmt::format("version {}, CUDA {}.{}", version, cuda / 1000, cuda % 1000 / 10);
-  if (!version.contains('.') || cuda <= 0) return {Outcome::kFailed, "driver", text, kReportStep};
-  return {Outcome::kPassed, "driver", text};
+  if (version.contains('.') && cuda > 0) return {Outcome::kPassed, "driver", text};
+  return {Outcome::kWarning, "driver", "it does not tell all its versions: " + text,
+          "none on a Jetson; otherwise check that libcuda is installed, with `ndp doctor`"};
+}
+
+Result<doc::Value> AskChildForMap(const SelftestOptions& options,
+                                  const std::function<Result<doc::Value>()>& work) {
+  NDP_TRY(doc::Value answer, AskChild(options.limit, [&] {
+            const auto found = work();
+            SendValue(found.ok() ? *found : doc::Value(found.error().message()));
+          }));
+  if (!answer.is_map()) return Error(Code::kUnavailable, answer.Text());
+  return answer;
 }
 
 }  // namespace
@@ -332,6 +376,32 @@ std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklis
   return machine;
 }
 
+Result<report::NodeReport> PollGpus(const SelftestOptions& options,
+                                    const std::vector<FoundGpu>& gpus) {
+  const auto poll = [&]() -> Result<doc::Value> {
+    DriverSession session(options);
+    NDP_TRY(const std::shared_ptr<nvml::Driver> driver, session.Open());
+    std::vector<nvml::Reply<nvml::Gpu>> scan;
+    for (const FoundGpu& gpu : gpus) {
+      BeginStep("the scan of " + gpu.name());
+      scan.push_back(driver->ReadGpu(gpu.index));
+    }
+    const inventory::MachineState machine = session.MachineWith(std::move(scan));
+    const auto begin = [](const inventory::Gpu& gpu) {
+      BeginStep(fmt::format("the poll of GPU {}", gpu.index));
+    };
+    report::NodeReport node;
+    const os::HostFs host(options.common.host_root);
+    for (const Condition& each : health::FindDegraded(*driver, machine, host, begin)) {
+      node.conditions.push_back({each});
+      node.conditions.back().index = machine.FindUuid(each.target.gpu)->index;
+    }
+    return report::ToJson(node);
+  };
+  NDP_TRY(const doc::Value answer, AskChildForMap(options, poll));
+  return report::FromJson(answer);
+}
+
 Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gpu) {
   const auto read = [&]() -> Result<doc::Value> {
     DriverSession session(options);
@@ -341,13 +411,10 @@ Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gp
     if (!identity) return identity.error().ToError();
     const auto machine = session.MachineWith({driver->ReadGpu(identity->index)});
     if (machine.gpus.empty()) return Error(Code::kUnavailable, "the GPU cannot be read");
-    return doc::Write(FoundFormat(), Describe(machine.gpus.front(), /*in_pod=*/false));
+    return doc::Write(FoundFormat(),
+                      Describe(machine.gpus.front(), machine.platform, /*in_pod=*/false));
   };
-  NDP_TRY(const doc::Value answer, AskChild(options.limit, [&] {
-            const auto found = read();
-            SendValue(found.ok() ? *found : doc::Value(found.error().message()));
-          }));
-  if (!answer.is_map()) return Error(Code::kUnavailable, answer.Text());
+  NDP_TRY(const doc::Value answer, AskChildForMap(options, read));
   return doc::Read<FoundGpu>(FoundFormat(), answer);
 }
 

@@ -6,6 +6,8 @@
 #include <vector>
 
 #include "base/result.h"
+#include "health/memory_use.h"
+#include "report/node_report.h"
 #include "selftest/selftest.h"
 
 namespace ndp::selftest {
@@ -20,6 +22,7 @@ struct FoundGpu {
   std::string uuid, pci_bus_id;
   bool has_mig = false, mig_on = false, mig_pending = false;
   std::vector<FoundMigDevice> mig_devices;
+  health::MemoryFacts memory;
   // Only for --change: the GPU instances with their places, and why they could not be made again.
   std::string mig_instances, mig_obstacle;
 
@@ -35,6 +38,10 @@ struct FoundMachine {
 
 // Not set if the driver cannot be used, or has no GPU.
 std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklist& list);
+
+// Only the conditions of the report are set: those of GPUs that work worse than they should.
+Result<report::NodeReport> PollGpus(const SelftestOptions& options,
+                                    const std::vector<FoundGpu>& gpus);
 
 // As it is now, in a new session.
 Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gpu);

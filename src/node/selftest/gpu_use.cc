@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "base/text.h"
-#include "config/load.h"
 #include "dra/state.h"
+#include "health/memory_use.h"
 #include "holders/node_holders.h"
 #include "maintenance/reset_programs.h"
 #include "nvml/dl_driver.h"
@@ -19,11 +19,11 @@
 namespace ndp::selftest {
 namespace {
 
-// An idle GPU shows a few MiB, and some more for each MIG device. A CUDA context takes more.
-constexpr std::size_t kIdleMib = 64;
-constexpr std::size_t kIdleMibOfMigDevice = 32;
-// An MPS server without clients takes less than kIdleMib, and is the one process of that mode.
+// An MPS server without clients looks like an idle GPU, but is the one process of that mode.
 constexpr std::size_t kIdleMibIfExclusive = 8;
+
+constexpr char kWhenFreeStep[] =
+    "run the selftest again when the GPU is free; `ndp status` shows who holds it";
 
 // `id` may also name a replica.
 bool IsPartOf(const FoundGpu& gpu, const std::string& id) {
@@ -93,29 +93,31 @@ std::string ProcessOnGpu(const SelftestOptions& options, const FoundGpu& gpu) {
     const std::vector<std::string> processes = smi->Processes();
     if (!processes.empty()) return "a process uses it: " + Join(processes, "; ");
   }
-  // The memory of other MIG devices is not that of the pod.
-  if (options.in_pod && gpu.mig_on) return "";
+  if (gpu.memory.shared) return "";
   BeginStep("the query of its memory");
   const auto driver = nvml::DlLoader(root).Open();
   if (!driver.ok()) return "it is not known who uses it: " + driver.error().message();
   const auto sample = (*driver)->Sample(gpu.pci_bus_id);
-  std::optional<std::uint64_t> mib = sample ? sample->use.memory_used_mib : std::nullopt;
+  std::optional<unsigned> mib = sample ? sample->use.memory_used_mib : std::nullopt;
   if (!mib) {
     const auto bytes = (*driver)->UsedMemory(gpu.pci_bus_id);
-    // A GPU that shares the memory of the host does not tell, so only nvidia-smi counts.
-    if (!bytes && (options.in_pod || bytes.error().unsupported())) return "";
-    if (!bytes) return "it is not known who uses it: " + bytes.error().Message();
-    mib = *bytes >> 20U;
+    if (!bytes && !bytes.error().unsupported()) {
+      return "it is not known who uses it: " + bytes.error().Message();
+    }
+    if (bytes) mib = static_cast<unsigned>(*bytes >> 20U);
   }
-  // A pod with an MPS share computes through that server.
   const bool exclusive =
-      !options.in_pod && !gpu.mig_on && sample &&
+      !gpu.mig_on && sample &&
       sample->compute_mode == std::to_underlying(nvml::ComputeMode::kExclusiveProcess);
-  if (exclusive && *mib > kIdleMibIfExclusive) {
+  if (exclusive && mib > kIdleMibIfExclusive) {
     return fmt::format("a process such as an MPS server has it exclusively, with {} MiB", *mib);
   }
-  if (*mib <= kIdleMib + kIdleMibOfMigDevice * gpu.mig_devices.size()) return "";
-  return fmt::format("a process uses {} MiB of its memory", *mib);
+  const bool has_display = (*driver)->DisplayActive(gpu.pci_bus_id) == true;
+  const health::MemoryUser user = health::UserOfMemory(gpu.memory, mib, has_display);
+  if (user == health::MemoryUser::kNobody || user == health::MemoryUser::kUnknown) return "";
+  return fmt::format("{} uses {} MiB of its memory",
+                     user == health::MemoryUser::kDesktop ? "a desktop or a process" : "a process",
+                     *mib);
 }
 
 }  // namespace
@@ -132,7 +134,7 @@ std::optional<CheckResult> FindKnownFault(const SelftestOptions& options, const 
   const auto node = ReadStatus(options.kubelet_directory, options.limit);
   if (!node.ok()) return std::nullopt;
   for (const report::ConditionReport& each : node->conditions) {
-    if (each.source == ConditionSource::kGpu && each.blocks && each.target.gpu == gpu.uuid) {
+    if (each.blocks && each.cause == Cause::kFault && each.target.gpu == gpu.uuid) {
       return CheckResult{Outcome::kFailed, "",
                          "the node's plugin has a fault of it: " + each.message,
                          fmt::format("see `ndp status {}`", gpu.index)};
@@ -142,29 +144,24 @@ std::optional<CheckResult> FindKnownFault(const SelftestOptions& options, const 
 }
 
 std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundGpu& gpu) {
-  std::string user;
-  if (!options.in_pod) {
-    user = PodKnownToPlugin(options, gpu);
-    if (user.empty()) user = StoredHolder(options, gpu);
-  } else if (config::ProcessEnv("NVIDIA_VISIBLE_DEVICES") == "all") {
-    user = "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it";
-  }
+  std::string user = PodKnownToPlugin(options, gpu);
+  if (user.empty()) user = StoredHolder(options, gpu);
   if (!user.empty()) {
     const bool may_lack_rights = geteuid() != 0 && user.contains("Permission denied");
-    return CheckResult{Outcome::kSkipped, "", user, may_lack_rights ? "run it as root" : ""};
+    return CheckResult{Outcome::kSkipped, "", user,
+                       may_lack_rights ? "run it as root" : kWhenFreeStep};
   }
   if (gpu.pci_bus_id.empty() || gpu.IsCalled(options.even_if_used)) return std::nullopt;
   const auto process = AskChild(options.limit, [&] { SendValue(ProcessOnGpu(options, gpu)); });
   if (!process.ok()) {
     return CheckResult{Outcome::kSkipped, "",
-                       "it is not known who uses it: " + process.error().message()};
+                       "it is not known who uses it: " + process.error().message(), kKernelLogStep};
   }
   if (process->Text().empty()) return std::nullopt;
   return CheckResult{
       Outcome::kSkipped, "", process->Text(),
-      options.in_pod
-          ? ""
-          : fmt::format("if that is only your desktop, add --even-if-used {}", gpu.index)};
+      fmt::format("end that process; if it is only your desktop, add --even-if-used {}",
+                  gpu.index)};
 }
 
 }  // namespace ndp::selftest

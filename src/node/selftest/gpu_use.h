@@ -14,8 +14,8 @@ std::string FindMaintenance(const SelftestOptions& options);
 // A fault that the node's own plugin remembers, as a result without a name.
 std::optional<CheckResult> FindKnownFault(const SelftestOptions& options, const FoundGpu& gpu);
 
-// A skipped check without a name: "pod default/train holds it". Not set if the GPU is free. If we
-// cannot tell, it is not free.
+// Not for a pod. A skipped check without a name: "pod default/train holds it". Not set if the GPU
+// is free. If we cannot tell, it is not free.
 std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundGpu& gpu);
 
 }  // namespace ndp::selftest

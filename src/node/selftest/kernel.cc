@@ -120,8 +120,11 @@ class KernelRun {
   bool Call(Symbol<Parameters...> symbol, Arguments... arguments) {
     const auto function = Lookup(symbol);
     if (function == nullptr) {
-      return Fail(fmt::format("libcuda.so.1 has no {}", symbol.name),
-                  "install driver 470 or later");
+      const bool is_empty = Lookup(cuInit) == nullptr;
+      return Fail(
+          fmt::format("libcuda.so.1 has no {}", symbol.name),
+          is_empty ? "this is not the driver's libcuda: install that; a replay cannot run a kernel"
+                   : "install driver 470 or later");
     }
     BeginStep(symbol.name);
     const int status = function(arguments...);
@@ -148,7 +151,8 @@ class KernelRun {
       return Fail(fmt::format("CUDA sees {} devices, but the answer gives one", count),
                   "containers may not be kept apart; please report that, with this output");
     }
-    std::string digits = uuid.substr(std::min<std::size_t>(uuid.size(), 4));  // after "GPU-"
+    const bool has_prefix = uuid.starts_with("GPU-") || uuid.starts_with("MIG-");
+    std::string digits = uuid.substr(has_prefix ? 4 : 0);
     std::erase(digits, '-');
     for (int ordinal = 0; ordinal < count; ++ordinal) {
       Uuid found{};

@@ -4,6 +4,7 @@
 
 #include "selftest/change.h"
 #include "selftest/child.h"
+#include "selftest/conditions.h"
 #include "selftest/device_checks.h"
 #include "selftest/driver_checks.h"
 #include "selftest/gpu_use.h"
@@ -36,15 +37,11 @@ void CheckMachine(const SelftestOptions& options, const FoundMachine& machine, C
               "give the index, UUID or PCI address of a GPU that works"});
     return;
   }
-  if (options.in_pod) {
-    // Tegra may have a GPU without NVML.
-    return CheckOwnDevices(options, machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus,
-                           list);
-  }
+  if (options.in_pod) return CheckOwnDevices(options, machine, list);
   if (machine.platform != "nvml") {
-    list.Add({Outcome::kSkipped, "kernel",
-              "on " + machine.platform + ", only NVIDIA's runtime can make a container",
-              "run `ndp selftest` in a pod that has a GPU, as `helm test` does"});
+    list.AddKernel({Outcome::kSkipped, "kernel",
+                    "on " + machine.platform + ", only NVIDIA's runtime can make a container",
+                    "run `ndp selftest` in a pod that has a GPU, as `helm test` does"});
     return;
   }
   if (!options.change.empty()) return CheckChanges(options, *named, list);
@@ -68,6 +65,11 @@ void RunChecks(const SelftestOptions& options, Checklist& list) {
     Survey(options);
   }
   if (machine && !Interrupted()) CheckMachine(options, *machine, list);
+  if (options.change.empty() && !Interrupted()) {
+    // The node's plugin comes first, because its settings decide what blocks a GPU.
+    if (!options.in_pod) CheckNodePlugin(options, list);
+    if (machine && !machine->gpus.empty()) CheckDegraded(options, machine->gpus, list);
+  }
   if (Interrupted()) list.Add({Outcome::kFailed, "selftest", "interrupted", "run it again"});
 }
 

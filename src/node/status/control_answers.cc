@@ -21,11 +21,15 @@ struct AnswerFormat {
     io("error", head.error, !head.ok);
     io("retry", head.retry, head.retry);
   }
-  static void Fields(auto& io, doc::Is<GpusAnswer> auto& answer) { io("gpus", answer.gpus); }
+  static void Fields(auto& io, doc::Is<GpusAnswer> auto& answer) {
+    io("gpus", answer.gpus);
+    io("unchanged", answer.unchanged, !answer.unchanged.empty());
+  }
   static void Fields(auto& io, doc::Is<ReleaseAnswer> auto& answer) {
     std::vector<std::string> always_empty;
     io("gpus", always_empty);
     io("mps", answer.mps);
+    io("unchanged", answer.unchanged, !answer.unchanged.empty());
   }
   static doc::Names NamesOf(ResetAnswer::State) {
     return {"unknown", "none", "waiting", "running", "done", "failed"};

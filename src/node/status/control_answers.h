@@ -23,12 +23,14 @@ struct StatusAnswer {
 // To clear, fence, unfence and resume.
 struct GpusAnswer {
   std::vector<std::string> gpus;  // UUIDs
+  std::string unchanged = {};     // why nothing has changed; empty if something has
   bool operator==(const GpusAnswer&) const = default;
 };
 
 // To release.
 struct ReleaseAnswer {
   bool mps = false;  // an MPS server may still have GPUs open
+  std::string unchanged = {};
   bool operator==(const ReleaseAnswer&) const = default;
 };
 

@@ -72,13 +72,20 @@ class Page : private Html {
 
   // With code in another font. `copy`: commands that can be run as they are get a button.
   void AddProse(std::string_view text, bool copy = false) {
-    for (const auto& [part, code] : SplitCode(text)) {
+    bool after_button = false;
+    for (auto [part, code] : SplitCode(text)) {
+      // A button ends its clause, and punctuation after it would stand alone.
+      if (std::exchange(after_button, false) && part.find_first_of(";,.") == 0) {
+        part.remove_prefix(1);
+        if (!part.empty()) Add("<br>");
+      }
       const bool is_command =
           part.starts_with("ndp ") || part.starts_with("nvidia-") || part.starts_with("kubectl ");
       if (!code) {
         Add("{}", part);
       } else if (copy && is_command && !part.contains('<')) {
         AddCommand(part);
+        after_button = true;
       } else {
         Add("<code>{}</code>", part);
       }

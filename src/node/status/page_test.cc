@@ -16,11 +16,12 @@ std::string Page(std::string_view json) { return RenderPage(TestReport(json), "n
 
 // tests/page looks at real pages in a browser.
 TEST(PageTest, TheAnswerComesFirst) {
-  EXPECT_THAT(Page(R"({"summary":"2 GPUs, 1 available. GPU 1 needs a reset.",
+  EXPECT_THAT(
+      Page(R"({"summary":"2 GPUs, 1 healthy, 1 free. GPU 1 needs a reset.",
                        "gpus":[{"index":0,"state":"available"},
                                {"index":1,"state":"needs a reset"}]})"),
-              AllOf(HasSubstr("<title>2 GPUs, 1 available. GPU 1 needs a reset.</title>"),
-                    HasSubstr("class=\"bad\">2 GPUs, 1 available. <em>GPU 1 needs a reset.</em>")));
+      AllOf(HasSubstr("<title>2 GPUs, 1 healthy, 1 free. GPU 1 needs a reset.</title>"),
+            HasSubstr("class=\"bad\">2 GPUs, 1 healthy, 1 free. <em>GPU 1 needs a reset.</em>")));
 }
 
 TEST(PageTest, GpusWithTheSameConditionShareABox) {

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "report/use.h"
 #include "status/problems.h"
+#include "status/summary.h"
 
 namespace ndp::status {
 namespace {
@@ -34,6 +35,7 @@ class TextWriter {
     out_ += '\n';
     for (const report::ResourceReport& resource : node_.resources) AddResource(resource);
     if (node_.resources.empty()) out_ += "no resource is offered\n";
+    if (!IsRegistered(node_)) out_ += WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
     AddDriver();
     if (node_.uses_dra) {
       Add("the GPUs are offered through Dynamic Resource Allocation", 2);
@@ -83,6 +85,12 @@ class TextWriter {
     add("power", use.power);
     add("temp", use.temperature);
     add("processes", processes);
+    for (const report::XidReport& each : gpu.recent_xids) {
+      add("XID",
+          fmt::format("{}{}: {}{}", each.xid, each.meaning.empty() ? "" : " (" + each.meaning + ")",
+                      each.count == 1 ? "once, " : fmt::format("{} times, last ", each.count),
+                      Ago(node_, each.last)));
+    }
     AddProblems(ProblemsOf(node_, &gpu));
     AddChanges(gpu.uuid);
     return std::move(out_);

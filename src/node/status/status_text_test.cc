@@ -16,15 +16,17 @@ using ::testing::HasSubstr;
 
 std::string SummaryOf(std::string_view json) { return Summary(TestReport(json)); }
 
-TEST(SummaryTest, SaysHowManyGpusAreAvailableAndWhatTheOthersNeed) {
-  EXPECT_EQ(SummaryOf(R"({"gpus": [{"index": 0, "state": "available"},
-                                   {"index": 1, "state": "partly available"}]})"),
-            "2 GPUs, 2 available. GPU 1 is partly available.");
-  EXPECT_EQ(SummaryOf(R"({
+TEST(SummaryTest, SaysHowManyGpusAreHealthyAndFreeAndWhatTheOthersNeed) {
+  EXPECT_EQ(SummaryOf(R"({"gpus": [
+    {"index": 0, "state": "available"},
+    {"index": 1, "state": "partly available", "inUse": 1, "pods": ["a/b"]}]})"),
+            "2 GPUs, 2 healthy, 1 free. GPU 1 is partly available.");
+  EXPECT_EQ(
+      SummaryOf(R"({
     "gpus": [{"index": 0, "state": "available"}, {"index": 1, "state": "needs a reset"},
              {"index": 2, "state": "fenced"}, {"index": 3, "state": "needs a reset"}],
     "unreadableGpus": [{"index": 2}, {"index": 4}]})"),
-            "5 GPUs, 1 available. GPU 4 is unreadable. GPUs 1, 3 need a reset. GPU 2 is fenced.");
+      "5 GPUs, 1 healthy, 1 free. GPU 4 is unreadable. GPUs 1, 3 need a reset. GPU 2 is fenced.");
 }
 
 TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
@@ -34,7 +36,7 @@ TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
     "gpus": [{"index": 0, "state": "waiting for MPS"}, {"index": 1, "state": "waiting for MPS"}],
     "driver": {"releasedSince": "T"}, "conditions": [{"reason": "ConfigInvalid"}],
     "resources": [{"name": "r", "registration": {"registered": false}}]})"),
-            "2 GPUs, 0 available. r is not registered at the kubelet. The driver is released until "
+            "2 GPUs, 0 healthy. r is not registered at the kubelet. The driver is released until "
             "`ndp resume`. The configuration is invalid. All are waiting for MPS.");
 }
 
@@ -43,7 +45,7 @@ TEST(SummaryTest, SaysIfTheNodeDoesNotDoWhatIsConfigured) {
     "gpus": [{"index": 0, "state": "available"}], "resources": [{"healthy": 1}],
     "conditions": [{"reason": "MemoryLimitNotEnforced"}, {"reason": "MigLayoutRefused"}]})");
   EXPECT_EQ(Summary(node),
-            "1 GPU, 1 available. The MIG layout is refused. Memory limits are not enforced.");
+            "1 GPU, 1 healthy, 1 free. The MIG layout is refused. Memory limits are not enforced.");
   EXPECT_EQ(NodeTone(node), Tone::kWarn);
 }
 
@@ -56,13 +58,13 @@ TEST(SummaryTest, HasTheEndOfARelease) {
 
 TEST(SummaryTest, ANodeMayHaveNoGpusOfItsOwn) {
   EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "tegra"}, "resources": [{"healthy": 1}]})"),
-            "All GPUs are one device, which is available.");
+            "All GPUs are one device, which is healthy.");
   EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "unknown"}})"), "The GPUs are not known yet.");
   EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "nvml"}})"), "No GPUs.");
 }
 
 constexpr std::string_view kNode = R"({
-  "summary": "3 GPUs, 2 available. GPU 1 needs a reset.", "time": "2026-01-02T03:10:00.000Z",
+  "summary": "3 GPUs, 2 healthy. GPU 1 needs a reset.", "time": "2026-01-02T03:10:00.000Z",
   "gpus": [
     {"index": 0, "uuid": "GPU-a", "name": "NVIDIA H100 80GB HBM3", "state": "available",
      "offered": {"nvidia.com/gpu": 1}, "pods": ["default/train-0"], "numaNode": 0},
@@ -83,7 +85,7 @@ constexpr std::string_view kNode = R"({
 TEST(StatusTextTest, TheAnswerComesFirstThenATableThenWhatToDo) {
   NodeReport node = TestReport(kNode);
   node.node_name = "n1";
-  EXPECT_EQ(StatusText(node, {.width = 80}), R"(3 GPUs, 2 available. GPU 1 needs a reset.
+  EXPECT_EQ(StatusText(node, {.width = 80}), R"(3 GPUs, 2 healthy. GPU 1 needs a reset.
 Node n1, 3 × H100 80GB HBM3
 
 GPU  STATE              OFFERED AS       PODS
@@ -159,7 +161,7 @@ TEST(StatusTextTest, ADraDriverIsNotCalledRegistered) {
     {"name": "a", "registration": {"registered": false}},
     {"name": "b", "registration": {"registered": false}}]})");
   EXPECT_THAT(Summary(node),
-              testing::EndsWith("available. The kubelet has not accepted the DRA driver."));
+              testing::EndsWith("healthy. The kubelet has not accepted the DRA driver."));
   EXPECT_THAT(StatusText(node), testing::Not(HasSubstr("registered")));
 }
 

@@ -115,15 +115,23 @@ std::string CountSentence(const NodeReport& node) {
   const std::vector<GpuReport> gpus = AllGpus(node);
   const std::vector<std::string> unlisted = UnlistedGpus(node);
   const std::size_t total = gpus.size() + unlisted.size();
-  const auto available = std::ssize(gpus) - std::ranges::count(gpus, report::Availability::kNone,
-                                                               &GpuReport::availability);
-  std::string out = fmt::format("{} GPU{}, {} available.", total, total == 1 ? "" : "s", available);
+  std::size_t healthy = 0;
+  std::map<report::Occupancy, std::size_t> by_occupancy;
+  for (const GpuReport& gpu : gpus) {
+    if (gpu.availability == report::Availability::kNone) continue;
+    ++healthy;
+    ++by_occupancy[gpu.occupancy];
+  }
+  std::string out = fmt::format("{} GPU{}, {} healthy", total, total == 1 ? "" : "s", healthy);
+  if (healthy > 0 && !by_occupancy.contains(report::Occupancy::kUnknown)) {
+    out += fmt::format(", {} free", by_occupancy[report::Occupancy::kFree]);
+  }
+  out += '.';
   const report::DriverReport& driver = node.driver;
   const std::vector<report::ResourceReport>& resources = node.resources;
   if (total == 0 && !resources.empty()) {  // on Tegra and WSL, one device stands for all GPUs
-    out = fmt::format("All GPUs are one device, {}.", resources.front().healthy == 0
-                                                          ? "which is not available"
-                                                          : "which is available");
+    out = fmt::format("All GPUs are one device, {}.",
+                      resources.front().healthy == 0 ? "which is not healthy" : "which is healthy");
   } else if (total == 0) {
     const bool is_starting = driver.platform == "unknown" && driver.error.empty();
     out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
@@ -132,6 +140,12 @@ std::string CountSentence(const NodeReport& node) {
     out += " They are offered as one device.";
   }
   return out;
+}
+
+bool IsRegistered(const NodeReport& node) {
+  return std::ranges::none_of(node.resources, [](const report::ResourceReport& resource) {
+    return resource.registration.registered == false;
+  });
 }
 
 std::vector<Finding> Findings(const NodeReport& node) {

@@ -8,8 +8,14 @@
 
 namespace ndp::status {
 
-// "8 GPUs, 7 available."
+// "8 GPUs, 7 healthy, 2 free." Healthy: the kubelet has a Healthy device of it. Free: it is
+// healthy, and no pod holds any part of it. That count is left out if it is not known.
 std::string CountSentence(const NodeReport& node);
+
+// False if the kubelet lacks one of the resources.
+bool IsRegistered(const NodeReport& node);
+inline constexpr char kRegisterStep[] =
+    "check that the kubelet runs, and read its log; then run: ndp doctor";
 
 struct Finding {
   std::string text;   // "GPUs 1, 2, 3, 4, 5 need a reset."
@@ -25,7 +31,7 @@ int RankOf(const GpuReport& gpu);
 // Of a condition that is not about a GPU of the report.
 int RankOf(const Condition& condition);
 
-// All of it in one line: "8 GPUs, 7 available. GPU 5 needs a reset."
+// All of it in one line: "8 GPUs, 7 healthy, 2 free. GPU 5 needs a reset."
 std::string Summary(const NodeReport& node);
 
 // How bad the summary is; never kOff.

@@ -29,6 +29,7 @@ struct DriverFacts {
   bool scanned = false;      // every GPU has answered it
   bool closed = false;       // no session is open, also none of a job
   bool old_session = false;  // one other than the present one is open
+  bool call_hangs = false;   // a call has not returned within health.watchdog
 };
 
 struct Facts {

@@ -104,7 +104,8 @@ Facts Maintenance::Gather(const MaintenanceInputs& in) const {
                      .open = session.open(),
                      .scanned = session.scanned(),
                      .closed = session.sessions_closed() && !of_job,
-                     .old_session = session.has_old_session() || of_job},
+                     .old_session = session.has_old_session() || of_job,
+                     .call_hangs = deps_.machine.call_hangs()},
           .others_run = [this] { return others_run(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
           .withheld_from = deps_.withheld_from};
@@ -246,6 +247,10 @@ void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
   if (facts.driver.released || facts.round) {
     plan.steps.clear();
     plan.obstacles.emplace_back("other maintenance is under way, so nvidia-smi was not asked");
+    return done(plan);
+  }
+  if (facts.driver.call_hangs) {  // so would nvidia-smi
+    plan.steps.clear();
     return done(plan);
   }
   std::thread([plan, tools = ToolsFor(in, gpu.uuid), done = std::move(done),

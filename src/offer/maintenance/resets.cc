@@ -198,6 +198,10 @@ Status CheckRequest(const Facts& facts, const inventory::Gpu& gpu) {
 std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& rounds,
                                           const inventory::Gpu& gpu) {
   std::vector<std::string> obstacles;
+  const Job reset{.gpu = gpu.uuid, .targets = {{.gpu = gpu.uuid}}};
+  for (const std::string& each : rounds.Obstacles(reset, facts, /*alone=*/!facts.others_run())) {
+    obstacles.push_back("it would wait " + each);
+  }
   if (const Status allowed = CheckRequest(facts, gpu); !allowed.ok()) {
     obstacles.push_back(allowed.error().message());
   }
@@ -209,13 +213,6 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
         "reset together with the others; start nvidia-fabricmanager");
   }
   if (!facts.resets.ok()) obstacles.push_back(facts.resets.error().message());
-  const std::string pods = HoldersOf({{.gpu = gpu.uuid}}, facts.ledger, facts.names);
-  if (!pods.empty()) obstacles.push_back("it would wait for " + pods);
-  const std::string hang = rounds.HangInTheWay(facts, gpu.uuid, /*needs_closed_driver=*/true);
-  if (!hang.empty()) obstacles.push_back("it would wait " + hang);
-  if (facts.others_run()) {
-    obstacles.emplace_back("it would wait until no other GPU plugin runs on this node");
-  }
   return obstacles;
 }
 

@@ -153,7 +153,8 @@ std::string Rounds::HangInTheWay(const Facts& facts, const std::string& gpu,
   if (phase_ == Phase::kKeepingClosed && facts.now >= other_.deadline) {
     return "for a change that an earlier instance has begun, and that does not end";
   }
-  if (!stuck_ || !facts.driver.old_session || !needs_closed_driver) return "";
+  const bool stays_open = facts.driver.call_hangs || (stuck_ && facts.driver.old_session);
+  if (!stays_open || !needs_closed_driver) return "";
   std::set<std::string> names;
   for (const Task& task : tasks_) {
     if (task.stage == Stage::kHanging) names.insert(NameOf(task.job.gpu, facts.machine()));
@@ -165,20 +166,29 @@ std::string Rounds::HangInTheWay(const Facts& facts, const std::string& gpu,
                      names.empty() ? "" : " of ", fmt::join(names, " or "));
 }
 
-std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& actions) {
+std::vector<std::string> Rounds::Obstacles(const Job& job, const Facts& facts, bool alone) const {
+  std::vector<std::string> all;
   // First, because it would not help to end pods.
   if (std::string hang = HangInTheWay(facts, job.gpu, job.needs_closed_driver); !hang.empty()) {
-    return hang;
+    all.push_back(std::move(hang));
   }
   if (const std::string pods = HoldersOf(job.targets, facts.ledger, facts.names); !pods.empty()) {
-    waits_for_pods_ = true;
-    return "for " + pods;
+    all.push_back("for " + pods);
   }
   if (!job.targets.empty() && !HoldersAreKnown(job.gpu, facts.ledger)) {
-    return "until it is known which pods hold the GPU";
+    all.emplace_back("until it is known which pods hold the GPU");
   }
-  if (facts.driver.released) return "for `ndp resume`";
-  if (!alone_) return kUntilAlone;
+  if (facts.driver.released) all.emplace_back("for `ndp resume`");
+  if (!alone) all.emplace_back(kUntilAlone);
+  return all;
+}
+
+std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& actions) {
+  if (const auto lasting = Obstacles(job, facts, alone_); !lasting.empty()) {
+    waits_for_pods_ |=
+        lasting.front() == "for " + HoldersOf(job.targets, facts.ledger, facts.names);
+    return lasting.front();
+  }
   if (!AdmissionsAreOver(job, facts, actions)) {
     return "some seconds, in case the kubelet is admitting a pod";
   }

@@ -57,6 +57,9 @@ class Rounds {
   // The call or job that hangs and keeps a job for this GPU waiting, for people. Empty if none.
   std::string HangInTheWay(const Facts& facts, const std::string& gpu,
                            bool needs_closed_driver) const;
+  // All that the job would wait for, apart from a few seconds: "for pod a/b". Step and dry runs
+  // both ask this. `alone`: no other GPU plugin runs.
+  std::vector<std::string> Obstacles(const Job& job, const Facts& facts, bool alone) const;
 
  private:
   enum class Phase {

@@ -65,6 +65,13 @@ struct ReportFormat {
     IfAny(io, "idleSince", use.idle_since);
   }
 
+  static void Fields(auto& io, doc::Is<XidReport> auto& xid) {
+    io("xid", xid.xid);
+    io("count", xid.count);
+    IfAny(io, "meaning", xid.meaning);
+    io("last", xid.last);
+  }
+
   static void Fields(auto& io, doc::Is<ClaimMemoryReport> auto& held) {
     io("claim", held.claim);
     io("memoryMiB", held.memory_mib);
@@ -110,6 +117,7 @@ struct ReportFormat {
     IfAny(io, "computeCapability", gpu.compute_capability);
     io("degraded", gpu.degraded, gpu.degraded);
     io("use", gpu.use);
+    IfAny(io, "recentXids", gpu.recent_xids);
     io("mig", gpu.mig);
     io("migPending", gpu.mig_pending);
   }

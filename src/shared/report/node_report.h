@@ -66,6 +66,13 @@ struct UseReport {
   Time idle_since;
 };
 
+// An XID that does not by itself make the GPU Unhealthy.
+struct XidReport {
+  std::uint64_t xid = 0, count = 0;
+  std::string meaning;
+  Time last;
+};
+
 // What one claim has of a GPU's memory: its shares, or all of it.
 struct ClaimMemoryReport {
   std::string claim;  // "namespace/name", or the UID if the name is not known
@@ -112,6 +119,7 @@ struct GpuReport {
   std::string compute_capability;
   bool degraded = false;  // it works, but worse than it should
   std::optional<UseReport> use;
+  std::vector<XidReport> recent_xids;  // the newest first
   std::optional<MigMode> mig, mig_pending;
 
   // "needs a reset", "Unhealthy (ComputeProhibited)"

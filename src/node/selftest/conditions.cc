@@ -1,0 +1,70 @@
+#include "selftest/conditions.h"
+
+#include <algorithm>
+#include <string>
+#include <tuple>
+#include <utility>
+
+#include "selftest/child.h"
+#include "selftest/device_checks.h"
+#include "selftest/plugin_status.h"
+#include "status/gpu_words.h"
+#include "status/summary.h"
+
+namespace ndp::selftest {
+namespace {
+
+// Fences and changes that are under way are not faults.
+void AddConditions(const report::NodeReport& node, Checklist& list) {
+  std::vector<report::ConditionReport> conditions = node.conditions;
+  // Equal lines are joined if they follow each other.
+  std::ranges::stable_sort(conditions, {}, [](const report::ConditionReport& each) {
+    return std::tuple(!each.blocks, each.reason.name(), each.message, each.index);
+  });
+  for (const report::ConditionReport& each : conditions) {
+    if (each.cause != Cause::kFault) continue;
+    const bool fails = each.blocks || each.reason == Reason::kGpuMissing;
+    const Outcome outcome = fails ? Outcome::kFailed : Outcome::kWarning;
+    const std::string gpu =
+        each.index ? "GPU " + status::GpuName(node, *each.index, each.target.gpu) : "";
+    if (list.HasSaid(gpu, each.message, outcome)) continue;
+    std::string name = (gpu.empty() ? "node" : gpu) + " " + each.reason.name();
+    if (gpu.empty() && each.reason == Reason::kGpuMissing) name = "PCI bus";
+    list.Add({outcome, name, each.message, each.next_step.empty() ? kDoctorStep : each.next_step});
+  }
+}
+
+}  // namespace
+
+void CheckNodePlugin(const SelftestOptions& options, Checklist& list) {
+  const auto node = ReadStatus(options.kubelet_directory, options.limit);
+  if (!node.ok()) return;  // if one runs, the kernels have been skipped for this
+  AddConditions(*node, list);
+  if (!status::IsRegistered(*node)) {
+    list.Add({Outcome::kWarning, "kubelet",
+              "the node's plugin is not registered, so no pod gets a GPU", status::kRegisterStep});
+  }
+}
+
+void CheckTemporaryPlugin(const report::NodeReport& node, Checklist& list) {
+  report::NodeReport relevant = node;
+  // What else blocks a device is the result of its kernel, and the GPUs have checks of their own.
+  std::erase_if(relevant.conditions, [](const report::ConditionReport& each) {
+    const bool is_relevant = each.reason == Reason::kEventsNotWatched ||
+                             each.source == ConditionSource::kDriver ||
+                             each.source == ConditionSource::kDriverFiles;
+    return each.reason != Reason::kGpuMissing && (each.blocks || !is_relevant);
+  });
+  AddConditions(relevant, list);
+}
+
+void CheckDegraded(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                   Checklist& list) {
+  list.Begin("health polls");
+  const Result<report::NodeReport> node = PollGpus(options, gpus);
+  if (node.ok()) return AddConditions(*node, list);
+  if (Interrupted()) return;
+  list.Add({Outcome::kFailed, "health polls", node.error().message(), kKernelLogStep});
+}
+
+}  // namespace ndp::selftest
