@@ -51,8 +51,10 @@ def test_beside_the_operator_as_the_docs_say():
     release = Release(values | {"strictValues": True, "mps": {"enabled": True}})
     for pod in [release.pod(), release.pod("-mps")]:
         assert set(pod["nodeSelector"]) == {"nvidia.com/gpu.deploy.device-plugin", "nvidia.com/gpu.deploy.client"}
+        assert pod["affinity"] == {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
+            "nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}}}
         # The Operator waits five minutes for these pods.
-        assert "affinity" not in pod and pod.get("terminationGracePeriodSeconds", 30) < 300
+        assert pod.get("terminationGracePeriodSeconds", 30) < 300
     assert "nodeSelector:" not in release.warnings
 
 
