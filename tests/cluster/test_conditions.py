@@ -3,10 +3,13 @@
 import re
 import subprocess
 
+import pytest
 from cluster import NODE
-from fakefleet import kubectl
 from realnode import ROOT
 from simnode import LIMIT_S, eventually
+
+KUBECTL = ROOT / "build/e2e/new/kubectl"
+pytestmark = pytest.mark.skipif(not KUBECTL.exists(), reason="needs micromamba, for a kubectl with --subresource")
 
 REPAIR = "AcceleratedHardwareReady"
 VALUES = ["devicePlugin.env.HOST_ROOT=/driver-root", "agent.nodeCondition=true", f"agent.repairCondition={REPAIR}"]
@@ -26,7 +29,7 @@ def uninstall(cluster):
     cluster.clean()
     (recipe,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/replace.md").read_text(), re.DOTALL)
     subprocess.run(["bash", "-ec", recipe], check=True, timeout=LIMIT_S, env={
-        "PATH": f"{kubectl().parent}:/usr/bin:/bin", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)})
+        "PATH": f"{KUBECTL.parent}:/usr/bin:/bin", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)})
     assert verdicts(cluster) == []
     assert "Ready" in [each["type"] for each in cluster.api("GET", NODE)["status"]["conditions"]]
 
@@ -40,6 +43,7 @@ def test_a_fence_a_lost_gpu_and_uninstalling(cluster):
     try:
         cluster.xid(1, 79)
         until(cluster, "False Xid79", "False Xid79")
+        cluster.ndp("health", "unfence", "0")  # it would outlast this test
         uninstall(cluster)
     finally:
         cluster.sim("boot")

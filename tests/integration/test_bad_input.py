@@ -1,7 +1,6 @@
 """Mistakes in flags, variables and files end the program at start, with one clear error."""
 
 import os
-import resource
 import subprocess
 
 import pytest
@@ -49,15 +48,14 @@ def test_without_a_driver_the_error_has_the_paths_and_the_loaders_words(tmp_path
     assert "cannot open shared object file" in done.stderr
 
 
-def test_too_few_open_files_are_refused_and_a_low_soft_limit_is_raised(node):
+def test_too_few_open_files_are_refused_and_a_low_soft_limit_is_raised(node, monkeypatch):
     node.up("pcie-t4")
     node.start_kubelet()
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (32, hard))
-    try:
+    popen = subprocess.Popen
+    with monkeypatch.context() as patch:
+        # Only for the child, because this process may have more files open.
+        patch.setattr(subprocess, "Popen", lambda args, **how: popen(["prlimit", "--nofile=32:", *args], **how))
         node.start_plugin()
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     node.wait_for(capacity=4, allocatable=4)
     done = subprocess.run(["bash", "-c", f"ulimit -n 32; exec '{BIN}/ndp' device-plugin"], capture_output=True,
                           text=True, timeout=60, check=False)
