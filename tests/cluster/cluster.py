@@ -356,4 +356,4 @@ class Cluster(RealNode):
     def warnings(self) -> str:
         events = self.list("/api/v1/events")
         return "\n".join(f"{event['involvedObject'].get('name')}: {event['message']}" for event in events
-                         if event["type"] == "Warning")  # fmt: skip
+                         if event.get("type") == "Warning")  # fmt: skip

@@ -152,10 +152,13 @@ def take_over(admin, other):
     cluster = admin.cluster
     install, switch, look, *way_back = [each.replace("NVIDIAS_CHART", str(other.chart)) for each in admin.plan()]
     assert "on 0 of 1 nodes" in admin.run(switch, ok=False)  # out of order, it changes nothing
-    # The boot id and the minors of MIG devices are only in the simulated /proc.
     values = admin.folder / "ndp-values.yaml"
-    values.write_text(json.dumps(yaml.safe_load(values.read_text()) | {
-        "devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}}}))
+    printed = yaml.safe_load(values.read_text())
+    # This node's device nodes are in the driver's root.
+    assert "If the GPUs' device nodes are in there, remove this value." in values.read_text()
+    del printed["nvidiaDevRoot"]
+    # The boot id and the minors of MIG devices are only in the simulated /proc.
+    values.write_text(json.dumps(printed | {"devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}}}))
     admin.run(install)
     check = switch.split(" && ")[0]
     admin.run(f"until {check}; do sleep 1; done")

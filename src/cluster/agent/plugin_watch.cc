@@ -71,9 +71,10 @@ PluginFacts PluginWatch::Look() {
     facts.driver_stays_away =
         now - *driver_failed_at_ >= program_.settings.cluster.repair_driver_wait;
   }
-  if (facts.life == PluginLife::kDown || !facts.state.driver_error.empty())
+  if (facts.life == PluginLife::kDown || !facts.state.driver_error.empty()) {
     facts.trouble_since =
         facts_.trouble_since.empty() ? FormatWallTime(wall) : facts_.trouble_since;
+  }
   return facts;
 }
 

@@ -27,8 +27,8 @@ std::optional<std::filesystem::path> FindSocketThat(
     const os::HostFs node(files.Path(mount));
     for (const std::filesystem::path& root : instances::UsualKubeletRoots(plugins)) {
       // Absolute links, such as that of MicroK8s, stay below the mount.
-      const auto socket = nvml::DriverRoot(node).Locate((root / kPodResourcesSocket).string());
-      if (socket && fits(*socket)) return *socket;
+      auto socket = nvml::DriverRoot(node).Locate((root / kPodResourcesSocket).string());
+      if (socket && fits(*socket)) return socket;
     }
   }
   for (const std::filesystem::path& root : instances::KubeletRootsInMounts(plugins, files)) {

@@ -29,7 +29,7 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
     }
     return "it does not use DRA yet";
   }
-  const auto ends_with_old_plugin = [&options](Reason reason) {
+  const auto ends_with_old_plugin = [&options](const Reason& reason) {
     return (options.before_takeover &&
             (reason == Reason::kOtherPlugin || reason == Reason::kHeldByPod)) ||
            (options.before_mps && reason == Reason::kMpsNotReady);
