@@ -54,7 +54,7 @@ class Guest(Cluster):
 
     def power_on(self) -> None:
         (kernel,) = disk.BASE.glob("kernel/boot/vmlinuz-*")
-        # It needs no /dev/kvm. With cache=unsafe, what the guest has written outlives qemu all the same.
+        # It needs no /dev/kvm. With cache=unsafe, what the guest has written still outlives qemu.
         self.qemu = self._spawn(
             "qemu-system-x86_64", "-accel", "tcg", "-smp", "1", "-m", "2560", "-nodefaults", "-display", "none",
             "-no-reboot", "-serial", "stdio", "-kernel", str(kernel),

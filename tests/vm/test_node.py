@@ -130,7 +130,7 @@ def test_pods_keep_their_devices_when_systemd_reloads(node):
 
 
 def test_xids_in_the_kernel_log(node):
-    # The same words from a program are no fault.
+    # The same words from a program are not a fault.
     address = node.gpus()[0]["pci"].removesuffix(".0")
     node.run(f"echo 'NVRM: Xid (PCI:{address}): 119, a fault' >/dev/kmsg")
     node.log_xid(1, 119)
