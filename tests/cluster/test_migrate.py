@@ -248,6 +248,7 @@ def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster,
             admin.run(commands)
             cluster.rolled_out(plugin, gpus=32)
         steps = admin.plan()
+        assert "on 0 of 1 nodes" in admin.run(steps[1], ok=False)  # the old pods are ready too
         admin.run("\n".join(steps))
         cluster.rolled_out(plugin, gpus=32)
         assert len(cluster.pod("new", {GPU: 1}).running().gpu_nodes()) == 1

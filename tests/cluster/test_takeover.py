@@ -16,7 +16,7 @@ import pytest
 import yaml
 from cluster import OURS
 from nvidia_shapes import DRA_CHART, DRA_DRIVER, dra_driver
-from realnode import KUBELET_ROOT, PROGRAMS
+from realnode import KUBELET_ROOT, PROGRAMS, ROOT
 from simdra import CLUSTER
 from simnode import BIN, GPU, eventually
 from test_dra import CLAIMS, DRA, SLICES, allocated, make_claim, pod_with, remove_pods
@@ -29,6 +29,7 @@ __all__ = ["admin"]
 OTHER, OTHER_CHART = os.environ.get("OTHER", ""), os.environ.get("OTHER_CHART", "")
 CLASSES = f"{DRA}/deviceclasses"
 STATE = KUBELET_ROOT / "plugins/gpu.nvidia.com"
+NEW_KUBECTL = ROOT / "build/e2e/new/kubectl"
 REGISTRATION = KUBELET_ROOT / "plugins_registry/gpu.nvidia.com-reg.sock"
 
 
@@ -149,18 +150,21 @@ def other(admin):
     cluster.reset_node()
 
 
-def take_over(admin, other):
-    """Returns the commands of the way back."""
-    cluster = admin.cluster
-    install, switch, look, *way_back = [each.replace("NVIDIAS_CHART", str(other.chart)) for each in admin.plan()]
-    assert "on 0 of 1 nodes" in admin.run(switch, ok=False)  # out of order, it changes nothing
+def install_beside(admin, install, check):
     values = admin.folder / "ndp-values.yaml"
     printed = yaml.safe_load(values.read_text())
     # The boot id and the minors of MIG devices are only in the simulated /proc.
     values.write_text(json.dumps(printed | {"devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}}}))
     admin.run(install)
-    check = switch.split(" && ")[0]
     admin.run(f"until {check}; do sleep 1; done")
+
+
+def take_over(admin, other):
+    """Returns the commands of the way back."""
+    cluster = admin.cluster
+    install, switch, look, *way_back = [each.replace("NVIDIAS_CHART", str(other.chart)) for each in admin.plan()]
+    assert "on 0 of 1 nodes" in admin.run(switch, ok=False)  # out of order, it changes nothing
+    install_beside(admin, install, check=switch.split(" && ")[0])
     assert other.process is not None and "gpu.ndp.nvidia.com" not in cluster.names(CLASSES)
     admin.run(f"{switch}\n{look}")
     eventually(lambda: cluster.names(SLICES) == {"node-gpu.nvidia.com-00"}, "only ndp's slice is left", 180)
@@ -216,3 +220,20 @@ def test_pods_keep_their_gpus_when_ndp_takes_over_and_gives_back(cluster, admin,
         eventually(lambda: other.process and REGISTRATION.exists(), "the other driver is back", 180)
     rest.remove()
     assert cluster.names(CLASSES) >= {"gpu.nvidia.com", "mig.nvidia.com"}
+
+
+@pytest.mark.skipif(not NEW_KUBECTL.exists(), reason="Debian's kubectl cannot wait for an object that is already gone")
+def test_the_classes_wait_until_the_change_in_git_is_applied(cluster, admin, other):
+    admin.run(f"kubectl -n NAMESPACE label daemonset {DRA_DRIVER} helm.toolkit.fluxcd.io/name=nvidia")
+    install, check, finish, *_ = admin.plan()
+    install_beside(admin, install, check)
+    finish = f"PATH='{NEW_KUBECTL.parent}':$PATH\n{finish}"
+    admin.run(finish.replace("--timeout=30m", "--timeout=1s"), ok=False)
+    assert "gpu.ndp.nvidia.com" not in cluster.names(CLASSES)
+
+    # As Flux would.
+    admin.run(f"helm upgrade nvidia {other.chart} -n NAMESPACE --reuse-values --set resources.gpus.enabled=false")
+    admin.run(finish)
+    eventually(lambda: cluster.names(SLICES) == {"node-gpu.nvidia.com-00"}, "only ndp's slice is left", 180)
+    make_claim(cluster, "claim")
+    assert len(uuids_in(cluster, pod_with(cluster, "claim").running())) == 1

@@ -182,12 +182,21 @@ def report(healthy=0, *blocks, **more):
             "conditions": [{"reason": each, "message": f"it has {each}", "blocks": True} for each in blocks]} | more
 
 
+def only_mig_is_healthy(reason):
+    return report(0, reason, resources=[{"name": GPU, "capacity": 7, "healthy": 0, "unhealthy": {reason: 7}},
+                                        {"name": "nvidia.com/mig-7g.80gb", "capacity": 1, "healthy": 1}])
+
+
 @pytest.mark.parametrize(("status", "mps", "says"), [
     (report(1), 0, ""), (report(0, "NoCdiEntry"), 0, "it has NoCdiEntry"), (None, 0, "does not show its status"),
     (report(0, "MpsNotReady"), 0, "it has MpsNotReady"), (report(0, "MpsNotReady"), 1, ""),
     (report(0, "MpsNotReady", "NoCdiEntry"), 1, "it has NoCdiEntry"),
     (report(1, conditions=[{"reason": "RuntimeNotSetUp", "message": "only some pods"}]), 0, "only some pods"),
     (report(1, driver={"open": False, "error": "gone"}), 0, "cannot use the driver: gone"),
+    (report(1, usesDra=True, conditions=[{"reason": "SlicesNotPublished", "message": "forbidden"}]), 0, "forbidden"),
+    (only_mig_is_healthy("NotInFabric"), 0, f"it offers no {GPU}: it has NotInFabric"),
+    (only_mig_is_healthy("MpsNotReady"), 0, "it has MpsNotReady"), (only_mig_is_healthy("MpsNotReady"), 1, ""),
+    (only_mig_is_healthy("HeldByPod"), 0, ""),
 ])
 def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, status, mps, says):
     put_operator(fleet, mps_pods=mps)
@@ -216,6 +225,7 @@ def test_the_check_fails_for_a_pod_that_is_not_ready(fleet):
 
 def test_the_check_fails_without_pods_and_refuses_wrong_arguments(fleet):
     assert fleet.run("check", "ndp", status=1) == "ndp offers GPUs on 0 of 1 nodes\n"
+    assert fleet.run("check", "ndp", "--nodes", "0", status=1) == "ndp offers GPUs on 0 of 1 nodes\n"
     assert "--nodes is not a number" in fleet.run("check", "ndp", "--nodes", "all", status=2)
     assert "is not the name of a Helm release" in fleet.run("check", "a,b", status=2)
 
@@ -250,6 +260,51 @@ def test_what_a_tool_applies_from_git_is_changed_in_git(fleet):
     put_operator(fleet)
     fleet.api.objects[POLICY]["metadata"]["labels"] = FLUX
     assert changes("Flux's HelmRelease infra/nvdp") == ["install"]
+
+
+@pytest.mark.parametrize(("labels", "prune"), [
+    ({"argocd.argoproj.io/instance": "gpus"}, "Sync with pruning"), (KUSTOMIZE, "spec.prune: true"),
+    ({"app.kubernetes.io/instance": "gpus"}, "Sync with pruning"),
+])
+def test_a_rendered_chart_keeps_its_namespace_and_loses_its_other_pods(fleet, labels, prune):
+    def put_rendered(name, pod, namespace, labels=labels):
+        made = of_release(name, pod)
+        made["metadata"] |= {"labels": made["metadata"]["labels"] | labels, "annotations": {}}
+        put(fleet, made, namespace)
+
+    worker = {"containers": [{"command": ["nfd-worker"]}]}
+    put_rendered("nvdp-nvidia-device-plugin", pod_of(plain_manifest()), "gpu")
+    put_rendered("nvdp-mps", {"containers": [{"command": ["mps-control-daemon"]}]}, "gpu")
+    put_rendered("worker", worker, "other", dict.fromkeys(labels, "other"))
+    assert "nfd" not in Plan(fleet).values
+    put_rendered("nvdp-worker", worker, "infra")
+    plan = Plan(fleet)
+    assert (plan.values["namespaceOverride"], plan.values["nfd"]) == ("gpu", {"enabled": True})
+    assert prune in plan.steps
+    assert plan.commands[0].endswith(" && kubectl ndp -n gpu check nvdp --nodes 1")
+
+
+def test_an_uninstall_by_flux_must_not_remove_the_labels_of_nodes(fleet):
+    made = of_release(NVIDIAS, pod_of(plain_manifest()))
+    made["metadata"]["labels"] |= FLUX
+    put(fleet, made)
+    assert "disableHooks" not in Plan(fleet).steps
+    put(fleet, of_release("nvdp-worker", {"containers": [{"command": ["nfd-worker"]}]}))
+    steps = Plan(fleet).steps
+    assert steps.index("spec.uninstall.disableHooks: true") < steps.index("In Git, set") and "prun" not in steps
+
+
+def test_mps_of_a_manifest_moves_through_git(fleet):
+    mps = daemonset("mps", {"name": "mps"}, {"containers": [{"command": ["mps-control-daemon"]}]})
+    for made in plain_manifest(), mps:
+        made["metadata"]["labels"] = KUSTOMIZE
+        put(fleet, made)
+    plan = Plan(fleet)
+    install, _, remove, start_mps, _ = plan.steps.splitlines()
+    assert "release name nvidia-device-plugin, the namespace gpu" in install and "that the command sets" in install
+    assert "spec.prune: true" in remove and "ends the programs that use MPS" in remove
+    assert "remove mps.nodeSelector.migration there" in start_mps
+    assert "delete daemonset mps --cascade=foreground --ignore-not-found && " in plan.commands[2]
 
 
 def test_the_label_by_which_argo_cd_2_tracks_is_a_note(fleet):
@@ -341,7 +396,8 @@ def test_the_settings_of_a_releases_other_pods_are_carried_over_or_named(fleet):
     made = of_release("nvdp-nvidia-device-plugin", pod_of(plain_manifest(imagePullPolicy="Always")))
     made["spec"]["updateStrategy"] = {"rollingUpdate": {"maxSurge": "20%", "maxUnavailable": 0}}
     put(fleet, made)
-    mps = {"hostNetwork": True, "containers": [{"command": ["mps-control-daemon"]}]}
+    of_mps = {"resources": {"limits": {"memory": "2Gi"}}}
+    mps = {"hostNetwork": True, "containers": [{"command": ["mps-control-daemon"]} | of_mps]}
     put(fleet, of_release("nvdp-mps", mps), pods=0)
     put(fleet, of_release("nvdp-gfd", {"containers": [{"command": ["gpu-feature-discovery"]}]}))
     placement = {"nodeSelector": {"pool": "gpu"}, "tolerations": [{"key": "a", "operator": "Exists"}],
@@ -352,7 +408,7 @@ def test_the_settings_of_a_releases_other_pods_are_carried_over_or_named(fleet):
     put(fleet, worker, "other")  # the plugin's namespaceOverride does not count for it
     plan = Plan(fleet)
     assert plan.values["nfd"] == {"enabled": True, "worker": placement | resources | {"annotations": {"a": "b"}}}
-    assert plan.values["mps"] == {"enableHostNetwork": True}
+    assert plan.values["mps"] == {"enableHostNetwork": True} | of_mps
     for words in "pull policy Always", "maxSurge of 20%", "hostPID", "nvdp-gfd goes", "defaults differ":
         assert words in plan.notes
 

@@ -199,6 +199,7 @@ def test_a_release_of_flux_is_changed_in_git(fleet):
     put(fleet, made)
     plan = Takeover(fleet)
     assert "Flux's HelmRelease infra/nvdp" in plan.steps[2]["text"]
+    assert plan.steps[3]["command"].startswith("kubectl wait --for=delete ")
     assert "NVIDIAS_CHART" not in json.dumps(plan.steps + plan.way_back)
 
 

@@ -33,6 +33,7 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
   }
   const auto lack = std::ranges::find_if(node.conditions, report::SpoilsAnswers);
   if (lack != node.conditions.end()) return lack->message;
+  if (const auto* found = node.FindCondition(Reason::kSlicesNotPublished)) return found->message;
   const auto ends_with_old_plugin = [&options](const Reason& reason) {
     return (options.before_takeover &&
             (reason == Reason::kOtherPlugin || reason == Reason::kHeldByPod)) ||
@@ -41,6 +42,14 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
   std::vector<const report::ConditionReport*> obstacles;
   for (const report::ConditionReport& each : node.conditions) {
     if (each.blocks && !ends_with_old_plugin(each.reason)) obstacles.push_back(&each);
+  }
+  // Healthy devices of one resource do not help the pods that ask for another.
+  for (const report::ResourceReport& resource : node.resources) {
+    if (resource.healthy > 0) continue;
+    for (const report::ConditionReport* each : obstacles) {
+      if (each->reason != Reason::kHeldByPod && resource.unhealthy.contains(each->reason.name()))
+        return fmt::format("it offers no {}: {}", resource.name, each->message);
+    }
   }
   const auto is_clear = [&obstacles](const report::GpuReport& gpu) {
     return gpu.present && gpu.excluded.empty() &&
@@ -131,7 +140,7 @@ Result<int> CheckRelease(Cluster& cluster, const std::string& name_space,
     }
   }
   const std::uint64_t wanted =
-      options.nodes_text.empty() ? std::max<std::uint64_t>(obstacles.size(), 1) : options.nodes;
+      std::max<std::uint64_t>(options.nodes_text.empty() ? obstacles.size() : options.nodes, 1);
   print(fmt::format("ndp {} on {} of {} nodes\n",
                     options.before_takeover ? "can take over" : "offers GPUs", able, wanted));
   return able >= wanted ? args::kOk : args::kFailed;

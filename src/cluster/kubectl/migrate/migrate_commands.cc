@@ -32,6 +32,12 @@ std::string GitOwnerOf(const doc::Value& object) {
   return application.empty() ? "" : "Argo CD's Application " + application;
 }
 
+std::string_view PruneAdvice(std::string_view owner) {
+  if (owner.contains("HelmRelease ")) return "";
+  if (owner.contains("Kustomization ")) return " Set spec.prune: true, or the old objects stay.";
+  return " Sync with pruning, or the old objects stay.";
+}
+
 std::string StepCommands::ShellWord(std::string_view text) {
   const auto is_plain = [](char c) {
     return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
@@ -78,8 +84,9 @@ std::string StepCommands::FreeReleaseName() const {
 
 std::string StepCommands::CheckPods(const std::string& release, std::string_view flag,
                                     std::int64_t nodes) const {
-  return fmt::format("{} check {} --nodes {}{}{}", Tool("kubectl ndp", old_.name_space()), release,
-                     nodes, flag.empty() ? "" : " ", flag);
+  return fmt::format("{} check {} --nodes {}{}{}", Tool("kubectl ndp", old_.name_space()),
+                     ShellWord(release), std::max<std::int64_t>(nodes, 1), flag.empty() ? "" : " ",
+                     flag);
 }
 
 void StepCommands::CheckCircumstances() {

@@ -21,6 +21,9 @@ std::string DaemonSetOfRelease(const std::string& release);
 // hand. Otherwise empty.
 std::string GitOwnerOf(const doc::Value& object);
 
+// A sentence, after a space, on how that owner removes what has left Git. Empty if it always does.
+std::string_view PruneAdvice(std::string_view owner);
+
 class StepCommands {
  public:
   StepCommands(DaemonSet old, const MigrationFacts& facts, Migration& plan)

@@ -456,12 +456,16 @@ class TakeoverPlanner : StepCommands {
       plan_.steps.push_back(
           {.text =
                fmt::format("In {}, remove the driver's container for GPUs and its DeviceClasses "
-                           "for them. In its chart, that is resources.gpus.enabled=false.{}",
+                           "for them. In its chart, that is resources.gpus.enabled=false.{}{}",
                            owner.empty() ? "the tool that has installed NVIDIA's driver"
                                          : "the Git source of " + owner,
-                           domains)});
+                           PruneAdvice(owner), domains)});
+      // Our chart leaves out a class that still has another owner.
       plan_.steps.push_back(
-          {.text = "Create ndp's classes at once: new GPU pods wait for them.", .command = finish});
+          {.text = "Create ndp's classes as soon as NVIDIA's are gone: new GPU pods wait for them.",
+           .command = fmt::format("{} wait --for=delete --timeout=30m deviceclass gpu.nvidia.com "
+                                  "mig.nvidia.com && {}",
+                                  Tool("kubectl", ""), finish)});
     } else {
       plan_.steps.push_back(
           {.text = fmt::format(

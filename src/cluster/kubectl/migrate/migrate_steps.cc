@@ -34,7 +34,7 @@ class StepPlanner : StepCommands {
                !owner.empty() &&
                (IsDns1123Subdomain(release) || !old_.Label("helm.sh/chart").empty())) {
       plan_.from = fmt::format("the {} of {}", name, owner);
-      FromChartInGit(owner, IsDns1123Subdomain(release) ? release : old_.Label(kInstanceLabel));
+      FromChartInGit(owner, IsDns1123Subdomain(release) ? release : InstanceOfPods());
     } else if (IsDns1123Subdomain(release)) {
       plan_.from = fmt::format("the {} of the Helm release {}", name, release);
       FromRelease(release);
@@ -56,12 +56,22 @@ class StepPlanner : StepCommands {
                        ShellWord(daemon_set.name()));
   }
 
+  // Argo CD can write its Application's name into this label of the DaemonSet, but not of its pods.
+  std::string InstanceOfPods() const {
+    const doc::Value& metadata = old_.object().At("spec").At("template").At("metadata");
+    const std::string instance = metadata.At("labels").TextAt(kInstanceLabel);
+    return instance.empty() ? old_.Label(kInstanceLabel) : instance;
+  }
+
   // namespaceOverride moves the plugin, but leaves Node Feature Discovery in the release's.
   bool IsInItsNamespace(const DaemonSet& other) const {
     constexpr std::string_view kKey = "meta.helm.sh/release-namespace";
     const std::string of_release = other.metadata().At("annotations").TextAt(kKey);
-    return other.name_space() == old_.name_space() ||
-           (!of_release.empty() && of_release == Annotation(kKey));
+    if (other.name_space() == old_.name_space()) return true;
+    if (of_release != Annotation(kKey)) return false;
+    // A chart that another tool has rendered does not name its release's namespace.
+    return !of_release.empty() || (!other.Label("helm.sh/chart").empty() &&
+                                   GitOwnerOf(other.object()) == GitOwnerOf(old_.object()));
   }
 
   // The DaemonSets that came with the old plugin.
@@ -89,11 +99,15 @@ class StepPlanner : StepCommands {
 
   // The other settings of its pods are those of the plugin.
   void CarryOverMps() {
+    const auto set = [this](std::string_view key, doc::Value value) {
+      if (plan_.values.Find("mps") == nullptr) plan_.values.Set("mps", doc::Value::Map());
+      plan_.values.Find("mps")->Set(key, std::move(value));
+    };
     for (const DaemonSet& mps : CompanionsThatRun("mps-control-daemon")) {
-      if (mps.pod().At("hostNetwork").AsBool().value_or(false)) {
-        if (plan_.values.Find("mps") == nullptr) plan_.values.Set("mps", doc::Value::Map());
-        plan_.values.Find("mps")->Set("enableHostNetwork", true);
-      }
+      if (mps.pod().At("hostNetwork").AsBool().value_or(false)) set("enableHostNetwork", true);
+      const doc::Value& resources = mps.ContainerThatRuns("mps-control-daemon").At("resources");
+      if (!resources.entries().empty() && resources != old_.PluginContainer().At("resources"))
+        set("resources", resources);
       if (!mps.pod().At("hostPID").AsBool().value_or(false)) {
         plan_.notes.emplace_back(
             "ndp's MPS pods have hostPID, unlike the old ones: they must see their clients.");
@@ -152,7 +166,10 @@ class StepPlanner : StepCommands {
           {.text = "When ndp is ready on all nodes and offers their GPUs, " + removal.text,
            .command = fmt::format("{} && {}", check, removal.command)});
     } else {
-      plan_.steps.back().text += " Or add the chart with these values to Git.";
+      plan_.steps.back().text += fmt::format(
+          " Or add the chart to Git, with the release name {}, the namespace {}, these values, and "
+          "any that the command sets.",
+          release, old_.name_space());
       plan_.steps.push_back({.text = "Check that ndp is ready on all nodes and offers their GPUs.",
                              .command = check});
       plan_.steps.push_back(
@@ -164,6 +181,10 @@ class StepPlanner : StepCommands {
     plan_.steps.push_back({.text = "When the old MPS pods are gone, start ndp's.",
                            .command = fmt::format("{} && {} && {}", ready, mps_ends,
                                                   Helm("upgrade", release, old_.name_space()))});
+    if (owner.empty()) return;
+    plan_.steps.back().text +=
+        " If ndp's chart is in Git, leave out the last line, and then remove "
+        "mps.nodeSelector.migration there.";
   }
 
   void FromOperator() {
@@ -192,13 +213,18 @@ class StepPlanner : StepCommands {
   void FromManifest() {
     const std::vector<DaemonSet> mps = RunningMps();
     const std::string owner = GitOwnerOf(old_.object());
-    InstallBeside(
-        {.text = owner.empty() ? "remove the old plugin. Also remove its manifest from "
-                                 "whatever applies it again."
-                               : "remove the old plugin's manifests, and let it prune them.",
-         .command = Delete(old_)},
-        owner, mps.empty() ? "" : Delete(mps.front()));
-    if (!mps.empty()) plan_.steps.back().text += fmt::format(" {}", kMpsEnds);
+    std::string text =
+        "remove the old plugin. Also remove its manifest from whatever applies it again.";
+    std::string mps_ends = mps.empty() ? "" : Delete(mps.front());
+    if (!owner.empty()) {
+      text = fmt::format("remove the old plugin's manifests.{}", PruneAdvice(owner));
+      if (!mps.empty()) {
+        text += fmt::format(" {}", kMpsEnds);
+        mps_ends += " --ignore-not-found";
+      }
+    }
+    InstallBeside({.text = text, .command = Delete(old_)}, owner, mps_ends);
+    if (owner.empty() && !mps.empty()) plan_.steps.back().text += fmt::format(" {}", kMpsEnds);
     for (const doc::Value& object : facts_.daemon_sets) {
       const DaemonSet each(object);
       if (each.name().contains("gpu-feature-discovery")) {
@@ -251,12 +277,21 @@ class StepPlanner : StepCommands {
     }
   }
 
-  // Returns that of the release.
+  // Returns that of the release. If that is unknown, it may differ from the plugin's.
   std::string KeepNamespace() {
-    std::string name_space = Annotation("meta.helm.sh/release-namespace");
-    if (!IsDns1123Subdomain(name_space)) name_space = old_.name_space();
+    const std::string name_space = Annotation("meta.helm.sh/release-namespace");
     if (name_space != old_.name_space()) plan_.values.Set("namespaceOverride", old_.name_space());
-    return name_space;
+    return IsDns1123Subdomain(name_space) ? name_space : old_.name_space();
+  }
+
+  // The DaemonSet keeps its name, so `rollout status` also succeeds if nothing has replaced it.
+  void CheckNewPods(std::string text, const std::string& release) {
+    const std::string selected =
+        old_.object().At("spec").At("selector").At("matchLabels").TextAt(kInstanceLabel);
+    plan_.steps.push_back({.text = std::move(text),
+                           .command = fmt::format("{} && {}", Rollout(old_.name()),
+                                                  CheckPods(selected.empty() ? release : selected,
+                                                            "", NodesWithOffer()))});
   }
 
   void FromRelease(const std::string& release) {
@@ -276,7 +311,7 @@ class StepPlanner : StepCommands {
     }
     upgrade.command += Helm("upgrade", release, name_space);
     plan_.steps.push_back(std::move(upgrade));
-    plan_.steps.push_back({.text = "Wait for the new pods.", .command = Rollout(old_.name())});
+    CheckNewPods("Wait for the new pods, and check that they offer GPUs.", release);
   }
 
   // From 2.2 on, Flux uninstalls a release whose chart gets another name.
@@ -287,12 +322,17 @@ class StepPlanner : StepCommands {
              "needs helm-controller 1.6. Without it, Flux 2.2 and later uninstall the old chart "
              "first. All nodes then lose their plugin at once, and no new GPU pod starts until "
              "ndp runs."});
+    if (plan_.values.Find("nfd") != nullptr) {
+      plan_.steps.push_back(
+          {.text = "If you cannot set that, set spec.uninstall.disableHooks: true. Otherwise the "
+                   "uninstall removes all labels of Node Feature Discovery from all nodes."});
+    }
     plan_.way_back.push_back({.text = "In Git, restore the old chart and its values, but keep "
                                       "spec.upgrade.chartNameChangeStrategy: InPlaceUpdate."});
   }
 
   void FromChartInGit(const std::string& owner, const std::string& release) {
-    KeepNamespace();
+    KeepNames(release);
     std::string_view fields = "the chart and its values";
     if (owner.contains("HelmRelease ")) {
       fields = "spec.chart (or spec.chartRef) and spec.values";
@@ -307,23 +347,30 @@ class StepPlanner : StepCommands {
   }
 
   void FromRenderedChart() {
+    const std::string release = InstanceOfPods();
+    KeepNames(release);
     ReplaceChart(
-        old_.Label(kInstanceLabel),
+        release,
         "Helm does not know this release, so a tool such as Argo CD renders the chart. There, "
         "replace NVIDIA's chart by ndp's and the values by these, and keep the release's name.");
   }
 
   void ReplaceChart(const std::string& release, std::string text) {
-    KeepNames(release);
+    KeepNamespace();
     plan_.steps.push_back(
         {.text =
              "See whether NVIDIA's chart is only a part of your own. Then replace only that part "
              "in the next step, or all other objects of your chart are removed."});
+    if (!RunningMps().empty()) {
+      plan_.steps.push_back(
+          {.text = fmt::format("The next step must remove the old MPS pods first. {}", kMpsEnds)});
+    }
     if (!plan_.knows_image) text += " Add image.repository.";
-    if (!RunningMps().empty())
-      text += fmt::format(" Let it remove the old MPS pods first. {}", kMpsEnds);
+    text += PruneAdvice(GitOwnerOf(old_.object()));
     plan_.steps.push_back({.text = std::move(text)});
-    plan_.steps.push_back({.text = "Wait for the new pods.", .command = Rollout(old_.name())});
+    CheckNewPods(
+        "When the change is applied, wait for the new pods, and check that they offer GPUs.",
+        release);
   }
 
   void CompareOffer() {
