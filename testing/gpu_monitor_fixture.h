@@ -59,8 +59,10 @@ class GpuMonitorTest : public testing::Test {
                                     if (!update_) update_ = loop_->After({}, [this] { Update(); });
                                   }};
     fences_.emplace(context);
-    files_.emplace(context, store::PlaceOf(dir_.path(), dir_.path()), settings_, *fences_,
-                   [this] { return monitor_->Memory(); });
+    files_.emplace(
+        context, store::PlaceOf(dir_.path(), dir_.path()), settings_, *fences_,
+        [this] { return monitor_->Memory(); },
+        [this](const HealthMemory& stored) { monitor_->OnStored(stored); });
     monitor_.emplace(GpuMonitor::Deps{*loop_, clock_, *worker_, host_, metrics_, host_}, settings_,
                      files_->saved(),
                      GpuMonitor::Callbacks{

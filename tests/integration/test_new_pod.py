@@ -104,6 +104,31 @@ def test_a_module_that_cannot_be_stored_is_named_beside_the_faults(old_driver):
     eventually(lambda: not plugin.conditions(blocks=True), "the GPU is back")
 
 
+@pytest.mark.parametrize("reloaded", [False, True])
+def test_a_fault_that_only_the_old_pod_has_seen_stays(old_driver, reloaded):
+    node, without_log = old_driver, {"KERNEL_LOG": "false"}
+    if reloaded:
+        earlier = start(node)
+        node.ndp("health", "clear", "all")  # so that the first module is stored
+        earlier.stop()
+        load_module_again(node)
+    old = node.start_plugin(config=SOON, env=without_log, name="old")
+    node.wait_for(allocatable=8)
+    node.await_events()
+    node.sim("function --function nvmlInitWithFlags --latency 3s")
+    new = node.start_plugin(config=SOON, env=without_log, name="new")
+    eventually(new.status, "the new pod has read its files, and opens the driver")
+    node.xid(1, 48)
+    eventually(lambda: new.status()["resources"] and old.conditions(reason="Xid48"), "both pods serve")
+    old.stop()
+    (fault,) = eventually(lambda: new.conditions(blocks=True), "the new pod has the fault")
+    assert (fault["reason"], fault["remedy"]) == ("Xid48", "reset")
+    node.wait_for(capacity=8, allocatable=7)
+    assert awaits_reset(node) == [node.uuid(1)]
+    node.ndp("health", "clear", "1")
+    node.wait_for(allocatable=8)
+
+
 def test_pods_may_read_the_cuda_links_whichever_program_has_made_the_directory(node):
     node.up("pcie-t4")
     node.start_kubelet()

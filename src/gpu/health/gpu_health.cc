@@ -80,6 +80,34 @@ void GpuHealth::Restore(GpuRecord record) {
   if (std::ranges::any_of(record_.faults, IsGspTimeout)) BeCautious();
 }
 
+bool GpuHealth::IsUnknownXid(const Fault& fault) const {
+  return IsXid(fault) && std::ranges::none_of(record_.faults, [&fault](const Fault& ours) {
+           return ours.condition.reason == fault.condition.reason &&
+                  ours.condition.target == fault.condition.target &&
+                  ours.needs_reset == fault.needs_reset;
+         });
+}
+
+bool GpuHealth::MissedXidsOf(const GpuRecord& other) const {
+  // A time in the future, from a damaged file, would bring the fault back after each clearing.
+  return other.last_fault > record_.updated && other.last_fault <= clock_->Now() &&
+         std::ranges::any_of(other.faults,
+                             [this](const Fault& fault) { return IsUnknownXid(fault); });
+}
+
+void GpuHealth::AddXidsOf(const GpuRecord& other) {
+  const bool awaits_reset = record_.awaits_reset || other.awaits_reset;
+  for (const Fault& fault : other.faults) {
+    if (!IsUnknownXid(fault)) continue;
+    notes_.push_back("another instance has seen " + fault.condition.reason.name());
+    AddFault(fault);
+    if (IsGspTimeout(fault)) BeCautious();
+  }
+  record_.awaits_reset = awaits_reset;
+  // With a later time, the other instance would take the fault for a new one.
+  record_.last_fault = other.last_fault;
+}
+
 void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
                       std::uint64_t count, std::string_view why) {
   if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;

@@ -27,6 +27,9 @@ class GpuHealth {
   void Configure(const config::Health& settings);
   // Continues with what an earlier process of this boot has saved.
   void Restore(GpuRecord record);
+  // Whether another instance's record has an XID that is newer than all we know, and unknown to us.
+  bool MissedXidsOf(const GpuRecord& other) const;
+  void AddXidsOf(const GpuRecord& other);
 
   // `part`: the MIG devices that the event names. Only the classes fault and reset have an effect.
   // `why`: for the message, if it is not the XID's usual class.
@@ -79,6 +82,7 @@ class GpuHealth {
  private:
   // `lasting`: every probe sees the fault again, and then it is not a new one.
   void AddFault(Fault fault, bool lasting = false);
+  bool IsUnknownXid(const Fault& fault) const;
   void OnEvidence(std::string_view what);
   void OnGoodProbe(MonoTime now);
   void UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts);

@@ -70,6 +70,46 @@ TEST_F(GpuHealthTest, IsHealthyAtFirst) {
   EXPECT_FALSE(gpu_.NextProbe());
 }
 
+TEST_F(GpuHealthTest, TakesTheXidOfAnotherInstanceOnce) {
+  GpuHealth other(clock_, settings_);
+  clock_.Advance(1s);
+  other.OnXid(48, XidClass::kReset, {});
+  const GpuRecord stored = other.record();
+  clock_.Advance(1s);
+  other.Clear();
+  clock_.Advance(1s);
+  ASSERT_TRUE(gpu_.MissedXidsOf(stored));
+  gpu_.AddXidsOf(stored);
+  EXPECT_FALSE(other.MissedXidsOf(gpu_.record()));
+  EXPECT_FALSE(Run(1h));
+  gpu_.Clear();
+  EXPECT_FALSE(gpu_.MissedXidsOf(stored));
+}
+
+TEST_F(GpuHealthTest, AResetThatAnotherInstanceHasSeenCounts) {
+  GpuHealth other(clock_, settings_);
+  clock_.Advance(1s);
+  other.OnXid(48, XidClass::kReset, {});
+  other.OnModuleReloaded();
+  gpu_.AddXidsOf(other.record());
+  EXPECT_TRUE(gpu_.HasXid(48));
+  EXPECT_TRUE(Run(1h));
+}
+
+TEST_F(GpuHealthTest, TakesNoKnownXidNoOtherFaultAndNoneFromTheFuture) {
+  GpuHealth other(clock_, settings_);
+  Xid(61);
+  clock_.Advance(1s);
+  other.OnXid(61, XidClass::kFault, {});
+  other.OnHang();
+  EXPECT_FALSE(gpu_.MissedXidsOf(other.record()));
+  other.OnXid(48, XidClass::kReset, {});
+  GpuRecord stored = other.record();
+  EXPECT_TRUE(gpu_.MissedXidsOf(stored));
+  stored.last_fault += 1h;
+  EXPECT_FALSE(gpu_.MissedXidsOf(stored));
+}
+
 TEST_F(GpuHealthTest, HarmlessClassesChangeNothing) {
   Xid(14, XidClass::kIgnore);
   Xid(31, XidClass::kApplication);

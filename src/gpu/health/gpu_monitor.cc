@@ -94,6 +94,20 @@ void GpuMonitor::Expect(const std::vector<inventory::Gpu>& gpus) {
   }
 }
 
+void GpuMonitor::OnStored(const HealthMemory& stored) {
+  std::vector<std::string> missed;
+  for (const auto& [uuid, record] : stored.gpus) {
+    if (!record.faults.empty() && Track(uuid).health.MissedXidsOf(record)) missed.push_back(uuid);
+  }
+  if (missed.empty()) return;
+  // Now, or the next scan could take an earlier reload of the module for the end of these faults.
+  CheckModule();
+  if (stored.module.empty() || restored_.module.empty() || stored.module == restored_.module) {
+    for (const std::string& uuid : missed) Track(uuid).health.AddXidsOf(stored.gpus.at(uuid));
+  }
+  Changed();
+}
+
 void GpuMonitor::Forget(const std::string& uuid) {
   log::Info("GPU is no longer expected", {{"gpu", uuid}});
   Gpu& gpu = Track(uuid);

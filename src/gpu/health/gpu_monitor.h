@@ -91,6 +91,9 @@ class GpuMonitor {
 
   // GPUs that the node had before this process started. Call it before the first scan.
   void Expect(const std::vector<inventory::Gpu>& gpus);
+  // The state file has changed. In a rollout, only the old pod gets the events that come while this
+  // one opens the driver, and no poll would find them.
+  void OnStored(const HealthMemory& stored);
   // The node is no longer meant to have this GPU.
   void Forget(const std::string& uuid);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.

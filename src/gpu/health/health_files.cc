@@ -43,13 +43,15 @@ Condition StateLost(const Error& why) {
 
 HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& place,
                          const config::Health& settings, Fences& fences,
-                         std::function<HealthMemory()> current)
+                         std::function<HealthMemory()> current,
+                         std::function<void(const HealthMemory&)> on_stored)
     : loop_(context.loop),
       directories_(context.directories),
       place_(place),
       settings_(settings),
       fences_(fences),
       current_(std::move(current)),
+      on_stored_(std::move(on_stored)),
       state_(context, HealthFile(store::Id::kHealth, place, settings)),
       degraded_(context, HealthFile(store::Id::kDegraded, place, settings)),
       module_(context, HealthFile(store::Id::kModule, place, settings)) {
@@ -59,18 +61,22 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
   fences_.Add(state.fences);
   fences_.set_pins(state.pins);
   saved_pins_ = std::move(state.pins);
-  // After an earlier release has run, .ndp-module may be older than the faults.
-  saved_.module = state.module.empty() ? module_.Load().TextAt("inode") : InodeOf(state.module);
+  saved_.module = ModuleOf(state);
   if (settings.recovery.enabled) saved_.gpus = std::move(state.gpus);
   saved_.degraded = DegradedFromDoc(degraded_.Load());
-  WatchEarlierReleases();
+  WatchStateFile();
 }
 
-void HealthFiles::WatchEarlierReleases() {
+std::string HealthFiles::ModuleOf(const SavedState& state) const {
+  // After an earlier release has run, .ndp-module may be older than the faults.
+  return state.module.empty() ? module_.Load().TextAt("inode") : InodeOf(state.module);
+}
+
+void HealthFiles::WatchStateFile() {
   watch_.reset();
   const std::filesystem::path& file = state_.file().path();
   if (file.empty()) return;
-  const auto look_soon = [this] { move_module_ = loop_.After({}, [this] { MoveModule(); }); };
+  const auto look_soon = [this] { read_soon_ = loop_.After({}, [this] { OnStateFileChanged(); }); };
   watch_ = directories_.Watch(file.parent_path(), [look_soon, ours = file.filename().string()](
                                                       os::DirectoryChange, std::string_view name) {
     if (name.empty() || name == ours) look_soon();
@@ -78,11 +84,15 @@ void HealthFiles::WatchEarlierReleases() {
   look_soon();
 }
 
-void HealthFiles::MoveModule() {
-  if (module_.pending() || state_.pending()) return;
-  const doc::Value stored = state_.file().Read().value_or({});
-  const std::string named = stored.TextAt("module");
-  if (named.empty() || !state_.file().IsOfThisBoot(stored)) return;
+void HealthFiles::OnStateFileChanged() {
+  const SavedState state = OfBoot(FromDoc(state_.file().Read().value_or({})), place_.boot_id);
+  if (settings_.recovery.enabled && state.gpus != saved_.gpus)
+    on_stored_({.module = ModuleOf(state), .gpus = state.gpus});
+  MoveModule(state.module);
+}
+
+void HealthFiles::MoveModule(const std::string& named) {
+  if (named.empty() || module_.pending() || state_.pending()) return;
   // Otherwise the other instance has seen a new module before us, and its name must stay.
   if (InodeOf(named) == current_().module) state_.SaveMerged(Merging());
 }
@@ -102,7 +112,7 @@ void HealthFiles::Configure(const config::Health& settings) {
   state_.MoveTo(HealthFile(store::Id::kHealth, place_, settings));
   state_.SaveMerged(Merging());
   degraded_.MoveTo(HealthFile(store::Id::kDegraded, place_, settings));
-  WatchEarlierReleases();
+  WatchStateFile();
 }
 
 HealthMemory HealthFiles::Current() const {

@@ -25,10 +25,11 @@ namespace ndp::health {
 
 class HealthFiles {
  public:
-  // Reads the files, and gives `fences` what they have. `current` is first called by the loop.
+  // Reads the files, and gives `fences` what they have. The functions are first called by the loop.
+  // `on_stored` gets the faults in the state file when any instance has written it.
   HealthFiles(const os::PartContext& context, const store::Place& place,
-              const config::Health& settings, Fences& fences,
-              std::function<HealthMemory()> current);
+              const config::Health& settings, Fences& fences, std::function<HealthMemory()> current,
+              std::function<void(const HealthMemory&)> on_stored);
   HealthFiles(const HealthFiles&) = delete;
   HealthFiles& operator=(const HealthFiles&) = delete;
 
@@ -55,9 +56,12 @@ class HealthFiles {
   void Save();
   // Returns the module's name for the state file, which is written next.
   std::string SaveModule(const std::string& inode);
-  void WatchEarlierReleases();
+  // The module that the faults of this state belong to.
+  std::string ModuleOf(const SavedState& state) const;
+  void WatchStateFile();
+  void OnStateFileChanged();
   // If an earlier release has named the module in the state file, moves it to .ndp-module.
-  void MoveModule();
+  void MoveModule(const std::string& named);
 
   os::EventLoop& loop_;
   os::DirectoryWatcher& directories_;
@@ -65,13 +69,14 @@ class HealthFiles {
   config::Health settings_;
   Fences& fences_;
   const std::function<HealthMemory()> current_;
+  const std::function<void(const HealthMemory&)> on_stored_;
   store::StoredFile state_, degraded_, module_;
   HealthMemory saved_;
   FencePins saved_pins_;
   std::optional<Error> lost_;           // why the state could not be read
   std::shared_ptr<const bool> posted_;  // the posted task runs only while this exists
   std::unique_ptr<os::DirectoryWatch> watch_;
-  os::EventLoop::Handle pause_, move_module_;
+  os::EventLoop::Handle pause_, read_soon_;
 };
 
 }  // namespace ndp::health

@@ -87,8 +87,10 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
       gpus_file_(deps_, inventory::GpusFile(settings)),
       expected_(gpus_file_.file()),
       fences_(deps_),
-      files_(deps_, gpus_file_.file().place(), settings.health, fences_,
-             [this] { return monitor_.Memory(); }),
+      files_(
+          deps_, gpus_file_.file().place(), settings.health, fences_,
+          [this] { return monitor_.Memory(); },
+          [this](const HealthMemory& stored) { monitor_.OnStored(stored); }),
       worker_(deps_.loop, deps_.clock, {.watchdog = settings.health.watchdog},
               [this](const std::string& key, bool set_aside) {
                 monitor_.OnSetAside(key, set_aside);
