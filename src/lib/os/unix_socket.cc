@@ -6,9 +6,9 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include <atomic>
 #include <cerrno>
 #include <cstring>
+#include <random>
 #include <string>
 #include <utility>
 #include <vector>
@@ -57,14 +57,13 @@ UniqueFd AcceptFrom(int listener) {
 }  // namespace
 
 Result<UnixSocketFile> UnixSocketFile::Open(const std::filesystem::path& path, mode_t mode) {
-  static std::atomic<unsigned> sequence = 0;
   const std::string context = "listen on " + path.string();
-  const std::filesystem::path temporary =
-      path.parent_path() / (".s" + std::to_string(getpid()) + "-" + std::to_string(++sequence));
+  // Not by the process ID: two pods are both process 1.
+  std::random_device random;
+  const std::filesystem::path temporary = path.parent_path() / (".s" + std::to_string(random()));
   NDP_TRY(const Address address, AddressOf(temporary).Context(context));
   UniqueFd fd = NewSocket();
   if (!fd) return ErrnoError(errno, context + ": socket");
-  unlink(temporary.c_str());  // left by an earlier process with our id
   if (bind(fd.get(), address.get(), sizeof address.name) != 0) {
     const Error error = ErrnoError(errno, context + ": bind");
     std::error_code ec;
