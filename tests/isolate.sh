@@ -58,7 +58,9 @@ enter() {
   bind "$clone" nodev
   for path in "$clone"/build "$clone"/build/* "${NDP_BIN_DIR:-}" "${NDP_DUMPS:-}" "${NDP_KUBECTL:-}" \
     "${NVIDIA_DEPLOYMENTS:-}"; do
-    [[ ! -e $path || -e $root$(realpath "$path") ]] || bind "$(realpath "$path")"
+    [[ ! -e $path || -e $root$(realpath "$path") ]] || bind "$(realpath "$path")" nodev
+    # The path itself may be a link, or lead through one.
+    [[ $path != /* || ! -e $path || -e $root$path || -L $root$path || $path == "$clone"/* ]] || bind "$path" nodev
   done
   # Only ioctl or netlink brings the loopback up, and iproute2 may be missing.
   /usr/bin/python3 -ISc 'import fcntl, socket; fcntl.ioctl(socket.socket(), 0x8914, b"lo".ljust(16, b"\0") + b"\1" + bytes(23))'

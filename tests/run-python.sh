@@ -3,8 +3,10 @@
 # build). Arguments go to pytest: `-k fence`, or files if not all of them. Most of a test is waiting,
 # so there are four at a time for each processor (NDP_TEST_JOBS).
 set -euo pipefail
-cd "$(dirname "$0")/.."
-export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/dev/bin}"
+cd -P "$(dirname "$0")/.."
+# Without links, because isolate.sh shows the tests only real paths.
+NDP_BIN_DIR=$(realpath -m "${NDP_BIN_DIR:-build/dev/bin}")
+export NDP_BIN_DIR
 # Debian's abseil was built without ASan: its containers and ours disagree on annotations.
 export ASAN_OPTIONS="detect_container_overflow=0:${ASAN_OPTIONS:-}"
 tests/setup-venv.sh

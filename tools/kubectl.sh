@@ -3,7 +3,7 @@
 # unpacked into build/kubectl without root. On other systems, the one in PATH.
 set -euo pipefail
 if [[ -n "${NDP_KUBECTL:-}" ]]; then exec realpath -es "$NDP_KUBECTL"; fi
-cd "$(dirname "$0")/.."
+cd -P "$(dirname "$0")/.."
 if ! grep -qx ID=debian /etc/os-release; then
   command -v kubectl && exit
   echo "kubectl is not in PATH; install it or set NDP_KUBECTL" >&2
