@@ -111,8 +111,6 @@ def main() -> int:
     parser.add_argument("--includes", action="store_true")
     parser.add_argument("paths", nargs="*", type=lambda path: pathlib.Path(path).resolve(), default=[ROOT])
     options = parser.parse_args()
-    # What makes the compilers faster helps clang-tidy too.
-    os.environ.update(json.loads((ROOT / "CMakePresets.json").read_text())["configurePresets"][0]["environment"])
 
     chosen = batches()
     if options.alone or options.includes:
