@@ -1,10 +1,11 @@
-# ndp_library(NAME <module> SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
+# ndp_library(NAME <module> [HOT] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
 #             APART <source>...)
 #
 # A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only earlier modules
 # of the groups that its own group uses, and include only headers of modules in its DEPS: the build
 # refuses everything else. Its tests are one program, `<module>_test`; TEST_DEPS names more modules for
-# them, also later ones. APART: sources that are not compiled together with others (see ndp_unity).
+# them, also later ones. HOT: also optimised with AddressSanitizer, because the tests spend much time
+# in it. APART: sources that are not compiled together with others (see ndp_unity).
 
 # ndp_group(<directory> MODULES <module>... USES <group>...)
 function(ndp_group ndp_current_group)
@@ -68,7 +69,7 @@ function(ndp_unity target)
 endfunction()
 
 function(ndp_library)
-  cmake_parse_arguments(A "" "NAME" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
+  cmake_parse_arguments(A "HOT" "NAME" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
   set_property(GLOBAL PROPERTY NDP_GROUP_${A_NAME} "${ndp_current_group}")
   foreach(dep IN LISTS A_DEPS)
     if(NOT TARGET ndp::${dep})
@@ -85,7 +86,9 @@ function(ndp_library)
     add_library(ndp_${A_NAME} STATIC ${A_SRCS} ${A_HDRS})
     set(scope PUBLIC)
     ndp_check_includes(ndp_${A_NAME} FILES ${A_SRCS} ${A_HDRS} ALLOWED ${A_NAME} ${A_DEPS})
-    if(NDP_PCH)
+    if(A_HOT AND NDP_SANITIZE MATCHES address)
+      target_compile_options(ndp_${A_NAME} PRIVATE -O2)
+    elseif(NDP_PCH)
       target_precompile_headers(ndp_${A_NAME} REUSE_FROM ndp_pch)
     endif()
     ndp_unity(ndp_${A_NAME} ${A_APART})

@@ -1,4 +1,4 @@
-ndp_library(NAME base
+ndp_library(NAME base HOT
   SRCS clock.cc conditions.cc duration.cc ids.cc log.cc metrics.cc one_line.cc path.cc quantity.cc
        reasons.cc result.cc suggest.cc table.cc text.cc
   HDRS clock.h conditions.h duration.h gpu_state.h ids.h log.h metrics.h mutex.h one_line.h path.h

@@ -1,4 +1,4 @@
-ndp_library(NAME doc
+ndp_library(NAME doc HOT
   SRCS json.cc json_filter.cc value.cc yaml.cc
   HDRS fields.h json.h json_filter.h value.h yaml.h
   DEPS base
