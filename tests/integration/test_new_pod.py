@@ -129,6 +129,31 @@ def test_a_fault_that_only_the_old_pod_has_seen_stays(old_driver, reloaded):
     node.wait_for(allocatable=8)
 
 
+@pytest.mark.parametrize("xids, env", [
+    ({}, {"DP_DISABLE_HEALTHCHECKS": "48"}),
+    ({}, {"DP_DISABLE_HEALTHCHECKS": "all", "DP_ENABLE_HEALTHCHECKS": "61"}),
+    ({"ignore": [48]}, {}),
+    ({"application": [48]}, {}),
+])
+def test_a_new_pod_takes_no_xid_that_its_settings_call_harmless(old_driver, xids, env):
+    node, without_log = old_driver, {"KERNEL_LOG": "false"}
+    old = node.start_plugin(env=without_log, name="old")
+    node.wait_for(allocatable=8)
+    node.await_events()
+    node.sim("function --function nvmlDeviceRegisterEvents --error=unknown")
+    new = node.start_plugin(config={"health": {"xids": xids}}, env=without_log | env, name="new")
+    eventually(lambda: new.conditions(reason="EventsNotWatched"), "only the old pod gets events")
+    node.xid(1, 48)
+    node.xid(2, 48)
+    eventually(lambda: len(old.conditions(reason="Xid48")) == 2, "the old pod has both faults")
+    node.xid(2, 61)
+    eventually(lambda: new.conditions(reason="Xid61"), "the new pod has read the last fault")
+    assert [each["reason"] for each in new.conditions(blocks=True)] == ["Xid61"]
+    old.stop()
+    node.wait_for(capacity=8, allocatable=7)
+    eventually(lambda: node.uuid(2) not in awaits_reset(node), "XID 61 alone needs no reset")
+
+
 def test_pods_may_read_the_cuda_links_whichever_program_has_made_the_directory(node):
     node.up("pcie-t4")
     node.start_kubelet()

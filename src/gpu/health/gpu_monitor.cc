@@ -94,9 +94,21 @@ void GpuMonitor::Expect(const std::vector<inventory::Gpu>& gpus) {
   }
 }
 
-void GpuMonitor::OnStored(const HealthMemory& stored) {
+void GpuMonitor::DropHarmlessXids(GpuRecord& record) const {
+  std::erase_if(record.faults, [this](const Fault& fault) {
+    const std::optional<std::uint64_t> xid = fault.condition.reason.xid();
+    if (!xid) return false;
+    // The other instance may know more, from the kernel log or a threshold. So assume the worst.
+    const XidClass worst = ClassOf(*xid, /*asks_for_reset=*/true);
+    return worst != XidClass::kFault && worst != XidClass::kReset;
+  });
+  if (std::ranges::none_of(record.faults, &Fault::needs_reset)) record.awaits_reset = false;
+}
+
+void GpuMonitor::OnStored(HealthMemory stored) {
   std::vector<std::string> missed;
-  for (const auto& [uuid, record] : stored.gpus) {
+  for (auto& [uuid, record] : stored.gpus) {
+    DropHarmlessXids(record);
     if (!record.faults.empty() && Track(uuid).health.MissedXidsOf(record)) missed.push_back(uuid);
   }
   if (missed.empty()) return;

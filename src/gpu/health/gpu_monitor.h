@@ -93,7 +93,7 @@ class GpuMonitor {
   void Expect(const std::vector<inventory::Gpu>& gpus);
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
-  void OnStored(const HealthMemory& stored);
+  void OnStored(HealthMemory stored);
   // The node is no longer meant to have this GPU.
   void Forget(const std::string& uuid);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
@@ -199,6 +199,8 @@ class GpuMonitor {
   Gpu* FindPci(std::string_view pci_bus_id);
   Gpu* Find(std::string_view name);
   void CheckModule();
+  // Removes the XIDs that our settings name as harmless from another instance's record.
+  void DropHarmlessXids(GpuRecord& record) const;
   void UpdatePresence(const inventory::MachineState& found);
   void Changed();
 
