@@ -410,10 +410,11 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
     return {Remedy::kNone, "a reset was seen, but health.recovery is off: ndp health clear <GPU>"};
   }
   const WallTime from = clock_->Wall() + (record_.last_fault + HoldOff() - clock_->Now());
-  return {Remedy::kWait,
-          fmt::format("none: a reset was seen; it is Healthy after {} good probes from {} on",
-                      settings_.recovery.probes,
-                      FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
+  return {
+      Remedy::kWait,
+      fmt::format("none: a reset was seen; it is Healthy after {} good probes, but not before {}",
+                  settings_.recovery.probes,
+                  FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
 }
 
 void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to) const {
