@@ -34,7 +34,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
     const Status built = Build(settings);
     error_ = built.ok() ? "" : built.error().message();
     if (!built.ok()) entries_.clear();
-    for (auto& [uid, devices] : written_) devices.clear();
+    for (auto& [uid, written] : written_) written = {};
   }
 
   std::vector<Condition> conditions = warnings_;
@@ -128,10 +128,11 @@ Status ClaimSpecs::Check(const dra::Claim& claim) const {
   return {};
 }
 
-Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names) {
+Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names, Called called) {
   // All that we know of it is from its file, which may have more than we would write.
   if (claim.is_adopted()) return {};
-  std::vector<Entry>& written = written_[claim.uid];
+  const bool is_new = !written_.contains(claim.uid);
+  Written& written = written_[claim.uid];
   // Without a driver we know no better than the file does.
   if (entries_.empty()) return {};
   // A device that has gone loses its entry, so that no container gets another GPU in its place.
@@ -142,14 +143,22 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
     if (!entries_.contains(uuid)) continue;
     devices.push_back({claim.EntryOf(i), uuid, device.memory_mib, LimitOf(device, uuid)});
   }
+  // The other instance has prepared it, and its containers may be starting now.
+  if (is_new && called == Called::kAnother) {
+    written.entries = std::move(devices);
+    return {};
+  }
   const std::filesystem::path file = holders::ClaimFile(basis_.directory, claim.uid);
   if (devices.empty()) {  // runtimes refuse a file without devices
     std::error_code error;
     std::filesystem::remove(file, error);
     return error ? ErrnoError(error.value(), "remove " + file.string()) : Status();
   }
-  // Another instance may write other content. If that made us write, the two would never stop.
-  if (devices == written && os::Identify(file).ok()) return {};
+  const auto found = os::Identify(file);
+  const bool must_be_ours = called == Called::kThisInstance && !claim.in_doubt;
+  if (devices == written.entries && found.ok() && (!must_be_ours || written.checked == *found)) {
+    return {};
+  }
   std::vector<cdi::Device> in_file;
   for (const auto& [name, uuid, share_mib, limit_mib] : devices) {
     cdi::Device entry{.name = claim.uid + "-" + name, .edits = entries_.at(uuid)};
@@ -158,13 +167,13 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names)
     in_file.push_back(std::move(entry));
   }
   NDP_TRY(os::MakeDirectory(basis_.directory));
-  NDP_TRY(os::AtomicWriteFile(file, writer_->ToJson(std::move(in_file))));
-  written = std::move(devices);
+  NDP_TRY(const bool replaced, os::AtomicWriteFile(file, writer_->ToJson(std::move(in_file))));
+  written = {std::move(devices), !replaced && found.ok() ? std::optional(*found) : std::nullopt};
   return {};
 }
 
 std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
-                                        const dra::DeviceNames& names) {
+                                        const dra::DeviceNames& names, Called called) {
   // We may have written a file just after another instance had removed it.
   std::erase_if(written_, [&](const auto& entry) {
     if (std::ranges::count(claims, entry.first, &dra::Claim::uid) > 0) return false;
@@ -174,7 +183,7 @@ std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
   });
   std::vector<Condition> conditions;
   for (const dra::Claim& claim : claims) {
-    const Status written = Write(claim, names);
+    const Status written = Write(claim, names, called);
     if (written.ok() || !conditions.empty()) continue;
     conditions.push_back({.reason = Reason::kCdiFileNotWritten,
                           .message = "write the CDI file of a claim: " + written.error().message(),

@@ -22,12 +22,17 @@
 #include "cdi/node_facts.h"
 #include "dra/devices.h"
 #include "dra/state.h"
+#include "os/file.h"
 #include "resources/inputs.h"
 
 namespace ndp::draplugin {
 
 class ClaimSpecs {
  public:
+  // Two instances can have different settings. The files must be those of the one that the kubelet
+  // calls. Only that one undoes what another has written, or the two would never stop.
+  enum class Called { kThisInstance, kAnother, kNone };
+
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
   std::vector<Condition> Discover(const resources::Inputs& in, const dra::Shares& shares);
@@ -35,12 +40,13 @@ class ClaimSpecs {
   const std::set<std::string>& enforced() const { return claim_limits_.enforced; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
   // `names` says which device has a name now. Returns the failures.
-  std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names);
+  std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names,
+                              Called called);
 
   bool HasEntry(const std::string& uuid) const { return entries_.contains(uuid); }
   // kUnavailable if a device of the claim has no entry.
   Status Check(const dra::Claim& claim) const;
-  Status Write(const dra::Claim& claim, const dra::DeviceNames& names);
+  Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Called called);
 
  private:
   struct Basis {  // what the entries depend on
@@ -72,8 +78,11 @@ class ClaimSpecs {
     std::uint64_t share_mib = 0, limit_mib = 0;
     bool operator==(const Entry&) const = default;
   };
-  // By UID: the entries in the file. Empty if the file is outdated.
-  std::map<std::string, std::vector<Entry>> written_;
+  struct Written {
+    std::vector<Entry> entries;               // empty if the file is outdated
+    std::optional<os::FileIdentity> checked;  // of the file, when we last found our content in it
+  };
+  std::map<std::string, Written> written_;  // by UID
 };
 
 }  // namespace ndp::draplugin

@@ -65,8 +65,8 @@ void DraPlugin::Follow(Duties duties, std::shared_ptr<const inventory::MachineSt
         Preparer::Deps{context_, settings_, store_, agent_, specs_, checker_});
     cdi_watch_ = context_.directories.Watch(
         settings_.cdi.spec_dir, [this](os::DirectoryChange change, std::string_view name) {
-          const bool lost = change == os::DirectoryChange::kVanished && !name.starts_with('.');
-          if (lost || name.empty()) context_.changed();
+          const bool may_be_lost = change == os::DirectoryChange::kVanished || beside_instance_;
+          if (name.empty() || (may_be_lost && !name.starts_with('.'))) context_.changed();
         });
   }
   Listen(instances_);
@@ -126,13 +126,27 @@ void DraPlugin::Check(const resources::Inputs& in) {
     std::vector<Condition> without_entry = specs_.Discover(in, shares_);
     if (open) add(std::move(without_entry));
   }
-  add(specs_.Sync(store_.state().claims, device_names_));
+  add(SyncClaimFiles());
   add(share_watch_.Update(store_.state().claims, checker_.Containers(), shares_, *in.machine));
   if (const auto trouble = store_.trouble()) add({*trouble});
   if (const auto trouble = slices_.trouble()) add({*trouble});
   if (const auto trouble = ListenTrouble()) add({*trouble});
   if (conditions.empty() && in.conditions.Of(ConditionSource::kDra).empty()) return;
   in.conditions.Report(ConditionSource::kDra, std::move(conditions));
+}
+
+std::vector<Condition> DraPlugin::SyncClaimFiles() {
+  ClaimSpecs::Called called = ClaimSpecs::Called::kNone;
+  if (server_ != nullptr && server_->listens()) {
+    const auto others = instances_.OtherDraPlugins(server_->registration().endpoint);
+    beside_instance_ = others.ndp;
+    if (others.ndp_newer) {
+      called = ClaimSpecs::Called::kAnother;
+    } else if (!server_->is_hidden()) {
+      called = ClaimSpecs::Called::kThisInstance;
+    }
+  }
+  return specs_.Sync(store_.state().claims, device_names_, called);
 }
 
 void DraPlugin::NameDevices(const inventory::MachineState& machine) {

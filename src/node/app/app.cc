@@ -136,6 +136,7 @@ resources::Inputs App::ReadHolders() {
 
 void App::WriteCdiFiles(const resources::Inputs& in) {
   driver_access_ = driver_access_finder_.Update(in, apis_->uses_dra());
+  if (cdi_files_.overwritten() && !instances_.AnotherGpuPluginRuns()) cdi_files_.WriteAgain();
   cdi_names_ = cdi_files_.Update(in, driver_access_, apis_->uses_dra());
 }
 

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "base/log.h"
@@ -18,6 +19,7 @@ struct SpecFile {
   std::filesystem::path path;
   std::string kind;
   doc::Value document;
+  std::size_t hash = 0;  // of its text
 
   const std::vector<doc::Value>& devices() const { return document.At("devices").items(); }
   bool Has(std::string_view device) const {
@@ -46,7 +48,8 @@ std::vector<SpecFile> ReadDirectory(const std::filesystem::path& directory) {
     if (!document.ok()) document = doc::ParseYaml(*text);
     if (!document.ok()) continue;
     if (std::string kind = document->TextAt("kind"); !kind.empty()) {
-      found.push_back({directory / name, std::move(kind), *std::move(document)});
+      found.push_back({directory / name, std::move(kind), *std::move(document),
+                       std::hash<std::string>()(*text)});
     }
   }
   return found;
@@ -98,6 +101,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     watch_.reset();
     basis_ = {};
     built_ = {};
+    overwritten_ = false;
     names_ = {};
     in.conditions.Report(ConditionSource::kCdi, std::move(of_limits));
     return &names_;
@@ -153,6 +157,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
         {.reason = Reason::kNoCdiEntry, .message = built_.gpu_trouble, .blocks = true});
   }
   bool complete = true;
+  overwritten_ = false;
   for (const Spec& spec : built_.specs) {
     const std::filesystem::path file = directory / SpecFileName(spec.kind);
     const auto found = std::ranges::find(files, file, &SpecFile::path);
@@ -162,8 +167,10 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
                             return before->Has(device.name);
                           });
     // Another instance may write other content for the same names. That is no reason to write
-    // again: the two would never stop.
-    if (!written_ || !resolves) {
+    // again while it runs: the two would never stop.
+    if (written_ && resolves) {
+      overwritten_ |= before->hash != own_hashes_[spec.kind];
+    } else {
       if (written_) {
         problems_.push_back({.reason = Reason::kCdiFileReplaced,
                              .message = fmt::format("{} was deleted or replaced, and lacked names "
@@ -225,7 +232,9 @@ Status CdiFiles::Write(const Spec& spec, const std::filesystem::path& file, cons
     }
   }
   NDP_TRY(os::MakeDirectory(file.parent_path()));
-  NDP_TRY(os::AtomicWriteFile(file, DocumentToJson(document), {.mode = 0644}));
+  const std::string text = DocumentToJson(document);
+  NDP_TRY(os::AtomicWriteFile(file, text, {.mode = 0644}));
+  own_hashes_[spec.kind] = std::hash<std::string>()(text);
   own_names_[spec.kind] = std::move(own);
   return {};
 }

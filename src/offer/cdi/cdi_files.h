@@ -52,6 +52,10 @@ class CdiFiles {
                       bool uses_dra = false);
   // For the start: another instance may hand out what the files have.
   void set_another_serves(bool serves) { another_serves_ = serves; }
+  // Whether a file has our names, but not what we wrote for them.
+  bool overwritten() const { return overwritten_; }
+  // For when no other instance runs any more. The next update writes our content.
+  void WriteAgain() { written_ = false; }
 
  private:
   bool WriteAll(const resources::Inputs& in);
@@ -76,6 +80,8 @@ class CdiFiles {
   bool written_ = false;  // built_ is on disk
   // By kind: the device names that we have written. Others belong to another instance.
   std::map<std::string, std::set<std::string>> own_names_;
+  std::map<std::string, std::size_t> own_hashes_;  // by kind: of the text that we have written
+  bool overwritten_ = false;
 
   std::unique_ptr<os::DirectoryWatch> watch_;
   bool directory_changed_ = false;

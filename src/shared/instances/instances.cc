@@ -7,10 +7,22 @@
 #include <cerrno>
 
 #include "instances/kubelet_roots.h"
+#include "os/file.h"
 #include "os/host_fs.h"
 #include "os/unix_socket.h"
 
 namespace ndp::instances {
+namespace {
+
+// Of two sockets, exactly one is the newer one, also within one tick of the clock.
+bool IsNewer(const std::filesystem::path& socket, std::string_view other_name) {
+  const auto rank = [](const std::filesystem::path& path) {
+    return std::pair(os::Identify(path).value_or({}).modified_ns, path);
+  };
+  return rank(socket) > rank(socket.parent_path() / other_name);
+}
+
+}  // namespace
 
 std::vector<Instances::Socket>& Instances::Sockets() const {
   if (sockets_) return *sockets_;
@@ -120,7 +132,10 @@ DraPlugins Instances::OtherDraPlugins(std::string_view own) const {
       continue;
     }
     found.ndp |= listens;
-    found.ndp_shown |= listens && socket.kind == Kind::kDraShown;
+    if (listens && socket.kind == Kind::kDraShown) {
+      found.ndp_shown = true;
+      found.ndp_newer |= KindOfDraSocket(own) != Kind::kDraShown || IsNewer(socket.path, own);
+    }
     if (ListenerOf(socket) == Listener::kDead) found.dead.push_back(socket.path);
   }
   return found;
