@@ -4,7 +4,7 @@ config:
       version: v1
       sharing:
         timeSlicing:
-          failRequestsGreaterThanOne: true  # two shares are not twice the time
+          failRequestsGreaterThanOne: true  # a second share would give no more GPU time
           resources:
           - name: nvidia.com/gpu
             replicas: 4

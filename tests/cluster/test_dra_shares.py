@@ -4,15 +4,17 @@ import json
 import re
 
 import pytest
+from cluster import OURS
 from manual import example
 from realnode import main_container
 from simnode import GPU, eventually
-from test_dra import VALUES, devices, make_claim, pod_with, remove_pods, request_of, run_sample, start_example
+from test_dra import GUIDE, VALUES, devices, make_claim, pod_with, remove_pods, request_of, run_sample, start_example
+from test_examples import reader
 from test_kubectl_why import EVENTS
 from test_memory_limit_hook import hook
 from test_reboot import uuids_in
 
-__all__ = ["hook"]
+__all__ = ["hook", "reader"]
 
 OF_EXAMPLE = [f"dra.{key}={value}" for key, value in example("memory-share/values.yaml")[0]["dra"].items()]
 SLICED = "nvidia.com/gpu.shared"
@@ -97,3 +99,19 @@ def test_claims_share_gpus_and_the_driver_gets_each_amount_also_after_a_reboot(s
         shares.sim("boot")
     assert all(pod.survives(container) for pod, container in containers.items())
     assert {pod: limits_of(shares, pod) for pod in expected} == expected
+
+
+def test_a_pod_that_waits_for_enforcement_gets_its_limit_in_the_rollout(cluster, hook, reader):
+    try:
+        reader.follow("memory-share/values.yaml", GUIDE)
+        eventually(lambda: devices(cluster), "the GPUs are published", 180)
+        assert not any(each["attributes"]["memoryEnforced"]["bool"] for each in devices(cluster).values())
+        notebook = start_example(cluster, "memory-share")
+        reader.run(f"helm upgrade {OURS} deploy/chart -n kube-system --reuse-values --set cdi.nvidiaHookPath={hook}")
+        run_sample(cluster, "--timeout=2m pod/notebook")
+        assert [*limits_of(cluster, notebook.running()).values()] == [10]
+    finally:
+        remove_pods(cluster)
+        cluster.clean()
+        cluster.reset_node()
+        (cluster.root / ".ndp-sim/memory-limits").unlink(missing_ok=True)

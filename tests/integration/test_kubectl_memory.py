@@ -129,7 +129,7 @@ def test_memory_shares_that_are_off_or_not_enforced(fleet):
     assert "more than any GPU of its class has" in ask(fleet, "100Gi")
     assert "a free GPU, but without memory shares: n2" in ask(fleet, "10Gi")
     fleet.api.delete(f"{DRA}/deviceclasses/{SHARES}")
-    assert "dra.enabled=true" in ask(fleet, "10Gi")
+    assert "dra.enabled=true, and turn on memory shares" in " ".join(ask(fleet, "10Gi").split())
 
 
 def test_top_shows_memory_by_claim(fleet):

@@ -94,9 +94,11 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
     if (!claim.missing_class.empty() && ResultsOf(claim.object).empty()) {
       const bool is_ours = claim.missing_class == kGpuClass || claim.missing_class == kMigClass ||
                            claim.missing_class == kMemoryClass;
+      const std::string more =
+          claim.missing_class == kMemoryClass ? ", and turn on memory shares (docs/dra.md)" : "";
       return {.text = fmt::format("its claim {} asks for the DeviceClass {}, which does not exist",
                                   claim.name, claim.missing_class),
-              .next_step = is_ours ? "run `helm upgrade` with the value dra.enabled=true"
+              .next_step = is_ours ? "run `helm upgrade` with the value dra.enabled=true" + more
                                    : "choose a class from `kubectl get deviceclasses`"};
     }
   }
