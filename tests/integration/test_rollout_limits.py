@@ -1,6 +1,7 @@
 """Two pods with different settings share the CDI files. Containers get the limits of the one that serves."""
 
 import json
+import signal
 
 import pytest
 import test_memory_limits as device_plugin
@@ -9,6 +10,7 @@ from simnode import eventually
 from test_dra_shares import limits, memory, prepare, up
 
 SHARES = "--dra-memory-shares"
+RESCAN = "--rescan-interval=1s"
 WITHOUT_HOOK = "--nvidia-cdi-hook-path=/opt/missing/nvidia-ctk"
 
 
@@ -23,6 +25,40 @@ def test_the_old_pod_leaves_the_limit_of_a_new_claim_alone(node):
         assert limits(new, *entries) == {node.uuid(0): 10240}
     old.plugin.stop()
     eventually(lambda: limits(new, "before-gpu-1") == {node.uuid(1): 1024}, "a restart would get its limit")
+
+
+def test_news_about_another_gpu_do_not_make_the_old_pod_write(node):
+    old, new = up(node), Dra(node, "agent2")
+    old.serve(SHARES, WITHOUT_HOOK, RESCAN)
+    new.serve(SHARES)
+    entries = prepare(new, "a", ("gpu-0", "10Gi"))
+    eventually(lambda: memory(old.plugin), "the old pod knows the claim")
+    new.plugin.process.send_signal(signal.SIGSTOP)  # or it would repair the file
+    try:
+        node.sim("gpu --gpu 1 --remove")
+        eventually(lambda: old.plugin.conditions(reason="GpuMissing"), "the old pod has scanned")
+        assert limits(new, *entries) == {node.uuid(0): 10240}
+    finally:
+        new.plugin.process.send_signal(signal.SIGCONT)
+
+
+def test_two_pods_do_not_fight_over_the_file_of_a_missing_gpu(node):
+    old, new = up(node), Dra(node, "agent2")
+    old.serve(SHARES)
+    new.serve(SHARES, RESCAN)
+    prepare(new, "a", ("gpu-1", "10Gi"))
+    file, text = new.cdi_file("a"), new.cdi_file("a").read_text()
+    eventually(lambda: memory(old.plugin, 1), "the old pod knows the claim")
+    old.plugin.process.send_signal(signal.SIGSTOP)
+    try:
+        node.sim("gpu --gpu 1 --remove")
+        eventually(lambda: not file.exists(), "the new pod removes the file")
+        file.write_text(text)  # as an old pod does that still sees the GPU
+        prepare(new, "b", ("gpu-0", "1Gi"))
+        assert file.exists()
+    finally:
+        old.plugin.kill()
+    eventually(lambda: not file.exists(), "alone, the new pod has the last word")
 
 
 def test_the_new_pod_undoes_what_a_pod_of_0_4_writes(node):

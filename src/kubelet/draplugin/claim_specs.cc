@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "cdi/discovery.h"
@@ -34,7 +35,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
     const Status built = Build(settings);
     error_ = built.ok() ? "" : built.error().message();
     if (!built.ok()) entries_.clear();
-    for (auto& [uid, written] : written_) written = {};
+    for (auto& [uid, written] : written_) written.current = false;
   }
 
   std::vector<Condition> conditions = warnings_;
@@ -128,10 +129,9 @@ Status ClaimSpecs::Check(const dra::Claim& claim) const {
   return {};
 }
 
-Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names, Called called) {
+Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank) {
   // All that we know of it is from its file, which may have more than we would write.
   if (claim.is_adopted()) return {};
-  const bool is_new = !written_.contains(claim.uid);
   Written& written = written_[claim.uid];
   // Without a driver we know no better than the file does.
   if (entries_.empty()) return {};
@@ -143,37 +143,45 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names,
     if (!entries_.contains(uuid)) continue;
     devices.push_back({claim.EntryOf(i), uuid, device.memory_mib, LimitOf(device, uuid)});
   }
-  // The other instance has prepared it, and its containers may be starting now.
-  if (is_new && called == Called::kAnother) {
-    written.entries = std::move(devices);
-    return {};
-  }
   const std::filesystem::path file = holders::ClaimFile(basis_.directory, claim.uid);
+  const bool unchanged = written.current && devices == written.entries;
   if (devices.empty()) {  // runtimes refuse a file without devices
+    // Only once beside another instance, which may see the device and bring the file back.
+    if (unchanged && (rank == Rank::kNewest || rank == Rank::kOlder)) return {};
     std::error_code error;
     std::filesystem::remove(file, error);
+    written = {.current = !error, .hash = 0};
     return error ? ErrnoError(error.value(), "remove " + file.string()) : Status();
   }
   const auto found = os::Identify(file);
-  const bool must_be_ours = called == Called::kThisInstance && !claim.in_doubt;
-  if (devices == written.entries && found.ok() && (!must_be_ours || written.checked == *found)) {
-    return {};
+  const bool must_be_ours = (rank == Rank::kAlone || rank == Rank::kNewest) && !claim.in_doubt;
+  if (unchanged && found.ok() && (!must_be_ours || written.checked == *found)) return {};
+  const std::string text = TextOf(claim.uid, devices);
+  Written next{std::move(devices), true, std::hash<std::string>()(text)};
+  // Containers may be starting with the newest instance's file. So an older one leaves a new claim
+  // alone, and writes only if the file has gone or its own text has changed.
+  if (rank != Rank::kOlder || (written.hash && (!found.ok() || written.hash != next.hash))) {
+    NDP_TRY(os::MakeDirectory(basis_.directory));
+    NDP_TRY(const bool replaced, os::AtomicWriteFile(file, text));
+    if (!replaced && found.ok()) next.checked = *found;
   }
+  written = std::move(next);
+  return {};
+}
+
+std::string ClaimSpecs::TextOf(const std::string& uid, const std::vector<Entry>& devices) {
   std::vector<cdi::Device> in_file;
   for (const auto& [name, uuid, share_mib, limit_mib] : devices) {
-    cdi::Device entry{.name = claim.uid + "-" + name, .edits = entries_.at(uuid)};
+    cdi::Device entry{.name = fmt::format("{}-{}", uid, name), .edits = entries_.at(uuid)};
     if (share_mib > 0) entry.annotations[holders::kMemoryAnnotation] = fmt::to_string(share_mib);
     if (limit_mib > 0) cdi::LimitToShare(basis_.options, uuid, limit_mib, MemoryOf(uuid), entry);
     in_file.push_back(std::move(entry));
   }
-  NDP_TRY(os::MakeDirectory(basis_.directory));
-  NDP_TRY(const bool replaced, os::AtomicWriteFile(file, writer_->ToJson(std::move(in_file))));
-  written = {std::move(devices), !replaced && found.ok() ? std::optional(*found) : std::nullopt};
-  return {};
+  return writer_->ToJson(std::move(in_file));
 }
 
 std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
-                                        const dra::DeviceNames& names, Called called) {
+                                        const dra::DeviceNames& names, Rank rank) {
   // We may have written a file just after another instance had removed it.
   std::erase_if(written_, [&](const auto& entry) {
     if (std::ranges::count(claims, entry.first, &dra::Claim::uid) > 0) return false;
@@ -183,7 +191,7 @@ std::vector<Condition> ClaimSpecs::Sync(const std::vector<dra::Claim>& claims,
   });
   std::vector<Condition> conditions;
   for (const dra::Claim& claim : claims) {
-    const Status written = Write(claim, names, called);
+    const Status written = Write(claim, names, rank);
     if (written.ok() || !conditions.empty()) continue;
     conditions.push_back({.reason = Reason::kCdiFileNotWritten,
                           .message = "write the CDI file of a claim: " + written.error().message(),

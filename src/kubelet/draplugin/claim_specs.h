@@ -29,9 +29,10 @@ namespace ndp::draplugin {
 
 class ClaimSpecs {
  public:
-  // Two instances can have different settings. The files must be those of the one that the kubelet
-  // calls. Only that one undoes what another has written, or the two would never stop.
-  enum class Called { kThisInstance, kAnother, kNone };
+  // Two instances can have different settings. The files follow the one that began to serve last,
+  // which the kubelet prefers. Only that one undoes what another has written, or they would never
+  // stop.
+  enum class Rank { kAlone, kNewest, kOlder, kNotServing };
 
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
@@ -41,12 +42,12 @@ class ClaimSpecs {
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
   // `names` says which device has a name now. Returns the failures.
   std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names,
-                              Called called);
+                              Rank rank);
 
   bool HasEntry(const std::string& uuid) const { return entries_.contains(uuid); }
   // kUnavailable if a device of the claim has no entry.
   Status Check(const dra::Claim& claim) const;
-  Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Called called);
+  Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank);
 
  private:
   struct Basis {  // what the entries depend on
@@ -79,9 +80,12 @@ class ClaimSpecs {
     bool operator==(const Entry&) const = default;
   };
   struct Written {
-    std::vector<Entry> entries;               // empty if the file is outdated
-    std::optional<os::FileIdentity> checked;  // of the file, when we last found our content in it
+    std::vector<Entry> entries;
+    bool current = false;                     // made from the present basis
+    std::optional<std::size_t> hash;          // of the text that we last wanted
+    std::optional<os::FileIdentity> checked;  // of the file, when we last found that text in it
   };
+  std::string TextOf(const std::string& uid, const std::vector<Entry>& devices);
   std::map<std::string, Written> written_;  // by UID
 };
 

@@ -65,7 +65,8 @@ void DraPlugin::Follow(Duties duties, std::shared_ptr<const inventory::MachineSt
         Preparer::Deps{context_, settings_, store_, agent_, specs_, checker_});
     cdi_watch_ = context_.directories.Watch(
         settings_.cdi.spec_dir, [this](os::DirectoryChange change, std::string_view name) {
-          const bool may_be_lost = change == os::DirectoryChange::kVanished || beside_instance_;
+          const bool may_be_lost =
+              change == os::DirectoryChange::kVanished || rank_ == ClaimSpecs::Rank::kNewest;
           if (name.empty() || (may_be_lost && !name.starts_with('.'))) context_.changed();
         });
   }
@@ -126,7 +127,8 @@ void DraPlugin::Check(const resources::Inputs& in) {
     std::vector<Condition> without_entry = specs_.Discover(in, shares_);
     if (open) add(std::move(without_entry));
   }
-  add(SyncClaimFiles());
+  rank_ = FindRank();
+  add(specs_.Sync(store_.state().claims, device_names_, rank_));
   add(share_watch_.Update(store_.state().claims, checker_.Containers(), shares_, *in.machine));
   if (const auto trouble = store_.trouble()) add({*trouble});
   if (const auto trouble = slices_.trouble()) add({*trouble});
@@ -135,18 +137,13 @@ void DraPlugin::Check(const resources::Inputs& in) {
   in.conditions.Report(ConditionSource::kDra, std::move(conditions));
 }
 
-std::vector<Condition> DraPlugin::SyncClaimFiles() {
-  ClaimSpecs::Called called = ClaimSpecs::Called::kNone;
-  if (server_ != nullptr && server_->listens()) {
-    const auto others = instances_.OtherDraPlugins(server_->registration().endpoint);
-    beside_instance_ = others.ndp;
-    if (others.ndp_newer) {
-      called = ClaimSpecs::Called::kAnother;
-    } else if (!server_->is_hidden()) {
-      called = ClaimSpecs::Called::kThisInstance;
-    }
-  }
-  return specs_.Sync(store_.state().claims, device_names_, called);
+ClaimSpecs::Rank DraPlugin::FindRank() const {
+  using enum ClaimSpecs::Rank;
+  if (server_ == nullptr || !server_->listens()) return kNotServing;
+  const auto others = instances_.OtherDraPlugins(server_->registration().endpoint);
+  if (others.ndp_newer) return kOlder;
+  if (server_->is_hidden()) return kNotServing;
+  return others.ndp ? kNewest : kAlone;
 }
 
 void DraPlugin::NameDevices(const inventory::MachineState& machine) {

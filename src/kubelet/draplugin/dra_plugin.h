@@ -79,7 +79,7 @@ class DraPlugin {
   };
 
   void Listen(const instances::Instances& instances);
-  std::vector<Condition> SyncClaimFiles();
+  ClaimSpecs::Rank FindRank() const;
   void NameDevices(const inventory::MachineState& machine);
   void SendHealth(const resources::Inputs* in);
   std::optional<Condition> ListenTrouble() const;
@@ -94,8 +94,8 @@ class DraPlugin {
   Slices slices_{context_, settings_, agent_};
   ShareWatch share_watch_{settings_};
   Duties duties_;
-  bool was_registered_ = false;   // since we began to listen
-  bool beside_instance_ = false;  // which may replace the CDI files of claims
+  bool was_registered_ = false;  // since we began to listen
+  ClaimSpecs::Rank rank_ = ClaimSpecs::Rank::kNotServing;
   // Both are made when they are first needed.
   std::unique_ptr<Server> server_;
   std::unique_ptr<Preparer> preparer_;

@@ -20,10 +20,10 @@ namespace ndp::instances {
 
 // The other plugins for gpu.nvidia.com in plugins_registry.
 struct DraPlugins {
-  bool ndp = false;          // another instance
-  bool ndp_shown = false;    // one whose socket is not hidden
-  bool ndp_newer = false;    // one that was shown after us, and so gets the kubelet's calls
-  std::string other_driver;  // the socket of another program
+  bool ndp = false;                         // another instance
+  bool ndp_shown = false;                   // one whose socket is not hidden
+  bool ndp_newer = false;                   // one that was shown after us
+  std::string other_driver;                 // the socket of another program
   std::vector<std::filesystem::path> dead;  // sockets of instances that were killed
 };
 
