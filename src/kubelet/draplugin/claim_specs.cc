@@ -144,16 +144,16 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names,
     devices.push_back({claim.EntryOf(i), uuid, device.memory_mib, LimitOf(device, uuid)});
   }
   const std::filesystem::path file = holders::ClaimFile(basis_.directory, claim.uid);
-  const bool unchanged = written.current && devices == written.entries;
   if (devices.empty()) {  // runtimes refuse a file without devices
     // Only once beside another instance, which may see the device and bring the file back.
-    if (unchanged && (rank == Rank::kNewest || rank == Rank::kOlder)) return {};
+    if (written.removed && (rank == Rank::kNewest || rank == Rank::kOlder)) return {};
     std::error_code error;
     std::filesystem::remove(file, error);
-    written = {.current = !error, .hash = 0};
+    written = {.hash = 0, .removed = !error};
     return error ? ErrnoError(error.value(), "remove " + file.string()) : Status();
   }
   const auto found = os::Identify(file);
+  const bool unchanged = written.current && devices == written.entries;
   const bool must_be_ours = (rank == Rank::kAlone || rank == Rank::kNewest) && !claim.in_doubt;
   if (unchanged && found.ok() && (!must_be_ours || written.checked == *found)) return {};
   const std::string text = TextOf(claim.uid, devices);

@@ -84,6 +84,7 @@ class ClaimSpecs {
     bool current = false;                     // made from the present basis
     std::optional<std::size_t> hash;          // of the text that we last wanted
     std::optional<os::FileIdentity> checked;  // of the file, when we last found that text in it
+    bool removed = false;                     // because all its devices have gone
   };
   std::string TextOf(const std::string& uid, const std::vector<Entry>& devices);
   std::map<std::string, Written> written_;  // by UID
