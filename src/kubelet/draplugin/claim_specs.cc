@@ -35,7 +35,7 @@ std::vector<Condition> ClaimSpecs::Discover(const resources::Inputs& in,
     const Status built = Build(settings);
     error_ = built.ok() ? "" : built.error().message();
     if (!built.ok()) entries_.clear();
-    for (auto& [uid, written] : written_) written.current = false;
+    for (auto& [uid, written] : written_) written.entries.clear();
   }
 
   std::vector<Condition> conditions = warnings_;
@@ -149,15 +149,16 @@ Status ClaimSpecs::Write(const dra::Claim& claim, const dra::DeviceNames& names,
     if (written.removed && (rank == Rank::kNewest || rank == Rank::kOlder)) return {};
     std::error_code error;
     std::filesystem::remove(file, error);
+    // Any hash says that the claim is not new, so we write its file when a device returns.
     written = {.hash = 0, .removed = !error};
     return error ? ErrnoError(error.value(), "remove " + file.string()) : Status();
   }
   const auto found = os::Identify(file);
-  const bool unchanged = written.current && devices == written.entries;
+  const bool unchanged = devices == written.entries;
   const bool must_be_ours = (rank == Rank::kAlone || rank == Rank::kNewest) && !claim.in_doubt;
   if (unchanged && found.ok() && (!must_be_ours || written.checked == *found)) return {};
   const std::string text = TextOf(claim.uid, devices);
-  Written next{std::move(devices), true, std::hash<std::string>()(text)};
+  Written next{std::move(devices), std::hash<std::string>()(text)};
   // Containers may be starting with the newest instance's file. So an older one leaves a new claim
   // alone, and writes only if the file has gone or its own text has changed.
   if (rank != Rank::kOlder || (written.hash && (!found.ok() || written.hash != next.hash))) {

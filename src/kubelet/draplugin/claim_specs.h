@@ -80,8 +80,7 @@ class ClaimSpecs {
     bool operator==(const Entry&) const = default;
   };
   struct Written {
-    std::vector<Entry> entries;
-    bool current = false;                     // made from the present basis
+    std::vector<Entry> entries;               // empty unless made from the present basis
     std::optional<std::size_t> hash;          // of the text that we last wanted
     std::optional<os::FileIdentity> checked;  // of the file, when we last found that text in it
     bool removed = false;                     // because all its devices have gone
