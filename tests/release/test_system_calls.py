@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 import pytest
-from simnode import BIN, GPU, Node, eventually
+from simnode import BIN, GPU, Node, Plugin, eventually
 
 # Sockets, waiting for them, the clock, and memory.
 ON_A_CALL = {"recvmsg", "sendmsg", "epoll_wait", "epoll_ctl", "epoll_pwait2", "timerfd_settime", "restart_syscall",
@@ -45,6 +45,12 @@ def serving_threads(trace: pathlib.Path) -> dict[str, list[tuple[str, str]]]:
             if sum(name == "sendmsg" for name, _ in calls) > CALLS // 10}  # fmt: skip
 
 
+def until_registered(node: Node, plugin: Plugin) -> None:
+    """The kubelet can have the devices before the plugin has closed the connection of Register."""
+    node.wait_for(allocatable=8)
+    eventually(lambda: " I registered " in plugin.log(), "Register has returned")
+
+
 def everything(node: Node) -> list[str]:
     return ["--device-list-strategy=envvar,volume-mounts,cdi-annotations,cdi-cri", "--pass-device-specs",
             f"--driver-root={node.dir / 'root'}"]  # fmt: skip
@@ -57,7 +63,7 @@ def test_a_call_touches_no_file_and_waits_for_no_lock(node, tmp_path, call, opti
     node.up("dgx-h100")
     node.start_kubelet()
     plugin = node.start_plugin(*options(node))
-    node.wait_for(allocatable=8)
+    until_registered(node, plugin)
     ids = [device["id"] for device in node.resources()[GPU]["devices"]]
     wanted = {"raw-allocate": {"devices": ids[:2]}, "preferred": {"count": 4}}[call]
     trace = tmp_path / "trace"
@@ -76,6 +82,24 @@ def test_a_call_touches_no_file_and_waits_for_no_lock(node, tmp_path, call, opti
     others = [line for name, line in calls
               if name not in ON_A_CALL | {"futex"} and not (name in ON_EVENTS and "anon_inode" in line)]  # fmt: skip
     assert not others, others[:5]
+
+
+def test_the_thread_that_answers_opens_no_file_when_it_registers(node, tmp_path):
+    """The kubelet may call before Register has returned, and the same thread does both."""
+    node.up("dgx-h100")
+    plugin = node.start_plugin()
+    eventually(lambda: "GPU links read" in plugin.log(), "the plugin has started")
+    trace = tmp_path / "trace"
+    with traced(plugin.process.pid, trace):
+        node.start_kubelet()
+        until_registered(node, plugin)
+        for _ in range(CALLS):
+            node.do("preferred", resource=GPU, count=4)
+    assert plugin.stop() == 0
+
+    threads = serving_threads(trace)
+    assert threads, "no thread answered"
+    assert not [line for calls in threads.values() for name, line in calls if name.startswith("open")]
 
 
 # The first system calls of each phase: malloc before main, the loop, threads, gRPC.

@@ -1,5 +1,6 @@
 #include "rpc/grpc_runtime.h"
 
+#include <absl/time/time.h>
 #include <grpc/grpc.h>
 #include <grpc/support/log.h>
 #include <grpc/support/sync.h>
@@ -27,6 +28,10 @@ void RedirectGrpcLog() {
 #endif
 }
 
+// gRPC formats the local time when it closes a channel, as after Register. The first time, that
+// reads /etc/localtime, on the thread that answers the kubelet.
+void LoadTimeZone() { absl::LocalTimeZone(); }
+
 // gRPC's locks read the number of processors from /sys when two threads first compete for one.
 // Let that happen now, and not during a call of the kubelet.
 void CompeteForLock() {
@@ -50,6 +55,7 @@ void CompeteForLock() {
 
 std::jthread StartGrpc() {
   RedirectGrpcLog();
+  LoadTimeZone();
   return std::jthread([] {
     grpc_init();  // never shut down, so that later servers start faster
     CompeteForLock();
