@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import pathlib
 import shutil
 import subprocess
+from collections.abc import Iterator
 from typing import Any
 
 import disk
@@ -86,6 +88,16 @@ class Guest(Cluster):
         self._ssh("", "-O", "exit")
         self.power_on()
 
+    @contextlib.contextmanager
+    def without_api_server(self) -> Iterator[None]:
+        """Meanwhile a kubelet that starts does not learn of its pods."""
+        rule = f"to {ADDRESS} ipproto tcp sport 443 blackhole".split()
+        subprocess.run(["ip", "rule", "add", *rule], check=True)
+        try:
+            yield
+        finally:
+            subprocess.run(["ip", "rule", "delete", *rule], check=True)
+
     def _ssh(self, script: str, *options: str) -> subprocess.CompletedProcess[str]:
         settings = ["BatchMode=yes", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "LogLevel=error",
                     "ConnectTimeout=60", "ControlMaster=auto", "ControlPath=/run/guest", "ControlPersist=yes"]
@@ -144,7 +156,8 @@ class Guest(Cluster):
         eventually(lambda: not self.names(PODS), "the pods are gone", 180)
 
     def diagnosis(self) -> str:
-        logs = self._ssh("tail -n 40 /var/log/pods/kube-system_*/*/*.log; journalctl -n 60 -u ndp -u kubelet").stdout
+        logs = self._ssh("tail -n 40 /var/log/pods/kube-system_*/*/*.log; journalctl -b -u ndp;"
+                         " journalctl -n 60 -u kubelet").stdout
         return f"{logs}\n---- events\n{self.warnings()}"
 
     def close(self) -> None:

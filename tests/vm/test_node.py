@@ -67,6 +67,16 @@ def install_service(guest):
     eventually(lambda: "from-pod" in ndp(guest, "status -o json"), "the service has the pod's settings", pause=1)
 
 
+def served(guest):
+    return json.loads(ndp(guest, "status -o json"))["resources"]
+
+
+def check_the_service_was_ready_before_the_kubelet(guest, gpus):
+    assert {each["name"]: each["healthy"] for each in served(guest)} == {GPU: gpus, MIG: 2}
+    ready = int(guest.run("systemctl show ndp --value -p ActiveEnterTimestampMonotonic"))
+    assert 0 < ready < int(guest.run("systemctl show kubelet --value -p ExecMainStartTimestampMonotonic"))
+
+
 def faults(guest):
     """Why GPUs are Unhealthy, by their index."""
     gpus = json.loads(ndp(guest, "status -o json"))["gpus"]
@@ -179,10 +189,16 @@ def test_a_gpu_that_needs_a_reset_returns_only_with_a_new_module(node):
 
 
 def test_pods_survive_a_reboot_and_a_power_cut(node):
-    def survive(event):
+    def survive(event, gpus):
         pods = whole + divided
         before = [(pod.reported_container(), node.opened_by(pod)) for pod in pods]
-        event()
+        # The kubelet does not wait for plugins, and an emulated one needs a second to register them.
+        # So chance would decide the race, which measure_reboots.py measures without emulation.
+        with node.without_api_server():
+            event()
+            check_the_service_was_ready_before_the_kubelet(node, gpus)
+            eventually(lambda: all(each["registration"]["registered"] for each in served(node)),
+                       "the service has registered", pause=1)
         for pod, (container, nodes) in zip(pods, before, strict=True):
             assert pod.survives(container), pod.status()
             assert node.opened_by(pod) == nodes
@@ -198,7 +214,7 @@ def test_pods_survive_a_reboot_and_a_power_cut(node):
     node.run(f"ndp health fence {fenced} --reason test")
     until_faults(node, {faulty: "Xid119", fenced: "Fenced"})
 
-    survive(node.reboot)
+    survive(node.reboot, gpus=WHOLE_GPUS - 1)
     until_faults(node, {fenced: "Fenced"})
 
     def cut_power():
@@ -206,6 +222,6 @@ def test_pods_survive_a_reboot_and_a_power_cut(node):
         node.run(f"sync && ndp health fence {fenced_late} --reason test")
         node.cut_power()
 
-    survive(cut_power)
+    survive(cut_power, gpus=WHOLE_GPUS - 2)
     until_faults(node, {fenced: "Fenced", fenced_late: "Fenced"})
     node.run(f"ndp health unfence {fenced} && ndp health unfence {fenced_late}")
