@@ -12,6 +12,7 @@ import signal
 import ssl
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -254,7 +255,7 @@ class Cluster(RealNode):
         try:
             for plugin in self.plugins:
                 plugin.kill()
-            eventually(lambda: not self._kill_containers(), "all containers have ended", 180, pause=0.1)
+            self._end_containers()
             for path in [*pathlib.Path("/var/run/cdi").glob("*"), *self.dir.glob("cdi/*")]:
                 path.unlink()
             yield
@@ -272,13 +273,22 @@ class Cluster(RealNode):
                 subprocess.run([sys.executable, "-c", REPLACE_MODULE, pid, directory], check=True)
         self.sim("driver back")
 
-    def _kill_containers(self) -> bool:
-        """Returns whether containerd still had any."""
-        files = [*pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io").glob("*/init.pid")]
-        for file in files:
-            with contextlib.suppress(OSError):
-                os.kill(int(file.read_text()), signal.SIGKILL)
-        return bool(files)
+    def _end_containers(self) -> None:
+        """Kills them, and waits until containerd has no task left."""
+        overdue = time.monotonic() + 5
+
+        def ended() -> bool:
+            files = [*pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io").glob("*/init.pid")]
+            for file in files:
+                with contextlib.suppress(OSError):
+                    os.kill(int(file.read_text()), signal.SIGKILL)
+                # containerd can keep a task for ever if the kubelet died in the middle of StartContainer.
+                if time.monotonic() > overdue:
+                    with contextlib.suppress(AssertionError):  # a slow containerd may have deleted it by now
+                        self.ctr("tasks", "delete", file.parent.name)
+            return not files
+
+        eventually(ended, "all containers have ended", 180, pause=0.1)
 
     def label_node(self, labels: dict[str, str | None]) -> dict[str, Any]:
         """Adds labels to the node, and removes those without a value."""

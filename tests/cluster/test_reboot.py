@@ -3,6 +3,7 @@
 import os
 import signal
 
+import image
 import pytest
 from cluster import PODS
 from simnode import GPU, eventually
@@ -110,3 +111,13 @@ def test_pods_get_their_own_gpu_and_the_present_driver_or_are_rejected(cluster):
         cluster.api("DELETE", EVENTS)
     assert not by_cdi.survives(container)
     assert "install the package ndp" in until_printed(cluster, "lost in a reboot", "why", by_cdi.name)
+
+
+def test_a_power_cut_also_ends_a_task_that_containerd_does_not_watch(cluster):
+    """Such a task is left when the kubelet dies in the middle of StartContainer."""
+    cluster.ctr("run", "--detach", "--null-io", "--snapshotter", cluster.snapshotter,
+                "--cgroup", f"{cluster.cgroup}/unwatched", image.NAME, "unwatched", "/bin/sleep", "600")
+    assert "unwatched" in cluster.ctr("tasks", "list", "--quiet")
+    with cluster.powered_off():
+        assert cluster.ctr("tasks", "list", "--quiet") == ""
+    cluster.ctr("containers", "delete", "unwatched")
