@@ -59,7 +59,7 @@ def retried(cluster, names):
     """The pods, by cause."""
     found = {cause: set() for cause in [*RETRIES.values(), "another cause"]}
     for event in cluster.list(EVENTS):
-        name = event["involvedObject"]["name"]
+        name = event["involvedObject"].get("name")
         if name in names and event["reason"].startswith("Failed") and event["reason"] != "FailedScheduling":
             causes = [cause for words, cause in RETRIES.items() if words in event["message"]]
             found[causes[0] if causes else "another cause"].add(name)

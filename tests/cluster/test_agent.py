@@ -126,7 +126,7 @@ def until_event(cluster: Cluster, kind: str, uids: set[str], *words: str) -> Non
     """Waits for an event that `kubectl describe` shows of the object."""
 
     def happened() -> bool:
-        return any(event["involvedObject"]["kind"] == kind and event["involvedObject"].get("uid") in uids
+        return any(event["involvedObject"].get("kind") == kind and event["involvedObject"].get("uid") in uids
                    and all(word in f"{event['reason']}: {event['message']}" for word in words)
                    for event in cluster.list("/api/v1/events"))
 

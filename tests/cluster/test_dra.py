@@ -148,7 +148,7 @@ def events(cluster, reason):
 
     A busy API server can refuse the kubelet the claim of a new pod. That happens before the kubelet calls ndp.
     """
-    return [(each["involvedObject"]["name"], each["message"]) for each in cluster.list(EVENTS)
+    return [(each["involvedObject"].get("name"), each["message"]) for each in cluster.list(EVENTS)
             if each["reason"] == reason and "fetch ResourceClaim" not in each["message"]]
 
 

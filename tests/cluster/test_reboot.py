@@ -98,7 +98,7 @@ def test_pods_get_their_own_gpu_and_the_present_driver_or_are_rejected(cluster):
     cluster.kill(moved)
     eventually(lambda: "is no longer its device" in moved.container_status()["state"]["waiting"]["message"],
                "the container is refused")
-    eventually(lambda: any(event["involvedObject"]["name"] == moved.name and event["reason"] == "Failed"
+    eventually(lambda: any(event["involvedObject"].get("name") == moved.name and event["reason"] == "Failed"
                            and "is no longer its device" in event["message"] for event in cluster.list(EVENTS)),
                "the kubelet's event of the pod has the reason")
 
