@@ -7,7 +7,7 @@ import pytest
 from simnode import eventually, quick
 from test_released_files import replace, stored_health
 
-RELEASES = ["b98f13e", "3f2e651", "fbdd589", "db5c22a"]
+RELEASES = ["b98f13e", "3f2e651", "fbdd589", "db5c22a", "0864635"]
 SOON = quick()
 
 

@@ -24,7 +24,7 @@ from test_missing_gpus import put_on_bus
 
 __all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/db5c22a"
+LAST = pathlib.Path(__file__).parent / "released/0864635"
 BOOT_ID = "11111111-2222-3333-4444-555555555555"  # in the samples
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
@@ -53,6 +53,7 @@ def comparable(text):
     """Without what differs between two runs, and without text for people."""
     text = re.sub(r'"(message|nextStep|text|what|PcieLinkNarrow|module|id)":"(\\.|[^"\\])*"', r'"\1":TEXT', text)
     text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
+    text = re.sub(r'"inode":"?\d+"?', '"inode":NUMBER', text)
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
     return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
 
@@ -127,7 +128,7 @@ def test_faults_fences_gpus_and_a_release(node):
     node.ndp("health", "clear", gpus[5]["pci"])
     node.wait_for(capacity=10, allocatable=4)
     node.ndp("release", "--for", "100h")
-    for name in "ndp-health", "ndp-gpus", "ndp-degraded", "ndp-release", "ndp-config":
+    for name in "ndp-health", "ndp-gpus", "ndp-degraded", "ndp-release", "ndp-config", "ndp-module":
         same(node, name, (stored / f".{name}").read_text)
     same(node, "ndp-changes", (stored / ".ndp-changes").read_text, kinds_of_changes)
     same_names(node, "files-of-a-plugin.txt", stored)
@@ -186,6 +187,7 @@ def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
     node.xid(0, 48)
     until_stored(shared / "node.json", "Xid48")
     same(node, "node.json", (shared / "node.json").read_text)
+    same(node, "plugin.json", (shared / "plugin.json").read_text)
     eventually(lambda: labels(agent.api)["nvidia.com/mig.config.state"] == "success", "the node has the labels")
     same(node, "annotations-of-the-node.json", lambda: annotations(agent.api))
 

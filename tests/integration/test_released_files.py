@@ -28,7 +28,8 @@ from test_released_bytes import ALLOCATED, BOOT_ID, SHARES, boot_id, machine_for
 __all__ = ["agent", "agents"]
 
 RELEASED = pathlib.Path(__file__).parent / "released"
-since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a"])
+since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635"])
+since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635"])
 
 
 @pytest.fixture
@@ -284,7 +285,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635"])
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -298,7 +299,7 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635"])
 def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
@@ -308,25 +309,27 @@ def test_the_file_for_the_agent(tmp_path, agent, release):
     eventually(lambda: agent.api.objects[NODE]["status"]["conditions"][0]["reason"] == "Xid48", "it has the fault")
 
 
-def sample(name):
-    return json.loads((RELEASED / "db5c22a" / name).read_text())
+def sample(release, name):
+    return json.loads((RELEASED / release / name).read_text())
 
 
-def test_the_last_valid_fences(node):
+@since_0_4
+def test_the_last_valid_fences(node, release):
     node.up("dgx-h100", "--gpus", "2")
     node.start_kubelet()
-    restore(node, "db5c22a", "ndp-fences", node.kubelet_dir / ".ndp-fences")
+    restore(node, release, "ndp-fences", node.kubelet_dir / ".ndp-fences")
     (node.dir / "fences.yaml").write_text("- index: three")
     plugin = start(node, config={"health": {"fencesFile": str(node.dir / "fences.yaml")}})
     assert blocked(plugin) == {1: "Fenced"} and plugin.conditions("RMA 4712")
 
 
-def test_the_last_mig_layout_that_worked(node):
+@since_0_4
+def test_the_last_mig_layout_that_worked(node, release):
     node.up("dgx-h100", "--gpus", "1")
     node.partition(0, "")
     node.start_kubelet()
     file = node.kubelet_dir / ".ndp-mig-layout"
-    stored = restore(node, "db5c22a", "ndp-mig-layout", file)
+    stored = restore(node, release, "ndp-mig-layout", file)
     layouts = node.dir / "layouts.yaml"
     layouts.write_text("version: [")
     plugin = node.start_plugin("--mig-strategy=mixed", "--mig-layout=mine", f"--mig-config-file={layouts}")
@@ -336,32 +339,34 @@ def test_the_last_mig_layout_that_worked(node):
     assert file.read_text() == stored
 
 
-def test_the_service_has_the_fences_and_the_cluster_of_the_pod(node):
+@since_0_4
+def test_the_service_has_the_fences_and_the_cluster_of_the_pod(node, release):
     node.up("dgx-h100", "--gpus", "2")
     shared = node.kubelet_dir / ".ndp-service-v1"
     (node.dir / "plugins_registry").mkdir()
     for name, file in [("from-pod-with-fences", "from-pod"), ("fences", "fences"), ("pod-agent", "pod-agent"),
                        ("dra-cluster-of-a-service.json", "agent/dra-cluster.json")]:
-        restore(node, "db5c22a", name, shared / file)
+        restore(node, release, name, shared / file)
     (shared / "from-pod").chmod(0o700)
     service = start_service(node, "--api=dra")
     eventually(lambda: service.status()["usesDra"] and service.conditions("RMA 4712", index=1), "it has both")
     assert not service.conditions(reason="DraUnavailable")
 
 
-def restore_claim_files(node):
+def restore_claim_files(node, release):
     machine_for_claims(node)
     dra = Dra(node)
     for name in ALLOCATED:
-        restore(node, "db5c22a", f"claim-{name}.yaml", dra.cdi_file(name))
+        restore(node, release, f"claim-{name}.yaml", dra.cdi_file(name))
     return dra
 
 
-def test_prepared_claims(node):
-    dra = restore_claim_files(node)
+@since_0_4
+def test_prepared_claims(node, release):
+    dra = restore_claim_files(node, release)
     prepare_as_nvidia(dra, "theirs", "gpu-3")
     file = node.kubelet_dir / ".ndp-claims"
-    stored = restore(node, "db5c22a", "ndp-claims", file)
+    stored = restore(node, release, "ndp-claims", file)
     plugin = dra.serve(config=SHARES)
     for name, result in ALLOCATED.items():  # with no word from the agent
         assert dra.prepare(name) == prepared(name, result["device"])
@@ -375,8 +380,9 @@ def test_prepared_claims(node):
     assert file.read_text() == stored
 
 
-def test_claims_come_back_from_their_cdi_files(node):
-    dra = restore_claim_files(node)
+@since_0_4
+def test_claims_come_back_from_their_cdi_files(node, release):
+    dra = restore_claim_files(node, release)
     plugin = dra.serve(config=SHARES)
     assert [sorted(gpu.get("claims", [])) for gpu in plugin.status()["gpus"]] == [
         ["monitor", "whole"], ["share"], ["mig"], []]
@@ -384,34 +390,37 @@ def test_claims_come_back_from_their_cdi_files(node):
     assert stored["share"]["devices"][0]["memoryMiB"] == 10240
 
 
-def test_what_the_agent_says_about_the_cluster_and_a_claim(node):
+@since_0_4
+def test_what_the_agent_says_about_the_cluster_and_a_claim(node, release):
     machine_for_claims(node)
     dra = Dra(node)
-    restore(node, "db5c22a", "dra-cluster.json", dra.agent / "dra-cluster.json")
+    restore(node, release, "dra-cluster.json", dra.agent / "dra-cluster.json")
     plugin = dra.serve(config=SHARES)
     call = dra.call("Prepare", "share")
-    (asked,) = sample("dra-asked.json")["claims"]
-    answers = (RELEASED / "db5c22a/dra-answers.json").read_text()
+    (asked,) = sample(release, "dra-asked.json")["claims"]
+    answers = (RELEASED / release / "dra-answers.json").read_text()
     dra.write("answers", answers.replace(asked["request"], dra.question("share")))
     assert call.outcomes() == {"share": prepared("share", "gpu-1")}
     gpu = eventually(lambda: (now := plugin.status()["gpus"][1])["pods"] and now, "the claim is a holder")
     assert (gpu["pods"], gpu["claimMemory"][0]["memoryMiB"]) == (["ns/pod-share"], 10240)
 
 
-def test_the_devices_for_the_agent(agents):
+@since_0_4
+def test_the_devices_for_the_agent(agents, release):
     agent = agents()
-    shutil.copy(RELEASED / "db5c22a/dra-slices.json", agent.link.parent)
+    shutil.copy(RELEASED / release / "dra-slices.json", agent.link.parent)
     agent.start()
-    eventually(lambda: agent.read()["published"] == sample("dra-cluster.json")["published"], "they are published")
-    published, wanted = agent.api.objects[FIRST]["spec"]["devices"], sample("resource-slice.json")["devices"]
+    eventually(lambda: agent.read()["published"] == sample(release, "dra-cluster.json")["published"], "they are published")
+    published, wanted = agent.api.objects[FIRST]["spec"]["devices"], sample(release, "resource-slice.json")["devices"]
     for device in *published, *wanted:
         for taint in device.get("taints", []):
             del taint["timeAdded"]
     assert published == wanted
 
 
-def test_the_labels_that_an_earlier_agent_has_set_go(agent):
-    annotations = sample("annotations-of-the-node.json")
+@since_0_4
+def test_the_labels_that_an_earlier_agent_has_set_go(agent, release):
+    annotations = sample(release, "annotations-of-the-node.json")
     earlier = dict.fromkeys(annotations["nvidia.com/ndp.labels"].split(","), "1")
     agent.api.put(NODE, labels=earlier | {"nvidia.com/other": "1"},
                   metadata={"annotations": annotations | {"nvidia.com/ndp.writer": "2020-01-01T00:00:00.000Z"}})
@@ -422,7 +431,8 @@ def test_the_labels_that_an_earlier_agent_has_set_go(agent):
     assert "nvidia.com/other" in labels(agent.api)
 
 
-def test_a_recording(node):
-    check_replay(node, RELEASED / "db5c22a/recording.jsonl")
+@since_0_4
+def test_a_recording(node, release):
+    check_replay(node, RELEASED / release / "recording.jsonl")
     assert {name: len(each["devices"]) for name, each in node.resources().items()} == {
         GPU: 1, "nvidia.com/mig-2g.12gb": 2}

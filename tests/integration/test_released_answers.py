@@ -1,0 +1,52 @@
+"""Containers get what they got from the last release. See released/README.md."""
+
+import json
+import os
+import pathlib
+import platform
+import re
+
+import pytest
+from node_kinds import KINDS, TOOLKIT_CONFIG, put
+from simnode import GPU
+
+LAST = pathlib.Path(__file__).parent / "released/0864635"
+RECORD = os.environ.get("NDP_RECORD_RELEASE")
+
+
+def then_and_now(node, strategy, kind="k3s with the toolkit"):
+    """The answer for the second GPU, and the CDI file."""
+    KINDS[kind].up(node)
+    put(node.root, {TOOLKIT_CONFIG: "accept-nvidia-visible-devices-as-volume-mounts = true\n"})
+    (node.dir / "cdi").symlink_to(node.root / "run/cdi")
+    node.start_kubelet()
+    node.start_plugin(f"--device-list-strategy={strategy}")
+    node.wait_for(allocatable=4)
+    answer = node.do("raw-allocate", resource=GPU, devices=[node.uuid(1)])["response"]
+    text = json.dumps({"answer": answer, "cdi": node.cdi()}, sort_keys=True).replace(platform.machine(), "x86_64")
+    text = re.sub(r"nvidia-device-plugin_[\w-]+", "nvidia-device-plugin_RANDOM", text)
+    sample = pathlib.Path(RECORD or LAST, f"answer-{strategy.replace(',', '-and-')}.json")
+    if RECORD:
+        sample.write_text(text + "\n")
+    return json.loads(sample.read_text()), json.loads(text)
+
+
+@pytest.mark.parametrize("strategy", ["envvar", "volume-mounts", "cdi-cri", "cdi-annotations", "volume-mounts,cdi-cri"])
+def test_nvidias_strategies_answer_the_same(node, strategy):
+    then, now = then_and_now(node, strategy)
+    assert now == then
+
+
+def test_driver_mounts_gives_all_that_it_gave(node):
+    then, now = (each["answer"] for each in then_and_now(node, "driver-mounts"))
+    assert then["envs"].items() <= now["envs"].items()
+    for kind in "mounts", "devices":
+        assert {each["containerPath"] for each in then[kind]} <= {each["containerPath"] for each in now[kind]}
+
+
+def test_the_cdi_names_of_auto_still_lead_to_the_same_gpus(node):
+    then, now = then_and_now(node, "auto")
+    assert now["answer"]["cdiDevices"] == then["answer"]["cdiDevices"] != []
+    before, after = ({each["name"]: each["containerEdits"]["deviceNodes"] for each in it["cdi"]["devices"]}
+                     for it in (then, now))
+    assert after == before
