@@ -30,5 +30,7 @@ echo "== kubectl ndp"
 bench/kubectl_bench.py || echo "bench: kubectl ndp was not measured"
 echo "== DRA with many devices"
 bench/dra_bench.py || echo "bench: DRA has missed a target, or was not measured"
+echo "== all metrics, with 80 pods"
+bench/pod_use_bench.py || echo "bench: the metrics have missed a target, or were not measured"
 echo "== the program on simulated nodes"
 exec tests/bench/run.sh

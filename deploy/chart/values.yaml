@@ -135,6 +135,8 @@ devicePlugin:
   allowReset: false
   # Whether /metrics has the use of GPUs also with the names and labels of dcgm-exporter
   dcgmMetrics: false
+  # Whether each pod on a shared GPU gets its own memory and load. The plugin's pod then has `hostPID`
+  podMetrics: false
   # Whether the plugin waits until the GPU Operator has validated the driver and the toolkit on its node
   waitForOperator: false
   # More environment variables by name: any option in docs/reference/configuration.md
@@ -175,6 +177,8 @@ podMonitor:
   enabled: false
   # Labels of the PodMonitor that your Prometheus selects
   labels: {}
+  # Whether the labels `namespace`, `pod` and `container` name the pod that uses a GPU, as OpenCost and autoscalers expect
+  honorLabels: false
 prometheusRule:
   # Whether to create the alerts as a PrometheusRule
   enabled: false

@@ -44,6 +44,8 @@ struct SimOptions {
   bool hang = false, missing = false, ok = false;
   // set
   std::vector<std::optional<std::int64_t>> settings;
+  // process
+  GpuProcess process;
   // mig
   std::string mode, pending, permission;
   std::optional<std::string> layout;
@@ -70,6 +72,7 @@ Status LogMessage(const SimOptions& options);
 Status ChangeGpu(const SimOptions& options);
 Status ChangeFunction(const SimOptions& options);
 Status Set(const SimOptions& options);
+Status ChangeProcess(const SimOptions& options);
 Status ResetGpu(const SimOptions& options);
 Status ClearFaults(const SimOptions& options);
 Status ChangeMig(const SimOptions& options);

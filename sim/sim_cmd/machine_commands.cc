@@ -91,6 +91,16 @@ Result<std::vector<unsigned>> ParseOrder(const Simulation& simulation, std::stri
   return slots;
 }
 
+void SumProcesses(Machine& machine, unsigned slot) {
+  Gpu& gpu = machine.gpus[slot];
+  gpu.load = gpu.memory_used_mib = 0;
+  for (const GpuProcess& each : machine.processes) {
+    if (each.pid == 0 || each.slot != slot) continue;
+    gpu.load = std::min<Gpu::Number>(gpu.load + each.load, 100);
+    gpu.memory_used_mib += std::max(each.memory_mib, 0);
+  }
+}
+
 }  // namespace
 
 Status Up(const SimOptions& options) {
@@ -275,6 +285,13 @@ const std::vector<Setting>& Settings() {
       {"--decoder-load", {}, "Percent", &Gpu::decoder_load},
       {"--sm-clock", {}, "MHz", &Gpu::sm_clock},
       {"--memory-clock", {}, "MHz", &Gpu::memory_clock},
+      {"--max-sm-clock", {}, "MHz", &Gpu::max_sm_clock},
+      {"--max-memory-clock", {}, "MHz", &Gpu::max_memory_clock},
+      {"--fan", {}, "Percent", &Gpu::fan},
+      {"--power-limit", {}, "Watts", &Gpu::power_limit},
+      {"--max-power-limit", {}, "Watts", &Gpu::max_power_limit},
+      {"--power-violation", {}, "Nanoseconds at the power limit", &Gpu::power_violation},
+      {"--thermal-violation", {}, "Nanoseconds slowed down by heat", &Gpu::thermal_violation},
       {"--memory-temperature", {}, "Degrees", &Gpu::memory_temperature},
       {"--cores", {}, "CUDA cores", &Gpu::cores},
       {"--nvlinks-down", {}, "How many NVLinks are down", &Gpu::nvlinks_down},
@@ -365,6 +382,24 @@ Status Set(const SimOptions& options) {
   });
 }
 
+Status ChangeProcess(const SimOptions& options) {
+  GpuProcess process = options.process;
+  if (process.pid == 0) return Invalid("--pid must be above 0");
+  NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
+  NDP_TRY(process.slot, simulation.FindGpu(options.gpu));
+  return simulation.Change([&](Machine& machine) -> Status {
+    auto& all = machine.processes;
+    auto* entry = std::ranges::find_if(all, [&](const GpuProcess& each) {
+      return each.pid == process.pid && each.slot == process.slot;
+    });
+    if (entry == all.end()) entry = std::ranges::find(all, 0U, &GpuProcess::pid);
+    if (entry == all.end()) return Invalid("there are {} processes already", kMaxProcesses);
+    *entry = options.remove ? GpuProcess() : process;
+    SumProcesses(machine, process.slot);
+    return {};
+  });
+}
+
 Status ResetGpu(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const unsigned slot, simulation.FindGpu(options.gpu));
@@ -441,6 +476,11 @@ Status Boot(const SimOptions& options) {
   std::error_code no_log;
   std::filesystem::resize_file(simulation.root() / KernelLogPath(simulation.machine()), 0, no_log);
   return simulation.Change([&](Machine& machine) {
+    for (GpuProcess& each : machine.processes) {
+      if (each.pid == 0) continue;
+      each.pid = 0;
+      SumProcesses(machine, each.slot);
+    }
     const std::vector<Gpu> before(std::begin(machine.gpus), std::end(machine.gpus));
     for (std::size_t i = 0; i < from.size(); ++i) {
       const unsigned slot = machine.order[i];

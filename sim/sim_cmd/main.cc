@@ -180,6 +180,18 @@ class Program {
       if (!setting.names.empty()) option->transform(CLI::CheckedTransformer(setting.names));
     }
 
+    CLI::App* process = AddIn(
+        "process",
+        "Let the driver list a process; its GPU gets the load and memory of all its processes",
+        ChangeProcess);
+    process->add_option("--gpu", o_.gpu, kGpu)->required();
+    AddNumber(process, "--pid", o_.process.pid, "Its process ID")->required();
+    AddNumber(process, "--gi", o_.process.gpu_instance, "Its GPU instance");
+    AddNumber(process, "--memory-used", o_.process.memory_mib, "MiB; -1: not available");
+    AddNumber(process, "--load", o_.process.load, "Percent");
+    AddNumber(process, "--kinds", o_.process.kinds, "Bits: 1 compute, 2 graphics, 4 MPS client");
+    process->add_flag("--remove", o_.remove, "It has ended");
+
     AddIn("reset", "Reset a GPU; fails if a client uses it", ResetGpu)
         ->add_option("--gpu", o_.gpu, kGpu)
         ->required();

@@ -3,7 +3,7 @@
 set(state ${CMAKE_SOURCE_DIR}/sim/sim_state)
 add_library(sim_nvml SHARED
   event_api.cc gpu_api.cc library.cc mig_api.cc ${state}/mig.cc ${state}/state.cc
-  memory_limits_api.cc mig_change_api.cc use_api.cc ${CMAKE_SOURCE_DIR}/src/lib/base/result.cc)
+  memory_limits_api.cc mig_change_api.cc process_api.cc use_api.cc ${CMAKE_SOURCE_DIR}/src/lib/base/result.cc)
 target_include_directories(sim_nvml PRIVATE ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src/lib ${CMAKE_SOURCE_DIR}/src/gpu)
 target_compile_options(sim_nvml PRIVATE
   -O2 -Wall -Wextra -Wno-missing-field-initializers -Wshadow -Wold-style-cast

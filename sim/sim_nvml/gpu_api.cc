@@ -151,10 +151,7 @@ NVML_API int nvmlDeviceGetPciInfo_v3(Handle device, abi::PciInfo* info) {
 }
 NVML_API int nvmlDeviceGetMemoryInfo(Handle device, abi::Memory* memory) {
   NVML_BEGIN_ON(device, kGpu | kMig);
-  if (target.mig != nullptr) {
-    const std::uint64_t total = std::uint64_t{ProfileOf(target.gpu, *target.mig).memory_mib} << 20U;
-    return Set(memory, abi::Memory{.total = total, .free = total, .used = 0});
-  }
+  if (target.mig != nullptr) return Set(memory, MemoryOfInstance(target));
   if (target.gpu.mig_mode && !target.gpu.mig_monitor) return kNoPermission;
   if (target.gpu.memory_mib == 0) return kNotSupported;  // it uses the system's memory, as a GB10
   const std::uint64_t total = target.gpu.memory_mib << 20U;
@@ -262,6 +259,16 @@ NVML_API int nvmlDeviceGetFieldValues(Handle device, int count, abi::FieldValue*
   if (count < 0 || values == nullptr) return kInvalidArgument;
   for (int i = 0; i < count; ++i) {
     const unsigned id = values[i].field_id;
+    if (id >= abi::kFieldPowerViolation && id <= abi::kFieldReliabilityViolation) {
+      Gpu::Number time = 0;
+      if (id == abi::kFieldPowerViolation) time = target.gpu.power_violation;
+      if (id == abi::kFieldThermalViolation) time = target.gpu.thermal_violation;
+      values[i] = {.field_id = id,
+                   .value_type = abi::kValueUnsignedLongLong,
+                   .nvml_return = time < 0 ? kNotSupported : kSuccess,
+                   .value = {.sl = time}};
+      continue;
+    }
     const Gpu::Number value = id == abi::kFieldRecoveryAction      ? target.gpu.recovery_action
                               : id == abi::kFieldMemoryTemperature ? target.gpu.memory_temperature
                                                                    : -1;

@@ -45,6 +45,9 @@ struct Target {
   }
 };
 
+// The target must be a MIG device.
+abi::Memory MemoryOfInstance(const Target& target);
+
 struct EventSet {
   struct Registration {
     unsigned slot = 0, index = 0;

@@ -12,9 +12,16 @@ NVML_API int nvmlDeviceGetUtilizationRates(Handle device, abi::Utilization* rate
                                      .memory = static_cast<unsigned>(target.gpu.memory_load)});
 }
 NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
-  NVML_BEGIN_ON(device, kGpu);
+  NVML_BEGIN_ON(device, kGpu | kMig);
   if (memory == nullptr) return kInvalidArgument;
   if (memory->version != abi::kMemoryV2) return kArgumentVersionMismatch;
+  if (target.mig != nullptr) {
+    const abi::Memory own = MemoryOfInstance(target);
+    return Set(
+        memory,
+        abi::MemoryV2{
+            .version = abi::kMemoryV2, .total = own.total, .free = own.free, .used = own.used});
+  }
   if (target.gpu.mig_mode && !target.gpu.mig_monitor) return kNoPermission;
   if (target.gpu.memory_used_mib < 0 || target.gpu.memory_mib == 0) return kNotSupported;
   memory->total = target.gpu.memory_mib << 20U;
@@ -39,6 +46,28 @@ NVML_API int nvmlDeviceGetClockInfo(Handle device, int type, unsigned* mhz) {
   NVML_BEGIN_ON(device, kGpu);
   const auto clock = type == abi::kMemoryClock ? target.gpu.memory_clock : target.gpu.sm_clock;
   return clock < 0 ? kNotSupported : Set(mhz, clock);
+}
+NVML_API int nvmlDeviceGetMaxClockInfo(Handle device, int type, unsigned* mhz) {
+  NVML_BEGIN_ON(device, kGpu);
+  const auto clock =
+      type == abi::kMemoryClock ? target.gpu.max_memory_clock : target.gpu.max_sm_clock;
+  return clock < 0 ? kNotSupported : Set(mhz, clock);
+}
+NVML_API int nvmlDeviceGetFanSpeed(Handle device, unsigned* percent) {
+  NVML_BEGIN_ON(device, kGpu);
+  return target.gpu.fan < 0 ? kNotSupported : Set(percent, target.gpu.fan);
+}
+NVML_API int nvmlDeviceGetPowerManagementLimit(Handle device, unsigned* milliwatts) {
+  NVML_BEGIN_ON(device, kGpu);
+  return target.gpu.power_limit < 0 ? kNotSupported
+                                    : Set(milliwatts, target.gpu.power_limit * 1000);
+}
+NVML_API int nvmlDeviceGetPowerManagementLimitConstraints(Handle device, unsigned* lowest,
+                                                          unsigned* highest) {
+  NVML_BEGIN_ON(device, kGpu);
+  if (target.gpu.max_power_limit < 0) return kNotSupported;
+  Set(lowest, target.gpu.max_power_limit * 1000 / 4);
+  return Set(highest, target.gpu.max_power_limit * 1000);
 }
 NVML_API int nvmlDeviceGetEncoderUtilization(Handle device, unsigned* load, unsigned* period_us) {
   NVML_BEGIN_ON(device, kGpu);

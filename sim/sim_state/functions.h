@@ -32,7 +32,11 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      "nvmlDeviceGetCurrentClocksEventReasons", "nvmlDeviceGetPcieReplayCounter",
      "nvmlDeviceGetUnrepairableMemoryFlag_v1", "nvmlDeviceGetSramEccErrorStatus",
      "nvmlDeviceGetDisplayActive", "nvmlDeviceGetVirtualizationMode",
-     "nvmlDeviceGetGridLicensableFeatures_v4",
+     "nvmlDeviceGetGridLicensableFeatures_v4", "nvmlDeviceGetMaxClockInfo", "nvmlDeviceGetFanSpeed",
+     "nvmlDeviceGetPowerManagementLimit", "nvmlDeviceGetPowerManagementLimitConstraints",
+     // processes
+     "nvmlDeviceGetComputeRunningProcesses_v3", "nvmlDeviceGetGraphicsRunningProcesses_v3",
+     "nvmlDeviceGetMPSComputeRunningProcesses_v3", "nvmlDeviceGetProcessUtilization",
      // events
      "nvmlEventSetCreate", "nvmlEventSetFree", "nvmlDeviceGetSupportedEventTypes",
      "nvmlDeviceRegisterEvents", "nvmlEventSetWait", "nvmlEventSetWait_v2",

@@ -21,7 +21,7 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x374D'4953'5044'4E;  // "NDPSIM7": the layout's version
+inline constexpr std::uint64_t kMagic = 0x384D'4953'5044'4E;  // "NDPSIM8": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU
@@ -29,6 +29,7 @@ inline constexpr unsigned kMaxMigProfiles = 18;
 inline constexpr unsigned kMaxRules = 128;
 inline constexpr unsigned kMaxEvents = 4096;  // a slower client loses the oldest
 inline constexpr unsigned kMaxClients = 128;
+inline constexpr unsigned kMaxProcesses = 512;
 inline constexpr unsigned kNoInstance = 0xFFFFFFFF;
 
 enum class Platform { kNvml, kTegra, kWsl, kNone };
@@ -123,7 +124,10 @@ struct Gpu {
   Number cores = -1;
   Number memory_load = 0, encoder_load = 0, decoder_load = 0;  // percent
   Number sm_clock = -1, memory_clock = -1, memory_temperature = -1, energy = -1;
-  Number load = 0, memory_used_mib = 0, power = 60;  // percent, MiB, watts
+  Number max_sm_clock = -1, max_memory_clock = -1, fan = -1;
+  Number power_limit = -1, max_power_limit = -1;      // watts
+  Number power_violation = 0, thermal_violation = 0;  // nanoseconds
+  Number load = 0, memory_used_mib = 0, power = 60;   // percent, MiB, watts
   Number nvlinks_down = 0, fabric_health = 0, clock_reasons = 0, unrepairable = 0;
   Number pcie_lanes = 16, pcie_replay_rate = 0;
   Number pcie_generation = 0;  // 0: the highest that the GPU has
@@ -167,6 +171,16 @@ struct Gpu {
   }
 };
 
+// A program that uses a GPU. Only NVML's answers know it.
+struct GpuProcess {
+  enum Kind : unsigned { kCompute = 1, kGraphics = 2, kMpsClient = 4 };
+  unsigned pid = 0;  // 0: the entry is free
+  unsigned slot = 0, gpu_instance = kNoInstance;
+  unsigned kinds = kCompute;
+  int memory_mib = 0;  // -1: not available
+  unsigned load = 0;
+};
+
 struct Event {
   std::uint64_t type = 0, data = 0;
   unsigned slot = 0;
@@ -208,6 +222,8 @@ struct Machine {
   Gpu gpus[kMaxGpus];             // by slot, which is also the minor number
   Link links[kMaxGpus][kMaxLinks];
   std::uint8_t common_ancestor[kMaxGpus][kMaxGpus] = {};  // NVML's topology levels
+
+  std::array<GpuProcess, kMaxProcesses> processes;
 
   unsigned rule_count = 0;
   Rule rules[kMaxRules];

@@ -74,3 +74,19 @@ def test_dcgm_metrics_get_the_name_of_the_node_and_no_privilege():
     assert {"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}} in plugin["env"]
     assert plugin["securityContext"]["capabilities"] == {"drop": ["ALL"]}
     assert "privileged" not in plugin["securityContext"]
+
+
+def test_only_pod_metrics_show_the_processes_of_the_node():
+    assert "hostPID" not in Release({"devicePlugin": {"dcgmMetrics": True}}).pod()
+    pod = Release({"runtimeClassName": "nvidia", "devicePlugin": {"podMetrics": True}}).pod()
+    plugin = pod["containers"][0]
+    assert pod["hostPID"] is True and {"name": "POD_METRICS", "value": "true"} in plugin["env"]
+    assert plugin["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+    labels_only = Release({"gfd": {"enabled": True}, "devicePlugin": {"enabled": False, "podMetrics": True}})
+    assert "hostPID" not in labels_only.pod("-labels")
+
+
+def test_the_pod_monitor_honors_labels_only_if_asked():
+    for values in {}, {"honorLabels": True}:
+        (spec,) = Release({"podMonitor": {"enabled": True} | values}).specs("PodMonitor").values()
+        assert spec["podMetricsEndpoints"][0].get("honorLabels") == values.get("honorLabels")

@@ -53,6 +53,7 @@ def divided(node):
     mig = node.gpus()[0]["mig"][0]
     node.xid(0, 61, "--gi", str(mig["gi"]))
     plugin.until_unhealthy(mig["uuid"], "Xid61")
+    eventually(lambda: plugin.metric("ndp_mig_memory_bytes"), "its memory is read")
     return plugin
 
 

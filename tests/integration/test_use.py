@@ -51,7 +51,7 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
                         "temperature_celsius": 71, "idle_seconds": 0}.items():
         assert plugin.metric(f"ndp_gpu_{name}", gpu=gpu["uuid"]) == value
     assert plugin.metric("DCGM_FI_DEV_GPU_TEMP", gpu="1", GPU_I_PROFILE="7g.80gb") == 71
-    for name in ("ndp_gpu_load_ratio", "ndp_gpu_idle_seconds", "DCGM_FI_DEV_GPU_UTIL", "DCGM_FI_DEV_FB_USED"):
+    for name in ("ndp_gpu_load_ratio", "ndp_gpu_idle_seconds", "DCGM_FI_DEV_GPU_UTIL"):
         assert plugin.get("/metrics")[1].count(name + "{") == 1, "MIG has none"
     assert "2.0/80 GiB" in plugin.get("/")[1]
     fleet.add_node("n1")

@@ -173,6 +173,7 @@ rollingUpdate:
 {{- $_ := set $env "LISTEN_ADDRESS" (printf ":%v" .Values.devicePlugin.port) -}}
 {{- if .Values.devicePlugin.hidePodNames }}{{ $_ := set $env "HIDE_POD_NAMES" true }}{{ end -}}
 {{- if .Values.devicePlugin.dcgmMetrics }}{{ $_ := set $env "DCGM_METRICS" true }}{{ end -}}
+{{- if .Values.devicePlugin.podMetrics }}{{ $_ := set $env "POD_METRICS" true }}{{ end -}}
 {{- end -}}
 {{- if .Values.agent.enabled }}{{ $_ := set $env "AGENT_DIR" "/run/ndp" }}{{ end -}}
 {{- if or .Values.config.map .Values.config.name -}}

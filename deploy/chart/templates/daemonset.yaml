@@ -31,7 +31,7 @@ spec:
         {{- mergeOverwrite $annotations .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- $host_network := ($plugin | ternary .Values.devicePlugin .Values.gfd).enableHostNetwork }}
-      {{- include "ndp.podSpec" (list . (dict "hostNetwork" $host_network)) | nindent 6 }}
+      {{- include "ndp.podSpec" (list . (dict "hostNetwork" $host_network "hostPID" (and $plugin .Values.devicePlugin.podMetrics))) | nindent 6 }}
       {{- if $plugin }}
       # The plugin stops at once, unless it is changing a GPU.
       terminationGracePeriodSeconds: 120

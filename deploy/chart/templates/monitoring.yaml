@@ -13,6 +13,9 @@ spec:
       {{- include "ndp.selectorLabels" . | nindent 6 }}
   podMetricsEndpoints:
   - port: http
+    {{- if .Values.podMonitor.honorLabels }}
+    honorLabels: true
+    {{- end }}
     relabelings:
     - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node}
     - {replacement: ndp, targetLabel: app}

@@ -25,6 +25,7 @@
 #include "health/event_watcher.h"
 #include "health/gpu_health.h"
 #include "health/health_memory.h"
+#include "health/partial_use.h"
 #include "inventory/machine_state.h"
 #include "nvml/query_worker.h"
 #include "os/event_loop.h"
@@ -37,6 +38,7 @@ struct GpuUse : nvml::UseSample {
   std::optional<unsigned> temperature;
   std::optional<WallTime> idle_since;  // no poll has found any load since
   nvml::HealthSample sample;           // all that the poll has read
+  PartialUse parts;                    // as of the last regular poll
 };
 
 // The last XID of any class, by GPU instance. One without an instance is about the whole GPU, and
@@ -121,6 +123,8 @@ class GpuMonitor {
   void SetExcluded(std::set<std::string> uuids);
   // UUIDs of the GPUs whose memory should be free.
   void SetUnused(const std::set<std::string>& uuids);
+  // Polls read the processes of only these GPUs, and look for only these pods.
+  void SetSharingPods(PodsByGpu pods) { sharing_pods_ = std::move(pods); }
 
   // Calls `done` when every GPU was polled once, but after 2 s at the latest. The first device list
   // waits for it.
@@ -263,6 +267,7 @@ class GpuMonitor {
   std::shared_ptr<nvml::Driver> driver_;
   std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
   std::set<std::string> excluded_;
+  PodsByGpu sharing_pods_;
   bool has_nvswitch_ = false;
   inventory::Platform platform_ = inventory::Platform::kUnknown;
 

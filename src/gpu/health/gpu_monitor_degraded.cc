@@ -18,7 +18,8 @@ void GpuMonitor::OnMeasured(Gpu& gpu, Why why, const ProbeResult& probe) {
     gpu.use.reset();
     return;
   }
-  GpuUse use{probe.sample.use, probe.sample.temperature, std::nullopt, probe.sample};
+  GpuUse use{probe.sample.use, probe.sample.temperature, std::nullopt, probe.sample, probe.parts};
+  if (why != Why::kInterval && gpu.use) use.parts = gpu.use->parts;
   if (use.load_percent == 0U) {
     use.idle_since = gpu.use && gpu.use->idle_since ? *gpu.use->idle_since : deps_.clock.Wall();
   }

@@ -259,14 +259,22 @@ void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
   const Depth depth = gpu.health.cautious() ? Depth::kCheap : Depth::kFull;
   const bool count_links = settings_.degraded.nvlink != config::Reaction::kIgnore;
   const bool sram_due = why == Why::kInterval && gpu.polls++ % kPollsPerSramRead == 0;
+  std::vector<std::string> pods;
+  if (sharing_pods_.contains(gpu.seen.uuid)) pods = sharing_pods_.at(gpu.seen.uuid);
   gpu.probing = Query(
       gpu,
       [depth, why, host = deps_.host, nvlinks = gpu.nvlinks, count_links, sram_due,
-       unused = gpu.unused](nvml::Driver& driver, const std::string& pci) {
+       unused = gpu.unused, mig = gpu.seen.mig,
+       pods = std::move(pods)](nvml::Driver& driver, const std::string& pci) {
         ProbeResult probe = Probe(driver, pci, depth);
         if (why != Why::kInterval || probe.failure || probe.fails_queries()) return probe;
         if (count_links) probe.nvlinks = driver.CountLinks(pci, nvlinks);
         probe.pcie = inventory::ReadPcieLink(host, pci);
+        probe.parts.mig = ReadMigMemory(driver, pci, mig);
+        if (!pods.empty()) {
+          probe.parts.pods =
+              SumByPod(driver.Processes(pci), pods, probe.sample.use.load_percent, host);
+        }
         if (sram_due || probe.sample.volatile_uncorrected_ecc > 0U) {
           probe.sram_threshold_exceeded = driver.SramThresholdExceeded(pci);
         }

@@ -61,6 +61,7 @@ class Machine {
     return monitor_.RecentXidsOf(uuid);
   }
   void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
+  void SetSharingPods(PodsByGpu pods) { monitor_.SetSharingPods(std::move(pods)); }
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
 

@@ -9,6 +9,7 @@
 
 #include "base/reasons.h"
 #include "config/settings.h"
+#include "health/partial_use.h"
 #include "inventory/machine_state.h"
 #include "inventory/pci_bus.h"
 #include "nvml/driver.h"
@@ -22,6 +23,7 @@ struct ProbeResult {
   // Only regular polls read these, so that the first device list does not wait for them.
   nvml::NvLinkCount nvlinks;
   inventory::PcieLink pcie;
+  PartialUse parts;
   std::optional<bool> sram_threshold_exceeded, display_active;  // and these only at times
 
   bool lost() const;           // the GPU is lost, or the driver wants it reset

@@ -1,6 +1,6 @@
 ndp_library(NAME nvml
   SRCS dl_driver.cc dl_driver_mig.cc dl_driver_mig_setup.cc dl_events.cc driver_root.cc driver_search.cc elf.cc ld_cache.cc
-       library.cc query_worker.cc
+       dl_driver_processes.cc library.cc query_worker.cc
   HDRS abi.h dl_driver.h driver.h driver_root.h driver_search.h elf.h ld_cache.h
        library.h mig_setup.h query_worker.h signature.h
   DEPS base os doc

@@ -40,6 +40,19 @@ struct Utilization {
   unsigned gpu, memory;
 };
 
+struct ProcessInfo {
+  unsigned pid;
+  std::uint64_t used_bytes;
+  unsigned gpu_instance_id, compute_instance_id;
+};
+inline constexpr std::uint64_t kValueNotAvailable = ~std::uint64_t{0};
+
+struct ProcessUtilization {
+  unsigned pid;
+  std::uint64_t timestamp_us;
+  unsigned sm, memory, encoder, decoder;  // percent
+};
+
 struct SramErrors {
   unsigned version;
   std::uint64_t counters[11];
@@ -153,11 +166,31 @@ struct FieldValue {
 static_assert(sizeof(FieldValue) == 40 && offsetof(FieldValue, value) == 32);
 inline constexpr unsigned kFieldRecoveryAction = 230;
 inline constexpr unsigned kFieldMemoryTemperature = 82;
+// For how many nanoseconds each cause has kept the clocks low.
+inline constexpr unsigned kFieldPowerViolation = 74;
+inline constexpr unsigned kFieldThermalViolation = 75;
+inline constexpr unsigned kFieldSyncBoostViolation = 76;
+inline constexpr unsigned kFieldBoardLimitViolation = 77;
+inline constexpr unsigned kFieldLowLoadViolation = 78;
+inline constexpr unsigned kFieldReliabilityViolation = 79;
 // FieldValue::value_type
 inline constexpr int kValueUnsignedLong = 2;
 inline constexpr int kValueUnsignedLongLong = 3;
 inline constexpr int kValueSignedLongLong = 4;
 inline constexpr int kValueUnsignedShort = 6;
+
+inline std::uint64_t NumberOf(const FieldValue& field) {
+  switch (field.value_type) {
+    case kValueUnsignedLong:
+    case kValueUnsignedLongLong:
+    case kValueSignedLongLong:
+      return field.value.ul;
+    case kValueUnsignedShort:
+      return field.value.us;
+    default:
+      return field.value.u;
+  }
+}
 
 struct AddressingMode {
   unsigned version, value;

@@ -35,6 +35,7 @@ void ReadUse(const Library& lib, abi::Device device, HealthSample& sample) {
     sample.use.memory_used_mib = static_cast<unsigned>(memory.used >> 20U);
     sample.use.memory_free_mib = static_cast<unsigned>(memory.free >> 20U);
     sample.use.memory_reserved_mib = static_cast<unsigned>(memory.reserved >> 20U);
+    sample.use.memory_total_mib = static_cast<unsigned>(memory.total >> 20U);
   }
   if (std::uint64_t reasons = 0; read(lib.clock_reasons, reasons)) sample.clock_reasons = reasons;
 }
@@ -46,7 +47,35 @@ std::optional<bool> ReadLicense(const Library& lib, abi::Device device) {
                              [](const abi::LicensedFeature& each) { return each.licensed != 0; });
 }
 
+// DCGM reads these fields too. nvmlDeviceGetViolationStatus is deprecated.
+void AddViolations(const Library& lib, abi::Device device, UseSample& use) {
+  constexpr std::array kViolations = {
+      std::pair(abi::kFieldPowerViolation, &UseSample::power_violation_ns),
+      std::pair(abi::kFieldThermalViolation, &UseSample::thermal_violation_ns),
+      std::pair(abi::kFieldSyncBoostViolation, &UseSample::sync_boost_violation_ns),
+      std::pair(abi::kFieldBoardLimitViolation, &UseSample::board_limit_violation_ns),
+      std::pair(abi::kFieldLowLoadViolation, &UseSample::low_load_violation_ns),
+      std::pair(abi::kFieldReliabilityViolation, &UseSample::reliability_violation_ns)};
+  std::array<abi::FieldValue, kViolations.size()> fields{};
+  for (std::size_t i = 0; i < fields.size(); ++i) fields[i].field_id = kViolations[i].first;
+  if (!lib.Call(lib.field_values, device, static_cast<int>(fields.size()), fields.data())) return;
+  for (std::size_t i = 0; i < fields.size(); ++i) {
+    if (fields[i].nvml_return == kSuccess) use.*kViolations[i].second = abi::NumberOf(fields[i]);
+  }
+}
+
+void AddLimits(const Library& lib, abi::Device device, UseSample& use) {
+  use.max_sm_clock_mhz = Optional<unsigned>(lib, lib.max_clock, device, abi::kSmClock);
+  use.max_memory_clock_mhz = Optional<unsigned>(lib, lib.max_clock, device, abi::kMemoryClock);
+  use.power_limit_milliwatts = Optional<unsigned>(lib, lib.power_limit, device);
+  unsigned lowest = 0;
+  use.max_power_limit_milliwatts = Optional<unsigned>(lib, lib.power_limit_range, device, &lowest);
+}
+
 void AddUseDetails(const Library& lib, abi::Device device, UseSample& use) {
+  AddViolations(lib, device, use);
+  AddLimits(lib, device, use);
+  use.fan_percent = Optional<unsigned>(lib, lib.fan_speed, device);
   use.sm_clock_mhz = Optional<unsigned>(lib, lib.clock, device, abi::kSmClock);
   use.memory_clock_mhz = Optional<unsigned>(lib, lib.clock, device, abi::kMemoryClock);
   use.energy_millijoules = Optional<std::uint64_t>(lib, lib.total_energy, device);
@@ -242,16 +271,7 @@ Reply<int> DlDriver::RecoveryAction(abi::Device device) const {
     return std::unexpected(
         Failure{field.nvml_return, "nvmlDeviceGetFieldValues", "field 230 (recovery action)"});
   }
-  switch (field.value_type) {
-    case abi::kValueUnsignedLong:
-    case abi::kValueUnsignedLongLong:
-    case abi::kValueSignedLongLong:
-      return static_cast<int>(field.value.ul);
-    case abi::kValueUnsignedShort:
-      return field.value.us;
-    default:
-      return static_cast<int>(field.value.u);
-  }
+  return static_cast<int>(abi::NumberOf(field));
 }
 
 Reply<int> DlDriver::RecoveryAction(const std::string& pci_bus_id) {

@@ -47,6 +47,8 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   Reply<std::uint64_t> UsedMemory(const std::string& pci_bus_id) override;
   Reply<HealthSample> Sample(const std::string& pci_bus_id) override;
   GpuCounters Counters(const std::string& pci_bus_id) override;
+  std::optional<MigMemory> MemoryOfMig(const std::string& pci_bus_id, unsigned slot) override;
+  UseByPid Processes(const std::string& pci_bus_id) override;
   std::optional<bool> SramThresholdExceeded(const std::string& pci_bus_id) override;
   std::optional<bool> DisplayActive(const std::string& pci_bus_id) override;
   Reply<int> RecoveryAction(const std::string& pci_bus_id) override;

@@ -58,6 +58,19 @@ Reply<MigDevice> DlDriver::ReadMigDevice(
   return out;
 }
 
+std::optional<MigMemory> DlDriver::MemoryOfMig(const std::string& pci_bus_id, unsigned slot) {
+  const auto device = Find(pci_bus_id);
+  abi::Device mig = nullptr;
+  if (!device || !lib().Call(lib().device_mig_by_index, *device, slot, &mig)) return std::nullopt;
+  abi::MemoryV2 memory{.version = abi::kMemoryV2};
+  if (!lib().Call(lib().device_memory_v2, mig, &memory)) return std::nullopt;
+  const auto mib = [](std::uint64_t bytes) { return static_cast<unsigned>(bytes >> 20U); };
+  return MigMemory{.total_mib = mib(memory.total),
+                   .reserved_mib = mib(memory.reserved),
+                   .used_mib = mib(memory.used),
+                   .free_mib = mib(memory.free)};
+}
+
 // A GPU instance has the id of its profile, but profiles can only be queried by number.
 Reply<unsigned> DlDriver::ReadMigProfile(
     abi::Device gpu, MigDevice& mig,

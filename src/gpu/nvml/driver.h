@@ -11,6 +11,7 @@
 #include <cstdint>
 #include <expected>
 #include <filesystem>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -31,6 +32,7 @@ enum Status : int {
   kNotSupported = 3,
   kNoPermission = 4,
   kNotFound = 6,
+  kInsufficientSize = 7,
   kDriverNotLoaded = 9,
   kTimeout = 10,
   kFunctionNotFound = 13,
@@ -169,12 +171,30 @@ struct UseSample {
   std::optional<unsigned> load_percent;                      // of the last second or less
   std::optional<unsigned> memory_used_mib, memory_free_mib;  // without the driver's own
   std::optional<unsigned> power_milliwatts;
-  std::optional<unsigned> memory_load_percent, memory_reserved_mib;
+  std::optional<unsigned> memory_load_percent, memory_reserved_mib, memory_total_mib;
   // Only after DlLoader::ReadUseDetails.
   std::optional<unsigned> sm_clock_mhz, memory_clock_mhz, memory_temperature;
   std::optional<unsigned> encoder_load_percent, decoder_load_percent;
   std::optional<std::uint64_t> energy_millijoules;  // since the driver was loaded
+  std::optional<unsigned> max_sm_clock_mhz, max_memory_clock_mhz, fan_percent;
+  std::optional<unsigned> power_limit_milliwatts, max_power_limit_milliwatts;
+  // How long each cause has kept the clocks low.
+  std::optional<std::uint64_t> power_violation_ns, thermal_violation_ns, sync_boost_violation_ns,
+      board_limit_violation_ns, low_load_violation_ns, reliability_violation_ns;
 };
+
+// Of a GPU instance. All its MIG devices share it.
+struct MigMemory {
+  unsigned total_mib = 0, reserved_mib = 0, used_mib = 0, free_mib = 0;
+};
+
+// What one process, or several together, use of a GPU. What the driver does not tell is not set.
+struct ProcessUse {
+  std::optional<std::uint64_t> memory_bytes;
+  std::optional<unsigned> load_percent;  // over the samples that the driver still has
+  bool operator==(const ProcessUse&) const = default;
+};
+using UseByPid = std::map<unsigned, ProcessUse>;
 
 // What a health poll reads of a GPU. Values that the driver does not support are missing.
 struct HealthSample {
@@ -258,6 +278,13 @@ class Driver {
   virtual Reply<std::uint64_t> UsedMemory(const std::string& pci_bus_id) = 0;
   virtual Reply<HealthSample> Sample(const std::string& pci_bus_id) = 0;
   virtual GpuCounters Counters(const std::string& /*pci_bus_id*/) { return {}; }
+  // Nullopt if the driver does not tell.
+  virtual std::optional<MigMemory> MemoryOfMig(const std::string& /*pci_bus_id*/,
+                                               unsigned /*slot*/) {
+    return std::nullopt;
+  }
+  // The driver leaves out processes that are not in our PID namespace. Empty if all calls fail.
+  virtual UseByPid Processes(const std::string& /*pci_bus_id*/) { return {}; }
   // Polls seldom need these two. Nullopt if the driver does not tell.
   virtual std::optional<bool> SramThresholdExceeded(const std::string& /*pci_bus_id*/) {
     return std::nullopt;

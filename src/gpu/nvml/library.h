@@ -166,6 +166,19 @@ class Library {
   Function<abi::Device, abi::MemoryV2*> device_memory_v2{handle_, "nvmlDeviceGetMemoryInfo_v2"};
   Function<abi::Device, unsigned*> power_usage{handle_, "nvmlDeviceGetPowerUsage"};
   Function<abi::Device, int, unsigned*> clock{handle_, "nvmlDeviceGetClockInfo"};
+  Function<abi::Device, int, unsigned*> max_clock{handle_, "nvmlDeviceGetMaxClockInfo"};
+  Function<abi::Device, unsigned*> fan_speed{handle_, "nvmlDeviceGetFanSpeed"};
+  Function<abi::Device, unsigned*> power_limit{handle_, "nvmlDeviceGetPowerManagementLimit"};
+  Function<abi::Device, unsigned*, unsigned*> power_limit_range{
+      handle_, "nvmlDeviceGetPowerManagementLimitConstraints"};
+  Function<abi::Device, unsigned*, abi::ProcessInfo*> compute_processes{
+      handle_, "nvmlDeviceGetComputeRunningProcesses_v3"};
+  Function<abi::Device, unsigned*, abi::ProcessInfo*> graphics_processes{
+      handle_, "nvmlDeviceGetGraphicsRunningProcesses_v3"};
+  Function<abi::Device, unsigned*, abi::ProcessInfo*> mps_processes{
+      handle_, "nvmlDeviceGetMPSComputeRunningProcesses_v3"};
+  Function<abi::Device, abi::ProcessUtilization*, unsigned*, std::uint64_t> process_utilization{
+      handle_, "nvmlDeviceGetProcessUtilization"};
   Function<abi::Device, unsigned*, unsigned*> encoder_utilization{
       handle_, "nvmlDeviceGetEncoderUtilization"};
   Function<abi::Device, unsigned*, unsigned*> decoder_utilization{

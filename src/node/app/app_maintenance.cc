@@ -2,10 +2,13 @@
 #include <utility>
 
 #include "app/app.h"
+#include "status/pod_use.h"
 
 namespace ndp::app {
 
 bool App::Maintain(const resources::Inputs& in) {
+  machine_.SetSharingPods(settings().web.pod_metrics ? status::SharingPods(ledger_)
+                                                     : health::PodsByGpu());
   machine_.SetUnused(ledger::UnusedGpus(ledger_, in.resources));
   // The status server shows the messages too.
   const ledger::PodNames none;

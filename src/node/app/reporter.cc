@@ -18,6 +18,7 @@
 #include "report/plugin_state.h"
 #include "status/dcgm_metrics.h"
 #include "status/gauges.h"
+#include "status/pod_use.h"
 #include "status/summary.h"
 #include "status/use_gauges.h"
 
@@ -166,9 +167,8 @@ void Reporter::UpdateLabels() {
 report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   if (record_timer_) Record();
   const bool hides_names = audience == Audience::kNetwork && settings().web.hide_pod_names;
-  report::NodeReport out =
-      ledger::Describe(deps_.ledger, deps_.conditions,
-                       hides_names ? ledger::PodNames() : deps_.apis.holders().names);
+  const ledger::PodNames names = hides_names ? ledger::PodNames() : deps_.apis.holders().names;
+  report::NodeReport out = ledger::Describe(deps_.ledger, deps_.conditions, names);
   ledger::DescribeSharing(deps_.config.resources(), out);
   const std::string& node_name = settings().cluster.node_name;
   out.node_name = node_name.empty() ? host_name_ : node_name;
@@ -199,6 +199,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
                .power_milliwatts = use->power_milliwatts,
                .temperature = use->temperature,
                .idle_since = report::TimeOf(use->idle_since)};
+    status::AddPodUse(deps_.ledger, names, use->parts, gpu);
   }
   out.resources = deps_.apis.Report(with_ids);
   for (const resources::NotOffered& device : deps_.config.resources().not_offered) {

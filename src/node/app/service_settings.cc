@@ -147,6 +147,7 @@ void ServiceSettings::FitToHost(config::Loaded& loaded) const {
   if (!handover_ && !is_ours("device-list-strategy")) {
     settings.plugin.device_list_strategies = {config::DeviceListStrategy::kAuto};
   }
+  if (!is_ours("pod-metrics")) settings.web.pod_metrics = true;
   // On the host, a new process would see the same driver.
   common.fail_on_init_error = false;
   settings.health.exit_on_stale_injection = false;

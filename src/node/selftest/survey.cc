@@ -35,6 +35,7 @@ void AskTheRest(const SelftestOptions& options) {
   (void)host.Read(config::Settings().gfd.machine_type_file);
   nvml::DlLoader loader(options.common.driver_root_ctr_path);
   loader.ReadMigSetups(true);
+  loader.ReadUseDetails(true);
   const auto opened = loader.Open();
   if (!opened.ok()) return;
   nvml::Driver& driver = **opened;
@@ -45,6 +46,9 @@ void AskTheRest(const SelftestOptions& options) {
     const std::string& pci = gpu->pci_bus_id;
     inventory::ReadPcieLink(host, pci);
     driver.Counters(pci);
+    (void)driver.Sample(pci);
+    driver.Processes(pci);
+    for (const nvml::MigDevice& mig : gpu->mig_devices) driver.MemoryOfMig(pci, mig.slot);
     driver.SramThresholdExceeded(pci);
     driver.DisplayActive(pci);
     for (auto links = driver.CountLinks(pci, {}); links.next != 0 && !links.complete;) {

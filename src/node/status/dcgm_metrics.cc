@@ -13,6 +13,7 @@
 #include "base/metrics.h"
 #include "base/text.h"
 #include "health/xid.h"
+#include "status/gpu_words.h"
 
 namespace ndp::status {
 namespace {
@@ -34,24 +35,23 @@ template <auto Field>
 Value OfRows(const Sample& sample) {
   return sample.remapped_rows ? Value((*sample.remapped_rows).*Field) : std::nullopt;
 }
-Value Watts(const Sample& sample) {
-  return sample.use.power_milliwatts ? Value(*sample.use.power_milliwatts / 1000.0) : std::nullopt;
+template <auto Field, int Divisor>
+Value Divided(const Sample& sample) {
+  const Value value = sample.use.*Field;
+  return value ? Value(*value / Divisor) : std::nullopt;
 }
 // As in DCGM, it is 0 for a GPU that is not virtual.
 Value Licensed(const Sample& sample) {
   return sample.vgpu ? Value(sample.vgpu_licensed) : Value(0);
 }
 
-enum class Kind {
-  kGauge,
-  kCounter,
-  kGaugeWithoutMig,  // each GPU instance would have its own value, which polls do not read
-};
+enum class Kind { kGauge, kCounter };
 
 struct Field {
   std::string_view name, help;
   Value (*read)(const Sample&);
   Kind kind = Kind::kGauge;
+  std::string_view prefix = "DCGM_FI_DEV_";
 };
 
 constexpr Field kFields[] = {
@@ -60,21 +60,41 @@ constexpr Field kFields[] = {
     {"GPU_TEMP", "Temperature in degrees Celsius.", OfSample<&Sample::temperature>},
     {"MEMORY_TEMP", "Temperature of the memory in degrees Celsius.",
      OfUse<&Use::memory_temperature>},
-    {"POWER_USAGE", "Power in watts.", Watts},
+    {"POWER_USAGE", "Power in watts.", Divided<&Use::power_milliwatts, 1000>},
+    {"POWER_MGMT_LIMIT", "The power limit in watts.", Divided<&Use::power_limit_milliwatts, 1000>},
+    {"POWER_MGMT_LIMIT_MAX", "The highest power limit that can be set, in watts.",
+     Divided<&Use::max_power_limit_milliwatts, 1000>},
+    {"MAX_SM_CLOCK", "Highest clock of the multiprocessors in MHz.", OfUse<&Use::max_sm_clock_mhz>},
+    {"MAX_MEM_CLOCK", "Highest clock of the memory in MHz.", OfUse<&Use::max_memory_clock_mhz>},
+    {"FAN_SPEED", "Intended speed of the fan in percent.", OfUse<&Use::fan_percent>},
+    {"CLOCK_THROTTLE_REASONS", "Why the clocks are low, as NVML's bits.",
+     OfSample<&Sample::clock_reasons>},
+    {"POWER_VIOLATION", "Nanoseconds in which the power limit kept the clocks low.",
+     OfUse<&Use::power_violation_ns>, Kind::kCounter},
+    {"THERMAL_VIOLATION", "Nanoseconds in which heat kept the clocks low.",
+     OfUse<&Use::thermal_violation_ns>, Kind::kCounter},
+    {"SYNC_BOOST_VIOLATION", "Nanoseconds in which sync boost kept the clocks low.",
+     OfUse<&Use::sync_boost_violation_ns>, Kind::kCounter},
+    {"BOARD_LIMIT_VIOLATION", "Nanoseconds in which the board's limit kept the clocks low.",
+     OfUse<&Use::board_limit_violation_ns>, Kind::kCounter},
+    {"LOW_UTIL_VIOLATION", "Nanoseconds in which low load kept the clocks low.",
+     OfUse<&Use::low_load_violation_ns>, Kind::kCounter},
+    {"RELIABILITY_VIOLATION", "Nanoseconds in which the reliability limit kept the clocks low.",
+     OfUse<&Use::reliability_violation_ns>, Kind::kCounter},
     {"TOTAL_ENERGY_CONSUMPTION", "Millijoules since the driver was loaded.",
      OfUse<&Use::energy_millijoules>, Kind::kCounter},
     {"PCIE_REPLAY_COUNTER", "PCIe replays.", OfSample<&Sample::pcie_replays>, Kind::kCounter},
-    {"GPU_UTIL", "Load in percent.", OfUse<&Use::load_percent>, Kind::kGaugeWithoutMig},
-    {"MEM_COPY_UTIL", "Load of the memory in percent.", OfUse<&Use::memory_load_percent>,
-     Kind::kGaugeWithoutMig},
-    {"ENC_UTIL", "Load of the encoders in percent.", OfUse<&Use::encoder_load_percent>,
-     Kind::kGaugeWithoutMig},
-    {"DEC_UTIL", "Load of the decoders in percent.", OfUse<&Use::decoder_load_percent>,
-     Kind::kGaugeWithoutMig},
-    {"FB_USED", "Used memory in MiB.", OfUse<&Use::memory_used_mib>, Kind::kGaugeWithoutMig},
-    {"FB_FREE", "Free memory in MiB.", OfUse<&Use::memory_free_mib>, Kind::kGaugeWithoutMig},
-    {"FB_RESERVED", "The driver's own memory in MiB.", OfUse<&Use::memory_reserved_mib>,
-     Kind::kGaugeWithoutMig},
+    {"GPU_UTIL", "Load in percent.", OfUse<&Use::load_percent>},
+    {"GR_ENGINE_ACTIVE",
+     "An approximation: DCGM_FI_DEV_GPU_UTIL divided by 100, and not a profiling counter.",
+     Divided<&Use::load_percent, 100>, Kind::kGauge, "DCGM_FI_PROF_"},
+    {"MEM_COPY_UTIL", "Load of the memory in percent.", OfUse<&Use::memory_load_percent>},
+    {"ENC_UTIL", "Load of the encoders in percent.", OfUse<&Use::encoder_load_percent>},
+    {"DEC_UTIL", "Load of the decoders in percent.", OfUse<&Use::decoder_load_percent>},
+    {"FB_TOTAL", "All memory in MiB.", OfUse<&Use::memory_total_mib>},
+    {"FB_USED", "Used memory in MiB.", OfUse<&Use::memory_used_mib>},
+    {"FB_FREE", "Free memory in MiB.", OfUse<&Use::memory_free_mib>},
+    {"FB_RESERVED", "The driver's own memory in MiB.", OfUse<&Use::memory_reserved_mib>},
     {"ECC_DBE_VOL_TOTAL", "Uncorrected ECC errors since the GPU was initialised.",
      OfSample<&Sample::volatile_uncorrected_ecc>, Kind::kCounter},
     {"CORRECTABLE_REMAPPED_ROWS", "Rows remapped after correctable errors.",
@@ -87,12 +107,28 @@ constexpr Field kFields[] = {
 
 // A GPU, or a GPU instance.
 struct Entity {
-  std::optional<health::GpuUse> use;  // of the whole GPU
-  bool mig = false;
+  std::optional<Sample> sample;
   std::uint64_t xid = 0;
 };
 using Entities = std::map<metrics::Labels, Entity>;
 using Samples = std::vector<std::pair<metrics::Labels, double>>;
+
+// A GPU instance has its own memory, an unknown load, and the other values of its GPU.
+Sample SampleOfMig(const health::GpuUse& gpu, const std::string& uuid) {
+  Sample sample = gpu.sample;
+  Use& use = sample.use;
+  use.load_percent = use.memory_load_percent = std::nullopt;
+  use.encoder_load_percent = use.decoder_load_percent = std::nullopt;
+  const auto own = [&](unsigned nvml::MigMemory::* field) {
+    return gpu.parts.mig.contains(uuid) ? std::optional(gpu.parts.mig.at(uuid).*field)
+                                        : std::nullopt;
+  };
+  use.memory_total_mib = own(&nvml::MigMemory::total_mib);
+  use.memory_reserved_mib = own(&nvml::MigMemory::reserved_mib);
+  use.memory_used_mib = own(&nvml::MigMemory::used_mib);
+  use.memory_free_mib = own(&nvml::MigMemory::free_mib);
+  return sample;
+}
 
 // As NVML writes it: "00000000:9B:00.0".
 std::string LongPciBusId(std::string_view id) { return fmt::format("{:0>16}", ToUpper(id)); }
@@ -122,11 +158,11 @@ std::uint64_t LastXid(const report::NodeReport& node, const health::LastXids& se
 }
 
 void AddField(const Field& field, const Entities& entities, metrics::Registry& metrics) {
-  const std::string name = fmt::format("DCGM_FI_DEV_{}", field.name);
+  const std::string name = fmt::format("{}{}", field.prefix, field.name);
   Samples samples;
   for (const auto& [labels, entity] : entities) {
-    if (!entity.use || (entity.mig && field.kind == Kind::kGaugeWithoutMig)) continue;
-    if (const Value value = field.read(entity.use->sample)) samples.emplace_back(labels, *value);
+    if (!entity.sample) continue;
+    if (const Value value = field.read(*entity.sample)) samples.emplace_back(labels, *value);
   }
   if (field.kind != Kind::kCounter) return metrics.ReplaceGauges(name, field.help, samples);
   for (const auto& [labels, value] : samples) {
@@ -170,17 +206,16 @@ std::string DcgmMetricsText(const report::NodeReport& node, const health::Machin
                               {"DCGM_FI_DRIVER_VERSION", node.driver.version}};
     if (gpu.mig_devices.empty()) {
       entities[WithPod(labels, gpu.pods, gpu.uuid, containers)] = {
-          .use = use, .xid = LastXid(node, xids, {.gpu = gpu.uuid})};
+          .sample = use ? std::optional(use->sample) : std::nullopt,
+          .xid = LastXid(node, xids, {.gpu = gpu.uuid})};
     }
     for (const report::MigReport& mig : gpu.mig_devices) {
       const bool alone = std::ranges::count(gpu.mig_devices, mig.gpu_instance,
                                             &report::MigReport::gpu_instance) == 1;
-      const std::size_t compute = mig.profile.find("c.");  // "1c.3g.40gb"
-      labels["GPU_I_PROFILE"] = mig.profile.substr(compute == std::string::npos ? 0 : compute + 2);
+      labels["GPU_I_PROFILE"] = InstanceProfile(mig);
       labels["GPU_I_ID"] = std::to_string(mig.gpu_instance.value_or(0));
       entities[alone ? WithPod(labels, mig.pods, mig.uuid, containers) : labels] = {
-          .use = use,
-          .mig = true,
+          .sample = use ? std::optional(SampleOfMig(*use, mig.uuid)) : std::nullopt,
           .xid = LastXid(node, xids, {.gpu = gpu.uuid, .gpu_instance = mig.gpu_instance})};
     }
   }

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "status/gpu_words.h"
+#include "status/state_gauges.h"
 
 namespace ndp::status {
 
@@ -77,6 +78,7 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
       answered ? std::chrono::duration<double>(answered->time_since_epoch()).count() : 0);
   set("ndp_gpus", "GPUs that are known, including missing ones.",
       static_cast<double>(AllGpus(node).size() + UnlistedGpus(node).size()));
+  UpdateStateGauges(node, metrics);
 }
 
 }  // namespace ndp::status

@@ -128,6 +128,11 @@ std::string OfferedText(const GpuReport& gpu) {
   return Join(parts, ", ");
 }
 
+std::string InstanceProfile(const report::MigReport& mig) {
+  const std::size_t compute = mig.profile.find("c.");
+  return mig.profile.substr(compute == std::string::npos ? 0 : compute + 2);
+}
+
 bool IsSharedByMemory(const GpuReport& gpu) {
   return gpu.memory_shares || std::ranges::any_of(gpu.claim_memory, [&](const auto& claim) {
            return claim.memory_mib < gpu.memory_mib;

@@ -44,6 +44,8 @@ Tone ToneOf(const GpuReport& gpu);
 std::string PodsText(const GpuReport& gpu, const std::vector<std::string>& pods,
                      std::string_view if_free);
 
+// Of its GPU instance: "3g.40gb", also for a "1c.3g.40gb".
+std::string InstanceProfile(const report::MigReport& mig);
 // "7 × mig-1g.10gb"
 std::string OfferedText(const GpuReport& gpu);
 // "4 shares, time-slicing, 3 GiB each". Empty if it is not shared.

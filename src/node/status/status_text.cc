@@ -27,6 +27,14 @@ std::string ReservedText(const report::GpuReport& gpu) {
                      *gpu.memory_mib - usable, usable);
 }
 
+// "2.0 GiB and 30% load by ml/embed"
+std::string PodUseText(const report::PodUseReport& pod) {
+  std::string text = report::TextsOf({.memory_used_mib = pod.memory_used_mib}, {}, {}).memory;
+  if (pod.load_percent)
+    text += fmt::format("{}{}% load", text.empty() ? "" : " and ", *pod.load_percent);
+  return text + " by " + pod.pod;
+}
+
 class TextWriter {
  public:
   TextWriter(const NodeReport& node, const Terminal& terminal)
@@ -85,7 +93,10 @@ class TextWriter {
     }
     for (const report::MigReport& mig : gpu.mig_devices) {
       const std::string& reason = mig.reason;
-      add("MIG", fmt::format("{}: {}{}", mig.profile, PodsText(gpu, mig.pods, "no pod"),
+      const std::string memory =
+          report::TextsOf({.memory_used_mib = mig.memory_used_mib}, mig.memory_mib, {}).memory;
+      add("MIG", fmt::format("{}: {}{}{}", mig.profile, PodsText(gpu, mig.pods, "no pod"),
+                             memory.empty() ? "" : "; " + memory,
                              reason.empty() ? "" : fmt::format("; Unhealthy ({})", reason)));
     }
     const report::UseTexts use = report::TextsOf(node_, gpu);
@@ -93,6 +104,10 @@ class TextWriter {
     add("idle for", use.idle);
     add("memory", use.memory);
     if (IsSharedByMemory(gpu)) add("reserved", ReservedText(gpu));
+    for (const report::PodUseReport& pod : gpu.pod_use) {
+      // The lines above have the figures of a pod that does not share.
+      if (!pod.memory_mib) add("used", PodUseText(pod));
+    }
     add("power", use.power);
     add("temp", use.temperature);
     add("processes", processes);

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "report/use.h"
+#include "status/gpu_words.h"
 
 namespace ndp::status {
 namespace {
@@ -24,6 +25,47 @@ Samples SamplesOf(const UseRows& rows, std::optional<unsigned> UseReport::* fiel
     if (const auto value = use.*field) samples.emplace_back(labels, *value / unit);
   }
   return samples;
+}
+
+void UpdateMigGauges(const report::NodeReport& node, metrics::Registry& metrics) {
+  Samples total, used;
+  for (const report::GpuReport& gpu : node.gpus) {
+    for (const report::MigReport& mig : gpu.mig_devices) {
+      if (!mig.memory_mib || !mig.memory_used_mib) continue;
+      // The devices of one GPU instance share its memory, so they get the same labels.
+      const metrics::Labels labels = {{"gpu", gpu.uuid},
+                                      {"index", std::to_string(gpu.index)},
+                                      {"gpu_instance", NumberText(mig.gpu_instance)},
+                                      {"profile", InstanceProfile(mig)}};
+      total.emplace_back(labels, *mig.memory_mib * kBytesInMib);
+      used.emplace_back(labels, *mig.memory_used_mib * kBytesInMib);
+    }
+  }
+  metrics.ReplaceGauges("ndp_mig_memory_bytes", "Memory of a GPU instance.", total);
+  metrics.ReplaceGauges("ndp_mig_memory_used_bytes", "Memory in use in a GPU instance.", used);
+}
+
+void UpdatePodGauges(const report::NodeReport& node, metrics::Registry& metrics) {
+  Samples load, memory;
+  for (const report::GpuReport& gpu : node.gpus) {
+    for (const report::PodUseReport& use : gpu.pod_use) {
+      metrics::Labels labels = {
+          {"gpu", gpu.uuid}, {"index", std::to_string(gpu.index)}, {"used_by", use.pod}};
+      // Autoscalers find a pod by these two.
+      if (const std::size_t slash = use.pod.find('/'); slash != std::string::npos) {
+        labels["namespace"] = use.pod.substr(0, slash);
+        labels["pod"] = use.pod.substr(slash + 1);
+      }
+      if (use.load_percent) load.emplace_back(labels, *use.load_percent / 100.0);
+      if (use.memory_used_mib) memory.emplace_back(labels, *use.memory_used_mib * kBytesInMib);
+    }
+  }
+  metrics.ReplaceGauges("ndp_pod_gpu_load_ratio",
+                        "Share of the time in which the GPU ran a kernel of the pod. On a shared "
+                        "GPU, an approximation from the driver's samples.",
+                        load);
+  metrics.ReplaceGauges("ndp_pod_gpu_memory_used_bytes", "Memory of the GPU that the pod uses.",
+                        memory);
 }
 
 }  // namespace
@@ -55,6 +97,8 @@ void UpdateUseGauges(const report::NodeReport& node, metrics::Registry& metrics)
                         SamplesOf(rows, &UseReport::power_milliwatts, 1000));
   metrics.ReplaceGauges("ndp_gpu_temperature_celsius", "Temperature of the GPU.",
                         SamplesOf(rows, &UseReport::temperature));
+  UpdateMigGauges(node, metrics);
+  UpdatePodGauges(node, metrics);
 }
 
 }  // namespace ndp::status

@@ -270,6 +270,9 @@ std::vector<Option> PluginOptions() {
           "Leave the names of pods out of what --listen-address serves"),
       Row("--dcgm-metrics DCGM_METRICS web.dcgmMetrics", kPlugin, NDP_FIELD(web.dcgm_metrics),
           "Serve the use of GPUs also with the names and labels of dcgm-exporter"),
+      Row("--pod-metrics POD_METRICS web.podMetrics", kPlugin, NDP_FIELD(web.pod_metrics),
+          "Read the memory and load of each pod on a shared GPU. A pod needs hostPID for that; the "
+          "service does it by default"),
   };
 }
 

@@ -269,6 +269,7 @@ struct Web {
   ListenAddress listen_address;
   bool hide_pod_names = false;
   bool dcgm_metrics = false;
+  bool pod_metrics = false;
 };
 
 // For gpu-feature-discovery.

@@ -54,6 +54,15 @@ struct ReportFormat {
     io("slices", mig.slices);
     IfAny(io, "reason", mig.reason);
     io("pods", mig.pods);
+    io("memoryMiB", mig.memory_mib);
+    io("memoryUsedMiB", mig.memory_used_mib);
+  }
+
+  static void Fields(auto& io, doc::Is<PodUseReport> auto& use) {
+    io("pod", use.pod);
+    io("loadPercent", use.load_percent);
+    io("memoryUsedMiB", use.memory_used_mib);
+    io("memoryMiB", use.memory_mib);
   }
 
   static void Fields(auto& io, doc::Is<UseReport> auto& use) {
@@ -117,6 +126,7 @@ struct ReportFormat {
     IfAny(io, "computeCapability", gpu.compute_capability);
     io("degraded", gpu.degraded, gpu.degraded);
     io("use", gpu.use);
+    IfAny(io, "podUse", gpu.pod_use);
     IfAny(io, "recentXids", gpu.recent_xids);
     io("mig", gpu.mig);
     io("migPending", gpu.mig_pending);

@@ -57,6 +57,7 @@ struct MigReport {
   std::optional<unsigned> slot, gpu_instance, compute_instance, slices;
   std::string reason;  // why it is Unhealthy; empty if it is not
   std::vector<std::string> pods;
+  std::optional<unsigned> memory_mib, memory_used_mib;  // of its GPU instance, as of the last poll
 };
 
 // As of the last poll. What the driver does not give is not set.
@@ -64,6 +65,13 @@ struct UseReport {
   std::optional<unsigned> load_percent, memory_used_mib, memory_free_mib, power_milliwatts;
   std::optional<unsigned> temperature;  // °C
   Time idle_since;
+};
+
+// What one pod uses of one GPU. What cannot be attributed to it is not set.
+struct PodUseReport {
+  std::string pod;  // as in GpuReport::pods
+  std::optional<unsigned> load_percent, memory_used_mib;
+  std::optional<std::uint64_t> memory_mib;  // of the GPU or its GPU instances; not set for a share
 };
 
 // An XID that does not by itself make the GPU Unhealthy.
@@ -119,6 +127,7 @@ struct GpuReport {
   std::string compute_capability;
   bool degraded = false;  // it works, but worse than it should
   std::optional<UseReport> use;
+  std::vector<PodUseReport> pod_use;
   std::vector<XidReport> recent_xids;  // the newest first
   std::optional<MigMode> mig, mig_pending;
 

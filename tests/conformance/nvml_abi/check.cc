@@ -103,6 +103,25 @@ struct Header<abi::Utilization> : Pair<abi::Utilization, nvmlUtilization_t> {
 };
 
 template <>
+struct Header<abi::ProcessInfo> : Pair<abi::ProcessInfo, nvmlProcessInfo_t> {
+  FIELD(pid, pid);
+  FIELD(used_bytes, usedGpuMemory);
+  FIELD(gpu_instance_id, gpuInstanceId);
+  FIELD(compute_instance_id, computeInstanceId);
+};
+
+template <>
+struct Header<abi::ProcessUtilization>
+    : Pair<abi::ProcessUtilization, nvmlProcessUtilizationSample_t> {
+  FIELD(pid, pid);
+  FIELD(timestamp_us, timeStamp);
+  FIELD(sm, smUtil);
+  FIELD(memory, memUtil);
+  FIELD(encoder, encUtil);
+  FIELD(decoder, decUtil);
+};
+
+template <>
 struct Header<abi::EventData> : Pair<abi::EventData, nvmlEventData_t> {
   FIELD(device, device);
   FIELD(event_type, eventType);
@@ -337,6 +356,7 @@ NUMBER(nvml::kFunctionNotFound, NVML_ERROR_FUNCTION_NOT_FOUND);
 NUMBER(nvml::kGpuIsLost, NVML_ERROR_GPU_IS_LOST);
 NUMBER(nvml::kResetRequired, NVML_ERROR_RESET_REQUIRED);
 NUMBER(nvml::kInUse, NVML_ERROR_IN_USE);
+NUMBER(nvml::kInsufficientSize, NVML_ERROR_INSUFFICIENT_SIZE);
 NUMBER(nvml::kCorruptedInforom, NVML_ERROR_CORRUPTED_INFOROM);
 NUMBER(nvml::kOperatingSystem, NVML_ERROR_OPERATING_SYSTEM);
 NUMBER(nvml::kVersionMismatch, NVML_ERROR_LIB_RM_VERSION_MISMATCH);
@@ -345,6 +365,14 @@ NUMBER(nvml::kVgpuEccNotSupported, NVML_ERROR_VGPU_ECC_NOT_SUPPORTED);
 NUMBER(nvml::kArgumentVersionMismatch, NVML_ERROR_ARGUMENT_VERSION_MISMATCH);
 NUMBER(nvml::kDeprecated, NVML_ERROR_DEPRECATED);
 NUMBER(nvml::kUnknown, NVML_ERROR_UNKNOWN);
+
+NUMBER(abi::kValueNotAvailable, NVML_VALUE_NOT_AVAILABLE);
+NUMBER(abi::kFieldPowerViolation, NVML_FI_DEV_PERF_POLICY_POWER);
+NUMBER(abi::kFieldThermalViolation, NVML_FI_DEV_PERF_POLICY_THERMAL);
+NUMBER(abi::kFieldSyncBoostViolation, NVML_FI_DEV_PERF_POLICY_SYNC_BOOST);
+NUMBER(abi::kFieldBoardLimitViolation, NVML_FI_DEV_PERF_POLICY_BOARD_LIMIT);
+NUMBER(abi::kFieldLowLoadViolation, NVML_FI_DEV_PERF_POLICY_LOW_UTILIZATION);
+NUMBER(abi::kFieldReliabilityViolation, NVML_FI_DEV_PERF_POLICY_RELIABILITY);
 
 NUMBER(nvml::ComputeMode::kDefault, NVML_COMPUTEMODE_DEFAULT);
 NUMBER(nvml::ComputeMode::kExclusiveProcess, NVML_COMPUTEMODE_EXCLUSIVE_PROCESS);

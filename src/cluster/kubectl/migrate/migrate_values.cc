@@ -39,6 +39,7 @@ constexpr std::pair<std::string_view, std::string_view> kValueOfOption[] = {
     {"MPS_ROOT", "mps.root"},
     {"MIG_LAYOUT", "mig.layout"},
     {"HIDE_POD_NAMES", "devicePlugin.hidePodNames"},
+    {"POD_METRICS", "devicePlugin.podMetrics"},
     {"DCGM_METRICS", "devicePlugin.dcgmMetrics"}};
 // For NVIDIA's runtime, with the values that our image or chart sets anyway.
 constexpr std::pair<std::string_view, std::string_view> kRuntimeVariables[] = {

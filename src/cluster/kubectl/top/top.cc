@@ -30,7 +30,7 @@ using NodesByError = std::map<std::string, std::vector<std::string>>;
 // Which GPUs of its node a pod has.
 struct PodGpus {
   std::vector<unsigned> indices;  // empty if the plugin does not tell them
-  bool partial = false;           // it has a share or a MIG device, whose use is not known
+  bool partial = false;           // it has a share or a MIG device
   unsigned idle_gpus = 0;
   std::optional<std::uint64_t> memory_mib;
   std::uint64_t share_mib = 0;  // the sum of its shares of their memory
@@ -75,6 +75,23 @@ void AddKnown(const std::optional<T>& part, std::optional<T>& sum) {
   sum = part && sum ? std::optional<T>(*part + *sum) : std::nullopt;
 }
 
+bool HasOnlyPart(const doc::Value& pod, const report::GpuReport& gpu) {
+  return ShareOf(pod, gpu) > 0 || !gpu.mig_devices.empty() || gpu.pods.size() > 1 ||
+         std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
+}
+
+// Older plugins report only the use of whole GPUs.
+report::PodUseReport OwnUse(const doc::Value& pod, const report::GpuReport& gpu) {
+  for (const report::PodUseReport& each : gpu.pod_use) {
+    if (IsAmong(pod, {each.pod})) return each;
+  }
+  if (HasOnlyPart(pod, gpu)) return {};
+  const report::UseReport use = gpu.use.value_or(report::UseReport());
+  return {.load_percent = use.load_percent,
+          .memory_used_mib = use.memory_used_mib,
+          .memory_mib = gpu.memory_mib};
+}
+
 PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& gpus) {
   const auto life = report::Age(node, pod.At("status").TextAt("startTime"));
   PodUse sum{.load_percent = 0, .memory_used_mib = 0, .power_milliwatts = 0};
@@ -83,14 +100,13 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
     if (!HoldsGpu(pod, gpu)) continue;
     gpus.indices.push_back(gpu.index);
     gpus.share_mib += ShareOf(pod, gpu);
-    gpus.partial = gpus.partial || gpus.share_mib > 0 || !gpu.mig_devices.empty() ||
-                   gpu.pods.size() > 1 ||
-                   std::ranges::any_of(gpu.offered, [](const auto& ids) { return ids.second > 1; });
+    gpus.partial = gpus.partial || HasOnlyPart(pod, gpu);
+    const report::PodUseReport own = OwnUse(pod, gpu);
+    AddKnown(own.load_percent, sum.load_percent);
+    AddKnown(own.memory_used_mib, sum.memory_used_mib);
+    AddKnown(own.memory_mib, memory_mib);
     const report::UseReport use = gpu.use.value_or(report::UseReport());
-    AddKnown(use.load_percent, sum.load_percent);
-    AddKnown(use.memory_used_mib, sum.memory_used_mib);
     AddKnown(use.power_milliwatts, sum.power_milliwatts);
-    AddKnown(gpu.memory_mib, memory_mib);
     sum.temperature = std::max(sum.temperature, use.temperature);
     // If a shared GPU is idle, so is each share.
     if (const auto idle = report::Age(node, use.idle_since)) {
@@ -98,7 +114,8 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
       sum.idle = std::max(sum.idle, std::min(*idle, life.value_or(*idle)));
     }
   }
-  if (gpus.indices.empty() || gpus.partial) return {.idle = sum.idle};
+  if (gpus.indices.empty()) return {};
+  if (gpus.partial) sum.power_milliwatts = sum.temperature = std::nullopt;
   if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(gpus.indices.size());
   gpus.memory_mib = memory_mib;
   return sum;
@@ -153,7 +170,9 @@ Cells CellsOfPod(const PodUse& pod) {
   if (idle_gpus > 0 && idle_gpus < indices.size()) {
     texts.idle += fmt::format(" ({} of {})", idle_gpus, indices.size());
   }
-  if (share_mib > 0) texts.memory = MibText(share_mib) + " claimed";
+  if (share_mib > 0) {
+    texts.memory += (texts.memory.empty() ? "" : ", ") + MibText(share_mib) + " claimed";
+  }
   const std::string gpus = fmt::format("{}{}", partial ? "part of " : "", fmt::join(indices, ","));
   return {std::string(pod.name), *pod.node,        gpus, texts.idle, texts.load, texts.memory,
           texts.power,           texts.temperature};
