@@ -99,7 +99,7 @@ class TestKubelet134:
         try:
             eventually(lambda: has("ndp_devices_unhealthy", "1"), "the fault is counted", pause=0.2)
             after = scrape(dra)
-            check_dashboard(tmp_path, before, after)
+            check_dashboard(tmp_path, after, {"Broken GPUs": 1, "Free GPUs": 14, "GPUs by namespace": 1})
             check_alerts(tmp_path, after, "NdpConfigNotInForce", "NdpDevicesUnhealthy")
         finally:
             dra.ndp("health", "clear", uuid)

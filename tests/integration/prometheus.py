@@ -4,6 +4,7 @@ import json
 import pathlib
 import re
 import subprocess
+from typing import Any
 
 ROOT = pathlib.Path(__file__).parents[2]
 FILES = ROOT / "deploy/chart/files"
@@ -31,16 +32,17 @@ def samples_of(metrics: str) -> dict[str, str]:
     return dict(re.findall(r"^(ndp_.*) (\S+)$", metrics, re.MULTILINE))
 
 
-def check_dashboard(folder: pathlib.Path, before: dict[str, str], after: dict[str, str]) -> None:
-    """Each query of each panel must show something."""
-    series = {name: f"{before.get(name, '_')} " * 5 + f"{value} {value}" for name, value in after.items()}
-    queries = {}
-    for panel in json.loads((FILES / "dashboard.json").read_text())["panels"]:
-        for target in panel["targets"]:
-            query = target["expr"].replace("$node", ".*").replace("$__rate_interval", "4m")
-            queries[f"group(({query}) >= 0)"] = "{}"
-    assert len(queries) >= 10
-    check_queries(folder, series, "6m", queries)
+def panels() -> dict[str, dict[str, Any]]:
+    """By title, without the rows."""
+    found = json.loads((FILES / "dashboard.json").read_text())["panels"]
+    return {panel["title"]: panel for panel in found if panel["type"] != "row"}
+
+
+def check_dashboard(folder: pathlib.Path, samples: dict[str, str], sums: dict[str, int]) -> None:
+    """The values of the first query of each of these panels must have this sum."""
+    queries = {f"sum({panels()[title]['targets'][0]['expr'].replace('$node', '.*')}) == bool {total}": "{}"
+               for title, total in sums.items()}
+    check_queries(folder, samples, "0m", queries)
 
 
 def check_alerts(folder: pathlib.Path, samples: dict[str, str], *alerts: str) -> None:

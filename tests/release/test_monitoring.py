@@ -1,17 +1,17 @@
-"""Metrics, alerts and the dashboard, as Prometheus' own tool sees them."""
+"""The alerts, as Prometheus' own tool sees them."""
 
 import json
+import re
 
 import pytest
 import yaml
-from prometheus import FILES, FIRING, ROOT, check_dashboard, check_queries, promtool, samples_of
-from simdra import Dra
-from simnode import GPU, eventually
+from prometheus import FILES, FIRING, ROOT, check_queries, promtool, samples_of
+from simnode import LASTING, eventually
 
 # A series on a good node and on a bad one, a value for each minute, and the alert of the bad node.
 ALERTS = [
     ('up{app="ndp",', "1x68 0 0", "0x70", "NdpDown"),
-    ('ndp_devices_healthy{resource="gpu",', "8x70", "7x70", "NdpDevicesUnhealthy"),
+    ('ndp_devices_unhealthy{reason="Xid48",', "1x10", "1x70", "NdpDevicesUnhealthy"),
     ('ndp_conditions{reason="GpuMissing",', "1x10", "1x70", "NdpGpuMissing"),
     ("ndp_gpu_degraded{", "0x60 1x9", "1x70", "NdpGpuDegraded"),
     ('ndp_conditions{reason="NvSwitchError",', "1x10", "1x70", "NdpNvSwitchError"),
@@ -27,24 +27,67 @@ ALERTS = [
 ]
 
 
-@pytest.mark.parametrize("api", ["device-plugin", "dra"])
-def test_each_panel_of_the_dashboard_shows_what_happened(node, api):
-    def scrape() -> dict[str, str]:
+def with_others(name, values):
+    """With the series that rules read beside this one."""
+    return {'ndp_conditions{reason="NvLinkDown",': "1x70", "ndp_driver_released{": "0x70", name: values}
+
+
+@pytest.mark.parametrize(("name", "bad", "alert"), [(name, bad, alert) for name, _, bad, alert in ALERTS])
+def test_an_alert_outlasts_a_new_pod_that_comes_three_minutes_later(tmp_path, name, bad, alert):
+    series = {}
+    for start, values in with_others(name, bad).items():
+        series[f'{start}node="n1",pod="old",instance="old"}}'] = f"{values} stale"
+        series[f'{start}node="n1",pod="new",instance="new"}}'] = f"_x74 {values}"
+    minutes = 4 if alert == "NdpAllocationsRefused" else 20  # that one ends by itself
+    check_queries(tmp_path, series, f"{69 + minutes}m30s", {
+        f"count by (alertname) (count_over_time({FIRING}[{minutes}m]) == {minutes})": f'{{alertname="{alert}"}}',
+        f"count(count_over_time(ALERTS[{minutes}m]))": "{}"})
+
+
+def test_alerts_name_gpu_and_reason_and_a_fence_hides_no_fault(node):
+    def scrape(plugin):
+        wanted = {"Xid48", "RecoveryAction", "Fenced", "GpuMissing", "HardwareSlowdown"}
+        eventually(lambda: wanted <= {each["reason"] for each in plugin.conditions()}
+                   and plugin.metric("ndp_registered"), "all is known")
         return samples_of(plugin.get("/metrics")[1])
 
-    node.up("dgx-h100")
-    dra = Dra(node) if api == "dra" else None
-    plugin = (dra or node).serve()
+    plugin = node.serve(config=LASTING)
     node.await_events()
-    before = scrape()
-    if dra:
-        assert isinstance(dra.prepare("train", "gpu-0"), list)
-    else:
-        node.allocate(1, pod="train")
-    eventually(lambda: plugin.metric("ndp_gpu_pods"), "the pod is known")
-    node.xid(3, 79)
-    eventually(lambda: plugin.metric("ndp_devices_unhealthy", resource=GPU, reason="Xid79") == 1, "it is counted")
-    check_dashboard(node.dir, before, scrape())
+    node.xid(0, 48)
+    plugin.until_unhealthy(node.uuid(0), "Xid48")
+    node.ndp("health", "fence", "0", "--reason", "fan")
+    node.sim("set --gpu 2 --load 90 --clock-reasons 128")
+    node.sim("gpu --gpu 7 --remove")
+    old = scrape(plugin)
+    plugin.stop()
+    new = scrape(node.start_plugin(config=LASTING))
+    series = [{"series": re.sub(r"\{|$", f'{{node="n1",pod="{pod}",', name, count=1) + "}" * ("{" not in name),
+               "values": values.format(value)}
+              for pod, samples, values in [("old", old, "{}+0x20 stale"), ("new", new, "_x22 {}+0x10")]
+              for name, value in samples.items()]
+    expected = {
+        "NdpDevicesUnhealthy": ("GPU {} of n1 has Unhealthy devices ({})", {},
+                                [(0, "Xid48"), (0, "Fenced"), (7, "GpuMissing")]),
+        "NdpGpuMissing": ("the driver of n1 does not have GPU {} ({})", {"blocks": "true"}, [(7, "GpuMissing")]),
+        "NdpGpuDegraded": ("GPU {} of n1 is degraded ({}), and can slow a whole job down", {},
+                           [(2, "HardwareSlowdown")]),
+    }
+    rules = {rule["alert"]: rule for rule in yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"][0]["rules"]}
+    checks = [{"alertname": alert, "eval_time": at, "exp_alerts": [
+        {"exp_labels": {"severity": "warning", "node": "n1", "gpu": node.uuid(gpu), "index": str(gpu),
+                        "reason": reason} | labels,
+         "exp_annotations": rules[alert]["annotations"] | {"summary": summary.format(gpu, reason)}}
+        for gpu, reason in firing]}
+        for alert, (summary, labels, firing) in expected.items() for at in ("20m", "21m", "30m")]
+    (node.dir / "test.yaml").write_text(json.dumps({"rule_files": [str(FILES / "alerts.yaml")], "tests": [
+        {"interval": "1m", "input_series": series, "alert_rule_test": checks}]}))
+    promtool("test", "rules", node.dir / "test.yaml")
+
+
+def test_the_alert_for_degraded_gpus_knows_each_reason():
+    rule = (FILES / "alerts.yaml").read_text().split("alert: NdpGpuDegraded")[1]
+    reasons = re.findall(r"Reason::k(\w+)", (ROOT / "src/gpu/health/degradation.cc").read_text())
+    assert set(re.search(r'reason=~"(.*)"', rule)[1].split("|")) == set(reasons)
 
 
 def test_each_alert_fires_for_the_bad_node_only_and_has_a_runbook(tmp_path):
@@ -55,8 +98,7 @@ def test_each_alert_fires_for_the_bad_node_only_and_has_a_runbook(tmp_path):
         assert f"### `{alert}`" in docs and f"`{name.split('{')[0]}`" in docs
         series = {}
         for node, values in [("good", good), ("bad", bad)]:
-            own = {'ndp_devices{resource="gpu",': "8x70", "ndp_driver_released{": "0x70", name: values}
-            series |= {f'{start}node="{node}"}}': each for start, each in own.items()}
+            series |= {f'{start}node="{node}"}}': each for start, each in with_others(name, values).items()}
         check_queries(tmp_path, series, "70m", {
             f"group by (alertname, node) ({FIRING})": f'{{alertname="{alert}", node="bad"}}'})
 

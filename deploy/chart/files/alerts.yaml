@@ -1,88 +1,117 @@
 # Alerts about ndp, for Prometheus. docs/monitoring.md says what to do about each.
+# An alert must outlast a new ndp pod. So each rule drops the pod's labels, and `keep_firing_for` covers the time
+# between two pods. That needs the label `node` on each target, and Prometheus 2.42.
 groups:
 - name: ndp
   rules:
   - alert: NdpDown
     # The chart's PodMonitor sets this label. Without it, select the job that scrapes ndp.
-    expr: up{app="ndp"} == 0
+    expr: max without (instance, pod) (up{app="ndp"}) == 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "ndp does not answer on {{ or $labels.node $labels.instance }}"
+      summary: "ndp does not answer on {{ $labels.node }}"
       description: "Read the log of the node's ndp pod, with --previous if it has restarted."
   - alert: NdpDevicesUnhealthy
-    expr: ndp_devices - ndp_devices_healthy > 0
+    # The second part is for devices without a condition, and for nodes with ndp 0.5 or older.
+    expr: |-
+      max without (instance, pod, next_step, kind) (ndp_problems{kind!="warning"} and on (node) ndp_devices_unhealthy)
+      or max without (instance, pod) (ndp_devices_unhealthy unless on (node) ndp_problems{kind!="warning"})
     for: 15m
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value }} devices of {{ $labels.resource }} are Unhealthy on {{ or $labels.node $labels.instance }}"
+      summary: "{{ with or $labels.index $labels.gpu }}GPU {{ . }} of {{ end }}{{ $labels.node }} has Unhealthy devices ({{ $labels.reason }})"
       description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
   - alert: NdpGpuMissing
     # A GPU that the plugin has never seen is in no resource, so the alert above does not count it.
-    expr: ndp_conditions{reason=~"GpuMissing|GpuUnreadable"} > 0
+    # It has no index either. The others get theirs from ndp_gpu_degraded, which each known GPU has.
+    expr: |-
+      max without (instance, pod) (
+        ndp_conditions{reason=~"GpuMissing|GpuUnreadable"} + on (job, node, instance, pod, gpu) group_left (index) 0 * ndp_gpu_degraded
+        or ignoring (index) ndp_conditions{reason=~"GpuMissing|GpuUnreadable"}
+      ) > 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "the driver of {{ or $labels.node $labels.instance }} does not have the GPU {{ $labels.gpu }}"
+      summary: "the driver of {{ $labels.node }} does not have GPU {{ or $labels.index $labels.gpu }} ({{ $labels.reason }})"
       description: "Run `ndp status` in the node's ndp pod, and read the node's kernel log."
   - alert: NdpGpuDegraded
-    expr: ndp_gpu_degraded == 1
+    expr: |-
+      max without (instance, pod, blocks) (
+        ndp_conditions{reason=~"FabricDegraded|HardwareSlowdown|LeftoverMemory|MemoryUnrepairable|NoFabric|NoNvLinks|NvLinkDown|PcieLinkNarrow|PcieReplays|SramThresholdExceeded|ThermalSlowdown|UncorrectableEcc|VgpuUnlicensed"}
+        * on (job, node, instance, pod, gpu) group_left (index) (ndp_gpu_degraded == 1)
+      )
     for: 15m
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "GPU {{ $labels.index }} of {{ or $labels.node $labels.instance }} is degraded, and can slow a whole job down"
+      summary: "GPU {{ $labels.index }} of {{ $labels.node }} is degraded ({{ $labels.reason }}), and can slow a whole job down"
       description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
   - alert: NdpNvSwitchError
-    expr: ndp_conditions{reason="NvSwitchError"} > 0
+    expr: max without (instance, pod) (ndp_conditions{reason="NvSwitchError"}) > 0
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "an NVSwitch of {{ or $labels.node $labels.instance }} had a fatal error"
+      summary: "an NVSwitch of {{ $labels.node }} had a fatal error"
       description: "Read the log of nvidia-fabricmanager. Then drain the node and reboot it."
   - alert: NdpNotRegistered
-    expr: ndp_registered == 0
+    expr: max without (instance, pod) (ndp_registered) == 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "the kubelet of {{ or $labels.node $labels.instance }} does not have {{ $labels.resource }}, so no pod gets it"
+      summary: "the kubelet of {{ $labels.node }} does not have {{ $labels.resource }}, so no pod gets it"
       description: "Check that the kubelet runs. Then run `ndp doctor` in the node's ndp pod."
   - alert: NdpSlicesNotPublished
-    expr: ndp_conditions{reason="SlicesNotPublished"} > 0
+    expr: max without (instance, pod) (ndp_conditions{reason="SlicesNotPublished"}) > 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "the scheduler does not learn the GPUs and faults of {{ or $labels.node $labels.instance }}"
+      summary: "the scheduler does not learn the GPUs and faults of {{ $labels.node }}"
       description: "Run `ndp status` in the node's ndp pod, and read the log of its container agent."
   - alert: NdpDriverSilent
-    expr: time() - ndp_driver_last_answer_timestamp_seconds > 300 and ndp_driver_released == 0
+    expr: |-
+      time() - max without (instance, pod) (ndp_driver_last_answer_timestamp_seconds) > 300
+      and max without (instance, pod) (ndp_driver_released) == 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "the NVIDIA driver of {{ or $labels.node $labels.instance }} does not answer"
+      summary: "the NVIDIA driver of {{ $labels.node }} does not answer"
       description: "Run nvidia-smi on the node. If it hangs too, drain the node and reboot it."
   - alert: NdpConfigInvalid
-    expr: ndp_conditions{reason="ConfigInvalid"} > 0
+    expr: max without (instance, pod) (ndp_conditions{reason="ConfigInvalid"}) > 0
     for: 5m
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ or $labels.node $labels.instance }} does not use its configuration, which is invalid or missing"
+      summary: "{{ $labels.node }} does not use its configuration, which is invalid or missing"
       description: "`ndp status` in the node's ndp pod shows the error. Correct the file or the node's label."
   - alert: NdpConfigNotInForce
-    expr: ndp_conditions{reason=~"MigLayoutRefused|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"} > 0
+    expr: max without (instance, pod) (ndp_conditions{reason=~"MigLayoutRefused|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"}) > 0
     for: 15m
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "the API, the MIG setup or the memory limits of {{ or $labels.node $labels.instance }} are not as configured ({{ $labels.reason }})"
+      summary: "the API, the MIG setup or the memory limits of {{ $labels.node }} are not as configured ({{ $labels.reason }})"
       description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
   - alert: NdpAllocationsRefused
-    expr: sum without (resource) (increase(ndp_allocation_errors_total[10m])) > 0 or increase(ndp_prepare_errors_total[10m]) > 0
+    expr: |-
+      sum without (instance, pod, resource) (increase(ndp_allocation_errors_total[10m])) > 0
+      or sum without (instance, pod) (increase(ndp_prepare_errors_total[10m])) > 0
     labels: {severity: warning}
     annotations:
-      summary: "pods on {{ or $labels.node $labels.instance }} were refused their GPUs"
+      summary: "pods on {{ $labels.node }} were refused their GPUs"
       description: "Find the failed or pending pods of the node, and run `kubectl ndp why NAMESPACE/POD`."
   - alert: NdpReleased
-    expr: ndp_driver_released == 1
+    expr: max without (instance, pod) (ndp_driver_released) == 1
     for: 1h
+    keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "`ndp release` has kept the driver of {{ or $labels.node $labels.instance }} closed for an hour"
+      summary: "`ndp release` has kept the driver of {{ $labels.node }} closed for an hour"
       description: "Run `ndp resume` in the node's ndp pod when the work on the GPUs is done."

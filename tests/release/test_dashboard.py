@@ -1,0 +1,277 @@
+"""A real Prometheus scrapes simulated nodes, and each panel must show what is true on them."""
+
+import contextlib
+import http.server
+import json
+import pathlib
+import re
+import subprocess
+import tempfile
+import threading
+import urllib.parse
+import urllib.request
+from unittest.mock import ANY
+
+import pytest
+from prometheus import FILES, ROOT, check_dashboard, check_queries, panels, samples_of
+from simdra import Dra
+from simnode import LIMIT_S, Node, eventually
+from simuse import MIB, claim_share, run_process, time_sliced
+
+CONFIG = {"health": {"polling": {"interval": "500ms"}, "recovery": {"holdOff": "1h"}},
+          "web": {"podMetrics": True, "dcgmMetrics": True}}
+H100, T4 = "H100 80GB HBM3", "T4"
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Has:
+    def __init__(self, words):
+        self.words = words
+
+    def __eq__(self, text):
+        return self.words in text
+
+    def __repr__(self):
+        return f"…{self.words}…"
+
+
+def whole(node):
+    """GPUs 0 and 1 have pods, 2 has a fault and a fence, 3 a fence, 4 is degraded, and 5 has no trouble."""
+    node.up("dgx-h100", "--gpus", "6")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=CONFIG)
+    node.wait_for(allocatable=6)
+    for gpu in "12345":
+        node.ndp("health", "fence", gpu, "--reason", "fan")
+    for gpu, pod, mib, load, next_gpu in (0, "train", 60000, 97, "1"), (1, "notebook", 1024, 0, "4"):
+        node.wait_for(allocatable=gpu + 1)
+        node.allocate(1, pod=pod)
+        run_process(node, 100 + gpu, pod, gpu, mib, load)
+        node.ndp("health", "unfence", next_gpu)
+    node.ndp("health", "unfence", "5")
+    node.await_events()
+    node.xid(2, 48, "--count", "4")
+    node.sim("set --gpu 4 --load 90 --clock-reasons 128")
+    return plugin
+
+
+def sliced(node):
+    """GPU 0 has three pods, of which one has no process. GPU 1 is broken with its ten shares."""
+    node.up("pcie-t4", "--gpus", "2")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=CONFIG | time_sliced(10))
+    node.await_events()
+    node.xid(1, 79)
+    node.wait_for(capacity=20, allocatable=10)
+    for pod in "abc":
+        node.allocate(1, pod=pod)
+    run_process(node, 100, "a", 0, 3000, 30)
+    run_process(node, 101, "b", 0, 500, 5)
+    return plugin
+
+
+def mig(node):
+    """Both devices of GPU 0 have a pod, and GPU 1 has three free ones."""
+    node.up("dgx-h100", "--gpus", "2")
+    node.partition(0, "3g.40gb,1g.10gb")
+    node.partition(1, "2g.20gb*3")
+    node.start_kubelet()
+    plugin = node.start_plugin("--mig-strategy=mixed", config=CONFIG)
+    for device in node.gpus()[0]["mig"]:
+        resource = f"nvidia.com/mig-{device['profile']}"
+        pod, mib = ("small", 2000) if device["profile"] == "1g.10gb" else ("large", 27000)
+        node.wait_for(resource, allocatable=1)
+        node.allocate(1, resource, pod=pod)
+        run_process(node, 100 + device["gi"], pod, 0, mib, 50, "--gi", str(device["gi"]))
+    return plugin
+
+
+def claims(node):
+    """Two claims have a part of the GPU's memory, which this driver cannot enforce."""
+    node.up("dgx-h100", "--gpus", "1")
+    dra = Dra(node)
+    plugin = dra.serve(config=CONFIG | {"dra": {"memoryShares": True}})
+    for pid, name, mib, load in (100, "x", 9000, 60), (101, "y", 100, 0):
+        claim_share(dra, name, "gpu-0", "10Gi")
+        run_process(node, pid, f"uid-{name}", 0, mib, load)
+    return plugin
+
+
+def dead(node):
+    plugin = node.serve("pcie-t4", 4)
+    plugin.kill()
+    return plugin
+
+
+def no_driver(node):
+    node.up("none")
+    node.start_kubelet()
+    return node.start_plugin("--fail-on-init-error=false", config={"health": {"grace": "100ms"}})
+
+
+def no_kubelet(node):
+    node.up("pcie-t4", "--gpus", "1")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    return node.start_plugin()
+
+
+# The rows of each panel, with its columns in their order.
+TRUTH = {
+    "Silent nodes": [(1,)],
+    "Broken GPUs": [(2,)],
+    "Fenced GPUs": [(1,)],
+    "Problems": [
+        ("silent", "dead", None, "NdpDown", Has("log")),
+        ("fault", "no_driver", None, "DriverUnavailable", ANY),
+        ("fault", "no_kubelet", None, "NdpNotRegistered", Has("kubelet")),
+        ("fault", "sliced", "1", "Xid79", Has("reboot")),
+        ("fault", "whole", "2", "Xid48", Has("ndp reset")),
+        ("fence", "whole", "2", "Fenced", Has("unfence 2")),
+        ("fence", "whole", "3", "Fenced", Has("unfence 3")),
+        ("warning", "claims", None, "MemoryLimitNotEnforced", ANY),
+        ("warning", "whole", "4", "HardwareSlowdown", ANY),
+    ],
+    "Free GPUs": [(H100, 3), (T4, 0)],
+    "Nodes with room": [("whole", H100, 2, 0), ("mig", H100, 1, 0), ("claims", H100, 0, 1), ("sliced", T4, 0, 1)],
+    "GPUs by state": [("broken", 2), ("fenced", 1), ("free", 3), ("not offered", 1), ("partly used", 2), ("used", 3)],
+    "GPUs by namespace": [("default", 4), ("ns", 1)],
+    "Pods on idle GPUs": [("default/notebook", "whole", "1", ANY)],
+    "Use by pod": [
+        ("default/a", "sliced", "0", 0.3, 3000 * MIB),
+        ("default/b", "sliced", "0", 0.05, 500 * MIB),
+        ("default/c", "sliced", "0", None, None),
+        ("default/large", "mig", "0", None, 27000 * MIB),
+        ("default/notebook", "whole", "1", 0, 1024 * MIB),
+        ("default/small", "mig", "0", None, 2000 * MIB),
+        ("default/train", "whole", "0", 0.97, 60000 * MIB),
+        ("ns/pod-x", "claims", "0", 0.6, 9000 * MIB),
+        ("ns/pod-y", "claims", "0", 0, 100 * MIB),
+    ],
+}
+
+
+@pytest.fixture(scope="module")
+def plugins():
+    with contextlib.ExitStack() as stack:
+        made = {}
+        for scene in whole, sliced, mig, claims, dead, no_driver, no_kubelet:
+            node = Node(pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ndp-"))))
+            stack.callback(node.close)
+            made[scene.__name__] = scene(node)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def relay(plugins):
+    """Prometheus cannot scrape Unix sockets, so this address has each node's metrics at /NODE."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            with contextlib.suppress(OSError):
+                code, text = plugins[self.path[1:]].get("/metrics")
+                self.send_response_only(code)
+                self.end_headers()
+                self.wfile.write(text.encode())
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@contextlib.contextmanager
+def prometheus(folder, targets, honor_labels):
+    """Gives a function that runs a query."""
+
+    def query(text):
+        body = urllib.parse.urlencode({"query": text}).encode()
+        with DIRECT.open(f"http://{address}/api/v1/query", body, LIMIT_S) as answer:
+            return [(each["metric"], round(float(each["value"][1]), 6)) for each in json.load(answer)["data"]["result"]]
+
+    (folder / "config.yaml").write_text(json.dumps({"scrape_configs": [
+        {"job_name": "ndp", "scrape_interval": "3s", "honor_labels": honor_labels, "static_configs": targets}]}))
+    command = [ROOT / "build/prometheus/usr/bin/prometheus", f"--config.file={folder}/config.yaml",
+               f"--storage.tsdb.path={folder}/data", "--web.listen-address=127.0.0.1:0"]
+    with (folder / "log").open("w") as log, subprocess.Popen(command, stderr=log) as server:
+        try:
+            address = eventually(lambda: re.search(r'"Listening on".* address=(\S+)\s', (folder / "log").read_text()),
+                                 "Prometheus listens")[1]
+            yield query
+        finally:
+            server.kill()
+
+
+def rows_of(panel, query, node=".*"):
+    """Joins, sorts and names the results as the panel tells Grafana to."""
+    joined = {}
+    for target in panel["targets"]:
+        column = "Value" if len(panel["targets"]) == 1 else f"Value #{target['refId']}"
+        for labels, value in query(target["expr"].replace("$node", node)):
+            joined.setdefault(str(labels), labels)[column] = value
+    if panel["type"] != "table":
+        return sorted(tuple(row.values()) for row in joined.values())
+    layout = panel["transformations"][-1]["options"]
+    columns = sorted(layout["indexByName"], key=layout["indexByName"].get)
+    assert all(row.keys() <= {*columns, *layout["excludeByName"]} for row in joined.values()), "a column has no name"
+    titles = [layout["renameByName"][column] for column in columns]
+    (order,) = panel["options"]["sortBy"]
+    rows = sorted(([row.get(column) for column in columns] for row in joined.values()), key=str)
+    rows.sort(key=lambda row: row[titles.index(order["displayName"])], reverse=order["desc"])
+    for override in panel["fieldConfig"]["overrides"]:
+        at = titles.index(override["matcher"]["options"])
+        for words in [each["value"][0]["options"] for each in override["properties"] if each["id"] == "mappings"]:
+            for row in rows:
+                row[at] = words[f"{row[at]:g}"]["text"]
+    return list(map(tuple, rows))
+
+
+@pytest.mark.parametrize(("pods", "honor_labels"), [(1, False), (2, True)], ids=["default", "rollout-honor-labels"])
+def test_each_panel_shows_what_is_true(plugins, relay, tmp_path, pods, honor_labels):
+    def is_true():
+        shown.update({title: rows_of(panel, query) for title, panel in panels().items()})
+        return shown == TRUTH
+
+    shown = {}
+    targets = [{"targets": [relay], "labels": {
+        "__metrics_path__": f"/{node}", "app": "ndp", "node": node, "instance": f"{node}-{pod}",
+        "namespace": "kube-system", "pod": f"ndp-{node}-{pod}", "container": "plugin"}}
+        for node in plugins for pod in range(pods)]
+    with prometheus(tmp_path, targets, honor_labels) as query:
+        eventually(lambda: len(query("up")) == len(targets), "all targets are scraped")
+        with contextlib.suppress(pytest.fail.Exception):
+            eventually(is_true, "the panels are true", pause=0.1)
+        for title, rows in shown.items():
+            assert rows == TRUTH[title], "\n".join(map(str, [title, *rows]))
+        assert shown.keys() == TRUTH.keys()
+        assert 0 < shown["Pods on idle GPUs"][0][3] <= plugins["whole"].metric("ndp_gpu_idle_seconds", index="1")
+
+        menu = json.loads((FILES / "dashboard.json").read_text())["templating"]["list"][1]["query"]["query"]
+        assert {labels["node"] for labels, _ in query(re.fullmatch(r"label_values\((.*), node\)", menu)[1])} == {*plugins}
+        of_dead = {title: rows for title, panel in panels().items() if (rows := rows_of(panel, query, "dead"))}
+        assert of_dead == {"Silent nodes": [(1,)], "Broken GPUs": [(0,)], "Fenced GPUs": [(0,)],
+                           "Problems": TRUTH["Problems"][:1]}
+
+        # OpenCost and autoscalers select by these labels.
+        prefix = "" if honor_labels else "exported_"
+        for name, pod, load in ("DCGM_FI_PROF_GR_ENGINE_ACTIVE", "train", 0.97), ("ndp_pod_gpu_load_ratio", "a", 0.3):
+            wanted = f'avg({name}{{{prefix}namespace="default", {prefix}pod="{pod}"}}) == {load}'
+            eventually(lambda wanted=wanted: query(wanted), wanted)
+
+
+def test_promtool_accepts_the_metrics_and_500_nodes_add_no_line_to_a_chart(plugins, tmp_path):
+    eventually(lambda: plugins["whole"].metric("ndp_gpu_state", state="free") == 2, "the pods and faults are known")
+    samples = samples_of(re.sub(r"(?m)^.*DCGM_.*\n", "", plugins["whole"].get("/metrics")[1]))
+    series = {name.replace("{", f'{{node="n{node}",', 1): value for name, value in samples.items()
+              if name.startswith(("ndp_gpu_state", "ndp_gpu_pods")) for node in range(500)}
+    check_dashboard(tmp_path, series, {"GPUs by state": 3000, "Free GPUs": 1000, "GPUs by namespace": 1000})
+    check_queries(tmp_path, series, "0m", {
+        f"(count({target['expr'].replace('$node', '.*')}) or vector(0)) <= bool 7": "{}"
+        for panel in panels().values() if panel["type"] != "table" for target in panel["targets"]})
+
+
+def test_a_node_that_has_lost_its_ndp_pod_is_silent_unless_it_has_left_the_cluster(tmp_path):
+    series = {f'up{{app="ndp",node="{node}"}}': "1 stale" for node in ("stays", "left")}
+    series |= {'up{app="ndp",node="rolls",pod="old"}': "1x30", 'up{app="ndp",node="rolls",pod="new"}': "0x30"}
+    series |= {f'kube_node_info{{node="{node}"}}': "1x30" for node in ("stays", "rolls", "without-gpus")}
+    problems = panels()["Problems"]["targets"][0]["expr"].replace("$node", ".*")
+    check_queries(tmp_path, series, "30m", {f"sum by (node) ({problems})": '{node="stays"}'})
