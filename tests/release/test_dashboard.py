@@ -246,7 +246,8 @@ def test_each_panel_shows_what_is_true(plugins, relay, tmp_path, pods, honor_lab
         assert 0 < shown["Pods on idle GPUs"][0][3] <= plugins["whole"].metric("ndp_gpu_idle_seconds", index="1")
 
         menu = json.loads((FILES / "dashboard.json").read_text())["templating"]["list"][1]["query"]["query"]
-        assert {labels["node"] for labels, _ in query(re.fullmatch(r"label_values\((.*), node\)", menu)[1])} == {*plugins}
+        listed = query(re.fullmatch(r"label_values\((.*), node\)", menu)[1])
+        assert {labels["node"] for labels, _ in listed} == {*plugins}
         of_dead = {title: rows for title, panel in panels().items() if (rows := rows_of(panel, query, "dead"))}
         assert of_dead == {"Silent nodes": [(1,)], "Broken GPUs": [(0,)], "Fenced GPUs": [(0,)],
                            "Problems": TRUTH["Problems"][:1]}
