@@ -116,8 +116,8 @@ build/e2e/1.34/kube-%:
 	tools/conda-program.sh kubernetes-server=1.34.3 $(@F) $@ || { echo "$@ needs micromamba" >&2; exit 1; }
 
 OLD_CONTROL_PLANE := $(addprefix build/e2e/1.34/kube-,apiserver scheduler controller-manager)
-dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, and in a cluster with two nodes (needs Go, micromamba and root)
-	$(MAKE) e2e E2E="tests/cluster/release_134.py tests/cluster/release_two_nodes.py"
+dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, and repairs beside monitors (needs Go, micromamba and root)
+	$(MAKE) e2e E2E="tests/cluster/release_134.py tests/cluster/release_two_nodes.py tests/cluster/release_monitors.py"
 
 vm-test: build native-dist build/chart/helm go-programs  ## the image, the chart and the .deb in a guest under qemu (needs Go and root)
 	tests/vm/run.sh

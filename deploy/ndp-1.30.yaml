@@ -306,6 +306,12 @@ spec:
     message: ndp cannot change the spec or finalizers of a node
   - expression: >-
       variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$') ||
+      k.matches('^nvidia[.]com/gpu[.]deploy[.]dcgm(-exporter)?(-dra)?$') &&
+      string(oldObject.metadata.?labels[?k].orValue('-')) + '>' + string(object.metadata.?labels[?k].orValue('-')) in
+      ['paused-for-ndp>true'] ||
+      k == 'nvidia.com/ndp.pause-monitors' &&
+      string(oldObject.metadata.?labels[?k].orValue('-')) + '>' + string(object.metadata.?labels[?k].orValue('-')) in
+      ['paused-for-ndp>-'] ||
       k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])

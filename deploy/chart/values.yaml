@@ -96,6 +96,8 @@ agent:
   repairGpus: 1
   # How long the driver must have failed, or a GPU not have answered, for that
   repairDriverWait: 15m
+  # Whether it pauses monitors such as dcgm-exporter by labels of its node, for a reset or a MIG change. See docs/monitors.md
+  pauseMonitors: false
   # Whether it puts the labels on its node itself. null: if admission policies limit it
   labelNode: null
   # Whether admission policies limit it to its own node and ndp's labels. null: from Kubernetes 1.30 on

@@ -222,6 +222,9 @@ std::string ModelNode::Unsettled(const Instance& instance) const {
   if (instance.state.rounds.in_round() || lock_owner_ != nullptr) return "a round does not end";
   if (!claims_.claims.empty()) return claims_.claims[0].uid + " has ended, but stays";
   if (!instance.scanned) return "the driver stays closed";
+  if (std::ranges::count(instance.reported, Reason(Reason::kMonitorsPaused), &Condition::reason) >
+      0)
+    return "monitoring stays paused";
   const ModelLayout* layout = InForce(instance);
   for (const Gpu& gpu : gpus_) {
     if (!IsGood(instance, gpu)) return gpu.uuid + " is not repaired";

@@ -62,6 +62,7 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
     ++index;
   }
   auto_reset_ = Pick(2) == 0;
+  pauses_monitors_ = seed % 3 == 0;
   api_ = Pick(2) == 0 ? config::Api::kDra : config::Api::kDevicePlugin;
   changes_api_ = Pick(3) == 0;
   troubles_claims_ = api_ == config::Api::kDra && Pick(2) == 0;
@@ -170,6 +171,9 @@ void ModelNode::Start() {
   instance.settings.common.mig_strategy = strategy_;
   instance.settings.dra.api = api_;
   instance.settings.health.recovery.auto_reset = auto_reset_;
+  // No agent answers, so monitoring ends only by chance.
+  instance.settings.cluster.agent_dir = "/run/ndp";
+  instance.settings.cluster.pause_monitors = pauses_monitors_;
   instance.state.layouts.set_places(places_);
   instance.started = clock_.Now();
   const bool locked = lock_owner_ != nullptr || orphan_ != nullptr;

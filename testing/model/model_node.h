@@ -233,6 +233,7 @@ class ModelNode {
 
   const ModelLayout* layout_ = nullptr;
   config::MigStrategy strategy_ = config::MigStrategy::kNone;
+  bool pauses_monitors_ = false;
   bool auto_reset_ = false;
   config::Api api_ = config::Api::kDevicePlugin;
   bool changes_api_ = false;

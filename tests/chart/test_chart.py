@@ -112,7 +112,7 @@ def test_mig_layouts_get_privileges_and_only_the_state_label(render, pod):
     for from_label in False, True:
         objects = render({"mig": {"fromLabel": from_label}}, "--kube-version=1.30.0")
         policy = json.dumps(objects["ValidatingAdmissionPolicy", "nvidia-device-plugin-agent"])
-        (allowed,) = re.findall(r"k\.matches\('(.*?)'\)", policy)
+        allowed, _ = re.findall(r"k\.matches\('(.*?)'\)", policy)
         assert bool(re.match(allowed, "nvidia.com/mig.config.state")) == from_label
         assert not re.match(allowed, "nvidia.com/mig.config")
 
@@ -302,6 +302,27 @@ def test_the_repair_condition_is_the_only_other_type(render, tmp_path):
     for kind in "Ready", "DiskPressure", "GPUHealthy", "it's":
         result = run_helm(tmp_path, {"agent": {"repairCondition": kind}}, "--kube-version=1.34")
         assert result.returncode != 0 and "is not a free type" in result.stderr
+
+
+def test_a_pause_of_monitors_needs_no_new_right_and_never_stops_ndp(render, tmp_path):
+    on = {"agent": {"pauseMonitors": True}}
+    objects, plain = render(on), render({})
+    spec = objects["DaemonSet", "nvidia-device-plugin"]["spec"]["template"]["spec"]
+    assert env(spec)["PAUSE_MONITORS"] == env(spec, "agent")["PAUSE_MONITORS"] == "true"
+    assert {key[0] for key in objects if objects[key] != plain[key]} == {"DaemonSet", "ValidatingAdmissionPolicy"}
+    assert "agent.labelNode" in run_helm(tmp_path, on, "--kube-version=1.29").stderr
+    for placement in [{"nodeSelector": {"nvidia.com/gpu.deploy.dcgm": "true"}},
+                      yaml.safe_load((ROOT / "examples/pause-monitors/affinity.yaml").read_text())]:
+        assert "would stop ndp itself" in run_helm(tmp_path, on | placement, "--kube-version=1.34").stderr
+
+
+@pytest.mark.parametrize("auto_reset", [False, True])
+def test_the_notes_say_what_one_xid_costs(auto_reset):
+    file = json.dumps({"version": "v1", "health": {"recovery": {"autoReset": auto_reset}}})
+    command = [HELM, "install", "r", CHART, "--namespace=gpus", "--dry-run=client", "--set=agent.admissionPolicies=true",
+               f"--values={ROOT}/examples/node-repair/values.yaml", f"--set-json=config.map.default={json.dumps(file)}"]
+    notes = subprocess.check_output(command, text=True).partition("NOTES:")[2]
+    assert ("one XID that a reset would cure has the whole node replaced" in notes) != auto_reset
 
 
 def test_the_node_condition_needs_the_policy(tmp_path):

@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 from simnode import BIN, LASTING, LIMIT_S, eventually, quick
+from simsmi import Smi
 from test_agent import CONFIG, NODE, agent
 from test_missing_gpus import put_on_bus
 
@@ -210,3 +211,42 @@ def test_a_type_of_the_kubelet_is_refused(agent):
                            f"--kubeconfig={agent.api.kubeconfig}", "--namespace=gpu", "--pod-name=ndp-1",
                            "--repair-condition=Ready"], capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert done.returncode != 0 and '"Ready" is not a free type' in done.stderr
+
+
+@pytest.mark.parametrize("reason", ["GpuMissing", "GpuUnreadable"])
+def test_a_new_node_whose_driver_shows_no_gpu_is_not_replaced(agent, node, reason):
+    node.up("pcie-t4")
+    for gpu in node.gpus():
+        if reason == "GpuMissing":
+            node.sim(f"gpu --gpu {gpu['uuid']} --remove")
+        put_on_bus(node, gpu["pci"], "nvidia")
+    node.sim("function --function nvmlDeviceGetHandleByIndex_v2 --error no-permission")
+    node.start_kubelet()
+    node.start_plugin(f"--agent-dir={agent.link.parent}")
+    agent.start(*BOTH, "--repair-driver-wait=0s")
+    until(agent, f"False {reason}", "Unknown DriverUnavailable")
+    assert history(agent, REPAIR) == {"Unknown"}
+
+
+@pytest.mark.long
+def test_after_a_failed_reset_false_keeps_its_time_until_the_gpu_works(agent, node):
+    plugin = agent.serve()
+    smi = Smi(node)
+    working = smi.script.read_text()
+    smi.script.write_text(working.replace("cd ", '[ "$3" = --gpu-reset ] && exit 3\ncd ', 1))
+    node.xid(0, 48)
+    plugin.until_unhealthy(node.uuid(0))
+    node.ndp("reset", "0", ok=False)
+    eventually(lambda: "ResetFailed" in (agent.link.parent / "node.json").read_text(), "the failure is reported")
+    agent.start(*BOTH)
+    until(agent, "False Xid48", "False Xid48")
+    first = conditions(agent)[REPAIR]
+    node.ndp("reset", "0", ok=False)
+    plugin.kill()
+    until(agent, "Unknown PluginNotRunning", "False Xid48")
+    assert conditions(agent)[REPAIR] == first
+    smi.script.write_text(working)
+    node.start_plugin(f"--agent-dir={agent.link.parent}", config=LASTING)
+    until(agent, "False Xid48", "False Xid48")
+    node.ndp("reset", "0")
+    until(agent, "True NoFaults", "True NoRepairNeeded")

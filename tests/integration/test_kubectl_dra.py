@@ -330,3 +330,16 @@ def test_why_a_pod_that_names_its_node_is_rejected(fleet):
     fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["metadata"]["managedFields"] = [
         {"fieldsV1": {"f:spec": {"f:nodeName": {}}}}]
     assert "nodeSelector: {kubernetes.io/hostname: n1}" in " ".join(fleet.run("why", "ml/p").split())
+
+
+def test_a_monitor_is_not_in_top_and_lacks_no_gpu(fleet):
+    fleet.add_node("n1")
+    add_claim(fleet, "all", has=[0], admin=True, pods=["p"], adminAccess=True)
+    fleet.add_pod("ml/p", "n1", gpus=0)
+    spec = fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["spec"]
+    spec["resourceClaims"] = [{"name": "gpu", "resourceClaimName": "all"}]
+    spec["containers"][0]["resources"] = {"claims": [{"name": "gpu"}]}
+    fleet.add_plugin("n1", driver={"platform": "nvml"},
+                     gpus=[{"index": 0, "pods": [], "claims": ["ml/all"], "use": {"loadPercent": 0}}])
+    assert "nothing is wrong" in fleet.run("why", "ml/p")
+    assert "No pod has a GPU" in fleet.run("top")

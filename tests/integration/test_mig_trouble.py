@@ -187,9 +187,10 @@ def test_a_change_that_monitoring_has_interrupted_can_be_taken_back(node):
     up(node)
     node.partition(0, "7g.80gb")
     node.sim("set --instances-open 1")
-    plugin = node.start_plugin(config=config("all-1g.10gb"))
+    plugin = node.start_plugin(config=config("all-1g.10gb") | {"rescanInterval": "1h"})
     assert "DCGM" in until_condition(plugin, "MigChangeFailed", "use")["nextStep"]
-    assert profiles(node) == [[]]
+    assert profiles(node) == [["7g.80gb"]]
+    node.wait_for(MIG + "7g.80gb", allocatable=1)
     node.write_config(config("all-7g.80gb"))
     node.wait_for(MIG + "7g.80gb", allocatable=1)
     until_state(plugin, "all-7g.80gb")

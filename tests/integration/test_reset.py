@@ -254,7 +254,7 @@ def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):
     show_process(node, 42, "python3", "/dev/nvidia43")
     assert "cannot see the node's processes" in said(node, "3", "--dry-run", ok=True)
     show_process(node, 2, "kthreadd")
-    assert said(node, "3", "--dry-run").endswith("In the way: - a program has the GPU open: 40, nv-hostengine")
+    assert "In the way: - these programs have the GPU open: 40, nv-hostengine; for " in said(node, "3", "--dry-run")
     assert "cannot see" not in said(node, "4", "--dry-run", ok=True)
 
 
@@ -268,7 +268,7 @@ def test_a_dry_run_knows_ndp_under_all_its_names(node):
         if file:
             (node.root / f"proc/{pid}/exe").symlink_to(file)
     # The last one is NVIDIA's.
-    assert said(node, "3", "--dry-run").endswith("In the way: - a program has the GPU open: 44, nvidia-device-p")
+    assert "In the way: - these programs have the GPU open: 44, nvidia-device-p; for " in said(node, "3", "--dry-run")
 
 
 def test_the_plugin_holds_the_device_nodes_and_is_not_in_its_own_way(node):
@@ -337,7 +337,10 @@ def test_automatic_resets_that_nvidia_smi_refuses_do_not_count(node):
 def test_a_gpu_that_another_program_has_open_keeps_its_fault(node):
     plugin, smi = serve(node)
     show_process(node, 2, "kthreadd")
-    show_process(node, 40, "nv-hostengine", "/dev/nvidia3")
+    show_process(node, "late", "nv-hostengine", "/dev/nvidia3")
+    # It comes only when the reset has begun.
+    appear = f"ln -sfn late {node.root}/proc/40\n"
+    smi.script.write_text(smi.script.read_text().replace("cd ", f'[ "$3" = --gpu-reset ] && {appear}cd ', 1))
     (node.dir / "monitor/kubelet").mkdir(parents=True)
     with contextlib.closing(Node(node.dir / "monitor", root=node.root)) as elsewhere:
         monitor = elsewhere.start_plugin()

@@ -92,7 +92,7 @@ groups:
       summary: "{{ $labels.node }} does not use its configuration, which is invalid or missing"
       description: "`ndp status` in the node's ndp pod shows the error. Correct the file or the node's label."
   - alert: NdpConfigNotInForce
-    expr: max without (instance, pod) (ndp_conditions{reason=~"MigLayoutRefused|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"}) > 0
+    expr: max without (instance, pod) (ndp_conditions{reason=~"MigLayoutRefused|MigChangeBlocked|MigChangeFailed|MigModePending|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"}) > 0
     for: 15m
     keep_firing_for: 5m
     labels: {severity: warning}

@@ -30,6 +30,11 @@
   | join "|" }})$
 {{- end }}
 
+{{/* A regular expression for the GPU Operator's labels in src/shared/report/monitor_labels.h. */}}
+{{- define "ndp.monitorLabels" -}}
+nvidia[.]com/gpu[.]deploy[.]dcgm(-exporter)?(-dra)?
+{{- end }}
+
 {{/*
 A binding, and its policy up to the variable `node`: the node of the token's pod.
 list CONTEXT SUFFIX SUFFIX-OF-THE-ACCOUNT API-GROUP RESOURCES

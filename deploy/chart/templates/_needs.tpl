@@ -5,6 +5,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   autoStrategy  the chart sets the device list strategy `auto`
   opensDriver   no runtime gives the container the driver, so it needs privileges to open the GPUs
   resets        the plugin must be able to run the node's nvidia-smi as root
+  autoReset     a file of config.map has health.recovery.autoReset
   driverRoot    the container sees the driver's files on the node
   cdi, dra, mig, mps, volumeMounts   these may be used on some node
   draForClaims  the values do not ask for DRA, but pods with claims may still need it to end
@@ -50,6 +51,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "autoStrategy" $auto
       "opensDriver" $opens
       "resets" $resets
+      "autoReset" $files.autoReset
       "migLayouts" $layouts
       "devDirectory" (and $layouts $dev_apart | ternary $dev "")
       "driverRoot" (or $opens $layouts $resets $dra (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))

@@ -171,6 +171,7 @@ rollingUpdate:
 {{- end -}}
 {{- else -}}
 {{- $_ := set $env "LISTEN_ADDRESS" (printf ":%v" .Values.devicePlugin.port) -}}
+{{- if .Values.agent.pauseMonitors }}{{ $_ := set $env "PAUSE_MONITORS" true }}{{ end -}}
 {{- if .Values.devicePlugin.hidePodNames }}{{ $_ := set $env "HIDE_POD_NAMES" true }}{{ end -}}
 {{- if .Values.devicePlugin.dcgmMetrics }}{{ $_ := set $env "DCGM_METRICS" true }}{{ end -}}
 {{- if .Values.devicePlugin.podMetrics }}{{ $_ := set $env "POD_METRICS" true }}{{ end -}}

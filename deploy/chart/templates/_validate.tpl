@@ -51,6 +51,14 @@
 {{- if and $v.agent.enabled $v.agent.nodeCondition (ne (include "ndp.hasPolicies" .) "true") -}}
 {{- fail "agent.nodeCondition: needs Kubernetes 1.30 or later, and agent.admissionPolicies" -}}
 {{- end -}}
+{{- if $v.agent.pauseMonitors -}}
+{{- if ne (include "ndp.labelsNode" .) "true" -}}
+{{- fail "agent.pauseMonitors: needs agent.enabled and agent.labelNode, which is on by default from Kubernetes 1.30" -}}
+{{- end -}}
+{{- with list $v.nodeSelector $v.affinity $v.mps.nodeSelector | toJson | regexFind (printf `"(%s|nvidia[.]com/ndp[.]pause-monitors)"` (include "ndp.monitorLabels" .)) -}}
+{{- fail (printf "agent.pauseMonitors: a pause would stop ndp itself, because its pods select the label %s. Remove it from nodeSelector and affinity" .) -}}
+{{- end -}}
+{{- end -}}
 {{- with $v.agent.repairCondition | toString -}}
 {{- if or (not (regexMatch `^[\w./-]+$` .)) (has . (list "Ready" "MemoryPressure" "DiskPressure" "PIDPressure" "NetworkUnavailable" "GPUHealthy")) -}}
 {{- fail (printf "agent.repairCondition: '%s' is not a free type of condition; expected e.g. AcceleratedHardwareReady" .) -}}

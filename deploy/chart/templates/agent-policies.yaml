@@ -3,8 +3,17 @@
 # A role cannot say "only your own node" or "only these labels". These policies do.
 {{ include "ndp.policyHead" (list . "-agent" "-service-account" "" "nodes, nodes/status") }}
   {{- include "ndp.nodePolicy" . }}
+  {{- /* A pause can always be ended, also after agent.pauseMonitors was turned off. '-' is not a valid value of a label. */}}
+  {{- $change := "string(oldObject.metadata.?labels[?k].orValue('-')) + '>' + string(object.metadata.?labels[?k].orValue('-'))" }}
+  {{- $pauses := .Values.agent.pauseMonitors }}
   - expression: >-
       variables.changedLabels.all(k, k.matches('{{ include "ndp.ownLabels" . }}') ||
+      k.matches('^{{ include "ndp.monitorLabels" . }}$') &&
+      {{ $change }} in
+      ['paused-for-ndp>true'{{ if $pauses }}, 'true>paused-for-ndp'{{ end }}] ||
+      k == 'nvidia.com/ndp.pause-monitors' &&
+      {{ $change }} in
+      ['paused-for-ndp>-'{{ if $pauses }}, '->paused-for-ndp'{{ end }}] ||
       k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])

@@ -172,6 +172,9 @@ spec:
         {{- if .Ndp.dra }}
         - {name: NDP_DRA, value: "true"}
         {{- end }}
+        {{- if and $plugin .Values.agent.pauseMonitors }}
+        - {name: PAUSE_MONITORS, value: "true"}
+        {{- end }}
         {{- if and $plugin .Values.agent.nodeCondition }}
         - {name: NODE_CONDITION, value: "true"}
         {{- end }}

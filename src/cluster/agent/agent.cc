@@ -12,6 +12,7 @@
 #include "agent/election.h"
 #include "agent/events.h"
 #include "agent/mig_labels.h"
+#include "agent/monitor_pause.h"
 #include "agent/node_condition.h"
 #include "agent/node_config.h"
 #include "agent/node_feature.h"
@@ -53,7 +54,9 @@ class Agent {
     if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {});
     if (!cluster.repair_condition.empty())
       repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); });
-    if (healthy_ || repair_) {
+    // Also without --pause-monitors, to end a pause that an earlier agent has left.
+    if (cluster.pause_monitors || cluster.label_node) monitors_.emplace(program);
+    if (healthy_ || repair_ || cluster.pause_monitors) {
       program.finish = [this, of_dra = std::move(program.finish)] { Finish(of_dra); };
     }
     dra_.OnPluginLife(plugin_.facts().life);
@@ -88,6 +91,7 @@ class Agent {
         [this, label = manager.node_label](const doc::Value& node) {
           if (mig_labels_.OnNode(node) && report_.mig_layout) PublishLabels();
           if (labeler_) labeler_->OnNode(node);
+          if (monitors_) monitors_->OnNode(node);
           feature_.OnNode(node);
           dra_.OnNode(node);
           node_ = node;
@@ -113,6 +117,7 @@ class Agent {
   // Several GPUs can fail at the same moment, or one again and again. So wait a second before
   // sending anything, and longer if the last change was a short time ago.
   void OnNodeFileChange() {
+    if (monitors_) monitors_->ReadRequest();
     if (pause_) return;
     if (program_.clock.Now() - last_read_ > std::chrono::minutes(1)) changes_.Reset();
     const Duration pause = std::max<Duration>(changes_.Next(), std::chrono::seconds(1));
@@ -182,20 +187,23 @@ class Agent {
     if (!repair_) return;
     const config::Cluster& cluster = program_.settings.cluster;
     const RepairRules rules{.least_gpus = cluster.repair_gpus,
-                            .overdue_since = program_.clock.Wall() - cluster.repair_driver_wait};
+                            .overdue_since = program_.clock.Wall() - cluster.repair_driver_wait,
+                            .now = program_.clock.Wall(),
+                            .present = repair_->present()};
     if (const auto verdict = RepairVerdict(report_, plugin, rules)) repair_->Set(*verdict, runs);
     overdue_poll_.Cancel();
-    if (runs && std::ranges::any_of(report_.conditions, NeedsRepairIfItLasts))
+    if (runs && std::ranges::any_of(report_.conditions, CanBecomeOverdue))
       overdue_poll_ = program_.loop.After(kOverduePoll, [this] { SetConditions(); });
   }
 
   // `of_dra`, if it is set, takes longer than we do, and stops the loop.
   void Finish(const std::function<void()>& of_dra) {
     if (of_dra) of_dra();
+    if (monitors_) monitors_->End();
     finish_ = program_.loop.Every(std::chrono::milliseconds(50), [this, waits = of_dra != nullptr,
                                                                   start = program_.clock.Now()] {
       const bool is_done = !plugin_.is_locked() && (!healthy_ || healthy_->is_sent()) &&
-                           (!repair_ || repair_->is_sent());
+                           (!repair_ || repair_->is_sent()) && (!monitors_ || monitors_->is_over());
       if (!waits && (is_done || program_.clock.Now() - start >= kLastWordTime))
         program_.loop.Stop();
     });
@@ -238,6 +246,7 @@ class Agent {
   NodeFeature feature_;
   std::optional<NodeLabeler> labeler_;
   std::optional<PresenceLabels> presence_;
+  std::optional<MonitorPause> monitors_;
   doc::Value node_;  // its metadata
   FaultReporter faults_;
   MigLabels mig_labels_;

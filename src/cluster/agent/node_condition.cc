@@ -65,6 +65,8 @@ void NodeCondition::OnNode(const doc::Value& node) {
 const doc::Value& NodeCondition::Inspect(const doc::Value& node) {
   const doc::Value& present = kube::ItemWith(node.At("status").At("conditions"), "type", type_);
   const bool is_ours = present.is_null() || present.TextAt("message").starts_with(mark_);
+  present_ = is_ours ? VerdictIn(present) : Verdict();
+  present_.message.erase(0, mark_.size());
   if (is_ours == other_writer_since_.empty()) return present;
   other_writer_since_ = is_ours ? "" : FormatWallTime(program_.clock.Wall());
   if (!is_ours) {

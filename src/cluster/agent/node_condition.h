@@ -32,6 +32,8 @@ class NodeCondition {
 
   const std::string& type() const { return type_; }
   bool is_true() const { return wanted_ && wanted_->status == "True"; }
+  // What an agent of ndp has last written to the node, as far as we know. Empty texts if none has.
+  const Verdict& present() const { return present_; }
   bool is_sent() const { return wanted_ == sent_; }
   // Empty unless another program has a condition of this type. We leave it alone then.
   const std::string& other_writer_since() const { return other_writer_since_; }
@@ -48,6 +50,7 @@ class NodeCondition {
   const std::function<void()> changed_;
   std::optional<Verdict> wanted_, sent_;
   std::optional<Verdict> seen_;  // by the watch; empty texts if the node has none
+  Verdict present_;
   bool insists_ = false;
   std::string node_uid_;
   int node_replaced_ = 0;  // how often

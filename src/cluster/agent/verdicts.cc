@@ -18,6 +18,11 @@ namespace {
 using report::ConditionReport;
 using report::DriverState;
 
+// Each reset waits for admissions, and perhaps two minutes for monitors.
+constexpr Duration kUsualResetWait = std::chrono::minutes(3);
+// A job may still finish, but a pod that restarts again and again never lets go.
+constexpr Duration kResetWaitForPods = std::chrono::hours(24);
+
 // `faults` is not empty. The text has all GPUs with the reason of the worst.
 Verdict VerdictOfWorst(std::vector<ConditionReport> faults) {
   const Reason worst = std::ranges::max_element(faults, {}, [](const Condition& each) {
@@ -43,21 +48,52 @@ std::optional<Verdict> VerdictOfDriver(const report::NodeReport& report,
                  "the driver cannot be reached: " + Printable(plugin.state.driver_error)};
 }
 
+// Whether the fault has no remedy but time, and so needs a repair once it is overdue.
+bool NeedsRepairIfItLasts(const Condition& fault) {
+  return fault.blocks && fault.remedy == Remedy::kNone &&
+         (fault.reason == Reason::kGpuHangs || fault.reason == Reason::kGpuUnreadable ||
+          fault.reason == Reason::kDriverError);
+}
+
+bool WaitsTooLong(const ConditionReport& reset, const RepairRules& rules) {
+  const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
+  return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+}
+
+bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
+  return std::ranges::any_of(report.conditions, [&](const Condition& each) {
+    return each.reason == reason && each.target.gpu == gpu;
+  });
+}
+
 // Whether ndp or an operator is at work on the GPU, so that a reset may still cure it.
-bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool automatically) {
-  bool may_come = automatically;
+bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool automatically,
+                  const RepairRules& rules) {
+  bool may_come = automatically && !gpu.empty();
   bool is_under_way = false;
-  for (const Condition& each : report.conditions) {
+  bool is_fenced = false;
+  bool is_hopeless = false;
+  for (const ConditionReport& each : report.conditions) {
     if (each.reason == Reason::kResetsNotSaved) may_come = false;
     if (!each.target.Overlaps({.gpu = gpu})) continue;
     if (each.reason == Reason::kAutoResetSkipped || each.reason == Reason::kResetFailed)
       may_come = false;
     if (each.reason == Reason::kMaintenance && each.is_fault()) return false;  // it hangs
-    is_under_way = is_under_way || each.reason == Reason::kResetWaits ||
-                   each.reason == Reason::kMaintenance ||
-                   (each.blocks && each.cause == Cause::kOperator);
+    is_under_way |= each.reason == Reason::kResetWaits || each.reason == Reason::kMaintenance;
+    is_fenced |= each.blocks && each.cause == Cause::kOperator;
+    is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, rules);
+    // Each new try would begin the wait of the repair program again.
+    is_hopeless |= each.reason == Reason::kResetFailed && rules.present.status == "False";
   }
-  return may_come || is_under_way;
+  return is_fenced || (!is_hopeless && (may_come || is_under_way));
+}
+
+// A reset forgets the GPU's faults, and only its check shows whether they are gone.
+bool RepeatsFailedReset(const report::NodeReport& report) {
+  return std::ranges::any_of(report.conditions, [&](const Condition& each) {
+    return each.reason == Reason::kResetFailed &&
+           GpuHas(report, each.target.gpu, Reason::kMaintenance);
+  });
 }
 
 bool NeedsRepair(const Condition& fault, const report::NodeReport& report,
@@ -69,25 +105,37 @@ bool NeedsRepair(const Condition& fault, const report::NodeReport& report,
     // A reset cannot begin beside a call that hangs.
     if (fault.reason == Reason::kGpuHangs) return true;
     return !report.HasCondition(Reason::kDriverUnavailable) &&
-           !ResetMayCome(report, fault.target.gpu, /*automatically=*/false);
+           !ResetMayCome(report, fault.target.gpu, /*automatically=*/false, rules);
   }
   if (fault.remedy == Remedy::kReset)
-    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus);
+    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules);
   return fault.remedy > Remedy::kReset;
 }
 
 // A driver that is being loaded, or a new one that does not fit, causes these too.
-bool MayComeFromUpgrade(const Condition& fault) {
+bool MayComeFromDriver(const Condition& fault) {
   return fault.reason == Reason::kGpuMissing || fault.reason == Reason::kGpuUnreadable ||
          fault.reason == Reason::kDriverError;
 }
 
+// Whether the node has GPUs, and the driver lists none of them or lets us read none.
+bool NoGpuAnswers(const report::NodeReport& report) {
+  std::set<std::string> silent;
+  for (const Condition& each : report.conditions) {
+    if (each.blocks && MayComeFromDriver(each)) silent.insert(each.target.gpu);
+  }
+  return !silent.empty() && std::ranges::all_of(report.gpus, [&](const report::GpuReport& gpu) {
+    const bool is_left_out = gpu.availability == report::Availability::kNone &&
+                             gpu.health == report::Health::kHealthy && !gpu.faulty;
+    return is_left_out || silent.contains(gpu.uuid);
+  });
+}
+
 }  // namespace
 
-bool NeedsRepairIfItLasts(const Condition& fault) {
-  return fault.blocks && fault.remedy == Remedy::kNone &&
-         (fault.reason == Reason::kGpuHangs || fault.reason == Reason::kGpuUnreadable ||
-          fault.reason == Reason::kDriverError);
+bool CanBecomeOverdue(const Condition& condition) {
+  return NeedsRepairIfItLasts(condition) || MayComeFromDriver(condition) ||
+         condition.reason == Reason::kResetWaits;
 }
 
 Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
@@ -121,6 +169,9 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
                                        : VerdictOfDriver(report, plugin);
   if (trouble) trouble->status = plugin.driver_stays_away ? "False" : "Unknown";
   if (trouble && *plugin.driver_upgrade) trouble = upgrade;
+  // A plugin that ends cures nothing, and the other pod of an upgrade may know better.
+  const bool was_false = rules.present.status == "False";
+  if (was_false && trouble && trouble->reason == kPluginNotRunning) return rules.present;
   if (plugin.life == PluginLife::kDown || plugin.state.driver == DriverState::kReleased ||
       plugin.driver_stays_away) {
     return trouble;
@@ -131,7 +182,17 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   std::vector<ConditionReport> faults = report.conditions;
   std::erase_if(faults,
                 [&](const Condition& each) { return !NeedsRepair(each, report, plugin, rules); });
-  if (*plugin.driver_upgrade && std::erase_if(faults, MayComeFromUpgrade) > 0) trouble = upgrade;
+  if (*plugin.driver_upgrade && std::erase_if(faults, MayComeFromDriver) > 0) trouble = upgrade;
+  if (NoGpuAnswers(report)) {
+    // If none has ever answered here, the next machine would get the same image and do the same.
+    std::erase_if(faults, [&](const Condition& each) {
+      return MayComeFromDriver(each) &&
+             (report.gpus.empty() || !each.since || *each.since > rules.overdue_since);
+    });
+    trouble = trouble.value_or(Verdict{
+        "Unknown", Reason(Reason::kDriverUnavailable).name(),
+        "the driver lists no GPU, or lets ndp read none. Next step: check the driver on the host"});
+  }
   bool is_whole_node = false;
   for (const Condition& each : faults) {
     is_whole_node = is_whole_node || each.target.gpu.empty();
@@ -142,6 +203,7 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
       (is_whole_node || broken == all || std::cmp_greater_equal(broken.size(), rules.least_gpus))) {
     return VerdictOfWorst(std::move(faults));
   }
+  if (was_false && RepeatsFailedReset(report)) return rules.present;
   if (trouble) return trouble;
   const auto is_offered = [](const report::GpuReport& gpu) {
     return gpu.availability != report::Availability::kNone;

@@ -24,6 +24,8 @@ struct Verdict {
 struct RepairRules {
   int least_gpus = 1;      // that must be broken; all of a node that has fewer
   WallTime overdue_since;  // a fault that has begun before this will not end by itself any more
+  WallTime now = {};
+  Verdict present = {};  // what the node's condition says now
 };
 
 // Both are not set while the condition should stay as it is.
@@ -34,8 +36,8 @@ std::optional<Verdict> HealthVerdict(const report::NodeReport& report, const Plu
 // offers a GPU.
 std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const PluginFacts& plugin,
                                      const RepairRules& rules);
-// Whether the fault has no remedy but time, and so needs a repair once it is overdue.
-bool NeedsRepairIfItLasts(const Condition& fault);
+// Whether time alone can change what the condition means for RepairVerdict.
+bool CanBecomeOverdue(const Condition& condition);
 
 // Why a plugin that is down has ended, as far as we know.
 Verdict VerdictOfDownPlugin(const PluginFacts& plugin);

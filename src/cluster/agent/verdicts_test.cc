@@ -39,13 +39,17 @@ class VerdictsTest : public testing::Test {
   }
   std::string Health() const { return Short(HealthVerdict(node_, plugin_)); }
   std::string Repair(int gpus = 1) const {
-    return Short(RepairVerdict(node_, plugin_, {.least_gpus = gpus, .overdue_since = kLimit}));
+    return Short(RepairVerdict(
+        node_, plugin_,
+        {.least_gpus = gpus, .overdue_since = kLimit, .now = now_, .present = present_}));
   }
 
   static constexpr WallTime kLimit = WallTime() + std::chrono::hours(1);
 
   report::NodeReport node_;
   PluginFacts plugin_;
+  WallTime now_ = kLimit + std::chrono::minutes(15);
+  Verdict present_;
 };
 
 // A reason that is not in this list never has a node replaced, whatever its condition says.
@@ -145,6 +149,53 @@ TEST_F(VerdictsTest, AnUpgradeHidesOnlyWhatItCanCause) {
   EXPECT_EQ(Repair(), "False Xid79");
   plugin_.life = PluginLife::kDown;
   EXPECT_EQ(Repair(), "Unknown DriverUpgrade");
+}
+
+TEST_F(VerdictsTest, FalseStaysOverNewTriesUntilTheGpuWorks) {
+  plugin_.state.resets_gpus = true;
+  Add(0, Reason::kResetFailed, Remedy::kNone).blocks = false;
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition);
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  EXPECT_EQ(Repair(), "True NoRepairNeeded") << "the GPU has worked since that failure";
+  present_ = {"False", "Xid48", ""};
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions[1].reason = Reason::kMaintenance;
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions.pop_back();
+  EXPECT_EQ(Repair(), "False Xid48") << "it is not checked yet";
+  node_.conditions.clear();
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  plugin_.life = PluginLife::kDown;
+  EXPECT_EQ(Repair(), "False Xid48");
+}
+
+TEST_F(VerdictsTest, AResetDoesNotWaitForEver) {
+  plugin_.state.resets_gpus = true;
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since =
+      kLimit + std::chrono::seconds(1);
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  node_.conditions.back().since = kLimit;
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions.back().pods = {"job"};
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  now_ += std::chrono::hours(24);
+  EXPECT_EQ(Repair(), "False Xid48");
+}
+
+TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
+  for (unsigned gpu = 0; gpu < 3; ++gpu)
+    Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;
+  EXPECT_EQ(Repair(), "False GpuMissing");
+  node_.gpus[3].availability = report::Availability::kNone;  // it is excluded
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  Add(0, Reason::Xid(79), Remedy::kReboot);
+  EXPECT_THAT(Repair(), testing::StartsWith("False"));
+  node_.conditions.pop_back();
+  for (Condition& each : node_.conditions) each.since = kLimit;
+  EXPECT_EQ(Repair(), "False GpuMissing");
+  node_.gpus.clear();
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
 }
 
 TEST_F(VerdictsTest, GpusAreCountedOnce) {

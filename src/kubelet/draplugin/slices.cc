@@ -127,7 +127,7 @@ void Slices::NoteClaims(const ledger::Ledger& ledger, const std::vector<dra::Cla
   for (const dra::Claim& claim : claims) {
     for (const dra::ClaimDevice& device : claim.devices) {
       const auto place = places_.find(device.name);
-      if (place != places_.end()) offered_[place->second].claimed = true;
+      if (place != places_.end() && !device.admin_access) offered_[place->second].claimed = true;
     }
   }
   for (const auto& [target, place] : unshared_) {

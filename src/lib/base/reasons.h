@@ -66,6 +66,7 @@ class Reason {
     kResetFailed,
     kAutoResetSkipped,
     kResetsNotSaved,
+    kMonitorsPaused,
     kGpuMissing,
     kGpuHangs,
     kGpuUnreadable,
@@ -146,6 +147,7 @@ class Reason {
     kListTooLong,
     // MIG layouts
     kMigChangePending,
+    kMigChangeBlocked,
     kMigChangeFailed,
     kMigModePending,
     kMigLayoutRefused,

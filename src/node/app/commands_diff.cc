@@ -11,7 +11,7 @@
 #include "base/text.h"
 #include "cdi/memory_limits.h"
 #include "inventory/selection.h"
-#include "maintenance/reset_programs.h"
+#include "maintenance/gpu_programs.h"
 #include "resources/build.h"
 #include "status/config_diff.h"
 #include "status/gpu_words.h"
@@ -54,14 +54,14 @@ void NameGpuUsers(const config::Common& common, const inventory::MachineState& m
        diff.mig.value_or(std::vector<status::ConfigDiff::MigChange>())) {
     const inventory::Gpu* gpu = machine.FindUuid(change.gpu);
     if (gpu == nullptr) continue;
-    auto programs = maintenance::FindGpuUsers({common.driver_root_ctr_path, common.host_root},
-                                              gpu->device_nodes);
+    auto programs = maintenance::FindGpuPrograms({common.driver_root_ctr_path, common.host_root},
+                                                 gpu->device_nodes);
     if (!programs) return;
-    std::erase_if(*programs, maintenance::IsPersistenceDaemon);
+    std::erase_if(*programs, std::mem_fn(&maintenance::GpuProgram::is_persistence_daemon));
     if (programs->empty()) continue;
     diff.warnings.push_back(
         fmt::format("these programs have GPU {} open, and may hold up its change: {}", change.index,
-                    Join(*programs, "; ")));
+                    maintenance::ProgramsText(*programs)));
   }
 }
 

@@ -146,8 +146,11 @@ Problem Merge(const std::vector<const Subject*>& alike) {
     Problem::Line& line = problem.lines[i];
     const ConditionReport& condition = *line.condition;
     // Several faults often need the same reset. A repair makes a milder one needless, and the
-    // advice for a warning can wait until after it.
-    const bool can_wait = !condition.blocks || condition.remedy != Remedy::kNone;
+    // advice for a warning can wait until after it, unless it says what keeps the repair from
+    // working.
+    const bool hinders =
+        condition.reason == Reason::kResetFailed || condition.reason == Reason::kAutoResetSkipped;
+    const bool can_wait = !hinders && (!condition.blocks || condition.remedy != Remedy::kNone);
     const bool told = std::any_of(&problem.lines.front(), &line, [&](const Problem::Line& earlier) {
       const Condition& before = *earlier.condition;
       return before.next_step.starts_with(condition.next_step) ||

@@ -110,6 +110,7 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
     if (holder.claim.empty() && holder.device.Overlaps(whole)) ++row.in_use;
   }
   for (const ClaimedDevice& held : ledger.claims) {  // several pods may share a claim
+    if (held.kind == ClaimedDevice::Kind::kAdmin) continue;
     if (TargetOf("", held.uuid, machine).Overlaps(whole)) ++row.in_use;
   }
   // A device that we cannot find may be one of the MIG devices that cannot be read.
@@ -158,6 +159,17 @@ report::GpuReport RowOf(const inventory::Gpu& gpu, const Ledger& ledger,
   return row;
 }
 
+std::vector<std::string> PodsAmong(const std::vector<Holder>& holders,
+                                   const std::vector<Target>& targets, const PodNames& names) {
+  std::set<std::string> pods;
+  for (const Target& target : targets) {
+    for (const auto& [part, pod, claim] : holders) {
+      if (target.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
+    }
+  }
+  return {pods.begin(), pods.end()};
+}
+
 }  // namespace
 
 int CountConcerns(const std::string& gpu, const Conditions& conditions) {
@@ -181,20 +193,21 @@ Target TargetOf(const std::string& resource, std::string_view uuid,
 
 std::vector<std::string> Ledger::PodsOf(const std::vector<Target>& targets,
                                         const PodNames& names) const {
-  std::set<std::string> pods;
-  for (const Target& target : targets) {
-    for (const auto& [part, pod, claim] : holders) {
-      if (target.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
-    }
-  }
-  return {pods.begin(), pods.end()};
+  return PodsAmong(holders, targets, names);
+}
+
+std::vector<std::string> Ledger::MonitorsOf(const std::vector<Target>& targets,
+                                            const PodNames& names) const {
+  return PodsAmong(monitors, targets, names);
 }
 
 std::vector<std::string> Ledger::ClaimsOf(const Target& target, const PodNames& names) const {
   std::set<std::string> found;
-  for (const auto& [part, pod, claim] : holders) {
-    if (claim.empty() || !target.Overlaps(part)) continue;
-    found.insert(names.contains(claim) ? names.at(claim) : claim);
+  for (const std::vector<Holder>* all : {&holders, &monitors}) {
+    for (const auto& [part, pod, claim] : *all) {
+      if (claim.empty() || !target.Overlaps(part)) continue;
+      found.insert(names.contains(claim) ? names.at(claim) : claim);
+    }
   }
   return {found.begin(), found.end()};
 }
@@ -204,8 +217,10 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
   Ledger ledger{.machine = in.machine, .claims = {claims.begin(), claims.end()}};
   for (const ClaimedDevice& held : claims) {
     const Target target = TargetOf("", held.uuid, *in.machine);
-    for (const std::string& pod : held.pods) ledger.holders.push_back({target, pod, held.claim});
-    if (held.pods.empty()) ledger.holders.push_back({target, held.claim, held.claim});
+    std::vector<Holder>& all =
+        held.kind == ClaimedDevice::Kind::kAdmin ? ledger.monitors : ledger.holders;
+    for (const std::string& pod : held.pods) all.push_back({target, pod, held.claim});
+    if (held.pods.empty()) all.push_back({target, held.claim, held.claim});
   }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
@@ -222,7 +237,9 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
       const Target target = device.target(resource.name);
       DeviceRow& row = ledger.devices[target];
       row.ids += device.ids();
-      row.claimed = !claims.empty() && !ledger.ClaimsOf(target, {}).empty();
+      row.claimed = !claims.empty() && std::ranges::any_of(ledger.holders, [&](const Holder& each) {
+        return !each.claim.empty() && target.Overlaps(each.device);
+      });
       row.concerns = CountConcerns(device.gpu_uuid, in.conditions);
       if (const Condition* why = WhatBlocks(target, in)) row.blocked_by = why->reason;
       if (!row.blocked_by.empty()) CheckStart(target, in.conditions, row);
@@ -239,6 +256,7 @@ std::set<std::string> UnusedGpus(const Ledger& ledger, const resources::Resource
   for (const report::GpuReport& gpu : ledger.gpus) {
     if (gpu.occupancy == Occupancy::kFree && !gpu.offered.empty()) unused.insert(gpu.uuid);
   }
+  for (const Holder& monitor : ledger.monitors) unused.erase(monitor.device.gpu);
   for (const resources::Resource& resource : resources.resources) {
     for (const resources::Device& device : resource.devices) {
       if (device.mps) unused.erase(device.gpu_uuid);

@@ -54,7 +54,7 @@ struct DeviceRow {
   int ids = 0;
   Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
-  bool claimed = false;  // a claim holds it, a part of it, or its GPU
+  bool claimed = false;  // a claim uses it, a part of it, or its GPU
   int concerns = 0;      // of its GPU; see CountConcerns
   std::string no_start;  // why no container should start on it, for people; empty if one may
 };
@@ -69,10 +69,15 @@ struct Ledger {
   std::vector<report::GpuReport> gpus;
   std::map<Target, DeviceRow> devices;  // by resources::Device::target
   std::vector<Holder> holders;          // also of devices that are gone
+  // Those with adminAccess. They use no device, but none may change under them.
+  std::vector<Holder> monitors;
   std::vector<ClaimedDevice> claims;
 
   // The pods that hold one of the targets or a part of it, sorted.
   std::vector<std::string> PodsOf(const std::vector<Target>& targets, const PodNames& names) const;
+  std::vector<std::string> MonitorsOf(const std::vector<Target>& targets,
+                                      const PodNames& names) const;
+  // Also those of monitors.
   std::vector<std::string> ClaimsOf(const Target& target, const PodNames& names) const;
 };
 

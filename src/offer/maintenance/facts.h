@@ -14,6 +14,7 @@
 #include "base/conditions.h"
 #include "config/settings.h"
 #include "ledger/ledger.h"
+#include "maintenance/gpu_programs.h"
 #include "maintenance/mig_files.h"
 #include "maintenance/mig_plan.h"
 #include "maintenance/reset_file.h"
@@ -32,6 +33,13 @@ struct DriverFacts {
   bool call_hangs = false;   // a call has not returned within health.watchdog
 };
 
+// The programs that have any GPU open, as last seen.
+struct ProgramScan {
+  MonoTime taken = MonoTime::min();
+  bool in_round = false;                  // then our own nvidia-smi may be among them
+  std::optional<GpuPrograms> found = {};  // not set if the node's /proc cannot be seen
+};
+
 struct Facts {
   MonoTime now;
   WallTime wall;
@@ -43,6 +51,7 @@ struct Facts {
   Result<ResetRecords> resets;
   std::optional<Round> round;  // that is under way on the node, also our own
   DriverFacts driver;
+  const ProgramScan* programs = nullptr;  // null if no scan can be asked for
 
   // These are asked only if the answer matters. They change nothing.
   std::function<bool()> others_run;                     // another GPU plugin, or another instance
@@ -69,7 +78,9 @@ struct Job {
   Duration limit{};  // after this time it counts as hanging
   // False if it destroys and resets nothing. Then it can run beside a driver call that hangs.
   bool needs_closed_driver = true;
+  bool resets_gpu = false;  // then it fails if any program has the GPU open
   std::variant<Reset, std::shared_ptr<const GpuPlan>> work;
+  std::string waits = {};  // set by Monitors: "for monitoring to pause"
 };
 
 // Carry them out in this order. A comment names the method of State that gets the result.
@@ -83,6 +94,7 @@ struct Actions {
   std::vector<std::pair<Reset, Status>> store_results;      // resets.OnStored
   std::vector<Reset> restore_persistence;                   // resets.OnRestored
 
+  bool scan_programs = false;    // for Facts::programs
   bool forget_round = false;     // see RoundFiles::Forget
   bool reserve = false;          // see RoundFiles::Reserve
   std::optional<Round> publish;  // with the node's lock; rounds.OnPublished

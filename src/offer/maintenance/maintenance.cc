@@ -61,6 +61,7 @@ void Maintenance::ReadChoice(const config::Settings& settings) {
     const auto start_over = [this] {
       next_choice_ = {};
       state_.layouts.StartOver();
+      state_.monitors.StartOver();
       deps_.changed();
     };
     start_over();
@@ -106,6 +107,7 @@ Facts Maintenance::Gather(const MaintenanceInputs& in, const MigChoice& choice) 
                      .closed = session.sessions_closed() && !of_job,
                      .old_session = session.has_old_session() || of_job,
                      .call_hangs = deps_.machine.call_hangs()},
+          .programs = &programs_,
           .others_run = [this] { return !deps_.instances.IsAlone(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
           .withheld_from = deps_.withheld_from};
@@ -132,7 +134,9 @@ NodeTools Maintenance::ToolsFor(const MaintenanceInputs& in, const std::string& 
                     .pci_bus_id = gpu->pci_bus_id,
                     .deployment = in.settings.plugin.deployment,
                     .sessions = job_sessions_,
-                    .lock_fd = lock_fd});
+                    .lock_fd = lock_fd,
+                    .node_name = in.settings.cluster.node_name,
+                    .pauses_monitors = PausesMonitors(in.settings)});
 }
 
 void Maintenance::Carry(const MaintenanceInputs& in, const Actions& actions) {
@@ -143,6 +147,7 @@ void Maintenance::Carry(const MaintenanceInputs& in, const Actions& actions) {
   for (const auto& [reset, result] : actions.store_results) Store(reset, result);
   for (const Reset& reset : actions.restore_persistence) Restore(reset, ToolsFor(in, reset.gpu));
 
+  if (actions.scan_programs) ScanPrograms(in);
   if (actions.forget_round) round_files_.Forget();
   round_files_.Reserve(actions.reserve);
   if (actions.publish) state_.rounds.OnPublished(round_files_.Publish(*actions.publish));
@@ -156,6 +161,25 @@ void Maintenance::Carry(const MaintenanceInputs& in, const Actions& actions) {
   if (actions.wake_at) {
     timer_ = deps_.loop.After(*actions.wake_at - deps_.clock.Now(), deps_.changed);
   }
+}
+
+void Maintenance::ScanPrograms(const MaintenanceInputs& in) {
+  if (scans_programs_) return;
+  scans_programs_ = true;
+  std::vector<std::string> nodes;
+  for (const inventory::Gpu& gpu : in.ledger.machine->gpus) {
+    nodes.insert(nodes.end(), gpu.device_nodes.begin(), gpu.device_nodes.end());
+  }
+  std::thread([this, nodes, common = in.settings.common, was_in_round = in_round(),
+               loop = deps_.loop.poster()] {
+    auto found = FindGpuPrograms({common.driver_root_ctr_path, common.host_root}, nodes);
+    loop.Post([this, was_in_round, found = std::move(found)] {
+      programs_ = {
+          .taken = deps_.clock.Now(), .in_round = was_in_round || in_round(), .found = found};
+      scans_programs_ = false;
+      deps_.changed();
+    });
+  }).detach();
 }
 
 void Maintenance::CreateNode(const config::Common& common, const std::string& node) {
@@ -216,6 +240,7 @@ void Maintenance::Run(const Job& job, NodeTools tools) {
 Status Maintenance::Request(const MaintenanceInputs& in, const inventory::Gpu& gpu) {
   NDP_TRY(CheckRequest(Gather(in, choice_), gpu));
   NDP_TRY(ToolsFor(in, gpu.uuid).FindSmi());
+  state_.monitors.StartOver();
   deps_.changed();
   // An older instance could begin the round before our next update. If we are alone, that update
   // ends the reservation.
@@ -254,8 +279,10 @@ void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
     return done(plan);
   }
   std::thread([plan, tools = ToolsFor(in, gpu.uuid), done = std::move(done),
+               users = in.ledger.PodsOf({{.gpu = gpu.uuid}}, {}),
+               monitors = in.ledger.MonitorsOf({{.gpu = gpu.uuid}}, in.names),
                loop = deps_.loop.poster()]() mutable {
-    tools.Describe(plan);
+    tools.Describe(users, monitors, plan);
     plan.steps.emplace_back("open the driver, check the GPU, and offer it again");
     loop.Post([plan, done = std::move(done)] { done(plan); });
   }).detach();
@@ -263,7 +290,8 @@ void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
 
 Result<MigPreview> Maintenance::Preview(const MaintenanceInputs& in) const {
   const MigChoice choice = ReadMigChoice(in.settings);
-  const Facts facts = Gather(in, choice);
+  Facts facts = Gather(in, choice);
+  facts.programs = nullptr;  // the caller looks for them
   MigPreview preview;
   if (choice.layout && choice.manager.empty()) {
     if (!choice.layout->ok()) return choice.layout->error();
@@ -274,15 +302,20 @@ Result<MigPreview> Maintenance::Preview(const MaintenanceInputs& in) const {
   MigLayouts copy = layouts();
   copy.StartOver();
   Actions actions;
-  for (const Job& job : copy.Step(facts, state_.rounds, actions)) {
+  Monitors monitors;
+  for (const Job& job : copy.Step(facts, state_.rounds, monitors, actions)) {
+    if (PausesMonitors(in.settings))
+      preview.obstacles.try_emplace(job.what + " would " + PauseText());
     const std::string for_pods = "for " + HoldersOf(job.targets, in.ledger, in.names);
     for (const std::string& each : state_.rounds.Obstacles(job, facts, !facts.others_run())) {
       if (each != for_pods) preview.obstacles[job.what + " waits " + each].insert(job.gpu);
     }
   }
   for (const Condition& each : actions.conditions) {
-    if (each.reason != Reason::kMigChangePending && each.reason != Reason::kMigManagerRuns)
+    if (each.reason != Reason::kMigChangePending && each.reason != Reason::kMigManagerRuns &&
+        each.reason != Reason::kMigChangeBlocked) {
       continue;
+    }
     std::set<std::string>& gpus = preview.obstacles[each.message];
     if (!each.target.gpu.empty()) gpus.insert(each.target.gpu);
   }

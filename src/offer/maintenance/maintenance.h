@@ -76,6 +76,7 @@ class Maintenance {
   Facts Gather(const MaintenanceInputs& in, const MigChoice& choice) const;
   NodeTools ToolsFor(const MaintenanceInputs& in, const std::string& uuid, int lock_fd = -1) const;
   void Carry(const MaintenanceInputs& in, const Actions& actions);
+  void ScanPrograms(const MaintenanceInputs& in);
   void CreateNode(const config::Common& common, const std::string& node);
   void Store(const Reset& reset, const Status& result, Duration waited = {});
   void Restore(const Reset& reset, NodeTools tools);
@@ -92,6 +93,8 @@ class Maintenance {
   config::Mig watched_;
   MigChoice choice_;
   MonoTime next_choice_{};
+  ProgramScan programs_;
+  bool scans_programs_ = false;
   // The sessions that jobs have open.
   const std::shared_ptr<std::atomic<int>> job_sessions_ = std::make_shared<std::atomic<int>>();
   log::RateLimit warnings_{deps_.clock};

@@ -40,21 +40,15 @@ std::string TroubleOf(const std::string& gpu, const Conditions& conditions,
   return "";
 }
 
-Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::string& why) {
-  if (plan.switches_mode() && plan.gpu.mig_mode->pending == plan.enable) {
-    return {.reason = Reason::kMigModePending,
-            .message = fmt::format("MIG mode will be {} only after a reset of the GPU: {}",
-                                   plan.enable ? "on" : "off", why),
-            .next_step =
-                "reboot the node; outside a virtual machine it is enough to stop the "
-                "programs that have the GPU open, such as DCGM",
-            .remedy = Remedy::kReboot};
-  }
-  return {.reason = Reason::kMigChangeFailed,
-          .message = fmt::format("{} has failed: {}", what, why),
-          .next_step =
-              "ndp tries again; if the GPU is in use, stop the process that nvidia-smi shows, "
-              "or monitoring such as DCGM, which it does not show"};
+// Whether the layout changes all GPUs, and none has followed yet.
+bool NoGpuHasFollowed(const MigPlan& plan, const inventory::MachineState& machine) {
+  return std::ranges::all_of(machine.gpus, [&](const inventory::Gpu& gpu) {
+    const auto waits = [&](const GpuPlan& each) {
+      return each.gpu.uuid == gpu.uuid && !each.done();
+    };
+    return !gpu.excluded.empty() || !inventory::WasScanned(machine, gpu) ||
+           std::ranges::any_of(plan.gpus, waits);
+  });
 }
 
 }  // namespace
@@ -62,6 +56,7 @@ Condition MigFailure(const GpuPlan& plan, const std::string& what, const std::st
 struct MigLayouts::Pass {
   const Facts& facts;
   const Rounds& rounds;
+  Monitors& monitors;
   Actions& actions;
   std::vector<Job> jobs = {};
   std::string followed = {};  // the name of the choice, or of the layout that replaces it
@@ -69,10 +64,19 @@ struct MigLayouts::Pass {
   bool alone = true;          // no other GPU plugin is in the way
   bool soon = false;          // devices will change without a wait for pods or people
   bool poll = false;
+  bool untouched = false;                     // see NoGpuHasFollowed
   std::set<std::string> wanted_divided = {};  // UUIDs
   bool unusable = false;                      // a MIG device exists, but containers cannot get it
 
   config::MigStrategy strategy() const { return facts.settings.common.mig_strategy; }
+  // What stays blocked while the step cannot be done.
+  std::vector<Target> Unusable(const GpuPlan& plan) const {
+    // With `single`, a GPU that is offered in another layout would block all the others.
+    const bool usable = strategy() == config::MigStrategy::kSingle
+                            ? untouched
+                            : strategy() == config::MigStrategy::kMixed || !plan.gpu.mig_enabled();
+    return usable ? std::vector<Target>() : plan.StepTargets();
+  }
   std::string What() const {
     return restores ? fmt::format("the return to the last MIG layout that worked ({})", followed)
                     : "the change to the MIG layout " + followed;
@@ -86,8 +90,9 @@ struct MigLayouts::Pass {
   }
 };
 
-std::vector<Job> MigLayouts::Step(const Facts& facts, const Rounds& rounds, Actions& actions) {
-  Pass pass{facts, rounds, actions};
+std::vector<Job> MigLayouts::Step(const Facts& facts, const Rounds& rounds, Monitors& monitors,
+                                  Actions& actions) {
+  Pass pass{facts, rounds, monitors, actions};
   std::vector<Condition>& conditions = actions.conditions;
   if (!started_ && !facts.machine().gpus.empty()) started_ = facts.now;
   const Duration age = facts.now - started_.value_or(facts.now);
@@ -157,6 +162,7 @@ void MigLayouts::Follow(Pass& pass) {
   const GpuPlan* trial = ChooseTrial(plan, pass);
   const bool done = std::ranges::all_of(plan.gpus, &GpuPlan::done);
   pass.alone = done || !pass.facts.others_run();
+  pass.untouched = NoGpuHasFollowed(plan, pass.facts.machine());
   managed_ = plan.named;
   for (const GpuPlan& each : plan.gpus) {
     if (each.enable) pass.wanted_divided.insert(each.gpu.uuid);
@@ -333,14 +339,13 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
   }
   if (!plan.has_step()) return;
   if (const auto failure = failures_.find(uuid); failure != failures_.end()) {
-    Condition failed = MigFailure(plan, pass.What(), failure->second.why);
-    failed.next_step = pass.NextStep(failed.next_step);
-    AddForTargets(std::move(failed), uuid, job.targets, pass.actions.conditions);
+    AddFailure(plan, failure->second, pass);
     if (pass.facts.now < failure->second.retry_at) {
       pass.poll = true;
       return;
     }
   }
+  const bool trial_failed = !obstacle.empty() && failures_.contains(uuid);
   if (std::string trouble = TroubleOf(uuid, pass.facts.conditions); !trouble.empty()) {
     // A GPU joins the fabric only while it has no instances. So old ones go, and new ones wait.
     if ((!plan.enable || !plan.changes.destroy.empty()) &&
@@ -352,20 +357,61 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
       obstacle = std::move(trouble);
     }
   }
+  const Hindrance held = pass.monitors.Check(job, pass.facts);
+  if (held.kind == Hindrance::Kind::kLasting) {
+    return AddForTargets({.reason = Reason::kMigChangeBlocked,
+                          .message = fmt::format("{} cannot begin: {}", pass.What(), held.why),
+                          .next_step = pass.NextStep(held.next_step)},
+                         uuid, pass.Unusable(plan), pass.actions.conditions);
+  }
+  // A moment later we know whether the devices can stay offered.
+  if (held.kind == Hindrance::Kind::kUnknown && pass.Unusable(plan).empty()) {
+    pass.soon = true;
+    return;
+  }
   if (!obstacle.empty()) {
     return AddForTargets({.reason = job.reason,
                           .message = pass.What() + " waits " + obstacle,
                           .next_step = pass.NextStep(""),
                           .cause = Cause::kTransition,
                           .remedy = Remedy::kWait},
-                         uuid, job.targets, pass.actions.conditions);
+                         uuid, trial_failed ? pass.Unusable(plan) : job.targets,
+                         pass.actions.conditions);
   }
   pass.soon =
       pass.soon ||
       (pass.alone && !failures_.contains(uuid) && HoldersAreKnown(uuid, pass.facts.ledger) &&
-       pass.facts.ledger.PodsOf(job.targets, {}).empty() && !pass.facts.driver.released &&
+       pass.facts.ledger.PodsOf(job.targets, {}).empty() &&
+       pass.facts.ledger.MonitorsOf(job.targets, {}).empty() && !pass.facts.driver.released &&
        pass.rounds.HangInTheWay(pass.facts, uuid, job.needs_closed_driver).empty());
   pass.jobs.push_back(std::move(job));
+}
+
+void MigLayouts::AddFailure(const GpuPlan& plan, const Failure& failure, Pass& pass) {
+  Condition failed{.reason = Reason::kMigChangeFailed,
+                   .message = fmt::format("{} has failed: {}", pass.What(), failure.why),
+                   .next_step = "ndp tries again"};
+  std::vector<Target> blocked = pass.Unusable(plan);
+  if (plan.switches_mode() && plan.gpu.mig_mode->pending == plan.enable) {
+    failed.reason = Reason::kMigModePending;
+    failed.message = fmt::format("MIG mode will be {} only after a reset of the GPU: {}",
+                                 plan.enable ? "on" : "off", failure.why);
+    failed.next_step = "ndp tries again, and a reboot also helps";
+    if (!failure.openers) {
+      // A pod that got the GPU now would lose it in that reboot.
+      failed.next_step = "reboot the node";
+      failed.remedy = Remedy::kReboot;
+      blocked = plan.StepTargets();
+    }
+  }
+  if (const std::optional<Openers>& openers = failure.openers) {
+    if (!openers->empty()) failed.message += "; " + openers->Text();
+    failed.next_step =
+        fmt::format("stop what has the GPU open: {}; {}",
+                    openers->HowToStop(pass.facts.settings.cluster.node_name), failed.next_step);
+  }
+  failed.next_step = pass.NextStep(failed.next_step);
+  AddForTargets(std::move(failed), plan.gpu.uuid, blocked, pass.actions.conditions);
 }
 
 Job MigLayouts::JobFor(const GpuPlan& plan, const Pass& pass) const {
@@ -379,6 +425,7 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const Pass& pass) const {
           .limit = std::max(pass.facts.settings.health.watchdog, kShortestStepLimit),
           // A session that stays open would keep showing destroyed instances.
           .needs_closed_driver = !plan.changes.destroy.empty() || StepResetsGpu(plan),
+          .resets_gpu = StepResetsGpu(plan),
           .work = std::make_shared<const GpuPlan>(plan)};
 }
 
@@ -393,6 +440,9 @@ void MigLayouts::OnDone(const Facts& facts, const GpuPlan& plan, const Status& a
   }
   Failure& failure = failures_[plan.gpu.uuid];
   failure.why = result.error().message();
+  failure.openers.reset();
+  if (result.error().code() == Code::kUnavailable)
+    failure.openers = Openers{.programs = ProgramsOn(plan.gpu.uuid, facts)};
   failure.mode_pending = gpu != nullptr && gpu->mig_enabled() != plan.enable;
   failure.pause = std::min(std::max(2 * failure.pause, facts.settings.plugin.rescan_interval),
                            kLongestMigPause);

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "maintenance/facts.h"
+#include "maintenance/monitors.h"
 #include "maintenance/rounds.h"
 
 namespace ndp::maintenance {
@@ -22,7 +23,8 @@ class MigLayouts {
       : record_(std::move(record)), unsaved_(record_.name.empty() && !record_.divided.empty()) {}
 
   // Returns the jobs that are wanted now.
-  std::vector<Job> Step(const Facts& facts, const Rounds& rounds, Actions& actions);
+  std::vector<Job> Step(const Facts& facts, const Rounds& rounds, Monitors& monitors,
+                        Actions& actions);
   void OnDone(const Facts& facts, const GpuPlan& plan, const Status& acted);
   // Returns whether that is news.
   bool OnNodeCreated(const std::string& node, bool created);
@@ -46,7 +48,8 @@ class MigLayouts {
   struct Pass;  // one step
   struct Failure {
     std::string why;
-    bool mode_pending = false;  // then it ends with the new mode
+    bool mode_pending = false;       // then it ends with the new mode
+    std::optional<Openers> openers;  // set if the GPU was in use
     Duration pause{};
     MonoTime retry_at{};
   };
@@ -59,6 +62,7 @@ class MigLayouts {
   void AddUnplanned(const MigPlan& plan, Pass& pass) const;
   void UndoTrials(Pass& pass);
   void AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass);
+  static void AddFailure(const GpuPlan& plan, const Failure& failure, Pass& pass);
   Job JobFor(const GpuPlan& plan, const Pass& pass) const;
   void CreateNodes(const inventory::Gpu& gpu, Pass& pass) const;
   void RememberPlaces(const MigPlan& plan, Pass& pass);

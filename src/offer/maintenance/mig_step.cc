@@ -8,7 +8,9 @@ namespace ndp::maintenance {
 namespace {
 
 Status StatusOfMigCall(const nvml::Reply<>& reply) {
-  return reply ? Status() : Status(reply.error().ToError());
+  if (reply) return {};
+  return Error(reply.error().status == nvml::kInUse ? Code::kUnavailable : Code::kInternal,
+               reply.error().Message());
 }
 
 GpuInstances InstancesOf(const nvml::Gpu& gpu) {
@@ -21,7 +23,19 @@ Status CheckUnchanged(nvml::Driver& driver, const nvml::Gpu& seen) {
       now.mig_devices == seen.mig_devices && InstancesOf(now) == InstancesOf(seen)) {
     return {};
   }
-  return Error(Code::kUnavailable, "another program has changed the GPU meanwhile");
+  return Error(Code::kInternal, "another program has changed the GPU meanwhile");
+}
+
+// If a monitor keeps a GPU instance open, only its compute instances get destroyed. Without them it
+// has no device, so this creates them again.
+Status RefillInstance(const nvml::GpuInstance& instance, GpuTools& tools) {
+  NDP_TRY(const std::shared_ptr<nvml::Driver> driver, tools.OpenDriver());
+  NDP_TRY(const nvml::Gpu gpu, ReadGpuAt(*driver, tools.pci_bus_id()));
+  const auto was_emptied = [&](const nvml::GpuInstance& each) {
+    return each.id == instance.id && each.compute_slices.empty();
+  };
+  if (std::ranges::none_of(InstancesOf(gpu), was_emptied)) return {};
+  return StatusOfMigCall(driver->CreateGpuInstance(tools.pci_bus_id(), instance));
 }
 
 }  // namespace
@@ -36,7 +50,14 @@ Status RunMigStep(const GpuPlan& plan, GpuTools& tools) {
   NDP_TRY(std::shared_ptr<nvml::Driver> driver, tools.OpenDriver());
   NDP_TRY(CheckUnchanged(*driver, plan.gpu));
   for (const nvml::GpuInstance& instance : plan.changes.destroy) {
-    NDP_TRY(StatusOfMigCall(driver->DestroyGpuInstance(pci, instance.id)));
+    Status destroyed = StatusOfMigCall(driver->DestroyGpuInstance(pci, instance.id));
+    if (destroyed.ok()) continue;
+    driver.reset();  // it still shows what was destroyed
+    const Status refilled = RefillInstance(instance, tools);
+    if (refilled.ok()) return destroyed;
+    return Error(destroyed.error().code(),
+                 destroyed.error().message() +
+                     "; its device cannot be restored: " + refilled.error().message());
   }
   if (plan.sets_mode()) {
     if (StepResetsGpu(plan)) {

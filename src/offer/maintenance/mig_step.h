@@ -6,7 +6,8 @@
 
 namespace ndp::maintenance {
 
-// Blocks on the driver. Changes nothing if the GPU is no longer as the plan saw it.
+// Blocks on the driver. Changes nothing if the GPU is no longer as the plan saw it. The error is
+// kUnavailable if the GPU is in use.
 Status RunMigStep(const GpuPlan& plan, GpuTools& tools);
 // On Ampere, a new mode resets the GPU.
 bool StepResetsGpu(const GpuPlan& plan);

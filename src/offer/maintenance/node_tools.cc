@@ -11,6 +11,8 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "health/machine.h"
+#include "maintenance/gpu_programs.h"
+#include "maintenance/monitors.h"
 #include "nvml/dl_driver.h"
 #include "os/file.h"
 
@@ -62,20 +64,47 @@ void LinkByNumber(const os::HostFs& devices, const std::string& node, dev_t numb
   log::Warning("cannot link a device node", {{"link", link.string()}, {"why", error.message()}});
 }
 
-// The advice if nvidia-smi says that the GPU is in use. See Processes and FindGpuUsers.
-std::string HowToFree(const std::string& pci_bus_id, const std::vector<std::string>& processes,
-                      const std::optional<std::vector<std::string>>& programs) {
-  std::vector<std::string> advice, others = programs.value_or(std::vector<std::string>());
-  const std::string turn_off = "run `nvidia-smi -i " + pci_bus_id + " -pm 0` on the node";
-  if (std::erase_if(others, IsPersistenceDaemon) > 0) {
+// Whether the program is in the answer of NvidiaSmi::Processes.
+bool Computes(const GpuProgram& program, const std::vector<std::string>& processes) {
+  return std::ranges::any_of(
+      processes, [&](const std::string& each) { return each.starts_with(program.pid + ","); });
+}
+
+// The advice if nvidia-smi says that the GPU is in use.
+std::string HowToFree(const NodeTools::Place& place, const std::vector<std::string>& processes) {
+  const auto programs = FindGpuPrograms({place.driver_root, place.host_root}, place.device_nodes);
+  Openers others{.programs = programs.value_or(GpuPrograms())};
+  std::vector<std::string> advice;
+  const std::string turn_off = "run `nvidia-smi -i " + place.pci_bus_id + " -pm 0` on the node";
+  if (std::erase_if(others.programs, std::mem_fn(&GpuProgram::is_persistence_daemon)) > 0) {
     advice.push_back("nvidia-persistenced has not let go: " + turn_off + ", or stop that service");
   }
   if (!processes.empty())
     advice.push_back("end these processes: " + OneLine(Join(processes, "; ")));
-  if (!others.empty()) advice.push_back("these programs have the GPU open: " + Join(others, "; "));
+  std::erase_if(others.programs, [&](const GpuProgram& each) { return Computes(each, processes); });
+  if (!others.empty()) advice.push_back(others.Text() + "; " + others.HowToStop(place.node_name));
   if (!advice.empty()) return Join(advice, "; ");
-  const std::string guess = "stop GPU monitoring such as dcgm-exporter, and unload nvidia_drm";
+  const std::string guess =
+      fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm",
+                  others.HowToStop(place.node_name));
   return programs ? guess : guess + "; if nvidia-persistenced runs, " + turn_off;
+}
+
+// `seen`: whether ndp can see the node's processes.
+void DescribeOpeners(const NodeTools::Place& place, const Openers& openers, bool seen,
+                     ResetPlan& plan) {
+  if (place.pauses_monitors && std::ranges::none_of(openers.programs, &GpuProgram::RunsOnHost)) {
+    std::string wait = "wait up to two minutes for it to end, and let it return after the reset";
+    if (!openers.empty()) wait += "; " + openers.Text();
+    if (!seen) wait += "; ndp cannot see the node's processes";
+    // Before the driver is closed.
+    plan.steps.insert(plan.steps.begin() + 1, {PauseText(), wait});
+  } else if (!openers.empty()) {
+    plan.obstacles.push_back(openers.Text() + "; " + openers.HowToStop(place.node_name));
+  } else if (!seen) {
+    plan.steps.emplace_back(
+        "fail if monitoring has the GPU open; ndp cannot see the node's processes");
+  }
 }
 
 }  // namespace
@@ -84,7 +113,8 @@ Result<NvidiaSmi> NodeTools::FindSmi() const {
   return NvidiaSmi::Find(place_.driver_root, place_.pci_bus_id, place_.deployment, place_.lock_fd);
 }
 
-void NodeTools::Describe(ResetPlan& plan) const {
+void NodeTools::Describe(const std::vector<std::string>& users,
+                         const std::vector<std::string>& monitors, ResetPlan& plan) const {
   if (const auto idle = MpsServers{place_.driver_root, place_.mps_pipe}.FindIdle(); !idle.ok()) {
     plan.obstacles.push_back(idle.error().message());
   } else if (!idle->empty()) {
@@ -94,22 +124,23 @@ void NodeTools::Describe(ResetPlan& plan) const {
   if (!smi.ok()) return plan.obstacles.push_back(smi.error().message());
   const Result<bool> persistence = smi->HasPersistence();
   if (!persistence.ok()) plan.obstacles.push_back(persistence.error().message());
-  for (const std::string& process : smi->Processes()) {
+  const std::vector<std::string> processes = smi->Processes();
+  for (const std::string& process : processes) {
     plan.obstacles.push_back("a process uses the GPU: " + process);
   }
-  const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
-  for (const std::string& program : programs.value_or(std::vector<std::string>())) {
-    if (persistence.value_or(false) && IsPersistenceDaemon(program)) continue;
-    const std::string line = "a process uses the GPU: " + program.substr(0, program.find(',') + 1);
-    const auto is_named = [&](const std::string& each) { return each.starts_with(line); };
-    if (std::ranges::none_of(plan.obstacles, is_named)) {
-      plan.obstacles.push_back("a program has the GPU open: " + program);
+  const auto programs =
+      FindGpuPrograms({place_.driver_root, place_.host_root}, place_.device_nodes);
+  Openers openers{.pods = monitors};
+  for (const GpuProgram& program : programs.value_or(GpuPrograms())) {
+    const auto runs_it = [&](const std::string& pod) { return program.IsInPod(pod); };
+    if (Computes(program, processes) || std::ranges::any_of(users, runs_it)) continue;
+    if (!program.is_persistence_daemon()) {
+      openers.programs.push_back(program);
+    } else if (!persistence.value_or(false)) {
+      plan.obstacles.push_back("a program has the GPU open: " + program.Text());
     }
   }
-  if (!programs) {
-    plan.steps.emplace_back(
-        "fail if monitoring has the GPU open; ndp cannot see the node's processes");
-  }
+  DescribeOpeners(place_, openers, programs.has_value(), plan);
   if (persistence.value_or(false)) plan.steps.emplace_back("turn persistence mode off");
   plan.steps.push_back("run " + smi->ResetCommand());
   if (persistence.value_or(false)) plan.steps.emplace_back("turn persistence mode on again");
@@ -146,9 +177,8 @@ Status NodeTools::ResetGpu() {
   NDP_TRY(const NvidiaSmi smi, FindSmi());
   Status result = smi.Reset();
   if (result.ok() || result.error().code() != Code::kUnavailable) return result;
-  const auto programs = FindGpuUsers({place_.driver_root, place_.host_root}, place_.device_nodes);
-  return Error(Code::kUnavailable, result.error().message() + "; " +
-                                       HowToFree(place_.pci_bus_id, smi.Processes(), programs));
+  return Error(Code::kUnavailable,
+               result.error().message() + "; " + HowToFree(place_, smi.Processes()));
 }
 
 Status NodeTools::EndIdleMps() { return MpsServers{place_.driver_root, place_.mps_pipe}.EndIdle(); }

@@ -34,12 +34,16 @@ class NodeTools final : public GpuTools {
     std::shared_ptr<std::atomic<int>> sessions;  // counts those of OpenDriver
     // A child process that inherits it keeps the round going if this process is killed.
     int lock_fd = -1;
+    std::string node_name = {};
+    bool pauses_monitors = false;
   };
   explicit NodeTools(Place place) : place_(std::move(place)) {}
 
   Result<NvidiaSmi> FindSmi() const;
-  // Adds what a reset would do. Changes nothing.
-  void Describe(ResetPlan& plan) const;
+  // Adds what a reset would do. Changes nothing. `users`: the UIDs of the pods that hold the GPU.
+  // `monitors`: the names of those with adminAccess.
+  void Describe(const std::vector<std::string>& users, const std::vector<std::string>& monitors,
+                ResetPlan& plan) const;
 
   const Clock& clock() const override { return place_.clock; }
   const std::string& pci_bus_id() const override { return place_.pci_bus_id; }

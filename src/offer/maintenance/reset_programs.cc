@@ -115,20 +115,6 @@ Result<std::vector<std::string>> AskMps(const MpsServers& servers, const std::st
   return Error(Code::kUnavailable, "the MPS control daemon does not take commands");
 }
 
-// Whether the process is one of ndp's programs, under any name. NVIDIA's programs have the same
-// names, and do not let go of a GPU, so the file decides if we can see it.
-bool IsOwnProgram(const fs::path& process, std::string_view name) {
-  // The kernel keeps 15 characters of a name.
-  constexpr std::string_view kOwn[] = {"ndp", "ndp-kube"};
-  constexpr std::string_view kLinks[] = {"nvidia-device-p", "gpu-feature-dis", "mps-control-dae"};
-  if (std::ranges::count(kOwn, name) > 0) return true;
-  std::error_code error;
-  const std::string file = fs::read_symlink(process / "exe", error).filename();
-  if (error) return std::ranges::count(kLinks, name) > 0;
-  return std::ranges::count(kOwn, file.substr(0, file.find(" (deleted)"))) > 0 ||
-         fs::equivalent(process / "exe", "/proc/self/exe", error);
-}
-
 }  // namespace
 
 Result<NvidiaSmi> NvidiaSmi::Find(const fs::path& driver_root, const std::string& pci_bus_id,
@@ -216,40 +202,6 @@ Status NvidiaSmi::Reset() const {
 }
 
 std::string NvidiaSmi::ResetCommand() const { return Join(command_, " ") + " " + kResetOption; }
-
-std::optional<std::vector<std::string>> FindGpuUsers(const std::vector<fs::path>& roots,
-                                                     const std::vector<std::string>& device_nodes) {
-  // A reset makes these let go, and ndp. The kernel keeps 15 characters of a name.
-  constexpr std::string_view kLetGo[] = {"nv-fabricmanage", "nvidia-cuda-mps"};
-  for (const fs::path& root : roots) {
-    const os::HostFs proc(root / "proc");
-    // Only the node's own PID namespace has the kernel's threads.
-    if (proc.Read("/2/comm").value_or("") != "kthreadd\n") continue;
-    std::vector<std::string> users;
-    for (const std::string& pid : proc.List("/").value_or({})) {
-      if (!ParseUnsigned(pid)) continue;
-      const std::string files = "/" + pid + "/fd/";
-      const auto is_gpu = [&](const std::string& fd) {
-        std::error_code ignored;  // the process may have ended
-        const std::string file = fs::read_symlink(proc.Path(files + fd), ignored);
-        return std::ranges::any_of(device_nodes,
-                                   [&](const std::string& node) { return file.ends_with(node); });
-      };
-      const std::vector<std::string> fds = proc.List(files).value_or({});
-      if (std::ranges::none_of(fds, is_gpu)) continue;
-      const std::string name(Trim(proc.Read("/" + pid + "/comm").value_or("")));
-      if (std::ranges::count(kLetGo, name) > 0 || IsOwnProgram(proc.Path("/" + pid), name))
-        continue;
-      users.push_back(pid + ", " + OneLine(name));
-    }
-    return users;
-  }
-  return std::nullopt;
-}
-
-bool IsPersistenceDaemon(const std::string& program) {
-  return program.ends_with(", nvidia-persiste");
-}
 
 Result<std::vector<std::string>> MpsServers::FindIdle() const {
   if (pipe_directory.empty()) return std::vector<std::string>();

@@ -3,7 +3,6 @@
 #pragma once
 
 #include <filesystem>
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -36,13 +35,6 @@ class NvidiaSmi {
   config::Deployment deployment_ = config::Deployment::kNdp;
   int lock_fd_ = -1;
 };
-
-// The programs that have one of these device nodes open, and would keep a reset from working:
-// "4711, dcgm-exporter". Nullopt if none of the roots has the /proc of the node.
-std::optional<std::vector<std::string>> FindGpuUsers(
-    const std::vector<std::filesystem::path>& roots, const std::vector<std::string>& device_nodes);
-// For one of those. It lets go when persistence mode is turned off.
-bool IsPersistenceDaemon(const std::string& program);
 
 // An MPS server stays after its last client, and keeps all GPUs of its resource open.
 struct MpsServers {

@@ -127,11 +127,17 @@ Status CancelReset(ResetRecord& record) {
                  "no `ndp reset` waits for it; a fence stops an automatic reset");
   }
   record.state = ResetState::kNone;
+  record.error.clear();
   return {};
 }
 
 void SetResult(const Reset& reset, const Status& result, MonoTime now, ResetRecord& record) {
   if (!Claim(reset, record)) return;
+  if (reset.repeats) {
+    const ResetState before = record.error.empty() ? ResetState::kNone : ResetState::kFailed;
+    record.state = reset.automatic ? before : ResetState::kWaiting;
+    return;
+  }
   record.state = result.ok() ? ResetState::kDone : ResetState::kFailed;
   record.error = result.ok() ? "" : result.error().message();
   record.ended = now;

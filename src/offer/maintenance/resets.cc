@@ -138,14 +138,16 @@ void AddResetConditions(const Facts& facts, const std::string& uuid, const Reset
          .cause = Cause::kTransition,
          .remedy = Remedy::kWait});
   }
-  if (record.state != ResetState::kFailed) return;
+  // Also during the next try, so that the node's repair condition stays as it is.
+  if (record.error.empty() || record.state == ResetState::kNone) return;
   const bool recent = record.ended > facts.now - kFailureShown;
-  if (!recent && !record.restore_persistence && FaultOf(facts, uuid) == nullptr) return;
+  const bool runs = record.state == ResetState::kRunning;
+  if (!recent && !runs && !record.restore_persistence && FaultOf(facts, uuid) == nullptr) return;
   to.push_back(
       {.target = {.gpu = uuid},
        .reason = Reason::kResetFailed,
        .message = "the last reset has failed: " + record.error +
-                  (record.restore_persistence ? "; persistence mode is still off" : ""),
+                  (record.restore_persistence && !runs ? "; persistence mode is still off" : ""),
        .next_step = "remove the cause and run: ndp reset <GPU>; or drain and reboot the node"});
 }
 
@@ -162,6 +164,7 @@ Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
                   ? "end the pods that hold the GPU, if any"
                   : "end the pods that hold the GPU, if any; to give up: ndp reset <GPU> --cancel",
           .limit = kWatchdogsPerReset * facts.settings.health.watchdog,
+          .resets_gpu = true,
           .work = reset};
 }
 
@@ -216,7 +219,8 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
   return obstacles;
 }
 
-std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Actions& actions) {
+std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Monitors& monitors,
+                              Actions& actions) {
   const Result<ResetRecords>& records = facts.resets;
   std::vector<Condition>& conditions = actions.conditions;
   if (records.ok()) {
@@ -259,7 +263,7 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Act
     const Reset reset{gpu.uuid, record.id};
     if (record.state == ResetState::kWaiting) {
       const Status possible = CheckGpu(facts, gpu);
-      possible.ok() ? jobs.push_back(ResetJob(facts, gpu, reset))
+      possible.ok() ? AddJob(facts, ResetJob(facts, gpu, reset), monitors, jobs, actions)
                     : Finish(reset, possible, actions);
     } else if (record.state == ResetState::kRunning || record.restore_persistence) {
       // nvidia-smi would open the driver during the round, unless that only hangs.
@@ -283,10 +287,25 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Act
                      "you reset the GPU again"
                    : "see what a reset would do: ndp reset <GPU> --dry-run"});
     } else {
-      jobs.push_back(ResetJob(facts, gpu, {gpu.uuid, IdText(next_id_++), /*automatic=*/true}));
+      const Reset automatic{gpu.uuid, IdText(next_id_++), /*automatic=*/true};
+      AddJob(facts, ResetJob(facts, gpu, automatic), monitors, jobs, actions);
     }
   }
   return jobs;
+}
+
+void Resets::AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector<Job>& jobs,
+                    Actions& actions) {
+  const Hindrance held = monitors.Check(job, facts);
+  if (held.kind != Hindrance::Kind::kLasting) return jobs.push_back(std::move(job));
+  if (const Reset& reset = std::get<Reset>(job.work); !reset.automatic) {
+    return Finish(reset, Refusal(fmt::format("it has not begun: {}; {}", held.why, held.next_step)),
+                  actions);
+  }
+  actions.conditions.push_back({.target = {.gpu = job.gpu},
+                                .reason = Reason::kAutoResetSkipped,
+                                .message = "the GPU is not reset automatically: " + held.why,
+                                .next_step = held.next_step});
 }
 
 bool Resets::IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const {
@@ -316,6 +335,11 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
   }
   Finish(reset, Error(Code::kInternal, result.error().message() + "; " + checked.error().message()),
          actions);
+}
+
+void Resets::Repeat(Reset reset, const Status& result, Actions& actions) {
+  reset.repeats = true;
+  Finish(reset, result, actions);
 }
 
 void Resets::Finish(const Reset& reset, const Status& result, Actions& actions) {

@@ -10,6 +10,7 @@
 
 #include "maintenance/facts.h"
 #include "maintenance/mig_layouts.h"
+#include "maintenance/monitors.h"
 
 namespace ndp::maintenance {
 
@@ -34,14 +35,20 @@ class Resets {
   explicit Resets(std::uint64_t first_id) : next_id_(first_id) {}
 
   // Returns the resets that are wanted now.
-  std::vector<Job> Step(const Facts& facts, const MigLayouts& layouts, Actions& actions);
+  std::vector<Job> Step(const Facts& facts, const MigLayouts& layouts, Monitors& monitors,
+                        Actions& actions);
   void OnDone(const Facts& facts, const Reset& reset, const Status& result, Actions& actions);
+  // In place of OnDone: the reset is wanted again, as if it had not run.
+  void Repeat(Reset reset, const Status& result, Actions& actions);
   void OnStored(const std::string& gpu, const Status& stored, MonoTime now);
   // Returns whether it was the first try.
   bool OnRestored(const Reset& reset, const Status& restored, MonoTime now);
 
  private:
   bool IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const;
+  // Unless a program would make it fail.
+  void AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector<Job>& jobs,
+              Actions& actions);
   void Finish(const Reset& reset, const Status& result, Actions& actions);
   // Puts right what a reset has left that was killed or has failed.
   void CleanUp(const Facts& facts, const Reset& reset, const ResetRecord& record, Actions& actions);

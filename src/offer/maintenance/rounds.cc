@@ -192,7 +192,8 @@ std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& action
   if (!AdmissionsAreOver(job, facts, actions)) {
     return "some seconds, in case the kubelet is admitting a pod";
   }
-  return "";
+  waits_for_pods_ |= !facts.ledger.MonitorsOf(job.targets, {}).empty();
+  return job.waits;
 }
 
 bool Rounds::AdmissionsAreOver(const Job& job, const Facts& facts, Actions& actions) const {

@@ -10,13 +10,16 @@ namespace ndp::maintenance {
 Actions Step(State& state, const Facts& facts) {
   Actions actions;
   // Resets ask which GPUs the layout restores, but their jobs go first.
-  std::vector<Job> of_layout = state.layouts.Step(facts, state.rounds, actions);
-  std::vector<Job> jobs = state.resets.Step(facts, state.layouts, actions);
+  std::vector<Job> of_layout = state.layouts.Step(facts, state.rounds, state.monitors, actions);
+  std::vector<Job> jobs = state.resets.Step(facts, state.layouts, state.monitors, actions);
   std::ranges::move(of_layout, std::back_inserter(jobs));
+  state.monitors.Step(facts, state.rounds, jobs, actions);
   for (const auto& [job, result] : state.rounds.Step(facts, jobs, actions)) {
+    const bool again = state.monitors.OnDone(facts, job, result);
     if (const Reset* reset = std::get_if<Reset>(&job.work)) {
-      state.resets.OnDone(facts, *reset, result, actions);
-    } else {
+      again ? state.resets.Repeat(*reset, result, actions)
+            : state.resets.OnDone(facts, *reset, result, actions);
+    } else if (!again) {
       state.layouts.OnDone(facts, *std::get<1>(job.work), result);
     }
   }

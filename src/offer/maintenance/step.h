@@ -8,6 +8,7 @@
 
 #include "maintenance/facts.h"
 #include "maintenance/mig_layouts.h"
+#include "maintenance/monitors.h"
 #include "maintenance/resets.h"
 #include "maintenance/rounds.h"
 
@@ -19,6 +20,7 @@ struct State {
       : layouts(std::move(record)), resets(random), rounds(random) {}
 
   MigLayouts layouts;
+  Monitors monitors;
   Resets resets;
   Rounds rounds;
 };

@@ -430,6 +430,9 @@ std::vector<Option> ClusterOptions() {
           "argv[0] of the process"),
       Row("--node-condition NODE_CONDITION", kAgent, NDP_FIELD(cluster.node_condition),
           "Also set the condition GPUHealthy on the Node object"),
+      Row("--pause-monitors PAUSE_MONITORS", kPlugin | kAgent, NDP_FIELD(cluster.pause_monitors),
+          "Pause monitoring by node labels for a reset or a MIG change. Both the plugin and the "
+          "agent need it"),
       Row("--repair-condition REPAIR_CONDITION", kAgent, NDP_FIELD(cluster.repair_condition),
           "Also set a condition of this type, which is False if the node needs a reboot or a "
           "replacement",

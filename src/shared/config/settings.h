@@ -299,6 +299,7 @@ struct Cluster {
   std::string agent_dir;        // that the plugin and `ndp-kube agent` share; empty: none
   bool node_condition = false;  // whether the agent sets GPUHealthy
   bool dra = false;             // whether the agent publishes ResourceSlices and reads claims
+  bool pause_monitors = false;  // whether monitors are paused by label for a change of a GPU
 
   std::string repair_condition;  // the type of the condition that asks for a repair; empty: none
   int repair_gpus = 1;

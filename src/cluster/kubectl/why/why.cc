@@ -450,6 +450,14 @@ bool NamesAllHolders(const report::NodeReport& plugin) {
          });
 }
 
+// The plugin does not list such a pod as the user of a GPU.
+bool HasAdminAccess(const PodClaim& claim) {
+  return std::ranges::any_of(claim.object.At("spec").At("devices").At("requests").items(),
+                             [](const doc::Value& request) {
+                               return request.At("exactly").At("adminAccess").AsBool() == true;
+                             });
+}
+
 bool ForgetsItsClaims(const PodFacts& facts) {
   return !facts.claims.empty() && RequestOf(facts.pod).empty() &&
          std::ranges::all_of(ContainersOf(facts.pod), [](const doc::Value& container) {
@@ -484,7 +492,8 @@ Answer Runs(const PodFacts& facts) {
   if (!kubelet_knows && !plugin_knows) {
     answer.text = fmt::format("it runs on node {}; the state of its GPU is not known", node);
   }
-  if (answer.details.empty() && plugin && NamesAllHolders(*plugin)) {
+  if (answer.details.empty() && plugin && NamesAllHolders(*plugin) &&
+      std::ranges::none_of(facts.claims, HasAdminAccess)) {
     if (SkippedSchedulerOnDra(facts)) {
       answer.text = fmt::format("it runs on node {} without a GPU", node);
       ExplainNodeName(facts, answer);

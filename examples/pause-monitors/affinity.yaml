@@ -1,0 +1,6 @@
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms:
+      - matchExpressions:
+        - {key: nvidia.com/ndp.pause-monitors, operator: DoesNotExist}

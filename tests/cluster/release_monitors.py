@@ -1,0 +1,198 @@
+"""Resets and MIG changes beside DaemonSets that have all GPUs open, with both APIs. `make dra-test`."""
+
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import time
+
+import pytest
+from cluster import DAEMONSETS, NODE, OURS
+from manual import example
+from realnode import ROOT, main_container
+from simmonitor import monitor_command
+from simnode import BIN, GPU, eventually
+from test_dra import DRA, devices, published, shell
+from test_reboot import uuids_in
+
+TURN_ON, STOP, BRING_BACK, _ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
+LABEL, OWN, PAUSED = "nvidia.com/gpu.deploy.dcgm-exporter", "nvidia.com/ndp.pause-monitors", "paused-for-ndp"
+MONITORS = {"dcgm-exporter": {"nodeSelector": {LABEL: "true"}}, "other": example("pause-monitors/affinity.yaml")[0]}
+TEMPLATES = f"{DRA}/namespaces/kube-system/resourceclaimtemplates"
+LAYOUT = "nvidia.com/mig.config"
+PLUGIN = "nvidia-device-plugin-ctr"
+
+
+def run(cluster, commands):
+    said = shell(cluster, f"set -e; PATH=$PWD/build/chart:$PATH\n{commands.replace('NODE', 'node')}echo all done")
+    assert said.endswith("all done\n"), said
+
+
+def labels(cluster):
+    return cluster.api("GET", NODE)["metadata"]["labels"]
+
+
+def until_paused(cluster, paused=True):
+    wanted = [PAUSED, PAUSED] if paused else ["true", None]
+    eventually(lambda: [labels(cluster).get(name) for name in (LABEL, OWN)] == wanted, f"labels: {wanted}", 180, 0.1)
+
+
+def monitor_pods(cluster):
+    return {pod["metadata"]["uid"] for name in MONITORS for pod in cluster.plugin_pods(name)}
+
+
+def until_monitoring(cluster, old=frozenset()):
+    until_paused(cluster, False)
+    eventually(lambda: len(pods := monitor_pods(cluster)) == 2 and not pods & old, "their pods are new", 180, 0.1)
+    for name in MONITORS:
+        cluster.until_logged(name, "main", "holding")
+
+
+def start_monitors(cluster, api):
+    root = cluster.dir / "root"
+    for pid, (name, placement) in enumerate(MONITORS.items(), 40):
+        container = main_container({}, command=monitor_command(root, pid, name),
+                                   volumeMounts=[{"name": "root", "mountPath": str(root)}])
+        spec = {"hostNetwork": True, "automountServiceAccountToken": False, "containers": [container],
+                "serviceAccountName": f"{OURS}-service-account",
+                "volumes": [{"name": "root", "hostPath": {"path": str(root)}}], **placement}
+        if api == "dra" and name == "other":
+            cluster.api("PATCH", "/api/v1/namespaces/kube-system",
+                        {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}})
+            template, pod = example("monitor/pod.yaml")
+            cluster.api("POST", TEMPLATES, template)
+            spec["resourceClaims"] = pod["spec"]["resourceClaims"]
+            container["resources"] = pod["spec"]["containers"][0]["resources"]
+        cluster.api("POST", DAEMONSETS, {"metadata": {"name": name}, "spec": {
+            "selector": {"matchLabels": {"app": name}},
+            "template": {"metadata": {"labels": {"app": name}}, "spec": spec}}})
+    until_monitoring(cluster)
+
+
+@pytest.fixture(scope="module")
+def changeable(machine):
+    """The pod can change the simulated GPUs through its read-only mount, and can run nvidia-smi."""
+    root = machine.dir / "root"
+    mounts = [root / name for name in [".ndp-sim", "dev", "proc"]]
+    for path in mounts:
+        subprocess.run(["mount", "--bind", path, path], check=True)
+    shutil.copy(BIN / "ndp-sim", root)
+    (root / "machine").mkdir()
+    (root / "machine/root").symlink_to("..")
+    script = root / "usr/local/bin/nvidia-smi"
+    script.parent.mkdir(parents=True, exist_ok=True)
+    script.write_text('#!/bin/sh\nexec /driver-root/ndp-sim nvidia-smi /driver-root/machine "$@"\n')
+    script.chmod(0o755)
+    layouts = ("version: v1\nmig-configs:\n  whole: [{devices: all, mig-enabled: false}]\n"
+               "  halves: [{devices: [14, 15], mig-enabled: true, mig-devices: {3g.40gb: 2}}]\n")
+    machine.api("POST", "/api/v1/namespaces/kube-system/configmaps",
+                {"metadata": {"name": "layouts"}, "data": {"config.yaml": layouts}})
+    yield machine
+    subprocess.run(["umount", "--lazy", *mounts], check=True)
+
+
+@pytest.fixture(scope="module", params=["device-plugin", "dra"])
+def monitored(changeable, request):
+    cluster = changeable
+    cluster.label_node({LABEL: "true", LAYOUT: "whole"})
+    try:
+        cluster.deploy("install", f"api={request.param}", "devicePlugin.env.HOST_ROOT=/driver-root",
+                       "mig.fromLabel=true", "mig.configMap=layouts",
+                       f"dra.adminAccess={str(request.param == 'dra').lower()}",
+                       configs={"default": "version: v1\nhealth: {recovery: {autoReset: true, holdOff: 5s}}"})
+        run(cluster, TURN_ON)
+        published(cluster, 16) if request.param == "dra" else cluster.rolled_out()
+        start_monitors(cluster, request.param)
+        yield cluster
+    finally:
+        print(cluster.plugin_logs(), cluster.warnings())
+        # Their claims can end only while ndp runs.
+        for name in cluster.names(DAEMONSETS) & set(MONITORS):
+            cluster.api("DELETE", f"{DAEMONSETS}/{name}")
+            cluster.removed(name)
+        cluster.clean()
+        cluster.reset_node()
+
+
+def offered(cluster):
+    return cluster.offered_gpus() + sum("taints" not in each for each in devices(cluster).values())
+
+
+def test_a_gpu_is_repaired_without_a_person(monitored):
+    cluster = monitored
+    job = cluster.pod("job", {GPU: 1}).running()
+    others = cluster.pod("others", {GPU: 15}).running()
+    (gpu,) = uuids_in(cluster, job)
+    old = monitor_pods(cluster)
+    with cluster.untouched(others):
+        cluster.xid(gpu, 48)
+        eventually(lambda: offered(cluster) == 15, "the GPU is withheld", 180, 0.1)
+        assert OWN not in labels(cluster)
+        job.remove()
+        start = time.monotonic()
+        new = cluster.pod("new", {GPU: 1})
+        new.reported_container()
+        print(f"figure: a new pod runs {time.monotonic() - start:.0f} s after the end of the old one")
+        until_monitoring(cluster, old)
+        print(f"figure: the monitors are back after {time.monotonic() - start:.0f} s")
+        assert uuids_in(cluster, new) == {gpu}
+    for pod in new, others:
+        pod.remove()
+
+
+def test_a100s_get_a_layout(monitored):
+    cluster = monitored
+    for index in "14", "15":
+        cluster.ndp("health", "fence", index, "--reason=test")
+    eventually(lambda: offered(cluster) == 14, "two GPUs stay free", 180, 0.1)
+    others = cluster.pod("others", {GPU: 14}).running()
+    for index in "14", "15":
+        cluster.ndp("health", "unfence", index)
+    eventually(lambda: offered(cluster) == 16, "all are offered", 180, 0.1)
+    with cluster.untouched(others):
+        for name, resource in ("halves", "nvidia.com/mig-3g.40gb"), ("whole", GPU):
+            old, start = monitor_pods(cluster), time.monotonic()
+            cluster.label_node({LAYOUT: name})
+            until_paused(cluster)
+            new = cluster.pod("new", {resource: 1})
+            new.reported_container()
+            print(f"figure: a pod runs {time.monotonic() - start:.0f} s after the label for {name}")
+            until_monitoring(cluster, old)
+            print(f"figure: the monitors are back after {time.monotonic() - start:.0f} s")
+            new.remove()
+    others.remove()
+
+
+def kill(cluster, container):
+    (pod,) = cluster.plugin_pods(OURS)
+    (status,) = [each for each in pod["status"]["containerStatuses"] if each["name"] == container]
+    tasks = pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io")
+    os.kill(int((tasks / status["containerID"].removeprefix("containerd://") / "init.pid").read_text()), signal.SIGKILL)
+
+
+@pytest.mark.parametrize(("gpu", "event"), list(enumerate(["agent", PLUGIN, "rollout", "reboot"], 4)))
+def test_no_monitor_stays_paused(monitored, gpu, event):
+    cluster = monitored
+    old = monitor_pods(cluster)
+    cluster.sim(f"set --gpu {gpu} --recovery-action 1")
+    until_paused(cluster)
+    eventually(lambda: not monitor_pods(cluster), "the monitors have gone", 180, 0.1)
+    if event == "rollout":
+        run(cluster, f"kubectl -n kube-system rollout restart daemonset/{OURS}\n")
+    elif event == "reboot":
+        with cluster.powered_off():
+            cluster.sim("boot")
+    else:
+        kill(cluster, event)
+    eventually(lambda: "16 GPUs, 16 healthy" in shell(cluster, f"kubectl -n kube-system exec ds/{OURS} -- ndp status"),
+               "the GPU works again", 300, 2)
+    until_monitoring(cluster, old)
+
+
+def test_the_steps_by_hand(monitored):
+    run(monitored, STOP)
+    eventually(lambda: not monitor_pods(monitored), "the monitors have gone", 180, 0.1)
+    run(monitored, BRING_BACK)
+    until_monitoring(monitored)
