@@ -10,7 +10,7 @@ from simdra import Dra
 from simmonitor import Monitor
 from simnode import GPU, eventually, quick
 from simsmi import Smi
-from test_agent import CONFIG, NODE, agent
+from test_agent import NODE, agent
 
 __all__ = ["agent"]
 
@@ -186,15 +186,15 @@ def test_no_kill_leaves_a_pause(agent, node, monitor, step):
         hold.unlink()
 
 
-def test_the_agent_does_not_fight_for_a_pause_and_ends_an_old_one(agent, node, monitor):
+@pytest.mark.long
+def test_the_agent_repeats_a_pause_that_was_undone_and_ends_an_old_one(agent, node, monitor):
     monitor.start()
     node.sim("set --gpu 0 --recovery-action 1")
     plugin = serve(agent, PAUSE, config=AUTO)
-    eventually(lambda: "monitoring is paused" in agent.log(), "the agent has paused")
-    agent.api.put(NODE, labels=RUNNING | {CONFIG: "a"})  # as a second agent does
-    agent.until_linked("a")
+    for count in range(1, 4):
+        eventually(lambda n=count: agent.log().count("monitoring is paused") == n, "the agent has paused")
+        agent.api.put(NODE, labels=RUNNING)  # as a second agent does
     agent.stop()
-    assert agent.log().count("monitoring is paused") == 1
 
     agent.api.put(NODE, labels=RUNNING | {OWN: "by-hand"})
     agent.start(PAUSE)

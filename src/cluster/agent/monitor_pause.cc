@@ -17,6 +17,10 @@ namespace {
 
 // The end of the plugin causes no event.
 constexpr Duration kPausePoll = std::chrono::seconds(1);
+// The other agent of an upgrade ends our pause. It is usually gone soon. If it stays, the monitors
+// must not restart again and again.
+constexpr int kPausesPerRequest = 3;
+constexpr Duration kPauseAgainAfter = std::chrono::seconds(5);
 
 // A patch of the labels. It leaves the values of people and other programs alone.
 doc::Value PauseChanges(const doc::Value& labels, bool paused) {
@@ -53,6 +57,8 @@ MonitorPause::MonitorPause(const NodeProgram& program)
 }
 
 void MonitorPause::OnNode(const doc::Value& metadata) {
+  // A later pause is that of the next pod.
+  if (ending_ && !node_.is_null() && is_over()) return;
   node_ = metadata;
   task_.Start();
 }
@@ -67,9 +73,10 @@ void MonitorPause::ReadRequest() {
     poll_ = program_.loop.After(kPausePoll, [this] { ReadRequest(); });
     if (!os::IsLocked(cluster.agent_dir)) request.reset();  // see report/plugin_state.h
   }
-  if (request == wanted_) return;
+  if (request == wanted_) return task_.Start();
   wanted_ = request;
-  served_.reset();
+  pauses_ = 0;
+  next_pause_ = {};
   task_.Start();
   task_.RetryNow();
 }
@@ -85,8 +92,8 @@ bool MonitorPause::is_over() const {
 }
 
 void MonitorPause::Send(kube::ApiClient::Done done) {
-  // Only once for each request. The other agent of an upgrade would end the pause again and again.
-  if (node_.is_null() || (wanted_ && served_ == wanted_)) return done({.status = 304});
+  const bool may_pause = pauses_ < kPausesPerRequest && program_.clock.Now() >= next_pause_;
+  if (node_.is_null() || (wanted_ && !may_pause)) return done({.status = 304});
   doc::Value changes = PauseChanges(node_.At("labels"), wanted_.has_value());
   if (changes.entries().empty()) return done({.status = 304});
   sending_ = true;
@@ -96,7 +103,10 @@ void MonitorPause::Send(kube::ApiClient::Done done) {
                       sending_ = false;
                       if (answer.ok()) {
                         log::Info(request ? "monitoring is paused" : "monitoring may return");
-                        served_ = request;
+                        if (request && request == wanted_) {
+                          ++pauses_;
+                          next_pause_ = program_.clock.Now() + kPauseAgainAfter;
+                        }
                         // The watch may be behind.
                         if (node_.TextAt("resourceVersion") == seen)
                           node_ = answer.body.At("metadata");

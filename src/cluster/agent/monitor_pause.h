@@ -32,7 +32,8 @@ class MonitorPause {
   const NodeProgram& program_;
   doc::Value node_;                 // its metadata
   std::optional<WallTime> wanted_;  // the start of the plugin's request
-  std::optional<WallTime> served_;  // that of the last one for which we have paused
+  int pauses_ = 0;                  // how often we have set the labels for it
+  MonoTime next_pause_{};
   bool ending_ = false;
   bool sending_ = false;
   os::EventLoop::Handle poll_;
