@@ -1,6 +1,6 @@
 # `make demo` shows what the program does. If you change it, run `make check` after each edit and
-# `make test` before a commit. `make help` lists the rest. Each target installs the Debian packages
-# it needs (as root, by apt).
+# `make test` before a commit. `make help` lists the rest. The targets demo, gpu-test, kubectl-ndp, check
+# and test work on any Linux (tools/configure.sh). The others install the Debian packages they need (as root, by apt).
 
 PREFIX ?= /usr
 DESTDIR ?=
@@ -23,29 +23,28 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned \
   test_dra.py::test_a_claim_gets_its_gpus_and_gives_them_back
 
-.PHONY: help demo check test build install image push dist publish chart gpu-test bench format lint clean
+.PHONY: help demo check test build install image push dist publish chart gpu-test kubectl-ndp bench format lint clean
 
 # The plugin gets none of the user's variables, and leaves the CDI files of this machine alone.
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
-	@tools/install-deps.sh demo
-	@test -f build/demo/build.ninja || cmake --preset demo
-	cmake --build --preset demo -j $(JOBS)
+	@tools/configure.sh demo
+	tools/build.sh demo -j $(JOBS) --target ndp ndp-sim
 	@env -i PATH="$$PATH" TERM="$$TERM" CDI_SPEC_DIR="$(CURDIR)/build/demo/cdi" build/demo/bin/ndp-sim run --profile dgx-h100
 
 help:  ## this list
 	@awk -F ':.*## ' 'FNR == 1 && NR > 1 { print "\nFor CI and releases:" } \
 	  /^[a-z0-9-]+:.*## / { printf "  %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-check: build/dev/build.ninja  ## after each change: the unit tests it can break, and the main job; one minute
-	cmake --build --preset dev -j $(JOBS)
+check: test-tools  ## after each change: the unit tests it can break, and the main job; one minute
+	tools/build.sh test -j $(JOBS)
 	JOBS=$(JOBS) tests/run-unit.sh --changed
 	tests/run-python.sh $(CHECKS:%=tests/integration/%)
 
 # Integration tests mostly wait, so the unit tests are compiled meanwhile. They run afterwards,
 # because with a low priority they would miss their time limits.
-test: build/dev/build.ninja  ## every test that needs no GPU, no Go and no root
-	cmake --build --preset dev -j $(JOBS) --target ndp ndp-kube ndp-sim $(KEEP_GOING)
-	nice cmake --build --preset dev -j $(JOBS) $(KEEP_GOING) >/dev/null & tests/run-python.sh; integration=$$?; \
+test: test-tools  ## every test that needs no GPU, no Go and no root
+	tools/build.sh test -j $(JOBS) --target ndp ndp-kube ndp-sim $(KEEP_GOING)
+	nice tools/build.sh test -j $(JOBS) $(KEEP_GOING) >/dev/null & tests/run-python.sh; integration=$$?; \
 	  wait; $(MAKE) unit && exit $$integration
 
 build: build/release/build.ninja  ## release programs into build/release/bin
@@ -74,8 +73,15 @@ publish: registry skopeo dist  ## pushes the image and the chart of `make dist` 
 chart: deps build/chart/helm  ## the table of the chart's values, and the manifests without Helm
 	/usr/bin/python3 deploy/generate.py build/chart/helm
 
-gpu-test: build  ## builds ndp, and tests this machine's real GPUs with it (docs/selftest.md)
-	$(BIN)/ndp selftest
+gpu-test:  ## builds ndp, and tests this machine's real GPUs with it (docs/selftest.md)
+	@tools/configure.sh demo
+	tools/build.sh demo -j $(JOBS) --target ndp
+	@tools/gpu-test.sh build/demo/bin/ndp build/recordings
+
+kubectl-ndp:  ## the plugin for kubectl, for this machine: build/demo/bin/kubectl-ndp
+	@tools/configure.sh demo
+	tools/build.sh demo -j $(JOBS) --target ndp-kube
+	@echo 'To use it: export PATH="$(CURDIR)/build/demo/bin:$$PATH"'
 
 bench: build  ## measurements; a bad number does not fail it; OTHER=<binary> adds a second column
 	bench/run.sh

@@ -8,14 +8,19 @@ ARM64_MODULES := base os doc config cdi
 .PHONY: unit integration image-host arm64-programs native-image image-test native-image-test registry skopeo \
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
-  soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps
+  soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test
 
-unit: build/dev/build.ninja
-	cmake --build --preset dev -j $(JOBS) $(KEEP_GOING)
+# If the tests would refuse this machine, they say so before the build.
+test-tools:
+	@tools/configure.sh test
+	@tests/isolate.sh true
+
+unit: test-tools
+	tools/build.sh test -j $(JOBS) $(KEEP_GOING)
 	JOBS=$(JOBS) tests/run-unit.sh
 
-integration: build/dev/build.ninja
-	cmake --build --preset dev -j $(JOBS)
+integration: test-tools
+	tools/build.sh test -j $(JOBS)
 	tests/run-python.sh
 
 image-host:
@@ -78,6 +83,9 @@ driver-test: build  ## NVIDIA's real libraries and MPS programs, without a GPU (
 
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo
+
+debian11-test:  ## the demo and the selftest in Debian 11, built from conda-forge by an ordinary user (needs micromamba and root)
+	tools/in-debian.sh --user bullseye tests/first-commands.sh
 
 # Fills Go's cache with what only the older kubelet needs.
 conformance-build:

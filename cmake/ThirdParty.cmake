@@ -3,8 +3,8 @@ option(NDP_STATIC "Link everything but glibc statically, from Debian's packages"
 
 find_package(Threads REQUIRED)
 find_package(PkgConfig REQUIRED)
-find_package(CLI11 REQUIRED)
-find_package(nlohmann_json REQUIRED)
+find_package(CLI11 2.1 REQUIRED)
+find_package(nlohmann_json 3.11 REQUIRED)
 find_program(NDP_PROTOC protoc REQUIRED)
 find_program(NDP_GRPC_CPP_PLUGIN grpc_cpp_plugin REQUIRED)
 if(NDP_TESTS OR NDP_BENCH)
@@ -23,6 +23,18 @@ if(NDP_STATIC)
   return()
 endif()
 
+# tools/configure.sh relies on this file to refuse a system that is too old.
+include(CheckCXXSourceCompiles)
+set(CMAKE_REQUIRED_LINK_OPTIONS -static-libstdc++)
+check_cxx_source_compiles("#include <expected>
+  #include <functional>
+  int main() { return std::expected<std::move_only_function<void()>, int>().has_value(); }" NDP_COMPILER_SERVES)
+unset(CMAKE_REQUIRED_LINK_OPTIONS)
+if(NOT NDP_COMPILER_SERVES)
+  unset(NDP_COMPILER_SERVES CACHE)
+  message(FATAL_ERROR "ndp needs GCC 12 or Clang 19, with the static libstdc++ of GCC 12 or later")
+endif()
+
 # Protobuf 22 and later need their own package file. Older ones may have none.
 find_package(Protobuf CONFIG QUIET)
 if(NOT Protobuf_FOUND)
@@ -31,18 +43,20 @@ endif()
 # gRPC asks pkg-config for re2. Debian 13's takes minutes to follow its dependencies, which the
 # shared library does not need.
 set(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH} 2)
-find_package(gRPC CONFIG REQUIRED)
+find_package(gRPC 1.51 CONFIG REQUIRED)
 unset(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH})
-find_package(fmt REQUIRED)
-find_package(OpenSSL REQUIRED)
+find_package(fmt 9 REQUIRED)
+find_package(OpenSSL 3 REQUIRED)
 find_package(ZLIB REQUIRED)
-pkg_check_modules(yaml REQUIRED IMPORTED_TARGET yaml-cpp)
+pkg_check_modules(yaml REQUIRED IMPORTED_TARGET yaml-cpp>=0.7)
 pkg_check_modules(event REQUIRED IMPORTED_TARGET libevent_core)
 pkg_check_modules(event_tls REQUIRED IMPORTED_TARGET libevent_openssl libevent_extra libevent_core)
 
 target_link_libraries(ndp_options INTERFACE fmt::fmt)
 # gRPC can add this option, and the precompiled header fits only if all files have it.
 target_compile_options(ndp_options INTERFACE -pthread)
+# Before glibc 2.34, these are libraries of their own.
+link_libraries(Threads::Threads ${CMAKE_DL_LIBS})
 ndp_third_party(ndp_runtime)
 ndp_third_party(ndp_abseil absl::time absl::strings)
 ndp_third_party(ndp_yaml PkgConfig::yaml)

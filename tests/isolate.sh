@@ -5,7 +5,8 @@
 # Usage: tests/isolate.sh COMMAND...     with NDP_TEST_ISOLATION=off, only the variables are removed
 set -euo pipefail
 script=$(realpath "$0")
-clone=${script%/tests/*}
+# shellcheck source=tools/environment.sh
+source "${script%/tests/*}/tools/environment.sh"
 
 # bind PATH [OPTIONS]: shows the machine's PATH, if it exists, in the new root.
 bind() {
@@ -63,7 +64,7 @@ enter() {
     [[ $path != /* || ! -e $path || -e $root$path || -L $root$path || $path == "$clone"/* ]] || bind "$path" nodev
   done
   # Only ioctl or netlink brings the loopback up, and iproute2 may be missing.
-  /usr/bin/python3 -ISc 'import fcntl, socket; fcntl.ioctl(socket.socket(), 0x8914, b"lo".ljust(16, b"\0") + b"\1" + bytes(23))'
+  "$python" -ISc 'import fcntl, socket; fcntl.ioctl(socket.socket(), 0x8914, b"lo".ljust(16, b"\0") + b"\1" + bytes(23))'
   cd $root
   mkdir old
   pivot_root . old
@@ -80,7 +81,8 @@ if [[ ${1:-} == --enter ]]; then
   exit
 fi
 
-variables=(PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/nonexistent LANG=C.UTF-8)
+variables=("PATH=${conda_env:+$conda_env/bin:}/usr/sbin:/usr/bin:/sbin:/bin" HOME=/nonexistent LANG=C.UTF-8)
+[[ -z $conda_env ]] || variables+=("CC=$CC" "CXX=$CXX")
 for name in $(compgen -e); do
   case $name in
     NDP_BIN_DIR | NDP_DUMPS | NDP_KUBECTL | NDP_MODEL_* | NDP_RECORD_RELEASE | NDP_STOP_WITHIN_S | NDP_TEST_* | \

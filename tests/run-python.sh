@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# The tests written in Python, against the programs of one build (NDP_BIN_DIR, default the dev
-# build). Arguments go to pytest: `-k fence`, or files if not all of them. Most of a test is waiting,
+# The tests written in Python, against the programs of one build (NDP_BIN_DIR, default that of
+# `make test`). Arguments go to pytest: `-k fence`, or files if not all of them. Most of a test is waiting,
 # so there are four at a time for each processor (NDP_TEST_JOBS).
 set -euo pipefail
 cd -P "$(dirname "$0")/.."
+# shellcheck source=tools/environment.sh
+source tools/environment.sh
 # Without links, because isolate.sh shows the tests only real paths.
-NDP_BIN_DIR=$(realpath -m "${NDP_BIN_DIR:-build/dev/bin}")
+NDP_BIN_DIR=$(realpath -m "${NDP_BIN_DIR:-$test_build/bin}")
 export NDP_BIN_DIR
 # Debian's abseil was built without ASan: its containers and ours disagree on annotations.
 export ASAN_OPTIONS="detect_container_overflow=0:${ASAN_OPTIONS:-}"
@@ -14,7 +16,8 @@ tests/setup-venv.sh
 # The browser and NVIDIA's real libraries need more of the machine. They are not a part of `make test`.
 if [[ " $*" != *" tests/page"* && " $*" != *" tests/driver"* ]]; then
   isolate=tests/isolate.sh
-  NDP_KUBECTL=$(tools/kubectl.sh)  # now, because the tests have no network
+  # Now, because the tests have no network. Without a kubectl, those that need it are skipped.
+  NDP_KUBECTL=$(tools/kubectl.sh) || [[ -z ${CI:-} ]]
   export NDP_KUBECTL
 fi
-exec ${isolate:-} build/venv/bin/python -m pytest -q -n "${NDP_TEST_JOBS:-$(($(nproc) * 4))}" "$@"
+exec ${isolate:-} build/venv/bin/python -m pytest -q -rfEs -n "${NDP_TEST_JOBS:-$(($(nproc) * 4))}" "$@"

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Runs the unit tests of the dev build: one program for each module. Shows the output only of a
+# Runs the unit tests of `make test`: one program for each module. Shows the output only of a
 # program that fails.
 # Usage: tests/run-unit.sh [--changed]     only programs that were built after they last passed
 set -uo pipefail
-cd "$(dirname "$0")/../build/dev"
+# shellcheck source=tools/environment.sh
+source "$(dirname "$0")/../tools/environment.sh"
+cd "$test_build" || exit
 mkdir -p passed
 
 run() {
@@ -12,7 +14,7 @@ run() {
     touch "passed/$1"
   else
     cat "passed/$1.log"
-    echo "FAILED: build/dev/bin/$1"
+    echo "FAILED: build/${PWD##*/}/bin/$1"
     return 1
   fi
 }
@@ -39,12 +41,14 @@ done
 printf '%s\n' "${programs[@]}" | xargs -P "${JOBS:-$(nproc)}" -I{} bash -c 'run {}'
 status=$?
 for name in "${programs[@]}"; do
-  sed -nE "s|^\[  FAILED  \] ([^ ,]+).* ms\)$|failed: build/dev/bin/$name --gtest_filter=\1|p" "passed/$name.log"
+  sed -nE "s|^\[  FAILED  \] ([^ ,]+).* ms\)$|failed: build/${PWD##*/}/bin/$name --gtest_filter=\1|p" "passed/$name.log"
+  sed -n '/: Skipped$/ { N; s/: Skipped\n/: /; s/^/SKIPPED /p; }' "passed/$name.log"
 done
 # In pytest's format, which .ci/count.py adds up.
 cd passed && awk -v seconds="$SECONDS" '
   /^\[  PASSED  \] [0-9]+ test/ { passed += $4 }
   /^\[  FAILED  \] .* ms\)$/ { failed++ }
-  END { printf "%d passed, %d failed in %ds\n", passed, failed, seconds }
+  /^\[  SKIPPED \] [0-9]+ test/ { skipped += $4 }
+  END { printf "%d passed, %d failed, %d skipped in %ds\n", passed, failed, skipped, seconds }
 ' "${programs[@]/%/.log}"
 exit "$status"

@@ -1,10 +1,19 @@
 #!/usr/bin/env bash
 # Runs a command in a minimal Debian system, in a clone of the last commit. Needs root.
 # Usage: tools/in-debian.sh trixie make demo
+#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user who has this machine's micromamba
 #
 # The system stays in build/debian-SUITE, so a second run builds only what has changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+as=(env PATH=/usr/sbin:/usr/bin) owner=0 micromamba=
+if [[ $1 == --user ]]; then
+  micromamba=$(command -v micromamba) || { echo "$0 --user needs micromamba" >&2 && exit 1; }
+  owner=1000 certificates=/etc/ssl/certs/ca-certificates.crt
+  as=(setpriv "--reuid=$owner" "--regid=$owner" --clear-groups env -i PATH=/usr/local/bin:/usr/bin:/bin HOME=/home/user
+    "SSL_CERT_FILE=$certificates" "PIP_CERT=$certificates")
+  shift
+fi
 suite=$1
 shift
 root=$PWD/build/debian-$suite
@@ -12,18 +21,31 @@ root=$PWD/build/debian-$suite
 if [[ ! -d $root/ndp ]]; then
   rm -rf "$root"
   mkdir -p "$root"
-  tools/debian-root.sh "$suite" "$root" --variant=apt --include=make,git,ca-certificates
-  cp /etc/hosts "$root/etc/"
-  cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
+  tools/debian-root.sh "$suite" "$root" --variant=apt --include=make,git,mount,ca-certificates
   git init --quiet "$root/ndp"
 fi
-git -C "$root/ndp" fetch --quiet --update-shallow "$PWD" HEAD
-git -C "$root/ndp" checkout --quiet --force FETCH_HEAD
+cp /etc/hosts "$root/etc/"
+cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
+if [[ -n $micromamba && ! -d $root/home/user ]]; then
+  install "$micromamba" "$root/usr/local/bin/"
+  chroot "$root" useradd --create-home --uid "$owner" user
+fi
+git=(git -C "$root/ndp" --git-dir=.git)
+"${git[@]}" fetch --quiet --update-shallow "$PWD" HEAD
+"${git[@]}" checkout --quiet --force FETCH_HEAD
+find "$root/ndp" -path "$root/ndp/build" -prune -o ! -uid "$owner" -exec chown -h "$owner:$owner" {} +
+# Git must see that the new owner is no change, or the next checkout writes the files again.
+"${git[@]}" update-index -q --refresh
 
+# Not chroot, after which the kernel refuses user namespaces.
 # shellcheck disable=SC2016  # the inner shell expands them
 exec unshare --mount --pid --fork --kill-child bash -euc '
   mount --bind "$0" "$0"
   mount --rbind /dev "$0/dev"
   mount --rbind /sys "$0/sys"
   mount -t proc proc "$0/proc"
-  chroot "$0" /usr/bin/env -C /ndp PATH=/usr/sbin:/usr/bin LC_ALL=C.UTF-8 "$@" || exit' "$root" "$@"
+  pivot_root "$0" "$0/mnt"
+  cd /ndp
+  PATH=/usr/bin:/bin
+  umount --lazy /mnt
+  "$@" || exit' "$root" "${as[@]}" LC_ALL=C.UTF-8 "$@"

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
 # Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|vm|page|debian-root]...
+#        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
 #
 # arm64 also unpacks the arm64 versions of the -dev packages into build/arm64-libraries, because
 # most cannot be installed for two architectures at once.
@@ -14,6 +15,8 @@ demo=(g++ cmake ninja-build pkgconf make git protobuf-compiler protobuf-compiler
 build=("${demo[@]}" "${test_libraries[@]}" libzstd-dev ca-certificates
   python3 python3-venv python3-pytest python3-pytest-xdist python3-yaml)
 
+only_print=false
+if [[ ${1:-} == --missing ]]; then only_print=true && shift; fi
 packages=()
 for purpose in "${@:-build}"; do
   case $purpose in
@@ -39,7 +42,7 @@ for purpose in "${@:-build}"; do
   esac
 done
 
-if ! command -v apt-get >/dev/null; then
+if ! $only_print && ! command -v apt-get >/dev/null; then
   echo "There is no apt-get here. If the build fails, install what matches these Debian packages: ${packages[*]}" >&2
   exit 0
 fi
@@ -49,6 +52,7 @@ for package in "${packages[@]}"; do
     missing+=("$package")
 done
 [ ${#missing[@]} -eq 0 ] && exit 0
+if $only_print; then echo "${missing[*]}" && exit 0; fi
 
 if [ "$(id -u)" -ne 0 ]; then
   echo "These packages are missing. Install them as root, then run this again:" >&2

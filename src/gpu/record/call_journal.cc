@@ -1,6 +1,7 @@
 // Writes the NVML calls of this process to the journal.
 #include <fcntl.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
@@ -62,7 +63,7 @@ class CallJournal final : public nvml::CallObserver {
         arguments.Inputs([this](std::uintptr_t handle, auto) { return Name(handle, ""); });
     AppendToJournal(doc::MapOf({{"call", function},
                                 {"in", ToList(inputs)},
-                                {"thread", gettid()},
+                                {"thread", syscall(SYS_gettid)},
                                 {"at", JournalMicros()}}));
     running.emplace(arguments, CallKey(function, inputs), JournalMicros());
   }
@@ -75,8 +76,10 @@ class CallJournal final : public nvml::CallObserver {
         arguments.Outputs(status == 0, [this, &call = key](std::uintptr_t handle, auto place) {
           return Name(handle, place.empty() ? "" : std::string(call).append(place));
         });
-    AppendToJournal(doc::MapOf(
-        {{"status", status}, {"out", ToList(outputs)}, {"thread", gettid()}, {"us", micros}}));
+    AppendToJournal(doc::MapOf({{"status", status},
+                                {"out", ToList(outputs)},
+                                {"thread", syscall(SYS_gettid)},
+                                {"us", micros}}));
     if (status != 0) return;
     if (key.starts_with("nvmlInit")) CountSessions(1);
     if (key == "nvmlShutdown") CountSessions(-1);

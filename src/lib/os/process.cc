@@ -2,6 +2,7 @@
 
 #include <fcntl.h>
 #include <spawn.h>
+#include <sys/eventfd.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
@@ -11,6 +12,8 @@
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <system_error>
+#include <thread>
 
 namespace ndp::os {
 namespace {
@@ -65,6 +68,31 @@ void Prepare(const SpawnOptions& options, Attributes& to) {
   }
 }
 
+// A descriptor that becomes readable when the child has ended. It does not reap the child.
+Result<UniqueFd> OpenExitEvent(pid_t pid, const std::string& context) {
+  constexpr long kPidfdOpen = 434;  // on all architectures; older headers lack it
+  UniqueFd pidfd(static_cast<int>(syscall(kPidfdOpen, pid, 0)));
+  if (pidfd) return pidfd;
+
+  // Linux before 5.3 lacks the call, and old seccomp profiles refuse it. A thread waits instead.
+  UniqueFd event(eventfd(0, EFD_CLOEXEC));
+  if (!event) return ErrnoError(errno, context);
+  UniqueFd copy(fcntl(event.get(), F_DUPFD_CLOEXEC, 0));
+  if (!copy) return ErrnoError(errno, context);
+  try {
+    std::thread([pid, ended = std::move(copy)] {
+      siginfo_t info{};
+      while (waitid(P_PID, static_cast<id_t>(pid), &info, WEXITED | WNOWAIT) != 0) {
+        if (errno != EINTR) break;
+      }
+      eventfd_write(ended.get(), 1);
+    }).detach();
+  } catch (const std::system_error& error) {
+    return ErrnoError(error.code().value(), context);
+  }
+  return event;
+}
+
 }  // namespace
 
 sigset_t BlockSignals(std::initializer_list<int> signals) {
@@ -100,12 +128,12 @@ Status RaiseFileLimit(std::uint64_t least) {
 
 std::string ExitStatus::Text() const {
   if (signal == 0) return "exit code " + std::to_string(code);
-  const char* name = sigdescr_np(signal);
+  const char* name = strsignal(signal);  // NOLINT(concurrency-mt-unsafe): safe in glibc
   return "signal " + std::to_string(signal) + " (" + (name != nullptr ? name : "unknown") + ")";
 }
 
-Child::Child(pid_t pid, UniqueFd fd, bool own_group, std::function<void(ExitStatus)> on_exit)
-    : pid_(pid), fd_(std::move(fd)), own_group_(own_group), on_exit_(std::move(on_exit)) {}
+Child::Child(pid_t pid, bool own_group, std::function<void(ExitStatus)> on_exit)
+    : pid_(pid), own_group_(own_group), on_exit_(std::move(on_exit)) {}
 
 Child::~Child() {
   if (!running_) return;
@@ -149,15 +177,8 @@ Result<std::unique_ptr<Child>> Spawn(EventLoop& loop, const SpawnOptions& option
                                  argv.data(), options.environment ? environment.data() : environ);
   if (error != 0) return ErrnoError(error, context);
 
-  // glibc 2.36 declares pidfd_open without C linkage.
-  UniqueFd fd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
-  const int pidfd_error = errno;
-  std::unique_ptr<Child> child(
-      new Child(pid, std::move(fd), options.own_group, std::move(on_exit)));
-  if (!child->fd_) {
-    return Error(Code::kUnsupported,
-                 ErrnoError(pidfd_error, context + ": pidfd (Linux 5.3 or later)").message());
-  }
+  std::unique_ptr<Child> child(new Child(pid, options.own_group, std::move(on_exit)));
+  NDP_TRY(child->fd_, OpenExitEvent(pid, context));
   child->watch_ =
       loop.Watch(child->fd_.get(), EventLoop::Ready::kRead, [self = child.get()] { self->Reap(); });
   return child;

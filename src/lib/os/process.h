@@ -63,11 +63,11 @@ class Child {
  private:
   friend Result<std::unique_ptr<Child>> Spawn(EventLoop&, const SpawnOptions&,
                                               std::function<void(ExitStatus)>);
-  Child(pid_t pid, UniqueFd fd, bool own_group, std::function<void(ExitStatus)> on_exit);
+  Child(pid_t pid, bool own_group, std::function<void(ExitStatus)> on_exit);
   void Reap();
 
   pid_t pid_;
-  UniqueFd fd_;  // a pidfd
+  UniqueFd fd_;  // readable when the child has ended
   bool own_group_;
   bool running_ = true;
   std::function<void(ExitStatus)> on_exit_;

@@ -4,6 +4,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <set>
 #include <string>
 #include <string_view>
@@ -14,11 +15,23 @@ namespace ndp::instances {
 namespace {
 
 constexpr char kRegistry[] = "plugins_registry";
+constexpr std::size_t kMountPoint = 4;  // its field in mountinfo
 
 bool IsMountPoint(const std::filesystem::path& directory) {
   struct statx info{};
-  return statx(AT_FDCWD, directory.c_str(), 0, 0, &info) == 0 &&
-         (info.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
+  constexpr unsigned kMountRoot = 0x2000;  // STATX_ATTR_MOUNT_ROOT, which older headers lack
+  if (statx(AT_FDCWD, directory.c_str(), 0, 0, &info) == 0 &&
+      (info.stx_attributes_mask & kMountRoot) != 0) {
+    return (info.stx_attributes & kMountRoot) != 0;
+  }
+  // Linux before 5.8 has it only in the list of mounts.
+  std::error_code missing;
+  const std::string path = std::filesystem::canonical(directory, missing);
+  const std::string mounts = os::HostFs("/").Read("/proc/self/mountinfo").value_or("");
+  return std::ranges::any_of(Split(mounts, '\n'), [&](std::string_view line) {
+    const std::vector<std::string_view> fields = Split(line, ' ');
+    return fields.size() > kMountPoint && fields[kMountPoint] == path;
+  });
 }
 
 }  // namespace
@@ -35,7 +48,6 @@ std::vector<std::filesystem::path> KubeletRootsInMounts(const std::filesystem::p
   // first.
   if (plugins / "" != std::filesystem::path(kUsualPluginDirectory) / "") return {};
   // A volume is at ROOT-DIR/pods/UID/volumes/kubernetes.io~TYPE/NAME.
-  constexpr std::size_t kMountPoint = 4;
   const std::string mounts = files.Read("/proc/self/mountinfo").value_or("");
   std::set<std::filesystem::path> roots;
   for (const std::string_view line : Split(mounts, '\n')) {

@@ -1,0 +1,109 @@
+#!/usr/bin/env bash
+# Decides where the compiler and the libraries come from, gets them, and runs CMake.
+# Usage: tools/configure.sh demo|test
+#
+#   apt      Debian 12, Ubuntu 24.04 or later, if the packages are installed or we are root
+#   system   any other system on which CMake finds all that it needs
+#   conda    build/conda, made from conda-forge; once it exists, it stays in use
+#
+# The build is in build/demo. Only the tests on Debian have a faster one of their own, build/dev.
+set -euo pipefail
+cd -P "$(dirname "$0")/.."
+purpose=$1
+log=build/system-check.log
+
+fail() {
+  printf '%s\n' "$@" >&2
+  exit 1
+}
+
+# at_least VERSION LEAST
+at_least() { [[ $(printf '%s\n' "$1" "$2" | sort -V | sed -n 1p) == "$2" ]]; }
+
+os_release() { sed -n "s/^$1=//p" "${NDP_OS_RELEASE:-/etc/os-release}" 2>/dev/null | tr -d '"' || true; }
+
+# The purpose for tools/install-deps.sh, or nothing if apt's packages are too old.
+apt_packages() {
+  local version
+  version=$(os_release VERSION_ID)
+  case $(os_release ID)-$purpose in
+    # Debian's next release has no number.
+    debian-demo) ! at_least "${version:-99}" 12 || echo demo ;;
+    debian-test) ! at_least "${version:-99}" 12 || echo dev ;;
+    ubuntu-demo) ! at_least "$version" 24.04 || echo demo ;;
+    ubuntu-test) ! at_least "$version" 24.04 || echo build ;;
+  esac
+}
+
+# Runs CMake for build/demo, unless it has run with these tools. With new tools, it starts from nothing.
+configure() {
+  local tools
+  tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
+  [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
+  if [[ $purpose == test && ! -e build/demo/with-tests ]]; then
+    cmake --preset demo -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
+    touch build/demo/with-tests
+  elif [[ ! -e build/demo/build.ninja ]]; then
+    cmake --preset demo || return
+  fi
+  echo "$tools" >build/demo/tools
+}
+
+system_serves() (
+  if [[ $purpose == test ]]; then
+    # The isolated tests see no other programs.
+    PATH=/usr/bin:/bin
+    python3 -c 'import sys, ensurepip, pytest, xdist, yaml; assert sys.version_info >= (3, 11)' || return
+    openssl version || return
+  fi
+  configure
+)
+
+# An environment is never updated, because its files are older than the objects that were built with the last one.
+make_environment() {
+  local specs
+  cmp -s tools/conda-packages.txt build/conda/packages.txt && return
+  [[ -n $conda ]] || fail "tools/conda-packages.txt has changed. Put micromamba, mamba or conda in PATH."
+  mapfile -t specs < <(sed -e '/^#/d; /^$/d' -e "s/ARCH/$(uname -m | sed s/x86_//)/" tools/conda-packages.txt)
+  echo "The system's packages do not serve. Getting the compiler and the libraries from conda-forge, into build/conda."
+  rm -rf build/conda build/venv
+  "$conda" create --quiet --yes --override-channels --channel conda-forge --prefix "$PWD/build/conda" "${specs[@]}" ||
+    fail "$conda could not make build/conda. It needs access to conda-forge, and 3 GB of space."
+  cp tools/conda-packages.txt build/conda/packages.txt
+}
+
+glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) || glibc="glibc 0"
+at_least "${glibc#* }" 2.28 ||
+  fail "This needs Linux with glibc 2.28 or later. On other systems, run it in a container of Debian 12."
+mkdir -p build
+packages=$(apt_packages)
+missing=$([[ -z $packages ]] || tools/install-deps.sh --missing "$packages")
+# After `conda init`, these programs are often only functions of the user's shell.
+conda=$(command -v micromamba mamba "${MAMBA_EXE:-}" conda "${CONDA_EXE:-}" | sed -n 1p) || true
+
+if [[ -e build/conda/packages.txt ]]; then
+  way=conda
+elif [[ -n $packages && (-z $missing || $(id -u) == 0) ]]; then
+  way=apt
+elif system_serves >$log 2>&1; then
+  way=system
+elif [[ -n $conda ]]; then
+  way=conda
+else
+  fail "This system lacks a compiler or libraries that ndp needs ($log says which)." \
+    "Put micromamba, mamba or conda in PATH and run this again. That needs no root." \
+    ${missing:+"Or: sudo apt-get update && sudo apt-get install --no-install-recommends $missing"}
+fi
+
+case $way in
+  apt) tools/install-deps.sh "$packages" ;;
+  conda) make_environment ;;
+esac
+# shellcheck source=tools/environment.sh
+source tools/environment.sh
+if [[ $way == apt && $packages == dev ]]; then
+  rm -f build/demo/with-tests
+  MAKEFLAGS='' make --silent build/dev/build.ninja
+elif [[ $way != system ]]; then
+  configure
+fi
