@@ -21,6 +21,8 @@
 #include "base/path.h"
 #include "base/text.h"
 #include "config/load.h"
+#include "nvml/driver_root.h"
+#include "nvml/driver_search.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "selftest/child.h"
@@ -205,6 +207,18 @@ CheckResult RunKernelWithoutNamespace(const SelftestOptions& options, const fs::
 
 CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid) {
   return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [] { return Status(); });
+}
+
+CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid) {
+  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [&] {
+    const nvml::DriverRoot root(options.common.driver_root_ctr_path);
+    SetVariables({});
+    // Without it, the loader's own search decides.
+    if (const auto cuda = nvml::DriverSearch(root).Library("libcuda.so.1")) {
+      SetVariable("LD_LIBRARY_PATH", fs::path(root.Locate(*cuda)).parent_path());
+    }
+    return Status();
+  });
 }
 
 }  // namespace ndp::selftest

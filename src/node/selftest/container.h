@@ -28,4 +28,7 @@ CheckResult RunKernelWithoutNamespace(const SelftestOptions& options,
 // With the files and variables that we have. An empty `uuid` means the first device.
 CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid);
 
+// The same with the libcuda of the driver root, and whatever GPUs the user's variables hide.
+CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid);
+
 }  // namespace ndp::selftest

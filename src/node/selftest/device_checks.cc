@@ -80,6 +80,16 @@ bool MayBeOfOtherPods(const FoundMachine& machine) {
   return !has_one || config::ProcessEnv("NDP_GPU_REQUESTED") != "true";
 }
 
+// Tegra may have a GPU without NVML.
+std::vector<FoundGpu> GpusOrOne(const FoundMachine& machine) {
+  return machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus;
+}
+
+// It is not known whether CUDA and NVML give an integrated GPU the same UUID.
+std::string UuidForCuda(const FoundMachine& machine, const std::string& uuid) {
+  return machine.platform != "tegra" || machine.gpus.size() > 1 ? uuid : "";
+}
+
 }  // namespace
 
 void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
@@ -137,20 +147,32 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
 }
 
 void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
-  // Tegra may have a GPU without NVML.
-  const auto gpus = machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus;
-  // It is not known whether CUDA and NVML give an integrated GPU the same UUID.
-  const bool by_uuid = machine.platform != "tegra" || gpus.size() > 1;
-  ForEachDevice(gpus, list, [&](const FoundGpu&, const std::string& uuid) -> CheckResult {
-    if (MayBeOfOtherPods(machine)) {
-      return {Outcome::kSkipped, "",
+  ForEachDevice(
+      GpusOrOne(machine), list, [&](const FoundGpu&, const std::string& uuid) -> CheckResult {
+        if (MayBeOfOtherPods(machine)) {
+          return {
+              Outcome::kSkipped, "",
               "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
               "ask for one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
-    }
-    CheckResult result = RunKernelHere(options, by_uuid ? uuid : "");
-    if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
-    return result;
-  });
+        }
+        CheckResult result = RunKernelHere(options, UuidForCuda(machine, uuid));
+        if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
+        return result;
+      });
+}
+
+void CheckWithoutContainer(const SelftestOptions& options, const FoundMachine& machine,
+                           Checklist& list) {
+  ForEachDevice(GpusOrOne(machine), list,
+                [&](FoundGpu gpu, const std::string& uuid) -> CheckResult {
+                  // Windows always uses some of the memory, so that shows no user.
+                  if (machine.platform == "wsl") gpu.memory.shared = true;
+                  if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
+                  if (auto user = FindUser(options, gpu)) return *std::move(user);
+                  CheckResult result = RunKernelOnNode(options, UuidForCuda(machine, uuid));
+                  if (result.outcome == Outcome::kPassed) result.message += ", without a container";
+                  return result;
+                });
 }
 
 }  // namespace ndp::selftest

@@ -15,6 +15,10 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
 // Of a pod. The kubelet has given them to it, so other processes on them do not count.
 void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list);
 
+// On Tegra and WSL, only NVIDIA's runtime can make a container.
+void CheckWithoutContainer(const SelftestOptions& options, const FoundMachine& machine,
+                           Checklist& list);
+
 inline constexpr char kDoctorStep[] = "run `ndp doctor`";
 
 }  // namespace ndp::selftest

@@ -39,9 +39,9 @@ void CheckMachine(const SelftestOptions& options, const FoundMachine& machine, C
   }
   if (options.in_pod) return CheckOwnDevices(options, machine, list);
   if (machine.platform != "nvml") {
+    if (options.change.empty()) return CheckWithoutContainer(options, machine, list);
     list.AddKernel({Outcome::kSkipped, "kernel",
-                    "on " + machine.platform + ", only NVIDIA's runtime can make a container",
-                    "run `ndp selftest` in a pod that has a GPU, as `helm test` does"});
+                    "on " + machine.platform + ", ndp cannot change a GPU", "leave out --change"});
     return;
   }
   if (!options.change.empty()) return CheckChanges(options, *named, list);
