@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "doc/value.h"
+#include "report/advice.h"
 #include "report/mig_labels.h"
 
 namespace ndp::agent {
@@ -59,8 +60,9 @@ std::string FaultEvent::Text() const {
 
 std::vector<FaultEvent> EventsOf(const report::NodeReport& report, const std::string& node) {
   std::vector<FaultEvent> of_node, of_pods;
-  for (const report::ConditionReport& condition : report.conditions) {
+  for (report::ConditionReport condition : report.conditions) {
     if (!IsWorthAnEvent(condition)) continue;
+    condition.next_step = report::WithKubectlCommands(condition.next_step, node);
     AddToEvents(condition, {.uid = node, .reason = condition.reason.name()}, of_node);
     for (const auto& [uid, name] : condition.pod_names) {
       AddToEvents(condition, {.uid = uid, .pod = name, .reason = condition.reason.name()}, of_pods);

@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "kube/object.h"
+#include "report/advice.h"
 
 namespace ndp::agent {
 namespace {
@@ -46,7 +47,9 @@ NodeCondition::NodeCondition(const NodeProgram& program, std::string type,
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
 
 void NodeCondition::Set(const Verdict& verdict, bool insists) {
-  wanted_ = Verdict{verdict.status, verdict.reason, mark_ + verdict.message};
+  wanted_ =
+      Verdict{verdict.status, verdict.reason,
+              mark_ + report::WithKubectlCommands(verdict.message, program_.cluster.node_name)};
   insists_ = insists;
   task_.Start();
 }

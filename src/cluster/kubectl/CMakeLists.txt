@@ -8,11 +8,13 @@ ndp_library(NAME kubectl
     move/move.cc move/move_check.cc move/move_step.cc
     why/why.cc why/why_claims.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
+    node/node.cc why/rollout.cc why/why_deleted.cc
   HDRS dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
     move/move.h move/move_check.h move/move_step.h
-    why/why.h
+    node/node.h
+    why/rollout.h why/why.h
     top/top.h top/top_memory.h
   DEPS base os doc config args kube report
   TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc)

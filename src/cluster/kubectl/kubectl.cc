@@ -18,6 +18,7 @@
 #include "kubectl/migrate/check.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/move/move.h"
+#include "kubectl/node/node.h"
 #include "kubectl/read.h"
 #include "kubectl/top/top.h"
 #include "kubectl/why/why.h"
@@ -122,6 +123,8 @@ Error WithProxyHint(Error error, const ApiRoute& route) {
 
 int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args) {
   std::vector<std::string> own_args = args;
+  NodeCommand on_node;
+  on_node.TakeFrom(own_args);
   RouteChoice choice;
   choice.flags = KubectlFlags::TakeFrom(own_args);
   std::string name_space, output, pod, timeout, daemon_set;
@@ -142,10 +145,15 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       {{"kubectl ndp", "all GPU nodes, and what is broken"},
        {"kubectl ndp top", "pods with GPUs, idle ones first"},
        {"kubectl ndp why train-0 -n team", "why this pod does not start"},
+       {"kubectl ndp node gpu-7 reset 3", "run `ndp reset 3` on this node"},
        {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"},
        {"kubectl ndp move gpu-7 --to dra --dry-run", "what would keep this node from DRA"}});
   args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
+  args::Arguments node = arguments.SubCommand("node", "run a command of ndp in the pod of a node");
+  node.Required("NODE", on_node.node, "followed by the command; flags of kubectl come before that");
+  node.Examples({{"kubectl ndp node gpu-7 status", "the GPUs of this node"},
+                 {"kubectl ndp node gpu-7 help", "all commands"}});
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
   bool all_namespaces = false;
   top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
@@ -171,6 +179,11 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
   if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty())
     return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
+  if (node.chosen()) {
+    if (!output.empty()) return args::RefuseArguments(kName, "put -o after the command of ndp");
+    if (const Status valid = on_node.Check(); !valid.ok())
+      return args::RefuseArguments(kName, valid.error().message());
+  }
   if (move.chosen()) {
     if (const Status valid = moving.Check(); !valid.ok())
       return args::RefuseArguments(kName, valid.error().message());
@@ -196,6 +209,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   if (name_space.empty()) name_space = route.access().name_space;
   if (name_space.empty()) name_space = "default";
   Cluster cluster(**loop, route, progress, *limit);
+  if (node.chosen()) return args::Fail(kName, RunOnNode(route, cluster, only, on_node));
   const bool json = output == "json";
   const Result<int> status =
       why.chosen() ? ExplainOne(cluster, name_space, pod)

@@ -9,22 +9,16 @@
 
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
+#include "report/advice.h"
 #include "report/json.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kPluginPodFields =
-    "{metadata: {name, namespace}, spec: {containers: {name, ports}, volumes: {hostPath}}, "
+    "{metadata: {name, namespace, deletionTimestamp}, spec: {containers: {name, ports}, volumes: "
+    "{hostPath}}, "
     "status: {phase, conditions: {type, status}}}";
-
-struct PluginPod {
-  std::string name_space, name, port;
-  bool ready = false;
-  std::string container;
-  bool declares_port = false;  // only our own manifests do
-  bool pending = false;        // it has no log yet
-};
 
 // A tenant can give a pod any name, label and owner. But Pod Security forbids a hostPath, and a
 // tenant who may use one controls the node anyway.
@@ -49,7 +43,8 @@ std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
                      .ready = ConditionOf(pod, "Ready").TextAt("status") == "True",
                      .container = name,
                      .declares_port = !ports.empty(),
-                     .pending = pod.At("status").TextAt("phase") == "Pending"};
+                     .pending = pod.At("status").TextAt("phase") == "Pending",
+                     .deleted = !pod.At("metadata").At("deletionTimestamp").is_null()};
   }
   return std::nullopt;
 }
@@ -63,6 +58,34 @@ Result<report::NodeReport> ReportIn(kube::ApiResponse answer) {
 
 std::string PodsOfNode(const std::string& node) {
   return "/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D" + UrlEscaped(node);
+}
+
+Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
+                                const std::string& name_space) {
+  std::string path = PodsOfNode(node);
+  if (!name_space.empty()) path.insert(path.find("/pods"), "/namespaces/" + UrlEscaped(name_space));
+  std::vector<PluginPod> pods;
+  const kube::ApiResponse listed =
+      cluster.ForEach("pods", path, kPluginPodFields, [&](const doc::Value& object) {
+        if (auto pod = AsPlugin(object)) pods.push_back(*std::move(pod));
+      });
+  if (!listed.ok()) {
+    return Error(
+        Code::kUnavailable,
+        fmt::format(
+            "cannot read the pods of node {}: {}{}", node, listed.error,
+            listed.status == 403 && name_space.empty() ? "; name ndp's namespace with -n" : ""));
+  }
+  if (pods.empty()) {
+    return Error(
+        Code::kNotFound,
+        fmt::format("no ndp pod runs on a node \"{}\"{}; `kubectl ndp` lists the GPU nodes", node,
+                    name_space.empty() ? "" : " in this namespace"));
+  }
+  // There are two during an upgrade, and during a migration one of them is NVIDIA's.
+  return std::ranges::max(pods, {}, [](const PluginPod& pod) {
+    return std::tuple(!pod.pending, pod.declares_port, !pod.deleted, pod.ready);
+  });
 }
 
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes) {
@@ -102,13 +125,16 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
     plugin.api_change = report::ApiChangeIn(answers[i].body);
     if (auto read = ReportIn(std::move(answers[i])); read.ok()) {
       plugin.report = *std::move(read);
+      for (report::ConditionReport& each : plugin.report->conditions) {
+        each.next_step = report::WithKubectlCommands(each.next_step, nodes[asked[i]]);
+      }
     } else if (pod.ready) {
       plugin.error = "the device plugin does not show its status: " + read.error().message();
       if (!pod.declares_port && !refused) {
         plugin.error += fmt::format(
-            ". If it is ndp, run `kubectl exec -n {} {} -c {} -- ndp status`; docs/install.md says "
+            ". If it is ndp, run `kubectl ndp node {} status`; docs/install.md says "
             "how to open its status port",
-            pod.name_space, pod.name, pod.container);
+            nodes[asked[i]]);
       }
     } else {
       plugin.error = fmt::format("the device plugin is not ready; see `kubectl {} -n {} {}`",

@@ -5,12 +5,25 @@
 #include <string>
 #include <vector>
 
+#include "base/result.h"
 #include "report/api_change.h"
 #include "report/node_report.h"
 
 namespace ndp::kubectl {
 
 class Cluster;
+
+struct PluginPod {
+  std::string name_space, name, port;
+  bool ready = false;
+  std::string container;
+  bool declares_port = false;  // only our own manifests do
+  bool pending = false;        // it has no log yet
+  bool deleted = false;
+};
+// An error if the node has none, or its pods cannot be read. An empty `name_space` means all.
+Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
+                                const std::string& name_space);
 
 struct PluginStatus {
   std::optional<report::NodeReport> report;

@@ -10,6 +10,7 @@
 
 #include "kubectl/dra.h"
 #include "kubectl/plugin.h"
+#include "kubectl/why/rollout.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -140,10 +141,33 @@ const report::ConditionReport* FindApiObstacle(const report::NodeReport& said) {
   return nullptr;
 }
 
+// The kubelet keeps the capacity of a name for five minutes after its plugin has gone.
+void DropOldNames(const report::NodeReport& said, NodeGpus& node) {
+  if (node.uses_dra || said.uses_dra || said.resources.empty() || node.allocatable() == 0) return;
+  for (auto& [name, counts] : node.resources) {
+    const auto now = std::ranges::find(said.resources, name, &report::ResourceReport::name);
+    if (counts.allocatable == 0 && (now == said.resources.end() || now->capacity == 0))
+      counts.capacity = 0;
+  }
+}
+
+// The same without the plugin: if a name has all GPUs and their shares are Healthy, it is the old
+// one.
+void DropRenamed(NodeGpus& node) {
+  for (auto& [name, counts] : node.resources) {
+    const auto shared = node.resources.find(name + ".shared");
+    if (counts.allocatable == 0 && counts.capacity == node.labelled_gpus &&
+        name == "nvidia.com/gpu" && shared != node.resources.end() &&
+        shared->second.allocatable > 0)
+      counts.capacity = 0;
+  }
+}
+
 void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   if (node.needs_attention()) node.fault = plugin.error;
   if (!plugin.report) return;
   const report::NodeReport& said = *plugin.report;
+  DropOldNames(said, node);
   SetChange(said, node);
   node.offered_gpus = std::ranges::count_if(
       said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
@@ -227,7 +251,8 @@ void ReadFaults(Cluster& cluster, Fleet& fleet) {
   for (NodeGpus& node : fleet.nodes) {
     if (!node.needs_attention() || !node.fault.empty()) continue;
     broken.push_back(&node);
-    node.fault = "no time left to read the reason; run `ndp status` there";
+    node.fault =
+        fmt::format("no time left to read the reason; run `kubectl ndp node {} status`", node.name);
   }
   std::ranges::stable_sort(broken, std::greater(), &NodeGpus::broken);
   std::ranges::copy(DoubtfulNodes(fleet), std::back_inserter(broken));
@@ -244,7 +269,7 @@ void ReadFaults(Cluster& cluster, Fleet& fleet) {
 }
 
 // Devices that are withheld for ended pods do not come back by waiting, and only the plugin knows.
-void FindStuckNode(Cluster& cluster, const Fleet& fleet, PodFacts& facts) {
+void FindStuckNode(Cluster& cluster, Fleet& fleet, PodFacts& facts) {
   const DeviceCounts wanted = RequestOf(facts.pod);
   std::vector<std::string> names;
   for (const NodeGpus& node : fleet.nodes) {
@@ -260,11 +285,11 @@ void FindStuckNode(Cluster& cluster, const Fleet& fleet, PodFacts& facts) {
   std::size_t i = 0;
   for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
     const std::string& name = names[i++];
+    if (plugin.report) DropOldNames(*plugin.report, *fleet.NodeNamed(name));
     const auto* unknown =
         plugin.report ? plugin.report->FindCondition(Reason::kPodsUnknown) : nullptr;
-    if (unknown == nullptr) continue;
+    if (unknown == nullptr || facts.stuck_node) continue;
     facts.stuck_node = StuckNode{.name = name, .next_step = unknown->next_step};
-    return;
   }
 }
 
@@ -352,9 +377,13 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
                  "involvedObject.uid=" + facts.pod.At("metadata").TextAt("uid"), facts);
   if (const std::string node = facts.pod.At("spec").TextAt("nodeName"); !node.empty()) {
     ReadNodeOfPod(cluster, node, facts);
-  } else if (auto fleet = ReadFleet(cluster, /*faults=*/false); fleet.ok()) {
+    return facts;
+  }
+  facts.rollout = ReadStuckRollout(cluster, facts);
+  if (auto fleet = ReadFleet(cluster, /*faults=*/false); fleet.ok()) {
     std::ranges::copy(fleet->unknown, std::back_inserter(facts.unknown));
     facts.other_devices = fleet->other_devices;
+    std::ranges::for_each(fleet->nodes, DropRenamed);
     FindStuckNode(cluster, *fleet, facts);
     facts.fleet = *std::move(fleet);
   } else {

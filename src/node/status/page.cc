@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "page_assets.h"
+#include "report/advice.h"
 #include "status/html.h"
 #include "status/page_machine.h"
 #include "status/problems.h"
@@ -67,7 +68,7 @@ class Page : private Html {
   void AddCommand(std::string_view command) {
     Add("<span class=\"command\"><code>{0}</code>"
         "<button class=\"copy\" aria-label=\"Copy {0}\"></button></span>",
-        command);
+        report::WithKubectlCommands(command, status_.node_name));
   }
 
   // With code in another font. `copy`: commands that can be run as they are get a button.
@@ -87,7 +88,7 @@ class Page : private Html {
         AddCommand(part);
         after_button = true;
       } else {
-        Add("<code>{}</code>", part);
+        Add("<code>{}</code>", report::WithKubectlCommands(part, copy ? status_.node_name : ""));
       }
     }
   }

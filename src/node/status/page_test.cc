@@ -34,6 +34,12 @@ TEST(PageTest, GpusWithTheSameConditionShareABox) {
                           HasSubstr("<p>no driver")));
 }
 
+TEST(PageTest, ACommandRunsWhereTheBrowserIs) {
+  auto node = TestReport(R"({"conditions":[{"index":0,"blocks":true,"nextStep":"ndp reset 0"}]})");
+  node.node_name = "n1";
+  EXPECT_THAT(RenderPage(node, ""), HasSubstr("<code>kubectl ndp node n1 reset 0</code><button"));
+}
+
 TEST(PageTest, TheHeadlineHasOnlyTheWorstProblem) {
   report::NodeReport node{.node_name = "n1", .summary = "s"};
   for (unsigned i = 0; i < 16; ++i) {

@@ -1,5 +1,6 @@
 ndp_library(NAME report
-  SRCS answer_rules.cc api_change.cc dra_files.cc dra_rules.cc json.cc node_report.cc plugin_state.cc use.cc
-  HDRS answer_rules.h api_change.h dra_files.h dra_rules.h json.h mig_labels.h monitor_labels.h node_report.h plugin_state.h use.h
+  SRCS advice.cc answer_rules.cc api_change.cc dra_files.cc dra_rules.cc json.cc node_report.cc plugin_state.cc use.cc
+  HDRS advice.h
+    answer_rules.h api_change.h dra_files.h dra_rules.h json.h mig_labels.h monitor_labels.h node_report.h plugin_state.h use.h
   DEPS base doc
-  TESTS json_test.cc)
+  TESTS advice_test.cc json_test.cc)

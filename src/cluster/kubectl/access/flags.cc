@@ -59,6 +59,13 @@ KubectlFlags KubectlFlags::TakeFrom(std::vector<std::string>& args) {
   return flags;
 }
 
+bool KubectlFlags::ValueFollows(const std::string& arg) {
+  constexpr std::string_view kOwn[] = {"--context", "--kubeconfig", "--namespace", "--output",
+                                       "--request-timeout"};
+  const std::string name = LongForm(arg);
+  return std::ranges::count(kWithValue, name) + std::ranges::count(kOwn, name) > 0;
+}
+
 std::string KubectlFlags::ValueOf(std::string_view name) const {
   std::string value;
   for (const std::string& flag : given) {

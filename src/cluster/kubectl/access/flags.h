@@ -10,6 +10,8 @@ namespace ndp::kubectl {
 struct KubectlFlags {
   // Removes them from the command line, except those that `kubectl ndp` has itself.
   static KubectlFlags TakeFrom(std::vector<std::string>& args);
+  // Whether the next argument is the value of this one, also for the flags of `kubectl ndp`.
+  static bool ValueFollows(const std::string& arg);
 
   std::vector<std::string> given;  // each as "--name=value"
 

@@ -2,13 +2,17 @@
 
 #include <fmt/format.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <csignal>
 #include <cstdlib>
 #include <fstream>
 
 #include "base/text.h"
 #include "config/load.h"
+#include "os/process.h"
 
 namespace ndp::kubectl {
 
@@ -37,6 +41,7 @@ Status ApiRoute::Open(RouteChoice choice) {
   }
   if (files.empty()) files.push_back(config::ProcessEnv("HOME").value_or("") + "/.kube/config");
   if (!choice.context.empty()) choice.flags.given.push_back("--context=" + choice.context);
+  flags_ = choice.flags;
 
   progress_.Set("starting kubectl");
   auto proxy = KubectlProxy::Start(loop_, progress_, choice.flags, choice.patches);
@@ -82,6 +87,21 @@ std::unique_ptr<kube::ApiClient> ApiRoute::NewClient(Duration limit, int retries
       kube::ApiClient::Limits{
           .per_second = 0, .answer = limit, .compressed = true, .retries = retries},
       std::move(carrier));
+}
+
+Error ApiRoute::ExecKubectl(std::vector<std::string> args) {
+  proxy_.reset();
+  args.insert(args.begin(), flags_.given.begin(), flags_.given.end());
+  std::string name = "kubectl";
+  std::vector<char*> argv = {name.data()};
+  for (std::string& arg : args) argv.push_back(arg.data());
+  argv.push_back(nullptr);
+  sigset_t none;
+  sigemptyset(&none);
+  os::RestoreSignals(none);
+  execvp(argv[0], argv.data());
+  if (errno == ENOENT) return {Code::kNotFound, "this command needs kubectl in PATH"};
+  return ErrnoError(errno, "start kubectl");
 }
 
 bool ApiRoute::LogInAgain() {

@@ -34,6 +34,8 @@ class ApiRoute {
   std::unique_ptr<kube::ApiClient> NewClient(Duration limit, int retries);
   // After a 401. Returns whether a new client has new credentials.
   bool LogInAgain();
+  // Replaces this process by kubectl, for the same cluster and user. Returns only if that fails.
+  Error ExecKubectl(std::vector<std::string> args);
 
  private:
   std::string Rereadable(const std::string& file);
@@ -42,6 +44,7 @@ class ApiRoute {
   Progress& progress_;
   SystemClock clock_;
   std::vector<os::UniqueFd> copies_;
+  KubectlFlags flags_;
   kube::KubeconfigChoice kubeconfig_;
   kube::ApiAccess access_;
   std::unique_ptr<KubectlProxy> proxy_;

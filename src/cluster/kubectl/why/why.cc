@@ -542,6 +542,9 @@ std::string PodFacts::strategy() const {
 Answer ExplainPod(const PodFacts& facts) {
   const std::string phase = facts.pod.At("status").TextAt("phase");
   DeviceCounts wanted = RequestOf(facts.pod);
+  const bool is_deleted = !facts.pod.At("metadata").At("deletionTimestamp").is_null();
+  if (is_deleted && !NodeOf(facts.pod).empty() && !(wanted.empty() && facts.claims.empty()))
+    return ExplainDeletedPod(facts);
   if (phase == "Succeeded") return {.text = "it has ended without an error"};
   if (wanted.empty() && facts.claims.empty()) return AsksForNone(facts);
   if (phase == "Failed") return Failed(facts);
@@ -563,9 +566,6 @@ Answer ExplainPod(const PodFacts& facts) {
   }
   if (const auto outdated = HasOutdatedAllocation(facts)) return *outdated;
   if (const auto broken = HasBrokenGpu(facts)) return *broken;
-  if (!facts.pod.At("metadata").At("deletionTimestamp").is_null()) {
-    return {.text = fmt::format("it is being deleted on node {}", NodeOf(facts.pod))};
-  }
   if (const auto problem = FindStartProblem(facts)) return DoesNotStart(facts, *problem);
   if (phase == "Pending" && facts.knows_events) {
     const bool pulls =

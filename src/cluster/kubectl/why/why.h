@@ -21,6 +21,12 @@ struct StuckNode {
   std::string name, next_step;
 };
 
+// A Deployment that ends no old pod before a new one is ready. The old pods have GPUs.
+struct StuckRollout {
+  std::string deployment;
+  std::vector<std::string> old_pods;
+};
+
 struct PodClaim {
   std::string name;  // empty if it has not been made from its template yet
   std::string template_name;
@@ -41,6 +47,7 @@ struct PodFacts {
   bool knows_events = true;
   std::optional<Fleet> fleet;    // if the pod has no node
   std::optional<NodeGpus> node;  // on which it is
+  std::optional<StuckRollout> rollout;
   bool node_is_gone = false;
   std::optional<StuckNode> stuck_node;  // if the pod has no node: one that has what it asks for
   PluginStatus plugin;                  // of that node
@@ -53,6 +60,8 @@ struct PodFacts {
 };
 
 Answer ExplainPod(const PodFacts& facts);
+// The part of it for a deleted pod that has a node. In why_deleted.cc.
+Answer ExplainDeletedPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
 // Nodes have enough free of `what`, and yet the scheduler has refused the pod.

@@ -160,7 +160,7 @@ Answer CannotEnforce(const Ask& ask, std::string_view what, const std::set<std::
       .details = {fmt::format("The class {} leaves them out: {}", ask.class_name,
                               NodesText(nodes))},
       .next_step =
-          "`ndp status` on such a node says what it lacks. To use them without a limit, "
+          "`kubectl ndp node NODE status` says what a node lacks. To use them without a limit, "
           "set the chart's value dra.unenforcedShares=true"};
 }
 
@@ -168,7 +168,7 @@ Answer CannotEnforce(const Ask& ask, std::string_view what, const std::set<std::
 Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
   constexpr char kTurnOn[] =
       "set the chart's value dra.memoryShares=true. It has no effect on GPUs with time-slicing or "
-      "MIG; for other GPUs, `ndp status` on their node says what is missing";
+      "MIG; for other GPUs, `kubectl ndp node NODE status` says what is missing";
   const auto too_large = [&ask](std::string_view which, std::int64_t largest) {
     return Answer{.text = fmt::format("{}, more than any GPU{} has", ask.Text(), which),
                   .details = {fmt::format("The largest has {}", MemoryText(largest))},

@@ -55,6 +55,9 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
     answer.next_step = "check that the device plugin runs: kubectl ndp";
   } else if (std::ranges::any_of(fleet.nodes, could_offer)) {
     answer.next_step = "check the GPU nodes that are not ready; `kubectl ndp` lists them";
+  } else if (offered.contains(name + ".shared")) {
+    answer.next_step =
+        fmt::format("ask for {}.shared: renameByDefault gives shared GPUs this name", name);
   } else if (name.starts_with("nvidia.com/") && (offered.contains(std::string(kGpuClass)) ||
                                                  offered.contains(std::string(kMigClass)))) {
     answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
@@ -155,7 +158,7 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
     return {.text = "its claims need a node that offers its GPUs by DRA, and none does",
             .next_step =
                 "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
-                "should use DRA already, `ndp status` there says why it does not"};
+                "should use DRA already, `kubectl ndp node NODE status` says why it does not"};
   }
   Answer answer = ExplainClaimOfAll(facts, fleet);
   if (answer.text.empty()) answer = ExplainMemory(facts, fleet, refused);
@@ -170,6 +173,19 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
         "`kubectl get resourceslices -o yaml`";
   }
   return answer;
+}
+
+void AddRollout(const StuckRollout& rollout, Answer& answer) {
+  answer.details.insert(
+      answer.details.begin(),
+      {"So far, " + answer.text,
+       "Old pods that end only when a new one is ready: " + FirstOf(rollout.old_pods)});
+  answer.text =
+      fmt::format("the rolling update of Deployment {} waits for the GPUs of its own old pods",
+                  rollout.deployment);
+  answer.next_step =
+      "let an old pod end first: give the Deployment `strategy: {rollingUpdate: {maxSurge: 0, "
+      "maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node";
 }
 
 // The events are those of the Cluster Autoscaler and of Karpenter.
@@ -242,6 +258,10 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
                               facts.claims.empty() ? CountsText(wanted) : "claims");
     answer.next_step = "see what the scheduler says: for example, wait until other pods end";
   }
+  const bool lacks_gpus = message.contains("Insufficient nvidia.com/") ||
+                          message.contains("cannot allocate all claims");
+  if (facts.rollout && lacks_gpus && answer.next_step.contains("wait until other pods end"))
+    AddRollout(*facts.rollout, answer);
   if (nominated.empty()) AddAutoscaler(facts, answer);
   if (message.empty()) {
     answer.details.push_back("The scheduler has not said anything about it yet");

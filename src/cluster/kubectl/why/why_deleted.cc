@@ -1,0 +1,49 @@
+// Why a deleted pod has not ended.
+#include <fmt/format.h>
+
+#include "kubectl/why/why.h"
+
+namespace ndp::kubectl {
+
+Answer ExplainDeletedPod(const PodFacts& facts) {
+  const doc::Value& metadata = facts.pod.At("metadata");
+  const std::string node = facts.pod.At("spec").TextAt("nodeName");
+  const std::string pod =
+      fmt::format("-n {} {}", metadata.TextAt("namespace"), metadata.TextAt("name"));
+  Answer answer{.text = "it is being deleted on node " + node};
+  if (facts.plugin.report)
+    answer.details = FaultTexts(*facts.plugin.report, metadata.TextAt("uid"));
+  const auto& finalizers = metadata.At("finalizers").items();
+  const bool has_claims =
+      !facts.claims.empty() || facts.pod.At("status").At("extendedResourceClaimStatus").is_map();
+  // The kubelet sets the period to 0 when it is done.
+  if (!finalizers.empty() && metadata.TextAt("deletionGracePeriodSeconds") == "0") {
+    answer.text += ", and waits for a finalizer";
+    for (const doc::Value& each : finalizers)
+      answer.details.push_back("It has the finalizer " + Quoted(each.Text()));
+    answer.next_step = "check the controller that removes this finalizer";
+  } else if (facts.node_is_gone || (facts.node && !facts.node->ready)) {
+    answer.text += facts.node_is_gone ? ", which does not exist" : ", which is not ready";
+    answer.next_step =
+        "bring the node's kubelet back. Only if the machine is off: kubectl delete pod --force " +
+        pod;
+  } else if (has_claims && facts.plugin.absent) {
+    answer.text += ", and cannot end until ndp there has released its claims";
+    answer.next_step =
+        "get ndp's pod running on that node again, with DRA enabled; `kubectl ndp` says what is "
+        "wrong. This pod then ends by itself";
+  } else if (!answer.details.empty()) {
+    answer.text += ", and its GPU is Unhealthy";
+    answer.next_step =
+        "if it outlasts its grace period, its program may hang in the driver: drain and reboot the "
+        "node";
+  } else {
+    answer.next_step = fmt::format(
+        "wait for the end of its grace period. If it stays, see `kubectl describe pod {}` and "
+        "`kubectl ndp node {} status`",
+        pod, node);
+  }
+  return answer;
+}
+
+}  // namespace ndp::kubectl

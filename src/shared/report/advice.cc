@@ -1,0 +1,41 @@
+#include "report/advice.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/text.h"
+
+namespace ndp::report {
+namespace {
+
+constexpr std::string_view kNdpWord = "ndp ";
+
+// "ndp resets the GPU" and "kubectl exec POD -- ndp status" must stay.
+bool BeginsCommand(std::string_view before, std::string_view rest) {
+  constexpr std::string_view kCommands[] = {"config",  "doctor", "forget", "health",   "inventory",
+                                            "release", "reset",  "resume", "selftest", "status"};
+  if (!rest.starts_with(kNdpWord) || before.ends_with("-- ")) return false;
+  if (!before.empty() && before.back() != ' ' && before.back() != '`') return false;
+  rest.remove_prefix(kNdpWord.size());
+  return std::ranges::count(kCommands, rest.substr(0, rest.find_first_of(" `;,."))) > 0;
+}
+
+}  // namespace
+
+std::string WithKubectlCommands(std::string_view text, std::string_view node) {
+  if (!IsDns1123Subdomain(node)) return std::string(text);
+  std::string out;
+  while (!text.empty()) {
+    if (BeginsCommand(out, text)) {
+      out += fmt::format("kubectl ndp node {} ", node);
+      text.remove_prefix(kNdpWord.size());
+    } else {
+      out += text.front();
+      text.remove_prefix(1);
+    }
+  }
+  return out;
+}
+
+}  // namespace ndp::report

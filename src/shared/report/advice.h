@@ -1,0 +1,13 @@
+// Advice for people who are not on the node. Pure, any thread.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+namespace ndp::report {
+
+// Turns each command such as "ndp reset 0" into "kubectl ndp node NODE reset 0". Returns the text
+// as it is if `node` is not the name of a node.
+std::string WithKubectlCommands(std::string_view text, std::string_view node);
+
+}  // namespace ndp::report
