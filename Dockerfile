@@ -5,7 +5,10 @@ WORKDIR /ndp
 COPY tools/install-deps.sh tools/
 RUN tools/install-deps.sh
 COPY . .
-RUN make native-image RELEASE_TARGETS="ndp ndp-kube" && mv "build/image/$(dpkg --print-architecture)" /image
+RUN make native-image RELEASE_TARGETS="ndp ndp-kube"
+# `make push-simulator` sets it to simulator-image.
+ARG IMAGE=image
+RUN make -o native-image "native-$IMAGE" && cp -a "build/$IMAGE/$(dpkg --print-architecture)" /image
 
 FROM scratch
 COPY --from=build /image /

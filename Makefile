@@ -23,7 +23,7 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned \
   test_dra.py::test_a_claim_gets_its_gpus_and_gives_them_back
 
-.PHONY: help demo check test build install image push dist publish chart gpu-test kubectl-ndp bench format lint clean
+.PHONY: help demo check test build install image push push-simulator dist publish chart gpu-test kubectl-ndp bench format lint clean
 
 # The plugin gets none of the user's variables, and leaves the CDI files of this machine alone.
 demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
@@ -62,6 +62,9 @@ image: image-host build arm64-programs  ## the container image for amd64 and arm
 
 push: registry $(if $(BUILDER),,skopeo native-image)  ## pushes the image to REGISTRY/ndp, and writes its digest into build/image.yaml for Helm
 	deploy/push.sh $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")
+
+push-simulator: registry $(if $(BUILDER),,skopeo native-simulator-image)  ## the same for examples/simulator: REGISTRY/ndp-simulator, and build/simulator.yaml
+	deploy/push.sh --simulator $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")
 
 dist: image  ## all that users download, for amd64 and arm64: build/dist
 	tools/install-deps.sh package

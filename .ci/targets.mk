@@ -8,7 +8,8 @@ ARM64_MODULES := base os doc config cdi
 .PHONY: unit integration image-host arm64-programs native-image image-test native-image-test registry skopeo \
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
-  soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test
+  soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test \
+  native-simulator-image
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
@@ -33,6 +34,10 @@ arm64-programs: build/arm64/build.ninja
 native-image: image-host build  ## the image for this machine alone, quickly: build/image/ndp-VERSION-ARCH.tar
 	deploy/image/build.py $(NATIVE)
 
+native-simulator-image: native-image  ## the image of examples/simulator, in build/simulator-image
+	cmake --build --preset release -j $(JOBS) --target ndp-sim
+	deploy/image/simulator.py $(NATIVE)
+
 image-test: image  ## size, contents and programs of the image (as root)
 	tests/setup-venv.sh
 	build/venv/bin/python -m pytest -q tests/image
@@ -41,7 +46,7 @@ native-image-test: native-image  ## the same for the image of this machine, whic
 	tests/setup-venv.sh
 	NDP_IMAGE_ARCH=amd64 build/venv/bin/python -m pytest -q tests/image
 
-push dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
+push push-simulator dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
 
 registry:
 	@deploy/push.sh check "$(REGISTRY)"

@@ -4,13 +4,16 @@
 #        deploy/push.sh native REGISTRY                          the image of `make native-image`
 #        deploy/push.sh dockerfile REGISTRY BUILDER [PLATFORM]   builds it first; BUILDER: docker, podman, buildah, auto
 #        deploy/push.sh dist REGISTRY                            the image of `make dist`, and its chart
+# With --simulator first, native and dockerfile push the image of examples/simulator.
 # It must also run with the bash and sed of macOS.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+name=ndp kind=image
+if [[ $1 == --simulator ]]; then name=ndp-simulator kind=simulator-image && shift; fi
 what=$1 registry=$2
 version=$(sed -n 's/^project(ndp VERSION \([^ ]*\) .*/\1/p' CMakeLists.txt)
-image=$registry/ndp:$version
-digest_file=build/pushed-digest
+image=$registry/$name:$version
+digest_file=build/pushed-$kind-digest
 
 fail() {
   echo "$*" >&2
@@ -29,21 +32,31 @@ copy() {
   skopeo copy --all --preserve-digests --retry-times 2 --digestfile "$digest_file" "$1" "docker://$2"
 }
 
+# No Mac is a GPU node, and most of those are amd64.
+default_platform() {
+  case $(uname -s)-$(uname -m) in
+    Darwin-* | *-x86_64) echo linux/amd64 ;;
+    *-aarch64) echo linux/arm64 ;;
+    *) fail "ndp runs on amd64 and arm64. Name that of your nodes, such as PLATFORM=linux/amd64." ;;
+  esac
+}
+
 build_and_push() {
-  local builder=$1 platform=${2:-}
+  local builder=$1
   if [[ $builder == auto ]]; then
     builder=$(command -v docker || command -v podman || command -v buildah) ||
       fail "The image is built with the Dockerfile here. Install Docker, Podman or Buildah."
   fi
-  "$builder" build ${platform:+--platform "$platform"} --tag "$image" \
+  echo "Building for $platform. For other nodes, set PLATFORM to linux/amd64 or linux/arm64."
+  "$builder" build --platform "$platform" --tag "$image" --build-arg "IMAGE=$kind" \
     --label org.opencontainers.image.title=ndp --label "org.opencontainers.image.version=$version" \
     --label "org.opencontainers.image.revision=$(git describe --always --dirty --abbrev=40 --exclude='*')" .
   # Podman can be installed under Docker's name.
   if [[ $("$builder" push --help) == *--digestfile* ]]; then
     "$builder" push --digestfile "$digest_file" "$image"
   else
-    "$builder" push "$image" | tee build/push.log
-    sed -n 's/.*digest: \(sha256:[0-9a-f]*\).*/\1/p' build/push.log | tail -n 1 >"$digest_file"
+    "$builder" push "$image" | tee "build/push-$kind.log"
+    sed -n 's/.*digest: \(sha256:[0-9a-f]*\).*/\1/p' "build/push-$kind.log" | tail -n 1 >"$digest_file"
   fi
 }
 
@@ -52,8 +65,13 @@ write_values() {
   local digest
   digest=$(<"$digest_file")
   [[ $digest == sha256:* ]] || fail "The push did not tell the image's digest."
+  if [[ $name == ndp-simulator ]]; then
+    sed "s|image: localhost/ndp-simulator|image: $image@$digest|" examples/simulator/daemonset.yaml >build/simulator.yaml
+    echo "Pushed $image@$digest for $platform. examples/simulator/README.md has the next steps."
+    return
+  fi
   printf 'image:\n  repository: "%s"\n  tag: "%s"\n' "$registry/ndp" "$version@$digest" >build/image.yaml
-  echo "Pushed $image@$digest. To install or upgrade it:"
+  echo "Pushed $image@$digest for $platform. To install or upgrade it:"
   echo "  helm upgrade --install nvidia-device-plugin deploy/chart --namespace kube-system --values build/image.yaml"
 }
 
@@ -78,11 +96,13 @@ mkdir -p build
 case $what in
   check) ;;
   native)
-    copy "oci-archive:build/image/ndp-$version-$(dpkg --print-architecture).tar" "$image"
+    platform=linux/$(dpkg --print-architecture)
+    copy "oci-archive:build/$kind/$name-$version-${platform#*/}.tar" "$image"
     write_values
     ;;
   dockerfile)
-    build_and_push "${@:3}"
+    platform=${4:-$(default_platform)}
+    build_and_push "$3"
     write_values
     ;;
   dist) publish ;;

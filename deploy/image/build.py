@@ -183,7 +183,7 @@ def add_blob(media_type: str, content: bytes | dict) -> dict:
     return {"mediaType": f"application/vnd.oci.image.{media_type}", "digest": f"sha256:{digest}", "size": len(data)}
 
 
-def add_image(arch: str, root: pathlib.Path) -> tuple[dict, dict]:
+def add_image(arch: str, root: pathlib.Path, reference: str) -> tuple[dict, dict]:
     """Adds the image of one architecture; returns its manifest's descriptor, and how docker lists it."""
     files = pack(root)
     config = add_blob("config.v1+json", {
@@ -207,20 +207,36 @@ def add_image(arch: str, root: pathlib.Path) -> tuple[dict, dict]:
                 "config": config, "layers": [layer]}  # fmt: skip
     config_path, layer_path = ("blobs/" + blob["digest"].replace(":", "/") for blob in (config, layer))
     return (add_blob("manifest.v1+json", manifest) | {"platform": {"architecture": arch, "os": "linux"}},
-            {"Config": config_path, "RepoTags": [f"{REFERENCE}-{arch}"], "Layers": [layer_path]})  # fmt: skip
+            {"Config": config_path, "RepoTags": [f"{reference}-{arch}"], "Layers": [layer_path]})  # fmt: skip
 
 
 def archive_of(architectures: list[str]) -> pathlib.Path:
     return OUT / f"ndp-{VERSION}{'-' + architectures[0] if len(architectures) == 1 else ''}.tar"
 
 
+def write_archive(roots: dict[str, pathlib.Path], reference: str, archive: pathlib.Path) -> None:
+    shutil.rmtree(ARCHIVE, ignore_errors=True)
+    (ARCHIVE / "blobs/sha256").mkdir(parents=True)
+    images, docker_images = zip(*(add_image(arch, root, reference) for arch, root in roots.items()))
+    index = add_blob("index.v1+json", {
+        "schemaVersion": 2,
+        "mediaType": "application/vnd.oci.image.index.v1+json",
+        "manifests": images,
+    })  # fmt: skip
+    names = {"io.containerd.image.name": reference, "org.opencontainers.image.ref.name": reference}
+    (ARCHIVE / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [index | {"annotations": names}]}))
+    (ARCHIVE / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
+    # Docker reads this file unless it uses containerd's image store. One name has one architecture there.
+    (ARCHIVE / "manifest.json").write_text(json.dumps(docker_images))
+
+    archive.write_bytes(pack(ARCHIVE))
+    print(f"{archive.relative_to(ROOT)}: {reference}@{index['digest']}")
+
+
 def main(arguments: list[str]) -> None:
     if not arguments or not all("=" in argument for argument in arguments):
         sys.exit(__doc__)
     os.umask(0o022)
-    shutil.rmtree(ARCHIVE, ignore_errors=True)
-    (ARCHIVE / "blobs/sha256").mkdir(parents=True)
-
     roots = {arch: lay_out(arch, folder) for arch, folder in (argument.split("=", 1) for argument in arguments)}
     # Debian's busybox has the same commands for every architecture; the first one runs here.
     applets = output(next(iter(roots.values())) / "bin/busybox", "--list").split()
@@ -232,22 +248,8 @@ def main(arguments: list[str]) -> None:
         (root / "bin/bash").write_text('#!/bin/sh\nexec /bin/sh "$@"\n')
         (root / "bin/bash").chmod(0o755)
 
-    images, docker_images = zip(*(add_image(arch, root) for arch, root in roots.items()))
-    index = add_blob("index.v1+json", {
-        "schemaVersion": 2,
-        "mediaType": "application/vnd.oci.image.index.v1+json",
-        "manifests": images,
-    })  # fmt: skip
-    names = {"io.containerd.image.name": REFERENCE, "org.opencontainers.image.ref.name": REFERENCE}
-    (ARCHIVE / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [index | {"annotations": names}]}))
-    (ARCHIVE / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
-    # Docker reads this file unless it uses containerd's image store. One name has one architecture there.
-    (ARCHIVE / "manifest.json").write_text(json.dumps(docker_images))
-
-    archive = archive_of(list(roots))
-    archive.write_bytes(pack(ARCHIVE))
+    write_archive(roots, REFERENCE, archive_of(list(roots)))
     (OUT / "reference").write_text(REFERENCE + "\n")
-    print(f"{archive.relative_to(ROOT)}: {REFERENCE}@{index['digest']}")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@
 #include <fstream>
 
 #include "sim_state/mig.h"
+#include "sim_state/pod_state.h"
 
 namespace ndp::sim {
 
@@ -31,7 +32,8 @@ std::unique_ptr<CudaMachine> CudaMachine::Find() {
       return found;
     }
   }
-  return nullptr;
+  found->state_ = FindStateInPod();
+  return found->state_ ? std::move(found) : nullptr;
 }
 
 bool CudaMachine::HasNode(const std::string& path, unsigned minor) const {

@@ -1,6 +1,7 @@
 #include "sim_nvml/library.h"
 
 #include <fcntl.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cinttypes>
@@ -8,6 +9,8 @@
 #include <ctime>
 #include <filesystem>
 #include <fstream>
+
+#include "sim_state/pod_state.h"
 
 // Not declared by any header of libstdc++: frees what it keeps for exceptions without memory.
 namespace __gnu_cxx {
@@ -57,8 +60,14 @@ std::shared_ptr<StateFile> FindState(const std::filesystem::path& library,
                                      std::filesystem::path& directory) {
   for (directory = library.parent_path();; directory = directory.parent_path()) {
     if (auto state = StateFile::Open(directory / kStatePath); state.ok()) return *std::move(state);
-    if (!directory.has_relative_path()) return nullptr;
+    if (!directory.has_relative_path()) return FindStateInPod();
   }
+}
+
+// In a pod of examples/simulator, as in a real one, a client sees the GPUs whose nodes it has.
+bool IsVisible(const std::filesystem::path& root, unsigned slot) {
+  return root != "/" || access((root / kStatePath).c_str(), F_OK) == 0 ||
+         access(("/dev/nvidia" + std::to_string(slot)).c_str(), F_OK) == 0;
 }
 
 // The real library keeps these nodes open, so /proc shows its clients as users of the GPUs. Only
@@ -114,6 +123,7 @@ Return Library::Init(unsigned function, unsigned flags) {
     // Which error a real driver returns then is not known.
     if (machine.gpu_count == 0 && (flags & abi::kInitNoGpus) == 0) return kNotFound;
     for (unsigned i = 0; attach && i < machine.gpu_count; ++i) {
+      if (!IsVisible(root_, machine.order[i])) continue;
       view->slots.push_back(machine.order[i]);
       view->mig.push_back(machine.gpus[machine.order[i]].mig);
     }

@@ -1,0 +1,6 @@
+nodeSelector: {ndp-simulator: "true"}
+nvidiaDriverRoot: /var/lib/ndp-sim/root
+deviceListStrategy: driver-mounts
+devicePlugin:
+  env:
+    HOST_ROOT: /driver-root  # /proc and /sys are simulated too
