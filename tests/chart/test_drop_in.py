@@ -93,6 +93,14 @@ def test_a_key_stays_text_in_its_warning():
     assert '"gfd.enabled": unknown key. In a file' in release.warnings
 
 
+def test_a_new_default_install_has_no_warning():
+    command = [HELM, "install", "r", CHART, "--namespace=gpus", "--dry-run=client"]
+    notes = subprocess.run(command, check=True, capture_output=True, text=True).stdout.partition("NOTES:")[2]
+    assert "The pods are privileged" in notes and "NVIDIA's chart" not in notes
+    # Without a cluster, Helm may assume an old Kubernetes.
+    assert not re.findall("WARNING (?!Kubernetes).*", notes)
+
+
 def test_the_notes_have_the_warnings():
     command = [HELM, "install", "r", CHART, "--namespace=gpus", "--dry-run=client", "--set=migStrategi=none"]
     notes = subprocess.run(command, check=True, capture_output=True, text=True).stdout.partition("NOTES:")[2]

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from fakeapi import FakeApi, Handler
 from simnode import BIN, GPU, LIMIT_S
 
@@ -17,6 +18,8 @@ READY = [{"type": "Ready", "status": "True"}]
 
 @functools.cache
 def kubectl() -> pathlib.Path:
+    if os.environ.get("NDP_KUBECTL") == "":  # run-python.sh has found none
+        pytest.skip("needs kubectl")
     script = pathlib.Path(__file__).parents[2] / "tools/kubectl.sh"
     return pathlib.Path(subprocess.check_output([script], text=True).strip())
 
@@ -39,6 +42,7 @@ class Request(Handler):
 class Fleet:
     def __init__(self, folder: pathlib.Path, with_kubectl: bool) -> None:
         self.folder = folder
+        program = kubectl() if with_kubectl else None  # first, because it may skip the test
         self.api = FakeApi(folder)
         self.url = f"https://127.0.0.1:{self.api.port}"
         # Sees each request first, and returns True if it has answered.
@@ -46,8 +50,8 @@ class Fleet:
         self.seen: list[tuple[str, Any]] = []  # paths and headers
         self.tls: ssl.SSLContext | None = None
         (folder / "bin").mkdir()
-        if with_kubectl:
-            (folder / "bin/kubectl").symlink_to(kubectl())
+        if program:
+            (folder / "bin/kubectl").symlink_to(program)
         self.env = {name: value for name, value in os.environ.items() if "SAN_" in name} | {
             "PATH": str(folder / "bin"), "HOME": str(folder), "KUBECONFIG": f"/none:{self.api.kubeconfig}"}
         fleet = self

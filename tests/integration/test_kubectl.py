@@ -89,7 +89,7 @@ def test_why_does_not_tell_a_pod_to_wait_for_pods_that_have_ended(fleet):
     # NVIDIA's manifests open no status port.
     fleet.api.refuse = {"/proxy/": 503}
     assert "wait until" not in fleet.run("why", "ml/next")
-    assert "kubectl exec -n gpu ndp-n1 -c nvidia-device-plugin-ctr -- ndp status" in fleet.nodes()["n1"]["why"]
+    assert "kubectl ndp node n1 status" in fleet.nodes()["n1"]["why"]
 
 
 def test_bad_input(fleet):

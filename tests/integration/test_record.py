@@ -302,7 +302,7 @@ def test_a_driver_that_crashes_leaves_its_last_call(node):
     library = next(node.root.glob("usr/lib/*/libnvidia-ml.so.*.*"))
     library.unlink()
     subprocess.run(
-        ["cc", "-shared", "-fPIC", "-xc", "-", "-o", library],
+        [os.environ.get("CC", "cc"), "-shared", "-fPIC", "-xc", "-", "-o", library],
         check=True,
         text=True,
         input="int nvmlInit_v2(void) { __builtin_trap(); }",

@@ -281,9 +281,20 @@ def in_pod(node, devices, visible="void"):
     ("desktop", "nvidia0", "void"), ("wsl-nvml", "dxg", "all"), ("orin", "nvidia0", "all")])
 def test_a_first_gpu_passes_in_a_pod_and_does_not_fail_on_the_node(node, profile, device, visible):
     node.up(profile)
-    assert results(selftest(node, status=3), "kernel") == ["skipped"]
+    status, result = (3, "skipped") if profile == "desktop" else (0, "passed")
+    assert results(selftest(node, status=status), "kernel") == [result]
     status, said = in_pod(node, [device], visible)
     assert status == 0 and "numbers are right, in this pod" in said and "selftest passed: " in said, said
+
+
+@pytest.mark.parametrize("profile", ["wsl-nvml", "orin"])
+def test_no_kernel_runs_beside_a_pod_on_wsl_or_a_jetson(node, profile):
+    node.up(profile)
+    node.start_kubelet()
+    node.start_plugin()
+    node.wait_for(allocatable=1)
+    node.allocate(1)
+    assert results(selftest(node, status=3), "kernel") == ["skipped"]
 
 
 @pytest.mark.parametrize("profile", ["wsl-nvml", "pcie-t4"])
@@ -293,14 +304,14 @@ def test_queries_that_fail_on_wsl_or_a_vgpu_are_a_warning_as_for_the_plugin(node
         node.sim("set --vgpu-license 1")
     for function in "nvmlDeviceGetUtilizationRates", "nvmlDeviceGetPowerUsage":
         node.sim(f"function --function {function} --error 999")
-    assert selftest(node, status=0 if profile == "pcie-t4" else 3)["GPU 0"].startswith("warning")
+    assert selftest(node)["GPU 0"].startswith("warning")
 
 
 @pytest.mark.parametrize("function", ["nvmlSystemGetDriverVersion", "nvmlSystemGetCudaDriverVersion"])
 def test_a_jetson_need_not_tell_its_versions(node, function):
     node.up("orin")
     node.sim(f"function --function {function}{'_v2' * ('Cuda' in function)} --error not-supported")
-    checks = selftest(node, status=3)
+    checks = selftest(node)
     assert checks["driver"].startswith("warning") and checks["GPU 0"].startswith("passed")
     node.start_kubelet()
     node.start_plugin()

@@ -47,9 +47,9 @@ NodeCondition::NodeCondition(const NodeProgram& program, std::string type,
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
 
 void NodeCondition::Set(const Verdict& verdict, bool insists) {
-  wanted_ =
-      Verdict{verdict.status, verdict.reason,
-              mark_ + report::WithKubectlCommands(verdict.message, program_.cluster.node_name)};
+  wanted_ = Verdict{
+      verdict.status, verdict.reason,
+      mark_ + report::WithKubectlCommands(verdict.message, program_.settings.cluster.node_name)};
   insists_ = insists;
   task_.Start();
 }

@@ -3,10 +3,15 @@
 #include <fcntl.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sys/prctl.h>
 #include <unistd.h>
 
+#include <cerrno>
 #include <csignal>
 #include <optional>
+#include <thread>
 
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
@@ -36,6 +41,29 @@ TEST_F(ProcessTest, ReportsTheExitCode) {
   ASSERT_THAT(status, IsOk());
   EXPECT_EQ(status->Text(), "exit code 3");
   EXPECT_FALSE(status->ok());
+}
+
+// The filter holds only for the thread that sets it.
+TEST_F(ProcessTest, WorksOnAKernelWithoutPidfd) {
+  std::thread([] {
+    constexpr unsigned kPidfdOpen = 434;
+    sock_filter rules[] = {{BPF_LD | BPF_W | BPF_ABS, 0, 0, 0},
+                           {BPF_JMP | BPF_JEQ, 0, 1, kPidfdOpen},
+                           {BPF_RET, 0, 0, SECCOMP_RET_ERRNO | ENOSYS},
+                           {BPF_RET, 0, 0, SECCOMP_RET_ALLOW}};
+    const sock_fprog filter{.len = 4, .filter = rules};
+    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
+        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter) != 0)
+      GTEST_SKIP() << "needs seccomp";
+    const auto loop = EventLoop::Create().value();
+    int code = 0;
+    const auto stays = Spawn(*loop, {.argv = {"sleep", "1000"}, .own_group = true}, nullptr);
+    const auto ends =
+        Spawn(*loop, {.argv = {"sh", "-c", "exit 3"}}, [&](ExitStatus end) { code = end.code; });
+    ASSERT_TRUE(stays.ok() && ends.ok());
+    EXPECT_TRUE(RunUntil(*loop, [&] { return code == 3; }));
+    EXPECT_TRUE((*stays)->running());
+  }).join();
 }
 
 TEST_F(ProcessTest, ReportsTheSignal) {

@@ -211,11 +211,12 @@ CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uui
 
 CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid) {
   return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [&] {
-    const nvml::DriverRoot root(options.common.driver_root_ctr_path);
+    const os::HostFs files(options.common.driver_root_ctr_path);
+    const nvml::DriverRoot root(files);
     SetVariables({});
     // Without it, the loader's own search decides.
     if (const auto cuda = nvml::DriverSearch(root).Library("libcuda.so.1")) {
-      SetVariable("LD_LIBRARY_PATH", fs::path(root.Locate(*cuda)).parent_path());
+      SetVariable("LD_LIBRARY_PATH", files.Path(*cuda).parent_path());
     }
     return Status();
   });

@@ -1,0 +1,66 @@
+"""examples/simulator as it is printed. It uses nothing of the machine that the cluster's other tests have."""
+
+import contextlib
+import pathlib
+import subprocess
+
+import image
+import pytest
+from cluster import IMAGES, PODS
+from fakefleet import kubectl
+from localregistry import running_registry
+from manual import blocks, example, samples, shows
+from realnode import ROOT
+from simnode import BIN, eventually
+
+PAGE = "examples/simulator/README.md"
+
+
+@pytest.fixture
+def shell(cluster, tmp_path):
+    arch = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+    subprocess.run([ROOT / "deploy/image/simulator.py", f"{arch}={BIN.parent}"], check=True)
+    assert not list((IMAGES / arch).rglob("*ndp-sim*")), "the product's image has no simulator"
+    name = "docker.io/library/" + example("one-gpu/pod.yaml")[0]["spec"]["containers"][0]["image"]
+    cluster.reset_node()
+    with contextlib.ExitStack() as undo:
+        host, env = undo.enter_context(running_registry(tmp_path / "registry"))
+        cluster.ctr("images", "tag", "--force", image.NAME, name)
+        undo.callback(cluster.ctr, "images", "remove", name)
+        for mount in "/", "/var/lib":  # as on real nodes
+            subprocess.run(["mount", "--make-shared", mount], check=True)
+            undo.callback(subprocess.run, ["mount", "--make-private", mount], check=True)
+        env |= {"PATH": f"{kubectl().parent}:{ROOT}/build/chart:{BIN}:/usr/bin:/bin",
+                "KUBECONFIG": str(cluster.kubeconfig)}
+
+        def run(commands, ok=True):
+            for printed, here in {"registry.example": host, "NODE": cluster.name,
+                                  "make ": "make -o native-image -o native-simulator-image "}.items():
+                commands = commands.replace(printed, here)
+            done = subprocess.run(["bash", "-ec", commands], cwd=ROOT, env=env, text=True, timeout=300, check=False,
+                                  stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+            print(commands, done.stdout, sep="\n")
+            assert ok is None or (done.returncode == 0) == ok, cluster.plugin_logs()
+            return done.stdout
+
+        yield run
+        run("kubectl -n kube-system delete --ignore-not-found pod nvidia-device-plugin-test")
+        cluster.clean()
+        cluster.reset_node()  # ndp's files know other GPUs now
+
+
+def test_a_node_without_gpus_gets_simulated_ones(cluster, shell):
+    push, install, remove = [block for block in blocks(PAGE) if not block.startswith("$")]
+    shell(push)
+    assert "NVIDIA's chart" not in shell(install)
+    for command, shown in samples(PAGE):
+        if "kubectl logs" in command:
+            eventually(lambda: cluster.api("GET", f"{PODS}/gpu")["status"]["phase"] == "Succeeded", "it ends", 180)
+        if command.endswith("status"):
+            eventually(lambda command=command, shown=shown: shows(shown, shell(command, ok=None)), shown, 180, pause=1)
+        else:
+            assert shows(shown, shell(command))
+    eventually(lambda: "kubectl ndp node node reset GPU-" in cluster.warnings(), "the event has a whole command")
+    assert "forbidden" in shell("kubectl ndp --as nobody node NODE status", ok=False).lower()
+    shell(remove)
+    eventually(lambda: not any(pathlib.Path("/var/lib/ndp-sim/root").iterdir()), "the simulator has cleaned up", 180)

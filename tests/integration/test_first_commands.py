@@ -1,0 +1,157 @@
+"""What the README's commands decide on other systems. Stand-ins play the programs that would install or compile.
+
+`make debian11-test` runs the real ones.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+from manual import ROOT
+from simnode import BIN, LIMIT_S
+
+DIGEST = "sha256:" + 64 * "a"
+BASICS = "bash cat cmp cp dirname grep mkdir nproc rm sed sort tail tee touch tr uname"
+
+
+class System:
+    def __init__(self, folder):
+        self.folder, self.clone = folder, folder / "clone"
+        for name in "tools", ".ci", "examples/simulator":
+            shutil.copytree(ROOT / name, self.clone / name)
+        (self.clone / "deploy").mkdir()
+        for name in "Makefile", "CMakeLists.txt", "deploy/push.sh":
+            shutil.copy(ROOT / name, self.clone / name)
+        (folder / "bin").mkdir()
+        for name in BASICS.split():
+            (folder / "bin" / name).symlink_to(shutil.which(name))
+        self.has("getconf", "echo glibc 2.28")
+
+    def has(self, name, script=""):
+        program = self.folder / "bin" / name
+        program.unlink(missing_ok=True)
+        program.write_text(f'#!/bin/sh\necho {name} "$@" >>{self.folder}/calls\n{script}\n')
+        program.chmod(0o755)
+
+    def describe(self, release, user=1000, installed=False, serves=False, conda=""):
+        name, version = release.split()
+        (self.folder / "os-release").write_text(f'ID={name}\nVERSION_ID="{version}"\n')
+        self.has("id", f"echo {user}")
+        self.has("dpkg-query", "echo install ok installed" * installed)
+        self.has("apt-get", "touch served")
+        self.has("cmake", "[ -e served ] && mkdir -p build/demo && touch build/demo/build.ninja")
+        if serves or installed:
+            (self.clone / "served").touch()
+        if conda:
+            self.has(conda, "mkdir build/conda && touch served")
+
+    def run(self, *command, status=0):
+        (self.folder / "calls").write_text("")
+        env = {"PATH": str(self.folder / "bin"), "NDP_OS_RELEASE": str(self.folder / "os-release")}
+        done = subprocess.run(command, cwd=self.clone, env=env, capture_output=True, text=True, check=False)
+        assert done.returncode == status, done.stdout + done.stderr
+        self.calls = (self.folder / "calls").read_text()
+        return done.stdout + done.stderr
+
+    def installers(self):
+        return set(re.findall(r"^(apt-get|\w*mamba|conda) ", self.calls, re.MULTILINE))
+
+
+@pytest.fixture
+def system(tmp_path):
+    return System(tmp_path)
+
+
+@pytest.mark.parametrize(("release", "facts", "installers"), [
+    ("debian 12", {"installed": True, "conda": "micromamba"}, set()),
+    ("debian 12", {"user": 0, "conda": "micromamba"}, {"apt-get"}),
+    ("debian 12", {"conda": "micromamba"}, {"micromamba"}),
+    ("debian 12", {"serves": True}, set()),
+    ("debian 11", {"user": 0, "conda": "mamba"}, {"mamba"}),
+    ("ubuntu 22.04", {"user": 0, "conda": "conda"}, {"conda"}),
+    ("ubuntu 24.04", {"user": 0, "conda": "conda"}, {"apt-get"}),
+    ("rocky 8.10", {"conda": "conda"}, {"conda"}),
+    ("fedora 42", {"serves": True, "conda": "conda"}, set()),
+])
+def test_the_system_comes_first_and_conda_forge_second(system, release, facts, installers):
+    system.describe(release, **facts)
+    system.run("tools/configure.sh", "demo")
+    assert system.installers() == installers and (system.clone / "build/demo/build.ninja").exists()
+
+
+@pytest.mark.parametrize(("release", "user", "by_apt"), [("debian 12", 1000, True), ("ubuntu 22.04", 0, False)])
+def test_without_either_it_says_what_to_get(system, release, user, by_apt):
+    system.describe(release, user)
+    said = system.run("tools/configure.sh", "demo", status=1)
+    assert "micromamba" in said and ("apt-get install" in said) == by_apt and said.count("\n") <= 3
+    assert not system.installers()
+
+
+@pytest.mark.parametrize("getconf", ["echo glibc 2.17", "exit 1"])
+def test_another_c_library_is_refused_at_once(system, getconf):
+    system.describe("centos 7", conda="conda")
+    system.has("getconf", getconf)
+    assert "glibc 2.28" in system.run("tools/configure.sh", "demo", status=1) and not system.installers()
+
+
+def test_the_environment_is_made_again_only_after_a_failure_or_a_new_list(system):
+    system.describe("rocky 9")
+    system.has("conda", "mkdir build/conda; exit 1")
+    assert "access to conda-forge" in system.run("tools/configure.sh", "demo", status=1)
+    system.describe("rocky 9", conda="conda")
+    system.run("tools/configure.sh", "demo")
+    assert "--override-channels --channel conda-forge" in system.calls and "ARCH" not in system.calls
+    (system.clone / "build/demo/object").touch()
+    system.run("tools/configure.sh", "test")
+    assert not system.installers() and "NDP_TESTS=ON" in system.calls and (system.clone / "build/demo/object").exists()
+    (system.clone / "tools/conda-packages.txt").write_text("other>=1\n")
+    system.run("tools/configure.sh", "demo")
+    assert "other>=1" in system.calls and not (system.clone / "build/demo/object").exists()
+
+
+@pytest.mark.parametrize(("kernel", "machine", "given", "platform"), [
+    ("Darwin", "arm64", "", "linux/amd64"), ("Darwin", "arm64", "linux/arm64", "linux/arm64"),
+    ("Linux", "aarch64", "", "linux/arm64"), ("Linux", "x86_64", "", "linux/amd64")])
+def test_a_push_names_its_architecture(system, kernel, machine, given, platform):
+    system.has("uname", f'[ "$1" = -s ] && echo {kernel} || echo {machine}')
+    system.has("git")
+    system.has("docker", f'echo "1: digest: {DIGEST} size: 528"')
+    said = system.run(shutil.which("make"), "push", "push-simulator", "REGISTRY=r.example", "BUILDER=auto",
+                      f"PLATFORM={given}")
+    assert said.count(f"@{DIGEST} for {platform}.") == 2
+    assert re.findall(r"build --platform (\S+) --tag r.example/(\S+):\S+ --build-arg IMAGE=(\S+)", system.calls) == [
+        (platform, "ndp", "image"), (platform, "ndp-simulator", "simulator-image")]
+    pod = yaml.safe_load((system.clone / "build/simulator.yaml").read_text())["spec"]["template"]["spec"]
+    assert re.fullmatch(rf"r.example/ndp-simulator:\S+@{DIGEST}", pod["containers"][0]["image"])
+
+
+@pytest.mark.parametrize(("profile", "status"), [("wsl-nvml", 0), ("orin", 0), ("desktop", 3), ("none", 1)])
+def test_gpu_test_records_and_leads_to_a_kernel(node, profile, status):
+    node.up(profile)
+    env = os.environ | {"DRIVER_ROOT_CTR_PATH": str(node.root), "HOST_ROOT": str(node.root),
+                        "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock"), "CUDA_VISIBLE_DEVICES": ""}
+
+    def run(*command):
+        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=10 * LIMIT_S, check=False)
+
+    done = run(ROOT / "tools/gpu-test.sh", BIN / "ndp", node.dir / "my recordings")
+    assert done.returncode == status, done.stdout
+    (recording,) = node.dir.glob("my recordings/*.jsonl")
+    assert json.loads(recording.read_text().splitlines()[-1])["exitStatus"] == status
+    assert str(recording) in done.stdout and "hand it in" in done.stdout
+    if profile == "desktop":
+        done = run("bash", "-c", re.search(r"tests it anyway:\n(.*)", done.stdout)[1])
+    assert ("numbers are right" in done.stdout) == (profile != "none"), done.stdout
+
+
+@pytest.mark.parametrize("sign", ["proc/driver/nvidia", "dev/nvidiactl", "dev/nvmap", "usr/lib64/libnvidia-ml.so.1",
+                                  "usr/lib/x86_64-linux-gnu/libnvidia-ml.so.1", "run/nvidia/driver/usr"])
+def test_the_simulator_refuses_a_node_with_a_driver(system, sign):
+    (system.folder / "host" / sign).mkdir(parents=True)
+    system.has("ndp-sim")
+    said = system.run(ROOT / "deploy/image/ndp-sim-node.sh", system.folder / "host", system.folder / "sim", status=1)
+    assert f"NVIDIA's driver (/{sign})" in said and not system.calls
