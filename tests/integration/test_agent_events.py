@@ -26,6 +26,7 @@ def test_faults_become_events(agent, node):
     eventually(lambda: file.read_text().count('"Xid48"') == 2, "both are in the report")
     agent.start("--node-condition")
     text = " | ".join(f"GPU {each['index']}: {each['message']}. Next step: {each['nextStep']}" for each in faults)
+    text = text.replace("ndp reset", "kubectl ndp node n1 reset")
     for name in ["n1", "train"]:
         assert agent.until_event(name, "Xid48", "GPU 2") == (1, "Warning", text)
     assert api.objects[f"{EVENTS}/n1.xid48"]["involvedObject"] == {

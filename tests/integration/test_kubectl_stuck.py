@@ -57,7 +57,7 @@ def test_the_capacity_of_an_old_name_is_not_broken(fleet, offered, gpus, renamed
     fleet.add_node("n1", gpus=2, healthy=0, more={SHARED: "8"}, labels={f"{GPU}.count": gpus} if gpus else {})
     add_pod(fleet, "job", "", {}, **REFUSED)
     if offered:
-        fleet.add_plugin("n1", resources=[{"name": name, "capacity": 2} for name in offered])
+        fleet.add_plugin("n1", gpus=[], resources=[{"name": name, "capacity": 2} for name in offered])
         assert fleet.nodes()["n1"]["broken"] == (0 if renamed else 2)
     said = fleet.run("why", "ml/job")
     assert (f"Next step: ask for {SHARED}" in said, "Broken" not in said) == (renamed, renamed), said
