@@ -36,7 +36,7 @@ native-image: image-host build  ## the image for this machine alone, quickly: bu
 
 native-simulator-image: native-image  ## the image of examples/simulator, in build/simulator-image
 	cmake --build --preset release -j $(JOBS) --target ndp-sim
-	deploy/image/simulator.py $(NATIVE)
+	deploy/simulator-image.py $(NATIVE)
 
 image-test: image  ## size, contents and programs of the image (as root)
 	tests/setup-venv.sh

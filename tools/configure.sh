@@ -49,15 +49,15 @@ configure() {
   echo "$tools" >build/demo/tools
 }
 
-system_serves() (
+system_serves() {
   if [[ $purpose == test ]]; then
     # The isolated tests see no other programs.
-    PATH=/usr/bin:/bin
+    local -x PATH=/usr/bin:/bin
     python3 -c 'import sys, ensurepip, pytest, xdist, yaml; assert sys.version_info >= (3, 11)' || return
     openssl version || return
   fi
   configure
-)
+}
 
 # An environment is never updated, because its files are older than the objects that were built with the last one.
 make_environment() {

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 """Writes the image of examples/simulator: the files of ndp's image, which must be built first, and the simulator.
 
-Usage: deploy/image/simulator.py ARCH=CMAKE_FOLDER
+Usage: deploy/simulator-image.py ARCH=CMAKE_FOLDER
 """
 
 import os
 import shutil
 import sys
 
-import build
+from image import build
 
 
 def main(arch: str, folder: str) -> None:
