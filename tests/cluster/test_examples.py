@@ -104,9 +104,8 @@ def test_a_fault_is_the_event_that_the_guide_shows(cluster, reader):
     try:
         cluster.xid(0, 48)
         reader.until_shown("kubectl get events", "docs/monitoring.md")
-        (find_pod,) = [each for each in blocks("docs/repair.md") if each.startswith("POD=")]
-        status = next(command for command, _ in samples("docs/repair.md") if command.endswith("ndp status"))
-        assert "GPU 0 needs a reset" in reader.run(find_pod.replace("=NODE", "=node") + status)
+        status = next(command for command, _ in samples("docs/repair.md") if command.endswith("NODE status"))
+        assert "GPU 0 needs a reset" in reader.run(status.replace("NODE", "node"))
     finally:
         cluster.sim("set --recovery-action 0")
         reader.run(STATUS.replace("status", "health clear all"))

@@ -58,7 +58,8 @@ def shows(sample: str, output: str) -> bool:
 
 def sample(page: str, command: str, number: int = 0) -> str:
     """What the page shows below a command that ends like this. `number`: which one, if there are several."""
-    return [shown for line, shown in samples(page) if line.endswith(command)][number]
+    return [shown for line, shown in samples(page)
+            if line.replace("kubectl ndp node NODE", "ndp").endswith(command)][number]
 
 
 def check_sample(page: str, command: str, output: str, number: int = 0) -> None:

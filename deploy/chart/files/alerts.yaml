@@ -23,7 +23,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ with or $labels.index $labels.gpu }}GPU {{ . }} of {{ end }}{{ $labels.node }} has Unhealthy devices ({{ $labels.reason }})"
-      description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
   - alert: NdpGpuMissing
     # A GPU that the plugin has never seen is in no resource, so the alert above does not count it.
     # It has no index either. The others get theirs from ndp_gpu_degraded, which each known GPU has.
@@ -37,7 +37,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "the driver of {{ $labels.node }} does not have GPU {{ or $labels.index $labels.gpu }} ({{ $labels.reason }})"
-      description: "Run `ndp status` in the node's ndp pod, and read the node's kernel log."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`, and read the node's kernel log."
   - alert: NdpGpuDegraded
     expr: |-
       max without (instance, pod, blocks) (
@@ -49,7 +49,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "GPU {{ $labels.index }} of {{ $labels.node }} is degraded ({{ $labels.reason }}), and can slow a whole job down"
-      description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
   - alert: NdpNvSwitchError
     expr: max without (instance, pod) (ndp_conditions{reason="NvSwitchError"}) > 0
     keep_firing_for: 5m
@@ -64,7 +64,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "the kubelet of {{ $labels.node }} does not have {{ $labels.resource }}, so no pod gets it"
-      description: "Check that the kubelet runs. Then run `ndp doctor` in the node's ndp pod."
+      description: "Check that the kubelet runs. Then run `kubectl ndp node {{ $labels.node }} doctor`."
   - alert: NdpSlicesNotPublished
     expr: max without (instance, pod) (ndp_conditions{reason="SlicesNotPublished"}) > 0
     for: 5m
@@ -72,7 +72,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "the scheduler does not learn the GPUs and faults of {{ $labels.node }}"
-      description: "Run `ndp status` in the node's ndp pod, and read the log of its container agent."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`, and read the log of the container agent in the node's ndp pod."
   - alert: NdpDriverSilent
     expr: |-
       time() - max without (instance, pod) (ndp_driver_last_answer_timestamp_seconds) > 300
@@ -90,7 +90,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.node }} does not use its configuration, which is invalid or missing"
-      description: "`ndp status` in the node's ndp pod shows the error. Correct the file or the node's label."
+      description: "`kubectl ndp node {{ $labels.node }} status` shows the error. Correct the file or the node's label."
   - alert: NdpConfigNotInForce
     expr: max without (instance, pod) (ndp_conditions{reason=~"MigLayoutRefused|MigChangeBlocked|MigChangeFailed|MigModePending|MigModeIgnored|MemoryLimitNotEnforced|NoMemoryShares|DraUnavailable|NoCdiInRuntime"}) > 0
     for: 15m
@@ -98,7 +98,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "the API, the MIG setup or the memory limits of {{ $labels.node }} are not as configured ({{ $labels.reason }})"
-      description: "Run `ndp status` in the node's ndp pod. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
   - alert: NdpAllocationsRefused
     expr: |-
       sum without (instance, pod, resource) (increase(ndp_allocation_errors_total[10m])) > 0
@@ -114,4 +114,4 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "`ndp release` has kept the driver of {{ $labels.node }} closed for an hour"
-      description: "Run `ndp resume` in the node's ndp pod when the work on the GPUs is done."
+      description: "Run `kubectl ndp node {{ $labels.node }} resume` when the work on the GPUs is done."
