@@ -16,8 +16,8 @@ namespace ndp::rpc {
 namespace {
 
 // gRPC reports the mistakes of clients (garbage on a socket) as errors. Operators do not need them.
-// A failed assertion ends the program, so it must be visible. From 1.65 on, gRPC has no such hook
-// and writes to standard error.
+// A failed assertion ends the program, so it must be visible. From 1.65 on, gRPC has no such hook;
+// see cmake/quiet_grpc.cc.
 void RedirectGrpcLog() {
 #if !defined(GRPC_CPP_VERSION_MINOR) || (GRPC_CPP_VERSION_MAJOR == 1 && GRPC_CPP_VERSION_MINOR < 65)
   gpr_set_log_function([](gpr_log_func_args* args) {
