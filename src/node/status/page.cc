@@ -65,10 +65,17 @@ class Page : private Html {
   }
 
  private:
+  // Without the setting, node_name is that of the host, which may have no cluster.
+  std::string ForReader(std::string_view command) const {
+    const bool is_named = std::ranges::count(status_.changed_settings, "node-name",
+                                             &report::ChangedSetting::name) > 0;
+    return report::WithKubectlCommands(command, is_named ? status_.node_name : "");
+  }
+
   void AddCommand(std::string_view command) {
     Add("<span class=\"command\"><code>{0}</code>"
         "<button class=\"copy\" aria-label=\"Copy {0}\"></button></span>",
-        report::WithKubectlCommands(command, status_.node_name));
+        ForReader(command));
   }
 
   // With code in another font. `copy`: commands that can be run as they are get a button.
@@ -88,7 +95,7 @@ class Page : private Html {
         AddCommand(part);
         after_button = true;
       } else {
-        Add("<code>{}</code>", report::WithKubectlCommands(part, copy ? status_.node_name : ""));
+        Add("<code>{}</code>", copy ? ForReader(part) : std::string(part));
       }
     }
   }

@@ -37,6 +37,8 @@ TEST(PageTest, GpusWithTheSameConditionShareABox) {
 TEST(PageTest, ACommandRunsWhereTheBrowserIs) {
   auto node = TestReport(R"({"conditions":[{"index":0,"blocks":true,"nextStep":"ndp reset 0"}]})");
   node.node_name = "n1";
+  EXPECT_THAT(RenderPage(node, ""), HasSubstr("<code>ndp reset 0</code><button"));
+  node.changed_settings.push_back({"node-name", "n1", ""});
   EXPECT_THAT(RenderPage(node, ""), HasSubstr("<code>kubectl ndp node n1 reset 0</code><button"));
 }
 
