@@ -62,7 +62,8 @@ class Containers:
     def command(self, argv, mounts, env):
         """`mounts`: by the path in the container."""
         node, root = self.node, self.folder("container")
-        system = [path for path in ["/usr", "/bin", "/lib", "/lib64", "/etc", "/dev", "/proc"] if os.path.exists(path)]
+        conda = str(BIN.resolve().parents[1] / "conda")  # the libraries of a build from conda-forge
+        system = filter(os.path.exists, ["/usr", "/bin", "/lib", "/lib64", "/etc", "/dev", "/proc", conda])
         every = {path: path for path in [*system, str(BIN.resolve())]}
         # NVIDIA's runtime adds the driver's libraries and programs.
         every |= {"/injected": node.root, "/sys": node.root / "sys", "/proc/driver": node.root / "proc/driver"} | mounts
