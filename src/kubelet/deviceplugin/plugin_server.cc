@@ -100,6 +100,7 @@ class Service {
   std::map<std::string, RegisterCall*> registers_;
   // By gRPC's name of the connection, "fd:7". The numbers are used again.
   std::map<std::string, Connection> connections_;
+  std::string newest_endpoint_;  // of the last connection
   std::atomic<int> calls_ = 0;
 };
 
@@ -377,13 +378,16 @@ void Service::Serve(Queue& queue) {
 void Service::Adopt(os::UniqueFd connection, std::string endpoint) {
   if (stopping_) return;
   const int fd = connection.get();
+  newest_endpoint_ = endpoint;
   connections_[fmt::format("fd:{}", fd)] = {std::move(endpoint), fd, SocketInode(fd)};
   grpc::AddInsecureChannelFromFd(server_.get(), connection.Release());
 }
 
 std::string Service::EndpointOf(const std::string& peer) const {
   const auto at = connections_.find(peer);
-  return at == connections_.end() ? std::string() : at->second.endpoint;
+  // A newer gRPC than Debian's calls each peer "unix:". The kubelet opens its stream right after it
+  // has connected.
+  return at == connections_.end() ? newest_endpoint_ : at->second.endpoint;
 }
 
 void Service::Show(std::shared_ptr<const ResourceView> view, std::uint64_t version) {
