@@ -1,4 +1,4 @@
-nodeSelector: {ndp-simulator: "true"}
+nodeSelector: {ndp-simulator: "true", nvidia.com/gpu.present: "true"}
 nvidiaDriverRoot: /var/lib/ndp-sim/root
 deviceListStrategy: driver-mounts
 devicePlugin:
