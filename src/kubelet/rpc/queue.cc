@@ -3,25 +3,30 @@
 #include <grpcpp/alarm.h>
 #include <grpcpp/completion_queue.h>
 
+#include <memory>
 #include <utility>
 
 namespace ndp::rpc {
 
 class Queue::Wake final : public Tag {
  public:
-  explicit Wake(Queue& queue) : queue_(queue) {
+  explicit Wake(Queue& queue) : queue_(queue) {}
+  // The alarm can fire before Set has returned, and Set still writes to it. So both threads own it.
+  static void Start(Queue& queue) {
+    const auto wake = std::make_shared<Wake>(queue);
+    wake->self_ = wake;
     // Not "now": gRPC rounds that up to the next millisecond (measured: 890 µs instead of 50).
-    alarm_.Set(queue.get(), gpr_time_0(GPR_CLOCK_MONOTONIC), this);
+    wake->alarm_.Set(queue.get(), gpr_time_0(GPR_CLOCK_MONOTONIC), wake.get());
   }
   void Proceed(bool /*ok*/) override {
-    Queue& queue = queue_;
-    delete this;
-    queue.Drain();
+    const std::shared_ptr<Wake> self = std::move(self_);
+    queue_.Drain();
   }
 
  private:
   Queue& queue_;
   grpc::Alarm alarm_;
+  std::shared_ptr<Wake> self_;  // until it has fired
 };
 
 Queue::Queue(std::unique_ptr<grpc::ServerCompletionQueue> queue)
@@ -44,7 +49,7 @@ void Queue::Post(Task task) {
     inbox_.push_back(std::move(task));
     if (inbox_.size() > 1) return;  // the first task has set an alarm
   }
-  new Wake(*this);
+  Wake::Start(*this);
 }
 
 void Queue::Drain() {
