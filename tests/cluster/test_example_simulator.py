@@ -25,7 +25,7 @@ def shell(cluster, tmp_path):
     cluster.reset_node()
     with contextlib.ExitStack() as undo:
         host, env = undo.enter_context(running_registry(tmp_path / "registry"))
-        cluster.ctr("images", "tag", "--force", image.NAME, name)
+        cluster.load_image(image.make(tmp_path, name, env=("PATH=/usr/bin:/bin",)))
         undo.callback(cluster.ctr, "images", "remove", name)
         for mount in "/", "/var/lib":  # as on real nodes
             subprocess.run(["mount", "--make-shared", mount], check=True)
