@@ -52,7 +52,7 @@ std::string Completion(std::string_view program) {
     words=$({0} --help | sed -nE '/^commands:/,/^$/s/^  ([a-z-]+) .*/\1/p')
   else
     words=$({0} "${{COMP_WORDS[1]}}" --help | sed -nE 's/^  (-.,)?(--[a-z-]+).*/\2/p
-      /^Subcommands:/,/^$/s/^  ([a-z-]+) .*/\1/p')
+      /^(Subcommands|SUBCOMMANDS):/,/^$/s/^  ([a-z-]+) .*/\1/p')
   fi
   COMPREPLY=($(compgen -W "$words" -- "${{COMP_WORDS[COMP_CWORD]}}"))
 }}
