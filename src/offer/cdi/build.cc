@@ -5,8 +5,10 @@
 #include <algorithm>
 
 #include "base/text.h"
+#include "cdi/cuda_compat.h"
 #include "cdi/devices.h"
 #include "cdi/driver_files.h"
+#include "cdi/hook_program.h"
 #include "cdi/memory_limits.h"
 #include "cdi/tegra.h"
 #include "cdi/wsl.h"
@@ -21,25 +23,44 @@ Edits NoSecondInjection() {
                       .container_path = "/var/run/nvidia-container-devices/void"}}};
 }
 
+// The hooks that choose a libcuda, and put `libraries` into the loader's cache.
+void AddLoaderHooks(const Discovery& discovery, const inventory::MachineState& machine,
+                    std::string_view version, const std::vector<std::string>& libraries,
+                    GpuClass& gpus) {
+  const auto add = [&](bool with_compat, Edits& edits) {
+    if (with_compat) {
+      AddHook(discovery, kCompatHook, {fmt::format("--host-driver-version={}", version)}, edits);
+    }
+    AddLdcacheHook(discovery, libraries, edits);
+  };
+  const auto takers = std::ranges::count_if(machine.gpus, TakesCompatLibrary);
+  if (takers == 0 || takers == std::ssize(machine.gpus)) return add(takers > 0, gpus.common);
+  // Common hooks run first, and the cache must be written last. So each device gets both.
+  for (Device& device : gpus.devices) {
+    const inventory::Gpu* gpu = machine.FindUuid(device.id);
+    add(gpu != nullptr && TakesCompatLibrary(*gpu), device.edits);
+  }
+}
+
 // What every container with a GPU gets, in the order of NVIDIA's generator.
-Result<Edits> CommonEdits(const Discovery& discovery, std::string_view driver_version) {
+Status AddDriver(const Discovery& discovery, const inventory::MachineState& machine,
+                 GpuClass& gpus) {
   DriverSearch search(discovery.driver());
-  NDP_TRY(const DriverLibraries driver, DiscoverLibraries(discovery, search, driver_version));
-  Edits edits;
+  NDP_TRY(const DriverLibraries driver,
+          DiscoverLibraries(discovery, search, machine.driver.driver_version));
+  Edits& edits = gpus.common;
   AddControlNodes(discovery, edits);
   edits.Append(DiscoverGraphics(discovery, search, driver));
   edits.env.push_back(fmt::format("NVIDIA_CTK_LIBCUDA_DIR={}", Join(driver.directories, ":")));
   for (const std::string& file : driver.files) AddMount(discovery, file, edits);
   AddSymlinkHook(discovery, LibraryLinks(discovery, driver.files), edits);
-  AddHook(discovery, "enable-cuda-compat",
-          {fmt::format("--host-driver-version={}", driver.version)}, edits);
-  AddLdcacheHook(discovery, driver.files, edits);
+  AddLoaderHooks(discovery, machine, driver.version, driver.files, gpus);
   AddHook(discovery, "disable-device-node-modification", {}, edits);
   AddSockets(discovery, edits);
   AddFirmware(discovery, driver.version, edits);
   AddPrograms(discovery, edits);
   AddHook(discovery, "update-application-profile", {}, edits);
-  return edits;
+  return {};
 }
 
 Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
@@ -56,7 +77,7 @@ Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
   }
   GpuClass gpus = DiscoverGpuDevices(discovery, machine);
   if (gpus.devices.empty()) return gpus;
-  NDP_TRY(gpus.common, CommonEdits(discovery, machine.driver.driver_version));
+  NDP_TRY(AddDriver(discovery, machine, gpus));
   return gpus;
 }
 

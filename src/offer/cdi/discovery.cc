@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include "base/text.h"
 
 namespace ndp::cdi {
@@ -93,6 +95,10 @@ Hook MakeHook(const CdiOptions& options, std::string_view name, std::vector<std:
 void AddHook(const Discovery& discovery, std::string_view name, std::vector<std::string> args,
              Edits& edits) {
   const CdiOptions& options = discovery.options();
+  for (const std::string& flag : options.unknown_hook_flags) {
+    const auto is_it = [&flag](const std::string& arg) { return arg.starts_with("--" + flag); };
+    if (std::ranges::any_of(args, is_it)) return;
+  }
   if (options.uses_hook(name)) edits.hooks.push_back(MakeHook(options, name, std::move(args)));
 }
 

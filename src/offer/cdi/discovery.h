@@ -66,7 +66,7 @@ std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_vie
 // Hooks: what NVIDIA's hook program (nvidia-cdi-hook or nvidia-ctk) does in a container just before
 // it starts.
 Hook MakeHook(const CdiOptions& options, std::string_view name, std::vector<std::string> args);
-// Disabled ones are left out.
+// It is left out if it is disabled, or if the program does not know one of its flags.
 void AddHook(const Discovery& discovery, std::string_view name, std::vector<std::string> args,
              Edits& edits);
 // Makes symbolic links, each of them a SymlinkArg.

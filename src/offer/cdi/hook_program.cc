@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstring>
 
 #include "os/unique_fd.h"
@@ -12,6 +13,8 @@ namespace {
 
 constexpr char kOldestHook[] = "update-ldcache";  // every toolkit with CDI has it
 constexpr char kProfileHook[] = "update-application-profile";
+// Toolkit 1.19 has added both to kCompatHook.
+constexpr const char* kTegraFlags[] = {"host-cuda-version", "cuda-compat-container-root"};
 
 }  // namespace
 
@@ -48,8 +51,8 @@ std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
     // We look for the names in the file. The host's program may not run in our container, and the
     // package that has it installs no file with a version.
     auto lacks =
-        NamesNotIn(path, {kOldestHook, "enable-cuda-compat", "disable-device-node-modification",
-                          kProfileHook, kMemoryLimitsHook});
+        NamesNotIn(path, {kOldestHook, kCompatHook, "disable-device-node-modification",
+                          kProfileHook, kMemoryLimitsHook, kTegraFlags[0], kTegraFlags[1]});
     if (!lacks) return std::nullopt;
     lacks_ = *std::move(lacks);
     file_ = file;
@@ -60,7 +63,10 @@ std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
 
 void DisableUnknownHooks(const std::optional<HookProgram>& program, CdiOptions& options) {
   if (program) {
-    options.disabled_hooks.insert(program->lacks.begin(), program->lacks.end());
+    for (const std::string& name : program->lacks) {
+      const bool is_flag = std::ranges::count(kTegraFlags, name) > 0;
+      (is_flag ? options.unknown_hook_flags : options.disabled_hooks).insert(name);
+    }
   } else if (options.disabled_hooks.contains(kProfileHook)) {
     // Every working node with a toolkit before 1.18 has this setting, and would fail on a newer
     // hook.

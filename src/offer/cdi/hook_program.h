@@ -15,6 +15,7 @@
 namespace ndp::cdi {
 
 inline constexpr char kMemoryLimitsHook[] = "apply-cuda-memory-limits";
+inline constexpr char kCompatHook[] = "enable-cuda-compat";
 inline constexpr char kHostShell[] = "/bin/sh";
 
 // Those of the names, of at most 64 bytes, that are not in the file. Not set if it cannot be read.
@@ -22,7 +23,7 @@ std::optional<std::set<std::string>> NamesNotIn(const std::filesystem::path& fil
                                                 std::set<std::string> names);
 
 struct HookProgram {
-  std::set<std::string> lacks;  // hooks that came with later toolkits
+  std::set<std::string> lacks;  // hooks and flags that came with later toolkits
   bool host_has_shell = true;
 };
 

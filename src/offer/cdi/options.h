@@ -52,6 +52,7 @@ struct CdiOptions {
 
   std::string hook_path = "/usr/bin/nvidia-ctk";  // on the host
   std::set<std::string> disabled_hooks;           // "all" disables all
+  std::set<std::string> unknown_hook_flags;       // without their dashes
   std::set<config::CdiFeature> features;
   MemoryLimits memory_limits;
 

@@ -1,0 +1,12 @@
+// CUDA's forward compatibility: an image can bring a libcuda that is newer than the node's driver.
+// That library lists the brands and driver branches that it works with. Pure, any thread.
+#pragma once
+
+#include "inventory/machine_state.h"
+
+namespace ndp::cdi {
+
+// False if such a library is known to refuse the GPU with CUDA error 804, as it does a GeForce.
+bool TakesCompatLibrary(const inventory::Gpu& gpu);
+
+}  // namespace ndp::cdi

@@ -1,0 +1,46 @@
+"""A CDI file names a hook only if it suits the GPU, and the node's program knows it and its flags."""
+
+import dataclasses
+import pathlib
+
+import pytest
+import yaml
+from node_kinds import HOOKS, KINDS
+
+K3S = KINDS["k3s with the toolkit"]
+PROFILES = pathlib.Path(__file__).parents[2] / "sim/profiles"
+COMPAT, CACHE = "enable-cuda-compat", "update-ldcache"
+
+
+def loader_hooks(node, profile, strategy="auto", program=HOOKS):
+    """By device, in the order in which they run."""
+    dataclasses.replace(K3S, profile=profile, files=K3S.files | {"usr/bin/nvidia-ctk": program}).up(node)
+    (node.dir / "cdi").symlink_to(node.root / "run/cdi")
+    node.start_kubelet()
+    node.start_plugin(f"--device-list-strategy={strategy}")
+    node.wait_for(endpoints=1)
+    spec = node.cdi()
+    return {device["name"]: [word for part in (spec, device) for hook in part["containerEdits"].get("hooks", [])
+                             for word in hook["args"] if word in (COMPAT, CACHE)] for device in spec["devices"]}
+
+
+@pytest.mark.parametrize("strategy", ["auto", "cdi-cri"])
+@pytest.mark.parametrize(("profile", "wanted"), [("desktop", [CACHE]), ("pcie-t4", [COMPAT, CACHE])])
+def test_a_geforce_keeps_the_libcuda_of_the_node(node, strategy, profile, wanted):
+    assert loader_hooks(node, profile, strategy)[node.uuid(0)] == wanted
+
+
+def test_a_geforce_does_not_take_the_newer_libcuda_from_the_other_gpus(node):
+    profile = yaml.safe_load((PROFILES / "mixed.yaml").read_text())
+    profile["gpus"][0]["brand"] = 5
+    (node.dir / "profile.yaml").write_text(yaml.safe_dump(profile))
+    hooks = loader_hooks(node, str(node.dir / "profile.yaml"))
+    assert hooks[node.uuid(0)] == [CACHE]
+    assert hooks[node.gpus()[-1]["uuid"]] == [COMPAT, CACHE]
+
+
+@pytest.mark.parametrize("profile", ["orin", "thor"])
+@pytest.mark.parametrize(("flags", "wanted"), [("host-driver-version", [CACHE]),
+                                               ("host-cuda-version cuda-compat-container-root", [COMPAT, CACHE])])
+def test_a_jetson_gets_no_flag_that_its_toolkit_lacks(node, profile, flags, wanted):
+    assert loader_hooks(node, profile, program=f"{HOOKS} {flags}")["tegra"] == wanted
