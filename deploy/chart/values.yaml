@@ -35,7 +35,7 @@ dra:
   # Whether the agent reads claims in the name of its node, which shows it only those of that node. false: it may get any claim by name. null: from Kubernetes 1.36 on
   impersonateNode: null
 
-# How containers get their GPUs: `auto`, `driver-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`; with NVIDIA's runtime class `envvar`
+# How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`; with NVIDIA's runtime class `envvar`
 deviceListStrategy: null
 # How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`
 migStrategy: null

@@ -11,8 +11,8 @@
 {{- fail "allowDefaultNamespace: the namespace is 'default'. Choose another one with --namespace, for example kube-system, or set allowDefaultNamespace=true" -}}
 {{- end -}}
 {{- with $v.deviceListStrategy -}}
-{{- if not (regexMatch "^(auto|driver-mounts|(envvar|volume-mounts|cdi-annotations|cdi-cri|,)+)$" .) -}}
-{{- fail (printf "deviceListStrategy: '%s' is not valid; expected auto, driver-mounts, or a comma separated list of envvar, volume-mounts, cdi-annotations and cdi-cri" .) -}}
+{{- if not (regexMatch "^(auto|driver-mounts|cdi-mounts|(envvar|volume-mounts|cdi-annotations|cdi-cri|,)+)$" .) -}}
+{{- fail (printf "deviceListStrategy: '%s' is not valid; expected auto, driver-mounts, cdi-mounts, or a comma separated list of envvar, volume-mounts, cdi-annotations and cdi-cri" .) -}}
 {{- end -}}
 {{- end -}}
 {{- $fallbacks := splitList "," $v.config.fallbackStrategies -}}

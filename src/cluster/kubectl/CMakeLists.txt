@@ -6,7 +6,7 @@ ndp_library(NAME kubectl
     migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
     move/move.cc move/move_check.cc move/move_step.cc
-    why/why.cc why/why_claims.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
+    why/why.cc why/why_claims.cc why/why_driver.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
     node/node.cc why/rollout.cc why/why_deleted.cc
   HDRS dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h

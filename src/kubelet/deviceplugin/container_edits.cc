@@ -104,6 +104,17 @@ void AddVisibleDevices(const EditOptions& options, std::span<const Grant> grants
   }
 }
 
+// Only for all devices of a container: a part of them would hide the others.
+void NameOwnDevices(std::span<const Grant> grants, ContainerEdits& edits) {
+  std::vector<std::string_view> uuids;
+  for (const Grant& each : grants) uuids.push_back(each.unit->uuid);
+  edits.env[cdi::kOwnDevicesVariable] = fmt::format("{}", fmt::join(uuids, ","));
+  if (grants.size() != 1) return;
+  if (const std::optional<cdi::Mount>& profile = grants.front().unit->profile) {
+    edits.mounts.push_back({profile->container_path, profile->host_path, /*read_only=*/true});
+  }
+}
+
 }  // namespace
 
 EditOptions OptionsOf(const resources::Inputs& in, const resources::Resource& resource,
@@ -114,9 +125,15 @@ EditOptions OptionsOf(const resources::Inputs& in, const resources::Resource& re
   const cdi::Delivery& delivery = access.delivery;
   options.envvar = delivery.uses(DeviceListStrategy::kEnvvar);
   options.volume_mounts = delivery.uses(DeviceListStrategy::kVolumeMounts);
-  options.cdi_annotations = delivery.uses(DeviceListStrategy::kCdiAnnotations);
-  options.cdi_cri = delivery.uses(DeviceListStrategy::kCdiCri);
-  options.voids_variable = delivery.is_auto;
+  const bool cdi_mounts = delivery.uses(DeviceListStrategy::kCdiMounts);
+  options.cdi_annotations = cdi_mounts || delivery.uses(DeviceListStrategy::kCdiAnnotations);
+  options.cdi_cri = cdi_mounts || delivery.uses(DeviceListStrategy::kCdiCri);
+  options.voids_variable = cdi_mounts || delivery.is_auto;
+  options.has_all_devices =
+      in.machine->platform == inventory::Platform::kNvml &&
+      std::ranges::all_of(in.resources.resources, [&resource](const resources::Resource& each) {
+        return each.name == resource.name || each.devices.empty();
+      });
   options.ids_by_index = delivery.ids_by_index;
   options.indices_valid = in.machine->indices_valid;
   options.pass_device_specs = access.delivery.passed_nodes != cdi::PassedNodes::kNone;
@@ -135,8 +152,9 @@ EditOptions OptionsOf(const resources::Inputs& in, const resources::Resource& re
   if (resource.sharing == config::SharingStrategy::kMps) options.mps_root = settings.mps_root;
   options.fail_requests_greater_than_one = resource.fail_requests_greater_than_one;
   options.cdi_extras = names.extras;
-  // Another prefix is for NVIDIA's runtime, which `auto` does not count on.
-  if (!delivery.is_auto) options.cdi_annotation_prefix = in.settings.cdi.annotation_prefix;
+  // Another prefix is for NVIDIA's runtime, which these two do not count on.
+  if (!delivery.is_auto && !cdi_mounts)
+    options.cdi_annotation_prefix = in.settings.cdi.annotation_prefix;
   return options;
 }
 
@@ -162,6 +180,10 @@ Unit UnitOf(const resources::Inputs& in, const resources::Device& device,
       return !in.machine->device_nodes.contains(node);
     });
   }
+  if (const auto nodes = access.render_nodes.find(unit.uuid); nodes != access.render_nodes.end()) {
+    unit.device_nodes.insert(unit.device_nodes.end(), nodes->second.begin(), nodes->second.end());
+  }
+  if (access.profiles.contains(unit.uuid)) unit.profile = access.profiles.at(unit.uuid);
   return unit;
 }
 
@@ -196,6 +218,7 @@ Result<ContainerEdits> EditsFor(const std::string& resource, const EditOptions& 
   if (options.mofed) edits.env["NVIDIA_MOFED"] = "enabled";
   if (options.cdi_annotations || options.cdi_cri) NDP_TRY(AddCdiNames(options, grants, edits));
   AddMps(resource, options, grants, edits);
+  if (options.has_all_devices) NameOwnDevices(grants, edits);
   if (only_cdi && options.voids_variable) edits.env["NVIDIA_VISIBLE_DEVICES"] = "void";
   if (only_cdi) return edits;
 

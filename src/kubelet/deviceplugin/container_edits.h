@@ -36,6 +36,9 @@ struct EditOptions {
   // Strategy driver-mounts: the driver's files, one list for all resources. Null: another strategy.
   std::shared_ptr<const std::vector<cdi::Mount>> driver_mounts;
 
+  // Whether an answer has all GPUs of its container. It may not, if the node has another resource.
+  bool has_all_devices = false;
+
   bool ids_by_index = false;  // device-id-strategy
   // False while GPUs come or go: an index may mean another GPU then, so nothing is handed out by
   // index until the next scan is done.
@@ -77,6 +80,7 @@ struct Unit {
   std::vector<std::string> device_nodes;  // container paths
   // With a memory limit: instead of cdi_name, the names for 1, 2, … shares.
   std::vector<std::string> limited_cdi_names;
+  std::optional<cdi::Mount> profile;  // for a container with no other GPU
 
   bool operator==(const Unit&) const = default;
 };

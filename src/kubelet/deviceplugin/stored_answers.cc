@@ -80,6 +80,9 @@ class AnswerCheck {
     for (const inventory::Gpu& gpu : in.machine->gpus) {
       if (!gpu.present) continue;
       AddAddresses(gpu.uuid, fmt::to_string(gpu.index), gpu.device_nodes);
+      for (const std::string& node : cdi::RenderNodes(discovery_, gpu)) {
+        devices_at_[node].insert(gpu.uuid);
+      }
       for (const inventory::MigDevice& mig : gpu.mig) {
         AddAddresses(mig.uuid, fmt::format("{}:{}", gpu.index, mig.slot), mig.device_nodes);
       }
@@ -128,7 +131,11 @@ class AnswerCheck {
         visible != answer.envs().end()) {
       for (const std::string_view name : Split(visible->second, ',')) out.AddDevice(name);
     }
-    for (const auto& node : answer.devices()) out.AddDevice(node.container_path());
+    for (const auto& node : answer.devices()) {
+      out.AddDevice(node.container_path());
+      // A render node counts only while one of our GPUs has it.
+      if (devices_at_.contains(node.container_path())) out.addresses.insert(node.container_path());
+    }
     for (const auto& mount : answer.mounts()) {
       const std::string& path = mount.container_path();
       if (ParentPath(path) == kDeviceMounts) out.AddDevice(BaseName(path));

@@ -16,8 +16,8 @@
 #include "base/conditions.h"
 #include "base/result.h"
 #include "cdi/build.h"
+#include "cdi/cuda_links.h"
 #include "cdi/devices.h"
-#include "cdi/driver_mounts.h"
 #include "cdi/memory_limits.h"
 #include "cdi/node_facts.h"
 #include "dra/devices.h"
@@ -47,14 +47,17 @@ class ClaimSpecs {
   bool HasEntry(const std::string& uuid) const { return entries_.contains(uuid); }
   // kUnavailable if a device of the claim has no entry.
   Status Check(const dra::Claim& claim) const;
-  Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank);
+  // For a claim that has just been prepared. `claims` has it too.
+  Status WriteNew(const dra::Claim& claim, const std::vector<dra::Claim>& claims,
+                  const dra::DeviceNames& names);
 
  private:
+  Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank);
+
   struct Basis {  // what the entries depend on
     std::shared_ptr<const inventory::MachineState> machine;
     cdi::CdiOptions options;
     cdi::ExtraClasses extras;
-    bool by_mounts = false;
     cdi::CudaLinks links;
     std::string directory;
     bool operator==(const Basis&) const = default;
@@ -70,13 +73,14 @@ class ClaimSpecs {
   std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::map<std::string, std::string, std::less<>> troubles_;
-  std::string error_;  // why no device has a CDI entry
-  std::vector<Condition> warnings_;
+  std::string error_;           // why no device has a CDI entry
+  std::set<std::string> sole_;  // see dra::FindSoleClaims
   cdi::ClaimLimits claim_limits_;
   cdi::MemoryLimits replica_limits_;
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;
+    bool of_sole_claim = false;
     bool operator==(const Entry&) const = default;
   };
   struct Written {

@@ -149,7 +149,7 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   }));
   deps_.checker.OnPrepared(claim.uid);
   // If this fails, the claim stays a holder. The kubelet still calls Unprepare.
-  NDP_TRY(deps_.specs.Write(claim, node.names, ClaimSpecs::Rank::kNewest));
+  NDP_TRY(deps_.specs.WriteNew(claim, deps_.store.state().claims, node.names));
   return claim;
 }
 

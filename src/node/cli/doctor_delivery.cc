@@ -198,7 +198,8 @@ void CheckDelivery(Examination& exam, inventory::Platform platform) {
     exam.Add(Level::kFine, "device list strategy",
              fmt::format("{} ({})", delivery.name(), delivery.why));
   }
-  if (delivery.uses(Strategy::kDriverMounts)) {
+  if (delivery.uses(Strategy::kDriverMounts) ||
+      (delivery.mounts_driver() && !delivery.adds_hooks)) {
     exam.Add(Level::kNotChecked, "images", cdi::kOwnLibcudaAdvice);
   }
   CheckNeeds(exam, delivery);

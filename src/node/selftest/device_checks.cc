@@ -65,7 +65,10 @@ CheckResult WhyWithheld(const SelftestOptions& options, const report::NodeReport
 // In a container, the plugin takes its directory for that of the kubelet.
 DeviceAnswer WithOwnLinks(DeviceAnswer answer, const TemporaryPlugin& plugin) {
   for (auto& [path, source] : answer.mounts) {
-    if (BaseName(source) == cdi::kCudaLinksDirectory) source = plugin.sockets() / BaseName(source);
+    if (BaseName(source) != cdi::kCudaLinksDirectory) continue;
+    const std::size_t own =
+        std::min(source.rfind(cdi::kOwnMountsDirectory), source.rfind(cdi::kCudaLinksDirectory));
+    source = plugin.sockets() / source.substr(own);
   }
   return answer;
 }

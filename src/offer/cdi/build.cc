@@ -6,8 +6,10 @@
 
 #include "base/text.h"
 #include "cdi/cuda_compat.h"
+#include "cdi/cuda_links.h"
 #include "cdi/devices.h"
 #include "cdi/driver_files.h"
+#include "cdi/driver_mounts.h"
 #include "cdi/hook_program.h"
 #include "cdi/memory_limits.h"
 #include "cdi/tegra.h"
@@ -17,10 +19,10 @@ namespace ndp::cdi {
 namespace {
 
 // Keeps NVIDIA's runtime from putting the GPUs into the container a second time.
-Edits NoSecondInjection() {
-  return {.env = {"NVIDIA_VISIBLE_DEVICES=void"},
-          .mounts = {{.host_path = "/dev/null",
-                      .container_path = "/var/run/nvidia-container-devices/void"}}};
+Edits NoSecondInjection(const CdiOptions& options) {
+  Edits edits{.env = {"NVIDIA_VISIBLE_DEVICES=void"}};
+  if (options.mounts_void) edits.mounts = {{"/dev/null", "/var/run/nvidia-container-devices/void"}};
+  return edits;
 }
 
 // The hooks that choose a libcuda, and put `libraries` into the loader's cache.
@@ -59,7 +61,25 @@ Status AddDriver(const Discovery& discovery, const inventory::MachineState& mach
   AddSockets(discovery, edits);
   AddFirmware(discovery, driver.version, edits);
   AddPrograms(discovery, edits);
-  AddHook(discovery, "update-application-profile", {}, edits);
+  AddHook(discovery, kProfileHook, {}, edits);
+  return {};
+}
+
+// The mounts work alone. Of the hooks, only those are added that link no library.
+Status AddMountedDriver(const Discovery& discovery, const inventory::MachineState& machine,
+                        GpuClass& gpus) {
+  Edits& edits = gpus.common;
+  AddControlNodes(discovery, edits);
+  NDP_TRY(edits.mounts, BuildDriverMounts(discovery, machine, {}));
+  for (const char* variable : {"NVIDIA_CTK_LIBCUDA_DIR", kTritonVariable}) {
+    edits.env.push_back(fmt::format("{}={}", variable, kTritonDirectory));
+  }
+  AddLoaderHooks(discovery, machine, machine.driver.driver_version,
+                 {JoinPath(kCachedLinks, BaseName(kMountedCuda))}, gpus);
+  AddHook(discovery, "disable-device-node-modification", {}, edits);
+  AddHook(discovery, kProfileHook, {}, edits);
+  // Containers on a node with NVIDIA's toolkit expect them.
+  if (!discovery.options().disabled_hooks.contains("all")) AddSockets(discovery, edits);
   return {};
 }
 
@@ -77,7 +97,8 @@ Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
   }
   GpuClass gpus = DiscoverGpuDevices(discovery, machine);
   if (gpus.devices.empty()) return gpus;
-  NDP_TRY(AddDriver(discovery, machine, gpus));
+  NDP_TRY(discovery.options().by_mounts ? AddMountedDriver(discovery, machine, gpus)
+                                        : AddDriver(discovery, machine, gpus));
   return gpus;
 }
 
@@ -112,7 +133,7 @@ Built Build(const CdiOptions& options, const inventory::MachineState& machine,
   if (auto gpus = DiscoverGpuClass(discovery, machine); gpus.ok()) {
     if (options.all_device) AddAllDevice(gpus->devices);
     AddSharesEntries(discovery, gpus->devices);
-    gpus->common.Append(NoSecondInjection());
+    gpus->common.Append(NoSecondInjection(options));
     add(options.gpu_class, std::move(gpus->devices), std::move(gpus->common));
     built.troubles = std::move(gpus->troubles);
   } else {
@@ -121,7 +142,7 @@ Built Build(const CdiOptions& options, const inventory::MachineState& machine,
   add(kImexClass, DiscoverImexChannels(discovery, machine), {});
   for (auto& [device_class, edits] : DiscoverExtraClasses(discovery)) {
     if (edits.empty()) continue;
-    add(device_class, {{.name = "all", .edits = edits}}, NoSecondInjection());
+    add(device_class, {{.name = "all", .edits = edits}}, NoSecondInjection(options));
   }
   built.warnings = discovery.warnings();
   return built;

@@ -106,9 +106,8 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     in.conditions.Report(ConditionSource::kCdi, std::move(of_limits));
     return &names_;
   }
-  Basis basis{.machine = in.machine,
-              .options = OptionsFrom(settings, delivery),
-              .directory = settings.cdi.spec_dir};
+  Basis basis{
+      .machine = in.machine, .options = access.cdi_options, .directory = settings.cdi.spec_dir};
   basis.options.memory_limits = std::move(limits);
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
   if (watch_ == nullptr || basis.directory != basis_.directory) {

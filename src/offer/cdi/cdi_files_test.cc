@@ -54,6 +54,7 @@ class CdiFilesTest : public testing::Test {
     }
     DriverAccess access{
         .delivery = ChooseDelivery(settings_, NodeFactsReader().Read(settings_, state_->platform))};
+    access.cdi_options = OptionsFrom(settings_, access.delivery);
     access.needs_cdi_files = access.delivery.uses_cdi();
     return files.Update({settings_, state_, pods_, resources_, conditions_}, access);
   }

@@ -1,11 +1,14 @@
 #include "cdi/cuda_links.h"
 
+#include <fmt/format.h>
 #include <unistd.h>
 
 #include <cerrno>
 #include <filesystem>
 
 #include "base/path.h"
+#include "cdi/cuda_compat.h"
+#include "cdi/hook_program.h"
 #include "driver/injection.h"
 #include "os/file.h"
 #include "os/host_fs.h"
@@ -31,33 +34,133 @@ constexpr const char* kDirectories[] = {"bin", "lib", "lib64", "toolkit"};
 // Every kubelet uses this path, whatever its --root-dir is.
 constexpr std::string_view kHostPluginDirectory = "/var/lib/kubelet/device-plugins";
 
-}  // namespace
+// It sorts after the hook's 00-compat-*.conf, and before the 00-cuda-compat.conf of images.
+constexpr char kLoaderFile[] = "/etc/ld.so.conf.d/00-container-driver.conf";
+constexpr char kProfileFile[] = "/etc/nvidia/nvidia-application-profiles-rc.d/20-ndp.conf";
 
-Status WriteCudaLinks(const config::Settings& settings) {
-  const std::filesystem::path parent = settings.plugin.socket_dir;
-  NDP_TRY(os::Identify(parent));
-  const std::filesystem::path directory = parent / kCudaLinksDirectory;
-  const os::HostFs host(settings.common.host_root);
-  for (const char* name : kDirectories) {
-    NDP_TRY(os::MakeDirectory(directory / name));
-    NDP_TRY(os::LabelForContainers(host, directory / name));
+// Paths are relative to the plugin directory. Both functions return the path on the node.
+class OwnFiles {
+ public:
+  explicit OwnFiles(const config::Settings& settings)
+      : parent_(settings.plugin.socket_dir), host_(settings.common.host_root) {
+    const bool contained = driver::RunsInContainer(host_.Read("/proc/self/mountinfo").value_or(""));
+    on_node_ = contained ? kHostPluginDirectory : settings.plugin.socket_dir;
   }
-  for (const char* name : kLinks) {
-    const std::string link = directory / name;
-    if (symlink(JoinPath("/usr", name).c_str(), link.c_str()) != 0 && errno != EEXIST) {
-      return ErrnoError(errno, "create " + link);
+
+  // If `lib` is set, the directory lib is a link to it.
+  Result<std::string> WriteLinks(std::string_view path, std::string_view lib = "") const {
+    const std::filesystem::path directory = parent_ / path;
+    for (const std::string_view name : kDirectories) {
+      if (name == "lib" && !lib.empty()) continue;
+      NDP_TRY(os::MakeDirectory(directory / name));
+      NDP_TRY(os::LabelForContainers(host_, directory / name));
     }
-    NDP_TRY(os::LabelForContainers(host, link));
+    for (const char* name : kLinks) NDP_TRY(Link(JoinPath("/usr", name), directory / name));
+    if (!lib.empty()) NDP_TRY(Link(std::string(lib), directory / "lib"));
+    NDP_TRY(os::LabelForContainers(host_, directory));
+    return JoinPath(on_node_, path);
   }
-  return os::LabelForContainers(host, directory);
+
+  Result<std::string> WriteFile(std::string_view path, std::string_view text) const {
+    const std::filesystem::path file = parent_ / path;
+    NDP_TRY(os::MakeDirectory(file.parent_path()));
+    rmdir(file.c_str());  // a runtime makes a directory if the source of a mount is missing
+    NDP_TRY(os::AtomicWriteFile(file, text));
+    NDP_TRY(os::LabelForContainers(host_, file));
+    return JoinPath(on_node_, path);
+  }
+
+ private:
+  Status Link(const std::string& target, const std::filesystem::path& link) const {
+    std::error_code missing;
+    if (std::filesystem::read_symlink(link, missing) != target) {
+      if (!missing) unlink(link.c_str());
+      if (symlink(target.c_str(), link.c_str()) != 0 && errno != EEXIST) {
+        return ErrnoError(errno, "create " + link.string());
+      }
+    }
+    return os::LabelForContainers(host_, link);
+  }
+
+  std::filesystem::path parent_;
+  os::HostFs host_;
+  std::string on_node_;
+};
+
+std::string OwnMount(std::string_view purpose) {
+  return fmt::format("{}/{}/{}", kOwnMountsDirectory, purpose, kCudaLinksDirectory);
 }
 
-Mount CudaLinksMount(const config::Settings& settings) {
-  const os::HostFs host(settings.common.host_root);
-  const bool contained = driver::RunsInContainer(host.Read("/proc/self/mountinfo").value_or(""));
-  return {.host_path = JoinPath(contained ? kHostPluginDirectory : settings.plugin.socket_dir,
-                                kCudaLinksDirectory),
-          .container_path = "/usr/local/nvidia"};
+Status AddLinksForCache(const OwnFiles& files, CudaLinks& links) {
+  NDP_TRY(const std::string directory, files.WriteLinks(kCudaLinksDirectory));
+  NDP_TRY(const std::string file, files.WriteFile(fmt::format("{}/ld.so.conf", kOwnMountsDirectory),
+                                                  fmt::format("{}\n", kCachedLinks)));
+  links.mounts = {{directory, std::string(ParentPath(kCachedLinks))}, {file, kLoaderFile}};
+  return {};
+}
+
+Status AddLinksForPath(const OwnFiles& files, const config::Settings& settings,
+                       const inventory::MachineState& machine, CudaLinks& links) {
+  // The links do the job of this hook. Docker would refuse a pod with a volume at their path.
+  if (settings.cdi.disabled_hooks.contains(kCacheHook) ||
+      os::HostFs(settings.common.driver_root_ctr_path).Exists("/run/cri-dockerd.sock")) {
+    return {};
+  }
+  NDP_TRY(const std::string plain, files.WriteLinks(kCudaLinksDirectory));
+  links.mounts = {{plain, "/usr/local/nvidia"}};
+  if (machine.gpus.empty()) return {};
+  const std::string path = OwnMount("compat");
+  const std::string_view compat = CompatDirectory(machine);
+  if (!compat.empty() && !settings.cdi.disabled_hooks.contains(kCompatHook)) {
+    // The whole directory, because that libcuda opens others by names with its own version. In
+    // other images the link dangles, and the loader goes on to lib64.
+    NDP_TRY(links.mounts.front().host_path, files.WriteLinks(path, compat));
+  } else if (os::HostFs(settings.plugin.socket_dir).Exists(path)) {
+    // Pods from before an update of the driver still mount it.
+    NDP_TRY(files.WriteLinks(path, "lib64"));
+  }
+  return {};
+}
+
+Status AddProfiles(const OwnFiles& files, const inventory::MachineState& machine,
+                   CudaLinks& links) {
+  constexpr unsigned kMaskBits = 64;
+  for (const inventory::Gpu& gpu : machine.gpus) {
+    const unsigned minor = gpu.minor.value_or(kMaskBits);
+    if (minor >= kMaskBits || gpu.mig_enabled()) continue;
+    const std::string text = fmt::format(
+        R"({{"rules": [{{"pattern": [], "profile": "ndp"}}], )"
+        R"("profiles": [{{"name": "ndp", "settings": ["EGLVisibleDGPUDevices", {:#x}]}}]}})",
+        1ULL << minor);
+    NDP_TRY(const std::string file,
+            files.WriteFile(OwnMount(fmt::format("profile-{}", minor)), text));
+    links.profiles[gpu.uuid] = {file, kProfileFile};
+  }
+  return {};
+}
+
+}  // namespace
+
+CudaLinks ProvideCudaLinks(const config::Settings& settings, const CdiOptions& options,
+                           const inventory::MachineState& machine) {
+  CudaLinks links;
+  if (!os::Identify(settings.plugin.socket_dir).ok()) return links;
+  const OwnFiles files(settings);
+  Status written = options.uses_hook(kCacheHook) ? AddLinksForCache(files, links)
+                                                 : AddLinksForPath(files, settings, machine, links);
+  if (written.ok() && !options.uses_hook(kProfileHook) &&
+      !settings.cdi.disabled_hooks.contains(kProfileHook)) {
+    written = AddProfiles(files, machine, links);
+  }
+  if (!written.ok()) links.error = written.error().message();
+  return links;
+}
+
+std::vector<Condition> CudaLinks::Warnings() const {
+  if (error.empty()) return {};
+  return {{.reason = Reason::kCudaLinksNotWritten,
+           .message = "images built on nvidia/cuda may not find the driver: " + error,
+           .next_step = "make the directory writable, and check the disk"}};
 }
 
 }  // namespace ndp::cdi

@@ -18,6 +18,8 @@ using enum Fact;
 using inventory::Platform;
 
 constexpr char kNodeUnseen[] = "the node's files cannot be seen from here";
+constexpr char kKnowsOnlyAll[] =
+    "in its mode cdi, the GPU Operator's runtime finds no GPU by its UUID or index";
 
 // Their drivers are not a set of files that mounts alone could bring.
 bool NeedsHooks(Platform platform) {
@@ -42,7 +44,8 @@ std::string WhyCdiMayBeOff(const ContainerRuntime& runtime) {
 // Whether our own container shows that the user gives pods the class of NVIDIA's runtime.
 bool IsUsedByClass(const NodeFacts& facts) {
   return facts.injected == kYes && facts.runtime.nvidia_is_default == kNo &&
-         facts.runtime.has_nvidia == kYes && facts.toolkit.accepts_variable != kNo;
+         facts.runtime.has_nvidia == kYes && facts.toolkit.accepts_variable != kNo &&
+         !facts.toolkit.knows_only_all;
 }
 
 // Empty if NVIDIA's runtime gives an ordinary pod the GPUs in NVIDIA_VISIBLE_DEVICES. Our own
@@ -55,7 +58,7 @@ std::string WhyNotByVariable(const NodeFacts& facts) {
   if (facts.toolkit.accepts_variable == kNo) {
     return "NVIDIA's runtime ignores NVIDIA_VISIBLE_DEVICES in pods without privileges";
   }
-  return "";
+  return facts.toolkit.knows_only_all ? kKnowsOnlyAll : "";
 }
 
 // Empty if NVIDIA's hook program is known to work.
@@ -76,10 +79,25 @@ std::string WhyNotByCdi(const config::Settings& settings, const NodeFacts& facts
   // Someone may have changed only another line. So we give up CDI only where mounts work too.
   if (runtime.switch_may_be_unread && !NeedsHooks(facts.platform)) return WhyCdiMayBeOff(runtime);
   if (facts.reads_cdi_directory != kYes) return runtime.name + " does not read ndp's CDI directory";
-  if (!CdiOptions{.disabled_hooks = settings.cdi.disabled_hooks}.uses_hook("update-ldcache")) {
+  if (!CdiOptions{.disabled_hooks = settings.cdi.disabled_hooks}.uses_hook(kCacheHook)) {
     return "the hook update-ldcache is disabled";
   }
   return "";
+}
+
+// Every kubelet passes annotations on, so its version does not matter. Runtimes take each name
+// once.
+std::set<config::DeviceListStrategy> CdiOn(Platform platform) {
+  if (NeedsHooks(platform)) return {kCdiAnnotations, kCdiCri};
+  return {kCdiMounts};
+}
+
+// Empty if hooks add to the mounts. Choosing cdi-mounts says that a node has them, if we cannot
+// look.
+std::string WhyOnlyMounts(const config::Settings& settings, const Toolkit& toolkit) {
+  if (settings.plugin.uses(kDriverMounts)) return "driver-mounts is configured";
+  if (toolkit.has_hook == kUnseen && settings.plugin.uses(kCdiMounts)) return "";
+  return WhyNoHook(toolkit);
 }
 
 void ChooseAutomatically(const config::Settings& settings, Delivery& delivery) {
@@ -93,9 +111,7 @@ void ChooseAutomatically(const config::Settings& settings, Delivery& delivery) {
                              facts.injected_library
                        : "NVIDIA's runtime is the default";
   } else if (no_cdi.empty()) {
-    // Every kubelet passes annotations on, so its version does not matter. Runtimes take each name
-    // once.
-    delivery.strategies = {kCdiAnnotations, kCdiCri};
+    delivery.strategies = CdiOn(facts.platform);
     delivery.why = fmt::format("{}; {} uses CDI, and the node has {}", no_variable,
                                facts.runtime.name, facts.toolkit.hook_path);
   } else if (IsUsedByClass(facts)) {
@@ -117,14 +133,6 @@ void ChooseAutomatically(const config::Settings& settings, Delivery& delivery) {
     delivery.why = no_variable;
     if (!facts.runtime.name.empty()) delivery.why += fmt::format("; {}", no_cdi);
   }
-}
-
-// Mounts work on every node, so they are the choice when in doubt.
-void ChooseForClaims(const config::Settings& settings, Delivery& delivery) {
-  const bool is_set = settings.plugin.uses(kDriverMounts);
-  const std::string no_hook = is_set ? "configured" : WhyNoHook(delivery.facts.toolkit);
-  delivery.strategies = {no_hook.empty() ? kCdiCri : kDriverMounts};
-  delivery.why = no_hook.empty() ? "the node has " + delivery.facts.toolkit.hook_path : no_hook;
 }
 
 class NeedFinder {
@@ -149,7 +157,7 @@ class NeedFinder {
         NeedCdi();
         NeedCdiDirectory();
       }
-      NeedHook();
+      delivery_.uses(kCdiMounts) ? WantHook() : NeedHook();
     }
     const bool names_files = runtime_resolves || delivery_.uses(kDriverMounts);
     if (names_files) NeedDriverRoot();
@@ -162,7 +170,7 @@ class NeedFinder {
     // Otherwise the choice of the API has gone by the version that the API server tells.
     if (runtime().cdi() != kUnseen || settings_.plugin.uses_cdi()) NeedCdi();
     NeedCdiDirectory();
-    if (!delivery_.uses(kDriverMounts)) NeedHook();
+    WantHook();
     NeedDriverRoot();
     NeedDevRoot();
     NeedLibcuda();
@@ -221,6 +229,11 @@ class NeedFinder {
                     "install nvidia-container-toolkit, run `nvidia-ctk runtime configure "
                     "--runtime={} --set-as-default` and restart {}{}",
                     runtime().name == "CRI-O" ? "crio" : "containerd", runtime().name, OrAuto());
+    } else if (toolkit().knows_only_all && !delivery_.uses(kCdiAnnotations)) {
+      need.met = kNo;
+      need.blocks = is_default == kYes;  // otherwise pods may have its class nvidia-legacy
+      need.text = fmt::format("{}, so pods do not start with {}", kKnowsOnlyAll, delivery_.name());
+      need.next_step = Set("DEVICE_LIST_STRATEGY", "cdi-cri") + OrAuto();
     } else if (accepts == kNo) {
       need.met = kNo;
       need.blocks = by_mounts;
@@ -332,6 +345,21 @@ class NeedFinder {
     Add(std::move(need));
   }
 
+  // The mounts work without it, so this is never a lack.
+  void WantHook() {
+    if (!delivery_.adds_hooks) return;
+    Need need{.subject = "CDI hook", .reason = Reason::kHookMissing, .met = toolkit().has_hook};
+    need.text = need.met == kYes ? toolkit().hook_path : kNodeUnseen;
+    if (toolkit().hook && !toolkit().hook->host_has_shell && runtime().uses_crun) {
+      need.met = kUnseen;
+      need.text =
+          "an older crun fails on hooks if a container's root is read-only, and the node has no "
+          "/bin/sh to ignore that";
+      need.next_step = "use crun 1.28 or runc, or " + Set("DEVICE_LIST_STRATEGY", "driver-mounts");
+    }
+    Add(std::move(need));
+  }
+
   // Pods that only render work without it.
   void NeedLibcuda() {
     if (facts_.platform != Platform::kNvml) return;
@@ -377,7 +405,11 @@ class NeedFinder {
 
 }  // namespace
 
-bool Delivery::uses_cdi() const { return uses(kCdiAnnotations) || uses(kCdiCri); }
+bool Delivery::uses_cdi() const {
+  return uses(kCdiAnnotations) || uses(kCdiCri) || uses(kCdiMounts);
+}
+
+bool Delivery::mounts_driver() const { return uses(kDriverMounts) || uses(kCdiMounts); }
 
 bool Delivery::uses_nvidias_runtime() const { return uses(kEnvvar) || uses(kVolumeMounts); }
 
@@ -403,8 +435,12 @@ std::vector<Condition> Delivery::Lacks() const {
 Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, config::Api api) {
   const config::Plugin& plugin = settings.plugin;
   Delivery delivery{.facts = std::move(facts)};
+  const std::string only_mounts = WhyOnlyMounts(settings, delivery.facts.toolkit);
+  delivery.adds_hooks = only_mounts.empty();
   if (api == config::Api::kDra) {
-    ChooseForClaims(settings, delivery);
+    delivery.strategies = {kCdiMounts};
+    delivery.why = delivery.adds_hooks ? "with the hooks of " + delivery.facts.toolkit.hook_path
+                                       : "without hooks, because " + only_mounts;
     delivery.needs = NeedFinder(settings, delivery).OfClaims();
     return delivery;
   }
@@ -412,7 +448,8 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, confi
   if (delivery.is_auto) {
     ChooseAutomatically(settings, delivery);
   } else {
-    delivery.strategies = plugin.device_list_strategies;
+    delivery.strategies =
+        plugin.uses(kCdiMounts) ? CdiOn(delivery.facts.platform) : plugin.device_list_strategies;
     delivery.why = "configured";
   }
   if (delivery.uses(kDriverMounts) || plugin.pass_device_specs) {
@@ -433,8 +470,15 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
   const NodeFacts& facts = delivery.facts;
   if (!facts.toolkit.hook_path.empty()) options.hook_path = facts.toolkit.hook_path;
   DisableUnknownHooks(facts.toolkit.hook, options);
-  // An older runtime refuses the whole file, and the user has not asked for CDI.
-  if (delivery.is_auto && !facts.runtime.reads_new_cdi) {
+  options.mounts_void = delivery.uses(kVolumeMounts);
+  // With `auto`, this also holds for the files that only older pods need.
+  options.by_mounts = !NeedsHooks(facts.platform) && (delivery.is_auto || delivery.mounts_driver());
+  if (options.by_mounts) {
+    if (!delivery.adds_hooks) options.disabled_hooks.emplace("all");
+    options.hooks_may_fail = !facts.toolkit.hook || facts.toolkit.hook->host_has_shell;
+  }
+  // An older runtime refuses the whole file. Only NVIDIA's strategies take that risk.
+  if ((delivery.is_auto || settings.plugin.uses(kCdiMounts)) && !facts.runtime.reads_new_cdi) {
     options.features.insert(config::CdiFeature::kNoAdditionalGidsForDeviceNodes);
   }
   return options;

@@ -28,18 +28,20 @@ struct Need {
 };
 
 struct Delivery {
-  // Never `auto`. Claims always have CDI names; with driver-mounts, their files have no hooks.
+  // Never `auto`. Claims always have cdi-mounts.
   std::set<config::DeviceListStrategy> strategies;
   bool is_auto = false;
   std::string why;  // for people
   PassedNodes passed_nodes = PassedNodes::kNone;
   bool ids_by_index = false;
+  bool adds_hooks = false;  // to the mounts in CDI files
   std::vector<Need> needs;
   NodeFacts facts;
 
   bool uses(config::DeviceListStrategy strategy) const { return strategies.contains(strategy); }
   bool uses_cdi() const;
   bool uses_nvidias_runtime() const;
+  bool mounts_driver() const;
   bool uses_only_cdi() const { return uses_cdi() && !uses_nvidias_runtime(); }
   std::string name() const;  // "envvar, cdi-cri"
   // The needs that are known not to be met.
@@ -56,7 +58,7 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
 // that the runtime has CDI. That counts unless we know better.
 Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& runtime);
 
-// What a user must know about driver-mounts.
+// What a user must know about mounts without hooks.
 inline constexpr char kOwnLibcudaAdvice[] =
     "an image with its own libcuda can fail with CUDA error 803, unless the pod puts "
     "/usr/local/nvidia/lib64 first in LD_LIBRARY_PATH";

@@ -17,13 +17,17 @@ Status AddRequiredNodes(const Discovery& discovery, const std::vector<std::strin
   return {};
 }
 
+std::vector<std::string> DrmNames(const Discovery& discovery, const inventory::Gpu& gpu) {
+  return discovery.host()
+      .List(fmt::format("/sys/bus/pci/devices/{}/drm", gpu.pci_bus_id))
+      .value_or({});
+}
+
 // For graphics: card1 and renderD128 of a GPU, and the links by which programs find them by PCI
 // address.
 void AddDrm(const Discovery& discovery, const inventory::Gpu& gpu, Edits& edits) {
-  const auto names =
-      discovery.host().List(fmt::format("/sys/bus/pci/devices/{}/drm", gpu.pci_bus_id));
   std::vector<std::string> nodes;
-  for (const std::string& name : names.value_or({})) {
+  for (const std::string& name : DrmNames(discovery, gpu)) {
     std::string path = JoinPath("/dev/dri", name);
     if (const Status added = AddDeviceNode(discovery, path, edits); added.ok()) {
       nodes.push_back(std::move(path));
@@ -102,6 +106,15 @@ Result<Device> MakeGpuDevice(const Discovery& discovery, const inventory::Gpu& g
     device.annotations["gpu.nvidia.com/coherent"] = gpu.addressing_mode == kAts ? "true" : "false";
   }
   return device;
+}
+
+std::vector<std::string> RenderNodes(const Discovery& discovery, const inventory::Gpu& gpu) {
+  std::vector<std::string> nodes;
+  for (const std::string& name : DrmNames(discovery, gpu)) {
+    const std::string path = JoinPath("/dev/dri", name);
+    if (name.starts_with("renderD") && discovery.devices().Device(path).ok()) nodes.push_back(path);
+  }
+  return nodes;
 }
 
 std::string DeviceName(Naming naming, const inventory::Gpu& gpu, const inventory::MigDevice* mig) {

@@ -26,6 +26,10 @@ GpuClass DiscoverGpuDevices(const Discovery& discovery, const inventory::Machine
 
 Result<Device> MakeGpuDevice(const Discovery& discovery, const inventory::Gpu& gpu);
 
+// The GPU's nodes /dev/dri/renderD*. Those named card* often get other numbers at a boot, so they
+// do not suit an answer that the kubelet stores.
+std::vector<std::string> RenderNodes(const Discovery& discovery, const inventory::Gpu& gpu);
+
 // The name by which container runtimes find the GPU, or its MIG device.
 std::string DeviceName(Naming naming, const inventory::Gpu& gpu,
                        const inventory::MigDevice* mig = nullptr);

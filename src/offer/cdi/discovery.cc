@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/text.h"
+#include "cdi/hook_program.h"
 
 namespace ndp::cdi {
 namespace {
@@ -92,6 +93,16 @@ Hook MakeHook(const CdiOptions& options, std::string_view name, std::vector<std:
   return hook;
 }
 
+Hook InScript(const Hook& hook, const std::string& script, const std::vector<std::string>& args) {
+  Hook shell{.path = kHostShell,
+             .args = {"sh", "-c", script, "ndp"},
+             .in_host_namespace = hook.in_host_namespace};
+  shell.args.insert(shell.args.end(), args.begin(), args.end());
+  shell.args.push_back(hook.path);
+  shell.args.insert(shell.args.end(), hook.args.begin() + 1, hook.args.end());
+  return shell;
+}
+
 void AddHook(const Discovery& discovery, std::string_view name, std::vector<std::string> args,
              Edits& edits) {
   const CdiOptions& options = discovery.options();
@@ -99,7 +110,9 @@ void AddHook(const Discovery& discovery, std::string_view name, std::vector<std:
     const auto is_it = [&flag](const std::string& arg) { return arg.starts_with("--" + flag); };
     if (std::ranges::any_of(args, is_it)) return;
   }
-  if (options.uses_hook(name)) edits.hooks.push_back(MakeHook(options, name, std::move(args)));
+  if (!options.uses_hook(name)) return;
+  const Hook hook = MakeHook(options, name, std::move(args));
+  edits.hooks.push_back(options.hooks_may_fail ? InScript(hook, R"("$@" || true)") : hook);
 }
 
 void AddSymlinkHook(const Discovery& discovery, const std::vector<std::string>& links,

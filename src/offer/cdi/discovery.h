@@ -66,6 +66,9 @@ std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_vie
 // Hooks: what NVIDIA's hook program (nvidia-cdi-hook or nvidia-ctk) does in a container just before
 // it starts.
 Hook MakeHook(const CdiOptions& options, std::string_view name, std::vector<std::string> args);
+// Runs a script in the node's shell. Its arguments are `args`, and then the hook's command.
+Hook InScript(const Hook& hook, const std::string& script,
+              const std::vector<std::string>& args = {});
 // It is left out if it is disabled, or if the program does not know one of its flags.
 void AddHook(const Discovery& discovery, std::string_view name, std::vector<std::string> args,
              Edits& edits);

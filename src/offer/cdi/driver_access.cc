@@ -23,8 +23,10 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in, bool
   if (delivery.is_auto) ReadStoredAnswers(in);
   access_.needs_cdi_files = delivery.uses_cdi() || (delivery.is_auto && pods_have_cdi_names_);
   const bool by_mounts = delivery.uses(config::DeviceListStrategy::kDriverMounts);
+  access_.render_nodes.clear();
+  access_.profiles.clear();
   if (by_mounts || (delivery.is_auto && pods_have_mounts_)) {
-    FindMounts(in);
+    FindMounts(in, by_mounts);
   } else {
     access_.known_mounts = nullptr;
   }
@@ -37,6 +39,15 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in, bool
   // The plugin of the selftest serves no kubelet, so no runtime gets its answers.
   if (in.settings.plugin.kubelet_socket.empty() && !uses_dra) conditions.clear();
   if (by_mounts) conditions.insert(conditions.end(), conditions_.begin(), conditions_.end());
+  access_.cdi_options = access_.needs_cdi_files ? OptionsFrom(in.settings, delivery) : CdiOptions();
+  if (access_.cdi_options.by_mounts) {
+    const CudaLinks links = ProvideCudaLinks(in.settings, access_.cdi_options, *in.machine);
+    access_.cdi_options.own_mounts = links.mounts;
+    if (delivery.uses_cdi()) {
+      access_.profiles = links.profiles;
+      std::ranges::move(links.Warnings(), std::back_inserter(conditions));
+    }
+  }
   has_seen_nodes_ = has_seen_nodes_ || !in.machine->device_nodes.empty();
   std::ranges::move(FindMissingNodes(in, delivery, has_seen_nodes_),
                     std::back_inserter(conditions));
@@ -61,17 +72,26 @@ void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
   }
 }
 
-void DriverAccessFinder::FindMounts(const resources::Inputs& in) {
+void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offered) {
   const os::HostFs driver(in.settings.common.driver_root_ctr_path);
   const os::HostFs host(in.settings.common.host_root);
   Basis basis{.machine = in.machine, .options = OptionsFrom(in.settings)};
   const Discovery discovery(basis.options, driver, host);
   basis.extras = DiscoverExtraClasses(discovery);
-  basis.links = ProvideCudaLinks(in.settings);
+  basis.options.disabled_hooks.emplace("all");
+  const CudaLinks links = ProvideCudaLinks(in.settings, basis.options, *in.machine);
+  basis.options.own_mounts = links.mounts;
+  basis.links_error = links.error;
+  if (are_offered) {
+    access_.profiles = links.profiles;
+    for (const inventory::Gpu& gpu : in.machine->gpus) {
+      access_.render_nodes[gpu.uuid] = RenderNodes(discovery, gpu);
+    }
+  }
   const bool found_before = access_.known_mounts != nullptr && !access_.known_mounts->empty();
   if (basis == basis_ && found_before) return;
 
-  auto found = BuildDriverMounts(discovery, *in.machine, basis.extras, basis.links);
+  auto found = BuildDriverMounts(discovery, *in.machine, basis.extras);
   conditions_ = OptionalProblems(basis.extras, discovery.warnings());
   extra_nodes_.clear();
   std::vector<Mount> mounts;
@@ -79,8 +99,8 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in) {
     conditions_.push_back(
         {.reason = Reason::kNoDriverMounts, .message = found.error().message(), .blocks = true});
   } else {
-    mounts = std::move(found->mounts);
-    conditions_.insert(conditions_.end(), found->warnings.begin(), found->warnings.end());
+    mounts = *std::move(found);
+    std::ranges::move(links.Warnings(), std::back_inserter(conditions_));
     for (const auto& [device_class, edits] : basis.extras) {
       for (const DeviceNode& node : edits.device_nodes) extra_nodes_.push_back(node.path);
     }

@@ -2,10 +2,12 @@
 // of the strategy driver-mounts. Loop thread only.
 #pragma once
 
+#include <map>
 #include <memory>
 #include <string>
 #include <vector>
 
+#include "cdi/cuda_links.h"
 #include "cdi/delivery.h"
 #include "cdi/devices.h"
 #include "cdi/driver_mounts.h"
@@ -20,6 +22,10 @@ struct DriverAccess {
   // Null unless containers get the driver by mounts; the same object if the mounts are the same.
   std::shared_ptr<const std::vector<Mount>> mounts;
   std::vector<std::string> device_nodes;  // GDRCopy, GDS, MOFED; container paths; with mounts
+  // Both by the UUID of a GPU.
+  std::map<std::string, std::vector<std::string>> render_nodes;
+  std::map<std::string, Mount> profiles;  // see CudaLinks
+  CdiOptions cdi_options;                 // set if it needs CDI files
 
   // The choice of `auto` can change, but a container restarts with the answer that it once got.
   // So these two are also set while a pod has such an answer.
@@ -34,14 +40,14 @@ class DriverAccessFinder {
   const DriverAccess& Update(const resources::Inputs& in, bool uses_dra = false);
 
  private:
-  void FindMounts(const resources::Inputs& in);
+  void FindMounts(const resources::Inputs& in, bool are_offered);
   void ReadStoredAnswers(const resources::Inputs& in);
 
   struct Basis {  // what the mounts and conditions_ depend on
     std::shared_ptr<const inventory::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
-    CudaLinks links;
+    std::string links_error;
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;

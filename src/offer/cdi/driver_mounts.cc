@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "cdi/cuda_links.h"
 #include "cdi/driver_files.h"
 
 namespace ndp::cdi {
@@ -50,22 +49,25 @@ void AddLibrary(const Discovery& discovery, const DriverLibraries& driver, const
   }
 }
 
-}  // namespace
-
-CudaLinks ProvideCudaLinks(const config::Settings& settings) {
-  // The links do the job of this hook. Docker would refuse a pod with a volume at their path.
-  if (settings.cdi.disabled_hooks.contains("update-ldcache") ||
-      os::HostFs(settings.common.driver_root_ctr_path).Exists("/run/cri-dockerd.sock")) {
-    return {};
+// The names for which NVIDIA's generator makes links: GBM's backend, and two without a version.
+void AddGraphicsNames(std::vector<Mount>& mounts) {
+  constexpr std::pair<std::string_view, std::string_view> kNames[] = {
+      {"libnvidia-allocator.so.", "gbm/nvidia-drm_gbm.so"},
+      {"libnvidia-vulkan-producer.so.", "libnvidia-vulkan-producer.so"},
+      {"libglxserver_nvidia.so.", "libglxserver_nvidia.so"}};
+  for (const Mount& mount : std::vector(mounts)) {
+    for (const auto& [prefix, name] : kNames) {
+      if (!BaseName(mount.container_path).starts_with(prefix)) continue;
+      AddOnce({mount.host_path, JoinPath(ParentPath(mount.container_path), name)}, mounts);
+    }
   }
-  const Status written = WriteCudaLinks(settings);
-  if (written.ok()) return {.mount = CudaLinksMount(settings)};
-  return {.error = written.error().code() == Code::kNotFound ? "" : written.error().message()};
 }
 
-Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
-                                       const inventory::MachineState& machine,
-                                       const ExtraClasses& extras, const CudaLinks& links) {
+}  // namespace
+
+Result<std::vector<Mount>> BuildDriverMounts(const Discovery& discovery,
+                                             const inventory::MachineState& machine,
+                                             const ExtraClasses& extras) {
   if (machine.platform != inventory::Platform::kNvml) {
     return Error(Code::kUnsupported,
                  fmt::format("--device-list-strategy=driver-mounts does not work on platform {}: "
@@ -88,6 +90,7 @@ Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
       AddOnce(std::move(mount), mounts);
     }
   }
+  AddGraphicsNames(mounts);
   Edits programs;
   AddPrograms(discovery, programs);
   for (Mount& mount : programs.mounts) {
@@ -97,15 +100,8 @@ Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
   for (const auto& [device_class, edits] : extras) {
     for (const Mount& mount : edits.mounts) AddOnce(mount, mounts);
   }
-  if (links.mount) mounts.push_back(*links.mount);
-  DriverMounts built{.mounts = std::move(mounts)};
-  if (!links.error.empty()) {
-    built.warnings.push_back(
-        {.reason = Reason::kCudaLinksNotWritten,
-         .message = "images built on nvidia/cuda may not find the driver: " + links.error,
-         .next_step = "make the directory writable, and check the disk"});
-  }
-  return built;
+  for (const Mount& mount : discovery.options().own_mounts) AddOnce(mount, mounts);
+  return mounts;
 }
 
 }  // namespace ndp::cdi

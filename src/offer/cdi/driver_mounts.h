@@ -1,12 +1,11 @@
-// The driver as plain mounts, for both APIs: the strategy driver-mounts. One thread.
+// The driver as plain mounts, for both APIs: the strategies driver-mounts and cdi-mounts. One
+// thread.
 #pragma once
 
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
-#include "base/conditions.h"
 #include "cdi/devices.h"
 #include "cdi/discovery.h"
 
@@ -20,23 +19,14 @@ inline constexpr char kTritonDirectory[] = "/usr/lib64";
 // Every answer of driver-mounts has this mount.
 inline constexpr std::string_view kMountedCuda = "/usr/lib64/libcuda.so.1";
 
-// See cuda_links.h.
-struct CudaLinks {
-  std::optional<Mount> mount;  // not set if containers get no links
-  std::string error;           // why they could not be written
-  bool operator==(const CudaLinks&) const = default;
-};
-// Writes the links, if containers on this node should get them.
-CudaLinks ProvideCudaLinks(const config::Settings& settings);
+// The UUIDs of all the container's devices, for a privileged one, which sees the others too.
+inline constexpr char kOwnDevicesVariable[] = "NDP_VISIBLE_DEVICES";
 
-struct DriverMounts {
-  std::vector<Mount> mounts;
-  std::vector<Condition> warnings;
-};
 // What a CDI device contains besides the GPU's own nodes, without hooks: each library is mounted
-// under every name that programs use to open it.
-Result<DriverMounts> BuildDriverMounts(const Discovery& discovery,
-                                       const inventory::MachineState& machine,
-                                       const ExtraClasses& extras, const CudaLinks& links);
+// under every name that programs use to open it. kNotFound if the driver's libraries are missing,
+// and kUnsupported on Tegra and WSL.
+Result<std::vector<Mount>> BuildDriverMounts(const Discovery& discovery,
+                                             const inventory::MachineState& machine,
+                                             const ExtraClasses& extras);
 
 }  // namespace ndp::cdi

@@ -11,8 +11,6 @@
 namespace ndp::cdi {
 namespace {
 
-constexpr char kOldestHook[] = "update-ldcache";  // every toolkit with CDI has it
-constexpr char kProfileHook[] = "update-application-profile";
 // Toolkit 1.19 has added both to kCompatHook.
 constexpr const char* kTegraFlags[] = {"host-cuda-version", "cuda-compat-container-root"};
 
@@ -51,13 +49,13 @@ std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
     // We look for the names in the file. The host's program may not run in our container, and the
     // package that has it installs no file with a version.
     auto lacks =
-        NamesNotIn(path, {kOldestHook, kCompatHook, "disable-device-node-modification",
-                          kProfileHook, kMemoryLimitsHook, kTegraFlags[0], kTegraFlags[1]});
+        NamesNotIn(path, {kCacheHook, kCompatHook, "disable-device-node-modification", kProfileHook,
+                          kMemoryLimitsHook, kTegraFlags[0], kTegraFlags[1]});
     if (!lacks) return std::nullopt;
     lacks_ = *std::move(lacks);
     file_ = file;
   }
-  if (lacks_.contains(kOldestHook)) return std::nullopt;
+  if (lacks_.contains(kCacheHook)) return std::nullopt;
   return HookProgram{.lacks = lacks_, .host_has_shell = node.IsFile(kHostShell)};
 }
 

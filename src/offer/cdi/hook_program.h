@@ -16,6 +16,8 @@ namespace ndp::cdi {
 
 inline constexpr char kMemoryLimitsHook[] = "apply-cuda-memory-limits";
 inline constexpr char kCompatHook[] = "enable-cuda-compat";
+inline constexpr char kCacheHook[] = "update-ldcache";  // every toolkit with CDI has it
+inline constexpr char kProfileHook[] = "update-application-profile";
 inline constexpr char kHostShell[] = "/bin/sh";
 
 // Those of the names, of at most 64 bytes, that are not in the file. Not set if it cannot be read.

@@ -50,13 +50,10 @@ Hook NvidiasLimitsHook(const CdiOptions& options, const std::string& uuid) {
   return hook;
 }
 
-Hook InScript(const Hook& nvidias, const std::string& script,
-              const std::vector<std::string>& args) {
-  Hook hook{.path = kHostShell, .args = {"sh", "-c", script, "ndp"}, .in_host_namespace = true};
-  hook.args.insert(hook.args.end(), args.begin(), args.end());
-  hook.args.push_back(nvidias.path);
-  hook.args.insert(hook.args.end(), nvidias.args.begin() + 1, nvidias.args.end());
-  return hook;
+// For a container without a limit of ours. It fails as NVIDIA's does, unless the toolkit is gone.
+Hook HookOfWholeGpu(const CdiOptions& options, const std::string& uuid) {
+  const Hook hook = NvidiasLimitsHook(options, uuid);
+  return options.hooks_may_fail ? InScript(hook, R"([ ! -x "$1" ] || exec "$@")") : hook;
 }
 
 Hook WithLimit(const Hook& nvidias, std::uint64_t mib) {
@@ -95,8 +92,11 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
     found.push_back({"crun does not give containers the cgroup controller dmem",
                      "use runc, or load the driver with NVreg_RegistryDwords=RmMemacctMode=1"});
   }
-  // Another strategy beside CDI would hand out the GPU even if its entry is missing.
-  if (api == config::Api::kDevicePlugin && !delivery.uses_only_cdi()) {
+  if (facts.toolkit.has_hook == Fact::kNo && (delivery.is_auto || delivery.mounts_driver())) {
+    found.push_back({fmt::format("the node has no {}", hook_path),
+                     "install NVIDIA's container toolkit 1.20.1 or later"});
+  } else if (api == config::Api::kDevicePlugin && !delivery.uses_only_cdi()) {
+    // Another strategy beside CDI would hand out the GPU even if its entry is missing.
     found.push_back({"a device list strategy without CDI is in use",
                      "set deviceListStrategy to cdi-cri or cdi-annotations only"});
   }
@@ -106,7 +106,8 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
         {fmt::format("the hook {} is disabled", kMemoryLimitsHook), "change --cdi-disable-hooks"});
   }
   // DRA works without a toolkit, so only a strategy with CDI says that there is one.
-  if (api == config::Api::kDra && !program && !settings.plugin.uses_cdi()) {
+  if (api == config::Api::kDra && !program && facts.toolkit.has_hook != Fact::kNo &&
+      !settings.plugin.uses_cdi()) {
     found.push_back({fmt::format("ndp does not see {}", hook_path),
                      "install NVIDIA's container toolkit 1.20.1 or later; if the node has it, say "
                      "so with the deviceListStrategy cdi-cri"});
@@ -253,7 +254,7 @@ void CheckMemoryLimits(const config::Settings& settings, const inventory::Machin
 
 void AddMemoryLimitsHook(const Discovery& discovery, const std::string& uuid, Edits& edits) {
   if (!discovery.options().uses_hook(kMemoryLimitsHook)) return;
-  edits.hooks.push_back(NvidiasLimitsHook(discovery.options(), uuid));
+  edits.hooks.push_back(HookOfWholeGpu(discovery.options(), uuid));
 }
 
 void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices) {
@@ -262,7 +263,8 @@ void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices) 
     if (gpu == devices.end()) continue;
     const Hook nvidias = NvidiasLimitsHook(discovery.options(), uuid);
     Device plain = *gpu;
-    std::erase(plain.edits.hooks, nvidias);  // it would obey the container's variables
+    // It would obey the container's variables.
+    std::erase(plain.edits.hooks, HookOfWholeGpu(discovery.options(), uuid));
     for (std::size_t shares = 1; shares <= limits.size(); ++shares) {
       Device& entry = devices.emplace_back(plain);
       entry.name = entry.id = SharesEntry(uuid, shares);
@@ -274,7 +276,8 @@ void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices) 
 void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint64_t mib,
                   std::uint64_t all_mib, Device& entry) {
   const Hook nvidias = NvidiasLimitsHook(options, uuid);
-  std::erase(entry.edits.hooks, nvidias);  // it would obey the container's variables
+  // It would obey the container's variables.
+  std::erase(entry.edits.hooks, HookOfWholeGpu(options, uuid));
   entry.edits.hooks.push_back(
       InScript(nvidias,
                fmt::format("set -e\nmib=$1 all=$2 gpu=$3 entry=$4; shift 4\n{}{}{}", kCheckHook,

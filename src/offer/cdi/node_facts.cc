@@ -90,6 +90,8 @@ void ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runtime
         is_on("accept-nvidia-visible-devices-as-volume-mounts", /*usually=*/false);
     const TomlEntry* mode = FindLast(settings, {"nvidia-container-runtime", "mode"});
     toolkit.needs_own_cdi_files = mode != nullptr && mode->text() == "cdi";
+    toolkit.knows_only_all =
+        toolkit.needs_own_cdi_files && text->contains("management.nvidia.com/gpu");
     return;
   }
 }
@@ -161,7 +163,8 @@ void ReadInjection(const config::Common& common, const std::optional<os::HostFs>
   }
   facts.injected = Fact::kYes;
   // The search is slow, and matters only if the variable does not reach all pods.
-  if (facts.toolkit.accepts_variable == Fact::kNo || facts.runtime.nvidia_is_default == Fact::kNo) {
+  if (facts.toolkit.accepts_variable == Fact::kNo || facts.toolkit.knows_only_all ||
+      facts.runtime.nvidia_is_default == Fact::kNo) {
     facts.has_only_injected_driver = !nvml::HasDriver(os::HostFs(common.driver_root_ctr_path));
   }
 }

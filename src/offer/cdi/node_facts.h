@@ -21,6 +21,7 @@ struct Toolkit {
   Fact accepts_variable = Fact::kUnseen;
   Fact accepts_mounts = Fact::kUnseen;
   bool needs_own_cdi_files = false;  // in its mode `cdi`
+  bool knows_only_all = false;       // those of the GPU Operator have no single GPU
 
   Fact has_hook = Fact::kUnseen;
   std::string hook_path;            // the setting, unless the program was found elsewhere

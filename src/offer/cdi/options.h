@@ -8,6 +8,7 @@
 #include <string_view>
 #include <vector>
 
+#include "cdi/spec.h"
 #include "config/settings.h"
 
 namespace ndp::cdi {
@@ -55,6 +56,14 @@ struct CdiOptions {
   std::set<std::string> unknown_hook_flags;       // without their dashes
   std::set<config::CdiFeature> features;
   MemoryLimits memory_limits;
+
+  // The driver comes by the mounts of driver_mounts.h, and hooks only add to them.
+  bool by_mounts = false;
+  std::vector<Mount> own_mounts;  // with them; see cuda_links.h
+  bool hooks_may_fail = false;    // this needs the node's shell
+  // Tells NVIDIA's runtime to skip the mounts of volume-mounts. A pod with its own users does not
+  // start with it, because /dev/null takes no ID mapping.
+  bool mounts_void = true;
 
   bool gds = false;
   bool mofed = false;

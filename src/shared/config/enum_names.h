@@ -20,7 +20,7 @@ constexpr auto NamesOf(Api) { return ListNames("device-plugin", "dra"); }
 constexpr auto NamesOf(MigStrategy) { return ListNames("none", "single", "mixed"); }
 constexpr auto NamesOf(DeviceListStrategy) {
   return ListNames("envvar", "volume-mounts", "cdi-annotations", "cdi-cri", "driver-mounts",
-                   "auto");
+                   "cdi-mounts", "auto");
 }
 constexpr auto NamesOf(DeviceIdStrategy) { return ListNames("uuid", "index"); }
 constexpr auto NamesOf(AllocationPolicy) { return ListNames("distributed", "packed"); }

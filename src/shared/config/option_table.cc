@@ -48,15 +48,16 @@ constexpr Check<std::string> kAnnotationPrefix{
 constexpr Check<std::vector<int>> kImexChannels{
     [](const std::vector<int>& ids) { return ids.empty() || ids == std::vector{0}; },
     "no channel, or channel 0 alone"};
-// driver-mounts brings the whole driver, and auto may mean driver-mounts.
+// NVIDIA's hooks fail on the mounts of driver-mounts and cdi-mounts, and auto may mean either.
 constexpr Check<std::set<DeviceListStrategy>> kListStrategies{
     [](const std::set<DeviceListStrategy>& strategies) {
       return strategies.size() == 1 ||
              (!strategies.empty() && !strategies.contains(DeviceListStrategy::kAuto) &&
-              !strategies.contains(DeviceListStrategy::kDriverMounts));
+              !strategies.contains(DeviceListStrategy::kDriverMounts) &&
+              !strategies.contains(DeviceListStrategy::kCdiMounts));
     },
-    "auto alone, driver-mounts alone, or one or more of envvar, volume-mounts, cdi-annotations and "
-    "cdi-cri"};
+    "auto alone, driver-mounts alone, cdi-mounts alone, or one or more of envvar, volume-mounts, "
+    "cdi-annotations and cdi-cri"};
 
 template <typename T>
 constexpr Kind KindOf() {
@@ -211,8 +212,8 @@ std::vector<Option> PluginOptions() {
           "Let claims ask for an amount of a GPU's memory, so that several of them share the GPU"),
       Row("--device-list-strategy DEVICE_LIST_STRATEGY flags.plugin.deviceListStrategy", kPlugin,
           NDP_FIELD(plugin.device_list_strategies, kListStrategies),
-          "How containers get their devices. Several can be combined, except driver-mounts and "
-          "auto"),
+          "How containers get their devices. Several can be combined, except driver-mounts, "
+          "cdi-mounts and auto"),
       Row("--device-id-strategy DEVICE_ID_STRATEGY flags.plugin.deviceIDStrategy", kPlugin,
           NDP_FIELD(plugin.device_id_strategy),
           "Whether containers get their devices by UUID or by index"),

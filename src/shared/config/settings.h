@@ -28,7 +28,8 @@ enum class DeviceListStrategy {
   kVolumeMounts,
   kCdiAnnotations,
   kCdiCri,
-  kDriverMounts,  // this one and kAuto cannot be combined with others
+  kDriverMounts,  // this one and those below cannot be combined with others
+  kCdiMounts,     // the same mounts by CDI, and the hooks that add to them
   kAuto,          // see cdi/delivery.h
 };
 enum class DeviceIdStrategy { kUuid, kIndex };
@@ -70,7 +71,8 @@ struct Plugin {
 
   bool uses(DeviceListStrategy strategy) const { return device_list_strategies.contains(strategy); }
   bool uses_cdi() const {
-    return uses(DeviceListStrategy::kCdiAnnotations) || uses(DeviceListStrategy::kCdiCri);
+    return uses(DeviceListStrategy::kCdiAnnotations) || uses(DeviceListStrategy::kCdiCri) ||
+           uses(DeviceListStrategy::kCdiMounts);
   }
 };
 

@@ -118,9 +118,9 @@ constexpr Row kRows[] = {
      .consequence = "ndp.service does not learn whether the cluster allows DRA"},
 };
 
-// These have no state: the spares, the control sockets, and the links of `driver-mounts`.
+// These have no state: the spares, the control sockets, and what containers mount.
 constexpr std::string_view kOtherEntries[] = {kSpareDirectory, kSpareMark, ".ndp",
-                                              ".ndp-cuda-links-v1"};
+                                              ".ndp-cuda-links-v1", ".ndp-mounts-v1"};
 
 }  // namespace
 

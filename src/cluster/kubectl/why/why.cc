@@ -247,7 +247,7 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
   if (!name.starts_with("nvidia"))
     return "install that runtime on the node, or keep the pod to nodes that have it";
   const std::string strategy = facts.strategy();
-  if (strategy == "driver-mounts" || strategy.contains("cdi-cri")) {
+  if (strategy == "driver-mounts" || strategy == "cdi-mounts" || strategy.contains("cdi-cri")) {
     return "remove runtimeClassName from the pod, because ndp does not need it, or install "
            "NVIDIA's container toolkit on the node";
   }
@@ -262,6 +262,11 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
   // The container's own command follows these words.
   const std::string problem = found.runtime_error.substr(0, found.runtime_error.find("exec: \""));
+  if (auto known =
+          problem.empty() ? ExplainCudaError(found.detail) : ExplainRuntimeError(facts, problem)) {
+    known->details = answer.details;
+    return *known;
+  }
   if (found.is_of_claim) {
     answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
     answer.next_step =
@@ -294,6 +299,8 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.next_step = fmt::format("kubectl logs {} --all-containers", PodName(facts.pod));
   } else if (found.reason == "CrashLoopBackOff" && found.runtime_error.empty()) {
     answer.text = "its program ends again and again";
+    answer.details.emplace_back(
+        "If its log has CUDA error 35, 803 or 804, see docs/reference/cdi.md");
     answer.next_step = fmt::format("kubectl logs {} --previous", PodName(facts.pod));
   }
   return answer;
@@ -396,8 +403,9 @@ Answer Failed(const PodFacts& facts) {
     const doc::Value& ended = container.At("state").At("terminated");
     if (ended.is_null() || ended.TextAt("exitCode") == "0") continue;
     const StartProblem problem = ProblemOfEnded(container, ended, "");
-    if (ended.TextAt("reason") == "StartError")
-      return DoesNotStart(facts, problem);  // it has no log
+    // A container that has not started has no log.
+    if (ended.TextAt("reason") == "StartError" || ExplainCudaError(problem.detail))
+      return DoesNotStart(facts, problem);
     answer.details.push_back(problem.detail);
   }
   AddWarnings(facts.events, facts.pod.At("metadata").TextAt("name"), answer);
@@ -512,6 +520,11 @@ Answer Runs(const PodFacts& facts) {
         !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{container}}})}}))
              .empty();
     if (!asks) answer.details.push_back(fmt::format("Container {} asks for no GPU", name));
+    const bool has_whole_node = plugin && !held.empty() && held.size() == plugin->gpus.size();
+    if (asks && !has_whole_node && container.At("securityContext").TextAt("privileged") == "true") {
+      ExplainPrivileges(name, answer);
+      return answer;
+    }
     // Only NVIDIA's runtime reads the variable.
     const bool ignored =
         strategy == "driver-mounts" && facts.pod.At("spec").TextAt("runtimeClassName").empty();

@@ -70,6 +70,11 @@ Answer MayNotRunThere(std::int64_t nodes, std::string_view what);
 // `refused`: the scheduler has tried.
 Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 
+// These are in why_driver.cc. The first two return nothing for a text that they do not know.
+std::optional<Answer> ExplainCudaError(std::string_view last_words);
+std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error);
+void ExplainPrivileges(const std::string& container, Answer& answer);
+
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);
 std::vector<doc::Value> ResultsOf(const doc::Value& claim);

@@ -1,0 +1,91 @@
+// What can go wrong between a healthy GPU and the program in a container.
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "base/text.h"
+#include "kubectl/why/why.h"
+
+namespace ndp::kubectl {
+namespace {
+
+struct CudaError {
+  std::string_view words[3];  // in lower case, as CUDA and its users print it
+  std::string_view cause, next_step;
+};
+constexpr CudaError kCudaErrors[] = {
+    {{"error 35", "driver version is insufficient", "driver on your system is too old"},
+     "CUDA error 35: its image needs a newer driver than the node has",
+     "update the driver, or take an image with an older CUDA. With a data centre GPU, NVIDIA's "
+     "toolkit lets an image use its own newer libcuda"},
+    {{"error 803", "unsupported display driver", "system_driver_mismatch"},
+     "CUDA error 803: it loads a libcuda that does not fit the node's driver",
+     "put /usr/local/ndp/lib64:/usr/local/nvidia/lib64 first in its LD_LIBRARY_PATH, and take "
+     "directories named compat out. After an update of the driver, reboot the node and create the "
+     "pod again"},
+    {{"error 804", "forward compatibility was attempted", "compat_not_supported"},
+     "CUDA error 804: it loads the newer libcuda of its image, which refuses a GeForce",
+     "take directories named compat out of its LD_LIBRARY_PATH. If NVIDIA's runtime serves the "
+     "pod, set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver"},
+};
+
+}  // namespace
+
+std::optional<Answer> ExplainCudaError(std::string_view last_words) {
+  const std::string text = ToLower(last_words);
+  if (!text.contains("cuda") && !text.contains("nvidia")) return std::nullopt;
+  for (const CudaError& error : kCudaErrors) {
+    if (std::ranges::none_of(error.words, [&](auto words) { return text.contains(words); }))
+      continue;
+    return Answer{.text = fmt::format("its program reports {}", error.cause),
+                  .next_step = std::string(error.next_step)};
+  }
+  return std::nullopt;
+}
+
+std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error) {
+  if (error.contains("unresolvable CDI devices management.nvidia.com")) {
+    return Answer{
+        .text = "the GPU Operator's runtime cannot find a GPU by NVIDIA_VISIBLE_DEVICES",
+        .next_step =
+            "set deviceListStrategy=auto or cdi-cri in ndp's chart, and create the pod again"};
+  }
+  const bool of_nvidia = error.contains("nvidia") || error.contains("libcuda");
+  if (of_nvidia && error.contains("device or resource busy")) {
+    return Answer{.text = "NVIDIA's runtime tries to add the driver that ndp has mounted already",
+                  .next_step =
+                      "remove NVIDIA_VISIBLE_DEVICES from the pod. It does not need NVIDIA's "
+                      "runtimeClassName either"};
+  }
+  if (facts.pod.At("spec").TextAt("hostUsers") == "false") {
+    if (error.contains("IDMAP") && error.contains("/dev/null")) {
+      return Answer{
+          .text = "with hostUsers: false, it cannot have the mounts of volume-mounts",
+          .next_step = "set deviceListStrategy=auto in ndp's chart, and create the pod again"};
+    }
+    if (of_nvidia && (error.contains("IDMAP") || error.contains("/dev/nvidia"))) {
+      return Answer{
+          .text = "with hostUsers: false, it cannot use the driver of a driver container",
+          .next_step = "remove hostUsers from the pod, or install the driver on the node itself"};
+    }
+  }
+  if (error.contains("hook") &&
+      (error.contains("nvidia-ctk") || error.contains("nvidia-cdi-hook"))) {
+    return Answer{
+        .text = "a hook of NVIDIA's container toolkit is missing or has failed",
+        .next_step =
+            "install the toolkit again; with crun and a read-only root, update crun to 1.28. A pod "
+            "without a memory limit needs no hook with deviceListStrategy=driver-mounts"};
+  }
+  return std::nullopt;
+}
+
+void ExplainPrivileges(const std::string& container, Answer& answer) {
+  answer.text = fmt::format(
+      "it runs, but container {} is privileged, so it also sees the GPUs of other pods", container);
+  answer.next_step =
+      "remove `privileged`, or begin its command with `export "
+      "CUDA_VISIBLE_DEVICES=${NDP_VISIBLE_DEVICES:?}`; see docs/reference/cdi.md";
+}
+
+}  // namespace ndp::kubectl
