@@ -3,8 +3,9 @@
 
     NDP_BIN_DIR=build/release/bin bench/dra_bench.py [--claims 50] [--devices 8 80 1024]
 
-It runs the real plugin and agent on eight simulated GPUs with time-slicing. The kubelet and the API
-server are stand-ins from tests/integration. It exits with 1 if a target is missed.
+It runs the real plugin and agent on eight simulated GPUs with time-slicing. The kubelet, containerd
+and the API server are stand-ins from tests/integration. The smallest node is measured again with 2,000
+other processes. It exits with 1 if a target is missed.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import os
 import pathlib
 import re
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -27,6 +29,7 @@ os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT /
 sys.path.insert(0, str(ROOT / "tests/integration"))
 
 import yaml  # noqa: E402
+from node_kinds import NEW, TOOLKIT, put  # type: ignore[import-not-found]  # noqa: E402
 from simdra import Dra  # type: ignore[import-not-found]  # noqa: E402
 from simnode import GPU, Node, eventually  # type: ignore[import-not-found]  # noqa: E402
 from test_agent_dra import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]  # noqa: E402
@@ -35,6 +38,8 @@ GPUS = 8
 MOST_MS = 20
 MOST_GROWTH = 3
 MOST_OF_LIMIT = 0.75
+OTHER_PROCESSES = 2000
+MOST_WITH_OTHERS = 1.2
 # Longer than all delays after a call, so that each Prepare pays for the work that follows it.
 PAUSE_S = 0.15
 
@@ -57,9 +62,13 @@ def peak_mib(pid: int) -> float:
     return (int(kib["VmHWM"]) - int(kib["RssFile"])) / 1024
 
 
-def measure(node: Node, agent: DraAgent, devices: int, claims: int) -> Figures:
+def measure(node: Node, agent: DraAgent, devices: int, claims: int, others: list[int]) -> Figures:
     api = agent.api
     node.up()
+    put(node.root, NEW | TOOLKIT | {"bin/sh": "", "run/cdi/.keep": ""})
+    (node.dir / "cdi").symlink_to(node.root / "run/cdi")
+    for pid in set(others) - {700}:  # that is the stand-in's
+        (node.root / f"proc/{pid}").symlink_to(f"/proc/{pid}")
     dra = Dra(node, "shared")
     (dra.agent / "dra-cluster.json").unlink()  # the real agent writes it
     agent.start()
@@ -92,14 +101,18 @@ def measure(node: Node, agent: DraAgent, devices: int, claims: int) -> Figures:
                    statistics.median(each[1] for each in costs), peak_mib(pids[1]))
 
 
-def run(devices: int, claims: int) -> Figures:
+def run(devices: int, claims: int, processes: int = 0) -> Figures:
     with tempfile.TemporaryDirectory(prefix="ndp-") as name:
         folder = pathlib.Path(name)
         node, api = Node(folder), DraApi(folder)
         agent = DraAgent(folder, node, api)
+        others = [subprocess.Popen(["sleep", "600"]) for _ in range(processes)]
         try:
-            return measure(node, agent, devices, claims)
+            return measure(node, agent, devices, claims, [each.pid for each in others])
         finally:
+            for each in others:
+                each.kill()
+                each.wait()
             agent.stop()
             node.close()
             api.stop()
@@ -121,8 +134,11 @@ def main() -> int:
         print(f"| {devices:,} | {row.answer_ms:.1f} ms | {row.plugin_ms:.1f} ms | {row.agent_ms:.1f} ms "
               f"| {row.agent_mib:.1f} MiB |", flush=True)
     growth = (rows[-1].plugin_ms + rows[-1].agent_ms) / (rows[0].plugin_ms + rows[0].agent_ms)
+    busy = run(min(options.devices), options.claims, OTHER_PROCESSES)
     targets = [("the slowest median of Prepare, ms", max(row.answer_ms for row in rows), MOST_MS),
                ("processor time, most devices to fewest", growth, MOST_GROWTH),
+               (f"the plugin's processor time, {OTHER_PROCESSES:,} other processes to none",
+                busy.plugin_ms / rows[0].plugin_ms, MOST_WITH_OTHERS),
                (f"the agent's peak under a limit of {limit} MiB", rows[-1].agent_mib, MOST_OF_LIMIT * limit)]
     for what, value, most in targets:
         print(f"{what}: {value:.1f}; wanted at most {most:g}{'' if value <= most else '; MISSED'}")

@@ -18,6 +18,11 @@ function(ndp_third_party name)
   target_link_libraries(${name} INTERFACE ${ARGN})
 endfunction()
 
+# Only its headers. Debian's package file would link the shared library.
+find_path(NDP_TOML_INCLUDE toml++/toml.h REQUIRED)
+ndp_third_party(ndp_toml)
+target_include_directories(ndp_toml SYSTEM INTERFACE ${NDP_TOML_INCLUDE})
+
 if(NDP_STATIC)
   include(StaticLibraries)
   return()

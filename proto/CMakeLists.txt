@@ -2,7 +2,7 @@
 # stand-in in sim/ and by tests. Include as "device_plugin.grpc.pb.h"; compiled without warnings
 # and seen as a system header, since the code is not ours.
 set(generated)
-foreach(name device_plugin pod_resources)
+foreach(name cri device_plugin pod_resources)
   set(outputs
     ${CMAKE_CURRENT_BINARY_DIR}/${name}.pb.cc ${CMAKE_CURRENT_BINARY_DIR}/${name}.pb.h
     ${CMAKE_CURRENT_BINARY_DIR}/${name}.grpc.pb.cc ${CMAKE_CURRENT_BINARY_DIR}/${name}.grpc.pb.h)

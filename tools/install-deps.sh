@@ -8,7 +8,7 @@
 set -euo pipefail
 
 libraries=(libgrpc++-dev libgrpc-dev libprotobuf-dev libc-ares-dev libre2-dev libabsl-dev
-  zlib1g-dev libyaml-cpp-dev nlohmann-json3-dev libcli11-dev libfmt-dev libevent-dev libssl-dev)
+  zlib1g-dev libyaml-cpp-dev nlohmann-json3-dev libcli11-dev libfmt-dev libevent-dev libssl-dev libtomlplusplus-dev)
 test_libraries=(libgtest-dev libgmock-dev libbenchmark-dev)
 demo=(g++ cmake ninja-build pkgconf make git protobuf-compiler protobuf-compiler-grpc "${libraries[@]}")
 # Debian 13's static OpenSSL needs zstd.
@@ -35,7 +35,7 @@ for purpose in "${@:-build}"; do
     package-test) packages+=(lintian rpmlint skopeo) ;;
     push) packages+=(skopeo ca-certificates) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;
-    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo) ;;
+    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo ffmpeg libegl1 libyajl2) ;;
     vm) packages+=(qemu-system-x86 e2fsprogs openssh-client gcc-12 make libelf1) ;;
     debian-root) packages+=(mmdebstrap debian-archive-keyring) ;;
     *) echo "install-deps: unknown purpose '$purpose'; see the top of $0" >&2 && exit 2 ;;

@@ -39,7 +39,7 @@ dra:
 deviceListStrategy: null
 # How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`
 migStrategy: null
-# What a pod does if there is no driver. true: exit and start again. false: wait for it. null: true
+# What a pod does if there is no driver. true: exit and start again. false: wait for it, and be ready meanwhile. null: wait without being ready; true if only NVIDIA's runtime brings the driver
 failOnInitError: null
 # Whether the kubelet also gives containers their device nodes. Needed for `envvar` if the kubelet uses the static CPU manager
 compatWithCPUManager: null

@@ -60,6 +60,7 @@ LINKED = {
     "libprotobuf-dev": "BSD-3-Clause",
     "libre2-dev": "BSD-3-Clause",
     "libssl-dev": "Apache-2.0",
+    "libtomlplusplus-dev": "MIT",
     "libyaml-cpp-dev": "MIT",
     "nlohmann-json3-dev": "MIT",
     "zlib1g-dev": "Zlib",

@@ -161,13 +161,13 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     install, turn_off, compare = admin.plan()
     with cluster.untouched(*shares):
         admin.run(turn_off, ok=False)  # out of order, it changes nothing
-        # With a driver root that has no driver, ndp is not ready and has no Healthy device.
+        # With a driver root that has no driver, ndp is not ready and leaves the node to the old plugin.
         TOOLKIT_READY.unlink()
         admin.run(f"{install} --set nvidiaDriverRoot={admin.folder}")
         cluster.until_logged(OURS, "wait-for-operator", "waiting until")
         assert cluster.plugin_pods(OURS)[0]["status"]["phase"] == "Pending"
         TOOLKIT_READY.touch()
-        cluster.until_logged(OURS, "nvidia-device-plugin-ctr", "devices=Unhealthy")
+        cluster.until_logged(OURS, "nvidia-device-plugin-ctr", "leaving the node to the other plugin")
         wait, rest_of_step = turn_off.split("&&", 1)
         assert "timed out" in admin.run(f"{wait} --timeout=5s", ok=False)
         assert "offers GPUs on 0 of 1 nodes" in admin.run(rest_of_step, ok=False)

@@ -21,14 +21,13 @@ func contentOf(class, root string) container {
 		return mountLine(filepath.Join(root, path), path, "", []string{"ro", "nosuid", "nodev", "rbind", "rprivate"})
 	}
 	void := []string{"NVIDIA_VISIBLE_DEVICES=void"}
-	voidMount := mountLine("/dev/null", volumeMountFolder+"/void", "", []string{"ro", "nosuid", "nodev", "bind"})
 	return map[string]container{
 		// The file has no device numbers for it, so the CDI library reads them from the node.
 		"imex-channel=0": {Nodes: []string{node("/dev/nvidia-caps-imex-channels/channel0", 237, 0, 0o666, 0)}},
-		"gdrcopy=all":    {Nodes: []string{node("/dev/gdrdrv", 235, 0, 0o666, 0)}, Mounts: []string{voidMount}, Env: void},
+		"gdrcopy=all":    {Nodes: []string{node("/dev/gdrdrv", 235, 0, 0o666, 0)}, Env: void},
 		"gds=all": {
 			Nodes:  []string{node("/dev/nvidia-fs0", 240, 0, 0o600, 0), node("/dev/nvidia-fs1", 240, 1, 0o600, 0)},
-			Mounts: []string{voidMount, mount("/etc/cufile.json"), mount("/run/udev")},
+			Mounts: []string{mount("/etc/cufile.json"), mount("/run/udev")},
 			Env:    void,
 		},
 		"mofed=all": {
@@ -36,7 +35,6 @@ func contentOf(class, root string) container {
 				node("/dev/infiniband/uverbs0", 231, 192, 0o660, 112),
 				node("/dev/infiniband/uverbs1", 231, 193, 0o660, 0)},
 			Env:    void,
-			Mounts: []string{voidMount},
 			Groups: []uint32{112},
 		},
 	}[class]

@@ -100,9 +100,6 @@ func checkContainer(t *testing.T, n *node, spec *oci.Spec, gpus []gpu) {
 		if _, err := os.Stat(mount.Source); err != nil {
 			t.Errorf("mount of a file that is not there: %v", err)
 		}
-		if mount.Source == os.DevNull && mount.Destination == volumeMountFolder+"/void" {
-			continue
-		}
 		// Vulkan's loader looks for its files in /etc, wherever the driver keeps them.
 		inContainer := strings.TrimPrefix(mount.Source, n.driverRoot())
 		if rest, found := strings.CutPrefix(inContainer, "/usr/share/vulkan/"); found {
@@ -150,7 +147,10 @@ func TestCDIDevicesThroughTheRuntimeInterface(t *testing.T) {
 			if want := qualified(uuids(gpus)); !slices.Equal(names, want) {
 				t.Errorf("CDI devices are\n%q, want\n%q", names, want)
 			}
-			if len(options.Envs)+len(options.Mounts)+len(options.Devices)+len(options.Annotations) != 0 {
+			if own, _ := env(options, "NDP_VISIBLE_DEVICES"); own != strings.Join(uuids(gpus), ",") {
+				t.Errorf("NDP_VISIBLE_DEVICES is %q", own)
+			}
+			if len(options.Envs)+len(options.Mounts)+len(options.Devices)+len(options.Annotations) != 1 {
 				t.Errorf("cdi-cri alone handed out more: %+v", options)
 			}
 			checkContainer(t, n, inject(t, names), gpus)

@@ -187,12 +187,12 @@ func (c *comparison) theirs() (map[string][]byte, error) {
 }
 
 // ours runs the plugin until it has written the file of the GPUs. There is no kubelet: the files are
-// written before one is looked for.
+// written before one is looked for. Only beside volume-mounts do they have NVIDIA's mount of /dev/null.
 func (c *comparison) ours() map[string][]byte {
 	c.t.Helper()
 	folder := c.folder()
 	cmd := c.command(program("NDP_BIN", "ndp"), append([]string{"device-plugin",
-		"--device-list-strategy=cdi-cri", "--kubelet-socket=/nowhere/kubelet.sock"}, c.options(folder, c.args)...))
+		"--device-list-strategy=volume-mounts,cdi-cri", "--kubelet-socket=/nowhere/kubelet.sock"}, c.options(folder, c.args)...))
 	log, err := os.CreateTemp(c.n.dir, "plugin-*.log")
 	must(c.t, err)
 	defer log.Close()

@@ -34,5 +34,16 @@ if [[ ! -f "$out/debian.unpacked" ]]; then
   touch "$out/debian.unpacked"
 fi
 
+# Older runtimes. Debian 12 has containerd 1.6 and crun 1.8, and Debian 13 has containerd 1.7.
+if [[ ! -f "$out/runtimes.unpacked" ]]; then
+  tools/unpack-debs.sh --non-free bookworm "$(dpkg --print-architecture)" "$out/bookworm" containerd crun
+  tools/unpack-debs.sh --non-free trixie "$(dpkg --print-architecture)" "$out/trixie" containerd
+  touch "$out/runtimes.unpacked"
+fi
+# Debian 12's runc cannot start a pod with its own users.
+if [[ ! -x "$out/new/runc" ]] && command -v micromamba >/dev/null; then
+  tools/conda-program.sh runc=1.4.1 runc "$out/new/runc"
+fi
+
 # Now, because the tests have no network.
 tests/driver/unpack.sh 535 550

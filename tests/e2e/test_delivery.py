@@ -13,7 +13,7 @@ import subprocess
 import pytest
 import yaml
 from manual import blocks
-from node_kinds import CDI, CONFIG, KINDS, TOOLKIT, TOOLKIT_CONFIG, containerd, put
+from node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, TOOLKIT_CONFIG, containerd
 from realnode import PROGRAMS
 from simnode import GPU, Node, eventually, signal
 from user_pods import CUDA, OLD_CUDA, PLAIN, check_pod, libcuda_of, load_images, make_libcuda, start_pod
@@ -177,21 +177,21 @@ def test_a_jetson_with_a_hardened_toolkit_and_without_cdi_gets_volume_mounts(nod
         check_pod(node, pod, root)
 
 
-def test_the_real_containerd_is_recognised_with_its_own_file(node, undo):
+def test_the_real_containerd_is_asked(node, undo):
     kind = KINDS["kubeadm without the toolkit"]
     unused = {CONFIG: containerd(2, more="enable_cdi = false\ncdi_spec_dirs = ['/unused']")}
-    files = {name: text for name, text in (kind.files | TOOLKIT | unused).items() if not name.startswith("proc/")}
-    root, options = imitate(undo, node, dataclasses.replace(kind, files=files))
-    (root / f"proc/{node.containerd.pid}").symlink_to(f"/proc/{node.containerd.pid}")
-    put(root, {f"{node.dir}/containerd.toml"[1:]: (node.dir / "containerd.toml").read_text()})
+    root, options = imitate(undo, node, dataclasses.replace(kind, files=kind.files | TOOLKIT | unused))
+    subprocess.run(["mount", "--bind", f"/{CONTAINERD}", root / CONTAINERD], check=True)
+    undo.callback(subprocess.run, ["umount", "--lazy", root / CONTAINERD], check=True)
     plugin = node.plugin("--device-list-strategy=auto", roots=options)
     assert plugin.status()["deviceList"]["strategy"] == CDI and plugin.conditions() == []
     check_pod(node, start_pod(node, OLD_CUDA), root)
 
 
-def test_a_pod_from_before_an_upgrade_restarts_with_its_mounts(node, undo):
+@pytest.mark.parametrize("strategy", ["driver-mounts", "cdi-annotations,cdi-cri"], ids=["auto of 0.4", "auto of 0.5"])
+def test_a_pod_from_before_an_upgrade_restarts(node, undo, strategy):
     root, options = imitate(undo, node, KINDS["k3s with the toolkit"])
-    old = node.plugin("--device-list-strategy=driver-mounts", roots=options)  # as `auto` chose up to 0.4
+    old = node.plugin(f"--device-list-strategy={strategy}", roots=options)
     pod = start_pod(node, CUDA).running()
     old.stop()
     plugin = node.plugin("--device-list-strategy=auto", roots=options)
@@ -199,3 +199,22 @@ def test_a_pod_from_before_an_upgrade_restarts_with_its_mounts(node, undo):
     pod.restarted(1)
     check_pod(node, pod, root)
     assert plugin.status()["deviceList"]["strategy"] == CDI and plugin.conditions() == []
+
+
+def test_nvidias_runtime_adds_no_gpus_even_if_the_pod_asks_it_for_all(node, undo):
+    kind = KINDS["kubeadm with the toolkit"]
+    accepts_both = {TOOLKIT_CONFIG: "accept-nvidia-visible-devices-as-volume-mounts = true\n"}
+    root, options = imitate(undo, node, dataclasses.replace(kind, files=kind.files | accepts_both))
+    node.plugin("--device-list-strategy=cdi-mounts", roots=options)
+    check_pod(node, start_pod(node, CUDA, [{"name": "NVIDIA_VISIBLE_DEVICES", "value": "all"}]), root)
+
+
+def test_the_operators_runtime_starts_pods_with_auto(node, undo):
+    kind = KINDS["kubeadm with the toolkit"]
+    root, options = imitate(undo, node, kind)
+    settings = (node.dir / "nvidia.toml").read_text().replace('mode = "auto"', 'mode = "cdi"')
+    settings += '[nvidia-container-runtime.modes.cdi]\ndefault-kind = "management.nvidia.com/gpu"\n'
+    for file in node.dir / "nvidia.toml", root / TOOLKIT_CONFIG:
+        file.write_text(settings)
+    assert node.plugin("--device-list-strategy=auto", roots=options).status()["deviceList"]["strategy"] == CDI
+    check_pod(node, start_pod(node, CUDA), root)

@@ -25,8 +25,10 @@ def test_programs_find_the_driver_by_name(node, plain, strategy):
 
     (gpu,) = node.held(pod)
     added = Added(pod.view(), plain)
-    assert added.nodes == node.driver.control_nodes() | node.driver.nodes([f"/dev/nvidia{gpu['minor']}"])
-    assert added.env == {"NVIDIA_VISIBLE_DEVICES": "void", "TRITON_LIBCUDA_PATH": "/usr/lib64"}
+    assert added.nodes == node.driver.control_nodes() | {
+        path: numbers for path, numbers in node.driver.gpu_nodes(gpu).items() if "/card" not in path}
+    assert added.env == {"NVIDIA_VISIBLE_DEVICES": "void", "TRITON_LIBCUDA_PATH": "/usr/lib64",
+                         "NDP_VISIBLE_DEVICES": gpu["uuid"]}
     assert added.links["/usr/local/nvidia/lib64/libcuda.so.1"] == "/usr/lib64/libcuda.so.1"
     others = [path for path in added.links if not path.startswith("/usr/local/nvidia/")]
     assert others == [] and added.files == set(), "a hook was here"

@@ -20,6 +20,7 @@ STRATEGIES = [
 
 def check_listed(node, added: Added, strategies: list[str], ids: list[str]) -> None:
     """The settings that tell NVIDIA's runtime which devices to inject."""
+    assert added.env.pop("NDP_VISIBLE_DEVICES").split(",") == ids
     cdi = any(strategy.startswith("cdi-") for strategy in strategies)
     if cdi:
         # CDI names replace the ids, so that NVIDIA's runtime does not inject the GPUs once more.
@@ -30,7 +31,7 @@ def check_listed(node, added: Added, strategies: list[str], ids: list[str]) -> N
     else:
         assert added.env == {"NVIDIA_VISIBLE_DEVICES": ",".join(ids)}
     listed = {f"{LIST_FOLDER}/{id}" for id in ids} if "volume-mounts" in strategies else set()
-    if cdi:
+    if cdi and listed:
         listed.add(f"{LIST_FOLDER}/void")
     driver = node.driver.mounts() if cdi else {}
     assert set(added.mounts) == listed | set(driver)

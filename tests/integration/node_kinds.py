@@ -1,4 +1,4 @@
-"""Kinds of nodes, imitated by the files that ndp reads. None of these systems is run.
+"""Kinds of nodes, imitated by the files that ndp reads and a stand-in for the runtime. None of these systems is run.
 
 Each kind names the source of its layout. Its name is that of a row in docs/install.md.
 """
@@ -10,8 +10,10 @@ import pathlib
 
 import yaml
 from simnode import Node
+from simruntime import RUNTIMES, start_runtime
 
-CDI = "cdi-annotations, cdi-cri"
+CDI = "cdi-mounts"
+ONLY_HOOKS = "cdi-annotations, cdi-cri"  # Tegra and WSL have no mounts
 HOOKS = "create-symlinks update-ldcache enable-cuda-compat disable-device-node-modification update-application-profile"
 CONTAINERD = "run/containerd/containerd.sock"
 CONFIG = "etc/containerd/config.toml"
@@ -25,18 +27,18 @@ def containerd(version: int, default: str = "runc", nvidia: str = "", more: str 
     """`nvidia`: the directory of NVIDIA's runtime, if containerd knows it. `more`: settings for Kubernetes."""
     cri = "plugins.'io.containerd.cri.v1.runtime'" if version > 2 else 'plugins."io.containerd.grpc.v1.cri"'
     text = f'version = {version}\n[{cri}]\n{more}\n[{cri}.containerd]\ndefault_runtime_name = "{default}"\n'
+    text += f'[{cri}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v2"\n'
     if nvidia:
         name = "nvidia" if default == "runc" else default
+        text += f'[{cri}.containerd.runtimes.{name}]\nruntime_type = "io.containerd.runc.v2"\n'
         text += f'[{cri}.containerd.runtimes.{name}.options]\nBinaryName = "{nvidia}/nvidia-container-runtime"\n'
     return text
 
 
 def running(version: str, *arguments: str) -> Files:
-    """The process of containerd. Its program has the names by which ndp tells the versions apart."""
-    module = "github.com/containerd/containerd" + ("/v2" if version.startswith("2") else "")
-    names = "" if version == "1.6" else 'toml:"enable_cdi" toml:"cdi_spec_dirs"'
+    """How containerd is started. ndp reads none of this."""
     return {"proc/700/comm": "containerd\n", "proc/700/cmdline": "\0".join(["containerd", *arguments, ""]),
-            "proc/700/exe": f"{module}/cmd/containerd {names}"}
+            "proc/700/version": version}
 
 
 def k3s(version: int) -> Files:
@@ -46,6 +48,13 @@ def k3s(version: int) -> Files:
     socket = "run/k3s/containerd/containerd.sock"
     return {socket: "", **running("2.1" if version > 2 else "1.7", "-c", f"/{folder}/config.toml", "-a", f"/{socket}"),
             f"{folder}/config.toml": imports + containerd(version, nvidia="/usr/bin")}
+
+
+def rke2(version: int) -> Files:
+    """Only the file has the address."""
+    file, socket = "var/lib/rancher/rke2/agent/etc/containerd/config.toml", "run/k3s/containerd/containerd.sock"
+    return {socket: "", **running("2.1" if version > 2 else "1.7", "-c", f"/{file}"),
+            file: containerd(version, nvidia="/usr/bin") + f'[grpc]\naddress = "/{socket}"\n'}
 
 
 def wrapped(folder: str) -> Files:
@@ -58,6 +67,9 @@ TOOLKIT = {"usr/bin/nvidia-container-runtime": "", "usr/bin/nvidia-ctk": HOOKS,
            TOOLKIT_CONFIG: "#accept-nvidia-visible-devices-envvar-when-unprivileged = true\n"}
 NEW = {CONTAINERD: "", CONFIG: containerd(3), **running("2.1")}
 OLD = {CONTAINERD: "", CONFIG: containerd(2), **running("1.7")}
+OPERATOR = "usr/local/nvidia/toolkit"
+OPERATOR_SETTINGS = ('[nvidia-container-runtime]\nmode = "cdi"\n'
+                     '[nvidia-container-runtime.modes.cdi]\ndefault-kind = "management.nvidia.com/gpu"\n')
 WITH_RUNTIME = NEW | TOOLKIT | {CONFIG: containerd(3, "nvidia", "/usr/bin")}
 
 
@@ -93,18 +105,27 @@ class Kind:
         mounts = "1 0 0:50 / / rw - overlay overlay rw\n"
         if self.nvidia_is_default or self.has_class:
             mounts += "2 1 8:1 /x /usr/lib64/libnvidia-ml.so.1 ro - ext4 /dev/sda1 rw\n"
-        put(root, self.files | {"proc/self/mountinfo": mounts})
+        shell = {} if self.name == "Talos" else {"bin/sh": ""}
+        put(root, self.files | shell | {"proc/self/mountinfo": mounts})
         (root / "run/cdi").mkdir(parents=True, exist_ok=True)
 
 
 def put(root: pathlib.Path, files: Files) -> None:
+    """A socket among the files starts the runtime, and `running` restarts it."""
+    sockets = [name for name in files if name.endswith(".sock")]
     for name, text in files.items():
+        if name in sockets:
+            continue
         path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
         new = path.with_name(".new")
         new.write_text(text)
         new.chmod(0o755)
         new.rename(path)
+    if not sockets and "proc/700/version" in files:
+        sockets = [str(path.relative_to(root)) for path in RUNTIMES if path.is_relative_to(root)]
+    for name in sockets:
+        start_runtime(root, name)
 
 
 KINDS = {kind.name: kind for kind in [
@@ -118,6 +139,11 @@ KINDS = {kind.name: kind for kind in [
          "driver-mounts", nvidia_is_default=True),
     Kind("k3s with the toolkit", "k3s-io/k3s, issue 4391, and the configuration that k3s 1.33 writes",
          k3s(3) | TOOLKIT, CDI),
+    Kind("RKE2 with the toolkit", "public process lists of RKE2 1.33", rke2(3) | TOOLKIT, CDI),
+    Kind("kubeadm with the GPU Operator's toolkit", "NVIDIA/gpu-operator 25.10, transformToolkitCtrForCDI",
+         NEW | wrapped(OPERATOR) | {CONFIG: containerd(3, "nvidia", f"/{OPERATOR}"), "sbin/ldconfig": "",
+                                    f"{OPERATOR}/.config/nvidia-container-runtime/config.toml": OPERATOR_SETTINGS},
+         CDI, nvidia_is_default=True, hook=f"/{OPERATOR}/nvidia-ctk"),
     Kind("k0s with containerd 1.7", "k0sproject/k0s: the managed containerd.toml and the file that it imports",
          {"run/k0s/containerd.sock": "", "run/k0s/containerd-cri.toml": containerd(2, nvidia="/usr/bin"), **TOOLKIT,
           **running("1.7", "--address=/run/k0s/containerd.sock", "--config=/etc/k0s/containerd.toml"),
@@ -143,14 +169,14 @@ KINDS = {kind.name: kind for kind in [
          "envvar", nvidia_is_default=True),
     Kind("OpenShift with the GPU Operator's driver and toolkit",
          "the default directories of NVIDIA/gpu-operator and CRI-O",
-         {"run/crio/crio.sock": "", "run/crio/version": '"1.33.4"', "sbin/ldconfig": "",
+         {"run/crio/crio.sock": "", "sbin/ldconfig": "",
           "etc/crio/crio.conf.d/99-nvidia.conf":
               '[crio.runtime.runtimes.nvidia]\nruntime_path = "/usr/local/nvidia/toolkit/nvidia-container-runtime"\n',
           **wrapped("usr/local/nvidia/toolkit")},
          CDI, "driver-container", driver_root="/run/nvidia/driver", dev_root="/run/nvidia/driver",
          hook="/usr/local/nvidia/toolkit/nvidia-ctk"),
-    Kind("Jetson with k3s", "NVIDIA/k8s-device-plugin, issue 984", k3s(3) | TOOLKIT, CDI, "jetson"),
+    Kind("Jetson with k3s", "NVIDIA/k8s-device-plugin, issue 984", k3s(3) | TOOLKIT, ONLY_HOOKS, "jetson"),
     Kind("Jetson with k3s and containerd 1.7", "the same", k3s(2) | TOOLKIT, "envvar", "jetson",
          setting="runtimeClassName=nvidia"),
-    Kind("WSL with k3s", "NVIDIA/OpenShell, issue 404", k3s(3) | TOOLKIT, CDI, "wsl"),
+    Kind("WSL with k3s", "NVIDIA/OpenShell, issue 404", k3s(3) | TOOLKIT, ONLY_HOOKS, "wsl"),
 ]}

@@ -250,3 +250,28 @@ def test_after_a_failed_reset_false_keeps_its_time_until_the_gpu_works(agent, no
     until(agent, "False Xid48", "False Xid48")
     node.ndp("reset", "0")
     until(agent, "True NoFaults", "True NoRepairNeeded")
+
+
+@pytest.mark.long
+def test_a_slow_start_is_not_a_dead_plugin(agent, node):
+    node.up()
+    node.sim("function --function nvmlInitWithFlags --latency 24s")
+    node.start_kubelet()
+    node.start_plugin(f"--agent-dir={agent.link.parent}")
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    assert history(agent, "GPUHealthy") == {"True"}
+
+
+@pytest.mark.long
+def test_a_plugin_that_cannot_write_its_report_is_not_healthy(agent, node):
+    agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    report = agent.link.parent / "node.json"
+    eventually(lambda: report.unlink() or report.mkdir() or True, "the file cannot be replaced")
+    node.xid(1, 79)
+    until(agent, "Unknown PluginNotRunning", "Unknown PluginNotRunning")
+    assert node.plugins[0].get("/readyz")[0] == 503
+    report.rmdir()
+    until(agent, "False Xid79", "False Xid79")

@@ -146,4 +146,5 @@ def test_devices_that_come_late_are_handed_out(node):
     late = {f"{VENDOR}/{name}" for name in ("gds=all", "mofed=all", "gdrcopy=all", "imex-channel=0")}
     eventually(lambda: late < set(names(node)), "all are handed out")
     envs = {f"NVIDIA_{name}": "enabled" for name in ("GDS", "MOFED", "GDRCOPY")}
-    assert answer(node)["envs"] == envs | {"NVIDIA_VISIBLE_DEVICES": node.uuid(0), "NVIDIA_IMEX_CHANNELS": "0"}
+    assert answer(node)["envs"] == envs | {"NVIDIA_VISIBLE_DEVICES": node.uuid(0), "NVIDIA_IMEX_CHANNELS": "0",
+                                           "NDP_VISIBLE_DEVICES": node.uuid(0)}

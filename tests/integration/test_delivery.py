@@ -2,18 +2,17 @@
 
 import dataclasses
 import json
-import os
 import re
 import shutil
 import socket
 import subprocess
-import time
 
 import pytest
 from manual import ROOT, check_sample
 from node_kinds import CDI, CONFIG, CONTAINERD, HARDENED, HOOKS, KINDS, TOOLKIT_CONFIG, containerd, k3s, put, running
 from simdra import Dra
 from simnode import BIN, GPU, eventually, signal
+from simruntime import stop_runtimes
 from simservice import start_service
 
 PLAIN, TOOLKIT, K3S = (KINDS[name] for name in
@@ -41,7 +40,8 @@ def allocate(node, **pod):
 
 
 def change(node, plugin, files):
-    put(node.root, files)
+    """And restarts containerd."""
+    put(node.root, {"proc/700/version": (node.root / "proc/700/version").read_text()} | files)
     plugin.signal(signal.SIGHUP)
 
 
@@ -66,6 +66,9 @@ def handed_out(node, answer):
         spec = json.loads((node.root / "run/cdi" / node.cdi_file().name).read_text())
         (device,) = [each for each in spec["devices"] if each["name"] == name.split("=")[1]]
         parts += [spec["containerEdits"], device["containerEdits"]]
+    for hook in (hook for part in parts for hook in part.get("hooks", []) if hook["path"] == "/bin/sh"):
+        assert (node.root / "bin/sh").exists()
+        hook["path"] = hook["args"][4]
     return [{each.get("hostPath") or each["path"] for part in parts for each in part.get(key, [])}
             for key in ["mounts", "deviceNodes", "hooks"]]
 
@@ -92,8 +95,10 @@ def test_auto_hands_out_only_what_the_node_has(node, kind):
         assert any("libcuda.so" in path for path in files)
     # A kubelet before 1.29 passes on only the annotation.
     assert list(answer["annotations"].values()) == answer["cdiDevices"]
-    assert hooks == ({kind.hook} if kind.strategy == CDI else set())
-    for path in files - {"/dev/null", "/var/lib/kubelet/device-plugins/.ndp-cuda-links-v1"}:
+    assert hooks == ({kind.hook} if "cdi" in kind.strategy else set())
+    own = {path for path in files if path.startswith("/var/lib/kubelet/device-plugins/")}
+    assert all((node.kubelet_dir / path.split("/", 5)[5]).exists() for path in own)
+    for path in files - own:
         assert path.startswith(kind.driver_root) and (node.root / path[1:]).exists(), path
     listed = {kind.dev_root.rstrip("/") + line.split()[0]
               for line in (node.root / kind.dev_root[1:] / "dev.list").read_text().splitlines()}
@@ -104,7 +109,7 @@ def test_the_manual_has_the_same_table():
     section = (ROOT / "docs/install.md").read_text().split("\n## Your cluster\n")[1].split("\n#")[0]
     rows = {name: (way, rest) for name, way, rest in re.findall(r"^\| (.*?) \| (.*?) \| (.*?) \|$", section, re.M)[1:]}
     assert {name: way for name, (way, _) in rows.items()} == {
-        kind.name: "CDI" if kind.strategy == CDI else f"`{kind.strategy}`" for kind in KINDS.values()}
+        kind.name: "CDI" if "," in kind.strategy else f"`{kind.strategy}`" for kind in KINDS.values()}
     assert all(kind.setting in rows[kind.name][1] for kind in KINDS.values()) and "imitate" in section
 
 
@@ -122,6 +127,8 @@ def test_the_samples_of_the_manual(node):
 
 @pytest.mark.parametrize(("kind", "files", "args", "reason", "step", "cure"), [
     pytest.param(PLAIN, {}, ["envvar"], "RuntimeNotSetUp", "DEVICE_LIST_STRATEGY=auto", ["auto"], id="no runtime"),
+    pytest.param(KINDS["kubeadm with the GPU Operator's toolkit"], {}, ["envvar"], "RuntimeNotSetUp",
+                 "DEVICE_LIST_STRATEGY=auto", ["auto"], id="the Operator's runtime"),
     pytest.param(PLAIN, {}, ["cdi-cri"], "HookMissing", "DEVICE_LIST_STRATEGY=auto", ["auto"], id="no hook"),
     pytest.param(K3S, {}, ["cdi-cri", "--nvidia-cdi-hook-path=/opt/hook"], "HookMissing", "cdi.nvidiaHookPath",
                  ["cdi-cri", "--nvidia-cdi-hook-path=/usr/bin/nvidia-ctk"], id="a wrong hook"),
@@ -145,7 +152,7 @@ def test_what_is_missing_blocks_and_stops_a_rollout_until_it_is_set(node, kind, 
         kind.install(node.root)
     else:
         kind.up(node)
-    put(node.root, files)
+    put(node.root, kind.files | files)
     plugin = start(node, *args)
     lack = plugin.conditions(reason=reason, blocks=True)[0]
     assert step in lack["nextStep"] and plugin.get("/readyz")[0] == 503
@@ -159,24 +166,6 @@ def test_what_is_missing_blocks_and_stops_a_rollout_until_it_is_set(node, kind, 
     until_well(plugin)
 
 
-@pytest.mark.parametrize("files", [
-    pytest.param(running("1.6") | {CONFIG: containerd(2, more="enable_cdi = true")}, id="1.6 has no switch"),
-    pytest.param(running("1.7") | {CONFIG: containerd(3, more="enable_cdi = true")}, id="1.7 with a file for 2"),
-    pytest.param(running("1.7") | {CONFIG: containerd(2),
-                                   "etc/containerd/conf.d/99-nvidia.toml": containerd(2, more="enable_cdi = true")},
-                 id="a file that is not imported"),
-    pytest.param(running("1.7", "--config", "/other.toml")
-                 | {CONFIG: containerd(2, more="enable_cdi = true"), "other.toml": containerd(2)}, id="another file"),
-    pytest.param({CONFIG: containerd(3), "proc/700/exe": ""}, id="an unknown program"),
-    pytest.param({CONFIG: containerd(3), "proc/700/comm": "other\n"}, id="no process"),
-])
-def test_auto_takes_cdi_only_if_the_containerd_that_runs_has_it(node, files):
-    dataclasses.replace(TOOLKIT, files=TOOLKIT.files | files, nvidia_is_default=False).up(node)
-    plugin = start(node)
-    until_well(plugin)
-    assert plugin.status()["deviceList"]["strategy"] == "driver-mounts"
-
-
 def test_auto_takes_no_hook_that_lacks_ldconfig(node):
     KINDS["Talos"].up(node)
     (node.root / "sbin/ldconfig").unlink()
@@ -185,17 +174,11 @@ def test_auto_takes_no_hook_that_lacks_ldconfig(node):
 
 
 @pytest.mark.parametrize("strategy", ["cdi-cri", "envvar"])
-@pytest.mark.parametrize("process", [running("2.1", "--config", "/other.toml"), running("2.1", "-c", "/unseen.toml"),
-                                     {"proc/700/comm": "other\n"}], ids=["another file", "unreadable", "no process"])
-def test_a_file_that_containerd_may_not_read_costs_no_gpu(node, strategy, process):
-    unused = containerd(3, more="enable_cdi = false\ncdi_spec_dirs = ['/unused']")
-    files = TOOLKIT.files | process | {CONFIG: unused, "other.toml": TOOLKIT.files[CONFIG]}
-    dataclasses.replace(TOOLKIT, files=files, nvidia_is_default=False).up(node)
-    plugin = start(node, strategy)
-    until_well(plugin)
+def test_an_edit_that_containerd_has_not_read_costs_no_gpu(node, strategy):
+    TOOLKIT.up(node)
+    put(node.root, {CONFIG: containerd(3, more="enable_cdi = false\ncdi_spec_dirs = ['/unused']")})
+    until_well(start(node, strategy))
     node.wait_for(capacity=4, allocatable=4)
-    subject = "CDI" if strategy == "cdi-cri" else "NVIDIA's runtime"
-    assert (f"unknown {subject}: not checked" in words(doctor(node))) == ("other.toml" not in str(process))
 
 
 @pytest.mark.parametrize(("profile", "version", "strategy"),
@@ -260,10 +243,10 @@ def test_doctor_does_not_vouch_for_what_only_nvidias_runtime_knows(node):
     plugin = start(node, "envvar")
     assert "ok NVIDIA's runtime" in words(doctor(node))
     change(node, plugin, {TOOLKIT_CONFIG: '[nvidia-container-runtime]\nmode = "cdi"\n'})
-    assert "unknown NVIDIA's runtime: not checked: in its mode cdi" in words(doctor(node))
+    eventually(lambda: "unknown NVIDIA's runtime: not checked: in its mode cdi" in words(doctor(node)), "the mode")
     change(node, plugin, {TOOLKIT_CONFIG: "", CONFIG: containerd(3, nvidia="/usr/bin"),
                           "proc/self/mountinfo": "1 0 0:50 / / rw - overlay overlay rw\n"})
-    assert "unknown NVIDIA's runtime: not checked: it is not the default" in words(doctor(node))
+    eventually(lambda: "unknown NVIDIA's runtime: not checked: it is not the default" in words(doctor(node)), "runc")
     assert plugin.conditions() == []
 
 
@@ -299,21 +282,6 @@ def test_a_driver_without_its_libcuda_stops_a_rollout(node, kind):
     other.rename(file)
     until_well(plugin)
     assert f"ok CUDA's library: {file.name}" in words(doctor(node))
-
-
-def test_auto_takes_cdi_only_when_an_old_containerd_has_read_its_switch(node):
-    def started(seconds):
-        fields = ["700", "(containerd)", *["0"] * 19, str(seconds * os.sysconf("SC_CLK_TCK")), "0"]
-        return {"proc/700/stat": " ".join(fields), "proc/stat": f"cpu 1\nbtime {boot}\n"}
-
-    boot = int(time.time()) - 3600
-    files = K3S.files | running("1.7") | {CONTAINERD: "", CONFIG: containerd(2, more="enable_cdi = true")}
-    dataclasses.replace(K3S, files={name: text for name, text in files.items() if "k3s" not in name}).up(node)
-    put(node.root, started(10))
-    plugin = start(node)
-    assert "has not been restarted" in plugin.status()["deviceList"]["why"] and allocate(node)["mounts"]
-    change(node, plugin, started(int(time.time()) - boot))
-    eventually(lambda: plugin.status()["deviceList"]["strategy"] == CDI, "it has read the file")
 
 
 def test_a_missing_device_node_stops_a_rollout(node):
@@ -407,12 +375,12 @@ def test_pods_keep_their_answers_when_the_choice_changes(node):
 
     # After a reboot, the service starts before the runtime has its socket.
     shutil.rmtree(node.root / "run/cdi")
-    shutil.rmtree(node.root / "run/k3s")
+    stop_runtimes(node.root)
     plugin = start(node)
     assert plugin.status()["deviceList"]["strategy"] == "driver-mounts" and plugin.conditions() == []
     assert all(handed_out(node, answer))
 
-    change(node, plugin, K3S.files)
+    put(node.root, K3S.files)
     node.sim("driver upgrade --version 575.57.08")
     eventually(lambda: plugin.status()["deviceList"]["strategy"] == CDI
                and len(plugin.conditions(reason="OutdatedAllocation")) == 1, "only the pod with mounts is outdated")

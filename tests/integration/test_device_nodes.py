@@ -103,7 +103,7 @@ def test_auto_passes_the_nodes_that_exist_although_a_runtime_brings_them(node):
     node.wait_for(capacity=1, allocatable=1)
     uuid = node.gpus()[0]["mig"][0]["uuid"]
     answer = node.do("raw-allocate", resource=GPU, devices=[uuid])["response"]
-    assert answer["envs"] == {"NVIDIA_VISIBLE_DEVICES": uuid}
+    assert answer["envs"] == {"NVIDIA_VISIBLE_DEVICES": uuid, "NDP_VISIBLE_DEVICES": uuid}
     assert {device["hostPath"] for device in answer["devices"]} == {
         "/dev/nvidia0", "/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"}
 

@@ -100,7 +100,8 @@ def test_with_the_toolkit_a_claim_gets_its_hooks(node):
     dra.serve("--dra-admin-access")
     assert dra.prepare("a", "gpu-0") == prepared("a", "gpu-0")
     assert dra.prepare("admin", "gpu-0", adminAccess=True) == prepared("admin", "gpu-0")
-    hooks = json.loads(dra.cdi_file("a").read_text())["containerEdits"]["hooks"]
+    spec = json.loads(dra.cdi_file("a").read_text())
+    hooks = [hook for part in [spec, *spec["devices"]] for hook in part["containerEdits"]["hooks"]]
     assert {hook["args"][2] for hook in hooks} == {"create-symlinks", "update-ldcache"}
 
 

@@ -22,7 +22,7 @@ def test_pods_get_their_gpus_without_a_driver_call(node):
 
     answer = node.allocate(2)
     in_order = ",".join(uuid for uuid in uuids if uuid in answer["devices"])
-    assert answer["response"]["envs"] == {"NVIDIA_VISIBLE_DEVICES": in_order}
+    assert answer["response"]["envs"] == {"NVIDIA_VISIBLE_DEVICES": in_order, "NDP_VISIBLE_DEVICES": in_order}
     response = node.do("raw-allocate", resource=GPU, devices=[uuids[3], uuids[1], uuids[3]])["response"]
     assert response["envs"]["NVIDIA_VISIBLE_DEVICES"] == f"{uuids[1]},{uuids[3]}"
     refused = node.ask("raw-allocate", resource=GPU, devices=["GPU-unknown"])

@@ -109,7 +109,8 @@ def test_a_driver_below_another_root(node, profile, count, root, dev_root):
     mounts = {mount["containerPath"]: mount["hostPath"] for mount in until_given(node, node.uuid(0), "mounts")["mounts"]}
     assert {f"{DEBIAN}/libcuda.so.1", f"{RED_HAT}/libcuda.so.1", "/usr/bin/nvidia-smi"} <= set(mounts)
     # A runtime makes a directory if the host has nothing at a path.
-    assert mounts.pop("/usr/local/nvidia") == str(node.kubelet_dir / ".ndp-cuda-links-v1")
+    for own in "/usr/local/nvidia", "/etc/nvidia/nvidia-application-profiles-rc.d/20-ndp.conf":
+        assert mounts.pop(own) in map(str, node.kubelet_dir.rglob(".ndp-cuda-links-v1"))
     assert all(path.startswith(f"{root}/") and (node.root / path[1:]).is_file() for path in mounts.values())
 
 

@@ -34,6 +34,10 @@ def then_and_now(node, strategy, kind="k3s with the toolkit"):
 @pytest.mark.parametrize("strategy", ["envvar", "volume-mounts", "cdi-cri", "cdi-annotations", "volume-mounts,cdi-cri"])
 def test_nvidias_strategies_answer_the_same(node, strategy):
     then, now = then_and_now(node, strategy)
+    assert now["answer"]["envs"].pop("NDP_VISIBLE_DEVICES") == node.uuid(1)
+    if strategy.startswith("cdi"):  # this mount kept pods with their own users from starting
+        edits = then["cdi"]["containerEdits"]
+        edits["mounts"] = [each for each in edits["mounts"] if each["hostPath"] != "/dev/null"]
     assert now == then
 
 

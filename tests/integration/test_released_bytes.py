@@ -235,6 +235,10 @@ def without_the_driver(text):
     """The files of the driver may be corrected. tests/golden has them."""
     spec = json.loads(text)
     assert spec.pop("containerEdits")["mounts"]
+    for edits in (device["containerEdits"] for device in spec["devices"]):
+        for hook in edits.get("hooks", []):
+            if hook["args"][3:5] == ["ndp", "/usr/bin/nvidia-ctk"]:  # since 0.6, in a script that lets it fail
+                hook |= {"path": hook["args"][4], "args": ["nvidia-ctk", *hook["args"][5:]]}
     return json.dumps(spec)
 
 

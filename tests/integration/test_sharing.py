@@ -29,7 +29,7 @@ def test_gpus_are_shared_while_the_plugin_runs(node):
 
     replicas = [f"{uuids[1]}::1", f"{uuids[0]}::1", f"{uuids[1]}::0"]
     response = node.do("raw-allocate", resource=GPU, devices=replicas)["response"]
-    assert response["envs"] == {"NVIDIA_VISIBLE_DEVICES": ",".join(uuids)}
+    assert response["envs"] == dict.fromkeys(["NVIDIA_VISIBLE_DEVICES", "NDP_VISIBLE_DEVICES"], ",".join(uuids))
     assert len(gpus_of(node.do("preferred", resource=GPU, count=2)["devices"])) == 2
 
     # Another process on the GPU would lock out all other containers.

@@ -196,7 +196,7 @@ def test_the_doctor_asks_for_the_toolkit_only_if_the_plugin_needs_it(node):
     node.up()
     (node.root / "run/containerd").mkdir(parents=True)
     (node.root / "run/containerd/containerd.sock").touch()
-    assert "ok       container runtime" in doctor(node).stdout
+    assert "container runtime: not checked: no container runtime has answered" in doctor(node).stdout
     node.start_kubelet()
     for strategy, is_needed in (("auto", False), ("envvar", True)):
         plugin = node.start_plugin(f"--device-list-strategy={strategy}")

@@ -77,7 +77,8 @@ def test_auto_finds_out_whether_a_runtime_brings_the_driver(node):
     response = answer()
     assert response["envs"]["NVIDIA_VISIBLE_DEVICES"] == "void" and response["cdiDevices"] == []
     nodes = {device["containerPath"] for device in response["devices"]}
-    assert nodes == {"/dev/nvidia1", "/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"}
+    assert nodes == {"/dev/nvidia1", "/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset",
+                     "/dev/dri/renderD129"}
     node.sim("driver upgrade --version 575.57.08")
     new = "/usr/lib64/libnvidia-gpucomp.so.575.57.08"
     eventually(lambda: new in [mount["containerPath"] for mount in answer()["mounts"]], "the new driver is mounted")
@@ -87,5 +88,6 @@ def test_auto_finds_out_whether_a_runtime_brings_the_driver(node):
     mountinfo.parent.mkdir(parents=True, exist_ok=True)
     mountinfo.write_text(f"710 700 259:1 {library} {library} ro,nosuid - ext4 /dev/root rw\n")
     plugin.signal(signal.SIGHUP)
-    eventually(lambda: answer()["envs"] == {"NVIDIA_VISIBLE_DEVICES": node.uuid(1)}, "a runtime brings the driver")
+    variables = dict.fromkeys(["NVIDIA_VISIBLE_DEVICES", "NDP_VISIBLE_DEVICES"], node.uuid(1))
+    eventually(lambda: answer()["envs"] == variables, "a runtime brings the driver")
     assert answer()["mounts"] == [] and library in plugin.status()["deviceList"]["why"]

@@ -55,7 +55,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "migLayouts" $layouts
       "devDirectory" (and $layouts $dev_apart | ternary $dev "")
       "driverRoot" (or $opens $layouts $resets $dra (and $plugin $lists_driver) (not (empty $v.nvidiaDriverRoot)))
-      "cdi" (and $plugin (or $unknown $dra $auto (regexMatch "cdi|auto" $strategies)))
+      "cdi" (and $plugin (or $unknown $dra $auto (regexMatch "cdi|auto|driver-mounts" $strategies)))
       "dra" $dra
       "draForClaims" $for_claims
       "draByDefault" $dra_by_default

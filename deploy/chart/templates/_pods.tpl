@@ -51,6 +51,25 @@ has its whole /var/lib/kubelet below another directory.
   hostPath: {path: {{ include "ndp.path" (.Values.devicePluginsDir | default $usual) }}, type: Directory}
 {{- end }}
 
+{{/* The volumes of the CDI files and of the kubelet's registry, if the pod needs them. */}}
+{{- define "ndp.cdiAndDraVolumes" -}}
+{{- if .Ndp.cdi }}
+- name: cdi
+  hostPath: {path: {{ include "ndp.path" (.Values.cdi.specDir | default "/var/run/cdi") }}, type: DirectoryOrCreate}
+{{- end }}
+{{- if .Ndp.dra }}
+- name: plugins-registry
+  hostPath: {path: {{ include "ndp.path" (print .Values.kubeletDir "/plugins_registry") }}, type: Directory}
+{{- end }}
+{{- end }}
+
+{{/* Of a container that runs `ndp end-claims`. */}}
+{{- define "ndp.endClaimsMounts" -}}
+- {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins}
+- {name: plugins-registry, mountPath: /var/lib/kubelet/plugins_registry}
+- {name: cdi, mountPath: /var/run/cdi}
+{{- end }}
+
 {{- define "ndp.path" -}}
 {{ regexMatch `^[\w/.-]*$` . | ternary (clean .) (quote .) }}
 {{- end }}
@@ -172,6 +191,8 @@ rollingUpdate:
 {{- else -}}
 {{- $_ := set $env "LISTEN_ADDRESS" (printf ":%v" .Values.devicePlugin.port) -}}
 {{- if .Values.agent.pauseMonitors }}{{ $_ := set $env "PAUSE_MONITORS" true }}{{ end -}}
+{{- /* Only a new container could get the driver from NVIDIA's runtime. */ -}}
+{{- if .Ndp.opensDriver }}{{ $_ := set $env "WAIT_FOR_DRIVER" true }}{{ end -}}
 {{- if .Values.devicePlugin.hidePodNames }}{{ $_ := set $env "HIDE_POD_NAMES" true }}{{ end -}}
 {{- if .Values.devicePlugin.dcgmMetrics }}{{ $_ := set $env "DCGM_METRICS" true }}{{ end -}}
 {{- if .Values.devicePlugin.podMetrics }}{{ $_ := set $env "POD_METRICS" true }}{{ end -}}

@@ -44,6 +44,9 @@ spec:
       - name: wait-for-operator
         image: {{ include "ndp.image" . }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- if .Ndp.dra }}
+        command: [ndp, end-claims, --until=/validations/toolkit-ready]
+        {{- else }}
         command:
         - /bin/sh
         - -c
@@ -51,6 +54,7 @@ spec:
           trap 'exit 1' TERM
           echo "waiting until the GPU Operator's validator has written toolkit-ready"
           until [ -f /validations/toolkit-ready ]; do sleep 1; done
+        {{- end }}
         env:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
@@ -61,6 +65,9 @@ spec:
         {{- end }}
         volumeMounts:
         - {name: validations, mountPath: /validations, readOnly: true}
+        {{- if .Ndp.dra }}
+        {{- include "ndp.endClaimsMounts" . | nindent 8 }}
+        {{- end }}
       {{- end }}
       {{- if .Ndp.opensDriver }}
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
@@ -218,13 +225,8 @@ spec:
       - name: mps
         hostPath: {path: {{ include "ndp.path" .Values.mps.root }}, type: DirectoryOrCreate}
       {{- end }}
-      {{- if .Ndp.cdi }}
-      - name: cdi
-        hostPath: {path: {{ include "ndp.path" (.Values.cdi.specDir | default "/var/run/cdi") }}, type: DirectoryOrCreate}
-      {{- end }}
-      {{- if .Ndp.dra }}
-      - name: plugins-registry
-        hostPath: {path: {{ include "ndp.path" (print .Values.kubeletDir "/plugins_registry") }}, type: Directory}
+      {{- with include "ndp.cdiAndDraVolumes" . }}
+      {{- trim . | nindent 6 }}
       {{- end }}
       {{- with .Values.mig.configMap }}
       - name: mig-configs

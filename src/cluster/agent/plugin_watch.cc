@@ -60,7 +60,8 @@ PluginFacts PluginWatch::Look() {
   const os::HostFs files(directory_);
   const MonoTime now = program_.clock.Now();
   const WallTime wall = program_.clock.Wall();
-  // In this order, because the plugin writes the file before it takes the lock.
+  // In this order, because the plugin writes the file, takes the lock, and then ends its start.
+  const bool is_starting = os::IsLocked(directory_ / report::PluginState::kStartingLock);
   is_locked_ = os::IsLocked(directory_);
   const bool has_reported = files.Exists("node.json") || files.Exists(report::DraSlices::kFile);
   const auto text = files.Read(report::PluginState::kFile);
@@ -72,7 +73,10 @@ PluginFacts PluginWatch::Look() {
   }
 
   PluginFacts facts{.driver_upgrade = driver_upgrade_};
-  if (!runs && (expects_end_ || now - last_seen_ >= kShortRestart)) {
+  // A plugin that crashes is starting now and then. That does not make it alive again.
+  const bool is_overdue =
+      now - last_seen_ >= kShortRestart && (!is_starting || facts_.life == PluginLife::kDown);
+  if (!runs && (expects_end_ || is_overdue)) {
     facts.life = PluginLife::kDown;
   } else if (!was_seen_) {
     facts.life = PluginLife::kAwaited;

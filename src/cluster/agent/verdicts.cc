@@ -142,7 +142,7 @@ Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
   if (plugin.state.driver_error.empty()) {
     return {"Unknown", kPluginNotRunning,
             "the plugin is not running, so nothing watches the GPUs. Next step: see the log of "
-            "ndp's pod on this node"};
+            "ndp's pod on this node. If it does run, it cannot write its report: check the disk"};
   }
   return {"False", Reason(Reason::kDriverUnavailable).name(),
           fmt::format("the plugin has ended, because the driver cannot be reached: {}. Next step: "

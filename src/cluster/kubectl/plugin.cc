@@ -54,6 +54,25 @@ Result<report::NodeReport> ReportIn(kube::ApiResponse answer) {
   return report::FromPartialJson(std::move(answer.body));
 }
 
+std::string StatusPath(const PluginPod& pod) {
+  return fmt::format("/api/v1/namespaces/{}/pods/{}:{}/proxy/status.json",
+                     UrlEscaped(pod.name_space), UrlEscaped(pod.name), UrlEscaped(pod.port));
+}
+
+// In a rollout that has stopped, the old pod serves, and only the new one knows why.
+void ReadStandby(Cluster& cluster, const std::vector<std::pair<PluginPod, PluginStatus*>>& pods) {
+  if (pods.empty()) return;
+  Query reports{.what = "the status of new device plugins", .paths = {}, .quick = true};
+  for (const auto& [pod, plugin] : pods) reports.paths.push_back(StatusPath(pod));
+  std::vector<kube::ApiResponse> answers = cluster.Read(reports);
+  for (std::size_t i = 0; i < pods.size(); ++i) {
+    const auto list = ReportIn(std::move(answers[i])).value_or({}).device_list;
+    if (!list || list->standby.empty()) continue;
+    pods[i].second->standby =
+        fmt::format("the new pod {} does not take over: {}", pods[i].first.name, list->standby);
+  }
+}
+
 }  // namespace
 
 std::string PodsOfNode(const std::string& node) {
@@ -89,12 +108,13 @@ Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
 }
 
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes) {
-  std::vector<std::optional<PluginPod>> pods(nodes.size());
+  std::vector<std::optional<PluginPod>> pods(nodes.size()), unready(nodes.size());
   Query lists{.what = "pods", .paths = {}, .fields = kPluginPodFields};
   for (const std::string& node : nodes) lists.paths.push_back(PodsOfNode(node));
-  lists.each = [&pods](std::size_t i, const doc::Value& object) {
+  lists.each = [&pods, &unready](std::size_t i, const doc::Value& object) {
     // During an upgrade there are two.
     auto pod = AsPlugin(object);
+    if (pod && !pod->ready && !pod->pending) unready[i] = pod;
     if (pod && !(pods[i] && pods[i]->ready)) pods[i] = std::move(pod);
   };
   const std::vector<kube::ApiResponse> listed = cluster.Read(lists);
@@ -111,9 +131,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
           "show its status";
       plugins[i].absent = true;
     } else {
-      reports.paths.push_back(fmt::format("/api/v1/namespaces/{}/pods/{}:{}/proxy/status.json",
-                                          UrlEscaped(pods[i]->name_space),
-                                          UrlEscaped(pods[i]->name), UrlEscaped(pods[i]->port)));
+      reports.paths.push_back(StatusPath(*pods[i]));
       asked.push_back(i);
     }
   }
@@ -142,6 +160,13 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
       plugin.absent = true;
     }
   }
+  std::vector<std::pair<PluginPod, PluginStatus*>> second_pods;
+  for (std::size_t i = 0; i < nodes.size(); ++i) {
+    const std::optional<PluginPod>&first = pods[i], &second = unready[i];
+    if (first && second && first->name != second->name)
+      second_pods.emplace_back(*second, &plugins[i]);
+  }
+  ReadStandby(cluster, second_pods);
   return plugins;
 }
 

@@ -30,6 +30,7 @@ struct PluginStatus {
   std::string error;    // why there is no report
   bool absent = false;  // it is certain that the node has no plugin that is ready
   std::optional<report::ApiChange> api_change = {};
+  std::string standby = {};  // a second pod leaves the node to that one: its name, and why
 };
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes);
 

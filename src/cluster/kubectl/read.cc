@@ -199,9 +199,11 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
     // An unfinished move has its own next step.
     if (node.moving_to.empty()) node.fault += ". Next step: " + obstacle->next_step;
   }
+  if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
   // They block no device, so the numbers look good.
   for (const Reason::Id reason :
-       {Reason::kSecondPlugin, Reason::kRuntimeNotSetUp, Reason::kHostPathMissing}) {
+       {Reason::kSecondPlugin, Reason::kRuntimeNotSetUp, Reason::kHostPathMissing,
+        Reason::kHookMissing, Reason::kConfigInvalid}) {
     const auto* found = said.FindCondition(reason);
     if (found == nullptr || node.fault.contains(found->message)) continue;
     node.fault += fmt::format("{}{}. Next step: {}", node.fault.empty() ? "" : "; ", found->message,

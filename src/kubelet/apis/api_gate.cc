@@ -8,7 +8,6 @@
 
 #include "base/log.h"
 #include "base/one_line.h"
-#include "cdi/node_facts.h"
 #include "config/enum_names.h"
 #include "instances/kubelet_roots.h"
 #include "instances/socket_name.h"
@@ -42,11 +41,12 @@ bool HasRegistry(const config::Settings& settings) {
 }
 
 ApiGate::ApiGate(os::PartContext context, const config::Settings& settings,
-                 const instances::Instances& instances, holders::ClaimStore& store,
-                 Withheld withheld)
+                 const instances::Instances& instances, const cdi::ContainerRuntime& runtime,
+                 holders::ClaimStore& store, Withheld withheld)
     : context_(std::move(context)),
       settings_(settings),
       instances_(instances),
+      runtime_(runtime),
       store_(store),
       withheld_(std::move(withheld)) {}
 
@@ -94,7 +94,8 @@ dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
   facts_ = {.cluster = cluster,
             .is_open = store_.state().open,
             .has_registry = has_registry,
-            .platform = platform};
+            .platform = platform,
+            .runtime = runtime_};
   const bool asked = dra::AskedApi(settings_, cluster) == Api::kDra;
   if (!cluster && !settings_.cluster.agent_dir.empty()) {
     facts_.beside_dra = instances_.OtherDraPlugins(socket).ndp;
@@ -102,16 +103,28 @@ dra::ApiChoice ApiGate::Choose(const std::optional<report::DraCluster>& cluster,
       facts_.awaits_agent = !Reached(started_ + kAgentPatience);
     }
   }
-  if (asked) facts_.runtime = cdi::FindContainerRuntime(settings_.common);
   dra::ApiChoice choice = dra::ChooseApi(settings_, facts_);
   chosen_ = choice.api;
   return choice;
 }
 
+Api ApiGate::ApiWith(const config::Settings& settings,
+                     const std::optional<report::DraCluster>& cluster,
+                     inventory::Platform platform) const {
+  const dra::ApiFacts facts{.cluster = cluster,
+                            .awaits_agent = !settings.cluster.agent_dir.empty() &&
+                                            context_.clock.Now() < started_ + kAgentPatience,
+                            .is_open = store_.state().open,
+                            .has_registry = HasRegistry(settings),
+                            .platform = platform,
+                            .runtime = runtime_};
+  // Only a node that has DRA or asks for it waits for the agent.
+  return dra::ChooseApi(settings, facts).api.value_or(Api::kDra);
+}
+
 report::ApiChange ApiGate::Describe() const {
   dra::ApiFacts facts = facts_;
   facts.has_registry = HasRegistry(settings_);
-  if (facts.cluster) facts.runtime = cdi::FindContainerRuntime(settings_.common);
   report::ApiChange change = dra::DescribeDra(settings_, facts);
   if (chosen_) change.chosen = config::Name(*chosen_);
   change.takes_claims = store_.state().open;

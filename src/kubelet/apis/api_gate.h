@@ -32,11 +32,16 @@ class ApiGate {
   using Withheld = std::function<std::optional<MonoTime>(MonoTime blocked)>;
 
   ApiGate(os::PartContext context, const config::Settings& settings,
-          const instances::Instances& instances, holders::ClaimStore& store, Withheld withheld);
+          const instances::Instances& instances, const cdi::ContainerRuntime& runtime,
+          holders::ClaimStore& store, Withheld withheld);
 
   // Opens or closes the gate when that is safe. `socket`: the name of our socket for DRA.
   draplugin::Duties Update(const std::optional<report::DraCluster>& cluster,
                            inventory::Platform platform, const std::string& socket);
+  // The API that Update would choose with these settings, or the likely one. Changes nothing.
+  config::Api ApiWith(const config::Settings& settings,
+                      const std::optional<report::DraCluster>& cluster,
+                      inventory::Platform platform) const;
   // As of the last Update.
   report::ApiChange Describe() const;
 
@@ -55,6 +60,7 @@ class ApiGate {
   const os::PartContext context_;
   const config::Settings& settings_;
   const instances::Instances& instances_;
+  const cdi::ContainerRuntime& runtime_;
   holders::ClaimStore& store_;
   const Withheld withheld_;
 

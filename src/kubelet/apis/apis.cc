@@ -9,11 +9,11 @@
 namespace ndp::apis {
 
 Apis::Apis(const os::PartContext& context, const config::Settings& settings,
-           const instances::Instances& instances)
+           const instances::Instances& instances, const cdi::ContainerRuntime& runtime)
     : settings_(settings),
       claims_(context, settings),
       agent_(context),
-      gate_(context, settings, instances, claims_,
+      gate_(context, settings, instances, runtime, claims_,
             [this](MonoTime blocked) { return WithheldFromPods(blocked); }),
       device_plugin_(context, settings, instances),
       dra_({context, settings, instances, claims_, agent_}) {}
@@ -102,7 +102,7 @@ void Apis::Check(const resources::Inputs& in, const cdi::Names* names,
                  const cdi::DriverAccess& access) {
   machine_ = in.machine;
   Decide();
-  dra_.Check(in);
+  dra_.Check(in, access);
   device_plugin_.Check(ForDevicePlugin(in), names, access);
 }
 

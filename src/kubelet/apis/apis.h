@@ -24,9 +24,9 @@ namespace ndp::apis {
 
 class Apis {
  public:
-  // `settings` and `instances` must always be those of the present update.
+  // `settings`, `instances` and `runtime` must always be those of the present update.
   Apis(const os::PartContext& context, const config::Settings& settings,
-       const instances::Instances& instances);
+       const instances::Instances& instances, const cdi::ContainerRuntime& runtime);
   Apis(const Apis&) = delete;
   Apis& operator=(const Apis&) = delete;
 
@@ -50,6 +50,10 @@ class Apis {
   bool offers() const { return device_plugin_.offers() || dra_.offers(); }
   // Whether the node has chosen Dynamic Resource Allocation.
   bool uses_dra() const { return dra_.uses_dra(); }
+  // See ApiGate.
+  config::Api ApiWith(const config::Settings& settings, inventory::Platform platform) const {
+    return gate_.ApiWith(settings, agent_.cluster(), platform);
+  }
   // Not set unless the GPU is offered by memory.
   std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const {
     return dra_.MemorySharesOf(uuid);

@@ -12,6 +12,7 @@
 #include "cdi/cuda_links.h"
 #include "cdi/device_nodes.h"
 #include "cdi/discovery.h"
+#include "cdi/memory_limits.h"
 #include "device_plugin.pb.h"
 #include "deviceplugin/container_edits.h"
 #include "doc/json.h"
@@ -273,12 +274,15 @@ std::vector<ConflictingAnswers> FindConflicts(const VariablesByContainer& contai
 struct Findings {
   std::vector<OutdatedAnswer> outdated;
   std::vector<ConflictingAnswers> conflicts;
+  std::set<std::string> without_limit;
 };
 
-Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::DriverAccess& access) {
+Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::Names& names,
+                              const cdi::DriverAccess& access) {
   if (in.pods.ResourceNames().empty() || in.machine->platform != inventory::Platform::kNvml)
     return Findings();
   std::vector<OutdatedAnswer> outdated;
+  std::set<std::string> without_limit;
   VariablesByContainer variables;
   NDP_TRY(const std::string text, resources::ReadCheckpoint(in.settings.plugin.socket_dir));
   NDP_TRY(auto entries, resources::ParseCheckpointEntries(text));
@@ -294,6 +298,11 @@ Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::DriverAcce
     for (const auto& variable : answer.envs()) {
       variables[{entry.pod, entry.container}][variable.first][entry.resource] = variable.second;
     }
+    for (const std::string& id : entry.ids) {
+      const std::string_view uuid = StripReplica(id);
+      const bool needs_limit = uuid != id && !names.OfShares(uuid).empty();
+      if (needs_limit && !cdi::NamesShares(*bytes, uuid)) without_limit.insert(entry.pod);
+    }
     OutdatedAnswer out{.pod = entry.pod, .resource = entry.resource, .ids = std::move(entry.ids)};
     check.Check(answer, out);
     if (!out.why.empty()) outdated.push_back(out);
@@ -306,7 +315,7 @@ Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::DriverAcce
   }
   // The kubelet's order is random.
   std::ranges::sort(outdated, {}, [](const auto& each) { return std::tie(each.pod, each.why); });
-  return Findings{std::move(outdated), FindConflicts(variables)};
+  return Findings{std::move(outdated), FindConflicts(variables), std::move(without_limit)};
 }
 
 // One for each device.
@@ -367,19 +376,29 @@ void StoredAnswers::Update(const resources::Inputs& in, const cdi::Names& names,
   Basis basis{.machine = in.machine,
               .pods = in.pods,
               .cdi_names = names.devices,
+              .offers_limits = names.offers_limits,
               .mounts = access.known_mounts};
   if (basis == basis_ && outdated_.empty() && conflicts_.empty()) return;
   // An error is the condition CheckpointUnreadable. The last result counts meanwhile.
   if (basis != basis_ || !outdated_.empty()) {
-    if (auto found = CheckAnswers(in, access); found.ok()) {
+    if (auto found = CheckAnswers(in, names, access); found.ok()) {
       outdated_ = std::move(found->outdated);
       conflicts_ = std::move(found->conflicts);
+      without_limit_ = std::move(found->without_limit);
       basis_ = std::move(basis);
     }
   }
   std::vector<Condition> conditions = OutdatedConditions(in, outdated_, blocks);
   for (const ConflictingAnswers& conflict : conflicts_) {
     conditions.push_back(ConflictCondition(conflict, pods, in.settings.web.hide_pod_names));
+  }
+  if (!without_limit_.empty()) {
+    conditions.push_back(
+        {.reason = Reason::kMemoryLimitNotEnforced,
+         .message = fmt::format(
+             "these pods got their shares while no memory limit was set, and still have none: {}",
+             fmt::join(without_limit_, ", ")),
+         .next_step = "delete them and create them again, unless they have ended"});
   }
   in.conditions.Report(ConditionSource::kAnswers, std::move(conditions));
 }

@@ -47,12 +47,14 @@ class StoredAnswers {
     std::shared_ptr<const inventory::MachineState> machine;
     resources::PodDevices pods;
     decltype(cdi::Names::devices) cdi_names;
+    bool offers_limits = false;
     decltype(cdi::DriverAccess::mounts) mounts;
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;
   std::vector<OutdatedAnswer> outdated_;
   std::vector<ConflictingAnswers> conflicts_;
+  std::set<std::string> without_limit_;  // the UIDs of pods that would get a memory limit now
 };
 
 }  // namespace ndp::deviceplugin

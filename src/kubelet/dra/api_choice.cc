@@ -66,9 +66,10 @@ std::vector<Condition> FindLacksOfCluster(const config::Settings& settings,
                           "upgrade the kubelet"));
   }
   const std::string runtime = OneLine(cluster.container_runtime_version);
-  const cdi::Fact has_cdi = cdi::CanServeClaims(settings, facts.runtime.WithVersion(runtime));
-  // A runtime without CDI would start the pods without their GPUs.
-  if (has_cdi != cdi::Fact::kYes) {
+  const cdi::Fact has_cdi = cdi::CanServeClaims(settings, facts.runtime, runtime);
+  // A runtime without CDI would start the pods without their GPUs. But at a boot, a node that
+  // uses DRA must not leave it only because its runtime has not started yet.
+  if (has_cdi == cdi::Fact::kNo || (has_cdi == cdi::Fact::kUnseen && !facts.is_open)) {
     lacks.push_back(Lacks(
         has_cdi == cdi::Fact::kNo ? runtime + " has no CDI, or it is off"
                                   : fmt::format("cannot tell whether {} uses CDI", runtime),

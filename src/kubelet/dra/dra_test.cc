@@ -314,10 +314,9 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
                                                  .container_runtime_version = "cri-o://1.36.1"},
                    .has_registry = true};
     report::DraCluster& cluster() { return facts.cluster.value(); }
-    void Runtime(const char* version, cdi::CdiSwitch cdi_switch = cdi::CdiSwitch::kUnseen,
-                 bool is_guessed = true) {
+    void Runtime(const char* version, cdi::Fact has_cdi = cdi::Fact::kUnseen) {
       cluster().container_runtime_version = std::string("containerd://") + version;
-      facts.runtime = {.cdi_switch = cdi_switch, .switch_is_guessed = is_guessed};
+      facts.runtime = {.cdi = has_cdi};
     }
     Node& With(config::DeviceListStrategy strategy) {
       settings.plugin.device_list_strategies = {strategy};
@@ -330,7 +329,7 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
     }
   };
   using enum config::DeviceListStrategy;
-  using enum cdi::CdiSwitch;
+  using enum cdi::Fact;
   const std::pair<void (*)(Node&), const char*> cases[] = {
       {[](Node&) {}, "dra"},
       {[](Node& n) { n.cluster().api = "device-plugin"; }, "plugin"},
@@ -344,15 +343,20 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
       {[](Node& n) { n.facts.has_registry = false; }, "plugin DraUnavailable"},
       {[](Node& n) { n.facts.platform = inventory::Platform::kTegra; }, "plugin DraUnavailable"},
       {[](Node& n) { n.Runtime("1.6.33"); }, "plugin NoCdiInRuntime"},
-      {[](Node& n) { n.Runtime("1.7.2", kDefault); }, "plugin NoCdiInRuntime"},
-      {[](Node& n) { n.Runtime("1.7.2", kOn); }, "dra"},
+      {[](Node& n) { n.Runtime("1.7.2", kNo); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.Runtime("1.7.2", kYes); }, "dra"},
+      {[](Node& n) {
+         n.Runtime("1.7.2");
+         n.facts.is_open = true;
+       },
+       "dra"},
       {[](Node& n) { n.Runtime("1.7.2"); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.cluster().container_runtime_version = "docker://28.1"; },
        "plugin NoCdiInRuntime"},
       {[](Node& n) { n.With(kCdiCri).cluster().container_runtime_version = "docker://28.1"; },
        "dra"},
-      {[](Node& n) { n.With(kCdiCri).Runtime("1.7.2", kDefault); }, "dra"},
-      {[](Node& n) { n.With(kCdiCri).Runtime("2.1.4", kOff, false); }, "plugin NoCdiInRuntime"},
+      {[](Node& n) { n.With(kCdiCri).Runtime("1.7.2"); }, "dra"},
+      {[](Node& n) { n.With(kCdiCri).Runtime("2.1.4", kNo); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.With(kCdiCri).Runtime("1.6.33"); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.Runtime("2.1.4"); }, "dra"},
       {[](Node& n) { n.With(kVolumeMounts); }, "dra DraLimited"},

@@ -18,8 +18,8 @@
 #include "cdi/build.h"
 #include "cdi/cuda_links.h"
 #include "cdi/devices.h"
+#include "cdi/driver_access.h"
 #include "cdi/memory_limits.h"
-#include "cdi/node_facts.h"
 #include "dra/devices.h"
 #include "dra/state.h"
 #include "os/file.h"
@@ -36,7 +36,8 @@ class ClaimSpecs {
 
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
-  std::vector<Condition> Discover(const resources::Inputs& in, const dra::Shares& shares);
+  std::vector<Condition> Discover(const resources::Inputs& in, const cdi::DriverAccess& access,
+                                  const dra::Shares& shares);
   // The GPUs on which containers are held to the memory of their claims.
   const std::set<std::string>& enforced() const { return claim_limits_.enforced; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
@@ -68,7 +69,7 @@ class ClaimSpecs {
   std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const;
   std::uint64_t MemoryOf(const std::string& uuid) const;
 
-  cdi::NodeFactsReader facts_;
+  std::uint64_t decision_ = 0;  // the version of DriverAccess for which the links were written
   Basis basis_;
   std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID

@@ -105,7 +105,7 @@ std::optional<Condition> DraPlugin::ListenTrouble() const {
                        "ended; the chart does so with dra.enabled"};
 }
 
-void DraPlugin::Check(const resources::Inputs& in) {
+void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& access) {
   std::vector<Condition> conditions = duties_.conditions;
   const auto add = [&conditions](std::vector<Condition> more) {
     std::ranges::move(more, std::back_inserter(conditions));
@@ -124,7 +124,7 @@ void DraPlugin::Check(const resources::Inputs& in) {
   }
   if (has_claims) {
     add(dra::FindHeldDevices(in, claimed_, open, shares_));
-    std::vector<Condition> without_entry = specs_.Discover(in, shares_);
+    std::vector<Condition> without_entry = specs_.Discover(in, access, shares_);
     if (open) add(std::move(without_entry));
   }
   rank_ = FindRank();

@@ -52,7 +52,7 @@ class DraPlugin {
   const ledger::PodNames& holder_names() const { return holder_names_; }
 
   // Reports the source kDra. `in.pods` must have the holders of the device plugin.
-  void Check(const resources::Inputs& in);
+  void Check(const resources::Inputs& in, const cdi::DriverAccess& access);
   // Gives the devices to the agent and their health to the kubelet, and answers Prepare.
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger);
   // Prepare refuses a GPU in maintenance. This only gives claims in flight the time to come first.

@@ -38,20 +38,21 @@ App::App(config::Loaded loaded, Deps deps)
       directories_(deps_.loop),
       config_(std::move(loaded),
               {context_, conditions_, deps_.inputs, [this] { return machine_.state(); },
-               [this](const config::Loaded& next) { return Apply(next); }}),
+               [this](const config::Loaded& next) { return Apply(next); },
+               std::bind_front(&App::LacksWith, this)}),
       machine_(context_, settings()),
       fences_file_({context_, machine_}),
       mps_status_(context_),
       cdi_files_(context_),
-      apis_(std::make_unique<apis::Apis>(context_, settings(), instances_)),
+      apis_(std::make_unique<apis::Apis>(context_, settings(), instances_, node_.runtime())),
       maintenance_({context_, machine_, conditions_,
                     std::bind_front(&apis::Apis::WithheldFrom, apis_.get()), instances_},
                    settings()),
       reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_,
-                 maintenance_.layouts(), *apis_, conditions_, journal_,
-                 [this] { return Ready(); }}),
-      commands_({context_, config_, machine_, ledger_, maintenance_, *apis_, journal_, reporter_}) {
-}
+                 maintenance_.layouts(), *apis_, conditions_, journal_, [this] { return Ready(); },
+                 standby_}),
+      commands_({context_, config_, machine_, ledger_, maintenance_, *apis_, journal_, reporter_,
+                 node_}) {}
 
 void App::Start() {
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -65,6 +66,7 @@ void App::Start() {
         }
         return Stop(EXIT_SUCCESS);
       }
+      RefreshFacts();
       config_.Reload("SIGHUP");
       machine_.Refresh("SIGHUP");
     }));
@@ -80,6 +82,7 @@ void App::Start() {
     machine_.Start();
   }
   // Meanwhile another thread opens the driver.
+  RefreshFacts();
   apis_->Start();
   cdi_files_.set_another_serves(instances_.AnotherGpuPluginRuns());
   poll_timer_ = deps_.loop.Every(kPoll, [this] { Poll(); });
@@ -98,12 +101,13 @@ void App::Update() {
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
   instances_ = instances::Instances(settings().plugin.socket_dir);
-  // No list before the GPUs have been scanned and checked.
+  // No list before the runtime was asked, and the GPUs have been scanned and checked.
+  if (!node_.has_asked()) return;
   if (machine_.state() != nullptr) UpdateInOrder(*this);
   if (stopping_) return;
   // These can wait until the kubelet has its lists.
   commands_.Update();
-  config_.Save();
+  if (standby_.empty()) config_.Save();
   conditions_.Report(ConditionSource::kProgram, ProgramConditions());
   reporter_.Update();
 }
@@ -111,11 +115,14 @@ void App::Update() {
 bool App::ReportHealth() {
   conditions_.Report(ConditionSource::kFencesFile, fences_file_.Update(settings()));
   machine_.Report(conditions_);
+  late_driver_.Update();
+  had_claims_ = had_claims_ || !apis_->holders().claims.empty();
   if (MustEnd()) Stop(EXIT_FAILURE);
   return !stopping_;
 }
 
 bool App::BuildResources() {
+  if (config_.built_for() != machine_.state()) facts_.reset();  // also after a reload
   if (config_.BuildResources()) OnResourcesBuilt();
   if (!config_.misfit().empty() && settings().common.fail_on_init_error && !apis_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
@@ -134,12 +141,6 @@ resources::Inputs App::ReadHolders() {
           .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra()};
 }
 
-void App::WriteCdiFiles(const resources::Inputs& in) {
-  driver_access_ = driver_access_finder_.Update(in, apis_->uses_dra());
-  if (cdi_files_.overwritten() && !instances_.AnotherGpuPluginRuns()) cdi_files_.WriteAgain();
-  cdi_names_ = cdi_files_.Update(in, driver_access_, apis_->uses_dra());
-}
-
 void App::CheckDevices(const resources::Inputs& in) {
   if (settings().sharing.strategy == config::SharingStrategy::kMps) {
     mps::PrepareDriverTurns(settings().plugin.socket_dir);
@@ -147,7 +148,9 @@ void App::CheckDevices(const resources::Inputs& in) {
   conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
 }
 
-void App::CheckApis(const resources::Inputs& in) { apis_->Check(in, cdi_names_, driver_access_); }
+void App::CheckApis(const resources::Inputs& in) {
+  if (standby_.empty()) apis_->Check(in, cdi_names_, driver_access_);
+}
 
 bool App::MayOffer() const {
   // CDI files must be complete before a list contains their devices.
@@ -191,10 +194,14 @@ std::vector<Condition> App::ProgramConditions() const {
 
 bool App::MustEnd() const {
   const std::string& error = machine_.driver_error();
-  if (!error.empty() && settings().common.fail_on_init_error &&
+  const bool waits =
+      settings().plugin.wait_for_driver &&
+      config_.loaded().origins.at("fail-on-init-error").source == config::Source::kDefault;
+  // Pods with claims can end only while we run.
+  if (!error.empty() && settings().common.fail_on_init_error && !waits && !had_claims_ &&
       machine_.state()->platform == inventory::Platform::kUnknown) {
     log::Error("no usable NVIDIA driver (--fail-on-init-error is set)",
-               {{"why", error}, {"next", config::HowToReachDriver(settings().plugin.deployment)}});
+               {{"why", error}, {"next", config::HowToReachDriver(settings())}});
     return true;
   }
   if (!settings().health.exit_on_stale_injection) return false;
@@ -209,6 +216,7 @@ bool App::MustEnd() const {
 
 void App::Poll() {
   reporter_.Poll();
+  had_claims_ = false;
   if (SocketDirectoryIsDeleted()) {
     log::Error(
         "the kubelet's directory was deleted on the host, and this container still has the old "
@@ -217,6 +225,8 @@ void App::Poll() {
     return Stop(EXIT_FAILURE);
   }
   if (!machine_.driver_error().empty() || !AnswersWork(conditions_).ok()) config_.FollowDriver();
+  RefreshFacts();
+  config_.TryRefusedAgain();
   RequestUpdate();
 }
 
@@ -268,6 +278,11 @@ Status App::Started() const {
 
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
+  if (!standby_.empty()) return Error(Code::kUnavailable, standby_);
+  if (late_driver_.is_awaited() && settings().common.fail_on_init_error) {
+    return Error(Code::kUnavailable, "waiting for the driver: " + machine_.driver_error());
+  }
+  NDP_TRY(reporter_.Ready());
   NDP_TRY(maintenance_.layouts().Ready());
   if (!apis_->offers()) NDP_TRY(MigIsSetUp());
   // Without a driver its files and nodes are missing too, and a new release is not to blame.

@@ -15,7 +15,9 @@
 #include "apis/apis.h"
 #include "app/commands.h"
 #include "app/journal.h"
+#include "app/late_driver.h"
 #include "app/live_config.h"
+#include "app/node_watch.h"
 #include "app/reporter.h"
 #include "base/clock.h"
 #include "base/conditions.h"
@@ -100,6 +102,15 @@ class App {
   bool SocketDirectoryIsDeleted() const;
   Status Ready() const;
 
+  // app_delivery.cc, with WriteCdiFiles.
+  void OnRuntimeChanged();
+  // Asks the runtime again, and lets the next update read the node's files.
+  void RefreshFacts();
+  // What is known to keep pods from their GPUs with these settings.
+  std::vector<Condition> LacksWith(const config::Settings& other);
+  // Why we cannot deliver, and so leave the node to another instance; empty if we do not.
+  std::string WhyStandBy(ConditionSource source);
+
   // app_maintenance.cc. Both return whether they have blocked or freed devices.
   bool Maintain(const resources::Inputs& in);
   bool CompareMigLayouts();
@@ -109,6 +120,7 @@ class App {
   bool update_requested_ = false;
   bool start_again_wanted_ = false;
   bool stopping_ = false;
+  bool had_claims_ = false;  // since the last poll, so that the last Unprepare gets its answer
   int exit_code_ = 0;
   std::optional<Condition> handover_trouble_;
 
@@ -123,6 +135,14 @@ class App {
   health::Machine machine_;
   compat::FencesFile fences_file_;
   mps::StatusReader mps_status_;
+  LateDriver late_driver_{deps_.loop, settings(), machine_, [this] { config_.FollowDriver(); }};
+  NodeWatch node_{deps_.loop, directories_, [this] { OnRuntimeChanged(); }};
+  std::shared_ptr<const cdi::NodeFacts> facts_;  // null: the next update reads them
+  MonoTime facts_read_;
+  bool has_offered_ = false;
+  std::string standby_;  // of this update; see WhyStandBy
+  MonoTime standby_until_;
+  os::EventLoop::Handle standby_timer_;
   cdi::CdiFiles cdi_files_;
   const cdi::Names* cdi_names_ = nullptr;  // of this update; null while CDI files are missing
   cdi::DriverAccessFinder driver_access_finder_;

@@ -11,6 +11,7 @@
 #include "apis/apis.h"
 #include "app/journal.h"
 #include "app/live_config.h"
+#include "app/node_watch.h"
 #include "app/reporter.h"
 #include "base/conditions.h"
 #include "base/result.h"
@@ -33,6 +34,7 @@ class Commands {
     const apis::Apis& apis;
     Journal& journal;
     Reporter& reporter;
+    NodeWatch& node;
   };
   explicit Commands(Deps deps) : deps_(std::move(deps)) {}
   Commands(const Commands&) = delete;

@@ -126,6 +126,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     }
   }
   const auto api = deps_.apis.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
+  const cdi::NodeFacts facts = deps_.node.Read(next.settings, deps_.ledger.machine->platform);
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
     inventory::ApplySelection(next.settings.devices, selected);
@@ -140,9 +141,9 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     diff.mig = MigChanges(plan, ledger, names);
     const inventory::MachineState after = maintenance::MachineAfter(plan, selected);
     NDP_TRY(offered, resources::Build(next.settings, after, {}));
-    cdi::CheckMemoryLimits(next.settings, after, *offered, api);
+    cdi::CheckMemoryLimits(next.settings, after, facts, *offered, api);
   } else if (offered) {
-    cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, *offered, api);
+    cdi::CheckMemoryLimits(next.settings, *deps_.ledger.machine, facts, *offered, api);
   }
   if (offered) {
     diff.resources =

@@ -43,10 +43,9 @@ Variables GivenVariables(const config::Inputs& inputs) {
 }
 
 // Only a container can see that NVIDIA's runtime is in use, so the pod decides what `auto` means.
-void KeepChoiceOfRuntime(const config::Settings& settings, Variables& variables) {
-  if (!settings.plugin.uses(config::DeviceListStrategy::kAuto)) return;
-  const cdi::Delivery delivery = cdi::ChooseDelivery(
-      settings, cdi::NodeFactsReader().Read(settings, driver::PlatformByFiles(settings.common)));
+void KeepChoiceOfRuntime(const config::Settings& settings, NodeWatch& node, Variables& variables) {
+  const cdi::Delivery delivery =
+      cdi::ChooseDelivery(settings, node.Read(settings, driver::PlatformByFiles(settings.common)));
   // The service can see all else itself.
   if (!delivery.uses_nvidias_runtime()) return;
   variables["DEVICE_LIST_STRATEGY"] = delivery.name();
@@ -86,8 +85,8 @@ void HandoverWriter::Sync() {
   bool handed = false;
   if (os::Identify(paths_.directory).ok()) {
     const Status written = Write();
-    handed = written.ok();
-    if (!handed) Fail(store::RowOf(store::Id::kFromPod), written.error());
+    handed = written.ok() && !asks_runtime_;
+    if (!written.ok()) Fail(store::RowOf(store::Id::kFromPod), written.error());
     if (!error_.empty() || !lock_) RetryLater();
   }
   if (!error_.empty() && error_ != last_error) {
@@ -150,7 +149,13 @@ Status HandoverWriter::Write() {
   Handover handover{.variables = GivenVariables(inputs_),
                     .config = text.value_or(""),
                     .error = text.ok() ? "" : text.error().message()};
-  KeepChoiceOfRuntime(settings, handover.variables);
+  asks_runtime_ = false;
+  if (settings.plugin.uses(config::DeviceListStrategy::kAuto)) {
+    node_.Ask(settings.common);
+    asks_runtime_ = !node_.has_asked();
+    if (asks_runtime_) return {};
+    KeepChoiceOfRuntime(settings, node_, handover.variables);
+  }
   return Replace(HandoverText(handover));
 }
 

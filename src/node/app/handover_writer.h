@@ -11,6 +11,7 @@
 #include <string>
 
 #include "app/handover.h"
+#include "app/node_watch.h"
 #include "base/conditions.h"
 #include "config/load.h"
 #include "os/directory_watcher.h"
@@ -37,6 +38,8 @@ class HandoverWriter {
   const std::string& error() const { return error_; }
   // The same, but not if it only waits for its turn.
   const std::optional<Condition>& trouble() const { return trouble_; }
+  // The first hand-over waits for that.
+  bool asks_runtime() const { return asks_runtime_; }
 
  private:
   Status Write();
@@ -56,6 +59,8 @@ class HandoverWriter {
   const config::Inputs& inputs_;
   const ServicePaths paths_;
   const Synced synced_;
+  NodeWatch node_{loop_, directories_, [this] { Sync(); }};  // a pod that relays has no App
+  bool asks_runtime_ = false;
   std::unique_ptr<os::DirectoryWatch> directory_watch_;
   std::map<std::string, os::FileWatch> followed_;
   std::optional<os::FileIdentity> written_;  // our last hand-over; nullopt: replace any

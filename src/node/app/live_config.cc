@@ -1,5 +1,9 @@
 #include "app/live_config.h"
 
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include "app/handover.h"
@@ -66,7 +70,9 @@ void LiveConfig::Reload(const std::string& why) {
   log::Info("loading the configuration again", {{"why", why}});
   if (watch_ != nullptr) watch_->Update();
   auto next = config::Load(deps_.inputs);
-  const Status taken = next ? TakeOver(*std::move(next)) : Status(next.error());
+  Status taken = next ? CheckDelivery(settings(), next->settings) : Status(next.error());
+  is_refused_for_lack_ = next.ok() && !taken.ok();
+  if (taken.ok()) taken = TakeOver(*std::move(next));
   deps_.changed();
   if (taken.ok()) return;
   error_ = taken.error().message();
@@ -75,15 +81,56 @@ void LiveConfig::Reload(const std::string& why) {
       .Increment();
 }
 
-void LiveConfig::FollowDriver() {
+Status LiveConfig::CheckDelivery(const config::Settings& before,
+                                 const config::Settings& next) const {
+  const std::vector<Condition> lacks = deps_.lacks(next);
+  if (lacks.empty()) return {};
+  const std::vector<Condition> known = deps_.lacks(before);
+  if (std::ranges::any_of(known, &Condition::blocks)) return {};  // there is nothing to lose
+  for (const Condition& lack : lacks) {
+    if (std::ranges::count(known, lack.message, &Condition::message) > 0) continue;
+    return Error(Code::kInvalidArgument,
+                 fmt::format("configuration file {}: pods would not get their GPUs: {}{}",
+                             next.common.config_file, lack.message,
+                             lack.next_step.empty() ? "" : "; to use it, " + lack.next_step));
+  }
+  return {};
+}
+
+void LiveConfig::TryRefusedAgain() {
+  if (!is_refused_for_lack_) return;
   const auto next = config::Load(deps_.inputs);
+  if (next.ok() && CheckDelivery(settings(), next->settings).ok()) Reload("the node has changed");
+}
+
+void LiveConfig::OnRuntimeKnown() {
+  knows_runtime_ = true;
+  CompareWithEarlier();
+  TryRefusedAgain();
+}
+
+void LiveConfig::CompareWithEarlier() {
+  if (!earlier_) return;
+  config::Loaded earlier = *earlier_;
+  const Status works = CheckDelivery(earlier.settings, settings());
+  if (knows_runtime_ || !works.ok()) earlier_.reset();
+  if (works.ok()) return;
+  earlier.file_error = works.error().message();
+  is_refused_for_lack_ = TakeOver(std::move(earlier)).ok();
+  if (is_refused_for_lack_) saved_.Save(loaded_.text);
+}
+
+void LiveConfig::FollowDriver() {
+  auto next = config::Load(deps_.inputs);
+  if (!next.ok()) next = config::LoadSaved(deps_.inputs, next.error());
   if (!next.ok()) return;
   const config::Common& before = settings().common;
   const config::Common& now = next->settings.common;
   // While a driver container restarts, no directory has the driver.
   if ((now.driver_root != before.driver_root || now.dev_root != before.dev_root) &&
       nvml::HasDriver(os::HostFs(now.driver_root_ctr_path))) {
-    Reload("the driver is in another directory now");
+    if (next->file_error.empty()) return Reload("the driver is in another directory now");
+    std::ignore = TakeOver(*std::move(next));  // the file's own error stays the condition
   }
 }
 
@@ -123,6 +170,7 @@ Result<LiveConfig::Preview> LiveConfig::Try(const std::string& file,
   inputs.flags["config-file"] = {file};
   inputs.read_file = [&text](const std::string&) { return Result<std::string>(text); };
   NDP_TRY(config::Loaded next, config::Load(inputs));
+  NDP_TRY(CheckDelivery(settings(), next.settings));
   NDP_TRY(auto offered, ResourcesWith(next, /*is_new=*/next.text != loaded_.text));
   return Preview{.loaded = std::move(next), .resources = std::move(offered)};
 }
@@ -134,6 +182,11 @@ Result<LiveConfig::Preview> LiveConfig::TryPresent() const {
 
 bool LiveConfig::BuildResources() {
   const auto machine = deps_.machine();
+  if (is_new_ && machine != built_for_ && machine->platform != inventory::Platform::kUnknown) {
+    auto saved = config::LoadSaved(deps_.inputs, Error(Code::kNotFound, "none is saved"));
+    if (saved.ok() && saved->text != loaded_.text) earlier_ = *std::move(saved);
+    CompareWithEarlier();
+  }
   const bool has_mps = settings().sharing.fallback.empty() ||
                        mps::ReadInstalled(settings().plugin.mps_root_ctr_path);
   if (std::exchange(mps_installed_, has_mps) != has_mps) built_for_ = nullptr;
@@ -190,7 +243,10 @@ void LiveConfig::Save() {
   saved_.Keep(loaded_.text);
 }
 
+bool LiveConfig::AwaitsAgent() const { return error_.ends_with(config::kAgentHasNotChosen); }
+
 Status LiveConfig::Ready() const {
+  if (AwaitsAgent()) return Error(Code::kUnavailable, config::kAgentHasNotChosen);
   for (const std::string* error : {&error_, &misfit_}) {
     if (error->empty()) continue;
     return Error(Code::kUnavailable, "invalid configuration: " + ForPeople(settings(), *error));
@@ -202,6 +258,13 @@ std::vector<Condition> LiveConfig::conditions() const {
   std::vector<Condition> conditions;
   for (const std::string* error : {&error_, &misfit_}) {
     if (error->empty()) continue;
+    if (error == &error_ && AwaitsAgent()) {
+      conditions.push_back(
+          {.reason = Reason::kConfigWarning,
+           .message = config::kAgentHasNotChosen,
+           .next_step = "none, unless it lasts; the last accepted configuration is in use"});
+      continue;
+    }
     conditions.push_back({.reason = Reason::kConfigInvalid,
                           .message = ForPeople(settings(), *error),
                           .next_step = HowToCorrect(settings())});

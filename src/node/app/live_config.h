@@ -27,6 +27,8 @@ class LiveConfig {
     std::function<std::shared_ptr<const inventory::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
     std::function<Status(const config::Loaded& next)> apply;
+    // What is known to keep pods from their GPUs with these settings.
+    std::function<std::vector<Condition>(const config::Settings&)> lacks;
   };
   LiveConfig(config::Loaded loaded, Deps deps);
   LiveConfig(const LiveConfig&) = delete;
@@ -36,6 +38,10 @@ class LiveConfig {
   void Reload(const std::string& why);
   // Reloads if the driver or its device nodes have appeared in another directory.
   void FollowDriver();
+  // Reloads a file that was refused for a lack of the node, if that has ended.
+  void TryRefusedAgain();
+  // At a boot, the file may have been accepted before the container runtime could be asked.
+  void OnRuntimeKnown();
   // Brings resources() up to date with the machine. True if they were built again.
   bool BuildResources();
   // See resources::CompareMigLayouts. True if resources() have changed.
@@ -72,6 +78,12 @@ class LiveConfig {
   // Uses the last accepted configuration, because the present one does not fit the machine (`why`).
   // If that fails too, the error has both reasons.
   Status UseSaved(const Error& why);
+  // An error if pods would lose their GPUs by this change.
+  Status CheckDelivery(const config::Settings& before, const config::Settings& next) const;
+  // Goes back to the configuration from before the start, if only that one gives pods their GPUs.
+  void CompareWithEarlier();
+  // Whether the only error is that the agent has not chosen a file yet.
+  bool AwaitsAgent() const;
 
   const Deps deps_;
   config::Loaded loaded_;
@@ -84,6 +96,9 @@ class LiveConfig {
   // If it does not fit later, the machine has changed.
   bool is_new_ = loaded_.file_error.empty();
   bool to_save_ = false;
+  bool is_refused_for_lack_ = false;
+  bool knows_runtime_ = false;
+  std::optional<config::Loaded> earlier_;  // set while it may still be needed
   store::StoredFile saved_;
   std::unique_ptr<os::FileWatch> watch_;
 };

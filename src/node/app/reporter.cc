@@ -1,9 +1,11 @@
 #include "app/reporter.h"
 
+#include <sys/stat.h>
 #include <sys/utsname.h>
 
 #include <chrono>
 #include <ranges>
+#include <thread>
 #include <utility>
 
 #include "app/handover.h"
@@ -45,7 +47,41 @@ std::string HostName(const config::Common& common) {
 
 }  // namespace
 
+report::DeviceListReport DescribeDelivery(const cdi::Delivery& delivery) {
+  report::DeviceListReport out{.strategy = delivery.name(),
+                               .why = delivery.why,
+                               .only_mounts = delivery.has_only_mounts(),
+                               .passes_nodes = delivery.passes_nodes()};
+  for (const cdi::Need& need : delivery.needs) {
+    out.needs.push_back({.subject = need.subject, .text = need.text, .next_step = need.next_step});
+    if (need.met != cdi::Fact::kUnseen) out.needs.back().met = need.met == cdi::Fact::kYes;
+  }
+  return out;
+}
+
+std::optional<os::FileLock> LockAsStarting(const config::Settings& settings) {
+  if (settings.cluster.agent_dir.empty()) return std::nullopt;
+  const std::string file = settings.cluster.agent_dir + "/" + report::PluginState::kStartingLock;
+  // The agent holds the lock for a moment when it tests it.
+  for (int tries = 0; tries < 10; ++tries) {
+    auto lock = os::FileLock::Acquire(file);
+    if (lock.ok()) {
+      fchmod(lock->fd(), 0644);  // the agent is another user
+      return *std::move(lock);
+    }
+    if (lock.error().code() != Code::kUnavailable) break;
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+  return std::nullopt;
+}
+
+Status Reporter::Ready() const {
+  if (node_file_error_.empty()) return {};
+  return Error(Code::kUnavailable, "cannot report to the agent: " + node_file_error_);
+}
+
 bool Reporter::Start() {
+  starting_lock_ = LockAsStarting(settings());
   host_name_ = HostName(settings().common);
   SetChangedSettings(deps_.config.loaded());
   const Status web = MoveWeb(settings().web.listen_address);
@@ -105,7 +141,8 @@ std::vector<Condition> Reporter::conditions() const {
     conditions.push_back(
         {.reason = Reason::kNodeFileNotWritten,
          .message = "the cluster gets no labels or events from this node: " + node_file_error_,
-         .next_step = "make the directory --agent-dir writable, or leave the option out"});
+         .next_step = "free the node's disk, make the directory --agent-dir writable, or leave the "
+                      "option out"});
   }
   return conditions;
 }
@@ -211,8 +248,10 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {
     out.labels[report::kMigStateLabel] = out.mig_layout->state;
   }
-  if (const cdi::Delivery& delivery = deps_.driver_access.delivery; !delivery.strategies.empty())
-    out.device_list = {delivery.name(), delivery.why};
+  if (const cdi::Delivery& delivery = deps_.driver_access.in_use(); !delivery.strategies.empty()) {
+    out.device_list = DescribeDelivery(delivery);
+    out.device_list->standby = deps_.standby;
+  }
   if (!deps_.config.loaded().file_error.empty()) out.saved_config = config::SavedFile(settings());
   out.settings_from_pod = IsHandedOver(settings());
   out.changed_settings = changed_settings_;
@@ -260,7 +299,7 @@ void Reporter::Record() {
   }
   changes_.Update(node);
   health_changes_.Update(node, deps_.metrics);
-  deps_.journal.SaveChanges(changes_.list());
+  if (deps_.standby.empty()) deps_.journal.SaveChanges(changes_.list());
   deps_.conditions.Report(ConditionSource::kJournal, deps_.journal.conditions());
 }
 
@@ -281,17 +320,21 @@ Status Reporter::WritePluginState() const {
 
 void Reporter::WriteNodeFile(const report::NodeReport& node) {
   const std::string& directory = settings().cluster.agent_dir;
-  if (directory.empty()) return;
+  // In standby, the labels and conditions of the node are those of the other instance.
+  if (directory.empty() || !deps_.standby.empty()) return;
   const Status written = [&]() -> Status {
     NDP_TRY(WritePluginState());
     NDP_TRY(os::AtomicWriteFile(directory + "/node.json",
                                 doc::ToJson(report::ToNodeFile(node)) + "\n"));
     return {};
   }();
-  // The agent holds the lock for a moment when it tests it. The next record then tries again.
-  if (!agent_lock_) {
+  if (!written.ok()) {
+    agent_lock_.reset();
+  } else if (!agent_lock_) {
+    // The agent holds the lock for a moment when it tests it. The next record then tries again.
     if (auto lock = os::FileLock::OfDirectory(directory); lock.ok()) agent_lock_ = *std::move(lock);
   }
+  if (agent_lock_ || !written.ok()) starting_lock_.reset();
   const std::string error = written.ok() ? "" : written.error().message();
   if (std::exchange(node_file_error_, error) != error) deps_.changed();
 }

@@ -30,6 +30,11 @@
 
 namespace ndp::app {
 
+report::DeviceListReport DescribeDelivery(const cdi::Delivery& delivery);
+
+// Tells the agent that the plugin is starting. Not set without an agent, or if that fails.
+std::optional<os::FileLock> LockAsStarting(const config::Settings& settings);
+
 class Reporter {
  public:
   struct Deps : os::PartContext {
@@ -43,6 +48,7 @@ class Reporter {
     Conditions& conditions;
     Journal& journal;
     std::function<Status()> ready;  // for the probe
+    const std::string& standby;     // see App::WhyStandBy
   };
   explicit Reporter(Deps deps) : deps_(std::move(deps)) {}
   Reporter(const Reporter&) = delete;
@@ -59,6 +65,8 @@ class Reporter {
   void Update();
   // Tries again to start the status server.
   void Poll();
+  // An error while the agent cannot get our report.
+  Status Ready() const;
   // For the source kProgram.
   std::vector<Condition> conditions() const;
 
@@ -94,7 +102,7 @@ class Reporter {
   std::shared_ptr<const inventory::MachineState> host_facts_for_;
 
   const WallTime started_ = deps_.clock.Wall();
-  std::optional<os::FileLock> agent_lock_;  // see report/plugin_state.h
+  std::optional<os::FileLock> agent_lock_, starting_lock_;  // see report/plugin_state.h
 
   status::RecentChanges changes_;
   compat::HealthChanges health_changes_;

@@ -24,6 +24,7 @@
 #include "os/host_fs.h"
 #include "os/memory.h"
 #include "os/process.h"
+#include "report/json.h"
 #include "rpc/grpc_runtime.h"
 #include "store/file.h"
 
@@ -44,8 +45,27 @@ std::string ChangedSettings(const config::Loaded& loaded) {
   return fmt::format("{}", fmt::join(texts, " "));
 }
 
-// Waits until the agent has made the file. False: the program must end.
-bool AwaitFile(os::EventLoop& loop, const std::filesystem::path& file) {
+// So that the kubelet does not restart a plugin that waits. Null if the address cannot be used,
+// which App reports later.
+std::unique_ptr<status::HttpServer> AnswerProbes(os::EventLoop& loop,
+                                                 const config::ListenAddress& at) {
+  if (at.off()) return nullptr;
+  const auto page = [] { return report::NodeReport{.summary = config::kAgentHasNotChosen}; };
+  auto server = status::HttpServer::Open(
+      loop, at,
+      {.live = [](const std::function<void()>& done) { done(); },
+       .ready = [] { return Status(Error(Code::kUnavailable, config::kAgentHasNotChosen)); },
+       .metrics = [] { return std::string(); },
+       .status = [page] { return report::ToJson(page()); },
+       .page = page});
+  return server.ok() ? *std::move(server) : nullptr;
+}
+
+// Waits until the agent has made the file, or for a while if there is another one to start with.
+// False: the program must end.
+bool AwaitFile(os::EventLoop& loop, const config::Settings& settings) {
+  const std::filesystem::path file = settings.common.config_file;
+  const std::optional<os::FileLock> starting = LockAsStarting(settings);
   bool expired = false;
   bool ended = false;
   std::vector<os::EventLoop::Handle> handles;
@@ -56,7 +76,17 @@ bool AwaitFile(os::EventLoop& loop, const std::filesystem::path& file) {
   os::DirectoryWatcher directories(loop);
   const auto watch =
       directories.Watch(file.parent_path(), [](os::DirectoryChange, std::string_view) {});
-  while (!expired && !ended && !os::Identify(file).ok()) loop.RunOnce();
+  std::unique_ptr<status::HttpServer> probes;
+  while (!ended && !os::Identify(file).ok()) {
+    if (expired) {
+      store::Recover(settings.plugin.socket_dir);
+      if (os::Identify(config::SavedFile(settings)).ok() ||
+          os::Identify(config::AgentDefaultFile(settings)).ok())
+        break;
+      if (probes == nullptr) probes = AnswerProbes(loop, settings.web.listen_address);
+    }
+    loop.RunOnce();
+  }
   return !ended;
 }
 
@@ -127,7 +157,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
     if (config::IsFromAgent(plain.settings) && !os::Identify(file).ok()) {
       log::Init(plain.settings.log);
       log::Info("waiting for `ndp-kube agent` to choose the configuration", {{"file", file}});
-      if (!AwaitFile(**loop, file)) ::_exit(EXIT_SUCCESS);
+      if (!AwaitFile(**loop, plain.settings)) ::_exit(EXIT_SUCCESS);
       loaded = config::Load(inputs);
     }
   }

@@ -82,10 +82,13 @@ class ServiceRelay {
     }
     if (!error_.empty()) RelayAll();
     // For the agent we stand for the service, as soon as that has reported.
-    if (!agent_lock_ && !agent_.empty() && ticks_alone_ == 0 &&
-        os::Identify(paths_.agent / kNodeFile).ok()) {
+    if (!error_.empty()) {
+      agent_lock_.reset();
+    } else if (!agent_lock_ && !agent_.empty() && ticks_alone_ == 0 &&
+               os::Identify(paths_.agent / kNodeFile).ok()) {
       if (auto lock = os::FileLock::OfDirectory(agent_); lock.ok()) agent_lock_ = *std::move(lock);
     }
+    if (agent_lock_ || !error_.empty()) starting_lock_.reset();
     // Not at the start: /readyz must tell whether the service has accepted our settings.
     if (web_ == nullptr && !settings_.web.listen_address.off()) OpenWeb();
   }
@@ -132,6 +135,7 @@ class ServiceRelay {
 
   // Our own answer to /readyz. nullopt: the service answers.
   std::optional<Status> Readiness() const {
+    if (handover_.asks_runtime()) return Status(Error(Code::kUnavailable, "asking the runtime"));
     if (!handover_.error().empty()) return Status(Error(Code::kUnavailable, handover_.error()));
     if (!error_.empty()) return Status(Error(Code::kUnavailable, error_));
     // The service waits for an older plugin, and a rollout ends that only when this pod is ready.
@@ -172,6 +176,7 @@ class ServiceRelay {
   std::string logged_error_;
   int ticks_alone_ = 0;
   std::optional<os::FileLock> agent_lock_;  // see report/plugin_state.h
+  std::optional<os::FileLock> starting_lock_ = LockAsStarting(settings_);
   std::unique_ptr<status::HttpServer> web_;
   std::optional<int> exit_code_;
 };

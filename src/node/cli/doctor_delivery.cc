@@ -4,6 +4,7 @@
 #include <set>
 #include <string_view>
 
+#include "app/reporter.h"
 #include "base/text.h"
 #include "cdi/delivery.h"
 #include "cli/doctor_checks.h"
@@ -13,6 +14,7 @@
 #include "inventory/scan.h"
 #include "nvml/driver_root.h"
 #include "report/answer_rules.h"
+#include "rpc/cri_client.h"
 
 namespace ndp::cli {
 namespace {
@@ -58,23 +60,14 @@ config::Settings SettingsOfPlugin(const Examination& exam) {
 }
 
 // The plugin's pod may mount the directory from another path, so we look for its files.
-void FindCdiDirectory(const std::optional<os::HostFs>& node, config::Settings& settings) {
+void FindCdiDirectory(const std::optional<os::HostFs>& node, const cdi::ContainerRuntime& runtime,
+                      config::Settings& settings) {
   if (!node) return;
   const nvml::DriverRoot root(*node);
-  const auto directories = cdi::ReadContainerRuntime(root).cdi_directories;
-  for (const std::string& directory : directories.value_or(std::vector<std::string>())) {
+  for (const std::string& directory :
+       runtime.cdi_directories.value_or(std::vector<std::string>())) {
     const auto real = root.Locate(directory);
     if (real && HasPluginsFile(*real)) settings.cdi.spec_dir = *real;
-  }
-}
-
-void CheckRuntime(Examination& exam, const cdi::ContainerRuntime& runtime) {
-  if (runtime.socket.empty()) {
-    exam.Add(Level::kNotChecked, "container runtime", "it cannot be seen from here",
-             "run `ndp doctor` on the node, outside of containers");
-  } else {
-    exam.Add(Level::kFine, "container runtime",
-             fmt::format("{}, {}", runtime.name, runtime.socket));
   }
 }
 
@@ -93,27 +86,59 @@ void CheckDra(Examination& exam, const report::NodeReport& node) {
   exam.Add(Level::kFine, "DRA", fmt::format("in use; prepared claims: {}", claims.size()));
 }
 
-// What the plugin reports counts. We may see more of the node than it does, or less.
-void CheckNeeds(Examination& exam, const cdi::Delivery& delivery) {
-  std::set<Reason::Id> reported;
+// For a plugin that does not run, or that cannot see the node.
+report::DeviceListReport LookAtNode(const Examination& exam, const std::optional<os::HostFs>& node,
+                                    inventory::Platform platform) {
+  cdi::ContainerRuntime runtime;
+  if (node) runtime = cdi::AskRuntime(nvml::DriverRoot(*node), {}, rpc::AskCri).value_or({});
+  config::Settings settings = SettingsOfPlugin(exam);
+  FindCdiDirectory(node, runtime, settings);
+  cdi::NodeFacts facts = cdi::NodeFactsReader().Read(settings, platform, runtime);
+  const bool uses_dra = exam.status && exam.status->uses_dra;
+  // No claim may have a file yet, and only the plugin's pod knows where its directory is.
+  if (uses_dra && facts.reads_cdi_directory == cdi::Fact::kNo) {
+    facts.reads_cdi_directory = cdi::Fact::kUnseen;
+  }
+  report::DeviceListReport list = app::DescribeDelivery(cdi::ChooseDelivery(
+      settings, facts, uses_dra ? config::Api::kDra : config::Api::kDevicePlugin));
+  if (exam.status && exam.status->device_list) {
+    report::DeviceListReport said = *exam.status->device_list;
+    if (said.needs.empty()) {  // an earlier release
+      said.only_mounts = list.only_mounts;
+      said.passes_nodes = list.passes_nodes || (said.why != "configured" && facts.dev.can_pass);
+    }
+    if (node || said.needs.empty()) said.needs = list.needs;
+    return said;
+  }
+  if (exam.PluginSettings().At("device-list-strategy").TextAt("origin") != "default") return list;
+  return {.needs = {list.needs.front()}, .passes_nodes = true};
+}
+
+void AddNeed(Examination& exam, const report::NeedReport& need) {
+  exam.Add(!need.met   ? Level::kNotChecked
+           : *need.met ? Level::kFine
+                       : Level::kFailure,
+           need.subject, need.text, need.next_step);
+}
+
+void CheckNeeds(Examination& exam, const report::DeviceListReport& list) {
+  std::set<Reason::Id> reasons;
+  std::set<std::string> reported;
   if (exam.status) {
     for (const Condition& each : exam.status->conditions) {
-      if (!report::SpoilsAnswers(each) || !reported.insert(each.reason.id()).second) continue;
+      if (!report::SpoilsAnswers(each) || !reasons.insert(each.reason.id()).second) continue;
+      reported.insert(each.message);
       exam.Add(Level::kFailure, "GPUs in containers", each.message,
                each.next_step.empty() ? "see `ndp status`" : each.next_step);
     }
   }
-  for (const cdi::Need& need : delivery.needs) {
-    if (reported.contains(need.reason)) continue;
-    exam.Add(need.met == cdi::Fact::kYes  ? Level::kFine
-             : need.met == cdi::Fact::kNo ? Level::kFailure
-                                          : Level::kNotChecked,
-             need.subject, need.text, need.next_step);
+  for (const report::NeedReport& need : list.needs) {
+    if (need.subject != cdi::kRuntimeSubject && !reported.contains(need.text)) AddNeed(exam, need);
   }
 }
 
 // If systemd manages the cgroups of pods, a reload resets their devices to those that it knows.
-void CheckSystemdReload(Examination& exam, const cdi::Delivery& delivery,
+void CheckSystemdReload(Examination& exam, bool passes_nodes,
                         const std::optional<os::HostFs>& node) {
   const std::string what = "systemctl daemon-reload";
   const os::HostFs roots[] = {node.value_or(exam.host()),
@@ -131,11 +156,7 @@ void CheckSystemdReload(Examination& exam, const cdi::Delivery& delivery,
     exam.Add(Level::kNotChecked, what, "systemd cannot be seen from here");
     return;
   }
-  const bool is_auto =
-      config::ShortText(exam.PluginSettings().At("device-list-strategy").At("value")) == "auto";
-  const bool passed =
-      delivery.passed_nodes != cdi::PassedNodes::kNone || (is_auto && delivery.facts.dev.can_pass);
-  if (delivery.uses_nvidias_runtime() && !delivery.uses_cdi() && !passed) {
+  if (!passes_nodes) {
     exam.Add(Level::kWarning, what,
              "running pods can lose their GPUs, unless NVIDIA's runtime is in CDI mode",
              config::HowToSet(exam.deployment, "PASS_DEVICE_SPECS", "true") +
@@ -165,45 +186,20 @@ void CheckSystemdReload(Examination& exam, const cdi::Delivery& delivery,
 
 void CheckDelivery(Examination& exam, inventory::Platform platform) {
   const auto node = cdi::FindNodeRoot(exam.common());
-  config::Settings settings = SettingsOfPlugin(exam);
-  FindCdiDirectory(node, settings);
-  const cdi::NodeFacts facts = cdi::NodeFactsReader().Read(settings, platform);
-  CheckRuntime(exam, facts.runtime);
-
-  const bool uses_dra = exam.status && exam.status->uses_dra;
-  cdi::Delivery delivery;
-  if (uses_dra) {
-    // For claims, only a driver-mounts that is set counts, not one that `auto` has chosen.
-    if (exam.status->device_list && exam.status->device_list->why != "configured") {
-      settings.plugin.device_list_strategies = {Strategy::kAuto};
-    }
+  const auto said = exam.status ? exam.status->device_list : std::nullopt;
+  const report::DeviceListReport list =
+      said && said->sees_runtime() ? *said : LookAtNode(exam, node, platform);
+  AddNeed(exam, list.needs.front());
+  if (exam.status && exam.status->uses_dra) {
     CheckDra(exam, *exam.status);
-    delivery = cdi::ChooseDelivery(settings, facts, config::Api::kDra);
-    // A plugin in a pod may not see the hook that we see. No claim may have a file yet.
-    if (facts.reads_cdi_directory == cdi::Fact::kNo) {
-      std::erase_if(delivery.needs,
-                    [](const cdi::Need& need) { return need.reason == Reason::kRuntimeNotSetUp; });
-      exam.Add(Level::kNotChecked, "CDI directory", "only the plugin's pod knows where it is");
-    }
-  } else if (exam.status && exam.status->device_list) {
-    delivery = cdi::ChooseDelivery(settings, facts);
-    delivery.why = exam.status->device_list->why;
-  } else if (exam.PluginSettings().At("device-list-strategy").TextAt("origin") != "default") {
-    delivery = cdi::ChooseDelivery(settings, facts);
-  } else {
+  } else if (list.strategy.empty()) {
     exam.Add(Level::kNotChecked, "device list strategy", "the plugin has not said which it uses");
-    delivery.facts = facts;
+  } else {
+    exam.Add(Level::kFine, "device list strategy", fmt::format("{} ({})", list.strategy, list.why));
   }
-  if (!uses_dra && !delivery.strategies.empty()) {
-    exam.Add(Level::kFine, "device list strategy",
-             fmt::format("{} ({})", delivery.name(), delivery.why));
-  }
-  if (delivery.uses(Strategy::kDriverMounts) ||
-      (delivery.mounts_driver() && !delivery.adds_hooks)) {
-    exam.Add(Level::kNotChecked, "images", cdi::kOwnLibcudaAdvice);
-  }
-  CheckNeeds(exam, delivery);
-  if (platform == inventory::Platform::kNvml) CheckSystemdReload(exam, delivery, node);
+  if (list.only_mounts) exam.Add(Level::kNotChecked, "images", cdi::kOwnLibcudaAdvice);
+  CheckNeeds(exam, list);
+  if (platform == inventory::Platform::kNvml) CheckSystemdReload(exam, list.passes_nodes, node);
 }
 
 }  // namespace ndp::cli

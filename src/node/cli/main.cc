@@ -1,4 +1,5 @@
 // The commands of `ndp`.
+#include "app/end_claims.h"
 #include "app/run.h"
 #include "app/service_settings.h"
 #include "cli/command.h"
@@ -36,6 +37,21 @@ int RunService(const std::string& name, const std::vector<std::string>& args) {
                                      {"fail-on-init-error", "always false"}});
 }
 
+int RunEndClaims(const std::string& name, const std::vector<std::string>& args) {
+  Arguments arguments(name,
+                      "Lets pods with claims end while the plugin cannot run. The chart uses it.");
+  config::Settings settings;
+  std::string socket, until;
+  AddSocketOption(arguments, socket);
+  arguments.OptionOrEnv("--cdi-spec-dir", "CDI_SPEC_DIR", settings.cdi.spec_dir,
+                        "directory with the plugin's CDI files");
+  arguments.Option("--until", until, "end when this file exists");
+  if (const auto status = arguments.Parse(args)) return *status;
+  if (const Status valid = CheckSocketOption(socket); !valid.ok()) return Fail(name, valid.error());
+  settings.plugin.socket_dir = SocketDirectory(socket);
+  return Fail(name, app::EndClaims(settings, until));
+}
+
 // These two commands also have deprecated forms.
 int RunAnyHealth(const std::string& name, const std::vector<std::string>& args) {
   std::vector<std::string> rest = args;
@@ -70,6 +86,7 @@ constexpr Command kCommands[] = {
     {"cleanup", "", "remove what the plugin leaves on a node when it is uninstalled", RunCleanup},
     {"mps-control-daemon", "mps-control-daemon", "run the MPS control daemons of this node", RunMps,
      true},
+    {"end-claims", "", "", RunEndClaims, true},
     {"examine", "", "", compat::RunExamine},
     {selftest::kKernelCommand, "", "", selftest::RunKernelCommand},
 };

@@ -53,6 +53,9 @@ class TextWriter {
     out_ += '\n';
     for (const report::ResourceReport& resource : node_.resources) AddResource(resource);
     if (node_.resources.empty()) out_ += "no resource is offered\n";
+    if (node_.device_list && !node_.device_list->standby.empty()) {
+      Add("this instance leaves the node to the other plugin: " + node_.device_list->standby, 2);
+    }
     if (!IsRegistered(node_)) out_ += WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
     AddDriver();
     if (node_.uses_dra) {

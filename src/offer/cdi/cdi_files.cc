@@ -71,6 +71,22 @@ void RemoveDisabled(const std::filesystem::path& directory, const std::vector<Sp
   }
 }
 
+// They restart with their limits or not at all, whatever new pods get.
+MemoryLimits LimitsOfOlderPods(const resources::Inputs& in, const Delivery& delivery,
+                               std::vector<Condition>& conditions) {
+  const Delivery then{.strategies = {config::DeviceListStrategy::kCdiCri}, .facts = delivery.facts};
+  std::vector<Condition> reported;
+  MemoryLimits limits = PlanMemoryLimits(in.settings, *in.machine, in.resources, then, reported);
+  if (const Toolkit& toolkit = delivery.facts.toolkit;
+      !limits.empty() && toolkit.has_hook == Fact::kNo) {
+    conditions.push_back(
+        {.reason = Reason::kMemoryLimitNotEnforced,
+         .message = "containers with a memory limit cannot restart without " + toolkit.hook_path,
+         .next_step = "install NVIDIA's container toolkit again, or create those pods again"});
+  }
+  return limits;
+}
+
 }  // namespace
 
 std::string SpecFileName(std::string_view kind) {
@@ -81,22 +97,25 @@ std::string SpecFileName(std::string_view kind) {
 
 std::vector<std::string> Names::OfShares(std::string_view uuid) const {
   std::vector<std::string> names;
-  while (true) {
+  while (offers_limits) {
     const auto found = devices.find(SharesEntry(uuid, names.size() + 1));
-    if (found == devices.end()) return names;
+    if (found == devices.end()) break;
     names.push_back(found->second);
   }
+  return names;
 }
 
-const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& access,
-                              bool uses_dra) {
+const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& access) {
   const config::Settings& settings = in.settings;
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   const os::HostFs host(settings.common.host_root);
   const Delivery& delivery = access.delivery;
   std::vector<Condition> of_limits;
   MemoryLimits limits = PlanMemoryLimits(settings, *in.machine, in.resources, delivery, of_limits);
-  if (uses_dra) of_limits.clear();  // claims have other needs, which their front end reports
+  if (access.uses_dra) of_limits.clear();  // claims have other needs, which their front end reports
+  const bool offers_limits = !limits.empty();
+  if (!offers_limits && access.pods_have_limits)
+    limits = LimitsOfOlderPods(in, delivery, of_limits);
   if (!access.needs_cdi_files) {
     watch_.reset();
     basis_ = {};
@@ -125,6 +144,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     written_ = false;
   }
   if ((!written_ || directory_changed_) && !WriteAll(in)) return nullptr;
+  names_.offers_limits = offers_limits;
   Report(in, delivery, of_limits);
   return &names_;
 }

@@ -29,6 +29,7 @@ namespace ndp::cdi {
 struct Names {
   std::map<std::string, std::string, std::less<>> devices;  // UUID (or "all", "tegra") → name
   std::vector<std::string> extras;                          // handed out with every device
+  bool offers_limits = true;  // false: only older pods have the names of shares
 
   // The names for 1, 2, … shares of a GPU with a memory limit. Empty if it has none.
   std::vector<std::string> OfShares(std::string_view uuid) const;
@@ -48,8 +49,7 @@ class CdiFiles {
   // Reports the source "cdi". Null: another instance is writing; `changed` is called in a moment.
   // Call it a few times a minute even if nothing has changed: after a failure each call tries
   // again, and nothing tells us about new devices of GDRCopy and MOFED.
-  const Names* Update(const resources::Inputs& in, const DriverAccess& access,
-                      bool uses_dra = false);
+  const Names* Update(const resources::Inputs& in, const DriverAccess& access);
   // For the start: another instance may hand out what the files have.
   void set_another_serves(bool serves) { another_serves_ = serves; }
   // Whether a file has our names, but not what we wrote for them.

@@ -1,11 +1,15 @@
-// What the node's files and processes say about its container runtime. Any thread.
+// What the node's container runtime says about itself (docs/adr/0023-ask-the-runtime.md). Any
+// thread.
 #pragma once
 
+#include <filesystem>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/result.h"
 #include "nvml/driver_root.h"
 
 namespace ndp::cdi {
@@ -13,46 +17,54 @@ namespace ndp::cdi {
 enum class Fact { kUnseen, kNo, kYes };
 constexpr Fact FactOf(bool is_so) { return is_so ? Fact::kYes : Fact::kNo; }
 
-// What the version of a runtime can do.
-enum class CdiSupport {
-  kUnseen,
-  kNone,             // containerd before 1.7
-  kIfTurnedOn,       // containerd 1.7
-  kUnlessTurnedOff,  // containerd 2.0 to 2.3
-  kAlways,           // later ones, and CRI-O from 1.27
-};
-// containerd's enable_cdi.
-enum class CdiSwitch { kUnseen, kDefault, kOn, kOff };
+// The first one that serves CRI counts. Docker has a containerd at the usual socket, so that one
+// comes last.
+inline constexpr std::string_view kRuntimeSockets[] = {
+    "/run/k3s/containerd/containerd.sock",  // also of RKE2
+    "/run/k0s/containerd.sock",
+    "/var/snap/microk8s/common/run/containerd.sock",
+    "/run/cri-dockerd.sock",
+    "/run/k3s/cri-dockerd/cri-dockerd.sock",
+    "/run/crio/crio.sock",
+    "/run/containerd/containerd.sock"};
 
-// All paths are those on the node.
+// All paths are those on the node. The default value says nothing.
 struct ContainerRuntime {
-  std::string name;         // "containerd", "CRI-O" or "Docker"; empty if it cannot be seen
-  std::string socket;       // empty if it cannot be seen
-  std::string config_file;  // empty if it cannot be read, or is not known to be in use
+  std::string name;  // "containerd", "CRI-O" or "Docker"; empty if none has answered
+  std::string socket;
 
-  CdiSupport cdi_support = CdiSupport::kUnseen;
-  CdiSwitch cdi_switch = CdiSwitch::kUnseen;
-  bool switch_is_guessed = false;  // from a file that containerd may not read
-  bool switch_may_be_unread =
-      false;                   // CDI is off by default, and the file is newer than the process
+  Fact cdi = Fact::kUnseen;    // whether it resolves CDI names
+  bool is_too_old = false;     // for CDI
   bool reads_new_cdi = false;  // known to read version 0.7.0, which has groups
   std::optional<std::vector<std::string>> cdi_directories;
 
   // Whether its settings name NVIDIA's runtime or hook at all, and for pods without a class.
   Fact has_nvidia = Fact::kUnseen;
   Fact nvidia_is_default = Fact::kUnseen;
-  std::string nvidia_program;  // empty unless the settings name it
+  bool nvidia_was_default = false;  // at any time since this program started
+  std::string nvidia_program;       // empty unless the settings name it
   bool uses_crun = false;
 
-  Fact cdi() const;  // whether it resolves CDI names
-  // With the version that the API server has told, "containerd://2.1.4", if we cannot see it.
-  ContainerRuntime WithVersion(std::string_view version) const;
+  bool operator==(const ContainerRuntime&) const = default;
 };
+
+// Of CRI's calls Version and Status.
+struct CriAnswer {
+  std::string name, version;
+  std::string config;  // JSON. It can hold passwords: never log or store it
+};
+// kUnsupported if the socket serves no CRI. May block for some seconds.
+using AskCri = std::function<Result<CriAnswer>(const std::filesystem::path& socket)>;
 
 // Whether a runtime has its socket below this root, which is then the / of a node.
 bool HasRuntimeSocket(const nvml::DriverRoot& root);
-ContainerRuntime ReadContainerRuntime(const nvml::DriverRoot& node);
-// Guesses the switch from /etc/containerd, even if no socket is seen.
-ContainerRuntime ReadUsualContainerd(const nvml::DriverRoot& node);
+
+// Asks the node's runtime. If `last` has answered before, no later socket can take its place.
+// kNotFound if no socket serves CRI, and kUnavailable if one does not answer now.
+Result<ContainerRuntime> AskRuntime(const nvml::DriverRoot& node, const ContainerRuntime& last,
+                                    const AskCri& ask);
+
+// Whether CDI is on by default in the version that the API server tells: "containerd://2.1.4".
+Fact CdiByVersion(std::string_view version);
 
 }  // namespace ndp::cdi

@@ -127,13 +127,13 @@ Status AddProfiles(const OwnFiles& files, const inventory::MachineState& machine
   constexpr unsigned kMaskBits = 64;
   for (const inventory::Gpu& gpu : machine.gpus) {
     const unsigned minor = gpu.minor.value_or(kMaskBits);
-    if (minor >= kMaskBits || gpu.mig_enabled()) continue;
+    if (minor >= kMaskBits || gpu.mig_enabled() || !IsValidName(gpu.uuid, /*of_device=*/true))
+      continue;
     const std::string text = fmt::format(
-        R"({{"rules": [{{"pattern": [], "profile": "ndp"}}], )"
-        R"("profiles": [{{"name": "ndp", "settings": ["EGLVisibleDGPUDevices", {:#x}]}}]}})",
+        R"({{"profiles": [{{"name": "ndp", "settings": ["EGLVisibleDGPUDevices", {:#x}]}}], )"
+        R"("rules": [{{"pattern": [], "profile": "ndp"}}]}})",
         1ULL << minor);
-    NDP_TRY(const std::string file,
-            files.WriteFile(OwnMount(fmt::format("profile-{}", minor)), text));
+    NDP_TRY(const std::string file, files.WriteFile(OwnMount("profile-" + gpu.uuid), text));
     links.profiles[gpu.uuid] = {file, kProfileFile};
   }
   return {};

@@ -26,26 +26,21 @@ bool NeedsHooks(Platform platform) {
   return platform == Platform::kTegra || platform == Platform::kWsl;
 }
 
-std::string WhySettingsAreUnseen(const ContainerRuntime& runtime) {
-  if (runtime.name.empty()) return kNodeUnseen;
-  return runtime.switch_is_guessed ? "the process of " + runtime.name + " cannot be seen"
-                                   : "the settings of " + runtime.name + " cannot be read";
+std::string WhySettingsAreUnseen(const NodeFacts& facts) {
+  if (!facts.runtime.name.empty()) return facts.runtime.name + " does not tell its settings";
+  return facts.sees_node ? "no container runtime has answered" : kNodeUnseen;
 }
 
 std::string WhyCdiIsOff(const ContainerRuntime& runtime) {
-  return runtime.cdi_support == CdiSupport::kNone ? "containerd has no CDI before version 1.7"
-                                                  : "CDI is off in " + runtime.config_file;
-}
-
-std::string WhyCdiMayBeOff(const ContainerRuntime& runtime) {
-  return "containerd has not been restarted since a change of " + runtime.config_file;
+  return runtime.is_too_old ? "containerd has no CDI before version 1.7"
+                            : "CDI is off in containerd";
 }
 
 // Whether our own container shows that the user gives pods the class of NVIDIA's runtime.
 bool IsUsedByClass(const NodeFacts& facts) {
   return facts.injected == kYes && facts.runtime.nvidia_is_default == kNo &&
-         facts.runtime.has_nvidia == kYes && facts.toolkit.accepts_variable != kNo &&
-         !facts.toolkit.knows_only_all;
+         !facts.runtime.nvidia_was_default && facts.runtime.has_nvidia == kYes &&
+         facts.toolkit.accepts_variable != kNo && !facts.toolkit.knows_only_all;
 }
 
 // Empty if NVIDIA's runtime gives an ordinary pod the GPUs in NVIDIA_VISIBLE_DEVICES. Our own
@@ -72,12 +67,10 @@ std::string WhyNoHook(const Toolkit& toolkit) {
 // Empty if CDI is known to work.
 std::string WhyNotByCdi(const config::Settings& settings, const NodeFacts& facts) {
   const ContainerRuntime& runtime = facts.runtime;
-  if (runtime.name.empty()) return kNodeUnseen;
+  if (runtime.name.empty()) return WhySettingsAreUnseen(facts);
   if (std::string why = WhyNoHook(facts.toolkit); !why.empty()) return why;
-  if (runtime.cdi() == kNo) return WhyCdiIsOff(runtime);
-  if (runtime.cdi() == kUnseen) return runtime.name + " is not known to use CDI";
-  // Someone may have changed only another line. So we give up CDI only where mounts work too.
-  if (runtime.switch_may_be_unread && !NeedsHooks(facts.platform)) return WhyCdiMayBeOff(runtime);
+  if (runtime.cdi == kNo) return WhyCdiIsOff(runtime);
+  if (runtime.cdi == kUnseen) return runtime.name + " is not known to use CDI";
   if (facts.reads_cdi_directory != kYes) return runtime.name + " does not read ndp's CDI directory";
   if (!CdiOptions{.disabled_hooks = settings.cdi.disabled_hooks}.uses_hook(kCacheHook)) {
     return "the hook update-ldcache is disabled";
@@ -131,7 +124,7 @@ void ChooseAutomatically(const config::Settings& settings, Delivery& delivery) {
   } else {
     delivery.strategies = {kDriverMounts};
     delivery.why = no_variable;
-    if (!facts.runtime.name.empty()) delivery.why += fmt::format("; {}", no_cdi);
+    if (facts.sees_node) delivery.why += fmt::format("; {}", no_cdi);
   }
 }
 
@@ -141,12 +134,13 @@ class NeedFinder {
       : settings_(settings), delivery_(delivery), facts_(delivery.facts) {}
 
   std::vector<Need> OfDevicePlugin() && {
+    WantRuntime();
     // NVIDIA's runtime can resolve the names in annotations itself, by settings of its own.
     const bool may_resolve = delivery_.uses(kCdiAnnotations) && !delivery_.is_auto &&
                              (runtime().has_nvidia == kYes || facts_.injected == kYes);
     const bool has_own_prefix = !delivery_.uses(kCdiCri) &&
                                 settings_.cdi.annotation_prefix != config::Cdi().annotation_prefix;
-    const bool runtime_resolves = delivery_.uses_cdi() && runtime().cdi() != kNo;
+    const bool runtime_resolves = delivery_.uses_cdi() && runtime().cdi != kNo;
     if (delivery_.uses_nvidias_runtime() && !runtime_resolves) {
       NeedNvidiasRuntime();
       if (facts_.platform == Platform::kTegra && !delivery_.ids_by_index) NeedNameOfTegra();
@@ -167,8 +161,9 @@ class NeedFinder {
   }
 
   std::vector<Need> OfClaims() && {
+    WantRuntime();
     // Otherwise the choice of the API has gone by the version that the API server tells.
-    if (runtime().cdi() != kUnseen || settings_.plugin.uses_cdi()) NeedCdi();
+    if (runtime().cdi != kUnseen || settings_.plugin.uses_cdi()) NeedCdi();
     NeedCdiDirectory();
     WantHook();
     NeedDriverRoot();
@@ -189,6 +184,18 @@ class NeedFinder {
     const bool helps = settings_.plugin.deployment == config::Deployment::kNdp &&
                        !delivery_.is_auto && !NeedsHooks(facts_.platform);
     return helps ? ", or " + Set("DEVICE_LIST_STRATEGY", "auto") : "";
+  }
+
+  // Most other checks depend on its answer.
+  void WantRuntime() {
+    Need need{.subject = std::string(kRuntimeSubject), .text = WhySettingsAreUnseen(facts_)};
+    if (!runtime().name.empty()) {
+      need.met = kYes;
+      need.text = fmt::format("{}, {}", runtime().name, runtime().socket);
+    } else if (!facts_.sees_node) {
+      need.next_step = config::HowToSeeNode(settings_);
+    }
+    Add(std::move(need));
   }
 
   // Removing the toolkit's packages leaves containerd's settings as they are.
@@ -213,15 +220,15 @@ class NeedFinder {
     const bool by_mounts = delivery_.uses(kVolumeMounts);
     const Fact accepts = by_mounts ? toolkit().accepts_mounts : toolkit().accepts_variable;
     if (IsNvidiasRuntimeRemoved()) {
-      need.text = fmt::format("{} names {}, which is missing", runtime().config_file,
+      need.text = fmt::format("the settings of {} name {}, which is missing", runtime().name,
                               runtime().nvidia_program);
       need.next_step = fmt::format(
-          "install NVIDIA's container toolkit again, or take its runtime out of that file and "
+          "install NVIDIA's container toolkit again, or take its runtime out of them and "
           "restart {} and ndp",
           runtime().name);
     } else if (need.met == kNo) {
-      need.text = fmt::format("{} needs NVIDIA's container runtime, which {} does not name",
-                              delivery_.name(), runtime().config_file);
+      need.text = fmt::format("{} needs NVIDIA's container runtime, which {} does not have",
+                              delivery_.name(), runtime().name);
       need.next_step =
           settings_.plugin.deployment == config::Deployment::kGpuOperator
               ? "set toolkit.enabled=true in the GPU Operator's values"
@@ -255,12 +262,15 @@ class NeedFinder {
           facts_.platform == Platform::kTegra ? ", and deviceIDStrategy=index in the chart" : "");
     } else if (need.met == kUnseen) {
       need.text = toolkit().has_runtime == kNo ? "it is not in the usual directories"
-                  : runtime().config_file.empty()
-                      ? WhySettingsAreUnseen(runtime())
-                      : "it is installed, but " + runtime().config_file + " does not name it";
-    } else if (accepts == kUnseen) {
+                  : runtime().has_nvidia == kUnseen
+                      ? WhySettingsAreUnseen(facts_)
+                      : "it is installed, but " + runtime().name + " does not have it";
+    } else if (accepts == kUnseen || !toolkit().config_error.empty()) {
       need.met = kUnseen;
-      need.text = "its settings cannot be seen, and may keep GPUs from pods without privileges";
+      need.text =
+          toolkit().config_error.empty()
+              ? "its settings cannot be seen, and may keep GPUs from pods without privileges"
+              : toolkit().config_error;
     } else if (toolkit().needs_own_cdi_files) {
       need.met = kUnseen;
       need.text = "in its mode cdi, it finds only the GPUs that its own CDI files have";
@@ -291,23 +301,17 @@ class NeedFinder {
   }
 
   void NeedCdi() {
-    Need need{.subject = "CDI", .met = runtime().cdi()};
+    Need need{.subject = "CDI", .met = runtime().cdi};
     if (need.met == kNo) {
       need.text = WhyCdiIsOff(runtime()) + ", so containers would start without their GPUs";
-      need.next_step = (runtime().cdi_support == CdiSupport::kNone
-                            ? "update containerd"
-                            : "set enable_cdi = true there and restart containerd") +
-                       OrAuto();
-    } else if (need.met == kYes && runtime().switch_may_be_unread) {
-      need.met = kUnseen;
-      need.text = WhyCdiMayBeOff(runtime());
-      need.next_step = "restart containerd if you have just turned CDI on";
+      need.next_step =
+          (runtime().is_too_old ? "update containerd"
+                                : "set enable_cdi = true in containerd's settings and restart it") +
+          OrAuto();
     } else if (need.met == kYes) {
       need.text = "on in " + runtime().name;
     } else {
-      need.text = runtime().config_file.empty()
-                      ? WhySettingsAreUnseen(runtime())
-                      : fmt::format("it depends on the version of {}", runtime().name);
+      need.text = WhySettingsAreUnseen(facts_);
     }
     Add(std::move(need));
   }
@@ -319,14 +323,14 @@ class NeedFinder {
       need.text = fmt::format("{} does not read ndp's CDI files, but only [{}]", runtime().name,
                               Join(directories, ", "));
       need.next_step =
-          fmt::format("add /var/run/cdi to cdi_spec_dirs in {}", runtime().config_file);
+          fmt::format("add /var/run/cdi to cdi_spec_dirs in the settings of {}", runtime().name);
       if (!directories.empty() && settings_.plugin.deployment == config::Deployment::kNdp) {
         need.next_step = fmt::format(
             "set cdi.specDir={} in ndp's chart, and for ndp.service in the configuration file",
             directories.back());
       }
     } else {
-      need.text = need.met == kYes ? runtime().name + " reads it" : WhySettingsAreUnseen(runtime());
+      need.text = need.met == kYes ? runtime().name + " reads it" : WhySettingsAreUnseen(facts_);
     }
     Add(std::move(need));
   }
@@ -484,13 +488,10 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
   return options;
 }
 
-Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& runtime) {
-  const Fact cdi = runtime.cdi();
-  const bool may_have_it =
-      cdi == kUnseen || (runtime.switch_is_guessed && runtime.cdi_support != CdiSupport::kNone);
-  if (may_have_it && settings.plugin.uses_cdi()) return kYes;
-  const bool is_on_by_default = runtime.cdi_support == CdiSupport::kUnlessTurnedOff;
-  return cdi == kUnseen && is_on_by_default && runtime.cdi_switch != CdiSwitch::kOff ? kYes : cdi;
+Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& runtime,
+                    std::string_view version) {
+  const Fact cdi = runtime.cdi != kUnseen ? runtime.cdi : CdiByVersion(version);
+  return cdi == kUnseen && settings.plugin.uses_cdi() ? kYes : cdi;
 }
 
 }  // namespace ndp::cdi

@@ -4,6 +4,7 @@
 
 #include <set>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/conditions.h"
@@ -16,6 +17,9 @@ namespace ndp::cdi {
 // The device nodes in an answer. A container loses those that only NVIDIA's hook has added when
 // systemd reloads. But it does not start if the answer has one that does not exist.
 enum class PassedNodes { kNone, kThoseSeen, kAll };
+
+// Of the first need. It is met if the runtime has answered.
+inline constexpr std::string_view kRuntimeSubject = "container runtime";
 
 // Something that the node must have, so that an answer works.
 struct Need {
@@ -42,6 +46,8 @@ struct Delivery {
   bool uses_cdi() const;
   bool uses_nvidias_runtime() const;
   bool mounts_driver() const;
+  bool has_only_mounts() const { return mounts_driver() && !(uses_cdi() && adds_hooks); }
+  bool passes_nodes() const { return uses_cdi() || passed_nodes != PassedNodes::kNone; }
   bool uses_only_cdi() const { return uses_cdi() && !uses_nvidias_runtime(); }
   std::string name() const;  // "envvar, cdi-cri"
   // The needs that are known not to be met.
@@ -55,12 +61,14 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts,
 CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& delivery);
 
 // Whether a node with this runtime may use DRA. A CDI strategy in the settings is the user's word
-// that the runtime has CDI. That counts unless we know better.
-Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& runtime);
+// that the runtime has CDI. That counts unless we know better. `version`: as for CdiByVersion.
+Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& runtime,
+                    std::string_view version);
 
 // What a user must know about mounts without hooks.
 inline constexpr char kOwnLibcudaAdvice[] =
     "an image with its own libcuda can fail with CUDA error 803, unless the pod puts "
-    "/usr/local/nvidia/lib64 first in LD_LIBRARY_PATH";
+    "/usr/local/nvidia/lib64 first in LD_LIBRARY_PATH. One with a newer CUDA can fail with error "
+    "35; see docs/reference/cdi.md";
 
 }  // namespace ndp::cdi

@@ -1,28 +1,97 @@
 #include "cdi/driver_access.h"
 
+#include <unistd.h>
+
 #include <algorithm>
+#include <filesystem>
 #include <iterator>
 #include <optional>
 #include <utility>
 
+#include "base/ids.h"
 #include "base/log.h"
 #include "base/text.h"
+#include "cdi/build.h"
 #include "cdi/device_nodes.h"
+#include "cdi/memory_limits.h"
 
 namespace ndp::cdi {
 
-const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in, bool uses_dra) {
-  const Delivery before =
-      std::exchange(access_.delivery,
-                    ChooseDelivery(in.settings, facts_.Read(in.settings, in.machine->platform)));
-  const Delivery& delivery = access_.delivery;
-  if (delivery.strategies != before.strategies || delivery.why != before.why) {
-    log::Info("device list strategy chosen",
-              {{"strategy", delivery.name()}, {"why", delivery.why}});
+namespace {
+
+bool CanWriteBelow(std::filesystem::path directory) {
+  while (directory.has_relative_path() && ::access(directory.c_str(), F_OK) != 0) {
+    directory = directory.parent_path();
   }
-  if (delivery.is_auto) ReadStoredAnswers(in);
-  access_.needs_cdi_files = delivery.uses_cdi() || (delivery.is_auto && pods_have_cdi_names_);
+  return directory.empty() || ::access(directory.c_str(), W_OK) == 0;
+}
+
+}  // namespace
+
+std::vector<Condition> FindLacks(const config::Settings& settings,
+                                 const inventory::MachineState& machine, const NodeFacts& facts,
+                                 config::Api api) {
+  const Delivery delivery = ChooseDelivery(settings, facts, api);
+  std::vector<Condition> lacks = delivery.Lacks();
+  const os::HostFs driver(settings.common.driver_root_ctr_path);
+  const os::HostFs host(settings.common.host_root);
+  const CdiOptions options = OptionsFrom(settings, delivery);
+  std::string trouble;
+  if (delivery.uses(config::DeviceListStrategy::kDriverMounts)) {
+    const auto mounts = BuildDriverMounts({options, driver, host}, machine, {});
+    if (!mounts.ok()) trouble = mounts.error().message();
+  } else if (delivery.uses_only_cdi()) {
+    trouble = CanWriteBelow(settings.cdi.spec_dir)
+                  ? Build(options, machine, driver, host).gpu_trouble
+                  : "CDI files cannot be written to " + settings.cdi.spec_dir;
+  }
+  if (!trouble.empty()) {
+    lacks.push_back({.reason = Reason::kNoCdiEntry, .message = trouble, .blocks = true});
+  }
+  return lacks;
+}
+
+const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in,
+                                               std::shared_ptr<const NodeFacts> facts,
+                                               bool uses_dra) {
+  if (facts != reasons_.facts || access_.known_mounts != nullptr || access_.needs_cdi_files ||
+      access_.delivery.is_auto)
+    ReadStoredAnswers(in);
+  const os::HostFs plugins(in.settings.plugin.socket_dir);
+  Reasons reasons{.facts = std::move(facts),
+                  .uses_dra = uses_dra,
+                  .pods_have_mounts = pods_have_mounts_,
+                  .pods_have_cdi_names = pods_have_cdi_names_,
+                  .has_plugin_directory = plugins.IsDirectory("/"),
+                  .has_links = plugins.Exists(kCudaLinksDirectory)};
+  if (reasons != reasons_ || (access_.known_mounts != nullptr && access_.known_mounts->empty())) {
+    reasons_ = std::move(reasons);
+    Decide(in);
+    reasons_.has_links = plugins.Exists(kCudaLinksDirectory);
+  }
+  std::vector<Condition> conditions = lacks_;
+  has_seen_nodes_ = has_seen_nodes_ || !in.machine->device_nodes.empty();
+  std::ranges::move(FindMissingNodes(in, access_.in_use(), has_seen_nodes_),
+                    std::back_inserter(conditions));
+  // Without devices nothing is handed out, so nothing is missing.
+  if (in.resources.resources.empty()) conditions.clear();
+  in.conditions.Report(ConditionSource::kDriverFiles, std::move(conditions));
+  return access_;
+}
+
+void DriverAccessFinder::Decide(const resources::Inputs& in) {
+  const std::pair before(access_.in_use().name(), access_.in_use().why);
+  ++access_.version;
+  access_.uses_dra = reasons_.uses_dra;
+  access_.of_claims = ChooseDelivery(in.settings, *reasons_.facts, config::Api::kDra);
+  const Delivery& delivery = access_.delivery = ChooseDelivery(in.settings, *reasons_.facts);
+  if (const std::pair now(access_.in_use().name(), access_.in_use().why); now != before) {
+    log::Info("device list strategy chosen", {{"strategy", now.first}, {"why", now.second}});
+  }
   const bool by_mounts = delivery.uses(config::DeviceListStrategy::kDriverMounts);
+  // With NVIDIA's other strategies, we may not see the driver's files on the node.
+  access_.needs_cdi_files =
+      delivery.uses_cdi() || (pods_have_cdi_names_ && (delivery.is_auto || by_mounts));
   access_.render_nodes.clear();
   access_.profiles.clear();
   if (by_mounts || (delivery.is_auto && pods_have_mounts_)) {
@@ -33,28 +102,19 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in, bool
   access_.mounts = by_mounts ? access_.known_mounts : nullptr;
   access_.device_nodes = by_mounts ? extra_nodes_ : std::vector<std::string>();
 
-  std::vector<Condition> conditions =
-      uses_dra ? ChooseDelivery(in.settings, delivery.facts, config::Api::kDra).Lacks()
-               : delivery.Lacks();
+  lacks_ = access_.in_use().Lacks();
   // The plugin of the selftest serves no kubelet, so no runtime gets its answers.
-  if (in.settings.plugin.kubelet_socket.empty() && !uses_dra) conditions.clear();
-  if (by_mounts) conditions.insert(conditions.end(), conditions_.begin(), conditions_.end());
+  if (in.settings.plugin.kubelet_socket.empty() && !access_.uses_dra) lacks_.clear();
+  if (by_mounts) lacks_.insert(lacks_.end(), conditions_.begin(), conditions_.end());
   access_.cdi_options = access_.needs_cdi_files ? OptionsFrom(in.settings, delivery) : CdiOptions();
   if (access_.cdi_options.by_mounts) {
     const CudaLinks links = ProvideCudaLinks(in.settings, access_.cdi_options, *in.machine);
     access_.cdi_options.own_mounts = links.mounts;
     if (delivery.uses_cdi()) {
       access_.profiles = links.profiles;
-      std::ranges::move(links.Warnings(), std::back_inserter(conditions));
+      std::ranges::move(links.Warnings(), std::back_inserter(lacks_));
     }
   }
-  has_seen_nodes_ = has_seen_nodes_ || !in.machine->device_nodes.empty();
-  std::ranges::move(FindMissingNodes(in, delivery, has_seen_nodes_),
-                    std::back_inserter(conditions));
-  // Without devices nothing is handed out, so nothing is missing.
-  if (in.resources.resources.empty()) conditions.clear();
-  in.conditions.Report(ConditionSource::kDriverFiles, std::move(conditions));
-  return access_;
 }
 
 void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
@@ -63,12 +123,15 @@ void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
       resources::ReadCheckpoint(in.settings.plugin.socket_dir).value_or(""));
   if (!entries.ok()) return;  // CheckpointUnreadable says so
   pods_ = in.pods;
-  pods_have_mounts_ = pods_have_cdi_names_ = false;
+  pods_have_mounts_ = pods_have_cdi_names_ = access_.pods_have_limits = false;
   for (const resources::CheckpointEntry& entry : *entries) {
     // The message has its strings as they are.
     const std::string answer = FromBase64(entry.answer).value_or("");
     pods_have_mounts_ = pods_have_mounts_ || answer.contains(kMountedCuda);
     pods_have_cdi_names_ = pods_have_cdi_names_ || answer.contains(kVendor);
+    access_.pods_have_limits |= std::ranges::any_of(entry.ids, [&answer](const std::string& id) {
+      return NamesShares(answer, StripReplica(id));
+    });
   }
 }
 
@@ -82,7 +145,7 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offere
   const CudaLinks links = ProvideCudaLinks(in.settings, basis.options, *in.machine);
   basis.options.own_mounts = links.mounts;
   basis.links_error = links.error;
-  if (are_offered) {
+  if (are_offered && !in.settings.cdi.disabled_hooks.contains(kProfileHook)) {
     access_.profiles = links.profiles;
     for (const inventory::Gpu& gpu : in.machine->gpus) {
       access_.render_nodes[gpu.uuid] = RenderNodes(discovery, gpu);

@@ -49,7 +49,9 @@ class DriverAccessTest : public testing::Test {
     if (state_ == nullptr || *state_ != node_.machine) {
       state_ = std::make_shared<inventory::MachineState>(node_.machine);
     }
-    return finder_.Update({settings_, state_, pods_, resources_, conditions_});
+    return finder_.Update(
+        {settings_, state_, pods_, resources_, conditions_},
+        std::make_shared<NodeFacts>(NodeFactsReader().Read(settings_, state_->platform)));
   }
   // Container path to host path.
   std::map<std::string, std::string> Mounts() {

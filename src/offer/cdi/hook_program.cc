@@ -14,8 +14,7 @@ namespace {
 // Toolkit 1.19 has added both to kCompatHook.
 constexpr const char* kTegraFlags[] = {"host-cuda-version", "cuda-compat-container-root"};
 
-}  // namespace
-
+// Those of the names, of at most 64 bytes, that are not in the file. Not set if it cannot be read.
 std::optional<std::set<std::string>> NamesNotIn(const std::filesystem::path& file,
                                                 std::set<std::string> names) {
   constexpr ssize_t kStep = 64 << 10;
@@ -33,6 +32,8 @@ std::optional<std::set<std::string>> NamesNotIn(const std::filesystem::path& fil
   }
   return names;
 }
+
+}  // namespace
 
 std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
                                                    const std::string& program) {

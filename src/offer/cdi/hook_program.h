@@ -20,10 +20,6 @@ inline constexpr char kCacheHook[] = "update-ldcache";  // every toolkit with CD
 inline constexpr char kProfileHook[] = "update-application-profile";
 inline constexpr char kHostShell[] = "/bin/sh";
 
-// Those of the names, of at most 64 bytes, that are not in the file. Not set if it cannot be read.
-std::optional<std::set<std::string>> NamesNotIn(const std::filesystem::path& file,
-                                                std::set<std::string> names);
-
 struct HookProgram {
   std::set<std::string> lacks;  // hooks and flags that came with later toolkits
   bool host_has_shell = true;

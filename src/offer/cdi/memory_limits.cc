@@ -172,6 +172,10 @@ std::string_view WithoutShares(std::string_view entry) {
   return entry.substr(0, entry.find(kSharesMark));
 }
 
+bool NamesShares(std::string_view answer, std::string_view uuid) {
+  return answer.contains(fmt::format("={}{}", uuid, kSharesMark));
+}
+
 MemoryLimits PlanMemoryLimits(const config::Settings& settings,
                               const inventory::MachineState& machine,
                               const resources::Resources& offered, const Delivery& delivery,
@@ -242,9 +246,8 @@ ClaimLimits PlanClaimLimits(const config::Settings& settings,
 }
 
 void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
-                       resources::Resources& offered, config::Api api) {
-  const Delivery delivery =
-      ChooseDelivery(settings, NodeFactsReader().Read(settings, machine.platform), api);
+                       const NodeFacts& facts, resources::Resources& offered, config::Api api) {
+  const Delivery delivery = ChooseDelivery(settings, facts, api);
   PlanMemoryLimits(settings, machine, offered, delivery, offered.conditions, api);
   if (api != config::Api::kDra || !settings.dra.memory_shares) return;
   for (Condition& each : PlanClaimLimits(settings, machine, delivery, nullptr).conditions) {

@@ -21,6 +21,8 @@ namespace ndp::cdi {
 std::string SharesEntry(std::string_view uuid, std::size_t shares);
 // The UUID in such a name. Other names are returned as they are.
 std::string_view WithoutShares(std::string_view entry);
+// Whether the bytes of an answer to Allocate have such a name for this GPU.
+bool NamesShares(std::string_view answer, std::string_view uuid);
 
 // The limits that this node can set. Adds a condition for each resource with others, or with limits
 // that the driver may forget.
@@ -41,7 +43,7 @@ ClaimLimits PlanClaimLimits(const config::Settings& settings,
                             const std::set<std::string>* shared);
 // Adds these conditions to `offered`, for a configuration that is not in use yet.
 void CheckMemoryLimits(const config::Settings& settings, const inventory::MachineState& machine,
-                       resources::Resources& offered, config::Api api);
+                       const NodeFacts& facts, resources::Resources& offered, config::Api api);
 
 // The hook as NVIDIA's generator writes it. It takes the limit from the container's variables.
 void AddMemoryLimitsHook(const Discovery& discovery, const std::string& uuid, Edits& edits);

@@ -64,8 +64,8 @@ Fact ReadsDirectory(const DriverRoot& node, const ContainerRuntime& runtime,
   }));
 }
 
-void ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runtime,
-                         Toolkit& toolkit) {
+Toolkit ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runtime,
+                            const Toolkit& last) {
   // The Operator's toolkit has its settings beside its programs.
   std::vector<std::string> directories(std::begin(kOperatorToolkits), std::end(kOperatorToolkits));
   if (!runtime.nvidia_program.empty()) {
@@ -77,23 +77,30 @@ void ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runtime
     const std::string file = directory + "/nvidia-container-runtime/config.toml";
     if (!root.IsFile(file)) continue;
     const auto text = root.Read(file);
-    if (!text.ok()) return;
-    const std::vector<TomlEntry> settings = ParseToml(*text);
-    const auto is_on = [&settings](std::string_view key, bool usually) {
-      const TomlEntry* entry = FindAtTop(settings, key);
-      return FactOf(entry != nullptr ? entry->text() == "true" : usually);
-    };
-    toolkit.config_file = file;
+    const auto settings = text.ok() ? ParseToml(*text) : text.error();
+    Toolkit toolkit{.config_file = file};
+    if (!settings.ok()) {
+      if (last.config_file == file) toolkit = last;
+      toolkit.config_error = fmt::format("{} cannot be read: {}", file, settings.error().message());
+      return toolkit;
+    }
     toolkit.accepts_variable =
-        is_on("accept-nvidia-visible-devices-envvar-when-unprivileged", /*usually=*/true);
-    toolkit.accepts_mounts =
-        is_on("accept-nvidia-visible-devices-as-volume-mounts", /*usually=*/false);
-    const TomlEntry* mode = FindLast(settings, {"nvidia-container-runtime", "mode"});
-    toolkit.needs_own_cdi_files = mode != nullptr && mode->text() == "cdi";
+        FactOf(settings->At("accept-nvidia-visible-devices-envvar-when-unprivileged")
+                   .AsBool()
+                   .value_or(true));
+    toolkit.accepts_mounts = FactOf(
+        settings->At("accept-nvidia-visible-devices-as-volume-mounts").AsBool().value_or(false));
+    // Two more programs have a fixed mode.
+    const doc::Value& table = settings->At("nvidia-container-runtime");
+    toolkit.needs_own_cdi_files =
+        runtime.nvidia_program.ends_with(".cdi") ||
+        (table.TextAt("mode") == "cdi" && !runtime.nvidia_program.ends_with(".legacy"));
     toolkit.knows_only_all =
-        toolkit.needs_own_cdi_files && text->contains("management.nvidia.com/gpu");
-    return;
+        toolkit.needs_own_cdi_files &&
+        table.At("modes").At("cdi").TextAt("default-kind") == "management.nvidia.com/gpu";
+    return toolkit;
   }
+  return {};
 }
 
 // Empty if there is none. A path that is set is the only one that counts.
@@ -181,22 +188,23 @@ void ReadCgroups(const os::HostFs& host, const std::optional<os::HostFs>& node, 
 
 }  // namespace
 
-// Only the socket of a runtime proves it. --host-root, for example, needs only /proc and /sys.
-std::optional<os::HostFs> FindNodeRoot(const config::Common& common) {
-  std::vector<std::string> roots = {SupposedNodeRoot(common), common.host_root};
-  if (common.host_root == "/") roots.emplace_back("/host");  // in the GPU Operator's pod
-  for (const std::string& each : roots) {
-    os::HostFs files(each);
-    if (!HasRuntimeSocket(DriverRoot(files))) continue;
-    if (each != "/" || !driver::RunsInContainer(OwnMounts(common))) return files;
+std::vector<std::string> PossibleNodeRoots(const config::Common& common) {
+  std::vector<std::string> roots = {SupposedNodeRoot(common)};
+  nvml::AppendOnce(roots, common.host_root);
+  if (common.host_root == "/") nvml::AppendOnce(roots, "/host");  // in the GPU Operator's pod
+  if (std::ranges::count(roots, "/") > 0 && driver::RunsInContainer(OwnMounts(common))) {
+    std::erase(roots, "/");
   }
-  return std::nullopt;
+  return roots;
 }
 
-ContainerRuntime FindContainerRuntime(const config::Common& common) {
-  if (const auto node = FindNodeRoot(common)) return ReadContainerRuntime(DriverRoot(*node));
-  const os::HostFs files(SupposedNodeRoot(common));
-  return ReadUsualContainerd(DriverRoot(files));
+// Only the socket of a runtime proves it. --host-root, for example, needs only /proc and /sys.
+std::optional<os::HostFs> FindNodeRoot(const config::Common& common) {
+  for (const std::string& each : PossibleNodeRoots(common)) {
+    os::HostFs files(each);
+    if (HasRuntimeSocket(DriverRoot(files))) return files;
+  }
+  return std::nullopt;
 }
 
 std::string ToolkitVersion(const config::Common& common) {
@@ -240,26 +248,31 @@ void NodeFactsReader::ReadLibcuda(const config::Common& common, NodeFacts& facts
   facts.libcuda = BaseName(libraries_->cuda);
 }
 
-NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Platform platform) {
+NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Platform platform,
+                                const ContainerRuntime& runtime) {
   const config::Common& common = settings.common;
-  const std::optional<os::HostFs> node = FindNodeRoot(common);
+  std::optional<os::HostFs> node = FindNodeRoot(common);
+  if (node) node_root_ = node->root();
+  if (!node && !node_root_.empty()) node.emplace(node_root_);
   // Without the proof, a file that is there still counts, but one that is missing does not.
   const os::HostFs files = node.value_or(os::HostFs(SupposedNodeRoot(common)));
   const DriverRoot root(files);
   const Fact missing = node ? Fact::kNo : Fact::kUnseen;
 
-  NodeFacts facts{.platform = platform, .dev = ReadDevView(common)};
-  if (node) facts.runtime = ReadContainerRuntime(root);
+  NodeFacts facts{.platform = platform,
+                  .sees_node = node.has_value(),
+                  .runtime = runtime,
+                  .dev = ReadDevView(common)};
   facts.reads_cdi_directory = ReadsDirectory(root, facts.runtime, settings.cdi.spec_dir);
 
-  Toolkit& toolkit = facts.toolkit;
+  toolkit_ = ReadToolkitSettings(root, runtime, toolkit_);
+  Toolkit& toolkit = facts.toolkit = toolkit_;
   const std::string& named = facts.runtime.nvidia_program;
   const bool has_runtime =
       (!named.empty() && root.IsFile(named)) ||
       nvml::DriverSearch(root).Program(
           "nvidia-container-runtime", {std::begin(kOperatorToolkits), std::end(kOperatorToolkits)});
   toolkit.has_runtime = has_runtime ? Fact::kYes : missing;
-  ReadToolkitSettings(root, facts.runtime, toolkit);
   const std::string hook = FindHook(root, settings.cdi.hook_path);
   toolkit.has_hook = hook.empty() ? missing : Fact::kYes;
   toolkit.hook_path = hook.empty() ? settings.cdi.hook_path : hook;

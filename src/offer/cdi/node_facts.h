@@ -4,6 +4,7 @@
 
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "cdi/container_runtime.h"
 #include "cdi/device_nodes.h"
@@ -17,6 +18,7 @@ namespace ndp::cdi {
 struct Toolkit {
   Fact has_runtime = Fact::kUnseen;  // the program nvidia-container-runtime
   std::string config_file;           // empty if there is none
+  std::string config_error;          // why that cannot be read
   // How a container without privileges may name its GPUs to that runtime.
   Fact accepts_variable = Fact::kUnseen;
   Fact accepts_mounts = Fact::kUnseen;
@@ -31,6 +33,7 @@ struct Toolkit {
 
 struct NodeFacts {
   inventory::Platform platform = inventory::Platform::kUnknown;
+  bool sees_node = false;  // whether this process sees the node's /
   ContainerRuntime runtime;
   Toolkit toolkit;
 
@@ -54,21 +57,25 @@ struct NodeFacts {
   bool driver_avoids_dmem = false;                // by the registry key RmMemacctMode
 };
 
-// The runtime alone.
-ContainerRuntime FindContainerRuntime(const config::Common& common);
 // The version of NVIDIA's container toolkit: "1.17.8". Empty if it cannot be seen.
 std::string ToolkitVersion(const config::Common& common);
+// The directories in which this process may see the node's /.
+std::vector<std::string> PossibleNodeRoots(const config::Common& common);
 // Where this process sees the node's /. Not set if it does not.
 std::optional<os::HostFs> FindNodeRoot(const config::Common& common);
 
 class NodeFactsReader {
  public:
-  // Reads a few small files each time, and the hook program if it has changed.
-  NodeFacts Read(const config::Settings& settings, inventory::Platform platform);
+  // Reads a few small files each time, and the hook program if it has changed. It remembers where
+  // the node is, and the toolkit's last readable settings.
+  NodeFacts Read(const config::Settings& settings, inventory::Platform platform,
+                 const ContainerRuntime& runtime = {});
 
  private:
   void ReadLibcuda(const config::Common& common, NodeFacts& facts);
 
+  std::string node_root_;
+  Toolkit toolkit_;
   HookProgramReader hook_program_;
   // The search is slow, so what it has found counts while both files are there.
   struct Libraries {

@@ -1,112 +1,63 @@
 #include "cdi/toml.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
-#include <ranges>
-#include <utility>
+#include <string>
+
+#include "base/text.h"
+
+// NOLINTBEGIN(cppcoreguidelines-macro-usage): the library's options
+#define TOML_EXCEPTIONS 0
+#define TOML_ENABLE_FORMATTERS 0
+#define TOML_MAX_NESTED_VALUES 8
+// Some invalid texts fail an assertion just before the parser would refuse them. With NDEBUG, that
+// would be undefined behaviour.
+#undef NDEBUG
+#define TOML_ASSERT(expression) static_cast<void>(0)
+// NOLINTEND(cppcoreguidelines-macro-usage)
+#include <toml++/toml.h>
 
 namespace ndp::cdi {
 namespace {
 
-class TomlReader {
- public:
-  explicit TomlReader(std::string_view text) : rest_(text) {}
+constexpr std::size_t kMaxTomlBytes = 256 << 10;
+// Each dot of a key is a level, and toml++ does not limit those.
+constexpr int kMaxDotsInLine = 128;
 
-  std::vector<TomlEntry> Run() && {
-    std::vector<TomlEntry> entries;
-    std::vector<std::string> table;
-    while (!rest_.empty()) {
-      if (Take('[')) {
-        Take('[');
-        table = Key();
-      } else if (const std::vector<std::string> key = Key(); Take('=')) {
-        TomlEntry& entry = entries.emplace_back(table, Values());
-        entry.path.insert(entry.path.end(), key.begin(), key.end());
-      }
-      SkipLine();
+doc::Value ValueOfToml(const toml::node& node) {
+  if (const auto* text = node.as_string()) return text->get();
+  if (const auto* flag = node.as_boolean()) return flag->get();
+  doc::Value value;
+  if (const toml::array* items = node.as_array()) {
+    value = doc::Value::List();
+    for (const toml::node& item : *items) value.Append(ValueOfToml(item));
+  } else if (const toml::table* table = node.as_table()) {
+    value = doc::Value::Map();
+    for (const auto& [key, item] : *table) {
+      value.entries().push_back({.key = std::string(key.str()), .value = ValueOfToml(item)});
     }
-    return entries;
   }
-
- private:
-  void Skip(std::size_t count) { rest_.remove_prefix(std::min(count, rest_.size())); }
-  void SkipBlanks() { Skip(rest_.find_first_not_of(" \t\r")); }
-  void SkipLine() {
-    Skip(rest_.find('\n'));
-    Skip(1);
-  }
-  bool Take(char wanted) {
-    SkipBlanks();
-    const bool found = rest_.starts_with(wanted);
-    if (found) Skip(1);
-    return found;
-  }
-
-  // A string without its quotes, or else the text up to one of `ends`.
-  std::string Word(std::string_view ends) {
-    SkipBlanks();
-    for (const std::string_view quote : {R"(""")", "'''", "\"", "'"}) {
-      if (!rest_.starts_with(quote)) continue;
-      Skip(quote.size());
-      const std::string_view within = quote.size() > 1 ? rest_ : rest_.substr(0, rest_.find('\n'));
-      const std::string_view word = within.substr(0, within.find(quote));
-      Skip(std::min(within.size(), word.size() + quote.size()));
-      return std::string(word);
-    }
-    const std::string_view word = rest_.substr(0, rest_.find_first_of(ends));
-    Skip(word.size());
-    return std::string(word);
-  }
-
-  std::vector<std::string> Key() {
-    constexpr std::string_view kEnds = ".=] \t\r\n#";
-    std::vector<std::string> parts = {Word(kEnds)};
-    while (Take('.')) parts.push_back(Word(kEnds));
-    return parts;
-  }
-
-  std::vector<std::string> Values() {
-    constexpr std::string_view kEnds = ",] \t\r\n#";
-    if (!Take('[')) return {Word(kEnds)};
-    std::vector<std::string> values;
-    while (!Take(']') && !rest_.empty()) {
-      if (rest_.starts_with('#') || rest_.starts_with('\n')) {
-        SkipLine();
-      } else if (!Take(',')) {
-        values.push_back(Word(kEnds));
-      }
-    }
-    return values;
-  }
-
-  std::string_view rest_;
-};
+  return value;
+}
 
 }  // namespace
 
-bool TomlEntry::EndsWith(std::initializer_list<std::string_view> names) const {
-  return path.size() >= names.size() &&
-         std::equal(names.begin(), names.end(), path.end() - std::ssize(names));
-}
-
-std::vector<TomlEntry> ParseToml(std::string_view text) {
-  constexpr std::string_view kByteOrderMark = "\xEF\xBB\xBF";
-  if (text.starts_with(kByteOrderMark)) text.remove_prefix(kByteOrderMark.size());
-  return TomlReader(text).Run();
-}
-
-const TomlEntry* FindAtTop(const std::vector<TomlEntry>& entries, std::string_view key) {
-  const auto found = std::ranges::find_if(entries, [key](const TomlEntry& entry) {
-    return entry.path.size() == 1 && entry.path.front() == key;
-  });
-  return found != entries.end() ? &*found : nullptr;
-}
-
-const TomlEntry* FindLast(const std::vector<TomlEntry>& entries,
-                          std::initializer_list<std::string_view> names) {
-  for (const TomlEntry& entry : std::views::reverse(entries)) {
-    if (entry.EndsWith(names)) return &entry;
+Result<doc::Value> ParseToml(std::string_view text) {
+  if (text.size() > kMaxTomlBytes) return Error(Code::kInvalidArgument, "it has more than 256 KiB");
+  for (const std::string_view line : Split(text, '\n')) {
+    if (std::ranges::count(line, '.') <= kMaxDotsInLine) continue;
+    return Error(Code::kInvalidArgument,
+                 fmt::format("a line has more than {} dots", kMaxDotsInLine));
   }
-  return nullptr;
+  // NVIDIA's toolkit takes comments in any encoding, and all values that we read are ASCII.
+  if (text.starts_with("\xEF\xBB\xBF")) text.remove_prefix(3);
+  std::string ascii(text);
+  std::ranges::replace_if(ascii, [](unsigned char c) { return c > 127; }, '?');
+  const toml::parse_result parsed = toml::parse(ascii);
+  if (parsed.succeeded()) return ValueOfToml(parsed.table());
+  return Error(Code::kInvalidArgument,
+               fmt::format("line {} is not valid TOML", parsed.error().source().begin.line));
 }
 
 }  // namespace ndp::cdi

@@ -115,6 +115,25 @@ std::string HowToReachDriver(Deployment deployment) {
   return "check that the plugin's pod runs with NVIDIA's container runtime (runtimeClassName)";
 }
 
+std::string HowToReachDriver(const Settings& settings) {
+  if (settings.plugin.deployment != Deployment::kNdp ||
+      os::HostFs(settings.common.driver_root_ctr_path).IsDirectory("/")) {
+    return HowToReachDriver(settings.plugin.deployment);
+  }
+  return "no driver root is mounted, and NVIDIA's container runtime has not brought the driver. In "
+         "ndp's chart, set deviceListStrategy=auto, or runtimeClassName=nvidia. Outside of a pod, "
+         "set --driver-root-ctr-path=/";
+}
+
+std::string HowToSeeNode(const Settings& settings) {
+  constexpr char kOnNode[] = "run `ndp doctor` on the node, outside of containers";
+  if (settings.plugin.deployment != Deployment::kNdp) return kOnNode;
+  const std::string& root = settings.common.driver_root;
+  return fmt::format("let ndp see the node: in its chart, set nvidiaDriverRoot=/{}. Or {}",
+                     root == "/" ? "" : " and devicePlugin.env.NVIDIA_DRIVER_ROOT=" + root,
+                     kOnNode);
+}
+
 std::string HowToStartMps(Deployment deployment, std::string_view root) {
   if (deployment == Deployment::kGpuOperator || deployment == Deployment::kNvidiaChart) {
     return "wait until its pod runs. It needs the node's label nvidia.com/mps.capable=true, which "

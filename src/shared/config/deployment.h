@@ -25,6 +25,10 @@ std::string HowToTurnMigOff(Deployment deployment);
 std::string HowToReachPodResources(Deployment deployment);
 // If the plugin finds no driver.
 std::string HowToReachDriver(Deployment deployment);
+// The same, but it also looks whether the pod mounts a driver root.
+std::string HowToReachDriver(const Settings& settings);
+// So that the plugin can check the container runtime and NVIDIA's toolkit.
+std::string HowToSeeNode(const Settings& settings);
 // If there is no pod of mps-control-daemon. `root`: where the plugin sees --mps-root.
 std::string HowToStartMps(Deployment deployment, std::string_view root);
 

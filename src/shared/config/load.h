@@ -20,6 +20,10 @@
 
 namespace ndp::config {
 
+// The end of the error for a link that the agent has not made. ndp.service gets only this text.
+inline constexpr char kAgentHasNotChosen[] =
+    "`ndp-kube agent` has not chosen the configuration yet; see its log";
+
 // From the environment of the process. nullopt: not set. A variable may be set and empty.
 std::optional<std::string> ProcessEnv(const std::string& name);
 

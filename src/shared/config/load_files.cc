@@ -39,6 +39,11 @@ Result<std::string> ReadText(const Settings& settings, const Inputs& inputs) {
   const auto missing = [&file](const std::string& what) {
     return Error(Code::kNotFound, fmt::format("configuration file {}: {}", file, what));
   };
+  // An agent that links the default is not slow. It may not read its node, which needs a person.
+  if (error == std::errc::no_such_file_or_directory &&
+      !os::HostFs().Exists(AbsoluteFrom(AgentDefaultFile(settings)))) {
+    return missing(kAgentHasNotChosen);
+  }
   if (error) return missing("expected a link from `ndp-kube agent`; see its log");
   // The agent has fewer rights than we have. So it must not choose any other file of the host, or
   // write one itself: only the name counts if we know the directory.

@@ -168,6 +168,10 @@ std::vector<Option> NodeOptions() {
       Row("--fail-on-init-error GFD_FAIL_ON_INIT_ERROR FAIL_ON_INIT_ERROR flags.failOnInitError",
           kPlugin | kGfd, NDP_FIELD(common.fail_on_init_error),
           "Exit if the driver cannot be used at start, instead of waiting for it"),
+      Row("--wait-for-driver WAIT_FOR_DRIVER", kPlugin,
+          OfContainer(NDP_FIELD(plugin.wait_for_driver)),
+          "Unless --fail-on-init-error is set, wait for the driver without being ready. Create the "
+          "device nodes of a driver that comes late"),
       Row("--device-discovery-strategy DEVICE_DISCOVERY_STRATEGY flags.deviceDiscoveryStrategy",
           kNode, NDP_FIELD(common.device_discovery_strategy),
           "How devices are found; vfio is for gpu-feature-discovery only"),

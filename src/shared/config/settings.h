@@ -68,6 +68,7 @@ struct Plugin {
   std::string socket_dir = "/var/lib/kubelet/device-plugins";
   Duration rescan_interval = std::chrono::seconds(30);
   Deployment deployment = Deployment::kNdp;
+  bool wait_for_driver = false;
 
   bool uses(DeviceListStrategy strategy) const { return device_list_strategies.contains(strategy); }
   bool uses_cdi() const {

@@ -188,9 +188,20 @@ struct ReportFormat {
     io("reason", device.reason);
   }
 
+  static void Fields(auto& io, doc::Is<NeedReport> auto& need) {
+    io("subject", need.subject);
+    io("met", need.met);
+    io("text", need.text);
+    IfAny(io, "nextStep", need.next_step);
+  }
+
   static void Fields(auto& io, doc::Is<DeviceListReport> auto& list) {
     io("strategy", list.strategy);
     io("why", list.why);
+    IfAny(io, "needs", list.needs);
+    io("onlyMounts", list.only_mounts, list.only_mounts);
+    io("passesNodes", list.passes_nodes, list.passes_nodes);
+    IfAny(io, "standby", list.standby);
   }
 
   static void Fields(auto& io, doc::Is<MigLayoutReport> auto& layout) {

@@ -175,8 +175,21 @@ struct NotOfferedReport {
   std::string index, uuid, reason;
 };
 
+// Something that the node must have, so that a container gets its GPU.
+struct NeedReport {
+  std::string subject;
+  std::optional<bool> met;  // not set if it could not be checked
+  std::string text, next_step;
+};
+
 struct DeviceListReport {
   std::string strategy, why;
+  std::vector<NeedReport> needs = {};  // the container runtime comes first; empty up to 0.5
+  bool only_mounts = false;            // no hook adds to them
+  bool passes_nodes = false;  // the runtime learns of the device nodes, so systemd keeps them
+  std::string standby = {};   // why this instance leaves the node to another one
+
+  bool sees_runtime() const { return !needs.empty() && needs.front().met == true; }
 };
 
 struct MigLayoutReport {

@@ -1,6 +1,6 @@
 // plugin.json in --agent-dir: what the agent must know even if the plugin ends before it can write
 // node.json. A plugin that writes this file also locks the directory, from its first node.json
-// until its end. So without the lock, the files there are those of a plugin that has ended. Pure,
+// until its end or a failed write. So without the lock, the files there are outdated. Pure,
 // any thread.
 #pragma once
 
@@ -20,6 +20,8 @@ enum class DriverState {
 
 struct PluginState {
   static constexpr char kFile[] = "plugin.json";
+  // Locked by a plugin that runs, but has not written node.json yet.
+  static constexpr char kStartingLock[] = "starting.lock";
 
   std::string started;  // as FormatWallTime writes it
   DriverState driver = DriverState::kWorks;

@@ -192,13 +192,15 @@ struct StartProblem {
   std::string detail;
   bool is_of_claim = false;
   std::string runtime_error = {};  // never what the container has written itself
+  std::string last_words = {};     // of the container, or the end of its log
 };
 
 StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
                             const std::string& reason) {
   return {.reason = reason,
           .detail = fmt::format("{}: {}", container.TextAt("name"), EndText(ended)),
-          .runtime_error = ended.TextAt("reason") == "StartError" ? ended.TextAt("message") : ""};
+          .runtime_error = ended.TextAt("reason") == "StartError" ? ended.TextAt("message") : "",
+          .last_words = ended.TextAt("message")};
 }
 
 // Why containers do not start now.
@@ -262,8 +264,8 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
   // The container's own command follows these words.
   const std::string problem = found.runtime_error.substr(0, found.runtime_error.find("exec: \""));
-  if (auto known =
-          problem.empty() ? ExplainCudaError(found.detail) : ExplainRuntimeError(facts, problem)) {
+  if (auto known = problem.empty() ? ExplainCudaError(found.last_words)
+                                   : ExplainRuntimeError(facts, problem)) {
     known->details = answer.details;
     return *known;
   }
@@ -404,7 +406,7 @@ Answer Failed(const PodFacts& facts) {
     if (ended.is_null() || ended.TextAt("exitCode") == "0") continue;
     const StartProblem problem = ProblemOfEnded(container, ended, "");
     // A container that has not started has no log.
-    if (ended.TextAt("reason") == "StartError" || ExplainCudaError(problem.detail))
+    if (ended.TextAt("reason") == "StartError" || ExplainCudaError(problem.last_words))
       return DoesNotStart(facts, problem);
     answer.details.push_back(problem.detail);
   }
@@ -542,6 +544,7 @@ Answer Runs(const PodFacts& facts) {
         "if it sees no GPU, set `runtimeClassName: nvidia`: this node needs NVIDIA's runtime, "
         "which may not be the default one";
   }
+  ExplainDelivery(facts, answer);
   return answer;
 }
 

@@ -74,6 +74,9 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 std::optional<Answer> ExplainCudaError(std::string_view last_words);
 std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error);
 void ExplainPrivileges(const std::string& container, Answer& answer);
+// Changes the answer for a running pod if its node lacks something, or the plugin cannot check
+// that.
+void ExplainDelivery(const PodFacts& facts, Answer& answer);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);

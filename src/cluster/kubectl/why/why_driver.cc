@@ -50,6 +50,15 @@ std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_vie
         .next_step =
             "set deviceListStrategy=auto or cdi-cri in ndp's chart, and create the pod again"};
   }
+  const bool of_profile = error.contains("20-ndp.conf");
+  if ((of_profile || error.contains("00-container-driver.conf")) && error.contains("read-only")) {
+    return Answer{
+        .text = fmt::format("ndp cannot add its file to the pod's read-only volume at {}",
+                            of_profile ? "/etc/nvidia" : "/etc/ld.so.conf.d"),
+        .next_step = fmt::format("mount the volume's files with subPath, or set "
+                                 "devicePlugin.env.CDI_DISABLE_HOOKS={} in ndp's chart",
+                                 of_profile ? "update-application-profile" : "update-ldcache")};
+  }
   const bool of_nvidia = error.contains("nvidia") || error.contains("libcuda");
   if (of_nvidia && error.contains("device or resource busy")) {
     return Answer{.text = "NVIDIA's runtime tries to add the driver that ndp has mounted already",
@@ -86,6 +95,29 @@ void ExplainPrivileges(const std::string& container, Answer& answer) {
   answer.next_step =
       "remove `privileged`, or begin its command with `export "
       "CUDA_VISIBLE_DEVICES=${NDP_VISIBLE_DEVICES:?}`; see docs/reference/cdi.md";
+}
+
+void ExplainDelivery(const PodFacts& facts, Answer& answer) {
+  const auto& plugin = facts.plugin.report;
+  if (!plugin || !plugin->device_list || plugin->device_list->needs.empty()) return;
+  const report::DeviceListReport& list = *plugin->device_list;
+  const std::string node = facts.pod.At("spec").TextAt("nodeName");
+  for (const report::NeedReport& need : list.needs) {
+    if (need.met != false) continue;
+    answer.text = fmt::format("it runs on node {}, but may lack the driver: {}", node, need.text);
+    answer.next_step = need.next_step;
+    return;
+  }
+  // Mounts need nothing of the runtime, and DRA goes by the version that the API server tells.
+  if (list.sees_runtime() || plugin->uses_dra || list.strategy == "driver-mounts") return;
+  answer.text =
+      fmt::format("it runs on node {}, but ndp could not check that it gets the driver", node);
+  for (const report::NeedReport& need : list.needs) {
+    if (!need.met)
+      answer.details.push_back(fmt::format("Not checked: {}: {}", need.subject, need.text));
+  }
+  const std::string& step = list.needs.front().next_step;
+  if (!step.empty()) answer.next_step = fmt::format("{}. Meanwhile, {}", step, answer.next_step);
 }
 
 }  // namespace ndp::kubectl

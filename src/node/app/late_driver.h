@@ -1,0 +1,43 @@
+// Follows a driver that is installed after the plugin has started. The chart's init container has
+// then run too early, so this creates the device nodes. It ends for good when the driver works: it
+// must not load a module that an administrator has unloaded. Loop thread only.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <utility>
+
+#include "config/settings.h"
+#include "health/machine.h"
+#include "os/event_loop.h"
+#include "os/process.h"
+
+namespace ndp::app {
+
+class LateDriver {
+ public:
+  // `look` searches the driver's directories again.
+  LateDriver(os::EventLoop& loop, const config::Settings& settings, const health::Machine& machine,
+             std::function<void()> look)
+      : loop_(loop), settings_(settings), machine_(machine), look_(std::move(look)) {}
+
+  // Call it in each update after the first scan.
+  void Update();
+  // Whether the driver has failed, and has never worked in this process.
+  bool is_awaited() const { return !has_worked_ && !machine_.driver_error().empty(); }
+
+ private:
+  void MakeNodes();
+
+  os::EventLoop& loop_;
+  const config::Settings& settings_;
+  const health::Machine& machine_;
+  const std::function<void()> look_;
+  bool has_worked_ = false;
+  bool is_done_ = false;
+  int tries_since_it_works_ = 0;
+  os::EventLoop::Handle timer_;
+  std::unique_ptr<os::Child> child_;
+};
+
+}  // namespace ndp::app

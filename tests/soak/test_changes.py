@@ -1,0 +1,122 @@
+"""Pods keep arriving while the runtime, the toolkit, the driver, the file and ndp's pods change in a seeded order.
+
+NDP_SOAK_CHANGES=20 runs so many seeds for each API. A failure prints its steps.
+"""
+
+import dataclasses
+import os
+import random
+
+import pytest
+from node_kinds import HOOKS, KINDS, NEW, TOOLKIT, put
+from simnode import GPU, eventually, node
+from simpods import APIS, Instance, can_start, edits_of, has_limit
+from simruntime import stop_runtimes
+
+__all__ = ["node"]
+
+DEVICES = 16
+FILES = TOOLKIT | {"usr/bin/nvidia-ctk": HOOKS + " apply-cuda-memory-limits"}
+GOOD = {"rescanInterval": "200ms", "flags": {"plugin": {"deviceListStrategy": "auto"}},
+        "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4, "memoryLimit": "3Gi"}]}}}
+BAD = [GOOD | {"flags": GOOD["flags"] | {key: "/wrong"}} for key in ["nvidiaDevRoot", "nvidiaDriverRoot", "migStrategy"]]
+
+
+class Soak:
+    def __init__(self, node, api, seed):
+        self.node, self.api, self.random = node, api, random.Random(seed)
+        self.pods = {}  # the device and the answer of each
+        self.made = 0
+        dataclasses.replace(KINDS["k3s with the toolkit"], files=NEW | FILES).up(node)
+        node.sim("driver upgrade", "--version", "615.20.01")
+        self.file = node.write_config(GOOD)
+        self.ndp = self.start().serve(DEVICES)
+        self.checked_lists = 0
+
+    def start(self, *args):
+        return Instance(self.node, self.api, f"--config-file={self.file}", "--wait-for-driver", *args)
+
+    def arrive(self):
+        """A pod comes and an old one goes. Then all that must hold is checked."""
+        if len(self.pods) == 6:
+            name = self.random.choice(sorted(self.pods))
+            self.ndp.end(name)
+            del self.pods[name]
+        used = {device for device, _ in self.pods.values()}
+        device = self.random.choice(sorted(self.ndp.dra.devices().keys() - used)) if self.ndp.dra else ""
+        self.made += 1
+        self.pods[f"pod{self.made:03}"] = device, self.ndp.admit(f"pod{self.made:03}", device)
+        assert self.ndp.offered() == DEVICES
+        assert {each["healthy"] for each in self.node.lists()[self.checked_lists:]} <= {DEVICES}
+        for name, (_, answer) in self.pods.items():
+            assert any("libcuda" in each["containerPath"] for each in edits_of(self.node, answer)["mounts"])
+            eventually(lambda name=name, answer=answer: self.is_right(name, answer), f"{name} works, or ndp says why")
+
+    def is_right(self, name, answer):
+        edits, conditions = edits_of(self.node, answer), self.ndp.plugin.conditions
+        if not has_limit(edits):
+            return can_start(self.node, edits) and (
+                conditions("have none", name) if self.has_toolkit() else conditions("get no memory limit"))
+        return can_start(self.node, edits) or conditions("cannot restart")
+
+    def has_toolkit(self):
+        return (self.node.root / "usr/bin/nvidia-ctk").exists()
+
+    def restart_runtime(self):
+        before = self.ndp.way()
+        stop_runtimes(self.node.root)
+        self.node.until_called("nvmlDeviceGetCount_v2", 2)
+        self.arrive()
+        assert self.ndp.way() == before
+        put(self.node.root, NEW)
+
+    def change_toolkit(self):
+        if self.has_toolkit():
+            for name in FILES:
+                (self.node.root / name).unlink()
+        else:
+            put(self.node.root, FILES)
+        self.arrive()
+        eventually(lambda: self.ndp.way().get("onlyMounts", False) != self.has_toolkit(), "it follows the toolkit")
+
+    def bad_file(self):
+        self.node.write_config(self.random.choice(BAD))
+        eventually(lambda: self.ndp.plugin.conditions(reason="ConfigInvalid"), "the file is refused")
+
+    def good_file(self):
+        self.node.write_config(GOOD)
+        eventually(lambda: not self.ndp.plugin.conditions(reason="ConfigInvalid"), "the file is accepted")
+
+    def bad_rollout(self):
+        new = self.start(self.random.choice(["--dev-root=/wrong", "--driver-root-ctr-path=/wrong"]))
+        eventually(lambda: new.way()["standby"], "the new instance stands by")
+        self.arrive()
+        new.plugin.stop()
+
+    def late_driver(self):
+        self.ndp.plugin.stop()
+        self.node.sim("driver gone --files")
+        for file in self.node.root.glob("run/cdi/*"):
+            file.unlink()
+        self.ndp = self.start()
+        eventually(lambda: self.ndp.plugin.conditions(reason="DriverUnavailable"), "it waits for the driver")
+        assert self.ndp.plugin.get("/readyz")[0] == 503
+        self.node.sim("driver back")
+        self.ndp.serve(DEVICES)
+        self.checked_lists = len(self.node.lists())
+
+
+@pytest.mark.parametrize("api", APIS)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("NDP_SOAK_CHANGES", "2"))))
+def test_pods_keep_arriving(node, api, seed):
+    soak = Soak(node, api, seed)
+    steps = 3 * [soak.restart_runtime, soak.change_toolkit, soak.bad_file, soak.good_file, soak.bad_rollout,
+                 soak.late_driver]
+    soak.random.shuffle(steps)
+    for done, step in enumerate(steps):
+        try:
+            step()
+            soak.arrive()
+        except BaseException:
+            print("steps:", *(each.__name__ for each in steps[:done + 1]))
+            raise
