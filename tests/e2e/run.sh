@@ -38,6 +38,7 @@ done
 
 tests/e2e/programs.sh
 tests/setup-venv.sh
+tests/e2e/clients.sh
 tools/kubectl.sh >/dev/null  # now, because the tests have no network
 make --silent build/docker-registry build/promtool
 [[ "${1:-}" == tests/* ]] || set -- tests/e2e "$@"
