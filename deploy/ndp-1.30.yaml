@@ -189,6 +189,7 @@ spec:
         - {name: AGENT_DIR, value: "/run/ndp"}
         - {name: DEVICE_LIST_STRATEGY, value: "auto"}
         - {name: LISTEN_ADDRESS, value: ":9440"}
+        - {name: WAIT_FOR_DRIVER, value: "true"}
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         ports:
         - {name: http, containerPort: 9440}

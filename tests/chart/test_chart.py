@@ -53,7 +53,7 @@ mps: {root: /run/nvidia/mps, enableHostPID: true}
 cdi: {nvidiaHookPath: null, featureFlags: null}
 """
 
-DEFAULT_ENV = {"AGENT_DIR": "/run/ndp", "DEVICE_LIST_STRATEGY": "auto", "LISTEN_ADDRESS": ":9440"}
+DEFAULT_ENV = {"AGENT_DIR": "/run/ndp", "DEVICE_LIST_STRATEGY": "auto", "LISTEN_ADDRESS": ":9440", "WAIT_FOR_DRIVER": "true"}
 MPS = "sharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"
 ONE_STRATEGY = "flags: {plugin: {deviceListStrategy: %s}}"
 
@@ -187,6 +187,7 @@ def test_values_reach_the_program(pod):
     }
     spec = pod(values)
     assert env(spec) == {
+        "WAIT_FOR_DRIVER": "true",
         "DEVICE_LIST_STRATEGY": "envvar,cdi-cri",
         "MIG_STRATEGY": "mixed",
         "NVIDIA_MIG_MONITOR_DEVICES": "all",
@@ -336,6 +337,7 @@ def test_without_the_agent(render):
     assert not {"Role", "ClusterRole", "RoleBinding", "ClusterRoleBinding"} & {kind for kind, _ in objects}
     assert [each["name"] for each in pods["spec"]["containers"]] == ["nvidia-device-plugin-ctr"]
     assert env(pods["spec"]) == {
+        "WAIT_FOR_DRIVER": "true",
         "CONFIG_FILE": "/config/config.yaml",
         "DEVICE_LIST_STRATEGY": "auto",
         "LISTEN_ADDRESS": ":9440",

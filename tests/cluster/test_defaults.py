@@ -3,7 +3,6 @@
 import contextlib
 import json
 import pathlib
-import shutil
 import subprocess
 import time
 
@@ -14,7 +13,7 @@ from realnode import PROGRAMS, main_container
 from simnode import BIN, GPU, eventually
 
 DRIVER = pathlib.Path("/run/nvidia/driver")
-NEW_RUNC = PROGRAMS.parent / "new/runc"
+NEW_RUNC = PROGRAMS.parent / "runc/bin/runc"
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 PAUSE = "nvidia.com/gpu.deploy.device-plugin"
 
@@ -42,7 +41,7 @@ def node(cluster):
         do(f"mount -t tmpfs -o mode=755 toolkit /usr/local/bin; cp {PROGRAMS}/nvidia-cdi-hook /usr/local/bin",
            "umount -l /usr/local/bin")
         if NEW_RUNC.exists():
-            shutil.copy(NEW_RUNC, "/usr/local/bin")
+            pathlib.Path("/usr/local/bin/runc").symlink_to(NEW_RUNC)
         # A pod with its own users needs a /proc without covered parts, and the GPUs' nodes in /dev.
         do(f"""mkdir -p /run/whole-proc /run/own-dev {DRIVER}
                mount -t proc proc /run/whole-proc

@@ -41,8 +41,8 @@ if [[ ! -f "$out/runtimes.unpacked" ]]; then
   touch "$out/runtimes.unpacked"
 fi
 # Debian 12's runc cannot start a pod with its own users.
-if [[ ! -x "$out/new/runc" ]] && command -v micromamba >/dev/null; then
-  tools/conda-program.sh runc=1.4.1 runc "$out/new/runc"
+if [[ ! -x "$out/runc/bin/runc" ]] && command -v micromamba >/dev/null; then
+  micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$out/runc" runc=1.4.1
 fi
 
 # Now, because the tests have no network.

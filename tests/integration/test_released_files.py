@@ -410,7 +410,8 @@ def test_the_devices_for_the_agent(agents, release):
     agent = agents()
     shutil.copy(RELEASED / release / "dra-slices.json", agent.link.parent)
     agent.start()
-    eventually(lambda: agent.read()["published"] == sample(release, "dra-cluster.json")["published"], "they are published")
+    published = sample(release, "dra-cluster.json")["published"]
+    eventually(lambda: agent.read()["published"] == published, "they are published")
     published, wanted = agent.api.objects[FIRST]["spec"]["devices"], sample(release, "resource-slice.json")["devices"]
     for device in *published, *wanted:
         for taint in device.get("taints", []):
