@@ -59,17 +59,17 @@ abi::Memory MemoryOfInstance(const Target& target) {
   return {.total = total << 20U, .free = (total - used) << 20U, .used = used << 20U};
 }
 
-NVML_API int nvmlDeviceGetComputeRunningProcesses_v3(Handle device, unsigned* count,
+NVML_API int nvmlDeviceGetComputeRunningProcesses_v2(Handle device, unsigned* count,
                                                      abi::ProcessInfo* out) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   return ListProcesses(target, GpuProcess::kCompute, count, out);
 }
-NVML_API int nvmlDeviceGetGraphicsRunningProcesses_v3(Handle device, unsigned* count,
+NVML_API int nvmlDeviceGetGraphicsRunningProcesses_v2(Handle device, unsigned* count,
                                                       abi::ProcessInfo* out) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   return ListProcesses(target, GpuProcess::kGraphics, count, out);
 }
-NVML_API int nvmlDeviceGetMPSComputeRunningProcesses_v3(Handle device, unsigned* count,
+NVML_API int nvmlDeviceGetMPSComputeRunningProcesses_v2(Handle device, unsigned* count,
                                                         abi::ProcessInfo* out) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   return ListProcesses(target, GpuProcess::kMpsClient, count, out);

@@ -14,7 +14,7 @@ from simservice import start_service
 from simuse import MIB, claim_share, run_process, time_sliced
 
 POLLS = {"health": {"polling": {"interval": "100ms"}, "recovery": {"holdOff": "1h"}}}
-COMPUTE, GRAPHICS, MPS = (f"nvmlDeviceGet{kind}RunningProcesses_v3" for kind in ("Compute", "Graphics", "MPSCompute"))
+COMPUTE, GRAPHICS, MPS = (f"nvmlDeviceGet{kind}RunningProcesses_v2" for kind in ("Compute", "Graphics", "MPSCompute"))
 LOAD = "nvmlDeviceGetProcessUtilization"
 OF_PROCESSES = {COMPUTE, GRAPHICS, MPS, LOAD}
 OF_LIMITS = {"nvmlDeviceGetMaxClockInfo": {"MAX_SM_CLOCK": 1980, "MAX_MEM_CLOCK": 2619},

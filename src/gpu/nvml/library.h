@@ -171,12 +171,13 @@ class Library {
   Function<abi::Device, unsigned*> power_limit{handle_, "nvmlDeviceGetPowerManagementLimit"};
   Function<abi::Device, unsigned*, unsigned*> power_limit_range{
       handle_, "nvmlDeviceGetPowerManagementLimitConstraints"};
+  // Not _v3: drivers 535.43 to 535.86 give its entries another size.
   Function<abi::Device, unsigned*, abi::ProcessInfo*> compute_processes{
-      handle_, "nvmlDeviceGetComputeRunningProcesses_v3"};
+      handle_, "nvmlDeviceGetComputeRunningProcesses_v2"};
   Function<abi::Device, unsigned*, abi::ProcessInfo*> graphics_processes{
-      handle_, "nvmlDeviceGetGraphicsRunningProcesses_v3"};
+      handle_, "nvmlDeviceGetGraphicsRunningProcesses_v2"};
   Function<abi::Device, unsigned*, abi::ProcessInfo*> mps_processes{
-      handle_, "nvmlDeviceGetMPSComputeRunningProcesses_v3"};
+      handle_, "nvmlDeviceGetMPSComputeRunningProcesses_v2"};
   Function<abi::Device, abi::ProcessUtilization*, unsigned*, std::uint64_t> process_utilization{
       handle_, "nvmlDeviceGetProcessUtilization"};
   Function<abi::Device, unsigned*, unsigned*> encoder_utilization{
