@@ -123,9 +123,9 @@ TRUTH = {
     "Problems": [
         ("silent", "dead", None, "NdpDown", Has("log")),
         ("fault", "no_driver", None, "DriverUnavailable", ANY),
-        ("fault", "no_kubelet", None, "NdpNotRegistered", Has("kubelet")),
+        ("fault", "no_kubelet", None, "NdpNotRegistered", Has("kubectl ndp node no_kubelet doctor")),
         ("fault", "sliced", "1", "Xid79", Has("reboot")),
-        ("fault", "whole", "2", "Xid48", Has("ndp reset")),
+        ("fault", "whole", "2", "Xid48", Has(" reset 2")),
         ("fence", "whole", "2", "Fenced", Has("unfence 2")),
         ("fence", "whole", "3", "Fenced", Has("unfence 3")),
         ("warning", "claims", None, "MemoryLimitNotEnforced", ANY),

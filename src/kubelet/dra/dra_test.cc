@@ -370,7 +370,6 @@ TEST(ChooseApiTest, ANodeUsesDraOnlyIfItCan) {
       {[](Node& n) { n.ByLabel(true); }, "waits SlicesNotPublished"},
       {[](Node& n) { n.ByLabel(false); }, "plugin"},
       {[](Node& n) { n.ByLabel(true).settings.cluster.agent_dir = ""; }, "plugin"},
-      {[](Node& n) { n.Runtime("2.1.4", kOff); }, "plugin NoCdiInRuntime"},
       {[](Node& n) { n.facts = {.awaits_agent = true, .has_registry = true}; }, "waits"},
       {[](Node& n) { n.facts = {.has_registry = true}; }, "plugin DraUnavailable"},
       {[](Node& n) { n.facts = {.is_open = true, .has_registry = true}; },

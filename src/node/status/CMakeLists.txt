@@ -6,7 +6,7 @@ ndp_library(NAME status
   HDRS config_diff.h control_answers.h
     control_socket.h dcgm_metrics.h gauges.h gpu_words.h html.h http_server.h listen.h page.h
     page_machine.h problems.h recent_changes.h status_text.h summary.h topology_text.h use_gauges.h
-    pod_use.h state_gauges.h
+    pod_use.h remote_advice.h state_gauges.h
   DEPS base os doc instances report config nvml health resources inventory ledger
   TESTS config_diff_test.cc control_answers_test.cc
     control_socket_test.cc http_server_test.cc page_test.cc recent_changes_test.cc

@@ -8,10 +8,10 @@
 
 #include "base/text.h"
 #include "page_assets.h"
-#include "report/advice.h"
 #include "status/html.h"
 #include "status/page_machine.h"
 #include "status/problems.h"
+#include "status/remote_advice.h"
 #include "status/summary.h"
 
 namespace ndp::status {
@@ -65,17 +65,10 @@ class Page : private Html {
   }
 
  private:
-  // Without the setting, node_name is that of the host, which may have no cluster.
-  std::string ForReader(std::string_view command) const {
-    const bool is_named = std::ranges::count(status_.changed_settings, "node-name",
-                                             &report::ChangedSetting::name) > 0;
-    return report::WithKubectlCommands(command, is_named ? status_.node_name : "");
-  }
-
   void AddCommand(std::string_view command) {
     Add("<span class=\"command\"><code>{0}</code>"
         "<button class=\"copy\" aria-label=\"Copy {0}\"></button></span>",
-        ForReader(command));
+        ForRemoteReader(command, status_));
   }
 
   // With code in another font. `copy`: commands that can be run as they are get a button.
@@ -95,7 +88,7 @@ class Page : private Html {
         AddCommand(part);
         after_button = true;
       } else {
-        Add("<code>{}</code>", copy ? ForReader(part) : std::string(part));
+        Add("<code>{}</code>", copy ? ForRemoteReader(part, status_) : std::string(part));
       }
     }
   }

@@ -10,6 +10,7 @@
 
 #include "base/text.h"
 #include "status/gpu_words.h"
+#include "status/remote_advice.h"
 
 namespace ndp::status {
 namespace {
@@ -67,10 +68,11 @@ std::string KindLabel(const Condition& condition) {
 }
 
 // Prometheus drops a whole scrape for a label that is not UTF-8, and some stores limit the length.
-std::string StepLabel(const Condition& condition) {
+std::string StepLabel(const Condition& condition, const NodeReport& node) {
   constexpr std::size_t kLongestLabel = 1000;
-  const std::string step = Printable(condition.next_step);
-  return step.empty() || step.size() > kLongestLabel ? "run: ndp status" : step;
+  const std::string step = ForRemoteReader(Printable(condition.next_step), node);
+  return step.empty() || step.size() > kLongestLabel ? ForRemoteReader("run: ndp status", node)
+                                                     : step;
 }
 
 StateSamples ProblemSamples(const NodeReport& node) {
@@ -92,12 +94,13 @@ StateSamples ProblemSamples(const NodeReport& node) {
                             -static_cast<int>(each->remedy), each->reason.name());
         });
     const ConditionReport* worst = std::ranges::max(conditions, {}, &Condition::remedy);
-    samples.push_back({{{"gpu", cause->target.gpu},
-                        {"index", NumberText(cause->index)},
-                        {"kind", KindLabel(*cause)},
-                        {"reason", cause->reason.name()},
-                        {"next_step", StepLabel(worst->remedy > cause->remedy ? *worst : *cause)}},
-                       1.0});
+    samples.push_back(
+        {{{"gpu", cause->target.gpu},
+          {"index", NumberText(cause->index)},
+          {"kind", KindLabel(*cause)},
+          {"reason", cause->reason.name()},
+          {"next_step", StepLabel(worst->remedy > cause->remedy ? *worst : *cause, node)}},
+         1.0});
   }
   return samples;
 }

@@ -1,9 +1,11 @@
 #include "maintenance/gpu_programs.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cctype>
+#include <span>
 #include <string_view>
 #include <utility>
 
@@ -79,10 +81,11 @@ std::string HowToStopGkeExporter(const std::string& label_node) {
 }
 
 std::string HowToStopOperatorsDcgm(const std::string& label_node, bool has_claim) {
-  const std::size_t first = has_claim ? 2 : 0;
+  // The claim can belong to another monitor, so the ordinary exporter is always named.
+  const auto labels = std::span(report::kMonitorLabels).first(has_claim ? 4 : 2);
   return fmt::format(
-      "for the GPU Operator's DCGM, run `{} {}=false {}=false`, and afterwards the same with true",
-      label_node, report::kMonitorLabels.at(first), report::kMonitorLabels.at(first + 1));
+      "for the GPU Operator's DCGM, run `{} {}=false`, and afterwards the same with true",
+      label_node, fmt::join(labels, "=false "));
 }
 
 }  // namespace

@@ -169,7 +169,8 @@ TEST(OpenersTest, TheStepsFitTheProgram) {
   EXPECT_THAT(steps(TestProgram("dcgm-exporter")),
               HasSubstr("node n1 --overwrite nvidia.com/gpu.deploy.dcgm-exporter=false"));
   EXPECT_THAT(steps(TestProgram("dcgm-exporter"), "gke-a"), HasSubstr("driver-version=reset"));
-  EXPECT_THAT(Openers{.pods = {"a/b"}}.HowToStop(""), HasSubstr("dcgm-exporter-dra=false"));
+  EXPECT_THAT(Openers{.pods = {"a/b"}}.HowToStop(""),
+              HasSubstr("dcgm=false nvidia.com/gpu.deploy.dcgm-exporter-dra=false"));
   for (const char* cgroup : {"2:cpu:/kubepods/pod1/c\n1:rdma:/a/k3s.service\n", "0::/a;b.service"})
     EXPECT_THAT(steps(TestProgram("agent", cgroup)), testing::StartsWith("for a DaemonSet"));
   GpuProgram service = TestProgram("nv-hostengine", "0::/../../system.slice/d.service\n");
