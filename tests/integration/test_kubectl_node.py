@@ -58,6 +58,7 @@ def test_it_takes_the_new_pod_and_never_that_of_a_tenant(fleet):
 @pytest.mark.parametrize(("given", "status", "error"), [
     ("node", 2, "NODE"), ("node n1", 2, "the command is missing"), ("node n1 -- --api=dra", 2, "command is missing"),
     ("node a,b status", 2, "not the name of a node"), ("node n2 status", 1, 'no ndp pod runs on a node "n2"'),
+    ("move node --to nonsense", 2, "device-plugin"), ("move top --to nonsense", 2, "device-plugin"),
     ("-o json node n1 status", 2, "put -o after")])
 def test_mistakes(fleet, given, status, error):
     assert error in fleet.run(*given.split(), status=status)

@@ -271,6 +271,8 @@ void Arguments::Examples(const std::vector<std::pair<std::string, std::string>>&
 }
 
 Arguments Arguments::SubCommand(const std::string& name, const std::string& description) {
+  // At most one. Later words are its arguments, also a node or pod that is named like a command.
+  app_->require_subcommand(app_->get_require_subcommand_min(), 1);
   CLI::App* sub = app_->add_subcommand(name, description);
   sub->fallthrough();
   return Arguments(*sub);
