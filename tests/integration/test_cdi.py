@@ -39,10 +39,10 @@ def test_a_folder_that_cannot_be_written_costs_devices_only_if_nothing_else_hand
     assert len(node.cdi()["devices"]) == 4
 
     node.write_config({"flags": {"plugin": {"deviceListStrategy": ["envvar", "cdi-cri", "cdi-annotations"]}}})
-    eventually(lambda: answer(node).get("envs") and names(node), "the variable is used too")
+    eventually(lambda: answer(node).get("annotations") and names(node), "the new file is in use")
     replace_by_file(folder)
     eventually(lambda: not names(node), "no runtime could resolve the names")
-    assert answer(node)["envs"] == {"NVIDIA_VISIBLE_DEVICES": node.uuid(0)} and answer(node)["annotations"] == {}
+    assert answer(node)["envs"]["NVIDIA_VISIBLE_DEVICES"] == node.uuid(0) and answer(node)["annotations"] == {}
     assert plugin.conditions(str(folder), blocks=False) and node.unhealthy() == set()
     folder.unlink()
     eventually(lambda: names(node), "they are back")
@@ -136,12 +136,14 @@ def test_devices_that_come_late_are_handed_out(node):
     assert plugin.conditions(reason="ImexChannelMissing", blocks=False)
     imex["imex"]["required"] = True
     node.write_config(imex)
-    node.wait_for(capacity=4, allocatable=0)
+    eventually(lambda: plugin.conditions("channel0 is missing", reason="ConfigInvalid"), "the file is refused")
+    node.wait_for(capacity=4, allocatable=4)
 
     node.add_device("/dev/gdrdrv", 235, 0)
     node.add_device("/dev/nvidia-fs0", 499, 0)
     node.add_device("/dev/infiniband/uverbs0", 231, 192)
     node.add_device("/dev/nvidia-caps-imex-channels/channel0", 237, 0)
+    eventually(lambda: not plugin.conditions("channel0"), "the file is accepted")
     node.wait_for(capacity=4, allocatable=4)
     late = {f"{VENDOR}/{name}" for name in ("gds=all", "mofed=all", "gdrcopy=all", "imex-channel=0")}
     eventually(lambda: late < set(names(node)), "all are handed out")

@@ -152,8 +152,10 @@ def test_a_file_is_checked_when_the_runtime_starts_and_accepted_when_it_fits(nod
 
 @pytest.mark.long
 @each_api
-@pytest.mark.parametrize("mistake", ["--dev-root=/wrong", "--driver-root-ctr-path=/wrong"])
-def test_a_new_instance_that_cannot_deliver_leaves_the_node_to_the_old_one(node, api, mistake):
+@pytest.mark.parametrize(("mistake", "said"), [
+    ("--dev-root=/wrong", "/wrong"), ("--driver-root-ctr-path=/wrong", "/wrong"),
+    ("--imex-required --imex-channel-ids=0", "channel0")])
+def test_a_new_instance_that_cannot_deliver_leaves_the_node_to_the_old_one(node, api, mistake, said):
     KINDS["k3s with the toolkit"].up(node)
     old = Instance(node, api, AUTO).serve(4)
     answer = old.admit("a", "gpu-0")
@@ -162,8 +164,8 @@ def test_a_new_instance_that_cannot_deliver_leaves_the_node_to_the_old_one(node,
         return edits_of(node, answer), {*node.kubelet_dir.glob("*.sock"), *node.dir.glob("plugins_registry/[!.]*.sock")}
 
     before = state()
-    new = Instance(node, api, AUTO, "--wait-for-driver", mistake)
-    assert "/wrong" in eventually(lambda: new.way()["standby"], "it stands by")
+    new = Instance(node, api, AUTO, "--wait-for-driver", *mistake.split())
+    assert said in eventually(lambda: new.way()["standby"], "it stands by")
     assert (state(), old.offered(), new.plugin.get("/readyz")[0]) == (before, 4, 503)
     assert not [*node.dir.glob("agent1/node.json"), *node.dir.glob("agent1/dra-slices.json")]
     old.plugin.kill()

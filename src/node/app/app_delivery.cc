@@ -1,10 +1,12 @@
 // The part of App that knows the node, and whether containers can get their GPUs on it.
 #include <chrono>
+#include <optional>
 #include <utility>
 
 #include "app/app.h"
 #include "base/log.h"
 #include "config/deployment.h"
+#include "ledger/device_conditions.h"
 #include "report/answer_rules.h"
 
 namespace ndp::app {
@@ -14,6 +16,20 @@ namespace {
 constexpr Duration kStandbyPoll = std::chrono::seconds(1);
 // The kubelet restarts the other instance's container within this time.
 constexpr Duration kStandbyGrace = std::chrono::seconds(15);
+
+// Without a required channel, all devices are Unhealthy.
+std::optional<Condition> LackOfImexChannel(const config::Settings& settings,
+                                           const inventory::MachineState* machine) {
+  if (!settings.imex.required || machine == nullptr || machine->gpus.empty()) return std::nullopt;
+  for (const int channel : settings.imex.channel_ids) {
+    const std::string node = ledger::ImexChannelNode(channel);
+    if (machine->device_nodes.contains(node)) continue;
+    return Condition{.reason = Reason::kImexChannelMissing,
+                     .message = "imex.required is set, and " + node + " is missing",
+                     .blocks = true};
+  }
+  return std::nullopt;
+}
 
 }  // namespace
 
@@ -31,8 +47,10 @@ void App::RefreshFacts() {
 std::vector<Condition> App::LacksWith(const config::Settings& other) {
   const auto machine = machine_.state();
   if (machine == nullptr || machine->platform == inventory::Platform::kUnknown) return {};
-  return cdi::FindLacks(other, *machine, node_.Read(other, machine->platform),
-                        apis_->ApiWith(other, machine->platform));
+  auto lacks = cdi::FindLacks(other, *machine, node_.Read(other, machine->platform),
+                              apis_->ApiWith(other, machine->platform));
+  if (auto lack = LackOfImexChannel(other, machine.get())) lacks.push_back(*std::move(lack));
+  return lacks;
 }
 
 void App::WriteCdiFiles(const resources::Inputs& in) {
@@ -74,6 +92,9 @@ std::string App::WhyStandBy(ConditionSource source) {
     const os::HostFs host(settings().common.host_root);
     if (!is_useless && !host.Exists("/proc/driver/nvidia/version")) return "";
     why = machine_.driver_error() + ". Next step: " + config::HowToReachDriver(settings());
+  } else if (const auto lack = LackOfImexChannel(settings(), machine_.state().get())) {
+    is_useless = true;
+    why = lack->message;
   } else if (machine_.driver_error().empty()) {
     for (const Condition& each : conditions_.Of(source)) {
       if (is_useless || !report::SpoilsAnswers(each) || each.target != Target()) continue;
