@@ -19,7 +19,8 @@ DEVICES = 16
 FILES = TOOLKIT | {"usr/bin/nvidia-ctk": HOOKS + " apply-cuda-memory-limits"}
 GOOD = {"rescanInterval": "200ms", "flags": {"plugin": {"deviceListStrategy": "auto"}},
         "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4, "memoryLimit": "3Gi"}]}}}
-BAD = [GOOD | {"flags": GOOD["flags"] | {key: "/wrong"}} for key in ["nvidiaDevRoot", "nvidiaDriverRoot", "migStrategy"]]
+BAD = [GOOD | {"flags": GOOD["flags"] | {key: "/wrong"}}
+       for key in ["nvidiaDevRoot", "nvidiaDriverRoot", "migStrategy"]]
 
 
 class Soak:
