@@ -124,7 +124,7 @@ def test_the_command_of_the_manual_gets_a_recording_out_of_the_pod(cluster):
     cluster.deploy("install", VALUES[0])
     cluster.rolled_out()
     (pod,) = cluster.plugin_pods(OURS)
-    said = run(cluster, record.replace("POD", pod["metadata"]["name"])).stderr
+    said = run(cluster, record.replace("NODE", "node")).stderr
     assert "selftest passed" in said and said.count("numbers are right") == 16, said
     text = (cluster.dir / "gpus.jsonl").read_text()
     assert json.loads(text.splitlines()[-1])["exitStatus"] == 0

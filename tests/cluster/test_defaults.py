@@ -53,7 +53,7 @@ def node(cluster):
         # The driver's nvidia-modprobe makes a node that is still missing.
         do(f"""cd {cluster.root}; mv dev/nvidia-uvm uvm; mv dev.list list; grep -v 'uvm ' list >dev.list
                cp /bin/busybox .
-               printf '#!/busybox sh\\ncp -a /uvm /dev/nvidia-uvm; cp /list /dev.list' | sed 's|cp|/busybox cp|g' >modprobe
+               printf '#!/busybox sh\\n/busybox cp -a /uvm /dev/nvidia-uvm; /busybox cp /list /dev.list' >modprobe
                install modprobe usr/bin/nvidia-modprobe""",
            f"""cd {cluster.root}; mv uvm dev/nvidia-uvm; mv list dev.list; rm busybox modprobe usr/bin/nvidia-modprobe
                ! mountpoint -q {DRIVER} || umount -l {DRIVER}""")

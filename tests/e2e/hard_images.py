@@ -42,7 +42,8 @@ def make_base(root: pathlib.Path) -> pathlib.Path:
     shutil.copytree("/usr/lib/python3.11", root / "usr/lib/python3.11", symlinks=True,
                     ignore=shutil.ignore_patterns("test", "config-*"))
     files = ["/usr/bin/python3", "/usr/bin/ffmpeg", "/usr/bin/ld.bfd",
-             *(f"/{LIB}/{name}" for name in ["libEGL.so.1", "libffi.so.8", "libdl.so.2", "libpthread.so.0", "librt.so.1"])]
+             *(f"/{LIB}/{name}"
+               for name in ["libEGL.so.1", "libffi.so.8", "libdl.so.2", "libpthread.so.0", "librt.so.1"])]
     for file in {*files, *re.findall(r"(/\S+) \(0x", run("ldd", *files)), "/sbin/ldconfig", "/etc/debian_version"}:
         copy(file, root / file[1:])
     copy("/bin/busybox", root / "bin/sh")

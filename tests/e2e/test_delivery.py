@@ -93,7 +93,7 @@ def imitate(undo, node, kind):
         bind(undo, root / kind.driver_root[1:], kind.driver_root)
     else:
         add_to(undo, node, pathlib.Path(kind.driver_root).parent, [root / kind.driver_root[1:]])
-        add_to(undo, node, pathlib.Path("/dev"), list(root.glob("dev/nvidia*")))
+        add_to(undo, node, pathlib.Path("/dev"), [*root.glob("dev/nvidia*"), root / "dev/dri"])
     if kind.hook[1:] in kind.files:
         (root / HOOK.relative_to("/")).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(HOOK, root / HOOK.relative_to("/"))

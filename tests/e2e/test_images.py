@@ -44,7 +44,8 @@ ROWS = {
     "c": ("Ubuntu", "", (), python("import ctypes.util; print('found', c.util.find_library('cuda'))"), "found libcuda"),
     "d": ("Ubuntu", "vLLM 0.9", ("LD_LIBRARY_PATH=/usr/local/cuda/lib64",), VERSION, OF_NODE),
     # The driver logs each profile that it reads, and then its errors.
-    "e": ("Ubuntu", "", ("__GL_APPLICATION_PROFILE_LOG=1",), f"{EGL}; grep -rho 'EGLVisible[^]]*' /etc/nvidia | tr -d ' '",
+    "e": ("Ubuntu", "", ("__GL_APPLICATION_PROFILE_LOG=1",),
+          f"{EGL}; grep -rho 'EGLVisible[^]]*' /etc/nvidia | tr -d ' '",
           '.conf\nEGLVisibleDGPUDevices",0x1\n'),
     "f": ("Ubuntu", "", (), f"test -c /dev/dri/renderD* && load /{LIB}/gbm/nvidia-drm_gbm.so && echo loaded", "loaded"),
     "g": ("Ubuntu", "vLLM 0.15", CUDA_PATH, VERSION, OF_NODE),
@@ -75,7 +76,7 @@ class Lab:
         if image and image not in self.layers:
             pytest.skip("the libcuda of CUDA 13 needs micromamba")
         layers = [self.layers[image], self.base] if image else [self.base]
-        said = self.nodes[like].start(self.edits(like, way), layers, f"echo started; {script}", env, runtime)
+        said = self.nodes[like].start(self.edits(like, way), layers, f"exec 2>&1; echo started; {script}", env, runtime)
         print(way, said[:3000])
         return said
 

@@ -29,7 +29,8 @@ def test_every_platform_has_a_specification(node, profile, names):
 def test_the_plugin_writes_the_same_and_so_do_both_formats(node):
     node.up("dgx-h100")
     node.start_kubelet()
-    node.start_plugin("--device-list-strategy=cdi-cri")
+    # Only beside volume-mounts does the plugin mount /dev/null too.
+    node.start_plugin("--device-list-strategy=cdi-cri,volume-mounts")
     node.wait_for(capacity=8, allocatable=8)
     options = ["--vendor=k8s.device-plugin.nvidia.com", "--no-all-device", "--device-name-strategy=uuid",
                "--nvidia-cdi-hook-path=/usr/bin/nvidia-ctk", "--driver-root=/"]

@@ -64,7 +64,7 @@ def limits(dra, *entries):
         state = json.dumps({"id": "c", "bundle": bundle, "annotations": {"bundle": "/set/by/the/pod"}})
         for entry in entries:
             mine = [hook["args"] for hook in hooks[entry] if HOOK in hook["args"]]
-            if mine and mine[0][0] == "sh":
+            if mine and "ndp-limit" in " ".join(mine[0]):
                 (args,) = mine
                 args[2] = args[2].replace("/run/", f"{dra.node.dir}/")
                 args[args.index(HOOK) - (2 if "hook" in args else 1)] = str(program)

@@ -39,7 +39,8 @@ def test_a_privileged_pod_sees_other_gpus(fleet):
     ("StartError", "unresolvable CDI devices management.nvidia.com/gpu=GPU-1", "deviceListStrategy=auto"),
     ("StartError", "failed to set MOUNT_ATTR_IDMAP on /dev/null", "deviceListStrategy=auto"),
     ("StartError", "error creating device nodes: mount /dev/nvidia0: no such file", "remove hostUsers"),
-    ("StartError", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun")], ids=lambda it: it[-20:])
+    ("StartError", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
+], ids=lambda it: it[-20:])
 @pytest.mark.parametrize("phase", ["Running", "Failed"])
 def test_a_known_error_gets_its_remedy(fleet, phase, reason, message, step):
     fleet.add_pod("ml/train", "n1", phase=phase, containerStatuses=[

@@ -64,7 +64,8 @@ def test_a_pod_is_rejected_for_what_is_gone_and_its_gpu_is_free_again(node, gone
         (node.root / "usr/share/nvidia/nvoptix.bin").unlink()
     elif gone.startswith("/dev"):
         node.remove_device(gone)
-    plugin = boot(node, MOUNTS)
+    # The plugin writes the entries that pods hold, if it can.
+    plugin = boot(node, MOUNTS, "--cdi-spec-dir=/dev/null/cdi")
     assert not admitted(node, "old")
     assert plugin.conditions(gone, reason="OutdatedAllocation", gpu=node.uuid(0))
     node.do("release", pod="old", keep_checkpoint=True)

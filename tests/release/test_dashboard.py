@@ -39,7 +39,7 @@ def whole(node):
     """GPUs 0 and 1 have pods, 2 has a fault and a fence, 3 a fence, 4 is degraded, and 5 has no trouble."""
     node.up("dgx-h100", "--gpus", "6")
     node.start_kubelet()
-    plugin = node.start_plugin(config=CONFIG)
+    plugin = node.start_plugin("--node-name=whole", config=CONFIG)
     node.wait_for(allocatable=6)
     for gpu in "12345":
         node.ndp("health", "fence", gpu, "--reason", "fan")
@@ -94,6 +94,8 @@ def claims(node):
     for pid, name, mib, load in (100, "x", 9000, 60), (101, "y", 100, 0):
         claim_share(dra, name, "gpu-0", "10Gi")
         run_process(node, pid, f"uid-{name}", 0, mib, load)
+    # Otherwise this warning would come by itself, some time later.
+    dra.say(publishProblem="the test has no API server")
     return plugin
 
 
@@ -125,10 +127,11 @@ TRUTH = {
         ("fault", "no_driver", None, "DriverUnavailable", ANY),
         ("fault", "no_kubelet", None, "NdpNotRegistered", Has("kubectl ndp node no_kubelet doctor")),
         ("fault", "sliced", "1", "Xid79", Has("reboot")),
-        ("fault", "whole", "2", "Xid48", Has(" reset 2")),
+        ("fault", "whole", "2", "Xid48", Has("kubectl ndp node whole reset GPU-")),
         ("fence", "whole", "2", "Fenced", Has("unfence 2")),
         ("fence", "whole", "3", "Fenced", Has("unfence 3")),
         ("warning", "claims", None, "MemoryLimitNotEnforced", ANY),
+        ("warning", "claims", None, "SlicesNotPublished", ANY),
         ("warning", "whole", "4", "HardwareSlowdown", ANY),
     ],
     "Free GPUs": [(H100, 3), (T4, 0)],

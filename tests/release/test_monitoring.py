@@ -76,7 +76,9 @@ def test_alerts_name_gpu_and_reason_and_a_fence_hides_no_fault(node):
     checks = [{"alertname": alert, "eval_time": at, "exp_alerts": [
         {"exp_labels": {"severity": "warning", "node": "n1", "gpu": node.uuid(gpu), "index": str(gpu),
                         "reason": reason} | labels,
-         "exp_annotations": rules[alert]["annotations"] | {"summary": summary.format(gpu, reason)}}
+         "exp_annotations": {key: text.replace("{{ $labels.node }}", "n1")
+                             for key, text in rules[alert]["annotations"].items()}
+         | {"summary": summary.format(gpu, reason)}}
         for gpu, reason in firing]}
         for alert, (summary, labels, firing) in expected.items() for at in ("20m", "21m", "30m")]
     (node.dir / "test.yaml").write_text(json.dumps({"rule_files": [str(FILES / "alerts.yaml")], "tests": [

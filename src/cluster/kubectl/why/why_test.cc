@@ -252,7 +252,8 @@ TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
       exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])"));
   EXPECT_EQ(answer.text, "its program ends again and again");
   EXPECT_THAT(answer.details,
-              ElementsAre("c: Error, exit code 1, with the message \"nvidia-container-cli' …\""));
+              ElementsAre("c: Error, exit code 1, with the message \"nvidia-container-cli' …\"",
+                          ::testing::HasSubstr("CUDA error 35")));
 }
 
 TEST(Why, Text) {
