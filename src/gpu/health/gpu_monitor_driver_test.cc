@@ -248,7 +248,7 @@ TEST_F(GpuMonitorTest, ADriverThatIsGoneBlocksAfterTheGracePeriodUntilItIsBack) 
   machine_.SetSessionStatus(nvml::kUninitialized);
   EXPECT_TRUE(Until([&] { return !refreshes_.empty(); })) << "it asks for a new session";
   EXPECT_TRUE(Healthy("GPU-a"));
-  EXPECT_FALSE(Found("DriverUnavailable").empty());
+  EXPECT_TRUE(Until([&] { return !Found("DriverUnavailable").empty(); }));
   monitor_->OnDriverFailed("nvmlInit fails");
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
   EXPECT_FALSE(Healthy("GPU-b"));
