@@ -65,11 +65,8 @@ class Agent:
             told = [event["reason"] for event in events if is_about(event, gpu["index"])]
             if gpu["faulty"] and told[-1:] == ["Recovered"]:
                 yield f"GPU {gpu['index']} is {gpu['state']}, but its events are {told}"
-            # A warning such as ResetFailed can stand for a GPU that is available.
-            standing = OF_MIG_LAYOUTS | {each["reason"] for each in status["conditions"]
-                                         if not each["blocks"] and each.get("gpu") == gpu["uuid"]}
             named = [event["reason"] for event in events
-                     if gpu["index"] in indices_in(event) and event["reason"] not in standing]
+                     if gpu["index"] in indices_in(event) and event["reason"] not in OF_MIG_LAYOUTS]
             if gpu["availability"] == "all" and named[-1:] not in ([], ["Recovered"]):
                 yield f"GPU {gpu['index']} is available, but its events are {named}"
 

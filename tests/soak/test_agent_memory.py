@@ -23,9 +23,7 @@ def test_the_agent_does_not_grow(agent):
     agent.start()
     kib_after(0)
     before, after = kib_after(1000), kib_after(10_000)
-    assert after["RssAnon"] - before["RssAnon"] < 200 and after["RssAnon"] < 1536
-    # The rest is pages of files. How many the kernel maps differs by over 2 MiB between starts.
-    assert after["VmRSS"] < 12 << 10
+    assert after["RssAnon"] - before["RssAnon"] < 200 and after["VmRSS"] < 8 << 10
 
 
 def test_a_fault_on_a_node_with_250_large_pods(agent, node):
