@@ -42,7 +42,8 @@ def test_a_folder_that_cannot_be_written_costs_devices_only_if_nothing_else_hand
     eventually(lambda: answer(node).get("annotations") and names(node), "the new file is in use")
     replace_by_file(folder)
     eventually(lambda: not names(node), "no runtime could resolve the names")
-    assert answer(node)["envs"]["NVIDIA_VISIBLE_DEVICES"] == node.uuid(0) and answer(node)["annotations"] == {}
+    assert answer(node)["envs"] == {"NVIDIA_VISIBLE_DEVICES": node.uuid(0), "NDP_VISIBLE_DEVICES": node.uuid(0)}
+    assert answer(node)["annotations"] == {}
     assert plugin.conditions(str(folder), blocks=False) and node.unhealthy() == set()
     folder.unlink()
     eventually(lambda: names(node), "they are back")
