@@ -26,13 +26,14 @@ if __name__ == "__main__" and pathlib.Path(sys.executable).parent != PYTHON.pare
         sys.exit("cannot set up build/venv")
     os.execv(PYTHON, [str(PYTHON), *sys.argv])
 os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests/integration"))
+sys.path.insert(0, str(ROOT / "tests"))
 
 import yaml  # noqa: E402
-from node_kinds import NEW, TOOLKIT, put  # type: ignore[import-not-found]  # noqa: E402
-from simdra import Dra  # type: ignore[import-not-found]  # noqa: E402
-from simnode import GPU, Node, eventually  # type: ignore[import-not-found]  # noqa: E402
-from test_agent_dra import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]  # noqa: E402
+
+from support.api.dra_agent import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.dra import Dra  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.node import GPU, Node, eventually  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.node_kinds import NEW, TOOLKIT, put  # type: ignore[import-not-found]  # noqa: E402
 
 GPUS = 8
 MOST_MS = 20

@@ -22,10 +22,10 @@ if __name__ == "__main__" and pathlib.Path(sys.executable).parent != PYTHON.pare
         sys.exit("cannot set up build/venv")
     os.execv(PYTHON, [str(PYTHON), *sys.argv])
 os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests/integration"))
+sys.path.insert(0, str(ROOT / "tests"))
 
-from simnode import Node, eventually  # type: ignore[import-not-found]  # noqa: E402
-from simuse import run_process, time_sliced  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.node import Node, eventually  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.use import run_process, time_sliced  # type: ignore[import-not-found]  # noqa: E402
 
 GPUS = 8
 PODS = 80

@@ -1,4 +1,16 @@
-"""Sets the order of all Python tests."""
+"""The order of all Python tests, and what they report when they fail."""
+
+import pytest
+
+pytest.register_assert_rewrite("support")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item):
+    """Fixtures look at `failed` to decide whether they show their logs."""
+    outcome = yield
+    if outcome.get_result().failed:
+        item.failed = True
 
 
 def pytest_configure(config):

@@ -3,7 +3,8 @@
 import subprocess
 
 import pytest
-from conftest import PROGRAMS, QEMU
+
+from support.shipped.arm64 import PROGRAMS, QEMU
 
 # qemu-user has no vfork, so a parent goes on before its child has run exec.
 NOT_UNDER_QEMU = [

@@ -1,10 +1,7 @@
 """The Helm chart, rendered by the real helm program (make chart-test)."""
 
-import copy
 import filecmp
 import json
-import os
-import pathlib
 import re
 import subprocess
 import sys
@@ -12,57 +9,21 @@ import sys
 import pytest
 import yaml
 
-ROOT = pathlib.Path(__file__).parents[2]
-CHART = ROOT / "deploy/chart"
-HELM = os.environ.get("HELM", ROOT / "build/chart/helm")
-
-# Every value of NVIDIA's chart 0.20.0, as a copy of its values.yaml has them.
-NVIDIA_VALUES = """
-config: {name: "", map: {}, default: "", fallbackStrategies: [named, single]}
-compatWithCPUManager: null
-migStrategy: null
-failOnInitError: null
-deviceListStrategy: null
-deviceIDStrategy: null
-nvidiaDriverRoot: null
-gdrcopyEnabled: null
-gdsEnabled: null
-mofedEnabled: null
-deviceDiscoveryStrategy: null
-nameOverride: ""
-fullnameOverride: ""
-namespaceOverride: ""
-selectorLabelsOverride: {}
-allowDefaultNamespace: false
-imagePullSecrets: []
-image: {repository: registry.example/ndp, pullPolicy: IfNotPresent, tag: ""}
-updateStrategy: {type: RollingUpdate}
-podAnnotations: {}
-podSecurityContext: {}
-securityContext: {}
-resources: {}
-nodeSelector: {}
-affinity: {}
-tolerations: [{key: CriticalAddonsOnly, operator: Exists}]
-priorityClassName: system-node-critical
-runtimeClassName: null
-devicePlugin: {enabled: true}
-gfd: {enabled: true, nameOverride: gpu-feature-discovery, securityContext: {privileged: true}}
-nfd: {nameOverride: node-feature-discovery, master: {config: {extraLabelNs: [nvidia.com]}}}
-mps: {root: /run/nvidia/mps, enableHostPID: true}
-cdi: {nvidiaHookPath: null, featureFlags: null}
-"""
+from support import ROOT
+from support.shipped.chart import (
+    CHART,
+    HELM,
+    MPS,
+    NVIDIA_VALUES,
+    ONE_STRATEGY,
+    container,
+    env,
+    host_folders,
+    run_helm,
+    volumes,
+)
 
 DEFAULT_ENV = {"AGENT_DIR": "/run/ndp", "DEVICE_LIST_STRATEGY": "auto", "LISTEN_ADDRESS": ":9440", "WAIT_FOR_DRIVER": "true"}
-MPS = "sharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"
-ONE_STRATEGY = "flags: {plugin: {deviceListStrategy: %s}}"
-
-
-def run_helm(tmp_path, values, *arguments, namespace="gpus"):
-    file = tmp_path / "values.yaml"
-    file.write_text(values if isinstance(values, str) else json.dumps(values))
-    command = [HELM, "template", "nvidia-device-plugin", CHART, "--namespace", namespace, "-f", file, *arguments]
-    return subprocess.run(command, capture_output=True, text=True)
 
 
 @pytest.fixture
@@ -81,25 +42,6 @@ def render(tmp_path):
 def pod(render):
     """Renders the chart; returns the spec of its pods."""
     return lambda values: render(values)["DaemonSet", "nvidia-device-plugin"]["spec"]["template"]["spec"]
-
-
-def container(pod_spec, name):
-    return next(each for each in pod_spec["containers"] if each["name"] == name)
-
-
-def env(pod_spec, name="nvidia-device-plugin-ctr"):
-    """Without those that the kubelet fills in."""
-    return {each["name"]: each["value"] for each in container(pod_spec, name)["env"] if "value" in each}
-
-
-def volumes(pod_spec, name):
-    """A container's mounts, by mount path."""
-    found = {each.pop("name"): each for each in copy.deepcopy(pod_spec["volumes"])}
-    return {each["mountPath"]: found[each["name"]] for each in container(pod_spec, name)["volumeMounts"]}
-
-
-def host_folders(pod_spec):
-    return {each["hostPath"]["path"] for each in pod_spec["volumes"] if "hostPath" in each}
 
 
 def test_lint():

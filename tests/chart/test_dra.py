@@ -5,8 +5,8 @@ import pathlib
 import re
 
 import pytest
-from test_chart import env, host_folders, run_helm, volumes
-from test_drop_in import NAME, Release
+
+from support.shipped.chart import NAME, Release, env, host_folders, run_helm, volumes
 
 NEW = "--kube-version=1.36.0"
 REGISTRY = "/var/lib/kubelet/plugins_registry"

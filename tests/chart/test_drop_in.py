@@ -7,25 +7,8 @@ import subprocess
 
 import pytest
 import yaml
-from test_chart import CHART, HELM, MPS, NVIDIA_VALUES, ONE_STRATEGY, env, host_folders
 
-NAME = "r-nvidia-device-plugin"
-
-
-class Release:
-    def __init__(self, values, *arguments, chart=CHART):
-        command = [HELM, "template", "r", chart, "--namespace=gpus", "--kube-version=1.33.0", "-f", "-", *arguments]
-        done = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
-        self.objects = [each for each in yaml.load_all(done.stdout, yaml.CSafeLoader) if each]
-        self.warnings = "\n".join(re.findall(r"^# WARNING (.*)", done.stdout, re.MULTILINE))
-        self.daemonsets = self.specs("DaemonSet")
-
-    def specs(self, kind):
-        return {each["metadata"]["name"]: each["spec"] for each in self.objects if each["kind"] == kind}
-
-    def pod(self, suffix=""):
-        return self.daemonsets[NAME + suffix]["template"]["spec"]
+from support.shipped.chart import CHART, HELM, MPS, NAME, NVIDIA_VALUES, ONE_STRATEGY, Release, env, host_folders
 
 
 def nested(paths, value):

@@ -2,8 +2,9 @@
 
 import pytest
 import yaml
-from test_chart import ROOT
-from test_drop_in import NAME, Release
+
+from support import ROOT
+from support.shipped.chart import NAME, Release
 
 EXAMPLES = ROOT / "examples"
 

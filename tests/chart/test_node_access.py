@@ -1,8 +1,8 @@
 """What the pods see of the node, and who can reach them."""
 
 import pytest
-from test_chart import env, volumes
-from test_drop_in import NAME, Release
+
+from support.shipped.chart import NAME, Release, env, volumes
 
 PLUGINS = "/var/lib/kubelet/device-plugins"
 SNAP = "/var/snap/microk8s/common"

@@ -4,11 +4,9 @@ import re
 
 import pytest
 import yaml
-from test_chart import ROOT
-from test_drop_in import Release
 
-ANY_NODE = yaml.safe_load(re.search(r"^```yaml\n(affinity:.*?)^```", (ROOT / "docs/reference/migration.md").read_text(),
-                                    re.MULTILINE | re.DOTALL)[1])
+from support import ROOT
+from support.shipped.chart import ANY_NODE, Release
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ import threading
 
 import pytest
 import yaml
-from test_chart import ROOT
-from test_drop_in import NAME, Release
-from test_placement import ANY_NODE
+
+from support import ROOT
+from support.shipped.chart import ANY_NODE, NAME, Release
 
 
 @pytest.mark.parametrize(("name", "labels"), [("ndp.yaml", False), ("ndp-1.30.yaml", True)])

@@ -2,18 +2,11 @@
 
 import os
 import pathlib
-import sys
 from collections.abc import Iterator
 
 import pytest
 
-for folder in ["integration", "e2e"]:
-    sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / folder))
-
-from cluster import Cluster  # noqa: E402
-from simnode import pytest_runtest_makereport  # noqa: E402
-
-__all__ = ["pytest_runtest_makereport"]
+from support.cluster.cluster import Cluster
 
 
 @pytest.fixture(scope="session")

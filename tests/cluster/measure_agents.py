@@ -9,43 +9,18 @@ import json
 import os
 import pathlib
 import re
-import ssl
 import subprocess
 import time
-import urllib.request
 
-import pytest
-from cluster import API, TOKEN, Cluster
-from simnode import BIN, eventually
-from test_agent import CRD, CRDS, FEATURES
+from support.cluster.agent import CRD, CRDS, FEATURES
+from support.cluster.api_server import ApiServer, server
+from support.sim.node import BIN, eventually
+
+__all__ = ["server"]
 
 AGENTS = int(os.environ.get("AGENTS", "500"))
 UPSTREAM = os.environ.get("UPSTREAM_GFD", "")
 IDLE_SECONDS = int(os.environ.get("IDLE_SECONDS", "300"))
-COUNTED = re.compile(r'^apiserver_request_total\{(.*)\} (\S+)$', re.MULTILINE)
-OURS = {"nodes", "nodefeatures", "pods", "events"}
-
-
-class ApiServer(Cluster):
-    """Only etcd and the API server, so that all requests come from the programs that are measured."""
-
-    def start(self) -> None:
-        self.up("dgx-h100")
-        pathlib.Path("/var/log/pods").mkdir(parents=True, exist_ok=True)  # close() collects them
-        self.start_control_plane()
-
-    def requests(self, resources: set[str] = OURS) -> dict[str, float]:
-        """The number of requests since the server started, by verb and type."""
-        request = urllib.request.Request(API + "/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
-        with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
-            text = answer.read().decode()
-        counts: dict[str, float] = {}
-        for labels, value in COUNTED.findall(text):
-            label = dict(re.findall(r'(\w+)="([^"]*)"', labels))
-            if label["resource"] in resources:
-                name = f"{label['verb']} {label['resource']} {label['code']}"
-                counts[name] = counts.get(name, 0) + float(value)
-        return counts
 
 
 def show(what: str, before: dict[str, float], after: dict[str, float], per: float) -> None:
@@ -59,16 +34,6 @@ def memory(process: subprocess.Popen) -> int:
     """KiB in memory."""
     text = pathlib.Path(f"/proc/{process.pid}/smaps_rollup").read_text()
     return int(re.search(r"Rss:\s+(\d+)", text)[1])
-
-
-@pytest.fixture
-def server():
-    made = ApiServer(pathlib.Path(os.environ["NDP_E2E_DIR"]), os.environ["NDP_E2E_CGROUP"])
-    try:
-        made.start()
-        yield made
-    finally:
-        made.close()
 
 
 def start(server: ApiServer, count: int, command) -> list[subprocess.Popen]:

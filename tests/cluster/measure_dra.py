@@ -19,11 +19,12 @@ from typing import Any
 
 import pytest
 import yaml
-from cluster import API_SERVICE, PODS
-from measure_agents import ApiServer, server
-from realnode import PROGRAMS
-from simdra import DRA, REGISTRATION, Call, field, fields, text
-from simnode import BIN, Node, eventually
+
+from support.cluster.api_server import ApiServer, server
+from support.cluster.cluster import API_SERVICE, PODS
+from support.containers.node import PROGRAMS
+from support.sim.dra import DRA, REGISTRATION, Call, field, fields, text
+from support.sim.node import BIN, Node, eventually
 
 __all__ = ["server"]
 

@@ -13,11 +13,11 @@ import re
 import statistics
 import time
 
-from cluster import PODS
-from simnode import GPU, eventually
-from test_dra import SLICES, remove_pods
-from test_kubectl_why import EVENTS
-from test_move import PLUGIN, holder, pid_of
+from support.cluster.cluster import EVENTS, PODS
+from support.cluster.dra import SLICES, remove_pods
+from support.cluster.move import holder
+from support.cluster.pods import PLUGIN, pid_of
+from support.sim.node import GPU, eventually
 
 COUNT = int(os.environ.get("PODS", "50"))
 ROUNDS = int(os.environ.get("ROUNDS", "3"))

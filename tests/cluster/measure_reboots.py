@@ -9,9 +9,11 @@ import contextlib
 import os
 
 import pytest
-from cluster import PODS, Cluster, ClusterPod
-from simnode import GPU, Plugin
-from test_reboot import start_ndp, until_listed, uuids_in
+
+from support.cluster.boot import start_ndp, until_listed
+from support.cluster.cluster import PODS, Cluster, ClusterPod
+from support.cluster.pods import uuids_in
+from support.sim.node import GPU, Plugin
 
 REBOOTS = int(os.environ.get("REBOOTS", "25"))
 PODS_ON_NODE = 3

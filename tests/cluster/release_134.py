@@ -5,15 +5,16 @@ import os
 import pathlib
 
 import pytest
-import test_dra
-import test_dra_claims
-from cluster import OURS, Cluster
-from simnode import GPU, eventually
-from test_dra import SLICE, VALUES, allocated, devices, make_claim, pod_with, published, request_of
-from test_dra_claims import OWN_VALUES, dra, installation, node_of
-from test_dra_quotas import BY_CLASS, QUOTAS, exceeds_quota, set_quota
-from test_kubectl_why import until_printed
-from test_reboot import uuids_in
+
+from support.cluster.cluster import OURS, QUOTAS, Cluster
+from support.cluster.dra import SLICE, VALUES, allocated, devices, dra, make_claim, pod_with, published, request_of
+from support.cluster.dra_guide import start_example
+from support.cluster.kubectl import until_printed
+from support.cluster.kubelet_134 import OWN_VALUES, Kubelet134Tests, installation
+from support.cluster.pods import node_of, uuids_in
+from support.cluster.quotas import BY_CLASS, exceeds_quota, set_quota
+from support.cluster.rights import check_rights_to_slices
+from support.sim.node import GPU, eventually
 
 __all__ = ["dra", "installation"]
 
@@ -30,8 +31,9 @@ def machine():
         made.close()
 
 
-class TestControlPlane134(test_dra_claims.TestKubelet134):
-    test_the_token = test_dra.TestKubelet137.test_the_token_changes_only_the_slices_of_its_node
+class TestControlPlane134(Kubelet134Tests):
+    def test_the_token(self, dra):
+        check_rights_to_slices(dra)
 
     def test_a_quota_for_the_class_counts_claims(self, dra):
         set_quota(dra, {BY_CLASS: "1"})
@@ -52,7 +54,7 @@ class TestControlPlane134(test_dra_claims.TestKubelet134):
             assert (node["api"], node["broken"]) == ("dra", 1)
             make_claim(dra, "waits", request_of(uuid))
             waits = pod_with(dra, "waits")
-            monitor = test_dra.start_example(dra, "monitor")
+            monitor = start_example(dra, "monitor")
             assert uuids_in(dra, monitor.running()) == set(devices(dra)) and not node_of(dra, waits)
         finally:
             dra.ndp("health", "clear", uuid)
@@ -60,7 +62,7 @@ class TestControlPlane134(test_dra_claims.TestKubelet134):
         published(dra, 16)
 
     def test_why_explains_a_claim_for_memory(self, dra):
-        until_printed(dra, "Shares need Kubernetes 1.36", "why", test_dra.start_example(dra, "memory-share").name)
+        until_printed(dra, "Shares need Kubernetes 1.36", "why", start_example(dra, "memory-share").name)
 
     def test_the_agent_notices_a_newer_control_plane(self, dra):
         """This one must be the last."""
@@ -68,7 +70,7 @@ class TestControlPlane134(test_dra_claims.TestKubelet134):
         def containers():
             return [each["containerID"] for pod in dra.plugin_pods(OURS) for each in pod["status"]["containerStatuses"]]
 
-        pod = test_dra.start_example(dra, "claim").running()
+        pod = start_example(dra, "claim").running()
         assert uuids_in(dra, pod) == allocated(dra, pod) != set()
         uuid = min(set(devices(dra)) - uuids_in(dra, pod))
         before = containers()

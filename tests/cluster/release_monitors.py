@@ -9,13 +9,16 @@ import subprocess
 import time
 
 import pytest
-from cluster import DAEMONSETS, NODE, OURS
-from manual import example
-from realnode import ROOT, main_container
-from simmonitor import monitor_command
-from simnode import BIN, GPU, eventually
-from test_dra import DRA, devices, published, shell
-from test_reboot import uuids_in
+
+from support import ROOT
+from support.cluster.cluster import DAEMONSETS, NODE, OURS
+from support.cluster.dra import DRA, devices, published
+from support.cluster.dra_guide import shell
+from support.cluster.pods import uuids_in
+from support.containers.node import main_container
+from support.manual import example
+from support.sim.monitor import monitor_command
+from support.sim.node import BIN, GPU, eventually
 
 TURN_ON, STOP, BRING_BACK, _ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
 LABEL, OWN, PAUSED = "nvidia.com/gpu.deploy.dcgm-exporter", "nvidia.com/ndp.pause-monitors", "paused-for-ndp"

@@ -4,14 +4,15 @@ import contextlib
 import pathlib
 import subprocess
 
-import image
 import pytest
-from cluster import IMAGES, PODS
-from fakefleet import kubectl
-from localregistry import running_registry
-from manual import blocks, example, samples, shows
-from realnode import ROOT
-from simnode import BIN, eventually
+
+from support import ROOT
+from support.api.fleet import kubectl
+from support.cluster.cluster import IMAGES, PODS
+from support.containers import image
+from support.manual import blocks, example, samples, shows
+from support.shipped.registry import running_registry
+from support.sim.node import BIN, eventually
 
 PAGE = "examples/simulator/README.md"
 

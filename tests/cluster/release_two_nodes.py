@@ -8,13 +8,14 @@ import signal
 import subprocess
 
 import pytest
-from cluster import OURS, PODS
-from fakefleet import kubectl
-from second_node import SecondNode
-from simnode import BIN, GPU, eventually
-from test_dra import SLICES, remove_pods
-from test_dra_claims import node_of
-from test_move import PLUGIN, VALUES, holder
+
+from support.api.fleet import kubectl
+from support.cluster.cluster import OURS, PODS
+from support.cluster.dra import SLICES, remove_pods
+from support.cluster.move import VALUES, holder
+from support.cluster.pods import PLUGIN, node_of
+from support.cluster.second_node import SecondNode
+from support.sim.node import BIN, GPU, eventually
 
 API_LABEL = "nvidia.com/ndp.api"
 GPUS = {"node": 16, "second": 8}

@@ -1,36 +1,33 @@
 """`ndp-kube agent` with a real API server: node labels, configuration by node label, events."""
 
-import contextlib
 import pathlib
 import signal
 import subprocess
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
-from cluster import NODE, OURS, Cluster
-from realnode import KUBELET_ROOT
-from simnode import BIN, GPU, LIMIT_S, eventually
 
-CHOICE = "nvidia.com/device-plugin.config"
-REPLICAS = "sharing: {timeSlicing: {resources: [{name: nvidia.com/gpu, replicas: %d}]}}"
-CONFIGS = {"default": "version: v1", "shared": REPLICAS % 4}
+from support.cluster.agent import (
+    CONFIGS,
+    CRD,
+    CRDS,
+    FEATURE,
+    FEATURES,
+    REPLICAS,
+    choose,
+    offers,
+    plugin_pod,
+    sync_volumes,
+    until_event,
+    until_node_event,
+    without_a_restart,
+)
+from support.cluster.cluster import NODE, OURS, Cluster
+from support.containers.node import KUBELET_ROOT
+from support.sim.node import BIN, GPU, LIMIT_S, eventually
+
 CONFIG_MAP = f"/api/v1/namespaces/kube-system/configmaps/{OURS}-configs"
 ACCESS_REVIEWS = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-
-# As much of Node Feature Discovery as the agent needs: the kind of object that it reads labels from.
-CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-CRD = {
-    "metadata": {"name": "nodefeatures.nfd.k8s-sigs.io"},
-    "spec": {
-        "group": "nfd.k8s-sigs.io", "scope": "Namespaced",
-        "names": {"kind": "NodeFeature", "plural": "nodefeatures"},
-        "versions": [{"name": "v1alpha1", "served": True, "storage": True, "schema": {
-            "openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}],
-    },
-}  # fmt: skip
-FEATURES = "/apis/nfd.k8s-sigs.io/v1alpha1/namespaces/kube-system/nodefeatures"
-FEATURE = f"{FEATURES}/nvidia-features-for-node"
 
 
 @pytest.fixture(scope="module")
@@ -59,14 +56,6 @@ def cluster(installed: Cluster, request: pytest.FixtureRequest) -> Iterator[Clus
         installed.pods.pop().remove()
 
 
-def choose(cluster: Cluster, config: str | None) -> None:
-    cluster.label_node({CHOICE: config})
-
-
-def offers(cluster: Cluster, gpus: int) -> None:
-    eventually(lambda: cluster.offered_gpus() == gpus, f"the node offers {gpus} GPUs")
-
-
 def labels(cluster: Cluster) -> dict[str, str]:
     return cluster.api("GET", FEATURE)["spec"]["labels"]
 
@@ -78,29 +67,6 @@ def publishes(cluster: Cluster, replicas: int) -> None:
     """
     eventually(lambda: labels(cluster)["nvidia.com/gpu.replicas"] == str(replicas),
                f"the labels say {replicas} replicas", 180)
-
-
-def plugin_pod(cluster: Cluster) -> dict[str, Any]:
-    (pod,) = cluster.plugin_pods(OURS)
-    return pod
-
-
-@contextlib.contextmanager
-def without_a_restart(cluster: Cluster) -> Iterator[None]:
-    def containers() -> set[str]:
-        return {each["containerID"] for each in plugin_pod(cluster)["status"]["containerStatuses"]}
-
-    before = containers()
-    yield
-    assert containers() == before
-
-
-def sync_volumes(cluster: Cluster) -> None:
-    """The kubelet updates a pod's files at each change of the pod, or else once a minute."""
-    name = plugin_pod(cluster)["metadata"]["name"]
-    cluster.api("PATCH", f"/api/v1/namespaces/kube-system/pods/{name}",
-                {"metadata": {"annotations": {"tests/sync": str(cluster.made)}}})
-    cluster.made += 1
 
 
 def volume(cluster: Cluster, name: str) -> pathlib.Path:
@@ -120,21 +86,6 @@ def change_config(cluster: Cluster, name: str, text: str) -> None:
 
     cluster.api("PATCH", CONFIG_MAP, {"data": {name: text}})
     eventually(arrived, f"the pod has the new file {name}", pause=0.1)
-
-
-def until_event(cluster: Cluster, kind: str, uids: set[str], *words: str) -> None:
-    """Waits for an event that `kubectl describe` shows of the object."""
-
-    def happened() -> bool:
-        return any(event["involvedObject"].get("kind") == kind and event["involvedObject"].get("uid") in uids
-                   and all(word in f"{event['reason']}: {event['message']}" for word in words)
-                   for event in cluster.list("/api/v1/events"))
-
-    eventually(happened, f"an event of the {kind} says {words}")
-
-
-def until_node_event(cluster: Cluster, *words: str) -> None:
-    until_event(cluster, "Node", {cluster.name, cluster.api("GET", NODE)["metadata"]["uid"]}, *words)
 
 
 def test_labels_arrive_as_an_object(cluster):

@@ -4,8 +4,8 @@ import json
 import pathlib
 import urllib.request
 
-from cluster import OURS
-from simnode import GPU, eventually
+from support.cluster.cluster import OURS
+from support.sim.node import GPU, eventually
 
 RUNTIME_CLASSES = "/apis/node.k8s.io/v1/runtimeclasses"
 CONFIG_MAPS = "/api/v1/namespaces/kube-system/configmaps"

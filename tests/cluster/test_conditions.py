@@ -5,12 +5,12 @@ import re
 import subprocess
 import warnings
 
-from cluster import NODE, OURS
-from fakefleet import kubectl
-from manual import example
-from realnode import ROOT
-from simnode import BIN, eventually
-from test_rights import as_pod_of
+from support import ROOT
+from support.api.fleet import kubectl
+from support.cluster.cluster import NODE, OURS
+from support.cluster.rights import as_pod_of
+from support.manual import example
+from support.sim.node import BIN, eventually
 
 MANUAL = (ROOT / "docs/replace.md").read_text()
 TURN_ON, SHOW, REMOVE = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)

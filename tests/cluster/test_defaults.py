@@ -7,10 +7,11 @@ import subprocess
 import time
 
 import pytest
-from cluster import CHART, OURS
-from fakefleet import kubectl
-from realnode import PROGRAMS, main_container
-from simnode import BIN, GPU, eventually
+
+from support.api.fleet import kubectl
+from support.cluster.cluster import CHART, OURS
+from support.containers.node import PROGRAMS, main_container
+from support.sim.node import BIN, GPU, eventually
 
 DRIVER = pathlib.Path("/run/nvidia/driver")
 NEW_RUNC = PROGRAMS.parent / "runc/bin/runc"

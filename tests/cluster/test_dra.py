@@ -1,133 +1,38 @@
 """ndp as a DRA driver, with the real scheduler, controller manager and kubelet. The tests share one installation."""
 
-import contextlib
 import json
 import re
-import shutil
 import ssl
-import subprocess
 import urllib.error
 import urllib.request
 
-import image
 import pytest
-from cluster import API, NODE, OURS, PODS, TOKEN, ClusterPod
-from fakefleet import kubectl
-from manual import example, samples, shows
-from realnode import PROGRAMS, ROOT, main_container
-from simnode import BIN, GPU, eventually
-from test_cluster import HOOK, Load
-from test_kubectl_why import EVENTS, until_printed
-from test_reboot import REVERSED, uuids_in
-from test_rights import OWNER, as_pod_of
 
-GUIDE = "docs/dra.md"
-DRA = "/apis/resource.k8s.io/v1"
-SLICES = f"{DRA}/resourceslices"
-SLICE = f"{SLICES}/node-gpu.nvidia.com-00"
-CLAIMS = f"{DRA}/namespaces/default/resourceclaims"
-TEMPLATES = f"{DRA}/namespaces/default/resourceclaimtemplates"
+from support.cluster.boot import REVERSED
+from support.cluster.cluster import API, NODE, OURS, PODS, TOKEN
+from support.cluster.dra import (
+    CLAIMS,
+    DRA,
+    SLICE,
+    SLICES,
+    allocated,
+    devices,
+    installed,
+    make_claim,
+    pod_with,
+    published,
+    remove_pods,
+    request_of,
+    upgrade_to_hooks,
+)
+from support.cluster.dra_guide import start_example
+from support.cluster.kubectl import until_printed
+from support.cluster.load import Load
+from support.cluster.pods import event_of, events, uuids_in
+from support.cluster.rights import as_pod_of, check_rights_to_slices
+from support.sim.node import GPU, eventually
+
 MIG = "nvidia.com/mig-3g.40gb"
-# The boot id and the minors of MIG devices are only in the simulated /proc.
-VALUES = ["api=dra", "devicePlugin.env.HOST_ROOT=/driver-root"]
-
-
-def devices(cluster):
-    """By UUID."""
-    return {device["attributes"]["uuid"]["string"]: device
-            for each in cluster.list(SLICES) for device in each["spec"].get("devices", [])}
-
-
-def published(cluster, count):
-    def done():
-        found = devices(cluster).values()
-        # On a busy machine, the first slices come before the NVLinks are read.
-        return len(found) == count and all(
-            "taints" not in device and {"nvlinkGroup", "parentUUID"} & set(device["attributes"]) for device in found)
-
-    cluster.rolled_out(gpus=0)
-    eventually(done, f"{count} devices are published without taints", 180)
-
-
-@contextlib.contextmanager
-def installed(machine, kubelet, count, *values):
-    machine.use_kubelet(kubelet)
-    try:
-        notes = machine.deploy("install", *VALUES, *values)
-        published(machine, count)
-        yield notes
-    finally:
-        machine.clean()
-        machine.reset_node(machine.control_plane)
-
-
-def upgrade_to_hooks(cluster, count, *values):
-    """Claims get NVIDIA's hooks only if the plugin sees the program, and it sees only the simulated machine."""
-    seen = cluster.root / PROGRAMS.relative_to("/")
-    seen.mkdir(parents=True, exist_ok=True)
-    shutil.copy(PROGRAMS / "nvidia-cdi-hook", seen)
-    cluster.deploy("upgrade", *VALUES, HOOK, *values)
-    published(cluster, count)
-
-
-def remove_pods(cluster):
-    cluster.pods.clear()
-    cluster.api("DELETE", PODS)
-    eventually(lambda: not cluster.names(PODS), "the pods are gone", 180)
-    for path in CLAIMS, TEMPLATES:
-        cluster.api("DELETE", path)
-    eventually(lambda: not cluster.names(CLAIMS), "the claims are gone", 180)
-
-
-def request_of(uuid=None, name="gpu", **more):
-    selectors = [{"cel": {"expression": f"device.attributes['gpu.nvidia.com'].uuid == '{uuid}'"}}] if uuid else []
-    return {"name": name, "exactly": {"deviceClassName": "gpu.nvidia.com", "selectors": selectors, **more}}
-
-
-def make_claim(cluster, name, request=None, **more):
-    spec = {"devices": {"requests": [request or request_of()], **more}}
-    return cluster.api("POST", CLAIMS, {"metadata": {"name": name}, "spec": spec})
-
-
-def pod_with(cluster, claim):
-    container = main_container({}, resources={"claims": [{"name": "gpu"}]})
-    return cluster.pod(claim, containers=[container], resourceClaims=[{"name": "gpu", "resourceClaimName": claim}])
-
-
-def run_sample(cluster, command):
-    """Runs the command that ends like this in the guide, until it prints what the guide shows."""
-    ((line, shown),) = [each for each in samples(GUIDE) if each[0].endswith(command)]
-
-    def prints_it():
-        said = shell(cluster, line)
-        print(f"$ {line}\n{said}")
-        assert shows(shown, said) or " apply " not in line, f"{GUIDE} shows:\n{shown}"
-        return shows(shown, said)
-
-    eventually(prints_it, f"`{line}` prints what {GUIDE} shows", pause=0.3)
-
-
-def shell(cluster, line):
-    env = {"PATH": f"{kubectl().parent}:{BIN}:/usr/bin:/bin", "HOME": str(cluster.dir),
-           "KUBECONFIG": str(cluster.kubeconfig)}
-    return subprocess.run(["bash", "-c", line], cwd=ROOT, env=env, text=True, timeout=180, check=False,
-                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
-
-
-def start_example(cluster, name):
-    """As the guide does. The image of the tests stands in for that of the example."""
-    _, pod = example(f"{name}/pod.yaml")
-    cluster.ctr("images", "tag", "--force", image.NAME, f"docker.io/library/{pod['spec']['containers'][0]['image']}")
-    run_sample(cluster, f"apply -f examples/{name}/pod.yaml")
-    return ClusterPod(cluster, pod["metadata"]["name"], None)
-
-
-def allocated(cluster, pod):
-    """The UUIDs of the devices that the scheduler has chosen."""
-    names = {result["device"] for claim in cluster.list(CLAIMS)
-             if pod.name in [user["name"] for user in claim["status"].get("reservedFor", [])]
-             for result in claim["status"]["allocation"]["devices"]["results"]}
-    return {uuid for uuid, device in devices(cluster).items() if device["name"] in names}
 
 
 def health_of(cluster, pod):
@@ -141,20 +46,6 @@ def slice_writes():
     with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
         lines = re.findall(r'^apiserver_request_total\{.*resource="resourceslices".*', answer.read().decode(), re.M)
     return sum(int(line.split()[-1]) for line in lines if not re.search('verb="(GET|LIST|WATCH)"', line))
-
-
-def events(cluster, reason):
-    """The pod's name and the message of each.
-
-    A busy API server can refuse the kubelet the claim of a new pod. That happens before the kubelet calls ndp.
-    """
-    return [(each["involvedObject"].get("name"), each["message"]) for each in cluster.list(EVENTS)
-            if each["reason"] == reason and "fetch ResourceClaim" not in each["message"]]
-
-
-def event_of(cluster, pod, reason):
-    return eventually(lambda: dict(events(cluster, reason))[pod.name], f"pod {pod.name} has the event {reason}", 180,
-                      pause=0.1)
 
 
 @pytest.fixture(scope="class")
@@ -290,43 +181,7 @@ class TestKubelet137:
         assert "forbidden" in agent("DELETE", f"{DRA}/deviceclasses/gpu.nvidia.com")
 
     def test_the_token_changes_only_the_slices_of_its_node(self, dra):
-        agent = as_pod_of(dra, OURS)
-
-        def slice_of(name="node-gpu.nvidia.com-01", pool="node", metadata=None, **spec):
-            return {"metadata": {"name": name} | (metadata or {}), "spec": {
-                "driver": "gpu.nvidia.com", "nodeName": "node",
-                "pool": {"name": pool, "generation": 0, "resourceSliceCount": 1}} | spec}
-
-        assert agent("POST", SLICES, slice_of()) == agent("DELETE", SLICE) == "allowed"
-        assert agent("PUT", SLICE, dra.api("GET", SLICE)) == "allowed"
-        for forged, says in [
-            (slice_of(nodeName="other"), "only for the node"),
-            (slice_of(nodeName=None, allNodes=True), "only for the node"),
-            (slice_of(driver="net.example.com"), "only as the driver"),
-            (slice_of(pool="other"), "the pool of a ResourceSlice"),
-            (slice_of("other-gpu.nvidia.com-00"), "must be named after its node"),
-            (slice_of("node2-gpu.nvidia.com-00"), "must be named after its node"),
-            (slice_of(metadata={"ownerReferences": [OWNER]}), "only its node can own"),
-            (slice_of(metadata={"finalizers": ["a.b/c"]}), "cannot add finalizers"),
-        ]:
-            assert says in agent("POST", SLICES, forged), forged
-        for foreign, says in [(slice_of("foreign", "other", nodeName="other"), "only for the node"),
-                              (slice_of("foreign", driver="net.example.com"), "only as the driver")]:
-            stored = dra.api("POST", SLICES, foreign)
-            try:
-                assert says in agent("PUT", f"{SLICES}/foreign", stored)
-                assert says in agent("DELETE", f"{SLICES}/foreign")
-            finally:
-                dra.api("DELETE", f"{SLICES}/foreign")
-        assert "forbidden" in agent("DELETE", SLICES)
-        assert "forbidden" in agent("DELETE", SLICES, None, {"Impersonate-User": "system:node:node"})
-
-        # A token that belongs to no pod has no node.
-        account = f"/api/v1/namespaces/kube-system/serviceaccounts/{OURS}-service-account"
-        token = dra.api("POST", f"{account}/token", {"spec": {}})["status"]["token"]
-        with pytest.raises(urllib.error.HTTPError) as refused:
-            dra.api("POST", f"{SLICES}?dryRun=All", slice_of(nodeName=None, allNodes=True), token)
-        assert "only for the node" in json.load(refused.value)["message"]
+        check_rights_to_slices(dra)
 
     def test_slices_come_back_after_a_restart_of_the_kubelet(self, dra):
         pod = dra.pod("stays", {GPU: 1}).running()

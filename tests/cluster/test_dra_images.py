@@ -1,9 +1,10 @@
 """With DRA, pods that do not run as root load the node's driver, whatever their image has."""
 
 import yaml
-from manual import blocks
-from test_dra import installed, remove_pods, upgrade_to_hooks
-from user_pods import CUDA, OLD_CUDA, PLAIN, check_pod, libcuda_of, load_images, start_pod
+
+from support.cluster.dra import installed, remove_pods, upgrade_to_hooks
+from support.containers.user_pods import CUDA, OLD_CUDA, PLAIN, check_pod, libcuda_of, load_images, start_pod
+from support.manual import blocks
 
 
 def test_each_image_loads_the_driver_with_mounts_and_with_hooks(machine):

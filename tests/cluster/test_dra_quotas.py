@@ -4,31 +4,30 @@ import shutil
 import urllib.error
 
 import pytest
-from cluster import CHART, NODE, OURS, PODS
-from manual import blocks, example
-from simnode import GPU, eventually
-from test_dra import (
+
+from support.cluster.cluster import CHART, OURS, PODS
+from support.cluster.dra import (
     CLAIMS,
     DRA,
-    GUIDE,
     VALUES,
     devices,
-    event_of,
+    dra,
     installed,
+    lists_no_gpus,
     make_claim,
     pod_with,
     published,
-    remove_pods,
     request_of,
-    run_sample,
-    shell,
-    start_example,
 )
-from test_kubectl_why import until_printed
-from test_reboot import uuids_in
+from support.cluster.dra_guide import GUIDE, run_sample, shell, start_example
+from support.cluster.kubectl import until_printed
+from support.cluster.pods import event_of, failure_of, uuids_in
+from support.cluster.quotas import BY_CLASS, exceeds_quota, set_quota, start_counting
+from support.manual import blocks, example
+from support.sim.node import GPU, eventually
 
-QUOTAS = "/api/v1/namespaces/default/resourcequotas"
-BY_CLASS = "gpu.nvidia.com.deviceclass.resource.k8s.io/devices"
+__all__ = ["dra"]
+
 LIST_GPUS = "sh -c 'ls /dev/nvidia[0-9]*'"
 CLASSES = f"{DRA}/deviceclasses"
 CLASSES_OF_04 = """{{- include "ndp.prepare" . }}
@@ -44,48 +43,10 @@ spec:
 """
 
 
-def set_quota(cluster, hard):
-    cluster.api("POST", QUOTAS, {"metadata": {"name": "gpus"}, "spec": {"hard": hard}})
-    start_counting(cluster)
-
-
-def start_counting(cluster):
-    """This cluster does not run the controller that would do it."""
-    hard = cluster.api("GET", f"{QUOTAS}/gpus")["spec"]["hard"]
-    cluster.api("PATCH", f"{QUOTAS}/gpus/status", {"status": {"hard": hard, "used": dict.fromkeys(hard, "0")}})
-
-
-def exceeds_quota(cluster, **request):
-    """Whether the API server would refuse a claim with this request."""
-    try:
-        cluster.api("POST", f"{CLAIMS}?dryRun=All",
-                    {"metadata": {"name": "trial"}, "spec": {"devices": {"requests": [request_of(**request)]}}})
-    except urllib.error.HTTPError as error:
-        return b"exceeded quota" in error.read()
-    return False
-
-
-def failure_of(cluster, pod):
-    return eventually(lambda: cluster.api("GET", f"{PODS}/{pod.name}")["status"]["reason"], "it is rejected", 180)
-
-
-def lists_no_gpus(cluster):
-    eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][GPU] == "0", "the node lists the resource")
-
-
 @pytest.fixture(scope="class")
 def installation(machine):
     with installed(machine, "1.37", 16, "dra.adminAccess=true"):
         yield machine
-
-
-@pytest.fixture
-def dra(installation, request):
-    yield installation
-    if getattr(request.node, "failed", False):
-        print(installation.plugin_logs(), "---- events", installation.warnings(), sep="\n")
-    installation.api("DELETE", QUOTAS)
-    remove_pods(installation)
 
 
 class TestOneInstallation:

@@ -4,15 +4,16 @@ import json
 import re
 
 import pytest
-from cluster import OURS
-from manual import example
-from realnode import main_container
-from simnode import GPU, eventually
-from test_dra import GUIDE, VALUES, devices, make_claim, pod_with, remove_pods, request_of, run_sample, start_example
-from test_examples import reader
-from test_kubectl_why import EVENTS
-from test_memory_limit_hook import hook
-from test_reboot import uuids_in
+
+from support.cluster.admin import reader
+from support.cluster.cluster import EVENTS, OURS
+from support.cluster.dra import VALUES, devices, make_claim, pod_with, remove_pods, request_of
+from support.cluster.dra_guide import GUIDE, run_sample, start_example
+from support.cluster.pods import uuids_in
+from support.containers.limit_hook import hook
+from support.containers.node import main_container
+from support.manual import example
+from support.sim.node import GPU, eventually
 
 __all__ = ["hook", "reader"]
 

@@ -12,10 +12,11 @@ import tempfile
 
 import pytest
 import yaml
-from realnode import ROOT
-from simdra import Dra
-from simnode import BIN, LASTING, Node, eventually
-from test_dra import SLICES
+
+from support import ROOT
+from support.cluster.dra import SLICES
+from support.sim.dra import Dra
+from support.sim.node import BIN, LASTING, Node, eventually
 
 # These keep the device plugin, or have no GPU.
 WITHOUT_DRA = {"jetson", "orin", "thor", "wsl", "wsl-nvml", "none"}

@@ -3,9 +3,10 @@
 import re
 import subprocess
 
-from fakefleet import kubectl
-from realnode import KUBELET_ROOT, ROOT
-from simnode import GPU, eventually
+from support import ROOT
+from support.api.fleet import kubectl
+from support.containers.node import KUBELET_ROOT
+from support.sim.node import GPU, eventually
 
 SHARING = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}}
 

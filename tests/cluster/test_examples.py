@@ -1,19 +1,15 @@
 """The commands of the guides, as they are printed, with the files in examples/."""
 
-import image
-import pytest
-from cluster import NODE, OURS, ClusterPod
-from manual import blocks, example, samples, shows
-from realnode import ROOT
-from simnode import eventually
-from test_agent import sync_volumes
-from test_mig_layout import SMALL, changeable, check_device
-from test_migrate import Admin
-from test_mps import MPS
+from support.cluster.admin import reader
+from support.cluster.agent import sync_volumes
+from support.cluster.cluster import NODE, OURS, ClusterPod
+from support.cluster.mig import SMALL, changeable, check_device
+from support.cluster.mps import MPS
+from support.manual import example, samples, shows
+from support.sim.node import eventually
 
-__all__ = ["changeable"]
+__all__ = ["changeable", "reader"]
 
-SHARING = "docs/sharing.md"
 STATUS = f"kubectl -n kube-system exec daemonset/{OURS} -- ndp status"
 
 
@@ -23,34 +19,6 @@ class Applied(ClusterPod):
     def __init__(self, cluster, directory):
         self.node = cluster
         self.name = self.full_name = example(f"{directory}/pod.yaml")[0]["metadata"]["name"]
-
-
-class Reader(Admin):
-    def follow(self, text, page=SHARING):
-        """Runs the only block of commands that has this text."""
-        (block,) = [each for each in blocks(page) if text in each and not each.startswith(("$", "#"))]
-        self.run(block)
-
-    def until_shown(self, text, page=SHARING):
-        """Runs the only command with output that has this text. The guides' node has another name, and two GPUs."""
-        ((command, shown),) = [each for each in samples(page) if text in each[0]]
-
-        def fits():
-            return shows(shown, self.run(command).replace("node ", "gpu-1 ").replace(" 64\n", " 8\n"))
-
-        eventually(fits, f"{page} shows what `{command}` prints", 180, pause=0.1)
-
-
-@pytest.fixture
-def reader(cluster, tmp_path):
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
-    name = example("time-slicing/pod.yaml")[0]["spec"]["containers"][0]["image"]
-    cluster.ctr("images", "tag", "--force", image.NAME, f"docker.io/library/{name}")
-    # The minors of MIG devices are only in the simulated /proc.
-    cluster.deploy("install", f"mps.root={cluster.dir}/examples-mps", "devicePlugin.env.HOST_ROOT=/driver-root")
-    cluster.rolled_out()
-    yield Reader(cluster, tmp_path, None)
-    cluster.ctr("images", "remove", f"docker.io/library/{name}")
 
 
 def until_offered(cluster, gpus):

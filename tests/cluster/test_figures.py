@@ -6,9 +6,10 @@ import subprocess
 import urllib.request
 
 import pytest
-from cluster import OURS, PODS
-from simnode import BIN, GPU, LIMIT_S, eventually
-from simuse import MIB, time_sliced
+
+from support.cluster.cluster import OURS, PODS
+from support.sim.node import BIN, GPU, LIMIT_S, eventually
+from support.sim.use import MIB, time_sliced
 
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 CONFIG = {"version": "v1", "devices": {"include": [{"index": 0}]}, "health": {"polling": {"interval": "1s"}}}

@@ -4,11 +4,12 @@ import shutil
 import urllib.request
 
 import pytest
-from cluster import NODE
-from simnode import GPU, LIMIT_S, eventually
-from simservice import start_service
-from test_agent import CONFIGS, choose, offers, plugin_pod, until_node_event, without_a_restart
-from test_kubectl_why import until_printed
+
+from support.cluster.agent import CONFIGS, choose, offers, plugin_pod, until_node_event, without_a_restart
+from support.cluster.cluster import NODE
+from support.cluster.kubectl import until_printed
+from support.sim.node import GPU, LIMIT_S, eventually
+from support.sim.service import start_service
 
 
 @pytest.fixture(autouse=True)

@@ -1,27 +1,9 @@
 """`kubectl ndp`, started by a real kubectl, in states that the real scheduler and kubelet make."""
 
-import subprocess
-
-from cluster import NODE, OURS, PODS
-from fakefleet import kubectl
-from realnode import main_container
-from simnode import BIN, GPU, LIMIT_S, eventually
-
-EVENTS = "/api/v1/namespaces/default/events"
-
-
-def until_printed(cluster, words, *args):
-    shown = []
-
-    def printed():
-        env = {"PATH": f"{kubectl().parent}:{BIN}", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}
-        shown.append(subprocess.run([kubectl(), "ndp", *args], env=env, text=True, timeout=LIMIT_S, check=False,
-                                    stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout)
-        print(shown[-1])
-        return words in shown[-1]
-
-    eventually(printed, f"kubectl ndp {args} says {words}", pause=0.3)
-    return shown[-1]
+from support.cluster.cluster import EVENTS, NODE, OURS, PODS
+from support.cluster.kubectl import until_printed
+from support.containers.node import main_container
+from support.sim.node import GPU
 
 
 def test_a_pod_that_waits_for_a_node(cluster):

@@ -1,50 +1,14 @@
 """A label changes the MIG layout while one pod runs and others arrive."""
 
-import json
-import subprocess
+from support.cluster.cluster import NODE, PODS
+from support.cluster.mig import CONFIG, HALF, QUARTER, SMALL, changeable, check_device
+from support.sim.node import eventually
 
-import pytest
-from cluster import NODE, PODS
-from simnode import eventually
-
-SMALL, QUARTER, HALF = (f"nvidia.com/mig-{name}" for name in ["1g.10gb", "2g.20gb", "3g.40gb"])
-CONFIG = "nvidia.com/mig.config"
-MAPS = "/api/v1/namespaces/kube-system/configmaps"
-LAYOUTS = {"version": "v1", "mig-configs": {
-    name: [{"devices": [15], "mig-enabled": True, "mig-devices": {"3g.40gb": 1, **more}}]
-    for name, more in {"before": {"1g.10gb": 4}, "after": {"2g.20gb": 2}}.items()}}
-
-
-@pytest.fixture
-def changeable(cluster):
-    """As on a real node, the driver and /dev can be changed through a read-only mount of the root."""
-    mounts = [cluster.dir / "root" / name for name in [".ndp-sim", "dev"]]
-    for path in mounts:
-        subprocess.run(["mount", "--bind", path, path], check=True)
-    cluster.sim("function --function nvmlEventSetWait_v2 --error timeout")  # the driver closes at once
-    cluster.api("POST", MAPS, {"metadata": {"name": "layouts"}, "data": {"config.yaml": json.dumps(LAYOUTS)}})
-    caps = cluster.dir / "root/dev/nvidia-caps"
-    before = set(caps.iterdir())
-    yield cluster
-    print(cluster.plugin_logs())
-    cluster.clean()
-    cluster.api("DELETE", f"{MAPS}/layouts")
-    cluster.label_node({CONFIG: None, f"{CONFIG}.state": None})
-    subprocess.run(["umount", "--lazy", *mounts], check=True)
-    cluster.sim("clear")
-    cluster.sim("mig --gpu 15 --mode off")
-    for path in set(caps.iterdir()) - before:
-        path.unlink()
+__all__ = ["changeable"]
 
 
 def until_state(cluster, state):
     eventually(lambda: cluster.api("GET", NODE)["metadata"]["labels"][f"{CONFIG}.state"] == state, state, 180, 0.1)
-
-
-def check_device(cluster, pod, resource):
-    """The pod's device exists, and its container has the nodes."""
-    ((gpu, mig),) = cluster.held_mig(pod, resource)
-    assert cluster.driver.mig_nodes(gpu, mig).items() <= pod.view().nodes.items()
 
 
 def test_the_layout_changes_around_running_pods(changeable):

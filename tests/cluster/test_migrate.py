@@ -1,15 +1,11 @@
 """From NVIDIA's deployments to our chart: the recipes of the docs, and the steps of `kubectl ndp migrate`."""
 
-import contextlib
 import json
 import pathlib
-import subprocess
 
-import pytest
 import yaml
-from cluster import DAEMONSETS, NODE, NVIDIA_DEPLOYMENTS, OURS
-from fakefleet import kubectl
-from nvidia_shapes import (
+
+from support.api.nvidia_shapes import (
     DEPLOY,
     NVIDIAS,
     OPERATORS_MPS,
@@ -18,13 +14,16 @@ from nvidia_shapes import (
     daemonset,
     operator_daemonsets,
     plain_manifest,
-    printed_commands,
     recipe,
 )
-from realnode import PROGRAMS, ROOT
-from simnode import BIN, GPU, eventually
-from test_agent import CHOICE, CRDS
-from test_mps import MPS, client, clients
+from support.cluster.admin import PCI, admin, labels
+from support.cluster.agent import CHOICE, CRDS
+from support.cluster.cluster import DAEMONSETS, NODE, NVIDIA_DEPLOYMENTS, OURS
+from support.cluster.mps import MPS, client, clients
+from support.containers.node import PROGRAMS
+from support.sim.node import GPU, eventually
+
+__all__ = ["admin"]
 
 SYSTEM = "/api/v1/namespaces/kube-system"
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
@@ -37,12 +36,7 @@ SHARING = "version: v1\nsharing:\n  %s:\n    resources:\n    - {name: nvidia.com
 CONFIGS = {"whole": "version: v1\n", "slices": SHARING % "timeSlicing", "mps": SHARING % "mps"}
 CHART_CONFIGS = {name: CONFIGS[name] for name in ["whole", "slices"]}
 TOOLKIT_READY = pathlib.Path("/run/nvidia/validations/toolkit-ready")
-PCI = "feature.node.kubernetes.io/pci-10de.present"
 NFD_LABELS = "nfd.node.kubernetes.io/feature-labels"
-
-
-def labels(cluster):
-    return cluster.api("GET", NODE)["metadata"]["labels"]
 
 
 def node_reader(account):
@@ -58,55 +52,6 @@ def node_reader(account):
             "roleRef": {"kind": "ClusterRole", **name},
             "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": "kube-system"}]},
     }  # fmt: skip
-
-
-class Admin:
-    """Has a shell in a clone of ndp, on a cluster whose default runtime is NVIDIA's."""
-
-    def __init__(self, cluster, folder, undo):
-        self.cluster, self.folder, self.undo = cluster, folder, undo
-        (folder / "deploy").symlink_to(ROOT / "deploy")
-
-    def run(self, commands, ok=True):
-        for word, value in {"REGISTRY": "localhost", "NAMESPACE": "kube-system", '"NODE"': '"node"'}.items():
-            commands = commands.replace(word, value)
-        env = {"PATH": f"{kubectl().parent}:{ROOT}/build/chart:{BIN}:/usr/bin:/bin", "HOME": str(self.folder),
-               "KUBECONFIG": str(self.cluster.kubeconfig)}
-        done = subprocess.run(["bash", "-e", "-c", commands], cwd=self.folder, env=env, text=True, timeout=300,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-        print(commands, done.stdout, sep="\n")
-        assert (done.returncode == 0) == ok
-        return done.stdout
-
-    def plan(self):
-        """The commands of the steps. Helm must know all values."""
-        self.run(recipe("migrate.md", "kubectl ndp migrate >"))
-        self.run("helm template deploy/chart -n NAMESPACE -f ndp-values.yaml --set strictValues=true >/dev/null")
-        return printed_commands(self.run("cat ndp-values.yaml"))
-
-    def create(self, path, body):
-        made = self.cluster.api("POST", path, body)
-        self.undo.callback(self.cluster.api, "DELETE", f"{path}/{made['metadata']['name']}")
-        return made
-
-
-@pytest.fixture
-def admin(cluster, tmp_path, request):
-    def reset_labels():
-        cluster.label_node({name: None for name in labels(cluster) if name.startswith("nvidia.com/")} | {PCI: "true"})
-
-    # Some of these plugins cannot learn that the pods of earlier tests have ended.
-    cluster.reset_node()
-    with contextlib.ExitStack() as undo:
-        undo.enter_context(cluster.toolkit())
-        undo.callback(reset_labels)
-        # By default our pods mount the node's /, which is a shared mount on real nodes.
-        subprocess.run(["mount", "--make-shared", "/"], check=True)
-        undo.callback(subprocess.run, ["mount", "--make-private", "/"], check=True)
-        yield Admin(cluster, tmp_path, undo)
-        if getattr(request.node, "failed", False):
-            print(cluster.plugin_logs())
-        cluster.clean()
 
 
 class Operator:

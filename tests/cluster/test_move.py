@@ -16,24 +16,17 @@ import time
 
 import pytest
 import yaml
-from cluster import NODE, OURS, PODS, ClusterPod
-from fakefleet import kubectl
-from manual import check_sample
-from realnode import main_container
-from simnode import BIN, GPU, eventually
-from test_cluster import Load
-from test_dra import GUIDE, SLICES, make_claim, remove_pods, run_sample, shell
-from test_dra_quotas import QUOTAS, exceeds_quota, set_quota
 
-VALUES = ["dra.enabled=true", "devicePlugin.env.HOST_ROOT=/driver-root"]
-PLUGIN = "nvidia-device-plugin-ctr"
-
-
-def holder(seconds, **more):
-    """Logs its GPUs when it begins and when it ends."""
-    say = "echo /dev/nvidia[0-9]*"
-    return main_container({GPU: 1}, command=["/bin/sh", "-c", f"{say}; trap exit TERM; sleep {seconds} & wait; {say}"],
-                          **more)
+from support.api.fleet import kubectl
+from support.cluster.cluster import NODE, PODS, QUOTAS, ClusterPod
+from support.cluster.dra import SLICES, make_claim, remove_pods
+from support.cluster.dra_guide import GUIDE, run_sample, shell
+from support.cluster.load import Load
+from support.cluster.move import VALUES, holder
+from support.cluster.pods import PLUGIN, pid_of
+from support.cluster.quotas import exceeds_quota, set_quota
+from support.manual import check_sample
+from support.sim.node import BIN, GPU, eventually
 
 
 class Arrivals(Load):
@@ -56,13 +49,6 @@ def holdings(cluster):
         assert gpu.removeprefix("/dev/nvidia").isdigit(), f"{pod['metadata']['name']} ran without a GPU"
         times = [datetime.datetime.fromisoformat(line[0]).timestamp() for line in lines]
         yield gpu, min(times), max(times) if pod["status"]["phase"] == "Succeeded" else time.time()
-
-
-def pid_of(cluster, container):
-    (pod,) = cluster.plugin_pods(OURS)
-    (status,) = [each for each in pod["status"]["containerStatuses"] if each["name"] == container]
-    state = pathlib.Path("/run/containerd/io.containerd.runtime.v2.task/k8s.io")
-    return int((state / status["containerID"].removeprefix("containerd://") / "init.pid").read_text())
 
 
 def move(cluster, to, on_line=lambda _: None):

@@ -1,34 +1,11 @@
 """GPUs shared by MPS: the chart, `mps-control-daemon` and real containers."""
 
-import contextlib
 import os
-import socket
 
-from cluster import OURS
-from simnode import GPU, eventually
+from support.cluster.mps import MPS, PIPE, ask, client, clients
+from support.sim.node import GPU, eventually
 
-MPS = f"{OURS}-mps"
 CONFIGS = {"default": "version: v1", "shared": f"sharing: {{mps: {{resources: [{{name: {GPU}, replicas: 4}}]}}}}"}
-PIPE = f"/mps/{GPU}/pipe"
-
-
-@contextlib.contextmanager
-def client(pod):
-    """Makes the container's process a client of MPS, as its first CUDA call would."""
-    view = pod.view()
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.connect(f"{view.root}{PIPE}/control")
-        connection.sendall(f"client {view.pid}\n".encode())
-        yield str(view.pid)
-
-
-def ask(pod, command):
-    """The answer of the MPS control daemon to a program in the container."""
-    return pod.node.run_in(pod, "/bin/sh", "-c", f"echo {command} | /usr/bin/nvidia-cuda-mps-control").strip()
-
-
-def clients(pod):
-    return ask(pod, f"get_client_list {ask(pod, 'get_server_list')}").split()
 
 
 def test_containers_share_a_gpu_through_upgrades(cluster):

@@ -2,11 +2,11 @@
 
 import itertools
 
-from cluster import NODE, OURS
-from manual import blocks
-from simnode import eventually
-from test_dra import shell
-from test_rights import OTHER, as_pod_of
+from support.cluster.cluster import NODE, OURS
+from support.cluster.dra_guide import shell
+from support.cluster.rights import OTHER, as_pod_of
+from support.manual import blocks
+from support.sim.node import eventually
 
 DEPLOY, OWN, PAUSED = "nvidia.com/gpu.deploy.", "nvidia.com/ndp.pause-monitors", "paused-for-ndp"
 DCGM = [DEPLOY + name for name in ["dcgm", "dcgm-exporter", "dcgm-dra", "dcgm-exporter-dra"]]

@@ -7,9 +7,10 @@ import shutil
 import subprocess
 
 import pytest
-import realdriver
-from cluster import OURS
-from simnode import GPU, Node, eventually
+
+from support import realdriver
+from support.cluster.cluster import OURS
+from support.sim.node import GPU, Node, eventually
 
 BRANCH = "550"
 LABEL = "nvidia.com/device-plugin.config"

@@ -3,45 +3,22 @@
 import os
 import signal
 
-import image
 import pytest
-from cluster import PODS
-from simnode import GPU, eventually
-from simservice import start_service
-from test_kubectl_why import EVENTS, until_printed
+
+from support.cluster.boot import REVERSED, start_ndp, until_listed
+from support.cluster.cluster import EVENTS, PODS
+from support.cluster.kubectl import until_printed
+from support.cluster.pods import uuids_in
+from support.containers import image
+from support.sim.node import GPU, eventually
 
 CDI = "--device-list-strategy=cdi-cri"
 NEW_DRIVER = "575.57.08"
-REVERSED = ",".join(str(gpu) for gpu in reversed(range(16)))
-
-
-def start_ndp(cluster, *args):
-    """On the host, in place of the one that runs. Returns when systemd would start the kubelet."""
-    for plugin in cluster.plugins:
-        plugin.stop()
-    return start_service(cluster, *cluster.machine_args(), *args)
-
-
-def until_listed(cluster, plugin):
-    """The kubelet writes its checkpoint when it has taken a list. The old file may have the same devices."""
-    checkpoint = cluster.kubelet_dir / "kubelet_internal_checkpoint"
-
-    def listed():
-        socket = cluster.kubelet_dir / plugin.status()["resources"][0]["registration"]["endpoint"]
-        return cluster.settled(plugin) and checkpoint.stat().st_mtime_ns >= socket.stat().st_mtime_ns
-
-    eventually(listed, "the kubelet has the list", 180)
 
 
 def pod_of(cluster, name, *args):
     until_listed(cluster, start_ndp(cluster, *args))
     return cluster.pod(name, {GPU: 1}).running()
-
-
-def uuids_in(cluster, pod):
-    """The GPUs that its container can open."""
-    nodes = pod.view().nodes
-    return {gpu["uuid"] for gpu in cluster.gpus() if nodes.get(f"/dev/nvidia{gpu['minor']}") == (195, gpu["minor"])}
 
 
 def reboot(cluster, pods, changed=False):

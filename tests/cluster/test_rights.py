@@ -1,22 +1,21 @@
 """A cluster without Node Feature Discovery: a new node gets its labels, and the tokens can do nothing else."""
 
 import contextlib
-import json
 import urllib.error
 
 import pytest
-from cluster import DAEMONSETS, NODE, OURS, PODS
-from realnode import KUBELET_ROOT, ROOT
-from simnode import GPU, eventually
-from test_agent import CRD, CRDS, FEATURE, FEATURES
+
+from support import ROOT
+from support.cluster.agent import CRD, CRDS, FEATURE, FEATURES
+from support.cluster.cluster import DAEMONSETS, NODE, OURS, PODS
+from support.cluster.rights import OTHER, OWNER, as_pod_of
+from support.sim.node import GPU, eventually
 
 FINDER = f"{OURS}-gpu-finder"
-OTHER = "/api/v1/nodes/other"
 EVENTS = "/api/v1/namespaces/default/events"
 PCI = "feature.node.kubernetes.io/pci-10de.present"
 PRODUCT = "nvidia.com/gpu.product"
 NODE_NAME = "nfd.node.kubernetes.io/node-name"
-OWNER = {"apiVersion": "v1", "kind": "Node", "name": "gone", "uid": "gone"}
 
 
 def labels(cluster):
@@ -54,22 +53,6 @@ def cluster(machine):
         machine.clean()
         remove_labels(machine)
         machine.label_node({PCI: "true"})
-
-
-def as_pod_of(cluster, daemonset):
-    """A function that tries a request with the pod's token, and returns "allowed" or the refusal."""
-    eventually(lambda: len(cluster.plugin_pods(daemonset)) == 1, "there is one pod")
-    uid = cluster.plugin_pods(daemonset)[0]["metadata"]["uid"]
-    token = (KUBELET_ROOT / "pods" / uid / "volumes/kubernetes.io~projected/api-access/token").read_text()
-
-    def attempt(method, path, body=None, headers=None):
-        try:
-            cluster.api(method, path if method == "GET" else f"{path}?dryRun=All", body, token, headers)
-        except urllib.error.HTTPError as refused:
-            return json.load(refused)["message"]
-        return "allowed"
-
-    return attempt
 
 
 @pytest.fixture(scope="module")

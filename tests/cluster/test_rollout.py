@@ -3,10 +3,10 @@
 import re
 import subprocess
 
-from cluster import OURS
-from fakefleet import kubectl
-from realnode import ROOT
-from simnode import eventually
+from support import ROOT
+from support.api.fleet import kubectl
+from support.cluster.cluster import OURS
+from support.sim.node import eventually
 
 SOON = {"default": "version: v1\nhealth: {recovery: {holdOff: 1s, probes: 1, probeInterval: 1s}}"}
 PLUGIN = f"kubectl -n kube-system exec daemonset/{OURS} --"

@@ -11,18 +11,20 @@ import shutil
 import subprocess
 import threading
 
-import image
 import pytest
 import yaml
-from cluster import OURS
-from nvidia_shapes import DRA_CHART, DRA_DRIVER, dra_driver
-from realnode import KUBELET_ROOT, PROGRAMS, ROOT
-from simdra import CLUSTER
-from simnode import BIN, GPU, eventually
-from test_dra import CLAIMS, DRA, SLICES, allocated, make_claim, pod_with, remove_pods
-from test_dra_quotas import QUOTAS, exceeds_quota, set_quota, start_counting
-from test_migrate import admin
-from test_reboot import uuids_in
+
+from support import ROOT
+from support.api.nvidia_shapes import DRA_CHART, DRA_DRIVER, dra_driver
+from support.cluster.admin import admin
+from support.cluster.cluster import OURS, QUOTAS
+from support.cluster.dra import CLAIMS, DRA, SLICES, allocated, make_claim, pod_with, remove_pods
+from support.cluster.pods import uuids_in
+from support.cluster.quotas import exceeds_quota, set_quota, start_counting
+from support.containers import image
+from support.containers.node import KUBELET_ROOT, PROGRAMS
+from support.sim.dra import CLUSTER
+from support.sim.node import BIN, GPU, eventually
 
 __all__ = ["admin"]
 

@@ -1,16 +1,12 @@
 """The simulated node of the integration tests, for tests with NVIDIA's real driver files."""
 
 import os
-import pathlib
-import sys
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
+from support.sim.node import node
 
-from simnode import node, pytest_runtest_makereport  # noqa: E402
-
-__all__ = ["node", "pytest_runtest_makereport"]
+__all__ = ["node"]
 
 
 @pytest.fixture(autouse=True)

@@ -6,8 +6,9 @@ import re
 import subprocess
 
 import pytest
-import realdriver
-from simnode import BIN, LIMIT_S
+
+from support import realdriver
+from support.sim.node import BIN, LIMIT_S
 
 ROOT = pathlib.Path(__file__).parents[2]
 CUDA = ROOT / "build/driver/cuda/nvidia"

@@ -9,9 +9,10 @@ import subprocess
 import sys
 
 import pytest
-import realdriver
-from simmps import Mps
-from simnode import GPU, LIMIT_S, eventually, logged
+
+from support import realdriver
+from support.sim.mps import Mps
+from support.sim.node import GPU, LIMIT_S, eventually, logged
 
 CONTROL = "usr/bin/nvidia-cuda-mps-control"
 GET = "get_default_device_pinned_mem_limit"

@@ -3,8 +3,8 @@
 import pathlib
 import subprocess
 
-import realdriver
-from simservice import start_service
+from support import realdriver
+from support.sim.service import start_service
 
 BRANCH = "550"
 # It prints this after it has accepted its arguments.

@@ -7,8 +7,9 @@ import re
 import subprocess
 
 import pytest
-import realdriver
-from simnode import BIN, eventually
+
+from support import realdriver
+from support.sim.node import BIN, eventually
 
 # The other tests share a /dev, and must not find this node there.
 WITH_CONTROL_NODE = 'mount -t tmpfs dev /dev && mknod -m 666 /dev/nvidiactl c 1 3 && exec env "$@"'

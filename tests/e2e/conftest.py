@@ -2,18 +2,12 @@
 
 import os
 import pathlib
-import sys
 from collections.abc import Iterator
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
-
-from container import View  # noqa: E402
-from realnode import RealNode  # noqa: E402
-from simnode import pytest_runtest_makereport  # noqa: E402
-
-__all__ = ["pytest_runtest_makereport"]
+from support.containers.container import View
+from support.containers.node import RealNode
 
 
 @pytest.fixture(scope="session")

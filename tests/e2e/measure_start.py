@@ -8,7 +8,7 @@ import pathlib
 import resource
 import statistics
 
-from hard_images import DriverNode, make_base
+from support.containers.hard_images import DriverNode, make_base
 
 ROUNDS = 21
 

@@ -4,9 +4,10 @@ import os
 import stat
 
 import pytest
-from container import Added
-from driver import check_driver
-from simnode import GPU
+
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.sim.node import GPU
 
 # The drivers' real names, with unused device numbers.
 NODES = {

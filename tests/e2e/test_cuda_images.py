@@ -4,9 +4,9 @@ import os
 import shutil
 import subprocess
 
-import realdriver
-from realnode import main_container
-from simnode import GPU, Node
+from support import realdriver
+from support.containers.node import main_container
+from support.sim.node import GPU, Node
 
 COMPAT = "/usr/local/cuda/compat"
 LIBRARY_PATH = ["/usr/local/nvidia/lib", "/usr/local/nvidia/lib64"]

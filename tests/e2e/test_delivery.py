@@ -12,11 +12,21 @@ import subprocess
 
 import pytest
 import yaml
-from manual import blocks
-from node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, TOOLKIT_CONFIG, containerd
-from realnode import PROGRAMS
-from simnode import GPU, Node, eventually, signal
-from user_pods import CUDA, OLD_CUDA, PLAIN, check_pod, libcuda_of, load_images, make_libcuda, start_pod
+
+from support.containers.node import PROGRAMS
+from support.containers.user_pods import (
+    CUDA,
+    OLD_CUDA,
+    PLAIN,
+    check_pod,
+    libcuda_of,
+    load_images,
+    make_libcuda,
+    start_pod,
+)
+from support.manual import blocks
+from support.sim.node import GPU, Node, eventually, signal
+from support.sim.node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, TOOLKIT_CONFIG, containerd
 
 # Some machines have one GPU.
 SHARES = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}}

@@ -3,9 +3,10 @@
 import os
 
 import pytest
-from container import Added
-from driver import DriverRoot
-from simnode import GPU
+
+from support.containers.container import Added
+from support.containers.expected import DriverRoot
+from support.sim.node import GPU
 
 NAMES = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-ptxjitcompiler.so.1"]
 

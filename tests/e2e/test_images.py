@@ -11,11 +11,12 @@ import shlex
 import shutil
 
 import pytest
-import realdriver
-from hard_images import BRANCH, COMPAT, LIB, DriverNode, make_base, make_layer
-from realnode import PROGRAMS, ROOT
-from simpods import APIS
-from user_pods import make_libcuda
+
+from support import ROOT, realdriver
+from support.containers.hard_images import BRANCH, COMPAT, LIB, DriverNode, make_base, make_layer
+from support.containers.node import PROGRAMS
+from support.containers.user_pods import make_libcuda
+from support.sim.pods import APIS
 
 CUDA_PATH = ("LD_LIBRARY_PATH=/usr/local/nvidia/lib:/usr/local/nvidia/lib64:/usr/local/cuda/lib64",)
 # By the column of the table. tests/conformance shows that cdi-cri has the file of NVIDIA's generator.

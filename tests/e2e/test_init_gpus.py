@@ -2,8 +2,8 @@
 
 import time
 
-from realnode import POD_LIMIT_S, main_container
-from simnode import GPU, eventually, logged
+from support.containers.node import POD_LIMIT_S, main_container
+from support.sim.node import GPU, eventually, logged
 
 SHARED = f"{GPU}.shared"
 SHARING = {"sharing": {"timeSlicing": {"renameByDefault": True, "resources": [{"name": GPU, "replicas": 2}]}}}

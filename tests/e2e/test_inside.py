@@ -1,8 +1,9 @@
 """Programs in a container can use the devices and libraries that it was given."""
 
 import pytest
-from realnode import main_container
-from simnode import GPU
+
+from support.containers.node import main_container
+from support.sim.node import GPU
 
 
 @pytest.fixture

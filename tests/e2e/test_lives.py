@@ -1,9 +1,9 @@
 """Pods survive faults, and restarts of the plugin and the kubelet."""
 
-from container import Added
-from driver import check_driver
-from realnode import main_container
-from simnode import GPU, QUICK_RECOVERY, eventually
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.containers.node import main_container
+from support.sim.node import GPU, QUICK_RECOVERY, eventually
 
 CDI = "--device-list-strategy=cdi-cri"
 

@@ -1,9 +1,10 @@
 """Containers on slices of a GPU."""
 
 import pytest
-from container import Added
-from driver import check_driver
-from simnode import GPU, eventually
+
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.sim.node import GPU, eventually
 
 SMALL, HALF, QUARTER = "nvidia.com/mig-1g.10gb", "nvidia.com/mig-3g.40gb", "nvidia.com/mig-2g.20gb"
 MIXED = ["--mig-strategy=mixed", "--device-list-strategy=cdi-cri", "--rescan-interval=500ms"]

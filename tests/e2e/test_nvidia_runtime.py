@@ -7,10 +7,11 @@ the driver.
 from collections.abc import Iterator
 
 import pytest
-from container import Added, View
-from driver import check_driver
-from realnode import RealNode
-from simnode import GPU
+
+from support.containers.container import Added, View
+from support.containers.expected import check_driver
+from support.containers.node import RealNode
+from support.sim.node import GPU
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,6 @@
 """health.preStartCheck and `ndp reset` with a real kubelet."""
 
-from simnode import GPU, eventually
+from support.sim.node import GPU, eventually
 
 
 def test_a_container_does_not_restart_on_a_gpu_that_needs_a_reset(node):

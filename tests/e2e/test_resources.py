@@ -1,9 +1,10 @@
 """Shared and renamed resources."""
 
 import pytest
-from container import Added
-from driver import check_driver
-from simnode import GPU, eventually
+
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.sim.node import GPU, eventually
 
 CDI = "--device-list-strategy=cdi-cri"
 

@@ -5,9 +5,10 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from container import Added
-from driver import check_driver
-from simnode import GPU
+
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.sim.node import GPU
 
 CDI = "--device-list-strategy=cdi-cri"
 

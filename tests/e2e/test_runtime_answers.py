@@ -11,11 +11,12 @@ import shlex
 import subprocess
 
 import pytest
-from node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, containerd, k3s, put, rke2, running
-from realnode import PROGRAMS
-from simdra import Call, fields, text
-from simnode import eventually, node, signal
-from simruntime import ANSWERS, stop_runtimes
+
+from support.containers.node import PROGRAMS
+from support.sim.dra import Call, fields, text
+from support.sim.node import eventually, node, signal
+from support.sim.node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, containerd, k3s, put, rke2, running
+from support.sim.runtime import ANSWERS, stop_runtimes
 
 __all__ = ["node"]
 

@@ -1,7 +1,8 @@
 """If the plugin starts before the kubelet, an existing static pod is not rejected."""
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 CDI = "--device-list-strategy=cdi-cri"
 

@@ -1,9 +1,10 @@
 """Every device-list strategy: a container sees what its runtime was told, and nothing else."""
 
 import pytest
-from container import Added
-from driver import check_driver
-from simnode import GPU
+
+from support.containers.container import Added
+from support.containers.expected import check_driver
+from support.sim.node import GPU
 
 LIST_FOLDER = "/var/run/nvidia-container-devices"
 STRATEGIES = [

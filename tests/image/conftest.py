@@ -5,23 +5,19 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tarfile
 from typing import Any
 
 import pytest
 
-ROOT = pathlib.Path(__file__).parents[2]
-IMAGES = ROOT / "build/image"
-# If it is set, the archive is that of `make native-image`.
-ONLY = os.environ.get("NDP_IMAGE_ARCH")
-ARCHITECTURES = [ONLY] if ONLY else ["amd64", "arm64"]
+from support import ROOT
+from support.shipped.image import ARCHITECTURES, IMAGES, ONLY
+
 os.environ.setdefault("NDP_BIN_DIR", str(ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests/integration"))
 
-from simnode import node, pytest_runtest_makereport  # noqa: E402
+from support.sim.node import node  # noqa: E402
 
-__all__ = ["node", "pytest_runtest_makereport"]
+__all__ = ["node"]
 
 
 class Image:

@@ -8,7 +8,9 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import ARCHITECTURES, IMAGES, ROOT
+
+from support import ROOT
+from support.shipped.image import ARCHITECTURES, IMAGES
 
 FOLDERS = {"amd64": "build/release", "arm64": "build/arm64"}
 BUILD = [str(ROOT / "deploy/image/build.py"), *(f"{arch}={FOLDERS[arch]}" for arch in ARCHITECTURES)]

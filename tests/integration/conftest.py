@@ -1,5 +1,5 @@
-"""Fixtures of the integration tests. Their code is in simnode.py."""
+"""Fixtures of the integration tests."""
 
-from simnode import node, pytest_runtest_makereport
+from support.sim.node import node
 
-__all__ = ["node", "pytest_runtest_makereport"]
+__all__ = ["node"]

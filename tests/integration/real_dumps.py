@@ -3,38 +3,13 @@
 The dumps belong to other projects, so they are not in this one. `make dumps-test DUMPS=DIRECTORY` runs this file.
 """
 
-import os
-import pathlib
 import re
 
 import pytest
-import simmachine
-import smidump
-from simnode import eventually
 
-DUMPS = os.environ.get("NDP_DUMPS")
-FILES = [
-    file
-    for file in (sorted(pathlib.Path(DUMPS).glob("*/*")) if DUMPS else [])
-    if file.suffix == ".xml" or "NVSMI LOG" in file.read_text(errors="replace")
-]
-
-# All others are healthy. An empty set is a fault that the plugin misses, and only the selftest finds.
-BROKEN = {
-    "a10-remap-pending": {(0, "RowRemapPending")},
-    "8xh100-power-brake": {(gpu, "HardwareSlowdown") for gpu in range(8)},
-    "8xh100-one-power-brake": {(2, "HardwareSlowdown")},
-    "8x4090-addressing-mode-error": set(),
-}
-
-
-def mig_layout(text, gpu):
-    """Only the output of `nvidia-smi -L` has the names. The one dump without it is of an A100."""
-    units = gpu.all("/mig_device.*/multiprocessor_count")
-    return ",".join(
-        re.findall(r"^ +MIG (\d\S+) +Device", text, re.MULTILINE)
-        or [f"{int(count) // 14}g.{round(size / 1024)}gb" for count, size in zip(units, gpu.mig_sizes, strict=True)]
-    )
+from support.sim import rebuilt, smidump
+from support.sim.dumps import BROKEN, FILES, mig_layout
+from support.sim.node import eventually
 
 
 def place_pods(node, busy):
@@ -62,7 +37,7 @@ def test_only_broken_machines_have_conditions(node, file):
     gpus = moments[0]
     # Few dumps tell of NVLinks. A GPU in a fabric has them.
     links = {"nvswitch": 18} if gpus[0].text("/fabric/state") == "Completed" else {"ports": 2 * ("inActive" in text)}
-    simmachine.up(
+    rebuilt.up(
         node,
         [gpu.profile() for gpu in gpus],
         links=links,
@@ -72,7 +47,7 @@ def test_only_broken_machines_have_conditions(node, file):
         node.sim(f"set --gpu {index}", *[each for each in gpu.settings() if "memory-used" not in each])
         if gpu.mig_sizes:
             node.partition(index, mig_layout(text, gpu))
-    plugin = simmachine.start(node)
+    plugin = rebuilt.start(node)
     offered = sum(len(gpu.mig_sizes) or 1 for gpu in gpus)
     eventually(lambda: sum(len(each["devices"]) for each in node.resources().values()) == offered, "all are listed")
 
@@ -82,7 +57,7 @@ def test_only_broken_machines_have_conditions(node, file):
             place_pods(node, busy)
         for index, gpu in enumerate(gpus):
             node.sim(f"set --gpu {index}", *gpu.settings())
-        simmachine.settle(node, plugin, BROKEN.get(file.stem, set()), len(gpus))
+        rebuilt.settle(node, plugin, BROKEN.get(file.stem, set()), len(gpus))
         status = plugin.status()
         assert all(each["health"] == "Healthy" for each in status["gpus"])
         assert [each["use"].get("temperatureCelsius", -1) for each in status["gpus"]] == [

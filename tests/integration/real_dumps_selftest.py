@@ -3,10 +3,10 @@
 import re
 
 import pytest
-import simmachine
-import smidump
-from real_dumps import BROKEN, FILES, mig_layout
-from test_selftest import CAN_MOUNT, in_pod, results, selftest
+
+from support.sim import rebuilt, smidump
+from support.sim.dumps import BROKEN, FILES, mig_layout
+from support.sim.selftest import CAN_MOUNT, in_pod, results, selftest
 
 # Each GPU of these shows more memory in use than an idle server does, and no compute process.
 DESKTOPS = {"rtx-3080", "titan-v", "gt-1030", "rtx-3060-v12", "rtx-3080-v12", "tesla_p4"}
@@ -18,7 +18,7 @@ def test_an_idle_machine_passes_and_only_a_broken_one_has_warnings(node, file):
     gpus = smidump.read(text)[0]
     links = {"nvswitch": 18} if gpus[0].text("/fabric/state") == "Completed" else {"ports": 2 * ("inActive" in text)}
     driver = re.search(r"(?:<driver_version>|Driver Version +: )([\d.]+)", text)[1]
-    simmachine.up(node, [gpu.profile() for gpu in gpus], links=links, driver=driver)
+    rebuilt.up(node, [gpu.profile() for gpu in gpus], links=links, driver=driver)
     for index, gpu in enumerate(gpus):
         used = 0 if gpu.busy else gpu.number("/fb_memory_usage/used")
         settings = [each for each in gpu.settings() if "memory-used" not in each]

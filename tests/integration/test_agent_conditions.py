@@ -3,10 +3,11 @@
 import subprocess
 
 import pytest
-from simnode import BIN, LASTING, LIMIT_S, eventually, quick
-from simsmi import Smi
-from test_agent import CONFIG, NODE, agent
-from test_missing_gpus import put_on_bus
+
+from support.api.agent import CONFIG, NODE, agent
+from support.sim.node import BIN, LASTING, LIMIT_S, eventually, quick
+from support.sim.pci import put_on_bus
+from support.sim.smi import Smi
 
 __all__ = ["agent"]
 

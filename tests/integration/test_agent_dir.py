@@ -5,7 +5,9 @@ import os
 import subprocess
 
 import pytest
-from simnode import GPU, LASTING, eventually, logged, signal
+
+from support.api.agent import share
+from support.sim.node import LASTING, eventually, logged, signal
 
 
 def node_file(node):
@@ -22,10 +24,6 @@ def until_labels(node, **wanted):
                              for name, value in wanted.items()) else None
 
     return eventually(found, f"labels {wanted}")
-
-
-def share(replicas):
-    return {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": replicas}]}}}
 
 
 def start(node, *args, **more):

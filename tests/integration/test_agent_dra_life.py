@@ -3,9 +3,9 @@
 import fcntl
 import os
 
-from simdra import Dra
-from simnode import Node, eventually
-from test_agent_dra import DRIVER, FIRST, TAINT, DraAgent, DraApi, agents, gpus
+from support.api.dra_agent import DRIVER, FIRST, TAINT, DraAgent, DraApi, agents, gpus
+from support.sim.dra import Dra
+from support.sim.node import Node, eventually
 
 __all__ = ["agents"]
 

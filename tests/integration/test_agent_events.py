@@ -2,9 +2,9 @@
 
 import time
 
-from simnode import eventually
-from test_agent import EVENTS, FEATURE, NODE, agent
-from test_missing_gpus import put_on_bus
+from support.api.agent import EVENTS, FEATURE, NODE, agent
+from support.sim.node import eventually
+from support.sim.pci import put_on_bus
 
 __all__ = ["agent"]
 

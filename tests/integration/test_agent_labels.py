@@ -6,31 +6,16 @@ import json
 import subprocess
 
 import pytest
-from simnode import BIN, LIMIT_S, eventually, logged
-from test_agent import CONFIG, FEATURE, NODE, Agent, agent
-from test_agent_dir import share
+
+from support.api.agent import CONFIG, FEATURE, NODE, Agent, agent, share
+from support.api.labels import label, labels, start
+from support.sim.node import BIN, LIMIT_S, eventually, logged
 
 __all__ = ["agent"]
 
 COUNT = "nvidia.com/gpu.count"
 PRESENT = "nvidia.com/gpu.present"
 PCI = "feature.node.kubernetes.io/pci-10de.present"
-
-
-def start(agent, pod="ndp-1"):
-    """With the options and rights that the chart gives it."""
-    agent.api.refuse["/pods"] = 403
-    agent.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp")
-    agent.start("--label-node", f"--pod-name={pod}", f"--pod-uid=uid-{pod}", "--daemonset-name=ndp")
-
-
-def label(api, changes):
-    with api.changed:
-        api.answer("PATCH", NODE, {}, {"metadata": {"labels": changes}})
-
-
-def labels(api):
-    return api.objects[NODE]["metadata"]["labels"]
 
 
 def until_labels(api, wanted):

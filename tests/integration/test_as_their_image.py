@@ -4,10 +4,11 @@ import json
 import re
 
 import pytest
-from fakeapi import NFD, FakeApi
-from nvidia_shapes import DOCS
-from simcontainer import DEPLOYMENTS, Containers
-from simnode import GPU, eventually
+
+from support.api.nvidia_shapes import DOCS
+from support.api.server import NFD, FakeApi
+from support.sim.container import DEPLOYMENTS, Containers
+from support.sim.node import GPU, eventually
 
 NODE = "/api/v1/nodes/n1"
 LABEL = "nvidia.com/device-plugin.config"

@@ -4,7 +4,8 @@ import os
 import subprocess
 
 import pytest
-from simnode import BIN
+
+from support.sim.node import BIN
 
 
 def run(*args, env=None):

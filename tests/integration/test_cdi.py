@@ -5,7 +5,7 @@ import json
 import os
 import shutil
 
-from simnode import GPU, eventually
+from support.sim.node import GPU, eventually
 
 VENDOR = "k8s.device-plugin.nvidia.com"
 CDI_ONLY = "--device-list-strategy=cdi-cri"

@@ -5,7 +5,8 @@ import subprocess
 
 import pytest
 import yaml
-from simnode import BIN
+
+from support.sim.node import BIN
 
 
 def run(*args, cwd=None):

@@ -1,7 +1,8 @@
 """Which GPUs a pod gets, and the warnings for pods that do not get what they expect."""
 
 import pytest
-from simnode import GPU, eventually, quick
+
+from support.sim.node import GPU, eventually, quick
 
 BIG, SMALL = "nvidia.com/mig-3g.40gb", "nvidia.com/mig-1g.10gb"
 

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from simnode import BIN
+from support.sim.node import BIN
 
 
 def test_it_removes_what_the_plugin_leaves_when_nothing_needs_it(node):

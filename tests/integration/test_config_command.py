@@ -5,7 +5,8 @@ import subprocess
 
 import pytest
 import yaml
-from simnode import BIN, GPU
+
+from support.sim.node import BIN, GPU
 
 
 def share(replicas, **more):

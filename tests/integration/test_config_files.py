@@ -3,7 +3,8 @@
 import subprocess
 
 import pytest
-from simnode import BIN, GPU, eventually
+
+from support.sim.node import BIN, GPU, eventually
 
 CLEAN = """# shares
 version: v1

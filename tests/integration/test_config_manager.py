@@ -4,8 +4,9 @@ import contextlib
 import subprocess
 
 import pytest
-from fakeapi import FakeApi
-from simnode import BIN, LIMIT_S, eventually
+
+from support.api.server import FakeApi
+from support.sim.node import BIN, LIMIT_S, eventually
 
 NODE = "/api/v1/nodes/n1"
 CONFIG = "nvidia.com/device-plugin.config"

@@ -1,9 +1,10 @@
 """GPUs that work worse than they should, and faults that only the kernel log has."""
 
 import pytest
-from simmachine import settle
-from simnode import GPU, eventually, quick
-from simsmi import Smi
+
+from support.sim.node import GPU, eventually, quick
+from support.sim.rebuilt import settle
+from support.sim.smi import Smi
 
 
 def config(**health):

@@ -8,12 +8,26 @@ import socket
 import subprocess
 
 import pytest
-from manual import ROOT, check_sample
-from node_kinds import CDI, CONFIG, CONTAINERD, HARDENED, HOOKS, KINDS, TOOLKIT_CONFIG, containerd, k3s, put, running
-from simdra import Dra
-from simnode import BIN, GPU, eventually, signal
-from simruntime import stop_runtimes
-from simservice import start_service
+
+from support import ROOT
+from support.manual import check_sample
+from support.sim.dra import Dra
+from support.sim.node import BIN, GPU, eventually, signal
+from support.sim.node_kinds import (
+    CDI,
+    CONFIG,
+    CONTAINERD,
+    HARDENED,
+    HOOKS,
+    KINDS,
+    TOOLKIT_CONFIG,
+    containerd,
+    k3s,
+    put,
+    running,
+)
+from support.sim.runtime import stop_runtimes
+from support.sim.service import start_service
 
 PLAIN, TOOLKIT, K3S = (KINDS[name] for name in
                        ["kubeadm without the toolkit", "kubeadm with the toolkit", "k3s with the toolkit"])

@@ -5,7 +5,8 @@ import pathlib
 import subprocess
 
 import pytest
-from simnode import BIN, eventually, signal
+
+from support.sim.node import BIN, eventually, signal
 
 
 @pytest.fixture

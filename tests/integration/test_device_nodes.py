@@ -1,8 +1,9 @@
 """Device nodes: GPUs are Unhealthy without them, and pods keep them when systemd reloads."""
 
 import pytest
-from simdra import Dra
-from simnode import GPU, eventually, quick
+
+from support.sim.dra import Dra
+from support.sim.node import GPU, eventually, quick
 
 
 def inject_driver(node):

@@ -8,23 +8,15 @@ import subprocess
 import time
 
 import pytest
-from simdra import DRA, Call, Dra, fields, results, text
-from simnode import BIN, eventually, needs_real_root, quick
-from simservice import start_service
-from simsmi import Smi
-from test_mig_layouts import on, own, profiles, until_condition
+
+from support.sim.claims import prepared, serve
+from support.sim.dra import DRA, Call, Dra, fields, results, text
+from support.sim.mig_layouts import on, own, profiles, until_condition
+from support.sim.node import BIN, eventually, needs_real_root, quick
+from support.sim.service import start_service
+from support.sim.smi import Smi
 
 CONFIG = {"apiVersion": "resource.nvidia.com/v1beta1", "kind": "GpuConfig"}
-
-
-def serve(node, *args, profile="dgx-h100", gpus=4, **more):
-    node.up(profile, "--gpus", str(gpus))
-    dra = Dra(node)
-    return dra, dra.serve(*args, **more)
-
-
-def prepared(uid, *devices):
-    return [("gpu", "n1", device, f"k8s.gpu.nvidia.com/claim={uid}-{device}") for device in devices]
 
 
 def values(entries):

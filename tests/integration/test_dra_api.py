@@ -1,51 +1,16 @@
 """Which API a node uses, and that no GPU goes through both. Each change waits 10 s for pods on their way."""
 
-import contextlib
 import json
-import os
 import shutil
 import signal
-import socket
 
 import pytest
-from simdra import Dra, results
-from simnode import GPU, eventually
-from test_dra import prepared
-from test_mig_layouts import until_condition
 
-HELD = ["unhealthy=HeldByPod:NoSchedule"]
-
-
-def up(node, **cluster):
-    node.up("dgx-h100", "--gpus", "3")
-    node.start_kubelet()
-    return Dra(node, **cluster)
-
-
-def healthy(node):
-    return {each["id"] for each in node.resources().get(GPU, {}).get("devices", []) if each["health"] == "Healthy"}
-
-
-@contextlib.contextmanager
-def listening(node, path="plugins_registry/gpu.nvidia.com-reg.sock"):
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(node.dir / ".rival"))
-        listener.listen(1000)
-        os.rename(node.dir / ".rival", node.dir / path)
-        yield
-        (node.dir / path).unlink()
-
-
-def prepare_as_nvidia(dra, uid, device):
-    text = (f"---\ncdiVersion: 0.5.0\nkind: k8s.gpu.nvidia.com/claim\ndevices:\n    - name: {uid}-{device}\n"
-            "      containerEdits:\n        env:\n            - CUDA_MPS_PIPE_DIRECTORY=/tmp/nvidia-mps\n")
-    dra.cdi_file(uid).parent.mkdir(exist_ok=True)
-    dra.cdi_file(uid).write_text(text)
-    return text
-
-
-def claims(plugin):
-    return [gpu.get("claims", []) for gpu in plugin.status()["gpus"]]
+from support.sim.both_apis import HELD, claims, healthy, listening, prepare_as_nvidia, up
+from support.sim.claims import prepared
+from support.sim.dra import Dra, results
+from support.sim.mig_layouts import until_condition
+from support.sim.node import GPU, eventually
 
 
 def test_a_node_that_lacks_something_keeps_the_device_plugin(node):

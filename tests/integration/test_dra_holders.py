@@ -3,11 +3,12 @@
 import shutil
 
 import pytest
-from simdra import Dra, results
-from simnode import eventually
-from test_dra import prepared, serve
-from test_dra_api import claims, healthy, listening, prepare_as_nvidia, up
-from test_mig_layouts import until_condition
+
+from support.sim.both_apis import claims, healthy, listening, prepare_as_nvidia, up
+from support.sim.claims import prepared, serve
+from support.sim.dra import Dra, results
+from support.sim.mig_layouts import until_condition
+from support.sim.node import eventually
 
 STALE = ["unhealthy=StaleClaim:NoSchedule"]
 

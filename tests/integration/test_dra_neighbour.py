@@ -3,12 +3,13 @@
 import time
 
 import pytest
-from simdra import Dra
-from simnode import eventually
-from simsmi import Smi
-from test_dra_api import listening
-from test_mig_layouts import CHANGES, MIG, config, diff, profiles, until_condition, up
-from test_reset import ONE_RESET, said
+
+from support.sim.both_apis import listening
+from support.sim.dra import Dra
+from support.sim.mig_layouts import CHANGES, MIG, config, diff, profiles, until_condition, up
+from support.sim.node import eventually
+from support.sim.reset import ONE_RESET, said
+from support.sim.smi import Smi
 
 WAITS = "until no other GPU plugin runs"
 

@@ -3,9 +3,9 @@
 import json
 import shutil
 
-from simnode import eventually
-from test_dra import prepared
-from test_dra_api import claims, prepare_as_nvidia, up
+from support.sim.both_apis import claims, prepare_as_nvidia, up
+from support.sim.claims import prepared
+from support.sim.node import eventually
 
 
 def reboot(node, dra):

@@ -6,7 +6,8 @@ import pathlib
 import subprocess
 
 import pytest
-from simnode import BIN, GPU
+
+from support.sim.node import BIN, GPU
 
 MULTIARCH = f"/usr/lib/{os.uname().machine}-linux-gnu"
 SMI = "/usr/bin/nvidia-smi"

@@ -1,9 +1,10 @@
 """GPUs that are there, but for which nvidia-smi would show "ERR!"."""
 
 import pytest
-from simmachine import findings, settle
-from simnode import eventually, quick
-from simsmi import Smi
+
+from support.sim.node import eventually, quick
+from support.sim.rebuilt import findings, settle
+from support.sim.smi import Smi
 
 CONFIG = quick(grace="30s")
 

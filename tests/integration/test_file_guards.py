@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 import yaml
-from simnode import BIN, eventually
+
+from support.sim.node import BIN, eventually
 
 HEAD = "version: v1\nmig-configs:\n"
 WHOLE = HEAD + "  whole: [{devices: all, mig-enabled: false}]\n"

@@ -11,8 +11,9 @@ import subprocess
 
 import pytest
 import yaml
-from manual import ROOT
-from simnode import BIN, LIMIT_S
+
+from support import ROOT
+from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
 BASICS = "bash cat cmp cp dirname grep mkdir nproc rm sed sort tail tee touch tr uname"

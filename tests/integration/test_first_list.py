@@ -1,7 +1,8 @@
 """A GPU on which CUDA cannot start is never Healthy, not even in the first list."""
 
 import pytest
-from simnode import eventually
+
+from support.sim.node import eventually
 
 
 @pytest.mark.parametrize("driver_is_late", [False, True])

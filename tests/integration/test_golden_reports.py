@@ -9,7 +9,8 @@ import pathlib
 import re
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden/reports"
 CONFIG = {"health": {"polling": {"interval": "200ms"}, "recovery": {"holdOff": "1h"}}}

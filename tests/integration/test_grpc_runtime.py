@@ -6,7 +6,8 @@ import re
 import socket
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 RENAMED = {"version": "v1", "sharing": {"timeSlicing": {
     "renameByDefault": True, "resources": [{"name": GPU, "replicas": 2}]}}}  # fmt: skip

@@ -2,13 +2,14 @@
 
 import pytest
 import yaml
-from fakefleet import Fleet
-from manual import example, sample, shows
-from simmps import Mps
-from simnode import GPU, LASTING, eventually
-from simservice import start_service
-from simsmi import Smi
-from test_mig_layouts import MIG, until_state, up
+
+from support.api.fleet import Fleet
+from support.manual import example, sample, shows
+from support.sim.mig_layouts import MIG, until_state, up
+from support.sim.mps import Mps
+from support.sim.node import GPU, LASTING, eventually
+from support.sim.service import start_service
+from support.sim.smi import Smi
 
 SHARING, REPAIR, MONITORING = (f"docs/{name}.md" for name in ["sharing", "repair", "monitoring"])
 NODE = {"NODE_NAME": "gpu-1"}

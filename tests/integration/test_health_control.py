@@ -6,7 +6,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from simnode import BIN, LASTING, eventually, needs_real_root, open_files, signal
+
+from support.sim.node import BIN, LASTING, eventually, needs_real_root, open_files, signal
 
 
 def driver_files(node, plugin):

@@ -1,7 +1,8 @@
 """The driver goes, comes back, or is replaced."""
 
 import pytest
-from simnode import LIMIT_S, eventually, quick
+
+from support.sim.node import LIMIT_S, eventually, quick
 
 MOUNTINFO = "36 35 0:50 / / rw,relatime - overlay overlay rw\n"
 

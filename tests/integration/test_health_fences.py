@@ -1,6 +1,6 @@
 """GPUs that an operator has taken out of use: ndp health fence and unfence."""
 
-from simnode import LASTING, eventually, logged
+from support.sim.node import LASTING, eventually, logged
 
 
 def test_a_fence_reaches_both_instances_and_outlasts_restarts(node):

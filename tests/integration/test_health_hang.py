@@ -3,7 +3,8 @@
 import time
 
 import pytest
-from simnode import GPU, eventually, logged, quick, signal
+
+from support.sim.node import GPU, eventually, logged, quick, signal
 
 
 @pytest.mark.long

@@ -4,7 +4,8 @@ import json
 import time
 
 import pytest
-from simnode import GPU, LASTING, eventually, quick
+
+from support.sim.node import GPU, LASTING, eventually, quick
 
 
 def test_a_fault_comes_back_after_hold_off_and_probes(node):

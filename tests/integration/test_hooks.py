@@ -5,7 +5,8 @@ import pathlib
 
 import pytest
 import yaml
-from node_kinds import HOOKS, KINDS
+
+from support.sim.node_kinds import HOOKS, KINDS
 
 K3S = KINDS["k3s with the toolkit"]
 PROFILES = pathlib.Path(__file__).parents[2] / "sim/profiles"

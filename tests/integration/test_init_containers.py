@@ -1,7 +1,8 @@
 """The pod resources API leaves out the GPUs of init containers."""
 
 import pytest
-from simnode import GPU, eventually, logged
+
+from support.sim.node import GPU, eventually, logged
 
 SHARED = f"{GPU}.shared"
 

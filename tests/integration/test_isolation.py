@@ -6,7 +6,8 @@ import socket
 import subprocess
 
 import pytest
-from simcontainer import UNSHARE
+
+from support.sim.container import UNSHARE
 
 ISOLATE = pathlib.Path(__file__).parents[1] / "isolate.sh"
 

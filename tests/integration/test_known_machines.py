@@ -3,10 +3,11 @@
 import pathlib
 
 import pytest
-import simmachine
-from real_dumps import BROKEN as BROKEN_DUMPS
-from simnode import eventually
-from test_missing_gpus import put_on_bus
+
+from support.sim import rebuilt
+from support.sim.dumps import BROKEN as BROKEN_DUMPS
+from support.sim.node import eventually
+from support.sim.pci import put_on_bus
 
 
 def cards(count, name, memory, capability, architecture, first=0, **more):
@@ -139,7 +140,7 @@ def run(node, machine, commands):
     if isinstance(machine, str):
         node.up(*machine.split())
     else:
-        simmachine.up(node, **machine)
+        rebuilt.up(node, **machine)
     bus = node.root / "sys/bus/pci/devices"
     before = list(bus.glob("*"))
     for command in commands:
@@ -147,13 +148,13 @@ def run(node, machine, commands):
     for device in before:
         if not device.exists():  # a GPU that the driver cannot start stays on the bus
             put_on_bus(node, device.name)
-    return simmachine.start(node), sum(gpu["index"] >= 0 for gpu in node.gpus())
+    return rebuilt.start(node), sum(gpu["index"] >= 0 for gpu in node.gpus())
 
 
 @pytest.mark.parametrize("name", HEALTHY)
 def test_healthy_machines_keep_all_gpus(node, name):
     plugin, gpus = run(node, *HEALTHY[name])
-    simmachine.settle(node, plugin, FALSE_ALARMS.get(name, set()), gpus)
+    rebuilt.settle(node, plugin, FALSE_ALARMS.get(name, set()), gpus)
     listed = eventually(node.resources, "the kubelet has a list")
     assert all(device["health"] == "Healthy" for resource in listed.values() for device in resource["devices"])
 
@@ -162,7 +163,7 @@ def test_healthy_machines_keep_all_gpus(node, name):
 def test_broken_machines_have_their_condition(node, name):
     machine, commands, wanted = BROKEN[name]
     plugin, gpus = run(node, machine, commands)
-    simmachine.settle(node, plugin, wanted, gpus)
+    rebuilt.settle(node, plugin, wanted, gpus)
     assert all(each.get("nextStep") for each in plugin.conditions())
 
 

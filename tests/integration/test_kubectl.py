@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from fakefleet import Fleet
-from simnode import GPU
+
+from support.api.fleet import Fleet
+from support.sim.node import GPU
 
 COUNT = "nvidia.com/gpu.count"
 

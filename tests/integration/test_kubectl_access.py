@@ -13,9 +13,10 @@ import subprocess
 import threading
 
 import pytest
-from fakeapi import FakeApi
-from fakefleet import Fleet, Request, kubectl
-from simnode import BIN, GPU, LIMIT_S, eventually
+
+from support.api.fleet import Fleet, Request, kubectl
+from support.api.server import FakeApi
+from support.sim.node import BIN, GPU, LIMIT_S, eventually
 
 only_with_kubectl = pytest.mark.parametrize("fleet", ["kubectl"], indirect=True)
 only_alone = pytest.mark.parametrize("fleet", ["alone"], indirect=True)

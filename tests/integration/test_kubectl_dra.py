@@ -1,13 +1,12 @@
 """`kubectl ndp` on nodes with DRA. tests/cluster has the objects that Kubernetes itself makes."""
 
 import pytest
-from fakefleet import Fleet
-from simnode import GPU
 
-DRA = "/apis/resource.k8s.io/v1"
-DRIVER = "gpu.nvidia.com"
+from support.api.dra_fleet import DRA, DRIVER, REFUSED, add_claim, add_class, put_slice, row_of, uid_of, why
+from support.api.fleet import Fleet
+from support.sim.node import GPU
+
 API = "nvidia.com/ndp.api"
-REFUSED = [{"type": "PodScheduled", "message": "0/1 nodes"}]
 
 
 @pytest.fixture
@@ -18,11 +17,6 @@ def fleet(tmp_path):
     fleet.api.stop()
 
 
-def add_class(fleet, name, resource=None, driver=DRIVER):
-    fleet.api.put(f"{DRA}/deviceclasses/{name}", spec={"selectors": [{"cel": {"expression": f"driver == '{driver}'"}}],
-                                                       "extendedResourceName": resource})
-
-
 def add_slice(fleet, node, count, tainted=(), resource=GPU, generation=1, by_ndp=True, held=()):
     named = {"resourceName": {"string": resource}} if resource else {}
     devices = [{"name": f"gpu-{i}", "attributes": {"type": {"string": "gpu"}} | named,
@@ -30,31 +24,6 @@ def add_slice(fleet, node, count, tainted=(), resource=GPU, generation=1, by_ndp
     for i in held:
         devices[i]["taints"].append({"key": f"{DRIVER}/unhealthy", "value": "HeldByPod", "effect": "NoSchedule"})
     put_slice(fleet, node, devices, generation, by_ndp)
-
-
-def put_slice(fleet, node, devices, generation=1, by_ndp=True):
-    fleet.api.put(f"{DRA}/resourceslices/{node}-{generation}",
-                  metadata={"annotations": {"nvidia.com/ndp.writer" if by_ndp else "a": "b"}},
-                  spec={"nodeName": node, "pool": {"generation": generation}, "devices": devices})
-
-
-def add_claim(fleet, name, has=(), admin=False, pods=(), memory=None, **request):
-    share = {"consumedCapacity": {"memory": memory}} if memory else {}
-    users = [{"resource": "pods", "name": pod, "uid": f"uid-{pod}"} for pod in pods]
-    results = [{"driver": DRIVER, "pool": "n1", "device": f"gpu-{i}", "adminAccess": admin} | share for i in has]
-    fleet.api.put(f"{DRA}/namespaces/ml/resourceclaims/{name}",
-                  spec={"devices": {"requests": [{"exactly": {"deviceClassName": DRIVER} | request}]}},
-                  status={"allocation": {"devices": {"results": results}}, "reservedFor": users})
-
-
-def why(fleet, claim=None, **source):
-    """Of a pod without a node, which has this claim or else asks for a GPU."""
-    by_claim = bool(claim or source)
-    fleet.add_pod("ml/p", gpus=0 if by_claim else 1, phase="Pending", conditions=REFUSED)
-    if by_claim:
-        fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["spec"]["resourceClaims"] = [
-            {"name": "gpu"} | (source or {"resourceClaimName": claim})]
-    return fleet.run("why", "ml/p")
 
 
 def test_slices_and_claims_are_counted(fleet):
@@ -145,14 +114,6 @@ def test_mistakes_and_faults_with_claims_get_a_step_that_helps(fleet):
 
 def held(*uids, **names):
     return {"reason": "HeldByPod", "blocks": True, "cause": "transition", "pods": [*uids, *names], "podNames": names}
-
-
-def uid_of(fleet, name):
-    return fleet.api.objects[f"/api/v1/namespaces/ml/pods/{name}"]["metadata"].setdefault("uid", f"uid-{name}")
-
-
-def row_of(fleet, node):
-    return next(" ".join(line.split()) for line in fleet.run().splitlines() if line.startswith(f"{node} "))
 
 
 def test_gpus_that_wait_for_the_device_plugins_pods_are_not_broken(fleet):

@@ -1,10 +1,11 @@
 """`kubectl ndp why` for pods whose GPU is healthy, but whose container cannot use it as it should."""
 
 import pytest
-from fakefleet import Fleet
-from node_kinds import KINDS
-from simpods import Instance
-from simruntime import stop_runtimes
+
+from support.api.fleet import Fleet
+from support.sim.node_kinds import KINDS
+from support.sim.pods import Instance
+from support.sim.runtime import stop_runtimes
 
 POD = "/api/v1/namespaces/ml/pods/train"
 

@@ -3,9 +3,10 @@
 import json
 
 import pytest
-from fakefleet import Fleet
-from simnode import GPU
-from test_kubectl_dra import DRA, DRIVER, add_claim, add_class, put_slice, row_of, uid_of, why
+
+from support.api.dra_fleet import DRA, DRIVER, add_claim, add_class, put_slice, row_of, uid_of, why
+from support.api.fleet import Fleet
+from support.sim.node import GPU
 
 SHARES = "gpu-memory.ndp.nvidia.com"
 

@@ -1,14 +1,13 @@
 """`kubectl ndp migrate` against an API server. tests/cluster/test_migrate.py runs the steps that it prints."""
 
-import json
 import shlex
-import subprocess
 
 import pytest
 import yaml
-from fakefleet import Fleet
-from manual import check_sample
-from nvidia_shapes import (
+
+from support.api.fleet import Fleet
+from support.api.migration import FLUX, NEW_OPERATOR, OLD_OPERATOR, POLICY, Plan, pod_of, put, put_operator, report
+from support.api.nvidia_shapes import (
     DEPLOY,
     NVIDIAS,
     OPERATORS_MPS,
@@ -17,20 +16,16 @@ from nvidia_shapes import (
     daemonset,
     host,
     mount,
-    operator_daemonsets,
     plain_manifest,
-    printed_commands,
     recipe,
     variables,
 )
-from simnode import BIN, GPU, LIMIT_S
+from support.manual import check_sample
+from support.sim.node import GPU
 
-POLICY = "/apis/nvidia.com/v1/clusterpolicies/cluster-policy"
 CHOICE = "nvidia.com/device-plugin.config"
 SLICES = f"version: v1\nsharing:\n  timeSlicing:\n    resources:\n    - {{name: {GPU}, replicas: 4}}\n"
 MPS = SLICES.replace("timeSlicing", "mps")
-OLD_OPERATOR = {f"{DEPLOY}.device-plugin": "true", f"{DEPLOY}.driver": "true"}
-NEW_OPERATOR = OLD_OPERATOR | {f"{DEPLOY}.client": "true"}
 WITHOUT_CDI = {"devicePlugin": {"env": variables(DEVICE_LIST_STRATEGY="envvar")}}
 ANY_NODE = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
     "nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}}}
@@ -46,24 +41,8 @@ def fleet(tmp_path):
     assert all(request.startswith("GET ") for request in fleet.api.requests)
 
 
-def put(fleet, made, namespace="gpu", pods=1):
-    fleet.api.put(f"/apis/apps/v1/namespaces/{namespace}/daemonsets/{made['metadata']['name']}",
-                  status={"desiredNumberScheduled": pods}, **made)
-
-
 def put_config(fleet, name, **files):
     fleet.api.put(f"/api/v1/namespaces/gpu/configmaps/{name}", data=files)
-
-
-def put_operator(fleet, mps_pods=0, **spec):
-    fleet.api.put(POLICY, spec=spec)
-    plugin, mps = operator_daemonsets(fleet.api.objects[POLICY])
-    put(fleet, plugin)
-    put(fleet, mps, pods=mps_pods)
-
-
-def pod_of(made):
-    return made["spec"]["template"]["spec"]
 
 
 def of_release(name, pod, selector=RELEASE):
@@ -71,34 +50,6 @@ def of_release(name, pod, selector=RELEASE):
     made["metadata"] |= {"labels": RELEASE | {"helm.sh/chart": "nvidia-device-plugin-0.20.0"}, "annotations": {
         "meta.helm.sh/release-name": "nvdp", "meta.helm.sh/release-namespace": "gpu"}}
     return made
-
-
-def check_length(steps):
-    """Each part of a command has its own line. The user's paths, in flags, may be long."""
-    for step in steps:
-        assert len(step["text"]) <= 360, step
-        assert all(len(line) <= 160 or "--kubeconfig" in line for line in step["command"].split(" && ")), step
-
-
-class Plan:
-    def __init__(self, fleet, *args, status=0):
-        def run(*more):
-            done = subprocess.run([BIN / "kubectl-ndp", "migrate", *args, *more], capture_output=True, text=True,
-                                  timeout=LIMIT_S, env=fleet.env, check=False)
-            assert done.returncode == status, done.stdout + done.stderr
-            return done
-
-        self.text = run().stdout
-        print(self.text)
-        as_json = run("-o", "json")
-        parts = json.loads(as_json.stdout)
-        self.values, self.commands = yaml.safe_load(self.text), printed_commands(self.text)
-        assert self.values == parts["values"]
-        assert self.commands == [step["command"] for step in parts["steps"] if step["command"]]
-        assert as_json.stderr.count("solve this first: ") == len(parts["problems"])
-        self.problems, self.notes = "\n".join(parts["problems"]), "\n".join(parts["notes"])
-        self.steps, self.way_back = ("\n".join(step["text"] for step in parts[key]) for key in ["steps", "wayBack"])
-        check_length(parts["steps"])
 
 
 def test_the_operator_with_its_defaults_gives_the_values_of_the_docs(fleet):
@@ -175,13 +126,6 @@ def test_nodes_that_have_only_the_operators_feature_discovery(fleet):
     assert not Plan(fleet).problems
 
 
-def report(healthy=0, *blocks, **more):
-    """Of a node with one GPU."""
-    return {"summary": "", "driver": {"open": True}, "gpus": [{"index": 0, "uuid": "GPU-0"}],
-            "resources": [{"name": GPU, "capacity": 1, "healthy": healthy}],
-            "conditions": [{"reason": each, "message": f"it has {each}", "blocks": True} for each in blocks]} | more
-
-
 def only_mig_is_healthy(reason):
     return report(0, reason, resources=[{"name": GPU, "capacity": 7, "healthy": 0, "unhealthy": {reason: 7}},
                                         {"name": "nvidia.com/mig-7g.80gb", "capacity": 1, "healthy": 1}])
@@ -230,7 +174,6 @@ def test_the_check_fails_without_pods_and_refuses_wrong_arguments(fleet):
     assert "is not the name of a Helm release" in fleet.run("check", "a,b", status=2)
 
 
-FLUX = {"helm.toolkit.fluxcd.io/name": "nvdp", "helm.toolkit.fluxcd.io/namespace": "infra"}
 KUSTOMIZE = {key.replace("helm", "kustomize"): value for key, value in FLUX.items()}
 
 

@@ -8,13 +8,14 @@ import subprocess
 
 import pytest
 import yaml
-from fakeapi import Refused
-from fakefleet import Fleet
-from manual import sample
-from simdra import Dra
-from simnode import BIN, GPU, LIMIT_S, eventually
-from test_dra import prepared
-from test_mig_layouts import until_condition
+
+from support.api.fleet import Fleet
+from support.api.server import Refused
+from support.manual import sample
+from support.sim.claims import prepared
+from support.sim.dra import Dra
+from support.sim.mig_layouts import until_condition
+from support.sim.node import BIN, GPU, LIMIT_S, eventually
 
 DRA = "/apis/resource.k8s.io/v1"
 LABEL, RECORD = "nvidia.com/ndp.api", "nvidia.com/ndp.move"

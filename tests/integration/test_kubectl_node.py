@@ -4,7 +4,8 @@ import copy
 import urllib.parse
 
 import pytest
-from fakefleet import Fleet, kubectl
+
+from support.api.fleet import Fleet, kubectl
 
 PODS = "/api/v1/namespaces/gpu/pods"
 

@@ -1,8 +1,9 @@
 """`kubectl ndp why` for pods that waiting does not help."""
 
 import pytest
-from fakefleet import Fleet
-from simnode import GPU
+
+from support.api.fleet import Fleet
+from support.sim.node import GPU
 
 REFUSED = {"phase": "Pending", "conditions": [{
     "type": "PodScheduled", "status": "False", "message": f"0/1 nodes are available: 1 Insufficient {GPU}."}]}

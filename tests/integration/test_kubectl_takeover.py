@@ -4,10 +4,11 @@ import json
 
 import pytest
 import yaml
-from fakefleet import Fleet
-from nvidia_shapes import DEPLOY, DRA_DRIVER, NVIDIAS, dra_driver, plain_manifest, printed_commands
-from simnode import GPU
-from test_kubectl_migrate import FLUX, NEW_OPERATOR, Plan, check_length, pod_of, put, put_operator, report
+
+from support.api.fleet import Fleet
+from support.api.migration import FLUX, NEW_OPERATOR, Plan, check_length, pod_of, put, put_operator, report
+from support.api.nvidia_shapes import DEPLOY, DRA_DRIVER, NVIDIAS, dra_driver, plain_manifest, printed_commands
+from support.sim.node import GPU
 
 DRA = "/apis/resource.k8s.io/v1"
 DRIVER = "gpu.nvidia.com"

@@ -8,8 +8,9 @@ import subprocess
 import termios
 
 import pytest
-from fakefleet import Fleet
-from simnode import BIN, LIMIT_S
+
+from support.api.fleet import Fleet
+from support.sim.node import BIN, LIMIT_S
 
 NODE = "gke-production-gpu-pool-a100-5f3a9c1e-x7k2"
 POD = "research-team/finetune-large-model-2026-12-01-worker-6d4b75cb6d-abcde"

@@ -7,8 +7,9 @@ import signal
 import subprocess
 
 import pytest
-from fakeapi import NFD, FakeApi
-from simnode import BIN, LIMIT_S, eventually
+
+from support.api.server import NFD, FakeApi
+from support.sim.node import BIN, LIMIT_S, eventually
 
 # The labels that NVIDIA's program v0.20.0 writes on the same simulated machines. gpu.mode, and the
 # memory and clique of the H100, were edited to follow corrections of the simulator.

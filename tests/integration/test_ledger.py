@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from simnode import LASTING, eventually
+
+from support.sim.node import LASTING, eventually
 
 
 def serve(node, **more):

@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from simnode import GPU, LASTING, eventually
+
+from support.sim.node import GPU, LASTING, eventually
 
 
 def two_gpus(tmp_path, platform):

@@ -3,7 +3,7 @@
 import json
 import re
 
-from simnode import GPU, LIMIT_S, QUICK_RECOVERY, eventually, signal
+from support.sim.node import GPU, LIMIT_S, QUICK_RECOVERY, eventually, signal
 
 
 def driver_calls(node):

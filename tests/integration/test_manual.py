@@ -5,7 +5,9 @@ import pathlib
 import re
 
 import pytest
-from manual import EXAMPLES, ROOT, blocks, shows
+
+from support import ROOT
+from support.manual import EXAMPLES, blocks, shows
 
 # Users still have programs, charts and packages that print these.
 PRINTED_BY_RELEASES = ["cdi", "configuration", "health", "image", "install", "mig", "migrate", "monitoring", "reboots",

@@ -4,31 +4,18 @@ import json
 import signal
 import subprocess
 
-from simnode import BIN, GPU, eventually
-
-HOOK = "apply-cuda-memory-limits"
-HOOKS_1_17 = {"create-symlinks", "update-ldcache", "enable-cuda-compat"}
-HOOKS_1_20_0 = HOOKS_1_17 | {"disable-device-node-modification", "update-application-profile"}
-HOOKS_1_20_1 = HOOKS_1_20_0 | {HOOK}
-REASON = "MemoryLimitNotEnforced"
-
-
-def config(*strategies, **entry):
-    return {"flags": {"plugin": {"deviceListStrategy": list(strategies or ["cdi-cri"])}},
-            "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4} | entry]}}}
-
-
-def install(node, path, words=()):
-    """A file with these words. The first lies across two of the blocks that the plugin reads."""
-    file = node.root / path
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_text("\0" * 65530 + "".join(sorted(words)))
-    file.chmod(0o755)
-
-
-def hooks_of(node, name):
-    (entry,) = [entry for entry in node.cdi()["devices"] if name.endswith("=" + entry["name"])]
-    return [hook for hook in entry["containerEdits"]["hooks"] if HOOK in hook["args"]]
+from support.sim.memory_limits import (
+    HOOK,
+    HOOKS_1_17,
+    HOOKS_1_20_0,
+    HOOKS_1_20_1,
+    REASON,
+    config,
+    hooks_of,
+    install,
+    up,
+)
+from support.sim.node import BIN, GPU, eventually
 
 
 def limits(node, *ids):
@@ -37,12 +24,6 @@ def limits(node, *ids):
     entries = {entry["name"]: entry["containerEdits"] for entry in node.cdi()["devices"]}
     return {hook["args"][-1]: int(hook["args"][4])
             for name in names for hook in entries[name.split("=")[1]]["hooks"] if hook["path"] == "/bin/sh"}
-
-
-def up(node, profile):
-    node.up(profile)
-    node.sim("driver upgrade", "--version", "615.20.01")
-    node.start_kubelet()
 
 
 def test_shares_add_up_for_each_gpu_and_held_names_outlive_the_configuration(node):

@@ -1,7 +1,8 @@
 """MIG strategies, and GPUs that are partitioned while the plugin runs and pods hold instances."""
 
 import pytest
-from simnode import GPU, eventually, signal
+
+from support.sim.node import GPU, eventually, signal
 
 SMALL = "nvidia.com/mig-1g.10gb"
 HALF = "nvidia.com/mig-3g.40gb"

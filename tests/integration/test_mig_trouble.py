@@ -5,9 +5,10 @@ import os
 import signal
 
 import pytest
-from simnode import GPU, eventually, quick
-from simsmi import Smi
-from test_mig_layouts import MIG, config, diff, on, own, profiles, until_condition, until_state, up, uuids
+
+from support.sim.mig_layouts import MIG, config, diff, on, own, profiles, until_condition, until_state, up, uuids
+from support.sim.node import GPU, eventually, quick
+from support.sim.smi import Smi
 
 SINGLE = "--mig-strategy=single"
 HALF = MIG + "3g.40gb"

@@ -4,8 +4,10 @@ import contextlib
 import json
 
 import pytest
-from simmps import Mps
-from simnode import GPU, LASTING, eventually, quick
+
+from support.sim.mps import Mps
+from support.sim.node import GPU, LASTING, eventually, quick
+from support.sim.pci import put_on_bus
 
 
 def restart(node, plugin, *meanwhile, **options):
@@ -28,17 +30,6 @@ def until_registered(plugin):
 
 def counts(plugin):
     return plugin.metric("ndp_devices"), plugin.metric("ndp_devices_healthy")
-
-
-def put_on_bus(node, address, driver=None, pci_class="0x030200"):
-    device = node.root / "sys/bus/pci/devices" / address
-    device.mkdir(exist_ok=True)
-    (device / "vendor").write_text("0x10de\n")
-    (device / "class").write_text(pci_class + "\n")
-    (device / "driver").unlink(missing_ok=True)
-    if driver:
-        (device / "driver").symlink_to(f"../../../bus/pci/drivers/{driver}")
-    return device
 
 
 def test_it_outlasts_restarts_and_reboots_until_it_is_accepted(node):

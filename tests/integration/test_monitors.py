@@ -6,11 +6,12 @@ import re
 import signal
 
 import pytest
-from simdra import Dra
-from simmonitor import Monitor
-from simnode import GPU, eventually, quick
-from simsmi import Smi
-from test_agent import NODE, agent
+
+from support.api.agent import NODE, agent
+from support.sim.dra import Dra
+from support.sim.monitor import Monitor
+from support.sim.node import GPU, eventually, quick
+from support.sim.smi import Smi
 
 __all__ = ["agent"]
 

@@ -7,9 +7,10 @@ import subprocess
 import time
 
 import pytest
-from simmps import Mps
-from simnode import BIN, GPU, LIMIT_S, eventually, logged, quick
-from simsmi import Smi
+
+from support.sim.mps import Mps
+from support.sim.node import BIN, GPU, LIMIT_S, eventually, logged, quick
+from support.sim.smi import Smi
 
 SHARED = f"{GPU}.shared"
 

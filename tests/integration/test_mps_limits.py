@@ -4,8 +4,9 @@ import os
 import pathlib
 
 import pytest
-from simmps import Mps
-from simnode import GPU, eventually
+
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually
 
 
 def config(replicas=4):

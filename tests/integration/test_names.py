@@ -1,7 +1,8 @@
 """Names by pattern, and which GPUs the configuration excludes."""
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 T4, A100 = "nvidia.com/t4", "nvidia.com/a100"
 

@@ -4,8 +4,9 @@ import json
 import os
 
 import pytest
-from simnode import eventually, quick
-from test_released_files import replace, stored_health
+
+from support.sim.node import eventually, quick
+from support.sim.released import replace, stored_health
 
 RELEASES = ["b98f13e", "3f2e651", "fbdd589", "db5c22a", "0864635"]
 SOON = quick()

@@ -4,10 +4,23 @@ import dataclasses
 import subprocess
 
 import pytest
-from node_kinds import CDI, CONFIG, CONTAINERD, HARDENED, HOOKS, KINDS, NEW, TOOLKIT, TOOLKIT_CONFIG, containerd, put
-from simnode import BIN, GPU, eventually, signal
-from simpods import APIS, Instance, can_start, edits_of, has_limit
-from simruntime import RUNTIMES, stop_runtimes
+
+from support.sim.node import BIN, GPU, eventually, signal
+from support.sim.node_kinds import (
+    CDI,
+    CONFIG,
+    CONTAINERD,
+    HARDENED,
+    HOOKS,
+    KINDS,
+    NEW,
+    TOOLKIT,
+    TOOLKIT_CONFIG,
+    containerd,
+    put,
+)
+from support.sim.pods import APIS, Instance, can_start, edits_of, has_limit
+from support.sim.runtime import RUNTIMES, stop_runtimes
 
 PLAIN = KINDS["kubeadm without the toolkit"]
 HOOK = {"usr/bin/nvidia-ctk": HOOKS + " apply-cuda-memory-limits"}

@@ -1,6 +1,6 @@
 """Older kubelets delete every file of their device-plugins directory when they start."""
 
-from simnode import LASTING, eventually
+from support.sim.node import LASTING, eventually
 
 
 def empty(node):

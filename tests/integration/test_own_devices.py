@@ -3,9 +3,10 @@
 import os
 
 import pytest
-from node_kinds import KINDS
-from simnode import GPU, eventually
-from simpods import APIS, Instance, edits_of
+
+from support.sim.node import GPU, eventually
+from support.sim.node_kinds import KINDS
+from support.sim.pods import APIS, Instance, edits_of
 
 PLAIN = KINDS["kubeadm without the toolkit"]
 AUTO = "--device-list-strategy=auto"

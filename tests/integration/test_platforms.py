@@ -3,7 +3,8 @@
 import os
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 CDI = "k8s.device-plugin.nvidia.com/gpu="
 EVERY_STRATEGY = ["envvar", "cdi-annotations", "cdi-cri"]

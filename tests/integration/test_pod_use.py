@@ -5,13 +5,14 @@ import pathlib
 import re
 
 import pytest
-from fakefleet import Fleet
-from simdra import Dra
-from simmps import Mps
-from simnode import GPU, eventually
-from simrecord import read, record, replay, unanswered
-from simservice import start_service
-from simuse import MIB, claim_share, run_process, time_sliced
+
+from support.api.fleet import Fleet
+from support.sim.dra import Dra
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually
+from support.sim.record import read, record, replay, unanswered
+from support.sim.service import start_service
+from support.sim.use import MIB, claim_share, run_process, time_sliced
 
 POLLS = {"health": {"polling": {"interval": "100ms"}, "recovery": {"holdOff": "1h"}}}
 COMPUTE, GRAPHICS, MPS = (f"nvmlDeviceGet{kind}RunningProcesses_v2" for kind in ("Compute", "Graphics", "MPSCompute"))

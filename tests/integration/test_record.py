@@ -10,8 +10,9 @@ import socket
 import subprocess
 
 import pytest
-from simnode import BIN, LIMIT_S, eventually, quick
-from simrecord import answers, read, record, replay, start_recording, unanswered, write
+
+from support.sim.node import BIN, LIMIT_S, eventually, quick
+from support.sim.record import answers, read, record, replay, start_recording, unanswered, write
 
 REPOSITORY = pathlib.Path(__file__).parents[2]
 PROFILES = sorted(file.stem for file in (REPOSITORY / "sim/profiles").glob("*.yaml"))

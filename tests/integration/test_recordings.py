@@ -4,8 +4,9 @@ import collections
 import pathlib
 
 import pytest
-from simnode import eventually
-from simrecord import answers, read, record, replay, write
+
+from support.sim.record import answers, read, record, write
+from support.sim.replay import check_replay
 
 REPOSITORY = pathlib.Path(__file__).parents[2]
 RECORDINGS = sorted(file for file in (REPOSITORY / "tests/recordings").iterdir() if file.name != "README.md")
@@ -30,25 +31,6 @@ def check_table(page, files):
     wanted = sorted(row(file) for file in files)
     assert sorted(rows) == wanted, "the table must have these rows:\n" + "\n".join(wanted)
     assert (NO_ROWS in section) == (not files)
-
-
-def check_replay(node, file):
-    """The plugin knows each GPU that answered. If the selftest has passed, pods get each GPU or MIG device."""
-    lines = read(file)
-    uuids = answers(lines, "nvmlDeviceGetUUID", 1)
-    gpus = {uuids[handle] for handle in answers(lines, "nvmlDeviceGetName", 1)}
-    assert gpus
-    driver_root = replay(node, file)
-    node.start_kubelet()
-    # A real kernel log may have faults that a reset has repaired.
-    plugin = node.start_plugin("--mig-strategy=mixed", driver_root=driver_root, config={"health": {"kernelLog": False}})
-    eventually(lambda: gpus <= {gpu["uuid"] for gpu in plugin.status()["gpus"]}, "the plugin knows the GPUs")
-    if lines[-1]["exitStatus"] != 0:
-        return
-    for resource in eventually(lambda: plugin.status()["resources"], "it offers them"):
-        count = len(resource["devices"])
-        node.wait_for(resource["name"], allocatable=count)
-        assert set(node.allocate(count, resource["name"], pod=resource["name"])["devices"]) <= set(uuids.values())
 
 
 def test_the_table_has_a_row_for_each_recording():

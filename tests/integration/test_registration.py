@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 
 def registration(plugin):

@@ -7,8 +7,9 @@ import platform
 import re
 
 import pytest
-from node_kinds import KINDS, TOOLKIT_CONFIG, put
-from simnode import GPU
+
+from support.sim.node import GPU
+from support.sim.node_kinds import KINDS, TOOLKIT_CONFIG, put
 
 LAST = pathlib.Path(__file__).parent / "released/0864635"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")

@@ -9,23 +9,23 @@ import stat
 import time
 
 import pytest
-from simdra import Dra
-from simmps import Mps
-from simnode import GPU, eventually, quick
-from simrecord import read, record
-from simservice import start_service
-from simsmi import Smi
-from test_agent import NODE, agent
-from test_agent_dra import CLAIMS, DRIVER, FIRST, agents
-from test_agent_labels import label, labels, start
-from test_dra_api import prepare_as_nvidia
-from test_memory_limits import HOOKS_1_20_1, install
-from test_missing_gpus import put_on_bus
+
+from support.api.agent import NODE, agent
+from support.api.dra_agent import CLAIMS, DRIVER, FIRST, agents
+from support.api.labels import label, labels, start
+from support.sim.both_apis import prepare_as_nvidia
+from support.sim.dra import Dra
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually, quick
+from support.sim.pci import put_on_bus
+from support.sim.record import read, record
+from support.sim.released import ALLOCATED, BOOT_ID, SHARES, boot_id, machine_for_claims
+from support.sim.service import start_service
+from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
 LAST = pathlib.Path(__file__).parent / "released/0864635"
-BOOT_ID = "11111111-2222-3333-4444-555555555555"  # in the samples
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
@@ -35,18 +35,6 @@ mig-configs:
   - {devices: all, mig-enabled: true, mig-devices: {3g.40gb: 1, 1g.10gb: 2}}
 """
 FENCES = "fences:\n- {index: 1, reason: RMA 4712}\n"
-SHARES = {"flags": {"migStrategy": "mixed"}, "dra": {"memoryShares": True, "adminAccess": True}}
-# What the scheduler has given to each claim.
-ALLOCATED = {
-    "whole": {"device": "gpu-0"},
-    "share": {"device": "gpu-1", "shareID": "id", "consumedCapacity": {"memory": "10Gi"}},
-    "mig": {"device": "gpu-2-mig-3g40gb-9-0"},
-    "monitor": {"device": "gpu-0", "adminAccess": True},
-}
-
-
-def boot_id(node):
-    return (node.root / "proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 def comparable(text):
@@ -207,15 +195,6 @@ def test_the_fences_file_through_the_pod_to_the_service(node):
     same(node, "fences", (stored / "fences").read_text)
     same(node, "from-pod-with-fences", (stored / "from-pod").read_text)
     same(node, "ndp-fences", (node.kubelet_dir / ".ndp-fences").read_text)
-
-
-def machine_for_claims(node):
-    """Four GPUs that can enforce limits of memory. The third has a MIG device."""
-    node.up("dgx-h100", "--gpus", "4")
-    node.sim("driver upgrade", "--version", "615.20.01")
-    node.partition(2, "3g.40gb")
-    install(node, "usr/bin/nvidia-ctk", HOOKS_1_20_1)
-    install(node, "bin/sh")
 
 
 def put_claims(api):

@@ -4,30 +4,38 @@ import datetime
 import fcntl
 import json
 import os
-import pathlib
 import re
 import shutil
 import time
 
 import pytest
-from simdra import Dra
-from simmps import Mps
-from simnode import GPU, LASTING, eventually, needs_real_root
-from simservice import start_service
-from simsmi import Smi
-from test_agent import NODE, agent
-from test_agent_dra import FIRST, agents
-from test_agent_labels import labels
-from test_agent_labels import start as start_labeler
-from test_dra import prepared
-from test_dra_api import prepare_as_nvidia
-from test_missing_gpus import put_on_bus
-from test_recordings import check_replay
-from test_released_bytes import ALLOCATED, BOOT_ID, SHARES, boot_id, machine_for_claims
+
+from support.api.agent import NODE, agent
+from support.api.dra_agent import FIRST, agents
+from support.api.labels import labels
+from support.api.labels import start as start_labeler
+from support.sim.both_apis import prepare_as_nvidia
+from support.sim.claims import prepared
+from support.sim.dra import Dra
+from support.sim.mps import Mps
+from support.sim.node import GPU, LASTING, eventually, needs_real_root
+from support.sim.pci import put_on_bus
+from support.sim.released import (
+    ALLOCATED,
+    BOOT_ID,
+    RELEASED,
+    SHARES,
+    boot_id,
+    machine_for_claims,
+    replace,
+    stored_health,
+)
+from support.sim.replay import check_replay
+from support.sim.service import start_service
+from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-RELEASED = pathlib.Path(__file__).parent / "released"
 since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635"])
 since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635"])
 
@@ -37,14 +45,6 @@ def upgraded(node):
     node.up("dgx-h100")
     node.start_kubelet()
     return node
-
-
-def stored_health(node, release):
-    """The file of that release, as if it were from this boot and this load of the driver."""
-    module = (node.root / "sys/module/nvidia").stat()
-    return json.loads((RELEASED / release / "ndp-health").read_text()) | {
-        "boot": (node.root / "proc/sys/kernel/random/boot_id").read_text().strip(),
-        "module": f"{module.st_dev}:{module.st_ino}"}
 
 
 def restore(node, release, name, file):
@@ -77,11 +77,6 @@ def start(node, *args, **options):
 
 def blocked(plugin):
     return {each["index"]: each["reason"] for each in plugin.conditions(blocks=True)}
-
-
-def replace(file, text):
-    file.with_suffix(".new").write_text(text)
-    file.with_suffix(".new").rename(file)
 
 
 @pytest.mark.parametrize("release", ["b98f13e", "3f2e651"])

@@ -8,9 +8,10 @@ import subprocess
 
 import pytest
 import yaml
-from simdra import Dra
-from simnode import BIN, GPU, LASTING, eventually
-from test_released_bytes import SHARES, machine_for_claims
+
+from support.sim.dra import Dra
+from support.sim.node import BIN, GPU, LASTING, eventually
+from support.sim.released import SHARES, machine_for_claims
 
 ROOT = pathlib.Path(__file__).parents[2]
 

@@ -3,7 +3,7 @@
 import json
 import subprocess
 
-from simnode import BIN, GPU, eventually, logged, signal
+from support.sim.node import BIN, GPU, eventually, logged, signal
 
 NAMING = "--enable-resource-naming"
 

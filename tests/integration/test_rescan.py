@@ -1,7 +1,8 @@
 """Drivers and GPUs that come and go while the plugin runs, and what pods hold meanwhile."""
 
 import pytest
-from simnode import GPU, LASTING, eventually, quick, signal
+
+from support.sim.node import GPU, LASTING, eventually, quick, signal
 
 QUICK = "--rescan-interval=100ms"
 

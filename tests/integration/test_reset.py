@@ -10,11 +10,11 @@ import signal
 import socket
 
 import pytest
-from simmps import Mps
-from simnode import BIN, GPU, Node, eventually, open_files, quick
-from simsmi import Smi
 
-ONE_RESET = ["-pm 0", "--gpu-reset", "-pm 1"]
+from support.sim.mps import Mps
+from support.sim.node import BIN, GPU, Node, eventually, open_files, quick
+from support.sim.reset import ONE_RESET, said, show_process
+from support.sim.smi import Smi
 
 
 def serve(node, profile="dgx-h100", **more):
@@ -25,10 +25,6 @@ def serve(node, profile="dgx-h100", **more):
 
 def until(plugin, *words, **fields):
     return eventually(lambda: plugin.conditions(*words, **fields), f"a condition {words} {fields}", pause=0.1)[0]
-
-
-def said(node, *args, ok=False):
-    return " ".join(node.ndp("reset", *args, ok=ok).split())
 
 
 @pytest.mark.long
@@ -237,14 +233,6 @@ def test_after_a_kill_the_gpu_is_withheld_and_has_its_persistence_mode(node, cal
     until(plugin, "stopped in the middle", reason="ResetFailed")
     assert smi.has_persistence(3) and plugin.conditions(reason="Xid48", blocks=True)
     node.until_heard(5)
-
-
-def show_process(node, pid, name, *files):
-    folder = node.root / f"proc/{pid}"
-    (folder / "fd").mkdir(parents=True)
-    (folder / "comm").write_text(f"{name}\n")
-    for number, file in enumerate(files):
-        (folder / f"fd/{number}").symlink_to(file)
 
 
 def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):

@@ -4,10 +4,11 @@ import json
 import signal
 
 import pytest
-import test_memory_limits as device_plugin
-from simdra import Dra
-from simnode import eventually
-from test_dra_shares import limits, memory, prepare, up
+
+from support.sim import memory_limits as device_plugin
+from support.sim.dra import Dra
+from support.sim.node import eventually
+from support.sim.shares import limits, memory, prepare, up
 
 SHARES = "--dra-memory-shares"
 RESCAN = "--rescan-interval=1s"

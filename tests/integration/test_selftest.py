@@ -9,44 +9,15 @@ import stat
 import subprocess
 
 import pytest
-from manual import check_sample
-from simcontainer import Containers
-from simnode import BIN, LIMIT_S, eventually, quick
 
-CAN_MOUNT = subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode == 0
+from support.manual import check_sample
+from support.sim.container import Containers
+from support.sim.node import BIN, LIMIT_S, eventually, quick
+from support.sim.selftest import CAN_MOUNT, finish, in_pod, results, selftest, start
+
 needs_root = pytest.mark.skipif(not CAN_MOUNT, reason="needs root")
 WITHOUT_RIGHT = ["setpriv", "--bounding-set=-sys_admin"] if CAN_MOUNT else []
 WHERE = "in a container" if CAN_MOUNT else "without a container"
-
-
-def start(node, *args, before=(), driver_root="", env=None, program=BIN / "ndp"):
-    (node.dir / "tmp").mkdir(exist_ok=True)
-    return subprocess.Popen(
-        [*before, program, "selftest", f"--driver-root-ctr-path={node.root / driver_root}",
-         f"--host-root={node.root}", f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}", *args],
-        env=os.environ | {"TMPDIR": str(node.dir / "tmp")} | (env or {}),
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-
-
-def finish(node, process, status):
-    """Returns "result: message; next step" by the name of each check."""
-    out, lines = process.communicate(timeout=10 * LIMIT_S)
-    assert process.returncode == status, lines
-    assert not list((node.dir / "tmp").iterdir())
-    checks = json.loads(out)["checks"]
-    needs_step = [each for each in checks if each["result"] == "failed" or each["warning"]
-                  or (each["result"] == "skipped" and each["name"].endswith("kernel"))]
-    assert all(each["nextStep"] for each in needs_step), lines
-    return {each["name"]: f"{'warning' if each['warning'] else each['result']}: {each['message']}; {each['nextStep']}"
-            for each in checks}
-
-
-def selftest(node, *args, status=0, **how):
-    return finish(node, start(node, "-o", "json", *args, **how), status)
-
-
-def results(checks, word):
-    return [text.partition(":")[0] for name, text in checks.items() if word in name]
 
 
 def files(folder):
@@ -257,23 +228,6 @@ def test_it_tests_the_gpus_of_a_pod_that_only_the_checkpoint_has(node):
     plugin.stop()
     node.do("release", pod="ended", keep_checkpoint=True)
     assert results(selftest(node), "kernel") == ["passed"] * 8
-
-
-def in_pod(node, devices, visible="void"):
-    """Runs it in a pod that has these nodes of the machine. Returns its exit status and its output."""
-    pod = Containers(node)
-    dev = pod.folder("dev")
-    shutil.rmtree(dev)
-    dev.mkdir()
-    os.mknod(dev / "null", 0o666 | stat.S_IFCHR, os.makedev(1, 3))
-    for name in devices:
-        (dev / name).parent.mkdir(exist_ok=True)
-        (dev / name).touch()
-    libraries = ":".join(f"/injected/{each.relative_to(node.root)}"
-                         for pattern in ["usr/lib/wsl/lib", "usr/lib/*-linux-gnu"] for each in node.root.glob(pattern))
-    done = pod.run(["ndp", "selftest"], {"/dev": dev},
-                   {"NVIDIA_VISIBLE_DEVICES": visible, "LD_LIBRARY_PATH": libraries})
-    return done.returncode, done.stdout
 
 
 @needs_root

@@ -9,10 +9,11 @@ import shutil
 import socket
 
 import pytest
-from simnode import eventually, needs_real_root
-from simservice import Service, start_service
-from simsmi import Smi
-from test_mig_layouts import MIG, on, own, up
+
+from support.sim.mig_layouts import MIG, on, own, up
+from support.sim.node import eventually, needs_real_root
+from support.sim.service import Service, start_service
+from support.sim.smi import Smi
 
 SHARED = "sharing: {timeSlicing: {resources: [{name: nvidia.com/gpu, replicas: %d}]}}"
 

@@ -1,6 +1,6 @@
 """Sharing by time-slicing: replicas, names and limits."""
 
-from simnode import GPU, quick
+from support.sim.node import GPU, quick
 
 DEV = "nvidia.com/gpu.dev"
 

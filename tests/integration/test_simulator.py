@@ -5,9 +5,10 @@ import pathlib
 import subprocess
 
 import pytest
-import simmachine
 import yaml
-from simnode import BIN, GPU
+
+from support.sim import rebuilt
+from support.sim.node import BIN, GPU
 
 
 def run(*args):
@@ -68,9 +69,9 @@ def test_a_profile_brings_the_mig_table_of_the_docs(node):
     docs = (pathlib.Path(__file__).parents[2] / "docs/dev/testing.md").read_text()
     table = yaml.safe_load(docs.split("```yaml\nmig:")[1].split("```")[0])
     gpu = {"name": "NVIDIA X", "memoryMiB": 32768, "computeCapability": "12.0", "architecture": 10, "pci": ["01:00"]}
-    simmachine.up(node, [gpu | {"mig": table}])
+    rebuilt.up(node, [gpu | {"mig": table}])
     node.partition(0, "1g.16gb*2")
-    plugin = simmachine.start(node)
+    plugin = rebuilt.start(node)
     node.wait_for("nvidia.com/mig-1g.16gb", allocatable=2)
     assert plugin.status()["labels"]["nvidia.com/mig-1g.16gb.multiprocessors"] == "40"
 

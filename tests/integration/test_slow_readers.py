@@ -6,7 +6,8 @@ import os
 import socket
 
 import pytest
-from simnode import GPU, eventually, logged
+
+from support.sim.node import GPU, eventually, logged
 
 
 def shared(rename=False):

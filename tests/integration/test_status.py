@@ -9,7 +9,8 @@ import subprocess
 import termios
 
 import pytest
-from simnode import BIN, LASTING, eventually
+
+from support.sim.node import BIN, LASTING, eventually
 
 
 def doctor(node, *args):

@@ -6,7 +6,7 @@ more time.
 
 import os
 
-from simnode import GPU, eventually, logged, signal
+from support.sim.node import GPU, eventually, logged, signal
 
 SOON_S = float(os.environ.get("NDP_STOP_WITHIN_S", "20"))
 

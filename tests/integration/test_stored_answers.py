@@ -3,7 +3,8 @@
 import shutil
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 MIG = "nvidia.com/mig-7g.80gb"
 MOUNTS = "--device-list-strategy=driver-mounts"

@@ -2,7 +2,7 @@
 
 import itertools
 
-from simnode import GPU, eventually, signal
+from support.sim.node import GPU, eventually, signal
 
 FOLDER = "/var/run/nvidia-container-devices"
 LISTS = [("envvar",), ("volume-mounts",), ("cdi-cri",), ("cdi-annotations",), ("envvar", "volume-mounts"),

@@ -5,8 +5,9 @@ import pathlib
 import re
 
 import pytest
-from fakefleet import Fleet
-from simnode import GPU, LASTING, eventually
+
+from support.api.fleet import Fleet
+from support.sim.node import GPU, LASTING, eventually
 
 
 @pytest.fixture

@@ -4,7 +4,8 @@ import shutil
 import subprocess
 
 import pytest
-from simnode import GPU, eventually
+
+from support.sim.node import GPU, eventually
 
 
 def mirror_nodes(node):

@@ -9,7 +9,8 @@ import urllib.error
 import urllib.request
 
 import pytest
-from simnode import GPU, LIMIT_S, eventually, open_files, signal
+
+from support.sim.node import GPU, LIMIT_S, eventually, open_files, signal
 
 
 def test_it_serves_on_a_port_and_is_off_by_default(node, pytestconfig):

@@ -1,29 +1,18 @@
 """The files of `make dist`, and the integration tests' simulated node with the programs that are shipped."""
 
 import os
-import pathlib
-import re
 import shutil
-import subprocess
-import sys
 
 import pytest
 
-ROOT = pathlib.Path(__file__).parents[2]
-DIST = ROOT / "build/dist"
-HELM = ROOT / "build/chart/helm"
-(VERSION,) = re.findall(r"project\(ndp VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())
-ARCHITECTURES = ["amd64", "arm64"]
+from support import ROOT
+from support.shipped.dist import output
+
 os.environ.setdefault("NDP_BIN_DIR", str(ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests/integration"))
 
-from simnode import node, pytest_runtest_makereport  # noqa: E402
+from support.sim.node import node  # noqa: E402
 
-__all__ = ["node", "pytest_runtest_makereport"]
-
-
-def output(*command, cwd=DIST, **options):
-    return subprocess.run(command, cwd=cwd, stdout=subprocess.PIPE, text=True, check=True, **options).stdout
+__all__ = ["node"]
 
 
 @pytest.fixture

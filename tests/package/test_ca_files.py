@@ -3,8 +3,9 @@
 import subprocess
 
 import pytest
-from fakefleet import Fleet
-from simnode import BIN, LIMIT_S
+
+from support.api.fleet import Fleet
+from support.sim.node import BIN, LIMIT_S
 
 
 @pytest.mark.parametrize("file,trusted", [("/etc/pki/tls/certs/ca-bundle.crt", True),  # RHEL, Amazon Linux

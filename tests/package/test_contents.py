@@ -9,7 +9,8 @@ import tarfile
 
 import pytest
 import yaml
-from conftest import ARCHITECTURES, DIST, HELM, VERSION, output
+
+from support.shipped.dist import ARCHITECTURES, DIST, HELM, VERSION, output
 
 FILES = {"etc/ndp/config.yaml", "usr/bin/ndp", "usr/bin/ndp-kube", "usr/bin/kubectl-ndp",
          "usr/lib/systemd/system/ndp.service", "usr/lib/systemd/system/ndp-wait.service",

@@ -8,8 +8,10 @@ import signal
 import subprocess
 
 import pytest
-from conftest import DIST, ROOT, VERSION
-from simnode import LIMIT_S, eventually
+
+from support import ROOT
+from support.shipped.dist import DIST, VERSION
+from support.sim.node import LIMIT_S, eventually
 
 KUBELETS = ["kubelet", "k3s", "k3s-agent", "rke2-server", "rke2-agent", "k0sworker", "k0scontroller"]
 

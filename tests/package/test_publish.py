@@ -7,8 +7,10 @@ import subprocess
 
 import pytest
 import yaml
-from conftest import HELM, ROOT, VERSION, output
-from localregistry import PASSWORD, USER, readme_commands, running_registry
+
+from support import ROOT
+from support.shipped.dist import HELM, VERSION, output
+from support.shipped.registry import PASSWORD, USER, readme_commands, running_registry
 
 
 def images(manifests):

@@ -1,20 +1,16 @@
-"""Fixtures of the tests of the status page: a simulated node (see ../integration/simnode.py) and a browser."""
+"""Fixtures of the tests of the status page: a simulated node and a browser."""
 
 import json
-import pathlib
 import shutil
 import socket
-import sys
 import urllib.request
 
 import pytest
 from selenium import webdriver
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
+from support.sim.node import node
 
-from simnode import node, pytest_runtest_makereport  # noqa: E402
-
-__all__ = ["node", "pytest_runtest_makereport"]
+__all__ = ["node"]
 
 
 @pytest.fixture(scope="session")

@@ -6,7 +6,7 @@ import urllib.request
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from simnode import GPU, LASTING, eventually
+from support.sim.node import GPU, LASTING, eventually
 
 AXE = importlib.resources.files("axe_core_python").joinpath("axe.min.js").read_text()
 

@@ -7,7 +7,8 @@ import struct
 import zlib
 
 from selenium.webdriver.common.by import By
-from simnode import LASTING, eventually
+
+from support.sim.node import LASTING, eventually
 
 PICTURE = pathlib.Path(__file__).parents[2] / "docs/status-page.png"
 # Without times, and without the order in which the conditions of one fault have come.

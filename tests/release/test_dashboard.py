@@ -13,10 +13,12 @@ import urllib.request
 from unittest.mock import ANY
 
 import pytest
-from prometheus import FILES, ROOT, check_dashboard, check_queries, panels, samples_of
-from simdra import Dra
-from simnode import LIMIT_S, Node, eventually
-from simuse import MIB, claim_share, run_process, time_sliced
+
+from support import ROOT
+from support.shipped.prometheus import FILES, check_dashboard, check_queries, panels, samples_of
+from support.sim.dra import Dra
+from support.sim.node import LIMIT_S, Node, eventually
+from support.sim.use import MIB, claim_share, run_process, time_sliced
 
 CONFIG = {"health": {"polling": {"interval": "500ms"}, "recovery": {"holdOff": "1h"}},
           "web": {"podMetrics": True, "dcgmMetrics": True}}

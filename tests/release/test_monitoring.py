@@ -5,8 +5,10 @@ import re
 
 import pytest
 import yaml
-from prometheus import FILES, FIRING, ROOT, check_queries, promtool, samples_of
-from simnode import LASTING, eventually
+
+from support import ROOT
+from support.shipped.prometheus import FILES, FIRING, check_queries, promtool, samples_of
+from support.sim.node import LASTING, eventually
 
 # A series on a good node and on a bad one, a value for each minute, and the alert of the bad node.
 ALERTS = [

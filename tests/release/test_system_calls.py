@@ -7,7 +7,8 @@ import signal
 import subprocess
 
 import pytest
-from simnode import BIN, GPU, Node, Plugin, eventually
+
+from support.sim.node import BIN, GPU, Node, Plugin, eventually
 
 # Sockets, waiting for them, the clock, and memory.
 ON_A_CALL = {"recvmsg", "sendmsg", "epoll_wait", "epoll_ctl", "epoll_pwait2", "timerfd_settime", "restart_syscall",

@@ -3,9 +3,8 @@
 import pathlib
 import re
 
-from simnode import LASTING, eventually, node
-from test_agent import CONFIG, NODE, agent
-from test_agent_dir import share
+from support.api.agent import CONFIG, NODE, agent, share
+from support.sim.node import LASTING, eventually, node
 
 __all__ = ["agent", "node"]
 

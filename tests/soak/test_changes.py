@@ -8,10 +8,11 @@ import os
 import random
 
 import pytest
-from node_kinds import HOOKS, KINDS, NEW, TOOLKIT, put
-from simnode import GPU, eventually, node
-from simpods import APIS, Instance, can_start, edits_of, has_limit
-from simruntime import stop_runtimes
+
+from support.sim.node import GPU, eventually, node
+from support.sim.node_kinds import HOOKS, KINDS, NEW, TOOLKIT, put
+from support.sim.pods import APIS, Instance, can_start, edits_of, has_limit
+from support.sim.runtime import stop_runtimes
 
 __all__ = ["node"]
 

@@ -1,12 +1,8 @@
 """The largest device list that the kubelet takes (4 MiB) really reaches it."""
 
-import pathlib
 import re
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
-
-from simnode import GPU, LIMIT_S, eventually, node  # noqa: E402, F401
+from support.sim.node import GPU, LIMIT_S, eventually
 
 
 def test_the_largest_list_that_fits_reaches_the_kubelet_and_the_next_one_is_refused(node):  # noqa: F811

@@ -5,9 +5,9 @@ layouts, a second instance, the service, reboots and pods, on a simulated node o
 trouble hits only some GPUs, so that the others can be seen to stay offered. Some rounds serve claims through DRA,
 and some of those change the API.
 
-random_invariants.py has what must hold all the way. random_checks.py compares the status, the metrics and the events
-with what the kubelet has. Afterwards the node must offer exactly what a fresh plugin offers, notice a new fault by its
-event, and recover from it.
+In tests/support/soak, invariants.py has what must hold all the way. checks.py compares the status, the metrics and
+the events with what the kubelet has. Afterwards the node must offer exactly what a fresh plugin offers, notice a new
+fault by its event, and recover from it.
 
 NDP_SOAK_RANDOM is the number of rounds (30), NDP_SOAK_SEED the first seed (1). A round that fails
 prints the command that runs it again. With NDP_SOAK_SHORTEN=1 it first leaves out steps for as long
@@ -18,15 +18,12 @@ import concurrent.futures
 import os
 import pathlib
 import shutil
-import sys
 import tempfile
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
-
-from random_plan import Plan, make_plan  # noqa: E402
-from random_round import Round  # noqa: E402
+from support.soak.plan import Plan, make_plan
+from support.soak.round import Round
 
 FIRST = int(os.environ.get("NDP_SOAK_SEED", "1"))
 ROUNDS = int(os.environ.get("NDP_SOAK_RANDOM", "30"))

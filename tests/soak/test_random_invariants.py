@@ -1,13 +1,14 @@
 """Each invariant of the random rounds holds for a good observation, and fails for one with a single fault."""
 
 import pytest
-import random_invariants as invariants
-from random_holders import DRA, Holder, Offer
-from random_invariants import History, Reset
-from random_plan import make_plan
-from random_watch import Watch
-from simnode import GPU, node
-from simsmi import Smi
+
+from support.sim.node import GPU, node
+from support.sim.smi import Smi
+from support.soak import invariants
+from support.soak.holders import DRA, Holder, Offer
+from support.soak.invariants import History, Reset
+from support.soak.plan import make_plan
+from support.soak.watch import Watch
 
 __all__ = ["node"]
 

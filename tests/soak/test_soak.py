@@ -10,13 +10,10 @@ import json
 import os
 import pathlib
 import signal
-import sys
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "integration"))
-
-from simnode import GPU, Plugin, eventually, logged, node, quick  # noqa: E402, F401
+from support.sim.node import GPU, Plugin, eventually, logged, quick
 
 ROUNDS = int(os.environ.get("NDP_SOAK_ROUNDS", "500"))
 DRIVERS = int(os.environ.get("NDP_SOAK_DRIVERS", "20"))

@@ -1,19 +1,11 @@
 """One guest for all tests, because a boot takes minutes."""
 
-import pathlib
-import sys
 from collections.abc import Iterator
 
 import pytest
 
-for folder in ["integration", "e2e", "cluster"]:
-    sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / folder))
-
-from disk import BASE  # noqa: E402
-from guest import Guest  # noqa: E402
-from simnode import pytest_runtest_makereport  # noqa: E402
-
-__all__ = ["pytest_runtest_makereport"]
+from support.vm.disk import BASE
+from support.vm.guest import Guest
 
 
 @pytest.fixture(scope="session")

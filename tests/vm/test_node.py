@@ -6,10 +6,12 @@ import subprocess
 
 import pytest
 import yaml
-from cluster import OURS
-from localregistry import readme_commands, running_registry
-from realnode import ROOT, main_container
-from simnode import GPU, eventually
+
+from support import ROOT
+from support.cluster.cluster import OURS
+from support.containers.node import main_container
+from support.shipped.registry import readme_commands, running_registry
+from support.sim.node import GPU, eventually
 
 MIG = "nvidia.com/mig-3g.40gb"
 CONTROL = {"/dev/nvidiactl", "/dev/nvidia-uvm"}

@@ -1,0 +1,1 @@
+"""A fake API server, with the real agent and `kubectl ndp` as its clients."""

@@ -1,0 +1,29 @@
+"""Pods that are clients of MPS."""
+
+import contextlib
+import socket
+
+from support.cluster.cluster import OURS
+from support.sim.node import GPU
+
+MPS = f"{OURS}-mps"
+PIPE = f"/mps/{GPU}/pipe"
+
+
+@contextlib.contextmanager
+def client(pod):
+    """Makes the container's process a client of MPS, as its first CUDA call would."""
+    view = pod.view()
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(f"{view.root}{PIPE}/control")
+        connection.sendall(f"client {view.pid}\n".encode())
+        yield str(view.pid)
+
+
+def ask(pod, command):
+    """The answer of the MPS control daemon to a program in the container."""
+    return pod.node.run_in(pod, "/bin/sh", "-c", f"echo {command} | /usr/bin/nvidia-cuda-mps-control").strip()
+
+
+def clients(pod):
+    return ask(pod, f"get_client_list {ask(pod, 'get_server_list')}").split()

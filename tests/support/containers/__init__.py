@@ -1,0 +1,1 @@
+"""A real kubelet and real containers on a simulated machine."""

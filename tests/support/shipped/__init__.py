@@ -1,0 +1,1 @@
+"""What users download: the chart, the image and the packages."""

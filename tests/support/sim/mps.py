@@ -1,0 +1,91 @@
+"""`mps-control-daemon` on a simulated node, with a stand-in for NVIDIA's program."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+
+from support.sim.node import BIN, GPU, LIMIT_S, eventually
+
+
+class Mps:
+    """The program and its clients."""
+
+    def __init__(self, node, config="config.yaml"):
+        self.node = node
+        self.config = node.dir / config
+        self.root = node.root / "mps"
+        self.pipe = self.root / GPU / "pipe"
+        self.log_path = node.dir / "mps.log"
+        self.process = None
+        self.plugin_args = ["--mps-root=/run/nvidia/mps", f"--mps-root-ctr-path={self.root}"]
+        self.env = os.environ | {"PATH": f"{node.root}/usr/bin:{os.environ['PATH']}",
+                                 "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}
+
+    def start(self):
+        with self.log_path.open("ab") as log:
+            self.process = subprocess.Popen(
+                [str(BIN / "mps-control-daemon"), f"--config-file={self.config}",
+                 f"--driver-root-ctr-path={self.node.root}", f"--host-root={self.node.root}",
+                 f"--mps-root-ctr-path={self.root}"], stdout=log, stderr=log, env=self.env)  # fmt: skip
+
+    def start_plugin(self, config, capacity=8):
+        self.node.start_kubelet()
+        plugin = self.node.start_plugin(*self.plugin_args, config=config)
+        self.node.wait_for(capacity=capacity)
+        return plugin
+
+    def control(self):
+        """The PID of the MPS control daemon that runs."""
+        children = pathlib.Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
+        for pid in children:
+            with contextlib.suppress(OSError):  # front ends come and go
+                if b"\0-f\0" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes():
+                    return int(pid)
+        raise LookupError("no MPS control daemon runs")
+
+    def ask(self, command):
+        env = self.env | {"CUDA_MPS_PIPE_DIRECTORY": str(self.pipe)}
+        done = subprocess.run([self.node.root / "usr/bin/nvidia-cuda-mps-control"], input=command, text=True,
+                              capture_output=True, timeout=LIMIT_S, env=env, check=True)
+        return done.stdout.strip()
+
+    @contextlib.contextmanager
+    def client(self):
+        """A process that uses the GPUs through MPS."""
+
+        def count():
+            return self.log_path.read_text().count(f"NEW CLIENT {os.getpid()}")
+
+        before = count()
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.connect(str(self.pipe / "control"))
+            connection.sendall(f"client {os.getpid()}\n".encode())
+            eventually(lambda: count() > before, "it is a client")
+            yield connection
+
+    def served(self, resource=GPU):
+        """The UUIDs of the GPUs; OSError while the resource is not ready."""
+        return (self.root / resource / ".started").read_text().split()
+
+    def modes(self):
+        """The compute modes of the GPUs: 0 default, 3 exclusive process."""
+        done = subprocess.run([str(BIN / "ndp"), "inventory", f"--driver-root-ctr-path={self.node.root}"],
+                              capture_output=True, text=True, timeout=LIMIT_S, check=True)
+        return [gpu["health"]["computeMode"] for gpu in json.loads(done.stdout)["gpus"]]
+
+    def simulate(self, words):
+        (self.node.root / ".ndp-sim/mps").write_text(words)
+
+    def close(self):
+        """Also cleans up after a killed program."""
+        if self.process and self.process.poll() is None:
+            self.process.kill()
+            self.process.wait()
+        for program in pathlib.Path("/proc").glob("[0-9]*/exe"):
+            with contextlib.suppress(OSError):
+                if os.readlink(program).startswith(f"{self.node.root}/usr/bin/"):
+                    os.kill(int(program.parent.name), signal.SIGKILL)

@@ -1,0 +1,1 @@
+"""Random rounds of faults, changes and reboots."""

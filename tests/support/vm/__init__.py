@@ -1,0 +1,1 @@
+"""A cluster whose node is a guest under qemu."""
