@@ -82,10 +82,12 @@ def test_released_classes_stay():
     assert released and not released - classes.keys()
 
 
-def test_the_names_of_time_sliced_shares_get_classes():
+@pytest.mark.parametrize("section", ["timeSlicing", "mps"])
+def test_the_names_of_shares_get_classes(section):
     files = {"a": "sharing: {timeSlicing: {renameByDefault: true, resources: [{name: nvidia.com/gpu, replicas: 2}]}}",
              "b": "sharing: {timeSlicing: {resources: [{name: gpu, rename: small, replicas: 2}, 3]}}",
              "c": "sharing: {timeSlicing: [1]}", "d": "sharing: 1"}
+    files = {name: text.replace("timeSlicing", section) for name, text in files.items()}
     release = Release({"api": "dra", "migStrategy": "none", "config": {"map": files, "default": "a"}}, NEW)
     assert set(served(release)) == {"nvidia.com/gpu", "nvidia.com/gpu.shared", "nvidia.com/small"}
 

@@ -105,12 +105,14 @@ Sets in .Ndp:
   {{- range kindIs "map" $section | ternary $section dict -}}
     {{- range kindIs "slice" . | ternary . list }}{{ $names = include "ndp.textAt" (list . "name") | append $names }}{{ end -}}
   {{- end -}}
-  {{- $slicing := fromYaml . -}}
-  {{- range list "sharing" "timeSlicing" }}{{ $slicing = get (kindIs "map" $slicing | ternary $slicing dict) . }}{{ end -}}
-  {{- $entries := get (kindIs "map" $slicing | ternary $slicing dict) "resources" -}}
-  {{- range kindIs "slice" $entries | ternary $entries list -}}
-    {{- $names = include "ndp.textAt" (list . "rename") | append $names -}}
-    {{- if $slicing.renameByDefault }}{{ $names = print (include "ndp.textAt" (list . "name")) ".shared" | append $names }}{{ end -}}
+  {{- $sharing := (fromYaml .).sharing -}}
+  {{- range list "timeSlicing" "mps" -}}
+    {{- $shared := get (kindIs "map" $sharing | ternary $sharing dict) . -}}
+    {{- $entries := get (kindIs "map" $shared | ternary $shared dict) "resources" -}}
+    {{- range kindIs "slice" $entries | ternary $entries list -}}
+      {{- $names = include "ndp.textAt" (list . "rename") | append $names -}}
+      {{- if $shared.renameByDefault }}{{ $names = print (include "ndp.textAt" (list . "name")) ".shared" | append $names }}{{ end -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- if semverCompare ">=1.36.0-0" .Capabilities.KubeVersion.Version -}}

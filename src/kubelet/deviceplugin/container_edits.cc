@@ -8,6 +8,7 @@
 
 #include "cdi/driver_mounts.h"
 #include "ledger/device_conditions.h"
+#include "mps/client.h"
 
 namespace ndp::deviceplugin {
 namespace {
@@ -60,18 +61,12 @@ void AddMps(const std::string& resource, const EditOptions& options, std::span<c
     shares += grant.shares;
   }
   if (!share || options.mps_root.empty()) return;
-  const std::string pipe = fmt::format("/mps/{}/pipe", resource);
-  edits.env["CUDA_MPS_PIPE_DIRECTORY"] = pipe;
-  edits.mounts.push_back({pipe, fmt::format("{}/{}/pipe", options.mps_root, resource)});
-  edits.mounts.push_back({"/dev/shm", options.mps_root + "/shm"});
-  if (options.fail_requests_greater_than_one) return;
-  // Then the daemon allows each client as much as all shares together (see mps::SpecsOf). All
-  // shares are on this GPU.
-  edits.env["CUDA_MPS_ACTIVE_THREAD_PERCENTAGE"] =
-      std::to_string(std::min<std::size_t>(100, shares * static_cast<unsigned>(share->percent)));
-  if (share->memory_mib == 0) return;
-  // By position, as for the daemon (see mps::Spec). The resource has only this GPU.
-  edits.env["CUDA_MPS_PINNED_DEVICE_MEM_LIMIT"] = fmt::format("0={}M", shares * share->memory_mib);
+  const mps::ClientEdits client = mps::EditsOfClient(
+      {options.mps_root, resource, *share, options.fail_requests_greater_than_one}, shares);
+  for (const auto& [name, value] : client.env) edits.env[name] = value;
+  for (const auto& [host_path, container_path] : client.mounts) {
+    edits.mounts.push_back({container_path, host_path});
+  }
 }
 
 // By the one strategy besides CDI that counts: driver-mounts, volume-mounts or envvar.

@@ -33,12 +33,6 @@ std::vector<Condition> FindLacksOfNode(const config::Settings& settings, const A
   if (settings.cluster.agent_dir.empty()) {
     lacks.push_back(Lacks("DRA needs `ndp-kube agent`", "install the chart with dra.enabled"));
   }
-  if (settings.sharing.strategy == config::SharingStrategy::kMps) {
-    lacks.push_back(
-        Lacks(fmt::format("`sharing` ({}) does not work through DRA",
-                          config::Name(settings.sharing.strategy)),
-              "give this node a configuration without `sharing.mps`, or the api device-plugin"));
-  }
   if (facts.platform == Platform::kTegra || facts.platform == Platform::kWsl) {
     lacks.push_back(
         Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),

@@ -48,13 +48,20 @@ Status CheckResult(const report::DraResult& result, const std::string& pool,
   return {};
 }
 
-// The row of exactly this device, under any resource; null if it is not offered.
-const ledger::DeviceRow* FindRow(const ledger::Ledger& ledger, Target device) {
+// The device with the resource that offers it; without one if it is not offered.
+Target WithResource(const ledger::Ledger& ledger, const Target& device) {
+  Target named = device;
   for (const auto& [target, row] : ledger.devices) {
-    device.resource = target.resource;
-    if (target == device) return &row;
+    named.resource = target.resource;
+    if (target == named) return named;
   }
-  return nullptr;
+  return device;
+}
+
+// The row of exactly this device, under any resource; null if it is not offered.
+const ledger::DeviceRow* FindRow(const ledger::Ledger& ledger, const Target& device) {
+  const auto found = ledger.devices.find(WithResource(ledger, device));
+  return found == ledger.devices.end() ? nullptr : &found->second;
 }
 
 Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger& ledger,
@@ -136,19 +143,6 @@ Status CheckMemory(const Claim& claim, const ClaimDevice& wanted,
   if (taken + amount <= all) return {};
   return NotYet(fmt::format("it needs {} MiB of {}, and other claims still hold {} of its {}",
                             amount, wanted.name, taken, all));
-}
-
-Status CheckOneReplica(const Claim& claim) {
-  for (const ClaimDevice& device : claim.devices) {
-    const auto count = std::ranges::count_if(claim.devices, [&device](const ClaimDevice& each) {
-      return each.request == device.request && !each.admin_access && ReplicaOf(each.name);
-    });
-    if (count <= 1) continue;
-    return Invalid(fmt::format(
-        "maximum request size for time-sliced shares is 1; found {} (failRequestsGreaterThanOne)",
-        count));
-  }
-  return {};
 }
 
 // Whether the scheduler sees what a claim has of the device, in the way that it is offered now.
@@ -240,11 +234,26 @@ Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& res
   for (const report::DraResult& result : results) {
     const auto device = std::ranges::find(claim.devices, result.device, &ClaimDevice::name);
     if (device == claim.devices.end() || result.admin_access) continue;
-    const Target target = ledger::TargetOf("", device->uuid, *ledger.machine);
+    const Target target = WithResource(ledger, ledger::TargetOf("", device->uuid, *ledger.machine));
     if (const Condition* why = FindUntolerated(target, conditions, evicts, result.tolerations)) {
       return NotYet(fmt::format("{} takes no new pods ({}: {}); {}", device->name,
                                 why->reason.name(), why->message, kDeleteThePod));
     }
+  }
+  return {};
+}
+
+Status CheckOneReplica(const Claim& claim, const resources::Resources& offered) {
+  for (const ClaimDevice& device : claim.devices) {
+    const OfferedDevice found = FindOffered(offered, device.uuid);
+    if (found.resource == nullptr || !found.resource->fail_requests_greater_than_one) continue;
+    const auto count = std::ranges::count_if(claim.devices, [&device](const ClaimDevice& each) {
+      return each.request == device.request && !each.admin_access && ReplicaOf(each.name);
+    });
+    if (count <= 1) continue;
+    return Invalid(fmt::format(
+        "maximum request size for {} shares is 1; found {} (failRequestsGreaterThanOne)",
+        found.has_mps() ? "MPS" : "time-sliced", count));
   }
   return {};
 }
@@ -270,7 +279,6 @@ Status AddClaim(const Claim& claim, const inventory::MachineState& machine, Stat
                 const config::Settings& settings) {
   const bool is_known = Has(state, claim);
   if (!state.open && !is_known) return NotYet("this node does not use DRA now");
-  if (settings.sharing.fail_requests_greater_than_one && !is_known) NDP_TRY(CheckOneReplica(claim));
   for (const ClaimDevice& wanted : claim.devices) {
     for (const Claim& other : state.claims) {
       if (other.uid == claim.uid || !Keeps(other, wanted, is_known, machine)) continue;

@@ -34,6 +34,9 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
 Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& results,
                    const ledger::Ledger& ledger, const Conditions& conditions, bool evicts);
 
+// For a new claim: a request may have several replicas only if their resources allow that.
+Status CheckOneReplica(const Claim& claim, const resources::Resources& offered);
+
 // Whether the node has the claim already, with the same devices and amounts.
 bool Has(const State& state, const Claim& claim);
 

@@ -250,7 +250,8 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
       attributes.Set("nvlinkGroup", "int", NvLinkGroup(gpu, *in.machine->links, names));
     }
     std::uint64_t bytes = gpu.memory_bytes.value_or(0);
-    if (device.share_limit_mib > 0) bytes = std::min(bytes, device.share_limit_mib << 20);
+    const std::uint64_t limit_mib = device.mps ? device.mps->memory_mib : device.share_limit_mib;
+    if (limit_mib > 0) bytes = std::min(bytes, limit_mib << 20);
     const bool by_memory = options.shares.by_memory.contains(device.uuid);
     out.Set("capacity",
             doc::MapOf({{"memory", by_memory ? SharedMemory(bytes) : Capacity(bytes)}}));
@@ -420,7 +421,9 @@ DeviceHealth HealthOf(std::string pool, std::string device, std::string_view uui
     return out;
   }
   out.kind = kHealthy;
-  const Target target = ledger::TargetOf("", uuid, *in.machine);
+  const OfferedDevice offered = FindOffered(in.resources, uuid);
+  const Target target =
+      offered.device != nullptr ? offered.target() : ledger::TargetOf("", uuid, *in.machine);
   for (const Condition& each : std::views::join(std::views::values(in.conditions.all()))) {
     if (!each.is_fault() || !each.target.Overlaps(target)) continue;
     out.kind = kUnhealthy;

@@ -29,6 +29,14 @@ int MostReplicas(const resources::Resources& offered) {
 
 }  // namespace
 
+OfferedDevice FindOffered(const resources::Resources& offered, std::string_view uuid) {
+  for (const resources::Resource& resource : offered.resources) {
+    const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
+    if (device != resource.devices.end()) return {&resource, &*device};
+  }
+  return {};
+}
+
 Shares PlanShares(const resources::Inputs& in, bool server_drops_shares,
                   std::vector<Condition>& conditions) {
   Shares shares{.most_replicas = MostReplicas(in.resources)};

@@ -1,9 +1,10 @@
 // How several claims have one device: each an amount of a GPU's memory, or each a replica of
-// time-slicing. Pure, any thread.
+// time-slicing or MPS. Pure, any thread.
 #pragma once
 
 #include <set>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/conditions.h"
@@ -19,6 +20,17 @@ using report::MemoryOfShare;
 using report::ReplicaName;
 using report::ReplicaOf;
 using report::WithoutReplica;
+
+// A claim names no resource, but sharing and some conditions belong to one.
+struct OfferedDevice {
+  const resources::Resource* resource = nullptr;
+  const resources::Device* device = nullptr;
+
+  bool has_mps() const { return device != nullptr && device->mps; }
+  Target target() const { return device->target(resource->name); }
+};
+// Both pointers are null if no resource has the device.
+OfferedDevice FindOffered(const resources::Resources& offered, std::string_view uuid);
 
 // What the node's slices offer.
 struct Shares {

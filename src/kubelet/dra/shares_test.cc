@@ -71,6 +71,7 @@ class SharesTest : public ::testing::Test {
     if (!claim.ok()) return claim.error().message();
     for (ClaimDevice& device : claim->devices) device.uuid = UuidOf(Names(), device.name);
     Status added = CheckStart(*claim, !Has(state_, *claim), Ledger(), conditions_);
+    if (added.ok() && !Has(state_, *claim)) added = CheckOneReplica(*claim, resources_);
     if (added.ok()) added = AddClaim(*claim, machine_, state_, settings_);
     return added.ok() ? "ok" : added.error().message();
   }

@@ -21,6 +21,7 @@
 #include "cdi/driver_access.h"
 #include "cdi/memory_limits.h"
 #include "dra/devices.h"
+#include "dra/mps_claims.h"
 #include "dra/state.h"
 #include "os/file.h"
 #include "resources/inputs.h"
@@ -78,10 +79,12 @@ class ClaimSpecs {
   std::set<std::string> sole_;  // see dra::FindSoleClaims
   cdi::ClaimLimits claim_limits_;
   cdi::MemoryLimits replica_limits_;
+  dra::MpsGpus mps_gpus_;
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;
     bool of_sole_claim = false;
+    cdi::Edits mps;
     bool operator==(const Entry&) const = default;
   };
   struct Written {

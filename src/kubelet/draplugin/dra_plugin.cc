@@ -175,7 +175,7 @@ void DraPlugin::NameDevices(const inventory::MachineState& machine) {
 
 void DraPlugin::Offer(const resources::Inputs& in, const ledger::Ledger& ledger) {
   if (preparer_ != nullptr) {
-    preparer_->Update({ledger, in.conditions, device_names_, duties_.takes_claims});
+    preparer_->Update({ledger, in.resources, in.conditions, device_names_, duties_.takes_claims});
   }
   if (server_ != nullptr && server_->registration().registered == true) was_registered_ = true;
   if (duties_.chosen && (store_.exists() || agent_.cluster())) {

@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "dra/claims.h"
+#include "dra/mps_claims.h"
 #include "holders/claim_files.h"
 #include "report/dra_rules.h"
 
@@ -139,6 +140,8 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   const bool is_new = !dra::Has(deps_.store.state(), claim);
   if (is_new) NDP_TRY(node.takes_claims);
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
+  if (is_new) NDP_TRY(dra::CheckOneReplica(claim, node.offered));
+  NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
   if (is_new) {
     NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions,
                              deps_.settings.dra.evict));

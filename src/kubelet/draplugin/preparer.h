@@ -17,6 +17,7 @@
 #include "holders/claim_store.h"
 #include "ledger/ledger.h"
 #include "os/part_context.h"
+#include "resources/resources.h"
 
 namespace ndp::draplugin {
 
@@ -36,6 +37,7 @@ class Preparer {
   // Of the present update.
   struct Node {
     const ledger::Ledger& ledger;
+    const resources::Resources& offered;
     const Conditions& conditions;
     const dra::DeviceNames& names;
     const Status& takes_claims;  // that are new

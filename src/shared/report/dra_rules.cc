@@ -56,7 +56,10 @@ std::optional<RefusedSharing> RefuseSharing(const doc::Value& sharing) {
   if (const std::string strategy = sharing.TextAt("strategy"); strategy != "TimeSlicing") {
     return RefusedSharing{
         strategy,
-        fmt::format(": the strategy {} is not supported; expected TimeSlicing", Quoted(strategy))};
+        fmt::format(": the strategy {} is not supported; expected TimeSlicing{}", Quoted(strategy),
+                    strategy == "MPS"
+                        ? ". For MPS, set sharing.mps in the node's configuration instead"
+                        : "")};
   }
   const doc::Value& interval = sharing.At("timeSlicingConfig").At("interval");
   // NVIDIA's guide has Long. The pod works without it, so the plugin only warns.

@@ -34,7 +34,9 @@ constexpr DriverFeature kDriverFeatures[] = {
      true},
     {"FabricManagerPartitioning",
      "ndp does not activate partitions of Fabric Manager, and lacks their attributes.", true},
-    {"MPSSupport", "ndp refuses claims that ask for MPS."},
+    {"MPSSupport",
+     "ndp refuses claims that ask for MPS. Set sharing.mps for the node instead "
+     "(docs/sharing.md)."},
     {"TimeSlicingSettings", "ndp accepts the time slice of a claim, but does not apply it."},
     {"DeviceMetadata", "ndp gives containers no files with the attributes of their devices."},
     {"DRAListTypeAttributes", "ndp publishes no attributes that are lists."}};

@@ -275,7 +275,7 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
         facts.plugin.absent
             ? "check that the plugin runs: kubectl ndp"
             : "remove the cause that the event names. The kubelet tries again within 90 seconds";
-    if (found.detail.contains("not supported")) {
+    if (found.detail.contains("not supported") || found.detail.contains("maximum request size")) {
       answer.next_step =
           "a claim cannot be changed: delete the pod and the claim, which keep the GPU, and create "
           "them again without what the event names";

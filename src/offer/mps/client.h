@@ -1,0 +1,31 @@
+// What a container needs to be a client of MPS, with either API. Pure, any thread.
+#pragma once
+
+#include <cstddef>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "resources/resources.h"
+
+namespace ndp::mps {
+
+// How MPS shares one GPU.
+struct SharedGpu {
+  std::string root;  // on the host
+  std::string resource;
+  resources::MpsShare share;
+  bool one_share = true;  // a container cannot have more
+};
+
+struct ClientEdits {
+  struct Directory {  // writable
+    std::string host_path, container_path;
+  };
+  std::map<std::string, std::string> env;
+  std::vector<Directory> mounts;
+};
+
+ClientEdits EditsOfClient(const SharedGpu& gpu, std::size_t shares);
+
+}  // namespace ndp::mps

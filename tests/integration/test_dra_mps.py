@@ -1,0 +1,138 @@
+"""The node's `sharing.mps` through DRA. tests/cluster/release_mps.py has the scheduler and containers."""
+
+import json
+import shutil
+
+import pytest
+
+from support.sim.both_apis import HELD
+from support.sim.dra import Dra, results
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually, quick
+
+SHARED = f"{GPU}.shared"
+WAITS = ["unhealthy=MpsNotReady:NoSchedule"]
+CLIENT = {f"CUDA_MPS_PIPE_DIRECTORY=/mps/{SHARED}/pipe", f"/run/nvidia/mps/{SHARED}/pipe:/mps/{SHARED}/pipe",
+          "/run/nvidia/mps/shm:/dev/shm"}
+SHARES = [f"gpu-0-share-{n}" for n in range(4)]
+PLAIN = quick(watchdog="60s") | {"flags": {"migStrategy": "mixed", "plugin": {"enableResourceNaming": True}},
+                                 "dra": {"adminAccess": True, "evict": True, "memoryShares": True}}
+
+
+def shared(**more):
+    """MPS shares GPU 0. GPU 1 is shared by memory."""
+    entry = {"name": GPU, "replicas": 4, "rename": SHARED, "devices": [0]}
+    return PLAIN | {"sharing": {"mps": {"resources": [entry], **more}}}
+
+
+@pytest.fixture
+def daemon(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    made = Mps(node)
+    made.pipe = made.root / SHARED / "pipe"
+    yield made
+    made.close()
+
+
+def serve(daemon, config, name="agent"):
+    dra = Dra(daemon.node, name)
+    dra.serve(*daemon.plugin_args, config=config)
+    return dra
+
+
+def until_taints(dra, taints):
+    eventually(lambda: dra.taints() == taints, f"the taints are {taints}")
+
+
+def of_mps(dra, outcome):
+    """The variables and mounts of MPS in the CDI devices that Prepare has answered with."""
+    assert isinstance(outcome, list), outcome
+    specs = [json.loads(file.read_text()) for file in (dra.node.dir / "cdi").glob("k8s.gpu.*")]
+    edits = [device["containerEdits"] for spec in specs for device in spec["devices"]
+             if any(f"{spec['kind']}={device['name']}" in names for *_, names in outcome)]
+    assert edits
+    return {text for each in edits for text in each.get("env", []) if "MPS" in text} | {
+        f"{mount['hostPath']}:{mount['containerPath']}" for each in edits for mount in each.get("mounts", [])
+        if mount["hostPath"].startswith("/run/nvidia/mps/") and "ro" not in mount["options"]}
+
+
+def test_trouble_of_mps_is_a_taint_and_costs_no_other_gpu(daemon):
+    dra = serve(daemon, shared())
+    until_taints(dra, dict.fromkeys(SHARES, WAITS))
+    share, whole = dra.devices()[SHARES[0]], dra.devices()["gpu-1"]
+    assert share["capacity"] == {"memory": {"value": "20389Mi"}}
+    assert whole["allowMultipleAllocations"] and "allowMultipleAllocations" not in share
+    health = next(each for each in iter(dra.watch().health, None) if each["gpu-1"][0] != "Unknown")
+    assert (health[SHARES[0]][0], health["gpu-1"][0]) == ("Unhealthy", "Healthy")
+    assert not of_mps(dra, dra.prepare("whole", "gpu-1"))
+    assert not of_mps(dra, dra.prepare("monitor", SHARES[0], "gpu-1", adminAccess=True))
+    assert "waits for MPS: mps-control-daemon does not run" in dra.refusal(
+        "a", SHARES[0], tolerations=[{"key": "", "exists": True, "value": ""}])
+
+    daemon.start()
+    assert of_mps(dra, dra.prepare("a", SHARES[0])) == of_mps(dra, dra.prepare("b", SHARES[1])) == CLIENT
+    until_taints(dra, {})
+    assert "for MPS shares is 1; found 2" in dra.prepare("two", *SHARES[2:])
+    assert "not supported beside gpu-1" in dra.prepare("mixed", SHARES[2], "gpu-1")
+    assert "before MPS shared" in dra.prepare("late", "gpu-0")
+    daemon.close()
+    until_taints(dra, dict.fromkeys(SHARES, WAITS))
+
+
+def test_a_claim_keeps_its_shares_with_a_new_pod_and_waits_after_a_reboot(node, daemon):
+    config = shared(failRequestsGreaterThanOne=False)
+    both = CLIENT | {"CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=50", "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=40778M"}
+    old = serve(daemon, config)
+    daemon.start()
+    assert of_mps(old, old.prepare("a", *SHARES[:2])) == both
+    new = serve(daemon, config, "agent2")
+    old.plugin.stop()
+    assert of_mps(new, new.prepare("a")) == both
+
+    new.plugin.kill()
+    daemon.close()  # its files stay, as they do if its root is on a disk
+    shutil.rmtree(node.dir / "cdi")
+    node.sim("boot")
+    dra = serve(daemon, config, "agent3")
+    assert "waits for MPS" in dra.refusal("a", *SHARES[:2])
+    call = dra.call("Prepare", "a")
+    dra.answer(a={"results": results(*SHARES[:2])})
+    daemon.start()
+    assert of_mps(dra, call.outcomes()["a"]) == both
+
+
+def test_mps_is_turned_on_and_off_under_claims(node, daemon):
+    dra = serve(daemon, PLAIN)
+    daemon.start()
+    whole = dra.prepare("whole", "gpu-0")
+    node.write_config(shared())
+    eventually(lambda: daemon.served(SHARED), "MPS is ready")
+    until_taints(dra, dict.fromkeys(SHARES, HELD))
+    assert not of_mps(dra, whole)
+    dra.unprepare("whole")
+    share = dra.prepare("a", SHARES[0])
+    assert of_mps(dra, share) == CLIENT
+
+    with daemon.client():
+        node.write_config(PLAIN | {"sharing": {"timeSlicing": shared()["sharing"]["mps"]}})
+        eventually(lambda: not of_mps(dra, share), "a container that restarts gets no pipe")
+        eventually(lambda: dra.plugin.conditions("MPS still uses it"), "MPS waits for its client")
+        assert "waits for MPS: MPS still uses it" in dra.refusal("b", SHARES[1])
+    sliced = dra.prepare("b", SHARES[1])
+    assert not of_mps(dra, sliced)
+    node.write_config(shared())
+    eventually(lambda: of_mps(dra, sliced) == CLIENT, "a container that restarts gets the pipe")
+
+
+def test_mig_devices_are_refused_or_time_sliced(node, daemon):
+    node.partition(1, "7g.80gb")
+    section = {"resources": [{"name": "nvidia.com/mig-7g.80gb", "replicas": 2}]}
+    dra = serve(daemon, PLAIN | {"sharing": {"mps": section}})
+    first, second = (name for name in dra.devices() if "-mig-" in name)
+    until_taints(dra, {name: ["unhealthy=MpsUnsupported:NoSchedule"] for name in (first, second)})
+    assert "MPS does not share MIG devices" in dra.prepare("a", first)
+    node.write_config(PLAIN | {"sharing": {"mps": section, "timeSlicing": section}})
+    until_taints(dra, {})
+    # Only MPS limits a request to one share by default.
+    assert not of_mps(dra, dra.prepare("a", first, second))
