@@ -24,7 +24,7 @@ def test_faults_become_events(agent, node):
     faults = [plugin.until_unhealthy(node.uuid(gpu), "Xid48") for gpu in (2, 5)]
     file = agent.link.parent / "node.json"
     eventually(lambda: file.read_text().count('"Xid48"') == 2, "both are in the report")
-    agent.start("--node-condition")
+    agent.start_as_in_chart("--node-condition")
     text = " | ".join(f"GPU {each['index']}: {each['message']}. Next step: {each['nextStep']}" for each in faults)
     text = text.replace("ndp reset", "kubectl ndp node n1 reset")
     for name in ["n1", "train"]:
@@ -35,11 +35,11 @@ def test_faults_become_events(agent, node):
         "apiVersion": "v1", "kind": "Pod", "name": "train", "uid": "train", "namespace": "default"}
     condition = until_condition(agent, "False")
     assert condition["reason"] == "Xid48" and condition["message"] == text and condition["lastTransitionTime"]
-    assert "GET /api/v1/pods" not in api.requests
+    eventually(lambda: FEATURE in api.objects, "it has looked for the owners of its labels")
 
     # A restart reports nothing again.
     before = len(api.requests)
-    agent.start()
+    agent.start_as_in_chart()
     eventually(lambda: f"GET {EVENTS}/train.xid48" in api.requests[before:], "it looks")
     node.sim("set --gpu 2 --recovery-action 0")
     eventually(lambda: plugin.reasons(node.uuid(2))[0]["nextStep"].startswith("none"), "no poll has the old action")
@@ -48,6 +48,7 @@ def test_faults_become_events(agent, node):
     assert agent.events()["n1", "Xid48"][0] == agent.events()["train", "Xid48"][0] == 1
     node.xid(3, 48)
     assert agent.until_event("n1", "Xid48", "GPU 3:", "GPU 5:")[0] == 2
+    assert [each for each in api.requests if "/pods" in each] == []
 
 
 def test_a_gpu_has_recovered_only_when_the_kubelet_has_it_as_healthy(agent, node):

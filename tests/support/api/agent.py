@@ -42,6 +42,12 @@ class Agent:
                  *args],
                 stdout=log, stderr=log)  # fmt: skip
 
+    def start_as_in_chart(self, *args, pod="ndp-1"):
+        """It is told its owners, and may read no pod. `start` is like NVIDIA's manifests, which allow that."""
+        self.api.refuse["/pods"] = 403
+        self.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp")
+        self.start(*args, f"--pod-name={pod}", f"--pod-uid=uid-{pod}", "--daemonset-name=ndp")
+
     def stop(self):
         if self.process:
             self.process.terminate()

@@ -4,10 +4,7 @@ from support.api.agent import NODE
 
 
 def start(agent, pod="ndp-1"):
-    """With the options and rights that the chart gives it."""
-    agent.api.refuse["/pods"] = 403
-    agent.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp")
-    agent.start("--label-node", f"--pod-name={pod}", f"--pod-uid=uid-{pod}", "--daemonset-name=ndp")
+    agent.start_as_in_chart("--label-node", pod=pod)
 
 
 def label(api, changes):
