@@ -11,6 +11,9 @@ import sys
 # pytest: "3 failed, 12 passed in 4.0s", and tests/run-unit.sh prints the same format; go test -v: "--- PASS: TestName".
 PYTEST = re.compile(r"^(?:=+ )?\d+ (?:passed|failed|error).*\bin [\d.]+s.*$", re.MULTILINE)
 GO = re.compile(r"^\s*--- (PASS|FAIL|SKIP): ", re.MULTILINE)
+# The closing lines of a GoogleTest program. With --gtest_brief, they do not count the failed tests.
+GTEST = re.compile(r"^\[=+\] (\d+) tests? from .* ran\..*\n\[  PASSED  \] (\d+) .*(?:\n\[  SKIPPED \] (\d+) )?",
+                   re.MULTILINE)
 # The names of failed tests, from pytest, GoogleTest and go test.
 FAILED = re.compile(r"^(?:(?:FAILED|ERROR) (\S+\.py\S*)|\[  FAILED  \] (\w+\.[\w/]+)|\s*--- FAIL: (\S+))", re.MULTILINE)
 
@@ -23,6 +26,11 @@ def count(text: str) -> tuple[int, int]:
                 passed += int(number)
             else:
                 failed += int(number)
+    # After a failure, they can be the output of a program that is counted already.
+    if not failed:
+        for ran, good, skipped in GTEST.findall(text):
+            passed += int(good)
+            failed += int(ran) - int(good) - int(skipped or 0)
     for verdict in GO.findall(text):
         passed += verdict == "PASS"
         failed += verdict == "FAIL"

@@ -4,13 +4,18 @@ import pytest
 
 pytest.register_assert_rewrite("support")
 
+from support import failures  # noqa: E402
+
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     """Fixtures look at `failed` to decide whether they show their logs."""
-    outcome = yield
-    if outcome.get_result().failed:
+    report = (yield).get_result()
+    if report.failed:
         item.failed = True
+        if failures.nodes:
+            folder = failures.keep_logs(item.name, f"{item.nodeid}\n{report.longreprtext}\n{report.capstdout}")
+            report.sections.append(("the logs are kept", str(folder)))
 
 
 def pytest_configure(config):

@@ -382,6 +382,13 @@ class Cluster(RealNode):
         for path in pathlib.Path("/var/run/cdi").glob("*"):
             path.unlink()
 
+    def save_state(self, folder: pathlib.Path) -> None:
+        super().save_state(folder)
+        for group, kinds in {"api": ["nodes", "pods", "events"],
+                             "apis/resource.k8s.io": ["resourceslices", "resourceclaims"]}.items():
+            for kind in kinds:
+                (folder / f"{kind}.json").write_text(json.dumps(self.list(f"/{group}/v1/{kind}"), indent=1))
+
     def plugin_logs(self) -> str:
         logs = sorted(pathlib.Path("/var/log/pods").glob("kube-system_*/*/*.log"), key=lambda log: log.stat().st_mtime)
         return "\n".join(f"---- {log}\n{log.read_text(errors='replace')[-4000:]}" for log in logs[-4:])

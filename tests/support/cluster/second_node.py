@@ -40,7 +40,7 @@ class SecondNode(RealNode):
             exec sleep infinity""", folder=pathlib.Path("/usr/bin"))
         eventually(lambda: pathlib.Path(f"/proc/{holder.pid}/comm").read_text() == "sleep\n", "it has its mounts")
         self.enter = ("/usr/bin/nsenter", f"--target={holder.pid}", "--mount")
-        self.files = pathlib.Path(f"/proc/{holder.pid}/root")  # its root directory, as the tests see it
+        self.files = pathlib.Path(f"/proc/{holder.pid}/root")
 
         network = copy.deepcopy(NETWORK)
         network["plugins"][0]["ipam"]["rangeStart"] = "10.88.128.1"

@@ -18,7 +18,7 @@ from typing import Any
 
 import yaml
 
-from support import ROOT
+from support import ROOT, failures
 from support.containers import container, image
 from support.containers.expected import DriverRoot
 from support.sim.node import GPU, Node, Plugin, eventually
@@ -123,6 +123,7 @@ class RealNode(Node):
     # The tests have their own network namespace, so these ports are free.
     kubelet_ports = {"port": 10250, "readOnlyPort": 10255, "healthzPort": 10248}
     enter: tuple[str, ...] = ()  # a command that runs a program in the node's namespaces
+    files = pathlib.Path("/")  # its root directory, as the tests see it
 
     def __init__(self, folder: pathlib.Path, cgroup: str) -> None:
         super().__init__(folder)
@@ -134,6 +135,7 @@ class RealNode(Node):
         self.programs: list[subprocess.Popen] = []
         self.pods: list[Pod] = []
         self.made = 0
+        failures.nodes.append(self)
 
     # -- programs ---------------------------------------------------------------------------------
     def _spawn(self, name: str, *args: str, folder: pathlib.Path = PROGRAMS) -> subprocess.Popen:
@@ -408,9 +410,17 @@ path = "{PROGRAMS}/nvidia-cdi-hook"
             program.wait()
         shutil.rmtree(self.logs, ignore_errors=True)
         self.logs.mkdir(parents=True)
+        self._copy_logs(self.logs)
+
+    def _copy_logs(self, folder: pathlib.Path) -> None:
         for log in self.dir.glob("*.log"):
-            shutil.copy(log, self.logs)
-        shutil.copytree("/var/log/pods", self.logs / "pods", dirs_exist_ok=True)
+            shutil.copy(log, folder)
+        with contextlib.suppress(OSError):  # the kubelet may be deleting some
+            shutil.copytree(self.files / "var/log/pods", folder / "pods", dirs_exist_ok=True)
+
+    def save_state(self, folder: pathlib.Path) -> None:
+        """What helps to explain a failure."""
+        self._copy_logs(folder)
 
 
 def main_container(limits: dict[str, int], name: str = "main", **more: Any) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from typing import Any
 from support import ROOT
 from support.cluster.cluster import API, CHART, IMAGES, NODE, NODE_ADDRESS, OURS, PODS, Cluster
 from support.containers.node import Pod
-from support.sim.node import Node, eventually
+from support.sim.node import eventually
 from support.vm import disk
 
 # These are also in the files of guest/.
@@ -161,13 +161,15 @@ class Guest(Cluster):
                          " journalctl -n 60 -u kubelet").stdout
         return f"{logs}\n---- events\n{self.warnings()}"
 
-    def close(self) -> None:
-        Node.close(self)
-        for program in self.programs:
-            program.kill()
-            program.wait()
-        (self.dir / "disk").unlink(missing_ok=True)
-        shutil.rmtree(self.logs, ignore_errors=True)
-        self.logs.mkdir(parents=True)
+    def _copy_logs(self, folder: pathlib.Path) -> None:
         for log in self.dir.glob("*.log"):
-            shutil.copy(log, self.logs)
+            shutil.copy(log, folder)
+
+    def save_state(self, folder: pathlib.Path) -> None:
+        super().save_state(folder)
+        for name, command in {"journal": "journalctl", "pods": "tail -n +1 /var/log/pods/*/*/*.log"}.items():
+            (folder / f"{name}.log").write_text(self._ssh(command).stdout)
+
+    def close(self) -> None:
+        super().close()
+        (self.dir / "disk").unlink(missing_ok=True)
