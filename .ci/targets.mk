@@ -9,7 +9,7 @@ ARM64_MODULES := base os doc config cdi
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
   soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test \
-  native-simulator-image simulator-test
+  native-simulator-image simulator-test vm-base
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
@@ -134,6 +134,10 @@ dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, and repair
 
 simulator-test: build/docker-registry  ## examples/simulator on the test cluster (needs Go and root)
 	$(MAKE) e2e E2E=tests/cluster/release_simulator.py
+
+vm-base:
+	tools/install-deps.sh vm
+	tests/vm/base.sh
 
 vm-test: build native-dist build/chart/helm go-programs  ## the image, the chart and the .deb in a guest under qemu (needs Go and root)
 	tests/vm/run.sh
