@@ -129,8 +129,9 @@ build/e2e/1.34/kube-%:
 	tools/conda-program.sh kubernetes-server=1.34.3 $(@F) $@ || { echo "$@ needs micromamba" >&2; exit 1; }
 
 OLD_CONTROL_PLANE := $(addprefix build/e2e/1.34/kube-,apiserver scheduler controller-manager)
-dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, and repairs beside monitors (needs Go, micromamba and root)
+dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, MPS, and repairs beside monitors (needs Go, micromamba and root)
 	$(MAKE) e2e E2E="tests/cluster/release_134.py tests/cluster/release_two_nodes.py tests/cluster/release_monitors.py"
+	$(MAKE) e2e E2E=tests/cluster/release_mps.py
 
 simulator-test: build/docker-registry  ## examples/simulator on the test cluster (needs Go and root)
 	$(MAKE) e2e E2E=tests/cluster/release_simulator.py
