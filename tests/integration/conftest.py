@@ -1,5 +1,6 @@
 """Fixtures of the integration tests."""
 
+from support.api.fleet import fleet
 from support.sim.node import node
 
-__all__ = ["node"]
+__all__ = ["fleet", "node"]

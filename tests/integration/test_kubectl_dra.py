@@ -3,18 +3,15 @@
 import pytest
 
 from support.api.dra_fleet import DRA, DRIVER, REFUSED, add_claim, add_class, put_slice, row_of, uid_of, why
-from support.api.fleet import Fleet
 from support.sim.node import GPU
 
 API = "nvidia.com/ndp.api"
 
 
 @pytest.fixture
-def fleet(tmp_path):
-    fleet = Fleet(tmp_path, with_kubectl=False)
+def fleet(fleet):
     add_class(fleet, DRIVER)
-    yield fleet
-    fleet.api.stop()
+    return fleet
 
 
 def add_slice(fleet, node, count, tainted=(), resource=GPU, generation=1, by_ndp=True, held=()):

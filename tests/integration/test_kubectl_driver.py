@@ -2,7 +2,6 @@
 
 import pytest
 
-from support.api.fleet import Fleet
 from support.sim.node_kinds import KINDS
 from support.sim.pods import Instance
 from support.sim.runtime import stop_runtimes
@@ -11,13 +10,11 @@ POD = "/api/v1/namespaces/ml/pods/train"
 
 
 @pytest.fixture
-def fleet(tmp_path):
-    made = Fleet(tmp_path, with_kubectl=False)
-    made.add_node("n1")
-    made.add_plugin("n1", gpus=[{"index": i, "uuid": f"GPU-{i}"} for i in range(8)])
-    made.add_pod("ml/train", "n1")
-    yield made
-    made.api.stop()
+def fleet(fleet):
+    fleet.add_node("n1")
+    fleet.add_plugin("n1", gpus=[{"index": i, "uuid": f"GPU-{i}"} for i in range(8)])
+    fleet.add_pod("ml/train", "n1")
+    return fleet
 
 
 def why(fleet):

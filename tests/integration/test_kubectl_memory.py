@@ -5,19 +5,16 @@ import json
 import pytest
 
 from support.api.dra_fleet import DRA, DRIVER, add_claim, add_class, put_slice, row_of, uid_of, why
-from support.api.fleet import Fleet
 from support.sim.node import GPU
 
 SHARES = "gpu-memory.ndp.nvidia.com"
 
 
 @pytest.fixture
-def fleet(tmp_path):
-    fleet = Fleet(tmp_path, with_kubectl=False)
+def fleet(fleet):
     add_class(fleet, DRIVER)
     add_class_of_shares(fleet, "orValue(false)")
-    yield fleet
-    fleet.api.stop()
+    return fleet
 
 
 def add_class_of_shares(fleet, test):

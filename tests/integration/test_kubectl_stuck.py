@@ -2,7 +2,6 @@
 
 import pytest
 
-from support.api.fleet import Fleet
 from support.sim.node import GPU
 
 REFUSED = {"phase": "Pending", "conditions": [{
@@ -12,11 +11,9 @@ SHARED = f"{GPU}.shared"
 
 
 @pytest.fixture
-def fleet(tmp_path):
-    fleet = Fleet(tmp_path, with_kubectl=False)
+def fleet(fleet):
     fleet.add_node("n1", gpus=1, healthy=1)
-    yield fleet
-    fleet.api.stop()
+    return fleet
 
 
 def add_pod(fleet, name, node, metadata, **status):

@@ -7,20 +7,10 @@ import pty
 import subprocess
 import termios
 
-import pytest
-
-from support.api.fleet import Fleet
 from support.sim.node import BIN, LIMIT_S
 
 NODE = "gke-production-gpu-pool-a100-5f3a9c1e-x7k2"
 POD = "research-team/finetune-large-model-2026-12-01-worker-6d4b75cb6d-abcde"
-
-
-@pytest.fixture
-def fleet(tmp_path):
-    fleet = Fleet(tmp_path, with_kubectl=False)
-    yield fleet
-    fleet.api.stop()
 
 
 def at_terminal(fleet, width, *args):

@@ -6,15 +6,7 @@ import re
 
 import pytest
 
-from support.api.fleet import Fleet
 from support.sim.node import GPU, LASTING, eventually
-
-
-@pytest.fixture
-def fleet(tmp_path):
-    fleet = Fleet(tmp_path, with_kubectl=False)
-    yield fleet
-    fleet.api.stop()
 
 
 def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):

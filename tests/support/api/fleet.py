@@ -115,3 +115,11 @@ class Fleet:
 
     def nodes(self) -> dict[str, dict[str, Any]]:
         return {node["name"]: node for node in json.loads(self.run("-o", "json"))["nodes"]}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    """Without nodes and without kubectl. A module can add to it in a fixture `fleet(fleet)`."""
+    made = Fleet(tmp_path, with_kubectl=False)
+    yield made
+    made.api.stop()
