@@ -364,7 +364,7 @@ Condition ConflictCondition(const ConflictingAnswers& conflict, const ledger::Po
           who, fmt::join(conflict.resources, " and "), conflict.variable),
       .next_step = conflict.variable == "NVIDIA_VISIBLE_DEVICES"
                        ? "ask for one of these resources in each container, or use the device list "
-                         "strategy cdi-cri or driver-mounts; then create the pod again"
+                         "strategy cdi-mounts or driver-mounts; then create the pod again"
                        : "ask for one of these resources in each container"};
 }
 

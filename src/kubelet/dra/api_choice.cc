@@ -71,7 +71,7 @@ std::vector<Condition> FindLacksOfCluster(const config::Settings& settings,
             "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O{}",
             settings.plugin.uses_cdi()
                 ? ""
-                : "; if the runtime does use CDI, say so with the deviceListStrategy cdi-cri"),
+                : "; if the runtime does use CDI, say so with the deviceListStrategy cdi-mounts"),
         Reason::kNoCdiInRuntime));
   }
   return lacks;

@@ -97,8 +97,8 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
                      "install NVIDIA's container toolkit 1.20.1 or later"});
   } else if (api == config::Api::kDevicePlugin && !delivery.uses_only_cdi()) {
     // Another strategy beside CDI would hand out the GPU even if its entry is missing.
-    found.push_back({"a device list strategy without CDI is in use",
-                     "set deviceListStrategy to cdi-cri or cdi-annotations only"});
+    found.push_back(
+        {"a device list strategy without CDI is in use", "set deviceListStrategy to cdi-mounts"});
   }
   const config::Cdi& cdi = settings.cdi;
   if (cdi.disabled_hooks.contains("all") || cdi.disabled_hooks.contains(kMemoryLimitsHook)) {
@@ -110,7 +110,7 @@ std::vector<Obstacle> NodeObstacles(const config::Settings& settings,
       !settings.plugin.uses_cdi()) {
     found.push_back({fmt::format("ndp does not see {}", hook_path),
                      "install NVIDIA's container toolkit 1.20.1 or later; if the node has it, say "
-                     "so with the deviceListStrategy cdi-cri"});
+                     "so with the deviceListStrategy cdi-mounts"});
   }
   // If we cannot see the program, kCheckHook checks it when a container starts.
   if (program && program->lacks.contains(kMemoryLimitsHook)) {

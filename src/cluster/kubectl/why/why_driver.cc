@@ -48,7 +48,7 @@ std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_vie
     return Answer{
         .text = "the GPU Operator's runtime cannot find a GPU by NVIDIA_VISIBLE_DEVICES",
         .next_step =
-            "set deviceListStrategy=auto or cdi-cri in ndp's chart, and create the pod again"};
+            "set deviceListStrategy=auto or cdi-mounts in ndp's chart, and create the pod again"};
   }
   const bool of_profile = error.contains("20-ndp.conf");
   if ((of_profile || error.contains("00-container-driver.conf")) && error.contains("read-only")) {

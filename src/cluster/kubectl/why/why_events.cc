@@ -81,14 +81,15 @@ Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>&
   if (event.TextAt("reason") == "FailedCreate") {
     const doc::Value& owner = event.At("involvedObject");
     const std::string message = event.TextAt("message");
-    return {.text = fmt::format("there is no such pod: {} {} cannot create it",
-                                owner.TextAt("kind"), owner.TextAt("name")),
-            .details = {"An event says: " + Quoted(message)},
-            .next_step =
-                message.contains("RuntimeClass")
-                    ? "create the RuntimeClass. If it is NVIDIA's and the nodes use the strategy "
-                      "driver-mounts or cdi-cri, you can remove runtimeClassName instead"
-                    : "check its pod template, and the quotas and policies of the namespace"};
+    return {
+        .text = fmt::format("there is no such pod: {} {} cannot create it", owner.TextAt("kind"),
+                            owner.TextAt("name")),
+        .details = {"An event says: " + Quoted(message)},
+        .next_step =
+            message.contains("RuntimeClass")
+                ? "create the RuntimeClass. If it is NVIDIA's and the nodes use the strategy "
+                  "driver-mounts, cdi-mounts or cdi-cri, you can remove runtimeClassName instead"
+                : "check its pod template, and the quotas and policies of the namespace"};
   }
   Answer answer{
       .text = "there is no such pod",
