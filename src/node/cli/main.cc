@@ -68,7 +68,7 @@ constexpr Command kCommands[] = {
     {"device-plugin", "nvidia-device-plugin", "offer the GPUs of this node to the kubelet",
      RunDevicePlugin, true},
     {"service", "", "the same as a systemd service, before the kubelet", RunService, true},
-    {"status", "", "show which GPUs are available, and what to do about the others", RunStatus},
+    {"status", "", "show which GPUs are healthy, and what to do about the others", RunStatus},
     {"doctor", "", "check this node, also if the plugin does not run", RunDoctor},
     {"selftest", "", "prove that containers can compute on the GPUs", RunSelftest},
     {"topology", "", "show how GPUs are connected, and which ones a pod would get", RunTopology},

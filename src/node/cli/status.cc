@@ -54,7 +54,7 @@ Result<std::string> ShowStatus(const StatusOptions& options) {
 
 int RunStatus(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(
-      name, "Shows which GPUs are available, what is wrong with the others, and what to do.");
+      name, "Shows which GPUs are healthy, what is wrong with the others, and what to do.");
   arguments.Examples({{"ndp status", "all GPUs of this node"},
                       {"ndp status 5", "everything about GPU 5: who holds it, what helps"},
                       {"ndp status -o json", "as JSON, for programs"}});

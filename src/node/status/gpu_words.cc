@@ -98,8 +98,12 @@ std::vector<std::string> ModelsOf(const NodeReport& node) {
 }
 
 std::string StateWords(const GpuReport& gpu, bool with_reason) {
-  return std::string(ShowsAsDegraded(gpu) ? "degraded" : report::InfoOf(gpu.state).text) +
-         StateDetails(gpu, with_reason);
+  std::string_view words = report::InfoOf(gpu.state).text;
+  // People read the headline's word. JSON keeps the released "available".
+  if (gpu.state == GpuState::kAvailable) words = "healthy";
+  if (gpu.state == GpuState::kPartlyAvailable) words = "partly healthy";
+  if (ShowsAsDegraded(gpu)) words = "degraded";
+  return std::string(words) + StateDetails(gpu, with_reason);
 }
 
 std::string Predicate(const GpuReport& gpu, bool several, bool with_reason) {

@@ -34,7 +34,7 @@ std::string ShortModel(const GpuReport& gpu);
 // "8 × H100 80GB HBM3", for each model.
 std::vector<std::string> ModelsOf(const NodeReport& node);
 
-// "available", "degraded", "needs a reboot (fenced)", or `with_reason` "needs a reset (Xid48)".
+// "healthy", "degraded", "needs a reboot (fenced)", or `with_reason` "needs a reset (Xid48)".
 std::string StateWords(const GpuReport& gpu, bool with_reason = false);
 // "is fenced", or for `several` GPUs "are fenced".
 std::string Predicate(const GpuReport& gpu, bool several, bool with_reason = false);

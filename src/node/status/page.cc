@@ -98,7 +98,7 @@ class Page : private Html {
       Add("<time datetime=\"{0}\" title=\"{0}\">{1}</time>", time, Ago(status_, time));
   }
 
-  // The node, how many GPUs are available, and the worst problem. The others follow in small type.
+  // The node, how many GPUs are healthy, and the worst problem. The others follow in small type.
   void AddHead() {
     Add("<p class=\"facts\">");
     if (!status_.node_name.empty()) Add("<strong id=\"node\">{}</strong>", status_.node_name);

@@ -93,9 +93,9 @@ void AddParts(const GpuReport& gpu, Html& html) {
   html.Add("</span>");
 }
 
-// The headline counts both free GPUs and those in use as available.
+// The headline counts both free GPUs and those in use as healthy.
 std::string UseWords(const GpuReport& gpu) {
-  if (gpu.occupancy == report::Occupancy::kUnknown) return "available";
+  if (gpu.occupancy == report::Occupancy::kUnknown) return "healthy";
   if (gpu.occupancy == report::Occupancy::kFree) return "free";
   if (IsSharedByMemory(gpu) && gpu.claim_memory.size() > 1) {
     return fmt::format("{} claims", gpu.claim_memory.size());

@@ -20,7 +20,7 @@ TEST(SummaryTest, SaysHowManyGpusAreHealthyAndFreeAndWhatTheOthersNeed) {
   EXPECT_EQ(SummaryOf(R"({"gpus": [
     {"index": 0, "state": "available"},
     {"index": 1, "state": "partly available", "inUse": 1, "pods": ["a/b"]}]})"),
-            "2 GPUs, 2 healthy, 1 free. GPU 1 is partly available.");
+            "2 GPUs, 2 healthy, 1 free. GPU 1 is partly healthy.");
   EXPECT_EQ(
       SummaryOf(R"({
     "gpus": [{"index": 0, "state": "available"}, {"index": 1, "state": "needs a reset"},
@@ -89,10 +89,10 @@ TEST(StatusTextTest, TheAnswerComesFirstThenATableThenWhatToDo) {
 Node n1, 3 × H100 80GB HBM3
 
 GPU  STATE              OFFERED AS       PODS
-  0  available          1 × gpu          default/train-0
+  0  healthy            1 × gpu          default/train-0
   1  needs a reset      1 × gpu
      (Xid79)
-  3  available          7 × mig-1g.10gb  team-a/a-pod-with-a-rather-long-name-0,
+  3  healthy            7 × mig-1g.10gb  team-a/a-pod-with-a-rather-long-name-0,
                                          team-a/a-pod-with-a-rather-long-name-1
 
 GPU 1: XID 79: GPU has fallen off the bus (Xid79, 3 times, 3 minutes ago)
