@@ -28,18 +28,18 @@ dra:
   unenforcedShares: false
   # Whether to create the DeviceClasses. Those that exist and belong to another release are always left alone
   classes: true
-  # Whether the class `gpu.nvidia.com` also serves pods that ask for `nvidia.com/gpu`, so that quotas count them together with claims. null: unless GPUs may have other names, `migStrategy` is `single`, or a kubelet is older than 1.36
+  # Whether the class `gpu.nvidia.com` also serves pods that ask for `nvidia.com/gpu`, so that quotas count them together with claims. null: true, unless GPUs may have other names, `migStrategy` is `single`, or a kubelet is older than 1.36
   oneGpuClass: null
   # More resource names that get a class, such as `nvidia.com/a100`. The usual ones and those in `config.map` have one
   resources: []
   # Whether the agent reads claims in the name of its node, which shows it only those of that node. false: it may get any claim by name. null: from Kubernetes 1.36 on
   impersonateNode: null
 
-# How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`; with NVIDIA's runtime class `envvar`
+# How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`. With NVIDIA's runtime class, the default is `envvar`
 deviceListStrategy: null
 # How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`
 migStrategy: null
-# What a pod does if there is no driver. true: exit and start again. false: wait for it, and be ready meanwhile. null: wait without being ready; true if only NVIDIA's runtime brings the driver
+# What a pod does if there is no driver. true: exit and start again. false: wait for it, and be ready meanwhile. null: wait without being ready, but exit if only NVIDIA's runtime brings the driver
 failOnInitError: null
 # Whether the kubelet also gives containers their device nodes. Needed for `envvar` if the kubelet uses the static CPU manager
 compatWithCPUManager: null
@@ -88,21 +88,21 @@ mig:
 agent:
   # Whether a second container, without privileges, talks to the API server: for node labels, configuration by node label, and events
   enabled: true
-  # Whether it also sets the condition `GPUHealthy` on the Node object. Needs Kubernetes 1.30 or later
+  # Whether the agent sets the condition `GPUHealthy` on the Node object. Needs Kubernetes 1.30 or later
   nodeCondition: false
-  # The type of a second condition, such as `AcceleratedHardwareReady`, which is `False` if the node needs a reboot or a replacement. Needs the same
+  # The type of a second condition, such as `AcceleratedHardwareReady`, which is `False` if the node needs a reboot or a replacement. Needs Kubernetes 1.30 or later
   repairCondition: ""
-  # How many GPUs must be broken for that
+  # How many GPUs must be broken before that condition is `False`
   repairGpus: 1
-  # How long the driver must have failed, or a GPU not have answered, for that
+  # How long the driver or a GPU may fail to answer before that condition is `False`
   repairDriverWait: 15m
-  # Whether it pauses monitors such as dcgm-exporter by labels of its node, for a reset or a MIG change. See docs/monitors.md
+  # Whether the agent pauses monitors such as dcgm-exporter by labels of its node, for a reset or a MIG change. See docs/monitors.md
   pauseMonitors: false
-  # Whether it puts the labels on its node itself. null: if admission policies limit it
+  # Whether the agent labels its node. null: true if admission policies limit it
   labelNode: null
-  # Whether admission policies limit it to its own node and ndp's labels. null: from Kubernetes 1.30 on
+  # Whether admission policies limit the agent to its own node and ndp's labels. null: from Kubernetes 1.30 on
   admissionPolicies: null
-  # Its request and limit of memory, each only if `resources` has one for the plugin
+  # The agent's memory request and limit. Each is set only if `resources` has one for the plugin
   memory: 32Mi
 
 gfd:
@@ -119,7 +119,7 @@ gfd:
 nfd:
   # Whether a pod without privileges on every node looks for GPUs, in place of Node Feature Discovery. null: as `gfd.enabled`
   enabled: null
-  # Of these pods: `nodeSelector`, `affinity`, more `tolerations`, `priorityClassName`, `resources`, `hostNetwork`, `labels`, `annotations`
+  # Settings of the pods that look for GPUs: `nodeSelector`, `affinity`, more `tolerations`, `priorityClassName`, `resources`, `hostNetwork`, `labels`, `annotations`
   worker: {}
   # Their priority, unless `worker` has one
   priorityClassName: ""

@@ -10,7 +10,8 @@ from support.sim.replay import check_replay
 
 REPOSITORY = pathlib.Path(__file__).parents[2]
 RECORDINGS = sorted(file for file in (REPOSITORY / "tests/recordings").iterdir() if file.name != "README.md")
-NO_ROWS = "No GPU has been tested yet, so this table is empty."
+NO_ROWS = "No GPU has been tested yet."
+HEADER = ["| GPUs | driver | selftest | recording |", "|---|---|---|---|"]
 RESULTS = {0: "passed", 1: "failed", 3: "incomplete"}
 
 
@@ -26,10 +27,9 @@ def row(file):
 
 def check_table(page, files):
     section = page.partition("\n## Tested GPUs\n")[2].partition("\n## ")[0]
-    header, _, *rows = [line for line in section.splitlines() if line.startswith("|")]
-    assert header == "| GPUs | driver | selftest | recording |"
-    wanted = sorted(row(file) for file in files)
-    assert sorted(rows) == wanted, "the table must have these rows:\n" + "\n".join(wanted)
+    lines = [line for line in section.splitlines() if line.startswith("|")]
+    wanted = HEADER + sorted(row(file) for file in files) if files else []
+    assert lines[:2] + sorted(lines[2:]) == wanted, "the table must have these rows:\n" + "\n".join(wanted)
     assert (NO_ROWS in section) == (not files)
 
 

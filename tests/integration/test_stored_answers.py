@@ -31,7 +31,8 @@ def admitted(node, pod, resource=GPU):
 
 
 @pytest.mark.parametrize(("strategy", "more", "new_driver", "new_order"), [
-    *((strategy, more, True, not more) for strategy in ["envvar", "volume-mounts", "cdi-cri", "cdi-annotations"]
+    *((strategy, more, True, not more)
+      for strategy in ["envvar", "volume-mounts", "cdi-mounts", "cdi-cri", "cdi-annotations"]
       for more in [[], [INDEX]]),
     ("envvar", ["--pass-device-specs"], True, False),
     ("driver-mounts", [], False, False),
