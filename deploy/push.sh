@@ -60,6 +60,19 @@ build_and_push() {
   fi
 }
 
+# An empty file would drop the settings of an installed ndp, so only the user may create one.
+explain_values_file() {
+  cat <<END
+ndp-values.yaml has all your settings. If you lack that file, create it first. For a new installation:
+
+    touch ndp-values.yaml
+
+If ndp is installed already:
+
+    helm get values nvidia-device-plugin --namespace kube-system -o yaml >ndp-values.yaml
+END
+}
+
 # With the digest, a new image changes the pods, and nodes pull it although they know the tag.
 write_values() {
   local digest
@@ -72,7 +85,8 @@ write_values() {
   fi
   printf 'image:\n  repository: "%s"\n  tag: "%s"\n' "$registry/ndp" "$version@$digest" >build/image.yaml
   echo "Pushed $image@$digest for $platform. To install or upgrade it:"
-  echo "  helm upgrade --install nvidia-device-plugin deploy/chart --namespace kube-system --values build/image.yaml"
+  printf '\n    %s\n\n' "helm upgrade --install nvidia-device-plugin deploy/chart --namespace kube-system -f ndp-values.yaml -f build/image.yaml"
+  [[ -e ndp-values.yaml ]] || explain_values_file
 }
 
 publish() {
@@ -82,12 +96,15 @@ publish() {
   # The chart comes last, so that it never names a missing image.
   copy "oci-archive:${archive[0]}" "$image"
   copy oci:build/dist-chart "$registry/charts/ndp:$version"
+  # Without --reset-values, Helm keeps the old settings if the file is empty.
   tee build/release-notes.md <<END
 To install or upgrade ndp $version:
 
-    helm upgrade --install nvidia-device-plugin oci://$registry/charts/ndp --version $version --namespace kube-system
+    helm upgrade --install nvidia-device-plugin oci://$registry/charts/ndp --version $version --namespace kube-system -f ndp-values.yaml --reset-values
 
-The image is \`$image\`. Before an upgrade, read CHANGELOG.md.
+$(explain_values_file)
+
+The image is \`$image\`, unless your file names another. Before an upgrade, read CHANGELOG.md.
 END
 }
 

@@ -1,4 +1,4 @@
-deviceListStrategy: cdi-cri
+deviceListStrategy: cdi-mounts
 config:
   map:
     default: |

@@ -11,6 +11,7 @@ import time
 import pytest
 
 from support import ROOT
+from support.cluster.admin import Reader
 from support.cluster.cluster import DAEMONSETS, NODE, OURS
 from support.cluster.dra import DRA, devices, published
 from support.cluster.dra_guide import shell
@@ -20,7 +21,7 @@ from support.manual import example
 from support.sim.monitor import monitor_command
 from support.sim.node import BIN, GPU, eventually
 
-TURN_ON, STOP, BRING_BACK, _ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
+_, STOP, BRING_BACK, _ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
 LABEL, OWN, PAUSED = "nvidia.com/gpu.deploy.dcgm-exporter", "nvidia.com/ndp.pause-monitors", "paused-for-ndp"
 MONITORS = {"dcgm-exporter": {"nodeSelector": {LABEL: "true"}}, "other": example("pause-monitors/affinity.yaml")[0]}
 TEMPLATES = f"{DRA}/namespaces/kube-system/resourceclaimtemplates"
@@ -97,7 +98,7 @@ def changeable(machine):
 
 
 @pytest.fixture(scope="module", params=["device-plugin", "dra"])
-def monitored(changeable, request):
+def monitored(changeable, request, tmp_path_factory):
     cluster = changeable
     cluster.label_node({LABEL: "true", LAYOUT: "whole"})
     try:
@@ -105,7 +106,7 @@ def monitored(changeable, request):
                        "mig.fromLabel=true", "mig.configMap=layouts",
                        f"dra.adminAccess={str(request.param == 'dra').lower()}",
                        configs={"default": "version: v1\nhealth: {recovery: {autoReset: true, holdOff: 5s}}"})
-        run(cluster, TURN_ON)
+        Reader(cluster, tmp_path_factory.mktemp("clone")).follow("pause-monitors/values.yaml", "docs/monitors.md")
         published(cluster, 16) if request.param == "dra" else cluster.rolled_out()
         start_monitors(cluster, request.param)
         yield cluster

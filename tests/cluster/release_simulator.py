@@ -36,6 +36,7 @@ def shell(cluster, tmp_path):
 
         def run(commands, ok=True):
             for printed, here in {"registry.example": host, "NODE": cluster.name,
+                                  "ndp-values.yaml": str(tmp_path / "ndp-values.yaml"),
                                   "make ": "make -o native-image -o native-simulator-image "}.items():
                 commands = commands.replace(printed, here)
             done = subprocess.run(["bash", "-ec", commands], cwd=ROOT, env=env, text=True, timeout=300, check=False,

@@ -19,7 +19,7 @@ def test_install_on_a_fresh_node(cluster, tmp_path):
     # Plain runc, with a mount by which the simulated libraries find their machine.
     cluster.api("POST", "/apis/node.k8s.io/v1/runtimeclasses", {"metadata": {"name": "sim"}, "handler": "simulated"})
     with running_registry(tmp_path / "registry") as (host, env):
-        make, helm = readme_commands(f"{host}/team")
+        make, helm = readme_commands(f"{host}/team", tmp_path)
         subprocess.run(["make", "-o", "native-image", *make], cwd=ROOT, env=env, check=True)
         cluster.helm(*helm, f"--set=nvidiaDriverRoot={cluster.dir}/root,runtimeClassName=sim")
         cluster.rolled_out()

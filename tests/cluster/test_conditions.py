@@ -7,13 +7,14 @@ import warnings
 
 from support import ROOT
 from support.api.fleet import kubectl
+from support.cluster.admin import Reader
 from support.cluster.cluster import NODE, OURS
 from support.cluster.rights import as_pod_of
 from support.manual import example
 from support.sim.node import BIN, eventually
 
 MANUAL = (ROOT / "docs/replace.md").read_text()
-TURN_ON, SHOW, REMOVE = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
+_, SHOW, REMOVE = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
 AGENT = example("node-repair/values.yaml")[0]["agent"]
 REPAIR = AGENT["repairCondition"]
 VALUES = ["devicePlugin.env.HOST_ROOT=/driver-root", *(f"agent.{key}={value}" for key, value in AGENT.items())]
@@ -62,10 +63,10 @@ def uninstall(cluster):
     assert "Ready" in [each["type"] for each in cluster.api("GET", NODE)["status"]["conditions"]]
 
 
-def test_a_fence_a_lost_gpu_and_uninstalling(cluster):
+def test_a_fence_a_lost_gpu_and_uninstalling(cluster, tmp_path):
     cluster.deploy("install", VALUES[0])
     cluster.rolled_out()
-    run(cluster, f"cd '{ROOT}'; PATH=$PWD/build/chart:$PATH; {TURN_ON}")
+    Reader(cluster, tmp_path).follow("node-repair/values.yaml", "docs/replace.md")
     cluster.rolled_out()
     until_as_in_the_manual(cluster, "True NoFaults", "True NoRepairNeeded")
     agent = as_pod_of(cluster, OURS)

@@ -19,7 +19,7 @@ from support.cluster.dra import (
     published,
     request_of,
 )
-from support.cluster.dra_guide import GUIDE, run_sample, shell, start_example
+from support.cluster.dra_guide import run_sample, shell, start_example
 from support.cluster.kubectl import until_printed
 from support.cluster.pods import event_of, failure_of, uuids_in
 from support.cluster.quotas import BY_CLASS, exceeds_quota, set_quota, start_counting
@@ -109,7 +109,7 @@ class TestOneInstallation:
         dra.helm("rollback", OURS)
         waits = dra.pod("waits", {GPU: 1})
         until_printed(dra, "dra.md#a-forgotten-class", "why", waits.name)
-        (step,) = [block for block in blocks(GUIDE) if block.startswith("kubectl annotate deviceclass")]
+        (step,) = [each for each in blocks("docs/reference/dra.md") if each.startswith("kubectl annotate deviceclass")]
         assert "annotated" in shell(dra, step)
         assert runs_through("gpu.ndp.nvidia.com")
 

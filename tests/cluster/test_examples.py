@@ -1,5 +1,7 @@
 """The commands of the guides, as they are printed, with the files in examples/."""
 
+import re
+
 from support.cluster.admin import reader
 from support.cluster.agent import sync_volumes
 from support.cluster.cluster import NODE, OURS, ClusterPod
@@ -28,14 +30,25 @@ def until_offered(cluster, gpus):
     cluster.rolled_out(gpus=gpus)
 
 
+def installed(cluster):
+    """The release's objects, without the warnings, which differ between an installation and an upgrade."""
+    return re.sub(r"(?m)^# WARNING .*\n", "", cluster.helm("get", "manifest", OURS))
+
+
 def test_time_slicing_and_then_mps(cluster, reader):
+    before = installed(cluster)
     reader.follow("time-slicing/values.yaml")
+    shared = installed(cluster)
+    reader.upgrade()
+    assert installed(cluster) == shared != before
     reader.until_shown("kubectl get nodes")
     reader.until_shown("apply -f examples/time-slicing")
     assert len(Applied(cluster, "time-slicing").running().gpu_nodes()) == 1
     row = "…\n… 4 shares, time-slicing … default/sliced\n…"
     eventually(lambda: shows(row, reader.run(STATUS)), "the status shows the pod", pause=0.1)
+    reader.values.take_out(*example("time-slicing/values.yaml"))
     reader.follow("delete -f examples/time-slicing")
+    assert installed(cluster) == before
     until_offered(cluster, 16)
 
     reader.follow("mps/values.yaml")
@@ -47,17 +60,35 @@ def test_time_slicing_and_then_mps(cluster, reader):
                "the MPS pod is replaced", 180, pause=0.1)
 
 
+def test_undoing_a_memory_limit_keeps_only_the_values_of_another_guide(cluster, reader):
+    reader.follow("pause-monitors/values.yaml", "docs/monitors.md")
+    before = installed(cluster)
+    (limit,) = example("time-slicing/memory-limit-values.yaml")
+    reader.values.add(limit)
+    reader.upgrade()
+    assert all(word in installed(cluster) for word in ("memoryLimit", "cdi-mounts", "PAUSE_MONITORS"))
+    reader.values.take_out(limit)
+    reader.upgrade()
+    assert installed(cluster) == before
+    cluster.rolled_out()
+
+
 def test_mig_and_back(changeable, reader):
     cluster = changeable
+    before = installed(cluster)
     try:
         reader.follow("mig/values.yaml")
         reader.until_shown("apply -f examples/mig")
         check_device(cluster, Applied(cluster, "mig").running(), SMALL)
         eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][SMALL] == "32", "all GPUs are divided")
-        reader.follow("apply -f examples/mig/layouts.yaml")
+        reader.follow("layout: inference")
         cluster.rolled_out(gpus=14)
         eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][SMALL] == "8", "two GPUs are divided")
-        reader.follow("delete -f examples/mig")
+        reader.follow("layout: all-disabled")
+        cluster.rolled_out()
+        reader.values.take_out({"mig": None, "migStrategy": None})
+        reader.upgrade()
+        assert installed(cluster) == before
         cluster.rolled_out()
     finally:
         cluster.clean()

@@ -180,11 +180,11 @@ def chart_like_nvidias(folder):
 
 def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster, admin):
     plugin = f"nvdp-{OURS}"
-    (admin.folder / "VALUES.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
+    (admin.folder / "ndp-values.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
     (admin.folder / "image.yaml").write_text(recipe("install.md", "tag: ").replace("REGISTRY", "localhost"))
     cluster.label_node({CHOICE: "slices"})
     # The driver is not installed in the node's /.
-    admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f VALUES.yaml "
+    admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f ndp-values.yaml "
               "-f image.yaml --set nvidiaDriverRoot=null")
     cluster.rolled_out(plugin, gpus=32)
     pod = cluster.pod("runs", {GPU: 1}).running()

@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from support import ROOT
+from support.manual import blocks, upgrade_command
 from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
@@ -128,6 +129,18 @@ def test_a_push_names_its_architecture(system, kernel, machine, given, platform)
         (platform, "ndp", "image"), (platform, "ndp-simulator", "simulator-image")]
     pod = yaml.safe_load((system.clone / "build/simulator.yaml").read_text())["spec"]["template"]["spec"]
     assert re.fullmatch(rf"r.example/ndp-simulator:\S+@{DIGEST}", pod["containers"][0]["image"])
+
+
+def test_a_push_prints_the_manuals_command_and_leaves_the_values_file_to_the_user(system):
+    system.has("git")
+    system.has("docker", f'echo "1: digest: {DIGEST} size: 528"')
+    push = shutil.which("make"), "push", "REGISTRY=r.example", "BUILDER=auto"
+    (fetch,) = [each for each in blocks("docs/install.md") if each.startswith("helm get values")]
+    values = system.clone / "ndp-values.yaml"
+    assert fetch in system.run(*push) and not values.exists()
+    values.write_text("api: dra\n")
+    assert re.findall(r"helm .*", system.run(*push)) == [upgrade_command()]
+    assert values.read_text() == "api: dra\n"
 
 
 @pytest.mark.parametrize(("profile", "status"), [("wsl-nvml", 0), ("orin", 0), ("desktop", 3), ("none", 1)])

@@ -66,7 +66,7 @@ def test_the_operator_with_its_defaults_gives_the_values_of_the_docs(fleet):
     install, turn_off, compare = plan.commands
     ready, _, patch = turn_off.split(" && ")
     assert [install, ready, patch, compare] == [
-        "helm -n gpu install nvidia-device-plugin deploy/chart -f ndp-values.yaml --set image.repository=REGISTRY/ndp",
+        "helm -n gpu install nvidia-device-plugin deploy/chart -f ndp-values.yaml -f build/image.yaml",
         "kubectl -n gpu rollout status daemonset/nvidia-device-plugin",
         "kubectl patch clusterpolicies.nvidia.com cluster-policy "
         """--type=merge -p '{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}'""",
@@ -330,7 +330,7 @@ def test_a_release_with_its_own_config_map_mps_and_nfd(fleet):
     assert plan.commands[0].split(" && ") == [
         "helm -n gpu get metadata nvdp | grep -x 'CHART: nvidia-device-plugin'",
         "kubectl -n gpu delete daemonset nvdp-mps --cascade=foreground",
-        "helm -n gpu upgrade nvdp deploy/chart -f ndp-values.yaml --set image.repository=REGISTRY/ndp"]
+        "helm -n gpu upgrade nvdp deploy/chart -f ndp-values.yaml -f build/image.yaml"]
     fleet.api.objects["/api/v1/nodes/n1"]["status"]["nodeInfo"] = {"kubeletVersion": "v1.29.3"}
     assert "agent.labelNode=true" in Plan(fleet, status=1).problems
 

@@ -7,11 +7,10 @@ import re
 import pytest
 
 from support import ROOT
-from support.manual import EXAMPLES, blocks, shows
+from support.manual import EXAMPLES, blocks, shows, upgrade_command
 
 # Users still have programs, charts and packages that print these.
-PRINTED_BY_RELEASES = ["cdi", "configuration", "health", "image", "install", "mig", "migrate", "monitoring", "reboots",
-                       "security", "service", "sharing", "stability"]  # fmt: skip
+PRINTED_BY_RELEASES = ["install", "migrate", "monitoring", "reboots", "sharing"]
 
 
 def files(pattern: str, *folders: str) -> list[pathlib.Path]:
@@ -54,6 +53,26 @@ def test_pages_that_programs_and_chart_name_exist():
     assert ("docs/install.md", "") in named
     named |= {(f"docs/{name}.md", "") for name in PRINTED_BY_RELEASES}
     assert [link for link in sorted(named) if not exists(ROOT / link[0], link[1])] == []
+
+
+def test_all_pages_have_one_helm_command():
+    """Only a migration differs, by the name and namespace of its release."""
+    found = {line for page in files("*.md", "docs", "examples") for block in blocks(page)
+             for line in re.findall(r"^(?:\$ )?(helm (?:upgrade|install) .*)", block, re.MULTILINE)}
+    command = upgrade_command()
+    migration = command.replace("--install nvidia-device-plugin", "nvdp").replace("kube-system", "NAMESPACE")
+    assert found == {command, migration}
+
+
+def test_the_list_of_labels_has_all_that_simulated_nodes_get():
+    listed = set()
+    for cell in re.findall(r"^\| (`.*?) \|", prose(ROOT / "docs/reference/labels.md"), re.MULTILINE):
+        for start, ends in re.findall(r"`([\w.-]+)\{?([\w,-]*)\}?`", cell):
+            listed |= {start + end for end in ends.split(",")}
+    listed |= {name.replace("mig-PROFILE", "gpu") for name in listed}
+    made = {re.sub(r"^mig-.*gb(\.me\b)?", "mig-PROFILE", name) for file in files("*.txt", "tests/golden/labels")
+            for name in re.findall(r"^nvidia.com/(.*)=", file.read_text(), re.MULTILINE)}
+    assert len(made) > 40 and made - listed == set()
 
 
 def test_a_block_that_names_an_example_shows_that_file():

@@ -30,11 +30,11 @@ def refusal(*command, **options):
 def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
     """tests/cluster installs with these commands."""
     with running_registry(tmp_path / "registry") as (host, env):
-        make, helm = readme_commands(f"{host}/team")
+        make, helm = readme_commands(f"{host}/team", tmp_path)
 
         def push():
             said = output("make", "-o", "build", *make, cwd=clone, env=env)
-            assert " ".join(helm) in said
+            assert " ".join(helm).replace(f"{tmp_path}/", "") in said
             (image,) = images(output(HELM, "template", *helm[2:], cwd=clone))
             tag = f"{host}/team/ndp:{VERSION}"
             assert image == f"{tag}@sha256:{hashlib.sha256(fetch_manifest(tag, env).encode()).hexdigest()}"
@@ -82,10 +82,12 @@ def test_a_tag_is_published_under_the_name_of_its_repository(clone, tmp_path):
 
         notes = (clone / re.search(r"--notes-file (\S+)", workflow)[1]).read_text()
         install = [*re.search(r"helm upgrade --install (.*)", notes)[1].split(), "--plain-http"]
+        install.remove("--reset-values")  # `helm template` has no old values
+        output("sh", "-c", re.search(r"touch .*", notes)[0], cwd=clone)
         image = f"{host}/some-one/fork/ndp:{VERSION}"
         # Values that were written for NVIDIA's chart get the published image too.
         for values in [[], ["--set=image.repository=nvcr.io/nvidia/k8s-device-plugin"]]:
-            assert images(output(HELM, "template", *install, *values, env=env)) == {image}
+            assert images(output(HELM, "template", *install, *values, cwd=clone, env=env)) == {image}
         platforms = [each["platform"]["architecture"] for each in json.loads(fetch_manifest(image, env))["manifests"]]
         assert platforms == ["amd64", "arm64"]
         assert "names another image" in refusal("deploy/push.sh", "dist", f"{host}/other", cwd=clone, env=env)

@@ -37,6 +37,12 @@ def blocks(page: str | pathlib.Path) -> list[str]:
     return re.findall(r"^```\w*\n(.*?)^```$", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
 
 
+def upgrade_command() -> str:
+    """The README's one command for an installation, a change and an upgrade."""
+    (command,) = re.findall(r"^helm upgrade .*", (ROOT / "README.md").read_text(), re.MULTILINE)
+    return str(command)
+
+
 def samples(page: str | pathlib.Path) -> list[tuple[str, str]]:
     """Each command with what it prints."""
     return [found for block in blocks(page) for found in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M)]

@@ -122,7 +122,7 @@ def test_the_readme_gives_a_pod_a_gpu_that_it_can_open(guest, tmp_path):
     readme = (ROOT / "README.md").read_text()
     with running_registry(tmp_path / "registry") as (host, env):
         guest.forward(host)
-        make, helm = readme_commands(f"{host}/team")
+        make, helm = readme_commands(f"{host}/team", tmp_path)
         subprocess.run(["make", "-o", "native-image", *make], cwd=ROOT, env=env, check=True)
         guest.shell(" ".join(["helm", *helm]))
         label, *checks = re.search(r"^kubectl label node NODE[^`]*", readme, re.MULTILINE)[0].splitlines()

@@ -4,13 +4,15 @@ import contextlib
 import subprocess
 
 import pytest
+import yaml
 
 from support import ROOT
 from support.api.fleet import kubectl
 from support.api.nvidia_shapes import printed_commands, recipe
 from support.cluster.cluster import NODE
+from support.cluster.values_file import ValuesFile
 from support.containers import image
-from support.manual import blocks, example, samples, shows
+from support.manual import blocks, example, samples, shows, upgrade_command
 from support.sim.node import BIN, eventually
 
 PCI = "feature.node.kubernetes.io/pci-10de.present"
@@ -27,6 +29,8 @@ class Admin:
     def __init__(self, cluster, folder, undo):
         self.cluster, self.folder, self.undo = cluster, folder, undo
         (folder / "deploy").symlink_to(ROOT / "deploy")
+        (folder / "build").mkdir()
+        (folder / "build/image.yaml").write_text('image: {repository: localhost/ndp, tag: ""}\n')
 
     def run(self, commands, ok=True):
         for word, value in {"REGISTRY": "localhost", "NAMESPACE": "kube-system", '"NODE"': '"node"'}.items():
@@ -71,10 +75,25 @@ def admin(cluster, tmp_path, request):
 
 
 class Reader(Admin):
+    """Has installed ndp, and gets the values file from the cluster as the manual says."""
+
+    def __init__(self, cluster, folder):
+        super().__init__(cluster, folder, None)
+        (folder / "examples").symlink_to(ROOT / "examples")
+        self.values = ValuesFile(folder)
+        self.follow("helm get values", "docs/install.md")
+
     def follow(self, text, page=SHARING):
-        """Runs the only block of commands that has this text."""
-        (block,) = [each for each in blocks(page) if text in each and not each.startswith(("$", "#"))]
-        self.run(block)
+        """Runs the only block that has this text. If that has values, adds them to the file and runs the next block."""
+        found = [each for each in blocks(page) if not each.startswith("$")]
+        (at,) = [at for at, each in enumerate(found) if text in each]
+        if f"```yaml\n{found[at]}" in (ROOT / page).read_text():
+            self.values.add(yaml.safe_load(found[at]))
+            at += 1
+        self.run(found[at])
+
+    def upgrade(self):
+        self.run(upgrade_command())
 
     def until_shown(self, text, page=SHARING):
         """Runs the only command with output that has this text. The guides' node has another name, and two GPUs."""
@@ -88,11 +107,10 @@ class Reader(Admin):
 
 @pytest.fixture
 def reader(cluster, tmp_path):
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
     name = example("time-slicing/pod.yaml")[0]["spec"]["containers"][0]["image"]
     cluster.ctr("images", "tag", "--force", image.NAME, f"docker.io/library/{name}")
     # The minors of MIG devices are only in the simulated /proc.
     cluster.deploy("install", f"mps.root={cluster.dir}/examples-mps", "devicePlugin.env.HOST_ROOT=/driver-root")
     cluster.rolled_out()
-    yield Reader(cluster, tmp_path, None)
+    yield Reader(cluster, tmp_path)
     cluster.ctr("images", "remove", f"docker.io/library/{name}")

@@ -64,7 +64,7 @@ std::string StepCommands::Tool(std::string_view program, const std::string& name
 std::string StepCommands::Helm(std::string_view verb, const std::string& release,
                                const std::string& name_space) const {
   return fmt::format("{} {} {} deploy/chart -f {}{}", Tool("helm", name_space), verb, release,
-                     kValuesFile, plan_.knows_image ? "" : " --set image.repository=REGISTRY/ndp");
+                     kValuesFile, plan_.knows_image ? "" : " -f build/image.yaml");
 }
 
 std::string StepCommands::Rollout(const std::string& daemon_set) const {

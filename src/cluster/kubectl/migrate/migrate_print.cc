@@ -152,12 +152,15 @@ doc::Value StepsAsJson(const std::vector<MigrationStep>& steps) {
 std::string MigrationYaml(const Migration& plan) {
   std::string out =
       YamlComment("", fmt::format("Values for ndp's chart, in place of {}.", plan.from));
-  out += YamlComment("", fmt::format("Nothing has been changed. Save this as {}. docs/migrate.md "
-                                     "has more, and the way back.",
-                                     kValuesFile));
+  out += YamlComment(
+      "",
+      fmt::format(
+          "Nothing has been changed. Save this as {}, and keep it for upgrades. docs/migrate.md "
+          "has more, and the way back.",
+          kValuesFile));
   out += CommentList("Solve these first, or the offer may not be the same:", plan.problems);
   out +=
-      plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (REGISTRY/ndp is your copy of the image):\n";
+      plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (build/image.yaml comes from make push):\n";
   out += StepList(plan.steps);
   if (!plan.way_back.empty()) out += "#\n# The way back:\n" + StepList(plan.way_back);
   out += CommentList("Not carried over, or different:", plan.notes);

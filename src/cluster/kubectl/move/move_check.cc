@@ -72,8 +72,9 @@ void CheckClasses(const std::vector<std::string>& resources, const std::vector<d
     }
     if (newest == nullptr) {
       obstacles.push_back(fmt::format(
-          "no DeviceClass serves {}. Next step: run `helm upgrade` with dra.enabled=true{}",
-          resource, resource == "nvidia.com/gpu" ? "" : ", and with this name in dra.resources"));
+          "no DeviceClass serves {}. Next step: set dra.enabled=true in your values file{}, and "
+          "upgrade the chart",
+          resource, resource == "nvidia.com/gpu" ? "" : ", add this name to dra.resources"));
     } else if (!doc::ToJson(newest->At("spec").At("selectors")).contains(report::kDraDriver)) {
       obstacles.push_back(
           fmt::format("the DeviceClass {} serves {}, but does not select {}. Next step: delete it",
@@ -242,7 +243,7 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
       return check;  // only the label
     check.obstacles.push_back(
         facts.plugin.report ? "its plugin has no agent, or is a version without DRA. Next step: "
-                              "run `helm upgrade` with dra.enabled=true"
+                              "set dra.enabled=true in your values file, and upgrade the chart"
                             : facts.plugin.error);
     return check;
   }

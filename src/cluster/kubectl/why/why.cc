@@ -167,8 +167,8 @@ Answer Rejected(const PodFacts& facts) {
   } else if (about_gpus && reason.starts_with("OutOf") &&
              status.At("extendedResourceClaimStatus").is_map()) {
     answer.next_step +=
-        ". A kubelet before 1.36 rejects all such pods on a node with DRA: upgrade it, or run "
-        "`helm upgrade` with dra.oneGpuClass=false";
+        ". A kubelet before 1.36 rejects all such pods on a node with DRA: upgrade it, or set "
+        "dra.oneGpuClass=false in your values file and upgrade the chart";
   } else if (reason == "UnexpectedAdmissionError" && about_gpus && RanBefore(facts)) {
     ExplainReboot(facts, answer);
   }

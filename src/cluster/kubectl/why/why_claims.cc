@@ -98,7 +98,8 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
           claim.missing_class == kMemoryClass ? ", and turn on memory shares (docs/dra.md)" : "";
       return {.text = fmt::format("its claim {} asks for the DeviceClass {}, which does not exist",
                                   claim.name, claim.missing_class),
-              .next_step = is_ours ? "run `helm upgrade` with the value dra.enabled=true" + more
+              .next_step = is_ours ? "in your values file, set dra.enabled=true" + more +
+                                         "; then upgrade the chart"
                                    : "choose a class from `kubectl get deviceclasses`"};
     }
   }

@@ -46,7 +46,7 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
   };
   if (fleet.without_class.contains(name)) {
     answer.details = {"Nodes with DRA have it, but no DeviceClass serves this name"};
-    answer.next_step = "add it to the chart's value dra.resources, and run `helm upgrade`";
+    answer.next_step = "add it to dra.resources in your values file, and upgrade the chart";
   } else if (fleet.nodes.empty()) {
     answer.next_step = "add a GPU node. If there is one, label it nvidia.com/gpu.present=true";
   } else if (std::ranges::any_of(fleet.nodes, [&](const NodeGpus& node) {
