@@ -96,6 +96,10 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
   return {};
 }
 
+bool IsPartOf(const ClaimDevice& part, const ClaimDevice& gpu) {
+  return part.name.starts_with(fmt::format("{}-mig-", WithoutReplica(gpu.name)));
+}
+
 // Whether two devices of claims cannot be held at once, whatever their amounts of memory.
 bool Exclude(const ClaimDevice& a, const ClaimDevice& b, const inventory::MachineState& machine) {
   if (a.admin_access || b.admin_access) return false;
@@ -103,8 +107,9 @@ bool Exclude(const ClaimDevice& a, const ClaimDevice& b, const inventory::Machin
     if (a.memory_mib > 0 && b.memory_mib > 0) return false;
     return a.name == b.name || !ReplicaOf(a.name) || !ReplicaOf(b.name);
   }
-  return !a.uuid.empty() && !b.uuid.empty() &&
-         ledger::TargetOf("", a.uuid, machine).Overlaps(ledger::TargetOf("", b.uuid, machine));
+  // An adopted claim has only names.
+  if (a.uuid.empty() || b.uuid.empty()) return IsPartOf(a, b) || IsPartOf(b, a);
+  return ledger::TargetOf("", a.uuid, machine).Overlaps(ledger::TargetOf("", b.uuid, machine));
 }
 
 // Whether the stored claim keeps another one from the device. `is_known`: that one is stored too.

@@ -233,6 +233,21 @@ TEST_F(DraNodeTest, NoTwoClaimsHaveOneDevice) {
   EXPECT_EQ(StateFromJson(ToJson(state)).value_or({}), state);
 }
 
+TEST_F(DraNodeTest, AnAdoptedClaimKeepsOthersFromItsGpuOrItsParts) {
+  const auto add_beside = [&](const char* held, const char* wanted) {
+    State state{.open = true};
+    Claim& adopted = state.claims.emplace_back();
+    adopted.uid = "old";
+    adopted.devices = {{.name = held}};
+    return Why(AddClaim(ClaimOf("new", wanted), machine_, state));
+  };
+  EXPECT_EQ(add_beside("gpu-4-mig-3g20gb-9-4", "gpu-4"), "the claim old still holds gpu-4");
+  EXPECT_EQ(add_beside("gpu-4", "gpu-4-mig-3g20gb-9-4"),
+            "the claim old still holds gpu-4-mig-3g20gb-9-4");
+  EXPECT_EQ(add_beside("gpu-4-mig-1g5gb-me-20-0", "gpu-4-mig-3g20gb-9-4"), "ok");
+  EXPECT_EQ(add_beside("gpu-10-mig-3g20gb-9-4", "gpu-1"), "ok");
+}
+
 TEST_F(DraNodeTest, WhatOneApiHoldsIsBlockedForTheOther) {
   pods_.Add("nvidia.com/gpu.shared", "GPU-0::3", "old");
   const std::vector<ledger::ClaimedDevice> claims = {{"a", "GPU-1", {"p", "q"}}, {"b", "GPU-4"}};
