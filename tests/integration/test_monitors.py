@@ -80,6 +80,7 @@ def test_no_reset_begins_and_all_name_the_monitor_and_the_steps(agent, node, mon
                  agent.until_event("n1", "AutoResetSkipped", "GPU 0")[2]]:
         assert "40, dcgm-exporter" in text and STEP in text and "the same with true" in text
     node.wait_for(allocatable=1)
+    assert agent.until_event("n1", "Recovered", "GPU")[2] == "GPU 1: Healthy again"
     assert not smi.calls() and labels(agent) == RUNNING
     monitor.stop()
     node.wait_for(allocatable=2)

@@ -84,6 +84,13 @@ FaultReporter::FaultReporter(os::EventLoop& loop, const Clock& clock, kube::ApiC
 void FaultReporter::Update(const report::NodeReport& report, const std::vector<FaultEvent>& own) {
   wanted_ = EventsOf(report, node_);
   wanted_.insert(wanted_.end(), own.begin(), own.end());
+  // The GPU was withheld for the reset. If it is offered again, the warning is not the last word.
+  for (const FaultEvent& event : wanted_) {
+    if (Reason::Named(event.reason) != Reason::kResetFailed || !IsPending(event)) continue;
+    for (const report::ConditionReport& each : report.conditions) {
+      if (each.reason == Reason::kResetFailed) unhealthy_.insert(each.target.gpu);
+    }
+  }
   recovered_.clear();
   FaultEvent::Part healthy{.gpus = {}, .message = "Healthy again"};
   for (const report::GpuReport& gpu : report.gpus) {
