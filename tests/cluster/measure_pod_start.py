@@ -24,6 +24,10 @@ ROUNDS = int(os.environ.get("ROUNDS", "3"))
 APIS = ["device-plugin", "dra"]
 FIRST, ALL = "the first pod of a new node, s", f"{COUNT} pods: all run, s"
 WANTED = {FIRST: "+3 s", ALL: "1.2 x"}
+# Kubernetes gives this volume to ordinary pods. The kubelet mounts it before it prepares a claim.
+TOKEN = {"name": "token", "projected": {"sources": [
+    {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}}, {"configMap": {"name": "kube-root-ca.crt"}},
+    {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}}]}}
 # After these events, the kubelet tries again later.
 RETRIES = {"no relationship found": "the API server refused the claim", "is not registered": "ndp was not registered",
            "unresolvable CDI": "containerd had not read the CDI file"}
@@ -37,7 +41,9 @@ def processor_seconds(*pids):
 def create(cluster):
     """Returns the pod's name, and the time before its creation."""
     now = time.time()
-    return cluster.pod("gpu", containers=[holder(9999)]).name, now
+    container = holder(9999) | {"volumeMounts": [
+        {"name": "token", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "readOnly": True}]}
+    return cluster.pod("gpu", containers=[container], volumes=[TOKEN], serviceAccountName="user").name, now
 
 
 def seconds_to_start(created):
@@ -125,6 +131,7 @@ def measure(cluster, api):
 
 
 def test_measure(cluster):
+    cluster.api("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "user"}})
     rounds = collections.defaultdict(list)
     for number in range(ROUNDS):
         for api in APIS[::-1] if number % 2 else APIS:
