@@ -98,6 +98,22 @@ def test_a_runtime_that_hangs_costs_no_gpu(node):
     assert ndp.way()["needs"][0].get("met") is None
 
 
+def test_the_first_offer_waits_for_a_runtime_that_is_starting(node):
+    KINDS["k3s with the toolkit"].up(node)
+    for runtime in RUNTIMES.values():
+        runtime.refusals = 4
+    ndp = Instance(node, "device-plugin", AUTO).serve(4)
+    assert ndp.way()["strategy"] == CDI
+    assert "driver-mounts" not in ndp.plugin.log()
+
+
+def test_a_runtime_that_never_gets_ready_costs_no_gpu(node):
+    PLAIN.up(node)
+    RUNTIMES[node.root / CONTAINERD].refusals = 10**9
+    ndp = Instance(node, "device-plugin", AUTO).serve(4)
+    assert ndp.way()["needs"][0].get("met") is None
+
+
 def test_a_half_written_file_of_the_toolkit_changes_nothing(node):
     KINDS["kubeadm with a hardened toolkit"].up(node)
     ndp = Instance(node, "device-plugin", AUTO).serve(4)

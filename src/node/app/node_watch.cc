@@ -16,6 +16,9 @@ namespace {
 // grows by this much, so that the tries cover one poll.
 constexpr Duration kRuntimePause = std::chrono::milliseconds(50);
 constexpr int kRuntimeTries = 30;
+// So long, the first offer waits for a runtime that is starting. No pod can start without it.
+constexpr Duration kStartPatience = std::chrono::seconds(3);
+constexpr Duration kStartPause = std::chrono::milliseconds(10);
 
 }  // namespace
 
@@ -56,9 +59,11 @@ void NodeWatch::AskNow() {
   retry_timer_.Cancel();
   const std::optional<os::HostFs> node = cdi::FindNodeRoot(common_);
   if (!node) {
-    has_asked_ = true;
+    // The socket may have gone while the first offer waited.
+    if (!std::exchange(has_asked_, true) && start_timer_) changed_();
     return;
   }
+  if (!start_timer_) start_timer_ = loop_.After(kStartPatience, [this] { is_patient_ = false; });
   question_ = std::make_shared<char>();
   std::thread([this, files = *node, last = runtime_, loop = loop_.poster(),
                question = std::weak_ptr(question_)] {
@@ -71,6 +76,10 @@ void NodeWatch::AskNow() {
 
 void NodeWatch::OnAnswer(const Result<cdi::ContainerRuntime>& answer) {
   question_.reset();
+  if (!has_asked_ && is_patient_ && !answer.ok() && answer.error().code() == Code::kUnavailable) {
+    retry_timer_ = loop_.After(kStartPause, [this] { AskNow(); });
+    return;
+  }
   const bool is_news = !has_asked_ || (answer.ok() && *answer != runtime_);
   has_asked_ = true;
   if (answer.ok()) {

@@ -4,6 +4,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -23,7 +24,8 @@ class NodeWatch {
 
   // Asks the runtime again. From then on, that also happens when its socket appears.
   void Ask(const config::Common& common);
-  // Whether the first question has ended, with or without an answer.
+  // Whether the first question has ended, with or without an answer. A runtime that is still
+  // starting gets a few seconds.
   bool has_asked() const { return has_asked_; }
   const cdi::ContainerRuntime& runtime() const { return runtime_; }
 
@@ -45,6 +47,8 @@ class NodeWatch {
   cdi::ContainerRuntime runtime_;
 
   bool has_asked_ = false;
+  bool is_patient_ = true;  // with a runtime that listens, and has never answered
+  std::optional<os::EventLoop::Handle> start_timer_;
   std::shared_ptr<char> question_;  // set while one is open; its end drops a late answer
   bool asks_again_ = false;
   int failures_ = 0;  // since the last answer, or since a socket appeared

@@ -211,8 +211,11 @@ debug = "{self.dir}/nvidia-container-runtime.log"
 [nvidia-ctk]
 path = "{PROGRAMS}/nvidia-cdi-hook"
 """)
+        log = self.dir / "containerd.log"
+        logged = log.stat().st_size if log.exists() else 0
         self.containerd = self._spawn("containerd", "--config", str(config))
         eventually(lambda: self.ctr_ready(), "containerd answers")
+        eventually(lambda: b"successfully booted" in log.read_bytes()[logged:], "its CRI has found the containers")
         if not self.ctr("images", "ls", "-q"):
             self.load_image(image.make(self.dir))
 

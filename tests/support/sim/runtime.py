@@ -18,7 +18,7 @@ from typing import Any
 from support.sim.dra import ACK, DATA, END_HEADERS, END_STREAM, HEADERS, PING, SETTINGS, field
 
 ANSWERS = pathlib.Path(__file__).parent / "runtimes"
-OK, UNIMPLEMENTED = "0", "12"
+OK, UNKNOWN, UNIMPLEMENTED = "0", "2", "12"
 
 
 def read_settings(root: pathlib.Path, file: str) -> dict[str, Any]:
@@ -52,6 +52,7 @@ class Runtime:
         self.status = field(2, field(1, "config") + field(2, json.dumps(config)))
         self.methods: set[str] = set()
         self.hangs = False
+        self.refusals = 0  # so many calls fail, as while containerd looks for its containers
         self.path = path
         self.listener = socket.socket(socket.AF_UNIX)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -93,6 +94,10 @@ class Runtime:
                 if kind != DATA or not flags & END_STREAM or self.hangs:
                     continue
                 send(HEADERS, END_HEADERS, stream, headers((":status", "200"), ("content-type", "application/grpc")))
+                if self.refusals:
+                    self.refusals -= 1
+                    send(HEADERS, END_HEADERS | END_STREAM, stream, headers(("grpc-status", UNKNOWN)))
+                    continue
                 if self.version:
                     message = self.version if method == "Version" else self.status
                     send(DATA, 0, stream, b"\0" + len(message).to_bytes(4) + message)
