@@ -9,7 +9,6 @@ other processes. It exits with 1 if a target is missed.
 """
 
 import argparse
-import os
 import pathlib
 import re
 import statistics
@@ -19,21 +18,13 @@ import tempfile
 import time
 from typing import NamedTuple
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-PYTHON = ROOT / "build/venv/bin/python"
-if __name__ == "__main__" and pathlib.Path(sys.executable).parent != PYTHON.parent:
-    if os.spawnl(os.P_WAIT, ROOT / "tests/setup-venv.sh", "setup-venv.sh"):
-        sys.exit("cannot set up build/venv")
-    os.execv(PYTHON, [str(PYTHON), *sys.argv])
-os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests"))
+import harness
+import yaml
 
-import yaml  # noqa: E402
-
-from support.api.dra_agent import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]  # noqa: E402
-from support.sim.dra import Dra  # type: ignore[import-not-found]  # noqa: E402
-from support.sim.node import GPU, Node, eventually  # type: ignore[import-not-found]  # noqa: E402
-from support.sim.node_kinds import NEW, TOOLKIT, put  # type: ignore[import-not-found]  # noqa: E402
+from support.api.dra_agent import CLAIMS, DRIVER, DraAgent, DraApi  # type: ignore[import-not-found]
+from support.sim.dra import Dra  # type: ignore[import-not-found]
+from support.sim.node import GPU, Node, eventually  # type: ignore[import-not-found]
+from support.sim.node_kinds import NEW, TOOLKIT, put  # type: ignore[import-not-found]
 
 GPUS = 8
 MOST_MS = 20
@@ -125,7 +116,8 @@ def main() -> int:
     parser.add_argument("--devices", type=int, nargs="+", default=[8, 80, 1024], choices=range(GPUS, 1025, GPUS),
                         metavar="N", help="multiples of 8, up to 1024")
     options = parser.parse_args()
-    limit = int(yaml.safe_load((ROOT / "deploy/chart/values.yaml").read_text())["agent"]["memory"].removesuffix("Mi"))
+    values = yaml.safe_load((harness.ROOT / "deploy/chart/values.yaml").read_text())
+    limit = int(values["agent"]["memory"].removesuffix("Mi"))
     print("| devices | Prepare, median | processor time of the plugin | … of the agent | the agent's peak memory |")
     print("|---|---|---|---|---|")
     rows = []

@@ -7,7 +7,6 @@ Polls and scrapes come every 30 s. The driver, the kubelet and /proc are simulat
 minutes, and exits with 1 if a target is missed.
 """
 
-import os
 import pathlib
 import re
 import sys
@@ -15,17 +14,10 @@ import tempfile
 import time
 import uuid
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
-PYTHON = ROOT / "build/venv/bin/python"
-if __name__ == "__main__" and pathlib.Path(sys.executable).parent != PYTHON.parent:
-    if os.spawnl(os.P_WAIT, ROOT / "tests/setup-venv.sh", "setup-venv.sh"):
-        sys.exit("cannot set up build/venv")
-    os.execv(PYTHON, [str(PYTHON), *sys.argv])
-os.environ["NDP_BIN_DIR"] = os.path.abspath(os.environ.get("NDP_BIN_DIR", ROOT / "build/release/bin"))
-sys.path.insert(0, str(ROOT / "tests"))
+import harness  # noqa: F401
 
-from support.sim.node import Node, eventually  # type: ignore[import-not-found]  # noqa: E402
-from support.sim.use import run_process, time_sliced  # type: ignore[import-not-found]  # noqa: E402
+from support.sim.node import Node, eventually  # type: ignore[import-not-found]
+from support.sim.use import run_process, time_sliced  # type: ignore[import-not-found]
 
 GPUS = 8
 PODS = 80
