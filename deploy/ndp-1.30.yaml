@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -45,7 +45,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
 spec:
   selector:
     matchLabels:
@@ -167,7 +167,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.5.0
+        image: localhost/ndp:0.6.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -183,7 +183,7 @@ spec:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.5.0
+        image: localhost/ndp:0.6.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -213,7 +213,7 @@ spec:
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.5.0
+        image: localhost/ndp:0.6.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:
@@ -263,7 +263,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
 spec:
   failurePolicy: Fail
@@ -329,7 +329,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent-features
 spec:
   failurePolicy: Fail
@@ -364,7 +364,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent-events
 spec:
   failurePolicy: Fail
@@ -404,7 +404,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent
 spec:
   policyName: nvidia-device-plugin-agent
@@ -416,7 +416,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent-features
 spec:
   policyName: nvidia-device-plugin-agent-features
@@ -428,7 +428,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
   name: nvidia-device-plugin-agent-events
 spec:
   policyName: nvidia-device-plugin-agent-events
