@@ -116,9 +116,10 @@ def test_mps_is_turned_on_and_off_under_claims(node, daemon):
 
     with daemon.client():
         node.write_config(PLAIN | {"sharing": {"timeSlicing": shared()["sharing"]["mps"]}})
-        eventually(lambda: not of_mps(dra, share), "a container that restarts gets no pipe")
         eventually(lambda: dra.plugin.conditions("MPS still uses it"), "MPS waits for its client")
         assert "waits for MPS: MPS still uses it" in dra.refusal("b", SHARES[1])
+        assert of_mps(dra, share) == CLIENT
+    eventually(lambda: not of_mps(dra, share), "a container that restarts gets no pipe")
     sliced = dra.prepare("b", SHARES[1])
     assert not of_mps(dra, sliced)
     node.write_config(shared())

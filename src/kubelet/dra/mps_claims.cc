@@ -36,6 +36,11 @@ Status CheckOneDaemon(const Claim& claim, const ClaimDevice& share,
   return {};
 }
 
+// Only such a daemon holds a GPU under every name.
+bool IsOfLeavingDaemon(const Condition& condition) {
+  return condition.reason == Reason::kHeldByPod && condition.target.resource.empty();
+}
+
 Status CheckDaemon(const ClaimDevice& device, const Target& target, const Conditions& conditions) {
   for (const Condition& each : std::views::join(std::views::values(conditions.all()))) {
     if (!each.blocks || !each.target.Overlaps(target)) continue;
@@ -43,9 +48,7 @@ Status CheckDaemon(const ClaimDevice& device, const Target& target, const Condit
       return Error(Code::kInvalidArgument,
                    fmt::format("MPS cannot serve {}: {}", device.name, each.message));
     }
-    // Only a daemon that is leaving holds a GPU under every name.
-    const bool is_leaving = each.reason == Reason::kHeldByPod && each.target.resource.empty();
-    if (each.reason == Reason::kMpsNotReady || is_leaving) {
+    if (each.reason == Reason::kMpsNotReady || IsOfLeavingDaemon(each)) {
       return Error(Code::kUnavailable,
                    fmt::format("{} waits for MPS: {}", device.name, each.message));
     }
@@ -74,6 +77,12 @@ Status CheckMps(const Claim& claim, const resources::Resources& offered,
     NDP_TRY(CheckDaemon(device, found.target(), conditions));
   }
   return {};
+}
+
+bool MpsIsLeaving(const std::string& uuid, const Conditions& conditions) {
+  return std::ranges::any_of(conditions.Of(ConditionSource::kDevices), [&](const Condition& each) {
+    return IsOfLeavingDaemon(each) && each.target.gpu == uuid;
+  });
 }
 
 MpsGpus FindMpsGpus(const resources::Resources& offered, const std::string& root) {

@@ -20,6 +20,9 @@ namespace ndp::dra {
 Status CheckMps(const Claim& claim, const resources::Resources& offered,
                 const Conditions& conditions);
 
+// Whether a daemon still has the GPU, and waits for its clients to end.
+bool MpsIsLeaving(const std::string& uuid, const Conditions& conditions);
+
 using MpsGpus = std::map<std::string, mps::SharedGpu>;  // by UUID
 // `root`: the directory of MPS on the host.
 MpsGpus FindMpsGpus(const resources::Resources& offered, const std::string& root);

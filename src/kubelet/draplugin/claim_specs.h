@@ -80,6 +80,7 @@ class ClaimSpecs {
   cdi::ClaimLimits claim_limits_;
   cdi::MemoryLimits replica_limits_;
   dra::MpsGpus mps_gpus_;
+  dra::MpsGpus last_mps_gpus_;  // with those that the settings no longer share
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;
