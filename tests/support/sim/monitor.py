@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pathlib
 import shutil
 import subprocess
@@ -37,7 +38,8 @@ def monitor_command(root: pathlib.Path, pid: int = 40, name: str = "dcgm-exporte
     """Builds the program below the machine's root, and makes its /proc look like that of a node."""
     program = root / "monitor"
     if not program.exists():
-        subprocess.run(["cc", "-w", "-xc", "-o", program, "-"], input=SOURCE, text=True, check=True)
+        subprocess.run([os.environ.get("CC", "cc"), "-w", "-xc", "-o", program, "-", "-ldl"],
+                       input=SOURCE, text=True, check=True)
     for folder, comm in ("2", "kthreadd"), (name, name):
         shutil.rmtree(root / "proc" / folder, ignore_errors=True)
         (root / "proc" / folder / "fd").mkdir(parents=True)
