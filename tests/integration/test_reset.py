@@ -356,6 +356,7 @@ def test_automatic_resets_are_for_free_gpus_and_end_after_two(node):
     eventually(lambda: bad["uuid"] in node.unhealthy(), "the kubelet knows")
     seen = len(node.lists())
 
+    until(plugin, "does not work after it", reason="ResetFailed", gpu=bad["uuid"])
     until(plugin, "twice", reason="AutoResetSkipped", gpu=bad["uuid"])
     assert "field diagnostic" in plugin.conditions(reason="AutoResetSkipped", gpu=bad["uuid"])[0]["nextStep"]
     assert plugin.conditions("does not work after it", reason="ResetFailed", gpu=bad["uuid"])
