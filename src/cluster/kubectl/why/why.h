@@ -81,6 +81,8 @@ void ExplainDelivery(const PodFacts& facts, Answer& answer);
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);
 std::vector<doc::Value> ResultsOf(const doc::Value& claim);
+// "gpu-3 from the claim train", for an ID in the status of a container.
+std::string ClaimedDeviceText(const PodFacts& facts, const std::string& id);
 // No text if all claims and their classes exist, and none has GPUs yet.
 Answer ExplainClaimObjects(const PodFacts& facts);
 // No text unless a claim asks for all devices of a node, and no node can give them.

@@ -173,4 +173,23 @@ bool ClaimsAreChoosy(const PodFacts& facts) {
   });
 }
 
+// The kubelet names the device of a claim by its CDI name, k8s.gpu.nvidia.com/claim=UID-gpu-3, or
+// else gpu.nvidia.com/POOL/gpu-3.
+std::string ClaimedDeviceText(const PodFacts& facts, const std::string& id) {
+  for (const PodClaim& claim : facts.claims) {
+    const std::string uid = claim.object.At("metadata").TextAt("uid");
+    for (const doc::Value& result : ResultsOf(claim.object)) {
+      const std::string device = result.TextAt("device");
+      if (id.ends_with(fmt::format("={}-{}", uid, device)) || id.ends_with("/" + device)) {
+        const std::string share = result.At("consumedCapacity").TextAt("memory");
+        return fmt::format("{}{} from the claim {}", share.empty() ? "" : share + " of ", device,
+                           claim.name);
+      }
+    }
+  }
+  // The claim cannot be read, or the scheduler has made it for a resource name.
+  const std::size_t name = id.rfind("gpu-");
+  return name == std::string::npos ? "a device from a claim" : id.substr(name) + " from a claim";
+}
+
 }  // namespace ndp::kubectl
