@@ -104,7 +104,7 @@ To install or upgrade ndp $version:
 
 $(explain_values_file)
 
-The image is \`$image\`, unless your file names another. Before an upgrade, read CHANGELOG.md.
+The image is \`$image\`. If your file has \`image:\`, delete that, or the old version keeps running. Before an upgrade, read CHANGELOG.md.
 END
 }
 
