@@ -24,7 +24,7 @@ Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, t
 Privileges: affinity and nodeSelector are both empty, so the pods also run on nodes without a GPU.
 {{- end }}
 {{- if and .Ndp.mps (not (or .Ndp.mpsByLabel $v.mps.nodeSelector)) }}
-Privileges: the privileged MPS pods run on all GPU nodes. To keep them to nodes that use MPS, set mps.nodeSelector to {nvidia.com/mps.capable: "true"}.
+Privileges: the privileged MPS pods run on all GPU nodes. To keep them to nodes that use MPS, as NVIDIA's chart does, set mps.nodeSelector to {nvidia.com/mps.capable: "true"}.
 {{- end }}
 {{- end }}
 
