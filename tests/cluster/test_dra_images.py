@@ -9,7 +9,7 @@ from support.manual import blocks
 
 def test_each_image_loads_the_driver_with_mounts_and_with_hooks(machine):
     load_images(machine)
-    (cure,) = [yaml.safe_load(each) for each in blocks("docs/reference/cdi.md") if each.startswith("env:")]
+    (cure,) = [yaml.safe_load(it) for it in blocks("docs/troubleshooting.md") if it.startswith("env:")]
     with installed(machine, "1.37", 16):
         try:
             pods = [start_pod(machine, PLAIN), start_pod(machine, CUDA), start_pod(machine, OLD_CUDA, **cure)]

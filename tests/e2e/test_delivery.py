@@ -135,7 +135,7 @@ def test_each_image_loads_the_driver_of_the_node_or_ndp_names_the_cure(node, und
     assert plugin.status()["deviceList"]["strategy"] == kind.strategy and plugin.conditions() == []
     pods = [start_pod(node, each) for each in [PLAIN, CUDA, OLD_CUDA]]
     if kind.strategy == "driver-mounts":
-        (cure,) = [yaml.safe_load(each) for each in blocks("docs/reference/cdi.md") if each.startswith("env:")]
+        (cure,) = [yaml.safe_load(it) for it in blocks("docs/troubleshooting.md") if it.startswith("env:")]
         pods.append(start_pod(node, OLD_CUDA, **cure))
         assert libcuda_of(node, pods.pop(2), root) == "the image's"
         doctor = " ".join(node.ndp("doctor", f"--host-root={root}").split())

@@ -251,7 +251,7 @@ def test_the_file_has_no_uuid_serial_number_or_name(node):
 @pytest.mark.parametrize("to", ["-", "/dev/stdout"])
 def test_the_command_of_the_manual_gets_a_recording_out_of_a_pod(node, to):
     command = "ndp " + re.search(r"^kubectl ndp node NODE (selftest --record - >\S+)",
-                                 (REPOSITORY / "docs/selftest.md").read_text(), re.MULTILINE)[1]
+                                 (REPOSITORY / "docs/dev/internals.md").read_text(), re.MULTILINE)[1]
     node.up("pcie-t4", "--gpus", "1")
     env = os.environ | {"PATH": f"{BIN.resolve()}:{os.environ['PATH']}", "DRIVER_ROOT_CTR_PATH": str(node.root),
                         "HOST_ROOT": str(node.root), "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}

@@ -83,7 +83,7 @@ def test_make_targets():
 def test_every_stored_file_is_documented():
     names = re.findall(r'"/?(\.ndp[\w.-]*)"', code()) + re.findall(r'"(\.[\w-]+)"', code("mps"))
     not_stored = {".ndp-sim", ".ndp-waits-"}  # the simulator's directory, and a socket
-    listed = {name.split("/")[-1] for name in documented("reference/stability.md")}
+    listed = {name.split("/")[-1] for name in documented("dev/internals.md")}
     assert names and not set(names) - not_stored - listed
 
 

@@ -1,5 +1,5 @@
-// A recording of a machine, and its file: one JSON object on each line. docs/selftest.md describes
-// it. Pure, any thread.
+// A recording of a machine, and its file: one JSON object on each line. docs/dev/internals.md
+// describes it. Pure, any thread.
 #pragma once
 
 #include <cstddef>

@@ -197,7 +197,7 @@ class GpuChange {
     list_.Begin(found_.name() + " reset");
     const Status done = AwaitReset();
     return done.ok() || Fail("reset", done.error().message(),
-                             "see \"If the reset fails\" in docs/reference/conditions.md");
+                             "see \"The reset fails\" in docs/troubleshooting.md");
   }
 
   void CompareUuids(const FoundGpu& before) {

@@ -69,6 +69,6 @@ Fact CanServeClaims(const config::Settings& settings, const ContainerRuntime& ru
 inline constexpr char kOwnLibcudaAdvice[] =
     "an image with its own libcuda can fail with CUDA error 803, unless the pod puts "
     "/usr/local/nvidia/lib64 first in LD_LIBRARY_PATH. One with a newer CUDA can fail with error "
-    "35; see docs/reference/cdi.md";
+    "35; see docs/troubleshooting.md";
 
 }  // namespace ndp::cdi

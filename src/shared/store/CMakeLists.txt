@@ -5,6 +5,6 @@ ndp_library(NAME store
   LINK Threads::Threads
   TESTS store_test.cc)
 if(TARGET store_test)
-  # It compares docs/reference/stability.md with the table.
+  # It compares docs/dev/internals.md with the table.
   target_compile_definitions(store_test PRIVATE NDP_DOCS="${CMAKE_SOURCE_DIR}/docs")
 endif()

@@ -378,7 +378,7 @@ TEST_F(StoreTest, CleanupKnowsAllThatIsWritten) {
 }
 
 TEST(TableTest, TheDocumentationHasEveryRowAndNoOtherEntry) {
-  const std::string page = os::HostFs(NDP_DOCS).Read("/reference/stability.md").value_or("");
+  const std::string page = os::HostFs(NDP_DOCS).Read("/dev/internals.md").value_or("");
   const std::map<Merge, std::string> merges = {{Merge::kLastWriter, "the last writer"},
                                                {Merge::kLaterEntry, "the later entry"},
                                                {Merge::kFileIsMaster, "the file"},

@@ -1,6 +1,6 @@
 // The table of all files in which ndp keeps state. Instances of earlier releases use them too, so
 // their names, locks and formats never change: new state gets a new row.
-// docs/reference/stability.md lists the rows. Pure, any thread.
+// docs/dev/internals.md lists the rows. Pure, any thread.
 #pragma once
 
 #include <sys/types.h>

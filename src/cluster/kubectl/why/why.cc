@@ -302,7 +302,7 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
   } else if (found.reason == "CrashLoopBackOff" && found.runtime_error.empty()) {
     answer.text = "its program ends again and again";
     answer.details.emplace_back(
-        "If its log has CUDA error 35, 803 or 804, see docs/reference/cdi.md");
+        "If its log has CUDA error 35, 803 or 804, see docs/troubleshooting.md");
     answer.next_step = fmt::format("kubectl logs {} --previous", PodName(facts.pod));
   }
   return answer;
