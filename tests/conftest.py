@@ -1,16 +1,21 @@
-"""The order of all Python tests, and what they report when they fail."""
+"""The order of all Python tests, when they fail besides their own checks, and what they report then."""
 
 import pytest
 
 pytest.register_assert_rewrite("support")
 
-from support import failures  # noqa: E402
+from support import endings, failures  # noqa: E402
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
-    """Fixtures look at `failed` to decide whether they show their logs."""
+    """A crash fails the test. Fixtures look at `failed` to decide whether they show their logs."""
     report = (yield).get_result()
+    if crashes := "\n".join(endings.new_crashes()):
+        if report.failed:
+            report.sections.append(("crashes", crashes))
+        else:
+            report.outcome, report.longrepr = "failed", crashes
     if report.failed:
         item.failed = True
         if failures.nodes:
@@ -19,6 +24,7 @@ def pytest_runtest_makereport(item):
 
 
 def pytest_configure(config):
+    endings.watch()
     config.addinivalue_line("markers", "long: ten seconds or more, nearly all of it waiting")
 
 

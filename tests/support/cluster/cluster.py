@@ -18,7 +18,7 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
-from support import ROOT
+from support import ROOT, endings
 from support.containers.node import KUBELET_ROOT, PROGRAMS, Pod, RealNode
 from support.sim.node import GPU, eventually
 
@@ -371,6 +371,7 @@ class Cluster(RealNode):
     def clean(self) -> None:
         """Removes all pods, plugins and their files between tests."""
         self.pods.clear()
+        crashes = self.crashes()
         self.api("DELETE", PODS)
         eventually(lambda: not self.names(PODS), "the pods are gone", 180)
         for release in self.helm("list", "--short").split():
@@ -381,6 +382,15 @@ class Cluster(RealNode):
         eventually(lambda: not self.names("/api/v1/namespaces/kube-system/pods"), "the plugins are gone", 180)
         for path in pathlib.Path("/var/run/cdi").glob("*"):
             path.unlink()
+        assert not crashes
+
+    def crashes(self) -> list[str]:
+        """Of the containers of ndp's pods. The kubelet starts them again, so a test may not notice."""
+        return [f"{container['name']} of {pod['metadata']['name']} ended by {crash}"
+                for pod in self.list("/api/v1/namespaces/kube-system/pods")
+                for kind in ("initContainerStatuses", "containerStatuses") for container in pod["status"].get(kind, [])
+                for state in ("state", "lastState")
+                if (crash := endings.crash_in(container.get(state, {}).get("terminated", {}).get("exitCode")))]
 
     def save_state(self, folder: pathlib.Path) -> None:
         super().save_state(folder)

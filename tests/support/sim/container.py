@@ -112,6 +112,3 @@ class Containers:
             process.terminate()
         for process in self.started:
             process.wait(LIMIT_S)
-        for log in self.node.dir.glob("*.log"):
-            text = log.read_text(errors="replace")
-            assert "ERROR: AddressSanitizer" not in text and "runtime error:" not in text, text

@@ -32,7 +32,7 @@ from typing import Any
 import pytest
 import yaml
 
-from support import ROOT
+from support import ROOT, endings
 
 BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", ROOT / "build/dev/bin"))
 GPU = "nvidia.com/gpu"
@@ -427,9 +427,8 @@ def node(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
     if failed:
         for log in sorted(folder.glob("*.log")):
             print(f"---- {log.name}\n{log.read_text(errors='replace')[-6000:]}")
-    for plugin in made.plugins:
-        for line in plugin.log().splitlines():
-            assert "ERROR: AddressSanitizer" not in line and "runtime error:" not in line, line
+    for log in filter(pathlib.Path.is_file, folder.glob("*.log")):
+        endings.assert_no_report(log.read_text(errors="replace"))
     subprocess.run(["rm", "-rf", str(folder)], check=False)
 
 
