@@ -11,7 +11,7 @@ import pytest
 from support.sim.node import GPU
 from support.sim.node_kinds import KINDS, TOOLKIT_CONFIG, put
 
-LAST = pathlib.Path(__file__).parent / "released/0864635"
+LAST = pathlib.Path(__file__).parent / "released/290b952"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 
@@ -35,10 +35,6 @@ def then_and_now(node, strategy, kind="k3s with the toolkit"):
 @pytest.mark.parametrize("strategy", ["envvar", "volume-mounts", "cdi-cri", "cdi-annotations", "volume-mounts,cdi-cri"])
 def test_nvidias_strategies_answer_the_same(node, strategy):
     then, now = then_and_now(node, strategy)
-    assert now["answer"]["envs"].pop("NDP_VISIBLE_DEVICES") == node.uuid(1)
-    if strategy.startswith("cdi"):  # this mount kept pods with their own users from starting
-        edits = then["cdi"]["containerEdits"]
-        edits["mounts"] = [each for each in edits["mounts"] if each["hostPath"] != "/dev/null"]
     assert now == then
 
 
@@ -49,9 +45,23 @@ def test_driver_mounts_gives_all_that_it_gave(node):
         assert {each["containerPath"] for each in then[kind]} <= {each["containerPath"] for each in now[kind]}
 
 
-def test_the_cdi_names_of_auto_still_lead_to_the_same_gpus(node):
-    then, now = then_and_now(node, "auto")
+@pytest.mark.parametrize("strategy", ["auto", "cdi-mounts"])
+def test_the_cdi_names_still_lead_to_the_same_gpus(node, strategy):
+    then, now = then_and_now(node, strategy)
     assert now["answer"]["cdiDevices"] == then["answer"]["cdiDevices"] != []
     before, after = ({each["name"]: each["containerEdits"]["deviceNodes"] for each in it["cdi"]["devices"]}
                      for it in (then, now))
     assert after == before
+
+
+def test_the_files_that_running_containers_have_mounted_stay(node):
+    then_and_now(node, "cdi-mounts")
+    found = {str(path.relative_to(node.kubelet_dir)): f"-> {path.readlink()}" if path.is_symlink() else path.read_text()
+             for path in node.kubelet_dir.glob(".ndp-*-v1/**/*")
+             if re.search("/.ndp-(mounts|cuda-links)-v1/", str(path)) and (path.is_symlink() or path.is_file())}
+    text = json.dumps(found, sort_keys=True, indent=1).replace(platform.machine(), "x86_64")
+    sample = pathlib.Path(RECORD or LAST, "own-mounts.json")
+    if RECORD:
+        sample.write_text(text + "\n")
+    then = json.loads(sample.read_text())
+    assert then and then.items() <= json.loads(text).items()

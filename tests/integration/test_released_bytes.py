@@ -15,6 +15,7 @@ from support.api.dra_agent import CLAIMS, DRIVER, FIRST, agents
 from support.api.labels import label, labels, start
 from support.sim.both_apis import prepare_as_nvidia
 from support.sim.dra import Dra
+from support.sim.monitor import Monitor
 from support.sim.mps import Mps
 from support.sim.node import GPU, eventually, quick
 from support.sim.pci import put_on_bus
@@ -25,7 +26,7 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/0864635"
+LAST = pathlib.Path(__file__).parent / "released/290b952"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
@@ -182,6 +183,25 @@ def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
 
 def annotations(api):
     return json.dumps(api.objects[NODE]["metadata"]["annotations"], sort_keys=True, separators=(",", ":"))
+
+
+def test_the_labels_of_paused_monitors(agent):
+    node = agent.node
+    node.up("dgx-h100", "--gpus", "1")
+    node.sim("set --recovery-action 1")
+    monitor = Monitor(node)
+    monitor.start()
+    try:
+        agent.api.put(NODE, labels={"nvidia.com/gpu.deploy.dcgm-exporter": "true"})
+        agent.start("--pause-monitors")
+        node.start_kubelet()
+        node.start_plugin(f"--agent-dir={agent.link.parent}", "--pause-monitors",
+                          config={"health": {"recovery": {"autoReset": True}}})
+        eventually(lambda: "monitoring is paused" in agent.log(), "the agent has paused")
+        found = {name: value for name, value in labels(agent.api).items() if re.search("deploy|pause", name)}
+        same(node, "labels-of-a-pause.json", lambda: json.dumps(found, sort_keys=True))
+    finally:
+        monitor.stop()
 
 
 def test_the_fences_file_through_the_pod_to_the_service(node):

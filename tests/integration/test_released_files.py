@@ -36,8 +36,8 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635"])
-since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635"])
+since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952"])
+since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952"])
 
 
 @pytest.fixture
@@ -222,6 +222,12 @@ def test_a_file_of_a_later_release_is_left_alone(upgraded, name):
     assert file.read_text() == '{"version": 2}'
 
 
+def test_a_pause_of_monitors_that_an_earlier_agent_has_left_ends(agent):
+    agent.api.put(NODE, labels=json.loads((RELEASED / "290b952/labels-of-a-pause.json").read_text()))
+    agent.start("--pause-monitors")
+    eventually(lambda: labels(agent.api) == {"nvidia.com/gpu.deploy.dcgm-exporter": "true"}, "the pause has ended")
+
+
 def test_the_mig_places_of_a_later_release_are_left_alone(node):
     node.up("dgx-h100", "--gpus", "1")
     node.partition(0, "7g.80gb")
@@ -280,7 +286,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952"])
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -294,7 +300,7 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952"])
 def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
