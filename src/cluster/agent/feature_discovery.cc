@@ -25,6 +25,7 @@
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "os/file_watch.h"
+#include "os/process.h"
 #include "report/json.h"
 #include "resources/build.h"
 
@@ -276,6 +277,7 @@ int RunFeatureDiscovery(const std::string& name, const std::vector<std::string>&
   }
   const auto loop = os::EventLoop::Create();
   if (!loop.ok()) return args::Fail(name, loop.error());
+  const os::EventLoop::Handle orphans = os::ReapOrphans(**loop);
   FeatureDiscovery discovery(**loop, inputs, *std::move(settings));
   discovery.Start();
   (*loop)->Run();

@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "config/load.h"
 #include "os/memory.h"
+#include "os/process.h"
 
 namespace ndp::agent {
 
@@ -59,6 +60,7 @@ int RunNodeProgram(config::Program program, const std::string& name,
 
   const auto loop = os::EventLoop::Create();
   if (!loop.ok()) return args::Fail(name, loop.error());
+  const os::EventLoop::Handle orphans = os::ReapOrphans(**loop);
   const SystemClock clock;
   const auto api = ConnectApi(**loop, clock, loaded->settings);
   if (!api.ok()) return args::Fail(name, api.error());

@@ -12,11 +12,15 @@
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <map>
 #include <system_error>
 #include <thread>
 
 namespace ndp::os {
 namespace {
+
+// Those that this thread has started and not reaped yet.
+thread_local std::map<pid_t, Child*> children;
 
 std::vector<char*> Pointers(const std::vector<std::string>& texts) {
   std::vector<char*> pointers;
@@ -133,10 +137,13 @@ std::string ExitStatus::Text() const {
 }
 
 Child::Child(pid_t pid, bool own_group, std::function<void(ExitStatus)> on_exit)
-    : pid_(pid), own_group_(own_group), on_exit_(std::move(on_exit)) {}
+    : pid_(pid), own_group_(own_group), on_exit_(std::move(on_exit)) {
+  children[pid_] = this;
+}
 
 Child::~Child() {
   if (!running_) return;
+  children.erase(pid_);
   Signal(SIGKILL);
   siginfo_t info{};
   waitid(P_PID, static_cast<id_t>(pid_), &info, WEXITED);
@@ -155,6 +162,7 @@ void Child::Reap() {
     return;
   }
   running_ = false;
+  children.erase(pid_);
   watch_.Cancel();
   const bool exited = info.si_code == CLD_EXITED;
   auto on_exit = std::move(on_exit_);
@@ -182,6 +190,23 @@ Result<std::unique_ptr<Child>> Spawn(EventLoop& loop, const SpawnOptions& option
   child->watch_ =
       loop.Watch(child->fd_.get(), EventLoop::Ready::kRead, [self = child.get()] { self->Reap(); });
   return child;
+}
+
+EventLoop::Handle ReapOrphans(EventLoop& loop) {
+  const auto reap = [] {
+    // The kernel gives orphans to the main thread. __WNOTHREAD leaves the children of other threads
+    // to them: NVML, for example, waits for its nvidia-modprobe.
+    constexpr int kLook = WEXITED | WNOHANG | WNOWAIT | __WNOTHREAD;
+    for (siginfo_t info{}; waitid(P_ALL, 0, &info, kLook) == 0 && info.si_pid != 0; info = {}) {
+      if (const auto own = children.find(info.si_pid); own != children.end()) {
+        own->second->Reap();
+      } else {
+        waitpid(info.si_pid, nullptr, WNOHANG);
+      }
+    }
+  };
+  reap();  // a script that has replaced itself with this program may have left some
+  return loop.OnSignal(SIGCHLD, reap);
 }
 
 }  // namespace ndp::os

@@ -63,6 +63,7 @@ class Child {
  private:
   friend Result<std::unique_ptr<Child>> Spawn(EventLoop&, const SpawnOptions&,
                                               std::function<void(ExitStatus)>);
+  friend EventLoop::Handle ReapOrphans(EventLoop&);
   Child(pid_t pid, bool own_group, std::function<void(ExitStatus)> on_exit);
   void Reap();
 
@@ -78,5 +79,10 @@ class Child {
 // It does not run if the Child is destroyed before.
 Result<std::unique_ptr<Child>> Spawn(EventLoop& loop, const SpawnOptions& options,
                                      std::function<void(ExitStatus)> on_exit);
+
+// The first process of a container inherits every process whose parent has ended. This reaps them
+// while the handle lives. Call it on the main thread, which must then start children only with
+// Spawn. SIGCHLD must be blocked, see BlockSignals.
+[[nodiscard]] EventLoop::Handle ReapOrphans(EventLoop& loop);
 
 }  // namespace ndp::os

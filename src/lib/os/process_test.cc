@@ -6,10 +6,12 @@
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <sys/prctl.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include <cerrno>
 #include <csignal>
+#include <latch>
 #include <optional>
 #include <thread>
 
@@ -141,6 +143,35 @@ TEST_F(ProcessTest, DestroyingARunningChildKillsIt) {
   const pid_t pid = (*child)->pid();
   child->reset();
   EXPECT_EQ(kill(pid, 0), -1);
+}
+
+TEST_F(ProcessTest, ReapsOrphansButLeavesEachChildToItsOwner) {
+  const sigset_t mask = BlockSignals({SIGCHLD});
+  ASSERT_EQ(prctl(PR_SET_CHILD_SUBREAPER, 1), 0);
+  const EventLoop::Handle orphans = ReapOrphans(*loop_);
+  const auto has_children = [] {
+    siginfo_t info{};
+    return waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT | __WNOTHREAD) == 0;
+  };
+  std::latch has_ended(1), is_reaped(1);
+  std::jthread library([&] {
+    const pid_t pid = fork();
+    if (pid == 0) _exit(7);
+    siginfo_t info{};
+    waitid(P_PID, static_cast<id_t>(pid), &info, WEXITED | WNOWAIT);
+    has_ended.count_down();
+    is_reaped.wait();
+    EXPECT_EQ(waitpid(pid, nullptr, 0), pid);
+  });
+  has_ended.wait();
+
+  const auto status =
+      RunToEnd({.argv = {"sh", "-c", "sleep 1000 & sleep 1000 & exit 3"}, .own_group = true});
+  EXPECT_EQ(status.value_or({}).code, 3);
+  EXPECT_TRUE(RunUntil(*loop_, [&] { return !has_children(); }));
+  is_reaped.count_down();
+  prctl(PR_SET_CHILD_SUBREAPER, 0);
+  RestoreSignals(mask);
 }
 
 TEST_F(ProcessTest, AMissingProgramIsNotFound) {

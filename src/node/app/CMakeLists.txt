@@ -5,4 +5,4 @@ ndp_library(NAME app
     handover.h handover_writer.h service.h service_relay.h service_settings.h
   DEPS base os doc instances store report config nvml inventory driver health resources labels mps cdi ledger maintenance
     rpc holders draplugin apis status compat
-  TESTS app_test.cc handover_test.cc)
+  TESTS app_test.cc handover_test.cc late_driver_test.cc)

@@ -15,6 +15,7 @@
 #include "instances/instances.h"
 #include "os/file.h"
 #include "os/part_context.h"
+#include "os/process.h"
 #include "rpc/grpc_runtime.h"
 #include "store/file.h"
 
@@ -24,6 +25,7 @@ Error EndClaims(const config::Settings& settings, const std::string& until) {
   const auto has_come = [&until] { return !until.empty() && os::Identify(until).ok(); };
   if (has_come()) ::_exit(EXIT_SUCCESS);
   NDP_TRY(const auto loop, os::EventLoop::Create());
+  const os::EventLoop::Handle orphans = os::ReapOrphans(*loop);
   log::Init(settings.log);
   log::Info("waiting until the GPU Operator is ready; pods with claims can end meanwhile",
             {{"file", until}});

@@ -5,6 +5,7 @@
 
 #include <functional>
 #include <memory>
+#include <string>
 #include <utility>
 
 #include "config/settings.h"
@@ -13,6 +14,20 @@
 #include "os/process.h"
 
 namespace ndp::app {
+
+// Doubles the pause after each try, and begins again when something on the node has changed.
+class GrowingPauses {
+ public:
+  static constexpr int kLongest = 60;  // polls
+
+  // Call it at each poll. Returns whether to try now.
+  bool Poll(std::string fingerprint);
+
+ private:
+  std::string fingerprint_;
+  int pause_ = 1;
+  int polls_left_ = 0;
+};
 
 class LateDriver {
  public:
@@ -28,6 +43,7 @@ class LateDriver {
 
  private:
   void MakeNodes();
+  void Run(std::size_t program);
 
   os::EventLoop& loop_;
   const config::Settings& settings_;
@@ -35,8 +51,9 @@ class LateDriver {
   const std::function<void()> look_;
   bool has_worked_ = false;
   bool is_done_ = false;
-  int tries_since_it_works_ = 0;
-  os::EventLoop::Handle timer_;
+  int polls_since_it_works_ = 0;
+  GrowingPauses pauses_;
+  os::EventLoop::Handle timer_, deadline_;
   std::unique_ptr<os::Child> child_;
 };
 

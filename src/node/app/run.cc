@@ -150,6 +150,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
   if (const Status files = os::RaiseFileLimit(kMinFiles); !files.ok()) return files.error();
   auto loop = os::EventLoop::Create();
   if (!loop) return loop.error();
+  const os::EventLoop::Handle orphans = os::ReapOrphans(**loop);
   auto loaded = config::Load(inputs);
   if (!loaded && loaded.error().code() == Code::kNotFound) {
     NDP_TRY(const config::Loaded plain, config::LoadWithoutFile(inputs));
@@ -185,6 +186,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
 Error RunService(const config::Inputs& inputs, const std::string& version) {
   NDP_TRY(os::RaiseFileLimit(kMinFiles));
   NDP_TRY(const auto loop, os::EventLoop::Create());
+  const os::EventLoop::Handle orphans = os::ReapOrphans(*loop);
   NDP_TRY(const config::Loaded plain, config::LoadWithoutFile(inputs));
   log::Init(plain.settings.log);
   HostService service(*loop, inputs, {.plugins = plain.settings.plugin.socket_dir});

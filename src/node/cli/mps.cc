@@ -81,6 +81,7 @@ int RunMps(const std::string& name, const std::vector<std::string>& args) {
   }
   const auto loop = os::EventLoop::Create();
   if (!loop.ok()) return Fail(name, loop.error());
+  const os::EventLoop::Handle orphans = os::ReapOrphans(**loop);
   const SystemClock clock;
   mps::Supervisor supervisor(*std::move(loaded),
                              {.loop = **loop, .clock = clock, .inputs = inputs});

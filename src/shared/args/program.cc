@@ -21,7 +21,7 @@ sigset_t mask_at_start;
 // all. So block signals before anything else runs, until the event loop reads them. All threads
 // inherit this.
 void BlockSignalsAtStart() {
-  mask_at_start = os::BlockSignals({SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGPIPE});
+  mask_at_start = os::BlockSignals({SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGPIPE, SIGCHLD});
 }
 // Before all constructors: those of Protobuf have the highest priority too.
 [[gnu::used, gnu::section(".preinit_array")]] void (*block_at_start)() = BlockSignalsAtStart;
