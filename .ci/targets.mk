@@ -83,7 +83,8 @@ build/chart/helm: tests/chart/helm/go.mod
 go-programs: build/chart/helm build/docker-registry build/promtool
 	tests/e2e/programs.sh
 
-driver-test: build  ## NVIDIA's real libraries and MPS programs, without a GPU (as root)
+driver-test: build build/chart/helm  ## NVIDIA's real libraries and programs, without a GPU (needs Go and root)
+	tests/e2e/programs.sh
 	tests/driver/run.sh
 
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)

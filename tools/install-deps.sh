@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|vm|page|debian-root]...
+# Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
 #        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
 #
 # arm64 also unpacks the arm64 versions of the -dev packages into build/arm64-libraries, because
@@ -36,6 +36,7 @@ for purpose in "${@:-build}"; do
     push) packages+=(skopeo ca-certificates) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;
     e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo ffmpeg libegl1 libyajl2) ;;
+    driver) packages+=(g++ runc busybox-static iproute2 libtirpc3) ;;
     vm) packages+=(qemu-system-x86 e2fsprogs openssh-client gcc-12 make libelf1) ;;
     debian-root) packages+=(mmdebstrap debian-archive-keyring) ;;
     *) echo "install-deps: unknown purpose '$purpose'; see the top of $0" >&2 && exit 2 ;;

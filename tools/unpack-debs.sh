@@ -2,7 +2,7 @@
 # Downloads Debian packages of any architecture and unpacks them into a new FOLDER.
 # Usage: tools/unpack-debs.sh [--non-free SUITE] ARCH FOLDER PACKAGE...
 #
-# --non-free takes the packages from main and non-free of a Debian release, such as trixie, on the machine's mirror.
+# --non-free takes the packages from main, contrib and non-free of a Debian release, such as trixie, on the machine's mirror.
 # apt keeps its lists for ARCH in build/apt, so this needs no root and leaves the machine as it is.
 # FOLDER gets a dpkg database: dpkg-query --admindir=FOLDER/var/lib/dpkg --list
 set -euo pipefail
@@ -25,7 +25,7 @@ get=(apt-get -qq -o "APT::Architecture=$arch" -o "APT::Architectures=$arch" -o A
   -o Acquire::Languages=none)
 if [[ -n $suite ]]; then
   mirror=$("$(dirname "$0")/debian-mirror.sh")
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main non-free" >"$apt/sources.list"
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main contrib non-free" >"$apt/sources.list"
   get+=(-o "Dir::Etc::SourceList=$apt/sources.list" -o Dir::Etc::SourceParts=/dev/null)
 fi
 "${get[@]}" update

@@ -15,8 +15,8 @@ jobs:
         debian: ["12"]
         command:
           - make -k test page-test
-          - make -k release-test release-integration driver-test soak
-          - make -k chart-test conformance native-image-test e2e
+          - make -k release-test release-integration soak
+          - make -k chart-test conformance native-image-test driver-test e2e
           - make -k lint
           - .ci/release
         include:

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Tests with NVIDIA's real libraries and MPS programs, without a GPU. Arguments go to pytest: run.sh -k 550.
+# Tests with NVIDIA's real libraries and programs, without a GPU. Arguments go to pytest: run.sh -k 550.
 # NDP_BIN_DIR names the programs under test; the default is the release build's.
 #
+# Tests with real containers need the programs of `make go-programs`.
 # The real libcuda creates device nodes, so the tests get their own /dev. That needs root.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -17,6 +18,12 @@ if [[ -z ${NDP_PRIVATE_DEV:-} ]]; then
     exit 1
   fi
   tests/driver/unpack.sh 535 550
+  for driver in 535:bookworm 550:trixie; do
+    daemon=build/driver/persistenced-${driver%:*}
+    [[ -x $daemon/usr/bin/nvidia-persistenced ]] || tools/unpack-debs.sh --non-free "${driver#*:}" \
+      "$(dpkg --print-architecture)" "$daemon" nvidia-persistenced libnvidia-cfg1
+  done
+  tools/install-deps.sh driver
   if ! cmp -s tests/driver/cuda-requirements.txt build/driver/cuda/requirements.txt; then
     tests/setup-venv.sh
     rm -rf build/driver/cuda

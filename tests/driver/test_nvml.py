@@ -1,32 +1,26 @@
 """NVIDIA's real NVML, loaded from a driver root as on a node without the container toolkit."""
 
 import json
-import os
-import pathlib
 import re
 import subprocess
 
 import pytest
 
 from support import realdriver
+from support.realnvml.machine import LIBRARIES
 from support.sim.node import BIN, eventually
-
-# The other tests share a /dev, and must not find this node there.
-WITH_CONTROL_NODE = 'mount -t tmpfs dev /dev && mknod -m 666 /dev/nvidiactl c 1 3 && exec env "$@"'
 
 
 @pytest.mark.parametrize(("branch", "cuda"), [("535", 12020), ("550", 12040)])
-def test_the_cuda_version_is_known_although_our_loader_finds_no_libcuda(tmp_path, branch, cuda):
-    root, version = realdriver.root(branch), realdriver.version(branch)
-    module = tmp_path / "kernel_module.so"
-    subprocess.run(["cc", "-shared", "-fPIC", f'-DVERSION="{version}"', "-o", module,
-                    pathlib.Path(__file__).with_name("kernel_module.c")], check=True)
-    inventory = json.loads(subprocess.check_output(
-        ["unshare", "--mount", "sh", "-c", WITH_CONTROL_NODE, "sh", f"LD_PRELOAD={module}",
-         f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0:detect_leaks=0",
-         BIN / "ndp", "inventory", f"--driver-root-ctr-path={root}"], timeout=60))
+def test_the_cuda_version_is_known_although_our_loader_finds_no_libcuda(machine, branch, cuda):
+    machine.boot(branch, gpus=1)
+    for file in LIBRARIES.glob("libcuda.so*"):
+        file.unlink()
+    root = realdriver.root(branch)
+    inventory = json.loads(subprocess.check_output([BIN / "ndp", "inventory", f"--driver-root-ctr-path={root}"],
+                                                   timeout=60))
     assert (root / realdriver.LIBRARIES / "libnvidia-ml.so.1").samefile(inventory["library"])
-    assert (inventory["driverVersion"], inventory["cudaVersion"]) == (version, cuda)
+    assert (inventory["driverVersion"], inventory["cudaVersion"]) == (realdriver.version(branch), cuda)
 
 
 @pytest.mark.parametrize("branch", ["535", "550"])

@@ -16,6 +16,11 @@ def root(branch: str) -> pathlib.Path:
     return ROOT / "build/driver" / branch
 
 
+def persistenced_root(branch: str) -> pathlib.Path:
+    """nvidia-persistenced and its library, which tests/driver/run.sh unpacks."""
+    return ROOT / f"build/driver/persistenced-{branch}"
+
+
 def version(branch: str) -> str:
     return os.readlink(root(branch) / LIBRARIES / "libcuda.so.1").removeprefix("libcuda.so.")
 

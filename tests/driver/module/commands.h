@@ -1,0 +1,294 @@
+// The commands of Ioctl::kControl, and their parameters. A struct ends after the last field that
+// the stand-in uses.
+#pragma once
+
+#include <cstdint>
+
+#include "interface.h"
+
+namespace standin {
+
+// The upper half is the class of the object that takes the command.
+enum class Command : uint32_t {
+  kGetVersionByPointers = 0x101,
+  kGetPeerAbilities = 0x12b,
+  kGetFabricManagerState = 0x136,
+  kGetVersion = 0x13e,
+  kListAttachedGpus = 0x201,
+  kGetGpuNumbersWithName = 0x202,
+  kGetGpuNumbers = 0x205,
+  kListProbedGpus = 0x214,
+  kAttachGpus = 0x215,
+  kDetachGpus = 0x216,
+  kGetPciAddress = 0x21b,
+  kGetUuidById = 0x275,
+  kSetDrain = 0x278,
+  kGetDrain = 0x279,
+  kBeginAttach = 0x289,
+  kAwaitAttach = 0x290,
+  kGetAddressSpace = 0xd01,
+  kGetParent = 0xd02,
+
+  kCountDisplayHeads = 0x730102,
+
+  kResetBus = 0x800102,
+  kSetPersistence = 0x800287,
+  kGetPersistence = 0x800288,
+  kGetVirtualization = 0x800289,
+  kGetVgpuAbilities = 0x80028e,
+  kListClasses = 0x800292,
+  kGetBrand = 0x800294,
+
+  kGetGpuProperties = 0x20800102,
+  kGetName = 0x20800110,
+  kGetEccState = 0x2080012f,
+  kSetComputeMode = 0x20800130,
+  kGetComputeMode = 0x20800131,
+  kGetUuid = 0x2080014a,
+  kChangeGpuInstances = 0x20800174,
+  kListGpuInstances = 0x20800175,
+  kGetGpuInstanceCapacity = 0x20800181,
+  kSetMigMode = 0x20800183,
+  kListGpuProfiles = 0x20800185,
+  kListGpuInstanceIds = 0x2080018b,
+  kListProcesses = 0x2080018d,
+  kDescribeProcesses = 0x2080018e,
+  kListComputeProfiles = 0x208001a2,
+  kGetFabricState = 0x208001a3,
+  kEnableEvent = 0x20800301,
+  kCompareClocks = 0x20800406,
+  kAskSensors = 0x20800513,
+  kAskFirmwareSensors = 0x20808513,
+  kGetGraphicsProperties = 0x20801201,
+  kGetMemoryProperties = 0x20801303,
+  kListRetiredPages = 0x20801322,
+  kListRemappedRows = 0x20801344,
+  kGetArchitecture = 0x20801701,
+  kGetPciIds = 0x20801801,
+  kGetPcieCounters = 0x20801813,
+  kGetBusProperties = 0x20801823,
+  kGetLoadSamples = 0x20802096,
+  kGetLinkAbilities = 0x20803001,
+  kGetLinkStates = 0x20803002,
+  kGetEccTotals = 0x20803400,
+  kGetVolatileEccCounts = 0x20803401,
+  kGetFirmwareFeatures = 0x20803601,
+
+  kCreateComputeInstances = 0xc6370101,
+  kDestroyComputeInstances = 0xc6370102,
+  kListComputeInstances = 0xc6370103,
+  kListComputeInstanceIds = 0xc6370104,
+  kGetComputeInstanceCapacity = 0xc63701a9,
+
+  kGetComputeInstanceUuid = 0xc6380101,
+};
+
+// Commands with this bit go straight to the firmware, and take no lock of their client.
+constexpr bool IsLegacy(Command command) { return (static_cast<uint32_t>(command) & 0x8000) != 0; }
+
+// Stops the program if the caller's struct is smaller than ours.
+void RequireSize(const ControlCall& call, uint32_t size);
+
+template <typename Parameters>
+Parameters& ParametersOf(const ControlCall& call) {
+  RequireSize(call, sizeof(Parameters));
+  return *static_cast<Parameters*>(call.parameters);
+}
+
+struct VersionByPointers {
+  uint32_t size;
+  char* texts[3];  // null when the caller asks for their size
+};
+
+struct Version {
+  char driver[256];
+};
+
+enum class FabricManagerState : uint32_t { kNotNeeded = 1 };
+
+constexpr uint32_t kNoGpuId = 0xffffffff;
+
+struct GpuIds {
+  uint32_t ids[32];
+};
+
+struct ProbedGpus {
+  GpuIds probed, excluded;
+};
+
+constexpr uint32_t kGpuIsInUse = 1;
+
+struct GpuNumbersWithName {
+  uint32_t gpu_id, flags, device, subdevice;
+  char* unused_name;
+  uint32_t unused_sli, board, gpu;
+  int32_t numa_node;
+};
+
+struct GpuNumbers {
+  uint32_t gpu_id, flags, device, subdevice, unused_sli, board, gpu;
+  int32_t numa_node;
+};
+
+struct PciAddress {
+  uint32_t gpu_id, domain;
+  uint16_t bus, slot;
+};
+
+constexpr uint32_t kBinaryUuid = 2;
+
+struct UuidById {
+  uint32_t gpu_id, flags;
+  char uuid[256];
+  uint32_t length;
+};
+
+struct Uuid {
+  uint32_t unused_index, flags, length;
+  char uuid[256];
+};
+
+constexpr uint32_t kDrainDisablesLink = 2;
+
+struct Drain {
+  uint32_t gpu_id, drained, flags;
+};
+
+struct AddressSpace {
+  Handle object;
+  uint32_t unused_flags;
+  enum : uint32_t { kSystemMemory = 1 } space;
+};
+
+struct Parent {
+  Handle object;
+  uint32_t unused_index;
+  uint64_t parent;
+};
+
+enum class Persistence : uint32_t { kOn = 0, kOff = 1 };
+
+struct Classes {
+  uint32_t count;
+  Class classes[3];
+};
+
+// The caller fills in the keys.
+template <typename Key>
+struct Properties {
+  uint32_t count;
+  struct {
+    Key key;
+    uint32_t value;
+  } entries[54];
+};
+
+enum class GpuProperty : uint32_t {
+  kDataCenterBrand = 0x11,  // the headers have no name for it; with 0, NVML reports a GeForce
+  kMigMode = 0x2a,
+};
+
+enum class MemoryProperty : uint32_t { kRam = 7, kTotalRam = 8, kHeap = 9, kFreeHeap = 0x16 };
+
+struct Name {
+  uint32_t unused_flags;
+  char text[64];
+};
+
+struct EccState {
+  struct {
+    bool enabled, scrubbed, supported;
+    uint64_t errors[4];
+  } units[DRIVER_BRANCH >= 550 ? 25 : 24];
+};
+
+struct FabricState {
+  enum : uint8_t { kInProgress = 2, kComplete = 3 } state;
+};
+
+struct ClockSamples {
+  uint8_t unused_clock, count;
+  struct {
+    uint64_t processor_us, gpu_ns;
+  } samples[16];
+};
+
+struct SensorQuestion {
+  enum class Kind : uint32_t {
+    kCountTargets = 0x100,
+    kTargetType = 0x101,
+    kProviderType = 0x301,
+    kCountSensors = 0x500,
+    kProviderOfSensor = 0x510,
+    kTargetOfSensor = 0x520,
+    kRangeOfSensor = 0x540,
+    kTemperature = 0x1500,
+  };
+  Status status;
+  uint32_t answered;
+  Kind kind;
+  union {
+    uint32_t count;
+    struct {
+      uint32_t index, value;
+    } one;
+    uint32_t room[8];
+  };
+};
+
+struct SensorQuestions {
+  uint32_t unused_header[4], answered, count;
+  SensorQuestion questions[32];
+};
+
+struct Architecture {
+  enum : uint32_t { kAmpere = 0x170, kHopper = 0x180 } family;
+  uint32_t chip, revision;
+};
+
+struct PciIds {
+  uint16_t vendor, device, subsystem_vendor, subsystem;
+  uint32_t revision, extended_device;
+};
+
+struct LinkAbilities {
+  uint32_t abilities;
+  uint8_t versions[4];
+  uint32_t discovered_links, enabled_links;
+};
+
+struct LinkEnd {
+  uint32_t flags, domain;
+  uint16_t bus, device, function;
+  uint32_t pci_id;
+  enum : uint64_t { kSwitch = 3 } type;
+  uint8_t uuid[16];
+};
+
+struct Link {
+  uint32_t unused_abilities;
+  uint8_t unused_physical[2];
+  enum : uint32_t { kActive = 3, kFault = 4 } state;
+  uint8_t unused_lanes_and_versions[6];
+  uint32_t unused_clocks[9];
+  bool connected;
+  uint8_t unused_numbers[3];
+  uint64_t unused_ids[2];
+  uint32_t unused_lane_mask;
+  LinkEnd remote, local;
+};
+
+constexpr uint32_t kLinkEndHasPciAddress = 1;
+
+struct LinkStates {
+  uint32_t enabled_links;
+  bool unused_flag;
+  Link links[32];
+};
+
+struct FirmwareFeatures {
+  uint32_t features;
+  bool runs, runs_by_default;
+};
+
+}  // namespace standin
