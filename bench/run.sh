@@ -32,5 +32,7 @@ echo "== DRA with many devices"
 bench/dra_bench.py || echo "bench: DRA has missed a target, or was not measured"
 echo "== all metrics, with 80 pods"
 bench/pod_use_bench.py || echo "bench: the metrics have missed a target, or were not measured"
+echo "== the real NVML"
+bench/real_nvml_bench.py || echo "bench: the real NVML was not measured"
 echo "== the program on simulated nodes"
 exec tests/bench/run.sh

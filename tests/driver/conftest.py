@@ -13,6 +13,10 @@ from support.sim.node import node
 __all__ = ["node"]
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "release: a slow variant, which .ci/release runs")
+
+
 @pytest.fixture(autouse=True)
 def private_dev() -> None:
     assert os.environ.get("NDP_PRIVATE_DEV"), "use tests/driver/run.sh: NVIDIA's libraries create files in /dev"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Tests with NVIDIA's real libraries and programs, without a GPU. Arguments go to pytest: run.sh -k 550.
+# `-m release` runs the slow variants instead.
 # NDP_BIN_DIR names the programs under test; the default is the release build's.
 #
 # Tests with real containers need the programs of `make go-programs`.
@@ -17,13 +18,7 @@ if [[ -z ${NDP_PRIVATE_DEV:-} ]]; then
     echo "driver-test: needs root, to give the tests their own /dev" >&2
     exit 1
   fi
-  tests/driver/unpack.sh 535 550
-  for driver in 535:bookworm 550:trixie; do
-    daemon=build/driver/persistenced-${driver%:*}
-    [[ -x $daemon/usr/bin/nvidia-persistenced ]] || tools/unpack-debs.sh --non-free "${driver#*:}" \
-      "$(dpkg --print-architecture)" "$daemon" nvidia-persistenced libnvidia-cfg1
-  done
-  tools/install-deps.sh driver
+  tests/driver/prepare.sh
   if ! cmp -s tests/driver/cuda-requirements.txt build/driver/cuda/requirements.txt; then
     tests/setup-venv.sh
     rm -rf build/driver/cuda
@@ -44,5 +39,7 @@ mkdir -m 1777 /dev/shm
 ln -s /proc/self/fd /dev/fd
 
 [[ " $*" == *" tests/"* ]] || set -- tests/driver "$@"
+# These tests wait even more than others.
+export NDP_TEST_JOBS=${NDP_TEST_JOBS:-$(($(nproc) * 6))}
 # No exec: this shell reaps orphans, and all remaining processes end with it.
-tests/run-python.sh "$@" || exit
+tests/run-python.sh -m "not release" "$@" || exit

@@ -17,7 +17,7 @@ def root(branch: str) -> pathlib.Path:
 
 
 def persistenced_root(branch: str) -> pathlib.Path:
-    """nvidia-persistenced and its library, which tests/driver/run.sh unpacks."""
+    """nvidia-persistenced and its library, which tests/driver/prepare.sh unpacks."""
     return ROOT / f"build/driver/persistenced-{branch}"
 
 

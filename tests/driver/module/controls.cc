@@ -133,7 +133,7 @@ void Answer(ClockSamples& clocks) {
 }
 
 // One sensor, which measures the GPU itself.
-void Answer(SensorQuestions& list) {
+void AskSensors(Gpu& gpu, SensorQuestions& list) {
   using Kind = SensorQuestion::Kind;
   constexpr uint32_t kGpuItself = 1;
   for (list.answered = 0; list.answered < list.count; ++list.answered) {
@@ -144,8 +144,11 @@ void Answer(SensorQuestions& list) {
       question.count = 1;
     } else if (question.kind == Kind::kTargetType || question.kind == Kind::kProviderType) {
       question.one.value = kGpuItself;
+    } else if (question.kind == Kind::kTemperature) {
+      question.one.value = kDegrees;
+      ++gpu.temperature_reads;
     } else {
-      question.one.value = question.kind == Kind::kTemperature ? kDegrees : 0;
+      question.one.value = 0;
     }
   }
 }
@@ -268,7 +271,7 @@ Status GpuControl(int gpu, const ControlCall& call) {
       break;
     case Command::kAskSensors:
     case Command::kAskFirmwareSensors:
-      Answer(ParametersOf<SensorQuestions>(call));
+      AskSensors(state, ParametersOf<SensorQuestions>(call));
       break;
     case Command::kGetLinkAbilities:
       ParametersOf<LinkAbilities>(call) = {0xff, {7, 7, 7, 7}, kAllLinks, kAllLinks};

@@ -54,12 +54,14 @@ void CountTimeout(int gpu) {
 Status Call(int gpu) {
   Gpu& state = GpuAt(gpu);
   ++state.firmware_calls;
+  ++state.waiting;
   while (state.hangs != 0) usleep(20'000);
   const Status status = state.failure;
   if (const uint32_t delay_ms = state.delay_ms; delay_ms > 0) {
     usleep(delay_ms * 1000);
     if (status == Status::kTimeout) CountTimeout(gpu);
   }
+  --state.waiting;
   return status;
 }
 

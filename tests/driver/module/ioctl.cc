@@ -107,7 +107,9 @@ extern "C" [[gnu::visibility("default")]] int ioctl(int fd, unsigned long reques
     return -1;
   }
   ++TheMachine().calls;
+  ++TheMachine().busy;
   Answer(fd, static_cast<Ioctl>(_IOC_NR(request)), _IOC_SIZE(request), argument);
+  --TheMachine().busy;
   return 0;
 }
 

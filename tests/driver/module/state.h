@@ -31,7 +31,7 @@ struct Gpu {
   Shared delay_ms, hangs, timeouts_to_log, give_up_after;
   Shared open_error, start_delay_ms, fabric_in_progress, links_down, is_ampere;
   Shared persistent, compute_mode, drained, mig_on, mig_change_pending;
-  Shared firmware_calls, timeouts, starts, drains, resets;
+  Shared waiting, firmware_calls, temperature_reads, timeouts, starts, drains, resets;
   GpuInstance instances[kGpuInstanceIds];
 };
 
@@ -40,6 +40,7 @@ struct Machine {
   uint32_t gpu_count;
   Shared fixed_nodes, silent_mig_changes;
   Shared calls, clients, link_queries, log_records;
+  Shared busy;
   Gpu gpus[kMaxGpus];
 };
 

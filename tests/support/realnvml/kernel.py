@@ -65,8 +65,8 @@ class Gpu(ctypes.Structure):
         "is_ampere",  # a new MIG mode needs a reset
         # Programs set these.
         "persistent", "compute_mode", "drained", "mig_on", "mig_change_pending",
-        # Counters. A reset begins with a drain.
-        "firmware_calls", "timeouts", "starts", "drains", "resets",
+        # Counters. A reset begins with a drain. `waiting` are the calls that the firmware has now.
+        "waiting", "firmware_calls", "temperature_reads", "timeouts", "starts", "drains", "resets",
     ), ("instances", GpuInstance * 15)]
 
     def stop_firmware(self, timeout_s: float, logged: bool = True) -> None:
@@ -93,6 +93,7 @@ class Kernel(ctypes.Structure):
         "silent_mig_changes",  # they send no event
         # Counters, for all processes. `calls` are the driver's ioctls.
         "calls", "clients", "link_queries", "log_records",
+        "busy",  # calls that have not returned
     ), ("gpus", Gpu * 8)]
 
     @classmethod

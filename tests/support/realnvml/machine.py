@@ -10,12 +10,18 @@
 The driver is installed in the private /usr, and every program that starts there loads the stand-in.
 """
 
+import contextlib
 import os
 import pathlib
+import re
 import shutil
 import signal
 import stat
 import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
 
 from support import realdriver
 from support.realnvml import isolation, kernel
@@ -28,6 +34,10 @@ CAPABILITIES = pathlib.Path("/proc/driver/nvidia/capabilities")
 PERSISTENCED = pathlib.Path("/run/nvidia-persistenced")
 GPU_MAJOR, UVM_MAJOR, CAPABILITY_MAJOR = 195, 235, 240
 NULL = (1, 3)
+# A case that only `make driver-release-test` runs.
+RELEASE = pytest.mark.release
+# For slow tests: CI runs them with the newer driver.
+SLOW_BRANCHES = [pytest.param("535", marks=RELEASE), "550"]
 
 
 def uuid(gpu: int) -> str:
@@ -94,10 +104,19 @@ class Machine:
         assert (done.returncode == 0) == ok, f"nvidia-smi {arguments}: exit {done.returncode}: {done.stdout}"
         return done.stdout
 
+    def record_smi(self) -> pathlib.Path:
+        """Returns a file with the arguments of each later run of nvidia-smi."""
+        real, calls = shutil.move("/usr/bin/nvidia-smi", "/usr/lib/nvidia-smi"), write(WORK / "nvidia-smi.log", "")
+        write("/usr/bin/nvidia-smi", f'#!/bin/sh\necho "$*" >>{calls}\nexec {real} "$@"\n').chmod(0o755)
+        return calls
+
     def partition(self, gpus: int | str, profiles: str) -> None:
         """MIG mode and devices, such as "3g.40gb,1g.10gb". `gpus` may be "0,1"."""
         self.smi(f"-i {gpus} -mig 1")
         self.smi(f"mig -i {gpus} -cgi {profiles} -C")
+
+    def mig_uuids(self) -> set[str]:
+        return set(re.findall(r"MIG-[\w-]+", self.smi("-L")))
 
     def xid(self, gpu: int, xid: int) -> None:
         """Waits until a client listens, because an earlier event would be lost."""
@@ -108,6 +127,28 @@ class Machine:
         """The GPU falls off the bus."""
         self.gpus[gpu].failure = kernel.LOST
         self.kernel.send_xid(gpu, 79)
+
+    def until_polled(self, gpu: int, times: int = 1) -> None:
+        """ndp reads the temperature once in each poll."""
+        for _ in range(times):
+            before = self.gpus[gpu].temperature_reads
+            eventually(lambda seen=before: self.gpus[gpu].temperature_reads > seen, f"GPU {gpu} is polled")
+
+    @contextlib.contextmanager
+    def paused(self, process: subprocess.Popen) -> Iterator[None]:
+        """Stops the process while it rests, so that it holds no lock of the kernel."""
+
+        def stops_between_calls() -> bool:
+            process.send_signal(signal.SIGCONT)
+            calls = self.kernel.calls
+            time.sleep(0.2)
+            process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+            return self.kernel.calls == calls and not self.kernel.busy
+
+        eventually(stops_between_calls, "the process rests")
+        yield
+        process.send_signal(signal.SIGCONT)
 
     def start_persistenced(self, *options: str) -> None:
         """Debian's real daemon. It has its socket when this returns."""

@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# Gets what support.realnvml needs: Debian's drivers and nvidia-persistenced in build/driver, and some tools.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+tools/install-deps.sh driver
+tests/driver/unpack.sh 535 550
+for driver in 535:bookworm 550:trixie; do
+  daemon=build/driver/persistenced-${driver%:*}
+  [[ -x $daemon/usr/bin/nvidia-persistenced ]] || tools/unpack-debs.sh --non-free "${driver#*:}" \
+    "$(dpkg --print-architecture)" "$daemon" nvidia-persistenced libnvidia-cfg1
+done
