@@ -55,12 +55,12 @@ def test_labels_follow_the_node_and_stay_while_the_driver_is_closed(node):
     eventually(lambda: not plugin.status()["driver"]["open"], "the driver is missed")
     file.unlink()
     node.write_config(share(5))
-    node.wait_for(capacity=5)
+    eventually(lambda: plugin.conditions("waits until the driver", reason="ConfigWarning"), "the file waits")
     eventually(file.exists, "it is written again")
     assert node_file(node)["labels"] == labels
     node.sim("driver upgrade --version 575.57.08")
     node.sim("driver back")
-    until_labels(node, cuda_driver_major="575")
+    until_labels(node, cuda_driver_major="575", gpu_replicas="5")
 
 
 def test_labels_follow_the_configuration_while_a_gpu_is_lost(node):

@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from support.sim.node import GPU, eventually, node
+from support.sim.node import GPU, eventually, node, signal
 from support.sim.node_kinds import HOOKS, KINDS, NEW, TOOLKIT, put
 from support.sim.pods import APIS, Instance, can_start, edits_of, has_limit
 from support.sim.runtime import stop_runtimes
@@ -18,7 +18,7 @@ __all__ = ["node"]
 
 DEVICES = 16
 FILES = TOOLKIT | {"usr/bin/nvidia-ctk": HOOKS + " apply-cuda-memory-limits"}
-GOOD = {"rescanInterval": "200ms", "flags": {"plugin": {"deviceListStrategy": "auto"}},
+GOOD = {"rescanInterval": "200ms", "health": {"grace": "300ms"}, "flags": {"plugin": {"deviceListStrategy": "auto"}},
         "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4, "memoryLimit": "3Gi"}]}}}
 BAD = [GOOD | {"flags": GOOD["flags"] | {key: "/wrong"}}
        for key in ["nvidiaDevRoot", "nvidiaDriverRoot", "migStrategy"]]
@@ -95,6 +95,34 @@ class Soak:
         self.arrive()
         new.plugin.stop()
 
+    def outage(self):
+        """The driver goes under a refused file and an instance that stands by."""
+        self.bad_file()
+        saved = (self.node.kubelet_dir / ".ndp-config").read_text()
+        new = self.start(self.random.choice(["--dev-root=/wrong", "--driver-root-ctr-path=/wrong"]))
+        eventually(lambda: new.way()["standby"], "the new instance stands by")
+
+        def check():
+            assert self.ndp.plugin.conditions(reason="ConfigInvalid")
+            assert (self.node.kubelet_dir / ".ndp-config").read_text() == saved
+            assert "standby" in new.way() and new.plugin.get("/readyz")[0] == 503
+
+        def until(is_missed):
+            check()
+            return bool(self.ndp.plugin.conditions(reason="DriverUnavailable")) == is_missed
+
+        self.node.sim("driver gone", *self.random.choice([[], ["--files"]]))
+        eventually(lambda: until(True), "the driver is missed")
+        for each in self.ndp, new:
+            each.plugin.signal(signal.SIGHUP)
+        eventually(lambda: until(True) and self.ndp.offered() == 0, "the GPUs are Unhealthy")
+        self.node.sim("driver back")
+        eventually(lambda: until(False) and self.ndp.offered() == DEVICES, "all GPUs return")
+        self.checked_lists = len(self.node.lists())
+        self.arrive()
+        check()
+        new.plugin.stop()
+
     def late_driver(self):
         self.ndp.plugin.stop()
         self.node.sim("driver gone --files")
@@ -113,7 +141,7 @@ class Soak:
 def test_pods_keep_arriving(node, api, seed):
     soak = Soak(node, api, seed)
     steps = 3 * [soak.restart_runtime, soak.change_toolkit, soak.bad_file, soak.good_file, soak.bad_rollout,
-                 soak.late_driver]
+                 soak.late_driver] + 2 * [soak.outage]
     soak.random.shuffle(steps)
     for done, step in enumerate(steps):
         try:

@@ -38,8 +38,7 @@ App::App(config::Loaded loaded, Deps deps)
       directories_(deps_.loop),
       config_(std::move(loaded),
               {context_, conditions_, deps_.inputs, [this] { return machine_.state(); },
-               [this](const config::Loaded& next) { return Apply(next); },
-               std::bind_front(&App::LacksWith, this)}),
+               [this](const config::Loaded& next) { return Apply(next); }, inspector_}),
       machine_(context_, settings()),
       fences_file_({context_, machine_}),
       mps_status_(context_),
@@ -50,7 +49,7 @@ App::App(config::Loaded loaded, Deps deps)
                    settings()),
       reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_,
                  maintenance_.layouts(), *apis_, conditions_, journal_, [this] { return Ready(); },
-                 standby_}),
+                 role_}),
       commands_({context_, config_, machine_, ledger_, maintenance_, *apis_, journal_, reporter_,
                  node_}) {}
 
@@ -107,7 +106,8 @@ void App::Update() {
   if (stopping_) return;
   // These can wait until the kubelet has its lists.
   commands_.Update();
-  if (standby_.empty()) config_.Save();
+  if (machine_.state() != nullptr) FollowOtherPlugin();
+  if (role_.serves()) config_.Save();
   conditions_.Report(ConditionSource::kProgram, ProgramConditions());
   reporter_.Update();
 }
@@ -122,7 +122,7 @@ bool App::ReportHealth() {
 }
 
 bool App::BuildResources() {
-  if (config_.built_for() != machine_.state()) facts_.reset();  // also after a reload
+  if (inspector_.Refresh()) config_.JudgeAgain();
   if (config_.BuildResources()) OnResourcesBuilt();
   if (!config_.misfit().empty() && settings().common.fail_on_init_error && !apis_->offers()) {
     log::Error("the configuration does not fit this node", {{"why", config_.misfit()}});
@@ -149,7 +149,7 @@ void App::CheckDevices(const resources::Inputs& in) {
 }
 
 void App::CheckApis(const resources::Inputs& in) {
-  if (standby_.empty()) apis_->Check(in, cdi_names_, driver_access_);
+  if (role_.serves()) apis_->Check(in, cdi_names_, driver_access_);
 }
 
 bool App::MayOffer() const {
@@ -175,6 +175,7 @@ Status App::Apply(const config::Loaded& next) {
   NDP_TRY(reporter_.Configure(next));
   log::Init(next.settings.log);
   machine_.Configure(next.settings);
+  inspector_.ForgetFacts();
   return {};
 }
 
@@ -226,7 +227,6 @@ void App::Poll() {
   }
   if (!machine_.driver_error().empty() || !AnswersWork(conditions_).ok()) config_.FollowDriver();
   RefreshFacts();
-  config_.TryRefusedAgain();
   RequestUpdate();
 }
 
@@ -278,7 +278,13 @@ Status App::Started() const {
 
 Status App::Ready() const {
   NDP_TRY(config_.Ready());
-  if (!standby_.empty()) return Error(Code::kUnavailable, standby_);
+  if (!role_.allows_readiness()) {
+    const std::string why = StandbyText(role_);
+    return Error(Code::kUnavailable, !why.empty() ? why
+                                     : role_.lack ? "asking the other plugin on this node"
+                                                  : "the first scan of the GPUs is not done");
+  }
+  if (!role_.serves()) return {};
   if (late_driver_.is_awaited() && settings().common.fail_on_init_error) {
     return Error(Code::kUnavailable, "waiting for the driver: " + machine_.driver_error());
   }

@@ -14,11 +14,14 @@
 
 #include "apis/apis.h"
 #include "app/commands.h"
+#include "app/findings.h"
 #include "app/journal.h"
 #include "app/late_driver.h"
 #include "app/live_config.h"
 #include "app/node_watch.h"
+#include "app/other_instance.h"
 #include "app/reporter.h"
+#include "app/verdict.h"
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "base/metrics.h"
@@ -106,10 +109,9 @@ class App {
   void OnRuntimeChanged();
   // Asks the runtime again, and lets the next update read the node's files.
   void RefreshFacts();
-  // What is known to keep pods from their GPUs with these settings.
-  std::vector<Condition> LacksWith(const config::Settings& other);
-  // Why we cannot deliver, and so leave the node to another instance; empty if we do not.
-  std::string WhyStandBy(ConditionSource source);
+  void ChooseRole();
+  // Asks it again while our role depends on it.
+  void FollowOtherPlugin();
 
   // app_maintenance.cc. Both return whether they have blocked or freed devices.
   bool Maintain(const resources::Inputs& in);
@@ -137,11 +139,8 @@ class App {
   mps::StatusReader mps_status_;
   LateDriver late_driver_{deps_.loop, settings(), machine_, [this] { config_.FollowDriver(); }};
   NodeWatch node_{deps_.loop, directories_, [this] { OnRuntimeChanged(); }};
-  std::shared_ptr<const cdi::NodeFacts> facts_;  // null: the next update reads them
-  MonoTime facts_read_;
-  bool has_offered_ = false;
-  std::string standby_;  // of this update; see WhyStandBy
-  MonoTime standby_until_;
+  Role role_;
+  OtherInstance other_{context_};
   os::EventLoop::Handle standby_timer_;
   cdi::CdiFiles cdi_files_;
   const cdi::Names* cdi_names_ = nullptr;  // of this update; null while CDI files are missing
@@ -149,6 +148,7 @@ class App {
   cdi::DriverAccess driver_access_;
   ledger::Ledger ledger_;
   const std::unique_ptr<apis::Apis> apis_;
+  Inspector inspector_{{deps_.clock, config_.loaded(), machine_, node_, *apis_, conditions_}};
   maintenance::Maintenance maintenance_;
   std::vector<Condition> maintenance_conditions_;  // as last reported
   Journal journal_{context_, settings()};

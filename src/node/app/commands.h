@@ -1,6 +1,7 @@
 // Owns the control socket, and does what operators ask for there. Loop thread only.
 #pragma once
 
+#include <filesystem>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -43,6 +44,8 @@ class Commands {
   // Opens the socket if it is missing, and answers the requests that have waited for a scan.
   void Update();
   void Stop() { server_.reset(); }
+  // Empty while there is none.
+  std::filesystem::path socket() const { return server_ ? server_->path() : ""; }
   // For the source kProgram.
   std::vector<Condition> conditions() const;
 

@@ -112,12 +112,18 @@ void Commands::AnswerDiffs(bool at_once) {
 
 Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   NDP_TRY(LiveConfig::Preview preview, TryFile(deps_.config, file));
-  auto& [next, offered] = preview;
+  auto& [next, offered, verdict] = preview;
   status::ConfigDiff diff{.settings_from_pod = IsHandedOver(settings()),
                           .settings = config::Changes(deps_.config.loaded(), next),
                           .warnings = next.warnings};
   std::erase_if(diff.settings.entries(),
                 [](const auto& entry) { return entry.key == "config-file"; });
+  if (verdict.kind == Verdict::Kind::kUnknown) {
+    diff.unchecked.emplace_back("the driver is away, so ndp would not use this file yet");
+  }
+  for (const Lack& need : verdict.unchecked) {
+    diff.unchecked.push_back(fmt::format("{}: {}", need.subject, need.text));
+  }
   if (file.command == Request::Command::kDiffLayouts) {
     diff = {};
     if (!offered || !deps_.maintenance.layouts().status()) return diff;
@@ -148,12 +154,13 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   if (offered) {
     diff.resources =
         status::ResourceChanges(deps_.config.resources(), *offered, deps_.apis.holders().devices);
+    const std::vector<Condition>& known = deps_.config.resources().conditions;
     for (const Condition& condition : offered->conditions) {
-      const bool is_new =
-          std::ranges::find(deps_.config.resources().conditions, condition.message,
-                            &Condition::message) == deps_.config.resources().conditions.end();
-      if (is_new) diff.warnings.push_back(condition.message);
-      if (is_new && condition.blocks) diff.blocks = true;
+      if (std::ranges::count(known, condition) == 0) diff.warnings.push_back(condition.message);
+      diff.blocks |= condition.blocks && std::ranges::none_of(known, [&](const Condition& each) {
+                       return each.blocks && each.reason == condition.reason &&
+                              each.target == condition.target;
+                     });
     }
   }
   return diff;

@@ -45,6 +45,22 @@ const char* HowToCorrect(const config::Settings& settings) {
              : "correct the configuration file; it is read again when it changes";
 }
 
+Error Refusal(const config::Settings& settings, const Lack& lack) {
+  return Error(Code::kInvalidArgument,
+               fmt::format("configuration file {}: pods would not get their GPUs: {}{}",
+                           settings.common.config_file, lack.text,
+                           lack.next_step.empty() ? "" : "; to use it, " + lack.next_step));
+}
+
+Sight Joined(const Sight& one, const Sight& other) {
+  return {.driver = one.driver || other.driver,
+          .device_nodes = one.device_nodes || other.device_nodes,
+          .runtime = one.runtime || other.runtime};
+}
+
+constexpr char kWaitsForDriver[] =
+    "the changed configuration waits until the driver is back, because it cannot be checked now";
+
 }  // namespace
 
 LiveConfig::LiveConfig(config::Loaded loaded, Deps deps)
@@ -69,10 +85,9 @@ void LiveConfig::Watch() {
 void LiveConfig::Reload(const std::string& why) {
   log::Info("loading the configuration again", {{"why", why}});
   if (watch_ != nullptr) watch_->Update();
-  auto next = config::Load(deps_.inputs);
-  Status taken = next ? CheckDelivery(settings(), next->settings) : Status(next.error());
-  is_refused_for_lack_ = next.ok() && !taken.ok();
-  if (taken.ok()) taken = TakeOver(*std::move(next));
+  auto next = Load(deps_.inputs);
+  if (!next.ok()) held_.reset();
+  const Status taken = next.ok() ? Consider(*std::move(next)) : Status(next.error());
   deps_.changed();
   if (taken.ok()) return;
   error_ = taken.error().message();
@@ -81,57 +96,116 @@ void LiveConfig::Reload(const std::string& why) {
       .Increment();
 }
 
-Status LiveConfig::CheckDelivery(const config::Settings& before,
-                                 const config::Settings& next) const {
-  const std::vector<Condition> lacks = deps_.lacks(next);
-  if (lacks.empty()) return {};
-  const std::vector<Condition> known = deps_.lacks(before);
-  if (std::ranges::any_of(known, &Condition::blocks)) return {};  // there is nothing to lose
-  for (const Condition& lack : lacks) {
-    if (std::ranges::count(known, lack.message, &Condition::message) > 0) continue;
-    return Error(Code::kInvalidArgument,
-                 fmt::format("configuration file {}: pods would not get their GPUs: {}{}",
-                             next.common.config_file, lack.message,
-                             lack.next_step.empty() ? "" : "; to use it, " + lack.next_step));
+Result<config::Loaded> LiveConfig::Load(const config::Inputs& inputs) const {
+  NDP_TRY(config::Loaded next, config::Load(inputs));
+  config::Common& now = next.settings.common;
+  const config::Common& before = settings().common;
+  if ((now.driver_root != before.driver_root || now.dev_root != before.dev_root) &&
+      DriverPlace(config::ToJson(next)) == DriverPlace(config::ToJson(loaded_)) &&
+      !nvml::HasDriver(os::HostFs(now.driver_root_ctr_path))) {
+    now.driver_root = before.driver_root;
+    now.dev_root = before.dev_root;
+    now.driver_root_ctr_path = before.driver_root_ctr_path;
   }
+  return next;
+}
+
+Verdict LiveConfig::VerdictOn(const config::Loaded& next) const {
+  const doc::Value changes = config::Changes(loaded_, next);
+  const auto is_name = [](const doc::Value::Entry& each) { return each.key == "config-file"; };
+  if (std::ranges::all_of(changes.entries(), is_name)) return {};
+  const bool is_held = held_ && held_->text == next.text;
+  return deps_.inspector.Compare(next, loaded_, is_held ? held_->lack : std::nullopt);
+}
+
+Status LiveConfig::Consider(config::Loaded next) {
+  const Verdict verdict = VerdictOn(next);
+  if (verdict.kind == Verdict::Kind::kLacks) {
+    held_ = Held{.text = next.text, .lack = verdict.lack};
+    return Refusal(next.settings, *verdict.lack);
+  }
+  if (verdict.kind == Verdict::Kind::kUnknown) {
+    if (held_ && held_->text == next.text) return {};
+    held_ = Held{.text = next.text};
+    error_.clear();
+    return {};
+  }
+  held_.reset();
+  Earlier earlier{.loaded = loaded_, .seen = deps_.inspector.sight()};
+  NDP_TRY(TakeOver(std::move(next)));
+  // A configuration that has never met the driver is not one to go back to.
+  if (loaded_.text == earlier.loaded->text || (earlier_ && !earlier_->seen.driver)) return {};
+  earlier_ = earlier.seen.is_complete() ? std::nullopt : std::optional(std::move(earlier));
   return {};
 }
 
-void LiveConfig::TryRefusedAgain() {
-  if (!is_refused_for_lack_) return;
-  const auto next = config::Load(deps_.inputs);
-  if (next.ok() && CheckDelivery(settings(), next->settings).ok()) Reload("the node has changed");
+void LiveConfig::JudgeAgain() {
+  if (held_) TryHeldAgain();
+  if (earlier_) CompareWithEarlier();
 }
 
-void LiveConfig::OnRuntimeKnown() {
-  knows_runtime_ = true;
-  CompareWithEarlier();
-  TryRefusedAgain();
+void LiveConfig::TryHeldAgain() {
+  const auto next = Load(deps_.inputs);
+  if (!next.ok()) return;  // the watch reports that
+  const Verdict verdict = VerdictOn(*next);
+  const bool is_news = verdict.lack ? !held_->lack || !held_->lack->IsAbout(*verdict.lack)
+                                    : verdict.kind == Verdict::Kind::kWorks;
+  if (is_news) Reload("the node has changed");
 }
 
 void LiveConfig::CompareWithEarlier() {
-  if (!earlier_) return;
-  config::Loaded earlier = *earlier_;
-  const Status works = CheckDelivery(earlier.settings, settings());
-  if (knows_runtime_ || !works.ok()) earlier_.reset();
-  if (works.ok()) return;
-  earlier.file_error = works.error().message();
-  is_refused_for_lack_ = TakeOver(std::move(earlier)).ok();
-  if (is_refused_for_lack_) saved_.Save(loaded_.text);
+  // Each time, because the driver may have come to a directory of its own.
+  if (earlier_->is_saved_file && is_new_) {
+    auto saved = config::LoadSaved(deps_.inputs, Error(Code::kNotFound, "none is saved"));
+    earlier_->loaded.reset();
+    if (saved.ok() && saved->text != loaded_.text) earlier_->loaded = *std::move(saved);
+  }
+  if (!earlier_->loaded) {
+    // Until the GPUs are known, another file may come.
+    if (deps_.machine()->platform != inventory::Platform::kUnknown) earlier_.reset();
+    return;
+  }
+  const Sight seen = Joined(earlier_->seen, deps_.inspector.sight());
+  if (seen.driver && seen == earlier_->seen) return;
+  const Verdict verdict = deps_.inspector.Compare(loaded_, *earlier_->loaded, std::nullopt);
+  if (verdict.kind == Verdict::Kind::kWorks) {
+    earlier_->seen = Joined(earlier_->seen, deps_.inspector.sight());
+    if (earlier_->seen.is_complete()) earlier_.reset();
+    return;
+  }
+  const bool is_saved = !is_new_;
+  if (verdict.kind == Verdict::Kind::kUnknown && is_saved) return;
+  config::Loaded earlier = *std::exchange(earlier_, std::nullopt)->loaded;
+  earlier.file_error =
+      verdict.lack ? Refusal(settings(), *verdict.lack).message() : kWaitsForDriver;
+  Held held{.text = loaded_.text, .lack = verdict.lack};
+  if (!TakeOver(std::move(earlier)).ok()) return;
+  if (!held.lack) error_.clear();
+  if (!held_) held_ = std::move(held);  // otherwise the file has changed again
+  if (is_saved) saved_.Save(loaded_.text);
 }
 
 void LiveConfig::FollowDriver() {
   auto next = config::Load(deps_.inputs);
-  if (!next.ok()) next = config::LoadSaved(deps_.inputs, next.error());
+  const bool is_file_in_use = next.ok() && !held_ && error_.empty();
+  if (!is_file_in_use) {
+    next = config::LoadSaved(deps_.inputs,
+                             Error(Code::kUnavailable, error_.empty() ? kWaitsForDriver : error_));
+  }
   if (!next.ok()) return;
   const config::Common& before = settings().common;
   const config::Common& now = next->settings.common;
   // While a driver container restarts, no directory has the driver.
-  if ((now.driver_root != before.driver_root || now.dev_root != before.dev_root) &&
-      nvml::HasDriver(os::HostFs(now.driver_root_ctr_path))) {
-    if (next->file_error.empty()) return Reload("the driver is in another directory now");
-    std::ignore = TakeOver(*std::move(next));  // the file's own error stays the condition
+  if ((now.driver_root == before.driver_root && now.dev_root == before.dev_root) ||
+      !nvml::HasDriver(os::HostFs(now.driver_root_ctr_path))) {
+    return;
   }
+  // The watch brings a changed file, which needs a verdict.
+  if (is_file_in_use && next->text != loaded_.text) return;
+  log::Info("loading the configuration again", {{"why", "the driver is in another directory now"}});
+  const std::string error = error_;  // of the file, which has not changed
+  std::ignore = TakeOver(*std::move(next));
+  error_ = error;
 }
 
 Status LiveConfig::TakeOver(config::Loaded next) {
@@ -169,10 +243,12 @@ Result<LiveConfig::Preview> LiveConfig::Try(const std::string& file,
   config::Inputs inputs = deps_.inputs;
   inputs.flags["config-file"] = {file};
   inputs.read_file = [&text](const std::string&) { return Result<std::string>(text); };
-  NDP_TRY(config::Loaded next, config::Load(inputs));
-  NDP_TRY(CheckDelivery(settings(), next.settings));
+  NDP_TRY(config::Loaded next, Load(inputs));
+  Verdict verdict = VerdictOn(next);
+  if (verdict.lack) return Refusal(next.settings, *verdict.lack);
   NDP_TRY(auto offered, ResourcesWith(next, /*is_new=*/next.text != loaded_.text));
-  return Preview{.loaded = std::move(next), .resources = std::move(offered)};
+  return Preview{
+      .loaded = std::move(next), .resources = std::move(offered), .verdict = std::move(verdict)};
 }
 
 Result<LiveConfig::Preview> LiveConfig::TryPresent() const {
@@ -182,11 +258,6 @@ Result<LiveConfig::Preview> LiveConfig::TryPresent() const {
 
 bool LiveConfig::BuildResources() {
   const auto machine = deps_.machine();
-  if (is_new_ && machine != built_for_ && machine->platform != inventory::Platform::kUnknown) {
-    auto saved = config::LoadSaved(deps_.inputs, Error(Code::kNotFound, "none is saved"));
-    if (saved.ok() && saved->text != loaded_.text) earlier_ = *std::move(saved);
-    CompareWithEarlier();
-  }
   const bool has_mps = settings().sharing.fallback.empty() ||
                        mps::ReadInstalled(settings().plugin.mps_root_ctr_path);
   if (std::exchange(mps_installed_, has_mps) != has_mps) built_for_ = nullptr;
@@ -268,6 +339,11 @@ std::vector<Condition> LiveConfig::conditions() const {
     conditions.push_back({.reason = Reason::kConfigInvalid,
                           .message = ForPeople(settings(), *error),
                           .next_step = HowToCorrect(settings())});
+  }
+  if (held_ && !held_->lack) {
+    conditions.push_back({.reason = Reason::kConfigWarning,
+                          .message = kWaitsForDriver,
+                          .next_step = "none; the last accepted configuration is in use"});
   }
   if (const auto trouble = saved_.trouble()) conditions.push_back(*trouble);
   for (const std::string& warning : loaded_.warnings) {

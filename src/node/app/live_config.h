@@ -8,6 +8,8 @@
 #include <string>
 #include <vector>
 
+#include "app/findings.h"
+#include "app/verdict.h"
 #include "base/conditions.h"
 #include "base/result.h"
 #include "config/load.h"
@@ -27,8 +29,7 @@ class LiveConfig {
     std::function<std::shared_ptr<const inventory::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
     std::function<Status(const config::Loaded& next)> apply;
-    // What is known to keep pods from their GPUs with these settings.
-    std::function<std::vector<Condition>(const config::Settings&)> lacks;
+    Inspector& inspector;
   };
   LiveConfig(config::Loaded loaded, Deps deps);
   LiveConfig(const LiveConfig&) = delete;
@@ -38,10 +39,9 @@ class LiveConfig {
   void Reload(const std::string& why);
   // Reloads if the driver or its device nodes have appeared in another directory.
   void FollowDriver();
-  // Reloads a file that was refused for a lack of the node, if that has ended.
-  void TryRefusedAgain();
-  // At a boot, the file may have been accepted before the container runtime could be asked.
-  void OnRuntimeKnown();
+  // Call it when the node may have changed. A file that was refused or has waited may work now, and
+  // one that was accepted with little to see may not.
+  void JudgeAgain();
   // Brings resources() up to date with the machine. True if they were built again.
   bool BuildResources();
   // See resources::CompareMigLayouts. True if resources() have changed.
@@ -53,6 +53,7 @@ class LiveConfig {
   struct Preview {
     config::Loaded loaded;
     std::optional<resources::Resources> resources;  // nullopt: the GPUs are not known yet
+    Verdict verdict = {};                           // never kLacks
   };
   Result<Preview> Try(const std::string& file, const std::string& text) const;
   Result<Preview> TryPresent() const;
@@ -78,9 +79,13 @@ class LiveConfig {
   // Uses the last accepted configuration, because the present one does not fit the machine (`why`).
   // If that fails too, the error has both reasons.
   Status UseSaved(const Error& why);
-  // An error if pods would lose their GPUs by this change.
-  Status CheckDelivery(const config::Settings& before, const config::Settings& next) const;
-  // Goes back to the configuration from before the start, if only that one gives pods their GPUs.
+  // Reads the file. If no directory has the driver now, the present ones stay.
+  Result<config::Loaded> Load(const config::Inputs& inputs) const;
+  Verdict VerdictOn(const config::Loaded& next) const;
+  // An error if the file is refused.
+  Status Consider(config::Loaded next);
+  void TryHeldAgain();
+  // Goes back to the earlier configuration, if only that one gives pods their GPUs.
   void CompareWithEarlier();
   // Whether the only error is that the agent has not chosen a file yet.
   bool AwaitsAgent() const;
@@ -96,9 +101,19 @@ class LiveConfig {
   // If it does not fit later, the machine has changed.
   bool is_new_ = loaded_.file_error.empty();
   bool to_save_ = false;
-  bool is_refused_for_lack_ = false;
-  bool knows_runtime_ = false;
-  std::optional<config::Loaded> earlier_;  // set while it may still be needed
+  // A valid file that is not in use.
+  struct Held {
+    std::string text;
+    std::optional<Lack> lack;  // for which it is refused; not set if it waits for the driver
+  };
+  std::optional<Held> held_;
+  // The configuration before the present one, until a verdict on that change has seen everything.
+  struct Earlier {
+    std::optional<config::Loaded> loaded;
+    bool is_saved_file = false;  // of an earlier process; it is loaded when it is needed
+    Sight seen;
+  };
+  std::optional<Earlier> earlier_ = Earlier{.is_saved_file = true};
   store::StoredFile saved_;
   std::unique_ptr<os::FileWatch> watch_;
 };

@@ -1,5 +1,5 @@
 // The reader of the node's facts. It asks the container runtime on another thread, and keeps the
-// last answer while the runtime is away. Loop thread only.
+// last answer while the runtime is away, unless it has been removed or replaced. Loop thread only.
 #pragma once
 
 #include <functional>
@@ -37,7 +37,9 @@ class NodeWatch {
  private:
   void WatchSockets();
   void AskNow();
-  void OnAnswer(const Result<cdi::ContainerRuntime>& answer);
+  void OnSilence();
+  bool IsRemoved() const;
+  void OnAnswer(Result<cdi::ContainerRuntime> answer);
 
   os::EventLoop& loop_;
   os::DirectoryWatcher& directories_;
@@ -53,6 +55,9 @@ class NodeWatch {
   bool asks_again_ = false;
   int failures_ = 0;  // since the last answer, or since a socket appeared
   os::EventLoop::Handle retry_timer_;
+  // Both since the last answer. A runtime that is long away may have been removed.
+  os::EventLoop::Handle away_timer_;
+  bool is_long_away_ = false;
   std::vector<std::string> watched_;
   std::vector<std::unique_ptr<os::DirectoryWatch>> watches_;
 };

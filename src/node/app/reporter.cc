@@ -250,7 +250,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   }
   if (const cdi::Delivery& delivery = deps_.driver_access.in_use(); !delivery.strategies.empty()) {
     out.device_list = DescribeDelivery(delivery);
-    out.device_list->standby = deps_.standby;
+    out.device_list->standby = StandbyText(deps_.role);
   }
   if (!deps_.config.loaded().file_error.empty()) out.saved_config = config::SavedFile(settings());
   out.settings_from_pod = IsHandedOver(settings());
@@ -299,7 +299,7 @@ void Reporter::Record() {
   }
   changes_.Update(node);
   health_changes_.Update(node, deps_.metrics);
-  if (deps_.standby.empty()) deps_.journal.SaveChanges(changes_.list());
+  if (deps_.role.serves()) deps_.journal.SaveChanges(changes_.list());
   deps_.conditions.Report(ConditionSource::kJournal, deps_.journal.conditions());
 }
 
@@ -321,7 +321,7 @@ Status Reporter::WritePluginState() const {
 void Reporter::WriteNodeFile(const report::NodeReport& node) {
   const std::string& directory = settings().cluster.agent_dir;
   // In standby, the labels and conditions of the node are those of the other instance.
-  if (directory.empty() || !deps_.standby.empty()) return;
+  if (directory.empty() || !deps_.role.serves()) return;
   const Status written = [&]() -> Status {
     NDP_TRY(WritePluginState());
     NDP_TRY(os::AtomicWriteFile(directory + "/node.json",

@@ -12,6 +12,7 @@
 #include "apis/apis.h"
 #include "app/journal.h"
 #include "app/live_config.h"
+#include "app/verdict.h"
 #include "base/conditions.h"
 #include "base/result.h"
 #include "cdi/driver_access.h"
@@ -48,7 +49,7 @@ class Reporter {
     Conditions& conditions;
     Journal& journal;
     std::function<Status()> ready;  // for the probe
-    const std::string& standby;     // see App::WhyStandBy
+    const Role& role;
   };
   explicit Reporter(Deps deps) : deps_(std::move(deps)) {}
   Reporter(const Reporter&) = delete;

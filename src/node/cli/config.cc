@@ -67,6 +67,8 @@ void PrintWarnings(const status::ConfigDiff& diff) {
   if (diff.settings_from_pod) fmt::print(stderr, "note: {}\n", status::kSettingsFromPod);
   for (const std::string& each : diff.warnings)
     fmt::print(stderr, "warning: {}\n", Printable(each));
+  for (const std::string& each : diff.unchecked)
+    fmt::print(stderr, "note: not checked: {}\n", Printable(each));
 }
 
 }  // namespace

@@ -65,6 +65,7 @@ struct AnswerFormat {
     io("blocks", diff.blocks, diff.blocks);
     io("settings", diff.settings);
     io("warnings", diff.warnings);
+    io("unchecked", diff.unchecked, !diff.unchecked.empty());
   }
 };
 

@@ -71,6 +71,7 @@ struct ConfigDiff {
   bool blocks = false;                                   // devices would become Unhealthy
   doc::Value settings = doc::Value::Map();               // config::Changes
   std::vector<std::string> warnings;
+  std::vector<std::string> unchecked;  // what the plugin could not check, for people
   bool operator==(const ConfigDiff&) const = default;
 };
 

@@ -69,8 +69,8 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
                           .message = "the compute mode is prohibited",
                           .next_step = kSetDefault,
                           .blocks = true});
-  } else if ((gpu->compute_mode == kExclusiveProcess || gpu->compute_mode == kExclusiveThread) &&
-             device.shared() && resource.sharing != config::SharingStrategy::kMps) {
+  } else if (IsExclusive(*gpu) && device.shared() &&
+             resource.sharing != config::SharingStrategy::kMps) {
     conditions.push_back({.target = target,
                           .reason = Reason::kComputeExclusive,
                           .message = "the compute mode allows only one process, but the GPU is "
@@ -143,6 +143,10 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
     }
   }
   return conditions;
+}
+
+bool IsExclusive(const inventory::Gpu& gpu) {
+  return gpu.compute_mode == kExclusiveProcess || gpu.compute_mode == kExclusiveThread;
 }
 
 std::string ImexChannelNode(int channel) {

@@ -15,6 +15,9 @@ namespace ndp::ledger {
 std::vector<Condition> FindDeviceConditions(const resources::Inputs& in,
                                             mps::StatusReader& mps_status);
 
+// Whether its compute mode allows only one process.
+bool IsExclusive(const inventory::Gpu& gpu);
+
 // "/dev/nvidia-caps-imex-channels/channel0"
 std::string ImexChannelNode(int channel);
 
