@@ -28,7 +28,7 @@ def test_polls_find_what_no_event_tells(node):
     node.up()
     node.sim("set --gpu 1 --remap-failure 1")
     node.sim("set --gpu 2 --remap-pending 1")
-    node.sim("mig --gpu 7 --mode on")
+    node.partition(7, "7g.80gb")
     node.sim("mig --gpu 7 --permission off")  # as in a container without privileges
     node.start_kubelet()
     plugin = node.start_plugin(config=quick())

@@ -6,6 +6,7 @@ from support.sim.node_kinds import KINDS
 from support.sim.pods import Instance
 from support.sim.runtime import stop_runtimes
 
+LOST = "hook #0: nvidia-container-cli: detection error: nvml error: gpu is lost: unknown"
 POD = "/api/v1/namespaces/ml/pods/train"
 
 
@@ -38,6 +39,9 @@ def test_a_privileged_pod_sees_other_gpus(fleet):
     ("StartError", "failed to set MOUNT_ATTR_IDMAP on /dev/null", "deviceListStrategy=auto"),
     ("StartError", "error creating device nodes: mount /dev/nvidia0: no such file", "remove hostUsers"),
     ("StartError", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
+    ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: cuda>=12.8", "an older CUDA"),
+    ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: brand=tesla", "NVIDIA_REQUIRE_"),
+    ("StartError", LOST, "Until then, set deviceListStrategy=auto"),
 ], ids=lambda it: it[-20:])
 @pytest.mark.parametrize("phase", ["Running", "Failed"])
 def test_a_known_error_gets_its_remedy(fleet, phase, reason, message, step):
@@ -60,3 +64,59 @@ def test_a_hardened_toolkit_is_named_or_said_to_be_unchecked(fleet, node, sees_n
     fleet.add_plugin("n1", gpus=[], deviceList=ndp.way())
     said = why(fleet)
     assert [each for each in words if each not in said] == []
+
+
+@pytest.mark.parametrize(("name", "message", "step"), [
+    ("nvidia-device-plugin-ctr", LOST, "devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void"),
+    ("mps-control-daemon-ctr", "error getting device handle for index '3': Unknown Error", "devicePlugin.env.NVIDIA_VIS"),
+    ("nvidia-device-plugin-ctr", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
+    ("nvidia-device-plugin-ctr", "something new", "something new"),
+    ("web", LOST, "give its containers NVIDIA_VISIBLE_DEVICES=void"),
+])
+def test_the_error_of_the_runtime_comes_first_also_without_a_gpu(fleet, name, message, step):
+    fleet.add_pod("ml/train", "n1", gpus=0, containerStatuses=[
+        {"name": "agent", "state": {"terminated": {"reason": "Error", "exitCode": 1}}},
+        {"name": name, "state": {"waiting": {"reason": "CreateContainerError", "message": message}}}])
+    fleet.api.objects[POD]["spec"]["containers"][0]["name"] = name
+    said = why(fleet)
+    assert step in said and "limits" not in said
+
+
+def test_ndps_own_pod_is_never_told_to_ask_for_a_gpu(fleet):
+    fleet.add_pod("ml/train", "n1", gpus=0, phase="Pending")
+    pod = fleet.api.objects[POD]
+    pod["spec"] |= {"containers": [{"name": "nvidia-device-plugin-ctr"}], "runtimeClassName": "nvidia"}
+    assert "needs no GPU" in why(fleet)
+    fleet.api.put("/api/v1/namespaces/ml/events/e", reason="FailedCreatePodSandBox", type="Warning",
+                  involvedObject={"kind": "Pod", "name": "train", "uid": pod["metadata"]["uid"]},
+                  lastTimestamp="2026-01-01T00:00:00Z", message='no runtime for "nvidia" is configured')
+    assert "remove runtimeClassName from ndp's values" in why(fleet)
+
+
+@pytest.mark.parametrize(("strategy", "path", "hides"), [("mps", "/dev/shm/", True), ("mps", "/dev/shm/own", False),
+                                                         ("time-slicing", "/dev/shm", False)])
+@pytest.mark.parametrize(("phase", "state"), [
+    ("Running", {"running": {}}), ("Running", {"terminated": {"reason": "Error", "exitCode": 1}}),
+    ("Failed", {"terminated": {"reason": "Error", "exitCode": 1}})])
+def test_a_volume_can_hide_the_shared_memory_of_mps(fleet, phase, state, strategy, path, hides):
+    fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "sharing": [{"resource": "nvidia.com/gpu", "strategy": strategy}]}])
+    fleet.add_pod("ml/train", "n1", phase=phase, containerStatuses=[{"name": "c", "state": state}])
+    fleet.api.objects[POD]["spec"]["containers"][0]["volumeMounts"] = [{"name": "own", "mountPath": path}]
+    assert ("volume own hides the /dev/shm of MPS" in why(fleet)) == hides
+
+
+def test_a_running_pod_is_not_blamed_for_the_lost_gpu_beside_it(fleet):
+    fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "pods": ["ml/train"]}], conditions=[
+        {"reason": "Xid79", "gpu": "GPU-1", "blocks": True, "cause": "fault", "message": "off the bus"},
+        {"reason": "LegacyHookFails", "blocks": True, "cause": "transition", "message": "the hook fails", "nextStep": "cure"}])
+    fleet.add_pod("ml/train", "n1", containerStatuses=[{"name": "c", "allocatedResourcesStatus": [
+        {"name": "nvidia.com/gpu", "resources": [{"resourceID": "GPU-0", "health": "Unhealthy"}]}]}])
+    said = why(fleet)
+    assert "only keeps new pods off: the hook fails" in said and "delete" not in said
+    assert "the hook fails. Next step: cure" in str(fleet.nodes()["n1"])
+
+
+def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
+    fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "pods": ["ml/train"]}], conditions=[
+        {"reason": "MigModeIgnored", "gpu": "GPU-0", "blocks": False, "message": "MIG mode is on", "nextStep": "turn it off"}])
+    assert "it runs, but MIG mode is on" in why(fleet)

@@ -200,10 +200,11 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
     if (node.moving_to.empty()) node.fault += ". Next step: " + obstacle->next_step;
   }
   if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
-  // They block no device, so the numbers look good.
+  // They need not be the fault of any device, so the numbers may look good.
   for (const Reason::Id reason :
        {Reason::kSecondPlugin, Reason::kRuntimeNotSetUp, Reason::kHostPathMissing,
-        Reason::kHookMissing, Reason::kConfigInvalid}) {
+        Reason::kHookMissing, Reason::kConfigInvalid, Reason::kLegacyHookFails,
+        Reason::kMigModeIgnored}) {
     const auto* found = said.FindCondition(reason);
     if (found == nullptr || node.fault.contains(found->message)) continue;
     node.fault += fmt::format("{}{}. Next step: {}", node.fault.empty() ? "" : "; ", found->message,
@@ -373,10 +374,13 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
   if (!pod.ok()) return Error(Code::kUnavailable, pod.error);
   facts.pod = std::move(pod.body);
   ReadClaimsOfPod(cluster, facts);
-  if (RequestOf(facts.pod).empty() && facts.claims.empty()) return facts;
+  const bool wants_gpu = !RequestOf(facts.pod).empty() || !facts.claims.empty();
+  // Only events tell why a pod has no sandbox.
+  if (!wants_gpu && facts.pod.At("status").TextAt("phase") != "Pending") return facts;
   facts.knows_events =
       ReadEvents(cluster, name_space, name,
                  "involvedObject.uid=" + facts.pod.At("metadata").TextAt("uid"), facts);
+  if (!wants_gpu) return facts;
   if (const std::string node = facts.pod.At("spec").TextAt("nodeName"); !node.empty()) {
     ReadNodeOfPod(cluster, node, facts);
     return facts;

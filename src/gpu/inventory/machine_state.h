@@ -61,6 +61,7 @@ struct Gpu : nvml::Gpu {
 struct UnreadableGpu {
   unsigned index = 0;
   std::string reason;
+  bool lost = false;  // the driver says that it has fallen off the bus
   bool operator==(const UnreadableGpu&) const = default;
 };
 

@@ -96,6 +96,7 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kOtherPlugin, {.name = "OtherPlugin"}},
     {Reason::kSecondPlugin, {.name = "SecondPlugin"}},
     {Reason::kRuntimeNotSetUp, {.name = "RuntimeNotSetUp", .always_an_event = true}},
+    {Reason::kLegacyHookFails, {.name = "LegacyHookFails", .always_an_event = true}},
     {Reason::kHookMissing, {.name = "HookMissing"}},
     {Reason::kHostPathMissing, {.name = "HostPathMissing"}},
     {Reason::kNoCdiEntry, {.name = "NoCdiEntry"}},

@@ -129,6 +129,7 @@ class Reason {
     kOtherPlugin,
     kSecondPlugin,
     kRuntimeNotSetUp,
+    kLegacyHookFails,
     kHookMissing,
     kHostPathMissing,
     kNoCdiEntry,

@@ -32,6 +32,9 @@ inline bool IsHandedOver(const config::Settings& settings) {
          settings.common.config_file;
 }
 
+// Among the variables if the pod's `auto` has chosen the strategy that they name.
+inline constexpr char kStrategyWasAuto[] = "NDP_STRATEGY_WAS_AUTO";
+
 struct Handover {
   std::map<std::string, std::string> variables;  // flags too, by the names of their variables
   std::string config;                            // the text of the configuration file

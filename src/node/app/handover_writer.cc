@@ -49,6 +49,7 @@ void KeepChoiceOfRuntime(const config::Settings& settings, NodeWatch& node, Vari
   // The service can see all else itself.
   if (!delivery.uses_nvidias_runtime()) return;
   variables["DEVICE_LIST_STRATEGY"] = delivery.name();
+  if (delivery.is_auto) variables[kStrategyWasAuto] = "true";
   if (delivery.passed_nodes != cdi::PassedNodes::kNone) variables["PASS_DEVICE_SPECS"] = "true";
   if (delivery.ids_by_index) variables["DEVICE_ID_STRATEGY"] = "index";
 }

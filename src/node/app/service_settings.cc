@@ -147,6 +147,11 @@ void ServiceSettings::FitToHost(config::Loaded& loaded) const {
   if (!handover_ && !is_ours("device-list-strategy")) {
     settings.plugin.device_list_strategies = {config::DeviceListStrategy::kAuto};
   }
+  settings.plugin.strategy_was_auto =
+      handover_ && handover_->variables.contains(kStrategyWasAuto) &&
+      std::ranges::none_of(config::OptionsOf(own_.program), [this](const config::Option* option) {
+        return option->id() == "device-list-strategy" && IsOwn(*option);
+      });
   if (!is_ours("pod-metrics")) settings.web.pod_metrics = true;
   // On the host, a new process would see the same driver.
   common.fail_on_init_error = false;

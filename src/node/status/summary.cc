@@ -23,6 +23,7 @@ constexpr NodeNotice kNodeNotices[] = {
      Tone::kWarn},
     {Reason::kRuntimeNotSetUp, "The container runtime does not give every pod its GPU.",
      Tone::kBad},
+    {Reason::kLegacyHookFails, "NVIDIA's runtime starts no GPU pod beside a lost GPU.", Tone::kBad},
     {Reason::kHostPathMissing, "The node lacks files that pods need.", Tone::kBad},
     {Reason::kDraUnavailable, "DRA cannot be used.", Tone::kWarn},
     {Reason::kNoCdiInRuntime, "DRA needs CDI in the container runtime.", Tone::kWarn},
@@ -178,6 +179,13 @@ std::vector<Finding> Findings(const NodeReport& node) {
   AddGpuFindings(node, findings);
   for (const NodeNotice& each : kNodeNotices) {
     if (const Condition* condition = node.FindCondition(each.reason)) {
+      // A GPU that it blocks is not offered, and has its own finding.
+      const auto is_offered = [&each](const Condition& other) {
+        return other.reason == each.reason && !other.blocks;
+      };
+      if (each.reason == Reason::kMigModeIgnored &&
+          std::ranges::none_of(node.conditions, is_offered))
+        continue;
       add(std::string(each.text), RankOf(*condition), each.tone);
     }
   }

@@ -449,6 +449,7 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, confi
     return delivery;
   }
   delivery.is_auto = plugin.uses(kAuto);
+  delivery.may_change = delivery.is_auto || plugin.strategy_was_auto;
   if (delivery.is_auto) {
     ChooseAutomatically(settings, delivery);
   } else {
@@ -469,6 +470,19 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, confi
   return delivery;
 }
 
+std::vector<config::DeviceListStrategy> MountsInPlaceOf(const config::Settings& settings,
+                                                        const Delivery& usual) {
+  const NodeFacts& facts = usual.facts;
+  // In our own root, the driver's files are not where the node has them.
+  const bool sees_driver = facts.injected != kYes || settings.common.driver_root_ctr_path != "/";
+  if (!usual.may_change || !usual.uses_nvidias_runtime() || facts.platform != Platform::kNvml ||
+      facts.toolkit.is_legacy == kNo || !sees_driver) {
+    return {};
+  }
+  if (WhyNotByCdi(settings, facts).empty()) return {kCdiMounts, kDriverMounts};
+  return {kDriverMounts};
+}
+
 CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& delivery) {
   CdiOptions options = OptionsFrom(settings);
   const NodeFacts& facts = delivery.facts;
@@ -476,13 +490,14 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
   DisableUnknownHooks(facts.toolkit.hook, options);
   options.mounts_void = delivery.uses(kVolumeMounts);
   // With `auto`, this also holds for the files that only older pods need.
-  options.by_mounts = !NeedsHooks(facts.platform) && (delivery.is_auto || delivery.mounts_driver());
+  options.by_mounts =
+      !NeedsHooks(facts.platform) && (delivery.may_change || delivery.mounts_driver());
   if (options.by_mounts) {
     if (!delivery.adds_hooks) options.disabled_hooks.emplace("all");
     options.hooks_may_fail = !facts.toolkit.hook || facts.toolkit.hook->host_has_shell;
   }
   // An older runtime refuses the whole file. Only NVIDIA's strategies take that risk.
-  if ((delivery.is_auto || settings.plugin.uses(kCdiMounts)) && !facts.runtime.reads_new_cdi) {
+  if ((delivery.may_change || settings.plugin.uses(kCdiMounts)) && !facts.runtime.reads_new_cdi) {
     options.features.insert(config::CdiFeature::kNoAdditionalGidsForDeviceNodes);
   }
   return options;

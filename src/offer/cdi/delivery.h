@@ -35,7 +35,8 @@ struct Delivery {
   // Never `auto`. Claims always have cdi-mounts.
   std::set<config::DeviceListStrategy> strategies;
   bool is_auto = false;
-  std::string why;  // for people
+  bool may_change = false;  // by itself, so older pods may have answers of another strategy
+  std::string why;          // for people
   PassedNodes passed_nodes = PassedNodes::kNone;
   bool ids_by_index = false;
   bool adds_hooks = false;  // to the mounts in CDI files
@@ -56,6 +57,10 @@ struct Delivery {
 
 Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts,
                         config::Api api = config::Api::kDevicePlugin);
+
+// What `auto` may take while NVIDIA's legacy hook may fail, the best first. See lost_gpu.h.
+std::vector<config::DeviceListStrategy> MountsInPlaceOf(const config::Settings& settings,
+                                                        const Delivery& usual);
 
 // With the hook program that was found, and only what it and the runtime understand.
 CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& delivery);

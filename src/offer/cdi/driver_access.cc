@@ -55,15 +55,17 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in,
                                                std::shared_ptr<const NodeFacts> facts,
                                                bool uses_dra) {
   if (facts != reasons_.facts || access_.known_mounts != nullptr || access_.needs_cdi_files ||
-      access_.delivery.is_auto)
+      access_.delivery.may_change)
     ReadStoredAnswers(in);
   const os::HostFs plugins(in.settings.plugin.socket_dir);
-  Reasons reasons{.facts = std::move(facts),
-                  .uses_dra = uses_dra,
-                  .pods_have_mounts = pods_have_mounts_,
-                  .pods_have_cdi_names = pods_have_cdi_names_,
-                  .has_plugin_directory = plugins.IsDirectory("/"),
-                  .has_links = plugins.Exists(kCudaLinksDirectory)};
+  Reasons reasons{
+      .facts = std::move(facts),
+      .uses_dra = uses_dra,
+      .pods_have_mounts = pods_have_mounts_,
+      .pods_have_cdi_names = pods_have_cdi_names_,
+      .has_plugin_directory = plugins.IsDirectory("/"),
+      .has_links = plugins.Exists(kCudaLinksDirectory),
+      .answers = uses_dra ? GpuAnswers::kAll : HowGpusAnswer(*in.machine, in.conditions)};
   if (reasons != reasons_ || (access_.known_mounts != nullptr && access_.known_mounts->empty())) {
     reasons_ = std::move(reasons);
     Decide(in);
@@ -72,6 +74,8 @@ const DriverAccess& DriverAccessFinder::Update(const resources::Inputs& in,
   std::vector<Condition> conditions = lacks_;
   has_seen_nodes_ = has_seen_nodes_ || !in.machine->device_nodes.empty();
   std::ranges::move(FindMissingNodes(in, access_.in_use(), has_seen_nodes_),
+                    std::back_inserter(conditions));
+  std::ranges::move(CheckLegacyHook(in, access_.delivery, reasons_.answers),
                     std::back_inserter(conditions));
   // Without devices nothing is handed out, so nothing is missing.
   if (in.resources.resources.empty()) conditions.clear();
@@ -84,17 +88,18 @@ void DriverAccessFinder::Decide(const resources::Inputs& in) {
   ++access_.version;
   access_.uses_dra = reasons_.uses_dra;
   access_.of_claims = ChooseDelivery(in.settings, *reasons_.facts, config::Api::kDra);
-  const Delivery& delivery = access_.delivery = ChooseDelivery(in.settings, *reasons_.facts);
+  const Delivery& delivery = access_.delivery =
+      AvoidLegacyHook(in, ChooseDelivery(in.settings, *reasons_.facts), reasons_.answers);
   if (const std::pair now(access_.in_use().name(), access_.in_use().why); now != before) {
     log::Info("device list strategy chosen", {{"strategy", now.first}, {"why", now.second}});
   }
   const bool by_mounts = delivery.uses(config::DeviceListStrategy::kDriverMounts);
   // With NVIDIA's other strategies, we may not see the driver's files on the node.
   access_.needs_cdi_files =
-      delivery.uses_cdi() || (pods_have_cdi_names_ && (delivery.is_auto || by_mounts));
+      delivery.uses_cdi() || (pods_have_cdi_names_ && (delivery.may_change || by_mounts));
   access_.render_nodes.clear();
   access_.profiles.clear();
-  if (by_mounts || (delivery.is_auto && pods_have_mounts_)) {
+  if (by_mounts || (delivery.may_change && pods_have_mounts_)) {
     FindMounts(in, by_mounts);
   } else {
     access_.known_mounts = nullptr;

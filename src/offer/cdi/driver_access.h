@@ -12,6 +12,7 @@
 #include "cdi/delivery.h"
 #include "cdi/devices.h"
 #include "cdi/driver_mounts.h"
+#include "cdi/lost_gpu.h"
 #include "cdi/options.h"
 #include "cdi/spec.h"
 #include "resources/inputs.h"
@@ -71,6 +72,7 @@ class DriverAccessFinder {
     bool uses_dra = false;
     bool pods_have_mounts = false, pods_have_cdi_names = false;
     bool has_plugin_directory = false, has_links = false;
+    GpuAnswers answers = GpuAnswers::kAll;
     bool operator==(const Reasons&) const = default;
   };
   Reasons reasons_;

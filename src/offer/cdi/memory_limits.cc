@@ -128,6 +128,11 @@ Obstacle SystemMemory(const inventory::Gpu& gpu) {
   return {fmt::format("{} has no memory of its own", gpu.model()), "use MPS on this node"};
 }
 
+// NVML knows the kernel's own mode, but in a container not always that of the daemon.
+bool IsPersistent(const inventory::Gpu& gpu, const NodeFacts& facts) {
+  return gpu.persistence == true || facts.persistent_gpus.contains(gpu.pci_bus_id);
+}
+
 // The driver shuts a GPU down when its last client ends, and then drops its limits.
 Obstacle NoPersistence() {
   return {"persistence mode is not on, so the driver forgets them while no program uses the GPU",
@@ -195,7 +200,8 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
         without_memory = gpu;
       } else {
         wanted[device.uuid] = LimitsByShares(resource, device, gpu);
-        may_forget = may_forget || (gpu != nullptr && gpu->present && gpu->persistence != true);
+        may_forget =
+            may_forget || (gpu != nullptr && gpu->present && !IsPersistent(*gpu, delivery.facts));
       }
     }
     std::vector<Obstacle> obstacles;
@@ -232,7 +238,7 @@ ClaimLimits PlanClaimLimits(const config::Settings& settings,
   }
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.uses_system_memory) plan.limited.insert(gpu.uuid);
-    if (!gpu.uses_system_memory && gpu.persistence == true) {
+    if (!gpu.uses_system_memory && IsPersistent(gpu, delivery.facts)) {
       plan.enforced.insert(gpu.uuid);
     } else if (gpu.present && (shared == nullptr || shared->contains(gpu.uuid))) {
       plan.conditions.push_back(gpu.uses_system_memory

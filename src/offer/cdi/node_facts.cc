@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/path.h"
+#include "base/text.h"
 #include "cdi/toml.h"
 #include "driver/injection.h"
 #include "nvml/driver_search.h"
@@ -98,9 +99,43 @@ Toolkit ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runt
     toolkit.knows_only_all =
         toolkit.needs_own_cdi_files &&
         table.At("modes").At("cdi").TextAt("default-kind") == "management.nvidia.com/gpu";
+    const std::string mode = table.TextAt("mode");
+    if (!mode.empty() && mode != "auto") toolkit.is_legacy = FactOf(mode == "legacy");
     return toolkit;
   }
   return {};
+}
+
+// The mode `auto` is legacy before toolkit 1.18. Two signs tell the version, and must not differ.
+Fact IsLegacy(const config::Common& common, const NodeFacts& facts) {
+  const Toolkit& toolkit = facts.toolkit;
+  const std::string& program = facts.runtime.nvidia_program;
+  if (program.ends_with(".legacy")) return Fact::kYes;
+  if (program.ends_with(".cdi")) return Fact::kNo;
+  if (toolkit.is_legacy != Fact::kUnseen) return toolkit.is_legacy;
+  if (!toolkit.config_error.empty() || (toolkit.config_file.empty() && !facts.sees_node)) {
+    return Fact::kUnseen;
+  }
+  std::set<bool> is_old;
+  if (toolkit.hook) is_old.insert(toolkit.hook->lacks.contains("disable-device-node-modification"));
+  if (const std::string version = ToolkitVersion(common); version.starts_with("1.")) {
+    if (const auto minor = ParseUnsigned(Split(version, '.')[1])) is_old.insert(*minor < 18);
+  }
+  if (is_old.size() != 1) return Fact::kUnseen;
+  if (is_old.contains(true)) return Fact::kYes;
+  // Without NVIDIA's runtime, CRI-O or Docker may call the hook itself.
+  return facts.runtime.has_nvidia == Fact::kYes ? Fact::kNo : Fact::kUnseen;
+}
+
+bool MayLimitMemory(const config::Settings& settings) {
+  const auto has_limit = [](const config::Sharing& sharing) {
+    return sharing.strategy == config::SharingStrategy::kTimeSlicing &&
+           std::ranges::any_of(sharing.resources, [](const config::SharedResource& each) {
+             return each.memory_limit.has_value();
+           });
+  };
+  return settings.dra.memory_shares || has_limit(settings.sharing) ||
+         std::ranges::any_of(settings.sharing.fallback, has_limit);
 }
 
 // Empty if there is none. A path that is set is the only one that counts.
@@ -280,7 +315,13 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
   // The hook runs the node's program. A system with NVIDIA's packages in /usr/bin always has it.
   toolkit.hook_lacks_ldconfig = toolkit.hook_path != settings.cdi.hook_path &&
                                 ParentPath(hook) != "/usr/bin" && !root.IsFile("/sbin/ldconfig");
+  toolkit.is_legacy = IsLegacy(common, facts);
 
+  // Claims keep their limits when the setting is turned off.
+  if (MayLimitMemory(settings) || persistence_.was_asked()) {
+    facts.persistent_gpus = persistence_.Ask({os::HostFs(common.driver_root_ctr_path), files},
+                                             os::HostFs(common.host_root));
+  }
   ReadRoots(common, node, facts);
   ReadInjection(common, node, facts);
   ReadLibcuda(common, facts);

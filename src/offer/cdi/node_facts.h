@@ -3,12 +3,14 @@
 #pragma once
 
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "cdi/container_runtime.h"
 #include "cdi/device_nodes.h"
 #include "cdi/hook_program.h"
+#include "cdi/persistence_daemon.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
 
@@ -24,6 +26,7 @@ struct Toolkit {
   Fact accepts_mounts = Fact::kUnseen;
   bool needs_own_cdi_files = false;  // in its mode `cdi`
   bool knows_only_all = false;       // those of the GPU Operator have no single GPU
+  Fact is_legacy = Fact::kUnseen;    // whether that runtime uses the hook nvidia-container-cli
 
   Fact has_hook = Fact::kUnseen;
   std::string hook_path;            // the setting, unless the program was found elsewhere
@@ -55,6 +58,8 @@ struct NodeFacts {
 
   std::optional<std::string> cgroup_controllers;  // not set without cgroup v2
   bool driver_avoids_dmem = false;                // by the registry key RmMemacctMode
+  // The PCI addresses of the GPUs that nvidia-persistenced holds. Read only for memory limits.
+  std::set<std::string> persistent_gpus;
 };
 
 // The version of NVIDIA's container toolkit: "1.17.8". Empty if it cannot be seen.
@@ -77,6 +82,7 @@ class NodeFactsReader {
   std::string node_root_;
   Toolkit toolkit_;
   HookProgramReader hook_program_;
+  PersistenceDaemon persistence_;
   // The search is slow, so what it has found counts while both files are there.
   struct Libraries {
     std::string root, nvml, cuda;

@@ -179,7 +179,10 @@ int CountConcerns(const std::string& gpu, const Conditions& conditions) {
   }
   // Any pod can cause it. If its GPU came last, each such pod would break up another whole GPU.
   reasons.erase(Reason::kMemoryShareReused);
-  return static_cast<int>(reasons.size());
+  // A slow GPU still computes, so one in MIG mode comes after all of those.
+  constexpr int kOfMigMode = 32;
+  return static_cast<int>(reasons.size()) +
+         (reasons.contains(Reason::kMigModeIgnored) ? kOfMigMode : 0);
 }
 
 Target TargetOf(const std::string& resource, std::string_view uuid,

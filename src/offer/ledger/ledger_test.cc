@@ -66,7 +66,8 @@ TEST_F(LedgerTest, EveryConditionAboutAGpuCountsAgainstAllItsDevices) {
                                                {.reason = Reason::kConfigWarning}});
     With({});
     // That one is about a pod, and says nothing about the GPU.
-    EXPECT_EQ(concerns(whole), reason == Reason::kMemoryShareReused ? 0 : 1) << reason;
+    const int usual = reason == Reason::kMemoryShareReused ? 0 : 1;
+    EXPECT_EQ(concerns(whole), reason == Reason::kMigModeIgnored ? 33 : usual) << reason;
     EXPECT_EQ(concerns(second), 0) << reason;
   }
   With({{.target = {.gpu = "GPU-1", .gpu_instance = 7}, .reason = Reason::Xid(94)},

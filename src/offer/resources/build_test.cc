@@ -62,9 +62,9 @@ inventory::MachineState MixedNode() {
                       TestMigGpu(2, {"1g.5gb+me", "1c.2g.10gb"}), TestMigGpu(3, {})});
 }
 
-TEST(BuildTest, NoneOffersEveryGpuAsAWhole) {
+TEST(BuildTest, NoneOffersGpusWholeUnlessMigModeLeavesNothingOfThem) {
   EXPECT_THAT(Usable(Built(With(config::MigStrategy::kNone), MixedNode())),
-              ElementsAre(Pair("nvidia.com/gpu", ElementsAre("0", "1", "2", "3"))));
+              ElementsAre(Pair("nvidia.com/gpu", ElementsAre("0", "1", "2"))));
 }
 
 TEST(BuildTest, MixedOffersEachProfileUnderItsName) {

@@ -111,22 +111,26 @@ void CheckLayouts(const inventory::MachineState& machine, const config::Settings
   }
 }
 
-// Strategy `none` offers a GPU in MIG mode as a whole, as NVIDIA's plugin does. CUDA cannot use it.
+// Strategy `none` lists a GPU in MIG mode as a whole, as NVIDIA's plugin does. CUDA cannot use it
+// without instances. With them, a container that may open them gets one.
 void CheckMigModes(const inventory::MachineState& machine, config::Deployment deployment,
                    std::vector<Condition>& conditions) {
-  std::set<unsigned> gpus;
   for (const inventory::Gpu& gpu : machine.gpus) {
-    if (gpu.excluded.empty() && gpu.mig_enabled()) gpus.insert(gpu.index);
+    if (!gpu.excluded.empty() || !gpu.mig_enabled()) continue;
+    const bool is_empty = gpu.mig.empty() && !gpu.mig_failure;
+    const std::string offer = config::HowToSet(deployment, "MIG_STRATEGY", "mixed");
+    conditions.push_back(
+        {.target = {.gpu = gpu.uuid},
+         .reason = Reason::kMigModeIgnored,
+         .message = fmt::format("MIG mode is on for GPU {}, {}", gpu.index,
+                                is_empty ? "and it has no MIG devices, so containers cannot use it"
+                                         : "but migStrategy none offers only whole GPUs, which "
+                                           "containers cannot use in that mode"),
+         .next_step = fmt::format("to turn MIG off, {}; to offer MIG devices, {}{}",
+                                  config::HowToTurnMigOff(deployment),
+                                  is_empty ? "create them and " : "", offer),
+         .blocks = is_empty});
   }
-  if (gpus.empty()) return;
-  conditions.push_back(
-      {.reason = Reason::kMigModeIgnored,
-       .message = fmt::format("MIG mode is on for GPU{} {}, but migStrategy none offers only whole "
-                              "GPUs, which containers cannot use in that mode",
-                              gpus.size() > 1 ? "s" : "", fmt::join(gpus, ", ")),
-       .next_step = fmt::format("to offer MIG devices, {}; to turn MIG off, {}",
-                                config::HowToSet(deployment, "MIG_STRATEGY", "mixed"),
-                                config::HowToTurnMigOff(deployment))});
 }
 
 class Offering {

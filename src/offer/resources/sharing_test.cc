@@ -219,6 +219,7 @@ TEST(SharingTest, MpsRefusesOnlyTheGpusThatItCannotShare) {
   auto machine = TestGpus(3);
   machine.gpus[1].compute_capability = {6, 0};
   machine.gpus[2].mig_mode = {.current = true, .pending = true};
+  machine.gpus[2].mig.emplace_back();
   config::Settings settings = Sharing({TestEntry(0, kGpu, 20)}, config::SharingStrategy::kMps);
   settings.sharing.fail_requests_greater_than_one = true;
   const auto set = Load(settings, machine);

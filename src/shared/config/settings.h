@@ -54,6 +54,7 @@ struct Common {
 struct Plugin {
   bool pass_device_specs = false;
   std::set<DeviceListStrategy> device_list_strategies = {DeviceListStrategy::kEnvvar};
+  bool strategy_was_auto = false;  // the service has it from a pod, where `auto` chose it
   DeviceIdStrategy device_id_strategy = DeviceIdStrategy::kUuid;
   bool gdrcopy_enabled = false;
   bool gds_enabled = false;

@@ -42,6 +42,12 @@ std::string OwnVisibleDevices(const doc::Value& container) {
 }
 
 Answer AsksForNone(const PodFacts& facts) {
+  if (IsOfPlugin(facts.pod)) {
+    return {.text = "it is a pod of the device plugin, and needs no GPU of its own",
+            .next_step = NodeOf(facts.pod).empty()
+                             ? "kubectl describe pod " + PodName(facts.pod)
+                             : fmt::format("kubectl ndp node {} status", NodeOf(facts.pod))};
+  }
   if (!facts.pod.At("spec").At("resourceClaims").items().empty()) {
     return {.text = "it asks for no GPU: its resource claims are for other devices",
             .next_step = "kubectl describe resourceclaim -n " +
@@ -193,6 +199,9 @@ struct StartProblem {
   bool is_of_claim = false;
   std::string runtime_error = {};  // never what the container has written itself
   std::string last_words = {};     // of the container, or the end of its log
+  bool has_ended = false;
+
+  bool is_of_runtime() const { return !runtime_error.empty(); }
 };
 
 StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
@@ -200,30 +209,41 @@ StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended
   return {.reason = reason,
           .detail = fmt::format("{}: {}", container.TextAt("name"), EndText(ended)),
           .runtime_error = ended.TextAt("reason") == "StartError" ? ended.TextAt("message") : "",
-          .last_words = ended.TextAt("message")};
+          .last_words = ended.TextAt("message"),
+          .has_ended = true};
+}
+
+std::optional<StartProblem> ProblemOf(const doc::Value& container) {
+  const doc::Value& state = container.At("state");
+  const doc::Value& ended = state.At("terminated");
+  if (!ended.is_null() && ended.TextAt("exitCode") != "0")
+    return ProblemOfEnded(container, ended, "Error");
+  const std::string reason = state.At("waiting").TextAt("reason"),
+                    message = state.At("waiting").TextAt("message");
+  if (reason.empty() || reason == "ContainerCreating" || reason == "PodInitializing")
+    return std::nullopt;
+  // The reason why it ended is more helpful than that it starts again.
+  const doc::Value& before = container.At("lastState").At("terminated");
+  if (reason == "CrashLoopBackOff" && !before.is_null())
+    return ProblemOfEnded(container, before, reason);
+  return StartProblem{
+      .reason = reason,
+      .detail = fmt::format("{}: {}: {}", container.TextAt("name"), reason, Quoted(message)),
+      .runtime_error = reason.ends_with("ContainerError") ? message : ""};
 }
 
 // Why containers do not start now.
 std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   bool any_started = false;
+  std::vector<StartProblem> problems;
   for (const doc::Value& container : StatusesOf(facts.pod)) {
     const doc::Value& state = container.At("state");
-    const doc::Value& ended = state.At("terminated");
-    any_started |= !ended.is_null() || !state.At("running").is_null();
-    if (!ended.is_null() && ended.TextAt("exitCode") != "0")
-      return ProblemOfEnded(container, ended, "Error");
-    const std::string reason = state.At("waiting").TextAt("reason"),
-                      message = state.At("waiting").TextAt("message");
-    if (reason.empty() || reason == "ContainerCreating" || reason == "PodInitializing") continue;
-    // The reason why it ended is more helpful than that it starts again.
-    const doc::Value& before = container.At("lastState").At("terminated");
-    if (reason == "CrashLoopBackOff" && !before.is_null())
-      return ProblemOfEnded(container, before, reason);
-    return StartProblem{
-        .reason = reason,
-        .detail = fmt::format("{}: {}: {}", container.TextAt("name"), reason, Quoted(message)),
-        .runtime_error = reason.ends_with("ContainerError") ? message : ""};
+    any_started |= !state.At("terminated").is_null() || !state.At("running").is_null();
+    if (auto problem = ProblemOf(container)) problems.push_back(*std::move(problem));
   }
+  // One container may crash only because the runtime cannot start another.
+  std::ranges::stable_partition(problems, &StartProblem::is_of_runtime);
+  if (!problems.empty()) return problems.front();
   // Only events tell what fails before that, and they stay when it is over.
   if (any_started || facts.pod.At("status").TextAt("phase") == "Running") return std::nullopt;
   const doc::Value event =
@@ -248,6 +268,11 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
   const std::string name = facts.pod.At("spec").TextAt("runtimeClassName");
   if (!name.starts_with("nvidia"))
     return "install that runtime on the node, or keep the pod to nodes that have it";
+  if (IsOfPlugin(facts.pod)) {
+    return "remove runtimeClassName from ndp's values, and set deviceListStrategy=auto; or install "
+           "NVIDIA's container toolkit on the node, and add its runtime with `nvidia-ctk runtime "
+           "configure`";
+  }
   const std::string strategy = facts.strategy();
   if (strategy == "driver-mounts" || strategy == "cdi-mounts" || strategy.contains("cdi-cri")) {
     return "remove runtimeClassName from the pod, because ndp does not need it, or install "
@@ -268,6 +293,11 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
                                    : ExplainRuntimeError(facts, problem)) {
     known->details = answer.details;
     return *known;
+  }
+  if (auto hidden =
+          found.has_ended && !found.is_of_runtime() ? ExplainHiddenMps(facts) : std::nullopt) {
+    hidden->details = answer.details;
+    return *hidden;
   }
   if (found.is_of_claim) {
     answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
@@ -291,6 +321,9 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.next_step =
         "check that the runtime reads ndp's CDI directory (cdi.specDir in the chart); see "
         "docs/reference/cdi.md";
+  } else if (problem.contains("nvidia-container-cli") && problem.contains("requirement error")) {
+    answer.text = "NVIDIA's container toolkit refuses its image";
+    answer.next_step = "take an image whose NVIDIA_REQUIRE_ variables this GPU and driver meet";
   } else if (problem.contains("nvidia-container-cli")) {
     answer.text = fmt::format("NVIDIA's container toolkit cannot use the driver of node {}", node);
     answer.next_step = "run nvidia-smi on the node; if it fails, repair the driver";
@@ -301,8 +334,10 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.next_step = fmt::format("kubectl logs {} --all-containers", PodName(facts.pod));
   } else if (found.reason == "CrashLoopBackOff" && found.runtime_error.empty()) {
     answer.text = "its program ends again and again";
-    answer.details.emplace_back(
-        "If its log has CUDA error 35, 803 or 804, see docs/troubleshooting.md");
+    if (!IsOfPlugin(facts.pod)) {
+      answer.details.emplace_back(
+          "If its log has CUDA error 35, 803 or 804, see docs/troubleshooting.md");
+    }
     answer.next_step = fmt::format("kubectl logs {} --previous", PodName(facts.pod));
   }
   return answer;
@@ -342,13 +377,14 @@ std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
   return devices;
 }
 
-// After a change of names, shares or the API, a pod's device is Unhealthy although nothing is
-// broken.
+// After a change of names, shares or the API, or beside a lost GPU, a pod's device is Unhealthy
+// although it works.
 bool WaitsForPod(const PodFacts& facts) {
   const auto& plugin = facts.plugin.report;
   if (!plugin) return false;
   const std::string uid = facts.pod.At("metadata").TextAt("uid");
   return std::ranges::any_of(plugin->conditions, [&](const report::ConditionReport& each) {
+    if (each.reason == Reason::kLegacyHookFails) return true;
     return (each.reason == Reason::kHeldByPod || each.reason == Reason::kApiChanging) &&
            (std::ranges::count(each.pods, uid) > 0 || FaultTexts(*plugin).empty());
   });
@@ -375,6 +411,8 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts) {
     if (device.health == "Unhealthy") answer.details.push_back(device.text);
   }
   if (answer.details.empty()) return std::nullopt;
+  if (const auto problem = FindStartProblem(facts); problem && problem->is_of_runtime())
+    answer.details.insert(answer.details.begin(), problem->detail);
   return answer;
 }
 
@@ -382,12 +420,15 @@ Answer Failed(const PodFacts& facts) {
   Answer answer = Rejected(facts);
   if (!facts.pod.At("status").TextAt("reason").empty()) return answer;
   if (const auto broken = HasBrokenGpu(facts)) return *broken;
+  if (const auto problem = FindStartProblem(facts); problem && problem->is_of_runtime())
+    return DoesNotStart(facts, *problem);
   for (const doc::Value& container : StatusesOf(facts.pod)) {
     const doc::Value& ended = container.At("state").At("terminated");
     if (ended.is_null() || ended.TextAt("exitCode") == "0") continue;
     const StartProblem problem = ProblemOfEnded(container, ended, "");
     // A container that has not started has no log.
-    if (ended.TextAt("reason") == "StartError" || ExplainCudaError(problem.last_words))
+    if (ended.TextAt("reason") == "StartError" || ExplainCudaError(problem.last_words) ||
+        ExplainHiddenMps(facts))
       return DoesNotStart(facts, problem);
     answer.details.push_back(problem.detail);
   }
@@ -469,9 +510,18 @@ Answer Runs(const PodFacts& facts) {
   for (const ReceivedDevice& device : devices) answer.details.push_back(device.text);
   if (devices.empty()) answer.details = held;
   if (std::ranges::count(devices, "Unhealthy", &ReceivedDevice::health) > 0 && WaitsForPod(facts)) {
-    answer.details.emplace_back(
-        "Unhealthy only keeps new pods off: the node has changed how it offers its GPUs, and this "
-        "pod keeps its own");
+    const Condition* hook = facts.plugin.report->FindCondition(Reason::kLegacyHookFails);
+    answer.details.push_back(
+        "Unhealthy only keeps new pods off: " +
+        (hook != nullptr
+             ? hook->message
+             : "the node has changed how it offers its GPUs, and this pod keeps its own"));
+  }
+  for (const auto explain : {ExplainMigMode, ExplainHiddenMps}) {
+    if (auto found = explain(facts)) {
+      found->details = answer.details;
+      return *found;
+    }
   }
   const auto& plugin = facts.plugin.report;
   // Without a plugin, the kubelet only repeats what it has heard last.
@@ -543,7 +593,11 @@ Answer ExplainPod(const PodFacts& facts) {
   if (is_deleted && !NodeOf(facts.pod).empty() && !(wanted.empty() && facts.claims.empty()))
     return ExplainDeletedPod(facts);
   if (phase == "Succeeded") return {.text = "it has ended without an error"};
-  if (wanted.empty() && facts.claims.empty()) return AsksForNone(facts);
+  if (wanted.empty() && facts.claims.empty()) {
+    const auto problem = FindStartProblem(facts);
+    const bool comes_first = problem && (problem->is_of_runtime() || IsOfPlugin(facts.pod));
+    return comes_first ? DoesNotStart(facts, *problem) : AsksForNone(facts);
+  }
   if (phase == "Failed") return Failed(facts);
   std::erase_if(wanted,
                 [&facts](const auto& each) { return facts.other_devices.contains(each.first); });

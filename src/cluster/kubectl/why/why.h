@@ -73,6 +73,11 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 // These are in why_driver.cc. The first two return nothing for a text that they do not know.
 std::optional<Answer> ExplainCudaError(std::string_view last_words);
 std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error);
+// Both return nothing unless the pod has that trouble.
+std::optional<Answer> ExplainHiddenMps(const PodFacts& facts);
+std::optional<Answer> ExplainMigMode(const PodFacts& facts);
+// Whether it is the plugin's own pod, or that of its MPS daemon or its labels.
+bool IsOfPlugin(const doc::Value& pod);
 void ExplainPrivileges(const std::string& container, Answer& answer);
 // Changes the answer for a running pod if its node lacks something, or the plugin cannot check
 // that.

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/path.h"
 #include "base/text.h"
 #include "kubectl/why/why.h"
 
@@ -29,7 +30,38 @@ constexpr CudaError kCudaErrors[] = {
      "pod, set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver"},
 };
 
+// NVIDIA's runtime asks all GPUs in its legacy mode, and for NVIDIA_VISIBLE_DEVICES=all.
+std::optional<Answer> ExplainLostGpu(const PodFacts& facts, std::string_view error) {
+  const std::string text = ToLower(error);
+  if (!text.contains("gpu is lost") && !text.contains("detection error: nvml error") &&
+      !text.contains("error getting device handle")) {
+    return std::nullopt;
+  }
+  std::string meanwhile = "set deviceListStrategy=auto in ndp's chart, and create the pod again";
+  if (IsOfPlugin(facts.pod)) {
+    meanwhile =
+        "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and deviceListStrategy=auto in ndp's "
+        "chart";
+  } else if (RequestOf(facts.pod).empty() && facts.claims.empty()) {
+    meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it asks for no GPU";
+  } else if (facts.strategy() == "cdi-mounts" || facts.strategy() == "driver-mounts") {
+    meanwhile = "create the pod again, without NVIDIA_VISIBLE_DEVICES: new pods get ndp's mounts";
+  }
+  return Answer{.text = fmt::format("NVIDIA's runtime asks every GPU of node {}, and one of them "
+                                    "is lost or does not answer",
+                                    facts.pod.At("spec").TextAt("nodeName")),
+                .next_step = "drain and reboot the node. Until then, " + meanwhile};
+}
+
 }  // namespace
+
+bool IsOfPlugin(const doc::Value& pod) {
+  return std::ranges::any_of(pod.At("spec").At("containers").items(), [](const doc::Value& each) {
+    const std::string name = each.TextAt("name");
+    return name.starts_with("nvidia-device-plugin") || name.starts_with("mps-control-daemon") ||
+           name.starts_with("gpu-feature-discovery");
+  });
+}
 
 std::optional<Answer> ExplainCudaError(std::string_view last_words) {
   const std::string text = ToLower(last_words);
@@ -44,6 +76,11 @@ std::optional<Answer> ExplainCudaError(std::string_view last_words) {
 }
 
 std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error) {
+  if (auto lost = ExplainLostGpu(facts, error)) return lost;
+  if (error.contains("unsatisfied condition: cuda")) {
+    return Answer{.text = "its image needs a newer CUDA than the node's driver has",
+                  .next_step = "update the driver, or take an image with an older CUDA"};
+  }
   if (error.contains("unresolvable CDI devices management.nvidia.com")) {
     return Answer{
         .text = "the GPU Operator's runtime cannot find a GPU by NVIDIA_VISIBLE_DEVICES",
@@ -85,6 +122,44 @@ std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_vie
         .next_step =
             "install the toolkit again; with crun and a read-only root, update crun to 1.28. A pod "
             "without a memory limit needs no hook with deviceListStrategy=driver-mounts"};
+  }
+  return std::nullopt;
+}
+
+// With DRA, the mount of the CDI file comes last, and wins.
+std::optional<Answer> ExplainHiddenMps(const PodFacts& facts) {
+  const auto& plugin = facts.plugin.report;
+  if (!plugin || plugin->uses_dra) return std::nullopt;
+  for (const char* kind : {"initContainers", "containers"}) {
+    for (const doc::Value& container : facts.pod.At("spec").At(kind).items()) {
+      const bool uses_mps = std::ranges::any_of(plugin->gpus, [&](const report::GpuReport& gpu) {
+        return std::ranges::any_of(gpu.sharing, [&](const auto& shares) {
+          const std::string count = container.At("resources").At("limits").TextAt(shares.resource);
+          return shares.strategy == "mps" && !count.empty() && count != "0";
+        });
+      });
+      for (const doc::Value& mount : container.At("volumeMounts").items()) {
+        if (!uses_mps || CleanPath(mount.TextAt("mountPath")) != "/dev/shm") continue;
+        return Answer{
+            .text = fmt::format("its volume {} hides the /dev/shm of MPS in container {}, so CUDA "
+                                "cannot reach the MPS server",
+                                mount.TextAt("name"), container.TextAt("name")),
+            .next_step = "remove the volume at /dev/shm: MPS brings a large one of its own"};
+      }
+    }
+  }
+  return std::nullopt;
+}
+
+std::optional<Answer> ExplainMigMode(const PodFacts& facts) {
+  const auto& plugin = facts.plugin.report;
+  if (!plugin) return std::nullopt;
+  for (const report::ConditionReport& condition : plugin->conditions) {
+    if (condition.reason != Reason::kMigModeIgnored) continue;
+    const auto gpu =
+        std::ranges::find(plugin->gpus, condition.target.gpu, &report::GpuReport::uuid);
+    if (gpu == plugin->gpus.end() || !HoldsGpu(facts.pod, *gpu)) continue;
+    return Answer{.text = "it runs, but " + condition.message, .next_step = condition.next_step};
   }
   return std::nullopt;
 }

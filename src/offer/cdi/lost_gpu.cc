@@ -1,0 +1,97 @@
+#include "cdi/lost_gpu.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "cdi/device_nodes.h"
+#include "cdi/driver_access.h"
+#include "config/deployment.h"
+
+namespace ndp::cdi {
+namespace {
+
+GpuAnswers AnswersWith(const Condition& fault, const inventory::MachineState& machine) {
+  if (!fault.blocks) return GpuAnswers::kAll;
+  const Reason& reason = fault.reason;
+  if (reason == Reason::kGpuLost || reason == Reason::Xid(79)) {
+    // The hook does not ask for a GPU that the driver no longer lists.
+    const inventory::Gpu* gpu = machine.FindUuid(fault.target.gpu);
+    const bool is_lost = fault.remedy >= Remedy::kReboot && gpu != nullptr && gpu->present;
+    return is_lost ? GpuAnswers::kOneIsLost : GpuAnswers::kInDoubt;
+  }
+  const bool may_fail = reason == Reason::kGpuHangs || reason == Reason::Xid(119) ||
+                        reason == Reason::Xid(120) || reason == Reason::kGpuMissing ||
+                        reason == Reason::kGpuUnreadable;
+  return may_fail ? GpuAnswers::kInDoubt : GpuAnswers::kAll;
+}
+
+}  // namespace
+
+GpuAnswers HowGpusAnswer(const inventory::MachineState& machine, const Conditions& conditions) {
+  GpuAnswers worst = GpuAnswers::kAll;
+  for (const inventory::UnreadableGpu& gpu : machine.unreadable) {
+    worst = std::max(worst, gpu.lost ? GpuAnswers::kOneIsLost : GpuAnswers::kInDoubt);
+  }
+  for (const Condition& fault : conditions.Of(ConditionSource::kGpu)) {
+    worst = std::max(worst, AnswersWith(fault, machine));
+  }
+  return worst;
+}
+
+Delivery AvoidLegacyHook(const resources::Inputs& in, Delivery usual, GpuAnswers answers) {
+  if (answers == GpuAnswers::kAll) return usual;
+  for (const config::DeviceListStrategy strategy : MountsInPlaceOf(in.settings, usual)) {
+    config::Settings settings = in.settings;
+    settings.plugin.device_list_strategies = {strategy};
+    Delivery mounts = ChooseDelivery(settings, usual.facts);
+    const auto stops_all = [](const Condition& each) {
+      return each.blocks && each.target == Target();
+    };
+    if (std::ranges::any_of(FindMissingNodes(in, mounts, /*has_seen_nodes=*/true), stops_all) ||
+        std::ranges::any_of(
+            FindLacks(settings, *in.machine, usual.facts, config::Api::kDevicePlugin), stops_all)) {
+      continue;
+    }
+    mounts.is_auto = mounts.may_change = true;
+    mounts.adds_hooks = usual.adds_hooks;  // for the CDI files of older pods
+    mounts.why = fmt::format(
+        "a GPU is lost or does not answer, so NVIDIA's legacy hook may start no container with {}",
+        usual.name());
+    return mounts;
+  }
+  return usual;
+}
+
+std::vector<Condition> CheckLegacyHook(const resources::Inputs& in, const Delivery& delivery,
+                                       GpuAnswers answers) {
+  const NodeFacts& facts = delivery.facts;
+  // A CDI entry turns the hook off.
+  const bool may_use_cdi = delivery.uses_cdi() && facts.runtime.cdi != Fact::kNo;
+  if (answers != GpuAnswers::kOneIsLost || !delivery.uses_nvidias_runtime() || may_use_cdi ||
+      facts.platform != inventory::Platform::kNvml || facts.toolkit.is_legacy != Fact::kYes) {
+    return {};
+  }
+  const std::string meanwhile =
+      delivery.may_change
+          ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
+          : config::HowToSet(in.settings.plugin.deployment, "DEVICE_LIST_STRATEGY", "auto");
+  std::vector<Condition> conditions;
+  conditions.reserve(in.resources.resources.size());
+  for (const resources::Resource& resource : in.resources.resources) {
+    // Neither a fault nor a remedy: the other GPUs work, and so do their running pods.
+    conditions.push_back(
+        {.target = {.resource = resource.name},
+         .reason = Reason::kLegacyHookFails,
+         .message = fmt::format("a GPU is lost, and with {} NVIDIA's legacy hook then starts no "
+                                "container on the other GPUs",
+                                delivery.name()),
+         .next_step = "drain and reboot the node; to use the other GPUs until then, " + meanwhile,
+         .blocks = true,
+         .cause = Cause::kTransition});
+  }
+  return conditions;
+}
+
+}  // namespace ndp::cdi
