@@ -20,10 +20,14 @@ Result<Kubelet::Options> KubeletOptions(const SimOptions& options) {
   Kubelet::Options kubelet{.directory = dir / "kubelet",
                            .pod_resources = dir / "pod-resources" / kKubeletSocket,
                            .topology_policy = options.topology_policy};
-  if (options.like == "1.34") {
+  if (options.like == "1.31") {
+    kubelet.version = Kubelet::Version::k131;
+    kubelet.pod_files.directories = dir / "pods";
+    if (!options.no_machine) kubelet.pod_files.cgroups = dir / "root/sys/fs/cgroup/kubepods";
+  } else if (options.like == "1.34") {
     kubelet.version = Kubelet::Version::k134;
   } else if (options.like != "1.37") {
-    return Error(Code::kInvalidArgument, "--like " + options.like + ": must be 1.34 or 1.37");
+    return Error(Code::kInvalidArgument, "--like " + options.like + ": must be 1.31, 1.34 or 1.37");
   }
   return kubelet;
 }

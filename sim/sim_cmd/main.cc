@@ -202,7 +202,7 @@ class Program {
   }
 
   void AddKubeletCommands() {
-    constexpr const char* kLike = "Behave like kubelet 1.34 (to 1.36) or 1.37 (default)";
+    constexpr const char* kLike = "Behave like kubelet 1.31, 1.34 (to 1.36) or 1.37 (default)";
     CLI::App* kubelet =
         AddIn("kubelet", "Run a kubelet stand-in at D/kubelet/kubelet.sock; prints events as JSON",
               RunKubelet);

@@ -23,7 +23,7 @@ thread_local bool quits_after_answer = false;
 
 // The fields of all commands.
 struct Request {
-  std::string resource, pod = "pod", stream, message = "registration refused";
+  std::string resource, pod = "pod", stage = "running", stream, message = "registration refused";
   int count = 1, ms = 0, down_ms = 0, timeout_ms = 10'000;
   std::optional<int> capacity, allocatable, endpoints;
   std::vector<std::string> devices, available, must_include;
@@ -36,6 +36,7 @@ const std::map<std::string_view, Field>& Fields() {
   static const std::map<std::string_view, Field> fields = {
       {"resource", &Request::resource},
       {"pod", &Request::pod},
+      {"stage", &Request::stage},
       {"stream", &Request::stream},
       {"message", &Request::message},
       {"count", &Request::count},
@@ -129,9 +130,25 @@ Answer Wait(Kubelet& kubelet, const Request& request) {
                                                     name, capacity, allocatable, endpoints));
 }
 
+Result<PodStage> StageOf(const Request& request) {
+  static const std::map<std::string_view, PodStage> stages = {{"admitted", PodStage::kAdmitted},
+                                                              {"running", PodStage::kRunning},
+                                                              {"stopping", PodStage::kStopping},
+                                                              {"completed", PodStage::kCompleted},
+                                                              {"deleted", PodStage::kDeleted}};
+  const auto found = stages.find(request.stage);
+  if (found != stages.end()) return found->second;
+  return Error(Code::kInvalidArgument,
+               "stage must be admitted, running, stopping, completed or deleted");
+}
+
 Answer Allocate(Kubelet& kubelet, const Request& request) {
+  NDP_TRY(const PodStage stage, StageOf(request));
+  if (stage > PodStage::kRunning) {
+    return Error(Code::kInvalidArgument, "the stage of a new pod must be admitted or running");
+  }
   NDP_TRY(const auto admission,
-          kubelet.Admit(request.pod, request.resource, request.count, request.init));
+          kubelet.Admit(request.pod, request.resource, request.count, request.init, stage));
   return Object({{"devices", Array(admission.devices)}, {"response", ToJson(admission.response)}});
 }
 
@@ -189,10 +206,15 @@ constexpr Command kCommands[] = {
     {"status", "", "resources, their devices, and pods", ShowStatus},
     {"wait", "resource* capacity allocatable endpoints timeout_ms", "until the node has so many",
      Wait},
-    {"allocate", "resource* count pod init", "admit a pod, or its init container", Allocate},
+    {"allocate", "resource* count pod init stage", "admit a pod, or its init container", Allocate},
     {"release", "pod* keep_checkpoint", "the pod ends; its entry in the checkpoint may stay longer",
      [](Kubelet& kubelet, const Request& request) {
        return Done(kubelet.Release(request.pod, request.keep_checkpoint));
+     }},
+    {"advance", "pod* stage*", "the pod is running, stopping, completed or deleted",
+     [](Kubelet& kubelet, const Request& request) -> Answer {
+       NDP_TRY(const PodStage stage, StageOf(request));
+       return Done(kubelet.Advance(request.pod, stage));
      }},
     {"preferred", "resource* count available must_include",
      "only call GetPreferredAllocation; by default for all healthy devices", Prefer},

@@ -73,7 +73,11 @@ struct Kubelet::Server {
                       v1::ListPodResourcesResponse* response) override {
       const std::lock_guard lock(kubelet.mutex_);
       kubelet.ended_pods_.clear();
-      for (const Pod& pod : kubelet.state_.pods) {
+      std::vector<Pod> pods = kubelet.state_.pods;
+      if (kubelet.lists_last_ended_) {
+        pods.insert(pods.end(), kubelet.last_ended_.begin(), kubelet.last_ended_.end());
+      }
+      for (const Pod& pod : pods) {
         v1::PodResources& entry = *response->add_pod_resources();
         entry.set_name(pod.name);
         entry.set_namespace_("default");
@@ -85,6 +89,11 @@ struct Kubelet::Server {
         for (const std::string& id : pod.devices) devices.add_device_ids(id);
       }
       return grpc::Status::OK;
+    }
+    grpc::Status Get(grpc::ServerContext*, const v1::GetPodResourcesRequest*,
+                     v1::GetPodResourcesResponse*) override {
+      if (kubelet.options_.version != Version::k131) return grpc::Status::OK;
+      return {grpc::StatusCode::UNKNOWN, "the method Get is turned off"};
     }
   };
 
@@ -180,6 +189,9 @@ void Kubelet::Stop(bool leave_socket) {
   const std::lock_guard lock(mutex_);
   connections_.clear();
   state_ = {};
+  last_admitted_.clear();
+  ended_pods_.insert(ended_pods_.end(), last_ended_.begin(), last_ended_.end());
+  last_ended_.clear();
   node_.clear();
   Log("stopped", {});
 }
@@ -232,7 +244,7 @@ Status Kubelet::Register(const v1beta1::RegisterRequest& request) {
   if (status.ok() || resource == state_.resources.end()) return status;
   // After a failure a kubelet forgets the plugin that it knows by the same key.
   for (Endpoint& endpoint : resource->second.endpoints) {
-    if (options_.version == Version::k134 || endpoint.plugin->socket == request.endpoint()) {
+    if (options_.version != Version::k137 || endpoint.plugin->socket == request.endpoint()) {
       endpoint.forgotten = true;
     }
   }
@@ -257,7 +269,7 @@ Status Kubelet::Connect(const std::string& name, const std::string& socket, Lock
   if (!state_.running) return Error(Code::kUnavailable, "the kubelet is stopping");
 
   std::vector<Endpoint>& endpoints = state_.resources[name].endpoints;
-  if (options_.version == Version::k134) {
+  if (options_.version != Version::k137) {
     endpoints.clear();
   } else if (std::ranges::any_of(endpoints, [&](const Endpoint& endpoint) {
                return endpoint.plugin->socket == socket;
@@ -293,7 +305,7 @@ void Kubelet::Ended(const std::string& name, const std::shared_ptr<PluginConnect
   Resource& resource = state_.resources[name];
   // Up to 1.36 the kubelet looks for the plugin by its resource. So if an older one ends, it closes
   // the connection to the newer one.
-  const auto ended = options_.version == Version::k134
+  const auto ended = options_.version != Version::k137
                          ? resource.endpoints.begin()
                          : std::ranges::find(resource.endpoints, plugin, &Endpoint::plugin);
   if (ended == resource.endpoints.end() || ended->forgotten) return;
@@ -393,11 +405,12 @@ Status Kubelet::PreStart(const std::string& resource, const std::vector<std::str
 // --- pods ---
 
 Result<Kubelet::Admission> Kubelet::Admit(const std::string& pod, const std::string& resource,
-                                          int count, bool init) {
+                                          int count, bool init, PodStage stage) {
   const std::lock_guard one(admission_);
   Lock lock(mutex_);
   auto admission = Choose(pod, resource, count, init, lock);
   if (!lock) lock.lock();
+  if (admission.ok() && !admission->devices.empty()) options_.pod_files.Show(pod, stage);
   Log("admission",
       {{"pod", pod},
        {"resource", resource},
@@ -409,6 +422,8 @@ Result<Kubelet::Admission> Kubelet::Admit(const std::string& pod, const std::str
 Result<Kubelet::Admission> Kubelet::Choose(const std::string& pod, const std::string& name,
                                            int count, bool init, Lock& lock) {
   ended_pods_.clear();
+  last_ended_.clear();
+  if (options_.version == Version::k131) last_admitted_ = pod;
   if (!state_.resources.contains(name)) return Admission();
   const Devices& devices = state_.resources[name].devices;
   std::set<std::string> held;
@@ -492,8 +507,29 @@ Error Kubelet::Crash(const std::string& why, Lock& lock) {
 
 Status Kubelet::Release(const std::string& pod, bool keep_checkpoint) {
   const std::lock_guard lock(mutex_);
+  NDP_TRY(End(pod, keep_checkpoint));
+  options_.pod_files.Show(pod, PodStage::kDeleted);
+  return {};
+}
+
+Status Kubelet::Advance(const std::string& pod, PodStage stage) {
+  const std::lock_guard lock(mutex_);
+  const bool has_ended = pod == last_admitted_ && !last_ended_.empty();
+  if (stage >= PodStage::kStopping && !has_ended) NDP_TRY(End(pod, /*keep_checkpoint=*/true));
+  if (pod == last_admitted_) lists_last_ended_ = stage == PodStage::kCompleted;
+  options_.pod_files.Show(pod, stage);
+  return {};
+}
+
+Status Kubelet::End(const std::string& pod, bool keep_checkpoint) {
+  if (pod == last_admitted_) lists_last_ended_ = false;
   for (const Pod& held : state_.pods) {
-    if (keep_checkpoint && held.name == pod) ended_pods_.push_back(held);
+    if (held.name != pod) continue;
+    if (pod == last_admitted_) {
+      last_ended_.push_back(held);
+    } else if (keep_checkpoint) {
+      ended_pods_.push_back(held);
+    }
   }
   if (std::erase_if(state_.pods, [&](const Pod& held) { return held.name == pod; }) == 0) {
     return Error(Code::kNotFound, "pod " + pod + " holds nothing");
@@ -542,6 +578,7 @@ void Kubelet::WriteCheckpoint() const {
   }
   std::vector<Pod> entries = state_.pods;
   entries.insert(entries.end(), ended_pods_.begin(), ended_pods_.end());
+  entries.insert(entries.end(), last_ended_.begin(), last_ended_.end());
   const doc::Value pods = Array(entries, [](const Pod& pod) {
     return Object({{"PodUID", pod.name},
                    {"ContainerName", pod.init ? "init" : "main"},

@@ -28,6 +28,7 @@
 #include "base/result.h"
 #include "device_plugin.pb.h"
 #include "sim_kubelet/json.h"
+#include "sim_kubelet/pod_files.h"
 
 namespace ndp::sim {
 
@@ -41,6 +42,7 @@ class Kubelet {
  public:
   // What happens if two plugins register the same resource:
   enum class Version {
+    k131,  // from 1.25: as k134. It also keeps the pod that it admitted last, even after its end
     k134,  // to 1.36: the newer one replaces the older one, and is closed when the older one ends
     k137,  // both are kept; the newest is asked
   };
@@ -48,6 +50,7 @@ class Kubelet {
     std::filesystem::path directory;  // of kubelet.sock
     Version version = Version::k137;
     std::filesystem::path pod_resources = {};  // socket of the pod resources API; empty: none
+    PodFiles pod_files = {};
     // With a topology policy, a kubelet crashes if a pod holds a device that is not in the list.
     bool topology_policy = false;
     // Gets {"us": monotonic time, "event": "registered", ...} for each thing that happens. Must not
@@ -128,10 +131,12 @@ class Kubelet {
     v1beta1::ContainerAllocateResponse response;
   };
   Result<Admission> Admit(const std::string& pod, const std::string& resource, int count,
-                          bool init = false);
+                          bool init = false, PodStage stage = PodStage::kRunning);
   // `keep_checkpoint`: as with a real kubelet, the file keeps the pod until it is written after an
   // admission or a call of the pod resources API.
   Status Release(const std::string& pod, bool keep_checkpoint = false);
+  // Shows the files of that stage. From kStopping on, it releases the pod.
+  Status Advance(const std::string& pod, PodStage stage);
 
   // Single calls to the plugin, which the kubelet does not remember.
   Result<v1beta1::AllocateResponse> Allocate(
@@ -161,6 +166,7 @@ class Kubelet {
   // With mutex_:
   void Ended(const std::string& name, const std::shared_ptr<PluginConnection>& plugin,
              const std::string& how);
+  Status End(const std::string& pod, bool keep_checkpoint);
   void Changed();
   void Log(std::string_view event, JsonFields fields) const;
   void ReadCheckpoint();
@@ -174,7 +180,10 @@ class Kubelet {
   mutable std::mutex mutex_;
   mutable std::condition_variable changed_;
   State state_;
-  std::vector<Pod> ended_pods_;                      // still written to the checkpoint
+  std::vector<Pod> ended_pods_;  // still written to the checkpoint
+  std::string last_admitted_;    // only with k131
+  std::vector<Pod> last_ended_;  // its entries, if it has ended
+  bool lists_last_ended_ = false;
   std::map<std::string, std::pair<int, int>> node_;  // capacity and allocatable, as last reported
   std::vector<std::shared_ptr<PluginConnection>> connections_;
   std::vector<std::thread> readers_;

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.shipped.chart import NAME, Release, env, volumes
+from support.shipped.chart import NAME, Release, env, host_folders, volumes
 
 PLUGINS = "/var/lib/kubelet/device-plugins"
 SNAP = "/var/snap/microk8s/common"
@@ -90,3 +90,14 @@ def test_the_pod_monitor_honors_labels_only_if_asked():
     for values in {}, {"honorLabels": True}:
         (spec,) = Release({"podMonitor": {"enabled": True} | values}).specs("PodMonitor").values()
         assert spec["podMetricsEndpoints"][0].get("honorLabels") == values.get("honorLabels")
+
+
+@pytest.mark.parametrize(("values", "version", "mounted"), [
+    ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.31.4", True), ({"runtimeClassName": "nvidia"}, "1.25.3-eks", True),
+    ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.32.0", False), ({}, "1.31.4", False),
+    ({"nvidiaDriverRoot": "/"}, "1.31.4", False)])
+def test_cgroups_are_mounted_only_if_nothing_else_tells_the_end_of_a_pod(values, version, mounted):
+    spec = Release(values, f"--kube-version={version}").pod()
+    assert ("/sys/fs/cgroup" in host_folders(spec)) == mounted
+    mount = {"name": "cgroups", "mountPath": "/node-cgroups", "readOnly": True}
+    assert (mount in spec["containers"][0]["volumeMounts"]) == mounted

@@ -21,6 +21,34 @@
 {{- end -}}
 {{- end }}
 
+{{/* The failed pods of the installed plugin, with spaces. They pile up only with maxSurge, and stop its rollout. */}}
+{{- define "ndp.failedPods" -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) -}}
+{{- if dig "spec" "updateStrategy" "rollingUpdate" "maxSurge" 0 $installed | include "ndp.isPositive" -}}
+  {{- range (lookup "v1" "Pod" (include "ndp.namespace" .) "").items -}}
+    {{- $owner := .metadata.ownerReferences | default (list dict) | first -}}
+    {{- if and (eq (dig "status" "phase" "" .) "Failed") (eq (get $owner "name") (include "ndp.fullname" $)) }} {{ .metadata.name }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/*
+"true" if the plugin needs the node's cgroups: a kubelet before 1.32 does not tell that its last pod has ended, and
+the plugin does not see the node's /. Whoever may install the agent may also read nodes.
+*/}}
+{{- define "ndp.needsCgroups" -}}
+{{- $old := false -}}
+{{- if and .Values.devicePlugin.enabled (not (and .Ndp.driverRoot (eq (clean (.Values.nvidiaDriverRoot | default "/")) "/"))) -}}
+  {{- $old = semverCompare "<1.32.0-0" .Capabilities.KubeVersion.Version -}}
+  {{- if and (not $old) .Values.agent.enabled -}}
+    {{- range (lookup "v1" "Node" "" "").items -}}
+      {{- $old = or $old (dig "status" "nodeInfo" "kubeletVersion" "" . | regexMatch `^v1\.(2[0-9]|3[01])\.`) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{ $old }}
+{{- end }}
+
 {{/* "true" if nodes need a GPU label that this release does not set, and that they may not have needed so far. */}}
 {{- define "ndp.needsNewLabel" -}}
 {{ and (contains "nvidia.com/gpu.present" (toJson .Values.affinity)) (ne (include "ndp.findsGpus" .) "true")

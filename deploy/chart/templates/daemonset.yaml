@@ -7,6 +7,7 @@
 {{- $labels := $plugin | ternary (include "ndp.podLabels" .) (include "ndp.componentLabel" (list . "gpu-feature-discovery") | print $selector) }}
 {{- $config := or .Values.config.map .Values.config.name }}
 {{- $agent := .Values.agent.enabled }}
+{{- $cgroups := eq (include "ndp.needsCgroups" .) "true" }}
 {{- $waits := and $plugin .Values.devicePlugin.waitForOperator }}
 apiVersion: apps/v1
 kind: DaemonSet
@@ -126,6 +127,9 @@ spec:
         - {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins}
         - {name: pod-resources, mountPath: /var/lib/kubelet/pod-resources, readOnly: true}
         {{- end }}
+        {{- if $cgroups }}
+        - {name: cgroups, mountPath: /node-cgroups, readOnly: true}
+        {{- end }}
         {{- if .Ndp.driverRoot }}
         {{- include "ndp.driverRootMount" . | nindent 8 }}
         {{- end }}
@@ -209,6 +213,11 @@ spec:
       {{- include "ndp.devicePluginsVolume" . | nindent 6 }}
       - name: pod-resources
         hostPath: {path: {{ include "ndp.path" (print .Values.kubeletDir "/pod-resources") }}, type: DirectoryOrCreate}
+      {{- end }}
+      {{- if $cgroups }}
+      # A kubelet before 1.32 does not tell that its last pod has ended.
+      - name: cgroups
+        hostPath: {path: /sys/fs/cgroup, type: Directory}
       {{- end }}
       {{- if .Ndp.driverRoot }}
       {{- include "ndp.driverRootVolume" . | nindent 6 }}

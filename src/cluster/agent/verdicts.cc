@@ -55,7 +55,10 @@ bool NeedsRepairIfItLasts(const Condition& fault) {
           fault.reason == Reason::kDriverError);
 }
 
-bool WaitsTooLong(const ConditionReport& reset, const RepairRules& rules) {
+bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report,
+                  const RepairRules& rules) {
+  // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
+  if (!reset.pods.empty() && report.HasCondition(Reason::kPodsUnknown)) return false;
   const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
   return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
 }
@@ -81,7 +84,7 @@ bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool
     if (each.reason == Reason::kMaintenance && each.is_fault()) return false;  // it hangs
     is_under_way |= each.reason == Reason::kResetWaits || each.reason == Reason::kMaintenance;
     is_fenced |= each.blocks && each.cause == Cause::kOperator;
-    is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, rules);
+    is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, report, rules);
     // Each new try would begin the wait of the repair program again.
     is_hopeless |= each.reason == Reason::kResetFailed && rules.present.status == "False";
   }

@@ -181,6 +181,8 @@ TEST_F(VerdictsTest, AResetDoesNotWaitForEver) {
   EXPECT_EQ(Repair(), "True NoRepairNeeded");
   now_ += std::chrono::hours(24);
   EXPECT_EQ(Repair(), "False Xid48");
+  Add(0, Reason::kPodsUnknown, Remedy::kNone).blocks = false;
+  EXPECT_EQ(Repair(), "True NoRepairNeeded") << "the pod may have ended";
 }
 
 TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {

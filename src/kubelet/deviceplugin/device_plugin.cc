@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "deviceplugin/container_edits.h"
 #include "holders/pod_resources_socket.h"
+#include "holders/pod_traces.h"
 #include "instances/socket_name.h"
 #include "resources/build.h"
 #include "rpc/kubelet_client.h"
@@ -46,9 +47,11 @@ DevicePlugin::DevicePlugin(os::PartContext deps, const config::Settings& setting
       instances_(instances),
       pod_devices_(
           deps_.loop,
-          [this](auto answer) {
-            rpc::ListPodDevices(holders::FindPodResourcesSocket(settings_), std::move(answer));
+          [this](bool try_get, auto answer) {
+            rpc::ListPodDevices(holders::FindPodResourcesSocket(settings_), try_get,
+                                std::move(answer));
           },
+          [this](const auto& pods) { return holders::ReadPodTraces(settings_, pods); },
           [this] { RepeatList(); }, deps_.changed) {}
 
 void DevicePlugin::Start() {

@@ -7,11 +7,14 @@
 #include <cstdint>
 #include <future>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 
 #include "holders/claim_files.h"
+#include "holders/ended_pods.h"
 #include "holders/pod_resources_socket.h"
+#include "holders/pod_traces.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "rpc/kubelet_client.h"
@@ -107,19 +110,17 @@ Result<resources::PodDevices> ReadPodDevices(const std::filesystem::path& plugin
   if (written.ResourceNames().empty()) return written;
 
   const config::Settings settings = SettingsFor(plugins);
-  const std::filesystem::path socket = FindPodResourcesSocket(settings);
-  auto listed = Await<resources::PodDevices>(
-      [&socket](auto done) { rpc::ListPodDevices(socket, std::move(done)); });
+  const auto listed = Await<rpc::PodList>([&settings](auto done) {
+    rpc::ListPodDevices(FindPodResourcesSocket(settings), /*try_get=*/false, std::move(done));
+  });
   if (!listed.ok()) return written;
+  EndedPods pods;
+  pods.OnCheckpoint(written);
+  pods.OnAnswer(*listed, ReadPodTraces(settings, PodsOf(written)));
   // The answer leaves out a pod that has devices only in init containers.
-  if (const auto root = FindKubeletRoot(settings, socket)) {
-    for (const std::string& resource : written.ResourceNames()) {
-      for (const auto& [id, pod] : written.Ids(resource)) {
-        if (HasVolumes(*root, pod)) listed->Add(resource, id);
-      }
-    }
-  }
-  return written.OfPodsIn(*listed);
+  std::set<std::string> holders = pods.With(Evidence::kUsed);
+  holders.merge(PodsOf(pods.Held().OfPodsIn(listed->devices)));
+  return DevicesOf(holders, written);
 }
 
 Result<std::vector<StoredClaim>> ReadClaims(const std::filesystem::path& plugins) {

@@ -3,15 +3,27 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <tuple>
+#include <vector>
 
+#include "base/text.h"
 #include "config/deployment.h"
 
 namespace ndp::holders {
+namespace {
 
-PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<void()> repeat_list,
-                                   std::function<void()> changed, Duration ask_every)
+// Even the shortest pod has its cgroup for longer than a tenth of kAskEvery.
+constexpr int kLooksPerAsk = 10;
+constexpr int kMostLooks = 120;
+
+}  // namespace
+
+PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, Look look,
+                                   std::function<void()> repeat_list, std::function<void()> changed,
+                                   Duration ask_every)
     : loop_(loop),
       ask_(std::move(ask)),
+      look_(std::move(look)),
       repeat_list_(std::move(repeat_list)),
       changed_(std::move(changed)),
       ask_every_(ask_every) {}
@@ -31,7 +43,8 @@ const resources::PodDevices& PodDevicesReader::Read(const std::filesystem::path&
   if (!version.ok() && version.error().code() == Code::kNotFound) {
     version_.reset();
     file_error_.clear();
-    held_ = {};  // no kubelet has handed out anything yet
+    ended_ = {};
+    held_ = written_ = {};  // no kubelet has handed out anything yet
     return held_;
   }
   const auto text = version.ok() ? resources::ReadCheckpoint(directory) : version.error();
@@ -44,11 +57,25 @@ const resources::PodDevices& PodDevicesReader::Read(const std::filesystem::path&
   }
   file_error_.clear();
   version_ = *version;
-  if (*written == held_) return held_;
-  held_ = *std::move(written);
+  if (*written == written_) return held_;
+  written_ = *std::move(written);
+  ended_.OnCheckpoint(written_);
+  held_ = ended_.Held();
   answers_ = 0;
   UpdateNames();
+  LookForStarts(kMostLooks);
   return held_;
+}
+
+void PodDevicesReader::LookForStarts(int times) {
+  looks_left_ = times;
+  if (look_timer_ || times == 0 || !ended_.awaits_start()) return;
+  look_timer_ = loop_.After(ask_every_ / kLooksPerAsk, [this] {
+    look_timer_.Cancel();
+    const PodTraces traces = look_(PodsOf(written_));
+    ended_.OnTraces(traces);
+    if (traces.cgroups || traces.directories) LookForStarts(looks_left_ - 1);
+  });
 }
 
 void PodDevicesReader::UpdateNames() {
@@ -78,20 +105,22 @@ void PodDevicesReader::AskWhile(bool devices_wait) {
   if (!devices_wait_) answers_ = 0;
   devices_wait_ = devices_wait;
   if (!devices_wait) ask_error_.clear();
-  if (!devices_wait && !held_.ResourceNames().empty()) {
+  if (!devices_wait && !written_.ResourceNames().empty()) {
     AskAfter(kSlowFactor * ask_every_, ended_timer_);
   }
   if ((!devices_wait && !status_waits_) || asking_ || again_) return;
   asking_ = true;
   status_waits_ = false;
-  ask_([this, loop = loop_.poster(), asked = held_](Result<resources::PodDevices> answer) mutable {
-    loop.Post(
-        [this, asked = std::move(asked), answer = std::move(answer)] { OnAnswer(asked, answer); });
-  });
+  ask_(/*try_get=*/devices_wait,
+       [this, loop = loop_.poster(), asked = written_](Result<rpc::PodList> answer) mutable {
+         loop.Post([this, asked = std::move(asked), answer = std::move(answer)] {
+           OnAnswer(asked, answer);
+         });
+       });
 }
 
 void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
-                                const Result<resources::PodDevices>& answer) {
+                                const Result<rpc::PodList>& answer) {
   asking_ = false;
   // Pods that still run may do so for days.
   again_ = loop_.After(answers_ >= 2 ? kSlowFactor * ask_every_ : ask_every_, [this] {
@@ -106,18 +135,31 @@ void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
     return;
   }
   // The answer may be older than the file.
-  if (asked != Read(file_.parent_path()) || !known()) return changed_();
-  const auto names = names_;
-  containers_ = answer->containers();
+  Read(file_.parent_path());
+  if (asked != written_ || !known()) return changed_();
+  if (held_.OfPodsIn(answer->devices) != held_) repeat_list_();
+
+  const auto before = std::tuple(held_, names_, DoubtfulPods());
+  if (!written_.ResourceNames().empty()) ended_.OnAnswer(*answer, look_(PodsOf(written_)));
+  held_ = ended_.Held();
+  containers_ = answer->devices.containers();
   for (const std::string& resource : held_.ResourceNames()) {
     const resources::PodDevices::PodsById& pods = held_.Ids(resource);
-    for (const auto& [id, name] : answer->Ids(resource)) {
+    for (const auto& [id, name] : answer->devices.Ids(resource)) {
       const auto pod = pods.find(id);
       if (pod != pods.end() && !name.empty()) names_[pod->second] = name;
     }
   }
-  if (held_.OfPodsIn(*answer) != held_) repeat_list_();
-  if (names_ != names) changed_();
+  if (before != std::tuple(held_, names_, DoubtfulPods())) changed_();
+}
+
+std::string PodDevicesReader::DoubtfulPods() const {
+  std::vector<std::string> pods;
+  for (const std::string& uid : ended_.Doubtful()) {
+    const auto name = names_.find(uid);
+    pods.push_back(name == names_.end() ? uid : name->second);
+  }
+  return devices_wait_ ? Join(pods, ", ") : "";
 }
 
 std::vector<Condition> PodDevicesReader::conditions(config::Deployment deployment) const {
@@ -142,6 +184,13 @@ std::vector<Condition> PodDevicesReader::conditions(config::Deployment deploymen
              "(docs/install.md has the command); to avoid that step: {}",
              ours == held.end() ? "nvidia.com/gpu" : *ours,
              config::HowToReachPodResources(deployment))});
+  } else if (const std::string pods = DoubtfulPods(); !pods.empty()) {
+    conditions.push_back(
+        {.reason = Reason::kPodsUnknown,
+         .message = "devices wait, and ndp cannot tell whether these pods have ended: " + pods,
+         .next_step = "when they have ended, start any pod on this node, even one without a GPU "
+                      "(docs/install.md has a command). Until then, a kubelet before 1.32 keeps "
+                      "the last pod"});
   }
   return conditions;
 }

@@ -1,6 +1,6 @@
 // Finds out which devices pods hold. Loop thread only.
 //
-// Only the kubelet's checkpoint counts. Its pod resources API leaves out init containers, so a
+// The kubelet's checkpoint counts. Its pod resources API leaves out init containers, so a
 // device that an answer lacks may still be in use.
 //
 // But the checkpoint keeps a pod that has ended until another pod asks for a device, and if all
@@ -9,7 +9,10 @@
 // sent again if the answer lacks a pod. If we cannot call it, we have lists sent again too: another
 // program may have called it, or a pod may have asked for zero devices.
 //
-// Only that API has the names of pods, so we ask it some time after a new pod is in the checkpoint.
+// An older kubelet keeps one ended pod all the same. EndedPods tells it by its traces on the node,
+// so we look for those soon after a new pod is in the checkpoint, before a short pod has ended.
+//
+// Only the API has the names of pods, so we ask it some time after a new pod is in the checkpoint.
 // We repeat that regularly, so that the status does not show pods that have ended.
 #pragma once
 
@@ -18,6 +21,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 
@@ -25,18 +29,23 @@
 #include "base/conditions.h"
 #include "base/result.h"
 #include "config/settings.h"
+#include "holders/ended_pods.h"
+#include "holders/pod_traces.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
 #include "resources/pod_devices.h"
+#include "rpc/kubelet_client.h"
 
 namespace ndp::holders {
 
 class PodDevicesReader {
  public:
-  using Answer = std::move_only_function<void(Result<resources::PodDevices>)>;
-  // Asks the kubelet. The answer may come on any thread.
-  using Ask = std::function<void(Answer)>;
+  using Answer = std::move_only_function<void(Result<rpc::PodList>)>;
+  // As rpc::ListPodDevices. The answer may come on any thread.
+  using Ask = std::function<void(bool try_get, Answer)>;
+  // As ReadPodTraces.
+  using Look = std::function<PodTraces(const std::set<std::string>& pods)>;
 
   // How often the kubelet is asked while devices wait, and how much slower after two answers. Also
   // how long after a new pod: it is busy with its start.
@@ -45,7 +54,7 @@ class PodDevicesReader {
 
   // `repeat_list`: send the kubelet a device list, also if it has not changed.
   // `changed`: Read may return something else now, or it is time for another AskWhile.
-  PodDevicesReader(os::EventLoop& loop, Ask ask, std::function<void()> repeat_list,
+  PodDevicesReader(os::EventLoop& loop, Ask ask, Look look, std::function<void()> repeat_list,
                    std::function<void()> changed, Duration ask_every = kAskEvery);
   PodDevicesReader(const PodDevicesReader&) = delete;
   PodDevicesReader& operator=(const PodDevicesReader&) = delete;
@@ -73,18 +82,23 @@ class PodDevicesReader {
   // Drops the names of ended pods, and has the kubelet asked for those of new ones.
   void UpdateNames();
   void AskAfter(Duration time, os::EventLoop::Handle& timer);
-  void OnAnswer(const resources::PodDevices& asked, const Result<resources::PodDevices>& answer);
+  void LookForStarts(int times);
+  void OnAnswer(const resources::PodDevices& asked, const Result<rpc::PodList>& answer);
+  std::string DoubtfulPods() const;
 
   os::EventLoop& loop_;
   const Ask ask_;
+  const Look look_;
   const std::function<void()> repeat_list_;
   const std::function<void()> changed_;
   const Duration ask_every_;
   std::unique_ptr<os::DirectoryWatch> watch_;
   std::filesystem::path file_;
   std::optional<os::FileIdentity> version_;  // nullopt: no file
-  resources::PodDevices held_;
-  int answers_ = 0;  // also errors; since held_ has changed or devices began to wait
+  resources::PodDevices written_;
+  EndedPods ended_;
+  resources::PodDevices held_;  // written_ without the pods that have ended
+  int answers_ = 0;             // also errors; since written_ has changed or devices began to wait
   std::string file_error_;
   std::string ask_error_;
   std::map<std::string, std::string> names_;
@@ -93,6 +107,8 @@ class PodDevicesReader {
   bool status_waits_ = false;
   os::EventLoop::Handle names_timer_;
   os::EventLoop::Handle ended_timer_;
+  int looks_left_ = 0;
+  os::EventLoop::Handle look_timer_;
   bool asking_ = false;
   os::EventLoop::Handle again_;
 };

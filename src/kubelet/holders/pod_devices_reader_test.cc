@@ -26,8 +26,9 @@ class PodDevicesReaderTest : public testing::Test {
       : loop_(*os::EventLoop::Create()),
         reader_(
             *loop_,
-            [this](PodDevicesReader::Answer answer) { asked_.push_back(std::move(answer)); },
-            [this] { ++lists_; }, [this] { ++changes_; }, 1ms) {}
+            [this](bool, PodDevicesReader::Answer answer) { asked_.push_back(std::move(answer)); },
+            [](const auto&) { return PodTraces(); }, [this] { ++lists_; }, [this] { ++changes_; },
+            1ms) {}
 
   // As the kubelet does: a new file each time.
   void Write(const std::string& id, const std::string& pod = "") {
@@ -38,11 +39,11 @@ class PodDevicesReaderTest : public testing::Test {
   }
 
   // Answers the next question, and runs the loop until that has been noticed.
-  void AnswerNext(Result<resources::PodDevices> held) {
+  void AnswerNext(const Result<resources::PodDevices>& held) {
     reader_.AskWhile(true);
     ASSERT_EQ(asked_.size(), 1U);
     const int before = changes_;
-    asked_.front()(std::move(held));
+    asked_.front()(held.ok() ? Result<rpc::PodList>(rpc::PodList{.devices = *held}) : held.error());
     asked_.clear();
     while (changes_ == before) loop_->RunOnce();
   }
@@ -126,7 +127,7 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
   resources::PodDevices answer;
   answer.Add(kResource, "GPU-0", "default/trainer");
   answer.Add(kResource, "GPU-1", "default/other");
-  asked_.front()(answer);
+  asked_.front()(rpc::PodList{.devices = answer});
   asked_.clear();
   while (reader_.names().empty()) loop_->RunOnce();
   EXPECT_THAT(reader_.names(), ElementsAre(testing::Pair("uid-1", "default/trainer")));
@@ -136,7 +137,7 @@ TEST_F(PodDevicesReaderTest, TheKubeletIsAskedForTheNameOfANewPodAndWhetherItHas
   EXPECT_EQ(lists_, 0);
 
   for (reader_.AskWhile(false); asked_.empty(); reader_.AskWhile(false)) loop_->RunOnce();
-  asked_.front()(resources::PodDevices());
+  asked_.front()(rpc::PodList());
   while (lists_ == 0) loop_->RunOnce();
   EXPECT_TRUE(Held().Holds(kResource, "GPU-0")) << "an answer is not enough to hand it out";
 }

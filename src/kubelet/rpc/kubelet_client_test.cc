@@ -50,8 +50,10 @@ class KubeletClientTest : public testing::Test {
   Result<resources::PodDevices> Ask() {
     std::promise<Result<resources::PodDevices>> answer;
     ListPodDevices(
-        dir_ / "pod-resources/kubelet.sock",
-        [&answer](Result<resources::PodDevices> held) { answer.set_value(std::move(held)); });
+        dir_ / "pod-resources/kubelet.sock", /*try_get=*/true,
+        [&answer](const Result<PodList>& list) {
+          answer.set_value(list.ok() ? Result<resources::PodDevices>(list->devices) : list.error());
+        });
     return answer.get_future().get();
   }
 

@@ -33,6 +33,13 @@ std::string NameOf(const std::string& uuid, const inventory::MachineState& machi
   return gpu == nullptr ? uuid : fmt::format("GPU {}", gpu->index);
 }
 
+bool MayWaitForEndedPod(const Job& job, const Facts& facts) {
+  return !HoldersOf(job.targets, facts.ledger, facts.names).empty() &&
+         std::ranges::any_of(
+             facts.conditions.Of(ConditionSource::kPods),
+             [](const Condition& each) { return each.reason == Reason::kPodsUnknown; });
+}
+
 }  // namespace
 
 void AddForTargets(Condition condition, const std::string& gpu, const std::vector<Target>& targets,
@@ -105,6 +112,9 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
     if (IsUnderWay(job)) continue;
     const bool hang = !HangInTheWay(facts, job.gpu, job.needs_closed_driver).empty();
     std::string next_step = job.next_step;
+    if (MayWaitForEndedPod(job, facts)) {
+      next_step = "when the pods have ended, take the step of PodsUnknown";
+    }
     if (hang) next_step = kAfterHang;
     if (obstacles[i] == kUntilAlone) next_step = kEndOthers;
     AddForTargets({.reason = job.reason,

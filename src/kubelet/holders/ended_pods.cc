@@ -1,0 +1,117 @@
+#include "holders/ended_pods.h"
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+namespace ndp::holders {
+namespace {
+
+// After the first answer, a newer kubelet has yet to write its checkpoint.
+constexpr int kAnswersUntilDoubt = 2;
+
+std::optional<bool> Has(const std::optional<std::set<std::string>>& pods, const std::string& pod) {
+  return pods.transform([&pod](const std::set<std::string>& all) { return all.contains(pod); });
+}
+
+}  // namespace
+
+Evidence JudgePod(const PodFacts& pod) {
+  if (pod.has_cgroup == true || pod.has_volumes) return Evidence::kUsed;
+  if (pod.has_cgroup == false && pod.had_cgroup) return Evidence::kEnded;
+  if (pod.has_directory.has_value() && pod.had_volumes) return Evidence::kEnded;
+  if (pod.is_listed || pod.has_directory == true) return Evidence::kUnknown;
+  // Answers also lack the devices of init containers, and a pod that is deleted by force.
+  if (pod.has_directory == false && pod.all_have_directories) return Evidence::kEnded;
+  const bool sees_traces = pod.has_cgroup.has_value() || pod.has_directory.has_value();
+  return sees_traces && pod.was_listed ? Evidence::kEnded : Evidence::kUnknown;
+}
+
+std::set<std::string> PodsOf(const resources::PodDevices& devices) {
+  std::set<std::string> pods;
+  for (const std::string& resource : devices.ResourceNames()) {
+    for (const std::string& pod : std::views::values(devices.Ids(resource))) pods.insert(pod);
+  }
+  return pods;
+}
+
+resources::PodDevices DevicesOf(const std::set<std::string>& pods,
+                                const resources::PodDevices& all) {
+  resources::PodDevices theirs;
+  for (const std::string& resource : all.ResourceNames()) {
+    for (const auto& [id, pod] : all.Ids(resource)) {
+      if (pods.contains(pod)) theirs.Add(resource, id, pod);
+    }
+  }
+  return theirs;
+}
+
+void EndedPods::OnCheckpoint(const resources::PodDevices& written) {
+  written_ = written;
+  std::map<std::string, Pod> pods;
+  for (const std::string& resource : written.ResourceNames()) {
+    for (const auto& [id, uid] : written.Ids(resource)) pods[uid].devices.Add(resource, id, uid);
+  }
+  for (auto& [uid, pod] : pods) {
+    // With other devices, it is a static pod that has been admitted again.
+    const auto known = pods_.find(uid);
+    if (known != pods_.end() && known->second.devices == pod.devices) pod = known->second;
+  }
+  pods_ = std::move(pods);
+}
+
+void EndedPods::OnTraces(const PodTraces& traces) {
+  for (auto& [uid, pod] : pods_) {
+    PodFacts& facts = pod.facts;
+    facts.has_cgroup = Has(traces.cgroups, uid);
+    facts.has_directory = Has(traces.directories, uid);
+    facts.has_volumes = traces.with_volumes.contains(uid);
+    facts.had_cgroup |= facts.has_cgroup == true;
+    facts.had_volumes |= facts.has_volumes || traces.after_volumes.contains(uid);
+  }
+}
+
+void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
+  OnTraces(traces);
+  const std::set<std::string> listed = PodsOf(written_.OfPodsIn(answer.devices));
+  for (auto& [uid, pod] : pods_) {
+    pod.facts.is_listed = listed.contains(uid);
+    pod.facts.was_listed |= pod.facts.is_listed;
+    pod.facts.all_have_directories =
+        traces.directories && answer.pods <= traces.directories->size();
+    pod.evidence = JudgePod(pod.facts);
+    const bool is_doubtful = pod.evidence == Evidence::kUnknown && answer.serves_get == false;
+    pod.doubts = is_doubtful ? std::min(pod.doubts + 1, kAnswersUntilDoubt) : 0;
+  }
+}
+
+resources::PodDevices EndedPods::Held() const {
+  std::set<std::string> pods = With(Evidence::kUsed);
+  pods.merge(With(Evidence::kUnknown));
+  return DevicesOf(pods, written_);
+}
+
+std::set<std::string> EndedPods::With(Evidence evidence) const {
+  std::set<std::string> found;
+  for (const auto& [uid, pod] : pods_) {
+    if (pod.evidence == evidence) found.insert(uid);
+  }
+  return found;
+}
+
+bool EndedPods::awaits_start() const {
+  return std::ranges::any_of(std::views::values(pods_), [](const Pod& pod) {
+    const PodFacts& facts = pod.facts;
+    return pod.evidence != Evidence::kEnded && !facts.had_cgroup && !facts.had_volumes;
+  });
+}
+
+std::set<std::string> EndedPods::Doubtful() const {
+  std::set<std::string> found;
+  for (const auto& [uid, pod] : pods_) {
+    if (pod.doubts == kAnswersUntilDoubt) found.insert(uid);
+  }
+  return found;
+}
+
+}  // namespace ndp::holders

@@ -1,0 +1,153 @@
+#include "holders/ended_pods.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <filesystem>
+#include <utility>
+
+#include "os/unix_socket.h"
+#include "testing/result_matchers.h"
+#include "testing/temp_dir.h"
+
+namespace ndp::holders {
+namespace {
+
+using testing::ElementsAre;
+using testing::IsEmpty;
+using testing::Optional;
+
+TEST(JudgePodTest, APodHasEndedOnlyIfSomethingIsLost) {
+  using enum Evidence;
+  const struct {
+    const char* what;
+    PodFacts pod;
+    Evidence wanted;
+  } cases[] = {
+      {"runs", {.is_listed = true, .has_cgroup = true, .had_cgroup = true}, kUsed},
+      {"runs, by its volumes", {.has_directory = true, .has_volumes = true}, kUsed},
+      {"runs without volumes", {.is_listed = true, .has_directory = true}, kUnknown},
+      {"a volume is set up again",
+       {.has_cgroup = true, .has_directory = true, .had_volumes = true},
+       kUsed},
+      {"is being admitted",
+       {.is_listed = true,
+        .has_cgroup = false,
+        .has_directory = false,
+        .was_listed = true,
+        .all_have_directories = true},
+       kUnknown},
+      {"is being admitted, with a GPU in an init container",
+       {.has_cgroup = false, .has_directory = false},
+       kUnknown},
+      {"waits for the API server after a reboot",
+       {.has_cgroup = false, .has_directory = true, .all_have_directories = true},
+       kUnknown},
+      {"the same, by cgroups", {.has_cgroup = false}, kUnknown},
+      {"stops after it was deleted by force", {.has_cgroup = true, .was_listed = true}, kUsed},
+      {"the same without volumes or cgroups",
+       {.has_directory = true, .was_listed = true},
+       kUnknown},
+      {"the same, and nothing can be seen", {.was_listed = true}, kUnknown},
+      {"its traces can no longer be seen", {.had_cgroup = true, .had_volumes = true}, kUnknown},
+      {"has completed", {.is_listed = true, .has_cgroup = false, .had_cgroup = true}, kEnded},
+      {"has completed, by its volumes",
+       {.is_listed = true, .has_directory = true, .had_volumes = true},
+       kEnded},
+      {"was deleted", {.has_directory = false, .all_have_directories = true}, kEnded},
+      {"was deleted before its start", {.has_cgroup = false, .was_listed = true}, kEnded},
+  };
+  for (const auto& each : cases) EXPECT_EQ(JudgePod(each.pod), each.wanted) << each.what;
+}
+
+resources::PodDevices Holding(const std::string& id) {
+  resources::PodDevices devices;
+  devices.Add("nvidia.com/gpu", id, "a");
+  return devices;
+}
+
+PodTraces Cgroups(std::set<std::string> pods) {
+  PodTraces traces;
+  traces.cgroups = std::move(pods);
+  return traces;
+}
+
+TEST(EndedPodsTest, AStaticPodThatComesBackHoldsItsDevicesAgain) {
+  const rpc::PodList answer{.devices = Holding("GPU-0"), .pods = 1};
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  pods.OnTraces(Cgroups({"a"}));
+  EXPECT_FALSE(pods.awaits_start());
+  pods.OnAnswer(answer, Cgroups({}));
+  EXPECT_EQ(pods.Held(), resources::PodDevices());
+  pods.OnAnswer(answer, Cgroups({"a"}));
+  EXPECT_EQ(pods.Held(), Holding("GPU-0"));
+
+  pods.OnAnswer(answer, Cgroups({}));
+  pods.OnCheckpoint(Holding("GPU-0"));
+  EXPECT_EQ(pods.Held(), resources::PodDevices());
+  pods.OnCheckpoint(Holding("GPU-1"));
+  EXPECT_EQ(pods.Held(), Holding("GPU-1"));
+  EXPECT_TRUE(pods.awaits_start());
+}
+
+TEST(EndedPodsTest, OnlyAnOldKubeletLeavesDoubt) {
+  rpc::PodList answer{.devices = Holding("GPU-0"), .pods = 1, .serves_get = false};
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  pods.OnAnswer(answer, {});
+  EXPECT_THAT(pods.Doubtful(), IsEmpty());
+  pods.OnAnswer(answer, {});
+  EXPECT_THAT(pods.Doubtful(), ElementsAre("a"));
+  answer.serves_get = true;
+  pods.OnAnswer(answer, {});
+  EXPECT_THAT(pods.Doubtful(), IsEmpty());
+  EXPECT_EQ(pods.Held(), Holding("GPU-0"));
+}
+
+TEST(PodTracesTest, FindsTheCgroupsOfEachDriverAndVersion) {
+  for (const char* pod : {
+           "sys/fs/cgroup/kubepods/poda-1",
+           "sys/fs/cgroup/memory/kubepods/besteffort/poda-1",
+           "host/sys/fs/cgroup/kubepods.slice/kubepods-poda_1.slice",
+           "node-cgroups/memory/own/root/kubepods/burstable/poda-1",
+           "driver-root/sys/fs/cgroup/kubelet.slice/kubelet-kubepods.slice/"
+           "kubelet-kubepods-burstable.slice/kubelet-kubepods-burstable-poda_1.slice",
+       }) {
+    const TempDir dir;
+    dir.Write(std::string(pod) + "/container/kubepods/podnested/cgroup.procs", "");
+    EXPECT_THAT(ReadPodTraces({}, {}, os::HostFs(dir.path())).cgroups, Optional(ElementsAre("a-1")))
+        << pod;
+  }
+}
+
+TEST(PodTracesTest, TheCgroupsOfAContainerTellNothing) {
+  const TempDir dir;
+  dir.Write("sys/fs/cgroup/cgroup.controllers", "");
+  const PodTraces traces = ReadPodTraces({}, {"a"}, os::HostFs(dir.path()));
+  EXPECT_FALSE(traces.cgroups);
+  EXPECT_FALSE(traces.directories);
+}
+
+TEST(PodTracesTest, TellsLostVolumesFromThoseThatAPodNeverHad) {
+  const TempDir dir;
+  dir.Write("k/pods/runs/volumes/kubernetes.io~projected/token/token", "");
+  for (const char* pod : {"runs", "ended", "none"})
+    dir.Write(std::string("k/pods/") + pod + "/containers/main/1", "");
+  for (const char* empty : {"pods/ended/volumes/kubernetes.io~projected", "pods/none/volumes",
+                            "pods/starts/volumes/kubernetes.io~projected", "pod-resources"})
+    std::filesystem::create_directories(dir / "k" / empty);
+  const auto socket = os::UnixSocketFile::Open(dir / "k/pod-resources/kubelet.sock", 0600);
+  ASSERT_THAT(socket, IsOk());
+  config::Settings settings;
+  settings.plugin.socket_dir = "/k/device-plugins";
+
+  const PodTraces traces =
+      ReadPodTraces(settings, {"runs", "ended", "none", "starts", "gone"}, os::HostFs(dir.path()));
+  EXPECT_THAT(traces.directories, Optional(ElementsAre("ended", "none", "runs", "starts")));
+  EXPECT_THAT(traces.with_volumes, ElementsAre("runs"));
+  EXPECT_THAT(traces.after_volumes, ElementsAre("ended"));
+}
+
+}  // namespace
+}  // namespace ndp::holders

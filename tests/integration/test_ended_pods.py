@@ -1,0 +1,95 @@
+"""A kubelet before 1.32 keeps the pod that it admitted last. Its GPUs are free all the same when it has ended."""
+
+import pytest
+
+from support.api.agent import share
+from support.sim.node import GPU, eventually, quick
+from support.sim.old_kubelet import TRACES, traces
+
+pytestmark = pytest.mark.long
+
+
+def start(node, *args, like="1.31"):
+    node.up("pcie-t4", "--gpus", "2")
+    node.start_kubelet(like, *args)
+    plugin = node.start_plugin(config=quick())
+    node.wait_for(allocatable=2)
+    return plugin
+
+
+def until_it_waits(node, plugin):
+    """For the pod `job`, after a change of the sharing."""
+    node.write_config(quick() | share(4))
+    eventually(lambda: any(each.get("podNames") for each in plugin.conditions(reason="HeldByPod")), "the kubelet is asked")
+
+
+def cgroups(node):
+    return node.root / "sys/fs/cgroup/kubepods"
+
+
+def test_the_stand_in_keeps_what_real_kubelets_keep(node):
+    plugin = start(node)
+    node.allocate(2, pod="job")
+    for stage, wanted in TRACES.items():
+        node.do("advance", pod="job", stage=stage)
+        traces("job", "job", node.kubelet_dir, cgroups(node))  # another kubelet forgets the pod when it is asked
+        lists = len(node.lists())
+        plugin.stop()
+        plugin = node.start_plugin()
+        eventually(lambda: len(node.lists()) > lists, "it writes its checkpoint")  # noqa: B023
+        assert traces("job", "job", node.kubelet_dir, cgroups(node)) == wanted
+
+
+@pytest.mark.parametrize("end", ["completed", "deleted"])
+@pytest.mark.parametrize("seen", ["cgroups", "directories"])
+def test_a_change_of_the_sharing_ends_with_the_pod(node, seen, end):
+    plugin = start(node, *(["--no-machine"] if seen == "directories" else []))
+    if seen == "cgroups":
+        (node.dir / "pods").touch()  # so there can be no directories
+    node.allocate(2, pod="job")
+    until_it_waits(node, plugin)
+    node.do("advance", pod="job", stage=end)
+    node.wait_for(capacity=8, allocatable=8)
+    assert not any(gpu["pods"] for gpu in plugin.status()["gpus"]) and not plugin.conditions(reason="PodsUnknown")
+    assert len(node.allocate(8, pod="next")["devices"]) == 8
+
+
+@pytest.mark.parametrize("end", ["completed", "deleted"])
+def test_a_new_instance_resets_the_gpu_of_a_pod_that_it_has_never_seen(node, end):
+    plugin = start(node)
+    node.allocate(2, pod="job")
+    plugin.stop()
+    node.do("advance", pod="job", stage=end)
+    plugin = node.start_plugin(config=quick())
+    node.wait_for(allocatable=2)
+    node.ndp("reset", "0")
+    assert not any(gpu["pods"] for gpu in plugin.status()["gpus"])
+
+
+@pytest.mark.parametrize(("stage", "init"), [("admitted", False), ("admitted", True), ("stopping", False)])
+def test_a_pod_that_starts_or_stops_keeps_its_gpu(node, stage, init):
+    plugin = start(node)
+    node.allocate(1, pod="other")
+    node.allocate(1, pod="job", init=init, stage="admitted" if stage == "admitted" else "running")
+    node.do("advance", pod="job", stage=stage)
+    node.write_config(quick() | share(4))
+    eventually(lambda: len(plugin.conditions(reason="HeldByPod")) >= 2, "both GPUs wait")
+    # The same answer of the kubelet judges both pods.
+    node.do("advance", pod="other", stage="deleted")
+    node.wait_for(allocatable=4)
+    assert {pod for each in plugin.conditions(reason="HeldByPod") for pod in each["pods"]} == {"job"}
+
+
+def test_if_ndp_cannot_tell_the_next_step_ends_the_wait(node):
+    (node.dir / "pods").touch()
+    plugin = start(node, "--no-machine")
+    node.allocate(2, pod="job")
+    node.do("advance", pod="job", stage="completed")
+    node.ndp("reset", "0", "--no-wait")
+    (unknown,) = eventually(lambda: plugin.conditions(reason="PodsUnknown"), "ndp says that it cannot tell")
+    assert "default/job" in unknown["message"] and "start any pod" in unknown["nextStep"]
+    eventually(lambda: "PodsUnknown" in plugin.conditions(reason="ResetWaits")[0]["nextStep"], "the reset names it")
+
+    node.allocate(0, pod="any")
+    eventually(lambda: not plugin.conditions(reason="ResetWaits") and not node.unhealthy(), "the GPU is reset", 120)
+    assert not plugin.conditions(reason="PodsUnknown") and node.resources()[GPU]["allocatable"] == 2
