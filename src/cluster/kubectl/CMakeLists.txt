@@ -1,7 +1,7 @@
 # Each command has a directory. access/ is the way to the API server. The files here are the list of
 # nodes, which is the default command, and what all commands share.
 ndp_library(NAME kubectl
-  SRCS dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
+  SRCS dead_pods.cc dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
     access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc
     migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
@@ -9,7 +9,7 @@ ndp_library(NAME kubectl
     why/why.cc why/why_claims.cc why/why_driver.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
     node/node.cc why/rollout.cc why/why_deleted.cc
-  HDRS dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
+  HDRS dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
     move/move.h move/move_check.h move/move_step.h

@@ -407,6 +407,7 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
     print(columns.Line(cells, beside ? why : ""));
     if (!beside && !why.empty() && why != "WHY") print(Wrap("    " + why, 4, width));
   });
+  if (!fleet.dead_pods.empty()) print(fleet.dead_pods.Text(width));
 }
 
 void PrintFleetJson(Fleet& fleet, const Print& print) {
@@ -437,7 +438,13 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
     if (!node.moving_to.empty()) json.Set("movingTo", node.moving_to);
     return json;
   };
-  PrintJsonLists({{"nodes", fleet.nodes.size(), item}}, fleet.unknown, print);
+  std::vector<JsonList> lists = {{"nodes", fleet.nodes.size(), item}};
+  const doc::Value dead = fleet.dead_pods.ToJson();
+  if (!fleet.dead_pods.empty()) {
+    lists.push_back(
+        {"failedPods", dead.items().size(), [&dead](std::size_t i) { return dead.items()[i]; }});
+  }
+  PrintJsonLists(lists, fleet.unknown, print);
 }
 
 }  // namespace ndp::kubectl

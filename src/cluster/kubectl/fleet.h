@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "doc/value.h"
+#include "kubectl/dead_pods.h"
 #include "kubectl/print.h"
 #include "kubectl/slices.h"
 #include "report/node_report.h"
@@ -28,9 +29,10 @@ ResourceKind KindOf(std::string_view resource);
 // What this file reads of nodes and pods, as Query::fields.
 std::string NodeFields();
 inline constexpr std::string_view kPodFields =
-    "{metadata: {name, namespace, uid}, status: {phase, startTime, "
+    "{metadata: {name, namespace, uid, labels: {'app.kubernetes.io/*'}}, status: {phase, "
+    "startTime, "
     "extendedResourceClaimStatus: {resourceClaimName}}, spec: {nodeName, resourceClaims: {name}, "
-    "containers: {resources: {limits: {'nvidia.com/*'}}}, "
+    "volumes: {hostPath}, containers: {name, resources: {limits: {'nvidia.com/*'}}}, "
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
 // The DeviceClasses of all GPUs and all MIG devices.
@@ -115,6 +117,7 @@ struct Fleet {
   std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
   std::set<std::string> without_class;  // resources of nodes with DRA that no class serves
   std::set<std::string> capacities;     // the names that the devices of slices have
+  DeadPods dead_pods;
   bool knows_used = true;
 
   // The node in `spec.nodeName`, or null.

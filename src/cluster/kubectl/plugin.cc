@@ -29,19 +29,23 @@ bool HasPluginDirectory(const doc::Value& pod) {
   });
 }
 
-// The container has one name in the charts, and another one with the GPU Operator. The address of a
-// pod that has ended may belong to another pod now.
+// It has one name in the charts, and another one with the GPU Operator.
+bool IsPluginContainer(const doc::Value& container) {
+  const std::string name = container.TextAt("name");
+  return name == "nvidia-device-plugin-ctr" || name == "nvidia-device-plugin";
+}
+
+// The address of a pod that has ended may belong to another pod now.
 std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
   if (!HasPluginDirectory(pod) || HasEnded(pod)) return std::nullopt;
   for (const doc::Value& container : pod.At("spec").At("containers").items()) {
-    const std::string name = container.TextAt("name");
-    if (name != "nvidia-device-plugin-ctr" && name != "nvidia-device-plugin") continue;
+    if (!IsPluginContainer(container)) continue;
     const auto& ports = container.At("ports").items();
     return PluginPod{.name_space = pod.At("metadata").TextAt("namespace"),
                      .name = pod.At("metadata").TextAt("name"),
                      .port = ports.empty() ? "9440" : ports.front().TextAt("containerPort"),
                      .ready = ConditionOf(pod, "Ready").TextAt("status") == "True",
-                     .container = name,
+                     .container = container.TextAt("name"),
                      .declares_port = !ports.empty(),
                      .pending = pod.At("status").TextAt("phase") == "Pending",
                      .deleted = !pod.At("metadata").At("deletionTimestamp").is_null()};
@@ -74,6 +78,11 @@ void ReadStandby(Cluster& cluster, const std::vector<std::pair<PluginPod, Plugin
 }
 
 }  // namespace
+
+bool IsPluginPod(const doc::Value& pod) {
+  return HasPluginDirectory(pod) &&
+         std::ranges::any_of(pod.At("spec").At("containers").items(), IsPluginContainer);
+}
 
 std::string PodsOfNode(const std::string& node) {
   return "/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D" + UrlEscaped(node);

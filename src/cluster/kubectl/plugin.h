@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "doc/value.h"
 #include "report/api_change.h"
 #include "report/node_report.h"
 
@@ -33,6 +34,9 @@ struct PluginStatus {
   std::string standby = {};  // a second pod leaves the node to that one: its name, and why
 };
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes);
+
+// Whether a pod, or the template of one, has a device plugin for these GPUs.
+bool IsPluginPod(const doc::Value& pod);
 
 // The path of this list. The API server answers it from an index in its memory.
 std::string PodsOfNode(const std::string& node);

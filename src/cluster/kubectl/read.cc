@@ -72,14 +72,16 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
 }
 
 // Most pods of a large cluster belong to DaemonSets, and hardly any of those asks for GPUs. Few
-// objects tell whether we can leave them out.
-std::string PodsOfCluster(Cluster& cluster) {
+// objects tell whether we can leave them out, and where the failed pods of the plugin would be.
+std::string PodsOfCluster(Cluster& cluster, std::set<std::string>& namespaces_of_plugin) {
   bool leave_out = true;
   const kube::ApiResponse sets = cluster.ForEach(
       "daemon sets", "/apis/apps/v1/daemonsets?limit=500",
       fmt::format("{{metadata: {{name, namespace}}, spec: {{template: {}}}}}", kPodFields),
       [&](const doc::Value& set) {
         if (!RequestOf(set.At("spec").At("template")).empty()) leave_out = false;
+        if (IsPluginPod(set.At("spec").At("template")))
+          namespaces_of_plugin.insert(set.At("metadata").TextAt("namespace"));
       });
   return fmt::format(
       "/api/v1/pods?limit=500&fieldSelector=spec.nodeName!%3D%2Cstatus.phase!%3DSucceeded%2C"
@@ -90,15 +92,28 @@ std::string PodsOfCluster(Cluster& cluster) {
 // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
 void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
   Query query{.what = "pods", .paths = {}, .fields = kPodFields, .all_or_none = true};
-  query.each = [&fleet](std::size_t, const doc::Value& pod) { CountPod(pod, fleet); };
+  query.each = [&fleet](std::size_t, const doc::Value& pod) {
+    CountPod(pod, fleet);
+    fleet.dead_pods.Add(pod);
+  };
+  std::set<std::string> namespaces_of_plugin;
   if (fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9) {
-    query.paths.push_back(PodsOfCluster(cluster));
+    query.paths.push_back(PodsOfCluster(cluster, namespaces_of_plugin));
   } else {
     for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
   const kube::ApiResponse pods = cluster.Read(query).front();
   fleet.knows_used &= pods.ok();
   if (!pods.ok()) fleet.unknown.push_back("which GPUs are in use: " + pods.error);
+  for (const std::string& name : namespaces_of_plugin) {
+    const kube::ApiResponse failed = cluster.ForEach(
+        "failed pods",
+        fmt::format("/api/v1/namespaces/{}/pods?limit=500&fieldSelector=status.phase%3DFailed",
+                    UrlEscaped(name)),
+        kPodFields, [&fleet](const doc::Value& pod) { fleet.dead_pods.Add(pod); });
+    if (!failed.ok() && pods.ok())
+      fleet.unknown.push_back("whether the device plugin has failed pods: " + failed.error);
+  }
 }
 
 // What the objects of the API server do not tell about a change of the API or of the shares.
