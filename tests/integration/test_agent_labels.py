@@ -9,6 +9,7 @@ import pytest
 
 from support.api.agent import CONFIG, FEATURE, NODE, Agent, agent, share
 from support.api.labels import label, labels, start
+from support.api.server import Refused
 from support.sim.node import BIN, LIMIT_S, eventually, logged
 
 __all__ = ["agent"]
@@ -171,3 +172,31 @@ def test_gpu_nodes_are_found_without_a_driver(agent, tmp_path, files, before, ad
         eventually(lambda: logged(agent.log(), gpu=int(bool(added))), "it has looked")
         until_labels(agent.api, before | dict.fromkeys(added, "true"))
     assert bool(agent.api.requests) == bool(added)
+
+
+def test_a_refused_label_does_not_hold_back_the_others(agent, monkeypatch):
+    api, answer = agent.api, agent.api.answer
+    stays, refused = "nvidia.com/stays", {"nvidia.com/a", "nvidia.com/new"}
+
+    def with_policy(method, path, query, body):
+        if method == "PATCH" and path == NODE:
+            changes = body["metadata"].get("labels", {})
+            listed = body["metadata"].get("annotations", {}).get("nvidia.com/ndp.labels", "").split(",")
+            if refused & {*changes, *listed} or changes.get(stays, "") is None:
+                raise Refused(422, "ndp can change only its own labels")
+        if method in ("POST", "PUT") and "/nodefeatures" in path and refused & set(body["spec"]["labels"]):
+            raise Refused(422, "ndp can publish only its own labels")
+        return answer(method, path, query, body)
+
+    monkeypatch.setattr(api, "answer", with_policy)
+    others = {f"gpu.{number}": "1" for number in range(9)}
+    agent.write(others | {"a": "1", "stays": "1"})
+    start(agent)
+    until_labels(api, {f"nvidia.com/{name}": "1" for name in others} | {stays: "1"})
+    for count in "87":
+        agent.write({"a": "1", "gpu.count": count, "new": "1"})
+        until_labels(api, {COUNT: count, stays: "1"})
+        agent.until_published(**{"gpu.count": count})
+    assert api.objects[NODE]["metadata"]["annotations"]["nvidia.com/ndp.labels"] == f"{COUNT},{stays}"
+    eventually(lambda: all(logged(agent.log(), label=name, error="its own labels") for name in [*refused, stays]),
+               "the log names each")

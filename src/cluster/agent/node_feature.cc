@@ -51,6 +51,20 @@ std::string CreationOrder(const doc::Value& pod) {
   return metadata.TextAt("creationTimestamp") + metadata.TextAt("name");
 }
 
+// The labels for the next request. Outdated ones always go: a policy judges only those that stay.
+labels::Labels NextLabels(const doc::Value& present, const labels::Labels& wanted,
+                          LabelBatches& batches) {
+  labels::Labels next;
+  doc::Value changes = doc::Value::Map();
+  for (const auto& [name, value] : wanted) {
+    if (present.Find(name) != nullptr) next[name] = present.TextAt(name);
+    if (present.At(name).AsString() != value) changes.Set(name, value);
+  }
+  const doc::Value batch = batches.Next(batches.WithoutRefused(std::move(changes)));
+  for (const doc::Value::Entry& change : batch.entries()) next[change.key] = change.value.Text();
+  return next;
+}
+
 }  // namespace
 
 // The keys are sorted, as in the answers of the server. Then an object that is right already is
@@ -80,6 +94,11 @@ NodeFeature::NodeFeature(os::EventLoop& loop, kube::ApiClient& api, config::Clus
       api_(api),
       cluster_(std::move(cluster)),
       writer_(FormatWallTime(started)),
+      batches_(loop,
+               [this] {
+                 published_.reset();
+                 task_.Start();
+               }),
       task_(loop, "labels are not published",
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
 
@@ -214,19 +233,23 @@ void NodeFeature::SendObject(kube::ApiClient::Done done, const std::string& form
         if (!other_owner_.empty()) return std::nullopt;
         const bool left_behind = !cluster_.pod_uid.empty() && other_writer_ != writer_;
         if (!now.is_null() && published_ == labels_ && !left_behind) return std::nullopt;
-        doc::Value object = NodeFeatureObject(now, cluster_.node_name, labels_, owners_);
+        const labels::Labels next = NextLabels(now.At("spec").At("labels"), labels_, batches_);
+        doc::Value object = NodeFeatureObject(now, cluster_.node_name, next, owners_);
         if (!cluster_.pod_uid.empty()) {
           if (!annotations.is_map()) annotations = doc::Value::Map();
           annotations.Set(kWriterAnnotation, writer_);
           object.Find("metadata")->Set("annotations", std::move(annotations));
         }
-        if (object == now) return std::nullopt;
+        if (object == now && !batches_.is_probing()) return std::nullopt;
+        has_batch_ = true;
         using Method = kube::ApiRequest::Method;
         return kube::ApiRequest{.method = now.is_null() ? Method::kCreate : Method::kUpdate,
                                 .path = now.is_null() ? all : own,
                                 .body = std::move(object)};
       },
-      [this, done = std::move(done)](kube::ApiResponse answer) mutable {
+      [this, former_owner, done = std::move(done)](kube::ApiResponse answer) mutable {
+        if (std::exchange(has_batch_, false) && batches_.OnAnswer(answer))
+          return SendObject(std::move(done), former_owner);
         if (!other_owner_.empty())
           return TakeOverFrom(std::exchange(other_owner_, {}), std::move(done));
         if (answer.status == 404 && cluster_.label_node) {

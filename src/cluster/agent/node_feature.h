@@ -5,6 +5,7 @@
 #include <optional>
 #include <string>
 
+#include "agent/label_batches.h"
 #include "base/clock.h"
 #include "config/settings.h"
 #include "doc/value.h"
@@ -57,6 +58,8 @@ class NodeFeature {
   labels::Labels labels_;       // that should be there
   labels::Labels sent_;         // in the request that is under way
   std::optional<labels::Labels> published_;  // that were there once
+  LabelBatches batches_;
+  bool has_batch_ = false;  // the request that is under way is the one that writes
   kube::ApiTask task_;
   os::EventLoop::Handle repair_;
 };

@@ -3,7 +3,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
-#include <ranges>
+#include <set>
 #include <utility>
 
 #include "base/log.h"
@@ -12,21 +12,39 @@
 namespace ndp::agent {
 namespace {
 
-// As a patch: null removes a label.
+// Those in kLabelsAnnotation that the node has.
+std::set<std::string> OwnLabels(const doc::Value& node) {
+  std::set<std::string> own;
+  const std::string listed = node.At("annotations").TextAt(kLabelsAnnotation);
+  for (const std::string_view name : Split(listed, ',')) {
+    if (name.starts_with("nvidia.com/") && node.At("labels").Find(name) != nullptr)
+      own.emplace(name);
+  }
+  return own;
+}
+
+// As a patch: null removes a label. To take over a label is a change too.
 doc::Value LabelChanges(const doc::Value& node, const labels::Labels& wanted) {
-  const doc::Value& present = node.At("labels");
+  const std::set<std::string> own = OwnLabels(node);
   doc::Value changes = doc::Value::Map();
   for (const auto& [name, value] : wanted) {
-    if (present.At(name).AsString() != value) changes.Set(name, value);
+    if (node.At("labels").At(name).AsString() != value || !own.contains(name))
+      changes.Set(name, value);
   }
-  const std::string ours = node.At("annotations").TextAt(kLabelsAnnotation);
-  for (const std::string_view name : Split(ours, ',')) {
-    if (name.starts_with("nvidia.com/") && present.Find(name) != nullptr &&
-        !wanted.contains(std::string(name))) {
-      changes.Set(name, doc::Value());
-    }
+  for (const std::string& name : own) {
+    if (!wanted.contains(name)) changes.Set(name, doc::Value());
   }
   return changes;
+}
+
+// The value of kLabelsAnnotation after these changes.
+std::string OwnLabelsAfter(const doc::Value& changes, const doc::Value& node) {
+  std::set<std::string> own = OwnLabels(node);
+  for (const doc::Value::Entry& change : changes.entries()) {
+    own.insert(change.key);
+    if (change.value.is_null()) own.erase(change.key);
+  }
+  return fmt::format("{}", fmt::join(own, ","));
 }
 
 }  // namespace
@@ -43,6 +61,7 @@ NodeLabeler::NodeLabeler(os::EventLoop& loop, const Clock& clock, kube::ApiClien
     : api_(api),
       election_(loop, clock, FormatWallTime(clock.Wall()), std::chrono::minutes(1),
                 [this] { task_.Start(); }),
+      batches_(loop, [this] { task_.Start(); }),
       task_(loop, "the node's labels are not set",
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
 
@@ -63,10 +82,10 @@ void NodeLabeler::Send(kube::ApiClient::Done done) {
     return done({.status = 304});
   }
   const std::string writer = node_.At("annotations").TextAt(kWriterAnnotation);
-  const std::string names = fmt::format("{}", fmt::join(std::views::keys(*wanted_), ","));
-  doc::Value changes = LabelChanges(node_, *wanted_);
+  doc::Value changes = batches_.WithoutRefused(LabelChanges(node_, *wanted_));
   const bool right =
-      changes.entries().empty() && node_.At("annotations").TextAt(kLabelsAnnotation) == names;
+      changes.entries().empty() &&
+      node_.At("annotations").TextAt(kLabelsAnnotation) == OwnLabelsAfter(changes, node_);
   doc::Value annotations = doc::MapOf({{kWriterAnnotation, election_.name()}});
 
   // Labels that are right still get our name if the node has an older one, or has never had ours.
@@ -82,12 +101,18 @@ void NodeLabeler::Send(kube::ApiClient::Done done) {
                    done(std::move(answer));
                  });
   }
-  annotations.Set(kLabelsAnnotation, names);
+  changes = batches_.Next(std::move(changes));
+  annotations.Set(kLabelsAnnotation, OwnLabelsAfter(changes, node_));
   const std::size_t count = changes.entries().size();
   Patch(doc::MapOf({{"annotations", std::move(annotations)}, {"labels", std::move(changes)}}),
         [this, count, sent = *wanted_, done = std::move(done)](kube::ApiResponse answer) mutable {
-          applied_ = answer.status == 200 && wanted_ == sent;
+          const bool goes_on = batches_.OnAnswer(answer);
+          applied_ = answer.status == 200 && wanted_ == sent && !goes_on;
           if (answer.status == 200 && count > 0) log::Info("node labelled", {{"changes", count}});
+          if (goes_on) {
+            task_.Start();
+            answer = {.status = 304};
+          }
           done(std::move(answer));
         });
 }
@@ -98,7 +123,9 @@ void NodeLabeler::Patch(doc::Value changes, kube::ApiClient::Done done) {
              done = std::move(done)](kube::ApiResponse answer) mutable {
               // The node has changed or is deleted. OnNode tries again.
               if (answer.status == 409 || answer.status == 404) answer = {.status = 304};
-              if (answer.ok()) outdated_version_ = version;
+              // After a patch that changes nothing, the watch brings nothing.
+              if (answer.ok() && answer.body.At("metadata").TextAt("resourceVersion") != version)
+                outdated_version_ = version;
               done(std::move(answer));
             });
 }

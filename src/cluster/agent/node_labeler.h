@@ -6,6 +6,7 @@
 #include <string_view>
 
 #include "agent/election.h"
+#include "agent/label_batches.h"
 #include "base/clock.h"
 #include "doc/value.h"
 #include "kube/api_client.h"
@@ -41,6 +42,7 @@ class NodeLabeler {
   doc::Value node_;               // its metadata
   std::string outdated_version_;  // of node_; the watch will bring a newer one
   Election election_;
+  LabelBatches batches_;
   kube::ApiTask task_;
 };
 
