@@ -204,7 +204,6 @@ spec:
         # `kubectl describe pod` then shows why the plugin ended.
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext:
-          readOnlyRootFilesystem: true
           privileged: true
         volumeMounts:
         - {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins}

@@ -160,9 +160,22 @@ def test_values_reach_the_program(pod):
 def test_few_privileges_when_a_runtime_brings_the_driver(pod, values, capabilities):
     spec = pod({"deviceListStrategy": "envvar"} | values)
     context = spec["containers"][0]["securityContext"]
-    assert context["readOnlyRootFilesystem"] and "privileged" not in context
+    assert "privileged" not in context
     assert context["capabilities"] == {"drop": ["ALL"]} | ({"add": capabilities} if capabilities else {})
     assert host_folders(spec) == {"/var/lib/kubelet/device-plugins", "/var/lib/kubelet/pod-resources"}
+
+
+@pytest.mark.parametrize("values", [
+    {}, {"deviceListStrategy": "envvar"}, {"deviceListStrategy": "cdi-cri", "dra": {"enabled": True}},
+    {"gfd": {"enabled": True}, "devicePlugin": {"enabled": False}},
+    {"config": {"map": {"default": "version: v1\nsharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"}}}])
+def test_only_containers_without_nvidias_hooks_have_a_read_only_root(render, values):
+    """With such a root, crun before 1.28 fails on the hooks."""
+    specs = [each["spec"].get("template", each)["spec"] for (kind, _), each in render(values).items() if kind in ("DaemonSet", "Pod")]
+    assert specs
+    for each in (each for spec in specs for each in spec["containers"] + spec.get("initContainers", [])):
+        has_no_hooks = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"} in each.get("env", [])
+        assert each["securityContext"].get("readOnlyRootFilesystem", False) == has_no_hooks, each["name"]
 
 
 def test_the_agent_has_a_token_and_no_privileges(render):

@@ -74,21 +74,27 @@ has its whole /var/lib/kubelet below another directory.
 {{ regexMatch `^[\w/.-]*$` . | ternary (clean .) (quote .) }}
 {{- end }}
 
+{{/* The root is writable, because crun before 1.28 fails on the hooks of NVIDIA's runtime otherwise. */}}
 {{- define "ndp.securityContext" -}}
 {{- $given := and .Ndp.labelsOnly .Values.gfd.securityContext | default .Values.securityContext -}}
 {{- if $given -}}
 {{ toYaml $given }}
-{{- else -}}
-readOnlyRootFilesystem: true
-{{- if or .Ndp.opensDriver .Ndp.resets .Ndp.migLayouts .Values.compatWithCPUManager }}
+{{- else if or .Ndp.opensDriver .Ndp.resets .Ndp.migLayouts .Values.compatWithCPUManager -}}
 privileged: true
-{{- else if or .Ndp.mig .Ndp.volumeMounts }}
+{{- else if or .Ndp.mig .Ndp.volumeMounts -}}
 capabilities: {drop: [ALL], add: [SYS_ADMIN]}
-{{- else }}
+{{- else -}}
 allowPrivilegeEscalation: false
 capabilities: {drop: [ALL]}
 {{- end }}
 {{- end }}
+
+{{/* Of a container with NVIDIA_VISIBLE_DEVICES=void. */}}
+{{- define "ndp.readOnlySecurityContext" -}}
+{{- if not (and .Ndp.labelsOnly .Values.gfd.securityContext | default .Values.securityContext) -}}
+readOnlyRootFilesystem: true
+{{ end -}}
+{{ include "ndp.securityContext" . }}
 {{- end }}
 
 {{/* Of the containers that have a token. */}}

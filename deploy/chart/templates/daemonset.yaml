@@ -59,7 +59,7 @@ spec:
         env:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
-          {{- include "ndp.securityContext" . | nindent 10 }}
+          {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
         {{- with .Values.resources }}
         resources:
           {{- toYaml . | nindent 10 }}
@@ -83,7 +83,7 @@ spec:
         - {name: PATH, value: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin:/run/current-system/sw/bin"}
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
-          {{- include "ndp.securityContext" . | nindent 10 }}
+          {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
         {{- with .Values.resources }}
         resources:
           {{- toYaml . | nindent 10 }}

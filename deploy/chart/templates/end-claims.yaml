@@ -35,7 +35,7 @@ spec:
         env:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
-          {{- include "ndp.securityContext" . | nindent 10 }}
+          {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
         {{- with .Values.resources }}
         resources:
           {{- toYaml . | nindent 10 }}

@@ -57,8 +57,9 @@ spec:
     env: [{name: NDP_GPU_REQUESTED, value: "true"}]
     terminationMessagePolicy: FallbackToLogsOnError
     # Root owns the device nodes. If their mode is 0660, other users need a group whose number differs between systems.
+    # The root is writable, because crun before 1.28 fails on NVIDIA's hooks otherwise.
     securityContext:
-      {{- mergeOverwrite (omit (include "ndp.agentSecurityContext" . | fromYaml) "runAsNonRoot" "runAsUser") (dict "runAsUser" 0) | toYaml | nindent 6 }}
+      {{- mergeOverwrite (omit (include "ndp.agentSecurityContext" . | fromYaml) "runAsNonRoot" "runAsUser" "readOnlyRootFilesystem") (dict "runAsUser" 0) | toYaml | nindent 6 }}
     resources:
       {{- if $by_claim }}
       claims: [{name: gpu}]
