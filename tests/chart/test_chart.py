@@ -168,10 +168,11 @@ def test_few_privileges_when_a_runtime_brings_the_driver(pod, values, capabiliti
 @pytest.mark.parametrize("values", [
     {}, {"deviceListStrategy": "envvar"}, {"deviceListStrategy": "cdi-cri", "dra": {"enabled": True}},
     {"gfd": {"enabled": True}, "devicePlugin": {"enabled": False}},
-    {"config": {"map": {"default": "version: v1\nsharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"}}}])
+    {"config": {"map": {"default": "sharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"}}}])
 def test_only_containers_without_nvidias_hooks_have_a_read_only_root(render, values):
     """With such a root, crun before 1.28 fails on the hooks."""
-    specs = [each["spec"].get("template", each)["spec"] for (kind, _), each in render(values).items() if kind in ("DaemonSet", "Pod")]
+    specs = [each["spec"].get("template", each)["spec"] for (kind, _), each in render(values).items()
+             if kind in ("DaemonSet", "Pod")]
     assert specs
     for each in (each for spec in specs for each in spec["containers"] + spec.get("initContainers", [])):
         has_no_hooks = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"} in each.get("env", [])

@@ -8,13 +8,20 @@ import signal
 import subprocess
 
 import pytest
+
 from support.sim.node import BIN, eventually, needs_real_root
 
 pytestmark = needs_real_root
 
 
 def children(pid):
-    return [int(each) for file in pathlib.Path(f"/proc/{pid}/task").glob("*/children") for each in file.read_text().split()]
+    """By /proc/PID/stat, because not every kernel lists them."""
+    found = []
+    for file in pathlib.Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            if int(file.read_text().rpartition(") ")[2].split()[1]) == pid:
+                found.append(int(file.parent.name))
+    return found
 
 
 @contextlib.contextmanager
@@ -22,7 +29,8 @@ def first_process(node, *args, script=""):
     """Yields its ID outside the namespace. `script` runs before it, in its own mounts."""
     with (node.dir / "first.log").open("w") as log:
         outer = subprocess.Popen(
-            ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec", script + '\nexec "$@"', "sh",
+            ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
+             "sh", "-ec", script + '\nexec "$@"', "sh",
              BIN / "ndp", *args, f"--kubelet-socket={node.kubelet_dir}/kubelet.sock"], stderr=log)
     try:
         (pid,) = eventually(lambda: children(outer.pid), "it has started")

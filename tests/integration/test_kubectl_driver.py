@@ -68,7 +68,7 @@ def test_a_hardened_toolkit_is_named_or_said_to_be_unchecked(fleet, node, sees_n
 
 @pytest.mark.parametrize(("name", "message", "step"), [
     ("nvidia-device-plugin-ctr", LOST, "devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void"),
-    ("mps-control-daemon-ctr", "error getting device handle for index '3': Unknown Error", "devicePlugin.env.NVIDIA_VIS"),
+    ("mps-control-daemon-ctr", "error getting device handle for index '3': Unknown Error", "devicePlugin.env"),
     ("nvidia-device-plugin-ctr", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
     ("nvidia-device-plugin-ctr", "something new", "something new"),
     ("web", LOST, "give its containers NVIDIA_VISIBLE_DEVICES=void"),
@@ -99,7 +99,8 @@ def test_ndps_own_pod_is_never_told_to_ask_for_a_gpu(fleet):
     ("Running", {"running": {}}), ("Running", {"terminated": {"reason": "Error", "exitCode": 1}}),
     ("Failed", {"terminated": {"reason": "Error", "exitCode": 1}})])
 def test_a_volume_can_hide_the_shared_memory_of_mps(fleet, phase, state, strategy, path, hides):
-    fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "sharing": [{"resource": "nvidia.com/gpu", "strategy": strategy}]}])
+    sharing = [{"resource": "nvidia.com/gpu", "strategy": strategy}]
+    fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "sharing": sharing}])
     fleet.add_pod("ml/train", "n1", phase=phase, containerStatuses=[{"name": "c", "state": state}])
     fleet.api.objects[POD]["spec"]["containers"][0]["volumeMounts"] = [{"name": "own", "mountPath": path}]
     assert ("volume own hides the /dev/shm of MPS" in why(fleet)) == hides
@@ -108,7 +109,8 @@ def test_a_volume_can_hide_the_shared_memory_of_mps(fleet, phase, state, strateg
 def test_a_running_pod_is_not_blamed_for_the_lost_gpu_beside_it(fleet):
     fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "pods": ["ml/train"]}], conditions=[
         {"reason": "Xid79", "gpu": "GPU-1", "blocks": True, "cause": "fault", "message": "off the bus"},
-        {"reason": "LegacyHookFails", "blocks": True, "cause": "transition", "message": "the hook fails", "nextStep": "cure"}])
+        {"reason": "LegacyHookFails", "blocks": True, "cause": "transition", "message": "the hook fails",
+         "nextStep": "cure"}])
     fleet.add_pod("ml/train", "n1", containerStatuses=[{"name": "c", "allocatedResourcesStatus": [
         {"name": "nvidia.com/gpu", "resources": [{"resourceID": "GPU-0", "health": "Unhealthy"}]}]}])
     said = why(fleet)
@@ -118,5 +120,6 @@ def test_a_running_pod_is_not_blamed_for_the_lost_gpu_beside_it(fleet):
 
 def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
     fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0", "pods": ["ml/train"]}], conditions=[
-        {"reason": "MigModeIgnored", "gpu": "GPU-0", "blocks": False, "message": "MIG mode is on", "nextStep": "turn it off"}])
+        {"reason": "MigModeIgnored", "gpu": "GPU-0", "blocks": False, "message": "MIG mode is on",
+         "nextStep": "turn it off"}])
     assert "it runs, but MIG mode is on" in why(fleet)

@@ -15,7 +15,8 @@ OLD_HOOKS = HOOKS.replace("disable-device-node-modification", "")
 
 
 def mode(name):
-    return {TOOLKIT_CONFIG: f'accept-nvidia-visible-devices-as-volume-mounts = true\n[nvidia-container-runtime]\nmode = "{name}"\n'}
+    return {TOOLKIT_CONFIG: 'accept-nvidia-visible-devices-as-volume-mounts = true\n'
+                            f'[nvidia-container-runtime]\nmode = "{name}"\n'}
 
 
 def up(node, files, kind=WITH_CDI):
@@ -29,7 +30,7 @@ def lose(node, ndp, offered=3):
 
 
 def visible(node, answer):
-    return [each for each in edits_of(node, answer)["env"] if each.startswith("NVIDIA_VISIBLE_DEVICES=")][-1].split("=")[1]
+    return dict(each.split("=", 1) for each in edits_of(node, answer)["env"])["NVIDIA_VISIBLE_DEVICES"]
 
 
 @pytest.mark.parametrize(("files", "kind", "strategy"), [
@@ -105,14 +106,15 @@ def test_auto_keeps_the_hook_if_mounts_would_not_work(node):
     node.remove_device("/dev/nvidia-uvm")
     ndp = Instance(node, "device-plugin", AUTO, config=quick()).serve(4)
     lose(node, ndp, offered=0)
-    assert ndp.way()["strategy"] == "envvar" and "1.18" in ndp.plugin.conditions(reason="LegacyHookFails")[0]["nextStep"]
+    assert ndp.way()["strategy"] == "envvar"
+    assert "1.18" in ndp.plugin.conditions(reason="LegacyHookFails")[0]["nextStep"]
 
 
 def test_the_service_follows_the_auto_of_its_pod(node):
     up(node, mode("legacy"), WITHOUT_CDI)
     Instance(node, "device-plugin", AUTO, config=quick()).serve(4)
     service = start_service(node)
-    eventually(lambda: service.status()["settings"]["device-list-strategy"]["value"] in ("envvar", ["envvar"]), "it has the pod's choice")
+    eventually(lambda: service.status()["deviceList"]["strategy"] == "envvar", "it has the pod's choice")
     node.sim("gpu --gpu 3 --state lost")
     service.until_unhealthy(node.uuid(3))
     node.wait_for(allocatable=3)

@@ -31,8 +31,9 @@ class Daemon:
                 with self.listener.accept()[0] as client:
                     while question := client.recv(60, socket.MSG_WAITALL):
                         self.awake.wait()
+                        reply = struct.pack("!I4s7I", 1 << 31 | 32, question[4:8], 1, 0, 0, 0, 0, 0, self.mode)
                         try:
-                            client.sendall(struct.pack("!I4s7I", 1 << 31 | 32, question[4:8], 1, 0, 0, 0, 0, 0, self.mode))
+                            client.sendall(reply)
                         except BrokenPipeError:
                             self.cut_off = True
 
