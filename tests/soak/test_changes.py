@@ -97,6 +97,7 @@ class Soak:
 
     def outage(self):
         """The driver goes under a refused file and an instance that stands by."""
+        self.good_file()  # so that the refusal below is that of the latest file
         self.bad_file()
         saved = (self.node.kubelet_dir / ".ndp-config").read_text()
         new = self.start(self.random.choice(["--dev-root=/wrong", "--driver-root-ctr-path=/wrong"]))

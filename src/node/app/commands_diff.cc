@@ -119,7 +119,11 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   std::erase_if(diff.settings.entries(),
                 [](const auto& entry) { return entry.key == "config-file"; });
   if (verdict.kind == Verdict::Kind::kUnknown) {
-    diff.unchecked.emplace_back("the driver is away, so ndp would not use this file yet");
+    diff.unchecked.push_back(fmt::format(
+        "{}, so ndp would not use this file yet",
+        verdict.driver_is_away ? "the driver is away" : "its last lack cannot be seen"));
+  } else if (verdict.driver_is_away && offered) {
+    diff.unchecked.emplace_back("the driver is away, so ndp would try this file at once");
   }
   for (const Lack& need : verdict.unchecked) {
     diff.unchecked.push_back(fmt::format("{}: {}", need.subject, need.text));

@@ -221,6 +221,7 @@ bool Inspector::Refresh() {
 }
 
 void Inspector::NoticeDriver(const cdi::NodeFacts& facts) {
+  misses_driver_part_ = false;
   if (facts.platform != Platform::kNvml) return;
   const config::Common& common = deps_.in_use.settings.common;
   const bool has_module = HasModule(common);

@@ -88,6 +88,7 @@ bool Proves(const OtherPlugin& other, const Lack& lack) {
 
 Verdict Judge(const Change& change) {
   Verdict verdict = Decide(change);
+  verdict.driver_is_away = change.next.driver_is_away;
   for (const Lack& need : change.next.unchecked) {
     const auto is_same = [&](const Lack& known) { return IsSame(known, need); };
     if (std::ranges::none_of(change.present.unchecked, is_same)) verdict.unchecked.push_back(need);

@@ -48,6 +48,7 @@ struct Verdict {
   enum class Kind { kWorks, kLacks, kUnknown };
   Kind kind = Kind::kWorks;
   std::optional<Lack> lack;  // with kLacks
+  bool driver_is_away = false;
   // The needs that only `next` has, and that could not be checked.
   std::vector<Lack> unchecked;
 };
