@@ -305,7 +305,14 @@ spec:
       variables.changedMetadata.all(k, k in ['labels', 'annotations', 'managedFields'])
     message: ndp cannot change the spec or finalizers of a node
   - expression: >-
+      object.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',').all(n, n == '' ||
+      n in oldObject.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',') ||
+      n.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$'))
+    message: ndp can list only its own labels
+  - expression: >-
       variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$') ||
+      k.startsWith('nvidia.com/') && !(k in object.metadata.?labels.orValue({})) &&
+      k in oldObject.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',') ||
       k.matches('^nvidia[.]com/gpu[.]deploy[.]dcgm(-exporter)?(-dra)?$') &&
       string(oldObject.metadata.?labels[?k].orValue('-')) + '>' + string(object.metadata.?labels[?k].orValue('-')) in
       ['paused-for-ndp>true'] ||

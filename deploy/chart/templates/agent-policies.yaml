@@ -6,8 +6,17 @@
   {{- /* A pause can always be ended, also after agent.pauseMonitors was turned off. '-' is not a valid value of a label. */}}
   {{- $change := "string(oldObject.metadata.?labels[?k].orValue('-')) + '>' + string(object.metadata.?labels[?k].orValue('-'))" }}
   {{- $pauses := .Values.agent.pauseMonitors }}
+  {{- /* The agent lists its labels. It may remove those of other values or of a later version, but not list new ones. */}}
+  {{- $listed := "%s.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',')" }}
+  - expression: >-
+      {{ printf $listed "object" }}.all(n, n == '' ||
+      n in {{ printf $listed "oldObject" }} ||
+      n.matches('{{ include "ndp.ownLabels" . }}'))
+    message: ndp can list only its own labels
   - expression: >-
       variables.changedLabels.all(k, k.matches('{{ include "ndp.ownLabels" . }}') ||
+      k.startsWith('nvidia.com/') && !(k in object.metadata.?labels.orValue({})) &&
+      k in {{ printf $listed "oldObject" }} ||
       k.matches('^{{ include "ndp.monitorLabels" . }}$') &&
       {{ $change }} in
       ['paused-for-ndp>true'{{ if $pauses }}, 'true>paused-for-ndp'{{ end }}] ||
