@@ -514,8 +514,8 @@ Status Kubelet::Release(const std::string& pod, bool keep_checkpoint) {
 
 Status Kubelet::Advance(const std::string& pod, PodStage stage) {
   const std::lock_guard lock(mutex_);
-  const bool has_ended = pod == last_admitted_ && !last_ended_.empty();
-  if (stage >= PodStage::kStopping && !has_ended) NDP_TRY(End(pod, /*keep_checkpoint=*/true));
+  const bool holds = std::ranges::count(state_.pods, pod, &Pod::name) > 0;
+  if (stage >= PodStage::kStopping && holds) NDP_TRY(End(pod, /*keep_checkpoint=*/true));
   if (pod == last_admitted_) lists_last_ended_ = stage == PodStage::kCompleted;
   options_.pod_files.Show(pod, stage);
   return {};

@@ -1,5 +1,6 @@
 #include "sim_kubelet/pod_files.h"
 
+#include <fstream>
 #include <system_error>
 
 namespace ndp::sim {
@@ -14,7 +15,11 @@ void PodFiles::Show(const std::string& pod, PodStage stage) const {
     fs::create_directories(exists ? path : path.parent_path(), ignored);
     if (!exists) fs::remove_all(path, ignored);
   };
-  if (!cgroups.empty()) show(cgroups / "besteffort" / ("pod" + pod), runs);
+  if (!cgroups.empty()) {
+    const fs::path cgroup = cgroups / "besteffort" / ("pod" + pod);
+    show(cgroup, runs);
+    if (runs) std::ofstream(cgroup / "pids.current") << "2\n";
+  }
   if (directories.empty()) return;
   if (!runs && stage != PodStage::kCompleted) return show(directories / pod, false);
   show(directories / pod / "volumes/kubernetes.io~projected/token", runs);

@@ -80,6 +80,20 @@ def test_a_pod_that_starts_or_stops_keeps_its_gpu(node, stage, init):
     assert {pod for each in plugin.conditions(reason="HeldByPod") for pod in each["pods"]} == {"job"}
 
 
+def test_a_stopping_pod_keeps_its_gpus_although_the_kubelet_has_forgotten_it(node):
+    plugin = start(node)
+    node.allocate(2, pod="job")
+    until_it_waits(node, plugin)
+    node.allocate(0, pod="later")
+    node.do("advance", pod="job", stage="stopping")
+    eventually(lambda: "checkpoint" not in traces("job", "job", node.kubelet_dir, cgroups(node)), "it is forgotten")
+    node.write_config(quick() | share(2))
+    eventually(lambda: [each["capacity"] for each in plugin.status()["resources"]] == [6], "the old IDs stay")
+    assert node.resources()[GPU]["allocatable"] == 0
+    node.do("advance", pod="job", stage="deleted")
+    node.wait_for(capacity=4, allocatable=4)
+
+
 def test_if_ndp_cannot_tell_the_next_step_ends_the_wait(node):
     (node.dir / "pods").touch()
     plugin = start(node, "--no-machine")

@@ -56,11 +56,26 @@ void EndedPods::OnCheckpoint(const resources::PodDevices& written) {
     // With other devices, it is a static pod that has been admitted again.
     const auto known = pods_.find(uid);
     if (known != pods_.end() && known->second.devices == pod.devices) pod = known->second;
+    pod.is_forgotten = false;
+  }
+  for (auto& [uid, pod] : pods_) {
+    const bool has_run = pod.facts.had_cgroup || pod.facts.had_volumes;
+    if (pods.contains(uid) || !has_run || pod.evidence == Evidence::kEnded) continue;
+    pods[uid] = {.devices = std::move(pod.devices),
+                 .facts = pod.facts,
+                 .evidence = Evidence::kUsed,
+                 .is_forgotten = true};
   }
   pods_ = std::move(pods);
 }
 
 void EndedPods::OnTraces(const PodTraces& traces) {
+  // A volume that cannot be unmounted keeps the cgroup too, so processes are the better sign.
+  const std::set<std::string>& running =
+      traces.cgroups ? traces.with_processes : traces.with_volumes;
+  std::erase_if(pods_, [&running](const auto& pod) {
+    return pod.second.is_forgotten && !running.contains(pod.first);
+  });
   for (auto& [uid, pod] : pods_) {
     PodFacts& facts = pod.facts;
     facts.has_cgroup = Has(traces.cgroups, uid);
@@ -75,6 +90,7 @@ void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
   OnTraces(traces);
   const std::set<std::string> listed = PodsOf(written_.OfPodsIn(answer.devices));
   for (auto& [uid, pod] : pods_) {
+    if (pod.is_forgotten) continue;
     pod.facts.is_listed = listed.contains(uid);
     pod.facts.was_listed |= pod.facts.is_listed;
     pod.facts.all_have_directories =
@@ -88,7 +104,24 @@ void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
 resources::PodDevices EndedPods::Held() const {
   std::set<std::string> pods = With(Evidence::kUsed);
   pods.merge(With(Evidence::kUnknown));
-  return DevicesOf(pods, written_);
+  resources::PodDevices held = DevicesOf(pods, written_);
+  for (const auto& [uid, pod] : pods_) {
+    if (!pod.is_forgotten) continue;
+    for (const std::string& resource : pod.devices.ResourceNames()) {
+      for (const std::string& id : std::views::keys(pod.devices.Ids(resource)))
+        held.Add(resource, id, uid);
+    }
+  }
+  return held;
+}
+
+std::set<std::string> EndedPods::All() const {
+  const auto uids = std::views::keys(pods_);
+  return {uids.begin(), uids.end()};
+}
+
+bool EndedPods::awaits_stop() const {
+  return std::ranges::any_of(std::views::values(pods_), &Pod::is_forgotten);
 }
 
 std::set<std::string> EndedPods::With(Evidence evidence) const {

@@ -1,7 +1,8 @@
-// Tells which pods in the kubelet's checkpoint have ended. Pure.
+// Tells which pods have ended, if the kubelet's checkpoint is wrong about that. Pure.
 //
 // Kubelets before 1.32 never forget the pod that they admitted last, until they admit another. If
-// it has completed, their pod resources API even lists it with its devices.
+// it has completed, their pod resources API even lists it with its devices. And all kubelets forget
+// a pod that is deleted by force, although it runs for its grace period.
 #pragma once
 
 #include <map>
@@ -43,11 +44,14 @@ class EndedPods {
   // `traces` must be newer than the answer. A static pod can come back, so all are judged again.
   void OnAnswer(const rpc::PodList& answer, const PodTraces& traces);
 
-  // The checkpoint without the pods that have ended.
+  // The checkpoint without the pods that have ended, and with those that still stop.
   resources::PodDevices Held() const;
+  std::set<std::string> All() const;
   std::set<std::string> With(Evidence evidence) const;
   // Whether some pod has not been seen to start.
   bool awaits_start() const;
+  // Whether some pod has left the checkpoint, and OnTraces has yet to show its end.
+  bool awaits_stop() const;
   // Those that may have ended for all we know, and that this kubelet may never forget.
   std::set<std::string> Doubtful() const;
 
@@ -56,7 +60,8 @@ class EndedPods {
     resources::PodDevices devices;
     PodFacts facts;
     Evidence evidence = Evidence::kUnknown;
-    int doubts = 0;  // answers in a row
+    bool is_forgotten = false;  // by the kubelet
+    int doubts = 0;             // answers in a row
   };
 
   resources::PodDevices written_;

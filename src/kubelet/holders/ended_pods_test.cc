@@ -91,6 +91,22 @@ TEST(EndedPodsTest, AStaticPodThatComesBackHoldsItsDevicesAgain) {
   EXPECT_TRUE(pods.awaits_start());
 }
 
+TEST(EndedPodsTest, APodThatTheKubeletHasForgottenHoldsItsDevicesWhileItHasProcesses) {
+  PodTraces running = Cgroups({"a"});
+  running.with_processes = {"a"};
+  for (const PodTraces& end : {Cgroups({"a"}), Cgroups({}), PodTraces()}) {
+    EndedPods pods;
+    pods.OnCheckpoint(Holding("GPU-0"));
+    pods.OnTraces(running);
+    pods.OnCheckpoint({});
+    pods.OnAnswer({}, running);
+    EXPECT_EQ(pods.Held(), Holding("GPU-0"));
+    pods.OnTraces(end);
+    EXPECT_EQ(pods.Held(), resources::PodDevices());
+    EXPECT_FALSE(pods.awaits_stop());
+  }
+}
+
 TEST(EndedPodsTest, OnlyAnOldKubeletLeavesDoubt) {
   rpc::PodList answer{.devices = Holding("GPU-0"), .pods = 1, .serves_get = false};
   EndedPods pods;

@@ -15,6 +15,7 @@ namespace {
 // Even the shortest pod has its cgroup for longer than a tenth of kAskEvery.
 constexpr int kLooksPerAsk = 10;
 constexpr int kMostLooks = 120;
+constexpr int kLooksPerAskForStops = 4;
 
 }  // namespace
 
@@ -60,21 +61,25 @@ const resources::PodDevices& PodDevicesReader::Read(const std::filesystem::path&
   if (*written == written_) return held_;
   written_ = *std::move(written);
   ended_.OnCheckpoint(written_);
+  if (ended_.awaits_stop()) ended_.OnTraces(look_(ended_.All()));
   held_ = ended_.Held();
   answers_ = 0;
   UpdateNames();
-  LookForStarts(kMostLooks);
+  looks_left_ = kMostLooks;
+  LookLater();
   return held_;
 }
 
-void PodDevicesReader::LookForStarts(int times) {
-  looks_left_ = times;
-  if (look_timer_ || times == 0 || !ended_.awaits_start()) return;
-  look_timer_ = loop_.After(ask_every_ / kLooksPerAsk, [this] {
+void PodDevicesReader::LookLater() {
+  const bool soon = looks_left_ > 0 && ended_.awaits_start();
+  if (look_timer_ || (!soon && !ended_.awaits_stop())) return;
+  look_timer_ = loop_.After(ask_every_ / (soon ? kLooksPerAsk : kLooksPerAskForStops), [this] {
     look_timer_.Cancel();
-    const PodTraces traces = look_(PodsOf(written_));
+    const PodTraces traces = look_(ended_.All());
     ended_.OnTraces(traces);
-    if (traces.cgroups || traces.directories) LookForStarts(looks_left_ - 1);
+    looks_left_ = traces.cgroups || traces.directories ? std::max(looks_left_ - 1, 0) : 0;
+    LookLater();
+    if (const auto before = std::exchange(held_, ended_.Held()); before != held_) changed_();
   });
 }
 
@@ -140,7 +145,7 @@ void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
   if (held_.OfPodsIn(answer->devices) != held_) repeat_list_();
 
   const auto before = std::tuple(held_, names_, DoubtfulPods());
-  if (!written_.ResourceNames().empty()) ended_.OnAnswer(*answer, look_(PodsOf(written_)));
+  if (!written_.ResourceNames().empty()) ended_.OnAnswer(*answer, look_(ended_.All()));
   held_ = ended_.Held();
   containers_ = answer->devices.containers();
   for (const std::string& resource : held_.ResourceNames()) {

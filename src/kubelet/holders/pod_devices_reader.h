@@ -82,7 +82,7 @@ class PodDevicesReader {
   // Drops the names of ended pods, and has the kubelet asked for those of new ones.
   void UpdateNames();
   void AskAfter(Duration time, os::EventLoop::Handle& timer);
-  void LookForStarts(int times);
+  void LookLater();
   void OnAnswer(const resources::PodDevices& asked, const Result<rpc::PodList>& answer);
   std::string DoubtfulPods() const;
 
@@ -97,7 +97,7 @@ class PodDevicesReader {
   std::optional<os::FileIdentity> version_;  // nullopt: no file
   resources::PodDevices written_;
   EndedPods ended_;
-  resources::PodDevices held_;  // written_ without the pods that have ended
+  resources::PodDevices held_;  // what ended_ makes of written_
   int answers_ = 0;             // also errors; since written_ has changed or devices began to wait
   std::string file_error_;
   std::string ask_error_;

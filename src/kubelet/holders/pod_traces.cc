@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <map>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -28,34 +29,40 @@ std::string PodOfCgroup(std::string_view name) {
   return uid;
 }
 
+// By the pod's UID: its cgroup with the controller `pids`.
+using Cgroups = std::map<std::string, std::filesystem::path>;
+
 // The pods in `kubepods`, and in its cgroups for the classes of service.
-Status AddPods(const os::HostFs& cgroups, const std::string& directory,
-               std::set<std::string>& pods) {
-  NDP_TRY(const std::vector<std::string> names, cgroups.List(directory));
+Status AddPods(const os::HostFs& tree, const os::HostFs& pids, const std::string& directory,
+               Cgroups& pods) {
+  NDP_TRY(const std::vector<std::string> names, tree.List(directory));
   for (const std::string& name : names) {
-    if (std::string pod = PodOfCgroup(name); !pod.empty()) {
-      pods.insert(std::move(pod));
+    const std::string path = fmt::format("{}/{}", directory, name);
+    if (const std::string pod = PodOfCgroup(name); !pod.empty()) {
+      pods[pod] = pids.Path(path);
     } else if (name.contains("burstable") || name.contains("besteffort")) {
-      NDP_TRY(AddPods(cgroups, fmt::format("{}/{}", directory, name), pods));
+      NDP_TRY(AddPods(tree, pids, path, pods));
     }
   }
   return {};
 }
 
-// Not set if `cgroups` has no kubelet's tree, as in a container.
-std::optional<std::set<std::string>> PodsIn(const os::HostFs& cgroups) {
+// Not set if `mount` has no kubelet's tree, as in a container.
+std::optional<Cgroups> PodsIn(const std::filesystem::path& mount) {
   // Version 1 has the same tree for each controller.
-  const bool is_v1 = !cgroups.Exists("cgroup.controllers") && cgroups.IsDirectory("memory");
-  std::vector<std::string> level = {is_v1 ? "/memory" : "/"};
+  const os::HostFs top(mount);
+  const bool is_v1 = !top.Exists("cgroup.controllers") && top.IsDirectory("memory");
+  const os::HostFs tree(is_v1 ? mount / "memory" : mount), pids(is_v1 ? mount / "pids" : mount);
+  std::vector<std::string> level = {"/"};
   for (int depth = 0; depth <= kDeepestCgroupRoot; ++depth) {
-    std::optional<std::set<std::string>> pods;
+    std::optional<Cgroups> pods;
     std::vector<std::string> below;
     for (const std::string& directory : level) {
-      for (const std::string& name : cgroups.List(directory).value_or({})) {
+      for (const std::string& name : tree.List(directory).value_or({})) {
         const std::string path = std::filesystem::path(directory) / name;
         if (name == "kubepods" || name.ends_with("kubepods.slice")) {
           if (!pods) pods.emplace();
-          if (!AddPods(cgroups, path, *pods).ok()) return std::nullopt;
+          if (!AddPods(tree, pids, path, *pods).ok()) return std::nullopt;
         }
         below.push_back(path);
       }
@@ -66,15 +73,20 @@ std::optional<std::set<std::string>> PodsIn(const os::HostFs& cgroups) {
   return std::nullopt;
 }
 
-std::optional<std::set<std::string>> PodsWithCgroups(const config::Settings& settings,
-                                                     const os::HostFs& files) {
-  if (auto pods = PodsIn(os::HostFs(files.Path(kCgroupsMount)))) return pods;
+std::optional<Cgroups> FindCgroups(const config::Settings& settings, const os::HostFs& files) {
+  if (auto pods = PodsIn(files.Path(kCgroupsMount))) return pods;
   // The GPU Operator has the node's / at /host.
   for (const std::string& root :
        {settings.common.host_root, settings.common.driver_root_ctr_path, std::string("/host")}) {
-    if (auto pods = PodsIn(os::HostFs(files.Path(root) / "sys/fs/cgroup"))) return pods;
+    if (auto pods = PodsIn(files.Path(root) / "sys/fs/cgroup")) return pods;
   }
   return std::nullopt;
+}
+
+// cgroup.procs would leave out those of other PID namespaces.
+bool HasProcesses(const std::filesystem::path& cgroup) {
+  const std::string count = os::HostFs(cgroup).Read("pids.current").value_or("");
+  return !count.empty() && !count.starts_with('0');
 }
 
 }  // namespace
@@ -82,7 +94,13 @@ std::optional<std::set<std::string>> PodsWithCgroups(const config::Settings& set
 PodTraces ReadPodTraces(const config::Settings& settings, const std::set<std::string>& pods,
                         const os::HostFs& files) {
   PodTraces traces;
-  traces.cgroups = PodsWithCgroups(settings, files);
+  if (const auto cgroups = FindCgroups(settings, files)) {
+    traces.cgroups.emplace();
+    for (const auto& [pod, cgroup] : *cgroups) {
+      traces.cgroups->insert(pod);
+      if (pods.contains(pod) && HasProcesses(cgroup)) traces.with_processes.insert(pod);
+    }
+  }
   const auto root = FindKubeletRoot(settings, FindPodResourcesSocket(settings, files), files);
   if (!root) return traces;
   const os::HostFs directories(*root / "pods");

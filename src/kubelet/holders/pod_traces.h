@@ -20,6 +20,7 @@ struct PodTraces {
   std::optional<std::set<std::string>> cgroups;
   std::optional<std::set<std::string>> directories;
   // Only of the pods that were asked for.
+  std::set<std::string> with_processes;
   std::set<std::string> with_volumes;
   std::set<std::string> after_volumes;  // it has run with volumes, which are gone
 };
