@@ -9,7 +9,7 @@ ARM64_MODULES := base os doc config cdi
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
   soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test \
-  native-simulator-image simulator-test vm-base
+  native-simulator-image simulator-test older-test vm-base
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
@@ -133,6 +133,23 @@ OLD_CONTROL_PLANE := $(addprefix build/e2e/1.34/kube-,apiserver scheduler contro
 dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, MPS, and repairs beside monitors (needs Go, micromamba and root)
 	$(MAKE) e2e E2E="tests/cluster/release_134.py tests/cluster/release_two_nodes.py tests/cluster/release_monitors.py"
 	$(MAKE) e2e E2E=tests/cluster/release_mps.py
+
+# $(1): Kubernetes, $(2): its patch version, $(3): Helm.
+define older_programs
+build/e2e/$(1)/kube-%:
+	tools/conda-program.sh kubernetes-server=$(1).$(2) $$(@F) $$@
+build/e2e/$(1)/kubelet:
+	tools/conda-program.sh kubernetes-node=$(1).$(2) kubelet $$@
+build/e2e/$(1)/helm:
+	tools/conda-program.sh kubernetes-helm=$(3) helm $$@
+OLDER_PROGRAMS += $(addprefix build/e2e/$(1)/,kube-apiserver kube-scheduler kube-controller-manager kubelet helm)
+endef
+$(eval $(call older_programs,1.25,3,3.9.0))
+$(eval $(call older_programs,1.31,4,3.14.4))
+
+older-test: $(OLDER_PROGRAMS)  ## Kubernetes 1.25 and 1.31 with their Helm and containerd (needs Go, micromamba and root)
+	NDP_KUBERNETES=1.25 $(MAKE) e2e E2E=tests/cluster/release_older.py
+	NDP_KUBERNETES=1.31 $(MAKE) e2e E2E="tests/cluster/release_older.py tests/cluster/release_leftovers.py"
 
 simulator-test: build/docker-registry  ## examples/simulator on the test cluster (needs Go and root)
 	$(MAKE) e2e E2E=tests/cluster/release_simulator.py

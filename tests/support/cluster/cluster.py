@@ -115,6 +115,7 @@ class Cluster(RealNode):
     snapshotter = "overlayfs"
     pod_type = ClusterPod
     control_plane = "1.37"  # the programs of another version are in build/e2e/VERSION
+    helm_program = HELM
     kubelet_version = ""
     kubelet_root = KUBELET_ROOT
 
@@ -317,7 +318,7 @@ class Cluster(RealNode):
     def helm(self, *args: str, ok: bool = True) -> str:
         """Returns the command's output. It must succeed, or fail if not `ok`."""
         env = {"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.dir), "PATH": "/usr/bin:/bin"}
-        done = subprocess.run([str(HELM), *args, "--namespace", "kube-system"], env=env, capture_output=True,
+        done = subprocess.run([str(self.helm_program), *args, "--namespace", "kube-system"], env=env, capture_output=True,
                               text=True, timeout=300, check=False)
         assert (done.returncode == 0) == ok, f"helm {args}: {done.stderr}{done.stdout}"
         return done.stdout + done.stderr
