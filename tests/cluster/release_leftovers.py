@@ -36,7 +36,8 @@ def shutting_down(cluster):
 
     cluster.stop_kubelet()
     try:
-        cluster.api("PATCH", NODE, {"spec": {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}]}})
+        taint = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
+        cluster.api("PATCH", NODE, {"spec": {"taints": [taint]}})
         yield reject
     finally:
         cluster.api("PATCH", NODE, {"spec": {"taints": None}})

@@ -20,7 +20,7 @@ def start(node, *args, like="1.31"):
 def until_it_waits(node, plugin):
     """For the pod `job`, after a change of the sharing."""
     node.write_config(quick() | share(4))
-    eventually(lambda: any(each.get("podNames") for each in plugin.conditions(reason="HeldByPod")), "the kubelet is asked")
+    eventually(lambda: any(each.get("podNames") for each in plugin.conditions(reason="HeldByPod")), "it has a name")
 
 
 def cgroups(node):

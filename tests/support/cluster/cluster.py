@@ -201,7 +201,8 @@ class Cluster(RealNode):
             f"--token-auth-file={self.dir / 'tokens.csv'}", "--authorization-mode=Node,RBAC",
             "--service-account-issuer=tests", f"--service-account-signing-key-file={key}",
             f"--service-account-key-file={key}", "--allow-privileged=true",
-            "--kubelet-preferred-address-types=InternalIP",  # for `kubectl exec` and logs; the node's name has no address
+            # For `kubectl exec` and logs. The node's name has no address.
+            "--kubelet-preferred-address-types=InternalIP",
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
             # The pods of NVIDIA's chart do not ask for their token.
             "--disable-admission-plugins=TaintNodesByCondition" + ("" if NVIDIA_DEPLOYMENTS else ",ServiceAccount"))
@@ -318,8 +319,8 @@ class Cluster(RealNode):
     def helm(self, *args: str, ok: bool = True) -> str:
         """Returns the command's output. It must succeed, or fail if not `ok`."""
         env = {"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.dir), "PATH": "/usr/bin:/bin"}
-        done = subprocess.run([str(self.helm_program), *args, "--namespace", "kube-system"], env=env, capture_output=True,
-                              text=True, timeout=300, check=False)
+        done = subprocess.run([str(self.helm_program), *args, "--namespace", "kube-system"], env=env,
+                              capture_output=True, text=True, timeout=300, check=False)
         assert (done.returncode == 0) == ok, f"helm {args}: {done.stderr}{done.stdout}"
         return done.stdout + done.stderr
 
