@@ -1,4 +1,4 @@
-"""A new pod of the plugin knows what the old one knew."""
+"""A new pod of the plugin knows what the old one knew, and a broken node does not stop it."""
 
 import re
 import subprocess
@@ -52,3 +52,20 @@ def test_a_gpu_that_needs_a_reset_stays_unhealthy_until_the_module_is_loaded_aga
         cluster.sim("set --recovery-action 0")
         if cluster.offered_gpus() == 15:
             run(cluster, f"{PLUGIN} ndp health clear all")
+
+
+def test_a_rollout_passes_a_node_that_has_lost_its_driver(cluster):
+    def names():
+        return {pod["metadata"]["name"] for pod in cluster.plugin_pods(OURS)}
+
+    cluster.deploy("install", configs={"default": "version: v1\nhealth: {grace: 1s, polling: {interval: 1s}}"})
+    cluster.rolled_out()
+    old = names()
+    cluster.sim("driver gone")
+    try:
+        eventually(lambda: cluster.offered_gpus() == 0, "the GPUs are Unhealthy", 180, pause=0.3)
+        run(cluster, f"kubectl -n kube-system rollout restart daemonset/{OURS}")
+        eventually(lambda: (now := names()) and not now & old, "the old pod is replaced", 180, pause=0.3)
+    finally:
+        cluster.sim("driver back")
+    cluster.rolled_out()
