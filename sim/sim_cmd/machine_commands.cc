@@ -27,7 +27,7 @@ constexpr std::pair<std::string_view, std::uint64_t> kEvents[] = {{"sbe", 0x1},
                                                                   {"fatal-poison", 0x2000},
                                                                   {"unavailable", 0x4000},
                                                                   {"recovery-action", 0x8000}};
-constexpr std::string_view kStates[] = {"ok", "lost", "reset-required", "hung"};
+constexpr std::string_view kStates[] = {"ok", "lost", "reset-required", "hung", "times-out"};
 
 template <typename... Args>
 Error Invalid(fmt::format_string<Args...> text, Args&&... args) {
@@ -149,7 +149,8 @@ Status ShowCalls(const SimOptions& options) {
     const std::uint64_t count = simulation.state().clients().calls[i];
     if (count != 0) calls.Set(kFunctions[i], count);
   }
-  return Print(Object({{"calls", std::move(calls)}}), options);
+  const std::uint64_t timeouts = simulation.state().clients().timeouts;
+  return Print(Object({{"calls", std::move(calls)}, {"timeouts", timeouts}}), options);
 }
 
 Status ShowSessions(const SimOptions& options) {
@@ -353,6 +354,7 @@ const std::vector<Setting>& Settings() {
        "0: the driver shuts the GPU down when its last client closes, and ECC errors start at 0",
        &Gpu::persistence_mode},
       {"--init-ms", {}, "How long the GPU's initialisation takes after that", &Gpu::init_ms},
+      {"--timeout-ms", {}, "How long each call takes in the state times-out", &Gpu::timeout_ms},
       {"--event-types",
        {},
        "Bits of the supported event types; 0: events are not supported",
@@ -392,6 +394,11 @@ Status ChangeProcess(const SimOptions& options) {
     auto* entry = std::ranges::find_if(all, [&](const GpuProcess& each) {
       return each.pid == process.pid && each.slot == process.slot;
     });
+    if (entry != all.end()) {
+      process.earlier_load = entry->load;
+      process.load_since_us =
+          std::chrono::system_clock::now().time_since_epoch() / std::chrono::microseconds(1);
+    }
     if (entry == all.end()) entry = std::ranges::find(all, 0U, &GpuProcess::pid);
     if (entry == all.end()) return Invalid("there are {} processes already", kMaxProcesses);
     *entry = options.remove ? GpuProcess() : process;

@@ -154,7 +154,8 @@ class Program {
     gpu->add_option("--gpu", o_.gpu, kGpu);
     CLI::App* change = ExactlyOne(gpu);
     change->add_option("--state", o_.state,
-                       "ok, lost (off the bus), reset-required or hung (calls do not return)");
+                       "ok, lost (off the bus), reset-required, hung (its calls do not return) or "
+                       "times-out (its calls block all GPUs, and then fail)");
     change->add_flag("--remove", o_.remove, "Take it out of the machine");
     change->add_flag("--add", o_.add, "Put it back");
     change->add_option("--order", o_.order, "New order of all GPUs, such as 3,2,1,0");

@@ -10,7 +10,7 @@ namespace {
 
 // kSuccess: there was an event. kNotFound: there is none yet. A set that holds a lost GPU fails
 // until it is built again without it.
-Return TakeEvent(const StateFile& state, EventSet& set, abi::EventData* data) {
+Return TakeEvent(const StateFile& state, EventSet& set, abi::EventData* data, unsigned* slot) {
   const std::lock_guard lock(set.mutex);
   std::uint64_t next = 0;
   const Return result = state.Read([&](const Machine& machine) {
@@ -30,6 +30,7 @@ Return TakeEvent(const StateFile& state, EventSet& set, abi::EventData* data) {
                  .event_data = event.data,
                  .gpu_instance_id = event.gpu_instance,
                  .compute_instance_id = event.compute_instance};
+        *slot = wanted.slot;
         return kSuccess;
       }
     }
@@ -59,7 +60,12 @@ Return Wait(unsigned function, Handle handle, abi::EventData* data, unsigned tim
     if (set->freed) return kInvalidArgument;
     const Return fault = library.PlayFaults(function, -1, /*with_latency=*/false);
     if (fault != kSuccess && fault != kTimeout) return fault;
-    if (const Return taken = TakeEvent(*state, *set, data); taken != kNotFound) return taken;
+    unsigned slot = 0;
+    const Return taken = TakeEvent(*state, *set, data, &slot);
+    // The real library asks the GPU before it delivers an XID, so this can hang too.
+    constexpr std::uint64_t kXid = 0x8;
+    if (taken == kSuccess && data->event_type == kXid) (void)library.AwaitGpu(slot);
+    if (taken != kNotFound) return taken;
     const std::int64_t left = end - MonotonicNs();
     if (left <= 0 || fault == kTimeout) return kTimeout;
     library.Wait(*state, seen, left);

@@ -28,6 +28,19 @@ Return GetLink(const Target& target, unsigned number, Link* link) {
   return link->end == kNoLink ? kNotSupported : kSuccess;
 }
 
+// Drivers 535 and 555 do not ask again once the registration is complete.
+Gpu::Number FabricStateOf(const Target& target) {
+  constexpr unsigned kFabric = FunctionId("nvmlDeviceGetGpuFabricInfo");
+  constexpr Gpu::Number kCompleted = 3;
+  if (target.view->memory->Find(kFabric, target.index)) return kCompleted;
+  const std::string_view version = Library::Get().state()->machine().driver_version;
+  const Gpu::Number state = target.gpu.fabric_state_now();
+  if (state == kCompleted && (version.starts_with("535.") || version.starts_with("555."))) {
+    target.view->memory->KeepFirst(kFabric, target.index, kSuccess);
+  }
+  return state;
+}
+
 // Health checks read -1 as "not supported".
 template <typename T>
 Return SetSupported(T* out, Gpu::Number value) {
@@ -105,11 +118,6 @@ NVML_API int nvmlDeviceGetHandleByUUID(const char* uuid, Handle* device) {
   if (uuid == nullptr) return kInvalidArgument;
   const View& view = *target.view;
   const Machine& machine = Library::Get().state()->machine();
-  // The driver looks at every GPU, so one that is lost makes every search fail.
-  for (const unsigned slot : view.slots) {
-    const Gpu& gpu = machine.gpus[slot];
-    if (!gpu.present || gpu.state == GpuState::kLost) return kGpuIsLost;
-  }
   for (std::size_t i = 0; i < view.slots.size(); ++i) {
     if (std::strcmp(machine.gpus[view.slots[i]].uuid, uuid) == 0) {
       return Library::Get().OpenGpu(view, i, device);
@@ -151,6 +159,7 @@ NVML_API int nvmlDeviceGetPciInfo_v3(Handle device, abi::PciInfo* info) {
 }
 NVML_API int nvmlDeviceGetMemoryInfo(Handle device, abi::Memory* memory) {
   NVML_BEGIN_ON(device, kGpu | kMig);
+  if (const Return status = FollowInstanceIds(target)) return status;
   if (target.mig != nullptr) return Set(memory, MemoryOfInstance(target));
   if (target.gpu.mig_mode && !target.gpu.mig_monitor) return kNoPermission;
   if (target.gpu.memory_mib == 0) return kNotSupported;  // it uses the system's memory, as a GB10
@@ -273,7 +282,9 @@ NVML_API int nvmlDeviceGetFieldValues(Handle device, int count, abi::FieldValue*
                               : id == abi::kFieldMemoryTemperature ? target.gpu.memory_temperature
                                                                    : -1;
     const bool known = value >= 0;
-    values[i] = {.field_id = id, .value_type = 1, .nvml_return = known ? kSuccess : kNotSupported};
+    // A driver without recovery actions does not know that field.
+    const Return refusal = id == abi::kFieldMemoryTemperature ? kNotSupported : kInvalidArgument;
+    values[i] = {.field_id = id, .value_type = 1, .nvml_return = known ? kSuccess : refusal};
     values[i].value.ul = known ? static_cast<unsigned>(value) : 0;
   }
   return kSuccess;
@@ -284,7 +295,7 @@ NVML_API int nvmlDeviceGetGpuFabricInfo(Handle device, abi::FabricInfo* info) {
   std::memcpy(info->cluster_uuid, target.gpu.fabric_cluster, sizeof info->cluster_uuid);
   info->status = static_cast<unsigned>(target.gpu.fabric_status);
   info->clique = target.gpu.fabric_clique;
-  return Set(&info->state, target.gpu.fabric_state_now());
+  return Set(&info->state, FabricStateOf(target));
 }
 NVML_API int nvmlDeviceGetGpuFabricInfoV(Handle device, abi::FabricInfoV2* info) {
   NVML_BEGIN_ON(device, kGpu);
@@ -294,7 +305,7 @@ NVML_API int nvmlDeviceGetGpuFabricInfoV(Handle device, abi::FabricInfoV2* info)
   info->status = static_cast<unsigned>(target.gpu.fabric_status);
   info->clique = target.gpu.fabric_clique;
   info->health_mask = static_cast<unsigned>(target.gpu.fabric_health);
-  return Set(&info->state, target.gpu.fabric_state_now());
+  return Set(&info->state, FabricStateOf(target));
 }
 
 }  // namespace ndp::sim

@@ -76,12 +76,34 @@ std::vector<os::UniqueFd> HoldNodes(const std::filesystem::path& root, const Mac
                                     const View& view) {
   const std::string prefix = root / (machine.gke ? "" : machine.driver_root) / "dev/nvidia";
   std::vector<os::UniqueFd> nodes;
-  nodes.reserve(view.slots.size() + 1);
+  nodes.reserve(view.slots.size() + 2);
   nodes.emplace_back(open((prefix + "ctl").c_str(), O_PATH | O_CLOEXEC));
+  nodes.emplace_back(open((prefix + "-uvm").c_str(), O_PATH | O_CLOEXEC));
   for (const unsigned slot : view.slots) {
     nodes.emplace_back(open((prefix + std::to_string(slot)).c_str(), O_PATH | O_CLOEXEC));
   }
   return nodes;
+}
+
+// When the real library asks the kernel for a function's answer.
+enum class Asks { kAlways, kNever, kOnce, kUnlessFirstFailed };
+
+Asks WhenItAsks(unsigned function) {
+  switch (function) {
+    case FunctionId("nvmlDeviceGetIndex"):
+    case FunctionId("nvmlDeviceGetMinorNumber"):
+    case FunctionId("nvmlDeviceGetArchitecture"):
+    case FunctionId("nvmlDeviceGetCudaComputeCapability"):
+      return Asks::kNever;
+    case FunctionId("nvmlDeviceGetUUID"):
+    case FunctionId("nvmlDeviceGetName"):
+    case FunctionId("nvmlDeviceGetPciInfo_v3"):
+      return Asks::kOnce;
+    case FunctionId("nvmlDeviceGetTemperature"):
+      return Asks::kUnlessFirstFailed;
+    default:
+      return Asks::kAlways;
+  }
 }
 
 }  // namespace
@@ -107,7 +129,15 @@ Return Library::Init(unsigned function, unsigned flags) {
   }
   Count(function);
   if (const Return fault = PlayFaults(function, -1)) return fault;
+  AwaitLocks(state()->clients().locked_until_ns);
+  if (const Return status = OpenSession(flags)) return status;
+  if (std::shared_ptr<const View> view; GetView(&view) == kSuccess) {
+    for (const unsigned slot : view->slots) StartGpu(slot);
+  }
+  return kSuccess;
+}
 
+Return Library::OpenSession(unsigned flags) {
   const std::lock_guard lock(mutex_);
   const bool attach = (flags & kNoAttach) == 0;
   const std::string file = std::filesystem::path(path_).filename();
@@ -193,18 +223,30 @@ Return Library::Begin(unsigned function, Handle handle, unsigned kinds, Target* 
       found = target->mig->used;
     }
   }
-  if (const Return fault = PlayFaults(function, found ? static_cast<int>(target->slot) : -1)) {
-    return fault;
-  }
   if (found) {
-    if (const Return status = AwaitGpu(target->slot)) return status;
+    if (const Return status = AskGpu(function, *target)) return status;
     target->gpu = state()->Read([&](const Machine& machine) { return machine.gpus[target->slot]; });
+  } else if (const Return fault = PlayFaults(function, -1)) {
+    return fault;
   } else if (kinds != 0) {
     return kInvalidArgument;
   }
   // The driver may have gone while the call was waiting.
   std::shared_ptr<const View> now;
   return GetView(&now);
+}
+
+Return Library::AskGpu(unsigned function, const Target& target) const {
+  const Asks asks = WhenItAsks(function);
+  SessionMemory& memory = *target.view->memory;
+  const std::optional<Return> first = memory.Find(function, target.index);
+  const bool keeps = asks == Asks::kOnce || asks == Asks::kUnlessFirstFailed;
+  if (keeps && first.value_or(kSuccess) != kSuccess) return *first;
+  Return status = PlayFaults(function, static_cast<int>(target.slot));
+  const bool is_known = asks == Asks::kNever || (asks == Asks::kOnce && first);
+  if (status == kSuccess && !is_known) status = AwaitGpu(target.slot);
+  if (keeps) memory.KeepFirst(function, target.index, status);
+  return status;
 }
 
 void Library::Count(unsigned function) {
@@ -266,11 +308,35 @@ void Library::ShowLayout(std::size_t index, const MigLayout& layout) {
   view_ = std::move(view);
 }
 
+void Library::AwaitLocks(std::int64_t until_ns) const {
+  const std::shared_ptr<StateFile> state = this->state();
+  while (MonotonicNs() < until_ns) {
+    const std::uint32_t seen = state->Changes();
+    if (std::ranges::count(state->machine().gpus, GpuState::kTimesOut, &Gpu::state) == 0) {
+      state->clients().locked_until_ns = 0;
+      return;
+    }
+    Wait(*state, seen, until_ns - MonotonicNs());
+  }
+}
+
 Return Library::AwaitGpu(unsigned slot) const {
   const std::shared_ptr<StateFile> state = this->state();
+  const Gpu& gpu = state->machine().gpus[slot];
+  std::atomic<std::int64_t>& locked_until = state->clients().locked_until_ns;
+  const bool times_out = gpu.present && gpu.state == GpuState::kTimesOut;
+  std::int64_t end = locked_until;
+  for (std::int64_t before = end; times_out;) {
+    end = std::max(before, MonotonicNs()) + gpu.timeout_ms * 1'000'000;
+    if (locked_until.compare_exchange_weak(before, end)) break;
+  }
+  AwaitLocks(end);
+  if (times_out && gpu.state == GpuState::kTimesOut) {
+    ++state->clients().timeouts;
+    return kUnknown;
+  }
   for (;;) {
     const std::uint32_t seen = state->Changes();
-    const Gpu& gpu = state->machine().gpus[slot];
     if (!gpu.present || gpu.state == GpuState::kLost) return kGpuIsLost;
     if (gpu.state != GpuState::kHung) {
       return gpu.state == GpuState::kResetRequired ? kResetRequired : kSuccess;
@@ -280,9 +346,18 @@ Return Library::AwaitGpu(unsigned slot) const {
 }
 
 Return Library::OpenGpu(const View& view, std::size_t index, Handle* device) const {
-  const unsigned slot = view.slots[index];
-  // A GPU that needs a reset can still be opened.
-  if (AwaitGpu(slot) == kGpuIsLost) return kGpuIsLost;
+  constexpr unsigned kLookup = FunctionId("nvmlDeviceGetHandleByIndex_v2");
+  const auto gpu = static_cast<unsigned>(index);
+  if (!view.memory->Find(kLookup, gpu)) {
+    const Return status = AwaitGpu(view.slots[index]);
+    // A GPU that needs a reset can still be opened.
+    view.memory->KeepFirst(kLookup, gpu, status == kResetRequired ? kSuccess : status);
+  }
+  const Return first = view.memory->Find(kLookup, gpu).value_or(kSuccess);
+  return first != kSuccess ? first : Set(device, ToHandle(kGpu, index));
+}
+
+void Library::StartGpu(unsigned slot) const {
   const std::shared_ptr<StateFile> state = this->state();
   const Gpu& gpu = state->machine().gpus[slot];
   if (gpu.ready_ns == Gpu::kShutDown) {
@@ -298,7 +373,6 @@ Return Library::OpenGpu(const View& view, std::size_t index, Handle* device) con
   while (gpu.ready_ns > MonotonicNs()) {
     Wait(*state, state->Changes(), gpu.ready_ns - MonotonicNs());
   }
-  return Set(device, ToHandle(kGpu, index));
 }
 
 void Library::Wait(const StateFile& state, std::uint32_t seen, std::int64_t timeout_ns) const {

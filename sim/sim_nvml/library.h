@@ -12,6 +12,7 @@
 
 #include "nvml/abi.h"
 #include "os/unique_fd.h"
+#include "sim_nvml/session_memory.h"
 #include "sim_state/mig.h"
 #include "sim_state/state.h"
 
@@ -24,11 +25,12 @@ enum HandleKind : unsigned { kGpu = 1, kMig = 2, kGpuInstance = 4, kComputeInsta
 // `index` is the GPU's. `mig` is a MIG index, or the id of a GPU instance.
 Handle ToHandle(HandleKind kind, std::size_t index, std::size_t mig = 0);
 
-// What a session shows: GPUs and MIG devices as they were at nvmlInit.
+// What a session shows: GPUs as they were at nvmlInit, and MIG devices as they were last looked up.
 struct View {
   unsigned driver_loads = 0;
   std::vector<unsigned> slots;  // by index
   std::vector<MigLayout> mig;   // by index
+  std::shared_ptr<SessionMemory> memory = std::make_shared<SessionMemory>();
 };
 
 // What a call is about.
@@ -45,6 +47,11 @@ struct Target {
   }
 };
 
+// A handle of a MIG device stands for the IDs of its instances. This sets `target.mig` to the
+// device that has them now, and fails if there is none.
+Return FollowInstanceIds(Target& target);
+// Each lookup shows what other clients have changed.
+void LookUpInstances(Target& target);
 // The target must be a MIG device.
 abi::Memory MemoryOfInstance(const Target& target);
 
@@ -77,11 +84,11 @@ class Library {
   Return PlayFaults(unsigned function, int slot, bool with_latency = true) const;
   // Why the session has ended, if it has.
   Return GetView(std::shared_ptr<const View>* view) const;
-  // The session has changed the MIG devices of this GPU itself.
+  // The session has changed the MIG devices of this GPU itself, or has looked them up.
   void ShowLayout(std::size_t index, const MigLayout& layout);
-  // Waits while the GPU hangs. Returns what is wrong with it then.
+  // Waits for the kernel's locks, and while the GPU hangs. Returns what is wrong with it then.
   Return AwaitGpu(unsigned slot) const;
-  // The GPU at this index, which is initialised now if the driver had shut it down.
+  // The handle of the GPU at this index.
   Return OpenGpu(const View& view, std::size_t index, Handle* device) const;
   void Wait(const StateFile& state, std::uint32_t seen, std::int64_t timeout_ns) const;
   bool waiting() const { return waiting_ != 0; }
@@ -93,6 +100,13 @@ class Library {
 
  private:
   Library();
+  Return OpenSession(unsigned flags);
+  // Initialises the GPU if the driver had shut it down.
+  void StartGpu(unsigned slot) const;
+  // Returns early if no GPU times out any more.
+  void AwaitLocks(std::int64_t until_ns) const;
+  // Plays the faults of the function and of the GPU, unless the session has the answer.
+  Return AskGpu(unsigned function, const Target& target) const;
 
   const std::string path_;  // of this library's file
 

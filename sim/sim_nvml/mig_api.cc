@@ -18,6 +18,22 @@ unsigned Multiprocessors(const MigProfile& profile, unsigned slices) {
 
 }  // namespace
 
+Return FollowInstanceIds(Target& target) {
+  if (target.mig == nullptr) return kSuccess;
+  const auto now = std::ranges::find_if(target.gpu.mig, [&](const MigDevice& each) {
+    return each.used && each.gpu_instance == target.mig->gpu_instance &&
+           each.compute_instance == target.mig->compute_instance;
+  });
+  if (now == target.gpu.mig.end()) return kNoPermission;
+  target.mig = &*now;
+  return kSuccess;
+}
+
+void LookUpInstances(Target& target) {
+  Library::Get().ShowLayout(target.index, target.gpu.mig);
+  (void)Library::Get().GetView(&target.view);
+}
+
 NVML_API int nvmlDeviceGetMigMode(Handle device, unsigned* current, unsigned* pending) {
   NVML_BEGIN_ON(device, kGpu);
   if (!target.gpu.has_mig()) return kNotSupported;
@@ -32,6 +48,7 @@ NVML_API int nvmlDeviceGetMigDeviceHandleByIndex(Handle device, unsigned index, 
   NVML_BEGIN_ON(device, kGpu);
   if (!target.gpu.has_mig()) return kNotSupported;
   if (index >= ModelOf(target.gpu).max_devices) return kInvalidArgument;
+  LookUpInstances(target);
   const MigDevice& found = target.layout()[index];
   return found.used ? Set(mig, target.ToMig(kMig, found)) : kNotFound;
 }
@@ -53,6 +70,7 @@ NVML_API int nvmlDeviceGetComputeInstanceId(Handle mig, unsigned* id) {
 }
 NVML_API int nvmlDeviceGetAttributes_v2(Handle mig, abi::Attributes* attributes) {
   NVML_BEGIN_ON(mig, kMig);
+  if (const Return status = FollowInstanceIds(target)) return status;
   const MigProfile& profile = ProfileOf(target.gpu, *target.mig);
   return Set(attributes,
              abi::Attributes{.multiprocessors = Multiprocessors(profile, target.mig->slices),
@@ -88,6 +106,7 @@ NVML_API int nvmlDeviceGetGpuInstanceProfileInfo(Handle device, unsigned number,
 NVML_API int nvmlDeviceGetGpuInstanceById(Handle device, unsigned id, Handle* instance) {
   NVML_BEGIN_ON(device, kGpu);
   if (!target.gpu.mig_monitor) return kNoPermission;
+  LookUpInstances(target);
   for (const MigDevice& mig : target.layout()) {
     if (mig.exists() && mig.gpu_instance == id)
       return Set(instance, target.ToMig(kGpuInstance, mig));
@@ -110,6 +129,7 @@ NVML_API int nvmlGpuInstanceGetComputeInstanceProfileInfo(Handle instance, unsig
   NVML_BEGIN_ON(instance, kGpuInstance);
   const MigProfile& profile = ProfileOf(target.gpu, *target.mig);
   const unsigned slices = number < std::size(kComputeSlices) ? kComputeSlices[number] : 0;
+  target.view->memory->KeepFirst(FunctionId(__func__), target.index, kSuccess);
   if (slices == 0 || slices > profile.slices) return kNotSupported;
   return Set(info,
              abi::ComputeInstanceProfileInfo{.id = number,

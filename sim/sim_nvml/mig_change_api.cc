@@ -65,7 +65,7 @@ void ShowInProc(const std::filesystem::path& root, unsigned slot, const MigLayou
   }
 }
 
-// Runs `change(gpu)` on the machine. Only the caller's session sees the new instances.
+// Runs `change(gpu)` on the machine.
 Return ChangeMig(const Target& target, const auto& change) {
   if (!target.gpu.mig_monitor) return kNoPermission;
   const std::shared_ptr<StateFile> state = Library::Get().state();
@@ -151,6 +151,7 @@ NVML_API int nvmlDeviceGetGpuInstances(Handle device, unsigned id, Handle* insta
   if (!target.gpu.mig_mode) return kNotSupported;
   if (!target.gpu.mig_monitor) return kNoPermission;
   if (instances == nullptr || ProfileWithId(target.gpu, id) == nullptr) return kInvalidArgument;
+  LookUpInstances(target);
   unsigned found = 0;
   for (const MigDevice* each : GpuInstancesOf(target.layout())) {
     if (ProfileOf(target.gpu, *each).id != id) continue;
@@ -214,6 +215,9 @@ NVML_API int nvmlDeviceCreateGpuInstance(Handle device, unsigned id, Handle* ins
 NVML_API int nvmlGpuInstanceCreateComputeInstance(Handle instance, unsigned id, Handle* compute) {
   NVML_BEGIN_ON(instance, kGpuInstance);
   if (compute == nullptr || id >= std::size(kComputeSlices)) return kInvalidArgument;
+  // The real library knows only the profiles that this session has queried.
+  constexpr unsigned kQuery = FunctionId("nvmlGpuInstanceGetComputeInstanceProfileInfo");
+  if (!target.view->memory->Find(kQuery, target.index)) return kInvalidArgument;
   return ChangeMig(target, [&](Gpu& gpu) {
     const std::vector<MigDevice*> entries = EntriesOf(target, gpu);
     if (entries.empty()) return kInvalidArgument;

@@ -82,8 +82,13 @@ NVML_API int nvmlDeviceGetProcessUtilization(Handle device, abi::ProcessUtilizat
       std::chrono::system_clock::now().time_since_epoch() / std::chrono::microseconds(1);
   std::vector<abi::ProcessUtilization> items;
   for (const GpuProcess& each : ProcessesOn(target)) {
-    if (each.load == 0 || (each.kinds & GpuProcess::kMpsClient) != 0 || now <= since_us) continue;
-    items.push_back({.pid = each.pid, .timestamp_us = now, .sm = each.load});
+    if ((each.kinds & GpuProcess::kMpsClient) != 0 || now <= since_us) continue;
+    // The driver gives the average of its samples since then.
+    const std::uint64_t changed = std::clamp(each.load_since_us, since_us, now);
+    const auto load = static_cast<unsigned>(
+        (each.earlier_load * (changed - since_us) + each.load * (now - changed)) /
+        (now - since_us));
+    if (load != 0) items.push_back({.pid = each.pid, .timestamp_us = now, .sm = load});
   }
   return items.empty() ? kNotFound : CopyItems(items, out, count);
 }

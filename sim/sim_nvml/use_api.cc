@@ -15,6 +15,7 @@ NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   if (memory == nullptr) return kInvalidArgument;
   if (memory->version != abi::kMemoryV2) return kArgumentVersionMismatch;
+  if (const Return status = FollowInstanceIds(target)) return status;
   if (target.mig != nullptr) {
     const abi::Memory own = MemoryOfInstance(target);
     return Set(

@@ -21,7 +21,7 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x384D'4953'5044'4E;  // "NDPSIM8": the layout's version
+inline constexpr std::uint64_t kMagic = 0x394D'4953'5044'4E;  // "NDPSIM9": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU
@@ -33,7 +33,7 @@ inline constexpr unsigned kMaxProcesses = 512;
 inline constexpr unsigned kNoInstance = 0xFFFFFFFF;
 
 enum class Platform { kNvml, kTegra, kWsl, kNone };
-enum class GpuState { kOk, kLost, kResetRequired, kHung };
+enum class GpuState { kOk, kLost, kResetRequired, kHung, kTimesOut };
 
 struct PciAddress {
   unsigned domain = 0, bus = 0, device = 0;
@@ -146,8 +146,9 @@ struct Gpu {
   Number fabric_state = 0;         // 0 not supported, 1 not started, 2 in progress, 3 completed
   Number fabric_status = 0;
   Number persistence_mode = 1;
-  Number init_ms = 0;      // how long its initialisation takes
-  Number event_types = 0;  // 0: events are not supported
+  Number init_ms = 0;          // how long its initialisation takes
+  Number timeout_ms = 45'000;  // of each call in the state kTimesOut
+  Number event_types = 0;      // 0: events are not supported
 
   bool has_mig() const { return mig_table.count != 0; }
   bool has_instances() const { return std::ranges::any_of(mig, &MigDevice::exists); }
@@ -179,6 +180,8 @@ struct GpuProcess {
   unsigned kinds = kCompute;
   int memory_mib = 0;  // -1: not available
   unsigned load = 0;
+  unsigned earlier_load = 0;
+  std::uint64_t load_since_us = 0;  // by the wall clock
 };
 
 struct Event {
@@ -243,6 +246,9 @@ struct Client {
 
 struct Clients {
   std::atomic<std::uint64_t> calls[kFunctions.size()] = {};
+  // A call that times out holds the kernel's locks, and later calls for all GPUs wait in line.
+  std::atomic<std::int64_t> locked_until_ns{0};  // monotonic clock
+  std::atomic<std::uint64_t> timeouts{0};
   Client sessions[kMaxClients + 1];  // the last one: processes that cannot write the file
 };
 

@@ -5,7 +5,7 @@ A client sees a change as soon as the command has returned, so these tests never
 
 import pytest
 
-LOST, NOT_SUPPORTED, UNKNOWN = 15, 3, 999
+LOST, INVALID_ARGUMENT, NOT_SUPPORTED, UNKNOWN = 15, 2, 3, 999
 UNINITIALIZED, DRIVER_NOT_LOADED, FUNCTION_NOT_FOUND = 1, 9, 13
 
 
@@ -36,7 +36,7 @@ def read(index):
 # Options of `set`, and what a client reads afterwards.
 SET = [
     (["--recovery-action", 4], {"recovery-action": 4}),
-    (["--recovery-action", -1], {"recovery-action": error(NOT_SUPPORTED)}),
+    (["--recovery-action", -1], {"recovery-action": error(INVALID_ARGUMENT)}),
     (["--temperature", 91], {"temperature": 91}),
     (["--temperature", -1], {"temperature": error(NOT_SUPPORTED)}),
     (["--threshold", 80], {"threshold": 80}),
@@ -77,14 +77,10 @@ result = [pynvml.nvmlDeviceGetFieldValues(gpu(index), [230])[0].value.uiVal for 
 
 def test_without_persistence_mode_a_new_session_initialises_one_gpu_after_the_other(up):
     seconds = up("pcie-t4").client("""
-import threading
 sim("set", "--persistence", 0, "--init-ms", 100)
 pynvml.nvmlShutdown()
-pynvml.nvmlInit()
 begin = time.monotonic()
-threads = [threading.Thread(target=gpu, args=[index]) for index in range(4)]
-[thread.start() for thread in threads]
-[thread.join() for thread in threads]
+pynvml.nvmlInit()
 result = time.monotonic() - begin
 """)
     assert seconds >= 0.4
@@ -182,16 +178,17 @@ result = [slow, time.monotonic() - begin, last]
 def test_a_gpus_state_is_seen_at_once(up):
     seen = up("dgx-h100").client("""
 name = lambda index: tried(pynvml.nvmlDeviceGetName, handles[index])
+mode = lambda index: tried(pynvml.nvmlDeviceGetComputeMode, handles[index])
 handles = [gpu(index) for index in range(8)]
-result = []
+result = [name(5)]
 for state in ("lost", "reset-required", "ok"):
     sim("gpu", "--gpu", 5, "--state", state)
-    result.append([name(4), name(5)])
+    result.append([mode(4), mode(5), name(5)])
 sim("gpu", "--gpu", 5, "--remove")
-result.append([name(4), name(5)])
+result.append([mode(4), mode(5), name(5)])
 """)
     good = "NVIDIA H100 80GB HBM3"
-    assert seen == [[good, error(LOST)], [good, error(16)], [good, good], [good, error(LOST)]]
+    assert seen == [good, [0, error(LOST), good], [0, error(16), good], [0, 0, good], [0, error(LOST), good]]
 
 
 ORDER = """
