@@ -73,6 +73,14 @@ def one_gpu(node):
     return node
 
 
+def test_the_load_of_a_pod_is_that_since_the_last_poll(one_gpu, node):
+    plugin = node.start_plugin("--pod-metrics", config=POLLS | time_sliced(4))
+    start_pods(node)
+    until_figures(plugin, BOTH)
+    run_process(node, 103, "b", 0, 512, 60)
+    until_figures(plugin, BOTH | {"default/b": (512, 60)})
+
+
 def test_time_sliced_pods_have_their_own_figures_also_after_a_fault_and_a_restart(one_gpu, node):
     plugin = node.start_plugin("--pod-metrics", config=POLLS | time_sliced(4))
     start_pods(node)

@@ -33,6 +33,10 @@ Duration RetryDelay(int failures) {
   return std::min<Duration>(500ms * (1 << std::min(failures, 6)), 10s);
 }
 
+bool IsStalled(const std::optional<nvml::Reply<nvml::Gpu>>& slot) {
+  return slot && !*slot && slot->error().stalled();
+}
+
 }  // namespace
 
 DriverSession::DriverSession(Deps deps, Times times, Events events)
@@ -123,32 +127,41 @@ void DriverSession::SetTimer() {
 
 void DriverSession::Open() {
   if (stays_closed() || closing_until_ || opening_ || driver_ != nullptr) return;
-  const DriverFingerprint before = ReadFingerprint(deps_.host, deps_.devices, {});
-  opening_ = deps_.worker.Run(kDriverKey, [this, before, loader = &deps_.loader] {
-    auto opened = loader->Open();
-    return [this, before, opened = std::move(opened)]() mutable {
-      OnOpened(std::move(opened), before);
-    };
+  auto opened = std::make_shared<Opened>(ReadFingerprint(deps_.host, deps_.devices, {}));
+  opening_ = deps_.worker.Run(kDriverKey, [this, opened, loader = &deps_.loader] {
+    opened->driver = loader->Open();
+    if (opened->unwanted) opened->driver.reset();
+    return [this] { OnOpened(); };
   });
-  if (!opening_) OnFailed(Error(Code::kDeadlineExceeded, "opening the driver does not return"));
+  if (!opening_) {
+    return OnFailed(Error(Code::kDeadlineExceeded, "opening the driver does not return"));
+  }
+  opened_ = std::move(opened);
 }
 
-void DriverSession::OnOpened(Result<std::shared_ptr<nvml::Driver>> opened,
-                             const DriverFingerprint& before) {
+void DriverSession::OnOpened() {
   opening_ = false;
+  const std::shared_ptr<Opened> attempt = std::exchange(opened_, nullptr);
+  // It has no result if it is unwanted, or has only waited behind a call that hung.
+  if (!attempt->driver) return;
+  Result<std::shared_ptr<nvml::Driver>> opened = *std::exchange(attempt->driver, std::nullopt);
   if (!opened) {
     if (!stays_closed()) OnFailed(opened.error());
     return;
   }
   std::erase_if(sessions_, [](const auto& session) { return session.expired(); });
   sessions_.push_back((*opened)->lifetime());
-  if (stays_closed()) return DropOnWorker(*std::move(opened));
+  if (stays_closed() || attempt->unwanted) {
+    DropOnWorker(*std::move(opened));
+    return SetTimer();
+  }
   OnAnswer();
   driver_ = *std::move(opened);
   scanned_ = false;
+  stalled_.clear();
   fingerprint_ = ReadFingerprint(deps_.host, deps_.devices, driver_->library());
   // The session may lack a GPU that came while it was opened. The next rescan must see a change.
-  fingerprint_.KeepGpusOf(before);
+  fingerprint_.KeepGpusOf(attempt->before);
   if (driver_->library().empty()) {
     log::Info("this system has no NVML; its GPU is used without it");
   } else {
@@ -184,6 +197,13 @@ void DriverSession::Rescan(const std::string& why) {
   SetTimer();
 }
 
+void DriverSession::OnGateOpened() {
+  stalled_.clear();
+  std::ranges::replace_if(slots_, IsStalled, std::nullopt);
+  // Not at once, because the caller may be handling a scan.
+  rescan_timer_ = deps_.loop.After({}, [this] { Rescan("a stalled GPU is asked again"); });
+}
+
 void DriverSession::OnDeviceNodes() {
   if (driver_ == nullptr) {
     failures_ = 0;
@@ -201,6 +221,7 @@ void DriverSession::CheckIndices() {
 
 void DriverSession::Refresh(const std::string& why) {
   next_open_ = {};
+  if (opens_late()) opened_->unwanted = true;
   if (driver_ != nullptr) {
     log::Info("driver session refreshed", {{"why", why}});
     Close();
@@ -226,6 +247,7 @@ void DriverSession::Release(std::optional<Duration> for_time, std::function<void
   release_time_ = for_time;  // the last request counts
   resume_at_.reset();
   if (!released()) released_since_ = deps_.clock.Wall();
+  if (opens_late()) opened_->unwanted = true;
   if (driver_ != nullptr) Close();
   closing_until_ = deps_.clock.Now() + kReleasePatience;
   Step();
@@ -311,22 +333,36 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
   OnAnswer();
   failures_ = 0;
   if (info) info_ = *info;
-  if (!slots_.empty() && slots_.size() != *count) events_.indices_invalid();
+  if (!slots_.empty() && slots_.size() != *count) {
+    stalled_.clear();
+    events_.indices_invalid();
+  }
   slots_.assign(*count, std::nullopt);
-  const std::vector<nvml::Gpu> expected = Matching(known_, *count);
+  std::vector<nvml::Gpu> candidates = known_;
+  // Before its first answer in this process, a stalled GPU is known only from an earlier one.
+  if (deps_.gates->any_closed() && known_.size() < *count) {
+    const std::vector<inventory::Gpu> seen = deps_.last_seen();
+    candidates.assign(seen.begin(), seen.end());
+  }
+  const std::vector<nvml::Gpu> expected = Matching(std::move(candidates), *count);
   for (unsigned index = 0; index < slots_.size(); ++index) {
-    const std::string key =
-        expected.empty() ? fmt::format("#{}", index) : expected[index].pci_bus_id;
-    const bool queued = deps_.worker.Run(key, [this, scan, index, driver = driver_] {
+    const std::string pci = expected.empty() ? "" : expected[index].pci_bus_id;
+    const auto refusal = stalled_.contains(index) ? stalled_.at(index) : deps_.gates->Refusal(pci);
+    if (refusal) {
+      slots_[index] = std::unexpected(*refusal);
+      continue;
+    }
+    const std::string key = pci.empty() ? fmt::format("#{}", index) : pci;
+    const bool queued = deps_.worker.Run(key, [this, scan, index, pci, driver = driver_] {
       auto gpu = driver->ReadGpu(index);
-      return [this, scan, index, gpu = std::move(gpu)]() mutable {
-        if (scan == scan_) OnGpu(index, std::move(gpu));
+      return [this, scan, index, pci, gpu = std::move(gpu)]() mutable {
+        if (scan == scan_) OnGpu(index, pci, std::move(gpu));
       };
     });
-    if (!queued) {
-      slots_[index] =
-          std::unexpected(nvml::Failure{nvml::kTimeout, "scan", "a call does not return"});
-    }
+    if (queued) continue;
+    // Its call may only wait for another GPU, so it stays as it was. The GpuMonitor decides.
+    const int status = pci.empty() ? nvml::kTimeout : nvml::kStalled;
+    slots_[index] = std::unexpected(nvml::Failure{status, "scan", "a call does not return"});
   }
   if (std::ranges::all_of(slots_, &Slot::has_value)) return Emit();
   scan_deadline_ = known_.empty() ? FirstScanDeadline() : scan_started_ + kScanPatience;
@@ -337,7 +373,16 @@ MonoTime DriverSession::FirstScanDeadline() const {
   return std::min(deps_.clock.Now() + kFirstScanPatience, scan_started_ + times_.watchdog);
 }
 
-void DriverSession::OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply) {
+void DriverSession::OnGpu(unsigned index, const std::string& pci_bus_id,
+                          nvml::Reply<nvml::Gpu> reply) {
+  if (reply && reply->mig_outdated) return Refresh("a MIG device has changed");
+  if (!reply && reply.error().stalled()) {
+    if (pci_bus_id.empty()) {
+      stalled_.emplace(index, reply.error());
+    } else {
+      deps_.gates->Close(pci_bus_id, reply.error().call);
+    }
+  }
   // A new count shows whether the driver has gone during the scan, or only this GPU says so.
   if (!reply && reply.error().driver_gone() && scan_ != repeated_scan_) {
     scanning_ = false;
@@ -415,6 +460,27 @@ void DriverSession::Remember(const std::vector<nvml::Reply<nvml::Gpu>>& gpus) {
   std::ranges::stable_sort(known_, {}, &nvml::Gpu::index);
 }
 
+void DriverSession::KeepStalledGpus(inventory::MachineState& machine) const {
+  if (std::ranges::none_of(slots_, IsStalled)) return;
+  std::vector<inventory::Gpu> left_out = deps_.last_seen();
+  std::erase_if(left_out, [&](const inventory::Gpu& gpu) {
+    const std::string& pci = gpu.pci_bus_id;
+    return machine.FindUuid(gpu.uuid) != nullptr ||
+           (!deps_.gates->Refusal(pci) && !deps_.worker.set_aside(pci));
+  });
+  if (std::ssize(left_out) != std::ranges::count_if(slots_, IsStalled)) return;
+  auto next = left_out.begin();
+  for (unsigned index = 0; index < slots_.size(); ++index) {
+    if (!IsStalled(slots_[index])) continue;
+    next->index = index;
+    next->first_index.reset();
+    machine.unlisted.erase(next->pci_bus_id);
+    std::erase_if(machine.unreadable, [&](const auto& each) { return each.index == index; });
+    machine.gpus.push_back(std::move(*next++));
+  }
+  std::ranges::stable_sort(machine.gpus, {}, &inventory::Gpu::index);
+}
+
 void DriverSession::Emit() {
   scanned_ = true;
   scan_deadline_.reset();
@@ -424,6 +490,7 @@ void DriverSession::Emit() {
   Remember(scan.gpus);
   inventory::MachineState machine =
       inventory::Assemble(deps_.loader.PlatformOf(scan), scan, deps_.host);
+  KeepStalledGpus(machine);
   targets_.clear();
   for (const inventory::Gpu& gpu : machine.gpus) targets_.push_back({gpu.uuid, gpu.pci_bus_id});
   const bool again = rescan_wanted_;
@@ -473,7 +540,7 @@ void DriverSession::ReadNextLinks(std::uint64_t round, std::size_t at) {
 
 void DriverSession::OnSetAside(const std::string& key, bool set_aside) {
   if (key == kDriverKey) {
-    // The answer to the call that hangs is dropped.
+    // The answer to the call that hangs is dropped, except for a session that it opens.
     opening_ = false;
     scanning_ = false;
     if (set_aside && driver_ == nullptr && !closing_until_ && !stays_closed()) {
@@ -486,7 +553,8 @@ void DriverSession::OnSetAside(const std::string& key, bool set_aside) {
     } else if (!set_aside) {
       for (auto& driver : std::exchange(undropped_, {})) DropOnWorker(std::move(driver));
       next_open_ = {};
-      Rescan("a hanging call has returned");
+      if (opened_ != nullptr) OnOpened();
+      if (!scanning_) Rescan("a hanging call has returned");
     }
   } else if (set_aside && reading_links_ &&
              key == kLinksPrefix + link_targets_[links_at_].pci_bus_id) {

@@ -8,7 +8,9 @@
 // lost timer cannot leave the session closed.
 #pragma once
 
+#include <atomic>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -20,6 +22,7 @@
 #include "inventory/links.h"
 #include "inventory/machine_state.h"
 #include "nvml/driver.h"
+#include "nvml/gate.h"
 #include "nvml/query_worker.h"
 #include "os/event_loop.h"
 #include "os/host_fs.h"
@@ -33,8 +36,14 @@ class DriverSession {
     const Clock& clock;
     PlatformLoader& loader;
     nvml::Queries& worker;
-    const os::HostFs& host;     // /proc and /sys
-    const os::HostFs& devices;  // /dev
+    const os::HostFs& host;                                                // /proc and /sys
+    const os::HostFs& devices;                                             // /dev
+    std::shared_ptr<nvml::Gates> gates = std::make_shared<nvml::Gates>();  // of the loader
+    // The GPUs as last seen in this boot, also by an earlier process. A scan does not read one
+    // whose gate is closed, and takes it from here.
+    std::function<std::vector<inventory::Gpu>()> last_seen = [] {
+      return std::vector<inventory::Gpu>();
+    };
   };
   struct Events {
     // After each scan, and when a GPU answers that was too slow for it. Without links.
@@ -66,6 +75,8 @@ class DriverSession {
 
   void Rescan(const std::string& why);
   void Refresh(const std::string& why);
+  // Reads the GPUs that scans have left out. Until then, scanned() is false.
+  void OnGateOpened();
   // A device node came or went.
   void OnDeviceNodes();
   // `ndp release`: closes the session until Resume, or for this time. `done` gets the result.
@@ -87,6 +98,8 @@ class DriverSession {
   void OnAnswer();
 
   bool open() const { return driver_ != nullptr; }
+  // Whether the driver takes longer to open than the watchdog waits. It counts if it does open.
+  bool opens_late() const { return opened_ != nullptr && !opening_; }
   // Whether every GPU has answered a scan of this session.
   bool scanned() const;
   bool suspended() const { return suspended_; }
@@ -105,11 +118,19 @@ class DriverSession {
   // The answer for an index, if it has come.
   using Slot = std::optional<nvml::Reply<nvml::Gpu>>;
 
+  // The worker drops the result of a late query, so this one is passed beside it.
+  struct Opened {
+    DriverFingerprint before;
+    std::optional<Result<std::shared_ptr<nvml::Driver>>> driver;  // the worker sets it
+    // A refresh or a release has come since the watchdog ended.
+    std::atomic<bool> unwanted = false;
+  };
+
   bool stays_closed() const { return released() || suspended_; }
   void Open();
   // While no session is open.
   void CheckIndices();
-  void OnOpened(Result<std::shared_ptr<nvml::Driver>> opened, const DriverFingerprint& before);
+  void OnOpened();
   // Reports the error and tries again, a little later each time.
   void OnFailed(const Error& why);
   void Close();
@@ -118,7 +139,9 @@ class DriverSession {
   void Scan();
   void OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& count,
                const nvml::Reply<nvml::DriverInfo>& info);
-  void OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply);
+  // `pci_bus_id` is empty if it is not known which GPU has the index.
+  void OnGpu(unsigned index, const std::string& pci_bus_id, nvml::Reply<nvml::Gpu> reply);
+  void KeepStalledGpus(inventory::MachineState& machine) const;
   MonoTime FirstScanDeadline() const;
   std::vector<nvml::Gpu> Matching(std::vector<nvml::Gpu> known, std::size_t count) const;
   std::vector<nvml::Reply<nvml::Gpu>> Scanned(bool* guessed) const;
@@ -136,7 +159,8 @@ class DriverSession {
   std::vector<std::weak_ptr<const void>> sessions_;       // all that may still be open
   std::vector<std::weak_ptr<const void>> uses_;           // see CountAsOpen
   std::vector<std::shared_ptr<nvml::Driver>> undropped_;  // until the worker can close them
-  bool opening_ = false;
+  std::shared_ptr<Opened> opened_;                        // from Open until its call returns
+  bool opening_ = false;  // the same, but only until the watchdog ends
   bool suspended_ = false;
   std::optional<MonoTime> closing_until_;  // set while a session closes
   std::optional<WallTime> released_since_;
@@ -159,6 +183,8 @@ class DriverSession {
   std::optional<MonoTime> scan_deadline_;  // when the scan ends without the GPUs that are silent
   nvml::DriverInfo info_;
   std::vector<Slot> slots_;
+  std::map<unsigned, nvml::Failure>
+      stalled_;                   // by index: unknown GPUs that this session leaves out
   std::vector<nvml::Gpu> known_;  // by index, as last seen, with missing ones
 
   std::uint64_t links_round_ = 0;
@@ -169,6 +195,7 @@ class DriverSession {
   std::vector<inventory::LinkTarget> targets_;  // GPUs of the last scan
 
   os::EventLoop::Handle timer_;
+  os::EventLoop::Handle rescan_timer_;
 };
 
 }  // namespace ndp::driver

@@ -279,6 +279,17 @@ TEST_F(DriverSessionTest, AReleaseFailsWhileOpeningTheDriverHangs) {
   EXPECT_TRUE(session_->closed());
 }
 
+TEST_F(DriverSessionTest, ASessionThatOpensAfterTheWatchdogCounts) {
+  session_->Start();
+  queries_.Hang("driver");
+  Settle();
+  EXPECT_TRUE(session_->opens_late());
+  queries_.ReturnAll();
+  queries_.FinishAll();
+  EXPECT_TRUE(session_->scanned());
+  EXPECT_EQ(machine_.calls("Open"), 1);
+}
+
 TEST_F(DriverSessionTest, AReleaseDuringARefreshWaitsForASlowDriver) {
   session_->Start();
   Settle();

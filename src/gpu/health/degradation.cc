@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <thread>
 #include <utility>
 
@@ -14,8 +15,7 @@ namespace {
 
 using Reactions = config::Health::Degraded;
 
-// Links train after a boot, and a change of clocks looks like a slowdown for a moment.
-constexpr int kPollsInARow = 3;
+constexpr int kPollsPerLinkCount = 10;
 // In a minute, for each GT/s of each lane: what a bit error rate of 1e-12 causes.
 constexpr double kAllowedReplays = 0.06;
 
@@ -170,7 +170,18 @@ bool StaysCool(const nvml::HealthSample& sample) {
 
 void Degradation::OnUsed() { differing_.erase(Reason(kLeftoverMemory.reason).name()); }
 
+bool Degradation::WantsLinks() const {
+  const auto is_open = [this](const DegradedCheck& check) {
+    const std::string reason = Reason(check.reason).name();
+    const auto polls = differing_.find(reason);
+    return record_.findings.contains(reason) || (polls != differing_.end() && polls->second != 0);
+  };
+  return link_counts_due_ > 0 || polls_without_links_ + 1 >= kPollsPerLinkCount ||
+         std::ranges::any_of(std::array{kNvLinkDown, kNoNvLinks, kFabricDegraded}, is_open);
+}
+
 void Degradation::OnReset() {
+  DoubtLinks();
   for (const auto& [reason, message] : record_.findings) differing_[reason] = 1 - kPollsInARow;
 }
 
@@ -180,8 +191,12 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
   const auto state = sample.fabric.value_or(nvml::Fabric()).state;
   const bool joining = context.switched && (state == nvml::FabricState::kNotStarted ||
                                             state == nvml::FabricState::kInProgress);
-  if (!joining) {
+  polls_without_links_ = probe.nvlinks.complete ? 0 : polls_without_links_ + 1;
+  if (joining) {
+    DoubtLinks();
+  } else {
     if (probe.nvlinks.complete) {
+      link_counts_due_ = std::max(link_counts_due_ - 1, 0);
       Note(kNvLinkDown.reason, JudgeNvLinks(probe, context));
       Note(kNoNvLinks.reason, JudgeUntrainedLinks(probe, context));
     }

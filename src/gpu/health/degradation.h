@@ -54,6 +54,9 @@ bool MuchMemoryInUse(const nvml::UseSample& use);
 // Whether it works, and the driver does not have to slow it down for heat.
 bool StaysCool(const nvml::HealthSample& sample);
 
+// Links train after a boot, and a change of clocks looks like a slowdown for a moment.
+inline constexpr int kPollsInARow = 3;
+
 class Degradation {
  public:
   explicit Degradation(DegradedRecord record = {}) : record_(std::move(record)) {}
@@ -66,6 +69,11 @@ class Degradation {
   void OnReset();
   // A pod holds the GPU, or may hold it. Memory that was found left over is still there.
   void OnUsed();
+
+  // The links may have changed, as after a start or an XID. The next polls count them.
+  void DoubtLinks() { link_counts_due_ = kPollsInARow; }
+  // Whether the next regular poll should count the links. Each of those queries locks all GPUs.
+  bool WantsLinks() const;
 
   const DegradedRecord& record() const { return record_; }
   std::vector<Condition> conditions(const std::string& uuid,
@@ -83,6 +91,8 @@ class Degradation {
 
   DegradedRecord record_;
   std::map<std::string, int> differing_;  // by reason: polls in a row that differ from the record
+  int link_counts_due_ = kPollsInARow;
+  int polls_without_links_ = 0;
   std::optional<unsigned> replays_;
   MonoTime replays_read_{};
   bool had_display_ = false;  // a desktop keeps its memory while the screen is off

@@ -43,6 +43,11 @@ void DriverTrouble::BeginInProbes(const std::string& why) {
   Begin(why);
 }
 
+void DriverTrouble::BeginSilence() {
+  silent_ = true;
+  BeginInProbes("the calls for all GPUs time out or do not return");
+}
+
 void DriverTrouble::OnGoodScan(bool found_gpus) {
   had_gpus_ = had_gpus_ || found_gpus;
   if (!in_probes_) OnGoodProbe();
@@ -50,21 +55,13 @@ void DriverTrouble::OnGoodScan(bool found_gpus) {
 
 void DriverTrouble::OnGoodProbe() {
   in_probes_ = false;
+  silent_ = false;
   if (!active()) return;
   grace_timer_.Cancel();
   why_.clear();
   grace_over_ = false;
   refreshes_ = 0;
-  // Calls that waited for the driver return now.
-  settle_timer_ = loop_.After(settings_.grace, [this] { callbacks_.settled(); });
   callbacks_.changed();
-}
-
-bool DriverTrouble::BlameHangOnGpu() {
-  const MonoTime now = clock_.Now();
-  if (last_hang_ && now - *last_hang_ < settings_.watchdog) return false;
-  last_hang_ = now;
-  return true;
 }
 
 void DriverTrouble::AskForRefresh(const std::string& why) {

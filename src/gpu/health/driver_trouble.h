@@ -19,8 +19,6 @@ class DriverTrouble {
     std::function<void()> changed;
     // A new driver session is needed.
     std::function<void(const std::string& why)> refresh;
-    // The trouble has ended a grace period ago. A call that still hangs is the fault of its GPU.
-    std::function<void()> settled;
   };
 
   // `settings` must outlive this object, and may change. `refresh_pause` is the first interval.
@@ -32,17 +30,17 @@ class DriverTrouble {
   void Begin(const std::string& why);
   // For trouble that scans do not show. Only a good probe ends it.
   void BeginInProbes(const std::string& why);
+  // The same if the calls for all GPUs hang or time out.
+  void BeginSilence();
   void OnGoodScan(bool found_gpus);
   void OnGoodProbe();
-  // A call has begun to hang. Returns whether its GPU is to blame. The driver has locks that all
-  // GPUs share, so calls that hang soon after the first one may only wait for it.
-  bool BlameHangOnGpu();
 
   void AskForRefresh(const std::string& why);
   void CancelRefresh() { refresh_timer_.Cancel(); }
 
   bool active() const { return !why_.empty(); }
   bool in_probes() const { return in_probes_; }
+  bool is_silent() const { return silent_; }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* gone() const { return grace_over_ ? &why_ : nullptr; }
   // The driver may answer again before its device nodes exist. So they get a whole grace period,
@@ -62,13 +60,12 @@ class DriverTrouble {
   bool had_gpus_ = false;
   bool grace_over_ = false;
   bool in_probes_ = false;
+  bool silent_ = false;
   std::optional<MonoTime> last_refresh_;
-  int refreshes_ = 0;                  // asked for since the driver last worked
-  std::optional<MonoTime> last_hang_;  // that a GPU was blamed for
+  int refreshes_ = 0;  // asked for since the driver last worked
 
   os::EventLoop::Handle grace_timer_;
   os::EventLoop::Handle nodes_timer_;
-  os::EventLoop::Handle settle_timer_;
   os::EventLoop::Handle refresh_timer_;
 };
 

@@ -13,7 +13,7 @@ constexpr Duration kLongestHoldOff = 1h;
 constexpr Duration kRelapseWindow = 24h;
 // A storm of different XIDs must not use more and more memory. Later ones only count.
 constexpr std::size_t kMaxFaults = 32;
-// The time between single calls to a GPU that has hung grows up to this number of hold-offs.
+// The time between probes of a GPU that is stalled grows up to this number of hold-offs.
 constexpr int kCautiousGrowth = 10;
 // A node that boots should get its GPUs soon after its fabric manager has finished.
 constexpr Duration kFabricLook = 2s;
@@ -48,9 +48,7 @@ std::string PartText(const Target& part) {
 
 bool IsXid(const Fault& fault) { return fault.condition.reason.id() == Reason::kXid; }
 
-bool IsGspTimeout(const Fault& fault) {
-  return fault.condition.reason == Reason::Xid(119) || fault.condition.reason == Reason::Xid(120);
-}
+bool IsFirmwareFault(const Fault& fault) { return IsGspTimeout(fault.condition.reason); }
 
 }  // namespace
 
@@ -77,7 +75,7 @@ void GpuHealth::Restore(GpuRecord record) {
   record_.updated = std::min(record_.updated, now);
   if (record_.recovered) record_.recovered = std::min(*record_.recovered, now);
   std::erase_if(record_.relapses, [now](MonoTime at) { return at > now; });
-  if (std::ranges::any_of(record_.faults, IsGspTimeout)) BeCautious();
+  if (std::ranges::any_of(record_.faults, IsFirmwareFault)) OnStall();
 }
 
 bool GpuHealth::IsUnknownXid(const Fault& fault) const {
@@ -101,7 +99,7 @@ void GpuHealth::AddXidsOf(const GpuRecord& other) {
     if (!IsUnknownXid(fault)) continue;
     notes_.push_back("another instance has seen " + fault.condition.reason.name());
     AddFault(fault);
-    if (IsGspTimeout(fault)) BeCautious();
+    if (IsFirmwareFault(fault)) OnStall();
   }
   record_.awaits_reset = awaits_reset;
   // With a later time, the other instance would take the fault for a new one.
@@ -123,9 +121,9 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
   condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
                                   PartText(condition.target));
   if (!why.empty()) condition.message += fmt::format("; {}", why);
-  const bool gsp_timeout = IsGspTimeout(fault);
+  const bool gsp_timeout = IsFirmwareFault(fault);
   AddFault(std::move(fault));
-  if (gsp_timeout) BeCautious();
+  if (gsp_timeout) OnStall();
 }
 
 bool GpuHealth::HasXid(std::uint64_t xid) const {
@@ -197,6 +195,33 @@ void GpuHealth::OnHangOver() {
   BeCautious();
 }
 
+void GpuHealth::OnStall() {
+  stalled_ = true;
+  good_probes_ = 0;
+  if (!cautious_until_) BeCautious();
+}
+
+void GpuHealth::BlameForStall() {
+  if (std::ranges::any_of(record_.faults, IsFirmwareFault)) return;
+  AddFault({.condition = {.reason = Reason::kGpuHangs,
+                          .message = "a driver call for this GPU has timed out",
+                          .next_step = "look for NVRM messages in the kernel log; if the GPU does "
+                                       "not come back: ndp reset <GPU>, or reboot the node"}});
+}
+
+void GpuHealth::EndPause() {
+  if (cautious_until_) cautious_until_ = clock_->Now();
+}
+
+void GpuHealth::OnStalledProbe(MonoTime now) {
+  if (cautious_until_) {
+    cautious_wait_ =
+        std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
+    cautious_until_ = now + std::max<Duration>(cautious_wait_, 1ms);
+  }
+  OnStall();
+}
+
 void GpuHealth::BeCautious() {
   cautious_wait_ = std::max<Duration>(settings_.recovery.hold_off, 1ms);
   cautious_until_ = clock_->Now() + cautious_wait_;
@@ -244,6 +269,7 @@ void GpuHealth::OnEvidence(std::string_view what) {
   if (!std::exchange(record_.awaits_reset, false)) return;
   good_probes_ = 0;
   notes_.push_back(fmt::format("evidence of a reset: {}", what));
+  EndPause();
   Touch();
 }
 
@@ -258,15 +284,11 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   const ProbeResult& probe = report.probe;
   const auto due = NextProbe();
   const MonoTime now = clock_->Now();  // after `due`, which may be this moment
-  // Other polls do not count for the recovery, and neither does the single call after a hang.
+  if (probe.stalled()) return OnStalledProbe(now);
+  // Other polls do not count for the recovery, and neither does the first probe after a pause.
   const bool counts = due && now >= *due && !cautious_until_;
-  if (cautious_until_ && probe.failure) {
-    cautious_wait_ =
-        std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
-    cautious_until_ = now + std::max<Duration>(cautious_wait_, 1ms);
-  } else {
-    cautious_until_.reset();
-  }
+  // An error that comes at once holds up no other GPU. But this probe may be older than an XID.
+  if (due && now >= *due) cautious_until_.reset();
   if (counts || !due) last_probe_ = now;
 
   const nvml::HealthSample& sample = probe.sample;
@@ -296,6 +318,7 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   }
   const bool good = !probe.failure && !failing && !judgement.lost && !replaced && action == 0 &&
                     !(sample.remapped_rows && sample.remapped_rows->failure);
+  if (good && !cautious_until_) stalled_ = false;
   if (!good) {
     good_probes_ = 0;
   } else if (counts) {
@@ -382,7 +405,8 @@ void GpuHealth::Clear() {
 // If the fault needs a reset, the next step depends on what was seen since.
 Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
   if (!fault.needs_reset) {
-    if (fault.condition.reason == Reason::kGpuHangs && !hung_ && settings_.recovery.enabled)
+    const bool is_over = !hung_ && !stalled_;
+    if (fault.condition.reason == Reason::kGpuHangs && is_over && settings_.recovery.enabled)
       return {Remedy::kWait, fault.condition.next_step};
     if (!IsXid(fault)) return {Remedy::kNone, fault.condition.next_step};
     if (settings_.recovery.enabled) return {Remedy::kWait, fault.condition.next_step};
@@ -400,8 +424,8 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
     }
     // Only the recovery action shows a reset that an operator makes. It is not read while we are
     // cautious.
-    if (record_.awaits_reset && advice.remedy != Remedy::kReboot && !record_.action_was_set &&
-        (!action_ || no_action_ || cautious())) {
+    if (record_.awaits_reset && advice.remedy != Remedy::kReboot &&
+        (cautious() || (!record_.action_was_set && (!action_ || no_action_)))) {
       advice.next_step += "; after a reset by hand run: ndp health clear <GPU>";
     }
     return advice;
@@ -419,7 +443,12 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
 
 void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to) const {
   std::vector<const Fault*> faults;
-  for (const Fault& fault : record_.faults) faults.push_back(&fault);
+  for (const Fault& fault : record_.faults) {
+    // A reset can begin beside a stall, so the fault that asks for one says all.
+    const bool is_implied =
+        fault.condition.reason == Reason::kGpuHangs && !hung_ && stalled_ && record_.awaits_reset;
+    if (!is_implied) faults.push_back(&fault);
+  }
   // Among faults that need a reset, XIDs come first: they say more than the recovery action.
   std::ranges::stable_sort(faults, std::greater(), [](const Fault* fault) {
     return std::pair(fault->needs_reset, IsXid(*fault));
@@ -451,7 +480,7 @@ void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& t
 
 std::optional<MonoTime> GpuHealth::NextProbe() const {
   if (hung_ || record_.absent) return std::nullopt;
-  if (cautious_until_) return cautious_until_;
+  if (cautious_until_) return stalled_ && record_.awaits_reset ? std::nullopt : cautious_until_;
   Duration interval = settings_.recovery.probe_interval;
   if (WaitsForFabric()) interval = std::min(interval, kFabricLook);
   // If it was never probed: at once.

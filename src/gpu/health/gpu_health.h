@@ -45,6 +45,12 @@ class GpuHealth {
   // A driver call for this GPU does not return, or has returned.
   void OnHang();
   void OnHangOver();
+  // A call has timed out, so the GPU is left alone for a while. OnProbe notices that by itself.
+  void OnStall();
+  // The timeout is the fault of this GPU.
+  void BlameForStall();
+  // A GPU that is left alone gets its next probe at once, unless it awaits a reset.
+  void EndPause();
 
   struct ProbeReport {
     const ProbeResult& probe;
@@ -70,9 +76,12 @@ class GpuHealth {
   // Adds what is wrong, most serious first. `uuid` is that of the GPU.
   void AddConditions(const std::string& uuid, std::vector<Condition>& to) const;
 
-  // A call hangs or has hung lately, so make as few calls as possible.
+  bool hung() const { return hung_; }
+  // Whether it has a fault that explains its timeouts.
+  bool blamed_for_stall() const { return stalled_ && record_.HasStall(); }
+  // A call hangs, or has hung or timed out lately. Make no call before NextProbe.
   bool cautious() const { return hung_ || cautious_until_.has_value(); }
-  // When to probe it in addition to the regular polls.
+  // When to probe it in addition to the regular polls. Never, if it is stalled and awaits a reset.
   std::optional<MonoTime> NextProbe() const;
   Duration HoldOff() const;
 
@@ -87,6 +96,7 @@ class GpuHealth {
   void OnGoodProbe(MonoTime now);
   void UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts);
   void BeCautious();
+  void OnStalledProbe(MonoTime now);
   void Touch() { record_.updated = clock_->Now(); }
   void AddProblem(const Finding& finding);
   bool WaitsForFabric() const;
@@ -103,7 +113,8 @@ class GpuHealth {
   std::optional<int> action_;  // as last read; never set if the driver does not report it
   bool no_action_ = false;     // it was "none" after the last fault
   bool hung_ = false;
-  bool blamed_ = false;  // for queries that still fail
+  bool stalled_ = false;  // until a good probe
+  bool blamed_ = false;   // for queries that still fail
   std::optional<MonoTime> cautious_until_;
   Duration cautious_wait_{};
   std::array<int, kChecks> bad_in_row_{};

@@ -581,10 +581,10 @@ TEST_F(GpuHealthTest, AGpuWithAHangingCallIsNotProbed) {
   EXPECT_FALSE(gpu_.NextProbe());
   clock_.Advance(5min);
   gpu_.OnHangOver();
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 60s) << "first one cheap call, a minute later";
+  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 60s) << "first one probe, a minute later";
   EXPECT_TRUE(gpu_.cautious());
   clock_.Advance(60s);
-  Fail(nvml::kUnknown);
+  Fail(nvml::kStalled);
   Probe();
   EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 120s);
   clock_.Advance(120s);
@@ -605,7 +605,7 @@ TEST_F(GpuHealthTest, AShorterHoldOffAlsoShortensTheTimeAfterAHang) {
 TEST_F(GpuHealthTest, CautiousBackOffEndsAtTenMinutes) {
   gpu_.OnHang();
   gpu_.OnHangOver();
-  Fail(nvml::kUnknown);
+  Fail(nvml::kStalled);
   for (int i = 0; i < 10; ++i) {
     clock_.Advance(10min);
     Probe();
@@ -613,10 +613,20 @@ TEST_F(GpuHealthTest, CautiousBackOffEndsAtTenMinutes) {
   EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 10min);
 }
 
-TEST_F(GpuHealthTest, AfterAGspTimeoutTheNextProbeIsLater) {
+TEST_F(GpuHealthTest, AfterAGspTimeoutTheNextProbeFollowsAReset) {
   Xid(119, XidClass::kReset);
   EXPECT_TRUE(gpu_.cautious());
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 60s);
+  EXPECT_FALSE(gpu_.NextProbe());
+  gpu_.OnModuleReloaded();
+  EXPECT_EQ(gpu_.NextProbe(), clock_.Now());
+}
+
+TEST_F(GpuHealthTest, AQuickErrorEndsThePausesOfAStalledGpu) {
+  gpu_.OnStall();
+  clock_.Advance(60s);
+  Fail(nvml::kUnknown);
+  Probe();
+  EXPECT_FALSE(gpu_.cautious()) << "only a new session may end that error";
 }
 
 TEST_F(GpuHealthTest, TimesInTheFutureInADamagedFileDoNotLastForever) {

@@ -39,9 +39,7 @@ GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, HealthMemory r
       wait_failures_(deps.metrics.AddCounter("ndp_event_wait_failures_total",
                                              "Failed waits for events of the driver.")),
       trouble_(deps.loop, deps.clock, settings_, timing.refresh_pause,
-               {.changed = [this] { Changed(); },
-                .refresh = callbacks_.refresh,
-                .settled = [this] { BlameHangingGpus(); }}),
+               {.changed = [this] { Changed(); }, .refresh = callbacks_.refresh}),
       restored_(std::move(restored)) {
   kernel_log_.set_positions(restored_.degraded.kernel_log);
   for (const auto& [uuid, record] : restored_.gpus) {
@@ -139,13 +137,15 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   gpu->DropAnswers();
   gpu->probed = false;
   gpu->lost = false;
+  OpenGate(*gpu);
   StartProbe(*gpu, Why::kPoll);
   Changed();
 }
 
 bool GpuMonitor::IsProbing(const std::string& uuid) const {
   const auto gpu = gpus_.find(uuid);
-  return gpu != gpus_.end() && (gpu->second->probing || AwaitsPeer(*gpu->second));
+  return gpu != gpus_.end() && (gpu->second->probing || AwaitsPeer(*gpu->second) ||
+                                gpu->second->suspicion == Suspicion::kStalled);
 }
 
 std::optional<std::string> GpuMonitor::FindMissing(std::string_view name) {
@@ -188,6 +188,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   for (const inventory::Gpu& seen : found.gpus) {
     Gpu& gpu = Track(seen.uuid);
     if (gpu.excluded || std::exchange(gpu.scanned, true)) continue;
+    gpu.degradation.DoubtLinks();
     gpu.health.OnFirstScan(seen.fabric, FabricExpected());
   }
   // If every GPU answers with an error, the driver is in trouble, not all GPUs at once.
@@ -196,6 +197,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   } else {
     trouble_.OnGoodScan(!found.gpus.empty());
   }
+  FollowGates();
   UpdateWatchedGpus();
   for (auto& [uuid, gpu] : gpus_) {
     if (!settings_.polling.enabled && !trouble_.in_probes()) break;
@@ -227,6 +229,8 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
   for (auto& [uuid, gpu] : gpus_) {
     if (there.contains(uuid) || gpu->forgotten) continue;
     if (found.unreadable.empty()) {
+      // Another GPU may come into its slot.
+      if (gpu->present) OpenGate(*gpu);
       gpu->present = false;
       if (!gpu->excluded) gpu->health.OnAbsent();
     } else if (gpu->usable()) {
@@ -286,6 +290,7 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     const WallTime last_fault = deps_.clock.Wall() - (deps_.clock.Now() - record.last_fault);
     if (before && (record.faults.empty() || last_fault > *before)) continue;
     // What is still wrong comes back at once.
+    const bool had_hung = gpu->health.hung();
     gpu->health.Clear();
     gpu->degradation = Degradation();
     gpu->polls = 0;
@@ -293,7 +298,8 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     ForgetLoggedXids(*gpu, MonoTime::max());
     gpu->DropAnswers();
     gpu->probed = false;
-    if (deps_.worker.set_aside(gpu->seen.pci_bus_id)) gpu->health.OnHang();
+    OpenGate(*gpu);
+    if (had_hung) gpu->health.OnHang();
     StartProbe(*gpu, Why::kPoll);
     log::Info("faults cleared by an operator", {{"gpu", uuid}});
     cleared.push_back(uuid);
@@ -358,6 +364,7 @@ void GpuMonitor::AddUse(inventory::MachineState& machine) const {
 }
 
 void GpuMonitor::Changed() {
+  FollowGates();
   for (auto& [uuid, gpu] : gpus_) {
     for (const std::string& note : gpu->health.TakeNotes()) {
       log::Info(note, {{"gpu", uuid}});

@@ -3,7 +3,8 @@
 // make the driver calls. The key of a query is the PCI bus id of its GPU.
 //
 // The functions that use the driver are in gpu_monitor_driver.cc, those for the kernel log in
-// gpu_monitor_log.cc, and those for use and degradation in gpu_monitor_degraded.cc.
+// gpu_monitor_log.cc, those for use and degradation in gpu_monitor_degraded.cc, and those for calls
+// that hang or time out in gpu_monitor_stalls.cc.
 #pragma once
 
 #include <functional>
@@ -27,6 +28,7 @@
 #include "health/health_memory.h"
 #include "health/partial_use.h"
 #include "inventory/machine_state.h"
+#include "nvml/gate.h"
 #include "nvml/query_worker.h"
 #include "os/event_loop.h"
 #include "os/host_fs.h"
@@ -59,7 +61,8 @@ class GpuMonitor {
     nvml::QueryWorker& worker;
     const os::HostFs& host;  // /proc and /sys
     metrics::Registry& metrics;
-    const os::HostFs& devices;  // /dev
+    const os::HostFs& devices;                                             // /dev
+    std::shared_ptr<nvml::Gates> gates = std::make_shared<nvml::Gates>();  // of the loader
   };
   struct Callbacks {
     // The results of Report, AddUse or Memory may have changed.
@@ -70,6 +73,8 @@ class GpuMonitor {
     std::function<void()> answered;
     // A poll has found this many NVLinks of a GPU up.
     std::function<void(const std::string& uuid, unsigned up)> links_counted;
+    // A GPU is asked again. Scans have left it out so far.
+    std::function<void()> gate_opened = [] {};
   };
   struct Timing {
     std::chrono::milliseconds event_slice = std::chrono::seconds(5);
@@ -93,6 +98,14 @@ class GpuMonitor {
 
   // GPUs that the node had before this process started. Call it before the first scan.
   void Expect(const std::vector<inventory::Gpu>& gpus);
+  // Before the first session: closes the gates of GPUs that an earlier process has found stalled.
+  void AvoidStalledGpus(const std::vector<inventory::Gpu>& last_seen);
+  // Whether a GPU is stalled, or a call hangs.
+  bool AvoidsAnyGpu() const;
+  // Whether no GPU has answered since a call timed out, or since the calls for all GPUs hung.
+  bool AwaitsAnyAnswer() const;
+  // Whether a GPU has an error that NVML may keep although the GPU works again.
+  bool SessionMayKeepError() const;
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
   void OnStored(HealthMemory stored);
@@ -147,6 +160,8 @@ class GpuMonitor {
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }
+  // Whether that is so because the calls for all GPUs hang or time out.
+  bool driver_is_silent() const { return trouble_.is_silent(); }
   bool nodes_in_grace() const { return trouble_.nodes_in_grace(); }
 
   // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
@@ -155,6 +170,14 @@ class GpuMonitor {
                                          std::optional<WallTime> before = {});
 
  private:
+  static constexpr Duration kSoonest = std::chrono::milliseconds(1);
+
+  // Of a GPU whose call has timed out, until another GPU answers.
+  enum class Suspicion {
+    kNone,
+    kStalled,         // then it is blamed
+    kStalledWithAll,  // then it is probed again, because the driver may have been the cause
+  };
   struct Gpu {
     explicit Gpu(GpuHealth gpu_health) : health(std::move(gpu_health)) {}
     inventory::Gpu seen;  // as last scanned
@@ -168,6 +191,10 @@ class GpuMonitor {
     bool probing = false;
     bool reading_action = false;
     bool probed = false;
+    Suspicion suspicion = Suspicion::kNone;
+    std::optional<MonoTime> outlasted_since;  // its call hangs, and another GPU answered then
+    os::EventLoop::Handle second_look;
+    WallTime last_poll{};
     std::optional<nvml::Failure> failure;  // of the last probe
     bool answers_well = false;             // all queries of its last probe in this session
     bool fails_queries = false;
@@ -211,6 +238,8 @@ class GpuMonitor {
   void WatchEvents();
   void UpdateWatchedGpus();
   std::vector<std::string> Watchable() const;
+  // The event types to watch; 0 if there are none.
+  std::uint64_t WantedEvents() const;
   void OnEvents(const std::vector<EventCount>& events, std::uint64_t dropped);
   // `asks_for_reset`: the kernel log says so of this XID.
   void OnEvent(const EventCount& event, bool asks_for_reset = false);
@@ -246,7 +275,20 @@ class GpuMonitor {
   void ForgetSwitchErrors();
   void AddSwitchCondition(std::vector<Condition>& to) const;
 
-  void BlameHangingGpus();
+  // Closes the gates of the GPUs that are left alone, and notices those that a timeout has closed.
+  void FollowGates();
+  void CloseGateIfCautious(const Gpu& gpu, const std::string& pci_bus_id);
+  bool PauseIsOver(const Gpu& gpu) const;
+  void OpenGate(Gpu& gpu);
+  void OnStalled(Gpu& gpu, const nvml::Failure& failure);
+  // Probes the GPUs that may still answer. If there are none, the driver is in trouble.
+  void AskPeers();
+  // Another GPU has answered a probe, perhaps with an error.
+  void BlameSilentGpus();
+  // Whether no other GPU can hold the driver's locks.
+  bool IsAlone(const Gpu& gpu) const;
+  bool HangsUnblamed(const Gpu& gpu) const;
+
   // Whether queries that fail are this GPU's fault, and not the driver's or ours.
   bool IsToBlame(const Gpu& gpu, const ProbeResult& probe) const;
   void NoteAnswers(Gpu& gpu, const ProbeResult& probe);
@@ -273,6 +315,7 @@ class GpuMonitor {
 
   EventWatcher watcher_;
   std::vector<std::string> watched_;
+  std::uint64_t watched_events_ = 0;
   BackOff back_off_;
   metrics::Counter& wait_failures_;
   bool events_overdue_ = false;

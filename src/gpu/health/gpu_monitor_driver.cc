@@ -63,23 +63,47 @@ std::vector<std::string> GpuMonitor::Watchable() const {
   std::vector<std::string> gpus;
   for (const auto& [uuid, gpu] : gpus_) {
     // The call to register a hanging GPU would hang too, and then no GPU would be watched.
-    const bool hangs = deps_.worker.set_aside(gpu->seen.pci_bus_id);
+    const bool hangs = deps_.worker.set_aside(gpu->seen.pci_bus_id) || gpu->health.cautious();
     if (gpu->usable() && !gpu->lost && !hangs) gpus.push_back(gpu->seen.pci_bus_id);
   }
   return gpus;
 }
 
+std::uint64_t GpuMonitor::WantedEvents() const {
+  if (!xids_.all_disabled()) return kWantedEvents;
+  // Scans check only the MIG devices that they know.
+  const bool has_mig = std::ranges::any_of(gpus_, [](const auto& each) {
+    return each.second->usable() && each.second->seen.mig_enabled();
+  });
+  return (xids_.watches_events() ? nvml::kEventXid : 0) |
+         (has_mig ? nvml::kEventMigConfigChange : 0);
+}
+
 void GpuMonitor::WatchEvents() {
   watch_timer_.Cancel();
   watched_ = Watchable();
-  if (driver_ == nullptr || watched_.empty() || !xids_.watches_events()) return watcher_.Stop();
+  watched_events_ = WantedEvents();
+  if (driver_ == nullptr || watched_.empty() || watched_events_ == 0) return watcher_.Stop();
   back_off_.Started(deps_.clock.Now());
-  watcher_.Start(driver_, watched_, xids_.all_disabled() ? nvml::kEventXid : kWantedEvents);
+  watcher_.Start(driver_, watched_, watched_events_);
 }
 
 void GpuMonitor::UpdateWatchedGpus() {
   // If watch_timer_ is set, WatchEvents follows anyway.
-  if (driver_ != nullptr && !watch_timer_ && Watchable() != watched_) WatchEvents();
+  if (driver_ == nullptr || watch_timer_) return;
+  const auto is_new = [this](const std::string& pci) {
+    return std::ranges::count(watched_, pci) == 0;
+  };
+  // A GPU that is stalled or waits stays in the set. A new set needs the driver's locks, and events
+  // can get lost meanwhile.
+  const auto must_leave = [this](const std::string& pci) {
+    const Gpu* gpu = FindPci(pci);
+    return gpu == nullptr || gpu->lost || gpu->health.hung();
+  };
+  if (std::ranges::any_of(Watchable(), is_new) || std::ranges::any_of(watched_, must_leave) ||
+      WantedEvents() != watched_events_) {
+    WatchEvents();
+  }
 }
 
 void GpuMonitor::OnRegistered(const std::map<std::string, nvml::Failure>& not_registered) {
@@ -87,7 +111,7 @@ void GpuMonitor::OnRegistered(const std::map<std::string, nvml::Failure>& not_re
   bool again = false;
   for (const auto& [pci, failure] : not_registered) {
     Gpu* gpu = FindPci(pci);
-    if (gpu == nullptr) continue;
+    if (gpu == nullptr || !xids_.watches_events()) continue;
     gpu->not_watched = failure.Message();
     if (failure.unsupported()) continue;
     StartProbe(*gpu, Why::kWaitFailed);
@@ -175,6 +199,7 @@ void GpuMonitor::OnEvent(const EventCount& event, bool asks_for_reset) {
       NoteRecentXid(*gpu, event);
     }
     OnXid(*gpu, event, xid_class);
+    gpu->degradation.DoubtLinks();
     // After a GSP timeout, each query may hang for 45 s.
     if (gpu->health.cautious()) return;
   } else if (what.type != nvml::kEventRecoveryAction) {
@@ -256,24 +281,29 @@ void GpuMonitor::PollAll(Why why) {
 
 void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
   if (driver_ == nullptr || !gpu.usable() || gpu.probing) return;
-  const Depth depth = gpu.health.cautious() ? Depth::kCheap : Depth::kFull;
-  const bool count_links = settings_.degraded.nvlink != config::Reaction::kIgnore;
+  const bool ends_pause = gpu.health.cautious();
+  if (ends_pause && !PauseIsOver(gpu)) return;
+  const bool count_links = settings_.degraded.nvlink != config::Reaction::kIgnore &&
+                           (gpu.degradation.WantsLinks() || gpu.nvlinks.next > 0);
+  const WallTime last_poll = gpu.last_poll;
+  if (why == Why::kInterval) gpu.last_poll = deps_.clock.Wall();
   const bool sram_due = why == Why::kInterval && gpu.polls++ % kPollsPerSramRead == 0;
   std::vector<std::string> pods;
   if (sharing_pods_.contains(gpu.seen.uuid)) pods = sharing_pods_.at(gpu.seen.uuid);
   gpu.probing = Query(
       gpu,
-      [depth, why, host = deps_.host, nvlinks = gpu.nvlinks, count_links, sram_due,
-       unused = gpu.unused, mig = gpu.seen.mig,
+      [ends_pause, gates = deps_.gates, last_poll, why, host = deps_.host, nvlinks = gpu.nvlinks,
+       count_links, sram_due, unused = gpu.unused, mig = gpu.seen.mig,
        pods = std::move(pods)](nvml::Driver& driver, const std::string& pci) {
-        ProbeResult probe = Probe(driver, pci, depth);
+        if (ends_pause) gates->Open(pci);
+        ProbeResult probe = Probe(driver, pci);
         if (why != Why::kInterval || probe.failure || probe.fails_queries()) return probe;
         if (count_links) probe.nvlinks = driver.CountLinks(pci, nvlinks);
         probe.pcie = inventory::ReadPcieLink(host, pci);
         probe.parts.mig = ReadMigMemory(driver, pci, mig);
         if (!pods.empty()) {
           probe.parts.pods =
-              SumByPod(driver.Processes(pci), pods, probe.sample.use.load_percent, host);
+              SumByPod(driver.Processes(pci, last_poll), pods, probe.sample.use.load_percent, host);
         }
         if (sram_due || probe.sample.volatile_uncorrected_ecc > 0U) {
           probe.sram_threshold_exceeded = driver.SramThresholdExceeded(pci);
@@ -281,6 +311,7 @@ void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
         if (unused && MuchMemoryInUse(probe.sample.use)) {
           probe.display_active = driver.DisplayActive(pci);
         }
+        probe.failure = gates->Refusal(pci);
         return probe;
       },
       [this, uuid = gpu.seen.uuid, why](const ProbeResult& probe) { OnProbed(uuid, why, probe); });
@@ -298,7 +329,7 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
     return FinishFirstPoll();
   }
   callbacks_.answered();
-  const bool full = !gpu.health.cautious();  // otherwise it may lack the recovery action
+  const bool was_cautious = gpu.health.cautious();
   const bool at_once = why == Why::kWaitFailed && xids_.watches_events();
   const bool polled = settings_.polling.enabled;
   config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
@@ -313,9 +344,14 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
                       .at_once = at_once,
                       .first = first,
                       .blame_gpu = blame});
-  if (full && !probe.failure) NoteAnswers(gpu, probe);
+  if (probe.failure && probe.stalled()) OnStalled(gpu, *probe.failure);
+  if (was_cautious && !gpu.health.cautious()) {
+    gpu.suspicion = Suspicion::kNone;
+    callbacks_.gate_opened();
+  }
+  if (!probe.failure) NoteAnswers(gpu, probe);
   OnMeasured(gpu, why, probe);
-  if (full) TakeEarlierXids(gpu, probe);
+  TakeEarlierXids(gpu, probe);
   if (!probe.failure && polled) {
     const auto mode = checks.compute_mode ? probe.sample.compute_mode : std::nullopt;
     const bool is_default = mode == static_cast<int>(nvml::ComputeMode::kDefault);
@@ -327,7 +363,6 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   }
 
   const bool was_lost = std::exchange(gpu.lost, probe.lost());
-  if (was_lost && !gpu.lost) UpdateWatchedGpus();
   // This GPU made the wait fail. Without it we can watch the others again soon.
   if (!was_lost && gpu.lost && at_once && watch_timer_ && back_off_.first()) {
     watch_timer_ = deps_.loop.After(kLostGpuPause, [this] { WatchEvents(); });
@@ -343,6 +378,8 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   } else if (!probe.failure) {
     trouble_.OnGoodProbe();
   }
+  if (!gpu.health.cautious()) BlameSilentGpus();
+  if (!gpu.lost) UpdateWatchedGpus();
   Changed();
   FinishFirstPoll();
 }
@@ -351,7 +388,7 @@ bool GpuMonitor::IsToBlame(const Gpu& gpu, const ProbeResult& probe) const {
   bool alone = true;
   for (const auto& [uuid, other] : gpus_) {
     if (other.get() == &gpu || !other->usable() || other->lost) continue;
-    if (deps_.worker.set_aside(other->seen.pci_bus_id)) continue;
+    if (deps_.worker.set_aside(other->seen.pci_bus_id) || other->health.cautious()) continue;
     if (other->answers_well) return true;
     alone = false;
   }
@@ -391,44 +428,10 @@ const nvml::Failure* GpuMonitor::FailureOfAll() const {
     if (!gpu->usable()) continue;
     // A GPU that is lost or hangs says nothing about the driver.
     if (!gpu->failure || gpu->lost || deps_.worker.set_aside(gpu->seen.pci_bus_id)) return nullptr;
+    if (gpu->health.cautious()) return nullptr;
     if (first == nullptr) first = &*gpu->failure;
   }
   return first;
-}
-
-void GpuMonitor::OnSetAside(const std::string& key, bool set_aside) {
-  // Also a GPU that is missing or excluded now, because it may come back.
-  std::vector<Gpu*> gpus;
-  for (auto& [uuid, gpu] : gpus_) {
-    if (gpu->seen.pci_bus_id == key) gpus.push_back(gpu.get());
-  }
-  if (gpus.empty()) return;
-  const bool blamed = set_aside && trouble_.BlameHangOnGpu();
-  for (Gpu* gpu : gpus) {
-    gpu->probing = false;
-    gpu->reading_action = false;
-    if (!set_aside) {
-      gpu->health.OnHangOver();
-      if (trouble_.in_probes()) StartProbe(*gpu, Why::kPoll);
-    } else if (blamed) {
-      gpu->health.OnHang();
-    }
-  }
-  if (set_aside && !blamed) {
-    trouble_.BeginInProbes("calls for several GPUs do not return");
-    // If any other GPU answers, the driver is well.
-    for (auto& [uuid, other] : gpus_) StartProbe(*other, Why::kPoll);
-  }
-  UpdateWatchedGpus();
-  Changed();
-  FinishFirstPoll();
-}
-
-void GpuMonitor::BlameHangingGpus() {
-  for (auto& [uuid, gpu] : gpus_) {
-    if (deps_.worker.set_aside(gpu->seen.pci_bus_id)) gpu->health.OnHang();
-  }
-  Changed();
 }
 
 void GpuMonitor::ProbeDueGpus() {
@@ -452,7 +455,6 @@ void GpuMonitor::ArmProbes() {
     if (due && (!next || *due < *next)) next = due;
   }
   if (!next) return;
-  constexpr Duration kSoonest = std::chrono::milliseconds(1);
   probe_timer_ = deps_.loop.After(std::max<Duration>(*next - deps_.clock.Now(), kSoonest),
                                   [this] { ProbeDueGpus(); });
 }

@@ -186,7 +186,7 @@ TEST_F(GpuMonitorTest, GpusThatHangTogetherAreOneDriverProblem) {
   }
   EXPECT_TRUE(Until([&] { return worker_->set_aside(kA) && worker_->set_aside(kB); }));
   EXPECT_TRUE(Until([&] { return !Found("DriverUnavailable").empty(); }));
-  EXPECT_NE(Healthy("GPU-a"), Healthy("GPU-b")) << "the first is blamed, the other is not";
+  EXPECT_THAT(Found("GpuHangs"), SizeIs(0));
   for (const char* pci : {kA, kB}) {
     machine_.Edit(pci, [](auto& gpu) { gpu.hang = false; });
   }

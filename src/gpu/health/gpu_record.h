@@ -3,6 +3,7 @@
 // Times come from the monotonic clock, so the records are valid only until the next boot.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <optional>
 #include <vector>
@@ -10,6 +11,7 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "health/probe.h"
+#include "health/xid.h"
 
 namespace ndp::health {
 
@@ -34,6 +36,12 @@ struct GpuRecord {
   std::vector<MonoTime> relapses;     // of the last 24 hours
   MonoTime updated{};                 // of two instances' records, the later one counts
 
+  // Whether a fault says that calls for the GPU hang or time out.
+  bool HasStall() const {
+    return std::ranges::any_of(faults, [](const Fault& fault) {
+      return fault.condition.reason == Reason::kGpuHangs || IsGspTimeout(fault.condition.reason);
+    });
+  }
   bool healthy() const { return faults.empty() && problems == decltype(problems){}; }
   bool operator==(const GpuRecord&) const = default;
 };

@@ -41,6 +41,14 @@ Condition StateLost(const Error& why) {
 
 }  // namespace
 
+bool HasStalledGpu(const config::Settings& settings) {
+  const store::Place place = store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root);
+  const auto stored = HealthFile(store::Id::kHealth, place, settings.health).Read();
+  const SavedState state = OfBoot(FromDoc(stored.value_or({})), place.boot_id);
+  return std::ranges::any_of(
+      state.gpus, [](const auto& each) { return each.second.HasStall() && !each.second.absent; });
+}
+
 HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& place,
                          const config::Health& settings, Fences& fences,
                          std::function<HealthMemory()> current,

@@ -23,6 +23,9 @@
 
 namespace ndp::health {
 
+// For a program beside the plugin: whether the plugin has stored that a GPU is stalled or hangs.
+bool HasStalledGpu(const config::Settings& settings);
+
 class HealthFiles {
  public:
   // Reads the files, and gives `fences` what they have. The functions are first called by the loop.

@@ -101,7 +101,8 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                 .worker = worker_,
                 .host = host_,
                 .metrics = deps_.metrics,
-                .devices = devices_},
+                .devices = devices_,
+                .gates = nvml_.gates()},
                settings.health, files_.saved(),
                {.changed =
                     [this] {
@@ -111,14 +112,17 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                 .refresh = [this](const std::string& why) { session_.Refresh(why); },
                 .answered = [this] { session_.OnAnswer(); },
                 .links_counted = [this](const std::string& uuid,
-                                        unsigned up) { OnLinksCounted(uuid, up); }},
+                                        unsigned up) { OnLinksCounted(uuid, up); },
+                .gate_opened = [this] { OnGateOpened(); }},
                GpuMonitor::Timing()),
       session_({.loop = deps_.loop,
                 .clock = deps_.clock,
                 .loader = loader_,
                 .worker = worker_,
                 .host = host_,
-                .devices = devices_},
+                .devices = devices_,
+                .gates = nvml_.gates(),
+                .last_seen = [this] { return LastSeen(); }},
                SessionTimes(settings),
                {.scanned =
                     [this](const auto& driver, inventory::MachineState found) {
@@ -134,9 +138,11 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                 .links =
                     [this](std::shared_ptr<const inventory::Links> links) {
                       log::Info("GPU links read", {{"pairs", links->pairs.size() / 2}});
+                      links_lack_gpu_ = monitor_.AvoidsAnyGpu();
                       links_ = links_ == nullptr ? std::move(links) : WithPast(*links, *links_);
                       Publish();
                     }}) {
+  monitor_.AvoidStalledGpus(LastSeen());
   nvml_.ReadMigSetups(settings.mig.on());
   nvml_.ReadUseDetails(settings.web.dcgm_metrics);
 }
@@ -165,6 +171,36 @@ void Machine::ShowLastSeen() {
   // No scan will write the file again if it is deleted.
   if (auto content = expected_.TakeChange()) gpus_file_.Keep(*std::move(content));
   SetReady();
+}
+
+std::vector<inventory::Gpu> Machine::LastSeen() const {
+  std::vector<inventory::Gpu> gpus;
+  if (expected_.rebooted()) return gpus;
+  std::ranges::copy_if(expected_.machine().gpus, std::back_inserter(gpus),
+                       &inventory::Gpu::present);
+  return gpus;
+}
+
+SessionRenewal::Need Machine::NeedForNewSession() const {
+  using Need = SessionRenewal::Need;
+  if (!session_.open() || monitor_.AvoidsAnyGpu()) return Need::kNotNow;
+  const auto is_unknown = [this](const inventory::UnreadableGpu& gpu) {
+    return scanned_.FindIndex(gpu.index) == nullptr;
+  };
+  const bool lacks_gpu =
+      !scanned_.unlisted.empty() || std::ranges::any_of(scanned_.unreadable, is_unknown);
+  return lacks_gpu || monitor_.SessionMayKeepError() ? Need::kWanted : Need::kNone;
+}
+
+void Machine::RenewSession(const std::string& why) {
+  // Only those of GPUs that no probe would open again are closed now.
+  nvml_.gates()->OpenAll();
+  session_.Refresh(why);
+}
+
+void Machine::OnGateOpened() {
+  session_.OnGateOpened();
+  if (std::exchange(links_lack_gpu_, false)) links_ = nullptr;  // the scan has them read again
 }
 
 bool Machine::Checked(const std::string& uuid) const {
@@ -216,7 +252,12 @@ Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
   auto missing = NormalizePciBusId(gpu);
   if (!missing || scanned_.unlisted.erase(*missing) == 0) {
     missing = monitor_.FindMissing(gpu);
-    if (!missing) return monitor_.Clear(gpu);
+    if (!missing) {
+      const bool may_keep_error = NeedForNewSession() == SessionRenewal::Need::kWanted;
+      auto cleared = monitor_.Clear(gpu);
+      if (cleared.ok() && may_keep_error) RenewSession("faults were cleared");
+      return cleared;
+    }
     monitor_.Forget(*missing);
     std::erase_if(scanned_.gpus, [&](const inventory::Gpu& each) { return each.uuid == *missing; });
   }
@@ -345,11 +386,16 @@ void Machine::OnDriverFailed(const Error& why) {
 
 bool Machine::DriverHasFailed() const {
   if (driver_error_.empty()) return false;
-  if (driver_error_code_ == Code::kDeadlineExceeded) return true;
+  if (driver_is_late()) return true;
   // A kernel module does not unload itself. If it has worked since the boot, this is an upgrade.
   const bool may_have_worked = !expected_.rebooted() || gpus_file_.file().path().empty();
   return driver_error_code_ == Code::kUnavailable && !may_have_worked &&
          !host_.Exists("/sys/module/nvidia") && !inventory::ReadPciBus(host_).gpus.empty();
+}
+
+std::string Machine::DriverSilence() const {
+  const std::string* gone = monitor_.driver_gone();
+  return gone != nullptr && monitor_.driver_is_silent() ? *gone : "";
 }
 
 void Machine::SetReady() {
@@ -360,6 +406,7 @@ void Machine::SetReady() {
 
 void Machine::Publish() {
   if (first_poll_) return;
+  renewal_.Update(NeedForNewSession(), settings_.health.recovery.hold_off);
   inventory::MachineState next = scanned_;
   next.links = links_;
   monitor_.AddUse(next);
@@ -369,7 +416,8 @@ void Machine::Publish() {
 
 std::string Machine::StaleDriver() const {
   const std::string* gone = monitor_.driver_gone();
-  if (gone == nullptr || library_.empty()) return "";
+  // A new container does not help a driver that is silent, and its start would stall again.
+  if (gone == nullptr || library_.empty() || monitor_.driver_is_silent()) return "";
   const auto mounts = host_.Read("/proc/self/mountinfo");
   const bool injected = driver::DriverIsInjected(
       {.mountinfo = mounts.ok() ? std::string_view(*mounts) : std::string_view(),

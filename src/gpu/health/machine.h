@@ -17,6 +17,7 @@
 #include "health/fences.h"
 #include "health/gpu_monitor.h"
 #include "health/health_files.h"
+#include "health/session_renewal.h"
 #include "inventory/expected_gpus.h"
 #include "inventory/machine_state.h"
 #include "nvml/dl_driver.h"
@@ -67,9 +68,17 @@ class Machine {
 
   // Why the driver cannot be used; empty if it can.
   const std::string& driver_error() const { return driver_error_; }
-  // Whether that is so because it hangs, or because it is installed and its kernel module has not
+  // Whether that is so because a call has not returned yet. A new process would only wait again.
+  bool driver_is_late() const {
+    return !driver_error_.empty() && driver_error_code_ == Code::kDeadlineExceeded;
+  }
+  // Whether it is so because it hangs, or because it is installed and its kernel module has not
   // been loaded for the GPUs on the bus since the boot. No setting of ndp causes either.
   bool DriverHasFailed() const;
+  bool AwaitsAnyAnswer() const { return monitor_.AwaitsAnyAnswer(); }
+  // Why the driver counts as failed although it is open: the calls for all GPUs have hung or timed
+  // out for the grace period. Otherwise empty.
+  std::string DriverSilence() const;
   // Why the program needs a new container: a runtime has put driver files into this one, and they
   // are outdated. Empty if it does not.
   std::string StaleDriver() const;
@@ -105,6 +114,11 @@ class Machine {
   // Finds the directory with the device nodes, and watches it.
   void FindDeviceNodes();
   void ShowLastSeen();
+  // The GPUs that were present at the last scan of this boot.
+  std::vector<inventory::Gpu> LastSeen() const;
+  SessionRenewal::Need NeedForNewSession() const;
+  void RenewSession(const std::string& why);
+  void OnGateOpened();
   void OnScanned(const std::shared_ptr<nvml::Driver>& driver, inventory::MachineState found);
   void OnLinksCounted(const std::string& uuid, unsigned up);
   void OnDriverFailed(const Error& why);
@@ -125,6 +139,7 @@ class Machine {
   inventory::MachineState scanned_;            // the last scan, with missing GPUs
   std::weak_ptr<nvml::Driver> nodes_read_in_;  // the session in which its device nodes were read
   std::shared_ptr<const inventory::Links> links_;  // null until read
+  bool links_lack_gpu_ = false;                    // one was stalled when they were read
   std::shared_ptr<const inventory::MachineState> state_ =
       std::make_shared<inventory::MachineState>();
   bool ready_ = false;
@@ -139,6 +154,7 @@ class Machine {
   nvml::QueryWorker worker_;
   GpuMonitor monitor_;
   driver::DriverSession session_;
+  SessionRenewal renewal_{deps_.loop, [this] { RenewSession("a GPU may work again"); }};
 
   std::vector<std::unique_ptr<os::DirectoryWatch>> device_watches_;
   os::EventLoop::Handle devices_settle_;

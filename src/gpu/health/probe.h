@@ -26,11 +26,12 @@ struct ProbeResult {
   PartialUse parts;
   std::optional<bool> sram_threshold_exceeded, display_active;  // and these only at times
 
+  bool stalled() const { return failure && failure->stalled(); }
   bool lost() const;           // the GPU is lost, or the driver wants it reset
   bool fails_queries() const;  // it is there, but nvidia-smi would show "ERR!" for its values
 };
 
-// Blocks on the driver. kCheap makes only one call, for a GPU whose calls have hung.
+// Blocks on the driver. kCheap asks only for the UUID, which NVML may know without the GPU.
 enum class Depth { kCheap, kFull };
 ProbeResult Probe(nvml::Driver& driver, const std::string& pci_bus_id, Depth depth = Depth::kFull);
 

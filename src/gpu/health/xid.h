@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/conditions.h"
+#include "base/reasons.h"
 #include "config/settings.h"
 
 namespace ndp::health {
@@ -49,5 +50,10 @@ class XidCounts {
  private:
   std::map<std::pair<std::uint64_t, Target>, std::vector<MonoTime>> times_;
 };
+
+// After these XIDs, each call for the GPU may wait 45 s for its firmware.
+inline bool IsGspTimeout(const Reason& reason) {
+  return reason == Reason::Xid(119) || reason == Reason::Xid(120);
+}
 
 }  // namespace ndp::health

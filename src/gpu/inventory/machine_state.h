@@ -36,8 +36,10 @@ struct Gpu : nvml::Gpu {
   std::optional<int> numa_node;
   std::vector<std::string> device_nodes;  // container paths: {"/dev/nvidia3"}; empty: minor unknown
   std::vector<MigDevice> mig;             // by slot; empty unless in MIG mode
-  bool present = true;                    // false: missing; the other fields are as last seen
-  std::string excluded;                   // why the configuration excludes it; empty if it does not
+  // Those of all instances that it can have, if it has `mig_setup` and NVML may not make nodes.
+  std::vector<std::string> required_mig_nodes;
+  bool present = true;   // false: missing; the other fields are as last seen
+  std::string excluded;  // why the configuration excludes it; empty if it does not
   // Set if the index has changed since the GPU was first seen. The configuration means that first
   // index: otherwise [7] would be another GPU when GPU 3 goes.
   std::optional<unsigned> first_index;

@@ -61,6 +61,20 @@ std::uint64_t SystemMemory(const os::HostFs& host) {
 
 std::string CapNode(unsigned minor) { return fmt::format("/dev/nvidia-caps/nvidia-cap{}", minor); }
 
+bool NvmlMayMakeMigNodes(const os::HostFs& host) {
+  const auto text = host.Read("/proc/driver/nvidia/capabilities/mig/config");
+  return !text || !text->contains("DeviceFileModify: 0");
+}
+
+std::vector<std::string> AllMigNodes(unsigned gpu_minor, const MigMinors& minors) {
+  const std::string prefix = fmt::format("gpu{}/", gpu_minor);
+  std::vector<std::string> nodes;
+  for (const auto& [name, minor] : minors) {
+    if (name.starts_with(prefix)) nodes.push_back(CapNode(minor));
+  }
+  return nodes;
+}
+
 // Sets the profile and the device nodes, or `trouble`.
 MigDevice Describe(const nvml::MigDevice& mig, const Gpu& gpu, const MigMinors& minors,
                    const std::string& minors_trouble) {
@@ -125,7 +139,10 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
   // The file has thousands of lines, and most nodes do not use MIG.
   const bool any_mig = std::ranges::any_of(
       scan.gpus, [](const auto& gpu) { return gpu.has_value() && !gpu->mig_devices.empty(); });
-  if (auto read = any_mig ? ReadMigMinors(host) : MigMinors()) {
+  const bool has_setups = std::ranges::any_of(
+      scan.gpus, [](const auto& gpu) { return gpu.has_value() && gpu->mig_setup; });
+  const bool requires_nodes = has_setups && !NvmlMayMakeMigNodes(host);
+  if (auto read = any_mig || requires_nodes ? ReadMigMinors(host) : MigMinors()) {
     minors = *std::move(read);
   } else {
     minors_trouble = "read MIG minors: " + read.error().message();
@@ -147,6 +164,7 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
     if (gpu.uses_system_memory) gpu.memory_bytes = SystemMemory(host);
     gpu.minor = MinorOf(*reply, host);
     if (gpu.minor) gpu.device_nodes = {fmt::format("/dev/nvidia{}", *gpu.minor)};
+    if (gpu.minor && requires_nodes) gpu.required_mig_nodes = AllMigNodes(*gpu.minor, minors);
     for (const nvml::MigDevice& mig : reply->mig_devices) {
       gpu.mig.push_back(Describe(mig, gpu, minors, minors_trouble));
     }

@@ -3,10 +3,13 @@
 
 #include <atomic>
 #include <filesystem>
+#include <map>
 #include <memory>
 
 #include "base/mutex.h"
 #include "nvml/driver.h"
+#include "nvml/gate.h"
+#include "nvml/gpu_query.h"
 #include "nvml/library.h"
 
 namespace ndp::nvml {
@@ -23,8 +26,11 @@ class DlLoader final : public Loader {
   bool ReadMigSetups(bool on) { return reads_mig_setups_->exchange(on) != on; }
   // Whether Sample also reads clocks, energy and the like, also in open sessions.
   void ReadUseDetails(bool on) { *reads_use_details_ = on; }
+  // They outlast its sessions.
+  const std::shared_ptr<Gates>& gates() const { return gates_; }
 
  private:
+  const std::shared_ptr<Gates> gates_ = std::make_shared<Gates>();
   mutable Mutex mutex_;
   std::filesystem::path driver_root_ NDP_GUARDED_BY(mutex_);
   const std::shared_ptr<std::atomic<bool>> reads_mig_setups_ =
@@ -33,7 +39,15 @@ class DlLoader final : public Loader {
       std::make_shared<std::atomic<bool>>();
 };
 
-// A session on the loaded library. dl_driver_mig.cc reads MIG devices.
+// What a lookup has found on a GPU in MIG mode.
+struct MigDevices {
+  unsigned slots = 0;
+  std::vector<MigDevice> devices;
+  std::map<unsigned, abi::Device> handles;  // by slot; to use one after nvmlShutdown is a crash
+  std::optional<Failure> failure;
+};
+
+// A session on the loaded library. The files dl_driver_*.cc have its parts.
 class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriver> {
  public:
   // Calls nvmlInit. The destructor calls nvmlShutdown.
@@ -48,7 +62,7 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   Reply<HealthSample> Sample(const std::string& pci_bus_id) override;
   GpuCounters Counters(const std::string& pci_bus_id) override;
   std::optional<MigMemory> MemoryOfMig(const std::string& pci_bus_id, unsigned slot) override;
-  UseByPid Processes(const std::string& pci_bus_id) override;
+  UseByPid Processes(const std::string& pci_bus_id, WallTime since) override;
   std::optional<bool> SramThresholdExceeded(const std::string& pci_bus_id) override;
   std::optional<bool> DisplayActive(const std::string& pci_bus_id) override;
   Reply<int> RecoveryAction(const std::string& pci_bus_id) override;
@@ -63,22 +77,31 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   const std::filesystem::path& library() const override { return library_->file(); }
 
   const Library& lib() const { return *library_; }
-  // A GPU without PCI info is named "#<index>".
-  Reply<abi::Device> Find(const std::string& pci_bus_id) const;
+  // A GPU without PCI info is named "#<index>". Fails as `stalled` if its gate is closed.
+  Reply<GpuQuery> Find(const std::string& pci_bus_id) const;
 
  private:
   friend class DlLoader;
   explicit DlDriver(std::shared_ptr<const Library> library) : library_(std::move(library)) {}
-  Reply<int> RecoveryAction(abi::Device device) const;
-  std::optional<Fabric> ReadFabric(abi::Device device, unsigned* health = nullptr) const;
-  void ReadMig(abi::Device device, Gpu& gpu) const;
-  Reply<MigSetup> ReadMigSetup(abi::Device device, bool enabled) const;
-  Reply<MigDevice> ReadMigDevice(abi::Device gpu, abi::Device mig, unsigned slot,
-                                 std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const;
-  // Also sets the id of the profile and the placement.
-  Reply<unsigned> ReadMigProfile(abi::Device gpu, MigDevice& mig,
-                                 std::vector<std::pair<unsigned, unsigned>>& profile_numbers) const;
 
+  // What scans of this session need not ask again.
+  struct KeptGpu {
+    Gpu model;  // only the fields that cannot change
+    bool mig_enabled = false;
+    MigDevices mig;
+    std::optional<MigSetup> mig_setup;
+  };
+  KeptGpu Kept(abi::Device device) const;
+  static std::optional<Fabric> ReadFabric(GpuQuery& query, unsigned* health = nullptr);
+  void ReadMig(GpuQuery& query, KeptGpu& kept, Gpu& gpu) const;
+  static Reply<MigSetup> ReadMigSetup(GpuQuery& query, bool enabled);
+  // Also forgets what is kept of the GPU.
+  Reply<GpuQuery> FindToChange(const std::string& pci_bus_id);
+
+  mutable Mutex mutex_;
+  std::map<abi::Device, KeptGpu> kept_ NDP_GUARDED_BY(mutex_);
+
+  std::shared_ptr<Gates> gates_ = std::make_shared<Gates>();
   std::shared_ptr<const Library> library_;
   std::shared_ptr<const std::atomic<bool>> reads_mig_setups_ =
       std::make_shared<std::atomic<bool>>();

@@ -1,4 +1,5 @@
-// Reads and changes how a GPU is divided.
+// Reads and changes how a GPU is divided. A change may take long and then fail on a good GPU, so
+// those calls go to the library directly, and close no gate.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -18,23 +19,23 @@ bool IsNoSuchProfile(const Failure& failure) {
 }
 
 template <typename Parent, typename Item>
-Reply<std::vector<Item>> ListOfProfile(const Library& lib,
+Reply<std::vector<Item>> ListOfProfile(GpuQuery& gpu,
                                        const Function<Parent, unsigned, Item*, unsigned*>& function,
                                        Parent parent, unsigned profile_id) {
   std::vector<Item> items(kListRoom);
   unsigned count = kListRoom;
-  NDP_TRY(lib.Call(function, parent, profile_id, items.data(), &count));
+  NDP_TRY(gpu.Try(function, parent, profile_id, items.data(), &count));
   items.resize(std::min<std::size_t>(count, kListRoom));
   return items;
 }
 
-Reply<std::vector<abi::ComputeInstanceProfileInfo>> ComputeProfiles(const Library& lib,
+Reply<std::vector<abi::ComputeInstanceProfileInfo>> ComputeProfiles(GpuQuery& gpu,
                                                                     abi::GpuInstance instance) {
   std::vector<abi::ComputeInstanceProfileInfo> profiles;
   for (unsigned number = 0; number < abi::kComputeInstanceProfiles; ++number) {
     abi::ComputeInstanceProfileInfo profile{};
-    const auto got = lib.Call(lib.compute_instance_profile_info, instance, number,
-                              abi::kSharedEngines, &profile);
+    const auto got = gpu.Try(gpu.lib.compute_instance_profile_info, instance, number,
+                             abi::kSharedEngines, &profile);
     if (!got && IsNoSuchProfile(got.error())) continue;
     NDP_TRY(got);
     profiles.push_back(profile);
@@ -47,24 +48,23 @@ struct ComputeInstance {
   unsigned slices;
 };
 
-Reply<std::vector<ComputeInstance>> ComputeInstances(const Library& lib,
-                                                     abi::GpuInstance instance) {
-  NDP_TRY(const auto profiles, ComputeProfiles(lib, instance));
+Reply<std::vector<ComputeInstance>> ComputeInstances(GpuQuery& gpu, abi::GpuInstance instance) {
+  NDP_TRY(const auto profiles, ComputeProfiles(gpu, instance));
   std::vector<ComputeInstance> all;
   for (const abi::ComputeInstanceProfileInfo& profile : profiles) {
-    NDP_TRY(const auto handles, ListOfProfile(lib, lib.compute_instances, instance, profile.id));
+    NDP_TRY(const auto handles,
+            ListOfProfile(gpu, gpu.lib.compute_instances, instance, profile.id));
     for (const abi::ComputeInstance handle : handles) all.push_back({handle, profile.slices});
   }
   return all;
 }
 
-Reply<> AddGpuInstances(const Library& lib, abi::Device device, unsigned profile_id,
-                        std::vector<GpuInstance>& out) {
-  NDP_TRY(const auto handles, ListOfProfile(lib, lib.gpu_instances, device, profile_id));
+Reply<> AddGpuInstances(GpuQuery& gpu, unsigned profile_id, std::vector<GpuInstance>& out) {
+  NDP_TRY(const auto handles, ListOfProfile(gpu, gpu.lib.gpu_instances, gpu.device, profile_id));
   for (const abi::GpuInstance handle : handles) {
     abi::GpuInstanceInfo info{};
-    NDP_TRY(lib.Call(lib.gpu_instance_info, handle, &info));
-    NDP_TRY(const auto parts, ComputeInstances(lib, handle));
+    NDP_TRY(gpu.Try(gpu.lib.gpu_instance_info, handle, &info));
+    NDP_TRY(const auto parts, ComputeInstances(gpu, handle));
     GpuInstance instance{.id = info.id,
                          .profile_id = info.profile_id,
                          .placement = {info.placement_start, info.placement_size}};
@@ -77,14 +77,15 @@ Reply<> AddGpuInstances(const Library& lib, abi::Device device, unsigned profile
 
 }  // namespace
 
-Reply<MigSetup> DlDriver::ReadMigSetup(abi::Device device, bool enabled) const {
+Reply<MigSetup> DlDriver::ReadMigSetup(GpuQuery& gpu, bool enabled) {
   MigSetup setup;
   for (unsigned number = 0; number < abi::kGpuInstanceProfiles; ++number) {
     abi::GpuInstanceProfileInfo info{};
-    const auto got = lib().Call(lib().gpu_instance_profile_info, device, number, &info);
+    const auto got = gpu.Try(gpu.lib.gpu_instance_profile_info, gpu.device, number, &info);
     if (!got && IsNoSuchProfile(got.error())) continue;
     NDP_TRY(got);
-    const auto placements = ListOfProfile(lib(), lib().gpu_instance_placements, device, info.id);
+    const auto placements =
+        ListOfProfile(gpu, gpu.lib.gpu_instance_placements, gpu.device, info.id);
     if (!placements && !enabled && IsNoSuchProfile(placements.error())) return MigSetup();
     NDP_TRY(placements);
     GpuInstanceProfile profile{.number = number,
@@ -96,37 +97,44 @@ Reply<MigSetup> DlDriver::ReadMigSetup(abi::Device device, bool enabled) const {
                                .memory_mib = info.memory_mib};
     for (const auto& [start, size] : *placements) profile.placements.push_back({start, size});
     setup.profiles.push_back(std::move(profile));
-    if (enabled) NDP_TRY(AddGpuInstances(lib(), device, info.id, setup.instances));
+    if (enabled) NDP_TRY(AddGpuInstances(gpu, info.id, setup.instances));
   }
   std::ranges::sort(setup.instances, {}, [](const auto& each) { return each.placement.start; });
   return setup;
 }
 
+Reply<GpuQuery> DlDriver::FindToChange(const std::string& pci_bus_id) {
+  NDP_TRY(GpuQuery gpu, Find(pci_bus_id));
+  const MutexLock lock(mutex_);
+  kept_.erase(gpu.device);
+  return gpu;
+}
+
 Reply<> DlDriver::SetMigMode(const std::string& pci_bus_id, bool enabled) {
-  NDP_TRY(const abi::Device device, Find(pci_bus_id));
+  NDP_TRY(GpuQuery gpu, FindToChange(pci_bus_id));
   int activation = kSuccess;
-  NDP_TRY(lib().Call(lib().set_mig_mode, device, enabled ? 1U : 0U, &activation));
+  NDP_TRY(lib().Call(lib().set_mig_mode, gpu.device, enabled ? 1U : 0U, &activation));
   if (activation == kSuccess) return {};
   return std::unexpected(Failure{activation, lib().set_mig_mode.name, lib().ErrorText(activation)});
 }
 
 Reply<> DlDriver::CreateGpuInstance(const std::string& pci_bus_id, const GpuInstance& instance) {
-  NDP_TRY(const abi::Device device, Find(pci_bus_id));
+  NDP_TRY(GpuQuery gpu, FindToChange(pci_bus_id));
   const abi::Placement placement{instance.placement.start, instance.placement.size};
   abi::GpuInstance handle = nullptr;
   // An interrupted change may have left the instance without compute instances.
   NDP_TRY(const auto present,
-          ListOfProfile(lib(), lib().gpu_instances, device, instance.profile_id));
+          ListOfProfile(gpu, lib().gpu_instances, gpu.device, instance.profile_id));
   for (const abi::GpuInstance each : present) {
     abi::GpuInstanceInfo info{};
     NDP_TRY(lib().Call(lib().gpu_instance_info, each, &info));
     if (info.placement_start == instance.placement.start) handle = each;
   }
   if (handle == nullptr) {
-    NDP_TRY(
-        lib().Call(lib().create_gpu_instance, device, instance.profile_id, &placement, &handle));
+    NDP_TRY(lib().Call(lib().create_gpu_instance, gpu.device, instance.profile_id, &placement,
+                       &handle));
   }
-  NDP_TRY(const auto profiles, ComputeProfiles(lib(), handle));
+  NDP_TRY(const auto profiles, ComputeProfiles(gpu, handle));
   for (const unsigned slices : instance.compute_slices) {
     // Two profiles can have the same slices. The larger one uses all of a 1g.20gb, for example.
     // It could leave no room for other compute instances, so those get the first, as in mig-parted.
@@ -149,10 +157,10 @@ Reply<> DlDriver::CreateGpuInstance(const std::string& pci_bus_id, const GpuInst
 }
 
 Reply<> DlDriver::DestroyGpuInstance(const std::string& pci_bus_id, unsigned id) {
-  NDP_TRY(const abi::Device device, Find(pci_bus_id));
+  NDP_TRY(GpuQuery gpu, FindToChange(pci_bus_id));
   abi::GpuInstance handle = nullptr;
-  NDP_TRY(lib().Call(lib().gpu_instance_by_id, device, id, &handle));
-  NDP_TRY(const auto parts, ComputeInstances(lib(), handle));
+  NDP_TRY(lib().Call(lib().gpu_instance_by_id, gpu.device, id, &handle));
+  NDP_TRY(const auto parts, ComputeInstances(gpu, handle));
   for (const ComputeInstance& part : parts) {
     NDP_TRY(lib().Call(lib().destroy_compute_instance, part.handle));
   }

@@ -42,10 +42,10 @@ void AddProcessMemory(const ProcessList& list, UseByPid& processes) {
   processes.merge(listed);
 }
 
-void AddProcessLoad(const Library& lib, abi::Device device, UseByPid& processes) {
+void AddProcessLoad(GpuQuery& gpu, WallTime since, UseByPid& processes) {
+  const std::uint64_t since_us = since.time_since_epoch() / std::chrono::microseconds(1);
   auto samples = ReadGrowingList<abi::ProcessUtilization>([&](auto* items, unsigned* count) {
-    constexpr std::uint64_t kAllSamples = 0;
-    return lib.Call(lib.process_utilization, device, items, count, kAllSamples);
+    return gpu.Try(gpu.lib.process_utilization, gpu.device, items, count, since_us);
   });
   // The driver leaves out idle processes, and answers NOT_FOUND if all are idle.
   if (!samples && samples.error().status != kNotFound) return;
@@ -61,19 +61,20 @@ void AddProcessLoad(const Library& lib, abi::Device device, UseByPid& processes)
 
 }  // namespace
 
-UseByPid DlDriver::Processes(const std::string& pci_bus_id) {
-  const auto device = Find(pci_bus_id);
-  if (!device) return {};
+UseByPid DlDriver::Processes(const std::string& pci_bus_id, WallTime since) {
+  auto gpu = Find(pci_bus_id);
+  if (!gpu) return {};
   const auto read = [&](const auto& function) {
-    return ReadGrowingList<abi::ProcessInfo>(
-        [&](auto* items, unsigned* count) { return lib().Call(function, *device, count, items); });
+    return ReadGrowingList<abi::ProcessInfo>([&](auto* items, unsigned* count) {
+      return gpu->Try(function, gpu->device, count, items);
+    });
   };
   const ProcessList compute = read(lib().compute_processes);
   const ProcessList graphics = read(lib().graphics_processes);
   const ProcessList mps = read(lib().mps_processes);
   UseByPid processes;
   for (const ProcessList* list : {&compute, &graphics, &mps}) AddProcessMemory(*list, processes);
-  AddProcessLoad(lib(), *device, processes);
+  AddProcessLoad(*gpu, since, processes);
   if (mps) {
     // The load of an MPS client counts as that of its server.
     for (const abi::ProcessInfo& client : *mps) processes[client.pid].load_percent.reset();

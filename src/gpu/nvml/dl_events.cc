@@ -13,24 +13,24 @@ class DlEventSource final : public EventSource {
   ~DlEventSource() override { (void)lib().Call(lib().event_set_free, set_); }
 
   Reply<std::uint64_t> Register(const std::string& pci_bus_id, std::uint64_t wanted) override {
-    NDP_TRY(const abi::Device device, driver_->Find(pci_bus_id));
+    NDP_TRY(GpuQuery gpu, driver_->Find(pci_bus_id));
     std::uint64_t supported = 0;
-    NDP_TRY(lib().Call(lib().supported_event_types, device, &supported));
+    NDP_TRY(gpu.Try(lib().supported_event_types, gpu.device, &supported));
     std::uint64_t mask = wanted & supported;
     if (mask == 0) {
       return std::unexpected(Failure{kNotSupported, lib().supported_event_types.name,
                                      "the GPU has none of the wanted event types"});
     }
-    auto got = lib().Call(lib().register_events, device, mask, set_);
+    auto got = gpu.Try(lib().register_events, gpu.device, mask, set_);
     const bool refused =
         !got && (got.error().unsupported() || got.error().status == kInvalidArgument);
     if (refused && (mask & kEventXid) != 0) {
       // If the driver refuses one type, it registers none.
       mask = kEventXid;
-      got = lib().Call(lib().register_events, device, mask, set_);
+      got = gpu.Try(lib().register_events, gpu.device, mask, set_);
     }
     NDP_TRY(got);
-    gpus_[device] = pci_bus_id;
+    gpus_[gpu.device] = pci_bus_id;
     return mask;
   }
 

@@ -3,7 +3,7 @@
 //
 // Thread-safe, like NVML. Any call may block for seconds or forever, so only worker threads may
 // make calls. There are no handles, because the driver reuses them. A GPU is named by its PCI bus
-// id ("0000:07:00.0"): if any GPU is lost, NVML cannot find a GPU by its UUID.
+// id ("0000:07:00.0"): if a GPU is lost, some drivers cannot find another one by its UUID.
 #pragma once
 
 #include <array>
@@ -47,6 +47,7 @@ enum Status : int {
   kArgumentVersionMismatch = 25,
   kDeprecated = 26,
   kUnknown = 999,
+  kStalled = -1,  // not NVML's: a call has timed out, and the GPU is not asked; see gate.h
 };
 
 // A call that has failed.
@@ -57,6 +58,7 @@ struct Failure {
 
   bool unsupported() const { return status == kNotSupported || status == kFunctionNotFound; }
   bool no_permission() const { return status == kNoPermission; }
+  bool stalled() const { return status == kStalled; }
   bool lost() const { return status == kGpuIsLost; }
   bool needs_reset() const { return lost() || status == kResetRequired; }
   bool driver_gone() const { return status == kUninitialized || status == kDriverNotLoaded; }
@@ -144,6 +146,8 @@ struct Gpu {
   std::vector<MigDevice> mig_devices;
   // Why the MIG mode, or some of the MIG devices, cannot be read.
   std::optional<Failure> mig_failure;
+  // Another program has changed the MIG devices above. Only a new session shows them as they are.
+  bool mig_outdated = false;
   std::optional<Reply<MigSetup>> mig_setup;   // only after DlLoader::ReadMigSetups
   unsigned pci_id = 0, pci_subsystem_id = 0;  // device and vendor: 0x233010DE
   std::optional<Fabric> fabric;
@@ -191,7 +195,7 @@ struct MigMemory {
 // What one process, or several together, use of a GPU. What the driver does not tell is not set.
 struct ProcessUse {
   std::optional<std::uint64_t> memory_bytes;
-  std::optional<unsigned> load_percent;  // over the samples that the driver still has
+  std::optional<unsigned> load_percent;  // see Driver::Processes
   bool operator==(const ProcessUse&) const = default;
 };
 using UseByPid = std::map<unsigned, ProcessUse>;
@@ -267,7 +271,8 @@ class Driver {
 
   virtual Reply<DriverInfo> Info() = 0;
   virtual Reply<unsigned> DeviceCount() = 0;
-  // Fails only if the GPU has no UUID, is lost or needs a reset, or if the driver has gone.
+  // Fails only if the GPU has no UUID, is lost, is stalled or needs a reset, or if the driver has
+  // gone.
   virtual Reply<Gpu> ReadGpu(unsigned index) = 0;
   struct Identity {
     unsigned index = 0;
@@ -278,13 +283,14 @@ class Driver {
   virtual Reply<std::uint64_t> UsedMemory(const std::string& pci_bus_id) = 0;
   virtual Reply<HealthSample> Sample(const std::string& pci_bus_id) = 0;
   virtual GpuCounters Counters(const std::string& /*pci_bus_id*/) { return {}; }
-  // Nullopt if the driver does not tell.
+  // For a device that ReadGpu has found in this session. Nullopt if the driver does not tell.
   virtual std::optional<MigMemory> MemoryOfMig(const std::string& /*pci_bus_id*/,
                                                unsigned /*slot*/) {
     return std::nullopt;
   }
   // The driver leaves out processes that are not in our PID namespace. Empty if all calls fail.
-  virtual UseByPid Processes(const std::string& /*pci_bus_id*/) { return {}; }
+  // Their load covers the time `since` then, as far as the driver still has samples.
+  virtual UseByPid Processes(const std::string& /*pci_bus_id*/, WallTime /*since*/) { return {}; }
   // Polls seldom need these two. Nullopt if the driver does not tell.
   virtual std::optional<bool> SramThresholdExceeded(const std::string& /*pci_bus_id*/) {
     return std::nullopt;

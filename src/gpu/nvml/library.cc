@@ -61,7 +61,10 @@ void* ResolveFunction(void* library, const char*& name, const char* fallback) {
   return address;
 }
 
-std::string Failure::Message() const { return fmt::format("{}: {} ({})", call, text, status); }
+std::string Failure::Message() const {
+  if (stalled()) return fmt::format("{}: {}", call, text);
+  return fmt::format("{}: {} ({})", call, text, status);
+}
 
 bool Failure::of_gpu() const {
   switch (status) {

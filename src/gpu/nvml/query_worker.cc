@@ -213,6 +213,13 @@ void QueryWorker::CheckTimes() {
   }
 }
 
+void QueryWorker::RestartWatchdog() {
+  MutexLock lock(shared_->mutex);
+  for (auto& [runner, out] : shared_->out) {
+    if (out.slow) out.since = clock_.Now();
+  }
+}
+
 void QueryWorker::Return(const std::string& key) {
   set_aside_.erase(key);
   on_set_aside_(key, false);

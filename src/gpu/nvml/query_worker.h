@@ -60,6 +60,8 @@ class QueryWorker final : public Queries {
   // No query waits, runs or hangs.
   bool idle() const;
 
+  // The time that the present queries have taken so far does not count.
+  void RestartWatchdog();
   void set_watchdog(Duration watchdog) { options_.watchdog = watchdog; }
 
  private:

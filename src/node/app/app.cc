@@ -200,7 +200,7 @@ bool App::MustEnd() const {
       config_.loaded().origins.at("fail-on-init-error").source == config::Source::kDefault;
   // Pods with claims can end only while we run.
   if (!error.empty() && settings().common.fail_on_init_error && !waits && !had_claims_ &&
-      machine_.state()->platform == inventory::Platform::kUnknown) {
+      !machine_.driver_is_late() && machine_.state()->platform == inventory::Platform::kUnknown) {
     log::Error("no usable NVIDIA driver (--fail-on-init-error is set)",
                {{"why", error}, {"next", config::HowToReachDriver(settings())}});
     return true;

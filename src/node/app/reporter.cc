@@ -312,6 +312,9 @@ Status Reporter::WritePluginState() const {
   } else if (!deps_.machine.driver_error().empty()) {
     state.driver = deps_.machine.DriverHasFailed() ? DriverState::kFailed : DriverState::kUnusable;
     state.driver_error = deps_.machine.driver_error();
+  } else if (std::string silence = deps_.machine.DriverSilence(); !silence.empty()) {
+    state.driver = DriverState::kFailed;
+    state.driver_error = std::move(silence);
   }
   NDP_TRY(os::AtomicWriteFile(settings().cluster.agent_dir + "/" + report::PluginState::kFile,
                               report::PluginStateText(state)));

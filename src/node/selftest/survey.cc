@@ -47,7 +47,7 @@ void AskTheRest(const SelftestOptions& options) {
     inventory::ReadPcieLink(host, pci);
     driver.Counters(pci);
     (void)driver.Sample(pci);
-    driver.Processes(pci);
+    driver.Processes(pci, WallTime());
     for (const nvml::MigDevice& mig : gpu->mig_devices) driver.MemoryOfMig(pci, mig.slot);
     driver.SramThresholdExceeded(pci);
     driver.DisplayActive(pci);

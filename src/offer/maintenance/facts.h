@@ -31,6 +31,7 @@ struct DriverFacts {
   bool closed = false;       // no session is open, also none of a job
   bool old_session = false;  // one other than the present one is open
   bool call_hangs = false;   // a call has not returned within health.watchdog
+  bool silent = false;       // no GPU has answered since a call hung or timed out
 };
 
 // The programs that have any GPU open, as last seen.

@@ -106,7 +106,8 @@ Facts Maintenance::Gather(const MaintenanceInputs& in, const MigChoice& choice) 
                      .scanned = session.scanned(),
                      .closed = session.sessions_closed() && !of_job,
                      .old_session = session.has_old_session() || of_job,
-                     .call_hangs = deps_.machine.call_hangs()},
+                     .call_hangs = deps_.machine.call_hangs(),
+                     .silent = deps_.machine.AwaitsAnyAnswer()},
           .programs = &programs_,
           .others_run = [this] { return !deps_.instances.IsAlone(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
@@ -225,6 +226,7 @@ void Maintenance::Run(const Job& job, NodeTools tools) {
   if (const auto* plan = std::get_if<1>(&job.work)) {
     log::Info("changing the MIG layout", {{"gpu", job.gpu}, {"plan", (*plan)->Text()}});
   }
+  if (const Reset* reset = std::get_if<Reset>(&job.work)) tools.set_resets_once(reset->once);
   // Nothing waits for the thread, because it can hang for ever.
   std::thread([this, job, tools = std::move(tools), loop = deps_.loop.poster(),
                uses_driver = deps_.machine.CountAsOpen()]() mutable {

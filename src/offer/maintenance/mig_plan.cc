@@ -176,9 +176,27 @@ Result<InstanceChanges> PlanInstances(const DeviceCounts& devices, const GpuPlan
                             Join(counts, " and "), ProfilesText(plan)));
 }
 
+// NVML opens the device node of each instance that it makes. Without the node, the instance stays
+// empty, and NVML cannot even destroy it.
+Status CheckMigNodes(const GpuPlan& plan, const inventory::MachineState& machine) {
+  const bool creates =
+      plan.lacks_profiles || !plan.changes.create.empty() || !plan.changes.create_later.empty();
+  if (!creates) return {};
+  for (const std::string& node : plan.gpu.required_mig_nodes) {
+    if (machine.device_nodes.contains(node)) continue;
+    return Misfit(fmt::format(
+        "the driver may not make device nodes (DeviceFileModify is 0), and {} is missing: load the "
+        "nvidia module without NVreg_ModifyDeviceFiles=0, or make all nodes of this GPU that "
+        "/proc/driver/nvidia-caps/mig-minors lists",
+        node));
+  }
+  return {};
+}
+
 // Adds the GPU to `node`, unless the layout leaves it alone.
 Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
-               const std::vector<ledger::Holder>& holders, const MigMemory& memory, MigPlan& node) {
+               const inventory::MachineState& machine, const std::vector<ledger::Holder>& holders,
+               const MigMemory& memory, MigPlan& node) {
   const config::MigEntry* entry = EntryFor(layout, gpu);
   if (entry == nullptr && layout.kind == MigLayout::Kind::kEntries) return {};
   GpuPlan plan{.gpu = gpu, .enable = entry == nullptr || entry->enabled};
@@ -198,8 +216,11 @@ Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
     return {};
   }
   if (failure) {
+    const char* advice = gpu.required_mig_nodes.empty()
+                             ? "; run the plugin privileged"
+                             : "; make the device nodes of its instances, which the driver may not";
     return Misfit(fmt::format("its MIG setup cannot be read: {}{}", failure->Message(),
-                              failure->no_permission() ? "; run the plugin privileged" : ""));
+                              failure->no_permission() ? advice : ""));
   }
   plan.setup = SetupOf(gpu, memory);
   plan.lacks_profiles = plan.setup.profiles.empty() && !gpu.mig_enabled() &&
@@ -209,6 +230,7 @@ Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
     if (entry == nullptr && devices.empty()) return {};
     NDP_TRY(plan.changes, PlanInstances(devices, plan, holders, memory));
   }
+  NDP_TRY(CheckMigNodes(plan, machine));
   node.gpus.push_back(std::move(plan));
   return {};
 }
@@ -335,7 +357,7 @@ Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
       continue;
     }
     if (gpu.mig_setup && *gpu.mig_setup) capable = &gpu;
-    const Status fits = PlanGpu(layout, gpu, holders, memory, plan);
+    const Status fits = PlanGpu(layout, gpu, machine, holders, memory, plan);
     if (!fits.ok() && misfits == Misfits::kRefuse) {
       return fits.error().WithContext(fmt::format("GPU {} ({})", gpu.index, gpu.model()));
     }

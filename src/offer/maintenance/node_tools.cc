@@ -175,10 +175,10 @@ Status NodeTools::SetPersistence(bool on) {
 
 Status NodeTools::ResetGpu() {
   NDP_TRY(const NvidiaSmi smi, FindSmi());
-  Status result = smi.Reset();
+  Status result = smi.Reset(resets_once_);
   if (result.ok() || result.error().code() != Code::kUnavailable) return result;
-  return Error(Code::kUnavailable,
-               result.error().message() + "; " + HowToFree(place_, smi.Processes()));
+  const auto processes = resets_once_ ? std::vector<std::string>() : smi.Processes();
+  return Error(Code::kUnavailable, result.error().message() + "; " + HowToFree(place_, processes));
 }
 
 Status NodeTools::EndIdleMps() { return MpsServers{place_.driver_root, place_.mps_pipe}.EndIdle(); }

@@ -39,6 +39,9 @@ class NodeTools final : public GpuTools {
   };
   explicit NodeTools(Place place) : place_(std::move(place)) {}
 
+  // See Reset::once.
+  void set_resets_once(bool once) { resets_once_ = once; }
+
   Result<NvidiaSmi> FindSmi() const;
   // Adds what a reset would do. Changes nothing. `users`: the UIDs of the pods that hold the GPU.
   // `monitors`: the names of those with adminAccess.
@@ -57,6 +60,7 @@ class NodeTools final : public GpuTools {
 
  private:
   Place place_;
+  bool resets_once_ = false;
 };
 
 // Creates a node of /dev/nvidia-caps on the host, with its link in /dev/char. NVML does that only

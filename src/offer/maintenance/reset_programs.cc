@@ -192,11 +192,12 @@ std::vector<std::string> NvidiaSmi::Processes() const {
   return lines;
 }
 
-Status NvidiaSmi::Reset() const {
+Status NvidiaSmi::Reset(bool once) const {
   for (int tries = 1;; ++tries) {
     const auto reset = Run({kResetOption});
     if (reset.ok()) return CheckConfirmed(*reset);
-    if (reset.error().code() != Code::kUnavailable || tries == kResetTries) return reset.error();
+    const bool is_last = once || tries == kResetTries;
+    if (reset.error().code() != Code::kUnavailable || is_last) return reset.error();
     std::this_thread::sleep_for(kResetPause);
   }
 }

@@ -25,7 +25,8 @@ class NvidiaSmi {
   // "4711, python3". Without MPS servers. Monitoring programs do not show here.
   std::vector<std::string> Processes() const;
   // The error is kInternal if the reset may have begun, and kUnavailable if the GPU is in use.
-  Status Reset() const;
+  // Then it is tried again a few times, unless `once` is set.
+  Status Reset(bool once = false) const;
   std::string ResetCommand() const;
 
  private:

@@ -18,6 +18,7 @@ struct Reset {
   bool automatic = false;
   // The GPU has MIG devices or a pending MIG mode. Neither is left after a real reset.
   bool leaves_trace = false;
+  bool once = false;     // each try may stall all GPUs, so a refusal is final
   bool repeats = false;  // it has failed, but is tried again
 };
 

@@ -7,6 +7,7 @@
 #include <ranges>
 #include <utility>
 
+#include "health/xid.h"
 #include "inventory/selection.h"
 
 namespace ndp::maintenance {
@@ -79,6 +80,19 @@ const Condition* FaultOf(const Facts& facts, const std::string& uuid) {
   return worst;
 }
 
+const Condition* GspTimeoutOf(const Facts& facts, const std::string& uuid) {
+  return FindCondition(facts.conditions, uuid,
+                       [](const Condition& each) { return health::IsGspTimeout(each.reason); });
+}
+
+// The XID can also be the result of that reset, and come a little after it.
+bool HasFailedAfterGspTimeout(const Facts& facts, const std::string& uuid,
+                              const ResetRecord& record) {
+  const Condition* timeout = GspTimeoutOf(facts, uuid);
+  if (timeout == nullptr || record.state != ResetState::kFailed || !record.ended) return false;
+  return facts.wall - (facts.now - *record.ended) + kFailureShown > timeout->since;
+}
+
 // The reasons against a reset that also end one that waits.
 Status CheckGpu(const Facts& facts, const inventory::Gpu& gpu) {
   if (!gpu.excluded.empty()) {
@@ -103,6 +117,9 @@ Status CheckAutomatic(const Facts& facts, const inventory::Gpu& gpu, const Reset
     return Refusal("it is fenced");
   if (WasResetTooOften(record, facts.wall)) {
     return Refusal("that was tried twice in 24 hours");
+  }
+  if (HasFailedAfterGspTimeout(facts, gpu.uuid, record)) {
+    return Refusal("a reset has failed, and after a GSP timeout each try may stall all GPUs");
   }
   if (gpu.mig_enabled() && !layouts.Restores(gpu.uuid)) {
     return Refusal("that would destroy its MIG devices, and no layout would create them again");
@@ -287,7 +304,10 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
                      "you reset the GPU again"
                    : "see what a reset would do: ndp reset <GPU> --dry-run"});
     } else {
-      const Reset automatic{gpu.uuid, IdText(next_id_++), /*automatic=*/true};
+      const Reset automatic{.gpu = gpu.uuid,
+                            .id = IdText(next_id_++),
+                            .automatic = true,
+                            .once = GspTimeoutOf(facts, gpu.uuid) != nullptr};
       AddJob(facts, ResetJob(facts, gpu, automatic), monitors, jobs, actions);
     }
   }
@@ -312,6 +332,8 @@ bool Resets::IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRec
   const config::Health::Recovery& recovery = facts.settings.health.recovery;
   const auto pause = pauses_.find(gpu.uuid);
   if (pause != pauses_.end() && facts.now < pause->second.until) return false;
+  // While no GPU answers, nothing shows that this one is the cause.
+  if (facts.driver.silent) return false;
   const Condition* fault = FaultOf(facts, gpu.uuid);
   return recovery.auto_reset && fault != nullptr && fault->remedy == Remedy::kReset &&
          (!record.ended || *record.ended <= facts.now - recovery.hold_off);

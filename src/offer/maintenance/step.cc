@@ -17,8 +17,8 @@ Actions Step(State& state, const Facts& facts) {
   for (const auto& [job, result] : state.rounds.Step(facts, jobs, actions)) {
     const bool again = state.monitors.OnDone(facts, job, result);
     if (const Reset* reset = std::get_if<Reset>(&job.work)) {
-      again ? state.resets.Repeat(*reset, result, actions)
-            : state.resets.OnDone(facts, *reset, result, actions);
+      again && !reset->once ? state.resets.Repeat(*reset, result, actions)
+                            : state.resets.OnDone(facts, *reset, result, actions);
     } else if (!again) {
       state.layouts.OnDone(facts, *std::get<1>(job.work), result);
     }

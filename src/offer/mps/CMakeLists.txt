@@ -3,5 +3,5 @@ ndp_library(NAME mps
        status_files.cc supervisor.cc
   HDRS client.h commands.h compute_mode.h control_log.h daemon.h driver_turn.h programs.h spec.h status_files.h
        supervisor.h
-  DEPS base os doc store config nvml inventory driver resources
+  DEPS base os doc store config nvml inventory driver health resources
   TESTS commands_test.cc compute_mode_test.cc spec_test.cc status_files_test.cc)

@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "driver/platform.h"
+#include "health/health_files.h"
 #include "inventory/expected_gpus.h"
 #include "inventory/selection.h"
 #include "mps/compute_mode.h"
@@ -195,6 +196,13 @@ void Supervisor::Scan() {
               });
 }
 
+// A scan asks every GPU, and one that is stalled would block the driver for all programs.
+void Supervisor::ScanUnlessStalled() {
+  if (health::HasStalledGpu(loaded_.settings)) return;
+  retry_.Cancel();
+  Scan();
+}
+
 void Supervisor::OnScan(const Result<ScanResult>& found) {
   scanning_ = false;
   turn_.reset();
@@ -203,8 +211,8 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
   scan_error_ = found.ok() ? "" : found.error().message();
   if (!stopping_) {
     const Duration interval = loaded_.settings.plugin.rescan_interval;
-    retry_ =
-        deps_.loop.After(found.ok() ? interval : std::min(interval, kRetry), [this] { Scan(); });
+    retry_ = found.ok() ? deps_.loop.Every(interval, [this] { ScanUnlessStalled(); })
+                        : deps_.loop.After(std::min(interval, kRetry), [this] { Scan(); });
   }
   if (!found.ok()) return RequestPublish();
   mode_error_ = found->mode_error;

@@ -60,6 +60,7 @@ class Supervisor {
   // Whether a scan may begin. If not, Scan is called again later.
   bool TakeTurn(const config::Settings& settings);
   void Scan();
+  void ScanUnlessStalled();
   void OnScan(const Result<ScanResult>& found);
   std::vector<Condition> NodeProblems() const;
   void RequestPublish();

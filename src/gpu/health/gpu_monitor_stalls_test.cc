@@ -1,0 +1,59 @@
+// What the GpuMonitor does if calls time out.
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "testing/gpu_monitor_fixture.h"
+
+namespace ndp::health {
+namespace {
+
+class StallTest : public GpuMonitorTest {
+ protected:
+  void SetStatus(const char* pci, int status) {
+    machine_.Edit(pci, [status](auto& gpu) { gpu.status = status; });
+  }
+};
+
+TEST_F(StallTest, AGpuThatTimesOutIsBlamedAloneAndComesBack) {
+  Start();
+  SetStatus(kA, nvml::kStalled);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  EXPECT_TRUE(monitor_->AvoidsAnyGpu());
+  EXPECT_EQ(Why("GPU-a")->remedy, Remedy::kNone) << "so the node is repaired if it lasts";
+  SetStatus(kA, nvml::kSuccess);
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+  EXPECT_THAT(summaries_, testing::ElementsAre("/", "GpuHangs/", "/"));
+  EXPECT_THAT(refreshes_, testing::IsEmpty());
+  EXPECT_EQ(machine_.calls("OpenEvents"), 1) << "a new set could lose events";
+}
+
+TEST_F(StallTest, IfAllGpusTimeOutNoneIsBlamed) {
+  settings_.polling.interval = 1h;
+  Start();
+  ASSERT_TRUE(
+      Until([&] { return !monitor_->IsProbing("GPU-a") && !monitor_->IsProbing("GPU-b"); }));
+  for (const char* pci : {kA, kB}) SetStatus(pci, nvml::kStalled);
+  machine_.Raise({.type = nvml::kEventDoubleBitEcc, .pci_bus_id = kA});  // so that it is probed
+  EXPECT_TRUE(Until([&] { return Summary() == "DriverUnavailable/DriverUnavailable"; }));
+  EXPECT_THAT(Found("GpuHangs"), testing::IsEmpty());
+  EXPECT_TRUE(monitor_->AwaitsAnyAnswer());
+  EXPECT_THAT(refreshes_, testing::IsEmpty());
+  SetStatus(kB, nvml::kSuccess);
+  EXPECT_TRUE(Until([&] { return Summary() == "GpuHangs/"; }));
+  EXPECT_FALSE(monitor_->AwaitsAnyAnswer());
+}
+
+TEST_F(StallTest, AfterAGspTimeoutOnlyAResetOpensTheGate) {
+  settings_.polling.enabled = false;
+  Start();
+  machine_.RaiseXid(kA, 119);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  Pass(10 * settings_.recovery.hold_off);
+  EXPECT_EQ(machine_.calls("Identify"), 0);
+  monitor_->OnReset("GPU-a", clock_.Now());
+  EXPECT_TRUE(Until([&] { return machine_.calls("Sample") == 1; }));
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
+}
+
+}  // namespace
+}  // namespace ndp::health

@@ -1,0 +1,21 @@
+#include "health/session_renewal.h"
+
+#include <algorithm>
+
+namespace ndp::health {
+
+void SessionRenewal::Update(Need need, Duration hold_off) {
+  // No GPU is watched between two sessions.
+  constexpr Duration kShortestPause = std::chrono::seconds(10);
+  if (need == Need::kNone) last_pause_ = {};
+  if (need != Need::kWanted) return timer_.Cancel();
+  if (timer_) return;
+  const Duration pause = std::max(kShortestPause, std::min(2 * last_pause_, 10 * hold_off));
+  timer_ = loop_.After(pause, [this, pause] {
+    timer_.Cancel();
+    last_pause_ = pause;
+    renew_();
+  });
+}
+
+}  // namespace ndp::health
