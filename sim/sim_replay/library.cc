@@ -82,7 +82,9 @@ class Replay {
   std::map<std::string, Queue> queues_;
 };
 
-int AnswerCall(std::string_view function, nvml::Signature signature, const nvml::Words& words) {
+int AnswerCall(std::string_view function, nvml::Signature signature, nvml::Words words) {
+  // A recording asks for all samples, and a plugin for those since its last poll.
+  if (function == "nvmlDeviceGetProcessUtilization") words[3] = 0;
   const record::Arguments arguments(signature, words);
   const auto as_it_is = [](std::uintptr_t handle, auto) {
     return static_cast<std::uint32_t>(handle);

@@ -474,6 +474,7 @@ void DriverSession::KeepStalledGpus(inventory::MachineState& machine) const {
     if (!IsStalled(slots_[index])) continue;
     next->index = index;
     next->first_index.reset();
+    next->mig_setup.reset();  // a layout must not plan with it
     machine.unlisted.erase(next->pci_bus_id);
     std::erase_if(machine.unreadable, [&](const auto& each) { return each.index == index; });
     machine.gpus.push_back(std::move(*next++));

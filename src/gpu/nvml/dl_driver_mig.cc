@@ -104,6 +104,16 @@ bool AreUnchanged(GpuQuery& query, const MigDevices& kept) {
   });
 }
 
+// A container can lose its right to MIG. A layout must know that before it changes any GPU.
+bool MayStillRead(GpuQuery& query, const MigSetup& kept) {
+  if (kept.profiles.empty()) return true;
+  unsigned count = 0;
+  const Reply<> got =
+      query.Try(query.lib.gpu_instance_placements, query.device, kept.profiles.front().id,
+                static_cast<abi::Placement*>(nullptr), &count);
+  return got || !got.error().no_permission();
+}
+
 }  // namespace
 
 void DlDriver::ReadMig(GpuQuery& query, KeptGpu& kept, Gpu& gpu) const {
@@ -123,6 +133,7 @@ void DlDriver::ReadMig(GpuQuery& query, KeptGpu& kept, Gpu& gpu) const {
     kept.mig_setup.reset();
   }
   if (*reads_mig_setups_) {
+    if (kept.mig_setup && !enabled && !MayStillRead(query, *kept.mig_setup)) kept.mig_setup.reset();
     gpu.mig_setup = kept.mig_setup ? *kept.mig_setup : ReadMigSetup(query, enabled);
     if (*gpu.mig_setup) kept.mig_setup = **gpu.mig_setup;
   }
