@@ -127,8 +127,7 @@ TEST(PodTracesTest, FindsTheCgroupsOfEachDriverAndVersion) {
            "sys/fs/cgroup/memory/kubepods/besteffort/poda-1",
            "host/sys/fs/cgroup/kubepods.slice/kubepods-poda_1.slice",
            "node-cgroups/memory/own/root/kubepods/burstable/poda-1",
-           "driver-root/sys/fs/cgroup/kubelet.slice/kubelet-kubepods.slice/"
-           "kubelet-kubepods-burstable.slice/kubelet-kubepods-burstable-poda_1.slice",
+           "driver-root/sys/fs/cgroup/k.slice/k-kubepods.slice/k-burstable.slice/k-poda_1.slice",
        }) {
     const TempDir dir;
     dir.Write(std::string(pod) + "/container/kubepods/podnested/cgroup.procs", "");
