@@ -24,6 +24,12 @@ for module in tests/e2e/modules/*; do
   echo "e2e: built $name in $((SECONDS - started)) s"
 done
 
+# NVIDIA's CDI generator: nvcdi calls it as NVIDIA's plugin does, and nvidia-ctk is what pods run.
+if [[ ! "$out/nvcdi.built" -nt tests/conformance/nvcdi/go.mod ]]; then
+  nice go build -C tests/conformance/nvcdi -ldflags='-s -w' -o "$out/generator/" . tool
+  touch "$out/nvcdi.built"
+fi
+
 # Debian 12's kubectl is too old for some recipes of the manual. Without this one, their tests warn of that.
 if [[ ! -x "$out/new/kubectl" ]] && command -v micromamba >/dev/null; then
   tools/conda-program.sh kubernetes-client=1.34.3 kubectl "$out/new/kubectl"

@@ -198,10 +198,12 @@ def test_the_real_containerd_is_asked(node, undo):
     check_pod(node, start_pod(node, OLD_CUDA), root)
 
 
-@pytest.mark.parametrize("strategy", ["driver-mounts", "cdi-annotations,cdi-cri"], ids=["auto of 0.4", "auto of 0.5"])
+@pytest.mark.parametrize("strategy",
+                         ["driver-mounts", "cdi-annotations,cdi-cri", "auto --cdi-disable-hooks=create-symlinks"],
+                         ids=["auto of 0.4", "auto of 0.5", "auto of 0.6"])
 def test_a_pod_from_before_an_upgrade_restarts(node, undo, strategy):
     root, options = imitate(undo, node, KINDS["k3s with the toolkit"])
-    old = node.plugin(f"--device-list-strategy={strategy}", roots=options)
+    old = node.plugin(*f"--device-list-strategy={strategy}".split(), roots=options)
     pod = start_pod(node, CUDA).running()
     old.stop()
     plugin = node.plugin("--device-list-strategy=auto", roots=options)

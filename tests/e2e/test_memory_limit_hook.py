@@ -28,3 +28,14 @@ def test_each_gpu_gets_the_sum_of_its_shares_whatever_the_pod_sets(node, hook):
         f"{gpu} {count * 10 << 30} {count * 10 << 30} /sys/fs/cgroup{cgroup}" for gpu, count in shares.items())
     assert all(node.driver.gpu_nodes(gpu).items() <= view.nodes.items() for gpu in node.held(pod))
     assert not list(pathlib.Path("/run").glob("ndp-limit.*"))
+
+
+def test_a_whole_gpu_gets_the_limit_that_its_pod_sets(node, hook):
+    node.plugin("--device-list-strategy=cdi-mounts", f"--nvidia-cdi-hook-path={hook}")
+    own = [{"name": f"NVIDIA_GPU_MEMORY_{name}", "value": "2048"} for name in ["LIMIT", "REQUEST"]]
+    limits = node.root / ".ndp-sim/memory-limits"
+    limits.unlink(missing_ok=True)
+    node.pod("plain", containers=[main_container({GPU: 1})]).running()
+    view = node.pod("limited", containers=[main_container({GPU: 1}, env=own)]).running().view()
+    (line,) = limits.read_text().splitlines()
+    assert f" {2 << 30} {2 << 30} " in line and line.endswith(view.id)

@@ -54,6 +54,23 @@ def test_the_cdi_names_still_lead_to_the_same_gpus(node, strategy):
     assert after == before
 
 
+@pytest.mark.parametrize("strategy", ["auto", "cdi-mounts"])
+def test_cdi_mounts_gives_each_path_that_it_gave_as_a_mount_or_a_link(node, strategy):
+    def file_of(path):
+        return os.path.realpath(node.root / path.replace("x86_64", platform.machine())[1:])
+
+    then, now = (each["cdi"]["containerEdits"] for each in then_and_now(node, strategy))
+    sources = {each["containerPath"]: each["hostPath"] for each in now["mounts"]}
+    links = {path: os.path.normpath(os.path.join(os.path.dirname(path), target)) for hook in now["hooks"]
+             for word in hook["args"] if "::" in word for target, path in [word.split("::")]}
+    for mount in then["mounts"]:
+        path = mount["containerPath"]
+        while path in links:
+            path = links[path]
+        assert file_of(sources[path]) == file_of(mount["hostPath"])
+    assert {each.split("=")[0] for each in then["env"]} <= {each.split("=")[0] for each in now["env"]}
+
+
 def test_the_files_that_running_containers_have_mounted_stay(node):
     then_and_now(node, "cdi-mounts")
     found = {str(path.relative_to(node.kubelet_dir)): f"-> {path.readlink()}" if path.is_symlink() else path.read_text()

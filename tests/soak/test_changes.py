@@ -1,17 +1,18 @@
-"""Pods keep arriving while the runtime, the toolkit, the driver, the file and ndp's pods change in a seeded order.
+"""Pods keep arriving while the runtime, the toolkit, the driver, its daemons, the file and ndp's pods change.
 
-NDP_SOAK_CHANGES=20 runs so many seeds for each API. A failure prints its steps.
+The order is seeded. NDP_SOAK_CHANGES=20 runs so many seeds for each API. A failure prints its steps.
 """
 
 import dataclasses
 import os
+import pathlib
 import random
 
 import pytest
 
 from support.sim.node import GPU, eventually, node, signal
 from support.sim.node_kinds import HOOKS, KINDS, NEW, TOOLKIT, put
-from support.sim.pods import APIS, Instance, can_start, edits_of, has_limit
+from support.sim.pods import APIS, Instance, can_start, edits_of, has_limit, missing_sources
 from support.sim.runtime import stop_runtimes
 
 __all__ = ["node"]
@@ -20,8 +21,14 @@ DEVICES = 16
 FILES = TOOLKIT | {"usr/bin/nvidia-ctk": HOOKS + " apply-cuda-memory-limits"}
 GOOD = {"rescanInterval": "200ms", "health": {"grace": "300ms"}, "flags": {"plugin": {"deviceListStrategy": "auto"}},
         "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4, "memoryLimit": "3Gi"}]}}}
+SOCKETS = ["run/nvidia-persistenced/socket", "run/nvidia-fabricmanager/socket"]
 BAD = [GOOD | {"flags": GOOD["flags"] | {key: "/wrong"}}
        for key in ["nvidiaDevRoot", "nvidiaDriverRoot", "migStrategy"]]
+
+
+def children_of(pid):
+    """Also those that have ended and are not reaped."""
+    return [each for file in pathlib.Path(f"/proc/{pid}/task").glob("*/children") for each in file.read_text().split()]
 
 
 class Soak:
@@ -53,6 +60,9 @@ class Soak:
         for name, (_, answer) in self.pods.items():
             assert any("libcuda" in each["containerPath"] for each in edits_of(self.node, answer)["mounts"])
             eventually(lambda name=name, answer=answer: self.is_right(name, answer), f"{name} works, or ndp says why")
+            eventually(lambda answer=answer: not missing_sources(self.node, edits_of(self.node, answer)),
+                       f"each mount of {name} has its source")
+        eventually(lambda: not children_of(self.ndp.plugin.process.pid), "ndp has left no process")
 
     def is_right(self, name, answer):
         edits, conditions = edits_of(self.node, answer), self.ndp.plugin.conditions
@@ -80,6 +90,22 @@ class Soak:
             put(self.node.root, FILES)
         self.arrive()
         eventually(lambda: self.ndp.way().get("onlyMounts", False) != self.has_toolkit(), "it follows the toolkit")
+
+    def stop_or_start_daemon(self):
+        """It removes its socket when it ends."""
+        name = self.random.choice(SOCKETS)
+        stops = (self.node.root / name).exists()
+        if stops:
+            (self.node.root / name).unlink()
+        else:
+            put(self.node.root, {name: ""})
+        self.arrive()
+
+        def is_followed():
+            mounts = [edits_of(self.node, answer)["mounts"] for _, answer in self.pods.values()]
+            wanted = not stops and self.has_toolkit()
+            return all(any(each["hostPath"] == f"/{name}" for each in of_pod) == wanted for of_pod in mounts)
+        eventually(is_followed, f"the pods follow {name}")
 
     def bad_file(self):
         self.node.write_config(self.random.choice(BAD))
@@ -142,7 +168,7 @@ class Soak:
 def test_pods_keep_arriving(node, api, seed):
     soak = Soak(node, api, seed)
     steps = 3 * [soak.restart_runtime, soak.change_toolkit, soak.bad_file, soak.good_file, soak.bad_rollout,
-                 soak.late_driver] + 2 * [soak.outage]
+                 soak.late_driver] + 2 * [soak.outage] + 5 * [soak.stop_or_start_daemon]
     soak.random.shuffle(steps)
     for done, step in enumerate(steps):
         try:

@@ -56,7 +56,7 @@ class ClaimSpecs {
  private:
   Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank);
 
-  struct Basis {  // what the entries depend on
+  struct Basis {  // what the entries depend on, besides the driver's files
     std::shared_ptr<const inventory::MachineState> machine;
     cdi::CdiOptions options;
     cdi::ExtraClasses extras;
@@ -64,19 +64,20 @@ class ClaimSpecs {
     std::string directory;
     bool operator==(const Basis&) const = default;
   };
-  Status Build(const config::Settings& settings);
+  // Makes the entries from it. All files are then outdated.
+  void Use(cdi::Built built);
   std::string WhyNoEntry(const std::string& uuid) const;
   // In MiB; 0: none.
   std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const;
   std::uint64_t MemoryOf(const std::string& uuid) const;
 
-  std::uint64_t decision_ = 0;  // the version of DriverAccess for which the links were written
+  std::uint64_t decision_ =
+      0;  // the version of DriverAccess for which the links and built_ were made
   Basis basis_;
+  cdi::Built built_;
   std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID
-  std::map<std::string, std::string, std::less<>> troubles_;
-  std::string error_;           // why no device has a CDI entry
-  std::set<std::string> sole_;  // see dra::FindSoleClaims
+  std::set<std::string> sole_;                 // see dra::FindSoleClaims
   cdi::ClaimLimits claim_limits_;
   cdi::MemoryLimits replica_limits_;
   dra::MpsGpus mps_gpus_;

@@ -11,6 +11,7 @@
 #include "cdi/driver_files.h"
 #include "cdi/driver_mounts.h"
 #include "cdi/hook_program.h"
+#include "cdi/layout.h"
 #include "cdi/memory_limits.h"
 #include "cdi/tegra.h"
 #include "cdi/wsl.h"
@@ -44,7 +45,7 @@ void AddLoaderHooks(const Discovery& discovery, const inventory::MachineState& m
   }
 }
 
-// What every container with a GPU gets, in the order of NVIDIA's generator.
+// What every container with a GPU gets, in the order of NVIDIA's generator. cdi-mounts adds to it.
 Status AddDriver(const Discovery& discovery, const inventory::MachineState& machine,
                  GpuClass& gpus) {
   DriverSearch search(discovery.driver());
@@ -52,15 +53,29 @@ Status AddDriver(const Discovery& discovery, const inventory::MachineState& mach
           DiscoverLibraries(discovery, search, machine.driver.driver_version));
   Edits& edits = gpus.common;
   AddControlNodes(discovery, edits);
-  edits.Append(DiscoverGraphics(discovery, search, driver));
+  const std::vector<std::string> graphics_links = AddGraphics(discovery, search, driver, edits);
   edits.env.push_back(fmt::format("NVIDIA_CTK_LIBCUDA_DIR={}", Join(driver.directories, ":")));
   for (const std::string& file : driver.files) AddMount(discovery, file, edits);
-  AddSymlinkHook(discovery, LibraryLinks(discovery, driver.files), edits);
-  AddLoaderHooks(discovery, machine, driver.version, driver.files, gpus);
-  AddHook(discovery, "disable-device-node-modification", {}, edits);
+  std::vector<std::string> links = LibraryLinks(discovery, driver.files);
   AddSockets(discovery, edits);
   AddFirmware(discovery, driver.version, edits);
   AddPrograms(discovery, edits);
+  std::vector<std::string> cached = driver.files;
+  if (discovery.options().by_mounts) {
+    NDP_TRY(const std::vector<Mount> plain, BuildDriverMounts(discovery, machine, {}));
+    // One hook makes all links, because each costs time at a container's start.
+    links.insert(links.end(), graphics_links.begin(), graphics_links.end());
+    DriverPaths paths = MergePaths(discovery, {std::move(edits.mounts), std::move(links)}, plain);
+    edits.mounts = std::move(paths.mounts);
+    links = std::move(paths.links);
+    edits.env.push_back(fmt::format("{}={}", kTritonVariable, kTritonDirectory));
+    cached.insert(cached.begin(), JoinPath(kCachedLinks, BaseName(kMountedCuda)));
+  } else {
+    AddSymlinkHook(discovery, graphics_links, edits);
+  }
+  AddSymlinkHook(discovery, links, edits);
+  AddLoaderHooks(discovery, machine, driver.version, cached, gpus);
+  AddHook(discovery, "disable-device-node-modification", {}, edits);
   AddHook(discovery, kProfileHook, {}, edits);
   return {};
 }
@@ -97,8 +112,10 @@ Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
   }
   GpuClass gpus = DiscoverGpuDevices(discovery, machine);
   if (gpus.devices.empty()) return gpus;
-  NDP_TRY(discovery.options().by_mounts ? AddMountedDriver(discovery, machine, gpus)
-                                        : AddDriver(discovery, machine, gpus));
+  const CdiOptions& options = discovery.options();
+  NDP_TRY(options.by_mounts && options.layout == Layout::kMounts
+              ? AddMountedDriver(discovery, machine, gpus)
+              : AddDriver(discovery, machine, gpus));
   return gpus;
 }
 

@@ -25,6 +25,7 @@ struct Built {
   std::vector<std::string> warnings;
 
   const Spec* Find(std::string_view device_class) const;
+  bool operator==(const Built&) const = default;
 };
 
 // `driver`: the driver root as this process sees it. `host`: where /sys and /proc are.

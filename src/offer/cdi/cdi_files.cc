@@ -142,7 +142,13 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     built_ = Build(basis.options, *in.machine, driver, host);
     basis_ = std::move(basis);
     written_ = false;
+  } else if (decision_ != access.version) {
+    // A daemon's socket or a package's file may have come or gone.
+    Built built = Build(basis_.options, *in.machine, driver, host);
+    written_ = written_ && built == built_;
+    built_ = std::move(built);
   }
+  decision_ = access.version;
   if ((!written_ || directory_changed_) && !WriteAll(in)) return nullptr;
   names_.offers_limits = offers_limits;
   Report(in, delivery, of_limits);

@@ -6,6 +6,7 @@
 // the other.
 #pragma once
 
+#include <cstdint>
 #include <filesystem>
 #include <map>
 #include <memory>
@@ -48,7 +49,8 @@ class CdiFiles {
 
   // Reports the source "cdi". Null: another instance is writing; `changed` is called in a moment.
   // Call it a few times a minute even if nothing has changed: after a failure each call tries
-  // again, and nothing tells us about new devices of GDRCopy and MOFED.
+  // again, and nothing tells us about new devices of GDRCopy and MOFED. The driver's files are read
+  // again for each new version of `access`.
   const Names* Update(const resources::Inputs& in, const DriverAccess& access);
   // For the start: another instance may hand out what the files have.
   void set_another_serves(bool serves) { another_serves_ = serves; }
@@ -68,7 +70,7 @@ class CdiFiles {
 
   os::PartContext deps_;
   bool another_serves_ = false;
-  struct Basis {  // what built_ depends on
+  struct Basis {  // what built_ depends on, besides the driver's files
     std::shared_ptr<const inventory::MachineState> machine;
     CdiOptions options;
     ExtraClasses extras;
@@ -76,6 +78,7 @@ class CdiFiles {
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;
+  std::uint64_t decision_ = 0;  // the version of DriverAccess for which built_ was made
   Built built_;
   bool written_ = false;  // built_ is on disk
   // By kind: the device names that we have written. Others belong to another instance.

@@ -35,6 +35,7 @@ void SetDirectories(const doc::Value& list, ContainerRuntime& runtime) {
 // A handler is what a RuntimeClass names.
 void AddHandler(const std::string& name, const std::string& program, ContainerRuntime& runtime) {
   if (name.contains("nvidia") || program.contains("nvidia")) runtime.has_nvidia = Fact::kYes;
+  if (name.contains("crun") || BaseName(program).contains("crun")) runtime.has_crun = Fact::kYes;
   if (program.contains("nvidia") && (name == "nvidia" || runtime.nvidia_program.empty())) {
     runtime.nvidia_program = program;
   }
@@ -58,7 +59,7 @@ void ReadContainerd(const CriAnswer& answer, ContainerRuntime& runtime) {
   const doc::Value& handlers = config.At("containerd").At("runtimes");
   const std::string usual = config.At("containerd").TextAt("defaultRuntimeName");
   if (!handlers.At(usual).is_map()) return;
-  runtime.has_nvidia = Fact::kNo;
+  runtime.has_nvidia = runtime.has_crun = Fact::kNo;
   for (const auto& each : handlers.entries()) {
     AddHandler(each.key, each.value.At("options").TextAt("BinaryName"), runtime);
   }
@@ -74,7 +75,7 @@ Result<ContainerRuntime> WithCrioFiles(const DriverRoot& node, ContainerRuntime 
   std::vector<std::string> files = node.Glob("/etc/crio/crio.conf");
   std::ranges::move(node.Glob("/etc/crio/crio.conf.d/*"), std::back_inserter(files));
   runtime.cdi_directories = std::vector<std::string>{"/etc/cdi", "/var/run/cdi"};
-  runtime.has_nvidia = Fact::kNo;
+  runtime.has_nvidia = runtime.has_crun = Fact::kNo;
   std::string usual = runtime.reads_new_cdi ? "crun" : "runc";  // both came with 1.31
   for (const std::string& file : files) {
     NDP_TRY(const std::string text, node.Read(file));
@@ -87,6 +88,7 @@ Result<ContainerRuntime> WithCrioFiles(const DriverRoot& node, ContainerRuntime 
     }
   }
   runtime.uses_crun = usual == "crun";
+  if (usual != "runc") runtime.has_crun = Fact::kYes;  // NVIDIA's runtime may call it too
   // An OCI hook works with every runtime, and may be in any directory. So we never say no.
   const bool has_hook = !node.Glob("/usr/share/containers/oci/hooks.d/*nvidia*").empty() ||
                         !node.Glob("/run/containers/oci/hooks.d/*nvidia*").empty();

@@ -43,7 +43,8 @@ struct ContainerRuntime {
   Fact nvidia_is_default = Fact::kUnseen;
   bool nvidia_was_default = false;  // at any time since this program started
   std::string nvidia_program;       // empty unless the settings name it
-  bool uses_crun = false;
+  bool uses_crun = false;           // for pods without a class
+  Fact has_crun = Fact::kUnseen;    // whether any pod may run with it
 
   bool operator==(const ContainerRuntime&) const = default;
 };

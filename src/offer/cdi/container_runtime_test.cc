@@ -69,6 +69,28 @@ TEST_F(ContainerRuntimeTest, AnAnswerOfUnknownFormIsUnseen) {
   }
 }
 
+TEST_F(ContainerRuntimeTest, AnyHandlerMayBeCrun) {
+  const struct {
+    const char* handlers;
+    Fact has_crun;
+  } rows[] = {
+      {R"("runc": {}, "runsc": {})", Fact::kNo},
+      {R"("runc": {"options": {"BinaryName": "/usr/bin/crun"}})", Fact::kYes},
+      {R"("runc": {}, "crun": {})", Fact::kYes},
+      {"", Fact::kUnseen},
+  };
+  for (const auto& row : rows) {
+    const std::string start = R"({"containerd": {"defaultRuntimeName": "runc", "runtimes": {)";
+    Serve(kUsual, CriAnswer{"containerd", "2.1.4", start + row.handlers + "}}}"});
+    EXPECT_EQ(Ask()->has_crun, row.has_crun) << row.handlers;
+  }
+  Serve(kUsual, Error(Code::kUnsupported, "no CRI"));
+  Serve("/run/crio/crio.sock", CriAnswer{"cri-o", "1.33.4", ""});
+  EXPECT_EQ(Ask()->has_crun, Fact::kYes);
+  node_.files.File("/etc/crio/crio.conf", "crio.runtime.default_runtime = 'runc'");
+  EXPECT_EQ(Ask()->has_crun, Fact::kNo);
+}
+
 TEST_F(ContainerRuntimeTest, TheContainerdOfDockerDoesNotStandInForThatOfK3s) {
   Serve(kUsual, CriAnswer{"containerd", "2.1.4", "{}"});
   Serve(kK3s, Error(Code::kUnavailable, "it is starting"));

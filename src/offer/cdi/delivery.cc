@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "cdi/layout.h"
 #include "config/deployment.h"
 #include "config/enum_names.h"
 
@@ -151,7 +152,7 @@ class NeedFinder {
         NeedCdi();
         NeedCdiDirectory();
       }
-      delivery_.uses(kCdiMounts) ? WantHook() : NeedHook();
+      delivery_.uses(kCdiMounts) ? WantHook() : NeedHook(OrAuto());
     }
     const bool names_files = runtime_resolves || delivery_.uses(kDriverMounts);
     if (names_files) NeedDriverRoot();
@@ -165,7 +166,7 @@ class NeedFinder {
     // Otherwise the choice of the API has gone by the version that the API server tells.
     if (runtime().cdi != kUnseen || settings_.plugin.uses_cdi()) NeedCdi();
     NeedCdiDirectory();
-    WantHook();
+    delivery_.uses(kCdiMounts) ? WantHook() : NeedHook(", or remove nvidia-layout-for-claims");
     NeedDriverRoot();
     NeedDevRoot();
     NeedLibcuda();
@@ -335,7 +336,7 @@ class NeedFinder {
     Add(std::move(need));
   }
 
-  void NeedHook() {
+  void NeedHook(const std::string& or_else) {
     if (settings_.cdi.disabled_hooks.contains("all")) return;
     Need need{.subject = "CDI hook", .reason = Reason::kHookMissing, .met = toolkit().has_hook};
     need.text = need.met == kYes ? toolkit().hook_path : kNodeUnseen;
@@ -344,7 +345,7 @@ class NeedFinder {
           "the hook program {} is missing or not executable, so no container with a GPU starts",
           toolkit().hook_path);
       need.next_step = "install nvidia-container-toolkit-base, or " +
-                       Set("NVIDIA_CDI_HOOK_PATH", "PATH") + OrAuto();
+                       Set("NVIDIA_CDI_HOOK_PATH", "PATH") + or_else;
     }
     Add(std::move(need));
   }
@@ -445,6 +446,10 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, confi
     delivery.strategies = {kCdiMounts};
     delivery.why = delivery.adds_hooks ? "with the hooks of " + delivery.facts.toolkit.hook_path
                                        : "without hooks, because " + only_mounts;
+    if (settings.cdi.features.contains(config::CdiFeature::kNvidiaLayoutForClaims)) {
+      delivery.strategies = {kCdiCri};
+      delivery.why = "nvidia-layout-for-claims is configured";
+    }
     delivery.needs = NeedFinder(settings, delivery).OfClaims();
     return delivery;
   }
@@ -495,6 +500,7 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
   if (options.by_mounts) {
     if (!delivery.adds_hooks) options.disabled_hooks.emplace("all");
     options.hooks_may_fail = !facts.toolkit.hook || facts.toolkit.hook->host_has_shell;
+    options.layout = ChooseLayout(options, facts);
   }
   // An older runtime refuses the whole file. Only NVIDIA's strategies take that risk.
   if ((delivery.may_change || settings.plugin.uses(kCdiMounts)) && !facts.runtime.reads_new_cdi) {

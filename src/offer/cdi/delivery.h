@@ -32,7 +32,7 @@ struct Need {
 };
 
 struct Delivery {
-  // Never `auto`. Claims always have cdi-mounts.
+  // Never `auto`. Claims have cdi-mounts, or cdi-cri with nvidia-layout-for-claims.
   std::set<config::DeviceListStrategy> strategies;
   bool is_auto = false;
   bool may_change = false;  // by itself, so older pods may have answers of another strategy

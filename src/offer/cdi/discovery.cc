@@ -29,6 +29,24 @@ void AddListHook(const Discovery& discovery, std::string_view name, const char* 
   if (!args.empty()) AddHook(discovery, name, std::move(args), edits);
 }
 
+// Hooks that follow each other share a shell, because each process delays the container's start.
+// The script names only positions in its arguments, so nothing needs quoting.
+void AddIgnoringFailure(const Hook& hook, std::vector<Hook>& hooks) {
+  // The program is written in Go, and starts faster if it sets up only one processor.
+  const std::string start = fmt::format("export GOMAXPROCS=1\n{}", kReadState);
+  constexpr std::size_t kScript = 2, kName = 3;  // in "sh -c SCRIPT NAME"
+  if (hooks.empty() || !hooks.back().args.at(kScript).starts_with(start)) {
+    hooks.push_back({.path = kHostShell, .args = {"sh", "-c", start, "ndp"}});
+  }
+  std::vector<std::string>& args = hooks.back().args;
+  args[kScript] += R"(printf %s "$state" |)";
+  for (std::size_t i = 0; i < hook.args.size(); ++i) {
+    args[kScript] += fmt::format(R"( "${{{}}}")", args.size() - kName);
+    args.push_back(i == 0 ? hook.path : hook.args[i]);
+  }
+  args[kScript] += " || true\n";
+}
+
 }  // namespace
 
 std::string HostPath(const Discovery& discovery, std::string_view path) {
@@ -112,12 +130,13 @@ void AddHook(const Discovery& discovery, std::string_view name, std::vector<std:
   }
   if (!options.uses_hook(name)) return;
   const Hook hook = MakeHook(options, name, std::move(args));
-  edits.hooks.push_back(options.hooks_may_fail ? InScript(hook, R"("$@" || true)") : hook);
+  if (options.hooks_may_fail) return AddIgnoringFailure(hook, edits.hooks);
+  edits.hooks.push_back(hook);
 }
 
 void AddSymlinkHook(const Discovery& discovery, const std::vector<std::string>& links,
                     Edits& edits) {
-  AddListHook(discovery, "create-symlinks", "--link", links, edits);
+  AddListHook(discovery, kLinksHook, "--link", links, edits);
 }
 
 std::string SymlinkArg(std::string_view target, std::string_view path) {

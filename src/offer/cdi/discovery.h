@@ -66,6 +66,10 @@ std::vector<std::string> GlobDevices(const Discovery& discovery, std::string_vie
 // Hooks: what NVIDIA's hook program (nvidia-cdi-hook or nvidia-ctk) does in a container just before
 // it starts.
 Hook MakeHook(const CdiOptions& options, std::string_view name, std::vector<std::string> args);
+// A line of a script: reads the container's state into $state. A node may have no program but sh.
+inline constexpr char kReadState[] =
+    R"(state=; while read -r line || [ -n "$line" ]; do state=$state$line; done)"
+    "\n";
 // Runs a script in the node's shell. Its arguments are `args`, and then the hook's command.
 Hook InScript(const Hook& hook, const std::string& script,
               const std::vector<std::string>& args = {});

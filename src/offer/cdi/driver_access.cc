@@ -143,24 +143,20 @@ void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
 void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offered) {
   const os::HostFs driver(in.settings.common.driver_root_ctr_path);
   const os::HostFs host(in.settings.common.host_root);
-  Basis basis{.machine = in.machine, .options = OptionsFrom(in.settings)};
-  const Discovery discovery(basis.options, driver, host);
-  basis.extras = DiscoverExtraClasses(discovery);
-  basis.options.disabled_hooks.emplace("all");
-  const CudaLinks links = ProvideCudaLinks(in.settings, basis.options, *in.machine);
-  basis.options.own_mounts = links.mounts;
-  basis.links_error = links.error;
+  CdiOptions options = OptionsFrom(in.settings);
+  const Discovery discovery(options, driver, host);
+  const ExtraClasses extras = DiscoverExtraClasses(discovery);
+  options.disabled_hooks.emplace("all");
+  const CudaLinks links = ProvideCudaLinks(in.settings, options, *in.machine);
+  options.own_mounts = links.mounts;
   if (are_offered && !in.settings.cdi.disabled_hooks.contains(kProfileHook)) {
     access_.profiles = links.profiles;
     for (const inventory::Gpu& gpu : in.machine->gpus) {
       access_.render_nodes[gpu.uuid] = RenderNodes(discovery, gpu);
     }
   }
-  const bool found_before = access_.known_mounts != nullptr && !access_.known_mounts->empty();
-  if (basis == basis_ && found_before) return;
-
-  auto found = BuildDriverMounts(discovery, *in.machine, basis.extras);
-  conditions_ = OptionalProblems(basis.extras, discovery.warnings());
+  auto found = BuildDriverMounts(discovery, *in.machine, extras);
+  conditions_ = OptionalProblems(extras, discovery.warnings());
   extra_nodes_.clear();
   std::vector<Mount> mounts;
   if (!found.ok()) {
@@ -169,14 +165,13 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offere
   } else {
     mounts = *std::move(found);
     std::ranges::move(links.Warnings(), std::back_inserter(conditions_));
-    for (const auto& [device_class, edits] : basis.extras) {
+    for (const auto& [device_class, edits] : extras) {
       for (const DeviceNode& node : edits.device_nodes) extra_nodes_.push_back(node.path);
     }
   }
   if (access_.known_mounts == nullptr || *access_.known_mounts != mounts) {
     access_.known_mounts = std::make_shared<const std::vector<Mount>>(std::move(mounts));
   }
-  basis_ = std::move(basis);
 }
 
 }  // namespace ndp::cdi

@@ -24,7 +24,7 @@ struct DriverAccess {
   Delivery delivery;  // of the device plugin
   Delivery of_claims;
   bool uses_dra = false;
-  std::uint64_t version = 0;  // grows with each decision
+  std::uint64_t version = 0;  // grows with each decision, so at least with each poll
   const Delivery& in_use() const { return uses_dra ? of_claims : delivery; }
 
   // Null unless containers get the driver by mounts; the same object if the mounts are the same.
@@ -59,14 +59,6 @@ class DriverAccessFinder {
   void FindMounts(const resources::Inputs& in, bool are_offered);
   void ReadStoredAnswers(const resources::Inputs& in);
 
-  struct Basis {  // what the mounts and conditions_ depend on
-    std::shared_ptr<const inventory::MachineState> machine;
-    CdiOptions options;
-    ExtraClasses extras;
-    std::string links_error;
-    bool operator==(const Basis&) const = default;
-  };
-  Basis basis_;
   struct Reasons {  // for a new decision
     std::shared_ptr<const NodeFacts> facts;
     bool uses_dra = false;

@@ -155,9 +155,8 @@ void AddPrograms(const Discovery& discovery, Edits& edits) {
   }
 }
 
-Edits DiscoverGraphics(const Discovery& discovery, DriverSearch& search,
-                       const DriverLibraries& driver) {
-  Edits edits;
+std::vector<std::string> AddGraphics(const Discovery& discovery, DriverSearch& search,
+                                     const DriverLibraries& driver, Edits& edits) {
   Paths links;
   for (const std::string& file : GraphicsLibraries(discovery, search, driver)) {
     const std::string_view name = BaseName(file);
@@ -176,9 +175,8 @@ Edits DiscoverGraphics(const Discovery& discovery, DriverSearch& search,
       if (is(library)) links.push_back(SymlinkArg(name, JoinPath(ParentPath(file), library)));
     }
   }
-  AddSymlinkHook(discovery, links, edits);
   AddConfigFiles(discovery, edits);
-  return edits;
+  return links;
 }
 
 }  // namespace ndp::cdi

@@ -10,16 +10,6 @@
 namespace ndp::cdi {
 namespace {
 
-// Debian's loader searches the first directory without a cache, Red Hat's the second. We do not
-// know which one the image has.
-constexpr const char* kLoaderDirectories[] = {
-#if defined(__aarch64__)
-    "/usr/lib/aarch64-linux-gnu",
-#else
-    "/usr/lib/x86_64-linux-gnu",
-#endif
-    "/usr/lib64"};
-
 // A kubelet complains about two mounts at one path. The first one wins, as with CDI links.
 void AddOnce(Mount mount, std::vector<Mount>& mounts) {
   if (std::ranges::find(mounts, mount.container_path, &Mount::container_path) == mounts.end()) {
@@ -42,7 +32,7 @@ void AddLibrary(const Discovery& discovery, const DriverLibraries& driver, const
   const std::string link = JoinPath(ParentPath(file), names.front());
   const std::string host_path =
       HostPath(discovery, discovery.driver().Resolve(link) == file ? link : file);
-  for (const char* loader : kLoaderDirectories) {
+  for (const std::string_view loader : {kDebianLibraries, kRedHatLibraries}) {
     for (const std::string& name : names) {
       AddOnce({host_path, JoinPath(JoinPath(loader, directory), name)}, mounts);
     }
@@ -81,7 +71,8 @@ Result<std::vector<Mount>> BuildDriverMounts(const Discovery& discovery,
   for (const std::string& file : driver.files) AddLibrary(discovery, driver, file, mounts);
   // The sockets of the driver's daemons are left out. Runtimes create a directory for a mount whose
   // source is missing, and after a reboot a daemon would find that directory instead of its socket.
-  Edits others = DiscoverGraphics(discovery, search, driver);
+  Edits others;
+  AddGraphics(discovery, search, driver, others);
   AddFirmware(discovery, driver.version, others);
   for (Mount& mount : others.mounts) {
     if (IsBesideLibraries(driver, mount.container_path)) {

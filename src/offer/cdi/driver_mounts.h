@@ -11,6 +11,14 @@
 
 namespace ndp::cdi {
 
+// Where the loader searches without a cache. We do not know which of the two an image has.
+#if defined(__aarch64__)
+inline constexpr std::string_view kDebianLibraries = "/usr/lib/aarch64-linux-gnu";
+#else
+inline constexpr std::string_view kDebianLibraries = "/usr/lib/x86_64-linux-gnu";
+#endif
+inline constexpr std::string_view kRedHatLibraries = "/usr/lib64";
+
 // Goes with the mounts. Triton (torch.compile) looks in the loader's cache, which only a hook could
 // update.
 inline constexpr char kTritonVariable[] = "TRITON_LIBCUDA_PATH";

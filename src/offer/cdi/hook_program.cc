@@ -5,7 +5,9 @@
 
 #include <algorithm>
 #include <cstring>
+#include <string_view>
 
+#include "base/path.h"
 #include "os/unique_fd.h"
 
 namespace ndp::cdi {
@@ -33,6 +35,15 @@ std::optional<std::set<std::string>> NamesNotIn(const std::filesystem::path& fil
   return names;
 }
 
+// Bottlerocket's /bin/sh is brush, which runs only a few listed programs. Other systems close their
+// shell with a link.
+bool HasShell(const nvml::DriverRoot& node) {
+  constexpr std::string_view kNoShells[] = {"brush", "false", "true", "nologin", "null"};
+  const std::string real = node.Resolve(kHostShell).value_or("");
+  return node.IsExecutable(kHostShell) && std::ranges::count(kNoShells, BaseName(real)) == 0 &&
+         !node.IsDirectory("/usr/libexec/brush");
+}
+
 }  // namespace
 
 std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
@@ -57,7 +68,7 @@ std::optional<HookProgram> HookProgramReader::Read(const nvml::DriverRoot& node,
     file_ = file;
   }
   if (lacks_.contains(kCacheHook)) return std::nullopt;
-  return HookProgram{.lacks = lacks_, .host_has_shell = node.IsFile(kHostShell)};
+  return HookProgram{.lacks = lacks_, .host_has_shell = HasShell(node)};
 }
 
 void DisableUnknownHooks(const std::optional<HookProgram>& program, CdiOptions& options) {

@@ -16,13 +16,14 @@ namespace ndp::cdi {
 
 inline constexpr char kMemoryLimitsHook[] = "apply-cuda-memory-limits";
 inline constexpr char kCompatHook[] = "enable-cuda-compat";
+inline constexpr char kLinksHook[] = "create-symlinks";
 inline constexpr char kCacheHook[] = "update-ldcache";  // every toolkit with CDI has it
 inline constexpr char kProfileHook[] = "update-application-profile";
 inline constexpr char kHostShell[] = "/bin/sh";
 
 struct HookProgram {
   std::set<std::string> lacks;  // hooks and flags that came with later toolkits
-  bool host_has_shell = true;
+  bool host_has_shell = true;   // one that runs scripts
 };
 
 class HookProgramReader {

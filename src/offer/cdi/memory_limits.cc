@@ -26,12 +26,14 @@ echo "memoryLimit needs $1 from NVIDIA's container toolkit 1.20.1 or later" >&2;
 esac
 state=$(cat)
 )sh";
+// The state names the bundle before the annotations, which a pod can set.
+constexpr char kFindBundle[] =
+    R"sh(bundle=${state#*\"bundle\"}; bundle=${bundle#*\"}; bundle=${bundle%%\"*}
+)sh";
 // A container can have shares of one GPU from several claims, and the limit that is set last
 // counts. So each hook leaves its amount in the container's bundle, which goes with the container.
-// The state names the bundle before the annotations, which a pod can set.
 constexpr char kAddUpShares[] =
-    R"sh(bundle=${state#*\"bundle\"}; bundle=${bundle#*\"}; bundle=${bundle%%\"*}
-[ -f "$bundle/config.json" ] || { echo "the container's state names no bundle" >&2; exit 1; }
+    R"sh([ -f "$bundle/config.json" ] || { echo "the container's state names no bundle" >&2; exit 1; }
 echo "$mib" >"$bundle/ndp-share.$gpu.$entry"
 mib=0
 for file in "$bundle/ndp-share.$gpu".*; do read -r part <"$file"; mib=$((mib + part)); done
@@ -42,6 +44,11 @@ trap 'rm -r "$dir"' EXIT
 printf '{"process":{"env":["NVIDIA_GPU_MEMORY_%s=%s","NVIDIA_GPU_MEMORY_%s=%s"]}}' \
 REQUEST "$mib" LIMIT "$mib" >"$dir/config.json"
 printf '%s,"bundle":"%s"}' "${state%\}*}" "$dir" | "$@")sh";
+// Without its variables the hook does nothing, but its start takes time for each GPU. The bundle
+// has this script too, so the pattern must not match itself. Without grep, the hook runs.
+constexpr char kRunIfAsked[] = R"sh([ -x "$1" ] || exit 0
+grep -qs 'NVIDIA_GPU_MEMORY[_]' "$bundle/config.json"
+[ $? = 1 ] || printf %s "$state" | "$@")sh";
 
 Hook NvidiasLimitsHook(const CdiOptions& options, const std::string& uuid) {
   Hook hook = MakeHook(options, kMemoryLimitsHook,
@@ -53,7 +60,9 @@ Hook NvidiasLimitsHook(const CdiOptions& options, const std::string& uuid) {
 // For a container without a limit of ours. It fails as NVIDIA's does, unless the toolkit is gone.
 Hook HookOfWholeGpu(const CdiOptions& options, const std::string& uuid) {
   const Hook hook = NvidiasLimitsHook(options, uuid);
-  return options.hooks_may_fail ? InScript(hook, R"([ ! -x "$1" ] || exec "$@")") : hook;
+  return options.hooks_may_fail
+             ? InScript(hook, fmt::format("{}{}{}", kReadState, kFindBundle, kRunIfAsked))
+             : hook;
 }
 
 Hook WithLimit(const Hook& nvidias, std::uint64_t mib) {
@@ -289,8 +298,8 @@ void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint6
   std::erase(entry.edits.hooks, HookOfWholeGpu(options, uuid));
   entry.edits.hooks.push_back(
       InScript(nvidias,
-               fmt::format("set -e\nmib=$1 all=$2 gpu=$3 entry=$4; shift 4\n{}{}{}", kCheckHook,
-                           kAddUpShares, kRunWithLimit),
+               fmt::format("set -e\nmib=$1 all=$2 gpu=$3 entry=$4; shift 4\n{}{}{}{}", kCheckHook,
+                           kFindBundle, kAddUpShares, kRunWithLimit),
                {fmt::to_string(mib), fmt::to_string(all_mib), uuid, entry.name}));
 }
 

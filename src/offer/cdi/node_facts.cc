@@ -101,6 +101,8 @@ Toolkit ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runt
         table.At("modes").At("cdi").TextAt("default-kind") == "management.nvidia.com/gpu";
     const std::string mode = table.TextAt("mode");
     if (!mode.empty() && mode != "auto") toolkit.is_legacy = FactOf(mode == "legacy");
+    const std::vector<doc::Value>& runtimes = table.At("runtimes").items();
+    toolkit.prefers_crun = !runtimes.empty() && runtimes.front().Text().ends_with("crun");
     return toolkit;
   }
   return {};

@@ -27,6 +27,7 @@ struct Toolkit {
   bool needs_own_cdi_files = false;  // in its mode `cdi`
   bool knows_only_all = false;       // those of the GPU Operator have no single GPU
   Fact is_legacy = Fact::kUnseen;    // whether that runtime uses the hook nvidia-container-cli
+  bool prefers_crun = false;         // that runtime calls crun instead of runc
 
   Fact has_hook = Fact::kUnseen;
   std::string hook_path;            // the setting, unless the program was found elsewhere

@@ -24,6 +24,13 @@ inline constexpr std::string_view kMofedClass = "mofed";
 
 enum class Naming { kUuid, kIndex, kTypeIndex };
 
+// How cdi-mounts gives a library its names. See layout.h.
+enum class Layout {
+  kMounts,          // each is a mount, so no hook has to run
+  kMountsAndLinks,  // those mounts, and NVIDIA's paths besides
+  kLinks,           // the real name is a mount, and a hook links the others to it
+};
+
 // Where this process looks for programs and data files, and which kernel runs.
 struct Environment {
   std::vector<std::string> path;       // $PATH
@@ -57,10 +64,11 @@ struct CdiOptions {
   std::set<config::CdiFeature> features;
   MemoryLimits memory_limits;
 
-  // The driver comes by the mounts of driver_mounts.h, and hooks only add to them.
+  // Containers get the paths of driver_mounts.h. Otherwise they get exactly NVIDIA's.
   bool by_mounts = false;
-  std::vector<Mount> own_mounts;  // with them; see cuda_links.h
-  bool hooks_may_fail = false;    // this needs the node's shell
+  Layout layout = Layout::kMounts;  // of those paths
+  std::vector<Mount> own_mounts;    // with them; see cuda_links.h
+  bool hooks_may_fail = false;      // this needs the node's shell
   // Tells NVIDIA's runtime to skip the mounts of volume-mounts. A pod with its own users does not
   // start with it, because /dev/null takes no ID mapping.
   bool mounts_void = true;

@@ -37,7 +37,8 @@ constexpr auto NamesOf(XidClass) {
 constexpr auto NamesOf(CdiFeature) {
   return ListNames("disable-nvsandboxutils", "enable-explicit-driver-libraries",
                    "enable-coherent-annotations", "no-additional-gids-for-device-nodes",
-                   "disable-ipc-discoverer", "disable-multiple-csv-devices");
+                   "disable-ipc-discoverer", "disable-multiple-csv-devices",
+                   "nvidia-layout-for-claims");
 }
 constexpr auto NamesOf(FallbackStrategy) { return ListNames("named", "single", "empty"); }
 constexpr auto NamesOf(MigSinglePartial) { return ListNames("none", "majority"); }

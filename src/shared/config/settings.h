@@ -250,6 +250,7 @@ enum class CdiFeature {
   kNoAdditionalGidsForDeviceNodes,
   kDisableIpcDiscoverer,
   kDisableMultipleCsvDevices,
+  kNvidiaLayoutForClaims,
 };
 
 struct Cdi {

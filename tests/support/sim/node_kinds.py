@@ -25,11 +25,16 @@ HARDENED = ("accept-nvidia-visible-devices-envvar-when-unprivileged = false\n"
 Files = dict[str, str]
 
 
-def containerd(version: int, default: str = "runc", nvidia: str = "", more: str = "") -> str:
-    """`nvidia`: the directory of NVIDIA's runtime, if containerd knows it. `more`: settings for Kubernetes."""
+def containerd(version: int, default: str = "runc", nvidia: str = "", more: str = "", program: str = "") -> str:
+    """`nvidia`: the directory of NVIDIA's runtime, if containerd knows it. `more`: settings for Kubernetes.
+
+    `program`: what the handler runc runs instead of runc.
+    """
     cri = "plugins.'io.containerd.cri.v1.runtime'" if version > 2 else 'plugins."io.containerd.grpc.v1.cri"'
     text = f'version = {version}\n[{cri}]\n{more}\n[{cri}.containerd]\ndefault_runtime_name = "{default}"\n'
     text += f'[{cri}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v2"\n'
+    if program:
+        text += f'[{cri}.containerd.runtimes.runc.options]\nBinaryName = "{program}"\n'
     if nvidia:
         name = "nvidia" if default == "runc" else default
         text += f'[{cri}.containerd.runtimes.{name}]\nruntime_type = "io.containerd.runc.v2"\n'

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import pathlib
 from typing import Any
 
 from support.sim.dra import Dra
@@ -79,3 +80,11 @@ def can_start(node: Node, edits: Edits) -> bool:
     """Whether the node has the programs of the hooks that must not fail."""
     programs = {hook["path"] for hook in edits["hooks"]} | ({"/usr/bin/nvidia-ctk"} if has_limit(edits) else set())
     return all((node.root / each[1:]).exists() for each in programs)
+
+
+def missing_sources(node: Node, edits: Edits) -> list[str]:
+    """The mounts for which a runtime would find nothing on the node."""
+    def on_node(path: str) -> pathlib.Path:
+        own = path.removeprefix("/var/lib/kubelet/device-plugins/")
+        return node.root / path[1:] if own == path else node.kubelet_dir / own
+    return [each["hostPath"] for each in edits["mounts"] if not on_node(each["hostPath"]).exists()]
