@@ -60,12 +60,14 @@ def test_auto_takes_mounts_only_while_a_gpu_is_lost(node, files, kind, strategy)
     assert edits_of(node, answer) == edits and not ndp.plugin.conditions(reason="OutdatedAllocation")
 
 
-def test_a_stalled_gpu_changes_auto_too(node):
+@pytest.mark.parametrize("stall", ["fault --gpu 3 --xid 119", "gpu --gpu 3 --state hung"])
+def test_a_stalled_gpu_changes_auto_too(node, stall):
     up(node, mode("legacy"))
-    ndp = Instance(node, "device-plugin", AUTO, config=quick()).serve(4)
+    ndp = Instance(node, "device-plugin", AUTO, config=quick(watchdog="3s")).serve(4)
     node.await_events()
-    node.xid(3, 119)
-    ndp.plugin.until_unhealthy(node.uuid(3))
+    stalled = node.uuid(3)
+    node.sim(stall)
+    ndp.plugin.until_unhealthy(stalled)
     assert ndp.way()["strategy"] == CDI
 
 
