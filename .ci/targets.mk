@@ -9,7 +9,7 @@ ARM64_MODULES := base os doc config cdi
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
   soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test \
-  native-simulator-image simulator-test older-test vm-base
+  native-simulator-image simulator-test older-test vm-base driver-release-test
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
@@ -86,6 +86,9 @@ go-programs: build/chart/helm build/docker-registry build/promtool
 driver-test: build build/chart/helm  ## NVIDIA's real libraries and programs, without a GPU (needs Go and root)
 	tests/e2e/programs.sh
 	tests/driver/run.sh
+
+driver-release-test: build  ## the slow cases of driver-test, with the other driver or API (as root)
+	tests/driver/run.sh -m release
 
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo

@@ -90,3 +90,20 @@ def test_an_instance_that_another_program_replaces_gets_its_new_profile(machine,
             machine.smi(f"mig {change}")
     assert machine.mig_uuids() == before
     eventually(lambda: counts(served) == {"2g.20gb": 1}, "the new device is offered")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("branch", BRANCHES)
+def test_without_new_device_nodes_a_layout_works_or_changes_nothing(machine, branch):
+    """NVreg_ModifyDeviceFiles=0. NVML opens a node for each instance, and may not make it."""
+    served = DevicePluginApi(machine.boot(branch, gpus=1, fixed_nodes=True)).start(MIXED, config=config("all-3g.40gb"))
+    eventually(lambda: served.plugin.status()["migLayout"]["state"] in ("success", "failed"), "the layout ends")
+    if served.plugin.status()["migLayout"]["state"] == "success":
+        eventually(lambda: counts(served) == {"3g.40gb": 2}, "the devices are offered")
+    else:
+        assert profiles(machine) == [None] and served.plugin.conditions("ModifyDeviceFiles")
+        served.until_offered({uuid(0)})
+
+    served.node.write_config(config("all-disabled"))
+    until_state(served.plugin, "all-disabled")
+    served.until_offered({uuid(0)})

@@ -69,7 +69,7 @@ Status Call(int gpu) {
 
 Status FirmwareTakesCommand(int gpu, Command command) {
   if (GpuAt(gpu).failure == Status::kGpuIsLost) return Status::kGpuIsLost;
-  return ReachesFirmware(command) ? Call(gpu) : Status::kOk;
+  return ReachesFirmware(command) || GpuAt(gpu).all_commands != 0 ? Call(gpu) : Status::kOk;
 }
 
 Status FirmwareTakesObject(int gpu) {

@@ -28,7 +28,7 @@ struct GpuInstance {
 
 struct Gpu {
   std::atomic<Status> failure;
-  Shared delay_ms, hangs, timeouts_to_log, give_up_after;
+  Shared delay_ms, hangs, all_commands, timeouts_to_log, give_up_after;
   Shared open_error, start_delay_ms, fabric_in_progress, links_down, is_ampere;
   Shared persistent, compute_mode, drained, mig_on, mig_change_pending;
   Shared waiting, firmware_calls, temperature_reads, timeouts, starts, drains, resets;

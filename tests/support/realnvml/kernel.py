@@ -56,6 +56,7 @@ class Gpu(ctypes.Structure):
         "failure",  # the status of calls to the firmware. With LOST, that of all commands
         "delay_ms",  # of each call to the firmware
         "hangs",  # those calls wait until this is 0 again
+        "all_commands",  # count as calls to the firmware, also those that the kernel can answer alone
         "timeouts_to_log",  # this many more timeouts write XID 119 to the kernel log
         "give_up_after",  # after this many timeouts, calls fail at once, as they do from driver 570 on
         "open_error",  # an errno for opening its node
