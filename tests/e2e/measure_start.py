@@ -2,7 +2,7 @@
 
     tests/e2e/run.sh tests/e2e/measure_start.py -s
 
-OTHER=DIRECTORY also measures the programs of another release.
+OTHER=PROGRAM also measures the ndp of another release.
 """
 
 import os
@@ -13,6 +13,7 @@ import statistics
 import pytest
 
 from support.containers.hard_images import CRUN, DriverNode, make_base
+from support.sim.node import BIN
 
 ROUNDS = 21
 
@@ -31,7 +32,9 @@ def test_measure(driver, crun, monkeypatch):
     ways = {name: node.hand_out("device-plugin", name, True, crun=crun)
             for name in ["cdi-cri", "cdi-mounts", "driver-mounts"]}
     if other := os.environ.get("OTHER"):
-        monkeypatch.setattr("support.sim.node.BIN", pathlib.Path(other))
+        (folder / "ndp").symlink_to(other)
+        (folder / "ndp-sim").symlink_to(BIN / "ndp-sim")
+        monkeypatch.setattr("support.sim.node.BIN", folder)
         ways["cdi-mounts of the other"] = node.hand_out("device-plugin", "cdi-mounts", True, crun=crun)
     for name in [name for name in ways if "cdi-mounts" in name]:  # as with a toolkit before 1.20.1
         ways[f"{name}, no hook for limits"] = ways[name] | {
