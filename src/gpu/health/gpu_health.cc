@@ -179,7 +179,10 @@ void GpuHealth::OnPresent() {
   Touch();
 }
 
-void GpuHealth::OnModuleReloaded() { OnEvidence("the nvidia module was loaded again"); }
+void GpuHealth::OnModuleReloaded() {
+  OnEvidence("the nvidia module was loaded again");
+  EndPause();
+}
 
 void GpuHealth::OnHang() {
   if (std::exchange(hung_, true)) return;
@@ -213,13 +216,11 @@ void GpuHealth::EndPause() {
   if (cautious_until_) cautious_until_ = clock_->Now();
 }
 
-void GpuHealth::OnStalledProbe(MonoTime now) {
-  if (cautious_until_) {
-    cautious_wait_ =
-        std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
-    cautious_until_ = now + std::max<Duration>(cautious_wait_, 1ms);
-  }
-  OnStall();
+void GpuHealth::ExtendPause() {
+  if (!cautious_until_) return;
+  cautious_wait_ =
+      std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
+  cautious_until_ = clock_->Now() + std::max<Duration>(cautious_wait_, 1ms);
 }
 
 void GpuHealth::BeCautious() {
@@ -284,7 +285,10 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   const ProbeResult& probe = report.probe;
   const auto due = NextProbe();
   const MonoTime now = clock_->Now();  // after `due`, which may be this moment
-  if (probe.stalled()) return OnStalledProbe(now);
+  if (probe.stalled()) {
+    ExtendPause();
+    return OnStall();
+  }
   // Other polls do not count for the recovery, and neither does the first probe after a pause.
   const bool counts = due && now >= *due && !cautious_until_;
   // An error that comes at once holds up no other GPU. But this probe may be older than an XID.

@@ -49,6 +49,8 @@ class GpuHealth {
   void OnStall();
   // The timeout is the fault of this GPU.
   void BlameForStall();
+  // Its probe has brought no answer, so a GPU that is left alone gets a longer pause.
+  void ExtendPause();
   // A GPU that is left alone gets its next probe at once, unless it awaits a reset.
   void EndPause();
 
@@ -96,7 +98,6 @@ class GpuHealth {
   void OnGoodProbe(MonoTime now);
   void UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts);
   void BeCautious();
-  void OnStalledProbe(MonoTime now);
   void Touch() { record_.updated = clock_->Now(); }
   void AddProblem(const Finding& finding);
   bool WaitsForFabric() const;

@@ -144,8 +144,8 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
 
 bool GpuMonitor::IsProbing(const std::string& uuid) const {
   const auto gpu = gpus_.find(uuid);
-  return gpu != gpus_.end() && (gpu->second->probing || AwaitsPeer(*gpu->second) ||
-                                gpu->second->suspicion == Suspicion::kStalled);
+  return gpu != gpus_.end() &&
+         (gpu->second->probing || AwaitsPeer(*gpu->second) || AwaitsBlame(*gpu->second));
 }
 
 std::optional<std::string> GpuMonitor::FindMissing(std::string_view name) {
@@ -255,6 +255,7 @@ void GpuMonitor::DropDriver() {
   for (auto& [uuid, gpu] : gpus_) {
     gpu->scanned = false;
     gpu->answers_well = false;
+    if (gpu->probing) gpu->health.ExtendPause();
     gpu->DropAnswers();
     gpu->second_read.Cancel();
   }
@@ -339,6 +340,14 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& of
                       .message = "the driver cannot read the GPU: " + gpu->unreadable,
                       .next_step = "look for NVRM messages in the kernel log",
                       .blocks = true});
+    }
+    if (gpu->suspicion == Suspicion::kProbedAgain) {
+      gpus.push_back({.target = {.gpu = uuid},
+                      .reason = Reason::kDriverUnavailable,
+                      .message = "the GPU has not answered since all calls timed out",
+                      .next_step = "none: ndp is probing it",
+                      .blocks = true,
+                      .remedy = Remedy::kWait});
     }
     if (!gpu->not_watched.empty()) {
       gpus.push_back({.target = {.gpu = uuid},

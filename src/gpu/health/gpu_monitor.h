@@ -102,8 +102,10 @@ class GpuMonitor {
   void AvoidStalledGpus(const std::vector<inventory::Gpu>& last_seen);
   // Whether a GPU is stalled, or a call hangs.
   bool AvoidsAnyGpu() const;
-  // Whether no GPU has answered since a call timed out, or since the calls for all GPUs hung.
+  // Whether no GPU has answered since a call timed out.
   bool AwaitsAnyAnswer() const;
+  // Whether there are several GPUs, and all are stalled or hang.
+  bool NoGpuAnswers() const;
   // Whether a GPU has an error that NVML may keep although the GPU works again.
   bool SessionMayKeepError() const;
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
@@ -177,6 +179,7 @@ class GpuMonitor {
     kNone,
     kStalled,         // then it is blamed
     kStalledWithAll,  // then it is probed again, because the driver may have been the cause
+    kProbedAgain,     // until that probe ends, it is not offered
   };
   struct Gpu {
     explicit Gpu(GpuHealth gpu_health) : health(std::move(gpu_health)) {}
@@ -288,6 +291,8 @@ class GpuMonitor {
   // Whether no other GPU can hold the driver's locks.
   bool IsAlone(const Gpu& gpu) const;
   bool HangsUnblamed(const Gpu& gpu) const;
+  // Whether it is still open if a call that hung or timed out is the fault of the GPU.
+  bool AwaitsBlame(const Gpu& gpu) const;
 
   // Whether queries that fail are this GPU's fault, and not the driver's or ours.
   bool IsToBlame(const Gpu& gpu, const ProbeResult& probe) const;

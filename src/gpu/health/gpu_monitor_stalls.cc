@@ -23,9 +23,23 @@ bool GpuMonitor::AvoidsAnyGpu() const {
 }
 
 bool GpuMonitor::AwaitsAnyAnswer() const {
-  return trouble_.is_silent() || std::ranges::any_of(gpus_, [](const auto& each) {
-           return each.second->suspicion == Suspicion::kStalled;
-         });
+  return std::ranges::any_of(
+      gpus_, [](const auto& each) { return each.second->suspicion == Suspicion::kStalled; });
+}
+
+bool GpuMonitor::NoGpuAnswers() const {
+  int usable = 0;
+  int stalled = 0;
+  for (const auto& gpu : std::views::values(gpus_)) {
+    if (!gpu->usable()) continue;
+    ++usable;
+    if (gpu->health.cautious()) ++stalled;
+  }
+  return trouble_.is_silent() || (usable > 1 && stalled == usable);
+}
+
+bool GpuMonitor::AwaitsBlame(const Gpu& gpu) const {
+  return gpu.suspicion == Suspicion::kStalled || (HangsUnblamed(gpu) && !trouble_.active());
 }
 
 void GpuMonitor::CloseGateIfCautious(const Gpu& gpu, const std::string& pci_bus_id) {
@@ -60,8 +74,9 @@ void GpuMonitor::OnStalled(Gpu& gpu, const nvml::Failure& failure) {
   // The calls for other GPUs have waited for this one.
   deps_.worker.RestartWatchdog();
   gpu.answers_well = false;
+  const Suspicion before = std::exchange(gpu.suspicion, Suspicion::kNone);
   if (!gpu.health.blamed_for_stall()) {
-    if (IsAlone(gpu)) return gpu.health.BlameForStall();
+    if (before == Suspicion::kProbedAgain || IsAlone(gpu)) return gpu.health.BlameForStall();
     gpu.suspicion = Suspicion::kStalled;
   }
   AskPeers();
@@ -77,6 +92,7 @@ void GpuMonitor::OnSetAside(const std::string& key, bool set_aside) {
     gpu->reading_action = false;
     gpu->outlasted_since.reset();
     if (!set_aside) {
+      gpu->health.ExtendPause();
       gpu->health.OnHangOver();
       if (trouble_.in_probes()) StartProbe(*gpu, Why::kPoll);
     } else if (IsAlone(*gpu)) {
@@ -92,7 +108,7 @@ void GpuMonitor::OnSetAside(const std::string& key, bool set_aside) {
 
 bool GpuMonitor::IsAlone(const Gpu& gpu) const {
   return std::ranges::none_of(std::views::values(gpus_), [&](const auto& other) {
-    return other.get() != &gpu && other->present && !other->lost;
+    return other.get() != &gpu && other->usable() && !other->lost;
   });
 }
 
@@ -114,7 +130,7 @@ void GpuMonitor::AskPeers() {
   }
   if (may_answer) return;
   for (const auto& gpu : std::views::values(gpus_)) {
-    if (gpu->suspicion == Suspicion::kStalled) gpu->suspicion = Suspicion::kStalledWithAll;
+    if (gpu->suspicion != Suspicion::kNone) gpu->suspicion = Suspicion::kStalledWithAll;
     gpu->outlasted_since.reset();
   }
   trouble_.BeginSilence();
@@ -123,9 +139,15 @@ void GpuMonitor::AskPeers() {
 void GpuMonitor::BlameSilentGpus() {
   const MonoTime now = deps_.clock.Now();
   for (const auto& gpu : std::views::values(gpus_)) {
-    const Suspicion suspicion = std::exchange(gpu->suspicion, Suspicion::kNone);
-    if (suspicion == Suspicion::kStalled) gpu->health.BlameForStall();
-    if (suspicion == Suspicion::kStalledWithAll) gpu->health.EndPause();
+    if (gpu->suspicion == Suspicion::kStalled) gpu->health.BlameForStall();
+    if (gpu->suspicion == Suspicion::kStalledWithAll) {
+      gpu->suspicion = Suspicion::kProbedAgain;
+      gpu->health.EndPause();
+    }
+    // A GPU that awaits a reset gets no probe.
+    if (gpu->health.blamed_for_stall() || gpu->health.record().awaits_reset) {
+      gpu->suspicion = Suspicion::kNone;
+    }
     if (!HangsUnblamed(*gpu)) continue;
     // A call that has only waited needs some time to return.
     if (!gpu->outlasted_since) {

@@ -36,11 +36,37 @@ TEST_F(StallTest, IfAllGpusTimeOutNoneIsBlamed) {
   machine_.Raise({.type = nvml::kEventDoubleBitEcc, .pci_bus_id = kA});  // so that it is probed
   EXPECT_TRUE(Until([&] { return Summary() == "DriverUnavailable/DriverUnavailable"; }));
   EXPECT_THAT(Found("GpuHangs"), testing::IsEmpty());
-  EXPECT_TRUE(monitor_->AwaitsAnyAnswer());
+  EXPECT_TRUE(monitor_->NoGpuAnswers());
   EXPECT_THAT(refreshes_, testing::IsEmpty());
   SetStatus(kB, nvml::kSuccess);
   EXPECT_TRUE(Until([&] { return Summary() == "GpuHangs/"; }));
-  EXPECT_FALSE(monitor_->AwaitsAnyAnswer());
+  EXPECT_FALSE(monitor_->NoGpuAnswers());
+  EXPECT_EQ(std::ranges::count(summaries_, "/"), 1) << "the stalled one was never offered again";
+}
+
+TEST_F(StallTest, AnExcludedGpuNeedNotAnswer) {
+  Start();
+  monitor_->SetExcluded({"GPU-b"});
+  SetStatus(kA, nvml::kStalled);
+  EXPECT_TRUE(UntilUnhealthy("GPU-a"));
+  EXPECT_EQ(ReasonOf("GPU-a"), "GpuHangs");
+}
+
+TEST_F(StallTest, AGpuWhoseProbeHangsIsNotCheckedUntilItIsBlamed) {
+  ShortenWatchdog();
+  Start();
+  machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
+  monitor_->OnReset("GPU-a", clock_.Now());
+  EXPECT_TRUE(Until([&] { return !monitor_->IsProbing("GPU-a"); }));
+  Update();
+  EXPECT_FALSE(Healthy("GPU-a"));
+}
+
+TEST_F(StallTest, GspTimeoutsOfAllGpusAreNotThoseOfOne) {
+  Start();
+  for (const char* pci : {kA, kB}) machine_.RaiseXid(pci, 119);
+  EXPECT_TRUE(Until([&] { return Summary() == "Xid119/Xid119"; }));
+  EXPECT_TRUE(monitor_->NoGpuAnswers());
 }
 
 TEST_F(StallTest, AfterAGspTimeoutOnlyAResetOpensTheGate) {

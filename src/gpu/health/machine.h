@@ -75,6 +75,8 @@ class Machine {
   // Whether it is so because it hangs, or because it is installed and its kernel module has not
   // been loaded for the GPUs on the bus since the boot. No setting of ndp causes either.
   bool DriverHasFailed() const;
+  // See GpuMonitor.
+  bool NoGpuAnswers() const { return monitor_.NoGpuAnswers(); }
   bool AwaitsAnyAnswer() const { return monitor_.AwaitsAnyAnswer(); }
   // Why the driver counts as failed although it is open: the calls for all GPUs have hung or timed
   // out for the grace period. Otherwise empty.

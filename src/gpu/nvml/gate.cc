@@ -20,9 +20,11 @@ Timeout CallHistory::Add(const EndedCall& call) {
     if (failed || call.status == kSuccess) last_[call.function] = {!failed, call.took};
     return Timeout::kNo;
   }
-  if (IsUsual(call)) return Timeout::kNo;
   const auto last = last_.find(call.function);
-  const bool should_work = last != last_.end() ? last->second.worked : call.need == Need::kRequired;
+  // The slow calls may be long ago, so they do not clear a function that has worked.
+  const bool has_worked = last != last_.end() && last->second.worked;
+  if (IsUsual(call)) return has_worked ? Timeout::kPerhaps : Timeout::kNo;
+  const bool should_work = last != last_.end() ? has_worked : call.need == Need::kRequired;
   return should_work ? Timeout::kYes : Timeout::kPerhaps;
 }
 

@@ -25,13 +25,14 @@ namespace ndp::maintenance {
 
 // This process and the driver.
 struct DriverFacts {
-  bool released = false;     // by `ndp release`
-  bool open = false;         // there is a present session
-  bool scanned = false;      // every GPU has answered it
-  bool closed = false;       // no session is open, also none of a job
-  bool old_session = false;  // one other than the present one is open
-  bool call_hangs = false;   // a call has not returned within health.watchdog
-  bool silent = false;       // no GPU has answered since a call hung or timed out
+  bool released = false;       // by `ndp release`
+  bool open = false;           // there is a present session
+  bool scanned = false;        // every GPU has answered it
+  bool closed = false;         // no session is open, also none of a job
+  bool old_session = false;    // one other than the present one is open
+  bool call_hangs = false;     // a call has not returned within health.watchdog
+  bool awaits_answer = false;  // no GPU has answered since a call timed out
+  bool silent = false;         // all GPUs are stalled or hang
 };
 
 // The programs that have any GPU open, as last seen.

@@ -118,6 +118,7 @@ Status CheckAutomatic(const Facts& facts, const inventory::Gpu& gpu, const Reset
   if (WasResetTooOften(record, facts.wall)) {
     return Refusal("that was tried twice in 24 hours");
   }
+  if (facts.driver.silent) return Refusal("no GPU answers, so the driver may be the cause");
   if (HasFailedAfterGspTimeout(facts, gpu.uuid, record)) {
     return Refusal("a reset has failed, and after a GSP timeout each try may stall all GPUs");
   }
@@ -332,8 +333,7 @@ bool Resets::IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRec
   const config::Health::Recovery& recovery = facts.settings.health.recovery;
   const auto pause = pauses_.find(gpu.uuid);
   if (pause != pauses_.end() && facts.now < pause->second.until) return false;
-  // While no GPU answers, nothing shows that this one is the cause.
-  if (facts.driver.silent) return false;
+  if (facts.driver.awaits_answer) return false;
   const Condition* fault = FaultOf(facts, gpu.uuid);
   return recovery.auto_reset && fault != nullptr && fault->remedy == Remedy::kReset &&
          (!record.ended || *record.ended <= facts.now - recovery.hold_off);
