@@ -271,8 +271,9 @@ void Daemon::OnExit(os::ExitStatus status) {
   }
   if (!wanted_) return deps_.changed();
   if (last_line_.contains("already running")) {
-    // Left by an instance of this program that was killed.
-    if (question_ == nullptr) Ask("quit -t 5\n", nullptr);
+    // Left by an instance of this program that was killed. On a busy node, the first check of the
+    // new daemon may still be under way. This replaces it.
+    Ask("quit -t 5\n", nullptr);
   } else if (!answered_ && status.signal == 0 && spec_.volta) {
     // An old program does not know the option and runs as a front end, which succeeds if another
     // daemon was left behind. If it ends without the option too, that was not the reason.
