@@ -77,7 +77,9 @@ Layout ChooseLayout(const CdiOptions& options, const NodeFacts& facts) {
   }
   // An older crun makes a root read-only before the hooks run, and we cannot ask for its version.
   const bool may_run_crun = facts.runtime.has_crun == Fact::kYes || facts.toolkit.prefers_crun;
-  return may_run_crun ? Layout::kMountsAndLinks : Layout::kLinks;
+  // Before 1.17.1, the hook does not replace a file that the image has. This one came with 1.17.5.
+  const bool may_keep_files = facts.toolkit.hook->lacks.contains(kCompatHook);
+  return may_run_crun || may_keep_files ? Layout::kMountsAndLinks : Layout::kLinks;
 }
 
 DriverPaths MergePaths(const Discovery& discovery, DriverPaths nvidias,

@@ -24,6 +24,7 @@ TEST(ChooseLayoutTest, LinksNeedHooksThatAreKnownToWork) {
       {[](NodeFacts& it) { it.toolkit.hook->host_has_shell = false; }, "", Layout::kLinks},
       {[](NodeFacts& it) { it.runtime.has_crun = Fact::kYes; }, "", Layout::kMountsAndLinks},
       {[](NodeFacts& it) { it.toolkit.prefers_crun = true; }, "", Layout::kMountsAndLinks},
+      {[](NodeFacts& it) { it.toolkit.hook->lacks = {kCompatHook}; }, "", Layout::kMountsAndLinks},
       {[](NodeFacts& it) { it.runtime = {}; }, "", Layout::kMounts},
       {[](NodeFacts& it) { it.toolkit = {}; }, "", Layout::kMounts},
       {[](NodeFacts&) {}, kLinksHook, Layout::kMounts},
