@@ -132,6 +132,13 @@ def test_a_value_that_always_fails_and_waits_for_another_gpu_is_no_stall(node):
     assert ever_unhealthy(node) == {node.uuid(1)}
 
 
+def test_a_poll_that_is_slower_than_the_watchdog_is_no_hang_while_its_calls_return(node):
+    plugin = serve(node, 2, config=quick(watchdog="3s"))
+    node.sim("function --function all --gpu 1 --latency 300ms")
+    node.until_called("nvmlDeviceGetPcieReplayCounter", 100)
+    assert not ever_unhealthy(node) and not plugin.conditions(blocks=True)
+
+
 def test_if_all_gpus_time_out_none_is_blamed_or_reset_and_the_agent_hears_of_it(agent, node):
     plugin = serve(node, 2, f"--agent-dir={agent.link.parent}",
                    config=quick(polling={"interval": "2s"}, recovery={"autoReset": True}) | {"rescanInterval": "1h"})

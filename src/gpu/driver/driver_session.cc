@@ -345,18 +345,20 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
     candidates.assign(seen.begin(), seen.end());
   }
   const std::vector<nvml::Gpu> expected = Matching(std::move(candidates), *count);
+  addresses_.assign(*count, "");
+  std::ranges::transform(expected, addresses_.begin(), &nvml::Gpu::pci_bus_id);
   for (unsigned index = 0; index < slots_.size(); ++index) {
-    const std::string pci = expected.empty() ? "" : expected[index].pci_bus_id;
+    const std::string& pci = addresses_[index];
     const auto refusal = stalled_.contains(index) ? stalled_.at(index) : deps_.gates->Refusal(pci);
     if (refusal) {
       slots_[index] = std::unexpected(*refusal);
       continue;
     }
     const std::string key = pci.empty() ? fmt::format("#{}", index) : pci;
-    const bool queued = deps_.worker.Run(key, [this, scan, index, pci, driver = driver_] {
+    const bool queued = deps_.worker.Run(key, [this, scan, index, driver = driver_] {
       auto gpu = driver->ReadGpu(index);
-      return [this, scan, index, pci, gpu = std::move(gpu)]() mutable {
-        if (scan == scan_) OnGpu(index, pci, std::move(gpu));
+      return [this, scan, index, gpu = std::move(gpu)]() mutable {
+        if (scan == scan_) OnGpu(index, std::move(gpu));
       };
     });
     if (queued) continue;
@@ -373,14 +375,13 @@ MonoTime DriverSession::FirstScanDeadline() const {
   return std::min(deps_.clock.Now() + kFirstScanPatience, scan_started_ + times_.watchdog);
 }
 
-void DriverSession::OnGpu(unsigned index, const std::string& pci_bus_id,
-                          nvml::Reply<nvml::Gpu> reply) {
+void DriverSession::OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply) {
   if (reply && reply->mig_outdated) return Refresh("a MIG device has changed");
   if (!reply && reply.error().stalled()) {
-    if (pci_bus_id.empty()) {
+    if (addresses_[index].empty()) {
       stalled_.emplace(index, reply.error());
     } else {
-      deps_.gates->Close(pci_bus_id, reply.error().call);
+      deps_.gates->Close(addresses_[index], reply.error().call);
     }
   }
   // A new count shows whether the driver has gone during the scan, or only this GPU says so.
@@ -462,22 +463,21 @@ void DriverSession::Remember(const std::vector<nvml::Reply<nvml::Gpu>>& gpus) {
 
 void DriverSession::KeepStalledGpus(inventory::MachineState& machine) const {
   if (std::ranges::none_of(slots_, IsStalled)) return;
-  std::vector<inventory::Gpu> left_out = deps_.last_seen();
-  std::erase_if(left_out, [&](const inventory::Gpu& gpu) {
-    const std::string& pci = gpu.pci_bus_id;
-    return machine.FindUuid(gpu.uuid) != nullptr ||
-           (!deps_.gates->Refusal(pci) && !deps_.worker.set_aside(pci));
-  });
-  if (std::ssize(left_out) != std::ranges::count_if(slots_, IsStalled)) return;
-  auto next = left_out.begin();
+  const std::vector<inventory::Gpu> last_seen = deps_.last_seen();
   for (unsigned index = 0; index < slots_.size(); ++index) {
     if (!IsStalled(slots_[index])) continue;
-    next->index = index;
-    next->first_index.reset();
-    next->mig_setup.reset();  // a layout must not plan with it
-    machine.unlisted.erase(next->pci_bus_id);
+    const auto found = std::ranges::find_if(last_seen, [&](const inventory::Gpu& gpu) {
+      if (machine.FindUuid(gpu.uuid) != nullptr) return false;
+      return addresses_[index].empty() ? deps_.gates->Refusal(gpu.pci_bus_id).has_value()
+                                       : gpu.pci_bus_id == addresses_[index];
+    });
+    if (found == last_seen.end()) continue;
+    inventory::Gpu& gpu = machine.gpus.emplace_back(*found);
+    gpu.index = index;
+    gpu.first_index.reset();
+    gpu.mig_setup.reset();  // a layout must not plan with it
+    machine.unlisted.erase(gpu.pci_bus_id);
     std::erase_if(machine.unreadable, [&](const auto& each) { return each.index == index; });
-    machine.gpus.push_back(std::move(*next++));
   }
   std::ranges::stable_sort(machine.gpus, {}, &inventory::Gpu::index);
 }

@@ -139,8 +139,7 @@ class DriverSession {
   void Scan();
   void OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& count,
                const nvml::Reply<nvml::DriverInfo>& info);
-  // `pci_bus_id` is empty if it is not known which GPU has the index.
-  void OnGpu(unsigned index, const std::string& pci_bus_id, nvml::Reply<nvml::Gpu> reply);
+  void OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply);
   void KeepStalledGpus(inventory::MachineState& machine) const;
   MonoTime FirstScanDeadline() const;
   std::vector<nvml::Gpu> Matching(std::vector<nvml::Gpu> known, std::size_t count) const;
@@ -183,6 +182,7 @@ class DriverSession {
   std::optional<MonoTime> scan_deadline_;  // when the scan ends without the GPUs that are silent
   nvml::DriverInfo info_;
   std::vector<Slot> slots_;
+  std::vector<std::string> addresses_;  // of the GPUs that are expected in them; empty if unknown
   std::map<unsigned, nvml::Failure>
       stalled_;                   // by index: unknown GPUs that this session leaves out
   std::vector<nvml::Gpu> known_;  // by index, as last seen, with missing ones

@@ -149,8 +149,9 @@ void GpuMonitor::BlameSilentGpus() {
       gpu->suspicion = Suspicion::kNone;
     }
     if (!HangsUnblamed(*gpu)) continue;
-    // A call that has only waited needs some time to return.
-    if (!gpu->outlasted_since) {
+    // A call that has only waited needs some time to return, and then the next one may wait.
+    if (!gpu->outlasted_since ||
+        deps_.gates->LastReturn(gpu->seen.pci_bus_id) > *gpu->outlasted_since) {
       gpu->outlasted_since = now;
       gpu->second_look = deps_.loop.After(settings_.grace + kSoonest, [this] { AskPeers(); });
     } else if (now >= *gpu->outlasted_since + settings_.grace) {

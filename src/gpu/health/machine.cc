@@ -91,7 +91,10 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
           deps_, gpus_file_.file().place(), settings.health, fences_,
           [this] { return monitor_.Memory(); },
           [this](const HealthMemory& stored) { monitor_.OnStored(stored); }),
-      worker_(deps_.loop, deps_.clock, {.watchdog = settings.health.watchdog},
+      worker_(deps_.loop, deps_.clock,
+              {.watchdog = settings.health.watchdog,
+               .last_progress = [gates = nvml_.gates()](
+                                    const std::string& key) { return gates->LastReturn(key); }},
               [this](const std::string& key, bool set_aside) {
                 monitor_.OnSetAside(key, set_aside);
                 session_.OnSetAside(key, set_aside);

@@ -66,7 +66,14 @@ bool Gates::any_closed() const {
 
 Timeout Gates::Judge(const std::string& gpu, const EndedCall& call) {
   const MutexLock lock(mutex_);
+  returns_[gpu] = SystemClock().Now();
   return histories_[gpu].Add(call);
+}
+
+MonoTime Gates::LastReturn(const std::string& gpu) const {
+  const MutexLock lock(mutex_);
+  const auto last = returns_.find(gpu);
+  return last != returns_.end() ? last->second : MonoTime();
 }
 
 }  // namespace ndp::nvml

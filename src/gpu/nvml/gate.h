@@ -59,11 +59,14 @@ class Gates {
   bool any_closed() const;
 
   Timeout Judge(const std::string& gpu, const EndedCall& call);
+  // When a call for the GPU last returned, by the system's clock.
+  MonoTime LastReturn(const std::string& gpu) const;
 
  private:
   mutable Mutex mutex_;
   std::map<std::string, std::string> closed_ NDP_GUARDED_BY(mutex_);  // with the call
   std::map<std::string, CallHistory> histories_ NDP_GUARDED_BY(mutex_);
+  std::map<std::string, MonoTime> returns_ NDP_GUARDED_BY(mutex_);
 };
 
 }  // namespace ndp::nvml

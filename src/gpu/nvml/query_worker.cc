@@ -60,7 +60,7 @@ QueryWorker::QueryWorker(os::EventLoop& loop, const Clock& clock, Options option
                          OnSetAside on_set_aside)
     : loop_(loop),
       clock_(clock),
-      options_(options),
+      options_(std::move(options)),
       on_set_aside_(std::move(on_set_aside)),
       shared_(std::make_shared<Shared>(loop.poster(), clock)) {
   shared_->owner = this;
@@ -171,6 +171,9 @@ void QueryWorker::CheckTimes() {
     for (auto& [runner, out] : shared_->out) {
       if (out.abandoned) continue;
       any = true;
+      if (out.slow && options_.last_progress) {
+        out.since = std::max(out.since, options_.last_progress(out.key));
+      }
       const Duration age = now - out.since;
       if (age >= options_.patience && !out.slow) {
         out.slow = true;

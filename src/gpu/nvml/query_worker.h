@@ -46,6 +46,8 @@ class QueryWorker final : public Queries {
     Duration watchdog = std::chrono::seconds(60);
     // After this time another thread serves the other keys.
     Duration patience = std::chrono::milliseconds(250);
+    // When a query with this key last made progress. The watchdog counts from then.
+    std::function<MonoTime(const std::string& key)> last_progress = nullptr;
   };
 
   // `clock` must be thread-safe; it and `loop` outlive the worker.
