@@ -81,6 +81,7 @@ def test_the_others_are_withheld_if_the_hook_must_stay(node, strategy):
     lose(node, old, offered=0)
     (condition,) = old.plugin.conditions(reason="LegacyHookFails", resource=GPU)
     assert "reboot" in condition["nextStep"] and "auto" in condition["nextStep"]
+    assert "devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void" in condition["nextStep"]
     assert [gpu["faulty"] for gpu in old.plugin.status()["gpus"]] == [False, False, False, True]
 
     new = Instance(node, "device-plugin", config=settings(strategy))

@@ -90,10 +90,10 @@ Result<ContainerRuntime> WithCrioFiles(const DriverRoot& node, ContainerRuntime 
   runtime.uses_crun = usual == "crun";
   if (usual != "runc") runtime.has_crun = Fact::kYes;  // NVIDIA's runtime may call it too
   // An OCI hook works with every runtime, and may be in any directory. So we never say no.
-  const bool has_hook = !node.Glob("/usr/share/containers/oci/hooks.d/*nvidia*").empty() ||
-                        !node.Glob("/run/containers/oci/hooks.d/*nvidia*").empty();
-  if (has_hook) runtime.has_nvidia = Fact::kYes;
-  if (has_hook || usual.contains("nvidia")) runtime.nvidia_is_default = Fact::kYes;
+  runtime.has_oci_hook = !node.Glob("/usr/share/containers/oci/hooks.d/*nvidia*").empty() ||
+                         !node.Glob("/run/containers/oci/hooks.d/*nvidia*").empty();
+  if (runtime.has_oci_hook) runtime.has_nvidia = Fact::kYes;
+  if (runtime.has_oci_hook || usual.contains("nvidia")) runtime.nvidia_is_default = Fact::kYes;
   return runtime;
 }
 

@@ -43,6 +43,7 @@ struct ContainerRuntime {
   Fact nvidia_is_default = Fact::kUnseen;
   bool nvidia_was_default = false;  // at any time since this program started
   std::string nvidia_program;       // empty unless the settings name it
+  bool has_oci_hook = false;        // CRI-O calls NVIDIA's hook itself
   bool uses_crun = false;           // for pods without a class
   Fact has_crun = Fact::kUnseen;    // whether any pod may run with it
 

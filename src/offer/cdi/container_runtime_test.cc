@@ -5,6 +5,7 @@
 
 #include <map>
 
+#include "cdi/node_facts.h"
 #include "cdi/toml.h"
 #include "testing/cdi_nodes.h"
 
@@ -114,6 +115,25 @@ TEST_F(ContainerRuntimeTest, CrioCountsUnlessContainerdServesCriToo) {
   EXPECT_EQ(Ask()->cdi_directories, std::nullopt);
   Serve(kUsual, CriAnswer{"containerd", "2.1.4", "{}"});
   EXPECT_EQ(Ask()->cdi, Fact::kUnseen);
+}
+
+TEST_F(ContainerRuntimeTest, WithTheOciHookOfCrioTheModeMayBeLegacy) {
+  Serve("/run/crio/crio.sock", CriAnswer{"cri-o", "1.33.4", ""});
+  node_.files.File("/etc/crio/crio.conf.d/10", "[crio.runtime.runtimes.nvidia]");
+  node_.files.File("/usr/lib64/libnvidia-container.so.1.18.0", "");
+  node_.files.Link("/usr/lib64/libnvidia-container.so.1", "libnvidia-container.so.1.18.0");
+  config::Settings settings;
+  settings.common.host_root = settings.common.driver_root_ctr_path = node_.files.fs().root();
+  const auto is_legacy = [&](const std::string& mode) {
+    node_.files.File("/etc/nvidia-container-runtime/config.toml",
+                     "[nvidia-container-runtime]\nmode = '" + mode + "'");
+    return NodeFactsReader().Read(settings, inventory::Platform::kNvml, *Ask()).toolkit.is_legacy;
+  };
+  EXPECT_EQ(is_legacy("auto"), Fact::kNo);
+  node_.files.File("/usr/share/containers/oci/hooks.d/oci-nvidia-hook.json", "{}");
+  EXPECT_EQ(is_legacy("auto"), Fact::kUnseen);
+  EXPECT_EQ(is_legacy("jit-cdi"), Fact::kUnseen);
+  EXPECT_EQ(is_legacy("legacy"), Fact::kYes);
 }
 
 }  // namespace

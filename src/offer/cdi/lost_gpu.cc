@@ -21,10 +21,19 @@ GpuAnswers AnswersWith(const Condition& fault, const inventory::MachineState& ma
     const bool is_lost = fault.remedy >= Remedy::kReboot && gpu != nullptr && gpu->present;
     return is_lost ? GpuAnswers::kOneIsLost : GpuAnswers::kInDoubt;
   }
+  // Not GpuMissing: the hook asks for such a GPU only if it is among the unreadable ones.
   const bool may_fail = reason == Reason::kGpuHangs || reason == Reason::Xid(119) ||
-                        reason == Reason::Xid(120) || reason == Reason::kGpuMissing ||
-                        reason == Reason::kGpuUnreadable;
+                        reason == Reason::Xid(120) || reason == Reason::kGpuUnreadable;
   return may_fail ? GpuAnswers::kInDoubt : GpuAnswers::kAll;
+}
+
+// The change replaces ndp's pod, whose image asks the hook for all GPUs.
+std::string HowToChooseAuto(config::Deployment deployment) {
+  return fmt::format("{}; so that ndp's new pod starts, also {}",
+                     config::HowToSet(deployment, "DEVICE_LIST_STRATEGY", "auto"),
+                     deployment == config::Deployment::kNdp
+                         ? "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void"
+                         : config::HowToSet(deployment, "NVIDIA_VISIBLE_DEVICES", "void"));
 }
 
 }  // namespace
@@ -74,9 +83,8 @@ std::vector<Condition> CheckLegacyHook(const resources::Inputs& in, const Delive
     return {};
   }
   const std::string meanwhile =
-      delivery.may_change
-          ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
-          : config::HowToSet(in.settings.plugin.deployment, "DEVICE_LIST_STRATEGY", "auto");
+      delivery.may_change ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
+                          : HowToChooseAuto(in.settings.plugin.deployment);
   std::vector<Condition> conditions;
   conditions.reserve(in.resources.resources.size());
   for (const resources::Resource& resource : in.resources.resources) {

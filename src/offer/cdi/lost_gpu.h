@@ -14,7 +14,7 @@ namespace ndp::cdi {
 // Whether the driver answers for all GPUs of the node, also for those that are excluded.
 enum class GpuAnswers {
   kAll,
-  kInDoubt,  // a GPU is stalled, missing or unreadable
+  kInDoubt,  // a GPU is stalled or unreadable
   kOneIsLost,
 };
 GpuAnswers HowGpusAnswer(const inventory::MachineState& machine, const Conditions& conditions);

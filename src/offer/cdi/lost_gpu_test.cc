@@ -25,7 +25,7 @@ TEST(LostGpuTest, OnlyAGpuThatTheDriverStillListsIsCertainToStopTheHook) {
       {Reason::Xid(79), Remedy::kReboot, false, kInDoubt},
       {Reason::Xid(79), Remedy::kWait, true, kInDoubt},
       {Reason::kGpuLost, Remedy::kReset, true, kInDoubt},
-      {Reason::kGpuMissing, Remedy::kReboot, false, kInDoubt},
+      {Reason::kGpuMissing, Remedy::kReboot, false, kAll},
       {Reason::kGpuHangs, Remedy::kNone, true, kInDoubt},
       {Reason::Xid(119), Remedy::kReboot, true, kInDoubt},
       {Reason::Xid(120), Remedy::kReset, true, kInDoubt},

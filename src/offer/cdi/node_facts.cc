@@ -318,6 +318,8 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
   toolkit.hook_lacks_ldconfig = toolkit.hook_path != settings.cdi.hook_path &&
                                 ParentPath(hook) != "/usr/bin" && !root.IsFile("/sbin/ldconfig");
   toolkit.is_legacy = IsLegacy(common, facts);
+  // Whatever the mode of NVIDIA's runtime is, the OCI hook defaults to legacy.
+  if (runtime.has_oci_hook && toolkit.is_legacy == Fact::kNo) toolkit.is_legacy = Fact::kUnseen;
 
   // Claims keep their limits when the setting is turned off.
   if (MayLimitMemory(settings) || persistence_.was_asked()) {
