@@ -34,15 +34,16 @@
 
 {{/*
 "true" if the plugin needs the node's cgroups: a kubelet before 1.32 does not tell that its last pod has ended, and
-the plugin does not see the node's /. Whoever may install the agent may also read nodes.
+the plugin does not see the node's /. It cannot tell 1.32 and 1.33 from those.
+Whoever may install the agent may also read nodes.
 */}}
 {{- define "ndp.needsCgroups" -}}
 {{- $old := false -}}
 {{- if and .Values.devicePlugin.enabled (not (and .Ndp.driverRoot (eq (clean (.Values.nvidiaDriverRoot | default "/")) "/"))) -}}
-  {{- $old = semverCompare "<1.32.0-0" .Capabilities.KubeVersion.Version -}}
+  {{- $old = semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version -}}
   {{- if and (not $old) .Values.agent.enabled -}}
     {{- range (lookup "v1" "Node" "" "").items -}}
-      {{- $old = or $old (dig "status" "nodeInfo" "kubeletVersion" "" . | regexMatch `^v1\.(2[0-9]|3[01])\.`) -}}
+      {{- $old = or $old (dig "status" "nodeInfo" "kubeletVersion" "" . | regexMatch `^v1\.(2[0-9]|3[0-3])\.`) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

@@ -9,6 +9,8 @@ namespace {
 
 // After the first answer, a newer kubelet has yet to write its checkpoint.
 constexpr int kAnswersUntilDoubt = 2;
+// Orphaned directories can make up for that of a pod that is being admitted, until it has its own.
+constexpr int kAnswersUntilGone = 3;
 
 std::optional<bool> Has(const std::optional<std::set<std::string>>& pods, const std::string& pod) {
   return pods.transform([&pod](const std::set<std::string>& all) { return all.contains(pod); });
@@ -93,10 +95,20 @@ void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
     if (pod.is_forgotten) continue;
     pod.facts.is_listed = listed.contains(uid);
     pod.facts.was_listed |= pod.facts.is_listed;
-    pod.facts.all_have_directories =
-        traces.directories && answer.pods <= traces.directories->size();
+    // A kubelet that serves Get leaves completed pods out of its answer, so the counts tell
+    // nothing. It forgets ended pods by itself.
+    const bool seems_gone = answer.serves_get != true && !pod.facts.is_listed &&
+                            pod.facts.has_directory == false && traces.directories &&
+                            answer.pods <= traces.directories->size();
+    if (!seems_gone) {
+      pod.absences = 0;
+    } else if (answer.serves_get == false) {
+      pod.absences = std::min(pod.absences + 1, kAnswersUntilGone);
+    }
+    pod.facts.all_have_directories = pod.absences == kAnswersUntilGone;
     pod.evidence = JudgePod(pod.facts);
-    const bool is_doubtful = pod.evidence == Evidence::kUnknown && answer.serves_get == false;
+    const bool is_doubtful =
+        pod.evidence == Evidence::kUnknown && answer.serves_get == false && !seems_gone;
     pod.doubts = is_doubtful ? std::min(pod.doubts + 1, kAnswersUntilDoubt) : 0;
   }
 }

@@ -62,6 +62,7 @@ class EndedPods {
     Evidence evidence = Evidence::kUnknown;
     bool is_forgotten = false;  // by the kubelet
     int doubts = 0;             // answers in a row
+    int absences = 0;           // the same, of an old kubelet that seems to have lost it
   };
 
   resources::PodDevices written_;

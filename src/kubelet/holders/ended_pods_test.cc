@@ -121,6 +121,26 @@ TEST(EndedPodsTest, OnlyAnOldKubeletLeavesDoubt) {
   EXPECT_EQ(pods.Held(), Holding("GPU-0"));
 }
 
+TEST(EndedPodsTest, CountsOfDirectoriesEndAPodOnlyAfterSeveralAnswersOfAnOldKubelet) {
+  PodTraces traces;
+  traces.directories = {"other", "orphan"};
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  const auto is_held_after = [&](int answers, const rpc::PodList& answer) {
+    for (int i = 0; i < answers; ++i) pods.OnAnswer(answer, traces);
+    return pods.Held() == Holding("GPU-0");
+  };
+  // An init container's GPU is in no answer.
+  EXPECT_TRUE(is_held_after(9, {.pods = 2}));
+  EXPECT_TRUE(is_held_after(9, {.pods = 2, .serves_get = true}));
+  EXPECT_TRUE(is_held_after(2, {.pods = 2, .serves_get = false}));
+  EXPECT_THAT(pods.Doubtful(), IsEmpty());
+  EXPECT_TRUE(is_held_after(1, {.pods = 3, .serves_get = false}));
+  EXPECT_TRUE(is_held_after(2, {.pods = 2, .serves_get = false}));
+  EXPECT_FALSE(is_held_after(1, {.pods = 2, .serves_get = false}));
+  EXPECT_FALSE(is_held_after(1, {.pods = 2})) << "nothing waits any more, so Get is not tried";
+}
+
 TEST(PodTracesTest, FindsTheCgroupsOfEachDriverAndVersion) {
   for (const char* pod : {
            "sys/fs/cgroup/kubepods/poda-1",
