@@ -29,3 +29,18 @@ def test_one_without_instances_is_withheld_and_one_with_them_comes_last(node, ap
     node.sim("mig --gpu 0 --mode off")
     node.ndp("resume")
     ndp.plugin.until_healthy(node.uuid(0))
+
+
+@pytest.mark.parametrize("instances", [False, True], ids=["empty", "divided"])
+@pytest.mark.parametrize("api", APIS)
+def test_with_cdi_such_a_gpu_costs_only_itself(node, api, instances):
+    node.up("dgx-a100")
+    KINDS["kubeadm with the toolkit"].install(node.root)
+    node.sim("mig --gpu 0 --mode on")
+    if instances:
+        node.partition(0, "3g.20gb*2")
+    ndp = Instance(node, api, "--device-list-strategy=cdi-cri", "--mig-strategy=none", config=quick()).serve(7)
+    assert ndp.plugin.conditions(reason="NoCdiEntry", gpu=node.uuid(0), blocks=True)
+    (mode,) = ndp.plugin.conditions(reason="MigModeIgnored", gpu=node.uuid(0))
+    assert "to turn MIG off" in mode["nextStep"]
+    eventually(lambda: ndp.plugin.get("/readyz")[0] == 200, "the pod is ready")

@@ -23,8 +23,20 @@ namespace {
 constexpr Duration kPoll = std::chrono::seconds(20);
 
 Status AnswersWork(const Conditions& conditions) {
+  // A GPU in MIG mode never has a CDI entry. That costs only this GPU, and no release is to blame.
+  const auto is_in_mig_mode = [&conditions](const std::string& gpu) {
+    return std::ranges::any_of(conditions.all(), [&gpu](const auto& source) {
+      return std::ranges::any_of(source.second, [&gpu](const Condition& each) {
+        return each.reason == Reason::kMigModeIgnored && each.target.gpu == gpu;
+      });
+    });
+  };
+  const auto spoils = [&is_in_mig_mode](const Condition& each) {
+    return report::SpoilsAnswers(each) &&
+           (each.reason != Reason::kNoCdiEntry || !is_in_mig_mode(each.target.gpu));
+  };
   for (const auto& [source, of_source] : conditions.all()) {
-    const auto found = std::ranges::find_if(of_source, report::SpoilsAnswers);
+    const auto found = std::ranges::find_if(of_source, spoils);
     if (found != of_source.end()) return Error(Code::kUnavailable, found->message);
   }
   return {};
