@@ -207,6 +207,13 @@ def test_a_geforce_never_gets_the_libcuda_of_the_image(lab, way):
     assert OF_NODE in lab.run(way, "GeForce", "CUDA 13", CUDA_PATH, VERSION)
 
 
+def test_an_older_crun_runs_nvidias_hooks_if_the_root_is_writable(lab):
+    """tests/chart shows that each of ndp's containers has such a root, or no hooks."""
+    how = WAYS[2][0], "Ubuntu", "", (), VERSION, CRUN
+    assert OF_NODE in lab.run(*how, as_root=True)
+    assert "error executing hook" in lab.run(*how)
+
+
 @pytest.mark.parametrize("way", WAYS[0] + WAYS[2], ids=str)
 def test_only_nvidias_way_fails_with_its_hooks(lab, way):
     wanted = way in WAYS[0]
