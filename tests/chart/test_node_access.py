@@ -94,7 +94,8 @@ def test_the_pod_monitor_honors_labels_only_if_asked():
 
 @pytest.mark.parametrize(("values", "version", "mounted"), [
     ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.31.4", True), ({"runtimeClassName": "nvidia"}, "1.25.3-eks", True),
-    ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.33.5", True), ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.34.0", False),
+    ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.33.5", True),
+    ({"nvidiaDriverRoot": "/run/nvidia/driver"}, "1.34.0", False),
     ({}, "1.31.4", False), ({"nvidiaDriverRoot": "/"}, "1.31.4", False)])
 def test_cgroups_are_mounted_only_if_nothing_else_tells_the_end_of_a_pod(values, version, mounted):
     spec = Release(values, f"--kube-version={version}").pod()
