@@ -69,13 +69,20 @@ bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reas
   });
 }
 
+// Whether the node already asks for a repair because of a GPU.
+bool AsksForRepair(const RepairRules& rules) {
+  return rules.present.status == "False" &&
+         Reason::Named(rules.present.reason) != Reason::kDriverUnavailable;
+}
+
 // Whether ndp or an operator is at work on the GPU, so that a reset may still cure it.
 bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool automatically,
                   const RepairRules& rules) {
   bool may_come = automatically && !gpu.empty();
   bool is_under_way = false;
   bool is_fenced = false;
-  bool is_hopeless = false;
+  // Each new try would begin the wait of the repair program again.
+  bool is_hopeless = automatically && AsksForRepair(rules);
   for (const ConditionReport& each : report.conditions) {
     if (each.reason == Reason::kResetsNotSaved) may_come = false;
     if (!each.target.Overlaps({.gpu = gpu})) continue;
@@ -85,7 +92,6 @@ bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool
     is_under_way |= each.reason == Reason::kResetWaits || each.reason == Reason::kMaintenance;
     is_fenced |= each.blocks && each.cause == Cause::kOperator;
     is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, report, rules);
-    // Each new try would begin the wait of the repair program again.
     is_hopeless |= each.reason == Reason::kResetFailed && rules.present.status == "False";
   }
   return is_fenced || (!is_hopeless && (may_come || is_under_way));
@@ -207,6 +213,8 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
     return VerdictOfWorst(std::move(faults));
   }
   if (was_false && RepeatsFailedReset(report)) return rules.present;
+  if (AsksForRepair(rules) && plugin.state.resets_gpus && report.HasCondition(Reason::kMaintenance))
+    return rules.present;
   if (trouble) return trouble;
   const auto is_offered = [](const report::GpuReport& gpu) {
     return gpu.availability != report::Availability::kNone;

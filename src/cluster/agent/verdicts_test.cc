@@ -169,6 +169,25 @@ TEST_F(VerdictsTest, FalseStaysOverNewTriesUntilTheGpuWorks) {
   EXPECT_EQ(Repair(), "False Xid48");
 }
 
+TEST_F(VerdictsTest, FalseStaysOverNewPausesOfMonitors) {
+  plugin_.state.resets_gpus = true;
+  Add(0, Reason::kAutoResetSkipped, Remedy::kNone).blocks = false;
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions.clear();
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition);
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  present_ = {"False", "DriverUnavailable", ""};
+  EXPECT_EQ(Repair(), "True NoRepairNeeded") << "this reset has had no chance yet";
+  present_ = {"False", "Xid48", ""};
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions.pop_back();
+  node_.conditions[0].reason = Reason::kMaintenance;
+  EXPECT_EQ(Repair(), "False Xid48") << "it is not checked yet";
+  node_.conditions.clear();
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+}
+
 TEST_F(VerdictsTest, AResetDoesNotWaitForEver) {
   plugin_.state.resets_gpus = true;
   Add(0, Reason::Xid(48), Remedy::kReset);
