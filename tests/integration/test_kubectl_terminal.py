@@ -63,4 +63,5 @@ def test_version_and_typing_errors_need_no_cluster(fleet):
         assert fleet.run(*args) == version
     for typed, meant in ("wyh", "why"), ("migarte", "migrate"), ("verison", "version"):
         assert f"did you mean `kubectl ndp {meant}`?" in fleet.run(typed, status=2)
+    assert "did you mean `kubectl ndp node NODE reset 0 --dry-run`?" in fleet.run("reset", "0", "--dry-run", status=2)
     assert "did you mean --namespace?" in fleet.run("top", "--namepsace=ml", status=2)

@@ -23,6 +23,7 @@
 #include "kubectl/top/top.h"
 #include "kubectl/why/why.h"
 #include "os/process.h"
+#include "report/advice.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -127,6 +128,11 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   on_node.TakeFrom(own_args);
   RouteChoice choice;
   choice.flags = KubectlFlags::TakeFrom(own_args);
+  if (!own_args.empty() && report::IsNodeCommand(own_args.front())) {
+    return args::RefuseArguments(
+        kName, fmt::format("{} runs on a node: did you mean `kubectl ndp node NODE {}`?",
+                           own_args.front(), OneLine(Join(own_args, " "))));
+  }
   std::string name_space, output, pod, timeout, daemon_set;
   bool all = false;
   args::Arguments arguments(kName,

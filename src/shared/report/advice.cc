@@ -13,15 +13,19 @@ constexpr std::string_view kNdpWord = "ndp ";
 
 // "ndp resets the GPU" and "kubectl exec POD -- ndp status" must stay.
 bool BeginsCommand(std::string_view before, std::string_view rest) {
-  constexpr std::string_view kCommands[] = {"config",  "doctor", "forget", "health",   "inventory",
-                                            "release", "reset",  "resume", "selftest", "status"};
   if (!rest.starts_with(kNdpWord) || before.ends_with("-- ")) return false;
   if (!before.empty() && before.back() != ' ' && before.back() != '`') return false;
   rest.remove_prefix(kNdpWord.size());
-  return std::ranges::count(kCommands, rest.substr(0, rest.find_first_of(" `;,."))) > 0;
+  return IsNodeCommand(rest.substr(0, rest.find_first_of(" `;,.")));
 }
 
 }  // namespace
+
+bool IsNodeCommand(std::string_view word) {
+  constexpr std::string_view kCommands[] = {"config",  "doctor", "forget", "health",   "inventory",
+                                            "release", "reset",  "resume", "selftest", "status"};
+  return std::ranges::count(kCommands, word) > 0;
+}
 
 std::string WithKubectlCommands(std::string_view text, std::string_view node) {
   if (!IsDns1123Subdomain(node)) return std::string(text);

@@ -6,6 +6,9 @@
 
 namespace ndp::report {
 
+// Whether `ndp WORD` is a command that runs on a node.
+bool IsNodeCommand(std::string_view word);
+
 // Turns each command such as "ndp reset 0" into "kubectl ndp node NODE reset 0". Returns the text
 // as it is if `node` is not the name of a node.
 std::string WithKubectlCommands(std::string_view text, std::string_view node);
