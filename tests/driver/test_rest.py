@@ -13,8 +13,9 @@ POLLS = 20
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("devices", "layout", "most"), [(8, None, 170), (56, None, 1500), (56, "all-1g.10gb", 1500)],
-                         ids=["whole GPUs", "MIG", "MIG with a layout"])
+@pytest.mark.parametrize(("devices", "layout", "most"), [(8, None, 170), (8, "all-disabled", 170), (56, None, 1500),
+                                                       (56, "all-1g.10gb", 1500)],
+                         ids=["whole GPUs", "whole GPUs with a layout", "MIG", "MIG with a layout"])
 @pytest.mark.parametrize("branch", BRANCHES)
 def test_kernel_calls_for_each_poll_and_scan_of_eight_gpus(machine, branch, devices, layout, most):
     machine.boot(branch)
