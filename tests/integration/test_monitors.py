@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import subprocess
 
 import pytest
 
@@ -11,6 +12,9 @@ from support.api.agent import NODE, agent
 from support.sim.dra import Dra
 from support.sim.monitor import Monitor
 from support.sim.node import GPU, eventually, quick
+from support.sim.node_kinds import KINDS
+from support.sim.pods import Instance
+from support.sim.reset import show_process
 from support.sim.smi import Smi
 
 __all__ = ["agent"]
@@ -78,7 +82,10 @@ def test_no_reset_begins_and_all_name_the_monitor_and_the_steps(agent, node, mon
     for text in [said(node, "status"), said(node, "reset", "1", "--dry-run", ok=False),
                  said(node, "reset", "1", ok=False), agent.until_event("n1", "ResetFailed", "GPU 1")[2],
                  agent.until_event("n1", "AutoResetSkipped", "GPU 0")[2]]:
-        assert "40, dcgm-exporter" in text and STEP in text and "the same with true" in text
+        assert "40, dcgm-exporter" in text and STEP in text and STEP.replace("false", "true") in text
+        assert "agent.pauseMonitors" in text
+    for text in [node.ndp("status"), node.ndp("reset", "1", "--dry-run", ok=False), node.ndp("reset", "1", ok=False)]:
+        assert f"\n    {STEP} {DEPLOY}dcgm=false\n" in text, "it can be pasted"
     node.wait_for(allocatable=1)
     assert agent.until_event("n1", "Recovered", "GPU")[2] == "GPU 1: Healthy again"
     assert not smi.calls() and labels(agent) == RUNNING
@@ -99,6 +106,17 @@ def test_a100s_stay_offered_until_the_monitor_has_gone(agent, node, monitor, str
     monitor.stop()
     eventually(lambda: plugin.status()["migLayout"]["state"] == "success", "the layout is there", pause=0.1)
     node.wait_for(resource, allocatable=2)
+
+
+def test_a_monitor_is_found_if_the_driver_has_its_own_directory(node):
+    KINDS["GKE with Container-Optimized OS"].up(node)
+    own = node.dir / "container"  # which has no processes of the node
+    own.mkdir()
+    subprocess.run(["cp", "-a", "proc", "sys", "dev", "dev.list", own], cwd=node.root, check=True)
+    show_process(node, 2, "kthreadd")
+    show_process(node, 40, "dcgm-exporter", *(f"/dev/nvidia{minor}" for minor in range(4)))
+    Instance(node, "device-plugin", "--device-list-strategy=auto", f"--host-root={own}").serve(len(node.gpus()))
+    assert "40, dcgm-exporter" in said(node, "reset", "0", "--dry-run", ok=False)
 
 
 def test_a100s_are_offered_again_after_a_monitor_that_cannot_be_seen(agent, node, monitor):

@@ -374,6 +374,24 @@ def test_automatic_resets_are_for_free_gpus_and_end_after_two(node):
 
 
 @pytest.mark.long
+def test_a_pending_row_remap_is_reset_only_when_the_gpu_is_idle(node):
+    health = {"polling": {"interval": "200ms"}, "recovery": {"autoReset": True, "holdOff": "1s"}}
+    plugin, smi = serve(node, config={"health": health})
+    (held,) = node.allocate(1, pod="train")["devices"]
+    idle = next(gpu["uuid"] for gpu in node.gpus() if gpu["uuid"] != held)
+    for gpu in held, idle:
+        node.sim(f"set --gpu {gpu} --remap-pending 1")
+    eventually(lambda: "GPU was reset" in plugin.log(), "the idle GPU is reset", pause=0.1)
+    node.wait_for(allocatable=8)
+    assert smi.calls() == ONE_RESET and not plugin.conditions(reason="RowRemapPending", gpu=idle)
+    assert plugin.conditions(reason="RowRemapPending", gpu=held)
+    assert all(each["health"] == "Healthy" for sent in node.lists()[1:] for each in sent["devices"]
+               if each["id"] == held)
+    node.do("release", pod="train")
+    eventually(lambda: not plugin.conditions(reason="RowRemapPending"), "the other one follows", pause=0.1)
+
+
+@pytest.mark.long
 def test_only_an_idle_mps_server_is_ended(node):
     node.up("pcie-t4", "--gpus", "2")
     with contextlib.closing(Mps(node)) as mps:

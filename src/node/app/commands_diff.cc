@@ -54,8 +54,7 @@ void NameGpuUsers(const config::Common& common, const inventory::MachineState& m
        diff.mig.value_or(std::vector<status::ConfigDiff::MigChange>())) {
     const inventory::Gpu* gpu = machine.FindUuid(change.gpu);
     if (gpu == nullptr) continue;
-    auto programs = maintenance::FindGpuPrograms({common.driver_root_ctr_path, common.host_root},
-                                                 gpu->device_nodes);
+    auto programs = maintenance::FindGpuPrograms(common, gpu->device_nodes);
     if (!programs) return;
     std::erase_if(*programs, std::mem_fn(&maintenance::GpuProgram::is_persistence_daemon));
     if (programs->empty()) continue;

@@ -22,6 +22,7 @@
 #include "config/deployment.h"
 #include "doc/json.h"
 #include "os/file.h"
+#include "status/advice_text.h"
 #include "status/status_text.h"
 
 namespace ndp::cli {

@@ -7,6 +7,7 @@
 #include "base/one_line.h"
 #include "cli/command.h"
 #include "cli/control.h"
+#include "status/advice_text.h"
 
 namespace ndp::cli {
 namespace {
@@ -27,7 +28,7 @@ int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
     return kOk;
   }
   fmt::print("In the way:\n");
-  for (const std::string& each : obstacles) fmt::print("{}", Wrap("- " + each, 2));
+  for (const std::string& each : obstacles) fmt::print("{}", status::WrapAdvice("- " + each, 2));
   return kFailed;
 }
 
@@ -97,7 +98,10 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
              gpu);
   if (no_wait) return kOk;
   const Status done = FollowReset(kubelet_socket, answer->gpu, gpu).Context(gpu);
-  return done.ok() ? kOk : Fail(name, done.error());
+  if (done.ok()) return kOk;
+  const std::string failure = fmt::format("{}: {}", name, done.error().message());
+  fmt::print(stderr, "{}", status::WrapAdvice(failure, 2, /*width=*/0));
+  return kFailed;
 }
 
 }  // namespace ndp::cli

@@ -11,6 +11,7 @@
 #include "base/table.h"
 #include "base/text.h"
 #include "report/use.h"
+#include "status/advice_text.h"
 #include "status/problems.h"
 #include "status/summary.h"
 
@@ -219,7 +220,7 @@ class TextWriter {
         }
         if (condition.count != 1) text += fmt::format(", {} times", condition.count);
         if (condition.since) text += ", " + Ago(node_, report::TimeOf(condition.since));
-        Add(text + ")", 2);
+        out_ += WrapAdvice(text + ")", 2, prose_);
         if (!line.step.empty()) out_ += WrapStep("  next: " + line.step, 2, prose_);
         for (const auto& [gpu, command] : line.commands) {
           // A comment, so that the whole line can be pasted.
@@ -295,27 +296,6 @@ class TextWriter {
 };
 
 }  // namespace
-
-std::string WrapStep(std::string_view text, std::size_t indent, std::size_t width) {
-  std::string out;
-  std::string line;
-  while (!text.empty()) {
-    const std::size_t end = std::min({text.find(": "), text.find("; "), text.size() - 1}) + 1;
-    const std::string_view clause = text.substr(0, end);
-    text.remove_prefix(end);
-    // A clause that needs several lines anyway may as well begin in this one.
-    const bool fits_alone = indent + TextWidth(Trim(clause)) <= width;
-    const std::string wrapped = Wrap(line + std::string(clause), indent, width);
-    if (fits_alone &&
-        std::ranges::count(wrapped, '\n') > std::ranges::count(Wrap(line, indent, width), '\n')) {
-      out += Wrap(line, indent, width);
-      line = std::string(indent, ' ').append(Trim(clause));
-    } else {
-      line += clause;
-    }
-  }
-  return out + Wrap(line, indent, width);
-}
 
 std::string StatusText(const NodeReport& node, const Terminal& terminal) {
   return TextWriter(node, terminal).Node();

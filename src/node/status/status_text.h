@@ -19,9 +19,6 @@ std::string StatusText(const NodeReport& node, const Terminal& terminal = {});
 std::string GpuText(const NodeReport& node, const GpuReport& gpu, const std::string& processes,
                     const Terminal& terminal = {});
 
-// As Wrap, but breaks after a colon or semicolon if it can, so that a command can be copied.
-std::string WrapStep(std::string_view text, std::size_t indent, std::size_t width = 80);
-
 inline constexpr std::string_view kSettingsFromPod =
     "ndp.service has the settings of the plugin's pod, and ignores its own configuration file; "
     "change them where that pod is defined";

@@ -3,6 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "status/advice_text.h"
 #include "status/summary.h"
 #include "status/topology_text.h"
 #include "testing/result_matchers.h"
@@ -216,6 +217,13 @@ TEST(StatusTextTest, ACommandStaysInOneLine) {
   const std::string command = "ndp reset GPU-798e9882-cbff-27bb-9b78-95a72af7f36a;";
   EXPECT_EQ(WrapStep("  next: end its pods and reset the GPU: " + command + " or reboot", 2),
             "  next: end its pods and reset the GPU:\n  " + command + " or reboot\n");
+}
+
+TEST(StatusTextTest, ACommandOfAnotherProgramHasItsOwnLine) {
+  const std::string label = "kubectl label node n1 --overwrite a=false b=false";
+  EXPECT_EQ(WrapStep("  next: run `" + label + "`, and then `systemctl start a`; see `b`", 2, 20),
+            "  next: run\n    " + label + "\n  and then\n    systemctl start a\n  see `b`\n");
+  EXPECT_EQ(WrapAdvice("- run `nvidia-smi \x1b[2J`.", 2), "- run\n    nvidia-smi \\x1b[2J\n");
 }
 
 TEST(StatusTextTest, ALongAgeDoesNotTouchItsChange) {

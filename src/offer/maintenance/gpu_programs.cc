@@ -5,12 +5,14 @@
 
 #include <algorithm>
 #include <cctype>
+#include <filesystem>
 #include <span>
 #include <string_view>
 #include <utility>
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "cdi/node_facts.h"
 #include "os/host_fs.h"
 #include "report/monitor_labels.h"
 
@@ -84,8 +86,8 @@ std::string HowToStopOperatorsDcgm(const std::string& label_node, bool has_claim
   // The claim can belong to another monitor, so the ordinary exporter is always named.
   const auto labels = std::span(report::kMonitorLabels).first(has_claim ? 4 : 2);
   return fmt::format(
-      "for the GPU Operator's DCGM, run `{} {}=false`, and afterwards the same with true",
-      label_node, fmt::join(labels, "=false "));
+      "for the GPU Operator's DCGM, run `{0} {1}=false`, and afterwards `{0} {2}=true`", label_node,
+      fmt::join(labels, "=false "), fmt::join(labels, "=true "));
 }
 
 }  // namespace
@@ -98,11 +100,13 @@ bool GpuProgram::IsInPod(std::string uid) const {
 
 bool GpuProgram::RunsOnHost() const { return !UnitOf(*this).empty(); }
 
-std::optional<GpuPrograms> FindGpuPrograms(const std::vector<fs::path>& roots,
+std::optional<GpuPrograms> FindGpuPrograms(const config::Common& common,
                                            const std::vector<std::string>& device_nodes) {
   // A reset makes these let go, and ndp. The kernel keeps 15 characters of a name.
   constexpr std::string_view kLetGo[] = {"nv-fabricmanage", "nvidia-cuda-mps"};
-  for (const fs::path& root : roots) {
+  std::vector<std::string> roots = cdi::PossibleNodeRoots(common);
+  roots.insert(roots.begin(), {common.driver_root_ctr_path, common.host_root});
+  for (const fs::path root : roots) {
     const os::HostFs proc(root / "proc");
     // Only the node's own PID namespace has the kernel's threads.
     if (proc.Read("/2/comm").value_or("") != "kthreadd\n") continue;
@@ -143,7 +147,7 @@ std::string Openers::Text() const {
   return Join(parts, "; ");
 }
 
-std::string Openers::HowToStop(const std::string& node_name) const {
+std::string Openers::HowToStop(const std::string& node_name, bool pauses_monitors) const {
   std::vector<std::string> steps;
   bool in_pod = programs.empty() || !pods.empty();
   bool may_be_dcgm = programs.empty();
@@ -166,6 +170,7 @@ std::string Openers::HowToStop(const std::string& node_name) const {
         "for {0} DaemonSet, add the affinity in docs/monitors.md, run `{1} {2}=by-hand`, and "
         "afterwards `{1} {2}-`; delete a pod that has no controller",
         may_be_dcgm ? "another" : "a", label_node, report::kPauseLabel));
+    if (!pauses_monitors) steps.emplace_back("with agent.pauseMonitors, ndp sets these labels");
   }
   return Join(steps, "; ");
 }

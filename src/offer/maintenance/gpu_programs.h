@@ -1,11 +1,12 @@
 // The programs that have a GPU open, and how a person stops them. Any thread.
 #pragma once
 
-#include <filesystem>
 #include <optional>
 #include <set>
 #include <string>
 #include <vector>
+
+#include "config/settings.h"
 
 namespace ndp::maintenance {
 
@@ -26,9 +27,9 @@ struct GpuProgram {
 using GpuPrograms = std::vector<GpuProgram>;
 
 // The programs that have one of these device nodes open, and would keep a reset from working.
-// Nullopt if none of the roots has the /proc of the node. It reads all of /proc, so it is not for
-// the event loop.
-std::optional<GpuPrograms> FindGpuPrograms(const std::vector<std::filesystem::path>& roots,
+// Nullopt if no mount has the /proc of the node. It reads all of /proc, so it is not for the event
+// loop.
+std::optional<GpuPrograms> FindGpuPrograms(const config::Common& common,
                                            const std::vector<std::string>& device_nodes);
 // "4711, dcgm-exporter; 4712, nv-hostengine"
 std::string ProgramsText(const GpuPrograms& programs);
@@ -42,7 +43,7 @@ struct Openers {
   // "these programs have the GPU open: 4711, dcgm-exporter"
   std::string Text() const;
   // The steps that stop them and bring them back. If none is known, those for dcgm-exporter.
-  std::string HowToStop(const std::string& node_name) const;
+  std::string HowToStop(const std::string& node_name, bool pauses_monitors) const;
 };
 
 }  // namespace ndp::maintenance

@@ -128,9 +128,8 @@ NodeTools Maintenance::ToolsFor(const MaintenanceInputs& in, const std::string& 
   }
   return NodeTools({.clock = deps_.clock,
                     .file = resets_file_,
-                    .driver_root = in.settings.common.driver_root_ctr_path,
+                    .common = in.settings.common,
                     .mps_pipe = mps_pipe,
-                    .host_root = in.settings.common.host_root,
                     .device_nodes = gpu->device_nodes,
                     .uuid = uuid,
                     .pci_bus_id = gpu->pci_bus_id,
@@ -174,7 +173,7 @@ void Maintenance::ScanPrograms(const MaintenanceInputs& in) {
   }
   std::thread([this, nodes, common = in.settings.common, was_in_round = in_round(),
                loop = deps_.loop.poster()] {
-    auto found = FindGpuPrograms({common.driver_root_ctr_path, common.host_root}, nodes);
+    auto found = FindGpuPrograms(common, nodes);
     loop.Post([this, was_in_round, found = std::move(found)] {
       programs_ = {
           .taken = deps_.clock.Now(), .in_round = was_in_round || in_round(), .found = found};

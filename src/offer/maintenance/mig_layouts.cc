@@ -406,9 +406,10 @@ void MigLayouts::AddFailure(const GpuPlan& plan, const Failure& failure, Pass& p
   }
   if (const std::optional<Openers>& openers = failure.openers) {
     if (!openers->empty()) failed.message += "; " + openers->Text();
-    failed.next_step =
-        fmt::format("stop what has the GPU open: {}; {}",
-                    openers->HowToStop(pass.facts.settings.cluster.node_name), failed.next_step);
+    failed.next_step = fmt::format("stop what has the GPU open: {}; {}",
+                                   openers->HowToStop(pass.facts.settings.cluster.node_name,
+                                                      PausesMonitors(pass.facts.settings)),
+                                   failed.next_step);
   }
   failed.next_step = pass.NextStep(failed.next_step);
   AddForTargets(std::move(failed), plan.gpu.uuid, blocked, pass.actions.conditions);

@@ -72,7 +72,8 @@ Hindrance Monitors::Check(const Job& job, const Facts& facts) {
   if (job.targets.empty()) return {};
   Watch& watch = watches_.try_emplace(job.id, Watch{.since = facts.now}).first->second;
   watch.checked = true;
-  watch.withholds |= std::holds_alternative<Reset>(job.work);
+  const Reset* reset = std::get_if<Reset>(&job.work);
+  watch.withholds |= reset != nullptr && !reset->can_wait;
   if (job.resets_gpu && AwaitsScan(job, facts)) return {.kind = Hindrance::Kind::kUnknown};
   const Openers openers = OpenersOf(job, facts);
   if (openers.empty() || MayPause(job, openers, facts)) {
@@ -86,7 +87,8 @@ Hindrance Monitors::Check(const Job& job, const Facts& facts) {
   const bool stayed = HasGivenUp(job.gpu, openers, facts.now);
   return {.kind = Hindrance::Kind::kLasting,
           .why = (stayed ? "a pause of monitoring has not helped; " : "") + openers.Text(),
-          .next_step = openers.HowToStop(facts.settings.cluster.node_name)};
+          .next_step =
+              openers.HowToStop(facts.settings.cluster.node_name, PausesMonitors(facts.settings))};
 }
 
 bool Monitors::AwaitsScan(const Job& job, const Facts& facts) const {

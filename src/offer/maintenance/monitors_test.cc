@@ -98,6 +98,12 @@ TEST_F(MonitorsTest, WithoutAPauseAResetWaitsBrieflyAndALayoutNotAtAll) {
   EXPECT_EQ(After(10s), "no job");
 }
 
+TEST_F(MonitorsTest, AResetThatCanWaitDoesNotTakeTheGpuBesideAMonitor) {
+  settings_.cluster.pause_monitors = false;
+  job_.work = Reset{.automatic = true, .can_wait = true};
+  EXPECT_EQ(After(0s), "no job");
+}
+
 TEST_F(MonitorsTest, ProgramsThatWillLetGoAreNotInTheWay) {
   ledger_.holders = {{{.gpu = "GPU-0"}, "a-b"}};
   scan_.in_round = true;
@@ -163,13 +169,15 @@ TEST_F(MonitorsTest, APauseEndsEvenIfItsJobNeverRuns) {
 }
 
 TEST(OpenersTest, TheStepsFitTheProgram) {
-  const auto steps = [](GpuProgram program, const char* node = "n1") {
-    return Openers{.programs = {std::move(program)}}.HowToStop(node);
+  const auto steps = [](GpuProgram program, const char* node = "n1", bool pauses = false) {
+    return Openers{.programs = {std::move(program)}}.HowToStop(node, pauses);
   };
   EXPECT_THAT(steps(TestProgram("dcgm-exporter")),
               HasSubstr("node n1 --overwrite nvidia.com/gpu.deploy.dcgm-exporter=false"));
+  EXPECT_THAT(steps(TestProgram("agent")), HasSubstr("agent.pauseMonitors"));
+  EXPECT_THAT(steps(TestProgram("agent"), "n1", true), testing::Not(HasSubstr("pauseMonitors")));
   EXPECT_THAT(steps(TestProgram("dcgm-exporter"), "gke-a"), HasSubstr("driver-version=reset"));
-  EXPECT_THAT(Openers{.pods = {"a/b"}}.HowToStop(""),
+  EXPECT_THAT(Openers{.pods = {"a/b"}}.HowToStop("", false),
               HasSubstr("dcgm=false nvidia.com/gpu.deploy.dcgm-exporter-dra=false"));
   for (const char* cgroup : {"2:cpu:/kubepods/pod1/c\n1:rdma:/a/k3s.service\n", "0::/a;b.service"})
     EXPECT_THAT(steps(TestProgram("agent", cgroup)), testing::StartsWith("for a DaemonSet"));

@@ -72,21 +72,25 @@ bool Computes(const GpuProgram& program, const std::vector<std::string>& process
 
 // The advice if nvidia-smi says that the GPU is in use.
 std::string HowToFree(const NodeTools::Place& place, const std::vector<std::string>& processes) {
-  const auto programs = FindGpuPrograms({place.driver_root, place.host_root}, place.device_nodes);
+  const auto programs = FindGpuPrograms(place.common, place.device_nodes);
   Openers others{.programs = programs.value_or(GpuPrograms())};
   std::vector<std::string> advice;
-  const std::string turn_off = "run `nvidia-smi -i " + place.pci_bus_id + " -pm 0` on the node";
+  const std::string turn_off = fmt::format(
+      "run `nvidia-smi -i {0} -pm 0` on the node, and after the reset `nvidia-smi -i {0} -pm 1`",
+      place.pci_bus_id);
   if (std::erase_if(others.programs, std::mem_fn(&GpuProgram::is_persistence_daemon)) > 0) {
-    advice.push_back("nvidia-persistenced has not let go: " + turn_off + ", or stop that service");
+    advice.push_back("nvidia-persistenced has not let go: " + turn_off);
   }
   if (!processes.empty())
     advice.push_back("end these processes: " + OneLine(Join(processes, "; ")));
   std::erase_if(others.programs, [&](const GpuProgram& each) { return Computes(each, processes); });
-  if (!others.empty()) advice.push_back(others.Text() + "; " + others.HowToStop(place.node_name));
+  if (!others.empty())
+    advice.push_back(others.Text() + "; " +
+                     others.HowToStop(place.node_name, place.pauses_monitors));
   if (!advice.empty()) return Join(advice, "; ");
   const std::string guess =
       fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm",
-                  others.HowToStop(place.node_name));
+                  others.HowToStop(place.node_name, place.pauses_monitors));
   return programs ? guess : guess + "; if nvidia-persistenced runs, " + turn_off;
 }
 
@@ -100,7 +104,8 @@ void DescribeOpeners(const NodeTools::Place& place, const Openers& openers, bool
     // Before the driver is closed.
     plan.steps.insert(plan.steps.begin() + 1, {PauseText(), wait});
   } else if (!openers.empty()) {
-    plan.obstacles.push_back(openers.Text() + "; " + openers.HowToStop(place.node_name));
+    plan.obstacles.push_back(openers.Text() + "; " +
+                             openers.HowToStop(place.node_name, place.pauses_monitors));
   } else if (!seen) {
     plan.steps.emplace_back(
         "fail if monitoring has the GPU open; ndp cannot see the node's processes");
@@ -110,12 +115,14 @@ void DescribeOpeners(const NodeTools::Place& place, const Openers& openers, bool
 }  // namespace
 
 Result<NvidiaSmi> NodeTools::FindSmi() const {
-  return NvidiaSmi::Find(place_.driver_root, place_.pci_bus_id, place_.deployment, place_.lock_fd);
+  return NvidiaSmi::Find(place_.common.driver_root_ctr_path, place_.pci_bus_id, place_.deployment,
+                         place_.lock_fd);
 }
 
 void NodeTools::Describe(const std::vector<std::string>& users,
                          const std::vector<std::string>& monitors, ResetPlan& plan) const {
-  if (const auto idle = MpsServers{place_.driver_root, place_.mps_pipe}.FindIdle(); !idle.ok()) {
+  if (const auto idle = MpsServers{place_.common.driver_root_ctr_path, place_.mps_pipe}.FindIdle();
+      !idle.ok()) {
     plan.obstacles.push_back(idle.error().message());
   } else if (!idle->empty()) {
     plan.steps.push_back("ask the idle MPS server to end: " + Join(*idle, ", "));
@@ -128,8 +135,7 @@ void NodeTools::Describe(const std::vector<std::string>& users,
   for (const std::string& process : processes) {
     plan.obstacles.push_back("a process uses the GPU: " + process);
   }
-  const auto programs =
-      FindGpuPrograms({place_.driver_root, place_.host_root}, place_.device_nodes);
+  const auto programs = FindGpuPrograms(place_.common, place_.device_nodes);
   Openers openers{.pods = monitors};
   for (const GpuProgram& program : programs.value_or(GpuPrograms())) {
     const auto runs_it = [&](const std::string& pod) { return program.IsInPod(pod); };
@@ -148,7 +154,7 @@ void NodeTools::Describe(const std::vector<std::string>& users,
 
 Result<std::shared_ptr<nvml::Driver>> NodeTools::OpenDriver() {
   const auto session = std::make_shared<CountedSession>(place_.sessions);
-  nvml::DlLoader loader(place_.driver_root);
+  nvml::DlLoader loader(place_.common.driver_root_ctr_path);
   loader.ReadMigSetups(true);
   NDP_TRY(session->driver, loader.Open());
   return std::shared_ptr<nvml::Driver>(session, session->driver.get());
@@ -181,7 +187,9 @@ Status NodeTools::ResetGpu() {
   return Error(Code::kUnavailable, result.error().message() + "; " + HowToFree(place_, processes));
 }
 
-Status NodeTools::EndIdleMps() { return MpsServers{place_.driver_root, place_.mps_pipe}.EndIdle(); }
+Status NodeTools::EndIdleMps() {
+  return MpsServers{place_.common.driver_root_ctr_path, place_.mps_pipe}.EndIdle();
+}
 
 Status CreateCapabilityNode(const config::Common& common, const std::string& path) {
   const os::HostFs devices = health::DevicesRoot(common);

@@ -25,9 +25,8 @@ class NodeTools final : public GpuTools {
   struct Place {
     const Clock& clock;
     ResetFile file;
-    std::filesystem::path driver_root;
+    config::Common common;
     std::filesystem::path mps_pipe;  // empty: MPS does not share the GPU
-    std::filesystem::path host_root;
     std::vector<std::string> device_nodes;
     std::string uuid, pci_bus_id;
     config::Deployment deployment = config::Deployment::kNdp;

@@ -270,6 +270,7 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
     const auto found = records->find(gpu.uuid);
     const ResetRecord& record = found != records->end() ? found->second : none;
     AddResetConditions(facts, gpu.uuid, record, conditions);
+    WatchIdleRemap(facts, gpu.uuid, actions);
     const bool just_reset =
         record.reset_at && std::exchange(told_[gpu.uuid], *record.reset_at) != record.reset_at;
     if (just_reset) {
@@ -308,6 +309,7 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
       const Reset automatic{.gpu = gpu.uuid,
                             .id = IdText(next_id_++),
                             .automatic = true,
+                            .can_wait = FaultOf(facts, gpu.uuid) == nullptr,
                             .once = GspTimeoutOf(facts, gpu.uuid) != nullptr};
       AddJob(facts, ResetJob(facts, gpu, automatic), monitors, jobs, actions);
     }
@@ -334,9 +336,26 @@ bool Resets::IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRec
   const auto pause = pauses_.find(gpu.uuid);
   if (pause != pauses_.end() && facts.now < pause->second.until) return false;
   if (facts.driver.awaits_answer) return false;
-  const Condition* fault = FaultOf(facts, gpu.uuid);
-  return recovery.auto_reset && fault != nullptr && fault->remedy == Remedy::kReset &&
-         (!record.ended || *record.ended <= facts.now - recovery.hold_off);
+  if (!recovery.auto_reset || record.ended > facts.now - recovery.hold_off) return false;
+  if (const Condition* fault = FaultOf(facts, gpu.uuid)) return fault->remedy == Remedy::kReset;
+  const auto idle = idle_at_.find(gpu.uuid);
+  return idle != idle_at_.end() && facts.now >= idle->second;
+}
+
+// A GPU whose pod has just ended is not idle. The scheduler may have given it to the next pod,
+// which the kubelet would reject.
+void Resets::WatchIdleRemap(const Facts& facts, const std::string& uuid, Actions& actions) {
+  const auto is_remap = [](const Condition& each) {
+    return each.reason == Reason::kRowRemapPending;
+  };
+  if (FindCondition(facts.conditions, uuid, is_remap) == nullptr ||
+      !HoldersAreKnown(uuid, facts.ledger) || !facts.ledger.PodsOf({{.gpu = uuid}}, {}).empty()) {
+    idle_at_.erase(uuid);
+    return;
+  }
+  const MonoTime at =
+      idle_at_.try_emplace(uuid, facts.now + facts.settings.health.recovery.hold_off).first->second;
+  if (facts.now < at) actions.WakeAt(at);
 }
 
 void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result,

@@ -46,6 +46,7 @@ class Resets {
 
  private:
   bool IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const;
+  void WatchIdleRemap(const Facts& facts, const std::string& uuid, Actions& actions);
   // Unless a program would make it fail.
   void AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector<Job>& jobs,
               Actions& actions);
@@ -66,6 +67,7 @@ class Resets {
   std::map<std::string, MonoTime> told_;     // the resets that the machine knows, by UUID
   std::map<std::string, Cleanup> cleanups_;  // by the UUID and the id of the record
   std::map<std::string, Pause> pauses_;      // by UUID: after an automatic reset has failed
+  std::map<std::string, MonoTime> idle_at_;  // by UUID: when a GPU with a pending remap is idle
   std::set<std::string> finishing_;          // GPUs whose result is not stored yet
   std::string write_error_;
   MonoTime paused_until_{};        // after that error
