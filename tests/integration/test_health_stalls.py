@@ -85,6 +85,55 @@ def test_after_xid_119_neither_a_new_session_nor_a_new_pod_asks_it(node):
     assert ever_unhealthy(node) == {node.uuid(1)}
 
 
+def test_doctor_does_not_ask_a_stalled_gpu(node):
+    plugin = serve(node)
+    stall_with_xid(node, plugin, 1)
+    eventually(lambda: "Xid119" in (node.kubelet_dir / ".ndp-health").read_text(), "the fault is stored")
+    node.until_called(POLL, 6)
+    before = timeouts(node)
+    said = " ".join(node.ndp("doctor", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}",
+                             ok=False).split())
+    assert "a GPU is stalled" in said and "needs a reset" in said and timeouts(node) == before
+
+
+@pytest.mark.parametrize("timeout_ms", [3000, 12000], ids=["in the first scan", "after it"])
+def test_a_gpu_that_has_stalled_while_ndp_was_away_is_known_by_its_place(node, timeout_ms):
+    serve(node).stop()
+    node.sim(f"set --timeout-ms {timeout_ms}")
+    node.sim("gpu --gpu 1 --state times-out")
+    plugin = node.start_plugin(config=quick(recovery={"holdOff": "1h"}))
+    plugin.until_unhealthy(node.uuid(1), "GpuHangs")
+    node.wait_for(capacity=3, allocatable=2)
+    before = timeouts(node)
+    node.until_called(POLL, 20)
+    assert timeouts(node) == before
+
+
+def test_a_gpu_that_has_never_answered_takes_no_other_with_it(node):
+    node.up("dgx-h100", "--gpus", "3")
+    node.sim("set --timeout-ms 3000")  # longer than a scan waits
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    node.sim("gpu --gpu 1 --state times-out")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=quick())
+    node.wait_for(allocatable=2)
+    seen = len(node.lists())
+    eventually(lambda: sessions(node) == 2 and timeouts(node) == 2, "it is tried again", pause=0.1)
+    node.until_called(POLL, 10)
+    assert all([each["health"] for each in sent["devices"]] == ["Healthy"] * 2 for sent in node.lists()[seen - 1:])
+    assert "cannot read that GPU" in node.ndp("reset", "1", ok=False)
+
+    node.sim("log", "--message", f"NVRM: Xid (PCI:{node.gpus()[1]['pci'][:-2]}): 119, pid=7, name=a, timeout")
+    eventually(lambda: plugin.conditions("Xid119", reason="GpuUnreadable"), "the XID is named", pause=0.1)
+    node.until_called(POLL, 10)
+    before = sessions(node)
+    node.until_called(POLL, 300)  # longer than a pause
+    assert sessions(node) == before
+    node.sim("clear")
+    node.ndp("health", "clear", "all")
+    node.wait_for(allocatable=3)
+
+
 def test_the_mps_daemon_leaves_a_stalled_gpu_alone_too(node):
     node.up("dgx-h100", "--gpus", "2")
     daemon = Mps(node)

@@ -67,6 +67,8 @@ bool DriverSession::scanned() const {
   return driver_ != nullptr && scanned_ && std::ranges::all_of(slots_, &Slot::has_value);
 }
 
+bool DriverSession::skips_gpu() const { return std::ranges::any_of(slots_, IsStalled); }
+
 void DriverSession::set_times(Times times) {
   times_ = times;
   next_rescan_ = deps_.clock.Now() + times_.rescan_interval;
@@ -338,10 +340,11 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
     events_.indices_invalid();
   }
   slots_.assign(*count, std::nullopt);
+  if (!seen_before_) seen_before_ = deps_.last_seen();
   std::vector<nvml::Gpu> candidates = known_;
   // Before its first answer in this process, a stalled GPU is known only from an earlier one.
   if (deps_.gates->any_closed() && known_.size() < *count) {
-    const std::vector<inventory::Gpu> seen = deps_.last_seen();
+    const std::vector<inventory::Gpu> seen = LastSeen();
     candidates.assign(seen.begin(), seen.end());
   }
   const std::vector<nvml::Gpu> expected = Matching(std::move(candidates), *count);
@@ -375,15 +378,36 @@ MonoTime DriverSession::FirstScanDeadline() const {
   return std::min(deps_.clock.Now() + kFirstScanPatience, scan_started_ + times_.watchdog);
 }
 
+// A GPU whose first answer is late counts as missing meanwhile, so it is added here.
+std::vector<inventory::Gpu> DriverSession::LastSeen() const {
+  std::vector<inventory::Gpu> gpus = deps_.last_seen();
+  if (!seen_before_ || gpus.size() >= slots_.size()) return gpus;
+  for (const inventory::Gpu& gpu : *seen_before_) {
+    const auto is_it = [&](const nvml::Gpu& other) {
+      return other.uuid == gpu.uuid || other.pci_bus_id == gpu.pci_bus_id;
+    };
+    if (std::ranges::none_of(gpus, is_it) && std::ranges::none_of(known_, is_it))
+      gpus.push_back(gpu);
+  }
+  std::ranges::stable_sort(gpus, {}, &inventory::Gpu::index);
+  return gpus;
+}
+
+void DriverSession::CloseGateOf(unsigned index, const nvml::Failure& failure) {
+  if (addresses_[index].empty() && seen_before_) {
+    const auto seen = Matching({seen_before_->begin(), seen_before_->end()}, slots_.size());
+    if (!seen.empty()) addresses_[index] = seen[index].pci_bus_id;
+  }
+  if (addresses_[index].empty()) {
+    stalled_.emplace(index, failure);
+  } else {
+    deps_.gates->Close(addresses_[index], failure.call);
+  }
+}
+
 void DriverSession::OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply) {
   if (reply && reply->mig_outdated) return Refresh("a MIG device has changed");
-  if (!reply && reply.error().stalled()) {
-    if (addresses_[index].empty()) {
-      stalled_.emplace(index, reply.error());
-    } else {
-      deps_.gates->Close(addresses_[index], reply.error().call);
-    }
-  }
+  if (!reply && reply.error().stalled()) CloseGateOf(index, reply.error());
   // A new count shows whether the driver has gone during the scan, or only this GPU says so.
   if (!reply && reply.error().driver_gone() && scan_ != repeated_scan_) {
     scanning_ = false;
@@ -428,7 +452,9 @@ std::vector<nvml::Reply<nvml::Gpu>> DriverSession::Scanned(bool* guessed) const 
       std::erase_if(silent, [&](const nvml::Gpu& gpu) { return gpu.uuid == (*slot)->uuid; });
     }
   }
-  silent = Matching(std::move(silent), places);
+  // Beside a GPU that has never answered, the others keep their places if the count is the same.
+  const bool keep_places = silent.size() < places && slots_.size() == last_count_;
+  if (!keep_places) silent = Matching(std::move(silent), places);
   std::vector<nvml::Reply<nvml::Gpu>> gpus;
   auto next = silent.begin();
   for (unsigned index = 0; index < slots_.size(); ++index) {
@@ -438,7 +464,7 @@ std::vector<nvml::Reply<nvml::Gpu>> DriverSession::Scanned(bool* guessed) const 
       continue;
     }
     std::optional<nvml::Gpu> before;
-    if (next != silent.end()) before = std::move(*next++);
+    if (next != silent.end() && (!keep_places || next->index == index)) before = std::move(*next++);
     if (slot) {
       gpus.push_back(*slot);
     } else if (before) {
@@ -462,8 +488,8 @@ void DriverSession::Remember(const std::vector<nvml::Reply<nvml::Gpu>>& gpus) {
 }
 
 void DriverSession::KeepStalledGpus(inventory::MachineState& machine) const {
-  if (std::ranges::none_of(slots_, IsStalled)) return;
-  const std::vector<inventory::Gpu> last_seen = deps_.last_seen();
+  if (!skips_gpu()) return;
+  const std::vector<inventory::Gpu> last_seen = LastSeen();
   for (unsigned index = 0; index < slots_.size(); ++index) {
     if (!IsStalled(slots_[index])) continue;
     const auto found = std::ranges::find_if(last_seen, [&](const inventory::Gpu& gpu) {
@@ -489,6 +515,7 @@ void DriverSession::Emit() {
   bool guessed = false;
   const inventory::ScanResult scan{.driver = info_, .gpus = Scanned(&guessed)};
   Remember(scan.gpus);
+  last_count_ = slots_.size();
   inventory::MachineState machine =
       inventory::Assemble(deps_.loader.PlatformOf(scan), scan, deps_.host);
   KeepStalledGpus(machine);

@@ -102,6 +102,8 @@ class DriverSession {
   bool opens_late() const { return opened_ != nullptr && !opening_; }
   // Whether every GPU has answered a scan of this session.
   bool scanned() const;
+  // Whether a GPU has timed out in this session, and is left out of its scans.
+  bool skips_gpu() const;
   bool suspended() const { return suspended_; }
   bool released() const { return released_since_.has_value(); }
   std::optional<WallTime> released_since() const { return released_since_; }
@@ -140,6 +142,8 @@ class DriverSession {
   void OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& count,
                const nvml::Reply<nvml::DriverInfo>& info);
   void OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply);
+  std::vector<inventory::Gpu> LastSeen() const;
+  void CloseGateOf(unsigned index, const nvml::Failure& failure);
   void KeepStalledGpus(inventory::MachineState& machine) const;
   MonoTime FirstScanDeadline() const;
   std::vector<nvml::Gpu> Matching(std::vector<nvml::Gpu> known, std::size_t count) const;
@@ -186,6 +190,8 @@ class DriverSession {
   std::map<unsigned, nvml::Failure>
       stalled_;                   // by index: unknown GPUs that this session leaves out
   std::vector<nvml::Gpu> known_;  // by index, as last seen, with missing ones
+  std::optional<std::vector<inventory::Gpu>> seen_before_;  // by an earlier process
+  std::size_t last_count_ = 0;                              // of the last scan that has ended
 
   std::uint64_t links_round_ = 0;
   bool reading_links_ = false;

@@ -108,6 +108,9 @@ class GpuMonitor {
   bool NoGpuAnswers() const;
   // Whether a GPU has an error that NVML may keep although the GPU works again.
   bool SessionMayKeepError() const;
+  // For a GPU that has never answered, so that only the kernel log can tell about it.
+  std::optional<Reason> LoggedGspTimeout(const std::string& pci_bus_id) const;
+  void ForgetLoggedFaults(const std::string& pci_bus_id);
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
   void OnStored(HealthMemory stored);

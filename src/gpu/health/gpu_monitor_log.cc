@@ -22,6 +22,10 @@ bool IsOfSwitch(const LoggedFault& fault) {
 
 bool IsNewXid(const LoggedFault& fault) { return !IsOfSwitch(fault) && !fault.earlier; }
 
+bool IsLoggedGspTimeout(const LoggedFault& fault) {
+  return !IsOfSwitch(fault) && IsGspTimeout(Reason::Xid(fault.code));
+}
+
 EventCount EventOf(const LoggedFault& fault) {
   return {.event = {.type = nvml::kEventXid,
                     .data = fault.code,
@@ -52,6 +56,10 @@ void GpuMonitor::ArmLogTimer() {
 }
 
 void GpuMonitor::TakeNewXids(MonoTime until) {
+  // Those of a GPU that has never answered stay, for LoggedGspTimeout.
+  kernel_log_.MarkEarlier([this](const LoggedFault& f) {
+    return IsLoggedGspTimeout(f) && FindPci(f.pci_bus_id) == nullptr;
+  });
   const auto is_due = [until](const LoggedFault& f) { return IsNewXid(f) && f.read <= until; };
   for (const LoggedFault& fault : kernel_log_.Take(is_due)) {
     Gpu* gpu = FindPci(fault.pci_bus_id);
@@ -109,6 +117,17 @@ void GpuMonitor::ForgetLoggedXids(Gpu& gpu, MonoTime reset) {
   gpu.xid_events.clear();
   gpu.xid_records.clear();
   gpu.last_xids.clear();
+}
+
+std::optional<Reason> GpuMonitor::LoggedGspTimeout(const std::string& pci_bus_id) const {
+  for (const LoggedFault& fault : kernel_log_.faults()) {
+    if (fault.pci_bus_id == pci_bus_id && IsLoggedGspTimeout(fault)) return Reason::Xid(fault.code);
+  }
+  return std::nullopt;
+}
+
+void GpuMonitor::ForgetLoggedFaults(const std::string& pci_bus_id) {
+  kernel_log_.Take([&](const LoggedFault& f) { return f.pci_bus_id == pci_bus_id; });
 }
 
 void GpuMonitor::ForgetSwitchErrors() { kernel_log_.Take(IsOfSwitch); }

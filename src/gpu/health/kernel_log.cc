@@ -114,8 +114,8 @@ std::vector<LoggedFault> KernelLog::Take(const std::function<bool(const LoggedFa
   return taken;
 }
 
-void KernelLog::MarkAllEarlier() {
-  for (LoggedFault& fault : faults_) fault.earlier = true;
+void KernelLog::MarkEarlier(const std::function<bool(const LoggedFault&)>& wanted) {
+  for (LoggedFault& fault : faults_) fault.earlier |= wanted(fault);
 }
 
 }  // namespace ndp::health

@@ -41,7 +41,10 @@ class KernelLog {
 
   const std::vector<LoggedFault>& faults() const { return faults_; }
   std::vector<LoggedFault> Take(const std::function<bool(const LoggedFault&)>& wanted);
-  void MarkAllEarlier();
+  void MarkEarlier(const std::function<bool(const LoggedFault&)>& wanted);
+  void MarkAllEarlier() {
+    MarkEarlier([](const LoggedFault&) { return true; });
+  }
 
   const LogPositions& positions() const { return positions_; }
   void set_positions(LogPositions positions) { positions_ = std::move(positions); }

@@ -17,7 +17,8 @@ namespace ndp::health {
 namespace {
 
 // For the GPUs that only the PCI bus knows. Their address stands for the UUID.
-std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine) {
+std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine,
+                                          const GpuMonitor& monitor) {
   // The driver does not say the address of a GPU that it cannot read.
   const bool missing = machine.unreadable.empty();
   std::vector<Condition> conditions;
@@ -30,6 +31,9 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
          .next_step = MissingGpuNextStep(address),
          .blocks = true,
          .remedy = Remedy::kReboot});
+    if (const auto timeout = monitor.LoggedGspTimeout(address))
+      conditions.back().message +=
+          fmt::format("; its firmware has timed out ({})", timeout->name());
   }
   return conditions;
 }
@@ -186,7 +190,12 @@ std::vector<inventory::Gpu> Machine::LastSeen() const {
 
 SessionRenewal::Need Machine::NeedForNewSession() const {
   using Need = SessionRenewal::Need;
-  if (!session_.open() || monitor_.AvoidsAnyGpu()) return Need::kNotNow;
+  const auto has_timed_out = [this](const std::string& address) {
+    return monitor_.LoggedGspTimeout(address).has_value();
+  };
+  if (!session_.open() || monitor_.AvoidsAnyGpu() ||
+      std::ranges::any_of(scanned_.unlisted, has_timed_out))
+    return Need::kNotNow;
   const auto is_unknown = [this](const inventory::UnreadableGpu& gpu) {
     return scanned_.FindIndex(gpu.index) == nullptr;
   };
@@ -226,7 +235,8 @@ void Machine::Report(Conditions& conditions) const {
   conditions.Report(ConditionSource::kFence, fences_.conditions([this](const std::string& uuid) {
     return monitor_.Has(uuid);
   }));
-  monitor_.Report(conditions, files_.conditions(gpus_file_.trouble()), UnlistedConditions(*state_));
+  monitor_.Report(conditions, files_.conditions(gpus_file_.trouble()),
+                  UnlistedConditions(*state_, monitor_));
 }
 
 void Machine::SetFencePins(FencePins pins) {
@@ -256,6 +266,9 @@ Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
   if (!missing || scanned_.unlisted.erase(*missing) == 0) {
     missing = monitor_.FindMissing(gpu);
     if (!missing) {
+      if (gpu == "all") {
+        for (const std::string& address : scanned_.unlisted) monitor_.ForgetLoggedFaults(address);
+      }
       const bool may_keep_error = NeedForNewSession() == SessionRenewal::Need::kWanted;
       auto cleared = monitor_.Clear(gpu);
       if (cleared.ok() && may_keep_error) RenewSession("faults were cleared");
@@ -409,7 +422,7 @@ void Machine::SetReady() {
 
 void Machine::Publish() {
   if (first_poll_) return;
-  renewal_.Update(NeedForNewSession(), settings_.health.recovery.hold_off);
+  renewal_.Update(NeedForNewSession(), settings_.health.recovery.hold_off, session_.skips_gpu());
   inventory::MachineState next = scanned_;
   next.links = links_;
   monitor_.AddUse(next);

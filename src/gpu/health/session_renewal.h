@@ -21,13 +21,15 @@ class SessionRenewal {
   SessionRenewal(os::EventLoop& loop, std::function<void()> renew)
       : loop_(loop), renew_(std::move(renew)) {}
 
-  // Call it after each change. The intervals grow up to ten times `hold_off`.
-  void Update(Need need, Duration hold_off);
+  // Call it after each change. The intervals grow up to ten times `hold_off`. They begin with it
+  // if a new session `may_stall` the driver.
+  void Update(Need need, Duration hold_off, bool may_stall);
 
  private:
   os::EventLoop& loop_;
   const std::function<void()> renew_;
   Duration last_pause_{};
+  Duration pause_{};  // of the timer
   os::EventLoop::Handle timer_;
 };
 

@@ -11,6 +11,7 @@
 #include "cli/doctor_checks.h"
 #include "config/deployment.h"
 #include "driver/platform.h"
+#include "health/health_files.h"
 #include "health/machine.h"
 #include "health/probe.h"
 #include "inventory/pci_bus.h"
@@ -145,6 +146,13 @@ void CheckNodes(Examination& exam, const inventory::MachineState& machine) {
 
 inventory::Platform CheckDriver(Examination& exam) {
   using inventory::Platform;
+  if (health::HasStalledGpu(exam.loaded.settings)) {
+    CheckModule(exam);
+    exam.Add(Level::kWarning, "driver library",
+             "not checked: a GPU is stalled, and a call for it would block all GPUs",
+             "`ndp status` names the GPU and the next step");
+    return Platform::kNvml;
+  }
   const auto scan = ScanInTime(exam.common());
   const Platform platform = scan.ok() ? scan->machine.platform : Platform::kUnknown;
   const bool has_module =

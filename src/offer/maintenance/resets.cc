@@ -7,6 +7,7 @@
 #include <ranges>
 #include <utility>
 
+#include "base/text.h"
 #include "health/xid.h"
 #include "inventory/selection.h"
 
@@ -192,6 +193,12 @@ Result<const inventory::Gpu*> FindGpuToReset(const inventory::MachineState& mach
                                              const std::string& name) {
   const inventory::Gpu* gpu = machine.Find(name);
   if (gpu == nullptr) {
+    const auto is_it = [&](const auto& each) { return std::to_string(each.index) == name; };
+    if (machine.unlisted.contains(NormalizePciBusId(name).value_or("")) ||
+        std::ranges::any_of(machine.unreadable, is_it)) {
+      return Refusal(
+          "the driver cannot read that GPU, so ndp cannot reset it; drain and reboot the node");
+    }
     return Error(Code::kNotFound,
                  fmt::format("no GPU '{}'; give a UUID, an index or a PCI address", name));
   }
