@@ -31,9 +31,10 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
          .next_step = MissingGpuNextStep(address),
          .blocks = true,
          .remedy = Remedy::kReboot});
-    if (const auto timeout = monitor.LoggedGspTimeout(address))
+    if (const auto timeout = monitor.LoggedGspTimeout(address)) {
       conditions.back().message +=
           fmt::format("; its firmware has timed out ({})", timeout->name());
+    }
   }
   return conditions;
 }
@@ -65,12 +66,14 @@ bool HasAll(const inventory::Links& links, const std::vector<inventory::Gpu>& gp
   });
 }
 
+// A GPU that is lost keeps the links that it had.
 std::shared_ptr<const inventory::Links> WithPast(inventory::Links now,
                                                  const inventory::Links& before) {
   for (const auto& [uuids, pair] : before.pairs) {
-    const auto same = now.pairs.find(uuids);
-    if (same != now.pairs.end()) same->second.had_nvlinks = pair.had_nvlinks || pair.nvlinks > 0;
+    const auto same = now.pairs.try_emplace(uuids, pair).first;
+    same->second.had_nvlinks = pair.had_nvlinks || pair.nvlinks > 0;
   }
+  now.up.insert(before.up.begin(), before.up.end());
   return std::make_shared<const inventory::Links>(std::move(now));
 }
 
