@@ -84,9 +84,10 @@ std::string HowToFree(const NodeTools::Place& place, const std::vector<std::stri
   if (!processes.empty())
     advice.push_back("end these processes: " + OneLine(Join(processes, "; ")));
   std::erase_if(others.programs, [&](const GpuProgram& each) { return Computes(each, processes); });
-  if (!others.empty())
+  if (!others.empty()) {
     advice.push_back(others.Text() + "; " +
                      others.HowToStop(place.node_name, place.pauses_monitors));
+  }
   if (!advice.empty()) return Join(advice, "; ");
   const std::string guess =
       fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm",
