@@ -40,7 +40,7 @@ bool IsStalled(const std::optional<nvml::Reply<nvml::Gpu>>& slot) {
 }  // namespace
 
 DriverSession::DriverSession(Deps deps, Times times, Events events)
-    : deps_(deps),
+    : deps_(std::move(deps)),
       times_(times),
       events_(std::move(events)),
       next_rescan_(deps_.clock.Now() + times.rescan_interval) {}

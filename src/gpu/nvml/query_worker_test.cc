@@ -42,7 +42,7 @@ class QueryWorkerTest : public testing::Test {
     });
   }
 
-  std::unique_ptr<QueryWorker> Worker(QueryWorker::Options options = {}) {
+  std::unique_ptr<QueryWorker> Worker(const QueryWorker::Options& options = {}) {
     return std::make_unique<QueryWorker>(*loop_, clock_, options,
                                          [this](const std::string& key, bool set_aside) {
                                            log_.push_back((set_aside ? "aside " : "back ") + key);
