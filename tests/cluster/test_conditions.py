@@ -119,7 +119,7 @@ def test_a_driver_that_is_upgraded_fails_at_boot_and_is_missing_on_a_new_node(cl
 
 
 def test_the_command_of_the_manual_gets_a_recording_out_of_the_pod(cluster):
-    manual = (ROOT / "docs/selftest.md").read_text()
+    manual = (ROOT / "docs/dev/internals.md").read_text()
     (record,) = re.findall(r"^kubectl .* --record - .*$", manual, re.MULTILINE)
     (replay,) = re.findall(r"^ndp-sim up --replay .*$", manual, re.MULTILINE)
     cluster.deploy("install", VALUES[0])
