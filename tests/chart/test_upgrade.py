@@ -2,13 +2,14 @@
 
 import http.server
 import json
+import shutil
 import threading
 
 import pytest
 import yaml
 
 from support import ROOT
-from support.shipped.chart import ANY_NODE, NAME, Release
+from support.shipped.chart import ANY_NODE, CHART, NAME, Release
 
 
 @pytest.mark.parametrize(("name", "labels"), [("ndp.yaml", False), ("ndp-1.30.yaml", True)])
@@ -87,7 +88,7 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=(), claims=None, selector=None):
+    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART):
         daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet",
                      "spec": {"selector": {"matchLabels": selector or {}}, "template": {"spec": pod}}}
         answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{NAME}"] = daemonset
@@ -98,7 +99,7 @@ def upgrade(tmp_path, monkeypatch):
             options.append("--kube-version=1.36.0")
             listed = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaimList", "items": claims}
             answers["/apis/resource.k8s.io/v1/resourceclaims"] = listed
-        return Release(values, *options, f"--kubeconfig={tmp_path}/config")
+        return Release(values, *options, f"--kubeconfig={tmp_path}/config", chart=chart)
 
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
         config = {
@@ -195,3 +196,39 @@ def test_pods_that_ask_for_a_name_are_kept_off_gpu_nodes_with_an_old_kubelet(upg
     assert [name for name, spec in release.specs("DeviceClass").items()
             if spec.get("extendedResourceName") == "nvidia.com/gpu"] == [serving]
     assert ("older than 1.36 on n1" in release.warnings) == (serving == "gpu.ndp.nvidia.com")
+
+
+# Each of these has a warning that compares with NVIDIA's chart.
+COMPARED = {"mps": {"enabled": True}, "gdsEnabled": "true", "devicePlugin": {"env": [{"name": "V"}]},
+            "gfd": {"resources": {"limits": {"cpu": 1}}}, "nodeSelector": {"pool": "a"}}
+
+
+@pytest.fixture
+def notes(upgrade, tmp_path):
+    """`helm template` prints no notes, so a copy of the chart puts them into an object."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    (chart / "templates/notes.yaml").write_text(
+        "apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: notes}\n"
+        'notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}\n')
+
+    def render(values, pod, nodes=()):
+        objects = upgrade(values, pod, nodes, chart=chart).objects
+        return next(each["notes"] for each in objects if "notes" in each)
+
+    return render
+
+
+def test_only_those_who_come_from_nvidias_chart_read_of_it(notes):
+    theirs = notes(COMPARED, {"containers": [{"name": "nvidia-device-plugin-ctr"}]})
+    assert theirs.count("NVIDIA's chart") == 6 and "WARNING Privileges: unlike" in theirs
+    for pod in ({}, Release({}).pod()):
+        ours = notes(COMPARED, pod)
+        assert "NVIDIA's chart" not in ours and "WARNING gfd.resources: has no effect. Use resources." in ours
+        assert "WARNING" not in notes({}, pod)
+
+
+@pytest.mark.parametrize(("values", "labels", "says"), [
+    ({}, {}, True), ({}, {"accelerator": "nvidia"}, False), ({"gfd": {"enabled": True}}, {}, False)])
+def test_a_missing_label_comes_first(notes, values, labels, says):
+    nodes = [{"metadata": {"name": "n1", "labels": labels}}, {"metadata": {"name": "n2"}}]
+    assert notes(values, {}, nodes).startswith("No node has a GPU label") == says

@@ -21,6 +21,23 @@
 {{- end -}}
 {{- end }}
 
+{{/* Not empty if this upgrade replaces NVIDIA's chart. All pods of ours have that variable. */}}
+{{- define "ndp.replacesNvidiaChart" -}}
+{{ if and .Ndp.installed (not (toJson .Ndp.installed | contains "LISTEN_ADDRESS")) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the cluster has nodes, and none has or will get a label that the pods need. */}}
+{{- define "ndp.lacksGpuLabel" -}}
+{{- if and .Ndp.hasPods .Values.agent.enabled (contains "nvidia.com/gpu.present" (toJson .Values.affinity)) (ne (include "ndp.findsGpus" .) "true") -}}
+  {{- $nodes := (lookup "v1" "Node" "" "").items -}}
+  {{- $found := "" -}}
+  {{- range $nodes -}}
+    {{- if not $found }}{{ $found = include "ndp.matchesAffinity" (list $.Values.affinity (.metadata.labels | default dict)) }}{{ end -}}
+  {{- end -}}
+  {{- if and $nodes (not $found) }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The failed pods of the installed plugin, with spaces. They pile up only with maxSurge, and stop its rollout. */}}
 {{- define "ndp.failedPods" -}}
 {{- $installed := lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) -}}
