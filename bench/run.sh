@@ -4,6 +4,7 @@
 # docs/dev/performance.md explains the lines.
 set -euo pipefail
 export OTHER=${OTHER:+$(realpath -m "$OTHER")}
+export OTHER_GFD=${OTHER_GFD:+$(realpath -m "$OTHER_GFD")}
 cd "$(dirname "$0")/.."
 
 # Each takes about ten seconds. The limit allows for a busy machine.
