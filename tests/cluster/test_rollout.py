@@ -6,6 +6,7 @@ import subprocess
 from support import ROOT
 from support.api.fleet import kubectl
 from support.cluster.cluster import OURS
+from support.manual import blocks
 from support.sim.node import eventually
 
 SOON = {"default": "version: v1\nhealth: {recovery: {holdOff: 1s, probes: 1, probeInterval: 1s}}"}
@@ -34,6 +35,8 @@ def test_a_gpu_that_needs_a_reset_stays_unhealthy_until_the_module_is_loaded_aga
         cluster.deploy("install", configs=SOON)
         cluster.rolled_out()
         assert "16 GPUs" in run(cluster, status)
+        (of_one_node,) = [each for each in blocks("docs/troubleshooting.md") if "spec.nodeName=NODE" in each]
+        assert "16 GPUs" in run(cluster, of_one_node.replace("NODE", cluster.name))
         cluster.xid(15, 48)
         cluster.rolled_out(gpus=15)
         device, inode = module(cluster)
