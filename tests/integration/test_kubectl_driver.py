@@ -41,7 +41,7 @@ def test_a_privileged_pod_sees_other_gpus(fleet):
     ("StartError", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
     ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: cuda>=12.8", "an older CUDA"),
     ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: brand=tesla", "NVIDIA_REQUIRE_"),
-    ("StartError", LOST, "Until then, set deviceListStrategy=auto"),
+    ("StartError", LOST, "=void and deviceListStrategy=auto in ndp's chart, and create"),
 ], ids=lambda it: it[-20:])
 @pytest.mark.parametrize("phase", ["Running", "Failed"])
 def test_a_known_error_gets_its_remedy(fleet, phase, reason, message, step):

@@ -37,11 +37,12 @@ std::optional<Answer> ExplainLostGpu(const PodFacts& facts, std::string_view err
       !text.contains("error getting device handle")) {
     return std::nullopt;
   }
-  std::string meanwhile = "set deviceListStrategy=auto in ndp's chart, and create the pod again";
+  // Without the variable, ndp's own new pod would fail in the same way.
+  const std::string values =
+      "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and deviceListStrategy=auto in ndp's chart";
+  std::string meanwhile = values + ", and create the pod again";
   if (IsOfPlugin(facts.pod)) {
-    meanwhile =
-        "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and deviceListStrategy=auto in ndp's "
-        "chart";
+    meanwhile = values;
   } else if (RequestOf(facts.pod).empty() && facts.claims.empty()) {
     meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it asks for no GPU";
   } else if (facts.strategy() == "cdi-mounts" || facts.strategy() == "driver-mounts") {
