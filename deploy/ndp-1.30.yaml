@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -45,7 +45,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
 spec:
   selector:
     matchLabels:
@@ -167,7 +167,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.6.0
+        image: localhost/ndp:0.7.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -183,7 +183,7 @@ spec:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.6.0
+        image: localhost/ndp:0.7.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -212,7 +212,7 @@ spec:
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.6.0
+        image: localhost/ndp:0.7.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:
@@ -262,7 +262,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
 spec:
   failurePolicy: Fail
@@ -335,7 +335,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent-features
 spec:
   failurePolicy: Fail
@@ -370,7 +370,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent-events
 spec:
   failurePolicy: Fail
@@ -410,7 +410,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent
 spec:
   policyName: nvidia-device-plugin-agent
@@ -422,7 +422,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent-features
 spec:
   policyName: nvidia-device-plugin-agent-features
@@ -434,7 +434,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
   name: nvidia-device-plugin-agent-events
 spec:
   policyName: nvidia-device-plugin-agent-events

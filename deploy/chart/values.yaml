@@ -53,6 +53,8 @@ nvidiaDriverRoot: null
 driverRootPropagation: HostToContainer
 # Directory on the node whose `dev` has the device nodes. null: the driver's directory if it has a `dev`, or else `/`
 nvidiaDevRoot: null
+# `NVIDIA_DRIVER_CAPABILITIES` of the plugin. null: `compute,utility`
+nvidiaDriverCapabilities: null
 # Whether containers get the GDRCopy device
 gdrcopyEnabled: null
 # Whether containers get GPUDirect Storage
@@ -98,12 +100,19 @@ agent:
   repairDriverWait: 15m
   # Whether the agent pauses monitors such as dcgm-exporter by labels of its node, for a reset or a MIG change. See docs/monitors.md
   pauseMonitors: false
+  # Whether the agent deletes the pods of a GPU that needs a reset or a reboot. It ignores disruption budgets, and needs Kubernetes 1.30 or later. See docs/evict.md
+  evict: false
+  # A pod that was younger at the fault stays, because it may have caused it
+  evictMinAge: 10m
   # Whether the agent labels its node. null: true if admission policies limit it
   labelNode: null
   # Whether admission policies limit the agent to its own node and ndp's labels. null: from Kubernetes 1.30 on
   admissionPolicies: null
   # The agent's memory request and limit. Each is set only if `resources` has one for the plugin
   memory: 32Mi
+configManager:
+  # The agent's requests and limits, in place of `agent.memory`
+  resources: {}
 
 gfd:
   # Whether GPU nodes are found without a label (see `nfd.enabled`), and labelled even with `devicePlugin.enabled=false`. The plugin always makes labels
@@ -112,6 +121,8 @@ gfd:
   enableHostNetwork: false
   # Without the plugin: replaces `securityContext`
   securityContext: {}
+  # Without the plugin: replaces `resources`
+  resources: {}
   # Without the plugin: whether to leave out the label `nvidia.com/gfd.timestamp`
   noTimestamp: null
   # Without the plugin: interval between updates of the labels. null: `60s`
@@ -141,6 +152,10 @@ devicePlugin:
   podMetrics: false
   # Whether the plugin waits until the GPU Operator has validated the driver and the toolkit on its node
   waitForOperator: false
+  # Replaces `resources`, except for MPS
+  resources: {}
+  # `NVIDIA_VISIBLE_DEVICES` of the plugin. null: `all`
+  nvidiaVisibleDevices: null
   # More environment variables by name: any option in docs/reference/configuration.md
   env: {}
 
@@ -161,6 +176,8 @@ mps:
   enableHostNetwork: false
   # Requests and limits of MPS. Empty: `resources`, but no memory limit under 512Mi
   resources: {}
+  # `NVIDIA_VISIBLE_DEVICES` of MPS. null: `all`
+  nvidiaVisibleDevices: null
   # More labels that a node must have to run MPS, for example `nvidia.com/mps.capable: "true"`
   nodeSelector: {}
 

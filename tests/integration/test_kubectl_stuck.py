@@ -46,7 +46,7 @@ def test_a_rolling_update_that_waits_for_its_own_gpu(fleet, holder, replicas, un
     ("lost", {}, {}, "Only if the machine is off: kubectl delete pod --force -n ml job")])
 def test_a_pod_that_cannot_end(fleet, node, metadata, status, step):
     add_pod(fleet, "job", node, DELETED | metadata, **status)
-    assert step in fleet.run("why", "ml/job").partition("Next step: ")[2]
+    assert step in " ".join(fleet.run("why", "ml/job").partition("Next step: ")[2].split())
 
 
 @pytest.mark.parametrize(("offered", "gpus", "renamed"), [

@@ -2,6 +2,7 @@
 Works out what the pods need for any of the configurations, and sets in .Ndp:
   labelsOnly    gpu-feature-discovery runs instead of the plugin
   hasPods       one of the two runs
+  resources     its requests and limits
   autoStrategy  the chart sets the device list strategy `auto`
   opensDriver   no runtime gives the container the driver, so it needs privileges to open the GPUs
   resets        the plugin must be able to run the node's nvidia-smi as root
@@ -48,6 +49,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 {{- range $name, $value := dict
       "labelsOnly" (and $v.gfd.enabled (not $plugin))
       "hasPods" (or $v.gfd.enabled $plugin)
+      "resources" ($plugin | ternary $v.devicePlugin.resources $v.gfd.resources | default $v.resources)
       "autoStrategy" $auto
       "opensDriver" $opens
       "resets" $resets

@@ -133,15 +133,19 @@ DEFAULT_CONFIG: {{ quote .Values.config.default }}
 FALLBACK_STRATEGIES: {{ quote .Values.config.fallbackStrategies }}
 {{- end }}
 
-{{/* Small, and of the same kind as the plugin's, so that the pod keeps its quality of service. */}}
+{{/* By default small, and of the same kind as the plugin's, so that the pod keeps its quality of service. */}}
 {{- define "ndp.agentResources" -}}
-{{- range $kind, $amounts := pick .Values.resources "requests" "limits" }}
+{{- with .Values.configManager.resources }}
+{{ toYaml . }}
+{{- else }}
+{{- range $kind, $amounts := pick .Ndp.resources "requests" "limits" }}
 {{ $kind }}:
   {{- range $name := keys ($amounts | default dict) | sortAlpha }}
   {{- with get (dict "cpu" "50m" "memory" ($.Values.agent.memory | default "32Mi")) $name }}
   {{ $name }}: {{ . }}
   {{- end }}
   {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -81,7 +81,7 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
     {{- $nearest := include "ndp.nearestKey" (list $root (trunc 60 $path)) -}}
     {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary "Keys of the configuration file belong in the text of config.map.default" (print "The nearest known key is " $nearest) -}}
     {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. %s." $path $hint | append $root.Ndp.unknown) -}}
-  {{- else if has $path (list "resources" "mps.resources") -}}
+  {{- else if has $path (list "resources" "mps.resources" "devicePlugin.resources" "gfd.resources" "configManager.resources") -}}
     {{- range $other, $_ := omit $value "requests" "limits" "claims" -}}
       {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. Expected requests or limits." (print $path "." $other) | append $root.Ndp.unknown) -}}
     {{- end -}}

@@ -54,10 +54,13 @@ affinity: only nodes with a GPU label get a pod. NVIDIA's charts up to 0.14 need
 {{- else if $needs_label }}
 nodeSelector: a node gets a pod only if it also has a label of the affinity, such as nvidia.com/gpu.present=true. NVIDIA's charts up to 0.14 had no affinity. If nodeSelector alone chooses your GPU nodes, give the affinity the one term kubernetes.io/os Exists. See docs/reference/migration.md.
 {{- end }}
-{{- range $name := list "affinity" "nodeSelector" "resources" "podAnnotations" "podSecurityContext" "imagePullSecrets" }}
+{{- range $name := list "affinity" "nodeSelector" "podAnnotations" "podSecurityContext" "imagePullSecrets" }}
 {{- if and (get $v.gfd $name) (not (deepEqual (get $v.gfd $name) (get $v $name))) }}
 gfd.{{ $name }}: has no effect, as in NVIDIA's chart from 0.15 on. Use {{ $name }}.
 {{- end }}
+{{- end }}
+{{- if and $v.gfd.resources (not (deepEqual $v.gfd.resources .Ndp.resources)) }}
+gfd.resources: has no effect, because the plugin's pod makes the labels. Use resources.
 {{- end }}
 {{- if and .Ndp.mpsByLabel (not $labels_node) }}
 config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a file has sharing.mps and nothing sets that label, set mps.enabled=true.

@@ -80,6 +80,34 @@
     message: an event of ndp must be named after its object and reason
   - expression: "!has(object.metadata.finalizers)"
     message: ndp cannot add finalizers
+{{- if .Values.agent.evict }}
+---
+{{ include "ndp.policyHead" (list . "-agent-pods" "-service-account" "" "pods, pods/status") }}
+  # The agent knows this policy by the first three words of its messages.
+  validations:
+  - expression: variables.node != '' && oldObject.spec.?nodeName.orValue('') == variables.node
+    message: ndp evicts only pods of the node on which it runs
+  - expression: >-
+      (dyn(oldObject).spec.containers + dyn(oldObject).spec.?initContainers.orValue([])).exists(c,
+      c.?resources.?limits.orValue({}).exists(k, k.startsWith('nvidia.com/') && c.resources.limits[k] != '0'))
+    message: ndp evicts only pods with a GPU in their limits; claims are a case for dra.evict
+  - expression: >-
+      oldObject.metadata.?ownerReferences.orValue([]).exists(o, o.?controller.orValue(false) && o.kind != 'Node')
+    message: ndp evicts only pods that a controller replaces
+  # The API server fills in the pod's own period before it asks, or 0 if the pod has ended.
+  - expression: >-
+      request.operation != 'DELETE' || oldObject.status.phase in ['Failed', 'Succeeded'] ||
+      dyn(request).options.?gracePeriodSeconds.orValue(oldObject.spec.terminationGracePeriodSeconds) ==
+      oldObject.spec.terminationGracePeriodSeconds
+    message: ndp evicts only with the pod's own grace period
+  # A change of pods/status can change labels and finalizers too.
+  - expression: >-
+      object == null || [[dyn(object), dyn(oldObject)], [dyn(oldObject), dyn(object)]].all(p,
+      p[0].metadata.all(k, k == 'managedFields' || k in p[1].metadata && p[0].metadata[k] == p[1].metadata[k]) &&
+      p[0].status.all(k, k == 'conditions' || k in p[1].status && p[0].status[k] == p[1].status[k]) &&
+      p[0].status.?conditions.orValue([]).all(c, c.type == 'DisruptionTarget' || c in p[1].status.?conditions.orValue([])))
+    message: ndp evicts only with the condition DisruptionTarget, and changes nothing else in a pod
+{{- end }}
 {{- if .Ndp.dra }}
 ---
 {{ include "ndp.policyHead" (list . "-agent-slices" "-service-account" "resource.k8s.io" "resourceslices") }}

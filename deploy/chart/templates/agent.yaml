@@ -18,6 +18,11 @@ rules:
 - {apiGroups: [""], resources: [nodes], verbs: [get]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 {{- end }}
+{{- if .Values.agent.evict }}
+- {apiGroups: [""], resources: [pods], verbs: [delete]}
+# Never `patch`: the error for an invalid patch shows any pod, before the policy is asked.
+- {apiGroups: [""], resources: [pods/status], verbs: [update]}
+{{- end }}
 {{- if .Ndp.dra }}
 {{- if eq (include "ndp.hasPolicies" .) "true" }}
 # To list resource names with the amount 0, so that the kubelet starts no pod without its GPU.

@@ -60,7 +60,7 @@ spec:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
           {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
-        {{- with .Values.resources }}
+        {{- with .Ndp.resources }}
         resources:
           {{- toYaml . | nindent 10 }}
         {{- end }}
@@ -84,7 +84,7 @@ spec:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
           {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
-        {{- with .Values.resources }}
+        {{- with .Ndp.resources }}
         resources:
           {{- toYaml . | nindent 10 }}
         {{- end }}
@@ -96,7 +96,11 @@ spec:
         image: {{ include "ndp.image" . }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         env:
-          {{- include "ndp.env" (list . dict) | trim | nindent 8 }}
+          {{- $for_runtime := dict }}
+          {{- range $name, $value := dict "NVIDIA_VISIBLE_DEVICES" .Values.devicePlugin.nvidiaVisibleDevices "NVIDIA_DRIVER_CAPABILITIES" .Values.nvidiaDriverCapabilities }}
+          {{- if and $plugin $value (not (hasKey $.Values.devicePlugin.env $name)) }}{{ $_ := set $for_runtime $name $value }}{{ end }}
+          {{- end }}
+          {{- include "ndp.env" (list . $for_runtime) | trim | nindent 8 }}
         {{- if and $plugin (not .Values.devicePlugin.env.NODE_NAME) }}
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         {{- end }}
@@ -118,7 +122,7 @@ spec:
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext:
           {{- include "ndp.securityContext" . | nindent 10 }}
-        {{- with .Values.resources }}
+        {{- with .Ndp.resources }}
         resources:
           {{- toYaml . | nindent 10 }}
         {{- end }}
@@ -185,6 +189,10 @@ spec:
         {{- end }}
         {{- if and $plugin .Values.agent.pauseMonitors }}
         - {name: PAUSE_MONITORS, value: "true"}
+        {{- end }}
+        {{- if and $plugin .Values.agent.evict }}
+        - {name: EVICT, value: "true"}
+        - {name: EVICT_MIN_AGE, value: {{ quote .Values.agent.evictMinAge }}}
         {{- end }}
         {{- if and $plugin .Values.agent.nodeCondition }}
         - {name: NODE_CONDITION, value: "true"}

@@ -36,7 +36,7 @@ spec:
         - {name: NVIDIA_VISIBLE_DEVICES, value: void}
         securityContext:
           {{- include "ndp.readOnlySecurityContext" . | nindent 10 }}
-        {{- with .Values.resources }}
+        {{- with .Ndp.resources }}
         resources:
           {{- toYaml . | nindent 10 }}
         {{- end }}

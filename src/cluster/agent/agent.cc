@@ -2,6 +2,7 @@
 // They share a directory: the plugin writes node.json, and the agent the link config.yaml.
 #include <algorithm>
 #include <filesystem>
+#include <iterator>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -11,6 +12,7 @@
 #include "agent/dra_agent.h"
 #include "agent/election.h"
 #include "agent/events.h"
+#include "agent/evictor.h"
 #include "agent/mig_labels.h"
 #include "agent/monitor_pause.h"
 #include "agent/node_condition.h"
@@ -54,6 +56,7 @@ class Agent {
     if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {});
     if (!cluster.repair_condition.empty())
       repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); });
+    if (cluster.evict) evictor_.emplace(program, [this] { SendEvents(); });
     // Also without --pause-monitors, to end a pause that an earlier agent has left.
     if (cluster.pause_monitors || cluster.label_node) monitors_.emplace(program);
     if (healthy_ || repair_ || cluster.pause_monitors) {
@@ -118,6 +121,7 @@ class Agent {
   // sending anything, and longer if the last change was a short time ago.
   void OnNodeFileChange() {
     if (monitors_) monitors_->ReadRequest();
+    if (evictor_) evictor_->ReadFaults();
     if (pause_) return;
     if (program_.clock.Now() - last_read_ > std::chrono::minutes(1)) changes_.Reset();
     const Duration pause = std::max<Duration>(changes_.Next(), std::chrono::seconds(1));
@@ -174,6 +178,7 @@ class Agent {
               ", so ndp does not. Next step: choose another type, or stop that program and remove "
               "its condition");
     }
+    if (evictor_) std::ranges::move(evictor_->Events(), std::back_inserter(own));
     faults_.Update(is_down ? report::NodeReport() : report_, own);
   }
 
@@ -247,6 +252,7 @@ class Agent {
   std::optional<NodeLabeler> labeler_;
   std::optional<PresenceLabels> presence_;
   std::optional<MonitorPause> monitors_;
+  std::optional<Evictor> evictor_;
   doc::Value node_;  // its metadata
   FaultReporter faults_;
   MigLabels mig_labels_;

@@ -394,9 +394,9 @@ bool WaitsForPod(const PodFacts& facts) {
 std::optional<Answer> HasBrokenGpu(const PodFacts& facts) {
   Answer answer{
       .text = fmt::format("it is on node {}, and its GPU is Unhealthy", NodeOf(facts.pod)),
-      .next_step =
-          "delete the pod, so that its replacement gets another GPU. Then repair "
-          "this one; `kubectl ndp` says how"};
+      .next_step = fmt::format("delete the pod, so that its replacement gets another GPU: `kubectl "
+                               "delete pod {}`; then repair this GPU; `kubectl ndp` says how",
+                               PodName(facts.pod))};
   for (const PodClaim& claim : facts.claims) {
     if (claim.object.At("status").At("reservedFor").items().size() < 2) continue;
     answer.next_step = fmt::format(
@@ -413,6 +413,7 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts) {
   if (answer.details.empty()) return std::nullopt;
   if (const auto problem = FindStartProblem(facts); problem && problem->is_of_runtime())
     answer.details.insert(answer.details.begin(), problem->detail);
+  AddEviction(facts.events, answer);
   return answer;
 }
 

@@ -110,6 +110,8 @@ bool MayCreate(const doc::Value& owner, std::string_view name);
 // reason in the list counts as newer.
 doc::Value NewestEvent(const std::vector<doc::Value>& events,
                        std::initializer_list<std::string_view> reasons);
+// Adds what the agent has last decided about the pod with agent.evict, if anything.
+void AddEviction(const std::vector<doc::Value>& events, Answer& answer);
 // For a pod that has ended, only its events still show that its GPU had failed.
 void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer);
 

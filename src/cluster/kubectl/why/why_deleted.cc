@@ -25,8 +25,8 @@ Answer ExplainDeletedPod(const PodFacts& facts) {
   } else if (facts.node_is_gone || (facts.node && !facts.node->ready)) {
     answer.text += facts.node_is_gone ? ", which does not exist" : ", which is not ready";
     answer.next_step =
-        "bring the node's kubelet back. Only if the machine is off: kubectl delete pod --force " +
-        pod;
+        "bring the node's kubelet back. Only if the machine is off: `kubectl delete pod --force " +
+        pod + "`";
   } else if (has_claims && facts.plugin.absent) {
     answer.text += ", and cannot end until ndp there has released its claims";
     answer.next_step =
@@ -34,6 +34,7 @@ Answer ExplainDeletedPod(const PodFacts& facts) {
         "wrong. This pod then ends by itself";
   } else if (!answer.details.empty()) {
     answer.text += ", and its GPU is Unhealthy";
+    AddEviction(facts.events, answer);
     answer.next_step =
         "if it outlasts its grace period, its program may hang in the driver: drain and reboot the "
         "node";

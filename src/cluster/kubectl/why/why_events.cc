@@ -5,6 +5,7 @@
 #include <iterator>
 
 #include "base/text.h"
+#include "kube/eviction_reasons.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
@@ -62,6 +63,12 @@ bool MayCreate(const doc::Value& owner, std::string_view name) {
   return end.size() == kRandomLetters && !end.contains('-');
 }
 
+void AddEviction(const std::vector<doc::Value>& events, Answer& answer) {
+  const doc::Value event = NewestEvent(events, {kube::kGpuEvictionSkipped, kube::kGpuEviction});
+  if (!event.is_null())
+    answer.details.push_back("An event says: " + Quoted(event.TextAt("message")));
+}
+
 void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer) {
   for (const doc::Value& event : events) {
     const doc::Value& about = event.At("involvedObject");
@@ -95,6 +102,11 @@ Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>&
       .text = "there is no such pod",
       .next_step = "check the name with `kubectl get pods`. For another namespace, use -n"};
   AddWarnings(events, name, answer);
+  const bool was_evicted = std::ranges::any_of(events, [&name](const doc::Value& each) {
+    return each.TextAt("reason") == kube::kGpuEviction &&
+           each.At("involvedObject").TextAt("name") == name;
+  });
+  if (was_evicted) answer.next_step = "look for its replacement with `kubectl get pods`";
   return answer;
 }
 

@@ -1,0 +1,142 @@
+#include "agent/eviction.h"
+
+#include <gtest/gtest.h>
+
+#include "doc/yaml.h"
+
+namespace ndp::agent {
+namespace {
+
+using Action = EvictionDecision::Action;
+
+WallTime Noon() { return *ParseWallTime("2026-01-01T12:00:00Z"); }
+
+report::ConditionReport FaultWithPod(const char* reason, Remedy remedy) {
+  report::ConditionReport fault{{.target = {.gpu = "GPU-a"},
+                                 .reason = Reason::Named(reason),
+                                 .blocks = true,
+                                 .remedy = remedy,
+                                 .since = Noon()}};
+  fault.index = 3;
+  fault.pods = {"u"};
+  fault.pod_names = {{"u", "ml/serve"}};
+  return fault;
+}
+
+TEST(Eviction, OnlyABrokenGpuCounts) {
+  const struct {
+    const char* reason;
+    Remedy remedy;
+    bool counts;
+    void (*change)(Condition&) = [](Condition&) {};
+  } cases[] = {
+      {"Xid48", Remedy::kReset, true},
+      {"Xid79", Remedy::kReboot, true},
+      {"RecoveryAction", Remedy::kBusReset, true},
+      {"Xid94", Remedy::kWait, false},
+      {"GpuHangs", Remedy::kNone, false},
+      {"RowRemapFailed", Remedy::kReplace, false},
+      {"UncorrectableEcc", Remedy::kReset, false},
+      {"RepeatedFaults", Remedy::kReset, false},
+      {"LegacyHookFails", Remedy::kReboot, false},
+      {"MigModePending", Remedy::kReboot, false},
+      {"OfALaterRelease", Remedy::kReset, false},
+      {"RowRemapPending", Remedy::kReset, false, [](Condition& c) { c.blocks = false; }},
+      {"NvSwitchError", Remedy::kReboot, false, [](Condition& c) { c.target = {}; }},
+      {"Xid48", Remedy::kReset, false, [](Condition& c) { c.cause = Cause::kOperator; }},
+  };
+  for (const auto& each : cases) {
+    report::NodeReport report;
+    each.change(report.conditions.emplace_back(FaultWithPod(each.reason, each.remedy)));
+    EXPECT_EQ(PodsOnBrokenGpus(report).contains("u"), each.counts) << each.reason;
+  }
+}
+
+TEST(Eviction, TheEarliestFaultCountsAndOnlyAValidName) {
+  report::NodeReport report;
+  report.conditions.assign(3, FaultWithPod("Xid79", Remedy::kReboot));
+  report.conditions[1] = FaultWithPod("Xid48", Remedy::kReset);
+  report.conditions[1].since = Noon() - std::chrono::hours(1);
+  const PodOnBrokenGpu pod = PodsOnBrokenGpus(report).at("u");
+  EXPECT_EQ(pod.fault, "GPU 3 needs a reset (Xid48)");
+  EXPECT_EQ(pod.since, report.conditions[1].since);
+  EXPECT_EQ(pod.name, "serve");
+  for (const char* name : {"serve", "ml/", "ml/a?b", "ml/a/b"}) {
+    report.conditions[1].pod_names["u"] = name;
+    EXPECT_EQ(PodsOnBrokenGpus(report).at("u").name, "") << name;
+  }
+}
+
+kube::ApiResponse ErrorAnswer(int status, const char* message = "no") {
+  return {.status = status, .body = doc::MapOf({{"message", message}}), .error = message};
+}
+
+// It came to the node an hour before the fault.
+kube::ApiResponse PodAnswer(const std::string& status = "", const std::string& metadata = "") {
+  return {
+      .status = 200,
+      .body = *doc::ParseYaml("metadata: {" + metadata +
+                              "}\nstatus: {startTime: '2026-01-01T11:00:00Z', " + status + "}")};
+}
+
+kube::ApiResponse PodStartedAt(const std::string& time, int restarts = 0) {
+  return PodAnswer("containerStatuses: [{restartCount: " + std::to_string(restarts) +
+                   ", lastState: {terminated: {startedAt: '2026-01-01T" + time + "Z'}}}]");
+}
+
+TEST(Eviction, Decides) {
+  const auto policy = ErrorAnswer(422, "denied request: ndp evicts only some pods");
+  const auto grace = [](std::int64_t seconds) {
+    return PodAnswer("", "deletionGracePeriodSeconds: " + std::to_string(seconds));
+  };
+  const auto claimed = [](const std::string& name) {
+    return PodAnswer("extendedResourceClaimStatus: {requestMappings: [{resourceName: " + name +
+                     "}]}");
+  };
+  const auto pinned = PodAnswer("", "managedFields: [{fieldsV1: {'f:spec': {'f:nodeName': {}}}}]");
+  const struct {
+    const char* name;
+    DeletionDryRuns dry_runs;
+    Action action;
+    std::string why = {};
+    int min_minutes = 10;
+    std::string uid = "u";
+  } cases[] = {
+      {"old", {policy, PodAnswer()}, Action::kEvict},
+      {"young", {policy, PodAnswer()}, Action::kLeave, "evictMinAge", 61},
+      {"just old enough", {policy, PodStartedAt("11:50:00")}, Action::kEvict},
+      {"slow image", {policy, PodStartedAt("11:50:01", 1)}, Action::kLeave, "evictMinAge"},
+      {"crash loop", {policy, PodStartedAt("12:00:10", 2)}, Action::kEvict},
+      {"no least age", {policy, PodStartedAt("12:00:10")}, Action::kEvict, "", 0},
+      {"unknown age", {policy, {.status = 200}}, Action::kLeave, "evictMinAge"},
+      {"nodeName", {policy, pinned}, Action::kLeave, "nodeName"},
+      {"claim", {policy, claimed("nvidia.com/gpu")}, Action::kLeave, "dra.evict"},
+      {"other claim", {policy, claimed("example.com/nic")}, Action::kEvict},
+      {"bare", {policy, policy}, Action::kLeave, "ndp evicts only some pods"},
+      {"static",
+       {ErrorAnswer(409), ErrorAnswer(409)},
+       Action::kLeave,
+       "static",
+       10,
+       std::string(32, 'a')},
+      {"replaced", {ErrorAnswer(409), ErrorAnswer(409)}, Action::kNothing},
+      {"gone", {policy, ErrorAnswer(404)}, Action::kNothing},
+      {"terminating", {grace(30), PodAnswer()}, Action::kNothing},
+      {"just ended", {policy, PodAnswer("phase: Failed")}, Action::kNothing},
+      {"no policy", {grace(kProbeGraceSeconds), PodAnswer()}, Action::kRetry, "not in force"},
+      {"another policy", {ErrorAnswer(422, "theirs"), PodAnswer()}, Action::kRetry, "theirs"},
+      {"no RBAC", {ErrorAnswer(403), ErrorAnswer(403, "forbidden")}, Action::kRetry, "forbidden"},
+      {"lost probe", {ErrorAnswer(0), PodAnswer()}, Action::kRetry},
+      {"busy", {policy, ErrorAnswer(429)}, Action::kRetry},
+  };
+  for (const auto& each : cases) {
+    const auto [action, why] = DecideEviction({.uid = each.uid, .since = Noon()}, each.dry_runs,
+                                              std::chrono::minutes(each.min_minutes));
+    EXPECT_EQ(action, each.action) << each.name;
+    EXPECT_TRUE(each.why.empty() ? why.empty() : why.contains(each.why))
+        << each.name << ": " << why;
+  }
+}
+
+}  // namespace
+}  // namespace ndp::agent
