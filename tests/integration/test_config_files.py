@@ -60,7 +60,7 @@ REFUSED = {
     "is not closed": 'owner: "ml\n' + CLEAN,
     "manifest (kind a\\x1b[m)": 'kind: "a\\e[m"',
     "unknown key default": "version: v1\ndefault: |\n " + CLEAN.replace("\n", "\n "),
-    "no known key": "tolerations: []",
+    "no known key": "containers: []",
     "at most 1 MiB": CLEAN + "#" * (1 << 20),
     "50000 punctuation marks": "[" * 60_000,
     "nested more than 64 deep": "[" * 100 + "]" * 100,

@@ -66,6 +66,10 @@ void NameGpuUsers(const config::Common& common, const inventory::MachineState& m
 
 Result<LiveConfig::Preview> TryFile(const LiveConfig& live, const status::ControlRequest& file) {
   if (file.command == status::ControlRequest::Command::kDiff) return live.Try(file.file, file.text);
+  if (file.command == status::ControlRequest::Command::kDiffValues) {
+    return live.TryInNewPod(file.file, file.text.empty() ? live.loaded().text : file.text,
+                            file.variables);
+  }
   // The present settings, with other layouts.
   NDP_TRY(auto preview, live.TryPresent());
   preview.loaded.settings.mig.config_file = file.file;
@@ -133,6 +137,16 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     if (settings().mig.config_file.empty()) {
       diff.warnings.emplace_back("this node reads no file of layouts yet; set mig.configFile");
     }
+  }
+  const bool of_values = file.command == Request::Command::kDiffValues;
+  if (of_values && !diff.settings.entries().empty()) {
+    diff.unchecked.emplace_back("the mounts and privileges that the chart would give a new pod");
+  }
+  const std::string& layouts = next.settings.mig.config_file;
+  if (of_values && offered && !layouts.empty() && layouts != settings().mig.config_file) {
+    diff.unchecked.emplace_back("which devices would change: only a new pod has the MIG layouts");
+    diff.resources.emplace();
+    return diff;
   }
   const auto api = deps_.apis.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
   const cdi::NodeFacts facts = deps_.node.Read(next.settings, deps_.ledger.machine->platform);

@@ -8,6 +8,7 @@
 
 #include "app/handover.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "doc/json.h"
 #include "inventory/selection.h"
 #include "mps/status_files.h"
@@ -56,6 +57,31 @@ Sight Joined(const Sight& one, const Sight& other) {
   return {.driver = one.driver || other.driver,
           .device_nodes = one.device_nodes || other.device_nodes,
           .runtime = one.runtime || other.runtime};
+}
+
+config::Inputs WithFile(config::Inputs inputs, const std::string& file, const std::string& text) {
+  inputs.flags["config-file"] = {file};
+  inputs.read_file = [text](const std::string&) { return Result<std::string>(text); };
+  return inputs;
+}
+
+// Whether a variable of this process stays if the chart gives a new pod `variables`.
+bool KeepsVariable(const config::Settings& settings, const std::string& name,
+                   const std::map<std::string, std::string>& variables) {
+  if (IsHandedOver(settings) && config::ProcessEnv(name)) return true;  // the service's own
+  const auto strategy = variables.find("DEVICE_LIST_STRATEGY");
+  if (settings.plugin.strategy_was_auto && strategy != variables.end() &&
+      strategy->second == "auto") {
+    // The pod hands over what `auto` has chosen.
+    if (name == strategy->first) return true;
+    if (name == "PASS_DEVICE_SPECS" || name == "DEVICE_ID_STRATEGY")
+      return !variables.contains(name);
+  }
+  return name == "NODE_NAME" ||
+         std::ranges::none_of(config::AllOptions(), [&](const config::Option& option) {
+           return option.bind.place != config::Place::kContainer &&
+                  std::ranges::count(option.env, name) > 0;
+         });
 }
 
 constexpr char kWaitsForDriver[] =
@@ -240,13 +266,37 @@ Result<std::optional<resources::Resources>> LiveConfig::ResourcesWith(const conf
 
 Result<LiveConfig::Preview> LiveConfig::Try(const std::string& file,
                                             const std::string& text) const {
-  config::Inputs inputs = deps_.inputs;
-  inputs.flags["config-file"] = {file};
-  inputs.read_file = [&text](const std::string&) { return Result<std::string>(text); };
+  NDP_TRY(config::Loaded next, Load(WithFile(deps_.inputs, file, text)));
+  Verdict verdict = VerdictOn(next);
+  return PreviewOf(std::move(next), std::move(verdict));
+}
+
+Result<LiveConfig::Preview> LiveConfig::TryInNewPod(
+    const std::string& file, const std::string& text,
+    const std::map<std::string, std::string>& variables) const {
+  config::Inputs inputs = WithFile(deps_.inputs, file, text);
+  inputs.env = [&](const std::string& name) -> std::optional<std::string> {
+    if (KeepsVariable(settings(), name, variables)) return deps_.inputs.env(name);
+    const auto found = variables.find(name);
+    return found == variables.end() ? std::nullopt : std::optional(found->second);
+  };
   NDP_TRY(config::Loaded next, Load(inputs));
   Verdict verdict = VerdictOn(next);
+  // The chart mounts what the values need, so a new pod may see what this one does not.
+  const bool has_mounts = os::HostFs().IsDirectory(next.settings.common.driver_root_ctr_path) &&
+                          os::HostFs().IsDirectory(next.settings.cdi.spec_dir) &&
+                          DriverPlace(config::ToJson(next)) == DriverPlace(config::ToJson(loaded_));
+  if (verdict.lack && !has_mounts) {
+    next.warnings.push_back("unless the new pod's mounts cure it, pods would not get their GPUs: " +
+                            verdict.lack->text);
+    verdict = {};
+  }
+  return PreviewOf(std::move(next), std::move(verdict));
+}
+
+Result<LiveConfig::Preview> LiveConfig::PreviewOf(config::Loaded next, Verdict verdict) const {
   if (verdict.lack) return Refusal(next.settings, *verdict.lack);
-  NDP_TRY(auto offered, ResourcesWith(next, /*is_new=*/next.text != loaded_.text));
+  NDP_TRY(auto offered, ResourcesWith(next, /*is_new=*/Trim(next.text) != Trim(loaded_.text)));
   return Preview{
       .loaded = std::move(next), .resources = std::move(offered), .verdict = std::move(verdict)};
 }
@@ -333,7 +383,8 @@ std::vector<Condition> LiveConfig::conditions() const {
       conditions.push_back(
           {.reason = Reason::kConfigWarning,
            .message = config::kAgentHasNotChosen,
-           .next_step = "none, unless it lasts; the last accepted configuration is in use"});
+           .next_step = "none, unless it lasts; the last accepted configuration is in use",
+           .remedy = Remedy::kWait});
       continue;
     }
     conditions.push_back({.reason = Reason::kConfigInvalid,
@@ -343,7 +394,8 @@ std::vector<Condition> LiveConfig::conditions() const {
   if (held_ && !held_->lack) {
     conditions.push_back({.reason = Reason::kConfigWarning,
                           .message = kWaitsForDriver,
-                          .next_step = "none; the last accepted configuration is in use"});
+                          .next_step = "none; the last accepted configuration is in use",
+                          .remedy = Remedy::kWait});
   }
   if (const auto trouble = saved_.trouble()) conditions.push_back(*trouble);
   for (const std::string& warning : loaded_.warnings) {

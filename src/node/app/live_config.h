@@ -3,6 +3,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -56,6 +57,9 @@ class LiveConfig {
     Verdict verdict = {};                           // never kLacks
   };
   Result<Preview> Try(const std::string& file, const std::string& text) const;
+  // The same in a new pod, to which the chart gives these variables.
+  Result<Preview> TryInNewPod(const std::string& file, const std::string& text,
+                              const std::map<std::string, std::string>& variables) const;
   Result<Preview> TryPresent() const;
 
   const config::Loaded& loaded() const { return loaded_; }
@@ -81,6 +85,7 @@ class LiveConfig {
   Status UseSaved(const Error& why);
   // Reads the file. If no directory has the driver now, the present ones stay.
   Result<config::Loaded> Load(const config::Inputs& inputs) const;
+  Result<Preview> PreviewOf(config::Loaded next, Verdict verdict) const;
   Verdict VerdictOn(const config::Loaded& next) const;
   // An error if the file is refused.
   Status Consider(config::Loaded next);

@@ -1,6 +1,7 @@
 // `ndp config`: checks a file before it is used.
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
@@ -71,12 +72,72 @@ void PrintWarnings(const status::ConfigDiff& diff) {
     fmt::print(stderr, "note: not checked: {}\n", Printable(each));
 }
 
+Status PrintVerdict(const status::ConfigDiff& result, bool strict, const std::string& file,
+                    std::string_view kind) {
+  PrintWarnings(result);
+  if (strict && !result.warnings.empty())
+    return Error(Code::kInvalidArgument, "refused because of warnings (--strict)");
+  if (result.blocks) {
+    return Error(Code::kInvalidArgument,
+                 "devices of this node would be Unhealthy; the warnings say why");
+  }
+  fmt::print("{}: valid{}{}\n", Printable(file), kind,
+             result.resources ? " for the GPUs of this node" : "");
+  return {};
+}
+
+// `answer` is a ConfigDiff. JSON is passed on, with the keys of a newer release.
+void PrintChanges(const doc::Value& answer, bool as_json, bool layouts) {
+  if (as_json) return fmt::print("{}\n", doc::ToJson(answer, 2));
+  const auto changes = status::ReadAnswer<status::ConfigDiff>(answer);
+  PrintWarnings(changes);
+  fmt::print("{}", layouts && !changes.mig
+                       ? "nothing would change: this node follows no MIG layout now\n"
+                       : status::ConfigDiffText(changes));
+}
+
+Result<status::ConfigDiff> AskAboutValues(const std::string& kubelet_socket,
+                                          const ValuesForNode& node) {
+  const auto answers = AskAll<status::ConfigDiff>(kubelet_socket, node.request);
+  if (answers.ok()) {
+    if (!node.note.empty()) fmt::print(stderr, "note: {}\n", node.note);
+    return answers->front();
+  }
+  if (!answers.error().message().starts_with("unknown command")) return answers.error();
+  return Error(Code::kUnsupported,
+               "this node's plugin cannot compare Helm values: expected ndp 0.7 or later");
+}
+
+// Checks all files of the values. A plugin on this machine also judges the one that it would use.
+Result<status::ConfigDiff> CheckValues(const std::string& kubelet_socket, const std::string& path,
+                                       std::string_view text, bool needs_plugin) {
+  NDP_TRY(CheckSocketOption(kubelet_socket));
+  NDP_TRY(const config::ChartValues values, CheckValuesFile(path, text).Context(path));
+  status::ConfigDiff diff{
+      .unchecked = {
+          "whether it fits the GPUs and the runtime of a node; `ndp config diff` does that there"}};
+  if (values.has_plugin || needs_plugin) {
+    NDP_TRY(const ValuesForNode node, ForThisNode(path, values).Context(path));
+    auto answer = AskAboutValues(kubelet_socket, node);
+    if (!answer.ok() && (needs_plugin || answer.error().code() == Code::kInternal)) return answer;
+    if (answer.ok()) diff = *std::move(answer);
+  }
+  // Ours also name the file.
+  std::erase_if(diff.warnings, [&](const std::string& theirs) {
+    return std::ranges::any_of(values.warnings,
+                               [&](const auto& ours) { return ours.ends_with(theirs); });
+  });
+  diff.warnings.insert(diff.warnings.begin(), values.warnings.begin(), values.warnings.end());
+  diff.unchecked.insert(diff.unchecked.end(), values.unchecked.begin(), values.unchecked.end());
+  return diff;
+}
+
 }  // namespace
 
 int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name, "Checks a file before it is used.");
-  arguments.Examples({{"ndp config validate new.yaml", "check the file; needs no GPU"},
-                      {"ndp config diff new.yaml", "what it would change on this node"}});
+  arguments.Examples({{"ndp config validate ndp-values.yaml", "check the file; needs no GPU"},
+                      {"ndp config diff ndp-values.yaml", "what it would change on this node"}});
   arguments.RequireSubCommand();
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
@@ -85,14 +146,16 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   std::string output;
   Arguments validate =
       arguments.SubCommand("validate", "check a file; on a node also against the plugin's GPUs");
-  validate.Required("FILE", file, "configuration, MIG layouts or fences, or - for standard input");
+  validate.Required("FILE", file,
+                    "Helm values, configuration, MIG layouts or fences; - is standard input");
   std::string kind;
   validate.Option("--kind", kind, "what the file is [by its keys]",
-                  {"config", "mig-layouts", "fences"});
+                  {"values", "config", "mig-layouts", "fences"});
   validate.Flag("--strict", strict, "fail because of warnings too");
   Arguments diff = arguments.SubCommand("diff", "show what a file would change on this node");
-  diff.Required("FILE", file, "configuration or MIG layouts, or - for standard input");
-  diff.Option("--kind", kind, "what the file is [by its keys]", {"config", "mig-layouts"});
+  diff.Required("FILE", file, "Helm values, configuration or MIG layouts; - is standard input");
+  diff.Option("--kind", kind, "what the file is [by its keys]",
+              {"values", "config", "mig-layouts"});
   diff.Option("-o,--output", output, "format [text]", {"text", "json"});
   if (const auto status = arguments.Parse(args)) return *status;
 
@@ -103,7 +166,28 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
               : std::filesystem::is_fifo(path, ignored) ? ReadPipe(std::fopen(path.c_str(), "re"))
                                                         : config::ReadConfigFile(path);
   if (!text.ok()) return Fail(name, std::move(text).error().WithContext("configuration file"));
-  if (kind.empty()) kind = GuessFileKind(doc::ToUtf8(*text));
+  if (kind.empty()) {
+    kind = GuessFileKind(path, doc::ToUtf8(*text));
+    if (kind == "config" && MayBeValues(*text)) {
+      std::fputs("note: read as a configuration file; for Helm values, add --kind values\n",
+                 stderr);
+    }
+  }
+  const auto conclude = [&](const Result<status::ConfigDiff>& result,
+                            std::string_view what) -> int {
+    if (!result.ok()) return Fail(name, result.error());
+    const Status valid = PrintVerdict(*result, strict, file, what);
+    if (!valid.ok()) return Fail(name, valid.error());
+    return kOk;
+  };
+  if (kind == "values") {
+    const auto result = CheckValues(kubelet_socket, path, doc::ToUtf8(*text), diff.chosen());
+    if (validate.chosen() || !result.ok()) return conclude(result, " Helm values");
+    doc::Value answer = status::ReplyToJson(status::ControlAnswer(*result));
+    std::erase_if(answer.entries(), [](const auto& entry) { return entry.key == "ok"; });
+    PrintChanges(answer, output == "json", /*layouts=*/false);
+    return kOk;
+  }
   if (kind == "fences") {
     Status checked = validate.chosen()
                          ? CheckFencesFile(*text)
@@ -122,34 +206,11 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   const status::ControlRequest request{.command = layouts ? Asked::kDiffLayouts : Asked::kDiff,
                                        .file = path,
                                        .text = doc::ToUtf8(*text)};
-  if (validate.chosen()) {
-    const auto result = Validate(kubelet_socket, request);
-    if (!result.ok()) return Fail(name, result.error());
-    PrintWarnings(*result);
-    if (strict && !result->warnings.empty()) {
-      return Fail(name, Error(Code::kInvalidArgument, "refused because of warnings (--strict)"));
-    }
-    if (result->blocks) {
-      return Fail(name, Error(Code::kInvalidArgument,
-                              "devices of this node would be Unhealthy; the warnings say why"));
-    }
-    fmt::print("{}: valid{}{}\n", Printable(file), layouts ? " MIG layouts" : "",
-               result->resources ? " for the GPUs of this node" : "");
-    return kOk;
-  }
-  // JSON is passed on, with the keys of a newer release.
+  if (validate.chosen())
+    return conclude(Validate(kubelet_socket, request), layouts ? " MIG layouts" : "");
   const auto answers = AskAllForJson(kubelet_socket, request);
   if (!answers.ok()) return Fail(name, answers.error());
-  if (output == "json") {
-    std::puts(doc::ToJson(answers->front(), 2).c_str());
-  } else {
-    const auto changes = status::ReadAnswer<status::ConfigDiff>(answers->front());
-    PrintWarnings(changes);
-    const std::string lines = layouts && !changes.mig
-                                  ? "nothing would change: this node follows no MIG layout now\n"
-                                  : status::ConfigDiffText(changes);
-    std::fputs(lines.c_str(), stdout);
-  }
+  PrintChanges(answers->front(), output == "json", layouts);
   return kOk;
 }
 

@@ -12,6 +12,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "compat/fences.h"
+#include "config/chart_keys.h"
 #include "config/mig_configs.h"
 #include "doc/yaml.h"
 #include "os/host_fs.h"
@@ -99,15 +100,25 @@ Status CheckListSizes(const config::Sharing& sharing) {
 
 }  // namespace
 
-std::string GuessFileKind(std::string_view text) {
+bool MayBeValues(std::string_view text) {
+  return config::WhoseKeys(doc::ParseYaml(text).value_or({})) == config::KeysOf::kBoth;
+}
+
+std::string GuessFileKind(const std::string& path, std::string_view text) {
+  const bool is_named_values = Split(path, '/').back().contains("values");
   const auto documents = doc::ParseYamlDocuments(text, {});
   if (!documents.ok()) {
+    if (is_named_values) return "values";
     if (text.contains("mig-configs:") || text.contains("\"mig-configs\"")) {
       return "mig-layouts";
     }
     return text.contains("fences:") || text.contains("\"fences\"") ? "fences" : "config";
   }
   const doc::Value& root = documents->front();
+  if (config::WhoseKeys(root) == config::KeysOf::kChart ||
+      (is_named_values && root.Find("version") == nullptr)) {
+    return "values";
+  }
   if (root.is_list() && !root.items().empty() && root.items().front().is_map()) return "fences";
   for (const std::string_view key : config::AllKeys()) {
     const std::string_view section = key.substr(0, key.find('.'));

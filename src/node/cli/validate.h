@@ -6,12 +6,25 @@
 #include <vector>
 
 #include "base/result.h"
+#include "config/chart_values.h"
 #include "config/load.h"
+#include "status/control_socket.h"
 
 namespace ndp::cli {
 
-// "config", "mig-layouts" or "fences".
-std::string GuessFileKind(std::string_view text);
+// "config", "values", "mig-layouts" or "fences".
+std::string GuessFileKind(const std::string& path, std::string_view text);
+// Whether the keys are those of both a configuration and Helm values.
+bool MayBeValues(std::string_view text);
+
+// Checks each file of config.map with the variables that the chart would set.
+Result<config::ChartValues> CheckValuesFile(const std::string& path, std::string_view text);
+struct ValuesForNode {
+  status::ControlRequest request;
+  std::string note = {};  // which file the node would use, unless that is plain
+};
+// An error if the values have no plugin, or lack the file that the node's label names.
+Result<ValuesForNode> ForThisNode(const std::string& path, const config::ChartValues& values);
 
 // Checks all layouts, because a label can choose any of them.
 Status CheckLayoutsFile(std::string_view text);

@@ -85,9 +85,14 @@ std::string Row(const Option& option) {
   const std::string fallback =
       option.default_words.empty() ? Code(option.DefaultText()) : option.DefaultText();
   std::string help(option.help);
-  if (!option.bind.choices.empty()) {
+  if (option.key.starts_with("health.degraded.")) {
+    help.erase(0, std::string_view("What to do if ").size());  // their table says that once
+  } else if (!option.bind.choices.empty()) {
     const bool list = option.bind.kind == Kind::kList;
     help += fmt::format(". {} of {}", list ? "Any" : "One", fmt::join(option.bind.choices, ", "));
+  }
+  if (option.flag.empty() && variables.empty() && !option.deprecated) {
+    return fmt::format("| {} | {} | {} |", Code(option.key), fallback, help);
   }
   return fmt::format("| {} | {} | {} | {} | {} |", flags,
                      variables.empty() ? "–" : fmt::format("{}", fmt::join(variables, ", ")),
@@ -111,7 +116,7 @@ TEST(OptionTableTest, DocumentationHasNoOtherOption) {
   file << std::ifstream(NDP_DOCS "/reference/configuration.md").rdbuf()
        << std::ifstream(NDP_DOCS "/reference/stability.md").rdbuf();
   for (std::string line; std::getline(file, line);) {
-    if (line.starts_with("| `--") || line.starts_with("| – |")) {
+    if (line.starts_with("| `--") || line.starts_with("| – |") || line.starts_with("| `health.")) {
       EXPECT_TRUE(rows.contains(line)) << line;
     }
   }
