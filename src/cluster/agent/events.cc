@@ -19,10 +19,13 @@ using doc::MapOf;
 constexpr std::string_view kRecovered = "Recovered";
 // The API server keeps events for an hour. So we cannot ask it whether older faults were reported.
 constexpr Duration kEventLife = std::chrono::hours(1);
+// A file can have a hundred. `ndp status` shows them all.
+constexpr std::size_t kMostConfigWarnings = 5;
 
 bool IsWorthAnEvent(const report::ConditionReport& condition) {
   // It is sent once, so not before the names of the pods are known.
   if (condition.reason == Reason::kMigChangePending) return !condition.pod_names.empty();
+  if (condition.reason == Reason::kConfigWarning) return condition.remedy != Remedy::kWait;
   return condition.is_fault() || condition.reason.properties().always_an_event;
 }
 
@@ -31,6 +34,8 @@ void AddToEvents(const report::ConditionReport& condition, FaultEvent about,
   auto event = std::ranges::find(events, about.Name(), &FaultEvent::Name);
   if (event == events.end()) event = events.insert(event, std::move(about));
   if (condition.since) event->time = std::max(event->time, FormatWallTime(*condition.since));
+  if (condition.reason == Reason::kConfigWarning && event->parts.size() == kMostConfigWarnings)
+    return;
   std::string message = condition.message;
   if (!condition.next_step.empty()) message += ". Next step: " + condition.next_step;
   auto part = std::ranges::find(event->parts, message, &FaultEvent::Part::message);

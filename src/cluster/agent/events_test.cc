@@ -46,6 +46,18 @@ TEST(Events, OneForEachObjectAndReason) {
   EXPECT_THAT(EventsOf(report::NodeReport(), "n1"), ElementsAre());
 }
 
+TEST(Events, LastingWarningsOfTheConfigurationAreOneShortEvent) {
+  report::NodeReport node;
+  for (const char* message : {"waits", "a", "b", "c", "d", "e", "f"}) {
+    node.conditions.emplace_back().reason = Reason::kConfigWarning;
+    node.conditions.back().message = message;
+    node.conditions.back().since = WallTime();
+  }
+  node.conditions.front().remedy = Remedy::kWait;
+  EXPECT_THAT(Lines(EventsOf(node, "n1")),
+              ElementsAre("n1.configwarning 00:00:00 a | b | c | d | e"));
+}
+
 TEST(Events, EachGpuKeepsItsOwnNextStep) {
   report::NodeReport node = FaultyNode();
   node.conditions[1].next_step = "reboot";

@@ -14,12 +14,14 @@
 #include "base/text.h"
 #include "kube/object.h"
 #include "kubectl/move/move_step.h"
+#include "report/advice_text.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
+constexpr std::string_view kConfigLabel = "nvidia.com/device-plugin.config";
 // More healthy nodes are summed up by model.
 constexpr std::ptrdiff_t kMaxHealthyRows = 30;
 
@@ -63,8 +65,8 @@ void RaiseTo(const DeviceCounts& least, DeviceCounts& counts) {
 
 void SortByNeed(std::vector<NodeGpus>& nodes) {
   std::ranges::sort(nodes, {}, [](const NodeGpus& node) {
-    return std::tuple(!node.needs_attention(), -node.broken(), node.held() == 0, !node.cordoned,
-                      std::string_view(node.name));
+    return std::tuple(!node.needs_attention(), -node.broken(), node.held() == 0,
+                      node.config_warning.empty(), !node.cordoned, std::string_view(node.name));
   });
 }
 
@@ -94,6 +96,8 @@ std::string WhyOf(const NodeGpus& node) {
   }
   if (node.offers_any() && node.missing() > 0)
     parts.push_back(fmt::format("it lacks {} of its {} GPUs", node.missing(), node.gpus()));
+  if (!node.config_warning.empty())
+    parts.push_back("configuration warning: " + node.config_warning);
   if (!node.fault.empty()) parts.push_back(node.fault);
   return Join(parts, "; ");
 }
@@ -106,7 +110,9 @@ bool ShowsApi(const Fleet& fleet) {
   });
 }
 
-bool IsPlain(const NodeGpus& node) { return !node.needs_attention() && node.held() == 0; }
+bool IsPlain(const NodeGpus& node) {
+  return !node.needs_attention() && node.held() == 0 && node.config_warning.empty();
+}
 
 // A device of a slice is listed once for each of its shares.
 std::int64_t CountDistinct(const std::vector<SliceDevice>& devices, std::size_t SliceDevice::* id) {
@@ -189,7 +195,7 @@ ResourceKind KindOf(std::string_view resource) {
 std::string NodeFields() {
   std::string labels = "'nvidia.com/*.count', 'nvidia.com/*.product', nvidia.com/gpu.replicas";
   for (const auto& [label, value] : kGpuNodeLabels) labels.append(", ").append(label);
-  labels.append(", ").append(report::kApiLabel);
+  labels.append(", ").append(report::kApiLabel).append(", ").append(kConfigLabel);
   return "{metadata: {name, labels: {" + labels + "}, annotations: {" +
          std::string(kMoveAnnotation) +
          "}}, spec: {unschedulable}, status: {"
@@ -213,6 +219,7 @@ NodeGpus::NodeGpus(const doc::Value& node)
       asked == kDraApiName || asked == kDevicePluginApiName)
     asked_api = asked;
   moving_to = MovingTo(node);
+  config = labels.TextAt(kConfigLabel);
   // Each model has its own labels, such as nvidia.com/gpu-Tesla-T4.count.
   constexpr std::string_view kModel = "nvidia.com/gpu-", kCount = ".count";
   for (const auto& [label, line, value] : labels.entries()) {
@@ -381,7 +388,12 @@ void CountPod(const doc::Value& pod, Fleet& fleet) {
 void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
   if (fleet.nodes.empty() && !fleet.unknown.empty())
     return print("No node is known to have GPUs.\n");
-  if (fleet.nodes.empty()) return print("No node has GPUs of a device plugin.\n");
+  if (fleet.nodes.empty()) {
+    return print(
+        "No node has a GPU label, and none offers GPUs.\n"
+        "Next step: label each GPU node, so that it gets ndp's pod:\n"
+        "  kubectl label node NODE nvidia.com/gpu.present=true\n");
+  }
   SortByNeed(fleet.nodes);
   std::string sides = ShowsApi(fleet) ? "<<>>>><" : "<<>>>>";
   TableColumns columns{.sides = sides};
@@ -405,7 +417,7 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
       cells.erase(cells.begin() + 1);
     }
     print(columns.Line(cells, beside ? why : ""));
-    if (!beside && !why.empty() && why != "WHY") print(Wrap("    " + why, 4, width));
+    if (!beside && !why.empty() && why != "WHY") print(report::WrapAdvice("    " + why, 4, width));
   });
   if (!fleet.dead_pods.empty()) print(fleet.dead_pods.Text(width));
 }

@@ -80,10 +80,12 @@ struct NodeGpus {
   bool claims_counted = false;  // claims have devices here, and `used` includes them
   bool ready = false;
   bool cordoned = false;
-  bool labelled = false;   // as a GPU node, even if its driver has never worked
-  bool uses_dra = false;   // instead of a device plugin
-  bool offers_all = true;  // NVIDIA's DRA driver may have only some of the GPUs
-  std::string fault;       // what is wrong; empty: nothing, or unknown
+  bool labelled = false;       // as a GPU node, even if its driver has never worked
+  bool uses_dra = false;       // instead of a device plugin
+  bool offers_all = true;      // NVIDIA's DRA driver may have only some of the GPUs
+  std::string fault;           // what is wrong; empty: nothing, or unknown
+  std::string config;          // by its label; empty: the default
+  std::string config_warning;  // what it ignores of its configuration
 
   // A node that has GPUs, or had some.
   bool has_gpus() const { return labelled || !resources.empty(); }

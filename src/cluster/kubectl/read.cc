@@ -7,6 +7,7 @@
 #include <ranges>
 #include <set>
 #include <span>
+#include <tuple>
 
 #include "kubectl/dra.h"
 #include "kubectl/plugin.h"
@@ -178,12 +179,24 @@ void DropRenamed(NodeGpus& node) {
   }
 }
 
+// The first that does not end by itself.
+std::string ConfigWarningOf(const report::NodeReport& said) {
+  const auto lasts = [](const Condition& each) {
+    return each.reason == Reason::kConfigWarning && each.remedy != Remedy::kWait;
+  };
+  const auto count = std::ranges::count_if(said.conditions, lasts);
+  if (count == 0) return "";
+  return std::ranges::find_if(said.conditions, lasts)->message +
+         (count == 1 ? "" : fmt::format(" (and {} more)", count - 1));
+}
+
 void SetFault(const PluginStatus& plugin, NodeGpus& node) {
   if (node.needs_attention()) node.fault = plugin.error;
   if (!plugin.report) return;
   const report::NodeReport& said = *plugin.report;
   DropOldNames(said, node);
   SetChange(said, node);
+  node.config_warning = ConfigWarningOf(said);
   node.offered_gpus = std::ranges::count_if(
       said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
   if (!node.devices.empty() && std::ranges::any_of(said.gpus, &report::GpuReport::faulty)) {
@@ -203,8 +216,11 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
         });
   }
   const report::ConditionReport* const obstacle = FindApiObstacle(said);
-  // The summary names all that is wrong. The first fault adds a next step.
-  if (const auto faults = FaultTexts(said); !faults.empty()) {
+  if (const auto* driver = said.FindCondition(Reason::kDriverUnavailable);
+      driver != nullptr && said.gpus.empty()) {
+    node.fault = driver->message + ". Next step: " + driver->next_step;
+  } else if (const auto faults = FaultTexts(said); !faults.empty()) {
+    // The summary names all that is wrong. The first fault adds a next step.
     node.fault = said.summary + (said.summary.empty() ? "" : " ") + faults.front();
   } else if (node.needs_attention() && obstacle == nullptr) {
     node.fault = "the device plugin says: " + said.summary;
@@ -234,7 +250,7 @@ void SetFault(const PluginStatus& plugin, NodeGpus& node) {
 
 // A GPU that has not come back after a reboot is not in the labels either, so only the plugin knows
 // of it. In a large fleet, ask only the nodes whose number of GPUs or whose API is unusual,
-// and one of each other kind: a second plugin is usually on all nodes of a pool.
+// and one of each other kind: a second plugin or an ignored key is usually on all nodes of a pool.
 std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
   std::map<std::pair<std::string, std::int64_t>, int> alike;
   for (const NodeGpus& node : fleet.nodes) ++alike[{node.model, node.gpus()}];
@@ -243,7 +259,7 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
     return node.uses_dra && node.offers_all && node.asked_api.empty();
   });
   std::vector<NodeGpus*> nodes;
-  std::set<std::pair<std::string, std::int64_t>> kinds;
+  std::set<std::tuple<std::string, std::int64_t, std::string>> kinds;
   for (NodeGpus& node : fleet.nodes) {
     if (node.needs_attention() || !node.offers_all) continue;
     const bool may_lack_dra = dra_by_setting && !node.uses_dra && node.asked_api.empty();
@@ -251,7 +267,7 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
     const std::int64_t gpus = node.gpus();
     const bool usual = std::has_single_bit(static_cast<std::uint64_t>(gpus)) &&
                        having(gpus + 1) == 0 && having(2 * gpus) <= having(gpus);
-    const bool is_first = kinds.emplace(node.model, gpus).second;
+    const bool is_first = kinds.emplace(node.model, gpus, node.config).second;
     if (!usual || is_first || may_lack_dra || node.held() > 0 ||
         fleet.nodes.size() <= kPluginsAtOnce) {
       nodes.push_back(&node);

@@ -106,8 +106,7 @@ Result<std::shared_ptr<nvml::Driver>> PlatformLoader::Open() {
                               (place.strategy == DiscoveryStrategy::kAuto && absent &&
                                DetectPlatform(evidence) != inventory::Platform::kUnknown);
   if (can_do_without) return std::shared_ptr<nvml::Driver>(std::make_shared<NoNvml>());
-  if (!absent) return opened;
-  return opened.error().WithContext("this system has neither NVML nor the files of WSL or Tegra");
+  return opened;
 }
 
 inventory::Platform PlatformLoader::PlatformOf(const inventory::ScanResult& scan) const {

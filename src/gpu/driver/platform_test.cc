@@ -68,7 +68,7 @@ TEST_F(PlatformLoaderTest, AWslSystemWithoutNvmlToo) {
 
 TEST_F(PlatformLoaderTest, AnyOtherSystemNeedsNvml) {
   PlatformLoader loader = Loader();
-  EXPECT_THAT(loader.Open(), IsErrorThat(Code::kNotFound, HasSubstr("neither NVML nor")));
+  EXPECT_THAT(loader.Open(), IsErrorThat(Code::kNotFound, HasSubstr("libnvidia-ml")));
 }
 
 TEST_F(PlatformLoaderTest, AskedForNvmlATegraNeedsItToo) {

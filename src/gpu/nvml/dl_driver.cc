@@ -132,10 +132,12 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
   auto library = Library::Load(file);
   if (!library) {
     if (file.is_absolute()) return std::move(library).error();
-    return library.error().WithContext(fmt::format(
-        "no NVIDIA driver library found below {}, by its ld.so.cache, its ld.so.conf or in "
-        "the usual directories; --driver-root-ctr-path must be the driver's root directory",
-        root.string()));
+    // Without that mount, we cannot tell what the node has.
+    std::error_code ignored;
+    const bool sees_node = std::filesystem::is_directory(root, ignored);
+    return library.error().WithContext(
+        fmt::format("NVIDIA's driver was not found {}. Its library is not below {}",
+                    sees_node ? "on this node" : "in this container", root.string()));
   }
   auto driver = DlDriver::Start(*library);
   if (!driver) {
