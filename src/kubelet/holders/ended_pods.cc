@@ -107,8 +107,10 @@ void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
     }
     pod.facts.all_have_directories = pod.absences == kAnswersUntilGone;
     pod.evidence = JudgePod(pod.facts);
-    const bool is_doubtful =
-        pod.evidence == Evidence::kUnknown && answer.serves_get == false && !seems_gone;
+    // A volume that cannot be unmounted keeps the cgroup of a pod that has ended.
+    const bool is_empty = pod.facts.has_cgroup == true && !traces.with_processes.contains(uid);
+    const bool is_doubtful = (pod.evidence == Evidence::kUnknown || is_empty) &&
+                             answer.serves_get == false && !seems_gone;
     pod.doubts = is_doubtful ? std::min(pod.doubts + 1, kAnswersUntilDoubt) : 0;
   }
 }

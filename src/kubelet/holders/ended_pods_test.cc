@@ -121,6 +121,19 @@ TEST(EndedPodsTest, OnlyAnOldKubeletLeavesDoubt) {
   EXPECT_EQ(pods.Held(), Holding("GPU-0"));
 }
 
+TEST(EndedPodsTest, ACgroupWithoutProcessesLeavesDoubt) {
+  const rpc::PodList answer{.devices = Holding("GPU-0"), .pods = 1, .serves_get = false};
+  PodTraces running = Cgroups({"a"});
+  running.with_processes = {"a"};
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  for (int i = 0; i < 2; ++i) pods.OnAnswer(answer, running);
+  EXPECT_THAT(pods.Doubtful(), IsEmpty());
+  for (int i = 0; i < 2; ++i) pods.OnAnswer(answer, Cgroups({"a"}));
+  EXPECT_THAT(pods.Doubtful(), ElementsAre("a"));
+  EXPECT_EQ(pods.Held(), Holding("GPU-0"));
+}
+
 TEST(EndedPodsTest, CountsOfDirectoriesEndAPodOnlyAfterSeveralAnswersOfAnOldKubelet) {
   PodTraces traces;
   traces.directories = {"other", "orphan"};
