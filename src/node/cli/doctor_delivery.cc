@@ -93,6 +93,9 @@ report::DeviceListReport LookAtNode(const Examination& exam, const std::optional
   if (node) runtime = cdi::AskRuntime(nvml::DriverRoot(*node), {}, rpc::AskCri).value_or({});
   config::Settings settings = SettingsOfPlugin(exam);
   FindCdiDirectory(node, runtime, settings);
+  // Memory limits would have nvidia-persistenced asked, which can die if it answers after our end.
+  settings.sharing = {};
+  settings.dra.memory_shares = false;
   cdi::NodeFacts facts = cdi::NodeFactsReader().Read(settings, platform, runtime);
   const bool uses_dra = exam.status && exam.status->uses_dra;
   // No claim may have a file yet, and only the plugin's pod knows where its directory is.
