@@ -36,6 +36,21 @@ TEST_F(DegradationTest, ACardWithoutABridgeIsFineUnlessItHadOne) {
   EXPECT_EQ(After(1), "NvLinkDown");
 }
 
+TEST_F(DegradationTest, LinksAreCountedAfterAStartAResetAndALoss) {
+  const auto counts_in_a_row = [this] {
+    int polls = 0;
+    for (; polls < 20 && gpu_.WantsLinks(); ++polls) After(1);
+    return polls;
+  };
+  probe_.nvlinks.up = 12;
+  EXPECT_EQ(counts_in_a_row(), kPollsInARow);
+  gpu_.OnReset();
+  EXPECT_EQ(counts_in_a_row(), kPollsInARow);
+  probe_.nvlinks.up = 8;
+  After(1);
+  EXPECT_EQ(counts_in_a_row(), 20);
+}
+
 TEST_F(DegradationTest, LinksMayTrainAfterABoot) {
   context_ = {.peer_nvlinks = 18, .switched = true};
   probe_.sample.fabric = {.state = nvml::FabricState::kInProgress};

@@ -19,7 +19,7 @@ DriverTrouble::DriverTrouble(os::EventLoop& loop, const Clock& clock,
       refresh_pause_(refresh_pause),
       callbacks_(std::move(callbacks)) {}
 
-void DriverTrouble::Begin(const std::string& why) {
+void DriverTrouble::Begin(const std::string& why, bool not_found) {
   if (why_ == why) return;
   if (!active()) {
     since_ = clock_.Wall();
@@ -35,6 +35,7 @@ void DriverTrouble::Begin(const std::string& why) {
     }
   }
   why_ = why;
+  not_found_ = not_found;
   callbacks_.changed();
 }
 
@@ -81,9 +82,13 @@ void DriverTrouble::AskForRefresh(const std::string& why) {
 
 std::optional<Condition> DriverTrouble::condition() const {
   if (!active()) return std::nullopt;
+  const bool is_missing = not_found_ && !had_gpus_;
   return Condition{.reason = Reason::kDriverUnavailable,
-                   .message = "the driver cannot be reached: " + why_,
-                   .next_step = "check the driver on the host; devices come back with it",
+                   .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
+                   .next_step = is_missing
+                                    ? "install NVIDIA's driver on the node. If it is installed, "
+                                      "run `ndp doctor`"
+                                    : "check the driver on the host; devices come back with it",
                    .blocks = grace_over_,
                    .since = since_};
 }

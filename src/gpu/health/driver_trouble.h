@@ -27,7 +27,7 @@ class DriverTrouble {
   DriverTrouble(const DriverTrouble&) = delete;
   DriverTrouble& operator=(const DriverTrouble&) = delete;
 
-  void Begin(const std::string& why);
+  void Begin(const std::string& why, bool not_found = false);
   // For trouble that scans do not show. Only a good probe ends it.
   void BeginInProbes(const std::string& why);
   // The same if the calls for all GPUs hang or time out.
@@ -57,6 +57,7 @@ class DriverTrouble {
 
   std::string why_;  // empty if the driver works
   WallTime since_{};
+  bool not_found_ = false;  // its library
   bool had_gpus_ = false;
   bool grace_over_ = false;
   bool in_probes_ = false;

@@ -241,9 +241,9 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
   }
 }
 
-void GpuMonitor::OnDriverFailed(const std::string& why) {
+void GpuMonitor::OnDriverFailed(const Error& why) {
   DropDriver();
-  trouble_.Begin(why);
+  trouble_.Begin(why.message(), /*not_found=*/why.code() == Code::kNotFound);
 }
 
 void GpuMonitor::DropDriver() {
@@ -362,12 +362,29 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& of
   conditions.Report(ConditionSource::kGpu, std::move(gpus));
 }
 
+std::vector<Condition> GpuMonitor::Faults() const {
+  std::vector<Condition> faults;
+  for (const auto& [uuid, gpu] : gpus_) {
+    if (!gpu->excluded && !gpu->forgotten) gpu->health.AddConditions(uuid, faults);
+  }
+  return faults;
+}
+
+std::set<std::string> GpuMonitor::WorkingGpus() const {
+  std::set<std::string> working;
+  for (const auto& [uuid, gpu] : gpus_) {
+    if (gpu->probed && !gpu->failure && gpu->health.record().faults.empty()) working.insert(uuid);
+  }
+  return working;
+}
+
 void GpuMonitor::AddUse(inventory::MachineState& machine) const {
   for (inventory::Gpu& gpu : machine.gpus) {
     const auto at = gpus_.find(gpu.uuid);
     if (at == gpus_.end()) continue;
     gpu.compute_mode = at->second->compute_mode;
     gpu.degraded = !DegradedConditions(*at->second).empty();
+    gpu.programs_died = ProgramsDiedOn(gpu.uuid);
     gpu.needs_imex_recovery = at->second->needs_imex_recovery;
   }
 }

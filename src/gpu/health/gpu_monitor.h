@@ -131,7 +131,7 @@ class GpuMonitor {
   // cannot be read.
   void OnScan(const inventory::MachineState& found, std::shared_ptr<nvml::Driver> driver);
   // The driver cannot be opened or asked. Devices become Unhealthy after the grace period.
-  void OnDriverFailed(const std::string& why);
+  void OnDriverFailed(const Error& why);
   // Drops all references to the driver, so that its session can close. The event thread drops its
   // own after its slice.
   void DropDriver();
@@ -152,6 +152,10 @@ class GpuMonitor {
   void Report(Conditions& conditions, const std::vector<Condition>& of_node,
               const std::vector<Condition>& of_gpus) const;
   HealthMemory Memory() const;
+  // For FaultHistory: the conditions of all GPUs without their degradations, and the UUIDs of those
+  // in which a probe has found no fault.
+  std::vector<Condition> Faults() const;
+  std::set<std::string> WorkingGpus() const;
   // Sets the compute mode, the state of the IMEX domain, and which GPUs are degraded.
   void AddUse(inventory::MachineState& machine) const;
   // As of the last poll. Nullopt while the GPU is not polled.
@@ -162,6 +166,8 @@ class GpuMonitor {
   }
   // Those that last came within a day, the newest first.
   std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const;
+  // Whether programs have died on the GPU a short time ago.
+  bool ProgramsDiedOn(const std::string& uuid) const;
   const std::string& kernel_log_error() const { return kernel_log_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }

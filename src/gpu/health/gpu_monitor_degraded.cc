@@ -68,6 +68,16 @@ std::vector<RecentXid> GpuMonitor::RecentXidsOf(const std::string& uuid) const {
   return recent;
 }
 
+bool GpuMonitor::ProgramsDiedOn(const std::string& uuid) const {
+  constexpr std::uint64_t kXidOfKilledProgram = 45;
+  // Longer than the pauses between the tries of a Job.
+  const WallTime oldest = deps_.clock.Wall() - std::chrono::minutes(30);
+  return std::ranges::any_of(RecentXidsOf(uuid), [&](const RecentXid& each) {
+    return each.last > oldest && each.xid != kXidOfKilledProgram &&
+           xids_.Classify(each.xid) == XidClass::kApplication;
+  });
+}
+
 void GpuMonitor::ForgetUse() {
   for (auto& [uuid, gpu] : gpus_) gpu->use.reset();
 }

@@ -249,7 +249,7 @@ TEST_F(GpuMonitorTest, ADriverThatIsGoneBlocksAfterTheGracePeriodUntilItIsBack) 
   EXPECT_TRUE(Until([&] { return !refreshes_.empty(); })) << "it asks for a new session";
   EXPECT_TRUE(Healthy("GPU-a"));
   EXPECT_TRUE(Until([&] { return !Found("DriverUnavailable").empty(); }));
-  monitor_->OnDriverFailed("nvmlInit fails");
+  monitor_->OnDriverFailed(Error(Code::kUnavailable, "nvmlInit fails"));
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
   EXPECT_FALSE(Healthy("GPU-b"));
   EXPECT_EQ(ReasonOf("GPU-b"), "DriverUnavailable");

@@ -11,13 +11,6 @@ namespace {
 // There may be a storm of faults.
 constexpr Duration kSavePause = std::chrono::seconds(1);
 
-// Without a boot id, we could not tell whether a fault is from before a reboot.
-store::File HealthFile(store::Id id, const store::Place& place, const config::Health& settings) {
-  std::filesystem::path path = place.boot_id.empty() ? "" : settings.state_file;
-  if (!path.empty() && id != store::Id::kHealth) path.replace_filename(store::RowOf(id).name);
-  return {id, place, std::move(path)};
-}
-
 // Of "DEVICE:INODE".
 std::string InodeOf(const std::string& module) { return module.substr(module.find(':') + 1); }
 
@@ -40,6 +33,13 @@ Condition StateLost(const Error& why) {
 }
 
 }  // namespace
+
+// Without a boot id, we could not tell whether a fault is from before a reboot.
+store::File HealthFile(store::Id id, const store::Place& place, const config::Health& settings) {
+  std::filesystem::path path = place.boot_id.empty() ? "" : settings.state_file;
+  if (!path.empty() && id != store::Id::kHealth) path.replace_filename(store::RowOf(id).name);
+  return {id, place, std::move(path)};
+}
 
 bool HasStalledGpu(const config::Settings& settings) {
   const store::Place place = store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root);

@@ -23,6 +23,9 @@
 
 namespace ndp::health {
 
+// The state file, or a file beside it. Its path is empty if nothing is stored.
+store::File HealthFile(store::Id id, const store::Place& place, const config::Health& settings);
+
 // For a program beside the plugin: whether the plugin has stored that a GPU is stalled or hangs.
 bool HasStalledGpu(const config::Settings& settings);
 

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <set>
 #include <utility>
 
@@ -98,6 +99,10 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
           deps_, gpus_file_.file().place(), settings.health, fences_,
           [this] { return monitor_.Memory(); },
           [this](const HealthMemory& stored) { monitor_.OnStored(stored); }),
+      history_(deps_, HealthFile(store::Id::kFaults, gpus_file_.file().place(), settings.health),
+               [this] {
+                 if (ready_) Publish();
+               }),
       worker_(deps_.loop, deps_.clock,
               {.watchdog = settings.health.watchdog,
                .last_progress = [gates = nvml_.gates()](
@@ -225,6 +230,7 @@ bool Machine::Checked(const std::string& uuid) const {
 
 void Machine::SaveHealth() {
   files_.SaveNow();
+  history_.SaveNow();
   SaveGpus();
   gpus_file_.Flush();
 }
@@ -238,8 +244,38 @@ void Machine::Report(Conditions& conditions) const {
   conditions.Report(ConditionSource::kFence, fences_.conditions([this](const std::string& uuid) {
     return monitor_.Has(uuid);
   }));
-  monitor_.Report(conditions, files_.conditions(gpus_file_.trouble()),
-                  UnlistedConditions(*state_, monitor_));
+  std::vector<Condition> of_gpus = UnlistedConditions(*state_, monitor_);
+  std::ranges::move(FindRepeatedFaults(), std::back_inserter(of_gpus));
+  const std::optional<Condition> not_saved = gpus_file_.trouble();
+  monitor_.Report(conditions, files_.conditions(not_saved ? not_saved : history_.trouble()),
+                  of_gpus);
+}
+
+std::vector<Condition> Machine::FindRepeatedFaults() const {
+  std::set<std::string> gpus;
+  for (const inventory::Gpu& gpu : scanned_.gpus) {
+    if (gpu.excluded.empty()) gpus.insert(gpu.uuid);
+  }
+  return RepeatedFaults(history_.incidents(), gpus, settings_.health.degraded.repeated_faults,
+                        deps_.clock.Wall());
+}
+
+Result<std::vector<std::string>> Machine::ForgetIncidents(std::string_view gpu) {
+  NDP_TRY(inventory::CheckNameIsClear(scanned_, gpu));
+  std::vector<std::string> uuids;
+  if (gpu == "all") {
+    for (const auto& [uuid, incidents] : history_.incidents()) uuids.push_back(uuid);
+  } else {
+    NDP_TRY(const std::string uuid, monitor_.UuidOf(gpu));
+    uuids.push_back(uuid);
+  }
+  std::erase_if(uuids, [this](const std::string& uuid) { return IncidentsOf(uuid).empty(); });
+  for (const std::string& uuid : uuids) {
+    log::Info("past faults forgotten by an operator", {{"gpu", uuid}});
+    history_.Forget(uuid);
+  }
+  Publish();
+  return uuids;
 }
 
 void Machine::SetFencePins(FencePins pins) {
@@ -274,7 +310,9 @@ Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
       }
       const bool may_keep_error = NeedForNewSession() == SessionRenewal::Need::kWanted;
       auto cleared = monitor_.Clear(gpu);
-      if (cleared.ok() && may_keep_error) RenewSession("faults were cleared");
+      if (!cleared.ok()) return cleared;
+      for (const std::string& uuid : *cleared) history_.Lift(uuid);
+      if (may_keep_error) RenewSession("faults were cleared");
       return cleared;
     }
     monitor_.Forget(*missing);
@@ -290,6 +328,7 @@ void Machine::Configure(const config::Settings& settings) {
   const config::Settings before = std::exchange(settings_, settings);
   gpus_file_.MoveTo(inventory::GpusFile(settings));
   files_.Configure(settings.health);
+  history_.MoveTo(HealthFile(store::Id::kFaults, gpus_file_.file().place(), settings.health));
   worker_.set_watchdog(settings.health.watchdog);
   if (!(settings.health == before.health)) monitor_.Configure(settings.health);
   // MPS now gives GPUs their default mode back. Polls would need a minute to see that.
@@ -398,7 +437,7 @@ void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
 void Machine::OnDriverFailed(const Error& why) {
   driver_error_ = why.message();
   driver_error_code_ = why.code();
-  monitor_.OnDriverFailed(why.message());
+  monitor_.OnDriverFailed(why);
   // Even without GPUs we must list the devices that pods still hold.
   SetReady();
 }
@@ -429,6 +468,9 @@ void Machine::Publish() {
   inventory::MachineState next = scanned_;
   next.links = links_;
   monitor_.AddUse(next);
+  history_.Observe(monitor_.Faults(), monitor_.WorkingGpus());
+  for (const Condition& each : FindRepeatedFaults())
+    std::ranges::find(next.gpus, each.target.gpu, &inventory::Gpu::uuid)->degraded = true;
   if (next != *state_) state_ = std::make_shared<const inventory::MachineState>(std::move(next));
   deps_.changed();
 }

@@ -14,6 +14,7 @@
 #include "config/settings.h"
 #include "driver/driver_session.h"
 #include "driver/platform.h"
+#include "health/fault_history.h"
 #include "health/fences.h"
 #include "health/gpu_monitor.h"
 #include "health/health_files.h"
@@ -61,6 +62,10 @@ class Machine {
   std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const {
     return monitor_.RecentXidsOf(uuid);
   }
+  // The hardware faults of the last 30 days, the oldest first.
+  std::vector<Incident> IncidentsOf(const std::string& uuid) const {
+    return CountedIncidents(history_.incidents(), uuid, deps_.clock.Wall());
+  }
   void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
   void SetSharingPods(PodsByGpu pods) { monitor_.SetSharingPods(std::move(pods)); }
   // Why the kernel log is not read; empty if it is.
@@ -107,6 +112,8 @@ class Machine {
   Result<std::vector<std::string>> ClearBefore(std::string_view gpu, WallTime time) {
     return monitor_.Clear(gpu, time);
   }
+  // `gpu` may be "all". Returns the UUIDs of the GPUs that had incidents.
+  Result<std::vector<std::string>> ForgetIncidents(std::string_view gpu);
   const FencePins& fence_pins() const { return fences_.pins(); }
   void SetFencePins(FencePins pins);
   // `done` gets the UUID when the fence is on the disk. kUnavailable: try again soon.
@@ -127,6 +134,7 @@ class Machine {
   void SetReady();
   void ApplyExclusions();
   void SaveGpus();
+  std::vector<Condition> FindRepeatedFaults() const;
   void Publish();
 
   os::PartContext deps_;
@@ -153,6 +161,7 @@ class Machine {
 
   Fences fences_;
   HealthFiles files_;
+  FaultHistory history_;
   nvml::QueryWorker worker_;
   GpuMonitor monitor_;
   driver::DriverSession session_;

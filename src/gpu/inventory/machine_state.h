@@ -45,6 +45,7 @@ struct Gpu : nvml::Gpu {
   std::optional<unsigned> first_index;
   bool uses_system_memory = false;  // it has none of its own, as a GB10
   bool degraded = false;            // it works, but worse than it should
+  bool programs_died = false;       // with XIDs, a short time ago
   // Polls set these two. Whether they matter depends on how the GPU is used.
   std::optional<int> compute_mode;   // as nvml::HealthSample
   bool needs_imex_recovery = false;  // the node's IMEX domain has failed

@@ -74,6 +74,7 @@ struct Unit {
   std::optional<resources::MpsShare> mps;  // set if its replicas are clients of an MPS daemon
   bool healthy = true;
   int concerns = 0;                       // see ledger::DeviceRow
+  bool programs_died = false;             // see inventory::Gpu
   bool in_maintenance = false;            // then no container gets it
   bool claimed = false;                   // nor then
   std::string cdi_name;                   // qualified; empty: container runtimes cannot resolve it

@@ -157,7 +157,8 @@ void DevicePlugin::WatchSockets() {
         const bool peer_ended =
             change == os::DirectoryChange::kVanished && instances::IsPluginSocket(name) && !ours;
         const bool second_plugin =
-            instances::IsGpuPluginSocket(name) && !instances::IsRegistrationSocket(name) && !ours;
+            !ours && instances::IsOfAnotherGpuPlugin(
+                         std::filesystem::path(settings_.plugin.socket_dir) / name);
         if (peer_ended || second_plugin || change == os::DirectoryChange::kLookAgain)
           deps_.changed();
       });

@@ -14,7 +14,8 @@ resources::DevicePool PoolOf(const std::vector<Unit>& units) {
                        .gpu = unit.gpu,
                        .replicas = unit.replicas,
                        .mig = unit.mig,
-                       .concerns = unit.concerns});
+                       .concerns = unit.concerns,
+                       .programs_died = unit.programs_died});
   }
   return resources::DevicePool(std::move(devices));
 }

@@ -205,7 +205,8 @@ std::vector<Taint> FindTaints(const Target& device, const Conditions& conditions
     }
     // Only for a fault of this GPU: a restart of the driver must not empty the node.
     if (evicts && each->blocks && each->cause == Cause::kFault && source == ConditionSource::kGpu &&
-        !each->target.gpu.empty() && !each->reason.properties().usual_at_boot) {
+        !each->target.gpu.empty() && !each->reason.properties().usual_at_boot &&
+        each->reason != Reason::kRepeatedFaults) {
       taint->effect = "NoExecute";
     }
     const bool is_change =
@@ -371,8 +372,8 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
   // GPUs with conditions come last. Two instances must agree, so names decide the rest, not
   // indices. The scheduler takes the first free device, so replicas spread if they take turns.
   const bool spreads =
-      in.settings.plugin.shared_devices_allocation_policy == config::AllocationPolicy::kDistributed;
-  std::map<std::tuple<int, int, std::string, int>, Value> sorted;
+      in.settings.plugin.shared_devices_allocation_policy != config::AllocationPolicy::kPacked;
+  std::map<std::tuple<int, int, bool, std::string, int>, Value> sorted;
   for (const resources::Resource& resource : in.resources.resources) {
     for (const resources::Device& device : resource.devices) {
       const Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
@@ -386,7 +387,7 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
       for (int n = 0; n < std::min(device.ids(), options.shares.most_replicas); ++n) {
         if (device.shared()) listed.Set("name", ReplicaName(name, n));
         if (device.shared()) listed.Find("attributes")->Set("replica", doc::MapOf({{"int", n}}));
-        sorted[{concerns, spreads ? n : 0, place, n}] = listed;
+        sorted[{concerns, spreads ? n : 0, !blocked && gpu->programs_died, place, n}] = listed;
       }
     }
   }

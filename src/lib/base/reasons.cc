@@ -57,6 +57,7 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kUncorrectableEcc, {.name = "UncorrectableEcc", .of_hardware = true}},
     {Reason::kLeftoverMemory, {.name = "LeftoverMemory"}},
     {Reason::kVgpuUnlicensed, {.name = "VgpuUnlicensed", .outlasts_reset = true}},
+    {Reason::kRepeatedFaults, {.name = "RepeatedFaults"}},
     {Reason::kComputeProhibited, {.name = "ComputeProhibited"}},
     {Reason::kComputeExclusive, {.name = "ComputeExclusive"}},
     {Reason::kImexDomainFailed, {.name = "ImexDomainFailed"}},

@@ -90,6 +90,7 @@ class Reason {
     kUncorrectableEcc,
     kLeftoverMemory,
     kVgpuUnlicensed,
+    kRepeatedFaults,
     kComputeProhibited,
     kComputeExclusive,
     kImexDomainFailed,

@@ -103,12 +103,18 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
     }
     case Command::kDiff:
     case Command::kDiffLayouts:
+    case Command::kDiffValues:
       return RequestDiff(request, answer);
     case Command::kClear: {
       const report::NodeReport before = deps_.reporter.Report(Reporter::Audience::kNode);
       const auto cleared = deps_.machine.Clear(request.gpu);
       if (!cleared.ok()) return answer(cleared.error());
       return answer(ClearAnswer(before, request.gpu, *cleared));
+    }
+    case Command::kForgetFaults: {
+      const auto gpus = deps_.machine.ForgetIncidents(request.gpu);
+      if (!gpus.ok()) return answer(gpus.error());
+      return answer(status::GpusAnswer{*gpus, gpus->empty() ? "no past fault is known" : ""});
     }
     case Command::kFence: {
       health::Fence with{.reason = OneLine(request.reason)};

@@ -228,6 +228,12 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
       gpu.recent_xids.push_back(
           {xid, count, std::string(health::XidMeaning(xid)), report::TimeOf(last)});
     }
+    for (const health::Incident& each : deps_.machine.IncidentsOf(gpu.uuid)) {
+      gpu.past_faults.push_back(
+          {report::TimeOf(std::chrono::floor<std::chrono::seconds>(each.began)),
+           {each.reasons.begin(), each.reasons.end()}});
+    }
+    std::ranges::reverse(gpu.past_faults);
     const auto use = deps_.machine.UseOf(gpu.uuid);
     if (!use) continue;
     gpu.use = {.load_percent = use->load_percent,

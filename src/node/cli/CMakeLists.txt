@@ -1,7 +1,7 @@
 ndp_library(NAME cli
   SRCS cdi.cc cleanup.cc config.cc control.cc doctor.cc doctor_delivery.cc doctor_driver.cc doctor_plugin.cc
     forget.cc inventory.cc mps.cc plugin_roots.cc reset.cc status.cc
-    selftest.cc validate.cc
+    selftest.cc validate.cc validate_values.cc
   HDRS cleanup.h command.h control.h doctor.h doctor_checks.h plugin_roots.h validate.h
   DEPS base os doc store instances report config args nvml record inventory driver health resources labels mps cdi maintenance
     dra rpc holders status compat app selftest

@@ -31,12 +31,14 @@ constexpr std::size_t kMaxConnections = 16;
 constexpr Duration kRequestTime = std::chrono::seconds(5);
 constexpr int kReaderPatienceMs = 500;  // the event loop waits
 
-constexpr std::array<std::pair<std::string_view, Command>, 13> kCommands = {{
+constexpr std::array<std::pair<std::string_view, Command>, 15> kCommands = {{
     {"status", Command::kStatus},
     {"prefer", Command::kPrefer},
     {"diff", Command::kDiff},
     {"diff-layouts", Command::kDiffLayouts},
+    {"diff-values", Command::kDiffValues},
     {"clear", Command::kClear},
+    {"forget-faults", Command::kForgetFaults},
     {"fence", Command::kFence},
     {"unfence", Command::kUnfence},
     {"release", Command::kRelease},
@@ -84,8 +86,12 @@ Result<ControlRequest> ParseControlRequest(std::string_view line) {
                          .resource = document.TextAt("resource"),
                          .file = document.TextAt("file"),
                          .text = document.TextAt("text")};
+  for (const doc::Value::Entry& each : document.At("variables").entries()) {
+    request.variables[each.key] = each.value.Text();
+  }
   const bool names_gpu = request.command == Command::kClear || request.command == Command::kFence ||
-                         request.command == Command::kUnfence || name.starts_with("reset");
+                         request.command == Command::kUnfence ||
+                         request.command == Command::kForgetFaults || name.starts_with("reset");
   if (names_gpu && request.gpu.empty()) {
     return Error(Code::kInvalidArgument,
                  fmt::format("{}: name a GPU by its UUID, index or PCI address", name));
@@ -122,6 +128,10 @@ std::string ControlRequestLine(const ControlRequest& request) {
   if (request.count > 0) line.Set("count", request.count);
   if (!request.file.empty()) line.Set("file", request.file);
   if (!request.text.empty()) line.Set("text", request.text);
+  if (!request.variables.empty()) {
+    doc::Value& variables = line.Set("variables", doc::Value::Map());
+    for (const auto& [name, value] : request.variables) variables.Set(name, value);
+  }
   return doc::ToJson(line) + "\n";
 }
 

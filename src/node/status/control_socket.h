@@ -12,6 +12,7 @@
 #include <filesystem>
 #include <functional>
 #include <list>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -36,7 +37,9 @@ struct ControlRequest {
     kPrefer,
     kDiff,
     kDiffLayouts,  // the file has MIG layouts
+    kDiffValues,   // the file is from Helm values; without a text, the present one stays
     kClear,
+    kForgetFaults,
     kFence,
     kUnfence,
     kRelease,
@@ -54,6 +57,7 @@ struct ControlRequest {
   int count = 0;                          // of prefer: how many devices
   std::string file = {};                  // of diff: the name of a configuration file, for messages
   std::string text = {};                  // and its text
+  std::map<std::string, std::string> variables = {};  // of diff-values: what the chart would set
   bool operator==(const ControlRequest&) const = default;
 };
 

@@ -87,6 +87,8 @@ std::string RequestText(const NodeReport& node, const report::Preview& answer) {
     why += "There is no other choice.";
   } else if (policy == "distributed") {
     why += "The GPUs with the fewest users come first (distributed).";
+  } else if (policy == "spread") {
+    why += "Different GPUs come first, and then those with the fewest users (spread).";
   } else if (policy == "packed") {
     why += "The GPUs with the most users come first, so that whole GPUs stay free (packed).";
   } else if (devices.size() == 1) {

@@ -244,6 +244,8 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
         return !each.claim.empty() && target.Overlaps(each.device);
       });
       row.concerns = CountConcerns(device.gpu_uuid, in.conditions);
+      const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
+      row.programs_died = gpu != nullptr && gpu->programs_died;
       if (const Condition* why = WhatBlocks(target, in)) row.blocked_by = why->reason;
       if (!row.blocked_by.empty()) CheckStart(target, in.conditions, row);
     }

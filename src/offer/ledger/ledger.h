@@ -54,9 +54,10 @@ struct DeviceRow {
   int ids = 0;
   Reason blocked_by;  // empty if it may be handed out
   bool in_maintenance = false;
-  bool claimed = false;  // a claim uses it, a part of it, or its GPU
-  int concerns = 0;      // of its GPU; see CountConcerns
-  std::string no_start;  // why no container should start on it, for people; empty if one may
+  bool claimed = false;        // a claim uses it, a part of it, or its GPU
+  int concerns = 0;            // of its GPU; see CountConcerns
+  bool programs_died = false;  // on its GPU
+  std::string no_start;        // why no container should start on it, for people; empty if one may
 };
 
 // "namespace/name" by UID. Pods and claims that are not in it appear by their UID.

@@ -29,6 +29,7 @@ std::string TroubleOf(const std::string& gpu, const Conditions& conditions,
   for (const auto& [source, all] : conditions.all()) {
     for (const Condition& each : all) {
       if (!each.blocks || !each.target.Overlaps({.gpu = gpu})) continue;
+      if (each.reason == Reason::kRepeatedFaults) continue;  // the GPU may work
       if (!needs_fabric && each.reason == Reason::kNotInFabric) continue;
       if (each.cause == Cause::kOperator) return "until the GPU is no longer fenced";
       if ((source == ConditionSource::kGpu || source == ConditionSource::kDriver) &&
@@ -422,7 +423,7 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const Pass& pass) const {
           .reason = Reason::kMigChangePending,
           .what = pass.What(),
           .next_step = pass.NextStep(
-              "end or delete the pods that hold these devices, if any; ndp evicts no pod"),
+              "end or delete the pods that hold these devices, if any; a layout evicts no pod"),
           .limit = std::max(pass.facts.settings.health.watchdog, kShortestStepLimit),
           // A session that stays open would keep showing destroyed instances.
           .needs_closed_driver = !plan.changes.destroy.empty() || StepResetsGpu(plan),

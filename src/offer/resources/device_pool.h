@@ -19,7 +19,8 @@ struct PoolDevice {
   int gpu = 0;       // position of its GPU in PairScores
   int replicas = 0;  // 0: not shared, and its ID is the UUID; else IDs are <uuid>::0, <uuid>::1, …
   bool mig = false;
-  int concerns = 0;  // devices with more are given out later
+  int concerns = 0;            // devices with more are given out later
+  bool programs_died = false;  // it comes last among equally good devices
 
   int slots() const { return replicas > 0 ? replicas : 1; }
   bool operator==(const PoolDevice&) const = default;

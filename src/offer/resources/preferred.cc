@@ -7,6 +7,8 @@
 #include <cstdint>
 #include <limits>
 #include <map>
+#include <set>
+#include <utility>
 
 #include "resources/best_group.h"
 
@@ -135,7 +137,7 @@ std::vector<std::uint32_t> ChooseShares(const DevicePool& pool, const PairScores
   return chosen;
 }
 
-// Narrows the choice of shares to one model, if one can serve the request. With `distributed`, it
+// Narrows the choice of shares to one model, if one can serve the request. Unless `packed`, it
 // must also spread the request over as many devices as all models together would.
 void KeepOneModel(const DevicePool& pool, const PairScores& scores, config::AllocationPolicy policy,
                   int size, SlotSet& available, const SlotSet& required) {
@@ -159,7 +161,7 @@ void KeepOneModel(const DevicePool& pool, const PairScores& scores, config::Allo
     }
     if (supply.slots == before) continue;
     ++supply.devices;
-    if (policy == config::AllocationPolicy::kDistributed && spread < size) ++spread;
+    if (policy != config::AllocationPolicy::kPacked && spread < size) ++spread;
   }
   std::erase_if(models, [&](const auto& model) {
     const Supply& has = model.second;
@@ -176,6 +178,41 @@ void KeepOneModel(const DevicePool& pool, const PairScores& scores, config::Allo
   const std::uint32_t first = ChooseShares(pool, scores, policy, 1, available, required).front();
   models = {{model_of(devices[pool.DeviceOf(first)]), {}}};
   keep_models();
+}
+
+std::vector<std::uint32_t> Choose(const DevicePool& pool, const PairScores& scores,
+                                  config::AllocationPolicy policy, int size, SlotSet available,
+                                  const SlotSet& required) {
+  if (pool.exclusive()) return ChooseGpus(pool, scores, size, available, required);
+  KeepOneModel(pool, scores, policy, size, available, required);
+  return ChooseShares(pool, scores, policy, size, available, required);
+}
+
+// What a choice is worth to the pod that gets it.
+struct ChoiceQuality {
+  int links = 0;       // the scores of all pairs
+  int neighbours = 0;  // shares of its devices that other pods have
+  std::set<int> models;
+
+  bool IsAsGoodAs(const ChoiceQuality& other) const {
+    return links >= other.links && neighbours <= other.neighbours &&
+           models.size() <= other.models.size();
+  }
+};
+
+ChoiceQuality QualityOf(const std::vector<std::uint32_t>& chosen, const DevicePool& pool,
+                        const PairScores& scores, const SlotSet& available) {
+  std::set<std::size_t> devices;
+  for (const std::uint32_t slot : chosen) devices.insert(pool.DeviceOf(slot));
+  ChoiceQuality quality;
+  for (const std::size_t i : devices) {
+    const int gpu = pool.devices()[i].gpu;
+    quality.models.insert(scores.Model(gpu));
+    for (const std::size_t j : devices) quality.links += scores.Score(gpu, pool.devices()[j].gpu);
+    for (std::uint32_t slot = pool.FirstSlot(i); slot < pool.FirstSlot(i + 1); ++slot)
+      quality.neighbours += available.Has(slot) ? 0 : 1;
+  }
+  return quality;
 }
 
 }  // namespace
@@ -214,10 +251,18 @@ Result<std::vector<std::string>> Prefer(const DevicePool& pool, const PairScores
   if (request.size == 0) return std::vector<std::string>{};
 
   AvoidConcerns(pool, request.size, available, required);
-  if (!pool.exclusive()) KeepOneModel(pool, scores, policy, request.size, available, required);
-  const std::vector<std::uint32_t> chosen =
-      pool.exclusive() ? ChooseGpus(pool, scores, request.size, available, required)
-                       : ChooseShares(pool, scores, policy, request.size, available, required);
+  std::vector<std::uint32_t> chosen =
+      Choose(pool, scores, policy, request.size, available, required);
+  if (std::ranges::any_of(pool.devices(), &PoolDevice::programs_died)) {
+    const SlotSet calm = SlotsOf(pool, available, required,
+                                 [](const PoolDevice& each) { return !each.programs_died; });
+    if (calm.count() >= request.size) {
+      auto other = Choose(pool, scores, policy, request.size, calm, required);
+      if (QualityOf(other, pool, scores, available)
+              .IsAsGoodAs(QualityOf(chosen, pool, scores, available)))
+        chosen = std::move(other);
+    }
+  }
   std::vector<std::string> ids;
   ids.reserve(chosen.size());
   for (const std::uint32_t slot : chosen) ids.push_back(pool.Id(slot));

@@ -56,6 +56,22 @@ TEST(PreferTest, AnswersInDeviceOrder) {
   EXPECT_THAT(AskFour({"d", "c", "a"}, {"d"}, 2), IsOkAnd(ElementsAre("a", "d")));
 }
 
+TEST(PreferTest, AGpuOnWhichProgramsDiedComesLastAmongEquals) {
+  PairScores scores(3);
+  scores.Set(0, 1, 400);
+  const auto ask = [&](int replicas, const Ids& available, int size) {
+    const DevicePool pool({{.uuid = "a", .gpu = 0, .replicas = replicas, .programs_died = true},
+                           {.uuid = "b", .gpu = 1, .replicas = replicas},
+                           {.uuid = "c", .gpu = 2, .replicas = replicas}});
+    return Prefer(pool, scores, kDistributed, {.available = available, .size = size});
+  };
+  EXPECT_THAT(ask(0, {"a", "b"}, 1), IsOkAnd(ElementsAre("b")));
+  EXPECT_THAT(ask(0, {"a"}, 1), IsOkAnd(ElementsAre("a")));
+  EXPECT_THAT(ask(0, {"a", "b", "c"}, 2), IsOkAnd(ElementsAre("a", "b")));
+  EXPECT_THAT(ask(2, {"a::0", "a::1", "b::0", "b::1"}, 1), IsOkAnd(ElementsAre("b::0")));
+  EXPECT_THAT(ask(2, {"a::0", "a::1", "b::1"}, 1), IsOkAnd(ElementsAre("a::0")));
+}
+
 TEST(PreferTest, ScoresAreOfTheGpuNotOfTheListPosition) {
   PairScores scores(4);
   scores.Set(2, 3, 110);

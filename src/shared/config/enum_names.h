@@ -23,7 +23,7 @@ constexpr auto NamesOf(DeviceListStrategy) {
                    "cdi-mounts", "auto");
 }
 constexpr auto NamesOf(DeviceIdStrategy) { return ListNames("uuid", "index"); }
-constexpr auto NamesOf(AllocationPolicy) { return ListNames("distributed", "packed"); }
+constexpr auto NamesOf(AllocationPolicy) { return ListNames("distributed", "packed", "spread"); }
 constexpr auto NamesOf(DiscoveryStrategy) { return ListNames("auto", "nvml", "tegra", "vfio"); }
 constexpr auto NamesOf(Deployment) {
   return ListNames("ndp", "gpu-operator", "nvidia-chart", "manifest");

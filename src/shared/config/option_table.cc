@@ -277,7 +277,7 @@ std::vector<Option> PluginOptions() {
           "Serve the use of GPUs also with the names and labels of dcgm-exporter"),
       Row("--pod-metrics POD_METRICS web.podMetrics", kPlugin, NDP_FIELD(web.pod_metrics),
           "Read the memory and load of each pod on a shared GPU. A pod needs hostPID for that; the "
-          "service does it by default"),
+          "systemd service does it by default"),
   };
 }
 
@@ -359,6 +359,8 @@ std::vector<Option> HealthOptions() {
           "What to do if memory stays in use although no pod holds the GPU"),
       Row("health.degraded.vgpuLicense", kPlugin, NDP_FIELD(health.degraded.vgpu_license),
           "What to do if a vGPU has no licence"),
+      Row("health.degraded.repeatedFaults", kPlugin, NDP_FIELD(health.degraded.repeated_faults),
+          "What to do if a GPU has had two hardware faults in 30 days"),
       Row("--kernel-log KERNEL_LOG health.kernelLog", kPlugin, NDP_FIELD(health.kernel_log),
           "Read XIDs and NVSwitch errors from /dev/kmsg, if ndp may open it"),
       Row("health.recovery.enabled", kPlugin, NDP_FIELD(health.recovery.enabled),
@@ -438,6 +440,12 @@ std::vector<Option> ClusterOptions() {
       Row("--pause-monitors PAUSE_MONITORS", kPlugin | kAgent, NDP_FIELD(cluster.pause_monitors),
           "Pause monitoring by node labels for a reset or a MIG change. Both the plugin and the "
           "agent need it"),
+      Row("--evict EVICT", kAgent, NDP_FIELD(cluster.evict),
+          "Delete the pods of a GPU that needs a reset or a reboot. Needs the chart's admission "
+          "policy"),
+      Row("--evict-min-age EVICT_MIN_AGE", kAgent,
+          NDP_FIELD(cluster.evict_min_age, kNotNegative<Duration>),
+          "A pod that was younger at the fault stays, because it may have caused it"),
       Row("--repair-condition REPAIR_CONDITION", kAgent, NDP_FIELD(cluster.repair_condition),
           "Also set a condition of this type, which is False if the node needs a reboot or a "
           "replacement",

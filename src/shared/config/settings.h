@@ -33,7 +33,7 @@ enum class DeviceListStrategy {
   kAuto,          // see cdi/delivery.h
 };
 enum class DeviceIdStrategy { kUuid, kIndex };
-enum class AllocationPolicy { kDistributed, kPacked };
+enum class AllocationPolicy { kDistributed, kPacked, kSpread };
 enum class DiscoveryStrategy { kAuto, kNvml, kTegra, kVfio };
 // What has deployed the plugin. kNdp: our chart, manifests or package.
 enum class Deployment { kNdp, kGpuOperator, kNvidiaChart, kManifest };
@@ -208,6 +208,7 @@ struct Health {
     Reaction ecc = Reaction::kWarn;
     Reaction leftover_memory = Reaction::kWarn;
     Reaction vgpu_license = Reaction::kWarn;
+    Reaction repeated_faults = Reaction::kWarn;
     bool operator==(const Degraded&) const = default;
   };
   struct Polling {
@@ -309,6 +310,9 @@ struct Cluster {
   std::string repair_condition;  // the type of the condition that asks for a repair; empty: none
   int repair_gpus = 1;
   Duration repair_driver_wait = std::chrono::minutes(15);
+
+  bool evict = false;  // whether the agent deletes the pods of a broken GPU
+  Duration evict_min_age = std::chrono::minutes(10);
 };
 
 enum class FallbackStrategy { kNamed, kSingle, kEmpty };

@@ -81,6 +81,11 @@ struct ReportFormat {
     io("last", xid.last);
   }
 
+  static void Fields(auto& io, doc::Is<PastFaultReport> auto& fault) {
+    io("time", fault.time);
+    io("reasons", fault.reasons);
+  }
+
   static void Fields(auto& io, doc::Is<ClaimMemoryReport> auto& held) {
     io("claim", held.claim);
     io("memoryMiB", held.memory_mib);
@@ -128,6 +133,7 @@ struct ReportFormat {
     io("use", gpu.use);
     IfAny(io, "podUse", gpu.pod_use);
     IfAny(io, "recentXids", gpu.recent_xids);
+    IfAny(io, "pastFaults", gpu.past_faults);
     io("mig", gpu.mig);
     io("migPending", gpu.mig_pending);
   }

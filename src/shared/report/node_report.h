@@ -81,6 +81,12 @@ struct XidReport {
   Time last;
 };
 
+// A fault of the hardware that the GPU has had, perhaps before a reset or a reboot.
+struct PastFaultReport {
+  Time time;
+  std::vector<std::string> reasons;
+};
+
 // What one claim has of a GPU's memory: its shares, or all of it.
 struct ClaimMemoryReport {
   std::string claim;  // "namespace/name", or the UID if the name is not known
@@ -128,7 +134,8 @@ struct GpuReport {
   bool degraded = false;  // it works, but worse than it should
   std::optional<UseReport> use;
   std::vector<PodUseReport> pod_use;
-  std::vector<XidReport> recent_xids;  // the newest first
+  std::vector<XidReport> recent_xids;        // the newest first
+  std::vector<PastFaultReport> past_faults;  // the same
   std::optional<MigMode> mig, mig_pending;
 
   // "needs a reset", "Unhealthy (ComputeProhibited)"

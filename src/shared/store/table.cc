@@ -116,6 +116,12 @@ constexpr Row kRows[] = {
      .format = Format::kText,
      .reason = Reason::kConfigNotSaved,
      .consequence = "ndp.service does not learn whether the cluster allows DRA"},
+    {.id = Id::kFaults,
+     .name = ".ndp-faults",
+     .merge = Merge::kLaterEntry,
+     .lock = Lock::kLockFile,
+     .spare = true,
+     .consequence = "a restart would forget which GPUs have failed before"},
 };
 
 // These have no state: the spares, the control sockets, and what containers mount.

@@ -31,6 +31,7 @@ enum class Id {
   kMigLayout,
   kClaims,
   kPodCluster,
+  kFaults,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.
