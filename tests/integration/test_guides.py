@@ -93,7 +93,8 @@ def test_mig(node):
 
 
 @pytest.mark.long
-def test_a_fault_is_found_and_repaired(node, fleet):
+def test_a_fault_is_found_and_repaired(node, fleet, monkeypatch):
+    monkeypatch.setenv("KUBECTL_NDP_NODE", "gpu-1")
     up(node, gpus=4)
     plugin = node.start_plugin(config=LASTING, env=NODE)
     node.wait_for(allocatable=4)
@@ -128,6 +129,7 @@ def test_a_fault_is_found_and_repaired(node, fleet):
 
 def test_the_other_commands_of_a_node(node, monkeypatch):
     monkeypatch.setenv("DEVICE_LIST_STRATEGY", "auto")  # as in the chart's pod
+    monkeypatch.setenv("KUBECTL_NDP_NODE", "gpu-1")
     up(node, gpus=4)
     node.start_plugin(env=NODE)
     node.wait_for(allocatable=4)

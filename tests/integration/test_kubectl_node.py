@@ -32,11 +32,15 @@ def exec_in(pod):
     return f"exec|--namespace=gpu|{pod}|--container=nvidia-device-plugin-ctr|"
 
 
+def ndp_on(node, option=""):
+    return f"{exec_in('ndp-' + node)}{option}--|env|KUBECTL_NDP_NODE={node}|ndp|"
+
+
 @pytest.mark.parametrize(("given", "passed"), [
-    ("node|n1|status|-o|json|--help", exec_in("ndp-n1") + "--|ndp|status|-o|json|--help|"),
-    ("--as|node|node|node|-n|gpu|--|reset|0", "--as=node|" + exec_in("ndp-node") + "--|ndp|reset|0|"),
-    ("node|n1|health|fence|--reason|-s $(a) b", exec_in("ndp-n1") + "--|ndp|health|fence|--reason|-s $(a) b|"),
-    ("node|n1|config|diff|-", exec_in("ndp-n1") + "--stdin|--|ndp|config|diff|-|"),
+    ("node|n1|status|-o|json|--help", ndp_on("n1") + "status|-o|json|--help|"),
+    ("--as|node|node|node|-n|gpu|--|reset|0", "--as=node|" + ndp_on("node") + "reset|0|"),
+    ("node|n1|health|fence|--reason|-s $(a) b", ndp_on("n1") + "health|fence|--reason|-s $(a) b|"),
+    ("node|n1|config|diff|-", ndp_on("n1", "--stdin|") + "config|diff|-|"),
 ])
 def test_words_flags_and_the_exit_status_are_passed_on(fleet, given, passed):
     assert fleet.run(*given.split("|"), status=7) == passed

@@ -86,6 +86,7 @@ def test_no_reset_begins_and_all_name_the_monitor_and_the_steps(agent, node, mon
         assert "agent.pauseMonitors" in text
     for text in [node.ndp("status"), node.ndp("reset", "1", "--dry-run", ok=False), node.ndp("reset", "1", ok=False)]:
         assert f"\n    {STEP} {DEPLOY}dcgm=false\n" in text, "it can be pasted"
+    assert node.ndp("status").count(STEP) == node.ndp("status", "0").count(STEP) == 1
     node.wait_for(allocatable=1)
     assert agent.until_event("n1", "Recovered", "GPU")[2] == "GPU 1: Healthy again"
     assert not smi.calls() and labels(agent) == RUNNING

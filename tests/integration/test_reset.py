@@ -460,3 +460,16 @@ def test_a_dry_run_and_a_reset_both_name_a_call_that_hangs_first(node):
     assert plugin.status()["driver"]["open"] and not smi.calls()
     node.sim("clear")
     eventually(lambda: "GPU was reset" in plugin.log(), "the reset follows when the call has returned")
+
+
+def test_advice_has_the_form_in_which_it_is_read(node, monkeypatch):
+    plugin, _ = serve(node)
+    node.xid(0, 48)
+    plugin.until_unhealthy(node.uuid(0), "Xid48")
+    assert f"\n    ndp reset {node.uuid(0)}\n" in node.ndp("status")
+    monkeypatch.setenv("KUBECTL_NDP_NODE", "n1")
+    for text in node.ndp("status"), node.ndp("status", "0"):
+        assert f"\n    kubectl ndp node n1 reset {node.uuid(0)}\n" in text and "ndp reset" not in text
+    assert "kubectl" not in node.ndp("status", "-o", "json")
+    for text in node.ndp("release"), node.ndp("reset", "1", ok=False):
+        assert "`kubectl ndp node n1 resume`" in text

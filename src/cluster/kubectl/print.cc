@@ -10,6 +10,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "doc/json.h"
+#include "report/advice_text.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -108,7 +109,8 @@ std::string AnswerText(const std::string& subject, const Answer& answer,
   const auto add = [&](const std::string& text) { out += Wrap("  " + text, 2, width); };
   for (const std::string& detail : answer.details) add(detail);
   for (const std::string& part : unknown) add("Not known: " + part);
-  if (!answer.next_step.empty()) out += Wrap("Next step: " + answer.next_step, 0, width);
+  if (!answer.next_step.empty())
+    out += report::WrapAdvice("Next step: " + answer.next_step, 0, width);
   return out;
 }
 

@@ -1,6 +1,7 @@
 #include "base/one_line.h"
 
 #include <algorithm>
+#include <vector>
 
 #include "base/text.h"
 
@@ -26,11 +27,28 @@ std::size_t TextWidth(std::string_view text) {
       std::ranges::count_if(text, [](char c) { return (c & 0xC0) != 0x80; }));
 }
 
+namespace {
+
+// The words of the line. A command of ours in `backticks` counts as one.
+std::vector<std::string_view> UnbrokenParts(std::string_view line) {
+  std::vector<std::string_view> parts;
+  while (true) {
+    const bool is_command = line.starts_with("`ndp ") || line.starts_with("`kubectl ");
+    const std::size_t closing = is_command ? line.find('`', 1) : std::string_view::npos;
+    const std::size_t end = line.find(' ', closing == std::string_view::npos ? 0 : closing);
+    parts.push_back(line.substr(0, end));
+    if (end == std::string_view::npos) return parts;
+    line.remove_prefix(end + 1);
+  }
+}
+
+}  // namespace
+
 std::string Wrap(std::string_view text, std::size_t indent, std::size_t width) {
   const std::string line = OneLine(text);
   std::string out;
   std::size_t column = 0;
-  for (const std::string_view word : Split(line, ' ')) {
+  for (const std::string_view word : UnbrokenParts(line)) {
     if (width > 0 && column > indent && column + 1 + TextWidth(word) > width) {
       out.append("\n").append(indent, ' ');
       column = indent;

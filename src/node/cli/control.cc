@@ -73,7 +73,7 @@ template <typename Answer>
 const Answer* ChangeOrSayNone(const std::vector<Answer>& answers) {
   const auto changed = std::ranges::find(answers, std::string(), &Answer::unchanged);
   if (changed != answers.end()) return &*changed;
-  fmt::print("nothing has changed: {}\n", answers.front().unchanged);
+  fmt::print("nothing has changed: {}\n", args::ForReader(answers.front().unchanged));
   return nullptr;
 }
 
@@ -101,6 +101,7 @@ Result<std::vector<doc::Value>> AskAllForJson(const std::string& kubelet_socket,
   const bool is_question = request.command == ControlRequest::Command::kStatus ||
                            request.command == ControlRequest::Command::kPrefer ||
                            request.command == ControlRequest::Command::kDiff ||
+                           request.command == ControlRequest::Command::kDiffValues ||
                            request.command == ControlRequest::Command::kDiffLayouts;
   if (refused && answers.empty()) return *refused;
   if (refused && !is_question) {
@@ -139,15 +140,18 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   arguments.Examples(
       {{"ndp health fence 3 --reason slow --for 2h", "no new pods on GPU 3 for two hours"},
        {"ndp health unfence 3", "end the fence early"},
-       {"ndp health clear all", "forget all faults"}});
+       {"ndp health clear all", "end all faults"},
+       {"ndp health forget 3", "forget the past faults of GPU 3, after its repair"}});
   arguments.RequireSubCommand();
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   ControlRequest request;
   std::string for_text;
   const std::string gpu_help = "index, UUID or PCI address";
-  Arguments clear = arguments.SubCommand("clear", "forget the faults of a GPU");
+  Arguments clear = arguments.SubCommand("clear", "end the present faults of a GPU");
   clear.Required("GPU", request.gpu, gpu_help + ", or `all`");
+  Arguments forget = arguments.SubCommand("forget", "forget the faults of the last 30 days");
+  forget.Required("GPU", request.gpu, gpu_help + ", or `all`");
   Arguments fence = arguments.SubCommand("fence", "keep new pods off a GPU until it is unfenced");
   fence.Required("GPU", request.gpu, gpu_help);
   fence.Option("--reason", request.reason, "why; `ndp status` shows it (required)");
@@ -160,6 +164,9 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   if (clear.chosen()) {
     request.command = ControlRequest::Command::kClear;
     done = "cleared";
+  } else if (forget.chosen()) {
+    request.command = ControlRequest::Command::kForgetFaults;
+    done = "forgot the past faults of";
   } else if (fence.chosen()) {
     if (request.reason.empty()) {
       return RefuseArguments(name + " fence",
@@ -199,7 +206,8 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
   if (!answers.ok()) return Fail(name, answers.error());
   if (ChangeOrSayNone(*answers) != nullptr) {
     fmt::print("released in {}; no GPU is watched {}\n", Instances(answers->size()),
-               *time ? fmt::format("for {}", FormatDuration(**time)) : "until `ndp resume`");
+               *time ? fmt::format("for {}", FormatDuration(**time))
+                     : args::ForReader("until `ndp resume`"));
   }
   if (std::ranges::any_of(*answers, &status::ReleaseAnswer::mps)) {
     fmt::print(

@@ -22,7 +22,7 @@
 #include "config/deployment.h"
 #include "doc/json.h"
 #include "os/file.h"
-#include "status/advice_text.h"
+#include "report/advice_text.h"
 #include "status/status_text.h"
 
 namespace ndp::cli {
@@ -122,7 +122,7 @@ std::string FindingsText(const std::vector<Finding>& findings, bool colour) {
     if (colour) line.replace(0, word.size(), InColour(word, shade));
     out += line;
     if (!finding.remedy.empty()) {
-      out += status::WrapStep("         → " + finding.remedy, 11);
+      out += report::WrapStep("         → " + finding.remedy, 11);
     }
   }
   return out;
@@ -189,7 +189,7 @@ int RunDoctor(const std::string& name, const std::vector<std::string>& args) {
   if (!host_root.empty()) inputs.flags["host-root"] = {host_root};
   const std::vector<Finding> findings = Examine(inputs);
   const bool to_output = bundle == "-";
-  if (!to_output) std::fputs(FindingsText(findings, UsesColour()).c_str(), stdout);
+  if (!to_output) std::fputs(args::ForReader(FindingsText(findings, UsesColour())).c_str(), stdout);
   if (!bundle.empty()) {
     const Status written =
         os::WriteNamedFile(to_output ? "/dev/stdout" : AbsoluteFrom(bundle),

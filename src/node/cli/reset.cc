@@ -7,7 +7,7 @@
 #include "base/one_line.h"
 #include "cli/command.h"
 #include "cli/control.h"
-#include "status/advice_text.h"
+#include "report/advice_text.h"
 
 namespace ndp::cli {
 namespace {
@@ -28,7 +28,8 @@ int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
     return kOk;
   }
   fmt::print("In the way:\n");
-  for (const std::string& each : obstacles) fmt::print("{}", status::WrapAdvice("- " + each, 2));
+  for (const std::string& each : obstacles)
+    fmt::print("{}", report::WrapAdvice("- " + args::ForReader(each), 2));
   return kFailed;
 }
 
@@ -52,7 +53,7 @@ Status FollowReset(const std::string& kubelet_socket, const std::string& uuid,
     if (answer->state == State::kFailed || answer->state == State::kNone)
       return Error(Code::kInternal, message);
     if (!message.empty() && std::exchange(shown, message) != message) {
-      fmt::print("{}: {}\n", gpu, OneLine(message));
+      fmt::print("{}: {}\n", gpu, args::ForReader(OneLine(message)));
     }
     if (answer->state == State::kDone) return {};
   }
@@ -99,8 +100,8 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
   if (no_wait) return kOk;
   const Status done = FollowReset(kubelet_socket, answer->gpu, gpu).Context(gpu);
   if (done.ok()) return kOk;
-  const std::string failure = fmt::format("{}: {}", name, done.error().message());
-  fmt::print(stderr, "{}", status::WrapAdvice(failure, 2, /*width=*/0));
+  const std::string failure = args::ForReader(done.error().message());
+  fmt::print(stderr, "{}: {}", name, report::WrapAdvice(failure, 2, /*width=*/0));
   return kFailed;
 }
 

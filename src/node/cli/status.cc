@@ -35,9 +35,9 @@ Result<std::string> ShowStatus(const StatusOptions& options) {
     NDP_TRY(const report::NodeReport node, report::FromJson(answers.front()));
     NDP_TRY(const report::GpuReport gpu, status::FindGpu(node, options.gpu));
     if (options.json) return EscapeJsonControls(doc::ToJson(report::ToJson(node, gpu), 2)) + "\n";
-    return status::GpuText(node, gpu,
-                           gpu.minor ? UsersOfNode(fmt::format("/dev/nvidia{}", *gpu.minor)) : "",
-                           terminal);
+    return args::ForReader(status::GpuText(
+        node, gpu, gpu.minor ? UsersOfNode(fmt::format("/dev/nvidia{}", *gpu.minor)) : "",
+        terminal));
   }
   if (options.json) return EscapeJsonControls(doc::ToJson(answers.front(), 2)) + "\n";
   std::string text;
@@ -47,7 +47,7 @@ Result<std::string> ShowStatus(const StatusOptions& options) {
     NDP_TRY(const report::NodeReport node, report::FromJson(instance));
     text += status::StatusText(node, terminal);
   }
-  return text;
+  return args::ForReader(text);
 }
 
 }  // namespace

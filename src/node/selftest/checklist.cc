@@ -98,7 +98,8 @@ void Checklist::PrintWaiting() {
   Show(lines(),
        fmt::format("{} {}: {}\n", colour_ ? InColour(word, kOutcomeColours[outcome]) : word,
                    OneLine(JoinedName(waiting)), OneLine(check.message)));
-  if (!check.next_step.empty()) Show(lines(), "         → " + OneLine(check.next_step) + "\n");
+  if (!check.next_step.empty())
+    Show(lines(), "         → " + args::ForReader(OneLine(check.next_step)) + "\n");
 }
 
 bool Checklist::Add(CheckResult check) {

@@ -1,9 +1,9 @@
 ndp_library(NAME status
-  SRCS advice_text.cc config_diff.cc control_answers.cc
+  SRCS config_diff.cc control_answers.cc
     control_socket.cc dcgm_metrics.cc gauges.cc gpu_words.cc html.cc http_server.cc listen.cc page.cc
     page_machine.cc problems.cc recent_changes.cc status_text.cc summary.cc topology_text.cc use_gauges.cc
     pod_use.cc state_gauges.cc
-  HDRS advice_text.h config_diff.h control_answers.h
+  HDRS config_diff.h control_answers.h
     control_socket.h dcgm_metrics.h gauges.h gpu_words.h html.h http_server.h listen.h page.h
     page_machine.h problems.h recent_changes.h status_text.h summary.h topology_text.h use_gauges.h
     pod_use.h remote_advice.h state_gauges.h

@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "page_assets.h"
+#include "report/advice_text.h"
 #include "status/html.h"
 #include "status/page_machine.h"
 #include "status/problems.h"
@@ -74,7 +75,7 @@ class Page : private Html {
   // With code in another font. `copy`: commands that can be run as they are get a button.
   void AddProse(std::string_view text, bool copy = false) {
     bool after_button = false;
-    for (auto [part, code] : SplitCode(text)) {
+    for (auto [part, code] : report::SplitCode(text)) {
       // A button ends its clause, and punctuation after it would stand alone.
       if (std::exchange(after_button, false) && part.find_first_of(";,.") == 0) {
         part.remove_prefix(1);

@@ -4,32 +4,12 @@
 #include <chrono>
 #include <tuple>
 
-#include "base/ids.h"
 #include "base/text.h"
+#include "report/advice_text.h"
 #include "status/summary.h"
 
 namespace ndp::status {
 namespace {
-
-constexpr std::string_view kAnyGpu = "<GPU>";
-
-// The length of the command that `text` begins with; 0 if there is none. "ndp tries again" is not
-// a command.
-std::size_t CommandLength(std::string_view text) {
-  for (const std::string_view command : {"ndp reset", "ndp health clear", "ndp health unfence",
-                                         "ndp release", "ndp resume", "ndp doctor"}) {
-    if (!text.starts_with(command)) continue;
-    const std::string_view rest = text.substr(command.size());
-    if (rest.empty() || std::string_view(";,.").contains(rest[0])) return command.size();
-    if (rest[0] != ' ') return 0;
-    std::string_view word = rest.substr(1, rest.find_first_of(" ;,", 1) - 1);
-    if (word.ends_with('.')) word.remove_suffix(1);
-    const bool is_gpu =
-        ParseUnsigned(word) || IsOwnIdForm(word) || NormalizePciBusId(word) || word == kAnyGpu;
-    return command.size() + (is_gpu ? word.size() + 1 : 0);
-  }
-  return 0;
-}
 
 // A step with "<GPU>" in place of its own GPU, so that it equals the same step of other GPUs.
 struct GeneralStep {
@@ -39,14 +19,15 @@ struct GeneralStep {
 GeneralStep Generalize(const ConditionReport& condition) {
   GeneralStep step{.text = condition.next_step};
   const std::string_view text = condition.next_step;
-  const std::vector<TextPart> parts = SplitCode(text);
+  const std::vector<report::TextPart> parts = report::SplitCode(text);
   // From the end, so that earlier positions stay valid.
   for (auto part = parts.rbegin(); part != parts.rend(); ++part) {
     if (!part->code || !part->text.starts_with("ndp ")) continue;
-    const std::string_view gpu = Split(part->text, ' ').back();
+    const std::string_view gpu = Split(part->text.substr(0, part->text.find(" --")), ' ').back();
     if (gpu.empty() || (gpu != condition.target.gpu && gpu != NumberText(condition.index)))
       continue;
-    step.text.replace(static_cast<std::size_t>(gpu.data() - text.data()), gpu.size(), kAnyGpu);
+    step.text.replace(static_cast<std::size_t>(gpu.data() - text.data()), gpu.size(),
+                      report::kAnyGpu);
     step.command = part->text;
   }
   return step;
@@ -190,27 +171,6 @@ std::vector<Problem> ProblemsOf(const NodeReport& node, const GpuReport* gpu) {
   problems.reserve(groups.size());
   for (const auto& group : groups) problems.push_back(Merge(group));
   return problems;
-}
-
-std::vector<TextPart> SplitCode(std::string_view text) {
-  std::vector<TextPart> parts;
-  std::size_t plain = 0;  // where the text before the next code begins
-  for (std::size_t at = 0; at < text.size();) {
-    const std::size_t closing = text[at] == '`' ? text.find('`', at + 1) : std::string_view::npos;
-    const bool quoted = closing != std::string_view::npos;
-    const bool begins_word = at == 0 || text[at - 1] == ' ';
-    const std::size_t length =
-        quoted ? closing + 1 - at : (begins_word ? CommandLength(text.substr(at)) : 0);
-    if (length == 0) {
-      ++at;
-      continue;
-    }
-    parts.push_back({text.substr(plain, at - plain)});
-    parts.push_back({quoted ? text.substr(at + 1, length - 2) : text.substr(at, length), true});
-    plain = at += length;
-  }
-  parts.push_back({text.substr(plain)});
-  return parts;
 }
 
 std::vector<MergedChange> ChangesOf(const NodeReport& node, std::string_view uuid) {

@@ -31,13 +31,6 @@ struct Problem {
 // They point into `node`. With `gpu`, only what concerns that GPU.
 std::vector<Problem> ProblemsOf(const NodeReport& node, const GpuReport* gpu = nullptr);
 
-struct TextPart {
-  std::string_view text;
-  bool code = false;
-};
-// Code is what stands in `backticks`, and a command of ndp with its GPU.
-std::vector<TextPart> SplitCode(std::string_view text);
-
 struct MergedChange {
   const report::Change* change = nullptr;
   std::vector<std::string> gpus;  // to which it happened at about the same time

@@ -4,14 +4,15 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <set>
 #include <utility>
 #include <vector>
 
 #include "base/one_line.h"
 #include "base/table.h"
 #include "base/text.h"
+#include "report/advice_text.h"
 #include "report/use.h"
-#include "status/advice_text.h"
 #include "status/problems.h"
 #include "status/summary.h"
 
@@ -57,7 +58,8 @@ class TextWriter {
     if (node_.device_list && !node_.device_list->standby.empty()) {
       Add("this instance leaves the node to the other plugin: " + node_.device_list->standby, 2);
     }
-    if (!IsRegistered(node_)) out_ += WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
+    if (!IsRegistered(node_))
+      out_ += report::WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
     AddDriver();
     if (node_.uses_dra) {
       Add("the GPUs are offered through Dynamic Resource Allocation", 2);
@@ -121,6 +123,8 @@ class TextWriter {
                       each.count == 1 ? "once, " : fmt::format("{} times, last ", each.count),
                       Ago(node_, each.last)));
     }
+    for (const report::PastFaultReport& each : gpu.past_faults)
+      add("fault", fmt::format("{}  {}", each.time, Join(each.reasons, ", ")));
     AddProblems(ProblemsOf(node_, &gpu));
     AddChanges(gpu.uuid);
     return std::move(out_);
@@ -220,8 +224,8 @@ class TextWriter {
         }
         if (condition.count != 1) text += fmt::format(", {} times", condition.count);
         if (condition.since) text += ", " + Ago(node_, report::TimeOf(condition.since));
-        out_ += WrapAdvice(text + ")", 2, prose_);
-        if (!line.step.empty()) out_ += WrapStep("  next: " + line.step, 2, prose_);
+        Add(text + ")", 2);
+        if (!line.step.empty()) AddStep(line.step);
         for (const auto& [gpu, command] : line.commands) {
           // A comment, so that the whole line can be pasted.
           const bool names_it = command.ends_with(" " + gpu);
@@ -231,6 +235,20 @@ class TextWriter {
         if (!line.pods.empty()) Add("  pods: " + Join(line.pods, ", "), 8);
       }
     }
+  }
+
+  // A clause with commands for the whole node, as for a monitor, is printed once.
+  void AddStep(std::string_view step) {
+    constexpr std::string_view kAsAbove = " use the commands above";
+    std::vector<std::string_view> clauses;
+    for (const std::string_view clause : Split(step, ';')) {
+      const bool is_for_node = clause.contains("`kubectl label ") || clause.contains("`systemctl ");
+      const bool is_new = !is_for_node || told_.emplace(Trim(clause)).second;
+      if (is_new || std::ranges::count(clauses, kAsAbove) == 0)
+        clauses.push_back(is_new ? clause : kAsAbove);
+    }
+    const std::string text = fmt::to_string(fmt::join(clauses, ";"));
+    out_ += report::WrapStep(fmt::format("  next: {}", Trim(text)), 2, prose_);
   }
 
   void AddResource(const report::ResourceReport& resource) {
@@ -292,6 +310,7 @@ class TextWriter {
   const NodeReport& node_;
   const Terminal terminal_;
   const std::size_t prose_;  // the width of what is not a table
+  std::set<std::string> told_;
   std::string out_;
 };
 

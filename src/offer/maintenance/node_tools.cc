@@ -70,29 +70,32 @@ bool Computes(const GpuProgram& program, const std::vector<std::string>& process
       processes, [&](const std::string& each) { return each.starts_with(program.pid + ","); });
 }
 
-// The advice if nvidia-smi says that the GPU is in use.
+// The rest of the error if nvidia-smi says that the GPU is in use.
 std::string HowToFree(const NodeTools::Place& place, const std::vector<std::string>& processes) {
   const auto programs = FindGpuPrograms(place.common, place.device_nodes);
   Openers others{.programs = programs.value_or(GpuPrograms())};
+  std::string causes;
   std::vector<std::string> advice;
   const std::string turn_off = fmt::format(
       "run `nvidia-smi -i {0} -pm 0` on the node, and after the reset `nvidia-smi -i {0} -pm 1`",
       place.pci_bus_id);
   if (std::erase_if(others.programs, std::mem_fn(&GpuProgram::is_persistence_daemon)) > 0) {
-    advice.push_back("nvidia-persistenced has not let go: " + turn_off);
+    causes += "; nvidia-persistenced has not let go";
+    advice.push_back(turn_off);
   }
-  if (!processes.empty())
-    advice.push_back("end these processes: " + OneLine(Join(processes, "; ")));
+  if (!processes.empty()) causes += "; end these processes: " + OneLine(Join(processes, "; "));
   std::erase_if(others.programs, [&](const GpuProgram& each) { return Computes(each, processes); });
+  const std::string stop = others.HowToStop(place.node_name, place.pauses_monitors);
   if (!others.empty()) {
-    advice.push_back(others.Text() + "; " +
-                     others.HowToStop(place.node_name, place.pauses_monitors));
+    causes += "; " + others.Text();
+    advice.push_back(stop);
   }
-  if (!advice.empty()) return Join(advice, "; ");
-  const std::string guess =
-      fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm",
-                  others.HowToStop(place.node_name, place.pauses_monitors));
-  return programs ? guess : guess + "; if nvidia-persistenced runs, " + turn_off;
+  if (causes.empty()) {
+    advice.push_back(
+        fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm", stop));
+    if (!programs) advice.push_back("if nvidia-persistenced runs, " + turn_off);
+  }
+  return advice.empty() ? causes : causes.append(kBeforeAdvice).append(Join(advice, "; "));
 }
 
 // `seen`: whether ndp can see the node's processes.
@@ -185,7 +188,7 @@ Status NodeTools::ResetGpu() {
   Status result = smi.Reset(resets_once_);
   if (result.ok() || result.error().code() != Code::kUnavailable) return result;
   const auto processes = resets_once_ ? std::vector<std::string>() : smi.Processes();
-  return Error(Code::kUnavailable, result.error().message() + "; " + HowToFree(place_, processes));
+  return Error(Code::kUnavailable, result.error().message() + HowToFree(place_, processes));
 }
 
 Status NodeTools::EndIdleMps() {

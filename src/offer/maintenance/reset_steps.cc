@@ -79,6 +79,11 @@ Status RunReset(const Reset& reset, GpuTools& tools) {
   return result.ok() ? restored : result;
 }
 
+std::string WithCause(std::string failure, const std::string& cause) {
+  failure.insert(std::min(failure.find(kBeforeAdvice), failure.size()), "; " + cause);
+  return failure;
+}
+
 Status WithoutPersistence(GpuTools& tools, const std::function<Status()>& action) {
   if (!tools.HasPersistence().value_or(false)) return action();
   std::string id;
@@ -92,8 +97,8 @@ Status WithoutPersistence(GpuTools& tools, const std::function<Status()>& action
   Status result = action();
   if (!result.ok() && !off.ok()) {
     result = Error(result.error().code(),
-                   result.error().message() +
-                       "; persistence mode could not be turned off: " + off.error().message());
+                   WithCause(result.error().message(),
+                             "persistence mode could not be turned off: " + off.error().message()));
   }
   // Not only if the record says so: the cleanup after a killed instance may just have cleared it.
   Status restored = off.ok() ? tools.SetPersistence(true) : Status();

@@ -3,6 +3,7 @@
 
 #include <functional>
 #include <string>
+#include <string_view>
 
 #include "maintenance/gpu_tools.h"
 #include "maintenance/reset_file.h"
@@ -37,5 +38,10 @@ void RequestReset(const std::string& id, ResetRecord& record);
 Status CancelReset(ResetRecord& record);
 // Unless the reset was cancelled or has a result already.
 void SetResult(const Reset& reset, const Status& result, MonoTime now, ResetRecord& record);
+
+// A failure is stored as one text. If it has advice, that comes last, after these words.
+inline constexpr std::string_view kBeforeAdvice = ". Next step: ";
+// Adds one more cause, before the advice.
+std::string WithCause(std::string failure, const std::string& cause);
 
 }  // namespace ndp::maintenance

@@ -75,6 +75,7 @@ const Condition* FaultOf(const Facts& facts, const std::string& uuid) {
     if (source != ConditionSource::kGpu) continue;
     for (const Condition& each : conditions) {
       if (!each.blocks || each.target.gpu != uuid) continue;
+      if (each.reason == Reason::kRepeatedFaults) continue;  // the GPU may work
       if (worst == nullptr || each.remedy > worst->remedy) worst = &each;
     }
   }
@@ -162,12 +163,20 @@ void AddResetConditions(const Facts& facts, const std::string& uuid, const Reset
   const bool recent = record.ended > facts.now - kFailureShown;
   const bool runs = record.state == ResetState::kRunning;
   if (!recent && !runs && !record.restore_persistence && FaultOf(facts, uuid) == nullptr) return;
+  const std::size_t advice = record.error.find(kBeforeAdvice);
+  std::string next_step = advice == std::string::npos
+                              ? "remove the cause"
+                              : record.error.substr(advice + kBeforeAdvice.size());
+  // The next step of such a fault has the command.
+  const Condition* fault = FaultOf(facts, uuid);
+  next_step += fault != nullptr && fault->remedy == Remedy::kReset ? "; then reset the GPU again"
+                                                                   : "; then run: ndp reset <GPU>";
   to.push_back(
       {.target = {.gpu = uuid},
        .reason = Reason::kResetFailed,
-       .message = "the last reset has failed: " + record.error +
+       .message = "the last reset has failed: " + record.error.substr(0, advice) +
                   (record.restore_persistence && !runs ? "; persistence mode is still off" : ""),
-       .next_step = "remove the cause and run: ndp reset <GPU>; or drain and reboot the node"});
+       .next_step = next_step + "; or drain and reboot the node"});
 }
 
 Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
@@ -329,8 +338,10 @@ void Resets::AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector
   const Hindrance held = monitors.Check(job, facts);
   if (held.kind != Hindrance::Kind::kLasting) return jobs.push_back(std::move(job));
   if (const Reset& reset = std::get<Reset>(job.work); !reset.automatic) {
-    return Finish(reset, Refusal(fmt::format("it has not begun: {}; {}", held.why, held.next_step)),
-                  actions);
+    return Finish(
+        reset,
+        Refusal(fmt::format("it has not begun: {}{}{}", held.why, kBeforeAdvice, held.next_step)),
+        actions);
   }
   actions.conditions.push_back({.target = {.gpu = job.gpu},
                                 .reason = Reason::kAutoResetSkipped,
@@ -381,7 +392,8 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
   if (checked.ok() || result.error().code() != Code::kInternal) {
     return Finish(reset, result, actions);
   }
-  Finish(reset, Error(Code::kInternal, result.error().message() + "; " + checked.error().message()),
+  Finish(reset,
+         Error(Code::kInternal, WithCause(result.error().message(), checked.error().message())),
          actions);
 }
 

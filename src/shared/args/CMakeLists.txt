@@ -9,7 +9,7 @@ add_custom_target(ndp_version
 ndp_library(NAME args
   SRCS arguments.cc program.cc version.cc
   HDRS arguments.h program.h
-  DEPS base os config
+  DEPS base os report config
   TESTS arguments_test.cc
   APART version.cc)
 target_include_directories(ndp_args PRIVATE ${NDP_VERSION_DIR})

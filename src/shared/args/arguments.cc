@@ -5,12 +5,14 @@
 
 #include <CLI/CLI.hpp>
 #include <algorithm>
+#include <cstdlib>
 
 #include "args/program.h"
 #include "base/one_line.h"
 #include "base/path.h"
 #include "base/suggest.h"
 #include "base/text.h"
+#include "report/advice.h"
 
 namespace ndp::args {
 namespace {
@@ -163,8 +165,13 @@ std::string HelpRow(std::string_view name, std::string_view meaning) {
               kHelpWidth);
 }
 
+std::string ForReader(std::string_view text) {
+  const char* node = std::getenv(report::kKubectlNodeVariable);
+  return report::WithKubectlCommands(text, node == nullptr ? "" : node);
+}
+
 int Fail(const std::string& name, const Error& error) {
-  fmt::print(stderr, "{}: {}\n", name, Printable(error.message()));
+  fmt::print(stderr, "{}: {}\n", name, ForReader(Printable(error.message())));
   return kFailed;
 }
 

@@ -15,6 +15,9 @@ inline constexpr int kOk = 0;
 inline constexpr int kFailed = 1;
 inline constexpr int kUsage = 2;
 
+// If `kubectl ndp node` has started this program, the commands of ndp in the text get that form.
+std::string ForReader(std::string_view text);
+
 // Prints the error; returns kFailed.
 int Fail(const std::string& name, const Error& error);
 

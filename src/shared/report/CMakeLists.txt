@@ -1,6 +1,7 @@
 ndp_library(NAME report
-  SRCS advice.cc answer_rules.cc api_change.cc dra_files.cc dra_rules.cc json.cc node_report.cc plugin_state.cc use.cc
-  HDRS advice.h
+  SRCS advice.cc advice_text.cc
+    answer_rules.cc api_change.cc dra_files.cc dra_rules.cc json.cc node_report.cc plugin_state.cc use.cc
+  HDRS advice.h advice_text.h
     answer_rules.h api_change.h dra_files.h dra_rules.h json.h mig_labels.h monitor_labels.h node_report.h plugin_state.h use.h
   DEPS base doc
   TESTS advice_test.cc json_test.cc)

@@ -13,10 +13,11 @@ constexpr std::string_view kNdpWord = "ndp ";
 
 // "ndp resets the GPU" and "kubectl exec POD -- ndp status" must stay.
 bool BeginsCommand(std::string_view before, std::string_view rest) {
-  if (!rest.starts_with(kNdpWord) || before.ends_with("-- ")) return false;
-  if (!before.empty() && before.back() != ' ' && before.back() != '`') return false;
+  if (!rest.starts_with(kNdpWord) || before.ends_with("-- ") || before.ends_with("kubectl "))
+    return false;
+  if (!before.empty() && !std::string_view(" `\n").contains(before.back())) return false;
   rest.remove_prefix(kNdpWord.size());
-  return IsNodeCommand(rest.substr(0, rest.find_first_of(" `;,.")));
+  return IsNodeCommand(rest.substr(0, rest.find_first_of(" `;,.\n")));
 }
 
 }  // namespace

@@ -6,6 +6,9 @@
 
 namespace ndp::report {
 
+// `kubectl ndp node` gives the node's name to its command in this variable.
+inline constexpr char kKubectlNodeVariable[] = "KUBECTL_NDP_NODE";
+
 // Whether `ndp WORD` is a command that runs on a node.
 bool IsNodeCommand(std::string_view word);
 

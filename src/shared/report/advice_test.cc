@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include "report/advice_text.h"
+
 namespace ndp::report {
 namespace {
 
@@ -18,6 +20,22 @@ TEST(AdviceTest, OtherTextStays) {
   }
   for (const char* node : {"", "n1; reboot"})
     EXPECT_EQ(WithKubectlCommands("ndp status", node), "ndp status");
+}
+
+TEST(AdviceTest, CommandsCanBePasted) {
+  const struct {
+    const char *text, *printed;
+  } rows[] = {
+      {"see: ndp reset 3 --dry-run; or wait", "see:\n  ndp reset 3 --dry-run\nor wait\n"},
+      {"try ndp reset 0 or a reboot", "try\n  ndp reset 0\nor a reboot\n"},
+      {"then: kubectl ndp node n1 health clear all.",
+       "then:\n  kubectl ndp node n1 health clear all\n"},
+      {"run `ndp forget --force abc`", "run\n  ndp forget --force abc\n"},
+      {"so `systemctl stop dcgm`, now", "so\n  systemctl stop dcgm\nnow\n"},
+      {"ask why `ndp status 3` fails", "ask why\n`ndp status 3`\nfails\n"},
+      {"ndp resets it", "ndp resets it\n"},
+  };
+  for (const auto& row : rows) EXPECT_EQ(WrapAdvice(row.text, 0, 15), row.printed);
 }
 
 }  // namespace

@@ -8,6 +8,7 @@
 #include "base/text.h"
 #include "kubectl/access/flags.h"
 #include "kubectl/plugin.h"
+#include "report/advice.h"
 
 namespace ndp::kubectl {
 
@@ -54,7 +55,10 @@ Error RunOnNode(ApiRoute& route, Cluster& cluster, const std::string& name_space
   const bool terminal = !streams && isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
   if (streams || terminal) args.emplace_back("--stdin");
   if (terminal) args.emplace_back("--tty");
-  args.insert(args.end(), {"--", "ndp"});
+  // A variable, because earlier releases would refuse an option.
+  args.insert(
+      args.end(),
+      {"--", "env", fmt::format("{}={}", report::kKubectlNodeVariable, command.node), "ndp"});
   args.insert(args.end(), command.words.begin(), command.words.end());
   return route.ExecKubectl(std::move(args));
 }
