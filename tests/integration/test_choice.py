@@ -7,7 +7,7 @@ from support.sim.node import GPU, eventually, quick
 BIG, SMALL = "nvidia.com/mig-3g.40gb", "nvidia.com/mig-1g.10gb"
 
 
-@pytest.mark.parametrize("policy", ["distributed", "packed"])
+@pytest.mark.parametrize("policy", ["distributed", "packed", "spread"])
 def test_any_warning_puts_a_gpu_last_also_if_all_have_another_one(node, policy):
     node.up("dgx-h100", "--gpus", "4")
     node.partition(2, "3g.40gb*2")
@@ -25,6 +25,21 @@ def test_any_warning_puts_a_gpu_last_also_if_all_have_another_one(node, policy):
     assert sorted(node.allocate(2, pod="a")["devices"]) == [f"{node.uuid(1)}::{n}" for n in range(2)]
     assert set(node.allocate(2, BIG, pod="b")["devices"]) == {mig["uuid"] for mig in node.gpus()[3]["mig"]}
     assert node.allocate(1, pod="c")["devices"] == [f"{node.uuid(0)}::0"]
+
+
+@pytest.mark.parametrize("policy,gpus", [("distributed", 1), ("spread", 2)])
+def test_only_spread_gives_a_pod_the_busy_gpu_too(node, policy, gpus):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    node.start_plugin(config={"flags": {"plugin": {"sharedDevicesAllocationPolicy": policy}},
+                              "sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}})
+    node.wait_for(allocatable=8)
+    node.ndp("health", "fence", "1", "--reason=test")
+    node.wait_for(allocatable=4)
+    node.allocate(3, pod="busy")
+    node.ndp("health", "unfence", "1")
+    node.wait_for(allocatable=8)
+    assert len({share.split("::")[0] for share in node.allocate(2, pod="two")["devices"]}) == gpus
 
 
 @pytest.mark.parametrize("strategy", ["envvar", "cdi-cri"])

@@ -3,6 +3,7 @@
 #include <map>
 #include <optional>
 #include <tuple>
+#include <utility>
 
 #include "base/result.h"
 
@@ -20,6 +21,15 @@ struct Load {
     picked += count;
   }
 };
+
+// The lowest comes first.
+using Order = std::pair<int, int>;
+
+Order OrderOf(const Load& load, config::AllocationPolicy policy) {
+  if (policy == config::AllocationPolicy::kPacked) return {-load.allocated, -load.picked};
+  if (policy == config::AllocationPolicy::kSpread) return {load.picked, load.allocated};
+  return {load.allocated, load.picked};
+}
 
 }  // namespace
 
@@ -42,15 +52,14 @@ std::vector<int> Share(std::span<const SharedDevice> devices, const PairScores& 
     if (devices[i].required > 0) take(i, devices[i].required);
   }
 
-  const int sign = policy == config::AllocationPolicy::kPacked ? -1 : 1;
   while (size > 0) {
     std::optional<std::size_t> best;
-    std::tuple<int, int, bool, int, int, int> best_rank;
+    std::tuple<Order, bool, int, Order> best_rank;
     for (std::size_t i = 0; i < devices.size(); ++i) {
       if (loads[i].picked == devices[i].available) continue;
       const Load& gpu = gpus[devices[i].gpu];
-      const std::tuple rank(sign * gpu.allocated, sign * gpu.picked, !gpu.near, devices[i].gpu,
-                            sign * loads[i].allocated, sign * loads[i].picked);
+      const std::tuple rank(OrderOf(gpu, policy), !gpu.near, devices[i].gpu,
+                            OrderOf(loads[i], policy));
       if (best && rank >= best_rank) continue;
       best = i;
       best_rank = rank;

@@ -20,10 +20,12 @@ struct SharedDevice {
 
 // What each device gives, `required` included; the sum is `size`. Distributed takes from the least
 // allocated GPU, so that pods have few neighbours. Packed takes from the most allocated GPU, so
-// that whole GPUs stay free. The same rule then chooses a device of that GPU.
+// that whole GPUs stay free. Spread takes from the GPU that this request has used least, so that it
+// gets as many GPUs as possible. The same rule then chooses a device of that GPU.
 //
-// If GPUs tie, distributed prefers the one that this request has used least, and packed the one
-// that it has used most; then one on the NUMA node of those already picked, then the lowest number.
+// If GPUs tie, distributed prefers the one that this request has used least, packed the one
+// that it has used most, and spread the least allocated; then one on the NUMA node of those already
+// picked, then the lowest number.
 //
 // Needs: sum of required <= size <= sum of available, and required <= available <= total for each.
 std::vector<int> Share(std::span<const SharedDevice> devices, const PairScores& scores,

@@ -71,6 +71,16 @@ TEST(SharedPolicyTest, DistributedSpreadsOverParents) {
   EXPECT_THAT(Share(TwoParents(3, 2), {}, kDistributed, 2), ElementsAre(0, 0, 0, 1, 1, 0));
 }
 
+TEST(SharedPolicyTest, SpreadGivesARequestAsManyGpusAsPossible) {
+  const auto uneven = Gpus({{8, 3, 0}, {8, 6, 0}});
+  EXPECT_THAT(Share(uneven, {}, kDistributed, 2), ElementsAre(0, 2));
+  EXPECT_THAT(Share(uneven, {}, kSpread, 1), ElementsAre(0, 1));
+  EXPECT_THAT(Share(uneven, {}, kSpread, 2), ElementsAre(1, 1));
+  EXPECT_THAT(Share(uneven, {}, kSpread, 8), ElementsAre(3, 5));
+  EXPECT_THAT(Share(Gpus({{8, 1, 0}, {8, 8, 1}}), {}, kSpread, 2), ElementsAre(1, 1));
+  EXPECT_THAT(Share(TwoParents(3, 2), {}, kSpread, 2), ElementsAre(0, 0, 1, 1, 0, 0));
+}
+
 TEST(SharedPolicyTest, WithinAParentTheSameRuleHoldsForItsDevices) {
   const std::vector<SharedDevice> devices = {{.gpu = 0, .total = 4, .available = 4},
                                              {.gpu = 0, .total = 4, .available = 2}};
@@ -100,6 +110,7 @@ std::vector<int> OneByOne(std::vector<SharedDevice> devices, config::AllocationP
     std::optional<std::size_t> next;
     const auto key = [&](std::size_t i) {
       const int allocated = devices[i].total - devices[i].available + taken[i];
+      if (policy == kSpread) return std::pair(taken[i], allocated);
       return policy == kPacked ? std::pair(-allocated, -taken[i]) : std::pair(allocated, taken[i]);
     };
     for (std::size_t i = 0; i < devices.size(); ++i) {
@@ -129,7 +140,7 @@ TEST(SharedPolicyTest, EqualsPickingOneByOneOnRandomLoads) {
       devices.push_back(device);
     }
     const int size = required + up_to(available - required);
-    for (const config::AllocationPolicy policy : {kDistributed, kPacked}) {
+    for (const config::AllocationPolicy policy : {kDistributed, kPacked, kSpread}) {
       ASSERT_EQ(Share(devices, {}, policy, size), OneByOne(devices, policy, size))
           << "round " << round;
     }
