@@ -59,7 +59,7 @@ std::string ModelPrefix(std::string_view model) {
   return ("gpu-" + name).substr(0, kMaxLength - kLongestEnd.size());
 }
 
-std::string_view Family(std::pair<int, int> capability) {
+std::string_view FamilyOfCapability(std::pair<int, int> capability) {
   const auto [major, minor] = capability;
   switch (major) {
     case 1:
@@ -87,6 +87,17 @@ std::string_view Family(std::pair<int, int> capability) {
     default:
       return "undefined";
   }
+}
+
+// The driver's answer comes first, because Rubin's capability 10.7 looks like one of Blackwell.
+std::string_view Family(std::optional<unsigned> architecture, std::pair<int, int> capability) {
+  // By NVML's number.
+  constexpr std::string_view kNames[] = {"",          "",       "kepler", "maxwell",      "pascal",
+                                         "volta",     "turing", "ampere", "ada-lovelace", "hopper",
+                                         "blackwell", "",       "",       "rubin"};
+  const unsigned number = architecture.value_or(0);
+  const bool known = number < std::size(kNames) && !kNames[number].empty();
+  return known ? kNames[number] : FamilyOfCapability(capability);
 }
 
 // "<cluster UUID>.<clique>"; empty if the GPU is not attached to a fabric.
@@ -269,11 +280,15 @@ class Labeller {
     Offer most_shared;
     std::set<std::uint64_t> sizes;
     std::set<std::pair<int, int>> capabilities;
+    std::set<std::string_view> families;
     for (const Gpu* gpu : gpus) {
       const Offer offer = gpu->mig_enabled() ? Offer() : OfferOf(*gpu);
       if (offer.replicas() > most_shared.replicas()) most_shared = offer;
       if (gpu->memory_bytes.value_or(0) > 0) sizes.insert(gpu->memory_bytes.value_or(0));
-      if (gpu->compute_capability) capabilities.insert(*gpu->compute_capability);
+      if (const auto capability = gpu->compute_capability) {
+        capabilities.insert(*capability);
+        families.insert(Family(gpu->architecture, *capability));
+      }
     }
     AddDevices(prefix, CommonModel(gpus), "", count, most_shared);
     if (std::ranges::all_of(gpus, &Gpu::mig_enabled)) Set(prefix, "replicas", 0);
@@ -282,8 +297,7 @@ class Labeller {
     if (vfio()) Set(prefix, "family", "undefined");
     if (capabilities.empty()) return;
     const std::pair<int, int> lowest = *capabilities.begin();
-    Set(prefix, "family",
-        Family(lowest) == Family(*capabilities.rbegin()) ? Family(lowest) : kMixed);
+    Set(prefix, "family", families.size() == 1 ? *families.begin() : kMixed);
     Set(prefix, "compute.major", lowest.first);
     Set(prefix, "compute.minor", lowest.second);
   }

@@ -55,10 +55,33 @@ TEST_F(LabelsTest, TegraHasLabelsWithoutNvml) {
                                 Has("gpu.compute.minor", "7"), Has("mig.capable", "false")));
 }
 
-TEST_F(LabelsTest, ThorIsABlackwell) {
-  inventory::MachineState thor = TestGpus(1);
-  thor.gpus[0].compute_capability = {11, 0};
-  EXPECT_THAT(Made(thor), Has("gpu.family", "blackwell"));
+TEST_F(LabelsTest, TheFamilyIsTheDriversOrElseThatOfTheCapability) {
+  struct Case {
+    std::optional<unsigned> architecture;
+    std::pair<int, int> capability;
+    const char* family;
+  };
+  for (const Case& each : {Case{13, {10, 7}, "rubin"},
+                           {10, {10, 3}, "blackwell"},
+                           {8, {8, 9}, "ada-lovelace"},
+                           {std::nullopt, {11, 0}, "blackwell"},
+                           {11, {8, 7}, "ampere"},
+                           {0xffffffff, {9, 0}, "hopper"},
+                           {14, {14, 0}, "undefined"}}) {
+    inventory::MachineState machine = TestGpus(1);
+    machine.gpus[0].architecture = each.architecture;
+    machine.gpus[0].compute_capability = each.capability;
+    EXPECT_THAT(Made(machine), Has("gpu.family", each.family));
+  }
+}
+
+TEST_F(LabelsTest, ARubinBetweenTwoBlackwellsIsMixed) {
+  inventory::MachineState machine = TestGpus(3);
+  machine.gpus[0].compute_capability = {10, 0};
+  machine.gpus[1].compute_capability = {10, 7};
+  machine.gpus[1].architecture = 13;
+  machine.gpus[2].compute_capability = {12, 0};
+  EXPECT_THAT(Made(machine), Has("gpu.family", "mixed"));
 }
 
 TEST_F(LabelsTest, EveryValueIsValid) {
