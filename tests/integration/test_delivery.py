@@ -411,9 +411,9 @@ def test_an_old_containerd_gets_a_file_that_it_can_read(node):
     eventually(lambda: json.loads(file.read_text())["cdiVersion"] == "0.7.0", "it has the groups of display nodes")
 
 
-@pytest.mark.parametrize("name", ["nvidia-gpu.sock", "nvidiaGPU-1767225600.sock"])
+@pytest.mark.parametrize("name", ["nvidia-gpu.sock", "nvidia-gpu-3fa9c1d2.sock", "nvidiaGPU-1767225600.sock"])
 def test_a_second_plugin_is_a_warning_while_it_listens(node, name):
-    """The managed GPU pools of AKS run NVIDIA's plugin as a service. The other name is that of GKE's plugin."""
+    """The managed GPU pools of AKS run NVIDIA's plugin as a service. The last name is that of GKE's plugin."""
     KINDS["AKS"].up(node)
     plugin = start(node)
     with socket.socket(socket.AF_UNIX) as other:
@@ -426,6 +426,21 @@ def test_a_second_plugin_is_a_warning_while_it_listens(node, name):
         assert f"warning second plugin: {found['message']}" in words(doctor(node))
     plugin.signal(signal.SIGHUP)
     eventually(lambda: plugin.conditions() == [], "a dead socket does not count")
+
+
+def test_nvidias_socket_is_noticed_when_it_appears_also_beside_another_ndp(node):
+    node.up()
+    node.start_kubelet()
+    plugins = [node.start_plugin("--rescan-interval=1h", config={"health": {"polling": {"interval": "1h"}}})
+               for _ in range(2)]
+    eventually(lambda: all(each.get("/readyz")[0] == 200 and each.status()["links"] for each in plugins), "both rest")
+    with socket.socket(socket.AF_UNIX) as other:
+        other.bind(str(node.kubelet_dir / ".new"))
+        other.listen(1000)
+        path = (node.kubelet_dir / ".new").rename(node.kubelet_dir / "nvidia-gpu-3fa9c1d2.sock")
+        eventually(lambda: all(each.conditions(path.name, reason="SecondPlugin") for each in plugins), "both notice it")
+    path.unlink(missing_ok=True)
+    eventually(lambda: not any(each.conditions() for each in plugins), "it has gone")
 
 
 def test_another_ndp_is_not_a_second_plugin(node):

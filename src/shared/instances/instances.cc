@@ -1,6 +1,7 @@
 #include "instances/instances.h"
 
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -23,6 +24,15 @@ bool IsNewer(const std::filesystem::path& socket, std::string_view other_name) {
 }
 
 }  // namespace
+
+// NVIDIA's plugin after 0.20.2 names its sockets as we do. Ours have the mode 0600 before they get
+// their name, in every release. Others keep the mode from bind(), with which the owner may execute.
+bool IsOfAnotherGpuPlugin(const std::filesystem::path& socket) {
+  const std::string name = socket.filename();
+  if (!IsRegistrationSocket(name)) return IsGpuPluginSocket(name);
+  struct stat file{};
+  return stat(socket.c_str(), &file) == 0 && (file.st_mode & S_IXUSR) != 0;
+}
 
 std::vector<Instances::Socket>& Instances::Sockets() const {
   if (sockets_) return *sockets_;
@@ -103,8 +113,9 @@ std::string Instances::OtherProgramFor(std::string_view resource) const {
   for (Socket& socket : Sockets()) {
     std::string name = socket.path.filename();
     const bool is_gkes = resource == "nvidia.com/gpu" && name.starts_with("nvidiaGPU");
-    if ((is_gkes || name == FixedSocketName(resource)) &&
-        ListenerOf(socket) == Listener::kAnother) {
+    const bool is_nvidias = name == FixedSocketName(resource) ||
+                            (ServesResource(name, resource) && IsOfAnotherGpuPlugin(socket.path));
+    if ((is_gkes || is_nvidias) && ListenerOf(socket) == Listener::kAnother) {
       return name;
     }
   }

@@ -27,6 +27,9 @@ struct DraPlugins {
   std::vector<std::filesystem::path> dead;  // sockets of instances that were killed
 };
 
+// Whether another program than ndp has made this socket for GPUs. It does not connect.
+bool IsOfAnotherGpuPlugin(const std::filesystem::path& socket);
+
 class Instances {
  public:
   explicit Instances(std::filesystem::path directory) : directory_(std::move(directory)) {}

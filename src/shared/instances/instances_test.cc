@@ -1,6 +1,7 @@
 #include "instances/instances.h"
 
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -39,6 +40,26 @@ class InstancesTest : public testing::Test {
 
   TempDir dir_;
 };
+
+TEST_F(InstancesTest, TellsNvidiasSocketFromOursByItsMode) {
+  struct Case {
+    const char* socket;
+    mode_t mode;
+    bool other_program;
+  };
+  const auto another_ndp = OfAnother(".ndp/1-5f3a90c1.sock");
+  for (const Case& each : {Case{"nvidia-gpu-5f3a90c1.sock", 0600, false},
+                           {"nvidia-gpu-5f3a90c1.sock", 0755, true},
+                           {"nvidia-gpu-5f3a90c1.sock", 0700, true},
+                           {"nvidia-a100-5f3a90c1.sock", 0755, false},
+                           {"nvidia-gpu.sock", 0600, true}}) {
+    SCOPED_TRACE(testing::Message() << each.socket << " " << each.mode);
+    const auto socket = OfAnother(each.socket);
+    ASSERT_EQ(chmod((dir_ / each.socket).c_str(), each.mode), 0);
+    EXPECT_EQ(Now().OtherProgramFor("nvidia.com/gpu"), each.other_program ? each.socket : "");
+    EXPECT_EQ(Connections(socket), each.other_program ? 1 : 0);
+  }
+}
 
 TEST_F(InstancesTest, TellsPluginsApartByTheirSockets) {
   struct Case {

@@ -1,7 +1,7 @@
 // File names of sockets in the kubelet's directories. Pure, any thread.
 //
-//   nvidia-gpu-5f3a90c1.sock   for one registration of nvidia.com/gpu by this program
-//   nvidia-gpu.sock            NVIDIA's plugin, and this one if it does not register
+//   nvidia-gpu-5f3a90c1.sock   one registration of nvidia.com/gpu: ours, or NVIDIA's after 0.20.2
+//   nvidia-gpu.sock            NVIDIA's older plugin, and this one if it does not register
 //   .ndp/7-5f3a90c1.sock       the control socket, which each instance of this program has
 //
 // And in plugins_registry:
