@@ -32,6 +32,16 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
               "ROW_REMAP_FAILURE": 0, "VGPU_LICENSE_STATUS": 0}
     counters = {"TOTAL_ENERGY_CONSUMPTION": 123456789012, "PCIE_REPLAY_COUNTER": 0, "ECC_DBE_VOL_TOTAL": 0,
                 "CORRECTABLE_REMAPPED_ROWS": 0, "UNCORRECTABLE_REMAPPED_ROWS": 0}
+    # From dcgm-exporter 4.9 on.
+    labels["DCGM_FI_SYSTEM_DRIVER_VERSION"] = labels["DCGM_FI_DRIVER_VERSION"] = plugin.status()["driver"]["version"]
+    gauges |= {"GPU_UTIL_RATIO": 0.97, "MEMORY_UTIL_RATIO": 0.41, "ENC_UTIL_RATIO": 0.05, "DEC_UTIL_RATIO": 0.06,
+               "SM_CLOCK_HERTZ": 1.98e9, "MEMORY_CLOCK_HERTZ": 2.619e9, "BOARD_POWER_WATTS": 612, "XID_ERROR": 0,
+               "GPU_TEMP_CELSIUS": 71, "MEMORY_TEMP_CELSIUS": 64, "ROW_REMAP_FAILED": 0}
+    for new, old in {"USED": "USED", "FREE": "FREE", "RESERVED": "RESERVED", "CAPACITY": "TOTAL"}.items():
+        gauges[f"FB_{new}_BYTES"] = plugin.metric(f"DCGM_FI_DEV_FB_{old}", **labels) * 2**20
+    counters |= {"GPU_ENERGY_JOULES_TOTAL": 123456789, "PCIE_REPLAY_TOTAL": 0, "ROW_REMAP_CORRECTABLE_TOTAL": 0,
+                 "ROW_REMAP_UNCORRECTABLE_TOTAL": 0}
+    assert plugin.metric("DCGM_FI_PROF_GR_ENGINE_UTIL_RATIO", **labels) == 0.97
     served = plugin.get("/metrics")[1]
     for name, value in (gauges | counters).items():
         assert plugin.metric(f"DCGM_FI_DEV_{name}", **labels) == value
@@ -89,6 +99,7 @@ def test_the_last_xid_has_dcgm_exporters_name(node):
     def until(xid, **labels):
         eventually(lambda: plugin.metric("DCGM_FI_DEV_XID_ERRORS", err_code=str(xid), **labels) == xid,
                    f"{labels} has XID {xid}", pause=0.1)
+        assert plugin.metric("DCGM_FI_DEV_XID_ERROR", err_code=str(xid), **labels) == xid
 
     node.up("dgx-h100", "--gpus", "3")
     node.partition(2, "3g.40gb*2")

@@ -40,10 +40,18 @@ Value Divided(const Sample& sample) {
   const Value value = sample.use.*Field;
   return value ? Value(*value / Divisor) : std::nullopt;
 }
+template <auto Field, int Factor>
+Value Times(const Sample& sample) {
+  const Value value = sample.use.*Field;
+  return value ? Value(*value * Factor) : std::nullopt;
+}
 // As in DCGM, it is 0 for a GPU that is not virtual.
 Value Licensed(const Sample& sample) {
   return sample.vgpu ? Value(sample.vgpu_licensed) : Value(0);
 }
+
+constexpr int kMega = 1000 * 1000;
+constexpr int kMebi = 1024 * 1024;
 
 enum class Kind { kGauge, kCounter };
 
@@ -103,6 +111,37 @@ constexpr Field kFields[] = {
      OfRows<&Rows::uncorrectable>, Kind::kCounter},
     {"ROW_REMAP_FAILURE", "1 if a row could not be remapped.", OfRows<&Rows::failure>},
     {"VGPU_LICENSE_STATUS", "1 if the GPU is virtual and has a licence.", Licensed},
+
+    // The names and units of dcgm-exporter 4.9.
+    {"SM_CLOCK_HERTZ", "Clock of the multiprocessors in Hz.", Times<&Use::sm_clock_mhz, kMega>},
+    {"MEMORY_CLOCK_HERTZ", "Clock of the memory in Hz.", Times<&Use::memory_clock_mhz, kMega>},
+    {"GPU_TEMP_CELSIUS", "Temperature in degrees Celsius.", OfSample<&Sample::temperature>},
+    {"MEMORY_TEMP_CELSIUS", "Temperature of the memory in degrees Celsius.",
+     OfUse<&Use::memory_temperature>},
+    {"BOARD_POWER_WATTS", "Power in watts.", Divided<&Use::power_milliwatts, 1000>},
+    {"GPU_ENERGY_JOULES_TOTAL", "Joules since the driver was loaded.",
+     Divided<&Use::energy_millijoules, 1000>, Kind::kCounter},
+    {"PCIE_REPLAY_TOTAL", "PCIe replays.", OfSample<&Sample::pcie_replays>, Kind::kCounter},
+    {"GPU_UTIL_RATIO", "Utilization from 0 to 1.", Divided<&Use::load_percent, 100>},
+    {"GR_ENGINE_UTIL_RATIO",
+     "An approximation: DCGM_FI_DEV_GPU_UTIL_RATIO, and not a profiling counter.",
+     Divided<&Use::load_percent, 100>, Kind::kGauge, "DCGM_FI_PROF_"},
+    {"MEMORY_UTIL_RATIO", "Utilization of the memory from 0 to 1.",
+     Divided<&Use::memory_load_percent, 100>},
+    {"ENC_UTIL_RATIO", "Utilization of the encoders from 0 to 1.",
+     Divided<&Use::encoder_load_percent, 100>},
+    {"DEC_UTIL_RATIO", "Utilization of the decoders from 0 to 1.",
+     Divided<&Use::decoder_load_percent, 100>},
+    {"FB_CAPACITY_BYTES", "All memory in bytes.", Times<&Use::memory_total_mib, kMebi>},
+    {"FB_USED_BYTES", "Used memory in bytes.", Times<&Use::memory_used_mib, kMebi>},
+    {"FB_FREE_BYTES", "Free memory in bytes.", Times<&Use::memory_free_mib, kMebi>},
+    {"FB_RESERVED_BYTES", "The driver's own memory in bytes.",
+     Times<&Use::memory_reserved_mib, kMebi>},
+    {"ROW_REMAP_CORRECTABLE_TOTAL", "Rows remapped after correctable errors.",
+     OfRows<&Rows::correctable>, Kind::kCounter},
+    {"ROW_REMAP_UNCORRECTABLE_TOTAL", "Rows remapped after uncorrectable errors.",
+     OfRows<&Rows::uncorrectable>, Kind::kCounter},
+    {"ROW_REMAP_FAILED", "1 if a row could not be remapped.", OfRows<&Rows::failure>},
 };
 
 // A GPU, or a GPU instance.
@@ -179,8 +218,9 @@ void AddXids(const Entities& entities, metrics::Registry& metrics) {
     all["err_code"] = std::to_string(entity.xid);
     all["err_msg"] = meaning.empty() ? "Unknown Error" : meaning;
   }
-  metrics.ReplaceGauges("DCGM_FI_DEV_XID_ERRORS", "The number of the last XID; 0 if none.",
-                        samples);
+  for (const char* name : {"DCGM_FI_DEV_XID_ERRORS", "DCGM_FI_DEV_XID_ERROR"}) {
+    metrics.ReplaceGauges(name, "The number of the last XID; 0 if none.", samples);
+  }
 }
 
 }  // namespace
@@ -195,7 +235,7 @@ std::string DcgmMetricsText(const report::NodeReport& node, const health::Machin
     if (!gpu.excluded.empty()) continue;
     const auto use = machine.UseOf(gpu.uuid);
     const health::LastXids xids = machine.LastXidsOf(gpu.uuid);
-    // dcgm-exporter has renamed Hostname to hostname, and dashboards use either.
+    // dcgm-exporter has renamed the labels for host and driver, and dashboards use either name.
     metrics::Labels labels = {{"gpu", std::to_string(gpu.index)},
                               {"UUID", gpu.uuid},
                               {"pci_bus_id", LongPciBusId(gpu.pci_bus_id)},
@@ -203,7 +243,8 @@ std::string DcgmMetricsText(const report::NodeReport& node, const health::Machin
                               {"modelName", gpu.name},
                               {"Hostname", host},
                               {"hostname", host},
-                              {"DCGM_FI_DRIVER_VERSION", node.driver.version}};
+                              {"DCGM_FI_DRIVER_VERSION", node.driver.version},
+                              {"DCGM_FI_SYSTEM_DRIVER_VERSION", node.driver.version}};
     if (gpu.mig_devices.empty()) {
       entities[WithPod(labels, gpu.pods, gpu.uuid, containers)] = {
           .sample = use ? std::optional(use->sample) : std::nullopt,
