@@ -1,0 +1,56 @@
+"""The values that NVIDIA's chart got after 0.20.0."""
+
+import pytest
+
+from support.shipped.chart import MPS, Release, container, env
+
+PLUGIN, MPS_PODS = "nvidia-device-plugin-ctr", "-mps"
+WITH_MPS = {"strictValues": True, "config": {"map": {"default": MPS}}}
+
+
+def limit(memory):
+    return {"resources": {"limits": {"memory": memory}}}
+
+
+def limits(pod):
+    return {each["name"]: each["resources"]["limits"]["memory"] for each in pod["containers"]}
+
+
+def test_each_component_gets_its_own_resources():
+    release = Release(WITH_MPS | limit("1Gi") | {"devicePlugin": limit("100Mi"), "configManager": limit("50Mi"),
+                                                 "gfd": limit("70Mi")})
+    assert limits(release.pod()) == {PLUGIN: "100Mi", "agent": "50Mi"}
+    assert limits(release.pod(MPS_PODS)) == {"mps-control-daemon": "1Gi"}
+    assert "gfd.resources: has no effect" in release.warnings
+
+
+def test_the_plugins_resources_alone_keep_the_pods_quality_of_service():
+    pod = Release({"devicePlugin": limit("100Mi")}).pod()
+    assert limits(pod) == {PLUGIN: "100Mi", "agent": "32Mi"}
+    assert {each["resources"]["limits"]["memory"] for each in pod["initContainers"]} == {"100Mi"}
+
+
+def test_without_the_plugin_the_resources_of_gfd_count():
+    release = Release({"devicePlugin": {"enabled": False} | limit("100Mi"), "gfd": {"enabled": True} | limit("70Mi"),
+                       "nfd": {"enabled": False}})
+    (daemonset,) = release.daemonsets.values()
+    assert list(limits(daemonset["template"]["spec"]).values()) == ["70Mi", "32Mi"]
+    assert "gfd.resources" not in release.warnings
+
+
+@pytest.mark.parametrize("section", ["devicePlugin", "configManager"])
+def test_a_typo_in_resources_is_named(section):
+    assert f'"{section}.resources.limit": unknown key' in Release({section: {"resources": {"limit": {}}}}).warnings
+
+
+def test_variables_for_nvidias_runtime_reach_only_their_container():
+    release = Release(WITH_MPS | {"nvidiaDriverCapabilities": "all", "devicePlugin": {"nvidiaVisibleDevices": 0},
+                                  "mps": {"nvidiaVisibleDevices": "0,1"}})
+    found = [env(release.pod()), env(release.pod(), "agent"), env(release.pod(MPS_PODS), "mps-control-daemon")]
+    assert [each["NVIDIA_VISIBLE_DEVICES"] for each in found] == ["0", "void", "0,1"]
+    assert [each.get("NVIDIA_DRIVER_CAPABILITIES") for each in found] == ["all", None, None]
+
+
+def test_an_own_variable_wins_over_nvidias_reused_default():
+    pod = Release({"devicePlugin": {"nvidiaVisibleDevices": "all", "env": {"NVIDIA_VISIBLE_DEVICES": "1"}}}).pod()
+    assert [each["value"] for each in container(pod, PLUGIN)["env"] if each["name"] == "NVIDIA_VISIBLE_DEVICES"] == ["1"]
