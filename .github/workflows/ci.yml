@@ -1,4 +1,4 @@
-# The make targets of .ci/run side by side, and .ci/release.
+# The make targets of .ci/run side by side. weekly.yml runs .ci/release.
 name: CI
 on:
   push:
@@ -18,16 +18,18 @@ jobs:
           - make -k release-test release-integration soak
           - make -k chart-test conformance native-image-test driver-test e2e
           - make -k lint
-          - .ci/release
         include:
           - {debian: "13", command: make -k demo test}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 180
     container:
       image: debian:${{ matrix.debian }}
       # The tests make namespaces and control groups, and start containers.
       options: --privileged --cgroupns=host --init
+      volumes: ["/usr/local/lib/android:/unused"]
     steps:
+      # The tools alone take 9 GB of the runner's small disk.
+      - run: rm -rf /unused/*
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
         with:
@@ -39,11 +41,18 @@ jobs:
           go-version-file: tests/e2e/modules/containerd/go.mod
           cache: ${{ contains(matrix.command, 'e2e') }}
           cache-dependency-path: tests/**/go.sum
+      # As in .ci/run. Debian 13 starts like a new user's machine, where make installs what it needs.
+      - if: matrix.debian == '12'
+        run: tools/install-deps.sh dev lint release page e2e driver debian-root
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+          generate-run-shell: false
       - run: ${{ matrix.command }}
 
   dockerfile:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:

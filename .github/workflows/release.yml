@@ -1,5 +1,5 @@
-# Publishes the tag vVERSION: the image and the chart as packages of this repository, and build/dist as a release.
-# Tag only a commit that has passed CI.
+# Publishes the tag vVERSION: the images and the chart as packages of this repository, and build/dist as a release.
+# Tag only a commit that has passed the workflows "CI" and "Release tests".
 name: Release
 on:
   push:
@@ -9,7 +9,7 @@ permissions: {}
 jobs:
   publish:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     container: debian:12
     permissions:
       contents: write
