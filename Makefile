@@ -70,7 +70,7 @@ dist: image  ## all that users download, for amd64 and arm64: build/dist
 	tools/install-deps.sh package
 	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" amd64=build/release arm64=build/arm64
 
-publish: registry skopeo dist  ## pushes the image and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
+publish: registry skopeo dist  ## pushes the images and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
 	deploy/push.sh dist "$(REGISTRY)"
 
 chart: deps build/chart/helm  ## the table of the chart's values, and the manifests without Helm

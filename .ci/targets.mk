@@ -29,7 +29,7 @@ image-host:
 	@git rev-parse HEAD >/dev/null || { echo "The image names its commit, so it needs a git clone" >&2; exit 1; }
 
 arm64-programs: build/arm64/build.ninja
-	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube $(KEEP_GOING)
+	cmake --build --preset arm64 -j $(JOBS) --target ndp ndp-kube ndp-sim $(KEEP_GOING)
 
 native-image: image-host build  ## the image for this machine alone, quickly: build/image/ndp-VERSION-ARCH.tar
 	deploy/image/build.py $(NATIVE)
@@ -46,7 +46,8 @@ native-image-test: native-image  ## the same for the image of this machine, whic
 	tests/setup-venv.sh
 	NDP_IMAGE_ARCH=amd64 build/venv/bin/python -m pytest -q tests/image
 
-push push-simulator dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube
+push push-simulator: RELEASE_TARGETS := ndp ndp-kube
+dist native-dist publish: RELEASE_TARGETS := ndp ndp-kube ndp-sim
 
 registry:
 	@deploy/push.sh check "$(REGISTRY)"
@@ -111,7 +112,7 @@ E2E := tests/e2e tests/cluster
 e2e: native-image build/chart/helm  ## real containers, and a whole cluster with the image and the chart (needs Go and root)
 	@failed=; $(foreach tests,$(E2E),tests/e2e/run.sh $(tests) || failed=1;) test -z "$$failed"
 
-release-test: build build/promtool  ## the release: size, dependencies, system calls, metrics, where it is installed
+release-test: build build/promtool build/chart/helm  ## the release: size, dependencies, system calls, metrics, where it is installed
 	tools/install-deps.sh release
 	tests/setup-venv.sh
 	$(BIN)/model_test --gtest_brief=1
@@ -133,9 +134,9 @@ build/e2e/1.34/kube-%:
 	tools/conda-program.sh kubernetes-server=1.34.3 $(@F) $@ || { echo "$@ needs micromamba" >&2; exit 1; }
 
 OLD_CONTROL_PLANE := $(addprefix build/e2e/1.34/kube-,apiserver scheduler controller-manager)
-dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, MPS, and repairs beside monitors (needs Go, micromamba and root)
+dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, MPS, evictions, and repairs beside monitors (needs Go, micromamba and root)
 	$(MAKE) e2e E2E="tests/cluster/release_134.py tests/cluster/release_two_nodes.py tests/cluster/release_monitors.py"
-	$(MAKE) e2e E2E=tests/cluster/release_mps.py
+	$(MAKE) e2e E2E="tests/cluster/release_mps.py tests/cluster/release_repair.py"
 
 # $(1): Kubernetes, $(2): its patch version, $(3): Helm.
 define older_programs
@@ -154,7 +155,8 @@ older-test: $(OLDER_PROGRAMS)  ## Kubernetes 1.25 and 1.31 with their Helm and c
 	NDP_KUBERNETES=1.25 $(MAKE) e2e E2E=tests/cluster/release_older.py
 	NDP_KUBERNETES=1.31 $(MAKE) e2e E2E="tests/cluster/release_older.py tests/cluster/release_leftovers.py"
 
-simulator-test: build/docker-registry  ## examples/simulator on the test cluster (needs Go and root)
+simulator-test: build/docker-registry  ## examples/simulator and a published release on the test cluster (needs Go and root)
+	tools/install-deps.sh package
 	$(MAKE) e2e E2E=tests/cluster/release_simulator.py
 
 vm-base:

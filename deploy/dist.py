@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import tempfile
@@ -113,9 +114,27 @@ def write_chart_layout(about: dict[str, Any], archive: bytes) -> None:
     (CHART_LAYOUT / "oci-layout").write_text(json.dumps({"imageLayoutVersion": "1.0.0"}))
 
 
+def write_manifests(registry: str) -> None:
+    """Those for kubectl, with the release's images and without their hints for a clone."""
+    example = image.ROOT / "examples/simulator"
+    sources = {file.name: file for file in image.ROOT.glob("deploy/ndp*.yaml")}
+    for name, source in (sources | {"ndp-simulator.yaml": example / "daemonset.yaml"}).items():
+        text = re.sub(r"(?m)^# `make .*\n", "", source.read_text()).replace(f"deploy/{name}", name)
+        (OUT / name).write_text(re.sub(r"image: localhost/([\w-]+).*", rf"image: {registry}/\1:{VERSION}", text))
+    shutil.copyfile(example / "values.yaml", OUT / "ndp-simulator-values.yaml")
+
+
+def write_images(builds: dict[str, str]) -> None:
+    archive = image.archive_of(list(builds))
+    ending = archive.name.removeprefix("ndp-")
+    shutil.copyfile(archive, OUT / f"ndp-image-{ending}")
+    image.output("deploy/simulator-image.py", *map("=".join, builds.items()))
+    shutil.copyfile(image.ROOT / f"build/simulator-image/ndp-simulator-{ending}", OUT / f"ndp-simulator-image-{ending}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--registry", default="", help="the chart names the image REGISTRY/ndp")
+    parser.add_argument("--registry", default="", help="the chart and the manifests name the image REGISTRY/ndp")
     parser.add_argument("--downloads", default="", help="the URL under which the files will be, for krew")
     parser.add_argument("builds", nargs="+", metavar="ARCH=CMAKE_FOLDER", help="this machine's architecture first")
     options = parser.parse_args()
@@ -126,8 +145,8 @@ def main() -> None:
     for folder in [OUT, CHART_LAYOUT]:
         shutil.rmtree(folder, ignore_errors=True)
     OUT.mkdir()
-    archive = image.archive_of(list(builds))
-    shutil.copyfile(archive, OUT / archive.name.replace("ndp-", "ndp-image-"))
+    write_images(builds)
+    write_manifests(options.registry or "localhost")
     with tempfile.TemporaryDirectory() as scratch:
         write_chart(pathlib.Path(scratch, "chart"), options.registry)
         platforms = []

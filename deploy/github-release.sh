@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Publishes a tag's image and chart under the name of the repository, for .github/workflows/release.yml.
+# Publishes a tag's images and chart under the name of the repository, for .github/workflows/release.yml.
 # The workflow then uploads build/dist. It needs GitHub's variables, and the password in REGISTRY_TOKEN.
 # Usage: deploy/github-release.sh REGISTRY_HOST [ARGUMENT OF MAKE]...
 set -euo pipefail

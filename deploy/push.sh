@@ -3,7 +3,7 @@
 # Usage: deploy/push.sh check REGISTRY                           only checks the name, before a long build
 #        deploy/push.sh native REGISTRY                          the image of `make native-image`
 #        deploy/push.sh dockerfile REGISTRY BUILDER [PLATFORM]   builds it first; BUILDER: docker, podman, buildah, auto
-#        deploy/push.sh dist REGISTRY                            the image of `make dist`, and its chart
+#        deploy/push.sh dist REGISTRY                            the images of `make dist`, and its chart
 # With --simulator first, native and dockerfile push the image of examples/simulator.
 # It must also run with the bash and sed of macOS.
 set -euo pipefail
@@ -90,11 +90,12 @@ write_values() {
 }
 
 publish() {
-  local archive=(build/dist/ndp-image-*.tar)
+  local archive=(build/dist/ndp-image-*.tar) simulator=(build/dist/ndp-simulator-image-*.tar)
   [[ $(tar -xzOf "build/dist/ndp-$version.tgz" ndp/values.yaml) == *"repository: $registry/ndp"$'\n'* ]] ||
     fail "The chart in build/dist names another image. Run make publish REGISTRY=$registry."
   # The chart comes last, so that it never names a missing image.
   copy "oci-archive:${archive[0]}" "$image"
+  copy "oci-archive:${simulator[0]}" "$registry/ndp-simulator:$version"
   copy oci:build/dist-chart "$registry/charts/ndp:$version"
   # Without --reset-values, Helm keeps the old settings if the file is empty.
   tee build/release-notes.md <<END
@@ -105,6 +106,8 @@ To install or upgrade ndp $version:
 $(explain_values_file)
 
 The image is \`$image\`. If your file has \`image:\`, delete that, or the old version keeps running. Before an upgrade, read CHANGELOG.md.
+
+Without Helm, apply ndp-1.30.yaml, or ndp.yaml before Kubernetes 1.30. To try ndp without a GPU, follow examples/simulator with ndp-simulator.yaml and ndp-simulator-values.yaml.
 END
 }
 

@@ -1,7 +1,8 @@
-"""examples/simulator as it is printed. It uses nothing of the machine that the cluster's other tests have."""
+"""examples/simulator and a published release, as printed. They use nothing of the other cluster tests' machine."""
 
 import contextlib
 import pathlib
+import shutil
 import subprocess
 
 import pytest
@@ -11,6 +12,7 @@ from support.api.fleet import kubectl
 from support.cluster.cluster import IMAGES, PODS
 from support.containers import image
 from support.manual import blocks, example, samples, shows
+from support.shipped.dist import DIST, VERSION
 from support.shipped.registry import running_registry
 from support.sim.node import BIN, eventually
 
@@ -34,12 +36,12 @@ def shell(cluster, tmp_path):
         env |= {"PATH": f"{kubectl().parent}:{ROOT}/build/chart:{BIN}:/usr/bin:/bin",
                 "KUBECONFIG": str(cluster.kubeconfig)}
 
-        def run(commands, ok=True):
-            for printed, here in {"registry.example": host, "NODE": cluster.name,
+        def run(commands, ok=True, cwd=ROOT):
+            for printed, here in {"registry.example": host, "NODE": cluster.name, "VERSION": VERSION,
                                   "ndp-values.yaml": str(tmp_path / "ndp-values.yaml"),
                                   "make ": "make -o native-image -o native-simulator-image "}.items():
                 commands = commands.replace(printed, here)
-            done = subprocess.run(["bash", "-ec", commands], cwd=ROOT, env=env, text=True, timeout=300, check=False,
+            done = subprocess.run(["bash", "-ec", commands], cwd=cwd, env=env, text=True, timeout=300, check=False,
                                   stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
             print(commands, done.stdout, sep="\n")
             assert ok is None or (done.returncode == 0) == ok, cluster.plugin_logs()
@@ -66,3 +68,35 @@ def test_a_node_without_gpus_gets_simulated_ones(cluster, shell):
     assert "forbidden" in shell("kubectl ndp --as nobody node NODE status", ok=False).lower()
     shell(remove)
     eventually(lambda: not any(pathlib.Path("/var/lib/ndp-sim/root").iterdir()), "the simulator has cleaned up", 180)
+
+
+def test_a_published_release_installs_without_the_clone(cluster, shell, tmp_path):
+    shell(f"deploy/dist.py --registry=registry.example/team $(dpkg --print-architecture)={BIN.parent}")
+    notes = shell("deploy/push.sh dist registry.example/team")
+    downloads = shutil.copytree(DIST, tmp_path / "downloads")
+    (helm,) = [block.strip() for block in blocks("docs/install.md") if "oci://" in block]
+    assert shell(f"echo {helm}").replace(f"{tmp_path}/", "") in notes
+    image_of_pods = "kubectl -n kube-system get daemonset nvidia-device-plugin -o jsonpath={..image}"
+    published = set(shell("echo registry.example/team/ndp:VERSION").split())
+
+    # Unlike a real registry, that of the test has no TLS.
+    said = shell(f"""
+        kubectl label node NODE --overwrite ndp-simulator=true nvidia.com/gpu.present=true
+        kubectl apply -f ndp-simulator.yaml
+        kubectl -n kube-system rollout status daemonset/ndp-simulator
+        cp ndp-simulator-values.yaml ndp-values.yaml
+        {helm} --plain-http
+        kubectl -n kube-system rollout status daemonset/nvidia-device-plugin
+        helm test nvidia-device-plugin --namespace kube-system --logs""", cwd=downloads)
+    assert "numbers are right, in this pod" in said
+    assert set(shell(image_of_pods).split()) == published
+    shell("""
+        kubectl -n kube-system delete pod nvidia-device-plugin-test
+        helm uninstall nvidia-device-plugin --namespace kube-system
+        kubectl delete -f ndp-simulator.yaml
+        kubectl label node NODE ndp-simulator- nvidia.com/gpu.present-""", cwd=downloads)
+    eventually(lambda: not any(pathlib.Path("/var/lib/ndp-sim/root").iterdir()), "the simulator has cleaned up", 180)
+
+    for file in "ndp.yaml", "ndp-1.30.yaml":
+        assert set(shell(f"kubectl create --dry-run=server -f {file} -o jsonpath={{..image}}",
+                         cwd=downloads).split()) == published

@@ -24,7 +24,9 @@ RPMLINT_ALLOWED = {"no-signature", "no-packager-tag"}
 def downloads(architectures):
     names = ["ndp-{v}-{a}.deb", "ndp-{v}-{a}.rpm", "ndp-{v}-{a}.tar.gz", "kubectl-ndp-{v}-linux-{a}.tar.gz",
              "libraries-{a}.txt", "libraries-{a}.spdx.json", "kubectl-ndp.yaml", "ndp-{v}.tgz", "SHA256SUMS",
-             "ndp-image-{v}-{a}.tar" if len(architectures) == 1 else "ndp-image-{v}.tar"]
+             "ndp.yaml", "ndp-1.30.yaml", "ndp-simulator.yaml", "ndp-simulator-values.yaml"]
+    ending = "-{v}-{a}.tar" if len(architectures) == 1 else "-{v}.tar"
+    names += [f"ndp-image{ending}", f"ndp-simulator-image{ending}"]
     return {name.format(v=VERSION, a=arch) for name in names for arch in architectures}
 
 
@@ -42,6 +44,15 @@ def test_without_a_registry_the_chart_names_the_image_of_the_archive():
     manifests = output(HELM, "template", f"ndp-{VERSION}.tgz", "--namespace=kube-system")
     (index,) = json.loads(output("tar", "-xOf", f"ndp-image-{VERSION}.tar", "index.json"))["manifests"]
     assert set(re.findall(r"(?m)^ +image: (.*)", manifests)) == {index["annotations"]["io.containerd.image.name"]}
+
+
+@pytest.mark.parametrize("file,image", [("ndp", "ndp"), ("ndp-1.30", "ndp"), ("ndp-simulator", "ndp-simulator")])
+def test_without_a_registry_a_manifest_names_the_image_of_its_archive(file, image):
+    text = (DIST / f"{file}.yaml").read_text()
+    (archive,) = DIST.glob(f"{image}-image-*.tar")
+    (index,) = json.loads(output("tar", "-xOf", archive, "index.json"))["manifests"]
+    assert set(re.findall(r"(?m)^ +image: (.*)", text)) == {index["annotations"]["io.containerd.image.name"]}
+    assert "`make " not in text and "deploy/" not in text
 
 
 @pytest.mark.parametrize("arch,rpm_arch,machine", [("amd64", "x86_64", "X86-64"), ("arm64", "aarch64", "AArch64")])

@@ -88,8 +88,11 @@ def test_a_tag_is_published_under_the_name_of_its_repository(clone, tmp_path):
         # Values that were written for NVIDIA's chart get the published image too.
         for values in [[], ["--set=image.repository=nvcr.io/nvidia/k8s-device-plugin"]]:
             assert images(output(HELM, "template", *install, *values, cwd=clone, env=env)) == {image}
-        platforms = [each["platform"]["architecture"] for each in json.loads(fetch_manifest(image, env))["manifests"]]
-        assert platforms == ["amd64", "arm64"]
+        simulator = f"{host}/some-one/fork/ndp-simulator:{VERSION}"
+        for file, named in {"ndp.yaml": image, "ndp-1.30.yaml": image, "ndp-simulator.yaml": simulator}.items():
+            assert images((clone / "build/dist" / file).read_text()) == {named}
+            index = json.loads(fetch_manifest(named, env))
+            assert [each["platform"]["architecture"] for each in index["manifests"]] == ["amd64", "arm64"]
         assert "names another image" in refusal("deploy/push.sh", "dist", f"{host}/other", cwd=clone, env=env)
 
     dist = clone / "build/dist"
