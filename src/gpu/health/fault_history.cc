@@ -10,6 +10,8 @@ namespace ndp::health {
 namespace {
 
 constexpr Duration kHistorySaveDelay = std::chrono::milliseconds(20);
+// Another instance can find a fault some polls before us.
+constexpr Duration kTimeToSeeFault = std::chrono::minutes(5);
 
 }  // namespace
 
@@ -32,10 +34,11 @@ void FaultHistory::Observe(const std::vector<Condition>& conditions,
   for (auto& [uuid, of_gpu] : next) {
     if (open.contains(uuid)) {
       seen_failing_.insert(uuid);
-    } else if (working.contains(uuid) && seen_failing_.contains(uuid)) {
-      seen_failing_.erase(uuid);
+    } else if (working.contains(uuid)) {
+      const bool was_seen = seen_failing_.erase(uuid) > 0;
       for (Incident& each : of_gpu) {
-        if (!each.ended && each.boot_id == boot_id) each.ended = std::max(now, each.began);
+        if (each.ended || each.boot_id != boot_id) continue;
+        if (was_seen || each.began < now - kTimeToSeeFault) each.ended = std::max(now, each.began);
       }
     }
   }

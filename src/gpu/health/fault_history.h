@@ -49,7 +49,7 @@ class FaultHistory {
   const std::function<void()> on_stored_;
   store::StoredFile file_;
   Incidents incidents_;
-  // Only these GPUs can end an incident. Of the others, we may just not have seen the fault yet.
+  // Any other GPU may seem to work only because we have not seen its fault yet.
   std::set<std::string> seen_failing_;
   std::unique_ptr<os::DirectoryWatch> watch_;
   os::EventLoop::Handle save_soon_, read_soon_;

@@ -373,7 +373,8 @@ std::vector<Condition> GpuMonitor::Faults() const {
 std::set<std::string> GpuMonitor::WorkingGpus() const {
   std::set<std::string> working;
   for (const auto& [uuid, gpu] : gpus_) {
-    if (gpu->probed && !gpu->failure && gpu->health.record().faults.empty()) working.insert(uuid);
+    if (gpu->probed && !gpu->failure && !gpu->fails_queries && gpu->health.healthy())
+      working.insert(uuid);
   }
   return working;
 }

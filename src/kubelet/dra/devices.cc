@@ -371,6 +371,7 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
                                 const SliceOptions& options) {
   // GPUs with conditions come last. Two instances must agree, so names decide the rest, not
   // indices. The scheduler takes the first free device, so replicas spread if they take turns.
+  // A new instance does not know where programs have died, which costs one write in a rollout.
   const bool spreads =
       in.settings.plugin.shared_devices_allocation_policy != config::AllocationPolicy::kPacked;
   std::map<std::tuple<int, int, bool, std::string, int>, Value> sorted;

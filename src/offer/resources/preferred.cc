@@ -191,11 +191,11 @@ std::vector<std::uint32_t> Choose(const DevicePool& pool, const PairScores& scor
 // What a choice is worth to the pod that gets it.
 struct ChoiceQuality {
   int links = 0;       // the scores of all pairs
-  int neighbours = 0;  // shares of its devices that other pods have
+  int neighbours = 0;  // shares of its devices that other pods have; the policy has chosen it
   std::set<int> models;
 
   bool IsAsGoodAs(const ChoiceQuality& other) const {
-    return links >= other.links && neighbours <= other.neighbours &&
+    return links >= other.links && neighbours == other.neighbours &&
            models.size() <= other.models.size();
   }
 };
