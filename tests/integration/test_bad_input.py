@@ -45,7 +45,7 @@ def test_a_bad_variable_or_file_is_refused(tmp_path):
 def test_without_a_driver_the_error_has_the_paths_and_the_loaders_words(tmp_path):
     done = run(f"--driver-root-ctr-path={tmp_path}", f"--host-root={tmp_path}", f"--kubelet-socket={tmp_path}/kubelet.sock")
     assert done.returncode == 1
-    assert f"NVIDIA's driver was not found on this node. Its library is not below {tmp_path}" in done.stderr
+    assert f"NVIDIA's driver was not found on this node. Its library NVML is not below {tmp_path}" in done.stderr
     assert "cannot open shared object file" in done.stderr
 
 

@@ -17,7 +17,8 @@ RUNTIME = "runtimeClassName: nvidia\n"
 
 
 def config(node, command, text, *args, env=None):
-    done = subprocess.run([BIN / "ndp", "config", command, "-", *args, f"--kubelet-socket={node.kubelet_dir}/kubelet.sock"],
+    socket = f"--kubelet-socket={node.kubelet_dir}/kubelet.sock"
+    done = subprocess.run([BIN / "ndp", "config", command, "-", *args, socket],
                           input=text if isinstance(text, bytes) else text.encode(), env=os.environ | (env or {}),
                           capture_output=True, timeout=60, check=False)
     return done.returncode, done.stdout.decode(), done.stderr.decode()
@@ -48,6 +49,7 @@ REFUSED = [
     (SLICES + "health: {recovery: {autoReset: true}}", "health (line 11): keys of the configuration file belong in"),
     (SLICES + "config: {default: a}", "config is given twice (lines 1 and 11)"),
     (SLICES + "  default: defualt", "config.default (line 11): expected one of default"),
+    (SLICES + "---\napi: dra", "line 12: expected one document"),
     (SLICES + "  name: mine", "set only one"),
     (SLICES + "      mig: {layout: all-balanced}\nmigStrategy: single", "needs one kind of device"),
     ("config: {map: {a: '', b: ''}}", "set config.default to one of a, b"),
@@ -82,6 +84,8 @@ def test_it_says_what_it_has_not_checked(node):
         assert f"not checked: {what}" in notes
     assert "--kind values" in config(node, "validate", "api: dra")[2]
     assert "sets no value" in config(node, "validate", "ndp: {api: dra}", "--kind=values")[2]
+    assert "the file is empty" in config(node, "validate", "", "--kind=values")[2]
+    assert "line 1: expected a map" in config(node, "validate", "api:\xa0dra # a\nmig: {}", "--kind=values")[2]
     anchor = "x-pool: &pool {a: b}\nnodeSelector: *pool"
     assert [config(node, "validate", anchor, *args)[0] for args in ([], ["--strict"])] == [0, 1]
 
@@ -91,7 +95,7 @@ def test_diff_takes_the_variables_of_the_values(node, with_service):
     pod = node.serve(capacity=32, config=yaml.safe_load(FILE), env={"DEVICE_ID_STRATEGY": "index"})
     if with_service:
         start_service(node)
-        eventually(lambda: "from-pod" in pod.get("/status.json")[1] and pod.get("/readyz")[0] == 200, "the service serves")
+        eventually(lambda: "from-pod" in pod.get("/status.json")[1] and pod.get("/readyz")[0] == 200, "it serves")
     same = RUNTIME + "deviceIDStrategy: index\n"
 
     def diff(text, *args):

@@ -43,7 +43,7 @@ def test_an_ignored_key_shows_in_the_fleet_and_in_one_event(fleet, agent):
     assert agent.until_event("n1", "ConfigWarning", IGNORED, "rescanIntervall")[:2] == (1, "Warning")
     agent.start_as_in_chart()
     agent.node.xid(0, 48)
-    agent.until_event("n1", "Xid48")
+    agent.until_event("n1", "Xid48", "GPU 0")
     assert agent.events()["n1", "ConfigWarning"][0] == 1
 
     # In a large fleet, one node of each configuration is asked.

@@ -27,14 +27,16 @@ def all_of_kind(kind, value):
     return values
 
 
-CASES = {str(file.relative_to(ROOT)): yaml.safe_load(file.read_text()) for file in sorted(ROOT.glob("examples/*/*values.yaml"))} | {
+CASES = {str(file.relative_to(ROOT)): yaml.safe_load(file.read_text())
+         for file in sorted(ROOT.glob("examples/*/*values.yaml"))} | {
     "NVIDIA's": yaml.safe_load(NVIDIA_VALUES),
     "on": all_of_kind("flag", True),
     "off": all_of_kind("flag", "False"),
     "empty": all_of_kind("text", ""),
     "paths": all_of_kind("path", "/opt/x") | {"config": {"map": {"a": MPS}}},
     "texts": {"deviceListStrategy": ["envvar", "cdi-cri"], "deviceIDStrategy": "index", "migStrategy": "single",
-              "deviceDiscoveryStrategy": "nvml", "cdi": {"featureFlags": "disable-nvsandboxutils, disable-ipc-discoverer"}},
+              "deviceDiscoveryStrategy": "nvml",
+              "cdi": {"featureFlags": "disable-nvsandboxutils, disable-ipc-discoverer"}},
     "layouts": {"mig": {"layout": "a", "configMap": "b"}},
     "env wins": {"migStrategy": "single", "gdsEnabled": True,
                  "devicePlugin": {"env": {"MIG_STRATEGY": "mixed", "V": 4, "KERNEL_LOG": False, "GDS_ENABLED": ""}}},

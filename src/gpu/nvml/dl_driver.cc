@@ -136,7 +136,7 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
     std::error_code ignored;
     const bool sees_node = std::filesystem::is_directory(root, ignored);
     return library.error().WithContext(
-        fmt::format("NVIDIA's driver was not found {}. Its library is not below {}",
+        fmt::format("NVIDIA's driver was not found {}. Its library NVML is not below {}",
                     sees_node ? "on this node" : "in this container", root.string()));
   }
   auto driver = DlDriver::Start(*library);

@@ -228,8 +228,17 @@ class ValuesReader {
 }  // namespace
 
 Result<ChartValues> ReadChartValues(std::string_view text) {
-  NDP_TRY(const doc::Value root, doc::ParseYaml(text));
+  NDP_TRY(const std::vector<doc::Value> documents, doc::ParseYamlDocuments(text, {}));
+  const doc::Value& root = documents.front();
   NDP_TRY(ChartKeys keys, CheckChartKeys(root));
+  if (documents.size() > 1) {
+    return Error(Code::kInvalidArgument,
+                 fmt::format("line {}: expected one document; remove the `---` before this line",
+                             documents[1].line()));
+  }
+  if (root.is_null())
+    keys.warnings.emplace_back(
+        "the file is empty, so the chart's defaults apply; if you want that, write `{}`");
   return ValuesReader(text, root).Run(std::move(keys));
 }
 
