@@ -53,4 +53,5 @@ def test_variables_for_nvidias_runtime_reach_only_their_container():
 
 def test_an_own_variable_wins_over_nvidias_reused_default():
     pod = Release({"devicePlugin": {"nvidiaVisibleDevices": "all", "env": {"NVIDIA_VISIBLE_DEVICES": "1"}}}).pod()
-    assert [each["value"] for each in container(pod, PLUGIN)["env"] if each["name"] == "NVIDIA_VISIBLE_DEVICES"] == ["1"]
+    variables = container(pod, PLUGIN)["env"]
+    assert [each["value"] for each in variables if each["name"] == "NVIDIA_VISIBLE_DEVICES"] == ["1"]
