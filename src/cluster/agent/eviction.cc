@@ -9,6 +9,7 @@
 #include "base/duration.h"
 #include "base/text.h"
 #include "kube/api_task.h"
+#include "kube/object.h"
 
 namespace ndp::agent {
 namespace {
@@ -54,7 +55,9 @@ bool GotClaimForItsLimit(const doc::Value& pod) {
 
 // Not set if it has not started, or if its status no longer has the first run.
 std::optional<WallTime> FirstStartOf(const doc::Value& container) {
-  if (container.At("restartCount").AsInt() > 1) return std::nullopt;
+  // While it waits, lastState has its newest run, and otherwise the one before.
+  const bool waits = container.At("state").Find("waiting") != nullptr;
+  if (container.At("restartCount").AsInt() > (waits ? 0 : 1)) return std::nullopt;
   for (const char* state : {"lastState", "state"}) {
     for (const auto& each : container.At(state).entries()) {
       if (const auto time = ParseWallTime(each.value.TextAt("startedAt"))) return time;
@@ -66,6 +69,9 @@ std::optional<WallTime> FirstStartOf(const doc::Value& container) {
 // Not from its creation, because a pod can wait long for a node or an image.
 Duration AgeOfPod(const doc::Value& pod, WallTime at) {
   std::optional<WallTime> start = ParseWallTime(pod.At("status").TextAt("startTime"));
+  const doc::Value& initialized =
+      kube::ItemWith(pod.At("status").At("conditions"), "type", "Initialized");
+  start = std::max(start, ParseWallTime(initialized.TextAt("lastTransitionTime")));
   for (const doc::Value& container : pod.At("status").At("containerStatuses").items())
     start = std::max(start, FirstStartOf(container));
   return std::max(at - start.value_or(at), Duration());

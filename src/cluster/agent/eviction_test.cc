@@ -79,9 +79,11 @@ kube::ApiResponse PodAnswer(const std::string& status = "", const std::string& m
                               "}\nstatus: {startTime: '2026-01-01T11:00:00Z', " + status + "}")};
 }
 
-kube::ApiResponse PodStartedAt(const std::string& time, int restarts = 0) {
-  return PodAnswer("containerStatuses: [{restartCount: " + std::to_string(restarts) +
-                   ", lastState: {terminated: {startedAt: '2026-01-01T" + time + "Z'}}}]");
+kube::ApiResponse PodStartedAt(const std::string& time, int restarts = 0,
+                               const std::string& state = "waiting") {
+  return PodAnswer("containerStatuses: [{restartCount: " + std::to_string(restarts) + ", state: {" +
+                   state + ": {}}, lastState: {terminated: {startedAt: '2026-01-01T" + time +
+                   "Z'}}}]");
 }
 
 TEST(Eviction, Decides) {
@@ -105,8 +107,17 @@ TEST(Eviction, Decides) {
       {"old", {policy, PodAnswer()}, Action::kEvict},
       {"young", {policy, PodAnswer()}, Action::kLeave, "evictMinAge", 61},
       {"just old enough", {policy, PodStartedAt("11:50:00")}, Action::kEvict},
-      {"slow image", {policy, PodStartedAt("11:50:01", 1)}, Action::kLeave, "evictMinAge"},
-      {"crash loop", {policy, PodStartedAt("12:00:10", 2)}, Action::kEvict},
+      {"slow image",
+       {policy, PodStartedAt("11:50:01", 1, "running")},
+       Action::kLeave,
+       "evictMinAge"},
+      {"crash loop", {policy, PodStartedAt("12:00:10", 2, "running")}, Action::kEvict},
+      {"first back-off", {policy, PodStartedAt("12:00:02", 1)}, Action::kEvict},
+      {"slow init",
+       {policy,
+        PodAnswer("conditions: [{type: Initialized, lastTransitionTime: '2026-01-01T11:59:00Z'}]")},
+       Action::kLeave,
+       "evictMinAge"},
       {"no least age", {policy, PodStartedAt("12:00:10")}, Action::kEvict, "", 0},
       {"unknown age", {policy, {.status = 200}}, Action::kLeave, "evictMinAge"},
       {"nodeName", {policy, pinned}, Action::kLeave, "nodeName"},
