@@ -125,6 +125,16 @@ def test_a_lack_is_certain_only_if_the_pod_has_the_mounts(node):
     assert status == 1 and "pods would not get their GPUs" in error, error
 
 
+def test_no_mount_cures_an_exclusive_gpu(node):
+    node.up()
+    node.sim("set --compute-mode exclusive")
+    node.start_kubelet()
+    node.start_plugin()
+    node.wait_for(allocatable=8)
+    status, _, error = config(node, "diff", SLICES + RUNTIME)
+    assert status == 1 and "--compute-mode=0" in error, error
+
+
 def test_diff_takes_the_file_that_the_label_names(node, tmp_path):
     node.serve()
     link = tmp_path / "config.yaml"

@@ -148,7 +148,8 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   ControlRequest request;
   std::string for_text;
   const std::string gpu_help = "index, UUID or PCI address";
-  Arguments clear = arguments.SubCommand("clear", "end the present faults of a GPU");
+  Arguments clear =
+      arguments.SubCommand("clear", "end the faults of a GPU, and a block for past ones");
   clear.Required("GPU", request.gpu, gpu_help + ", or `all`");
   Arguments forget = arguments.SubCommand("forget", "forget the faults of the last 30 days");
   forget.Required("GPU", request.gpu, gpu_help + ", or `all`");

@@ -463,6 +463,8 @@ ResetProgress ProgressOf(const std::string& gpu, const ResetRecord& record,
       }
     }
   }
+  if (other != nullptr && other->reason == Reason::kRepeatedFaults)
+    return {record.state, "reset and checked, but it stays out: " + other->message};
   std::string message = other != nullptr
                             ? "reset and checked, but not offered yet: " + other->message
                         : warnings.empty() ? "reset, checked and Healthy"

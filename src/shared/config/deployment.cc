@@ -126,7 +126,7 @@ std::string HowToReachDriver(const Settings& settings) {
 }
 
 std::string HowToSeeNode(const Settings& settings) {
-  constexpr char kOnNode[] = "run `ndp doctor` on the node, outside of containers";
+  constexpr char kOnNode[] = "run `sudo ndp doctor` on the node, outside of containers";
   if (settings.plugin.deployment != Deployment::kNdp) return kOnNode;
   const std::string& root = settings.common.driver_root;
   return fmt::format("let ndp see the node: in its chart, set nvidiaDriverRoot=/{}. Or {}",

@@ -13,7 +13,8 @@ constexpr std::string_view kNdpWord = "ndp ";
 
 // "ndp resets the GPU" and "kubectl exec POD -- ndp status" must stay.
 bool BeginsCommand(std::string_view before, std::string_view rest) {
-  if (!rest.starts_with(kNdpWord) || before.ends_with("-- ") || before.ends_with("kubectl "))
+  if (!rest.starts_with(kNdpWord) || before.ends_with("-- ") || before.ends_with("kubectl ") ||
+      before.ends_with("sudo "))
     return false;
   if (!before.empty() && !std::string_view(" `\n").contains(before.back())) return false;
   rest.remove_prefix(kNdpWord.size());

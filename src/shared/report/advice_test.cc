@@ -14,8 +14,9 @@ TEST(AdviceTest, CommandsGetTheirNode) {
 }
 
 TEST(AdviceTest, OtherTextStays) {
-  for (const char* text : {"", "ndp ", "ndp resets it", "kubectl exec p -- ndp status",
-                           "/usr/bin/ndp status", "kubectl ndp node n1 status"}) {
+  for (const char* text :
+       {"", "ndp ", "ndp resets it", "kubectl exec p -- ndp status", "/usr/bin/ndp status",
+        "`sudo ndp doctor`", "kubectl ndp node n1 status"}) {
     EXPECT_EQ(WithKubectlCommands(text, "n1"), text);
   }
   for (const char* node : {"", "n1; reboot"})
