@@ -118,6 +118,7 @@ class Cluster(RealNode):
     helm_program = HELM
     kubelet_version = ""
     kubelet_root = KUBELET_ROOT
+    kubelet_args: tuple[str, ...] = ()  # for its next start
 
     # -- the cluster ------------------------------------------------------------------------------
     def start(self) -> None:
@@ -172,6 +173,10 @@ class Cluster(RealNode):
                 "garbage-collector-controller,root-ca-certificate-publisher-controller,"
                 "resourceclaim-controller,device-taint-eviction-controller"
                 + (",serviceaccount-controller" if NVIDIA_DEPLOYMENTS else ""))]
+
+    def start_more_controllers(self, names: str) -> subprocess.Popen:
+        return self._spawn_control("kube-controller-manager", f"--kubeconfig={self.kubeconfig}", "--secure-port=0",
+                                   "--leader-elect=false", f"--controllers={names}")
 
     def _spawn_control(self, name: str, *args: str) -> subprocess.Popen:
         folder = PROGRAMS if self.control_plane == "1.37" else PROGRAMS.parent / self.control_plane
@@ -250,7 +255,7 @@ class Cluster(RealNode):
 
     def _start_own_kubelet(self) -> None:
         self.start_kubelet(self.kubelet_version, f"--kubeconfig={self._write_kubeconfig(self.name)}",
-                           f"--node-ip={NODE_ADDRESS}", f"--root-dir={self.kubelet_root}")
+                           f"--node-ip={NODE_ADDRESS}", f"--root-dir={self.kubelet_root}", *self.kubelet_args)
 
     @contextlib.contextmanager
     def powered_off(self) -> Iterator[None]:

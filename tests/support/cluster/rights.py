@@ -60,7 +60,10 @@ def as_pod_of(cluster, daemonset):
     eventually(lambda: len(cluster.plugin_pods(daemonset)) == 1, "there is one pod")
     uid = cluster.plugin_pods(daemonset)[0]["metadata"]["uid"]
     token = (KUBELET_ROOT / "pods" / uid / "volumes/kubernetes.io~projected/api-access/token").read_text()
+    return with_token(cluster, token)
 
+
+def with_token(cluster, token):
     def attempt(method, path, body=None, headers=None):
         try:
             cluster.api(method, path if method == "GET" else f"{path}?dryRun=All", body, token, headers)

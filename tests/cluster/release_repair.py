@@ -1,0 +1,135 @@
+"""From a broken GPU to a serving pod with examples/unattended-repair, with both APIs. `make dra-test`."""
+
+import contextlib
+import time
+
+import pytest
+
+from support import ROOT
+from support.cluster.cluster import CHART, NODE, OURS, PODS
+from support.cluster.dra import published
+from support.cluster.kubectl import until_printed
+from support.cluster.monitors import (
+    LABEL,
+    changeable,
+    monitor_pods,
+    offered,
+    remove_monitors,
+    start_monitors,
+    until_monitoring,
+)
+from support.cluster.pods import event_of, events, uuids_in
+from support.cluster.rights import as_pod_of
+from support.cluster.workloads import Deployment, break_gpu_of, deployment_controllers, eviction_events
+from support.sim.node import GPU, eventually
+
+__all__ = ["changeable"]
+
+BINDINGS = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings"
+MIN_AGE_S = 3
+
+
+@contextlib.contextmanager
+def unattended(cluster, api, *values):
+    cluster.kubelet_args = ("--node-status-update-frequency=10s",)  # its default
+    cluster.reset_node()
+    cluster.label_node({LABEL: "true"})
+    values = (f"api={api}", f"nvidiaDriverRoot={cluster.dir}/root", "devicePlugin.env.HOST_ROOT=/driver-root",
+              f"dra.adminAccess={str(api == 'dra').lower()}", *values)
+    try:
+        cluster.helm("install", OURS, str(CHART), f"--values={ROOT}/examples/unattended-repair/values.yaml",
+                     *(f"--set={each}" for each in values))
+        published(cluster, 16) if api == "dra" else cluster.rolled_out()
+        with deployment_controllers(cluster):
+            yield cluster
+    finally:
+        print(cluster.plugin_logs(), cluster.warnings())
+        remove_monitors(cluster)
+        cluster.clean()
+        cluster.sim("boot")
+        cluster.kubelet_args = ()
+        cluster.reset_node()
+
+
+def until_offered(cluster, count):
+    eventually(lambda: offered(cluster) == count, f"{count} GPUs are offered", 180, 0.1)
+
+
+def repair_condition(cluster):
+    conditions = cluster.api("GET", NODE)["status"]["conditions"]
+    return {each["type"]: each["status"] for each in conditions}["AcceleratedHardwareReady"]
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_the_pod_moves_and_the_gpu_returns_until_it_fails_again(changeable, api):
+    with unattended(changeable, api, f"agent.evictMinAge={MIN_AGE_S}s") as cluster:
+        serve = Deployment(cluster, "serve")
+        old, others = serve.serving(), cluster.pod("others", {GPU: 14}).running()
+        old_enough = time.monotonic() + MIN_AGE_S
+        start_monitors(cluster, api)
+        eventually(lambda: time.monotonic() > old_enough, "the pod is old enough to move")
+        monitors, rejected = monitor_pods(cluster), events(cluster, "UnexpectedAdmissionError")
+        with cluster.untouched(others):
+            start = time.monotonic()
+            gpu = break_gpu_of(cluster, old)
+            until_offered(cluster, 15)
+            new = serve.serving(after=old)
+            print(f"figure: {api}: a new pod serves {time.monotonic() - start:.0f} s after the XID")
+            assert gpu not in uuids_in(cluster, new)
+            with cluster.untouched(new):
+                until_offered(cluster, 16)
+                print(f"figure: {api}: the GPU is offered {time.monotonic() - start:.0f} s after the XID")
+                last = cluster.pod("last", {GPU: 1}).running()
+                assert uuids_in(cluster, last) == {gpu}
+                until_monitoring(cluster, monitors)
+        assert serve.pods() == {new.name: "Running"}
+        assert events(cluster, "UnexpectedAdmissionError") == rejected
+        assert eviction_events(cluster, old) == ({} if api == "dra" else {"GpuEviction": 1})
+        assert repair_condition(cluster) == "True"
+
+        serve.remove()
+        for pod in last, others:
+            pod.remove()
+        reboot(cluster, "16 GPUs, 16 healthy")
+        cluster.xid(gpu, 48)
+        until_printed(cluster, "2 hardware faults", "node", "node", "status")
+        # This cures the XID, so only the memory of faults keeps the GPU out.
+        said = reboot(cluster, "16 GPUs, 15 healthy")
+        assert "2 hardware faults" in said and "needs a reset" not in said
+        until_offered(cluster, 15)
+        assert gpu not in uuids_in(cluster, cluster.pod("rest", {GPU: 15}).running())
+        eventually(lambda: repair_condition(cluster) == "True", "the node asks for no repair")
+
+
+def reboot(cluster, words):
+    """Returns the new plugin's status, once that has these words."""
+    with cluster.powered_off():
+        cluster.sim("boot")
+    return until_printed(cluster, words, "node", "node", "status")
+
+
+def test_a_program_that_breaks_each_gpu_at_its_start_costs_one(changeable):
+    with unattended(changeable, "device-plugin") as cluster:
+        bad = Deployment(cluster, "bad")
+        pod = bad.serving()
+        break_gpu_of(cluster, pod)
+        assert "less than 10m" in event_of(cluster, pod, "GpuEvictionSkipped")
+        until_offered(cluster, 15)
+        assert list(bad.pods()) == [pod.name]
+
+
+def test_no_pod_goes_without_the_policy(changeable):
+    with unattended(changeable, "device-plugin", "agent.evictMinAge=0s") as cluster:
+        serve = Deployment(cluster, "serve")
+        old, cpu = serve.serving(), cluster.pod("cpu", {})
+        name = f"{OURS}-agent-pods"
+        binding = cluster.api("GET", f"{BINDINGS}/{name}")
+        cluster.api("DELETE", f"{BINDINGS}/{name}")
+        agent = as_pod_of(cluster, OURS)
+        eventually(lambda: agent("DELETE", f"{PODS}/{cpu.name}") == "allowed", "the policy is not in force")
+        break_gpu_of(cluster, old)
+        assert "not in force" in event_of(cluster, old, "GpuEvictionSkipped")
+        assert list(serve.pods()) == [old.name]
+        del binding["metadata"]["resourceVersion"]
+        cluster.api("POST", BINDINGS, binding)
+        serve.serving(after=old)

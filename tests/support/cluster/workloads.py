@@ -1,0 +1,69 @@
+"""Deployments whose program exits while its GPU is broken, as one with CUDA does."""
+
+import contextlib
+
+from support.cluster.cluster import EVENTS, PODS, ClusterPod
+from support.cluster.pods import uuids_in
+from support.containers.node import main_container
+from support.sim.node import GPU, eventually
+
+APPS = "/apis/apps/v1/namespaces/default"
+PROGRAM = 'trap exit TERM; until [ -e "/broken/$POD" ]; do sleep 1 & wait; done; exit 1'
+
+
+class Deployment:
+    def __init__(self, cluster, name, **spec):
+        self.cluster, self.name = cluster, name
+        container = main_container({GPU: 1}, command=["/bin/sh", "-c", PROGRAM],
+                                   env=[{"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
+                                   volumeMounts=[{"name": "broken", "mountPath": "/broken"}])
+        volume = {"name": "broken", "hostPath": {"path": str(cluster.dir / "broken"), "type": "DirectoryOrCreate"}}
+        cluster.api("POST", f"{APPS}/deployments", {"metadata": {"name": name}, "spec": {
+            "selector": {"matchLabels": {"app": name}},
+            "template": {"metadata": {"labels": {"app": name}},
+                         "spec": {"hostNetwork": True, "containers": [container], "volumes": [volume], **spec}}}})
+
+    def pods(self):
+        """The phase of each, by name."""
+        return {each["metadata"]["name"]: each["status"]["phase"]
+                for each in self.cluster.list(f"{PODS}?labelSelector=app%3D{self.name}")}
+
+    def remove(self):
+        self.cluster.api("DELETE", f"{APPS}/deployments/{self.name}")
+        eventually(lambda: not self.pods(), f"the pods of {self.name} are gone", 180, 0.1)
+
+    def serving(self, after=None):
+        """Waits for a running pod other than `after`."""
+        def running():
+            return [name for name, phase in self.pods().items()
+                    if phase == "Running" and (after is None or name != after.name)]
+
+        (name,) = eventually(running, f"a new pod of {self.name} runs", 180, 0.1)
+        return ClusterPod(self.cluster, name, None).running()
+
+
+@contextlib.contextmanager
+def deployment_controllers(cluster):
+    """Removes all Deployments at the end. Their pods may stay."""
+    program = cluster.start_more_controllers("deployment-controller,replicaset-controller")
+    try:
+        yield
+    finally:
+        program.kill()
+        program.wait()
+        for kind in "deployments", "replicasets":
+            cluster.api("DELETE", f"{APPS}/{kind}")
+
+
+def break_gpu_of(cluster, pod):
+    """With XID 48. Returns its UUID."""
+    (gpu,) = uuids_in(cluster, pod)
+    cluster.xid(gpu, 48)
+    (cluster.dir / "broken" / pod.name).touch()
+    return gpu
+
+
+def eviction_events(cluster, pod):
+    """The count of each, by reason."""
+    return {each["reason"]: each["count"] for each in cluster.list(EVENTS)
+            if each["involvedObject"].get("name") == pod.name and each["reason"].startswith("GpuEviction")}
