@@ -14,6 +14,7 @@
 #include "base/text.h"
 #include "kube/object.h"
 #include "kubectl/move/move_step.h"
+#include "kubectl/plugin.h"
 #include "report/advice_text.h"
 #include "report/dra_files.h"
 
@@ -21,7 +22,6 @@ namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kDomain = "nvidia.com/";
-constexpr std::string_view kConfigLabel = "nvidia.com/device-plugin.config";
 // More healthy nodes are summed up by model.
 constexpr std::ptrdiff_t kMaxHealthyRows = 30;
 

@@ -12,6 +12,9 @@
 
 namespace ndp::kubectl {
 
+// Its value names the configuration file of a node.
+inline constexpr char kConfigLabel[] = "nvidia.com/device-plugin.config";
+
 class Cluster;
 
 struct PluginPod {

@@ -12,12 +12,12 @@
 #include "base/text.h"
 #include "config/option.h"
 #include "kube/object.h"
+#include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
 namespace {
 
 constexpr std::string_view kPluginProgram = "nvidia-device-plugin";
-constexpr std::string_view kConfigLabel = "nvidia.com/device-plugin.config";
 
 const doc::Value& NoContainer() {
   static const doc::Value none;
