@@ -241,11 +241,13 @@ def test_a_start_of_the_driver_that_ends_after_the_watchdog_counts(node):
     assert sessions(node) == 1 and "not return" in plugin.log()
 
 
-def test_a_lost_gpu_keeps_its_links_when_the_others_are_read_again(node):
-    plugin = serve(node)
+@pytest.mark.parametrize("scans", [True, False])
+def test_a_lost_gpu_keeps_its_links_when_the_others_are_read_again(node, scans):
+    plugin = serve(node, config=quick() | ({} if scans else {"rescanInterval": "1h"}))
     node.sim("gpu --gpu 2 --state lost")
     node.wait_for(allocatable=2)
-    node.until_called("nvmlDeviceGetCount_v2", 2)
+    if scans:
+        node.until_called("nvmlDeviceGetCount_v2", 2)
     node.sim("set --gpu 0 --nvlinks-down 6")
     eventually(lambda: plugin.status()["links"][0][1] == "NV12", "the links are read again", pause=0.1)
     assert plugin.status()["links"][1][2] == "NV18"

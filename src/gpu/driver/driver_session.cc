@@ -533,7 +533,7 @@ void DriverSession::ReadLinks() {
   if (reading_links_ && link_targets_ == targets_) return;
   reading_links_ = true;
   link_targets_ = targets_;
-  links_.assign(link_targets_.size(), {});
+  links_.assign(link_targets_.size(), {.failed = true});
   for (inventory::GpuLinks& links : links_) links.ancestors.assign(link_targets_.size(), -1);
   ReadNextLinks(++links_round_, 0);
 }

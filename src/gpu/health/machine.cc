@@ -72,6 +72,7 @@ std::shared_ptr<const inventory::Links> WithPast(inventory::Links now,
                                                  const inventory::Links& before) {
   for (const auto& [uuids, pair] : before.pairs) {
     const auto same = now.pairs.try_emplace(uuids, pair).first;
+    if (!now.up.contains(uuids.first) || !now.up.contains(uuids.second)) same->second = pair;
     same->second.had_nvlinks = pair.had_nvlinks || pair.nvlinks > 0;
   }
   now.up.insert(before.up.begin(), before.up.end());
@@ -429,9 +430,9 @@ void Machine::OnScanned(const std::shared_ptr<nvml::Driver>& driver,
 }
 
 void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
-  if (links_ != nullptr && links_->up.contains(uuid) && links_->up.at(uuid) != up) {
-    session_.ReadLinks();
-  }
+  if (links_ == nullptr) return;
+  const std::size_t known = links_->up.contains(uuid) ? links_->up.at(uuid) : 0;
+  if (known != up) session_.ReadLinks();
 }
 
 void Machine::OnDriverFailed(const Error& why) {

@@ -30,7 +30,9 @@ GpuLinks ReadGpuLinks(nvml::Driver& driver, const std::vector<LinkTarget>& targe
     auto level = driver.CommonAncestor(targets[self].pci_bus_id, targets[other].pci_bus_id);
     if (level) out.ancestors[other] = *level;
   }
-  if (auto links = driver.ActiveLinks(targets[self].pci_bus_id)) out.nvlinks = *std::move(links);
+  auto links = driver.ActiveLinks(targets[self].pci_bus_id);
+  out.failed = !links;
+  if (links) out.nvlinks = *std::move(links);
   return out;
 }
 
@@ -38,7 +40,7 @@ Links BuildLinks(const std::vector<LinkTarget>& targets, const std::vector<GpuLi
                  std::vector<std::string>* warnings) {
   Links matrix;
   for (std::size_t a = 0; a < targets.size(); ++a) {
-    matrix.up[targets[a].uuid] = links[a].nvlinks.size();
+    if (!links[a].failed) matrix.up[targets[a].uuid] = links[a].nvlinks.size();
     for (std::size_t b = a + 1; b < targets.size(); ++b) {
       Links::Pair pair;
       const int level = links[a].ancestors[b];

@@ -20,6 +20,7 @@ struct GpuLinks {
   // The topology level to each target. -1: unknown, or the target comes before this GPU.
   std::vector<int> ancestors;
   std::vector<nvml::NvLink> nvlinks;  // active ones
+  bool failed = false;                // the GPU did not answer, so it is not in Links::up
 };
 
 // Blocks on the driver. `self` is the position of the GPU in `targets`.
