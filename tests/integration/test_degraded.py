@@ -268,7 +268,7 @@ def test_a_reset_by_ndp_ends_what_the_log_has(node):
     node.wait_for(allocatable=1)
     plugin.stop()
     log_xid(node, 0, 95)
-    until_found(node.start_plugin(), {(0, "Xid95")})
+    until_found(node.start_plugin(), {(0, "Xid95"), (0, "RepeatedFaults")})
 
 
 def test_gpus_whose_nvlinks_went_down_are_still_linked_for_a_reset(node):
