@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "status/advice_text.h"
+#include "report/advice_text.h"
 #include "status/summary.h"
 #include "status/topology_text.h"
 #include "testing/result_matchers.h"
@@ -97,8 +97,10 @@ GPU  STATE              OFFERED AS       PODS
                                          team-a/a-pod-with-a-rather-long-name-1
 
 GPU 1: XID 79: GPU has fallen off the bus (Xid79, 3 times, 3 minutes ago)
-  next: when its pods are gone, reset the GPU: ndp release;
-  nvidia-smi --gpu-reset -i 1; ndp resume
+  next: when its pods are gone, reset the GPU:
+    ndp release
+  nvidia-smi --gpu-reset -i 1;
+    ndp resume
 
 nvidia.com/gpu: 2 devices, 1 Healthy
 
@@ -204,8 +206,10 @@ pods       none
 processes  python3 (4711)
 
 GPU 1: XID 79: GPU has fallen off the bus (Xid79, 3 times, 3 minutes ago)
-  next: when its pods are gone, reset the GPU: ndp release;
-  nvidia-smi --gpu-reset -i 1; ndp resume
+  next: when its pods are gone, reset the GPU:
+    ndp release
+  nvidia-smi --gpu-reset -i 1;
+    ndp resume
 
 recent changes:
   3 minutes ago  GPU 1: XID 79
@@ -214,16 +218,19 @@ recent changes:
 }
 
 TEST(StatusTextTest, ACommandStaysInOneLine) {
-  const std::string command = "ndp reset GPU-798e9882-cbff-27bb-9b78-95a72af7f36a;";
-  EXPECT_EQ(WrapStep("  next: end its pods and reset the GPU: " + command + " or reboot", 2),
-            "  next: end its pods and reset the GPU:\n  " + command + " or reboot\n");
+  const std::string command = "ndp reset GPU-798e9882-cbff-27bb-9b78-95a72af7f36a";
+  EXPECT_EQ(
+      report::WrapStep("  next: end its pods and reset the GPU: " + command + "; or reboot", 2),
+      "  next: end its pods and reset the GPU:\n    " + command + "\n  or reboot\n");
 }
 
 TEST(StatusTextTest, ACommandOfAnotherProgramHasItsOwnLine) {
   const std::string label = "kubectl label node n1 --overwrite a=false b=false";
-  EXPECT_EQ(WrapStep("  next: run `" + label + "`, and then `systemctl start a`; see `b`", 2, 20),
-            "  next: run\n    " + label + "\n  and then\n    systemctl start a\n  see `b`\n");
-  EXPECT_EQ(WrapAdvice("- run `nvidia-smi \x1b[2J`.", 2), "- run\n    nvidia-smi \\x1b[2J\n");
+  EXPECT_EQ(
+      report::WrapStep("  next: run `" + label + "`, and then `systemctl start a`; see `b`", 2, 20),
+      "  next: run\n    " + label + "\n  and then\n    systemctl start a\n  see `b`\n");
+  EXPECT_EQ(report::WrapAdvice("- run `nvidia-smi \x1b[2J`.", 2),
+            "- run\n    nvidia-smi \\x1b[2J\n");
 }
 
 TEST(StatusTextTest, ALongAgeDoesNotTouchItsChange) {

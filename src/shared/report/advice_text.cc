@@ -87,7 +87,7 @@ std::string WithCommandLines(std::string_view text, std::size_t indent, std::siz
       out += wrap(std::string(done > 0 ? indent : 0, ' ').append(prose), indent, width);
   };
   for (const TextPart& part : SplitCode(text)) {
-    if (!part.code) continue;
+    if (!part.code || part.text.contains(kAnyGpu)) continue;
     const auto at = static_cast<std::size_t>(part.text.data() - text.data());
     const std::size_t backtick = text.substr(0, at).ends_with('`') ? 1 : 0;
     if (backtick > 0 && !IsAdvised(text.substr(0, at - 1), part.text)) continue;
