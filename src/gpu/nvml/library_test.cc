@@ -47,8 +47,9 @@ TEST_F(LibraryTest, ALinkMayNameTheRootItself) {
 
 TEST_F(LibraryTest, IfItIsMissingTheErrorHasTheRootAndTheLoadersText) {
   EXPECT_THAT(DlLoader(root_).Open(),
-              IsErrorThat(Code::kNotFound, AllOf(HasSubstr(root_.string()), HasSubstr("ld.so.conf"),
-                                                 HasSubstr("cannot open shared object file"))));
+              IsErrorThat(Code::kNotFound,
+                          AllOf(HasSubstr(root_.string()), HasSubstr("driver was not found"),
+                                HasSubstr("cannot open shared object file"))));
 }
 
 TEST_F(LibraryTest, AFileThatIsNotALibraryIsAnError) {
