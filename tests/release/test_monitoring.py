@@ -91,7 +91,7 @@ def test_alerts_name_gpu_and_reason_and_a_fence_hides_no_fault(node):
 def test_the_alert_for_degraded_gpus_knows_each_reason():
     rule = (FILES / "alerts.yaml").read_text().split("alert: NdpGpuDegraded")[1]
     reasons = re.findall(r"Reason::k(\w+)", (ROOT / "src/gpu/health/degradation.cc").read_text())
-    assert set(re.search(r'reason=~"(.*)"', rule)[1].split("|")) == set(reasons)
+    assert set(re.search(r'reason=~"(.*)"', rule)[1].split("|")) == {*reasons, "RepeatedFaults"}
 
 
 def test_each_alert_fires_for_the_bad_node_only_and_has_a_runbook(tmp_path):
