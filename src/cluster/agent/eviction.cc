@@ -125,9 +125,10 @@ EvictionDecision DecideEviction(const PodOnBrokenGpu& pod, const DeletionDryRuns
   if (phase == "Failed" || phase == "Succeeded") return {Action::kNothing};
   if (GotClaimForItsLimit(plain.body))
     return {Action::kLeave, "it has its GPU from a claim, which is a case for dra.evict"};
-  if (WasCreatedWithNodeName(plain.body))
+  if (WasCreatedWithNodeName(plain.body)) {
     return {Action::kLeave,
             "its template sets nodeName, so the node could reject each replacement"};
+  }
   if (AgeOfPod(plain.body, pod.since) < min_age) {
     return {Action::kLeave,
             fmt::format(

@@ -236,9 +236,10 @@ Result<ChartValues> ReadChartValues(std::string_view text) {
                  fmt::format("line {}: expected one document; remove the `---` before this line",
                              documents[1].line()));
   }
-  if (root.is_null())
+  if (root.is_null()) {
     keys.warnings.emplace_back(
         "the file is empty, so the chart's defaults apply; if you want that, write `{}`");
+  }
   return ValuesReader(text, root).Run(std::move(keys));
 }
 
