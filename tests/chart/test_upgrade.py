@@ -200,7 +200,7 @@ def test_pods_that_ask_for_a_name_are_kept_off_gpu_nodes_with_an_old_kubelet(upg
 
 # Each of these has a warning that compares with NVIDIA's chart.
 COMPARED = {"mps": {"enabled": True}, "gdsEnabled": "true", "devicePlugin": {"env": [{"name": "V"}]},
-            "gfd": {"resources": {"limits": {"cpu": 1}}}, "nodeSelector": {"pool": "a"}}
+            "gfd": {"podAnnotations": {"a": "b"}}, "nodeSelector": {"pool": "a"}}
 
 
 @pytest.fixture
@@ -223,7 +223,7 @@ def test_only_those_who_come_from_nvidias_chart_read_of_it(notes):
     assert theirs.count("NVIDIA's chart") == 6 and "WARNING Privileges: unlike" in theirs
     for pod in ({}, Release({}).pod()):
         ours = notes(COMPARED, pod)
-        assert "NVIDIA's chart" not in ours and "WARNING gfd.resources: has no effect. Use resources." in ours
+        assert "NVIDIA's chart" not in ours and "gfd.podAnnotations: has no effect. Use podAnnotations." in ours
         assert "WARNING" not in notes({}, pod)
 
 
