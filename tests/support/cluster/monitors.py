@@ -43,6 +43,8 @@ def start_monitors(cluster, api):
         container = main_container({}, command=monitor_command(root, pid, name),
                                    volumeMounts=[{"name": "root", "mountPath": str(root)}])
         spec = {"hostNetwork": True, "automountServiceAccountToken": False, "containers": [container],
+                # Process 1 would ignore an early SIGTERM, and SIGKILL leaves it in the simulated /proc.
+                "shareProcessNamespace": True,
                 "serviceAccountName": f"{OURS}-service-account",
                 "volumes": [{"name": "root", "hostPath": {"path": str(root)}}], **placement}
         if api == "dra" and name == "other":
