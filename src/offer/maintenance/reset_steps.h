@@ -17,7 +17,7 @@ struct Reset {
   std::string gpu;  // UUID
   std::string id;   // of its record
   bool automatic = false;
-  bool can_wait = false;  // the GPU works, so it is only taken when nobody wants it
+  bool can_wait = false;  // the GPU works, so it is reset only while it is idle
   // The GPU has MIG devices or a pending MIG mode. Neither is left after a real reset.
   bool leaves_trace = false;
   bool once = false;     // each try may stall all GPUs, so a refusal is final
