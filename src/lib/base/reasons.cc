@@ -93,6 +93,7 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kMpsWaits, {.name = "MpsWaits"}},
     {Reason::kMpsOneShare, {.name = "MpsOneShare"}},
     {Reason::kMpsShareTooSmall, {.name = "MpsShareTooSmall"}},
+    {Reason::kMpsLimitsDiffer, {.name = "MpsLimitsDiffer"}},
     {Reason::kMemoryLimitNotEnforced, {.name = "MemoryLimitNotEnforced"}},
     {Reason::kOtherPlugin, {.name = "OtherPlugin"}},
     {Reason::kSecondPlugin, {.name = "SecondPlugin"}},

@@ -126,6 +126,7 @@ class Reason {
     kMpsWaits,
     kMpsOneShare,
     kMpsShareTooSmall,
+    kMpsLimitsDiffer,
     kMemoryLimitNotEnforced,
     kOtherPlugin,
     kSecondPlugin,
