@@ -24,6 +24,7 @@ enum class GpuState {
   kNeedsBusReset,
   kNeedsReboot,
   kNeedsReplacement,
+  kPartlyObserved,  // `ndp observe` has found no fault, but may have missed one
 };
 
 }  // namespace ndp

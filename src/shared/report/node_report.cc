@@ -28,6 +28,7 @@ constexpr StateInfo kStates[] = {
     {GpuState::kNeedsBusReset, "needs a bus reset", Tone::kBad, "need a bus reset"},
     {GpuState::kNeedsReboot, "needs a reboot", Tone::kBad, "need a reboot"},
     {GpuState::kNeedsReplacement, "needs to be replaced", Tone::kBad, "need to be replaced"},
+    {GpuState::kPartlyObserved, "partly observed", Tone::kOff},
 };
 
 }  // namespace

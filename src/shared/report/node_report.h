@@ -218,6 +218,7 @@ struct Change {
 struct NodeReport {
   std::string node_name;  // empty if it is not known
   std::string summary, version;
+  bool observer = false;  // the report comes from `ndp observe`, which advertises nothing
   Time time;
   DriverReport driver;
   std::vector<GpuReport> gpus;
