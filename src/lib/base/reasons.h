@@ -46,6 +46,10 @@ struct ReasonProperties {
   // A fault of the machine, which no setting and no operator causes. Only these can have a node
   // replaced, and only if they block and their remedy is a reset or more.
   bool of_hardware = false;
+  bool degrades = false;        // if it does not block, the GPU works, but worse than it should
+  bool waits_for_pods = false;  // it lasts at least until the pods on its devices have terminated
+  bool hinders_api = false;     // the node does not serve through the API that it was asked for
+  bool troubles_node = false;   // the node needs attention even if all its devices are Healthy
 };
 
 // An enum whose values can also be an XID with its number, or a name that another release has
