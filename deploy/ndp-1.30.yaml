@@ -270,8 +270,9 @@ spec:
     resourceRules:
     - {apiGroups: [""], apiVersions: ["*"], resources: [nodes, nodes/status], operations: [CREATE, UPDATE, DELETE]}
   matchConditions:
+  # The namespace is not compared, because Kustomize can move the service account without updating this expression.
   - name: account
-    expression: request.userInfo.username == 'system:serviceaccount:kube-system:nvidia-device-plugin-service-account'
+    expression: request.userInfo.username.endsWith(':nvidia-device-plugin-service-account')
   variables:
   - name: node
     expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][0].orValue('')
@@ -343,8 +344,9 @@ spec:
     resourceRules:
     - {apiGroups: ["nfd.k8s-sigs.io"], apiVersions: ["*"], resources: [nodefeatures], operations: [CREATE, UPDATE, DELETE]}
   matchConditions:
+  # The namespace is not compared, because Kustomize can move the service account without updating this expression.
   - name: account
-    expression: request.userInfo.username == 'system:serviceaccount:kube-system:nvidia-device-plugin-service-account'
+    expression: request.userInfo.username.endsWith(':nvidia-device-plugin-service-account')
   variables:
   - name: node
     expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][0].orValue('')
@@ -378,8 +380,9 @@ spec:
     resourceRules:
     - {apiGroups: [""], apiVersions: ["*"], resources: [events], operations: [CREATE, UPDATE, DELETE]}
   matchConditions:
+  # The namespace is not compared, because Kustomize can move the service account without updating this expression.
   - name: account
-    expression: request.userInfo.username == 'system:serviceaccount:kube-system:nvidia-device-plugin-service-account'
+    expression: request.userInfo.username.endsWith(':nvidia-device-plugin-service-account')
   variables:
   - name: node
     expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][0].orValue('')

@@ -240,8 +240,7 @@ def test_the_node_condition_comes_with_a_policy(render):
     right = {"apiGroups": [""], "resources": ["nodes/status"], "verbs": ["patch"]}
     assert right in objects["ClusterRole", name]["rules"]
     policy = objects["ValidatingAdmissionPolicy", name]["spec"]
-    account = "system:serviceaccount:gpus:nvidia-device-plugin-service-account"
-    assert account in policy["matchConditions"][0]["expression"]
+    assert policy["matchConditions"][0]["expression"].endswith(".endsWith(':nvidia-device-plugin-service-account')")
     assert objects["ValidatingAdmissionPolicyBinding", name]["spec"]["policyName"] == name
     spec = objects["DaemonSet", "nvidia-device-plugin"]["spec"]["template"]["spec"]
     assert env(spec, "agent")["NODE_CONDITION"] == "true"

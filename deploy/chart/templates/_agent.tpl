@@ -60,8 +60,9 @@ spec:
     resourceRules:
     - {apiGroups: [{{ index . 3 | quote }}], apiVersions: ["*"], resources: [{{ index . 4 }}], operations: [CREATE, UPDATE, DELETE]}
   matchConditions:
+  # The namespace is not compared, because Kustomize can move the service account without updating this expression.
   - name: account
-    expression: request.userInfo.username == 'system:serviceaccount:{{ $metadata.namespace }}:{{ include "ndp.fullname" $context }}{{ index . 2 }}'
+    expression: request.userInfo.username.endsWith(':{{ include "ndp.fullname" $context }}{{ index . 2 }}')
   variables:
   - name: node
     expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][0].orValue('')
