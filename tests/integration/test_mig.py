@@ -40,7 +40,7 @@ def test_mixed_gives_each_profile_its_own_resource(node):
     gpu = plugin.status()["gpus"][0]
     assert (gpu["mig"], gpu["migPending"]) == ("disabled", "enabled")
     assert plugin.conditions(reason="NotOffered", gpu=node.uuid(3))
-    assert len(plugin.conditions("CAP_SYS_ADMIN", reason="NotOffered", gpu=node.uuid(4))) == 2
+    assert len(plugin.conditions("privileged", reason="NotOffered", gpu=node.uuid(4))) == 2
 
     first, second = node.gpus()[0]["mig"][:2]
     answer = node.do("raw-allocate", resource=SMALL, devices=[second["uuid"], first["uuid"]])["response"]

@@ -508,7 +508,7 @@ TEST_F(GpuHealthTest, ARefusalOfTheDriverIsAWarning) {
   EXPECT_TRUE(gpu_.healthy());
   ASSERT_THAT(Conditions(), SizeIs(1));
   EXPECT_FALSE(Conditions()[0].blocks);
-  EXPECT_THAT(NextStep(), HasSubstr("CAP_SYS_ADMIN"));
+  EXPECT_THAT(NextStep(), HasSubstr("privileged"));
   sample_.failures.clear();
   Fail(nvml::kNoPermission);
   for (int i = 0; i < 3; ++i) Probe();

@@ -104,7 +104,7 @@ TEST_F(AssembleTest, AMigDeviceWhoseProfileMayNotBeReadIsWithheldAndThePrivilege
   const MigDevice& mig = machine.gpus.at(0).mig.at(0);
   EXPECT_EQ(mig.profile, "");
   EXPECT_THAT(mig.trouble, HasSubstr("nvmlDeviceGetGpuInstanceById"));
-  EXPECT_THAT(mig.trouble, HasSubstr("CAP_SYS_ADMIN"));
+  EXPECT_THAT(mig.trouble, HasSubstr("privileged"));
 }
 
 TEST_F(AssembleTest, AMissingMinorConcernsOnlyThatDevice) {

@@ -71,8 +71,7 @@ struct Failure {
 };
 
 // Without this, some calls for a GPU in MIG mode answer NO_PERMISSION, and its events never arrive.
-inline constexpr std::string_view kMigMonitorPrivilege =
-    "run the container privileged, or give it CAP_SYS_ADMIN and NVIDIA_MIG_MONITOR_DEVICES=all";
+inline constexpr std::string_view kMigMonitorPrivilege = "run the container privileged";
 
 template <typename T = void>
 using Reply = std::expected<T, Failure>;

@@ -126,7 +126,7 @@ TEST(BuildTest, GpuWhoseMigCannotBeReadIsNeitherOfferedWholeNorInTheOthersWay) {
               ElementsAre(IsCondition("NotOffered", "GPU 1 is not offered"),
                           IsCondition("MigModeUnreadable",
                                       "MIG mode of GPU 2 cannot be read: nvmlDeviceGetMigMode")));
-  EXPECT_THAT(mixed.conditions[1].next_step, HasSubstr("CAP_SYS_ADMIN"));
+  EXPECT_THAT(mixed.conditions[1].next_step, HasSubstr("privileged"));
   EXPECT_THAT(Usable(Built(With(config::MigStrategy::kSingle), machine)),
               ElementsAre(Pair("nvidia.com/gpu", ElementsAre("0:0"))));
   EXPECT_THAT(Usable(Built(With(config::MigStrategy::kNone), machine)),
