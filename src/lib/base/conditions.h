@@ -60,6 +60,14 @@ struct Condition {
   std::optional<WallTime> since;  // default: when it was first reported
   std::uint64_t count = 1;
 
+  // Facts for the eviction rule. They are neither stored nor reported.
+  int recovery_action = 0;  // of RecoveryAction: the driver's number
+  // Set while this process sees the GPU fail the check: `since`, or the GPU's last good probe if
+  // that is later. Not set before the first probe, or while the GPU only awaits its recovery.
+  std::optional<WallTime> failing_since = {};
+  // It comes from the state file while the boot ID is unreadable, so it may predate a reboot.
+  bool boot_unknown = false;
+
   // Whether it keeps pods from devices and is worth a warning.
   bool is_fault() const { return blocks && cause != Cause::kTransition; }
   bool operator==(const Condition&) const = default;

@@ -233,6 +233,7 @@ struct Health {
   Recovery recovery;
   Duration grace = std::chrono::seconds(30);
   Duration watchdog = std::chrono::seconds(60);
+  Duration eviction_delay = std::chrono::hours(1);
   std::string state_file = "/var/lib/kubelet/device-plugins/.ndp-health";
   bool exit_on_stale_injection = true;
   bool pre_start_check = false;

@@ -160,6 +160,7 @@ struct ReportFormat {
     io("count", condition.count, !node_file);
     IfAny(io, "pods", condition.pods);
     IfAny(io, "podNames", condition.pod_names);
+    io("evictAt", condition.evict_at);
   }
 
   static void Fields(auto& io, doc::Is<RegistrationReport> auto& registration) {

@@ -154,6 +154,10 @@ struct ConditionReport : Condition {
   std::vector<std::string> pods;  // UIDs of the pods that hold a device that it blocks
   // Their "namespace/name" by UID. The name of a new pod comes some seconds later.
   std::map<std::string, std::string> pod_names;
+  // The deadline until which these pods may keep running. After it they are evicted, provided that
+  // agent.evict or dra.evict is enabled; the agent evicts a failing pod earlier. It may be in the
+  // past. Not set if the condition evicts immediately or never, or in reports up to 0.7.
+  std::optional<WallTime> evict_at = {};
 };
 
 struct RegistrationReport {
