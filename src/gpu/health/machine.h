@@ -51,6 +51,8 @@ class Machine {
   void Refresh(const std::string& why) { session_.Refresh(why); }
   // Whether scans set Gpu::mig_setup. They do while the settings have a MIG layout.
   void ReadMigSetups(bool on);
+  // Call it before Start; see DlLoader.
+  void LookUpMigOnce() { nvml_.LookUpMigOnce(); }
 
   // Null until the first scan and the first polls are done or have failed. If there is no driver,
   // it is an empty state with an unknown platform.

@@ -64,7 +64,8 @@ struct Gpu : nvml::Gpu {
 struct UnreadableGpu {
   unsigned index = 0;
   std::string reason;
-  bool lost = false;  // the driver says that it has fallen off the bus
+  bool lost = false;    // the driver says that it has fallen off the bus
+  bool denied = false;  // this process may not access it
   bool operator==(const UnreadableGpu&) const = default;
 };
 

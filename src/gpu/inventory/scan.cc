@@ -151,7 +151,7 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
     const auto& reply = scan.gpus[index];
     if (!reply) {
       out.unreadable.push_back(
-          {static_cast<unsigned>(index), reply.error().Message(), reply.error().lost()});
+          {static_cast<unsigned>(index), reply.error().Message(), reply.error().lost(), reply.error().denied()});
       continue;
     }
     out.unlisted.erase(reply->pci_bus_id);

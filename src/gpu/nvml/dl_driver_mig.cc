@@ -128,7 +128,7 @@ void DlDriver::ReadMig(GpuQuery& query, KeptGpu& kept, Gpu& gpu) const {
   if (enabled != kept.mig_enabled) kept = {.model = std::move(kept.model), .mig_enabled = enabled};
   if (enabled && IsWorthKeeping(kept.mig)) {
     gpu.mig_outdated = !AreUnchanged(query, kept.mig);
-  } else if (enabled) {
+  } else if (enabled && (!looks_up_mig_once_ || kept.mig.slots == 0)) {
     kept.mig = LookUpDevices(query);
     kept.mig_setup.reset();
   }

@@ -58,6 +58,8 @@ struct Failure {
 
   bool unsupported() const { return status == kNotSupported || status == kFunctionNotFound; }
   bool no_permission() const { return status == kNoPermission; }
+  // The driver or the operating system refuses this process.
+  bool denied() const { return no_permission() || status == kOperatingSystem; }
   bool stalled() const { return status == kStalled; }
   bool lost() const { return status == kGpuIsLost; }
   bool needs_reset() const { return lost() || status == kResetRequired; }

@@ -96,6 +96,9 @@ class ResourceServer final : private Registration::Host {
   void OnServerEvent(const ServerEvent& event);
   void CheckKubeletSocket();
   void FindPeers();
+  // Without a kubelet, our socket has the name that NVIDIA's plugin uses. kUnavailable while another
+  // plugin listens there, or may be about to.
+  Status CheckFixedNameIsFree(const std::string& endpoint);
   // After each call of the registration: sets its timer, and reports what has changed.
   void Settle(bool changed = false);
   void FinishRetiring();
@@ -105,6 +108,8 @@ class ResourceServer final : private Registration::Host {
   ServerMetrics metrics_;
   std::shared_ptr<const ResourceView> view_;
   bool has_sent_register_ = false;
+  // From when the fixed name may be taken. Not set if it was in use at the last check.
+  std::optional<MonoTime> fixed_name_free_at_ = MonoTime::min();
   std::map<std::uint64_t, std::shared_ptr<const ResourceView>> offered_;  // by version
   UnhealthyAtKubelet unhealthy_;
   std::set<std::uint64_t> streams_;

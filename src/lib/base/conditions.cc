@@ -36,7 +36,7 @@ bool Target::Overlaps(const Target& other) const {
          Matches(compute_instance, other.compute_instance);
 }
 
-Conditions::Conditions(const Clock& clock) : clock_(clock), limit_(clock) {
+Conditions::Conditions(const Clock& clock, bool logs) : clock_(clock), logs_(logs), limit_(clock) {
   for (std::size_t i = 0; i < ConditionSourceNames().size(); ++i)
     all_.emplace_back(static_cast<ConditionSource>(i), std::vector<Condition>());
 }
@@ -53,12 +53,12 @@ void Conditions::Report(ConditionSource source, std::vector<Condition> all) {
         std::ranges::find_if(before, [&](const Condition& old) { return SameCondition(old, now); });
     if (!now.since) now.since = same != before.end() ? same->since : clock_.Wall();
     // Also if a warning has begun to block.
-    if (same == before.end() || same->blocks != now.blocks) LogStart(now);
+    if (logs_ && (same == before.end() || same->blocks != now.blocks)) LogStart(now);
   }
   for (const Condition& old : before) {
     const bool goes_on =
         std::ranges::any_of(all, [&](const Condition& now) { return SameSubject(old, now); });
-    if (goes_on ||
+    if (goes_on || !logs_ ||
         !limit_.Allow("end " + old.reason.name() + old.target.gpu + old.target.resource)) {
       continue;
     }

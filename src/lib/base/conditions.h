@@ -76,7 +76,8 @@ struct Condition {
 
 class Conditions {
  public:
-  explicit Conditions(const Clock& clock);
+  // `logs`: false for a table whose conditions are edited and then reported to another one.
+  explicit Conditions(const Clock& clock, bool logs = true);
 
   // `all` is everything that is true for this source now: conditions that are not in it have ended.
   // Logs each change once, but at most ten lines a minute for one reason and target.
@@ -94,6 +95,7 @@ class Conditions {
   void LogStart(const Condition& condition);
 
   const Clock& clock_;
+  bool logs_;
   log::RateLimit limit_;
   std::vector<std::pair<ConditionSource, std::vector<Condition>>> all_;
 };

@@ -63,6 +63,7 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kImexDomainFailed, {.name = "ImexDomainFailed"}},
     {Reason::kEventsNotWatched, {.name = "EventsNotWatched"}},
     {Reason::kNoPermission, {.name = "NoPermission"}},
+    {Reason::kPartlyObserved, {.name = "PartlyObserved"}},
     {Reason::kHeldByPod, {.name = "HeldByPod", .state = GpuState::kWaitingForPod}},
     {Reason::kOutdatedAllocation,
      {.name = "OutdatedAllocation", .state = GpuState::kWaitingForPod}},

@@ -100,6 +100,7 @@ class Reason {
     kImexDomainFailed,
     kEventsNotWatched,
     kNoPermission,
+    kPartlyObserved,
     // Devices that work but cannot be handed out
     kHeldByPod,
     kOutdatedAllocation,

@@ -16,7 +16,7 @@ constexpr int kReportVersion = 1;
 struct ReportFormat {
   bool node_file = false;
 
-  static doc::Names NamesOf(Health) { return {"Healthy", "Unhealthy"}; }
+  static doc::Names NamesOf(Health) { return {"Healthy", "Unhealthy", "Unknown"}; }
   static doc::Names NamesOf(Availability) { return {"none", "some", "all"}; }
   static doc::Names NamesOf(Occupancy) { return {"unknown", "free", "held"}; }
   static doc::Names NamesOf(MigMode) { return {"disabled", "enabled"}; }
@@ -234,6 +234,7 @@ struct ReportFormat {
     io("nodeName", report.node_name, all && !report.node_name.empty());
     io("summary", report.summary, all);
     io("version", report.version, all);
+    io("observer", report.observer, report.observer);
     io("time", report.time, all);
     io("driver", report.driver, all);
     io("gpus", report.gpus);

@@ -19,7 +19,7 @@ namespace ndp::report {
 using Time = std::string;
 inline Time TimeOf(std::optional<WallTime> time) { return time ? FormatWallTime(*time) : ""; }
 
-enum class Health { kHealthy, kUnhealthy };
+enum class Health { kHealthy, kUnhealthy, kUnknown };  // only an observer reports kUnknown
 // How many of a GPU's devices are Healthy in the kubelet's lists. kNone also if it has no device.
 enum class Availability { kNone, kSome, kAll };
 // Whether a pod holds a GPU or a part of it.
