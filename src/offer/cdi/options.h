@@ -63,6 +63,7 @@ struct CdiOptions {
   std::set<std::string> unknown_hook_flags;       // without their dashes
   std::set<config::CdiFeature> features;
   MemoryLimits memory_limits;
+  std::set<std::string> mps_gpus;  // UUIDs of the GPUs whose containers are clients of MPS
 
   // Containers get the paths of driver_mounts.h. Otherwise they get exactly NVIDIA's.
   bool by_mounts = false;
