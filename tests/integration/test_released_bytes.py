@@ -26,7 +26,7 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/290b952"
+LAST = pathlib.Path(__file__).parent / "released/3868944"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
@@ -121,6 +121,23 @@ def test_faults_fences_gpus_and_a_release(node):
         same(node, name, (stored / f".{name}").read_text)
     same(node, "ndp-changes", (stored / ".ndp-changes").read_text, kinds_of_changes)
     same_names(node, "files-of-a-plugin.txt", stored)
+
+
+def test_past_faults(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=SLOW)
+    node.wait_for(allocatable=2)
+    node.await_events()
+    stored = node.kubelet_dir / ".ndp-faults"
+    node.xid(0, 48)
+    plugin.until_unhealthy(node.uuid(0), "Xid48")
+    node.ndp("health", "clear", "0")
+    until_stored(stored, "ended")
+    node.xid(0, 64)
+    until_stored(stored, "Xid64")
+    same(node, "ndp-faults", stored.read_text)
 
 
 @pytest.mark.long

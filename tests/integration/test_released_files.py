@@ -36,8 +36,8 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952"])
-since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952"])
+since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
+since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952", "3868944"])
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def restore(node, release, name, file):
     for pattern, now in [
         (r"\d{4}-[\d-]+T[\d:.]+Z", lambda old: (parse(old[0]) + age).isoformat(timespec="milliseconds")[:-6] + "Z"),
         (r"\b\d{19}\b", lambda old: str(int(old[0]) + int(age.total_seconds()) * 10**9)),
-        (r'("(?:lastFault|updated|resetAt|ended)":)\d{10,}', lambda old: f"{old[1]}{time.monotonic_ns()}"),
+        (r'("(?:lastFault|updated|resetAt|ended)":)\d{10,18}\b', lambda old: f"{old[1]}{time.monotonic_ns()}"),
         (r'("deadline":)\d+', lambda old: f"{old[1]}{time.monotonic_ns() + 300 * 10**9}"),
         (r'("module":")[\d:]+', lambda old: f"{old[1]}{module.st_dev}:{module.st_ino}"),
     ]:
@@ -128,6 +128,13 @@ def test_all_that_a_plugin_stores(node, release, where):
     assert after["gpus"][gpus[0]["uuid"]]["faults"] == before["gpus"][gpus[0]["uuid"]]["faults"]
     assert json.loads((node.kubelet_dir / ".ndp-gpus").read_text())["accepted"] == [gpus[5]["pci"]]
     assert json.loads((node.kubelet_dir / ".ndp-degraded").read_text()) == json.loads(stored["ndp-degraded"])
+
+
+def test_past_faults(upgraded):
+    restore(upgraded, "3868944", "ndp-faults", upgraded.kubelet_dir / ".ndp-faults")
+    plugin = start(upgraded)
+    assert [each["reasons"] for each in plugin.status()["gpus"][0]["pastFaults"]] == [["Xid64"], ["Xid48"]]
+    assert plugin.conditions(reason="RepeatedFaults", gpu=upgraded.uuid(0))
 
 
 @since_0_3
@@ -286,7 +293,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -300,7 +307,7 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
 def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
