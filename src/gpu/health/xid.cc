@@ -54,8 +54,10 @@ constexpr auto kApplication = std::to_array<Range>({One(8),
                                                     {126, 135},
                                                     One(139)});
 
-// These have several causes, so the driver's recovery action decides.
-constexpr auto kDriver = std::to_array<Range>({{144, 150}, One(154), One(159)});
+// These have several causes, so the driver's recovery action decides. All drivers with XIDs from
+// 174 on report that action, and some of those XIDs are mere notices. 182 is a fatal PCIe error.
+constexpr auto kDriver =
+    std::to_array<Range>({{144, 150}, One(154), One(159), {174, 181}, {183, 255}});
 
 // The catalogue's action is a reset or a restart. 167 and 169 have none yet, but are like 158 and
 // 62.
