@@ -17,7 +17,7 @@ config:
           # Worn GPUs. They also set the repair condition to False.
           memory: block
           sram: block
-          # A second fault in 30 days. It blocks at most one GPU of a node.
+          # A second fault in 30 days. It blocks at most one GPU of a node, and never the only one.
           repeatedFaults: block
           # For training, where one bad link slows the whole job down:
           # nvlink: block

@@ -140,6 +140,16 @@ def test_a_blocked_gpu_gets_its_mig_layout(node, small):
     assert plugin.conditions(reason="RepeatedFaults", blocks=True)
 
 
+def test_the_only_gpu_is_never_blocked(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    fail_and_reboot(node, 0, 0)
+    plugin = start(node, **BLOCK)
+    (warning,) = eventually(lambda: plugin.conditions(reason="RepeatedFaults"), "the faults are remembered")
+    assert not warning["blocks"]
+    node.wait_for(allocatable=1)
+
+
 def test_a_block_evicts_no_claim(node):
     dra, plugin = claims.serve(node, "--dra-evict=true", config=quick(grace="30s", **BLOCK))
     for _ in range(2):

@@ -71,9 +71,10 @@ std::vector<Incident> JoinOverlapping(std::vector<Incident> all) {
 }  // namespace
 
 bool IsHardwareFault(const Condition& condition) {
-  return condition.blocks && condition.since && !condition.target.gpu.empty() &&
-         condition.remedy >= Remedy::kReset && condition.remedy <= Remedy::kReboot &&
-         condition.reason != Reason::kGpuMissing && condition.reason != Reason::kGpuUnreadable;
+  return condition.blocks && condition.since && !condition.boot_unknown &&
+         !condition.target.gpu.empty() && condition.remedy >= Remedy::kReset &&
+         condition.remedy <= Remedy::kReboot && condition.reason != Reason::kGpuMissing &&
+         condition.reason != Reason::kGpuUnreadable;
 }
 
 Incidents OpenIncidents(const std::vector<Condition>& conditions, const std::string& boot_id) {
@@ -147,8 +148,9 @@ std::vector<Condition> RepeatedFaults(const Incidents& all, const std::set<std::
                                        "status <GPU>; after a repair: ndp health forget <GPU>",
                           .since = counted[1].began});
   }
-  // A bad program can visit all GPUs. The one that has failed again first stays out.
-  if (reaction == config::Reaction::kBlock && !may_block.empty()) {
+  // A bad program can visit all GPUs. The one that has failed again first stays out. A node without
+  // its only GPU would be useless, and nothing would repair it.
+  if (reaction == config::Reaction::kBlock && !may_block.empty() && gpus.size() > 1) {
     Condition& first = conditions[may_block.begin()->second];
     first.blocks = true;
     first.next_step += "; to use it until its next fault: ndp health clear <GPU>";

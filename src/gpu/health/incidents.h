@@ -49,7 +49,8 @@ Incidents MergeIncidents(Incidents ours, const Incidents& others, WallTime now);
 // Those that count against the GPU, the oldest first.
 std::vector<Incident> CountedIncidents(const Incidents& all, const std::string& uuid, WallTime now);
 
-// RepeatedFaults for those of `gpus` that have failed again. At most one of them blocks.
+// RepeatedFaults for those of `gpus` that have failed again. At most one of them blocks, and never
+// the only GPU.
 std::vector<Condition> RepeatedFaults(const Incidents& all, const std::set<std::string>& gpus,
                                       config::Reaction reaction, WallTime now);
 
