@@ -74,6 +74,12 @@ store::File::Change FaultHistory::Merging() const {
 
 void FaultHistory::MoveTo(store::File file) {
   if (file.path() == file_.file().path()) return;
+  // These began while the boot ID was unreadable, and would otherwise count a second time.
+  for (auto& [uuid, of_gpu] : incidents_) {
+    for (Incident& each : of_gpu) {
+      if (each.boot_id.empty()) each.boot_id = file.place().boot_id;
+    }
+  }
   file_.MoveTo(std::move(file));
   Watch();
 }

@@ -48,6 +48,10 @@ std::string PartText(const Target& part) {
 
 bool IsXid(const Fault& fault) { return fault.condition.reason.id() == Reason::kXid; }
 
+bool IsAbsence(const Fault& fault) {
+  return fault.condition.reason == Reason::kGpuMissing && !fault.condition.boot_unknown;
+}
+
 bool IsFirmwareFault(const Fault& fault) { return IsGspTimeout(fault.condition.reason); }
 
 }  // namespace
@@ -76,6 +80,22 @@ void GpuHealth::Restore(GpuRecord record) {
   if (record_.recovered) record_.recovered = std::min(*record_.recovered, now);
   std::erase_if(record_.relapses, [now](MonoTime at) { return at > now; });
   if (std::ranges::any_of(record_.faults, IsFirmwareFault)) OnStall();
+}
+
+void GpuHealth::OnBootKnown(bool rebooted) {
+  for (std::optional<Condition>& problem : record_.problems) {
+    if (problem && problem->boot_unknown && rebooted) problem.reset();
+    if (problem) problem->boot_unknown = false;
+  }
+  if (!rebooted) {
+    for (Fault& fault : record_.faults) fault.condition.boot_unknown = false;
+    return;
+  }
+  std::erase_if(record_.faults, [](const Fault& fault) { return fault.condition.boot_unknown; });
+  if (std::ranges::none_of(record_.faults, IsAbsence)) record_.absent = false;
+  if (std::ranges::none_of(record_.faults, &Fault::needs_reset))
+    OnEvidence("the node has rebooted");
+  record_.relapses.clear();
 }
 
 bool GpuHealth::IsUnknownXid(const Fault& fault) const {
@@ -162,11 +182,8 @@ void GpuHealth::OnLost(const nvml::Failure& how) {
 
 void GpuHealth::OnAbsent() {
   // A damaged file may have the flag without its fault.
-  const auto is_missing = [](const Fault& fault) {
-    return fault.condition.reason == Reason::kGpuMissing;
-  };
   const bool recorded =
-      std::ranges::any_of(record_.faults, is_missing) || record_.faults.size() >= kMaxFaults;
+      std::ranges::any_of(record_.faults, IsAbsence) || record_.faults.size() >= kMaxFaults;
   if (std::exchange(record_.absent, true) && recorded) return;
   AddFault({.condition = {.reason = Reason::kGpuMissing,
                           .message = "the driver does not list the GPU any more"},
@@ -241,6 +258,12 @@ void GpuHealth::AddFault(Fault fault, bool lasting) {
            other.condition.target == fault.condition.target &&
            other.needs_reset == fault.needs_reset;
   });
+  // The stored fault has happened in this boot too, but its time may be of another one.
+  if (same != record_.faults.end() && same->condition.boot_unknown) {
+    same->condition.boot_unknown = false;
+    same->condition.since = fault.condition.since;
+    lasting = false;
+  }
   // After a reset it is a new fault, which needs another reset.
   const bool is_new = fault.needs_reset && !record_.awaits_reset;
   if (same != record_.faults.end() && lasting && !is_new) return;
@@ -320,8 +343,10 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   if (!probe.failure) {
     blamed_ = failing && record_.problems[static_cast<std::size_t>(Check::kAnswers)];
   }
-  const bool good = !probe.failure && !failing && !judgement.lost && !replaced && action == 0 &&
-                    !(sample.remapped_rows && sample.remapped_rows->failure);
+  const bool passed = !probe.failure && !failing && !judgement.lost && !replaced &&
+                      !(sample.remapped_rows && sample.remapped_rows->failure);
+  if (passed) last_passed_ = clock_->Wall();
+  const bool good = passed && action == 0;
   if (good && !cautious_until_) stalled_ = false;
   if (!good) {
     good_probes_ = 0;
@@ -340,7 +365,7 @@ void GpuHealth::OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabr
 
 void GpuHealth::AddProblem(const Finding& finding) {
   auto& problem = record_.problems[static_cast<std::size_t>(finding.check)];
-  if (problem) return;
+  if (problem && !problem->boot_unknown) return;
   problem = Condition{.reason = finding.reason,
                       .message = finding.message,
                       .next_step = finding.next_step,
@@ -365,7 +390,7 @@ void GpuHealth::UpdateProblems(const ProbeReport& report, const Judgement& judge
     if (found != judgement.bad.end()) {
       good_in_row_[i] = 0;
       ++bad_in_row_[i];
-      if (problem) {
+      if (problem && !problem->boot_unknown) {
         ++problem->count;
       } else if (report.polled &&
                  (report.first || bad_in_row_[i] >= BadSamplesNeeded(check, report.probe) ||
@@ -466,12 +491,16 @@ void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& t
     Advice advice = Advise(*fault, uuid);
     condition.remedy = advice.remedy;
     condition.next_step = std::move(advice.next_step);
+    if (condition.reason == Reason::kRecoveryAction) condition.recovery_action = fault->code;
+    if (condition.reason == Reason::kGpuHangs && (hung_ || stalled_))
+      condition.failing_since = std::max(condition.since, last_passed_);
     add(std::move(condition));
   }
   for (std::size_t i = 0; i < record_.problems.size(); ++i) {
     if (!record_.problems[i]) continue;
     Condition condition = *record_.problems[i];
     condition.remedy = RemedyOf(static_cast<Check>(i), /*blocks=*/true);
+    if (bad_in_row_[i] > 0) condition.failing_since = std::max(condition.since, last_passed_);
     add(std::move(condition));
   }
   for (const Finding& warning : warnings_) {

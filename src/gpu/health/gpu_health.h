@@ -27,6 +27,9 @@ class GpuHealth {
   void Configure(const config::Health& settings);
   // Continues with what an earlier process of this boot has saved.
   void Restore(GpuRecord record);
+  // Drops the restored conditions that are still `boot_unknown` if `rebooted`, or else confirms
+  // them.
+  void OnBootKnown(bool rebooted);
   // Whether another instance's record has an XID that is newer than all we know, and unknown to us.
   bool MissedXidsOf(const GpuRecord& other) const;
   void AddXidsOf(const GpuRecord& other);
@@ -111,8 +114,9 @@ class GpuHealth {
 
   int good_probes_ = 0;  // in a row
   std::optional<MonoTime> last_probe_;
-  std::optional<int> action_;  // as last read; never set if the driver does not report it
-  bool no_action_ = false;     // it was "none" after the last fault
+  std::optional<WallTime> last_passed_;  // a probe without failing queries or a failed row remap
+  std::optional<int> action_;            // as last read; never set if the driver does not report it
+  bool no_action_ = false;               // it was "none" after the last fault
   bool hung_ = false;
   bool stalled_ = false;  // until a good probe
   bool blamed_ = false;   // for queries that still fail

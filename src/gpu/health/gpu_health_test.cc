@@ -70,6 +70,22 @@ TEST_F(GpuHealthTest, IsHealthyAtFirst) {
   EXPECT_FALSE(gpu_.NextProbe());
 }
 
+TEST_F(GpuHealthTest, AProblemFailsSinceItsLastGoodProbe) {
+  Fail(999);
+  Probe(/*at_once=*/true);
+  const WallTime since = clock_.Wall();
+  EXPECT_EQ(Conditions().at(0).failing_since, since);
+  clock_.Advance(1h);
+  failure_.reset();
+  Probe();
+  EXPECT_EQ(Conditions().at(0).failing_since, std::nullopt);
+  clock_.Advance(10s);
+  Fail(999);
+  Probe();
+  EXPECT_EQ(Conditions().at(0).since, since);
+  EXPECT_EQ(Conditions().at(0).failing_since, since + 1h);
+}
+
 TEST_F(GpuHealthTest, TakesTheXidOfAnotherInstanceOnce) {
   GpuHealth other(clock_, settings_);
   clock_.Advance(1s);

@@ -118,6 +118,12 @@ void GpuMonitor::OnStored(HealthMemory stored) {
   Changed();
 }
 
+void GpuMonitor::OnBootKnown(bool rebooted) {
+  if (rebooted) restored_.gpus.clear();
+  for (auto& [uuid, gpu] : gpus_) gpu->health.OnBootKnown(rebooted);
+  Changed();
+}
+
 void GpuMonitor::Forget(const std::string& uuid) {
   log::Info("GPU is no longer expected", {{"gpu", uuid}});
   Gpu& gpu = Track(uuid);

@@ -114,6 +114,8 @@ class GpuMonitor {
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
   void OnStored(HealthMemory stored);
+  // The boot ID has become readable; see GpuHealth.
+  void OnBootKnown(bool rebooted);
   // The node is no longer meant to have this GPU.
   void Forget(const std::string& uuid);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.

@@ -32,6 +32,17 @@ Condition StateLost(const Error& why) {
                            : "make the file readable, and restart the plugin"};
 }
 
+void MarkBootUnknown(std::map<std::string, GpuRecord>& gpus) {
+  std::erase_if(gpus, [](const auto& each) { return each.second.healthy(); });
+  for (auto& [uuid, record] : gpus) {
+    record.updated = {};  // a time of another boot must not outdate anything
+    for (Fault& fault : record.faults) fault.condition.boot_unknown = true;
+    for (std::optional<Condition>& problem : record.problems) {
+      if (problem) problem->boot_unknown = true;
+    }
+  }
+}
+
 }  // namespace
 
 // Without a boot id, we could not tell whether a fault is from before a reboot.
@@ -63,9 +74,16 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
       state_(context, HealthFile(store::Id::kHealth, place, settings)),
       degraded_(context, HealthFile(store::Id::kDegraded, place, settings)),
       module_(context, HealthFile(store::Id::kModule, place, settings)) {
-  const Result<doc::Value> stored = state_.file().Read();
+  const Result<doc::Value> stored =
+      store::File(store::Id::kHealth, place, settings.state_file).Read();
   if (!stored.ok()) lost_ = stored.error();
-  SavedState state = OfBoot(FromDoc(stored.value_or({})), place.boot_id);
+  SavedState state = FromDoc(stored.value_or({}));
+  stored_boot_id_ = state.boot_id;
+  if (place.boot_id.empty()) {
+    MarkBootUnknown(state.gpus);
+  } else {
+    state = OfBoot(std::move(state), place.boot_id);
+  }
   fences_.Add(state.fences);
   fences_.set_pins(state.pins);
   saved_pins_ = std::move(state.pins);
@@ -77,7 +95,10 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
 
 std::string HealthFiles::ModuleOf(const SavedState& state) const {
   // After an earlier release has run, .ndp-module may be older than the faults.
-  return state.module.empty() ? module_.Load().TextAt("inode") : InodeOf(state.module);
+  if (!state.module.empty()) return InodeOf(state.module);
+  if (!place_.boot_id.empty()) return module_.Load().TextAt("inode");
+  const store::Place of_state{.plugins = place_.plugins, .boot_id = state.boot_id};
+  return HealthFile(store::Id::kModule, of_state, settings_).Read().value_or({}).TextAt("inode");
 }
 
 void HealthFiles::WatchStateFile() {
@@ -115,11 +136,24 @@ std::string HealthFiles::SaveModule(const std::string& inode) {
 void HealthFiles::Configure(const config::Health& settings) {
   const bool moved = settings.state_file != settings_.state_file;
   settings_ = settings;
-  if (!moved) return;
-  module_.MoveTo(HealthFile(store::Id::kModule, place_, settings));
-  state_.MoveTo(HealthFile(store::Id::kHealth, place_, settings));
+  if (moved) MoveFiles();
+}
+
+void HealthFiles::SetBootId(std::string boot_id) {
+  place_.boot_id = std::move(boot_id);
+  // What these keep for their files lacks the boot ID.
+  module_.Save({});
+  degraded_.Save({});
+  saved_.degraded = {};
+  MoveFiles();
+  SaveSoon();
+}
+
+void HealthFiles::MoveFiles() {
+  module_.MoveTo(HealthFile(store::Id::kModule, place_, settings_));
+  state_.MoveTo(HealthFile(store::Id::kHealth, place_, settings_));
   state_.SaveMerged(Merging());
-  degraded_.MoveTo(HealthFile(store::Id::kDegraded, place_, settings));
+  degraded_.MoveTo(HealthFile(store::Id::kDegraded, place_, settings_));
   WatchStateFile();
 }
 

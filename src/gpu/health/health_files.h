@@ -43,6 +43,13 @@ class HealthFiles {
   const HealthMemory& saved() const { return saved_; }
   void Configure(const config::Health& settings);
 
+  // While its boot ID is empty, nothing is written, and the saved faults are `boot_unknown`.
+  const store::Place& place() const { return place_; }
+  // The boot ID that the state file had at the start.
+  const std::string& stored_boot_id() const { return stored_boot_id_; }
+  // Starts to write the files. The caller must have dropped the faults of another boot.
+  void SetBootId(std::string boot_id);
+
   // If something has changed. It comes after an update that was asked for before, so a device list
   // does not wait for it.
   void SaveSoon();
@@ -60,6 +67,7 @@ class HealthFiles {
   doc::Value Merged(const doc::Value& stored, const FencesByUuid& more = {});
   store::File::Change Merging();
   void Save();
+  void MoveFiles();
   // Returns the module's name for the state file, which is written next.
   std::string SaveModule(const std::string& inode);
   // The module that the faults of this state belong to.
@@ -71,7 +79,8 @@ class HealthFiles {
 
   os::EventLoop& loop_;
   os::DirectoryWatcher& directories_;
-  const store::Place place_;
+  store::Place place_;
+  std::string stored_boot_id_;
   config::Health settings_;
   Fences& fences_;
   const std::function<HealthMemory()> current_;

@@ -48,6 +48,7 @@ constexpr Duration kDevicesSettle = 100ms;
 constexpr Duration kLinksDelay = 200ms;
 // Device lists must not wait for the disk.
 constexpr Duration kSaveDelay = 20ms;
+constexpr Duration kBootIdRetry = 2s;
 // On a busy node a working driver may not answer for some seconds.
 constexpr Duration kMinSilence = 10s;
 
@@ -161,6 +162,18 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
   monitor_.AvoidStalledGpus(LastSeen());
   nvml_.ReadMigSetups(settings.mig.on());
   nvml_.ReadUseDetails(settings.web.dcgm_metrics);
+  if (files_.place().boot_id.empty()) RetryBootId();
+}
+
+void Machine::RetryBootId() {
+  boot_id_timer_ = deps_.loop.After(kBootIdRetry, [this] {
+    const store::Place place = store::PlaceOf(files_.place().plugins, settings_.common.host_root);
+    if (place.boot_id.empty()) return RetryBootId();
+    log::Info("boot ID read", {{"boot_id", place.boot_id}, {"stored", files_.stored_boot_id()}});
+    history_.MoveTo(HealthFile(store::Id::kFaults, place, settings_.health));
+    monitor_.OnBootKnown(/*rebooted=*/place.boot_id != files_.stored_boot_id());
+    files_.SetBootId(place.boot_id);
+  });
 }
 
 void Machine::ReadMigSetups(bool on) {
@@ -329,7 +342,7 @@ void Machine::Configure(const config::Settings& settings) {
   const config::Settings before = std::exchange(settings_, settings);
   gpus_file_.MoveTo(inventory::GpusFile(settings));
   files_.Configure(settings.health);
-  history_.MoveTo(HealthFile(store::Id::kFaults, gpus_file_.file().place(), settings.health));
+  history_.MoveTo(HealthFile(store::Id::kFaults, files_.place(), settings.health));
   worker_.set_watchdog(settings.health.watchdog);
   if (!(settings.health == before.health)) monitor_.Configure(settings.health);
   // MPS now gives GPUs their default mode back. Polls would need a minute to see that.

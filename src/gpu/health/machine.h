@@ -136,6 +136,7 @@ class Machine {
   void SetReady();
   void ApplyExclusions();
   void SaveGpus();
+  void RetryBootId();
   std::vector<Condition> FindRepeatedFaults() const;
   void Publish();
 
@@ -173,6 +174,7 @@ class Machine {
   os::EventLoop::Handle devices_settle_;
   os::EventLoop::Handle links_timer_;
   os::EventLoop::Handle save_timer_;
+  os::EventLoop::Handle boot_id_timer_;
 };
 
 }  // namespace ndp::health

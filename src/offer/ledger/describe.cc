@@ -126,7 +126,8 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
       entry.next_step = WithGpu(condition.next_step, target.gpu, machine);
       const inventory::Gpu* gpu = target.gpu.empty() ? nullptr : machine.FindUuid(target.gpu);
       if (gpu != nullptr) entry.index = gpu->index;
-      if (condition.blocks) entry.pods = ledger.PodsOf({target}, {});
+      // Agents of all releases evict the listed pods, which a fault of another boot must not cause.
+      if (condition.blocks && !condition.boot_unknown) entry.pods = ledger.PodsOf({target}, {});
       for (const std::string& pod : entry.pods) {
         if (names.contains(pod)) entry.pod_names[pod] = names.at(pod);
       }
