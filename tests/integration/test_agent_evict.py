@@ -1,9 +1,14 @@
 """The requests of `ndp-kube agent --evict`. tests/cluster has the real policy."""
 
 import contextlib
+import fcntl
+import json
+import os
 import shutil
 
-from support.api.agent import Agent, agent
+import pytest
+
+from support.api.agent import Agent, agent, share
 from support.api.server import Refused
 from support.sim.node import eventually
 
@@ -11,9 +16,11 @@ __all__ = ["agent"]
 
 POD = {"metadata": {"deletionTimestamp": "2020-01-02T00:00:00Z", "deletionGracePeriodSeconds": 30},
        "status": {"startTime": "2020-01-01T00:00:00Z", "conditions": [{"type": "Ready"}]}}
+CRASHED = POD | {"status": POD["status"] | {
+    "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": "2200-01-01T00:00:00Z"}]}}
 
 
-def serve_pods(api):
+def serve_pods(api, crashed=()):
     """Returns the list of requests that change a pod. The first of them meets a conflict."""
     changes, usual = [], api.answer
 
@@ -28,7 +35,7 @@ def serve_pods(api):
                 raise Refused(409, "the pod has changed")
         elif "gracePeriodSeconds" in body:
             raise Refused(422, "ndp evicts only with the pod's own grace period")
-        return POD
+        return CRASHED if path.rpartition("/")[2] in crashed else POD
 
     api.answer = answer
     return changes
@@ -61,3 +68,86 @@ def test_a_pod_is_marked_and_deleted_only_while_plugin_and_fault_last(agent, nod
     assert marked["metadata"] == {}
     assert [each["type"] for each in marked["status"]["conditions"]] == ["Ready", "DisruptionTarget"]
     assert deletion == {"preconditions": {"uid": "train"}}
+
+
+def deleted(changes):
+    return {request.removeprefix("DELETE ") for request, _ in changes if request.startswith("DELETE")}
+
+
+def drain_a_shared_gpu(agent, node, *pods):
+    """Returns the plugin's report, once that has both conditions and the names of the pods."""
+    def report():
+        found = json.loads((agent.link.parent / "node.json").read_text())
+        named = [each["reason"] for each in found["conditions"] if len(each.get("podNames", [])) == len(pods)]
+        return named == ["Xid48", "RecoveryAction"] and found
+
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    node.start_plugin(f"--agent-dir={agent.link.parent}", config=share(2))
+    node.wait_for(allocatable=2)
+    node.await_events()
+    for name in pods:
+        node.allocate(1, pod=name)
+    node.sim("set --recovery-action 4")
+    node.xid(0, 48)
+    return eventually(report, "the report names the pods")
+
+
+@pytest.mark.long
+def test_a_pod_of_a_draining_gpu_stays_until_it_fails_or_its_deadline_passes(agent, node):
+    drain_a_shared_gpu(agent, node, "crashes", "works")
+    crashed = set()
+    changes = serve_pods(agent.api, crashed)
+    agent.start("--evict")
+    for name in "crashes", "works":
+        agent.until_event(name, "GpuEvictionSkipped", "may keep running until")
+    assert not changes
+    crashed.add("crashes")
+    agent.until_event("crashes", "GpuEviction", "has deleted")
+    assert deleted(changes) == {"crashes"}
+    node.write_config(share(2) | {"health": {"evictionDelay": "1s"}})
+    agent.until_event("works", "GpuEviction", "has deleted")
+
+
+@pytest.mark.long
+def test_a_mixed_pair_with_release_0_7_evicts_without_a_deadline(agent, node, request):
+    report = drain_a_shared_gpu(agent, node, "works")
+    node.plugins[0].stop()
+    # The agent of 0.7 ignores the new key, and evicts for these values, which its own plugin wrote too.
+    for fault in filter(lambda each: each["blocks"], report["conditions"]):
+        del fault["evictAt"]
+        assert {key: value for key, value in fault.items() if key not in ("reason", "message", "nextStep")} == {
+            "gpu": node.uuid(0), "index": 0, "blocks": True, "cause": "fault", "remedy": "reset",
+            "since": fault["since"], "pods": ["works"], "podNames": {"works": "default/works"}}
+
+    # The lock stands for a running plugin of 0.7.
+    (agent.link.parent / "node.json").write_text(json.dumps(report))
+    lock = os.open(agent.link.parent, os.O_RDONLY)
+    request.addfinalizer(lambda: os.close(lock))
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    serve_pods(agent.api)
+    agent.start("--evict")
+    agent.until_event("works", "GpuEviction", "has deleted")
+
+
+def test_a_drain_keeps_its_deadline_if_the_plugin_restarts_without_a_driver(agent, node):
+    report = drain_a_shared_gpu(agent, node, "works")
+    node.plugins[0].stop()
+    node.sim("driver gone")
+    plugin = node.start_plugin("--fail-on-init-error=false", config=share(2))
+    (fault,) = eventually(lambda: plugin.conditions(reason="Xid48"), "the fault is restored")
+    assert fault["evictAt"] in [each.get("evictAt") for each in report["conditions"]]
+
+
+@pytest.mark.long
+def test_a_busy_gpu_that_falls_off_the_bus_evicts_the_pods_of_other_gpus(agent, node):
+    agent.serve()
+    (held,) = node.allocate(1, pod="beside")["devices"]
+    lost = 1 if held == node.uuid(0) else 0
+    node.xid(lost, 79)
+    node.sim(f"gpu --gpu {lost} --state lost")
+    node.sim("set --recovery-action 2")
+    node.wait_for(capacity=8, allocatable=0)
+    serve_pods(agent.api)
+    agent.start("--evict")
+    agent.until_event("beside", "GpuEviction", "needs a reboot (RecoveryAction)")

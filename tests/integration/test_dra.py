@@ -177,10 +177,10 @@ def test_a_fault_is_a_taint_and_reaches_the_pods(node):
 @pytest.mark.parametrize(("evicts", "effect", "other"),
                          [("false", "NoSchedule", "NoExecute"), ("true", "NoExecute", "NoSchedule")])
 def test_a_toleration_counts_only_for_its_effect(node, evicts, effect, other):
-    dra, _ = serve(node, f"--dra-evict={evicts}", config={"health": {"recovery": {"holdOff": "1h"}}})
-    node.await_events()
-    node.xid(1, 61)
-    eventually(lambda: dra.taints() == {"gpu-1": [f"xid=61:{effect}"]}, "it is tainted")
+    health = {"evictionDelay": "0s", "polling": {"interval": "100ms"}}
+    dra, _ = serve(node, f"--dra-evict={evicts}", config={"health": health})
+    node.sim("set --gpu 1 --remap-failure 1")
+    eventually(lambda: dra.taints() == {"gpu-1": [f"unhealthy=RowRemapFailed:{effect}"]}, "it is tainted")
     assert "takes no new pods" in dra.refusal("wrong", "gpu-1", tolerations=[{"exists": True, "effect": other}])
     assert dra.prepare("right", "gpu-1", tolerations=[{"exists": True, "effect": effect}]) == prepared("right", "gpu-1")
 

@@ -200,3 +200,15 @@ def test_a_time_sliced_gpu_changes_its_api_when_its_pods_have_ended(node):
     eventually(lambda: healthy(node) == {f"{node.uuid(0)}::{n}" for n in (0, 1)}, "the other one waits", pause=0.1)
     dra.unprepare("a")
     node.wait_for(allocatable=4)
+
+
+def test_a_claim_for_all_memory_is_evicted_like_that_of_a_whole_gpu(node):
+    dra = up(node, 2)
+    plugin = dra.serve("--dra-evict", config=ON)
+    prepare(dra, "part", ("gpu-0", "1Gi"))
+    prepare(dra, "whole", ("gpu-1", dra.devices()["gpu-1"]["capacity"]["memory"]["value"]))
+    node.await_events()
+    node.sim("set --recovery-action 4")
+    node.xid("0,1", 48)
+    eventually(lambda: len(plugin.conditions(reason="RecoveryAction")) == 2, "both GPUs drain")
+    eventually(lambda: dra.taints() == {"gpu-0": ["xid=48:NoSchedule"], "gpu-1": ["xid=48:NoExecute"]}, "one evicts")

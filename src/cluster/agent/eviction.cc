@@ -5,11 +5,13 @@
 #include <algorithm>
 #include <optional>
 #include <string_view>
+#include <utility>
 
 #include "base/duration.h"
 #include "base/text.h"
 #include "kube/api_task.h"
 #include "kube/object.h"
+#include "report/eviction_rule.h"
 
 namespace ndp::agent {
 namespace {
@@ -20,14 +22,6 @@ using Action = EvictionDecision::Action;
 constexpr std::string_view kPolicyMark = "ndp evicts only ";
 // The kubelet knows a static pod by a hash, and the API server by another UID.
 constexpr std::size_t kStaticUidLength = 32;
-
-bool BreaksGpu(const Condition& fault) {
-  // A degraded GPU may still work, also if it is set to block.
-  if (fault.reason == Reason::kUncorrectableEcc) return false;
-  return fault.blocks && fault.cause == Cause::kFault && fault.reason.properties().of_hardware &&
-         !fault.target.gpu.empty() && fault.remedy >= Remedy::kReset &&
-         fault.remedy <= Remedy::kReboot;
-}
 
 // Empty unless the chart's policy has refused the request.
 std::string RefusalOfPolicy(const kube::ApiResponse& answer) {
@@ -77,19 +71,44 @@ Duration AgeOfPod(const doc::Value& pod, WallTime at) {
   return std::max(at - start.value_or(at), Duration());
 }
 
+// Whether a container has restarted, or the pod has stopped being Ready.
+bool HasFailedSince(const doc::Value& pod, WallTime fault) {
+  const WallTime since = std::chrono::floor<std::chrono::seconds>(fault);  // as in a pod's status
+  const auto has_restarted = [since](const doc::Value& container) {
+    const auto ended =
+        ParseWallTime(container.At("lastState").At("terminated").TextAt("finishedAt"));
+    const auto started = ParseWallTime(container.At("state").At("running").TextAt("startedAt"));
+    return ended >= since || (container.At("restartCount").AsInt() > 0 && started >= since);
+  };
+  const doc::Value& status = pod.At("status");
+  for (const char* containers : {"containerStatuses", "initContainerStatuses"}) {
+    if (std::ranges::any_of(status.At(containers).items(), has_restarted)) return true;
+  }
+  const doc::Value& ready = kube::ItemWith(status.At("conditions"), "type", "Ready");
+  return ready.TextAt("status") == "False" &&
+         ParseWallTime(ready.TextAt("lastTransitionTime")).value_or(since) >= since;
+}
+
 }  // namespace
 
 std::map<std::string, PodOnBrokenGpu> PodsOnBrokenGpus(const report::NodeReport& report) {
   std::map<std::string, PodOnBrokenGpu> pods;
   for (const report::ConditionReport& fault : report.conditions) {
-    if (!BreaksGpu(fault) || !fault.since) continue;
+    if (!report::BreaksGpu(fault)) continue;
     const std::string text = fmt::format(
         "GPU {} needs a {} ({})", fault.index ? fmt::to_string(*fault.index) : fault.target.gpu,
         fault.remedy == Remedy::kReboot ? "reboot" : "reset", fault.reason.name());
     for (const std::string& uid : fault.pods) {
-      if (pods.contains(uid) && pods.at(uid).since <= *fault.since) continue;
+      const bool is_first = !pods.contains(uid);
       PodOnBrokenGpu& pod = pods[uid];
-      pod = {.uid = uid, .fault = text, .since = *fault.since};
+      // No deadline sorts first. The text names the fault for which the pod has to leave.
+      if (is_first ||
+          std::pair(fault.evict_at, *fault.since) < std::pair(pod.deadline, pod.since)) {
+        pod.fault = text;
+        pod.deadline = fault.evict_at;
+      }
+      if (!is_first && pod.since <= *fault.since) continue;
+      pod = {.uid = uid, .fault = pod.fault, .since = *fault.since, .deadline = pod.deadline};
       if (!fault.pod_names.contains(uid)) continue;
       const auto parts = Split(fault.pod_names.at(uid), '/');
       if (parts.size() != 2 || !std::ranges::all_of(parts, IsDns1123Subdomain)) continue;
@@ -106,7 +125,7 @@ EvictionDecision AfterFailedRequest(const kube::ApiResponse& answer) {
 }
 
 EvictionDecision DecideEviction(const PodOnBrokenGpu& pod, const DeletionDryRuns& dry_runs,
-                                Duration min_age) {
+                                Duration min_age, WallTime now) {
   const auto& [probe, plain] = dry_runs;
   if (pod.uid.size() == kStaticUidLength)
     return {Action::kLeave, "it is a static pod, which only a change of its file on the node ends"};
@@ -134,6 +153,11 @@ EvictionDecision DecideEviction(const PodOnBrokenGpu& pod, const DeletionDryRuns
             fmt::format(
                 "it had run for less than {} (agent.evictMinAge), so it may have caused the fault",
                 FormatDuration(min_age))};
+  }
+  if (pod.MayStay(now) && !HasFailedSince(plain.body, pod.since)) {
+    return {Action::kWait, fmt::format("it may keep running until {} (health.evictionDelay), "
+                                       "unless it restarts or stops being Ready",
+                                       FormatWallTime(*pod.deadline))};
   }
   return {Action::kEvict};
 }

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 
 #include "base/clock.h"
@@ -16,6 +17,10 @@ struct PodOnBrokenGpu {
   std::string name_space = {}, name = {};  // empty until the plugin knows them
   std::string fault = {};                  // "GPU 3 needs a reset (Xid48)"
   WallTime since = {};                     // of its earliest fault
+  // Until then it may stay if it works. Not set if any of its faults evicts immediately.
+  std::optional<WallTime> deadline = {};
+
+  bool MayStay(WallTime now) const { return deadline && now < *deadline; }
 };
 
 // By UID: the pods of GPUs that cannot work again without a reset or a reboot.
@@ -34,6 +39,7 @@ struct EvictionDecision {
   enum class Action {
     kEvict,
     kLeave,
+    kWait,  // for its deadline, or until it fails
     kRetry,
     kNothing,  // the pod has ended, is being deleted, or is gone
   };
@@ -42,7 +48,7 @@ struct EvictionDecision {
 };
 
 EvictionDecision DecideEviction(const PodOnBrokenGpu& pod, const DeletionDryRuns& dry_runs,
-                                Duration min_age);
+                                Duration min_age, WallTime now);
 
 // What follows if a request for a pod has failed.
 EvictionDecision AfterFailedRequest(const kube::ApiResponse& answer);

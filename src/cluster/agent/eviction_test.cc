@@ -142,10 +142,63 @@ TEST(Eviction, Decides) {
   };
   for (const auto& each : cases) {
     const auto [action, why] = DecideEviction({.uid = each.uid, .since = Noon()}, each.dry_runs,
-                                              std::chrono::minutes(each.min_minutes));
+                                              std::chrono::minutes(each.min_minutes), Noon());
     EXPECT_EQ(action, each.action) << each.name;
     EXPECT_TRUE(each.why.empty() ? why.empty() : why.contains(each.why))
         << each.name << ": " << why;
+  }
+}
+
+TEST(Eviction, TheEarliestDeadlineOfAPodsGpusCounts) {
+  report::NodeReport report;
+  report.conditions.assign(2, FaultWithPod("RecoveryAction", Remedy::kReset));
+  report.conditions[0].evict_at = Noon() + std::chrono::hours(2);
+  report.conditions[1].evict_at = Noon() + std::chrono::hours(1);
+  EXPECT_EQ(PodsOnBrokenGpus(report).at("u").deadline, report.conditions[1].evict_at);
+  report.conditions.push_back(FaultWithPod("Xid79", Remedy::kReboot));
+  report.conditions[2].since = Noon() + std::chrono::minutes(5);
+  const PodOnBrokenGpu pod = PodsOnBrokenGpus(report).at("u");
+  EXPECT_EQ(pod.deadline, std::nullopt);
+  EXPECT_EQ(pod.fault, "GPU 3 needs a reboot (Xid79)");
+  EXPECT_EQ(pod.since, Noon());
+}
+
+TEST(Eviction, BeforeItsDeadlineOnlyAPodThatHasFailedSinceTheFaultLeaves) {
+  const auto ready = [](const std::string& status, const std::string& time) {
+    return "conditions: [{type: Ready, status: '" + status + "', lastTransitionTime: '2026-01-01T" +
+           time + "Z'}]";
+  };
+  const auto runs = [](const std::string& list, int restarts, const std::string& time) {
+    return list + ": [{restartCount: " + std::to_string(restarts) +
+           ", state: {running: {startedAt: '2026-01-01T" + time + "Z'}}}]";
+  };
+  const struct {
+    std::string status;
+    Action action;
+    int minutes = 59;
+  } cases[] = {
+      {ready("True", "11:00:00"), Action::kWait},
+      {ready("True", "11:00:00"), Action::kEvict, 60},
+      {ready("True", "12:01:00"), Action::kWait},
+      {ready("False", "11:59:59"), Action::kWait},
+      {ready("False", "12:00:00"), Action::kEvict},
+      {runs("containerStatuses", 3, "11:30:00"), Action::kWait},
+      {runs("containerStatuses", 3, "12:00:01"), Action::kEvict},
+      {runs("initContainerStatuses", 1, "12:00:01"), Action::kEvict},
+      {runs("initContainerStatuses", 0, "12:00:01"), Action::kWait},
+      {"containerStatuses: [{lastState: {terminated: {finishedAt: '2026-01-01T12:00:00Z'}}}]",
+       Action::kEvict},
+      {runs("containerStatuses", 0, "11:59:00"), Action::kLeave, 60},
+  };
+  const PodOnBrokenGpu pod{.uid = "u",
+                           .since = Noon() + std::chrono::milliseconds(300),
+                           .deadline = Noon() + std::chrono::hours(1)};
+  for (const auto& each : cases) {
+    const DeletionDryRuns dry_runs{ErrorAnswer(422, "ndp evicts only some pods"),
+                                   PodAnswer(each.status)};
+    const WallTime now = Noon() + std::chrono::minutes(each.minutes);
+    EXPECT_EQ(DecideEviction(pod, dry_runs, std::chrono::minutes(10), now).action, each.action)
+        << each.status;
   }
 }
 

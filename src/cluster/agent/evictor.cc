@@ -21,6 +21,8 @@ using Action = EvictionDecision::Action;
 constexpr Duration kWaitForAllocatable = std::chrono::seconds(15);
 // The end of the plugin causes no event.
 constexpr Duration kEvictionPoll = std::chrono::seconds(1);
+// The agent may not watch pods, so it polls those that wait for their deadline.
+constexpr Duration kReexamineAfter = std::chrono::seconds(10);
 // The API server keeps an event for an hour, and a pod can stay longer.
 constexpr Duration kRenewEventAfter = std::chrono::minutes(30);
 
@@ -72,9 +74,15 @@ void Evictor::ReadFaults() {
   const std::string file = program_.settings.cluster.agent_dir + "/node.json";
   const auto json = doc::ParseJson(os::HostFs().Read(file).value_or(""));
   const auto node = json.ok() ? report::FromJson(*json) : json.error();
-  pods_.clear();
+  const auto before = std::exchange(pods_, {});
   if (node.ok()) pods_ = PodsOnBrokenGpus(*node);
-  std::erase_if(progress_, [this](const auto& each) { return !pods_.contains(each.first); });
+  std::erase_if(progress_, [&](const auto& each) {
+    const auto& [uid, progress] = each;
+    if (!pods_.contains(uid)) return true;
+    // A pod that was too young for an old record of the kernel log may be old enough for a new
+    // fault.
+    return progress.last.action == Action::kLeave && pods_.at(uid).since > before.at(uid).since;
+  });
   Poll();
 }
 
@@ -90,15 +98,25 @@ void Evictor::Poll() {
   poll_ = program_.loop.After(kEvictionPoll, [this] { Poll(); });
   // See report/plugin_state.h.
   if (!os::IsLocked(program_.settings.cluster.agent_dir)) return progress_.clear();
+  const MonoTime now = program_.clock.Now();
+  const WallTime wall = program_.clock.Wall();
+  // Pods that may stay take turns, and do not delay those that must leave.
+  const auto rank = [&](const PodOnBrokenGpu& pod) {
+    return std::pair(pod.MayStay(wall), progress_.at(pod.uid).due);
+  };
+  const PodOnBrokenGpu* next = nullptr;
   for (const auto& [uid, pod] : pods_) {
-    progress_.try_emplace(uid, Progress{.due = program_.clock.Now() + kWaitForAllocatable});
+    Progress& progress =
+        progress_.try_emplace(uid, Progress{.due = now + kWaitForAllocatable}).first->second;
+    if (progress.last.action == Action::kWait && !pod.MayStay(wall)) progress.due = now;
     if (busy_ || pod.name.empty() || !IsDue(uid)) continue;
-    if (const EvictionDecision last = progress_.at(uid).last; last.action == Action::kLeave) {
+    if (const EvictionDecision last = progress.last; last.action == Action::kLeave) {
       Conclude(pod, last);
-    } else {
-      Examine(pod);
+    } else if (next == nullptr || rank(pod) < rank(*next)) {
+      next = &pod;
     }
   }
+  if (next != nullptr) Examine(*next);
 }
 
 bool Evictor::IsDue(const std::string& uid) const {
@@ -110,14 +128,14 @@ void Evictor::Examine(const PodOnBrokenGpu& pod) {
   kube::ApiRequest request = DryDeletionOf(pod);
   request.body.Set("gracePeriodSeconds", kProbeGraceSeconds);
   program_.api.Send(std::move(request), [this, pod](kube::ApiResponse probe) {
-    program_.api.Send(DryDeletionOf(pod),
-                      [this, pod, probe = std::move(probe)](kube::ApiResponse plain) {
-                        const DeletionDryRuns dry_runs{probe, std::move(plain)};
-                        const EvictionDecision decision =
-                            DecideEviction(pod, dry_runs, program_.settings.cluster.evict_min_age);
-                        if (decision.action != Action::kEvict) return Conclude(pod, decision);
-                        Evict(pod, dry_runs.plain.body);
-                      });
+    program_.api.Send(
+        DryDeletionOf(pod), [this, pod, probe = std::move(probe)](kube::ApiResponse plain) {
+          const DeletionDryRuns dry_runs{probe, std::move(plain)};
+          const EvictionDecision decision = DecideEviction(
+              pod, dry_runs, program_.settings.cluster.evict_min_age, program_.clock.Wall());
+          if (decision.action != Action::kEvict) return Conclude(pod, decision);
+          Evict(pod, dry_runs.plain.body);
+        });
   });
 }
 
@@ -148,7 +166,9 @@ void Evictor::Conclude(const PodOnBrokenGpu& pod, const EvictionDecision& decisi
   Progress& progress = progress_.at(pod.uid);
   progress.last = decision;
   const bool is_over = decision.action == Action::kEvict || decision.action == Action::kNothing;
-  progress.due = is_over ? MonoTime::max() : program_.clock.Now() + progress.retries.Next();
+  const Duration pause =
+      decision.action == Action::kWait ? kReexamineAfter : progress.retries.Next();
+  progress.due = is_over ? MonoTime::max() : program_.clock.Now() + pause;
 }
 
 void Evictor::Announce(const PodOnBrokenGpu& pod, const char* reason, const std::string& text) {

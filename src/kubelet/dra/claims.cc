@@ -235,12 +235,13 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
 }
 
 Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& results,
-                   const ledger::Ledger& ledger, const Conditions& conditions, bool evicts) {
+                   const ledger::Ledger& ledger, const Conditions& conditions,
+                   const std::vector<Condition>& evicting) {
   for (const report::DraResult& result : results) {
     const auto device = std::ranges::find(claim.devices, result.device, &ClaimDevice::name);
     if (device == claim.devices.end() || result.admin_access) continue;
     const Target target = WithResource(ledger, ledger::TargetOf("", device->uuid, *ledger.machine));
-    if (const Condition* why = FindUntolerated(target, conditions, evicts, result.tolerations)) {
+    if (const Condition* why = FindUntolerated(target, conditions, evicting, result.tolerations)) {
       return NotYet(fmt::format("{} takes no new pods ({}: {}); {}", device->name,
                                 why->reason.name(), why->message, kDeleteThePod));
     }

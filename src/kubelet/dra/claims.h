@@ -32,7 +32,8 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
 // For a new claim. The scheduler may not have seen a taint yet, so a fault or a fence keeps the
 // claim off a device unless its request tolerates that.
 Status CheckTaints(const Claim& claim, const std::vector<report::DraResult>& results,
-                   const ledger::Ledger& ledger, const Conditions& conditions, bool evicts);
+                   const ledger::Ledger& ledger, const Conditions& conditions,
+                   const std::vector<Condition>& evicting);
 
 // For a new claim: a request may have several replicas only if their resources allow that.
 Status CheckOneReplica(const Claim& claim, const resources::Resources& offered);

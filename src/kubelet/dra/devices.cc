@@ -193,8 +193,8 @@ struct Taint {
 };
 
 // One for each key. The most important condition gives the value.
-std::vector<Taint> FindTaints(const Target& device, const Conditions& conditions, bool evicts,
-                              bool harmless_too) {
+std::vector<Taint> FindTaints(const Target& device, const Conditions& conditions,
+                              const std::vector<Condition>& evicting, bool harmless_too) {
   std::vector<Taint> taints;
   for (const auto& [source, each] : TaintingConditions(device, conditions, harmless_too)) {
     const auto [name, value] = TaintOf(each->reason);
@@ -203,12 +203,11 @@ std::vector<Taint> FindTaints(const Target& device, const Conditions& conditions
     if (taint == taints.end()) {
       taint = taints.insert(taint, {key, value, each->blocks ? "NoSchedule" : "None"});
     }
-    // Only for a fault of this GPU: a restart of the driver must not empty the node.
-    if (evicts && each->blocks && each->cause == Cause::kFault && source == ConditionSource::kGpu &&
-        !each->target.gpu.empty() && !each->reason.properties().usual_at_boot &&
-        each->reason != Reason::kRepeatedFaults) {
-      taint->effect = "NoExecute";
-    }
+    // The taint of an XID also stands for the device's other faults.
+    const auto evicts = [&device, &own = *each](const Condition& fault) {
+      return fault.target.Overlaps(device) && (own.reason.xid() || fault == own);
+    };
+    if (std::ranges::any_of(evicting, evicts)) taint->effect = "NoExecute";
     const bool is_change =
         each->cause == Cause::kTransition ||
         (source == ConditionSource::kMaintenance && each->cause != Cause::kFault);
@@ -220,7 +219,7 @@ std::vector<Taint> FindTaints(const Target& device, const Conditions& conditions
 Value TaintsOf(const Target& device, const resources::Inputs& in, const SliceOptions& options) {
   Value taints = Value::List();
   for (const Taint& taint :
-       FindTaints(device, in.conditions, in.settings.dra.evict, options.harmless_taints)) {
+       FindTaints(device, in.conditions, options.evicting, options.harmless_taints)) {
     Value& out = taints.items().emplace_back(doc::MapOf({{"key", taint.key}}));
     if (!taint.value.empty()) out.Set("value", taint.value);
     out.Set("effect", taint.effect);
@@ -398,9 +397,10 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
   return devices;
 }
 
-const Condition* FindUntolerated(const Target& device, const Conditions& conditions, bool evicts,
+const Condition* FindUntolerated(const Target& device, const Conditions& conditions,
+                                 const std::vector<Condition>& evicting,
                                  const std::vector<report::DraToleration>& tolerations) {
-  for (const Taint& taint : FindTaints(device, conditions, evicts, /*harmless_too=*/false)) {
+  for (const Taint& taint : FindTaints(device, conditions, evicting, /*harmless_too=*/false)) {
     const auto tolerates = [&taint](const report::DraToleration& one) {
       return (one.key.empty() || one.key == taint.key) &&
              (one.exists || one.value == taint.value) &&

@@ -42,7 +42,8 @@ struct SliceOptions {
   bool resource_names = false;
   bool harmless_taints = false;  // whether the API server knows the effect None
   Shares shares;
-  std::set<std::string> enforced;  // the GPUs whose driver sets and keeps memory limits
+  std::set<std::string> enforced;        // the GPUs whose driver sets and keeps memory limits
+  std::vector<Condition> evicting = {};  // their taints have the effect NoExecute
 };
 
 // The devices of a ResourceSlice, in the order in which the scheduler is to try them.
@@ -51,7 +52,8 @@ std::vector<doc::Value> SliceDevices(const resources::Inputs& in, const DeviceNa
 
 // A fault or fence that blocks the device, and whose taint is not among `tolerations`; null if
 // there is none. Changes that are under way do not count: they wait for claims that are in flight.
-const Condition* FindUntolerated(const Target& device, const Conditions& conditions, bool evicts,
+const Condition* FindUntolerated(const Target& device, const Conditions& conditions,
+                                 const std::vector<Condition>& evicting,
                                  const std::vector<report::DraToleration>& tolerations);
 
 // For the status of pods.

@@ -187,8 +187,7 @@ TEST_F(DraNodeTest, LinkedGpusShareAGroupAndDegradedOnesComeLast) {
   EXPECT_THAT(listed, ElementsAre("gpu-0 0", "gpu-2 1", "gpu-3 1", "gpu-1 1"));
 }
 
-TEST_F(DraNodeTest, OnlyAFaultOfTheGpuEvicts) {
-  settings_.dra.evict = true;
+TEST_F(DraNodeTest, OnlyTheTaintsOfEvictingFaultsAreNoExecute) {
   conditions_.Report(ConditionSource::kGpu,
                      {{.target = {.gpu = "GPU-0"}, .reason = Reason::Xid(79), .blocks = true},
                       {.target = {.gpu = "GPU-0"}, .reason = Reason::kGpuLost, .blocks = true},
@@ -196,9 +195,11 @@ TEST_F(DraNodeTest, OnlyAFaultOfTheGpuEvicts) {
                       {.target = {.gpu = "GPU-3"}, .reason = Reason::kGpuLost, .blocks = true},
                       {.target = {.gpu = "GPU-2"}, .reason = Reason::kEventsNotWatched},
                       {.target = {"", "GPU-4", 8}, .reason = Reason::Xid(94), .blocks = true}});
-  const auto taints = [this](bool harmless) {
+  const std::vector<Condition>& faults = conditions_.Of(ConditionSource::kGpu);
+  const std::vector<Condition> evicting = {faults[1], faults[3]};
+  const auto taints = [&](bool harmless) {
     std::vector<std::string> all;
-    for (const doc::Value& device : Devices({.harmless_taints = harmless})) {
+    for (const doc::Value& device : Devices({.harmless_taints = harmless, .evicting = evicting})) {
       std::string& text = all.emplace_back();
       for (const doc::Value& taint : device.At("taints").items()) {
         text +=
@@ -207,11 +208,11 @@ TEST_F(DraNodeTest, OnlyAFaultOfTheGpuEvicts) {
     }
     return all;
   };
-  EXPECT_THAT(taints(true),
-              ElementsAre("gpu.nvidia.com/xid=79:NoExecute ",
-                          "gpu.nvidia.com/unhealthy=NotInFabric:NoSchedule ",
-                          "gpu.nvidia.com/gpu-lost=:NoExecute ", "gpu.nvidia.com/xid=94:NoExecute ",
-                          "gpu.nvidia.com/unmonitored=:None ", ""));
+  EXPECT_THAT(taints(true), ElementsAre("gpu.nvidia.com/xid=79:NoExecute ",
+                                        "gpu.nvidia.com/unhealthy=NotInFabric:NoSchedule ",
+                                        "gpu.nvidia.com/gpu-lost=:NoExecute ",
+                                        "gpu.nvidia.com/xid=94:NoSchedule ",
+                                        "gpu.nvidia.com/unmonitored=:None ", ""));
   conditions_.Report(ConditionSource::kDriver, {{.reason = Reason::kDriverError, .blocks = true}});
   EXPECT_EQ(taints(false)[2], "gpu.nvidia.com/unhealthy=DriverError:NoSchedule ");
 }

@@ -10,6 +10,7 @@
 #include "dra/claims.h"
 #include "dra/mps_claims.h"
 #include "holders/claim_files.h"
+#include "ledger/evictions.h"
 #include "report/dra_rules.h"
 
 namespace ndp::draplugin {
@@ -143,8 +144,9 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   if (is_new) NDP_TRY(dra::CheckOneReplica(claim, node.offered));
   NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
   if (is_new) {
-    NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions,
-                             deps_.settings.dra.evict));
+    const ledger::DraEvictions evictions =
+        ledger::FindDraEvictions(node.ledger, node.conditions, deps_.settings, deps_.clock.Wall());
+    NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions, evictions.due));
   }
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {

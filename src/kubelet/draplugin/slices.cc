@@ -12,6 +12,7 @@
 #include "config/enum_names.h"
 #include "dra/api_choice.h"
 #include "dra/gate_step.h"
+#include "ledger/evictions.h"
 #include "os/host_fs.h"
 
 namespace ndp::draplugin {
@@ -38,7 +39,13 @@ std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
 void Slices::Update(const resources::Inputs& in, const ledger::Ledger& ledger, Plan plan,
                     const std::vector<dra::Claim>& claims, bool is_registered) {
   if (plan.wanted && AwaitsLinks(*in.machine)) return;
+  const WallTime now = context_.clock.Wall();
+  ledger::DraEvictions evictions = ledger::FindDraEvictions(ledger, in.conditions, settings_, now);
+  eviction_timer_.Cancel();
+  if (evictions.next)
+    eviction_timer_ = context_.loop.After(*evictions.next - now, context_.changed);
   Basis basis = BasisOf(in, std::move(plan));
+  basis.evicting = std::move(evictions.due);
   if (basis != basis_) {
     basis_ = std::move(basis);
     Build(in, ledger);
@@ -72,7 +79,6 @@ Slices::Basis Slices::BasisOf(const resources::Inputs& in, Plan plan) const {
       .has_cluster = cluster.has_value(),
       .resource_names = cluster && dra::ServesPlainPods(*cluster),
       .harmless_taints = cluster && report::IsKubernetesAtLeast(cluster->server_version, 35),
-      .evicts = settings_.dra.evict,
       .policy = settings_.plugin.shared_devices_allocation_policy};
   for (const auto& of_source : in.conditions.all()) {
     if (!of_source.second.empty()) basis.conditions.push_back(of_source);
@@ -95,7 +101,8 @@ void Slices::Build(const resources::Inputs& in, const ledger::Ledger& ledger) {
                                         .resource_names = basis_.resource_names,
                                         .harmless_taints = basis_.harmless_taints,
                                         .shares = plan.shares,
-                                        .enforced = plan.enforced});
+                                        .enforced = plan.enforced,
+                                        .evicting = basis_.evicting});
   }
   offered_.clear();
   places_.clear();

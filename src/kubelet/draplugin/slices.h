@@ -71,8 +71,9 @@ class Slices {
     resources::Resources resources;
     std::vector<std::pair<ConditionSource, std::vector<Condition>>> conditions;
     std::map<std::string, std::string> pcie_roots;
-    bool has_cluster = false, resource_names = false, harmless_taints = false, evicts = false;
+    bool has_cluster = false, resource_names = false, harmless_taints = false;
     config::AllocationPolicy policy = {};
+    std::vector<Condition> evicting = {};
     bool operator==(const Basis&) const = default;
   };
 
@@ -94,7 +95,7 @@ class Slices {
   std::string text_;                           // of the file for the agent
   std::optional<os::FileIdentity> written_;    // not set until it has that text
   std::optional<MonoTime> links_awaited_until_;
-  os::EventLoop::Handle links_timer_;
+  os::EventLoop::Handle links_timer_, eviction_timer_;
   std::string digest_;  // of the slices that the agent was given; empty if it was given none
   MonoTime digest_since_;
   bool awaits_kubelet_ = false;

@@ -14,6 +14,7 @@
 #include "doc/json.h"
 #include "health/xid.h"
 #include "ledger/describe.h"
+#include "ledger/evictions.h"
 #include "os/file.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
@@ -249,6 +250,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
     out.not_offered.push_back({device.index, device.uuid, device.reason});
   }
   out.uses_dra = deps_.apis.uses_dra();
+  ledger::DescribeDeadlines(deps_.ledger, deps_.conditions, settings(), out);
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {

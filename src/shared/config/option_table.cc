@@ -284,7 +284,8 @@ std::vector<Option> PluginOptions() {
 std::vector<Option> HealthOptions() {
   return {
       Row("DP_DISABLE_HEALTHCHECKS", kPlugin, NDP_FIELD(health.xids.disabled),
-          "XIDs to ignore. With `all` or `xids`, neither events nor polls make a GPU Unhealthy",
+          "XIDs to ignore. With `all` or `xids`, neither events nor polls make a GPU Unhealthy, "
+          "but a driver call that times out still does",
           "none"),
       Row("DP_ENABLE_HEALTHCHECKS", kPlugin, NDP_FIELD(health.xids.enabled),
           "XIDs (or `all`) that make a GPU Unhealthy even if another setting ignores them", "none"),
@@ -306,6 +307,9 @@ std::vector<Option> HealthOptions() {
           "How long the driver may be gone before the devices are Unhealthy"),
       Row("health.watchdog", kPlugin, NDP_FIELD(health.watchdog, kPositive<Duration>),
           "How long a driver call may take before its GPU is Unhealthy"),
+      Row("health.evictionDelay", kPlugin, NDP_FIELD(health.eviction_delay, kNotNegative<Duration>),
+          "How long pods may keep running on a GPU that is draining, hangs or keeps failing its "
+          "probes, if eviction is enabled"),
       Row("health.stateFile", kPlugin, OfNode(NDP_FIELD(health.state_file)),
           "File that keeps faults and fences over a restart; empty: none",
           "`.ndp-health` beside the kubelet's socket"),
@@ -364,7 +368,8 @@ std::vector<Option> HealthOptions() {
       Row("--kernel-log KERNEL_LOG health.kernelLog", kPlugin, NDP_FIELD(health.kernel_log),
           "Read XIDs and NVSwitch errors from /dev/kmsg, if ndp may open it"),
       Row("health.recovery.enabled", kPlugin, NDP_FIELD(health.recovery.enabled),
-          "Unhealthy devices can become Healthy again; false: never, as with NVIDIA's plugin"),
+          "Unhealthy devices can become Healthy again; false: a fault lasts until it is cleared or "
+          "ndp restarts, as with NVIDIA's plugin"),
       Row("health.recovery.holdOff", kPlugin,
           NDP_FIELD(health.recovery.hold_off, kNotNegative<Duration>),
           "Shortest time from the last fault of a GPU until it can be Healthy again"),

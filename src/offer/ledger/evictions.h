@@ -1,0 +1,23 @@
+// Applies report/eviction_rule.h to the node: DRA's taints, and the deadlines in the report. Pure.
+#pragma once
+
+#include <optional>
+#include <vector>
+
+#include "ledger/ledger.h"
+
+namespace ndp::ledger {
+
+struct DraEvictions {
+  std::vector<Condition> due;    // the devices that these block get NoExecute
+  std::optional<WallTime> next;  // when another condition becomes due
+};
+// Empty without dra.evict.
+DraEvictions FindDraEvictions(const Ledger& ledger, const Conditions& conditions,
+                              const config::Settings& settings, WallTime now);
+
+// Sets `evict_at` of the report's conditions. `node.uses_dra` must be set.
+void DescribeDeadlines(const Ledger& ledger, const Conditions& conditions,
+                       const config::Settings& settings, report::NodeReport& node);
+
+}  // namespace ndp::ledger
