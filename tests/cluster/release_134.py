@@ -14,6 +14,7 @@ from support.cluster.kubelet_134 import OWN_VALUES, Kubelet134Tests, installatio
 from support.cluster.pods import node_of, uuids_in
 from support.cluster.quotas import BY_CLASS, exceeds_quota, set_quota
 from support.cluster.rights import check_rights_to_slices
+from support.cluster.workloads import broken_gpu
 from support.sim.node import GPU, eventually
 
 __all__ = ["dra", "installation"]
@@ -47,17 +48,14 @@ class TestControlPlane134(Kubelet134Tests):
         uuid = next(iter(devices(dra)))
         label = "resource.kubernetes.io/admin-access"
         dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: "true"}}})
-        dra.xid(uuid, 61)
-        try:
+        with broken_gpu(dra, uuid):
             eventually(lambda: len(devices(dra)) == 15 and uuid not in devices(dra), "the GPU is left out")
-            (node,) = json.loads(until_printed(dra, "XID 61", "-o", "json"))["nodes"]
+            (node,) = json.loads(until_printed(dra, "XID 48", "-o", "json"))["nodes"]
             assert (node["api"], node["broken"]) == ("dra", 1)
             make_claim(dra, "waits", request_of(uuid))
             waits = pod_with(dra, "waits")
             monitor = start_example(dra, "monitor")
             assert uuids_in(dra, monitor.running()) == set(devices(dra)) and not node_of(dra, waits)
-        finally:
-            dra.ndp("health", "clear", uuid)
         assert uuids_in(dra, waits.running()) == {uuid}
         published(dra, 16)
 

@@ -101,6 +101,21 @@ def test_the_pod_moves_and_the_gpu_returns_until_it_fails_again(changeable, api)
         eventually(lambda: repair_condition(cluster) == "True", "the node asks for no repair")
 
 
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_a_drain_does_not_delay_the_pod_of_a_whole_gpu_with_xid_48(changeable, api):
+    with unattended(changeable, api, "agent.evictMinAge=0s") as cluster:
+        serve = Deployment(cluster, "serve")
+        old = serve.serving()
+        (gpu,) = uuids_in(cluster, old)
+        start = time.monotonic()
+        cluster.sim(f"set --gpu {gpu} --recovery-action 4")
+        cluster.xid(gpu, 48)  # the pod stays Ready, so only the rule can evict it
+        new = serve.serving(after=old)
+        print(f"figure: {api}: a new pod serves {time.monotonic() - start:.0f} s after XID 48 with action 4")
+        assert gpu not in uuids_in(cluster, new)
+        until_offered(cluster, 16)
+
+
 def reboot(cluster, words):
     """Returns the new plugin's status, once that has these words."""
     with cluster.powered_off():

@@ -23,6 +23,7 @@ from support.cluster.agent import (
     without_a_restart,
 )
 from support.cluster.cluster import NODE, OURS, Cluster
+from support.cluster.workloads import broken_gpu
 from support.containers.node import KUBELET_ROOT
 from support.sim.node import BIN, GPU, LIMIT_S, eventually
 
@@ -139,12 +140,11 @@ def test_a_fault_is_an_event_of_the_node_and_of_the_pod(cluster):
     eventually(lambda: condition() == "True", "all GPUs are healthy")
     pod = cluster.pod("holds", {GPU: 1}).running()
     (gpu,) = cluster.held(pod)
-    cluster.xid(gpu["index"], 61)
-    words = ["Xid61", f"GPU {gpu['index']}:"]
-    until_node_event(cluster, *words)
-    until_event(cluster, "Pod", {pod.object()["metadata"]["uid"]}, *words)
-    eventually(lambda: condition() == "False", "a GPU is not healthy")
-    cluster.ndp("health", "clear", gpu["uuid"])
+    with broken_gpu(cluster, gpu["uuid"]):
+        words = ["Xid48", f"GPU {gpu['index']}:"]
+        until_node_event(cluster, *words)
+        until_event(cluster, "Pod", {pod.object()["metadata"]["uid"]}, *words)
+        eventually(lambda: condition() == "False", "a GPU is not healthy")
     eventually(lambda: condition() == "True", "all GPUs are healthy again")
 
 
@@ -160,10 +160,9 @@ def test_kubectl_ndp_explains_a_broken_gpu_and_a_pending_pod(cluster):
 
     pod = cluster.pod("runs", {GPU: 1}).running()
     (gpu,) = cluster.held(pod)
-    cluster.xid(gpu["index"], 61)
-    until_printed("XID 61")
-    until_printed("XID 61", "why", pod.full_name)
-    cluster.ndp("health", "clear", gpu["uuid"])
+    with broken_gpu(cluster, gpu["uuid"]):
+        until_printed("XID 48")
+        until_printed("XID 48", "why", pod.full_name)
     pending = cluster.pod("too-large", {GPU: 99})
     until_printed("no node has 99", "why", pending.full_name)
 

@@ -30,6 +30,7 @@ from support.cluster.kubectl import until_printed
 from support.cluster.load import Load
 from support.cluster.pods import event_of, events, uuids_in
 from support.cluster.rights import as_pod_of, check_rights_to_slices
+from support.cluster.workloads import broken_gpu
 from support.sim.node import GPU, eventually
 
 MIG = "nvidia.com/mig-3g.40gb"
@@ -216,10 +217,8 @@ class TestKubelet137:
         assert dra.api("GET", SLICE)["metadata"]["uid"] == uid
         assert not [each for each in events(dra, "FailedPrepareDynamicResources") if each[0].startswith("load-")]
 
-        uuid = min(uuids_in(dra, pod))
-        dra.xid(uuid, 61)
-        pod.gone()
-        dra.ndp("health", "clear", uuid)
+        with broken_gpu(dra, min(uuids_in(dra, pod))):
+            pod.gone()
         published(dra, 17)
 
     def test_pods_keep_their_gpus_over_a_reboot_with_a_late_driver(self, dra):

@@ -71,7 +71,7 @@ def check_profile(cluster, profile, folder):
         eventually(lambda: any(devices().values()), f"{profile}: a device is tainted", 180, pause=0.1)
         if profile in LAYOUTS:
             node.await_events()
-            node.xid(1, 61)
+            node.xid(1, 95)
             eventually(lambda: any(taint["effect"] == "NoExecute" for each in devices().values() for taint in each),
                        f"{profile}: a device is tainted for eviction", 180, pause=0.1)
         assert set(devices()) == uuids

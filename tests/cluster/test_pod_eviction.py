@@ -10,6 +10,7 @@ from support.cluster.pods import event_of
 from support.cluster.rights import as_pod_of, with_token
 from support.cluster.workloads import Deployment, break_gpu_of, deployment_controllers, eviction_events
 from support.containers.node import main_container
+from support.manual import blocks
 from support.sim.node import GPU, eventually
 
 __all__ = ["reader"]
@@ -65,6 +66,7 @@ def test_the_token_reaches_only_gpu_pods_of_its_node(cluster):
 def test_a_pod_moves_and_those_that_stay_say_why(cluster, reader):
     reader.values.add({"agent": {"evictMinAge": "0s"}})
     reader.follow("evict: true", "docs/evict.md")
+    reader.follow("validatingadmissionpolicybinding", "docs/evict.md")
     cluster.rolled_out()
     with deployment_controllers(cluster), contextlib.ExitStack() as undo:
         undo.callback(cluster.ndp, "health", "forget", "all")
@@ -81,6 +83,8 @@ def test_a_pod_moves_and_those_that_stay_say_why(cluster, reader):
         assert "so ndp has deleted this pod" in event_of(cluster, old, "GpuEviction")
         assert "ndp has deleted" in " ".join(until_printed(cluster, "replacement", "why", old.name).split())
         assert eviction_events(cluster, old) == {"GpuEviction": 1}
+        (listing,) = [each for each in blocks("docs/evict.md") if "get events" in each]
+        assert old.name in reader.run(listing)
 
         for pod, why in (pinned, "sets nodeName"), (bare, "that a controller replaces"):
             event = event_of(cluster, pod, "GpuEvictionSkipped")
@@ -90,3 +94,9 @@ def test_a_pod_moves_and_those_that_stay_say_why(cluster, reader):
         (command,) = re.findall(r"^ *kubectl delete .*", said, re.MULTILINE)
         reader.run(command)
         bare.gone()
+
+    reader.values.take_out({"agent": {"evict": True}, "dra": {"evict": True}})
+    reader.upgrade()
+    cluster.rolled_out()
+    agent = as_pod_of(cluster, OURS)
+    eventually(lambda: "is forbidden: User" in agent("DELETE", f"{PODS}/any"), "the rollback removes the permission")

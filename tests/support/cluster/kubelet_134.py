@@ -24,6 +24,7 @@ from support.cluster.dra import (
 )
 from support.cluster.kubectl import until_printed
 from support.cluster.pods import event_of, events, failure_of, node_of, pid_of, uuids_in
+from support.cluster.workloads import broken_gpu
 from support.containers.node import KUBELET_ROOT
 from support.shipped.prometheus import check_alerts, check_dashboard, samples_of
 from support.sim.node import GPU, LIMIT_S, eventually
@@ -84,14 +85,11 @@ class Kubelet134Tests:
         pod = pod_with(dra, "train").running()
         eventually(lambda: has("ndp_gpu_pods", "1"), "the pod is known", pause=0.2)
         uuid = min(set(devices(dra)) - uuids_in(dra, pod))
-        dra.xid(uuid, 61)
-        try:
+        with broken_gpu(dra, uuid):
             eventually(lambda: has("ndp_devices_unhealthy", "1"), "the fault is counted", pause=0.2)
             after = scrape(dra)
             check_dashboard(tmp_path, after, {"Broken GPUs": 1, "Free GPUs": 14, "GPUs by namespace": 1})
             check_alerts(tmp_path, after, "NdpConfigNotInForce", "NdpDevicesUnhealthy")
-        finally:
-            dra.ndp("health", "clear", uuid)
         published(dra, 16)
 
     def test_no_plain_pod_starts_without_its_gpu(self, dra):

@@ -63,6 +63,18 @@ def break_gpu_of(cluster, pod):
     return gpu
 
 
+@contextlib.contextmanager
+def broken_gpu(cluster, uuid):
+    """The GPU has XID 48, which does not clear by itself. Afterwards, ndp does not remember the fault."""
+    with contextlib.ExitStack() as undo:
+        undo.callback(cluster.ndp, "health", "forget", "all")
+        undo.callback(cluster.ndp, "health", "clear", uuid)
+        undo.callback(cluster.sim, "set --recovery-action 0")
+        cluster.sim("set --recovery-action -1")  # otherwise only a reset would end the fault
+        cluster.xid(uuid, 48)
+        yield
+
+
 def eviction_events(cluster, pod):
     """The count of each, by reason."""
     return {each["reason"]: each["count"] for each in cluster.list(EVENTS)
