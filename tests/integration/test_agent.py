@@ -1,5 +1,6 @@
 """`ndp-kube agent` against an API server that can fail. The real plugin writes its reports."""
 
+import json
 import subprocess
 import time
 
@@ -214,6 +215,34 @@ def test_a_new_node_that_may_not_be_read_offers_its_gpus_by_the_default(agent, n
     agent.api.refuse = {}
     agent.start("--default-config=default")
     node.wait_for(capacity=24, allocatable=24)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("names", "fallback", "saved", "capacity"), [
+    (["a"], "single", None, 16), (["a"], "single", 3, 24), (["default", "a"], "named", None, 0), (["a"], "empty", None, 0)])
+def test_without_the_api_server_only_a_sole_default_serves(agent, node, names, fallback, saved, capacity):
+    for name in names:
+        (agent.configs / name).write_text(json.dumps(share(2)))
+    agent.api.put(NODE, labels={CONFIG: "a"})
+    agent.api.stop()
+    agent.start(f"--fallback-strategies={fallback}")
+    eventually(lambda: "cannot watch" in agent.log(), "the agent has failed")
+    node.up("dgx-h100")
+    node.start_kubelet()
+    if saved:
+        (node.kubelet_dir / ".ndp-config").write_text(json.dumps(share(saved)))
+    plugin = node.start_plugin(env={"AGENT_DIR": str(agent.link.parent), "CONFIG_FILE": str(agent.link),
+                                    "CONFIG_FILE_SRCDIR": str(agent.configs)})
+    eventually(lambda: "has not chosen" in plugin.get("/readyz")[1], "it has stopped waiting for the agent")
+    if capacity:
+        node.wait_for(capacity=capacity, allocatable=capacity)
+        assert not plugin.conditions(reason="ConfigInvalid")
+    else:
+        assert "has not chosen" in plugin.status()["summary"]
+    agent.api.start()
+    agent.start(f"--fallback-strategies={fallback}")
+    node.wait_for(capacity=16, allocatable=16)
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "it is ready")
 
 
 def test_without_node_feature_discovery_it_says_what_to_install(agent):

@@ -78,6 +78,7 @@ class Agent {
                         log::Warning("cannot choose a configuration; keeping the current one",
                                      {{"error", changed.error().message()}});
                       });
+      LinkOnlyConfig();
     }
     std::function<void(const doc::Value&)> on_whole_node;
     if (cluster.dra) zero_capacity_.emplace(program, directories_);
@@ -107,8 +108,17 @@ class Agent {
   }
 
  private:
+  // Before the first request, which takes long to fail if a firewall drops it.
+  void LinkOnlyConfig() const {
+    const std::string link = config::OnlyConfigLink(program_.settings);
+    std::error_code ignored;  // without the link, the plugin waits and says so
+    std::filesystem::remove(link, ignored);
+    if (const auto file = config::OnlyConfig(program_.settings.manager))
+      std::filesystem::create_symlink(*file, link, ignored);
+  }
+
   // Without the right to read the node's label, the plugin uses its last configuration. A new node
-  // has none, and gets the default. After other errors it waits: the default may be wrong for it.
+  // has none, and gets the default. After other errors, a default among several may be wrong.
   void LinkDefaultConfig() const {
     if (!config_ || watch_ == nullptr || !watch_->forbidden()) return;
     const auto file = config::ChooseConfig(program_.settings.manager, "");

@@ -18,6 +18,7 @@
 #include "app/service_relay.h"
 #include "base/log.h"
 #include "base/text.h"
+#include "config/choice.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
 #include "os/file.h"
@@ -81,7 +82,8 @@ bool AwaitFile(os::EventLoop& loop, const config::Settings& settings) {
     if (expired) {
       store::Recover(settings.plugin.socket_dir);
       if (os::Identify(config::SavedFile(settings)).ok() ||
-          os::Identify(config::AgentDefaultFile(settings)).ok())
+          os::Identify(config::AgentDefaultFile(settings)).ok() ||
+          os::Identify(config::OnlyConfigLink(settings)).ok())
         break;
       if (probes == nullptr) probes = AnswerProbes(loop, settings.web.listen_address);
     }
