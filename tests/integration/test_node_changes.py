@@ -221,7 +221,7 @@ def test_without_a_driver_root_the_advice_names_the_runtime(node):
     node.up()
     plugin = node.start_plugin(driver_root="not-mounted")
     assert plugin.process.wait(60) == 1
-    assert "deviceListStrategy=auto, or runtimeClassName=nvidia" in plugin.log()
+    assert "runtimeClassName=nvidia, or deviceListStrategy=auto (also remove runtimeClassName" in plugin.log()
 
 
 def claim_without_plugin(node):

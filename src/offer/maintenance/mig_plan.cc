@@ -217,7 +217,7 @@ Status PlanGpu(const MigLayout& layout, const inventory::Gpu& gpu,
   }
   if (failure) {
     const char* advice = gpu.required_mig_nodes.empty()
-                             ? "; run the plugin privileged"
+                             ? kLayoutNeedsPrivileges
                              : "; make the device nodes of its instances, which the driver may not";
     return Misfit(fmt::format("its MIG setup cannot be read: {}{}", failure->Message(),
                               failure->no_permission() ? advice : ""));

@@ -12,6 +12,11 @@
 
 namespace ndp::maintenance {
 
+// Follows the driver's error if it denies the permission to read or change MIG.
+inline constexpr char kLayoutNeedsPrivileges[] =
+    "; run the plugin privileged (in ndp's chart: set devicePlugin.allowReset=true and remove "
+    "securityContext)";
+
 struct GpuPlan {
   inventory::Gpu gpu;    // as it is now
   nvml::MigSetup setup;  // with the profiles that the plan uses

@@ -10,6 +10,11 @@
 
 namespace ndp::config {
 
+// Follows any advice to set deviceListStrategy=auto in ndp's chart, where these values defeat it.
+inline constexpr std::string_view kWhatAutoNeeds =
+    "also remove runtimeClassName and securityContext from the values; the plugin is then "
+    "privileged, and chooses the strategy on each node";
+
 // From the variables and mounts of the plugin's container. `files`: the root of this process.
 Deployment DetectDeployment(const Inputs& inputs, const os::HostFs& files);
 
