@@ -45,7 +45,7 @@ def write_notices(arch: str, folder: pathlib.Path) -> None:
              "The full texts are in licenses/, in each package and archive.", ""]
     (folder / "licenses").mkdir(parents=True)
     for library in spdx["packages"]:
-        if (name := library["name"]) != "ndp":
+        if (name := library["name"]) not in ("ndp", "debian"):
             lines.append(f"{name:30} {library['versionInfo']:24} {library['licenseDeclared']}")
             shutil.copyfile(root / "usr/share/doc" / name / "copyright", folder / "licenses" / name)
     for suffix, text in [("txt", "\n".join(lines)), ("spdx.json", json.dumps(spdx, indent=1))]:

@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tarfile
 import time
-import urllib.parse
+from urllib.parse import quote
 
 ROOT = pathlib.Path(__file__).parents[2]
 OUT = ROOT / "build/image"
@@ -129,12 +129,21 @@ def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> d
     """The SPDX document about what dpkg's status file names, or about the part that is in our programs."""
     suffix = "-programs" if only_linked else ""
     packages = [{"name": "ndp", "SPDXID": "SPDXRef-ndp", "versionInfo": VERSION, "downloadLocation": "NOASSERTION"}]
-    relationships = [("SPDXRef-DOCUMENT", "DESCRIBES", "SPDXRef-ndp")]
-    for line in dpkg_query(root, "-W", "-f", "${Package} ${Version} ${Architecture} ${source:Package}\n").splitlines():
-        name, version, package_arch, source = line.split()
+    # Debian's advisories name a release and a source package. Trivy finds the release by the prefix of this ID,
+    # and the source by the wording of sourceInfo.
+    system, release = "SPDXRef-OperatingSystem-debian", (root / "etc/debian_version").read_text().strip()
+    packages.append({"name": "debian", "SPDXID": system, "versionInfo": release, "downloadLocation": "NOASSERTION",
+                     "primaryPackagePurpose": "OPERATING-SYSTEM"})  # fmt: skip
+    relationships = [("SPDXRef-DOCUMENT", "DESCRIBES", "SPDXRef-ndp"), ("SPDXRef-ndp", "DEPENDS_ON", system)]
+    fields = "${Package};${Version};${Architecture};${source:Package} ${source:Version};${Built-Using}\n"
+    for line in dpkg_query(root, "-W", "-f", fields).splitlines():
+        name, version, package_arch, source, built_using = line.split(";")
+        # The source package of a cross compiler only repackages that of GCC, which has the advisories.
+        if name.endswith("-cross") and (gcc := re.search(r"(gcc-\d+) \(= (\S+)\)", built_using)):
+            source = " ".join(gcc.groups())
         if only_linked and name in INSTALLED:
             continue
-        purl = f"pkg:deb/debian/{name}@{urllib.parse.quote(version)}?arch={package_arch}"
+        purl = f"pkg:deb/debian/{quote(name)}@{quote(version)}?arch={package_arch}&distro=debian-{release}"
         packages.append({
             "name": name,
             "SPDXID": "SPDXRef-" + name.replace("+", "-"),
@@ -142,11 +151,12 @@ def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> d
             "supplier": "Organization: Debian",
             "downloadLocation": "NOASSERTION",
             "licenseDeclared": GCC_LICENCE if name.startswith("libstdc++") else (INSTALLED | LINKED)[name],
-            "sourceInfo": f"source package {source}",
+            "sourceInfo": f"built package from: {source}",
             "externalRefs": [{"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl", "referenceLocator": purl}],
         })  # fmt: skip
-        relationships.append(("SPDXRef-DOCUMENT", "DESCRIBES", packages[-1]["SPDXID"]) if name in INSTALLED else
-                             ("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))  # fmt: skip
+        relationships.append((system, "CONTAINS", packages[-1]["SPDXID"]))
+        if name not in INSTALLED:
+            relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
     return {
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
@@ -184,7 +194,7 @@ def add_blob(media_type: str, content: bytes | dict) -> dict:
     return {"mediaType": f"application/vnd.oci.image.{media_type}", "digest": f"sha256:{digest}", "size": len(data)}
 
 
-def add_image(arch: str, root: pathlib.Path, reference: str) -> tuple[dict, dict]:
+def add_image(arch: str, root: pathlib.Path, docker_name: str) -> tuple[dict, dict]:
     """Adds the image of one architecture; returns its manifest's descriptor, and how docker lists it."""
     files = pack(root)
     config = add_blob("config.v1+json", {
@@ -208,7 +218,7 @@ def add_image(arch: str, root: pathlib.Path, reference: str) -> tuple[dict, dict
                 "config": config, "layers": [layer]}  # fmt: skip
     config_path, layer_path = ("blobs/" + blob["digest"].replace(":", "/") for blob in (config, layer))
     return (add_blob("manifest.v1+json", manifest) | {"platform": {"architecture": arch, "os": "linux"}},
-            {"Config": config_path, "RepoTags": [f"{reference}-{arch}"], "Layers": [layer_path]})  # fmt: skip
+            {"Config": config_path, "RepoTags": [docker_name], "Layers": [layer_path]})  # fmt: skip
 
 
 def archive_of(architectures: list[str]) -> pathlib.Path:
@@ -218,7 +228,8 @@ def archive_of(architectures: list[str]) -> pathlib.Path:
 def write_archive(roots: dict[str, pathlib.Path], reference: str, archive: pathlib.Path) -> None:
     shutil.rmtree(ARCHIVE, ignore_errors=True)
     (ARCHIVE / "blobs/sha256").mkdir(parents=True)
-    images, docker_images = zip(*(add_image(arch, root, reference) for arch, root in roots.items()))
+    images, docker_images = zip(*(add_image(arch, root, reference if len(roots) == 1 else f"{reference}-{arch}")
+                                  for arch, root in roots.items()))  # fmt: skip
     index = add_blob("index.v1+json", {
         "schemaVersion": 2,
         "mediaType": "application/vnd.oci.image.index.v1+json",

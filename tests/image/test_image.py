@@ -107,10 +107,28 @@ def test_lists_every_package_with_its_licence(image):
     spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
     listed = {package["name"]: package for package in spdx["packages"]}
     status = (image.root / "var/lib/dpkg/status").read_text()
-    assert listed.keys() == {"ndp", *re.findall(r"^Package: (.*)$", status, re.MULTILINE)}
-    for name in listed.keys() - {"ndp"}:
+    assert listed.keys() == {"ndp", "debian", *re.findall(r"^Package: (.*)$", status, re.MULTILINE)}
+    for name in listed.keys() - {"ndp", "debian"}:
         assert listed[name]["versionInfo"] and listed[name]["licenseDeclared"], name
         assert (image.root / "usr/share/doc" / name / "copyright").read_text(), name
+
+
+def test_the_sbom_names_the_release_and_the_source_packages_as_trivy_reads_them(image):
+    spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
+    (system,) = [each for each in spdx["packages"] if each["SPDXID"].startswith("SPDXRef-OperatingSystem")]
+    assert (system["name"], system["versionInfo"]) == ("debian", (image.root / "etc/debian_version").read_text().strip())
+    sources = {each["name"]: re.fullmatch(r"built package from: (\S+) \d\S*", each["sourceInfo"])[1]
+               for each in spdx["packages"] if each["name"] not in ("ndp", "debian")}
+    assert sources.items() >= {"libssl-dev": "openssl", "libc6": "glibc", "libgrpc++-dev": "grpc"}.items()
+    assert [source for name, source in sources.items() if name.startswith("libstdc++")] == ["gcc-12"]
+
+
+@pytest.mark.skipif(len(ARCHITECTURES) > 1, reason="one name has one architecture in Docker")
+def test_docker_loads_it_under_the_name_in_the_chart():
+    name = (IMAGES / "reference").read_text().strip()
+    archive = IMAGES / f"ndp-{name.rpartition(':')[2]}-{ARCHITECTURES[0]}.tar"
+    (listed,) = json.loads(subprocess.check_output(["tar", "-xOf", archive, "manifest.json"]))
+    assert listed["RepoTags"] == [name]
 
 
 def test_lists_every_library_that_is_compiled_in(image):

@@ -86,7 +86,7 @@ def test_the_programs_come_with_the_licences_of_their_libraries(tmp_path, arch, 
     for suffix in ["txt", "spdx.json"]:
         assert (tmp_path / doc / f"libraries.{suffix}").read_text() == (DIST / f"libraries-{arch}.{suffix}").read_text()
     spdx = json.loads((tmp_path / doc / "libraries.spdx.json").read_text())
-    libraries = {package["name"]: package for package in spdx["packages"] if package["name"] != "ndp"}
+    libraries = {each["name"]: each for each in spdx["packages"] if each["name"] not in ("ndp", "debian")}
     assert {"libssl-dev", "libgrpc-dev"} <= libraries.keys() and "busybox" not in libraries
     rows = [line.split(None, 2) for line in (tmp_path / doc / "libraries.txt").read_text().splitlines()]
     for name, library in libraries.items():
