@@ -3,8 +3,12 @@
 FROM debian:12 AS build
 WORKDIR /ndp
 COPY tools/install-deps.sh tools/
+# `make push` sets it to the date, so that a cached layer does not keep outdated libraries.
+ARG PACKAGES_OF
 RUN tools/install-deps.sh
 COPY . .
+# How many compilers run at once. The default respects the builder's processors and memory.
+ARG JOBS
 RUN make native-image RELEASE_TARGETS="ndp ndp-kube"
 # `make push-simulator` sets it to simulator-image.
 ARG IMAGE=image

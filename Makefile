@@ -4,7 +4,8 @@
 
 PREFIX ?= /usr
 DESTDIR ?=
-JOBS ?= $(shell nproc)
+# How many compilers run at once. The default respects the processors and the memory.
+JOBS ?= $(shell tools/jobs.sh)
 BIN := build/release/bin
 # What the release preset builds; empty: everything.
 RELEASE_TARGETS ?=
@@ -61,6 +62,7 @@ image: image-host build arm64-programs  ## the container image for amd64 and arm
 
 push: registry $(if $(BUILDER),,skopeo native-image)  ## pushes the image to REGISTRY/ndp, and writes its digest into build/image.yaml for Helm
 	deploy/push.sh $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")
+	$(if $(BUILDER),,@tools/linked-libraries.sh warn)
 
 push-simulator: registry $(if $(BUILDER),,skopeo native-simulator-image)  ## the same for examples/simulator: REGISTRY/ndp-simulator, and build/simulator.yaml
 	deploy/push.sh --simulator $(if $(BUILDER),dockerfile "$(REGISTRY)" "$(BUILDER)" $(PLATFORM),native "$(REGISTRY)")

@@ -9,7 +9,8 @@ ARM64_MODULES := base os doc config cdi
   native-dist package package-test arm64-build arm64-test chart-test go-programs driver-test debian13-test \
   conformance-build conformance abi e2e release-test release-integration dumps-test dra-test vm-test page-test picture \
   soak tsan-build tsan fuzz-build fuzz lint-quick tidy tidy-alone includes vet deps dev-deps test-tools debian11-test \
-  native-simulator-image simulator-test older-test vm-base driver-release-test integration-build migration-test
+  native-simulator-image simulator-test older-test vm-base driver-release-test integration-build migration-test \
+  current-libraries
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
@@ -227,7 +228,11 @@ includes:  ## only the missing includes of our own headers, in much less time
 vet:  ## go vet
 	tools/lint-scripts.sh go
 
-deps:
+current-libraries: image-host
+	tools/linked-libraries.sh update
+
+# All builds wait for this target, so a release updates its libraries before it compiles anything.
+deps: $(if $(filter dist native-dist publish package,$(MAKECMDGOALS)),current-libraries)
 	@tools/install-deps.sh
 
 dev-deps:
@@ -236,6 +241,7 @@ dev-deps:
 build/arm64/build.ninja: deps
 	tools/install-deps.sh arm64
 	@test -f $@ || cmake --preset arm64
+	@tools/linked-libraries.sh track $(@D)
 
 # With Clang and mold, because they are faster (docs/adr/0012). CI adds AddressSanitizer and UBSan.
 build/dev/build.ninja: dev-deps
@@ -245,3 +251,4 @@ build/dev/build.ninja: dev-deps
 
 build/%/build.ninja: deps
 	@test -f $@ || cmake --preset $* $${CI:+-DNDP_WERROR=ON}
+	@tools/linked-libraries.sh track $(@D)

@@ -49,6 +49,7 @@ build_and_push() {
   fi
   echo "Building for $platform. For other nodes, set PLATFORM to linux/amd64 or linux/arm64."
   "$builder" build --platform "$platform" --tag "$image" --build-arg "IMAGE=$kind" \
+    --build-arg "PACKAGES_OF=$(date +%F)" ${JOBS:+--build-arg "JOBS=$JOBS"} \
     --label org.opencontainers.image.title=ndp --label "org.opencontainers.image.version=$version" \
     --label "org.opencontainers.image.revision=$(git describe --always --dirty --abbrev=40 --exclude='*')" .
   # Podman can be installed under Docker's name.
@@ -79,7 +80,7 @@ write_values() {
   digest=$(<"$digest_file")
   [[ $digest == sha256:* ]] || fail "The push did not tell the image's digest."
   if [[ $name == ndp-simulator ]]; then
-    sed "s|image: localhost/ndp-simulator|image: $image@$digest|" examples/simulator/daemonset.yaml >build/simulator.yaml
+    sed "s|image: localhost/ndp-simulator.*|image: $image@$digest|" examples/simulator/daemonset.yaml >build/simulator.yaml
     echo "Pushed $image@$digest for $platform. examples/simulator/README.md has the next steps."
     return
   fi

@@ -2,6 +2,7 @@
 # Installs the Debian packages that building and testing need, if any is missing.
 # Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
 #        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
+#        tools/install-deps.sh --libraries              prints the libraries that the programs link
 #
 # arm64 also unpacks the arm64 versions of the -dev packages into build/arm64-libraries, because
 # most cannot be installed for two architectures at once.
@@ -15,6 +16,7 @@ demo=(g++ cmake ninja-build pkgconf make git protobuf-compiler protobuf-compiler
 build=("${demo[@]}" "${test_libraries[@]}" libzstd-dev ca-certificates
   python3 python3-venv python3-pytest python3-pytest-xdist python3-yaml)
 
+if [[ ${1:-} == --libraries ]]; then echo "${libraries[*]}" && exit 0; fi
 only_print=false
 if [[ ${1:-} == --missing ]]; then only_print=true && shift; fi
 packages=()

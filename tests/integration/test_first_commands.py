@@ -17,7 +17,7 @@ from support.manual import blocks, upgrade_command
 from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
-BASICS = "bash cat cmp cp dirname grep mkdir nproc rm sed sort tail tee touch tr uname"
+BASICS = "bash cat cmp cp cut date dirname grep mkdir nproc rm sed sort tail tee touch tr uname xargs"
 
 
 class System:
@@ -129,6 +129,76 @@ def test_a_push_names_its_architecture(system, kernel, machine, given, platform)
         (platform, "ndp", "image"), (platform, "ndp-simulator", "simulator-image")]
     pod = yaml.safe_load((system.clone / "build/simulator.yaml").read_text())["spec"]["template"]["spec"]
     assert re.fullmatch(rf"r.example/ndp-simulator:\S+@{DIGEST}", pod["containers"][0]["image"])
+
+
+@pytest.mark.parametrize("given", [[], ["JOBS=3"]])
+def test_the_builder_gets_jobs_only_from_the_user(system, given):
+    system.has("git")
+    system.has("docker", f'echo "1: digest: {DIGEST} size: 528"')
+    system.run(shutil.which("make"), "push", "REGISTRY=r.example", "BUILDER=auto", *given)
+    assert re.findall(r"--build-arg (JOBS\S*)", system.calls) == given
+    declared = re.findall(r"^ARG (\w+)", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
+    assert set(re.findall(r"--build-arg (\w+)", system.calls)) <= set(declared)
+
+
+@pytest.mark.parametrize(("available_mib", "cgroup", "limits", "jobs"), [
+    (64000, "0::/", {"memory.max": "max"}, 8), (3500, "0::/", {}, 3), (300, "", {}, 1),
+    (64000, "0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 2 << 30}, 2),
+    (64000, "4:memory:/docker/a", {"memory/memory.limit_in_bytes": 4 << 30}, 4)])
+def test_the_default_of_jobs_respects_the_memory(system, available_mib, cgroup, limits, jobs):
+    files = {"proc/meminfo": f"MemAvailable: {available_mib * 1024} kB", "proc/self/cgroup": cgroup}
+    for name, text in (files | {f"sys/fs/cgroup/{name}": limit for name, limit in limits.items()}).items():
+        (system.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (system.folder / name).write_text(f"{text}\n")
+    system.has("nproc", "echo 8")
+    assert system.run("tools/jobs.sh", system.folder) == f"{jobs}\n"
+
+
+@pytest.fixture
+def outdated(system):
+    """Debian has an update for one library."""
+    (system.clone / "installed").write_text("libssl-dev 1\nlibgrpc++-dev 5\n")
+    (system.clone / "offered").write_text("libssl-dev 2\nlibgrpc++-dev 5\n")
+    (system.clone / "tools/unpack-debs.sh").write_text("#!/bin/sh\ncat offered\n")
+    system.has("dpkg-query", '[ "$1" = --admindir=/var/lib/dpkg ] && cat installed')
+    system.has("dpkg", 'if [ "$1" = --compare-versions ]; then [ "$2" -lt "$4" ]; else echo amd64; fi')
+    return system
+
+
+def test_a_push_warns_of_outdated_libraries(outdated):
+    (outdated.clone / "deploy/push.sh").write_text("#!/bin/sh\n")
+    push = shutil.which("make"), "-o", "native-image", "-o", "skopeo", "push", "BUILDER="
+    said = outdated.run(*push)
+    assert "libssl-dev 1 -> 2" in said and "grpc" not in said
+    shutil.copy(outdated.clone / "offered", outdated.clone / "installed")
+    assert "WARNING" not in outdated.run(*push)
+    (outdated.clone / "offered").unlink()
+    assert "could not check" in outdated.run(*push)
+
+
+@pytest.mark.parametrize("target", ["dist", "native-dist"])
+@pytest.mark.parametrize("user", [0, 1000])
+def test_a_release_stops_before_it_compiles_if_a_library_stays_outdated(outdated, target, user):
+    outdated.has("id", f"echo {user}")
+    outdated.has("apt-get")
+    outdated.has("cmake")
+    said = outdated.run(shutil.which("make"), "-o", "image-host", target, status=2)
+    assert "apt-get install libssl-dev\n" in said and "cmake" not in outdated.calls
+    assert ("apt-get" in outdated.calls) == (user == 0)
+
+
+def test_an_update_of_a_library_rebuilds_the_programs(outdated):
+    outdated.has("id", "echo 0")
+    outdated.has("apt-get", '[ "$1" = update ] || cp offered installed')
+    outdated.has("cmake", "mkdir -p build/release")
+
+    def is_cleaned():
+        outdated.run(shutil.which("make"), "-o", "deps", "build")
+        return "--target clean" in outdated.calls
+
+    assert [is_cleaned(), is_cleaned()] == [True, False]
+    outdated.run("tools/linked-libraries.sh", "update")
+    assert is_cleaned()
 
 
 def test_a_push_prints_the_manuals_command_and_leaves_the_values_file_to_the_user(system):

@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Prints the default of JOBS: one compiler for each processor, but at most one for each GiB of available memory.
+# Usage: tools/jobs.sh [ROOT]     ROOT has /proc and /sys, for tests
+set -euo pipefail
+root=${1:-}
+jobs=$(nproc)
+
+# limit BYTES. A cgroup without a limit has the text "max".
+limit() {
+  if [[ $1 =~ ^[0-9]+$ ]] && (($1 >> 30 < jobs)); then jobs=$(($1 >> 30)); fi
+}
+
+# limit_by_cgroup MOUNT CGROUP FILE. The limits of all ancestors apply too.
+limit_by_cgroup() {
+  local path=$2/
+  while [[ $path == */* ]]; do
+    path=${path%/*}
+    if [[ -r $root$1$path/$3 ]]; then limit "$(<"$root$1$path/$3")"; fi
+  done
+}
+
+while read -r name kib _; do
+  if [[ $name == MemAvailable: ]]; then limit $((kib * 1024)); fi
+done < <(cat "$root/proc/meminfo" 2>/dev/null)
+
+while IFS=: read -r _ controllers cgroup; do
+  case $controllers in
+    "") limit_by_cgroup /sys/fs/cgroup "$cgroup" memory.max ;;
+    *memory*) limit_by_cgroup /sys/fs/cgroup/memory "$cgroup" memory.limit_in_bytes ;;
+  esac
+done < <(cat "$root/proc/self/cgroup" 2>/dev/null)
+
+echo $((jobs > 0 ? jobs : 1))
