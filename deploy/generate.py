@@ -99,7 +99,16 @@ def chart_with_version() -> str:
     return re.sub(r"^(version|appVersion): .*", rf"\1: {version}", (CHART / "Chart.yaml").read_text(), flags=re.MULTILINE)
 
 
+def tag_simulator_image() -> None:
+    """Without the tag of its archive, a node would try to pull an image that it has imported."""
+    file = DEPLOY.parent / "examples/simulator/daemonset.yaml"
+    version = yaml.safe_load(chart_with_version())["version"]
+    file.write_text(re.sub(r"(localhost/ndp-simulator):.*", rf"\1:{version}", file.read_text()))
+
+
 def main(helm: str, folder: str = str(DEPLOY)) -> None:
+    if folder == str(DEPLOY):
+        tag_simulator_image()
     (pathlib.Path(folder) / "chart/files").mkdir(parents=True, exist_ok=True)
     (pathlib.Path(folder) / "chart/Chart.yaml").write_text(chart_with_version())
     (pathlib.Path(folder) / "chart/files/keys.json").write_text(table_for_templates())

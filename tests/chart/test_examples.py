@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from support import ROOT
-from support.shipped.chart import NAME, Release
+from support.shipped.chart import CHART, NAME, Release
 
 EXAMPLES = ROOT / "examples"
 
@@ -38,3 +38,10 @@ def test_the_plain_prometheus_scrapes_like_the_pod_monitor():
     assert [[*each.values()] for each in labels] == [[*each.values()] for each in endpoint["relabelings"]]
     key, value = job["kubernetes_sd_configs"][0]["selectors"][0]["label"].split("=")
     assert release.daemonsets[NAME]["template"]["metadata"]["labels"][key] == value
+
+
+def test_the_simulator_has_the_tag_of_its_archive():
+    daemonset = yaml.safe_load((EXAMPLES / "simulator/daemonset.yaml").read_text())
+    (simulator,) = daemonset["spec"]["template"]["spec"]["containers"]
+    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["version"]
+    assert simulator["image"] == f"localhost/ndp-simulator:{version}", "run make chart"

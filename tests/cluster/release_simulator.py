@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -53,9 +54,16 @@ def shell(cluster, tmp_path):
         cluster.reset_node()  # ndp's files know other GPUs now
 
 
-def test_a_node_without_gpus_gets_simulated_ones(cluster, shell):
-    push, install, remove = [block for block in blocks(PAGE) if not block.startswith("$")]
-    shell(push)
+@pytest.mark.parametrize("has_registry", [True, False])
+def test_a_node_without_gpus_gets_simulated_ones(cluster, shell, has_registry):
+    push, load, _, name, install, remove = [block for block in blocks(PAGE) if not block.startswith("$")]
+    if has_registry:
+        shell(push)
+    else:
+        # kind imports each archive with ctr too.
+        for archive in re.findall(r"^kind load image-archive (.*)", shell(f'kind() {{ echo kind "$@"; }}\n{load}'), re.M):
+            cluster.load_image(ROOT / archive)
+        shell(name)
     assert "NVIDIA's chart" not in shell(install)
     for command, shown in samples(PAGE):
         if "kubectl logs" in command:
