@@ -181,6 +181,7 @@ spec:
           privileged: true
         volumeMounts:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
+        - {name: host-dev, mountPath: /driver-root/dev}
       containers:
       - name: nvidia-device-plugin-ctr
         image: localhost/ndp:0.7.0
@@ -197,6 +198,8 @@ spec:
           httpGet: {path: /livez, port: http}
           timeoutSeconds: 5
           periodSeconds: 20
+          # Five minutes. A restart does not help a plugin that waits for a slow disk or processor.
+          failureThreshold: 16
         readinessProbe:
           httpGet: {path: /readyz, port: http}
           timeoutSeconds: 5
@@ -209,6 +212,7 @@ spec:
         - {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins}
         - {name: pod-resources, mountPath: /var/lib/kubelet/pod-resources, readOnly: true}
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
+        - {name: host-dev, mountPath: /driver-root/dev}
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
@@ -244,6 +248,8 @@ spec:
         hostPath: {path: /var/lib/kubelet/pod-resources, type: DirectoryOrCreate}
       - name: driver-root
         hostPath: {path: /, type: Directory}
+      - name: host-dev
+        hostPath: {path: /dev, type: Directory}
       - name: cdi
         hostPath: {path: /var/run/cdi, type: DirectoryOrCreate}
       - name: agent

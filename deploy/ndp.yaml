@@ -180,6 +180,7 @@ spec:
           privileged: true
         volumeMounts:
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
+        - {name: host-dev, mountPath: /driver-root/dev}
       containers:
       - name: nvidia-device-plugin-ctr
         image: localhost/ndp:0.7.0
@@ -196,6 +197,8 @@ spec:
           httpGet: {path: /livez, port: http}
           timeoutSeconds: 5
           periodSeconds: 20
+          # Five minutes. A restart does not help a plugin that waits for a slow disk or processor.
+          failureThreshold: 16
         readinessProbe:
           httpGet: {path: /readyz, port: http}
           timeoutSeconds: 5
@@ -208,6 +211,7 @@ spec:
         - {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins}
         - {name: pod-resources, mountPath: /var/lib/kubelet/pod-resources, readOnly: true}
         - {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: HostToContainer}
+        - {name: host-dev, mountPath: /driver-root/dev}
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
@@ -242,6 +246,8 @@ spec:
         hostPath: {path: /var/lib/kubelet/pod-resources, type: DirectoryOrCreate}
       - name: driver-root
         hostPath: {path: /, type: Directory}
+      - name: host-dev
+        hostPath: {path: /dev, type: Directory}
       - name: cdi
         hostPath: {path: /var/run/cdi, type: DirectoryOrCreate}
       - name: agent

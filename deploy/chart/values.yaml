@@ -35,7 +35,7 @@ dra:
   # Whether the agent reads claims in the name of its node, which shows it only those of that node. false: it may get any claim by name. null: from Kubernetes 1.36 on
   impersonateNode: null
 
-# How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`. With NVIDIA's runtime class, the default is `envvar`
+# How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`. With NVIDIA's runtime class or an unprivileged `securityContext`, the default is `envvar`, and `auto` usually has no effect
 deviceListStrategy: null
 # How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`
 migStrategy: null
@@ -144,7 +144,7 @@ devicePlugin:
   port: 9440
   # Whether that port leaves out the names and namespaces of pods
   hidePodNames: false
-  # Whether the plugin is privileged and sees the node's driver also with NVIDIA's runtime, as `ndp reset` needs
+  # Whether the plugin is privileged and sees the node's driver also with NVIDIA's runtime, as `ndp reset` needs. `securityContext` overrides the privileges
   allowReset: false
   # Whether /metrics has the use of GPUs also with the names and labels of dcgm-exporter
   dcgmMetrics: false
@@ -154,7 +154,7 @@ devicePlugin:
   waitForOperator: false
   # Replaces `resources`, except for MPS
   resources: {}
-  # `NVIDIA_VISIBLE_DEVICES` of the plugin. null: `all`
+  # `NVIDIA_VISIBLE_DEVICES` of the plugin. It hides no GPU from a privileged plugin; use `devices.include` in the configuration file. null: `all`
   nvidiaVisibleDevices: null
   # More environment variables by name: any option in docs/reference/configuration.md
   env: {}
@@ -216,7 +216,7 @@ updateStrategy:
 resources: {}
 # Priority of the pods
 priorityClassName: system-node-critical
-# Runtime class of the pods. If you set it, GPU pods need the same one. If its name contains `nvidia`, the plugin runs without privileges
+# Runtime class of the pods. If you set it, GPU pods need the same one. If its name contains `nvidia`, the plugin gets the driver from NVIDIA's runtime, and is privileged only if another value requires that
 runtimeClassName: null
 # Labels that a node must have, in addition to the affinity
 nodeSelector: {}
@@ -249,7 +249,7 @@ tolerations:
 podAnnotations: {}
 # Security settings of the pods
 podSecurityContext: {}
-# Security settings of the plugin's container. Empty: as few privileges as the other values allow
+# Security settings of the plugin's container. They replace the chart's, also those that resets and MIG need. Empty: as few privileges as the other values allow
 securityContext: {}
 # The kubelet's `--root-dir`
 kubeletDir: /var/lib/kubelet

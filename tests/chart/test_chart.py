@@ -64,7 +64,7 @@ def test_layouts_get_the_nodes_dev_if_the_driver_root_lacks_it(pod):
     layout = {"mig": {"layout": "all-balanced"}}
     container = {"nvidiaDriverRoot": "/run/nvidia/driver", "nvidiaDevRoot": "/run/nvidia/driver/"}
     for values in gke, layout, layout | container:
-        assert not any(folder.endswith("/dev") for folder in host_folders(pod(values)))
+        assert "/dev" not in volumes(pod(values), "nvidia-device-plugin-ctr")
     both = pod(gke | layout)
     assert "/dev" in host_folders(both)
     assert {"name": "dev", "mountPath": "/dev"} in both["containers"][0]["volumeMounts"]
@@ -103,7 +103,7 @@ def test_default_works_on_any_node(render):
     assert spec["tolerations"] == [{"operator": "Exists"}]
     assert env(spec) == DEFAULT_ENV
     assert not any("resources" in each for each in spec["containers"])
-    assert host_folders(spec) == {"/", "/var/lib/kubelet/device-plugins", "/var/lib/kubelet/pod-resources",
+    assert host_folders(spec) == {"/", "/dev", "/var/lib/kubelet/device-plugins", "/var/lib/kubelet/pod-resources",
                                   "/var/run/cdi"}
 
 
@@ -478,3 +478,8 @@ def test_the_pod_of_helm_test(render):
     user = pod["spec"]["containers"][0]["securityContext"]
     assert (user["runAsUser"], user.get("runAsNonRoot"), user["capabilities"]) == (0, None, {"drop": ["ALL"]})
     assert name not in render({}, "--skip-tests") and name not in render({"test": {"enabled": False}})
+
+
+def test_the_liveness_probe_tolerates_five_minutes(pod):
+    probe = pod({})["containers"][0]["livenessProbe"]
+    assert (probe["failureThreshold"] - 1) * probe["periodSeconds"] >= 300

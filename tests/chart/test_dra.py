@@ -157,3 +157,10 @@ def test_a_class_gives_up_its_name_before_another_takes_it(one):
     specs = Release({"api": "dra", "dra": {"oneGpuClass": one}}, NEW).specs("DeviceClass").values()
     serves = ["extendedResourceName" in spec for spec in specs]
     assert serves == sorted(serves)
+
+
+@pytest.mark.parametrize("one_class", [True, False])
+def test_argo_cd_first_applies_the_classes_without_a_resource_name(one_class):
+    release = Release({"api": "dra", "dra": {"oneGpuClass": one_class}}, "--kube-version=1.36.0")
+    assert {("extendedResourceName" in each["spec"], each["metadata"]["annotations"]["argocd.argoproj.io/sync-wave"])
+            for each in release.objects if each["kind"] == "DeviceClass"} == {(False, "-2"), (True, "-1")}

@@ -102,3 +102,21 @@ def test_cgroups_are_mounted_only_if_nothing_else_tells_the_end_of_a_pod(values,
     assert ("/sys/fs/cgroup" in host_folders(spec)) == mounted
     mount = {"name": "cgroups", "mountPath": "/node-cgroups", "readOnly": True}
     assert (mount in spec["containers"][0]["volumeMounts"]) == mounted
+
+
+@pytest.mark.parametrize(("root", "if_privileged"), [
+    (None, {"/driver-root": ("/", True), "/driver-root/dev": ("/dev", False)}),
+    ("/opt/driver", {"/driver-root": ("/opt/driver", False)})])
+@pytest.mark.parametrize("runtime", [None, "nvidia"])
+def test_only_privileged_containers_can_create_device_nodes_under_docker(root, if_privileged, runtime):
+    release = Release({"nvidiaDriverRoot": root, "runtimeClassName": runtime, "deviceListStrategy": "cdi-mounts",
+                       "mps": {"enabled": True}})
+    for pod in release.pod(), release.pod("-mps"):
+        paths = {each["name"]: each["hostPath"]["path"] for each in pod["volumes"] if "hostPath" in each}
+        for each in pod.get("initContainers", []) + pod["containers"]:
+            if each["name"] not in ("agent", "shared-memory"):
+                mounts = {mount["mountPath"]: (paths[mount["name"]], mount.get("readOnly", False))
+                          for mount in each["volumeMounts"] if mount["mountPath"].startswith("/driver-root")}
+                privileged = each["securityContext"].get("privileged")
+                assert mounts == (if_privileged if privileged else {"/driver-root": (root or "/", True)})
+    assert ("/dev" in host_folders(release.pod())) == (not root and not runtime)

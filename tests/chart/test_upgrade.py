@@ -59,7 +59,7 @@ def test_a_kubelet_directory_without_the_sockets_is_a_warning(folder, warns):
 def discovery():
     """What Helm asks an API server before it renders, by path."""
     kinds = {
-        "/api/v1": "Node ServiceAccount",
+        "/api/v1": "Node ServiceAccount ConfigMap",
         "/apis/apps/v1": "DaemonSet",
         "/apis/resource.k8s.io/v1": "ResourceClaim DeviceClass",
         "/apis/rbac.authorization.k8s.io/v1": "Role RoleBinding ClusterRole ClusterRoleBinding",
@@ -88,7 +88,8 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART):
+    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART, files=None):
+        answers["/api/v1/namespaces/gpus/configmaps/mine"] = {"apiVersion": "v1", "kind": "ConfigMap", "data": files}
         daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet",
                      "spec": {"selector": {"matchLabels": selector or {}}, "template": {"spec": pod}}}
         answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{NAME}"] = daemonset
@@ -232,3 +233,15 @@ def test_only_those_who_come_from_nvidias_chart_read_of_it(notes):
 def test_a_missing_label_comes_first(notes, values, labels, says):
     nodes = [{"metadata": {"name": "n1", "labels": labels}}, {"metadata": {"name": "n2"}}]
     assert notes(values, {}, nodes).startswith("No node has a GPU label") == says
+
+
+@pytest.mark.parametrize(("text", "says"), [
+    ("health: {recovery: {autoReset: true}}", "to reset GPUs, which ConfigMap mine asks for. Set devicePlugin.allowReset"),
+    ("mig: {layout: all-balanced}", "to apply MIG layouts, which ConfigMap mine asks for"),
+    ("flags: {plugin: {deviceListStrategy: auto}}", "Remove runtimeClassName"),
+])
+def test_the_users_config_map_gets_a_warning_and_no_privileges(upgrade, text, says):
+    values = {"runtimeClassName": "nvidia", "config": {"name": "mine"}}
+    release = upgrade(values, POD, files={"default": text})
+    assert says in release.warnings and "privileged" not in str(release.pod())
+    assert says not in upgrade(values | {"devicePlugin": {"allowReset": True}}, POD, files={"default": text}).warnings

@@ -2,9 +2,12 @@
 
 import json
 import pathlib
+import re
 import urllib.request
 
-from support.cluster.cluster import OURS
+from support.cluster.cluster import CHART, OURS, ClusterPod
+from support.manual import EXAMPLES
+from support.shipped.chart import Release
 from support.sim.node import GPU, eventually
 
 RUNTIME_CLASSES = "/apis/node.k8s.io/v1/runtimeclasses"
@@ -44,3 +47,35 @@ def test_a_moved_kubelet_directory(cluster):
 
     # Only the kubelet's pod-resources socket tells the names of pods.
     eventually(lambda: pod.name in status(), "the plugin knows who holds the GPU")
+
+
+def test_the_least_privilege_example_serves_pods_and_withholds_a_faulty_gpu(cluster):
+    with cluster.toolkit():
+        cluster.helm("install", OURS, str(CHART), f"--values={EXAMPLES}/least-privilege/values.yaml")
+        cluster.rolled_out()
+        spec = cluster.plugin_pods(OURS)[0]["spec"]
+        assert "initContainers" not in spec and "privileged" not in json.dumps(spec)
+        assert all(each["securityContext"]["capabilities"] == {"drop": ["ALL"]} for each in spec["containers"])
+        assert {each["name"] for each in spec["volumes"] if "hostPath" in each} == {"device-plugins", "pod-resources"}
+        assert len(cluster.pod("one", {GPU: 1}).running().gpu_nodes()) == 1
+        cluster.xid(15, 61)
+        try:
+            eventually(lambda: cluster.offered_gpus() == 15, "the faulty GPU is not allocatable")
+        finally:
+            cluster.ndp("health", "clear", "15")
+        cluster.rolled_out()
+        cluster.clean()
+
+
+def test_the_hosts_dev_stays_writable_below_a_recursive_read_only_mount(cluster):
+    """Docker makes every read-only mount recursive. containerd does so on request, and only without propagation."""
+    spec = Release({"driverRootPropagation": "None"}).pod()
+    (container,) = spec["initContainers"]
+    mounts = [each | ({"recursiveReadOnly": "Enabled"} if each.get("readOnly") else {})
+              for each in container["volumeMounts"]]
+    pod = ClusterPod(cluster, "device-nodes", {
+        "containers": [container | {"name": "main", "command": ["sleep", "999"], "volumeMounts": mounts}],
+        "volumes": [each for each in spec["volumes"] if each["name"] in {mount["name"] for mount in mounts}],
+        "terminationGracePeriodSeconds": 0})
+    modes = dict(re.findall(r"^\S+ (\S+) \S+ (r[ow])", cluster.run_in(pod.running(), "cat", "/proc/mounts"), re.M))
+    assert [modes[f"/driver-root{path}"] for path in ["", "/run", "/dev"]] == ["ro", "ro", "rw"]

@@ -3,11 +3,14 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
   labelsOnly    gpu-feature-discovery runs instead of the plugin
   hasPods       one of the two runs
   resources     its requests and limits
+  strategies    the device list strategies that the values and config.map name
   autoStrategy  the chart sets the device list strategy `auto`
   opensDriver   no runtime gives the container the driver, so it needs privileges to open the GPUs
   resets        the plugin must be able to run the node's nvidia-smi as root
   autoReset     a file of config.map has health.recovery.autoReset
   driverRoot    the container sees the driver's files on the node
+  hostRoot      that mount is the host's root filesystem
+  privileged    the plugin's container is privileged
   cdi, dra, mig, mps, volumeMounts   these may be used on some node
   draForClaims  the values do not ask for DRA, but pods with claims may still need it to end
   draByDefault  nodes without the label nvidia.com/ndp.api may use DRA
@@ -50,6 +53,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "labelsOnly" (and $v.gfd.enabled (not $plugin))
       "hasPods" (or $v.gfd.enabled $plugin)
       "resources" ($plugin | ternary $v.devicePlugin.resources $v.gfd.resources | default $v.resources)
+      "strategies" $strategies
       "autoStrategy" $auto
       "opensDriver" $opens
       "resets" $resets
@@ -68,6 +72,8 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "mpsByLabel" (and $plugin $own_files (not $v.mps.enabled)) -}}
   {{- $_ := set $.Ndp $name $value -}}
 {{- end -}}
+{{- $_ := set .Ndp "hostRoot" (and .Ndp.driverRoot (eq ($v.nvidiaDriverRoot | default "/" | clean) "/")) -}}
+{{- $_ := set .Ndp "privileged" (not (empty (include "ndp.securityContext" . | fromYaml).privileged)) -}}
 {{- end }}
 
 {{/* What a map of configuration files uses, as JSON. NVIDIA's plugin reads keys in any letter case. */}}

@@ -30,14 +30,31 @@ serviceAccountName: {{ include "ndp.fullname" (first .) }}-service-account
 {{/*
 Without propagation, the container would keep a copy of each mount that it saw at its start, also of other pods'
 volumes. And it would not see what a driver container mounts later.
+
+Privileged containers create device nodes below the driver root, but Docker makes a read-only mount recursive. So the
+host's /dev gets its own mount, without propagation, which would require /dev to be a shared mount. Any other root is
+writable instead: it may have no directory dev, and a mount point there would be mistaken for the driver's own.
+
+list CONTEXT PRIVILEGED
 */}}
 {{- define "ndp.driverRootMount" -}}
-- {name: driver-root, mountPath: /driver-root, readOnly: true, mountPropagation: {{ .Values.driverRootPropagation }}}
+{{- $privileged := last . -}}
+{{- with first . -}}
+- {name: driver-root, mountPath: /driver-root, {{ if or .Ndp.hostRoot (not $privileged) }}readOnly: true, {{ end }}mountPropagation: {{ .Values.driverRootPropagation }}}
+{{- if and .Ndp.hostRoot $privileged }}
+- {name: host-dev, mountPath: /driver-root/dev}
+{{- end }}
+{{- end }}
 {{- end }}
 
+{{/* list CONTEXT PRIVILEGED */}}
 {{- define "ndp.driverRootVolume" -}}
 - name: driver-root
-  hostPath: {path: {{ include "ndp.path" (.Values.nvidiaDriverRoot | default "/") }}, type: Directory}
+  hostPath: {path: {{ include "ndp.path" ((first .).Values.nvidiaDriverRoot | default "/") }}, type: Directory}
+{{- if and (first .).Ndp.hostRoot (last .) }}
+- name: host-dev
+  hostPath: {path: /dev, type: Directory}
+{{- end }}
 {{- end }}
 
 {{/*

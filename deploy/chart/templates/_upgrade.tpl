@@ -97,7 +97,7 @@ kubeletDir: does not move /var/lib/kubelet/device-plugins. If kubelet.sock is in
       (not (or .Ndp.opensDriver $v.deviceListStrategy $v.devicePlugin.env.DEVICE_LIST_STRATEGY)) }}
 deviceListStrategy: was auto. With these values the default is envvar, so the plugin and all GPU pods need NVIDIA's runtime. See docs/install.md.
 {{- end }}
-{{- if and ($old.securityContext).privileged (not (include "ndp.securityContext" . | fromYaml).privileged) }}
+{{- if and ($old.securityContext).privileged (not .Ndp.privileged) }}
 securityContext: the plugin is no longer privileged. If SELinux or NVIDIA's runtime refuses it, set securityContext.privileged=true.
 {{- end }}
 {{- range $old.volumeMounts }}

@@ -17,6 +17,7 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
   {{- include "ndp.chooseName" . -}}
   {{- include "ndp.validate" . -}}
   {{- include "ndp.findNeeds" . -}}
+  {{- include "ndp.checkDriverAccess" . -}}
   {{- include "ndp.findClasses" . -}}
   {{- include "ndp.checkUpgrade" . -}}
   {{- include "ndp.findWarnings" . -}}

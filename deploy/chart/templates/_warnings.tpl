@@ -1,7 +1,7 @@
 {{/* Values that render, but may not do what their author expects. Each text begins with its subject. */}}
 {{- define "ndp.findWarnings" -}}
 {{- range .Ndp.unknown }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
-{{- range list "ndp.privilegeWarnings" "ndp.labelWarnings" "ndp.operatorWarnings" "ndp.draWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" -}}
+{{- range list "ndp.privilegeWarnings" "ndp.conflictWarnings" "ndp.labelWarnings" "ndp.operatorWarnings" "ndp.draWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" -}}
   {{- range include . $ | splitList "\n" | compact }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
 {{- end -}}
 {{- end }}
@@ -69,6 +69,13 @@ config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a 
 
 {{- define "ndp.operatorWarnings" -}}
 {{- $nodes := .Values.nodeSelector -}}
+{{- /* A lookup of the ClusterPolicy would fail the release for users who may not read it. */ -}}
+{{- $has_operator := or (.Capabilities.APIVersions.Has "nvidia.com/v1/ClusterPolicy") .Values.devicePlugin.waitForOperator -}}
+{{- $paused := `"nvidia[.]com/gpu[.]deploy[.](device-plugin|client|gpu-feature-discovery|container-toolkit|operator-validator)"` -}}
+{{- $required := (.Values.affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution -}}
+{{- if and .Ndp.hasPods $has_operator (not (list $nodes $required | toJson | regexMatch (print $paused `(:"true"|,"operator":"In")`))) }}
+nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. If the Operator manages either, add nvidia.com/gpu.deploy.device-plugin: "true", and from Operator 26.7 on also nvidia.com/gpu.deploy.client: "true". See docs/install.md#install-beside-the-gpu-operator.
+{{- end }}
 {{- if and (hasKey $nodes "nvidia.com/gpu.deploy.client") (not (hasKey $nodes "nvidia.com/gpu.deploy.device-plugin")) }}
 nodeSelector: the GPU Operator sets nvidia.com/gpu.deploy.client only from 26.7 on, and also on nodes for virtual machines. Add nvidia.com/gpu.deploy.device-plugin. `kubectl ndp migrate` prints complete values.
 {{- end }}

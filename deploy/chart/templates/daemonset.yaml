@@ -89,7 +89,7 @@ spec:
           {{- toYaml . | nindent 10 }}
         {{- end }}
         volumeMounts:
-        {{- include "ndp.driverRootMount" . | nindent 8 }}
+        {{- include "ndp.driverRootMount" (list . .Ndp.privileged) | nindent 8 }}
       {{- end }}
       containers:
       - name: {{ $container }}
@@ -111,6 +111,8 @@ spec:
           httpGet: {path: /livez, port: http}
           timeoutSeconds: 5
           periodSeconds: 20
+          # Five minutes. A restart does not help a plugin that waits for a slow disk or processor.
+          failureThreshold: 16
         readinessProbe:
           httpGet: {path: /readyz, port: http}
           timeoutSeconds: 5
@@ -135,7 +137,7 @@ spec:
         - {name: cgroups, mountPath: /node-cgroups, readOnly: true}
         {{- end }}
         {{- if .Ndp.driverRoot }}
-        {{- include "ndp.driverRootMount" . | nindent 8 }}
+        {{- include "ndp.driverRootMount" (list . .Ndp.privileged) | nindent 8 }}
         {{- end }}
         {{- if .Ndp.devDirectory }}
         # The nodes of new MIG devices must be created on the node.
@@ -228,7 +230,7 @@ spec:
         hostPath: {path: /sys/fs/cgroup, type: Directory}
       {{- end }}
       {{- if .Ndp.driverRoot }}
-      {{- include "ndp.driverRootVolume" . | nindent 6 }}
+      {{- include "ndp.driverRootVolume" (list . .Ndp.privileged) | nindent 6 }}
       {{- end }}
       {{- if $waits }}
       - name: validations

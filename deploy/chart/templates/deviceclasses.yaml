@@ -11,9 +11,11 @@ metadata:
   name: {{ $name }}
   labels:
     {{- toYaml $labels | nindent 4 }}
+  annotations:
+    {{- /* Argo CD applies a whole wave at once. A positive wave would wait for the DaemonSet's rollout. */}}
+    argocd.argoproj.io/sync-wave: {{ $serves | ternary "-1" "-2" | quote }}
   {{- if eq (get $class "resource") "nvidia.com/gpu" }}
   {{- /* Any change of this class makes the scheduler find it again, so each `helm upgrade` does. */}}
-  annotations:
     nvidia.com/ndp.revision: {{ $.Release.Revision | quote }}
   {{- end }}
 spec:

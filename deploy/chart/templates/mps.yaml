@@ -72,7 +72,7 @@ spec:
         - {name: shm, mountPath: /dev/shm}
         - {name: device-plugins, mountPath: /var/lib/kubelet/device-plugins, readOnly: true}
         {{- if .Ndp.driverRoot }}
-        {{- include "ndp.driverRootMount" . | nindent 8 }}
+        {{- include "ndp.driverRootMount" (list . true) | nindent 8 }}
         {{- end }}
       volumes:
       - name: mps
@@ -81,6 +81,6 @@ spec:
         hostPath: {path: {{ include "ndp.path" (print .Values.mps.root "/shm") }}}
       {{- include "ndp.devicePluginsVolume" . | nindent 6 }}
       {{- if .Ndp.driverRoot }}
-      {{- include "ndp.driverRootVolume" . | nindent 6 }}
+      {{- include "ndp.driverRootVolume" (list . true) | nindent 6 }}
       {{- end }}
 {{- end }}

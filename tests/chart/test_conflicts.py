@@ -1,0 +1,69 @@
+"""Values that defeat each other. tests/release/test_advice.py applies the manual's settings to common values."""
+
+import pytest
+
+from support.shipped.chart import ONE_STRATEGY, Release, env, run_helm
+
+CLASS = {"runtimeClassName": "nvidia"}
+RESTRICTED = {"securityContext": {"capabilities": {"drop": ["ALL"]}}}
+PRIVILEGED = {"securityContext": {"privileged": True}}
+VOID = {"devicePlugin": {"env": {"NVIDIA_VISIBLE_DEVICES": "void"}}}
+PAUSED = "nvidia.com/gpu.deploy.device-plugin"
+
+
+@pytest.mark.parametrize("auto", [{"deviceListStrategy": "auto"}, {"config": {"map": {"a": ONE_STRATEGY % "auto"}}},
+                                  {"devicePlugin": {"env": {"DEVICE_LIST_STRATEGY": "auto"}}}])
+def test_auto_gets_a_warning_and_no_privileges(auto):
+    release = Release(CLASS | auto)
+    assert "Remove runtimeClassName. The plugin then is privileged and mounts the host's root" in release.warnings
+    assert "privileged" not in str(release.pod()) and "driver-root" not in str(release.pod())
+
+
+@pytest.mark.parametrize(("values", "says"), [
+    (CLASS | VOID, "or set deviceListStrategy=auto and remove runtimeClassName."),
+    (CLASS | PRIVILEGED | VOID | {"deviceListStrategy": "auto"}, "or remove runtimeClassName."),
+    (RESTRICTED | VOID | {"deviceListStrategy": "driver-mounts"}, "or remove securityContext."),
+    ({"deviceListStrategy": "envvar", "devicePlugin": {"nvidiaVisibleDevices": "void"}},
+     "or set deviceListStrategy=auto."),
+    ({"devicePlugin": {"env": {"NVIDIA_VISIBLE_DEVICES": "void", "DEVICE_LIST_STRATEGY": "envvar"}}},
+     "and remove devicePlugin.env.DEVICE_LIST_STRATEGY."),
+])
+def test_void_is_refused_without_another_way_to_the_driver(tmp_path, values, says):
+    assert f"{says} The plugin then is privileged" in run_helm(tmp_path, values).stderr
+
+
+@pytest.mark.parametrize("values", [
+    {}, CLASS | {"deviceListStrategy": "driver-mounts"}, CLASS | PRIVILEGED | {"nvidiaDriverRoot": "/opt/driver"},
+    RESTRICTED | {"podAnnotations": {"cdi.k8s.io/gpus": "nvidia.com/gpu=all"}}])
+def test_void_is_accepted_with_another_way(values):
+    release = Release(values | VOID)
+    assert env(release.pod())["NVIDIA_VISIBLE_DEVICES"] == "void" and "hides no GPU" not in release.warnings
+
+
+@pytest.mark.parametrize(("values", "warns"), [
+    ({"devicePlugin": {"nvidiaVisibleDevices": 0}}, True),
+    ({"devicePlugin": {"env": {"NVIDIA_VISIBLE_DEVICES": "GPU-1"}}}, True),
+    (CLASS | {"devicePlugin": {"nvidiaVisibleDevices": "0", "allowReset": True}}, True),
+    (CLASS | {"mps": {"nvidiaVisibleDevices": "0", "enabled": True}}, True),
+    (CLASS | {"devicePlugin": {"nvidiaVisibleDevices": "0"}}, False),
+    ({"devicePlugin": {"nvidiaVisibleDevices": "runtime.nvidia.com/gpu=all"}}, False),
+])
+def test_visible_devices_hide_nothing_from_a_privileged_container(values, warns):
+    assert ("devices.include" in Release(values).warnings) == warns
+
+
+def affinity(**rule):
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [{"key": PAUSED, **rule}]}]}
+    return {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
+
+
+@pytest.mark.parametrize(("values", "warns"), [
+    ({}, True),
+    ({"nodeSelector": {"nvidia.com/gpu.deploy.driver": "true"}}, True),
+    ({"mps": {"nodeSelector": {PAUSED: "true"}}}, True),
+    (affinity(operator="Exists"), True),
+    (affinity(operator="In", values=["true"]), False),
+    ({"nodeSelector": {PAUSED: "true"}}, False),
+])
+def test_a_pod_that_the_gpu_operator_cannot_stop_gets_a_warning(values, warns):
+    assert ("driver upgrades" in Release(values, "--api-versions=nvidia.com/v1/ClusterPolicy").warnings) == warns
