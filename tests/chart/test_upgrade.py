@@ -236,7 +236,7 @@ def test_a_missing_label_comes_first(notes, values, labels, says):
 
 
 @pytest.mark.parametrize(("text", "says"), [
-    ("health: {recovery: {autoReset: true}}", "to reset GPUs, which ConfigMap mine asks for. Set devicePlugin.allowReset"),
+    ("health: {recovery: {autoReset: true}}", "reset GPUs, which ConfigMap mine asks for. Set devicePlugin.allowReset"),
     ("mig: {layout: all-balanced}", "to apply MIG layouts, which ConfigMap mine asks for"),
     ("flags: {plugin: {deviceListStrategy: auto}}", "Remove runtimeClassName"),
 ])

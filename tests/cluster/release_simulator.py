@@ -61,7 +61,8 @@ def test_a_node_without_gpus_gets_simulated_ones(cluster, shell, has_registry):
         shell(push)
     else:
         # kind imports each archive with ctr too.
-        for archive in re.findall(r"^kind load image-archive (.*)", shell(f'kind() {{ echo kind "$@"; }}\n{load}'), re.M):
+        calls = shell(f'kind() {{ echo kind "$@"; }}\n{load}')
+        for archive in re.findall(r"^kind load image-archive (.*)", calls, re.MULTILINE):
             cluster.load_image(ROOT / archive)
         shell(name)
     assert "NVIDIA's chart" not in shell(install)

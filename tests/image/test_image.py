@@ -116,7 +116,8 @@ def test_lists_every_package_with_its_licence(image):
 def test_the_sbom_names_the_release_and_the_source_packages_as_trivy_reads_them(image):
     spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
     (system,) = [each for each in spdx["packages"] if each["SPDXID"].startswith("SPDXRef-OperatingSystem")]
-    assert (system["name"], system["versionInfo"]) == ("debian", (image.root / "etc/debian_version").read_text().strip())
+    assert system["name"] == "debian"
+    assert system["versionInfo"] == (image.root / "etc/debian_version").read_text().strip()
     sources = {each["name"]: re.fullmatch(r"built package from: (\S+) \d\S*", each["sourceInfo"])[1]
                for each in spdx["packages"] if each["name"] not in ("ndp", "debian")}
     assert sources.items() >= {"libssl-dev": "openssl", "libc6": "glibc", "libgrpc++-dev": "grpc"}.items()

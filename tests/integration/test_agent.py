@@ -219,7 +219,8 @@ def test_a_new_node_that_may_not_be_read_offers_its_gpus_by_the_default(agent, n
 
 @pytest.mark.long
 @pytest.mark.parametrize(("names", "fallback", "saved", "capacity"), [
-    (["a"], "single", None, 16), (["a"], "single", 3, 24), (["default", "a"], "named", None, 0), (["a"], "empty", None, 0)])
+    (["a"], "single", None, 16), (["a"], "single", 3, 24),
+    (["default", "a"], "named", None, 0), (["a"], "empty", None, 0)])
 def test_without_the_api_server_only_a_sole_default_serves(agent, node, names, fallback, saved, capacity):
     for name in names:
         (agent.configs / name).write_text(json.dumps(share(2)))

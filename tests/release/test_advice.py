@@ -77,8 +77,9 @@ def strategy(release):
 def has_what_it_needs(release, setting):
     variables, privileged = env(release.pod()), security(release).get("privileged", False)
     sees_driver = "/driver-root" in volumes(release.pod(), "nvidia-device-plugin-ctr")
+    opens_driver = re.search("allowReset|autoReset|layout|fromLabel|driver-mounts|void", str(setting))
     needs = [
-        (re.search("allowReset|autoReset|layout|fromLabel|driver-mounts|void", str(setting)), privileged and sees_driver),
+        (opens_driver, privileged and sees_driver),
         (strategy(release) == "auto", "/" in host_folders(release.pod())),
         ("cdi" in strategy(release) or variables.get("NDP_API") == "dra", sees_driver),
         (variables.get("MIG_STRATEGY", "none") != "none", privileged or "SYS_ADMIN" in str(security(release))),
