@@ -17,7 +17,7 @@ from support.manual import blocks, upgrade_command
 from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
-BASICS = "bash cat cmp cp cut date dirname grep mkdir nproc rm sed sort tail tee touch tr uname xargs"
+BASICS = "bash cat cmp cp cut date dirname echo grep mkdir nproc rm sed sort tail tee touch tr uname xargs"
 
 
 class System:

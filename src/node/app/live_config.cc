@@ -383,7 +383,8 @@ std::vector<Condition> LiveConfig::conditions() const {
       conditions.push_back(
           {.reason = Reason::kConfigWarning,
            .message = config::kAgentHasNotChosen,
-           .next_step = "none, unless it lasts; the last accepted or the only configuration is in use",
+           .next_step =
+               "none, unless it lasts; the last accepted or the only configuration is in use",
            .remedy = Remedy::kWait});
       continue;
     }

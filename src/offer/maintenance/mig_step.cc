@@ -9,8 +9,9 @@ namespace {
 
 Status StatusOfMigCall(const nvml::Reply<>& reply) {
   if (reply) return {};
-  return Error(reply.error().status == nvml::kInUse ? Code::kUnavailable : Code::kInternal,
-               reply.error().Message() + (reply.error().no_permission() ? kLayoutNeedsPrivileges : ""));
+  return Error(
+      reply.error().status == nvml::kInUse ? Code::kUnavailable : Code::kInternal,
+      reply.error().Message() + (reply.error().no_permission() ? kLayoutNeedsPrivileges : ""));
 }
 
 GpuInstances InstancesOf(const nvml::Gpu& gpu) {

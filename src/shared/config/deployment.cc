@@ -60,7 +60,8 @@ std::string HowToSet(Deployment deployment, std::string_view variable, std::stri
     return fmt::format("set {}={} in the values of NVIDIA's chart", names.in_charts, value);
   }
   if (variable == "DEVICE_LIST_STRATEGY" && value == "auto") {
-    return fmt::format("set {}={} (in ndp's chart: {}; {})", variable, value, names.in_charts, kWhatAutoNeeds);
+    return fmt::format("set {}={} (in ndp's chart: {}; {})", variable, value, names.in_charts,
+                       kWhatAutoNeeds);
   }
   return fmt::format("set {}={} (in ndp's chart: {})", variable, value, names.in_charts);
 }
@@ -68,7 +69,9 @@ std::string HowToSet(Deployment deployment, std::string_view variable, std::stri
 std::string HowToMakePrivileged(Deployment deployment) {
   switch (deployment) {
     case Deployment::kNdp:
-      return "the plugin must be privileged (in ndp's chart: set devicePlugin.allowReset=true and remove securityContext; without runtimeClassName, an unset deviceListStrategy then becomes auto)";
+      return "the plugin must be privileged (in ndp's chart: set devicePlugin.allowReset=true and "
+             "remove securityContext; without runtimeClassName, an unset deviceListStrategy then "
+             "becomes auto)";
     case Deployment::kGpuOperator:
       return "the plugin is privileged already; drain and reboot the node instead";
     case Deployment::kNvidiaChart:
@@ -124,9 +127,11 @@ std::string HowToReachDriver(const Settings& settings) {
       os::HostFs(settings.common.driver_root_ctr_path).IsDirectory("/")) {
     return HowToReachDriver(settings.plugin.deployment);
   }
-  return fmt::format("no driver root is mounted, and NVIDIA's container runtime has not brought the driver. In "
-         "ndp's chart, set runtimeClassName=nvidia, or deviceListStrategy=auto ({}). Outside of a "
-         "pod, set --driver-root-ctr-path=/", kWhatAutoNeeds);
+  return fmt::format(
+      "no driver root is mounted, and NVIDIA's container runtime has not brought the driver. In "
+      "ndp's chart, set runtimeClassName=nvidia, or deviceListStrategy=auto ({}). Outside of a "
+      "pod, set --driver-root-ctr-path=/",
+      kWhatAutoNeeds);
 }
 
 std::string HowToSeeNode(const Settings& settings) {

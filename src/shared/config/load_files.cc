@@ -84,7 +84,8 @@ Result<Loaded> LoadSaved(Inputs inputs, const Error& why) {
   auto saved = Load(inputs);
   if (!saved && saved.error().code() == Code::kNotFound && IsFromAgent(plain.settings)) {
     const bool awaits_agent = why.message().ends_with(kAgentHasNotChosen);
-    inputs.flags["config-file"] = {awaits_agent ? OnlyConfigLink(plain.settings) : AgentDefaultFile(plain.settings)};
+    inputs.flags["config-file"] = {awaits_agent ? OnlyConfigLink(plain.settings)
+                                                : AgentDefaultFile(plain.settings)};
     saved = Load(inputs);
   }
   if (!saved && saved.error().code() == Code::kNotFound) return why;
