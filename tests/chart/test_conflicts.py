@@ -67,3 +67,15 @@ def affinity(**rule):
 ])
 def test_a_pod_that_the_gpu_operator_cannot_stop_gets_a_warning(values, warns):
     assert ("driver upgrades" in Release(values, "--api-versions=nvidia.com/v1/ClusterPolicy").warnings) == warns
+
+
+@pytest.mark.parametrize(("values", "says"), [
+    (CLASS | {"deviceListStrategy": "auto", "nvidiaDriverRoot": "/opt/driver"},
+     "NVIDIA_DRIVER_ROOT=/opt/driver. Remove nvidiaDriverRoot and runtimeClassName. The plugin then is privileged and"),
+    (RESTRICTED | {"migStrategy": "mixed"}, "on each node. To change less, keep securityContext, add the capability"),
+    (CLASS | {"devicePlugin": {"nvidiaVisibleDevices": "none"}}, "no GPU to advertise"),
+    (CLASS | {"mps": {"enabled": True, "nvidiaVisibleDevices": "void"}}, "the MPS pods get no driver"),
+    ({"nodeSelector": {PAUSED: "false"}, "devicePlugin": {"waitForOperator": True}}, "Postpone both"),
+])
+def test_a_warning_fits_the_other_values(values, says):
+    assert says in Release(values).warnings

@@ -11,7 +11,7 @@ would then give pods more privileges or another device list strategy.
 {{- include "ndp.findNeeds" $then -}}
 The plugin then {{ $then.Ndp.privileged | ternary "is privileged" "has CAP_SYS_ADMIN" }}
 {{- if $then.Ndp.hostRoot }} and mounts the host's root filesystem{{ end }}, and
-{{- if or $then.Ndp.autoStrategy (contains "auto" $then.Ndp.strategies) }} the device list strategy is auto, which chooses envvar, cdi-mounts or driver-mounts on each node.
+{{- if or $then.Ndp.autoStrategy (contains "auto" $then.Ndp.strategies) }} the device list strategy is auto, which chooses envvar{{ if $then.Ndp.hostRoot }}, cdi-mounts{{ end }} or driver-mounts on each node.
 {{- else }} the device list strategy does not change.
 {{- end }}
 {{- end }}
@@ -73,8 +73,10 @@ The plugin then {{ $then.Ndp.privileged | ternary "is privileged" "has CAP_SYS_A
 
 {{- $strategies := .Ndp.strategies | default $files.strategies -}}
 {{- if and $runtime (contains "auto" $strategies) (not .Ndp.hostRoot) }}
-{{- $names := keys $runtime | sortAlpha | join " and " }}
-deviceListStrategy: with {{ $names }}, the plugin cannot inspect the node, so auto always chooses envvar. Remove {{ $names }}. {{ include "ndp.resultOf" (list . (set (deepCopy $runtime) "deviceListStrategy" "auto")) }}
+{{- $change := deepCopy $runtime }}
+{{- if $v.nvidiaDriverRoot }}{{ $_ := set $change "nvidiaDriverRoot" "" }}{{ end }}
+{{- $names := keys $change | sortAlpha | join " and " }}
+deviceListStrategy: with {{ $names }}, the plugin cannot inspect the node, so auto always chooses envvar.{{ with $v.nvidiaDriverRoot }} Set devicePlugin.env.NVIDIA_DRIVER_ROOT={{ . }}.{{ end }} Remove {{ $names }}. {{ include "ndp.resultOf" (list . (set $change "deviceListStrategy" "auto")) }}
 {{- end }}
 
 {{- $tasks := list -}}
@@ -91,6 +93,7 @@ config.name: the plugin lacks the privileges to {{ join " or " $tasks }}, which 
 {{- end }}
 {{- with $tasks }}
 securityContext: replaces the privileges that the plugin needs to {{ join " and to " . }}. Remove securityContext. {{ include "ndp.resultOf" (list $ $restricted) }}
+{{- if eq (first .) "read MIG devices" }} To change less, keep securityContext, add the capability SYS_ADMIN to it, and delete its allowPrivilegeEscalation.{{ end }}
 {{- end }}
 {{- end }}
 
@@ -101,6 +104,12 @@ securityContext: replaces the privileges that the plugin needs to {{ join " and 
 {{- if and .Ndp.mps (not (regexMatch $selects_nothing $v.mps.nvidiaVisibleDevices)) }}{{ $unheeded = append $unheeded "mps.nvidiaVisibleDevices" }}{{ end -}}
 {{- range $unheeded }}
 {{ . }}: hides no GPU, because a privileged container sees all GPUs. Unset this value, and select GPUs with devices.include or devices.exclude in the configuration file. See docs/reference/configuration.md.
+{{- end }}
+{{- if and (eq $visible.value "none") (not .Ndp.privileged) }}
+{{ $visible.key }}: with none, NVIDIA's runtime gives the plugin no GPU to advertise. Unset this value.
+{{- end }}
+{{- if and .Ndp.mps (eq $v.mps.nvidiaVisibleDevices "void") (not .Ndp.driverRoot) }}
+mps.nvidiaVisibleDevices: with void, the MPS pods get no driver. Unset this value, or set nvidiaDriverRoot.
 {{- end }}
 {{- end }}
 {{- end }}

@@ -74,7 +74,11 @@ config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a 
 {{- $paused := `"nvidia[.]com/gpu[.]deploy[.](device-plugin|client|gpu-feature-discovery|container-toolkit|operator-validator)"` -}}
 {{- $required := (.Values.affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution -}}
 {{- if and .Ndp.hasPods $has_operator (not (list $nodes $required | toJson | regexMatch (print $paused `(:"true"|,"operator":"In")`))) }}
+{{- if eq (get $nodes "nvidia.com/gpu.deploy.device-plugin") "false" }}
+nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. Postpone both on the selected nodes while ndp runs there as a canary.
+{{- else }}
 nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. If the Operator manages either, add nvidia.com/gpu.deploy.device-plugin: "true", and from Operator 26.7 on also nvidia.com/gpu.deploy.client: "true". See docs/install.md#install-beside-the-gpu-operator.
+{{- end }}
 {{- end }}
 {{- if and (hasKey $nodes "nvidia.com/gpu.deploy.client") (not (hasKey $nodes "nvidia.com/gpu.deploy.device-plugin")) }}
 nodeSelector: the GPU Operator sets nvidia.com/gpu.deploy.client only from 26.7 on, and also on nodes for virtual machines. Add nvidia.com/gpu.deploy.device-plugin. `kubectl ndp migrate` prints complete values.
