@@ -14,7 +14,18 @@ import shutil
 import pytest
 
 from support import ROOT, realdriver
-from support.containers.hard_images import BRANCH, COMPAT, CRUN, GENERATOR, LIB, DriverNode, copy, make_base, make_layer
+from support.containers.hard_images import (
+    BRANCH,
+    COMPAT,
+    CRUN,
+    GENERATOR,
+    LIB,
+    DriverNode,
+    copy,
+    make_base,
+    make_layer,
+    make_newer_packages,
+)
 from support.containers.user_pods import make_libcuda
 from support.sim.pods import APIS
 
@@ -37,6 +48,9 @@ tree = ast.parse(open('/opt/triton_driver.py').read())
 exec(ast.unparse(next(each for each in tree.body if getattr(each, 'name', '') == 'libcuda_dirs')))
 print('found', os.path.exists(libcuda_dirs()[0] + '/libcuda.so.1'))""")
 EGL = python("c.CDLL('libEGL.so.1').eglQueryString(None, 0x3055)")
+PACKAGED = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-encode.so.1", "libnvcuvid.so.1", "libEGL_nvidia.so.0"]
+OF_IMAGE = python(f"print('of the image:', [name for name in {PACKAGED} if hasattr(c.CDLL(name), 'of_image')])")
+NONE_OF_IMAGE = "of the image: []"
 # The node, the image, its variables, the command, and what that prints if it is served.
 ROWS = {
     "a": ("Ubuntu", "CUDA 13", CUDA_PATH,
@@ -57,6 +71,8 @@ ROWS = {
     "l": ("Ubuntu", "toolkit", (), "/opt/nvidia-ctk cdi generate | grep hostPath:.*libcuda",
           f"hostPath: /{LIB}/libcuda.so.{realdriver.version(BRANCH)}"),
     "m": ("Ubuntu", "", (), f"cd /{LIB} && ln -sf libcuda.so.1 libcuda.so && load libcuda.so && echo linked", "linked"),
+    "o": ("Ubuntu", f"packages in {LIB}", (), OF_IMAGE, NONE_OF_IMAGE),
+    "p": ("Ubuntu", "driver package", (f"LD_LIBRARY_PATH=/{LIB}",), VERSION, OF_NODE),
 }
 AS_ROOT = "lm"
 # gVisor passes 128 files to a container, and a plain pod needs ten of them.
@@ -78,6 +94,8 @@ class Lab:
                                          realdriver.root("550") / realdriver.LIBRARIES / "libcuda.so.1")}
         for file in COMPAT.glob("libcuda.so.*.*"):
             self.layers["CUDA 13"] = make_layer(folder / "a", f"usr/local/cuda-13/compat/{file.name}", file)
+        for number, directory in enumerate([LIB, "usr/lib64"]):
+            self.layers[f"packages in {directory}"] = make_newer_packages(folder / f"o{number}", directory, PACKAGED)
         self.layers["toolkit"] = folder / "l"
         copy(GENERATOR / "nvidia-ctk", folder / "l/opt/nvidia-ctk")
         self.layers["one directory"] = folder / "linked"
@@ -120,6 +138,13 @@ def test_the_table_of_the_manual(lab, row):
     assert [{served in each for each in column} for column in said] == [{each} for each in shown]
     assert shown[0], "with the hook program, every row passes"
     assert shown[1] or row in "bcdlm", "mounts alone keep what they have served"
+
+
+@pytest.mark.parametrize("directory", [LIB, "usr/lib64"])
+@pytest.mark.parametrize("like", ["Ubuntu", "Debian", "RHEL"])
+def test_newer_driver_packages_in_the_image_lose_on_each_kind_of_node(lab, like, directory):
+    script = f"{OF_IMAGE}; LD_LIBRARY_PATH=/{directory} {OF_IMAGE}"
+    assert lab.run(WAYS[0][0], like, f"packages in {directory}", (), script).count(NONE_OF_IMAGE) == 2
 
 
 def test_a_whole_driver_leaves_room_in_gvisor(lab):

@@ -6,7 +6,9 @@ import pathlib
 import pytest
 import yaml
 
+from support.sim.node import eventually
 from support.sim.node_kinds import HOOKS, KINDS
+from support.sim.pods import Instance
 
 K3S = KINDS["k3s with the toolkit"]
 PROFILES = pathlib.Path(__file__).parents[2] / "sim/profiles"
@@ -45,3 +47,21 @@ def test_a_geforce_does_not_take_the_newer_libcuda_from_the_other_gpus(node):
                                                ("host-cuda-version cuda-compat-container-root", [COMPAT, CACHE])])
 def test_a_jetson_gets_no_flag_that_its_toolkit_lacks(node, profile, flags, wanted):
     assert loader_hooks(node, profile, program=f"{HOOKS} {flags}")["tegra"] == wanted
+
+
+@pytest.mark.parametrize("has_shell", [True, False], ids=["shell", "no shell"])
+@pytest.mark.parametrize("brand", [2, 5], ids=["common hooks", "hooks of each GPU"])
+def test_cdi_mounts_restores_its_links_after_ldconfig(node, brand, has_shell):
+    profile = yaml.safe_load((PROFILES / "mixed.yaml").read_text())
+    profile["gpus"][0]["brand"] = brand
+    (node.dir / "profile.yaml").write_text(yaml.safe_dump(profile))
+    files = K3S.files | ({} if has_shell else {"usr/libexec/brush/allowed-programs/helper": ""})
+    dataclasses.replace(K3S, profile=str(node.dir / "profile.yaml"), files=files).up(node)
+    Instance(node, "device-plugin", "--device-list-strategy=auto")
+    spec = eventually(node.cdi, "the CDI file is written")
+    for device in spec["devices"]:
+        words = [word for part in (spec, device) for hook in part["containerEdits"].get("hooks", [])
+                 for word in hook["args"]]
+        before, after = ({word for word in part if "::" in word and word.endswith((".so.0", ".so.1"))}
+                         for part in (words[:words.index(CACHE)], words[words.index(CACHE):]))
+        assert after == before != set()

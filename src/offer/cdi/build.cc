@@ -45,6 +45,19 @@ void AddLoaderHooks(const Discovery& discovery, const inventory::MachineState& m
   }
 }
 
+// ldconfig points each SONAME at the newest file in its directory, which may be the image's. So
+// wherever the loader's cache is updated, the links to the node's files are created again.
+void RestoreLinks(const Discovery& discovery, const std::vector<std::string>& links,
+                  GpuClass& gpus) {
+  const auto restore = [&](Edits& edits) {
+    if (!edits.hooks.empty() && std::ranges::count(edits.hooks.back().args, kCacheHook) > 0) {
+      AddSymlinkHook(discovery, links, edits);
+    }
+  };
+  restore(gpus.common);
+  for (Device& device : gpus.devices) restore(device.edits);
+}
+
 // What every container with a GPU gets, in the order of NVIDIA's generator. cdi-mounts adds to it.
 Status AddDriver(const Discovery& discovery, const inventory::MachineState& machine,
                  GpuClass& gpus) {
@@ -75,6 +88,7 @@ Status AddDriver(const Discovery& discovery, const inventory::MachineState& mach
   }
   AddSymlinkHook(discovery, links, edits);
   AddLoaderHooks(discovery, machine, driver.version, cached, gpus);
+  if (discovery.options().by_mounts) RestoreLinks(discovery, SonameLinks(links), gpus);
   AddHook(discovery, "disable-device-node-modification", {}, edits);
   AddHook(discovery, kProfileHook, {}, edits);
   return {};

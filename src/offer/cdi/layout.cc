@@ -115,4 +115,13 @@ DriverPaths MergePaths(const Discovery& discovery, DriverPaths nvidias,
   return paths;
 }
 
+std::vector<std::string> SonameLinks(std::vector<std::string> links) {
+  std::erase_if(links, [](std::string_view link) {
+    const std::string_view name = BaseName(PathOfLink(link));
+    const std::string_view target = link.substr(0, link.rfind("::"));
+    return !name.contains(".so.") || name == BaseName(target);
+  });
+  return links;
+}
+
 }  // namespace ndp::cdi

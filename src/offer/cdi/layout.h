@@ -23,4 +23,7 @@ struct DriverPaths {
 DriverPaths MergePaths(const Discovery& discovery, DriverPaths nvidias,
                        const std::vector<Mount>& plain);
 
+// The links that ldconfig redirects if the image has a newer version of the same library.
+std::vector<std::string> SonameLinks(std::vector<std::string> links);
+
 }  // namespace ndp::cdi

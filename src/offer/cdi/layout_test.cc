@@ -92,6 +92,7 @@ class LayoutTest : public testing::TestWithParam<std::string_view> {
     for (const Mount& mount : edits.mounts) add(mount.container_path, "mount");
     for (const Hook& hook : edits.hooks) {
       for (const std::string& word : hook.args) {
+        if (word == kCacheHook) return paths;  // later links only repeat earlier ones
         const std::size_t at = word.find("::");
         if (at != std::string::npos) add(word.substr(at + 2), word.substr(0, at));
       }

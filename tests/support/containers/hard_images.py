@@ -85,6 +85,16 @@ def make_layer(root: pathlib.Path, libcuda: str, source: pathlib.Path, cached: b
     return root
 
 
+def make_newer_packages(root: pathlib.Path, directory: str, sonames: list[str]) -> pathlib.Path:
+    """An image's own libraries of a newer driver. They have the symbol `of_image`."""
+    (root / directory).mkdir(parents=True)
+    for soname in sonames:
+        file = root / directory / f"{soname.rsplit('.', 1)[0]}.{realdriver.version('550')}"
+        run("cc", "-shared", "-nostdlib", "-xc", "-", "-o", file, f"-Wl,-soname,{soname}", text="int of_image;")
+        file.with_name(soname).symlink_to(file.name)
+    return root
+
+
 def make_library(file: pathlib.Path, soname: str, for_linker: bool = False) -> None:
     """`for_linker`: it also gets a link without any version."""
     run("cc", "-shared", "-nostdlib", "-xc", "/dev/null", "-o", file, f"-Wl,-soname,{soname}")
