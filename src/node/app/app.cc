@@ -122,6 +122,7 @@ void App::Update() {
   if (role_.serves()) config_.Save();
   conditions_.Report(ConditionSource::kProgram, ProgramConditions());
   reporter_.Update();
+  inspector_.OnUpdateDone();
 }
 
 bool App::ReportHealth() {

@@ -214,10 +214,16 @@ bool Inspector::Refresh() {
   }
   basis_ = std::move(basis);
   read_at_ = now;
+  read_in_this_update_ = true;
   facts_ =
       std::make_shared<const cdi::NodeFacts>(deps_.node.Read(settings, basis_.machine->platform));
   NoticeDriver(*facts_);
   return true;
+}
+
+void Inspector::OnUpdateDone() {
+  if (read_in_this_update_) read_at_ = deps_.clock.Now();
+  read_in_this_update_ = false;
 }
 
 void Inspector::NoticeDriver(const cdi::NodeFacts& facts) {

@@ -46,6 +46,9 @@ class Inspector {
 
   // Reads the node's facts if they may have changed, and says whether it has. Only after a scan.
   bool Refresh();
+  // The rescan interval starts when the update that read the facts ends. Otherwise an update that
+  // takes longer than the interval would make every following update read them again.
+  void OnUpdateDone();
   void ForgetFacts() { facts_.reset(); }
   // For the settings in use, as of the last Refresh.
   const std::shared_ptr<const cdi::NodeFacts>& facts() const { return facts_; }
@@ -72,6 +75,7 @@ class Inspector {
   };
   Basis basis_;
   MonoTime read_at_;
+  bool read_in_this_update_ = false;
 
   // A driver goes in parts, and its calls may fail only much later. Some pods never see a part.
   struct DriverParts {

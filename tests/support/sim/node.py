@@ -86,12 +86,12 @@ def logged(log: str, **fields: Any) -> list[str]:
 
 class UnixHttp(http.client.HTTPConnection):
     def __init__(self, path: pathlib.Path) -> None:
-        super().__init__("ndp", timeout=10)
+        super().__init__("ndp", timeout=LIMIT_S * SLOWDOWN)
         self.path = path
 
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(10)
+        self.sock.settimeout(self.timeout)
         self.sock.connect(str(self.path))
 
 
