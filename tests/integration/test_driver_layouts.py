@@ -8,6 +8,8 @@ import subprocess
 import pytest
 
 from support.sim.node import BIN, GPU
+from support.sim.node_kinds import CONFIG, KINDS, containerd, put, running, wrapped
+from support.sim.pods import APIS, Instance, edits_of
 
 MULTIARCH = f"/usr/lib/{os.uname().machine}-linux-gnu"
 SMI = "/usr/bin/nvidia-smi"
@@ -116,6 +118,47 @@ def test_every_part_finds_the_driver(node, layout):
         assert mounts[f"/usr/lib64/{name}"] == f"{directory}/{name}"
     assert any("libnvidia-gpucomp" in path for path in mounts)
     assert mounts[SMI] == smi
+
+
+def tripwire(link):
+    """Returns a function that tells whether a path lookup has passed the link, which updates its access time."""
+    def is_tripped():
+        return link.lstat().st_atime != 0
+
+    os.utime(link, (0, 0), follow_symlinks=False)
+    link.stat()
+    if not is_tripped():
+        pytest.skip("the file system records no access times")
+    os.utime(link, (0, 0), follow_symlinks=False)
+    return is_tripped
+
+
+@pytest.mark.parametrize(("layout", "api"), [(ubuntu, APIS[0]), (debian_tesla, APIS[1]), (flatcar, APIS[0])])
+def test_directories_that_may_be_network_mounts_are_never_entered(node, layout, api):
+    KINDS["kubeadm without the toolkit"].up(node)
+    files = Files(node.root)
+    directory, _ = layout(files)
+    cuda = (files.at(directory) / "libnvidia-encode.so.1").read_bytes()
+    files.at("/server/lib/libcudart.so.12").write_bytes(
+        cuda.replace(b"libnvidia-encode.so.1", b"libcudart.so.12".ljust(len("libnvidia-encode.so.1"), b"\0")))
+    for mount in "/home", "/shared":
+        files.link(mount, "server")
+    files.ldconfig(f"/shared/lib\n{directory}")
+    assert b"/shared/lib/libcudart.so.12" in files.at("/etc/ld.so.cache").read_bytes()
+    wires = {mount: tripwire(files.at(mount)) for mount in ["/home", "/shared"]}
+    Instance(node, api, "--device-list-strategy=auto").serve(4).admit("pod", "gpu-0")
+    assert [mount for mount, is_tripped in wires.items() if is_tripped()] == []
+
+
+@pytest.mark.parametrize(("kind", "gpus", "is_named"), [("GKE with Ubuntu", 2, False),
+                                                        ("kubeadm without the toolkit", 4, True)])
+def test_the_toolkit_of_gke_is_found_by_the_driver_root_or_the_runtime(node, kind, gpus, is_named):
+    toolkit = "/home/kubernetes/bin/nvidia/toolkit"
+    KINDS[kind].up(node)
+    put(node.root, wrapped(toolkit[1:]) | running("2.1") | {
+        CONFIG: containerd(3, nvidia=toolkit if is_named else ""), "sbin/ldconfig": ""})
+    ndp = Instance(node, APIS[0], "--device-list-strategy=auto").serve(gpus)
+    assert f"{toolkit}/nvidia-ctk" in edits_of(node, ndp.admit("pod", "gpu-0"))["hooks"][0]["args"]
 
 
 @pytest.mark.parametrize("variable", ["DRIVER_ROOT_CTR_PATH", "CONTAINER_DRIVER_ROOT", "HOST_ROOT"])

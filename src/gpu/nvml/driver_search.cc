@@ -38,8 +38,18 @@ constexpr std::array<std::string_view, 2> kOtherPath = {
     "/run/current-system/sw/bin",  // NixOS
 };
 
+constexpr const char* kGkeCosDriver = "/home/kubernetes/bin/nvidia";
+constexpr const char* kGkeUbuntuDriver = "/opt/nvidia";
+
 // Of cache entries, configuration files and directories. Limits the time that broken files cost.
 constexpr std::size_t kMaxFollowed = 1000;
+
+// Not libcudart, libnvrtc and the rest of the CUDA toolkit, which is often on a network file system.
+bool MayBeOfDriver(std::string_view name) {
+  constexpr std::string_view kPrefixes[] = {"libcuda.", "libcudadebugger.", "libnvcuvid.", "libnvoptix."};
+  return name.contains("nvidia") ||
+         std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); });
+}
 
 }  // namespace
 
@@ -49,13 +59,17 @@ bool HasDriver(const os::HostFs& root) {
 }
 
 std::optional<std::string> FindDriverDirectory(const os::HostFs& node) {
-  // The driver container of the GPU Operator, also on OpenShift; GKE's Container-Optimized OS and
-  // its Ubuntu.
+  // The second is the driver container of the GPU Operator, also on OpenShift.
   for (const char* path :
-       {"/", "/run/nvidia/driver", "/home/kubernetes/bin/nvidia", "/opt/nvidia"}) {
+       {"/", "/run/nvidia/driver", kGkeCosDriver, kGkeUbuntuDriver}) {
     if (HasDriver(os::HostFs(node.Path(path)))) return path;
   }
   return std::nullopt;
+}
+
+bool IsGkeDriverDirectory(std::string_view directory) {
+  const std::string clean = CleanPath(directory);
+  return clean == kGkeCosDriver || clean == kGkeUbuntuDriver;
 }
 
 std::string FindMountedRoot(const std::string& mounted, const os::HostFs& host) {
@@ -100,7 +114,8 @@ DriverSearch::Paths DriverSearch::FindInCache(std::string_view pattern) {
   std::vector<std::string> found;
   std::set<std::string_view> followed;
   for (const std::string_view entry : cached_) {
-    if (!BaseName(entry).starts_with(start) || !followed.insert(entry).second) continue;
+    const std::string_view name = BaseName(entry);
+    if (!name.starts_with(start) || !MayBeOfDriver(name) || !followed.insert(entry).second) continue;
     if (followed.size() > kMaxFollowed) break;  // not a real cache
     for (const std::string& path : root_.LinkChain(entry)) {
       if (!WildcardMatch(pattern, BaseName(path)) || !root_.IsFile(path)) continue;
@@ -156,29 +171,45 @@ DriverSearch::Paths DriverSearch::FindIn(const Paths& directories, std::string_v
   return root_.FindFiles(patterns);
 }
 
-std::optional<std::string> DriverSearch::Library(std::string_view soname) {
+DriverSearch::Paths DriverSearch::FindUsableIn(const Paths& directories, std::string_view pattern) const {
+  Paths found = FindIn(directories, pattern);
+  std::erase_if(found, [this](const std::string& file) { return !IsUsable(file); });
+  return found;
+}
+
+std::optional<DriverSearch::Match> DriverSearch::FindSoname(std::string_view soname) {
   for (const std::string& file : FindInCache(soname)) {
-    if (IsUsable(file)) return file;
+    if (IsUsable(file)) return Match{.file = file};
   }
   for (const std::string& directory : LibraryDirectories()) {
-    for (const std::string& file : FindIn({directory}, soname)) {
-      if (IsUsable(file)) return file;
-    }
+    const Paths found = FindUsableIn({directory}, soname);
+    if (!found.empty()) return Match{.file = found.front(), .directory = directory};
   }
   return std::nullopt;
 }
 
-DriverSearch::Paths DriverSearch::Libraries(std::string_view pattern) {
+std::optional<std::string> DriverSearch::Library(std::string_view soname) {
+  const auto found = FindSoname(soname);
+  return found ? std::optional(found->file) : std::nullopt;
+}
+
+DriverSearch::Paths DriverSearch::OptionalLibraries(std::string_view pattern) {
   Paths found = FindIn(Paths(kUsualDirectories.begin(), kUsualDirectories.end()), pattern);
   if (found.empty()) found = FindInCache(pattern);
   if (!found.empty()) return found;
-  Paths directories = LibraryDirectories();
+  Paths directories;
+  const auto nvml = FindSoname(kNvmlLibrary);
+  if (nvml && !nvml->directory.empty()) directories.push_back(nvml->directory);
+  directories.insert(directories.end(), kOtherDirectories.begin(), kOtherDirectories.end());
   // Only a link may lead to the driver's directory, as with Debian's alternatives.
-  if (const auto nvml = Library(kNvmlLibrary))
-    AppendOnce(directories, std::string(ParentPath(*nvml)));
-  found = FindIn(directories, pattern);
-  std::erase_if(found, [this](const std::string& file) { return !IsUsable(file); });
-  return found;
+  if (nvml) AppendOnce(directories, std::string(ParentPath(nvml->file)));
+  return FindUsableIn(directories, pattern);
+}
+
+DriverSearch::Paths DriverSearch::Libraries(std::string_view pattern) {
+  Paths found = OptionalLibraries(pattern);
+  if (!found.empty() || !FindInCache(kNvmlLibrary).empty()) return found;
+  return FindUsableIn(LibraryDirectories(), pattern);
 }
 
 std::optional<std::string> DriverSearch::Program(std::string_view name, Paths directories) const {

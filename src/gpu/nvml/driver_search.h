@@ -28,8 +28,12 @@ class DriverSearch {
   // cache, or else from LibraryDirectories.
   std::optional<std::string> Library(std::string_view soname);
   // The real files whose names match, each once. As in NVIDIA's CDI generator, the usual
-  // directories come first, and the loader's cache counts only if they have none. Then all other
-  // places follow.
+  // directories come first, and the loader's cache counts only if they have none. NVML's directory
+  // and those of systems without /etc/ld.so.conf follow. The other directories in that file are
+  // skipped, because they can be on a network file system that hangs.
+  Paths OptionalLibraries(std::string_view pattern);
+  // The same. As a last resort it searches all LibraryDirectories, unless the loader's cache lists
+  // the driver and so already covers them.
   Paths Libraries(std::string_view pattern);
   // The same, but only in these directories.
   Paths FindIn(const Paths& directories, std::string_view pattern) const;
@@ -40,6 +44,12 @@ class DriverSearch {
   std::optional<std::string> Program(std::string_view name, Paths directories = {}) const;
 
  private:
+  struct Match {
+    std::string file;       // the real one
+    std::string directory;  // where the search found its name; empty if in the loader's cache
+  };
+  std::optional<Match> FindSoname(std::string_view soname);
+  Paths FindUsableIn(const Paths& directories, std::string_view pattern) const;
   Paths FindInCache(std::string_view pattern);
   void ReadCache();
   void ReadLoaderConfig(const std::string& file, std::set<std::string>& seen);
@@ -57,6 +67,8 @@ bool HasDriver(const os::HostFs& root);
 // The directory of a node that has the driver: "/", or one of those that the GPU Operator and GKE
 // use. Not set if none has it.
 std::optional<std::string> FindDriverDirectory(const os::HostFs& node);
+// Whether GKE installs the driver in this directory of a node.
+bool IsGkeDriverDirectory(std::string_view directory);
 
 // For commands that run in the plugin's container or on the node: `mounted` if it exists, or else
 // `host`. The GPU Operator's pod has the node's / at another path.

@@ -59,6 +59,21 @@ TEST_F(DriverSearchTest, LibrariesWith32BitsAreSkipped) {
   EXPECT_THAT(search_.Libraries("lib*.so.570.1"), ElementsAre("/opt/64/libcuda.so.570.1"));
 }
 
+TEST_F(DriverSearchTest, OptionalLibrariesAreInTheCacheOrBesideNvml) {
+  node_.Library("/store", "libnvidia-ml.so.570.1", "libnvidia-ml.so.1");
+  node_.Link("/links/libnvidia-ml.so.1", "/store/libnvidia-ml.so.1");
+  for (const std::string place : {"store", "links", "cached", "shared"}) {
+    node_.Library("/" + place, "libnvidia-" + place + ".so.1.2", "libnvidia-" + place + ".so.1");
+  }
+  node_.File("/etc/ld.so.conf", "/links\n/cached\n/shared\n");
+  node_.File("/etc/ld.so.cache", LdCacheFile({{"libnvidia-cached.so.1", "/cached/libnvidia-cached.so.1"}}));
+  for (const std::string place : {"store", "links", "cached", "shared"}) {
+    const std::string pattern = "libnvidia-" + place + ".so.*.*";
+    EXPECT_EQ(search_.OptionalLibraries(pattern).empty(), place == "shared") << place;
+    EXPECT_THAT(search_.Libraries(pattern), testing::SizeIs(1)) << place;
+  }
+}
+
 TEST_F(DriverSearchTest, AProgramIsLocatedBehindAbsoluteLinks) {
   node_.File("/usr/local/bin/nvidia-smi");
   node_.Program("/usr/lib/nvidia/nvidia-smi");

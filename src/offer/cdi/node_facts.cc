@@ -19,11 +19,21 @@ namespace {
 
 using nvml::DriverRoot;
 
-// Of the GPU Operator, in general and on GKE.
-constexpr const char* kOperatorToolkits[] = {"/usr/local/nvidia/toolkit",
-                                             "/home/kubernetes/bin/nvidia/toolkit"};
 // Packages, then Talos and Flatcar.
 constexpr const char* kHookDirectories[] = {"/usr/bin", "/usr/local/bin", "/opt/bin"};
+
+// Where the GPU Operator may have installed its toolkit. Outside of GKE, /home is often a network
+// file system that can hang, so GKE's directory is searched only if something points to GKE.
+std::vector<std::string> OperatorToolkits(const config::Settings& settings, const ContainerRuntime& runtime) {
+  constexpr std::string_view kOnGke = "/home/kubernetes/bin/nvidia/toolkit";
+  std::vector<std::string> directories = {"/usr/local/nvidia/toolkit"};
+  if (nvml::IsGkeDriverDirectory(settings.common.driver_root) ||
+      CleanPath(runtime.nvidia_program).starts_with(kOnGke) ||
+      CleanPath(settings.cdi.hook_path).starts_with(kOnGke)) {
+    directories.emplace_back(kOnGke);
+  }
+  return directories;
+}
 
 std::string OwnMounts(const config::Common& common) {
   return os::HostFs(common.host_root).Read("/proc/self/mountinfo").value_or("");
@@ -66,9 +76,9 @@ Fact ReadsDirectory(const DriverRoot& node, const ContainerRuntime& runtime,
 }
 
 Toolkit ReadToolkitSettings(const DriverRoot& root, const ContainerRuntime& runtime,
-                            const Toolkit& last) {
+                            const std::vector<std::string>& of_operator, const Toolkit& last) {
   // The Operator's toolkit has its settings beside its programs.
-  std::vector<std::string> directories(std::begin(kOperatorToolkits), std::end(kOperatorToolkits));
+  std::vector<std::string> directories = of_operator;
   if (!runtime.nvidia_program.empty()) {
     directories = {std::string(ParentPath(CleanPath(runtime.nvidia_program)))};
   }
@@ -141,12 +151,12 @@ bool MayLimitMemory(const config::Settings& settings) {
 }
 
 // Empty if there is none. A path that is set is the only one that counts.
-std::string FindHook(const DriverRoot& root, const std::string& setting) {
+std::string FindHook(const DriverRoot& root, const std::string& setting, const std::vector<std::string>& of_operator) {
   if (root.IsExecutable(setting)) return setting;
   if (setting != config::Cdi().hook_path) return "";
-  std::vector<const char*> directories(std::begin(kHookDirectories), std::end(kHookDirectories));
-  directories.insert(directories.end(), std::begin(kOperatorToolkits), std::end(kOperatorToolkits));
-  for (const char* directory : directories) {
+  std::vector<std::string> directories(std::begin(kHookDirectories), std::end(kHookDirectories));
+  directories.insert(directories.end(), of_operator.begin(), of_operator.end());
+  for (const std::string& directory : directories) {
     for (const char* name : {"nvidia-ctk", "nvidia-cdi-hook"}) {
       if (std::string path = JoinPath(directory, name); root.IsExecutable(path)) return path;
     }
@@ -302,15 +312,16 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
                   .dev = ReadDevView(common)};
   facts.reads_cdi_directory = ReadsDirectory(root, facts.runtime, settings.cdi.spec_dir);
 
-  toolkit_ = ReadToolkitSettings(root, runtime, toolkit_);
+  const std::vector<std::string> of_operator = OperatorToolkits(settings, runtime);
+  toolkit_ = ReadToolkitSettings(root, runtime, of_operator, toolkit_);
   Toolkit& toolkit = facts.toolkit = toolkit_;
   const std::string& named = facts.runtime.nvidia_program;
   const bool has_runtime =
       (!named.empty() && root.IsFile(named)) ||
       nvml::DriverSearch(root).Program(
-          "nvidia-container-runtime", {std::begin(kOperatorToolkits), std::end(kOperatorToolkits)});
+          "nvidia-container-runtime", of_operator);
   toolkit.has_runtime = has_runtime ? Fact::kYes : missing;
-  const std::string hook = FindHook(root, settings.cdi.hook_path);
+  const std::string hook = FindHook(root, settings.cdi.hook_path, of_operator);
   toolkit.has_hook = hook.empty() ? missing : Fact::kYes;
   toolkit.hook_path = hook.empty() ? settings.cdi.hook_path : hook;
   if (!hook.empty()) toolkit.hook = hook_program_.Read(root, hook);
