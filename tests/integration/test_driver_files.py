@@ -1,5 +1,7 @@
 """What ndp hands out exists: answers and CDI files follow the driver's sockets and files without a signal."""
 
+import ctypes
+import os
 import shutil
 
 import pytest
@@ -70,6 +72,25 @@ def test_a_poll_without_a_change_writes_no_file(node, api):
     before = {file: file.stat().st_mtime_ns for file in (node.dir / "cdi").glob("k8s*")}
     node.until_called("nvmlDeviceGetCount_v2", 4)
     assert before and before == {file: file.stat().st_mtime_ns for file in before}
+
+
+@pytest.mark.parametrize(("api", "strategy"), [(APIS[0], "auto"), (APIS[0], "driver-mounts"), (APIS[1], "auto")])
+def test_the_search_is_repeated_only_after_a_change(node, api, strategy):
+    K3S.up(node)
+    ndp = start(node, api, strategy)
+    (library,) = node.root.glob("usr/lib/*/libnvidia-encode.so.*.*")
+    libc, in_open = ctypes.CDLL(None), 0x20
+    with open(libc.inotify_init1(os.O_NONBLOCK), "rb", 0) as events:
+        assert libc.inotify_add_watch(events.fileno(), bytes(library), in_open) > 0
+
+        def is_at_rest():
+            node.until_called("nvmlDeviceGetCount_v2", 6)
+            return not events.read()
+
+        eventually(is_at_rest, "several polls open no library")
+        library.with_name("libnew.so.1").touch()
+        eventually(events.read, "the libraries are read again")
+    assert ndp.offered() == 4
 
 
 @pytest.mark.parametrize("api", APIS)

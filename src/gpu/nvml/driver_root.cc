@@ -15,6 +15,7 @@
 #include "nvml/elf.h"
 #include "os/file_observer.h"
 #include "os/unique_fd.h"
+#include "os/file_snapshot.h"
 
 namespace ndp::nvml {
 namespace {
@@ -22,6 +23,13 @@ namespace {
 constexpr int kMaxSymlinks = 40;  // as the kernel
 // A driver has a few hundred. More would take minutes, here and in each container.
 constexpr std::size_t kMaxMatches = 5000;
+
+// Passes the result of a system call through. After an I/O error, a search must be repeated.
+template <typename T>
+T Reported(T result) {
+  if (result < 0) os::FileSnapshot::OnError(errno);
+  return result;
+}
 
 std::optional<std::string> ReadLinkAt(const std::string& file) {
   std::array<char, PATH_MAX> target{};
@@ -66,7 +74,8 @@ std::optional<std::string> DriverRoot::Walk(std::string_view path, bool* leaves)
     std::string next = fmt::format("{}/{}", real == "/" ? "" : real, part);
     struct stat info{};
     const std::string file = FileOf(next);
-    if (lstat(file.c_str(), &info) != 0) return std::nullopt;
+    os::FileSnapshot::BeforeLookup(file);
+    if (Reported(lstat(file.c_str(), &info)) != 0) return std::nullopt;
     os::ObserveFile(os::FileAccess::kDriverLook, file);
     if (!S_ISLNK(info.st_mode)) {
       real = std::move(next);
@@ -116,6 +125,7 @@ std::optional<std::string> DriverRoot::ReadLink(std::string_view path) const {
   if (!directory) return std::nullopt;
   const std::string file = FileOf(JoinPath(*directory, BaseName(clean)));
   os::ObserveFile(os::FileAccess::kDriverLook, file);
+  os::FileSnapshot::BeforeLookup(file);
   return ReadLinkAt(file);
 }
 
@@ -132,7 +142,7 @@ std::vector<std::string> DriverRoot::LinkChain(std::string_view path) const {
 mode_t DriverRoot::ModeOf(std::string_view path) const {
   const auto real = Resolve(path);
   struct stat info{};
-  return real && lstat(FileOf(*real).c_str(), &info) == 0 ? info.st_mode : 0;
+  return real && Reported(lstat(FileOf(*real).c_str(), &info)) == 0 ? info.st_mode : 0;
 }
 
 bool DriverRoot::IsFile(std::string_view path) const {
@@ -219,7 +229,7 @@ Result<os::UniqueFd> DriverRoot::Open(std::string_view path) const {
   NDP_TRY(const std::string real, ResolveRegular(path));
   // O_NONBLOCK: a FIFO may have taken its place.
   os::UniqueFd fd(
-      open(FileOf(real).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY));
+      Reported(open(FileOf(real).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY)));
   if (!fd) return ErrnoError(errno, "open " + real);
   return fd;
 }
@@ -227,7 +237,7 @@ Result<os::UniqueFd> DriverRoot::Open(std::string_view path) const {
 bool DriverRoot::Is32BitLibrary(std::string_view path) const {
   const auto fd = Open(path);
   std::array<char, EI_NIDENT> start{};
-  return fd.ok() && read(fd->get(), start.data(), start.size()) == EI_NIDENT &&
+  return fd.ok() && Reported(read(fd->get(), start.data(), start.size())) == EI_NIDENT &&
          std::string_view(start.data(), SELFMAG) == ELFMAG && start[EI_CLASS] == ELFCLASS32;
 }
 
@@ -236,7 +246,7 @@ Result<std::optional<std::string>> DriverRoot::Soname(std::string_view path) con
   return ReadSoname([&fd](std::uint64_t offset, std::span<std::byte> into) -> std::size_t {
            if (offset > static_cast<std::uint64_t>(LLONG_MAX)) return 0;
            const ssize_t got =
-               pread(fd.get(), into.data(), into.size(), static_cast<off_t>(offset));
+               Reported(pread(fd.get(), into.data(), into.size(), static_cast<off_t>(offset)));
            return got < 0 ? 0 : static_cast<std::size_t>(got);
          })
       .Context(path);

@@ -25,6 +25,7 @@
 #include "dra/state.h"
 #include "os/file.h"
 #include "resources/inputs.h"
+#include "os/file_snapshot.h"
 
 namespace ndp::draplugin {
 
@@ -62,6 +63,7 @@ class ClaimSpecs {
     cdi::ExtraClasses extras;
     cdi::CudaLinks links;
     std::string directory;
+    std::string driver_root, host_root;  // as this process sees them
     bool operator==(const Basis&) const = default;
   };
   // Makes the entries from it. All files are then outdated.
@@ -75,6 +77,7 @@ class ClaimSpecs {
       0;  // the version of DriverAccess for which the links and built_ were made
   Basis basis_;
   cdi::Built built_;
+  os::FileSnapshot searched_;  // the files from which built_ was made
   std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::set<std::string> sole_;                 // see dra::FindSoleClaims

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "os/file_observer.h"
 #include "os/unique_fd.h"
+#include "os/file_snapshot.h"
 
 namespace ndp::os {
 namespace {
@@ -48,6 +49,11 @@ std::filesystem::path Below(const std::filesystem::path& root, std::string_view 
   return relative.empty() ? root : root / relative;
 }
 
+Error AccessError(int error, const std::string& context) {
+  FileSnapshot::OnError(error);
+  return ErrnoError(error, context);
+}
+
 }  // namespace
 
 HostFs::HostFs(std::filesystem::path root)
@@ -56,6 +62,7 @@ HostFs::HostFs(std::filesystem::path root)
 std::filesystem::path HostFs::Path(std::string_view path) const {
   std::filesystem::path file = Below(root_, path);
   ObserveFile(FileAccess::kLook, file.native());
+  FileSnapshot::BeforeLookup(file.native());
   return file;
 }
 
@@ -63,7 +70,7 @@ Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const
   const std::string file = Path(path).string();
   // O_NONBLOCK, because a pipe in the place of the file must not block us.
   UniqueFd fd(open(file.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-  if (!fd) return ErrnoError(errno, "open " + file);
+  if (!fd) return AccessError(errno, "open " + file);
   std::string text;
   std::size_t size = 0;
   while (true) {
@@ -71,7 +78,7 @@ Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const
     text.resize(size + std::min<std::size_t>(std::max<std::size_t>(size, 4096), 1 << 20));
     const ssize_t got = read(fd.get(), text.data() + size, text.size() - size);
     if (got < 0 && errno == EINTR) continue;
-    if (got < 0) return ErrnoError(errno, "read " + file);
+    if (got < 0) return AccessError(errno, "read " + file);
     if (got == 0) break;
     size += static_cast<std::size_t>(got);
     if (size > limit) {
@@ -81,11 +88,13 @@ Result<std::string> HostFs::Read(std::string_view path, std::size_t limit) const
   }
   text.resize(size);
   ObserveFile(FileAccess::kRead, file, text);
+  FileSnapshot::AfterRead(file, text);
   return text;
 }
 
 Result<std::vector<std::string>> HostFs::List(std::string_view path) const {
   const std::filesystem::path directory = Path(path);
+  FileSnapshot::BeforeListing(directory.native());
   std::error_code error;
   std::vector<std::string> names;
   std::filesystem::directory_iterator entry(directory, error);
@@ -93,7 +102,7 @@ Result<std::vector<std::string>> HostFs::List(std::string_view path) const {
     names.push_back(entry->path().filename().string());
     entry.increment(error);
   }
-  if (error) return ErrnoError(error.value(), "list " + directory.string());
+  if (error) return AccessError(error.value(), "list " + directory.string());
   ObserveFile(FileAccess::kList, directory.native());
   std::ranges::sort(names);
   return names;
@@ -132,7 +141,7 @@ Result<DeviceNode> HostFs::Device(std::string_view path) const {
       }
     }
   }
-  if (error != 0) return ErrnoError(error, "find device node " + file);
+  if (error != 0) return AccessError(error, "find device node " + file);
   return Error(Code::kInvalidArgument, file + " is not a character device");
 }
 

@@ -126,7 +126,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     return &names_;
   }
   Basis basis{
-      .machine = in.machine, .options = access.cdi_options, .directory = settings.cdi.spec_dir};
+      .machine = in.machine, .options = access.cdi_options, .directory = settings.cdi.spec_dir, .driver_root = driver.root(), .host_root = host.root()};
   basis.options.memory_limits = std::move(limits);
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
   if (watch_ == nullptr || basis.directory != basis_.directory) {
@@ -138,14 +138,13 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
                                        deps_.changed();
                                      });
   }
-  if (basis != basis_ || !built_.gpu_trouble.empty()) {
-    built_ = Build(basis.options, *in.machine, driver, host);
+  const bool must_write = basis != basis_ || !built_.gpu_trouble.empty();
+  // A daemon's socket or a package's file may have come or gone.
+  if (must_write || (decision_ != access.version && searched_.MayHaveChanged())) {
     basis_ = std::move(basis);
-    written_ = false;
-  } else if (decision_ != access.version) {
-    // A daemon's socket or a package's file may have come or gone.
-    Built built = Build(basis_.options, *in.machine, driver, host);
-    written_ = written_ && built == built_;
+    Built built;
+    searched_.Record([&] { built = Build(basis_.options, *in.machine, driver, host); });
+    written_ = written_ && !must_write && built == built_;
     built_ = std::move(built);
   }
   decision_ = access.version;

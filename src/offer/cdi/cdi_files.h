@@ -23,6 +23,7 @@
 #include "os/event_loop.h"
 #include "os/part_context.h"
 #include "resources/inputs.h"
+#include "os/file_snapshot.h"
 
 namespace ndp::cdi {
 
@@ -49,8 +50,8 @@ class CdiFiles {
 
   // Reports the source "cdi". Null: another instance is writing; `changed` is called in a moment.
   // Call it a few times a minute even if nothing has changed: after a failure each call tries
-  // again, and nothing tells us about new devices of GDRCopy and MOFED. The driver's files are read
-  // again for each new version of `access`.
+  // again, and nothing tells us about new devices of GDRCopy and MOFED. The driver's files are
+  // checked for changes with each new version of `access`.
   const Names* Update(const resources::Inputs& in, const DriverAccess& access);
   // For the start: another instance may hand out what the files have.
   void set_another_serves(bool serves) { another_serves_ = serves; }
@@ -75,11 +76,13 @@ class CdiFiles {
     CdiOptions options;
     ExtraClasses extras;
     std::string directory;
+    std::string driver_root, host_root;  // as this process sees them
     bool operator==(const Basis&) const = default;
   };
   Basis basis_;
-  std::uint64_t decision_ = 0;  // the version of DriverAccess for which built_ was made
+  std::uint64_t decision_ = 0;  // the version of DriverAccess for which built_ was checked
   Built built_;
+  os::FileSnapshot searched_;  // the files from which built_ was made
   bool written_ = false;  // built_ is on disk
   // By kind: the device names that we have written. Others belong to another instance.
   std::map<std::string, std::set<std::string>> own_names_;

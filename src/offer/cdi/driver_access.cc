@@ -141,21 +141,33 @@ void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
 }
 
 void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offered) {
-  const os::HostFs driver(in.settings.common.driver_root_ctr_path);
-  const os::HostFs host(in.settings.common.host_root);
-  CdiOptions options = OptionsFrom(in.settings);
-  const Discovery discovery(options, driver, host);
-  const ExtraClasses extras = DiscoverExtraClasses(discovery);
-  options.disabled_hooks.emplace("all");
-  const CudaLinks links = ProvideCudaLinks(in.settings, options, *in.machine);
-  options.own_mounts = links.mounts;
-  if (are_offered && !in.settings.cdi.disabled_hooks.contains(kProfileHook)) {
-    access_.profiles = links.profiles;
-    for (const inventory::Gpu& gpu : in.machine->gpus) {
-      access_.render_nodes[gpu.uuid] = RenderNodes(discovery, gpu);
-    }
+  Basis basis{.machine = in.machine,
+              .options = OptionsFrom(in.settings),
+              .driver_root = in.settings.common.driver_root_ctr_path,
+              .host_root = in.settings.common.host_root};
+  basis.options.disabled_hooks.emplace("all");
+  basis.links = ProvideCudaLinks(in.settings, basis.options, *in.machine);
+  basis.options.own_mounts = basis.links.mounts;
+  if (access_.known_mounts == nullptr || basis != basis_ || searched_.MayHaveChanged()) {
+    basis_ = std::move(basis);
+    searched_.Record([this] { SearchMounts(); });
   }
-  auto found = BuildDriverMounts(discovery, *in.machine, extras);
+  if (are_offered && !in.settings.cdi.disabled_hooks.contains(kProfileHook)) {
+    access_.profiles = basis_.links.profiles;
+    access_.render_nodes = render_nodes_;
+  }
+}
+
+void DriverAccessFinder::SearchMounts() {
+  const os::HostFs driver(basis_.driver_root);
+  const os::HostFs host(basis_.host_root);
+  const Discovery discovery(basis_.options, driver, host);
+  const ExtraClasses extras = DiscoverExtraClasses(discovery);
+  render_nodes_.clear();
+  for (const inventory::Gpu& gpu : basis_.machine->gpus) {
+    render_nodes_[gpu.uuid] = RenderNodes(discovery, gpu);
+  }
+  auto found = BuildDriverMounts(discovery, *basis_.machine, extras);
   conditions_ = OptionalProblems(extras, discovery.warnings());
   extra_nodes_.clear();
   std::vector<Mount> mounts;
@@ -164,7 +176,7 @@ void DriverAccessFinder::FindMounts(const resources::Inputs& in, bool are_offere
         {.reason = Reason::kNoDriverMounts, .message = found.error().message(), .blocks = true});
   } else {
     mounts = *std::move(found);
-    std::ranges::move(links.Warnings(), std::back_inserter(conditions_));
+    std::ranges::move(basis_.links.Warnings(), std::back_inserter(conditions_));
     for (const auto& [device_class, edits] : extras) {
       for (const DeviceNode& node : edits.device_nodes) extra_nodes_.push_back(node.path);
     }

@@ -16,6 +16,7 @@
 #include "cdi/options.h"
 #include "cdi/spec.h"
 #include "resources/inputs.h"
+#include "os/file_snapshot.h"
 
 namespace ndp::cdi {
 
@@ -57,6 +58,7 @@ class DriverAccessFinder {
  private:
   void Decide(const resources::Inputs& in);
   void FindMounts(const resources::Inputs& in, bool are_offered);
+  void SearchMounts();
   void ReadStoredAnswers(const resources::Inputs& in);
 
   struct Reasons {  // for a new decision
@@ -70,7 +72,17 @@ class DriverAccessFinder {
   Reasons reasons_;
   std::vector<Condition> lacks_;  // of the last decision
   DriverAccess access_;
+  struct Basis {  // what the mounts depend on, besides the driver's files
+    std::shared_ptr<const inventory::MachineState> machine;
+    CdiOptions options;
+    CudaLinks links;
+    std::string driver_root, host_root;  // as this process sees them
+    bool operator==(const Basis&) const = default;
+  };
+  Basis basis_;
+  os::FileSnapshot searched_;  // the files from which the mounts were made
   std::vector<std::string> extra_nodes_;
+  std::map<std::string, std::vector<std::string>> render_nodes_;
   std::vector<Condition> conditions_;
   bool has_seen_nodes_ = false;
 

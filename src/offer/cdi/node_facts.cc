@@ -216,11 +216,14 @@ void ReadInjection(const config::Common& common, const std::optional<os::HostFs>
     return;
   }
   facts.injected = Fact::kYes;
+}
+
+bool HasOnlyInjectedDriver(const config::Common& common, const NodeFacts& facts) {
+  // The name of libcuda is known only if the driver root has NVML.
+  if (facts.injected != Fact::kYes || !facts.libcuda.empty()) return false;
   // The search is slow, and matters only if the variable does not reach all pods.
-  if (facts.toolkit.accepts_variable == Fact::kNo || facts.toolkit.knows_only_all ||
-      facts.runtime.nvidia_is_default == Fact::kNo) {
-    facts.has_only_injected_driver = !nvml::HasDriver(os::HostFs(common.driver_root_ctr_path));
-  }
+  return (facts.toolkit.accepts_variable == Fact::kNo || facts.toolkit.knows_only_all ||
+      facts.runtime.nvidia_is_default == Fact::kNo) && !nvml::HasDriver(os::HostFs(common.driver_root_ctr_path));
 }
 
 void ReadCgroups(const os::HostFs& host, const std::optional<os::HostFs>& node, NodeFacts& facts) {
@@ -340,6 +343,7 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
   ReadRoots(common, node, facts);
   ReadInjection(common, node, facts);
   ReadLibcuda(common, facts);
+  facts.has_only_injected_driver = HasOnlyInjectedDriver(common, facts);
   ReadCgroups(os::HostFs(common.host_root), node, facts);
   return facts;
 }
