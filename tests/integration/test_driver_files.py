@@ -146,3 +146,16 @@ def test_the_layout_of_nvidia_needs_the_hook_program(node):
     ndp = Instance(node, "dra", EXACT)
     (lack,) = eventually(lambda: ndp.plugin.conditions(reason="HookMissing"), "it names the lack")
     assert "remove nvidia-layout-for-claims" in lack["nextStep"]
+
+
+@pytest.mark.parametrize("name", ["kubeadm with the toolkit", "kubeadm without the toolkit"])
+def test_a_mount_table_with_100000_entries_changes_nothing(node, name):
+    KINDS[name].up(node)
+    table = node.root / "proc/self/mountinfo"
+    leaked = "".join(f"{number} 1 8:1 /leaked /var/lib/leaked/{number} rw,relatime shared:1 - ext4 /dev/sda1 rw\n"
+                     for number in range(10, 100_010))
+    table.write_text(leaked + table.read_text())
+    ndp = Instance(node, APIS[0], "--device-list-strategy=auto").serve(4)
+    assert ndp.way()["strategy"] == KINDS[name].strategy
+    # Only the table tells ndp that it runs in a container, whose paths the node does not have.
+    assert not [path for path in sources(ndp.admit("pod", "gpu-0")) if path.startswith(str(node.dir))]

@@ -3,8 +3,10 @@
 #include <algorithm>
 #include <string>
 #include <vector>
+#include <map>
 
 #include "base/text.h"
+#include "os/mount_table.h"
 
 namespace ndp::driver {
 namespace {
@@ -28,7 +30,25 @@ bool Under(const std::filesystem::path& path, const std::filesystem::path& direc
   return !relative.empty() && *relative.begin() != "..";
 }
 
+bool NamesDriverLibrary(std::string_view text) {
+  return text.contains("/libnvidia-ml.so") || text.contains("/libcuda.so");
+}
+
 }  // namespace
+
+std::string ReadOwnMounts(const os::HostFs& host) {
+  std::vector<std::string> lines;
+  std::map<std::string, std::size_t> positions;  // leaked mounts pile up on a few mount points
+  os::ForEachMount(host, [&](std::string_view path, std::string_view line) {
+    if (path != "/" && path != "/dev" && path != "/dev/nvidiactl" && !NamesDriverLibrary(path)) {
+return;
+}
+    const auto [known, is_new] = positions.try_emplace(std::string(path), lines.size());
+    if (is_new) lines.emplace_back();
+    lines[known->second] = line;
+  });
+  return Join(lines, "\n");
+}
 
 // The root of a container is an overlay.
 bool RunsInContainer(std::string_view mountinfo) {
@@ -52,7 +72,7 @@ std::string InjectedLibrary(std::string_view mountinfo,
                             std::span<const std::filesystem::path> host_directories) {
   std::string cuda;  // a Jetson may have no NVML
   for (std::string_view line : Split(mountinfo, '\n')) {
-    if (!line.contains("/libnvidia-ml.so") && !line.contains("/libcuda.so")) continue;
+    if (!NamesDriverLibrary(line)) continue;
     const std::vector<std::string_view> fields = Split(line, ' ');
     if (fields.size() < 5) continue;
     const std::filesystem::path place = fields[4];

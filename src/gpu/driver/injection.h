@@ -8,15 +8,20 @@
 #include <string>
 #include <string_view>
 
+#include "os/host_fs.h"
+
 namespace ndp::driver {
 
-// `mountinfo` is the text of /proc/self/mountinfo.
+// The `mountinfo` for the functions below: the last line of /proc/self/mountinfo for each of /, /dev,
+// /dev/nvidiactl, NVML and libcuda. Empty if the file cannot be read.
+std::string ReadOwnMounts(const os::HostFs& host);
+
 bool RunsInContainer(std::string_view mountinfo);
 // Whether the host's /dev, or a node of it, is mounted at `path`.
 bool IsHostDevMount(std::string_view mountinfo, std::string_view path);
 
 struct InjectionInputs {
-  std::string_view mountinfo;          // the text of /proc/self/mountinfo
+  std::string_view mountinfo;          // see ReadOwnMounts
   std::filesystem::path library;       // the libnvidia-ml that was loaded last
   std::filesystem::path driver_root;   // as this process sees it
   std::filesystem::path devices_root;  // whose /dev is used

@@ -493,9 +493,9 @@ std::string Machine::StaleDriver() const {
   const std::string* gone = monitor_.driver_gone();
   // A new container does not help a driver that is silent, and its start would stall again.
   if (gone == nullptr || library_.empty() || monitor_.driver_is_silent()) return "";
-  const auto mounts = host_.Read("/proc/self/mountinfo");
+  const std::string mounts = driver::ReadOwnMounts(host_);
   const bool injected = driver::DriverIsInjected(
-      {.mountinfo = mounts.ok() ? std::string_view(*mounts) : std::string_view(),
+      {.mountinfo = mounts,
        .library = library_,
        .driver_root = settings_.common.driver_root_ctr_path,
        .devices_root = devices_.root()});

@@ -152,7 +152,7 @@ class AnswerCheck {
     const os::HostFs directory(in_.settings.cdi.spec_dir);
     // Without a CDI strategy, our pod does not have the host's directory.
     if (!directory.IsDirectory("/") &&
-        driver::RunsInContainer(host_.Read("/proc/self/mountinfo").value_or(""))) {
+        driver::RunsInContainer(driver::ReadOwnMounts(host_))) {
       return;
     }
     const auto [file, is_new] = cdi_files_.try_emplace(cdi::SpecFileName(parts.front()));

@@ -43,7 +43,7 @@ class OwnFiles {
  public:
   explicit OwnFiles(const config::Settings& settings)
       : parent_(settings.plugin.socket_dir), host_(settings.common.host_root) {
-    const bool contained = driver::RunsInContainer(host_.Read("/proc/self/mountinfo").value_or(""));
+    const bool contained = driver::RunsInContainer(driver::ReadOwnMounts(host_));
     on_node_ = contained ? kHostPluginDirectory : settings.plugin.socket_dir;
   }
 

@@ -83,7 +83,7 @@ DevView ReadDevView(const config::Common& common) {
   const os::HostFs host(common.host_root);
   if (driver.root() != "/" && driver.IsDirectory("/dev"))
     return {.is_hosts = true, .can_pass = true};
-  const std::string mounts = host.Read("/proc/self/mountinfo").value_or("");
+  const std::string mounts = driver::ReadOwnMounts(host);
   const bool is_hosts =
       (host.root() != "/" && host.IsDirectory("/dev")) || driver::IsHostDevMount(mounts, "/dev");
   // NVIDIA's hook mounts each node. They may also come from a driver container that we do not know.

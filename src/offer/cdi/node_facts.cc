@@ -36,7 +36,7 @@ std::vector<std::string> OperatorToolkits(const config::Settings& settings, cons
 }
 
 std::string OwnMounts(const config::Common& common) {
-  return os::HostFs(common.host_root).Read("/proc/self/mountinfo").value_or("");
+  return driver::ReadOwnMounts(os::HostFs(common.host_root));
 }
 
 // The directory that is the node's / if the settings are right.

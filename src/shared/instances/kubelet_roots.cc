@@ -4,18 +4,16 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <set>
 #include <string>
 #include <string_view>
 
-#include "base/text.h"
+#include "os/mount_table.h"
 
 namespace ndp::instances {
 namespace {
 
 constexpr char kRegistry[] = "plugins_registry";
-constexpr std::size_t kMountPoint = 4;  // its field in mountinfo
 
 bool IsMountPoint(const std::filesystem::path& directory) {
   struct statx info{};
@@ -27,11 +25,11 @@ bool IsMountPoint(const std::filesystem::path& directory) {
   // Linux before 5.8 has it only in the list of mounts.
   std::error_code missing;
   const std::string path = std::filesystem::canonical(directory, missing);
-  const std::string mounts = os::HostFs("/").Read("/proc/self/mountinfo").value_or("");
-  return std::ranges::any_of(Split(mounts, '\n'), [&](std::string_view line) {
-    const std::vector<std::string_view> fields = Split(line, ' ');
-    return fields.size() > kMountPoint && fields[kMountPoint] == path;
+  bool is_mounted = false;
+  os::ForEachMount(os::HostFs("/"), [&](std::string_view mount_point, std::string_view) {
+    is_mounted = is_mounted || mount_point == path;
   });
+  return is_mounted;
 }
 
 }  // namespace
@@ -48,16 +46,13 @@ std::vector<std::filesystem::path> KubeletRootsInMounts(const std::filesystem::p
   // first.
   if (plugins / "" != std::filesystem::path(kUsualPluginDirectory) / "") return {};
   // A volume is at ROOT-DIR/pods/UID/volumes/kubernetes.io~TYPE/NAME.
-  const std::string mounts = files.Read("/proc/self/mountinfo").value_or("");
   std::set<std::filesystem::path> roots;
-  for (const std::string_view line : Split(mounts, '\n')) {
-    const std::vector<std::string_view> fields = Split(line, ' ');
-    if (fields.size() <= kMountPoint) continue;
-    const std::size_t volumes = fields[kMountPoint].find("/volumes/kubernetes.io~");
-    if (volumes == std::string_view::npos) continue;
-    const auto pods = std::filesystem::path(fields[kMountPoint].substr(0, volumes)).parent_path();
+  os::ForEachMount(files, [&roots](std::string_view mount_point, std::string_view) {
+    const std::size_t volumes = mount_point.find("/volumes/kubernetes.io~");
+    if (volumes == std::string_view::npos) return;
+    const auto pods = std::filesystem::path(mount_point.substr(0, volumes)).parent_path();
     if (pods.filename() == "pods") roots.insert(pods.parent_path());
-  }
+  });
   return {roots.begin(), roots.end()};
 }
 
