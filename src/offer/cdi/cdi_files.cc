@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <functional>
 #include <utility>
+#include <array>
 
 #include "base/log.h"
 #include "cdi/memory_limits.h"
@@ -69,6 +70,32 @@ void RemoveDisabled(const std::filesystem::path& directory, const std::vector<Sp
       log::Info("CDI file of a disabled class removed", {{"file", file->path.string()}});
     }
   }
+}
+
+// A file that only lacks mounts still gives containers all that they got until now.
+bool HasValidCommonEdits(const doc::Value& on_disk, const doc::Value& wanted) {
+  const auto is_equal = [&](const char* key) { return on_disk.At(key) == wanted.At(key); };
+  const auto is_wanted = [&](const doc::Value& mount) {
+    return std::ranges::count(wanted.At("mounts").items(), mount) > 0;
+  };
+  return std::ranges::all_of(std::array{"env", "deviceNodes", "hooks", "additionalGids"}, is_equal) &&
+         std::ranges::all_of(on_disk.At("mounts").items(), is_wanted);
+}
+
+// The devices of `spec` that `file` describes correctly. `file` is null if there is none.
+Spec ValidOnDisk(const Spec& spec, const SpecFile* file) {
+  Spec valid{.kind = spec.kind};
+  const doc::Value wanted = ToDocument(spec);
+  if (file == nullptr || file->kind != spec.kind ||
+      !HasValidCommonEdits(file->document.At("containerEdits"), wanted.At("containerEdits"))) {
+    return valid;
+  }
+  for (const doc::Value& entry : wanted.At("devices").items()) {
+    if (std::ranges::count(file->devices(), entry) == 1) {
+      valid.devices.push_back(*spec.Find(entry.TextAt("name")));
+    }
+  }
+  return valid;
 }
 
 // They restart with their limits or not at all, whatever new pods get.
@@ -204,15 +231,7 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
       }
       if (const Status status = Write(spec, file, before, in.pods); !status.ok()) {
         complete = false;
-        const bool needed = &spec == built_.Find(kGpuClass) ||
-                            (in.settings.imex.required && &spec == built_.Find(kImexClass));
-        const bool foreign = status.error().code() == Code::kInvalidArgument;
-        problems_.push_back(
-            {.reason = Reason::kCdiFileNotWritten,
-             .message =
-                 fmt::format("write the CDI file of {}: {}", spec.kind, status.error().message()),
-             .next_step = foreign ? "move that file away" : "make the directory writable",
-             .blocks = needed});
+        AddNamesAfterFailure(in, spec, status.error(), before, files);
         continue;
       }
     }
@@ -289,6 +308,28 @@ void CdiFiles::AddNames(const Spec& spec, const std::filesystem::path& file,
   for (const auto& [uuid, limits] : basis_.options.memory_limits) {
     if (troubles_.contains(uuid)) names_.devices.erase(uuid);
   }
+}
+
+// A failed write leaves the old file in place, so its correct entries stay in use.
+void CdiFiles::AddNamesAfterFailure(const resources::Inputs& in, const Spec& spec, const Error& error,
+                                    const SpecFile* on_disk, const std::vector<SpecFile>& files) {
+  Condition failure{
+      .reason = Reason::kCdiFileNotWritten,
+      .message = fmt::format("write the CDI file of {}: {}", spec.kind, error.message()),
+      .next_step = error.code() == Code::kInvalidArgument ? "move that file away"
+                       : "make the directory writable, and check its free space"};
+  const Spec valid = ValidOnDisk(spec, on_disk);
+  if (&spec == built_.Find(kGpuClass)) {
+    for (const Device& device : spec.devices) {
+      if (valid.Find(device.name) != nullptr) continue;
+      troubles_[std::string(WithoutShares(device.id))] = failure;
+    }
+    failure.blocks = valid.devices.empty();
+  } else if (&spec == built_.Find(kImexClass)) {
+    failure.blocks = in.settings.imex.required && valid.devices.size() < spec.devices.size();
+  }
+  problems_.push_back(std::move(failure));
+  if (on_disk != nullptr) AddNames(valid, on_disk->path, files);
 }
 
 void CdiFiles::Report(const resources::Inputs& in, const Delivery& delivery,

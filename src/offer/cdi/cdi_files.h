@@ -66,6 +66,8 @@ class CdiFiles {
                const resources::PodDevices& pods);
   void AddNames(const Spec& spec, const std::filesystem::path& file,
                 const std::vector<SpecFile>& files);
+  void AddNamesAfterFailure(const resources::Inputs& in, const Spec& spec, const Error& error,
+                            const SpecFile* on_disk, const std::vector<SpecFile>& files);
   void Report(const resources::Inputs& in, const Delivery& delivery,
               const std::vector<Condition>& of_limits) const;
 

@@ -2,6 +2,9 @@
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <sys/resource.h>
+
+#include <csignal>
 
 #include "doc/json.h"
 #include "os/file.h"
@@ -62,6 +65,18 @@ class CdiFilesTest : public testing::Test {
     const Names* names = Update(*files_);
     EXPECT_NE(names, nullptr);
     return names != nullptr ? *names : Names();
+  }
+  // Writes fail as on a full disk, also for root.
+  Names UpdateWithoutSpace() {
+    rlimit usual{};
+    getrlimit(RLIMIT_FSIZE, &usual);
+    const rlimit none{.rlim_cur = 0, .rlim_max = usual.rlim_max};
+    const auto handler = std::signal(SIGXFSZ, SIG_IGN);
+    setrlimit(RLIMIT_FSIZE, &none);
+    Names names = Update();
+    setrlimit(RLIMIT_FSIZE, &usual);
+    std::signal(SIGXFSZ, handler);
+    return names;
   }
   // Until the directory's changes have been seen.
   void AwaitChange() {
@@ -141,6 +156,30 @@ TEST_F(CdiFilesTest, ADirectoryThatCannotBeWrittenBlocksAllDevicesOnlyIfCdiIsThe
   EXPECT_THAT(Problems(), ElementsAre(Field(&Condition::blocks, false)));
   std::filesystem::remove(temp_ / "cdi");
   EXPECT_THAT(Update().devices, SizeIs(8));
+  EXPECT_THAT(Problems(), IsEmpty());
+}
+
+TEST_F(CdiFilesTest, AFullDiskWithholdsOnlyDevicesWithWrongEntries) {
+  FillEightH100(node_);
+  Update();
+  node_.machine.gpus.pop_back();
+  node_.files.Program("/usr/bin/nvidia-xconfig");
+  EXPECT_THAT(UpdateWithoutSpace().devices, SizeIs(7));
+  EXPECT_THAT(Problems(), ElementsAre(AllOf(Field(&Condition::reason, Reason::kCdiFileNotWritten),
+                                            Field(&Condition::blocks, false))));
+
+  std::swap(node_.machine.gpus[0].device_nodes, node_.machine.gpus[1].device_nodes);
+  EXPECT_THAT(UpdateWithoutSpace().devices, SizeIs(5));
+  std::set<std::string> blocked;
+  for (const Condition& problem : Problems()) {
+    if (problem.blocks) blocked.insert(problem.target.gpu);
+  }
+  EXPECT_EQ(blocked, (std::set{Uuid(0), Uuid(1)}));
+
+  std::filesystem::remove(node_.files.Path("/usr/bin/nvidia-smi"));
+  files_ = Instance();
+  EXPECT_THAT(UpdateWithoutSpace().devices, IsEmpty()) << "no container starts with that mount";
+  EXPECT_THAT(Update().devices, SizeIs(7));
   EXPECT_THAT(Problems(), IsEmpty());
 }
 
