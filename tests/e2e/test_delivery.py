@@ -5,6 +5,7 @@ The plugin reads the files of an imitated node. containerd and NVIDIA's runtime 
 
 import contextlib
 import dataclasses
+import os
 import pathlib
 import shutil
 import stat
@@ -13,7 +14,7 @@ import subprocess
 import pytest
 import yaml
 
-from support.containers.node import PROGRAMS
+from support.containers.node import PROGRAMS, main_container
 from support.containers.user_pods import (
     CUDA,
     OLD_CUDA,
@@ -26,7 +27,7 @@ from support.containers.user_pods import (
 )
 from support.manual import blocks
 from support.sim.node import GPU, Node, eventually, signal
-from support.sim.node_kinds import CDI, CONFIG, CONTAINERD, KINDS, TOOLKIT, TOOLKIT_CONFIG, containerd
+from support.sim.node_kinds import CDI, CONFIG, CONTAINERD, KINDS, NEW, TOOLKIT, TOOLKIT_CONFIG, containerd
 
 # Some machines have one GPU.
 SHARES = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}}
@@ -142,6 +143,27 @@ def test_each_image_loads_the_driver_of_the_node_or_ndp_names_the_cure(node, und
         assert "CUDA error 803" in doctor and "/usr/local/nvidia/lib64 first in LD_LIBRARY_PATH" in doctor
     for pod in pods:
         check_pod(node, pod, root)
+
+
+@pytest.mark.parametrize("strategy", ["driver-mounts", CDI])
+def test_pods_on_gke_load_nccl_plugins_with_and_without_a_volume_of_their_own(node, undo, strategy):
+    def with_volume(below):
+        mounts = [{"name": "gke", "mountPath": f"/usr/local/nvidia{below}"}]
+        main = main_container({GPU: 1}, image=CUDA, volumeMounts=mounts, securityContext={"runAsUser": 1000})
+        return node.pod("own", containers=[main],
+                        volumes=[{"name": "gke", "hostPath": {"path": kind.driver_root + below}}])
+
+    kind = dataclasses.replace(KINDS["GKE with Ubuntu"], files=NEW | TOOLKIT)
+    root, options = imitate(undo, node, kind)
+    plugin = node.plugin(f"--device-list-strategy={strategy}", "--rescan-interval=1s", roots=options, config=SHARES)
+    pods = [start_pod(node, CUDA), with_volume(""), with_volume("/lib64")]
+    for pod in pods:
+        check_pod(node, pod, root)
+    make_libcuda(root / kind.driver_root[1:] / "lib64/libnccl-net.so")
+    path = "/usr/local/nvidia/lib64/libnccl-net.so"
+    eventually(lambda: os.path.lexists(f"{pods[0].view().root}{path}"), "the new file is linked")
+    assert [node.run_in(pod, "/bin/load", "libnccl-net.so").strip() for pod in pods] == [path] * len(pods)
+    assert plugin.conditions() == []
 
 
 def test_envvar_fails_with_a_hardened_toolkit_and_the_setting_that_ndp_names_cures_it(node, undo):

@@ -5,6 +5,8 @@
 
 #include <cerrno>
 #include <filesystem>
+#include <algorithm>
+#include <span>
 
 #include "base/path.h"
 #include "cdi/cuda_compat.h"
@@ -13,6 +15,7 @@
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "os/selinux.h"
+#include "nvml/driver_search.h"
 
 namespace ndp::cdi {
 namespace {
@@ -38,7 +41,21 @@ constexpr std::string_view kHostPluginDirectory = "/var/lib/kubelet/device-plugi
 constexpr char kLoaderFile[] = "/etc/ld.so.conf.d/00-container-driver.conf";
 constexpr char kProfileFile[] = "/etc/nvidia/nvidia-application-profiles-rc.d/20-ndp.conf";
 
-// Paths are relative to the plugin directory. Both functions return the path on the node.
+constexpr char kImageDriverDirectory[] = "/usr/local/nvidia";
+
+struct GkeLayout {
+  const char* mount_point;                      // of GKE's driver directory, in the container
+  std::span<const std::string_view> omitted;  // files with these prefixes get no link
+};
+// In LD_LIBRARY_PATH, these would override the newer libcuda that a hook chooses.
+constexpr std::string_view kChosenByHook[] = {"libcuda.so", "libcudadebugger.so", "libnvidia-nvvm",
+                                              "libnvidia-ptxjitcompiler.so"};
+// The mount points differ because containers with hooks see the first layout's links at
+// kCachedLinks. There they must dangle, or GKE's NCCL would precede the image's in the cache.
+constexpr GkeLayout kGkeWithoutHooks{.mount_point = "/usr/lib/ndp/gke"};
+constexpr GkeLayout kGkeWithHooks{.mount_point = "/usr/lib/ndp/gke-cdi", .omitted = kChosenByHook};
+
+// Paths are relative to the plugin directory. The Write functions return the path on the node.
 class OwnFiles {
  public:
   explicit OwnFiles(const config::Settings& settings)
@@ -70,7 +87,42 @@ class OwnFiles {
     return JoinPath(on_node_, path);
   }
 
+  // Links the files of `driver` that the directory lacks, and removes links to deleted files.
+  Result<std::string> WriteGkeLinks(std::string_view path, const os::HostFs& driver, const GkeLayout& layout) const {
+    for (const char* name : kDirectories) {
+      std::error_code missing;
+      if (std::filesystem::is_symlink(parent_ / path / name, missing)) continue;
+      NDP_TRY(Mirror(driver, name, layout, parent_ / path / name));
+    }
+    NDP_TRY(Mirror(driver, "/", layout, parent_ / path));
+    return JoinPath(on_node_, path);
+  }
+
  private:
+  Status Mirror(const os::HostFs& driver, std::string_view source, const GkeLayout& layout,
+                const std::filesystem::path& directory) const {
+    NDP_TRY(os::MakeDirectory(directory));
+    NDP_TRY(os::LabelForContainers(host_, directory));
+    if (!driver.IsDirectory(source)) return {};
+    NDP_TRY(const std::vector<std::string> wanted, driver.List(source));
+    NDP_TRY(const std::vector<std::string> present, os::HostFs(directory).List("/"));
+    const std::string mounted = JoinPath(layout.mount_point, source);
+    for (const std::string& name : wanted) {
+      const auto begins_name = [&name](std::string_view prefix) { return name.starts_with(prefix); };
+      if (!std::ranges::binary_search(present, name) && std::ranges::none_of(layout.omitted, begins_name)) {
+        NDP_TRY(Link(JoinPath(mounted, name), directory / name));
+      }
+    }
+    for (const std::string& name : present) {
+      std::error_code ignored;  // a link that stays only dangles
+      if (!std::ranges::binary_search(wanted, name) &&
+          std::filesystem::read_symlink(directory / name, ignored) == JoinPath(mounted, name)) {
+        std::filesystem::remove(directory / name, ignored);
+      }
+    }
+    return {};
+  }
+
   Status Link(const std::string& target, const std::filesystem::path& link) const {
     std::error_code missing;
     if (std::filesystem::read_symlink(link, missing) != target) {
@@ -107,7 +159,7 @@ Status AddLinksForPath(const OwnFiles& files, const config::Settings& settings,
     return {};
   }
   NDP_TRY(const std::string plain, files.WriteLinks(kCudaLinksDirectory));
-  links.mounts = {{plain, "/usr/local/nvidia"}};
+  links.mounts = {{plain, kImageDriverDirectory}};
   if (machine.gpus.empty()) return {};
   const std::string path = OwnMount("compat");
   const std::string_view compat = CompatDirectory(machine);
@@ -118,6 +170,28 @@ Status AddLinksForPath(const OwnFiles& files, const config::Settings& settings,
   } else if (os::HostFs(settings.plugin.socket_dir).Exists(path)) {
     // Pods from before an update of the driver still mount it.
     NDP_TRY(files.WriteLinks(path, "lib64"));
+  }
+  return {};
+}
+
+Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool with_hooks, CudaLinks& links) {
+  const os::HostFs driver(settings.common.driver_root_ctr_path);
+  // A whole root file system at the same path is not GKE's, and containers must not get its /dev.
+  if (links.mounts.empty() || !nvml::IsGkeDriverDirectory(settings.common.driver_root) ||
+      !driver.IsDirectory("/lib64") || driver.Exists("/dev")) {
+    return {};
+  }
+  // Without the final slash, 0.7 would report the answer as outdated after a rollback.
+  links.mounts.push_back({CleanPath(settings.common.driver_root) + "/",
+                          (with_hooks ? kGkeWithHooks : kGkeWithoutHooks).mount_point});
+  if (with_hooks) {
+    NDP_TRY(const std::string directory, files.WriteGkeLinks(OwnMount("gke"), driver, kGkeWithHooks));
+    links.mounts.push_back({directory, kImageDriverDirectory});
+    return {};
+  }
+  for (const std::string& path : {std::string(kCudaLinksDirectory), OwnMount("compat")}) {
+    if (!os::HostFs(settings.plugin.socket_dir).Exists(path)) continue;
+    NDP_TRY(files.WriteGkeLinks(path, driver, kGkeWithoutHooks));
   }
   return {};
 }
@@ -152,6 +226,7 @@ CudaLinks ProvideCudaLinks(const config::Settings& settings, const CdiOptions& o
       !settings.cdi.disabled_hooks.contains(kProfileHook)) {
     written = AddProfiles(files, machine, links);
   }
+  if (written.ok()) written = AddGkeFiles(files, settings, options.uses_hook(kCacheHook), links);
   if (!written.ok()) links.error = written.error().message();
   return links;
 }
