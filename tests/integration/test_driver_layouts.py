@@ -141,11 +141,12 @@ def test_directories_that_may_be_network_mounts_are_never_entered(node, layout, 
     cuda = (files.at(directory) / "libnvidia-encode.so.1").read_bytes()
     files.at("/server/lib/libcudart.so.12").write_bytes(
         cuda.replace(b"libnvidia-encode.so.1", b"libcudart.so.12".ljust(len("libnvidia-encode.so.1"), b"\0")))
-    for mount in "/home", "/shared":
-        files.link(mount, "server")
+    mounts = ["/home", "/shared", "/usr/local/lib"]
+    for mount in mounts:
+        files.link(mount, os.path.relpath("/server", os.path.dirname(mount)))
     files.ldconfig(f"/shared/lib\n{directory}")
     assert b"/shared/lib/libcudart.so.12" in files.at("/etc/ld.so.cache").read_bytes()
-    wires = {mount: tripwire(files.at(mount)) for mount in ["/home", "/shared"]}
+    wires = {mount: tripwire(files.at(mount)) for mount in mounts}
     Instance(node, api, "--device-list-strategy=auto").serve(4).admit("pod", "gpu-0")
     assert [mount for mount, is_tripped in wires.items() if is_tripped()] == []
 

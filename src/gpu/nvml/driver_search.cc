@@ -44,9 +44,11 @@ constexpr const char* kGkeUbuntuDriver = "/opt/nvidia";
 // Of cache entries, configuration files and directories. Limits the time that broken files cost.
 constexpr std::size_t kMaxFollowed = 1000;
 
-// Not libcudart, libnvrtc and the rest of the CUDA toolkit, which is often on a network file system.
+// Not libcudart, libnvrtc and the rest of the CUDA toolkit, which is often on a network file
+// system.
 bool MayBeOfDriver(std::string_view name) {
-  constexpr std::string_view kPrefixes[] = {"libcuda.", "libcudadebugger.", "libnvcuvid.", "libnvoptix."};
+  constexpr std::string_view kPrefixes[] = {"libcuda.", "libcudadebugger.", "libnvcuvid.",
+                                            "libnvoptix."};
   return name.contains("nvidia") ||
          std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); });
 }
@@ -60,8 +62,7 @@ bool HasDriver(const os::HostFs& root) {
 
 std::optional<std::string> FindDriverDirectory(const os::HostFs& node) {
   // The second is the driver container of the GPU Operator, also on OpenShift.
-  for (const char* path :
-       {"/", "/run/nvidia/driver", kGkeCosDriver, kGkeUbuntuDriver}) {
+  for (const char* path : {"/", "/run/nvidia/driver", kGkeCosDriver, kGkeUbuntuDriver}) {
     if (HasDriver(os::HostFs(node.Path(path)))) return path;
   }
   return std::nullopt;
@@ -115,7 +116,8 @@ DriverSearch::Paths DriverSearch::FindInCache(std::string_view pattern) {
   std::set<std::string_view> followed;
   for (const std::string_view entry : cached_) {
     const std::string_view name = BaseName(entry);
-    if (!name.starts_with(start) || !MayBeOfDriver(name) || !followed.insert(entry).second) continue;
+    if (!name.starts_with(start) || !MayBeOfDriver(name) || !followed.insert(entry).second)
+      continue;
     if (followed.size() > kMaxFollowed) break;  // not a real cache
     for (const std::string& path : root_.LinkChain(entry)) {
       if (!WildcardMatch(pattern, BaseName(path)) || !root_.IsFile(path)) continue;
@@ -171,7 +173,8 @@ DriverSearch::Paths DriverSearch::FindIn(const Paths& directories, std::string_v
   return root_.FindFiles(patterns);
 }
 
-DriverSearch::Paths DriverSearch::FindUsableIn(const Paths& directories, std::string_view pattern) const {
+DriverSearch::Paths DriverSearch::FindUsableIn(const Paths& directories,
+                                               std::string_view pattern) const {
   Paths found = FindIn(directories, pattern);
   std::erase_if(found, [this](const std::string& file) { return !IsUsable(file); });
   return found;
@@ -197,10 +200,15 @@ DriverSearch::Paths DriverSearch::OptionalLibraries(std::string_view pattern) {
   Paths found = FindIn(Paths(kUsualDirectories.begin(), kUsualDirectories.end()), pattern);
   if (found.empty()) found = FindInCache(pattern);
   if (!found.empty()) return found;
-  Paths directories;
+  Paths directories(kOtherDirectories.begin(), kOtherDirectories.end());
   const auto nvml = FindSoname(kNvmlLibrary);
-  if (nvml && !nvml->directory.empty()) directories.push_back(nvml->directory);
-  directories.insert(directories.end(), kOtherDirectories.begin(), kOtherDirectories.end());
+  if (nvml && nvml->directory.empty()) {
+    std::erase(directories,
+               "/usr/local/lib");  // it may be a network mount, and the cache covers it
+  } else if (nvml && std::ranges::count(kUsualDirectories, nvml->directory) == 0 &&
+             std::ranges::count(kOtherDirectories, nvml->directory) == 0) {
+    directories = LibraryDirectories();  // only /etc/ld.so.conf says where this driver is
+  }
   // Only a link may lead to the driver's directory, as with Debian's alternatives.
   if (nvml) AppendOnce(directories, std::string(ParentPath(nvml->file)));
   return FindUsableIn(directories, pattern);

@@ -59,18 +59,22 @@ TEST_F(DriverSearchTest, LibrariesWith32BitsAreSkipped) {
   EXPECT_THAT(search_.Libraries("lib*.so.570.1"), ElementsAre("/opt/64/libcuda.so.570.1"));
 }
 
-TEST_F(DriverSearchTest, OptionalLibrariesAreInTheCacheOrBesideNvml) {
-  node_.Library("/store", "libnvidia-ml.so.570.1", "libnvidia-ml.so.1");
-  node_.Link("/links/libnvidia-ml.so.1", "/store/libnvidia-ml.so.1");
-  for (const std::string place : {"store", "links", "cached", "shared"}) {
-    node_.Library("/" + place, "libnvidia-" + place + ".so.1.2", "libnvidia-" + place + ".so.1");
-  }
-  node_.File("/etc/ld.so.conf", "/links\n/cached\n/shared\n");
-  node_.File("/etc/ld.so.cache", LdCacheFile({{"libnvidia-cached.so.1", "/cached/libnvidia-cached.so.1"}}));
-  for (const std::string place : {"store", "links", "cached", "shared"}) {
-    const std::string pattern = "libnvidia-" + place + ".so.*.*";
-    EXPECT_EQ(search_.OptionalLibraries(pattern).empty(), place == "shared") << place;
-    EXPECT_THAT(search_.Libraries(pattern), testing::SizeIs(1)) << place;
+TEST(OptionalLibrariesTest, TheConfiguredDirectoriesCountOnlyIfNothingElseLeadsToNvml) {
+  for (const std::string linked_in : {"/usr/lib64", "/configured"}) {
+    const FakeNode node;
+    node.Library("/store", "libnvidia-ml.so.570.1", "libnvidia-ml.so.1");
+    node.Link(linked_in + "/libnvidia-ml.so.1", "/store/libnvidia-ml.so.1");
+    node.Library("/store", "libnvidia-a.so.1.2", "libnvidia-a.so.1");
+    node.Library("/cached", "libnvidia-b.so.1.2", "libnvidia-b.so.1");
+    node.Library("/shared", "libnvidia-c.so.1.2", "libnvidia-c.so.1");
+    node.File("/etc/ld.so.conf", "/configured\n/cached\n/shared\n");
+    node.File("/etc/ld.so.cache", LdCacheFile({{"libnvidia-b.so.1", "/cached/libnvidia-b.so.1"}}));
+    const DriverRoot root(node.fs());
+    DriverSearch search(root);
+    EXPECT_THAT(search.OptionalLibraries("libnvidia-a.so.*"), testing::SizeIs(1));
+    EXPECT_THAT(search.OptionalLibraries("libnvidia-b.so.*"), testing::SizeIs(1));
+    EXPECT_EQ(search.OptionalLibraries("libnvidia-c.so.*").empty(), linked_in == "/usr/lib64");
+    EXPECT_THAT(search.Libraries("libnvidia-c.so.*"), testing::SizeIs(1));
   }
 }
 
