@@ -3,9 +3,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <functional>
 #include <utility>
-#include <array>
 
 #include "base/log.h"
 #include "cdi/memory_limits.h"
@@ -72,14 +72,27 @@ void RemoveDisabled(const std::filesystem::path& directory, const std::vector<Sp
   }
 }
 
-// A file that only lacks mounts still gives containers all that they got until now.
+// The programs and arguments of the hooks, without the shell script that only refers to them.
+std::set<std::string> HookWords(const doc::Value& edits) {
+  std::set<std::string> words;
+  for (const doc::Value& hook : edits.At("hooks").items()) {
+    words.insert(hook.TextAt("path"));
+    for (const doc::Value& word : hook.At("args").items()) {
+      if (!word.Text().contains('\n')) words.insert(word.Text());
+    }
+  }
+  return words;
+}
+
+// A file that only lacks new mounts or hooks still gives containers all that they got until now.
 bool HasValidCommonEdits(const doc::Value& on_disk, const doc::Value& wanted) {
   const auto is_equal = [&](const char* key) { return on_disk.At(key) == wanted.At(key); };
   const auto is_wanted = [&](const doc::Value& mount) {
     return std::ranges::count(wanted.At("mounts").items(), mount) > 0;
   };
-  return std::ranges::all_of(std::array{"env", "deviceNodes", "hooks", "additionalGids"}, is_equal) &&
-         std::ranges::all_of(on_disk.At("mounts").items(), is_wanted);
+  return std::ranges::all_of(std::array{"env", "deviceNodes", "additionalGids"}, is_equal) &&
+         std::ranges::all_of(on_disk.At("mounts").items(), is_wanted) &&
+         std::ranges::includes(HookWords(wanted), HookWords(on_disk));
 }
 
 // The devices of `spec` that `file` describes correctly. `file` is null if there is none.
@@ -152,8 +165,11 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
     in.conditions.Report(ConditionSource::kCdi, std::move(of_limits));
     return &names_;
   }
-  Basis basis{
-      .machine = in.machine, .options = access.cdi_options, .directory = settings.cdi.spec_dir, .driver_root = driver.root(), .host_root = host.root()};
+  Basis basis{.machine = in.machine,
+              .options = access.cdi_options,
+              .directory = settings.cdi.spec_dir,
+              .driver_root = driver.root(),
+              .host_root = host.root()};
   basis.options.memory_limits = std::move(limits);
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
   if (watch_ == nullptr || basis.directory != basis_.directory) {
@@ -311,12 +327,14 @@ void CdiFiles::AddNames(const Spec& spec, const std::filesystem::path& file,
 }
 
 // A failed write leaves the old file in place, so its correct entries stay in use.
-void CdiFiles::AddNamesAfterFailure(const resources::Inputs& in, const Spec& spec, const Error& error,
-                                    const SpecFile* on_disk, const std::vector<SpecFile>& files) {
+void CdiFiles::AddNamesAfterFailure(const resources::Inputs& in, const Spec& spec,
+                                    const Error& error, const SpecFile* on_disk,
+                                    const std::vector<SpecFile>& files) {
   Condition failure{
       .reason = Reason::kCdiFileNotWritten,
       .message = fmt::format("write the CDI file of {}: {}", spec.kind, error.message()),
-      .next_step = error.code() == Code::kInvalidArgument ? "move that file away"
+      .next_step = error.code() == Code::kInvalidArgument
+                       ? "move that file away"
                        : "make the directory writable, and check its free space"};
   const Spec valid = ValidOnDisk(spec, on_disk);
   if (&spec == built_.Find(kGpuClass)) {

@@ -161,7 +161,9 @@ TEST_F(CdiFilesTest, ADirectoryThatCannotBeWrittenBlocksAllDevicesOnlyIfCdiIsThe
 
 TEST_F(CdiFilesTest, AFullDiskWithholdsOnlyDevicesWithWrongEntries) {
   FillEightH100(node_);
+  settings_.cdi.disabled_hooks = {"disable-device-node-modification"};
   Update();
+  settings_.cdi.disabled_hooks.clear();
   node_.machine.gpus.pop_back();
   node_.files.Program("/usr/bin/nvidia-xconfig");
   EXPECT_THAT(UpdateWithoutSpace().devices, SizeIs(7));
