@@ -5,7 +5,6 @@ The plugin reads the files of an imitated node. containerd and NVIDIA's runtime 
 
 import contextlib
 import dataclasses
-import os
 import pathlib
 import shutil
 import stat
@@ -161,8 +160,11 @@ def test_pods_on_gke_load_nccl_plugins_with_and_without_a_volume_of_their_own(no
         check_pod(node, pod, root)
     make_libcuda(root / kind.driver_root[1:] / "lib64/libnccl-net.so")
     path = "/usr/local/nvidia/lib64/libnccl-net.so"
-    eventually(lambda: os.path.lexists(f"{pods[0].view().root}{path}"), "the new file is linked")
+    eventually(lambda: "libnccl-net.so" in node.run_in(pods[0], "/bin/busybox", "ls", "/usr/local/nvidia/lib64/"),
+               "the new file is linked", pause=0.1)
     assert [node.run_in(pod, "/bin/load", "libnccl-net.so").strip() for pod in pods] == [path] * len(pods)
+    for pod in pods[1:]:
+        assert pathlib.Path(f"{pod.view().root}{path}").samefile(f"{kind.driver_root}/lib64/libnccl-net.so")
     assert plugin.conditions() == []
 
 

@@ -24,7 +24,7 @@ def source_of(node, mounts, path):
 @pytest.mark.parametrize(("kind", "api"), [(COS, APIS[0]), (UBUNTU, APIS[1])], ids=APIS)
 def test_a_running_pod_finds_files_that_come_later(node, kind, api, has_hooks):
     def link(name):
-        return source_of(node, mounts, f"/usr/local/nvidia/{name}")
+        return source_of(node, mounts, f"{directory}/{name}")
 
     def leads_to_gkes(name):
         return source_of(node, mounts, str(link(name).readlink())) == driver / name
@@ -34,7 +34,10 @@ def test_a_running_pod_finds_files_that_come_later(node, kind, api, has_hooks):
     driver = node.root / kind.driver_root[1:]
     put(driver, {"lib64/libnccl-net.so": ""})
     ndp = Instance(node, api, "--device-list-strategy=auto", "--rescan-interval=200ms").serve(2)
-    mounts = edits_of(node, ndp.admit("pod", "gpu-0"))["mounts"]
+    edits = edits_of(node, ndp.admit("pod", "gpu-0"))
+    mounts = edits["mounts"]
+    directory = next((word.split("::")[0] for hook in edits["hooks"] for word in hook["args"]
+                      if word.endswith("::/usr/local/nvidia")), "/usr/local/nvidia")
     assert leads_to_gkes("lib64/libnccl-net.so")
     (whole,) = [each for each in mounts if each["hostPath"] == f"{kind.driver_root}/"]
     assert whole.get("readOnly") or "ro" in whole["options"]

@@ -112,6 +112,15 @@ Status AddMountedDriver(const Discovery& discovery, const inventory::MachineStat
   return {};
 }
 
+// A CDI mount would replace a pod's own volume at that path. The hook fails on such a volume
+// instead, so it is a separate call, and is added only where a failure is ignored.
+void LinkGkeDirectory(const Discovery& discovery, Edits& edits) {
+  if (discovery.options().hooks_may_fail &&
+      std::ranges::count(edits.mounts, kGkeLinksDirectory, &Mount::container_path) > 0) {
+    AddSymlinkHook(discovery, {SymlinkArg(kGkeLinksDirectory, kImageDriverDirectory)}, edits);
+  }
+}
+
 Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
                                   const inventory::MachineState& machine) {
   switch (machine.platform) {
@@ -130,6 +139,7 @@ Result<GpuClass> DiscoverGpuClass(const Discovery& discovery,
   NDP_TRY(options.by_mounts && options.layout == Layout::kMounts
               ? AddMountedDriver(discovery, machine, gpus)
               : AddDriver(discovery, machine, gpus));
+  LinkGkeDirectory(discovery, gpus.common);
   return gpus;
 }
 

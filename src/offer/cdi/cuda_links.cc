@@ -3,19 +3,20 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <filesystem>
-#include <algorithm>
 #include <span>
 
 #include "base/path.h"
 #include "cdi/cuda_compat.h"
 #include "cdi/hook_program.h"
+#include "cdi/layout.h"
 #include "driver/injection.h"
+#include "nvml/driver_search.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "os/selinux.h"
-#include "nvml/driver_search.h"
 
 namespace ndp::cdi {
 namespace {
@@ -41,10 +42,8 @@ constexpr std::string_view kHostPluginDirectory = "/var/lib/kubelet/device-plugi
 constexpr char kLoaderFile[] = "/etc/ld.so.conf.d/00-container-driver.conf";
 constexpr char kProfileFile[] = "/etc/nvidia/nvidia-application-profiles-rc.d/20-ndp.conf";
 
-constexpr char kImageDriverDirectory[] = "/usr/local/nvidia";
-
 struct GkeLayout {
-  const char* mount_point;                      // of GKE's driver directory, in the container
+  const char* mount_point;                    // of GKE's driver directory, in the container
   std::span<const std::string_view> omitted;  // files with these prefixes get no link
 };
 // In LD_LIBRARY_PATH, these would override the newer libcuda that a hook chooses.
@@ -88,7 +87,8 @@ class OwnFiles {
   }
 
   // Links the files of `driver` that the directory lacks, and removes links to deleted files.
-  Result<std::string> WriteGkeLinks(std::string_view path, const os::HostFs& driver, const GkeLayout& layout) const {
+  Result<std::string> WriteGkeLinks(std::string_view path, const os::HostFs& driver,
+                                    const GkeLayout& layout) const {
     for (const char* name : kDirectories) {
       std::error_code missing;
       if (std::filesystem::is_symlink(parent_ / path / name, missing)) continue;
@@ -108,8 +108,11 @@ class OwnFiles {
     NDP_TRY(const std::vector<std::string> present, os::HostFs(directory).List("/"));
     const std::string mounted = JoinPath(layout.mount_point, source);
     for (const std::string& name : wanted) {
-      const auto begins_name = [&name](std::string_view prefix) { return name.starts_with(prefix); };
-      if (!std::ranges::binary_search(present, name) && std::ranges::none_of(layout.omitted, begins_name)) {
+      const auto begins_name = [&name](std::string_view prefix) {
+        return name.starts_with(prefix);
+      };
+      if (!std::ranges::binary_search(present, name) &&
+          std::ranges::none_of(layout.omitted, begins_name)) {
         NDP_TRY(Link(JoinPath(mounted, name), directory / name));
       }
     }
@@ -174,7 +177,8 @@ Status AddLinksForPath(const OwnFiles& files, const config::Settings& settings,
   return {};
 }
 
-Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool with_hooks, CudaLinks& links) {
+Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool with_hooks,
+                   CudaLinks& links) {
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   // A whole root file system at the same path is not GKE's, and containers must not get its /dev.
   if (links.mounts.empty() || !nvml::IsGkeDriverDirectory(settings.common.driver_root) ||
@@ -185,8 +189,9 @@ Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool
   links.mounts.push_back({CleanPath(settings.common.driver_root) + "/",
                           (with_hooks ? kGkeWithHooks : kGkeWithoutHooks).mount_point});
   if (with_hooks) {
-    NDP_TRY(const std::string directory, files.WriteGkeLinks(OwnMount("gke"), driver, kGkeWithHooks));
-    links.mounts.push_back({directory, kImageDriverDirectory});
+    NDP_TRY(const std::string directory,
+            files.WriteGkeLinks(OwnMount("gke"), driver, kGkeWithHooks));
+    links.mounts.push_back({directory, kGkeLinksDirectory});
     return {};
   }
   for (const std::string& path : {std::string(kCudaLinksDirectory), OwnMount("compat")}) {

@@ -10,6 +10,11 @@
 
 namespace ndp::cdi {
 
+// Images built on nvidia/cuda, and workloads on GKE, look for the driver here.
+inline constexpr char kImageDriverDirectory[] = "/usr/local/nvidia";
+// With hooks, the links to GKE's files are mounted here, and a hook links the path above to them.
+inline constexpr char kGkeLinksDirectory[] = "/usr/lib/ndp/nvidia";
+
 // Pure. `options` says which hooks containers get.
 Layout ChooseLayout(const CdiOptions& options, const NodeFacts& facts);
 
