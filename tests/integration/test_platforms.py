@@ -112,6 +112,7 @@ def test_a_driver_below_another_root(node, profile, count, root, dev_root):
     # A runtime makes a directory if the host has nothing at a path.
     for own in "/usr/local/nvidia", "/etc/nvidia/nvidia-application-profiles-rc.d/20-ndp.conf":
         assert mounts.pop(own) in map(str, node.kubelet_dir.rglob(".ndp-cuda-links-v1"))
+    assert mounts.pop("/usr/lib/ndp/gke", None) == (f"{root}/" if profile == "gke" else None)
     assert all(path.startswith(f"{root}/") and (node.root / path[1:]).is_file() for path in mounts.values())
 
 
