@@ -30,7 +30,7 @@ class DriverSearch {
   // The real files whose names match, each once. As in NVIDIA's CDI generator, the usual
   // directories come first, and the loader's cache counts only if they have none. NVML's directory
   // and those of systems without /etc/ld.so.conf follow. The other directories in that file are
-  // skipped, because they can be on a network file system that hangs.
+  // searched only if nothing else leads to NVML, because they can be on a network mount that hangs.
   Paths OptionalLibraries(std::string_view pattern);
   // The same. As a last resort it searches all LibraryDirectories, unless the loader's cache lists
   // the driver and so already covers them.
