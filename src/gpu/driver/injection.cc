@@ -1,9 +1,9 @@
 #include "driver/injection.h"
 
 #include <algorithm>
+#include <map>
 #include <string>
 #include <vector>
-#include <map>
 
 #include "base/text.h"
 #include "os/mount_table.h"
@@ -41,8 +41,8 @@ std::string ReadOwnMounts(const os::HostFs& host) {
   std::map<std::string, std::size_t> positions;  // leaked mounts pile up on a few mount points
   os::ForEachMount(host, [&](std::string_view path, std::string_view line) {
     if (path != "/" && path != "/dev" && path != "/dev/nvidiactl" && !NamesDriverLibrary(path)) {
-return;
-}
+      return;
+    }
     const auto [known, is_new] = positions.try_emplace(std::string(path), lines.size());
     if (is_new) lines.emplace_back();
     lines[known->second] = line;

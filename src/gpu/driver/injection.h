@@ -12,8 +12,8 @@
 
 namespace ndp::driver {
 
-// The `mountinfo` for the functions below: the last line of /proc/self/mountinfo for each of /, /dev,
-// /dev/nvidiactl, NVML and libcuda. Empty if the file cannot be read.
+// The `mountinfo` for the functions below: the last line of /proc/self/mountinfo for each of /,
+// /dev, /dev/nvidiactl, NVML and libcuda. Empty if the file cannot be read.
 std::string ReadOwnMounts(const os::HostFs& host);
 
 bool RunsInContainer(std::string_view mountinfo);

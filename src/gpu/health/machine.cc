@@ -494,11 +494,11 @@ std::string Machine::StaleDriver() const {
   // A new container does not help a driver that is silent, and its start would stall again.
   if (gone == nullptr || library_.empty() || monitor_.driver_is_silent()) return "";
   const std::string mounts = driver::ReadOwnMounts(host_);
-  const bool injected = driver::DriverIsInjected(
-      {.mountinfo = mounts,
-       .library = library_,
-       .driver_root = settings_.common.driver_root_ctr_path,
-       .devices_root = devices_.root()});
+  const bool injected =
+      driver::DriverIsInjected({.mountinfo = mounts,
+                                .library = library_,
+                                .driver_root = settings_.common.driver_root_ctr_path,
+                                .devices_root = devices_.root()});
   return injected ? *gone : "";
 }
 

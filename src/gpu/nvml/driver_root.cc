@@ -14,8 +14,8 @@
 #include "doc/json.h"
 #include "nvml/elf.h"
 #include "os/file_observer.h"
-#include "os/unique_fd.h"
 #include "os/file_snapshot.h"
+#include "os/unique_fd.h"
 
 namespace ndp::nvml {
 namespace {
@@ -228,8 +228,8 @@ Result<std::string> DriverRoot::Read(std::string_view path) const {
 Result<os::UniqueFd> DriverRoot::Open(std::string_view path) const {
   NDP_TRY(const std::string real, ResolveRegular(path));
   // O_NONBLOCK: a FIFO may have taken its place.
-  os::UniqueFd fd(
-      Reported(open(FileOf(real).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY)));
+  os::UniqueFd fd(Reported(
+      open(FileOf(real).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY)));
   if (!fd) return ErrnoError(errno, "open " + real);
   return fd;
 }

@@ -151,8 +151,7 @@ class AnswerCheck {
     const std::vector<std::string_view> parts = Split(name, '=');
     const os::HostFs directory(in_.settings.cdi.spec_dir);
     // Without a CDI strategy, our pod does not have the host's directory.
-    if (!directory.IsDirectory("/") &&
-        driver::RunsInContainer(driver::ReadOwnMounts(host_))) {
+    if (!directory.IsDirectory("/") && driver::RunsInContainer(driver::ReadOwnMounts(host_))) {
       return;
     }
     const auto [file, is_new] = cdi_files_.try_emplace(cdi::SpecFileName(parts.front()));

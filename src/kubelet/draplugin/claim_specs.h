@@ -24,8 +24,8 @@
 #include "dra/mps_claims.h"
 #include "dra/state.h"
 #include "os/file.h"
-#include "resources/inputs.h"
 #include "os/file_snapshot.h"
+#include "resources/inputs.h"
 
 namespace ndp::draplugin {
 
@@ -77,7 +77,7 @@ class ClaimSpecs {
       0;  // the version of DriverAccess for which the links and built_ were made
   Basis basis_;
   cdi::Built built_;
-  os::FileSnapshot searched_;  // the files from which built_ was made
+  os::FileSnapshot searched_;                  // the files from which built_ was made
   std::optional<cdi::SpecWriter> writer_;      // set if there are entries
   std::map<std::string, cdi::Edits> entries_;  // by UUID
   std::set<std::string> sole_;                 // see dra::FindSoleClaims

@@ -73,7 +73,8 @@ FileSnapshot::State FileSnapshot::StateOf(const std::string& path) {
   if (S_ISREG(info.st_mode) || S_ISLNK(info.st_mode) || path.ends_with("/.")) {
     state.size = info.st_size;
     state.links = info.st_nlink;
-    state.changed = std::chrono::seconds(info.st_ctim.tv_sec) + std::chrono::nanoseconds(info.st_ctim.tv_nsec);
+    state.changed =
+        std::chrono::seconds(info.st_ctim.tv_sec) + std::chrono::nanoseconds(info.st_ctim.tv_nsec);
   }
   return state;
 }

@@ -27,7 +27,8 @@ TEST(FileSnapshotTest, OnlyWhatTheSearchAccessedCounts) {
   const struct {
     const char* written;
     bool counts;
-  } rows[] = {{"run/read", true}, {"run/missing", true}, {"listed/new", true}, {"run/other", false}};
+  } rows[] = {
+      {"run/read", true}, {"run/missing", true}, {"listed/new", true}, {"run/other", false}};
   for (const auto& row : rows) {
     const TempDir dir;
     dir.Write("run/read", "old");
@@ -47,7 +48,8 @@ TEST(FileSnapshotTest, OnlyWhatTheSearchAccessedCounts) {
 
 TEST(FileSnapshotTest, FilesOfTheKernelAreComparedByContent) {
   FileSnapshot snapshot;
-  ASSERT_TRUE(RecordUntilReliable(snapshot, [] { std::ignore = HostFs().Read("/proc/self/comm"); }));
+  ASSERT_TRUE(
+      RecordUntilReliable(snapshot, [] { std::ignore = HostFs().Read("/proc/self/comm"); }));
   std::array<char, 16> name{};
   prctl(PR_GET_NAME, name.data());
   prctl(PR_SET_NAME, "another");

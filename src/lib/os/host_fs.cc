@@ -11,8 +11,8 @@
 
 #include "base/text.h"
 #include "os/file_observer.h"
-#include "os/unique_fd.h"
 #include "os/file_snapshot.h"
+#include "os/unique_fd.h"
 
 namespace ndp::os {
 namespace {

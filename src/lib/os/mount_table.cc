@@ -4,8 +4,8 @@
 #include <unistd.h>
 
 #include <array>
-#include <string>
 #include <cerrno>
+#include <string>
 
 #include "os/unique_fd.h"
 
@@ -24,10 +24,12 @@ std::string_view MountPointOf(std::string_view line) {
 
 }  // namespace
 
-void ForEachMount(const HostFs& host,
-                  const std::function<void(std::string_view mount_point, std::string_view line)>& visit) {
+void ForEachMount(
+    const HostFs& host,
+    const std::function<void(std::string_view mount_point, std::string_view line)>& visit) {
   constexpr std::size_t kLongestLine = 4 << 20;
-  const UniqueFd fd(open(host.Path("/proc/self/mountinfo").c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+  const UniqueFd fd(open(host.Path("/proc/self/mountinfo").c_str(),
+                         O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
   std::array<char, 16 << 10> block{};
   std::string text;
   while (fd && text.size() < kLongestLine) {
@@ -35,7 +37,8 @@ void ForEachMount(const HostFs& host,
     if (size <= 0) break;
     text.append(block.data(), static_cast<std::size_t>(size));
     std::size_t start = 0;
-    for (std::size_t end = text.find('\n'); end != std::string::npos; end = text.find('\n', start)) {
+    for (std::size_t end = text.find('\n'); end != std::string::npos;
+         end = text.find('\n', start)) {
       const std::string_view line = std::string_view(text).substr(start, end - start);
       visit(MountPointOf(line), line);
       start = end + 1;

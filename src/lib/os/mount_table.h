@@ -1,5 +1,5 @@
-// Reads /proc/self/mountinfo line by line, because leaked mounts can make it tens of megabytes long.
-// Any thread.
+// Reads /proc/self/mountinfo line by line, because leaked mounts can make it tens of megabytes
+// long. Any thread.
 #pragma once
 
 #include <functional>
@@ -9,9 +9,10 @@
 
 namespace ndp::os {
 
-// Calls `visit` for each mount of this process, in the kernel's order, and never if the table cannot
-// be opened. The views are valid only during the call.
-void ForEachMount(const HostFs& host,
-                  const std::function<void(std::string_view mount_point, std::string_view line)>& visit);
+// Calls `visit` for each mount of this process, in the kernel's order, and never if the table
+// cannot be opened. The views are valid only during the call.
+void ForEachMount(
+    const HostFs& host,
+    const std::function<void(std::string_view mount_point, std::string_view line)>& visit);
 
 }  // namespace ndp::os

@@ -21,9 +21,9 @@
 #include "cdi/options.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
+#include "os/file_snapshot.h"
 #include "os/part_context.h"
 #include "resources/inputs.h"
-#include "os/file_snapshot.h"
 
 namespace ndp::cdi {
 
@@ -85,7 +85,7 @@ class CdiFiles {
   std::uint64_t decision_ = 0;  // the version of DriverAccess for which built_ was checked
   Built built_;
   os::FileSnapshot searched_;  // the files from which built_ was made
-  bool written_ = false;  // built_ is on disk
+  bool written_ = false;       // built_ is on disk
   // By kind: the device names that we have written. Others belong to another instance.
   std::map<std::string, std::set<std::string>> own_names_;
   std::map<std::string, std::size_t> own_hashes_;  // by kind: of the text that we have written

@@ -10,8 +10,9 @@
 // With the hooks, those links would win over the newer libcuda that a hook chooses. They are then
 // in /usr/local/ndp, and reach programs through the loader's cache.
 //
-// On GKE, pods expect the whole driver directory at /usr/local/nvidia, because installers add NCCL's
-// network plugins to it. Containers get that directory at another path, and links to its files.
+// On GKE, pods expect the whole driver directory at /usr/local/nvidia, because installers add
+// NCCL's network plugins to it. Containers get that directory at another path, and links to its
+// files.
 #pragma once
 
 #include <map>

@@ -15,8 +15,8 @@
 #include "cdi/lost_gpu.h"
 #include "cdi/options.h"
 #include "cdi/spec.h"
-#include "resources/inputs.h"
 #include "os/file_snapshot.h"
+#include "resources/inputs.h"
 
 namespace ndp::cdi {
 

@@ -108,8 +108,8 @@ Paths GraphicsLibraries(const Discovery& discovery, DriverSearch& search,
         std::string("libnvidia-egl-xlib.so.*.*"), fmt::format("{}.{}", kAllocator, driver.version),
         fmt::format("{}.{}", kVulkanProducer, driver.version)}) {
     for (std::string& file : search.OptionalLibraries(pattern)) {
-AppendOnce(files, std::move(file));
-}
+      AppendOnce(files, std::move(file));
+    }
   }
   const Paths directories = XorgDirectories(driver.directories);
   for (const std::string& name :

@@ -24,7 +24,8 @@ constexpr const char* kHookDirectories[] = {"/usr/bin", "/usr/local/bin", "/opt/
 
 // Where the GPU Operator may have installed its toolkit. Outside of GKE, /home is often a network
 // file system that can hang, so GKE's directory is searched only if something points to GKE.
-std::vector<std::string> OperatorToolkits(const config::Settings& settings, const ContainerRuntime& runtime) {
+std::vector<std::string> OperatorToolkits(const config::Settings& settings,
+                                          const ContainerRuntime& runtime) {
   constexpr std::string_view kOnGke = "/home/kubernetes/bin/nvidia/toolkit";
   std::vector<std::string> directories = {"/usr/local/nvidia/toolkit"};
   if (nvml::IsGkeDriverDirectory(settings.common.driver_root) ||
@@ -151,7 +152,8 @@ bool MayLimitMemory(const config::Settings& settings) {
 }
 
 // Empty if there is none. A path that is set is the only one that counts.
-std::string FindHook(const DriverRoot& root, const std::string& setting, const std::vector<std::string>& of_operator) {
+std::string FindHook(const DriverRoot& root, const std::string& setting,
+                     const std::vector<std::string>& of_operator) {
   if (root.IsExecutable(setting)) return setting;
   if (setting != config::Cdi().hook_path) return "";
   std::vector<std::string> directories(std::begin(kHookDirectories), std::end(kHookDirectories));
@@ -223,7 +225,8 @@ bool HasOnlyInjectedDriver(const config::Common& common, const NodeFacts& facts)
   if (facts.injected != Fact::kYes || !facts.libcuda.empty()) return false;
   // The search is slow, and matters only if the variable does not reach all pods.
   return (facts.toolkit.accepts_variable == Fact::kNo || facts.toolkit.knows_only_all ||
-      facts.runtime.nvidia_is_default == Fact::kNo) && !nvml::HasDriver(os::HostFs(common.driver_root_ctr_path));
+          facts.runtime.nvidia_is_default == Fact::kNo) &&
+         !nvml::HasDriver(os::HostFs(common.driver_root_ctr_path));
 }
 
 void ReadCgroups(const os::HostFs& host, const std::optional<os::HostFs>& node, NodeFacts& facts) {
@@ -321,8 +324,7 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
   const std::string& named = facts.runtime.nvidia_program;
   const bool has_runtime =
       (!named.empty() && root.IsFile(named)) ||
-      nvml::DriverSearch(root).Program(
-          "nvidia-container-runtime", of_operator);
+      nvml::DriverSearch(root).Program("nvidia-container-runtime", of_operator);
   toolkit.has_runtime = has_runtime ? Fact::kYes : missing;
   const std::string hook = FindHook(root, settings.cdi.hook_path, of_operator);
   toolkit.has_hook = hook.empty() ? missing : Fact::kYes;
