@@ -91,7 +91,8 @@ driver-test: build build/chart/helm  ## NVIDIA's real libraries and programs, wi
 	tests/e2e/programs.sh
 	tests/driver/run.sh
 
-driver-release-test: build  ## the slow cases of driver-test, with the other driver or API (as root)
+driver-release-test: build build/chart/helm  ## driver-test with the other driver, API or strategy (needs Go and root)
+	tests/e2e/programs.sh
 	tests/driver/run.sh -m release
 
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)

@@ -1,4 +1,4 @@
-"""In real containers, the real nvidia-smi lists just the pod's devices. ndp runs in the chart's container."""
+"""In containers, the real nvidia-smi and libcuda see just the pod's devices. ndp runs in the chart's container."""
 
 import re
 
@@ -7,11 +7,13 @@ import pytest
 from support.realdriver import BRANCHES
 from support.realnvml.apis import untainted
 from support.realnvml.containers import ContainerNode
-from support.realnvml.machine import uuid
+from support.realnvml.cuda import seen
+from support.realnvml.machine import PROBE, uuid
 from support.sim.node import GPU, eventually
 
 pytestmark = pytest.mark.long
 SMALL = "nvidia.com/mig-1g.10gb"
+BOTH = f"nvidia-smi -L && {PROBE} context"
 
 
 def listed(output, kind):
@@ -21,18 +23,18 @@ def listed(output, kind):
 @pytest.fixture(params=BRANCHES)
 def node(request, machine):
     """Three whole GPUs, and GPU 3 with three MIG devices."""
-    machine.boot(request.param, gpus=4).partition(3, "3g.40gb,1g.10gb,1g.10gb")
+    machine.boot(request.param, gpus=4).add_cuda().partition(3, "3g.40gb,1g.10gb,1g.10gb")
     return ContainerNode(machine)
 
 
 def test_pods_of_the_device_plugin(machine, node):
     node.install(migStrategy="mixed")
-    two, small = node.job({GPU: 2}), node.job({SMALL: 1})
+    two, small = node.job({GPU: 2}, BOTH), node.job({SMALL: 1}, BOTH)
     printed, held = node.result(two)
-    assert printed.endswith("END 0") and len(held) == 2
+    assert printed.endswith("END 0") and len(held) == 2 and seen(printed) == held, printed
     assert (listed(printed, "GPU"), listed(printed, "MIG")) == (held, [])
     printed, given = node.result(small)
-    assert printed.endswith("END 0") and len(given) == 1
+    assert printed.endswith("END 0") and len(given) == 1 and seen(printed) == given, printed
     assert (listed(printed, "GPU"), listed(printed, "MIG")) == ([uuid(3)], given)
 
     free = next(gpu for gpu in range(3) if uuid(gpu) not in held)
@@ -52,5 +54,6 @@ def test_containers_of_claims(node):
     for claim, given, gpus, migs in [("two", [uuid(0), uuid(2)], [uuid(0), uuid(2)], []),
                                      ("small", [small], [uuid(3)], [small])]:
         prepared = dra.prepare(claim, *map(dra.name_of, given))
-        code, printed = node.run_with_cdi([cdi_name for *_, cdi_name in prepared])
+        code, printed = node.run_with_cdi([cdi_name for *_, cdi_name in prepared], BOTH)
         assert (code, listed(printed, "GPU"), listed(printed, "MIG")) == (0, gpus, migs), printed
+        assert seen(printed) == given

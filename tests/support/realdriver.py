@@ -21,6 +21,11 @@ def persistenced_root(branch: str) -> pathlib.Path:
     return ROOT / f"build/driver/persistenced-{branch}"
 
 
+def jit_root(branch: str) -> pathlib.Path:
+    """The library that compiles PTX, which tests/driver/prepare.sh unpacks."""
+    return ROOT / f"build/driver/jit-{branch}"
+
+
 def version(branch: str) -> str:
     return os.readlink(root(branch) / LIBRARIES / "libcuda.so.1").removeprefix("libcuda.so.")
 

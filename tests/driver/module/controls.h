@@ -14,6 +14,8 @@ constexpr uint16_t kPciDevice = 0x2330;
 Status SystemControl(const ControlCall& call);
 // For all objects of a GPU.
 Status GpuControl(int gpu, const ControlCall& call);
+// Those of them that libcuda needs.
+Status ComputeControl(int gpu, const ControlCall& call);
 // Those of them that are about MIG.
 Status MigControl(int gpu, const ControlCall& call);
 

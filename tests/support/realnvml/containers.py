@@ -47,6 +47,17 @@ path = "/usr/bin/nvidia-cdi-hook"
     (WORK / "nvidia.toml").symlink_to(TOOLKIT_CONFIG)
 
 
+def _pod_spec(template: str, values: dict[str, Any]) -> dict[str, Any]:
+    """Of the first DaemonSet in this template of the chart."""
+    image = dict(zip(["repository", "tag"], images.NDP.split(":"), strict=True))
+    rendered = subprocess.check_output(
+        [ROOT / "build/chart/helm", "template", "ndp", ROOT / "deploy/chart", "--namespace=kube-system",
+         "--kube-version=1.34.3", f"--show-only=templates/{template}", "--values=-"],
+        input=json.dumps(values | {"image": image}), text=True)
+    daemon_set = next(each for each in yaml.safe_load_all(rendered) if each and each["kind"] == "DaemonSet")
+    return daemon_set["spec"]["template"]["spec"]
+
+
 class ContainerNode(RealNode):
     snapshotter = "overlayfs"
 
@@ -108,14 +119,9 @@ containerd.default_runtime_name = "{runtime}"
         mounts = dict(mounts or {})
         if self.ndp_pod:
             self.ndp_pod.remove()
-        values["image"] = dict(zip(["repository", "tag"], images.NDP.split(":"), strict=True))
         if config:
             values["config"] = {"map": {"default": yaml.safe_dump({"version": "v1"} | config)}}
-        rendered = subprocess.check_output(
-            [ROOT / "build/chart/helm", "template", "ndp", ROOT / "deploy/chart", "--namespace=kube-system",
-             "--kube-version=1.34.3", "--values=-"], input=json.dumps(values), text=True)
-        daemon_set = next(each for each in yaml.safe_load_all(rendered) if each and each["kind"] == "DaemonSet")
-        spec = daemon_set["spec"]["template"]["spec"]
+        spec = _pod_spec("daemonset.yaml", values)
         main = spec["containers"][0] | {"name": "main"}
         main["env"] = [each for each in main["env"]
                        if not re.match("AGENT_DIR|CONFIG|DEFAULT_CONFIG|FALLBACK", each["name"])]
@@ -149,6 +155,13 @@ containerd.default_runtime_name = "{runtime}"
         dra.register()
         eventually(dra.devices, "it offers devices")
         return dra
+
+    def install_mps(self) -> Pod:
+        """The chart's MPS pod. It takes its configuration from the plugin."""
+        spec = _pod_spec("mps.yaml", {"mps": {"enabled": True}})
+        spec["containers"][0]["name"] = "main"
+        fields = {key: spec[key] for key in ("initContainers", "containers", "volumes", "hostPID")}
+        return self.pod("mps", **fields).running()
 
     def status(self) -> dict[str, Any]:
         with urllib.request.urlopen("http://127.0.0.1:9440/status.json", timeout=10) as answer:

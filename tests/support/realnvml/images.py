@@ -19,7 +19,7 @@ APPLETS = ["sh", "sleep", "cat", "ls", "chroot", "timeout", "true", "env", "grep
 C_LIBRARY = ["libc.so.6", "libm.so.6", "libdl.so.2", "librt.so.1", "libpthread.so.0"]
 
 
-def _layer(root: pathlib.Path) -> bytes:
+def make_layer(root: pathlib.Path) -> bytes:
     for folder in "usr/bin", "usr/sbin", "usr/lib", "usr/lib64", "tmp", "run", "var":
         (root / folder).mkdir(parents=True)
     for name in "bin", "sbin", "lib", "lib64":
@@ -36,7 +36,8 @@ def _layer(root: pathlib.Path) -> bytes:
         (root / "bin" / name).symlink_to("busybox")
     subprocess.run(["ldconfig", "-r", root], check=True)
     shutil.copy(BIN / "ndp", root / "usr/bin")
-    (root / "usr/bin/nvidia-device-plugin").symlink_to("ndp")
+    for name in "nvidia-device-plugin", "mps-control-daemon":
+        (root / "usr/bin" / name).symlink_to("ndp")
     layer = subprocess.check_output(["tar", "-cC", root, "."])
     shutil.rmtree(root)
     return layer
@@ -44,7 +45,7 @@ def _layer(root: pathlib.Path) -> bytes:
 
 def make(folder: pathlib.Path) -> pathlib.Path:
     """One file with all three, as `docker save` writes it. They differ only in their variables and commands."""
-    layer = _layer(folder / "image")
+    layer = make_layer(folder / "image")
     sleep = ["sleep", "1000000"]
     kinds = {PLAIN: ([], sleep),
              CUDA: (["NVIDIA_VISIBLE_DEVICES=all", "NVIDIA_DRIVER_CAPABILITIES=compute,utility"], sleep),
