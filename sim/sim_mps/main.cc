@@ -4,13 +4,16 @@
 //
 // A process becomes a client by connecting to the socket `control` in the pipe directory and
 // sending "client PID". It stays one until it closes the connection. "fault" makes it cause a GPU
-// fault.
+// fault, and "kill" ends its server as a signal would. "client PID UID" names another user than
+// root.
 //
 // The file `.ndp-sim/mps` in the machine's root can have these words:
-//   one-user    the program has no -multiuser-server, as driver 550
+//   one-user    the program has no -multiuser-server, as driver 550. A client then waits until
+//               those of other users have left, and gets a new server
 //   no-status   it has no get_server_status and no PID file, as driver 535
 //   one-session it turns a front end away while another is connected, as drivers 535 and 550
 //   no-gpu      its servers do not start, as on a machine without a GPU
+//   faulty-gpu  its servers cannot use their second GPU
 //   no-limits   it has no memory limits, as driver 470
 //   no-quit     it accepts `quit` but does not end
 //   broken      it fails at its start
@@ -22,6 +25,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
@@ -40,6 +44,8 @@ namespace fs = std::filesystem;
 
 // A front end begins with this to keep others out.
 constexpr std::string_view kSession = "session\n";
+constexpr char kWords[] = ".ndp-sim/mps";
+constexpr int kMaxDevices = 32;
 
 std::string Variable(const char* name, const char* otherwise) {
   const char* value = std::getenv(name);
@@ -48,18 +54,33 @@ std::string Variable(const char* name, const char* otherwise) {
 
 fs::path PipeDirectory() { return Variable("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps"); }
 
+// The machine's root, if it has the file with the words.
+fs::path MachineRoot() {
+  std::error_code error;
+  fs::path directory = fs::read_symlink("/proc/self/exe", error);
+  while (directory.has_relative_path() && !fs::exists(directory / kWords, error)) {
+    directory = directory.parent_path();
+  }
+  return directory;
+}
+
 // Whether the machine's file has the word.
 bool Has(const std::string& word) {
-  std::error_code error;
-  for (fs::path directory = fs::read_symlink("/proc/self/exe", error);
-       directory.has_relative_path();) {
-    directory = directory.parent_path();
-    std::ifstream file(directory / ".ndp-sim/mps");
-    for (std::string found; file >> found;) {
-      if (found == word) return true;
-    }
+  std::ifstream file(MachineRoot() / kWords);
+  for (std::string found; file >> found;) {
+    if (found == word) return true;
   }
   return false;
+}
+
+// How many GPUs a new server gets. CUDA ends a list at a faulty GPU, and skips it without a list.
+int UsableGpus() {
+  if (Has("no-gpu")) return 0;
+  if (!Has("faulty-gpu")) return kMaxDevices;
+  if (std::getenv("CUDA_VISIBLE_DEVICES") != nullptr) return 1;
+  std::error_code error;
+  const fs::directory_iterator gpus(MachineRoot() / "proc/driver/nvidia/gpus", error);
+  return std::max(1, static_cast<int>(std::distance(begin(gpus), end(gpus))) - 1);
 }
 
 int Socket(sockaddr_un& address) {
@@ -122,6 +143,7 @@ class Daemon {
         if (fds[i].revents != 0) Read(fds[i].fd);
       }
     }
+    if (server_ != 0) ShutDownServer();
     Log("Exit with status " + std::to_string(exit_status_));
     return exit_status_;
   }
@@ -130,10 +152,13 @@ class Daemon {
   struct Limits {
     double percent = std::atof(Variable("CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "100").c_str());
     std::map<int, int> mib;  // by device
+    int devices = kMaxDevices;
   };
   struct Connection {
     std::string text;
     std::string client;  // its PID
+    int user = 0;
+    bool waits = false;  // for a server of its user
   };
 
   static void Log(const std::string& text, const char* writer = "Control", int pid = getpid()) {
@@ -144,15 +169,17 @@ class Daemon {
   void StartServer() {
     server_ = ++last_server_;
     const std::string server = std::to_string(server_);
-    Log("Starting new server " + server + " for user 0");
+    Log("Starting new server " + server + " for user " + std::to_string(server_user_));
     if (dlopen("libcuda.so.1", RTLD_LAZY) == nullptr) return EndServer(1);  // without a word
     Log("Initializing server process", "Other", server_);
-    if (Has("no-gpu")) {
+    const int gpus = UsableGpus();
+    if (gpus == 0) {
       Log("Failed to start : no CUDA-capable device is detected", "Other", server_);
       Log("Server encountered a fatal exception. Shutting down");
       return EndServer(1);
     }
     server_limits_ = defaults_;
+    server_limits_.devices = gpus;
     Log("NEW SERVER " + server + ": Ready");
   }
 
@@ -163,19 +190,42 @@ class Daemon {
     fault_ = false;
   }
 
-  // Returns whether the client has a server.
-  bool Admit(const std::string& client) {
+  void ShutDownServer() {
+    Log("Waiting for current clients to finish", "Server", server_);
+    Log("Exiting", "Server", server_);
+    EndServer(0);
+  }
+
+  // The control daemon reports status 0 for a server that a signal has ended.
+  void KillServer() {
+    for (const auto& [fd, connection] : connections_) {
+      if (!connection.client.empty() && !connection.waits) shutdown(fd, SHUT_RDWR);
+    }
+    EndServer(0);
+  }
+
+  bool Serves(int user) const { return server_ != 0 && (user == server_user_ || !Has("one-user")); }
+
+  // Disconnects a waiting client if no server starts for it.
+  void AdmitClients() {
     constexpr int kAttempts = 6;
-    Log("NEW CLIENT " + client + " from user 0: Server " +
-        (server_ != 0 ? "already exists" : "is not ready, push client to pending list"));
-    for (int i = 0; i < kAttempts && server_ == 0; ++i) StartServer();
-    return server_ != 0;
+    for (auto& [fd, connection] : connections_) {
+      if (!connection.waits) continue;
+      if (server_ != 0 && !Serves(connection.user)) {
+        if (!Clients().empty()) continue;
+        ShutDownServer();
+      }
+      server_user_ = connection.user;
+      for (int i = 0; i < kAttempts && server_ == 0; ++i) StartServer();
+      connection.waits = false;
+      if (server_ == 0) shutdown(fd, SHUT_RDWR);
+    }
   }
 
   std::vector<std::string> Clients() const {
     std::vector<std::string> clients;
     for (const auto& [fd, connection] : connections_) {
-      if (!connection.client.empty()) clients.push_back(connection.client);
+      if (!connection.client.empty() && !connection.waits) clients.push_back(connection.client);
     }
     return clients;
   }
@@ -195,9 +245,16 @@ class Daemon {
         fault_ = true;
         Log("Server encountered a fatal exception");
       } else if (connection.text.starts_with("client ") && connection.text.ends_with('\n')) {
-        connection.client = connection.text.substr(7, connection.text.size() - 8);
+        std::istringstream(connection.text.substr(7)) >> connection.client >> connection.user;
         connection.text.clear();
-        if (!Admit(connection.client)) shutdown(fd, SHUT_RDWR);
+        connection.waits = true;
+        Log("NEW CLIENT " + connection.client + " from user " + std::to_string(connection.user) +
+            ": Server " +
+            (Serves(connection.user) ? "already exists"
+                                     : "is not ready, push client to pending list"));
+        AdmitClients();
+      } else if (connection.text == "kill\n") {
+        KillServer();
       }
       return;
     }
@@ -210,6 +267,7 @@ class Daemon {
     close(fd);
     connections_.erase(fd);
     if (fault_ && Clients().empty()) EndServer(1);
+    AdmitClients();
   }
 
   void Serve(int fd, const std::string& commands) {
@@ -228,17 +286,17 @@ class Daemon {
 
   // "3G" or "512M", as the driver shows it.
   static std::string Limit(Limits& limits, const std::string& device) {
-    const int mib = limits.mib[std::atoi(device.c_str())];
+    const int index = std::atoi(device.c_str());
+    const int mib = index < limits.devices ? limits.mib[index] : 0;
     if (mib == 0) return "";
     return mib >= 1024 ? std::to_string(mib / 1024) + "G" : std::to_string(mib) + "M";
   }
 
   // A UUID is not understood: it removes the limit of device 0.
   static void SetLimit(Limits& limits, const std::string& device, const std::string& size) {
-    constexpr int kDevices = 32;
     const int index = std::atoi(device.c_str());
     const int mib = std::atoi(size.c_str()) * (size.ends_with('G') ? 1024 : 1);
-    if (index < kDevices) limits.mib[index] = device.starts_with("GPU-") ? 0 : mib;
+    if (index < kMaxDevices) limits.mib[index] = device.starts_with("GPU-") ? 0 : mib;
   }
 
   static std::string Percentage(Limits& limits, const std::string& wanted) {
@@ -284,7 +342,7 @@ class Daemon {
     if (!known) return "Unknown command \"" + command + "\"";
     if (a != server) return "Server " + a + " not found";
     if (command == "shutdown_server") {
-      if (Clients().empty()) EndServer(0);
+      if (Clients().empty()) ShutDownServer();
       return "";
     }
     if (command == "get_server_status") return fault_ ? "FAULT" : "ACTIVE";
@@ -302,6 +360,7 @@ class Daemon {
 
   std::map<int, Connection> connections_;
   int server_ = 0;  // its PID; 0: none
+  int server_user_ = 0;
   bool fault_ = false;
   bool quit_ = false;
   std::time_t deadline_ = 0;

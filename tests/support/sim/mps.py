@@ -54,7 +54,7 @@ class Mps:
         return done.stdout.strip()
 
     @contextlib.contextmanager
-    def client(self):
+    def client(self, user=0):
         """A process that uses the GPUs through MPS."""
 
         def count():
@@ -63,7 +63,7 @@ class Mps:
         before = count()
         with socket.socket(socket.AF_UNIX) as connection:
             connection.connect(str(self.pipe / "control"))
-            connection.sendall(f"client {os.getpid()}\n".encode())
+            connection.sendall(f"client {os.getpid()} {user}\n".encode())
             eventually(lambda: count() > before, "it is a client")
             yield connection
 
