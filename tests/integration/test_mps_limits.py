@@ -72,9 +72,50 @@ def test_a_server_that_starts_ends_the_condition(node, mps):
     plugin = serve(mps)
     with mps.client():
         eventually(lambda: plugin.conditions(reason="MpsServerFailed"), "it has failed")
+    eventually(lambda: mps.modes() == [0, 0], "the next server can start beside another process", pause=0.1)
     mps.simulate("")
     with mps.client():
         eventually(lambda: not plugin.conditions("Mps"), "it works")
+    eventually(lambda: mps.modes() == [3, 3], "the GPUs are exclusive again", pause=0.1)
+
+
+def test_a_server_that_does_not_start_leaves_the_mode_of_other_resources(node, mps):
+    node.up("pcie-t4", "--gpus", "2")
+    mps.simulate("no-gpu")
+    two = config() | {"flags": {"plugin": {"enableResourceNaming": True}}}
+    two["sharing"]["mps"]["resources"].append({"name": GPU, "replicas": 4, "devices": [1], "rename": f"{GPU}.other"})
+    node.write_config(two)
+    mps.start()
+    eventually(mps.served, "MPS runs")
+    with mps.client():
+        eventually(lambda: mps.modes() == [0, 3], "only its GPU has the default mode", pause=0.1)
+
+
+def test_a_server_skips_only_the_faulty_gpu(node, mps):
+    node.up("dgx-h100")
+    mps.simulate("faulty-gpu")
+    mps.env["CUDA_VISIBLE_DEVICES"] = "0,1"  # must not reach the server
+    plugin = mps.start_plugin(config(), capacity=32)
+    mps.start()
+    node.wait_for(allocatable=32)
+    with mps.client():
+        warning = str(eventually(lambda: plugin.conditions("7 of 8 GPUs", blocks=False), "it warns"))
+    assert "faulty GPU" in warning and "newer driver" not in warning
+
+
+def test_a_killed_server_is_a_warning_and_a_change_of_user_is_not(node, mps):
+    node.up("pcie-t4", "--gpus", "2")
+    mps.simulate("one-user")
+    plugin = serve(mps)
+    with mps.client(user=1000) as first, mps.client() as second:
+        first.close()
+        eventually(lambda: mps.log_path.read_text().count("NEW SERVER") == 2, "root gets a new server")
+        assert "MpsServerFailed" not in mps.log_path.read_text()
+        second.sendall(b"kill\n")
+        eventually(lambda: plugin.conditions("was killed", reason="MpsServerFailed"), "it warns")
+    assert not plugin.conditions(blocks=True) and mps.modes() == [3, 3]
+    with mps.client():
+        eventually(lambda: not plugin.conditions(reason="MpsServerFailed"), "the new server clears the warning")
 
 
 def test_release_says_that_mps_can_block_a_reset(node, mps):

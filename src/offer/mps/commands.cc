@@ -118,7 +118,10 @@ ControlStatus ParseStatus(std::string_view text, const Spec& spec,
   // If an answer is missing, we cannot tell to which scope the others belong.
   for (std::size_t i = 0; i < scopes.size() && !status.busy && status.wrong_limit.empty(); ++i) {
     status.wrong_limit = WrongLimit(scopes[i], spec);
-    if (i > 0 && !status.wrong_limit.empty()) status.wrong_limit += " on server " + servers[i - 1];
+    if (i == 0 || status.wrong_limit.empty()) continue;
+    status.wrong_limit += " on server " + servers[i - 1];
+    status.server_lacks_gpus = scopes[i].percent == scopes[0].percent && !scopes[i].sizes.empty() &&
+                               scopes[i].sizes.size() < scopes[0].sizes.size();
   }
   return status;
 }

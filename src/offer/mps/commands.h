@@ -28,6 +28,8 @@ struct ControlStatus {
   // and clients are not known.
   bool busy = false;
   std::string wrong_limit;  // the first one that differs from the spec; empty: none
+  // wrong_limit is about a server that has limits for only some of the GPUs.
+  bool server_lacks_gpus = false;
 };
 // `text`: the answer to StatusCommands with the same arguments.
 ControlStatus ParseStatus(std::string_view text, const Spec& spec,

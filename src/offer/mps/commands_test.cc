@@ -52,11 +52,33 @@ TEST(CommandsTest, ALimitThatIsMissingOrDifferentIsWrong) {
   EXPECT_THAT(ParseStatus("", ThreeGpus(), {}).wrong_limit, HasSubstr("does not report"));
 }
 
+TEST(CommandsTest, OnlyAServerWithSomeOfTheLimitsLacksGpus) {
+  EXPECT_TRUE(ServerSays("25.0\n512M\n").server_lacks_gpus);
+  for (const char* text : {"25.0\n", "25.0\n512M\n6G\n", "25.0\n512M\n7G\n"}) {
+    EXPECT_FALSE(ServerSays(text).server_lacks_gpus) << text;
+  }
+  EXPECT_FALSE(ParseStatus("25.0\n512M\n", ThreeGpus(), {}).server_lacks_gpus);
+}
+
 TEST(CommandsTest, AServerThatStartsOrEndsHasNoWrongLimit) {
   for (const char* text : {"INITIALIZING\n", "6G\nACTIVE\n", "25.0\nServer 7 not found\n"}) {
     EXPECT_TRUE(ServerSays(text).busy) << text;
     EXPECT_EQ(ServerSays(text).wrong_limit, "") << text;
   }
+}
+
+TEST(ControlLogTest, StatusZeroIsOrderlyOnlyIfTheServerAnnouncedItsExit) {
+  ControlLog log;
+  const auto end_after = [&](const std::vector<std::string>& lines) {
+    const std::string time = "[2026-01-01 00:00:00.000 ";
+    log.Read(time + "Control 9] Starting new server 38 for user 0");
+    for (const std::string& line : lines) log.Read(time + line);
+    return log.Read(time + "Control 9] Server 38 exited with status 0").value().kind;
+  };
+  const std::string ready = "Control 9] NEW SERVER 38: Ready";
+  EXPECT_EQ(end_after({ready, "Server 38] Exiting"}), LogEvent::Kind::kOther);
+  EXPECT_EQ(end_after({ready}), LogEvent::Kind::kServerKilled);
+  EXPECT_EQ(end_after({}), LogEvent::Kind::kServerDidNotStart);
 }
 
 TEST(ControlLogTest, ServersAreHeardDuringCommands) {

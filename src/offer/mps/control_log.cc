@@ -34,7 +34,13 @@ std::optional<LogEvent> ControlLog::Read(std::string_view line) {
     event.cause = std::exchange(cause_, "");
     if (!line.ends_with("status 0")) {
       event.kind = server_ready_ ? Kind::kServerFailed : Kind::kServerDidNotStart;
+    } else if (!exit_announced_) {  // the control daemon reports status 0 after a signal too
+      event.kind = server_ready_ ? Kind::kServerKilled : Kind::kServerDidNotStart;
+      if (event.cause.empty()) event.cause = "it was killed or has crashed";
     }
+    exit_announced_ = false;
+  } else if (!from_control && line.starts_with("Exiting")) {
+    exit_announced_ = true;
   } else if (line.starts_with("Failed to start") || line.contains("error while loading")) {
     cause_ = line;
   } else if (line.contains("fatal") || (line.contains("FAULT") && line != "FAULT")) {

@@ -9,10 +9,18 @@
 namespace ndp::mps {
 
 struct LogEvent {
-  enum class Kind { kOther, kNewClient, kServerReady, kFault, kServerFailed, kServerDidNotStart };
+  enum class Kind {
+    kOther,
+    kNewClient,
+    kServerReady,
+    kFault,
+    kServerFailed,
+    kServerKilled,
+    kServerDidNotStart,
+  };
   Kind kind = Kind::kOther;
   std::string text;   // without time and writer
-  std::string cause;  // of a failure, in the server's words; empty if it gave none
+  std::string cause;  // of a failure, usually in the server's words; empty if it is unknown
 };
 
 class ControlLog {
@@ -25,6 +33,7 @@ class ControlLog {
  private:
   bool in_commands_ = false;
   bool server_ready_ = false;
+  bool exit_announced_ = false;
   std::string cause_;
 };
 

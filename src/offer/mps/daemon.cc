@@ -107,6 +107,12 @@ std::vector<Condition> Daemon::problems() const {
     add(Reason::kMpsServerFailed,
         "the last MPS server did not start, so its clients failed: " + start_error_, kServerAdvice,
         false);
+  } else if (server_killed_) {
+    add(Reason::kMpsServerFailed,
+        "the last MPS server was killed or has crashed, so its clients have lost their GPUs",
+        "restart the pods that used it; the next client starts a new server. Check the kernel log "
+        "for an out-of-memory kill, and the memory limit of the MPS pod",
+        false);
   }
   if (locked_out_) {
     add(Reason::kMpsLimitsUnchecked,
@@ -120,6 +126,14 @@ std::vector<Condition> Daemon::problems() const {
   const auto unlimited = std::ranges::find(spec_.gpus, 0U, &SpecGpu::memory_mib);
   if (!spec_.volta) {
     refused("GPUs before Volta have no limits", "limit the memory in the programs themselves");
+  } else if (server_lacks_gpus_) {
+    add(Reason::kMpsLimitRefused,
+        "the MPS server probably started without some of its GPUs, and CUDA finds no device in "
+        "pods on those: " +
+            wrong_limit_,
+        "repair or exclude the faulty GPU. If all GPUs are healthy, delete the MPS pod to get a "
+        "new server",
+        false);
   } else if (!wrong_limit_.empty()) {
     refused(wrong_limit_, "read the log of mps-control-daemon; a newer driver may be needed");
   } else if (unlimited != spec_.gpus.end()) {
@@ -222,6 +236,12 @@ void Daemon::OnLogLine(std::string_view line) {
       return;
     case LogEvent::Kind::kServerReady:
       start_error_.clear();
+      server_killed_ = false;
+      deps_.changed();
+      return Check();
+    case LogEvent::Kind::kServerKilled:  // new clients get a new server, so nothing is withheld
+      server_killed_ = true;
+      deps_.changed();
       return Check();
     case LogEvent::Kind::kFault:
       return Check();
@@ -348,6 +368,7 @@ void Daemon::OnSilence(const Error& error) {
 
 void Daemon::UpdateLimits(const ControlStatus& status) {
   wrong_limit_ = status.wrong_limit;
+  server_lacks_gpus_ = status.server_lacks_gpus;
   if (status.busy) {
     if (!status.fault) wrong_limit_ = "an MPS server does not report its limits";
     return;

@@ -55,6 +55,7 @@ class Daemon {
   void set_programs(MpsPrograms programs) { programs_ = std::move(programs); }
 
   bool ready() const { return ready_; }
+  bool server_did_not_start() const { return !start_error_.empty(); }  // the last one
   bool running() const { return child_ != nullptr; }
   bool ended() const { return !wanted_ && child_ == nullptr; }
   const Spec& spec() const { return spec_; }  // of the control daemon that runs
@@ -114,6 +115,7 @@ class Daemon {
   bool locked_out_ = false;       // by another front end that stays connected
   bool failure_counted_ = false;  // a server has failed since the last client came
   std::string start_error_;       // of the last server, if it did not start
+  bool server_killed_ = false;    // the last one, after it was ready
 
   std::unique_ptr<Question> question_;
   bool check_again_ = false;
@@ -125,6 +127,7 @@ class Daemon {
   bool ready_ = false;
   std::string why_, next_step_;               // if it is not ready
   std::string wrong_limit_;                   // although it was just set
+  bool server_lacks_gpus_ = false;            // the likely cause of wrong_limit_
   std::vector<std::string> earlier_clients_;  // that came before the limits were in force
   std::string waits_for_;                     // clients that keep the GPUs of spec_ in use
   Duration delay_{};                          // after the last failure

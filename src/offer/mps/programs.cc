@@ -70,6 +70,7 @@ std::vector<std::string> ProgramEnvironment(const MpsPrograms& programs,
   }
   const auto name = [](std::string_view entry) { return entry.substr(0, entry.find('=')); };
   for (char** entry = environ; *entry != nullptr; ++entry) {
+    if (name(*entry) == "CUDA_VISIBLE_DEVICES") continue;  // only the resource selects GPUs
     if (std::ranges::find(variables, name(*entry), name) == variables.end()) {
       variables.emplace_back(*entry);
     }

@@ -8,7 +8,7 @@
 namespace ndp::mps {
 
 bool Spec::HasGpusOf(const Spec& other) const {
-  return volta == other.volta &&
+  return volta == other.volta && whole_node == other.whole_node &&
          std::ranges::equal(gpus, other.gpus, {}, &SpecGpu::uuid, &SpecGpu::uuid);
 }
 
@@ -26,7 +26,7 @@ bool Spec::TakeLimitsOf(const Spec& other) {
   return *this != before;
 }
 
-std::vector<Spec> SpecsOf(const inventory::MachineState& machine,
+std::vector<Spec> SpecsOf(const inventory::MachineState& machine, std::size_t expected_gpus,
                           const resources::Resources& resources) {
   std::vector<Spec> specs;
   for (const resources::Resource& resource : resources.resources) {
@@ -43,6 +43,8 @@ std::vector<Spec> SpecsOf(const inventory::MachineState& machine,
       spec.percent = std::min(100, device.mps->percent * shares);
       spec.volta = spec.volta && !gpu->before_volta();
     }
+    spec.whole_node =
+        spec.gpus.size() == expected_gpus && machine.unreadable.empty() && machine.unlisted.empty();
     if (!spec.gpus.empty()) specs.push_back(std::move(spec));
   }
   return specs;
@@ -58,7 +60,10 @@ std::vector<std::string> EnvironmentOf(const Spec& spec, const std::string& dire
   std::vector<std::string> environment = {
       fmt::format("CUDA_MPS_PIPE_DIRECTORY={}/pipe", directory),
       fmt::format("CUDA_MPS_LOG_DIRECTORY={}/log", directory),
-      fmt::format("CUDA_VISIBLE_DEVICES={}", fmt::join(uuids, ",")),
+      // CUDA ends a list at the first GPU that it cannot use. Without a list, it skips only that
+      // GPU, but would put the fastest GPU first.
+      spec.whole_node ? "CUDA_DEVICE_ORDER=PCI_BUS_ID"
+                      : fmt::format("CUDA_VISIBLE_DEVICES={}", fmt::join(uuids, ",")),
       fmt::format("CUDA_MPS_ACTIVE_THREAD_PERCENTAGE={}", spec.percent)};
   if (!limits.empty()) {
     environment.push_back(

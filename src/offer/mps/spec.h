@@ -1,6 +1,7 @@
 // What the control daemon of a resource is started with. Pure, any thread.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -25,6 +26,7 @@ struct Spec {
   int percent = 100;  // of the compute units, that a client may use
   // All GPUs are Volta or newer. Older ones have no limits, and serve one user at a time.
   bool volta = true;
+  bool whole_node = false;  // the node has no other GPU, not even a missing or excluded one
 
   bool HasGpusOf(const Spec& other) const;
   const SpecGpu* Find(std::string_view uuid) const;
@@ -33,8 +35,9 @@ struct Spec {
   bool operator==(const Spec&) const = default;
 };
 
-// One for each resource with a GPU that MPS shares.
-std::vector<Spec> SpecsOf(const inventory::MachineState& machine,
+// One for each resource with a GPU that MPS shares. `machine` is the result of a scan, and
+// `expected_gpus` also counts the GPUs that are missing from it.
+std::vector<Spec> SpecsOf(const inventory::MachineState& machine, std::size_t expected_gpus,
                           const resources::Resources& resources);
 
 // "KEY=value". `directory`: that of the resource. The limits are here too, for clients that come

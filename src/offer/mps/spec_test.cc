@@ -21,10 +21,10 @@ class SpecTest : public testing::Test {
     settings_.sharing.fail_requests_greater_than_one = true;
     settings_.sharing.resources = {TestEntry(0, "nvidia.com/gpu", 4)};
   }
-  std::vector<Spec> Specs() {
+  std::vector<Spec> Specs(std::size_t missing = 0) {
     const auto resources = resources::Build(settings_, machine_, {});
     EXPECT_THAT(resources, IsOk());
-    return SpecsOf(machine_, *resources);
+    return SpecsOf(machine_, machine_.gpus.size() + missing, *resources);
   }
 
   config::Settings settings_;
@@ -35,12 +35,23 @@ TEST_F(SpecTest, EachClientGetsItsPartOfTheGpu) {
   const auto specs = Specs();
   ASSERT_THAT(specs, SizeIs(1));
   EXPECT_TRUE(specs[0].volta);
-  EXPECT_THAT(
-      EnvironmentOf(specs[0], "/mps/nvidia.com/gpu"),
-      ElementsAre("CUDA_MPS_PIPE_DIRECTORY=/mps/nvidia.com/gpu/pipe",
-                  "CUDA_MPS_LOG_DIRECTORY=/mps/nvidia.com/gpu/log",
-                  "CUDA_VISIBLE_DEVICES=GPU-0,GPU-1", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=25",
-                  "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=10240M,1=10240M"));
+  EXPECT_THAT(EnvironmentOf(specs[0], "/mps/nvidia.com/gpu"),
+              ElementsAre("CUDA_MPS_PIPE_DIRECTORY=/mps/nvidia.com/gpu/pipe",
+                          "CUDA_MPS_LOG_DIRECTORY=/mps/nvidia.com/gpu/log",
+                          "CUDA_DEVICE_ORDER=PCI_BUS_ID", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=25",
+                          "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=10240M,1=10240M"));
+}
+
+TEST_F(SpecTest, TheDaemonListsItsGpusIfTheNodeHasAnother) {
+  const auto lists_both = testing::Contains("CUDA_VISIBLE_DEVICES=GPU-0,GPU-1");
+  const Spec alone = Specs().at(0);
+  EXPECT_THAT(EnvironmentOf(Specs(/*missing=*/1).at(0), ""), lists_both);
+  machine_.unlisted = {"0000:99:00.0"};
+  EXPECT_THAT(EnvironmentOf(Specs().at(0), ""), lists_both);
+  machine_ = TestGpus(3);
+  machine_.gpus[2].excluded = "excluded by the test";
+  EXPECT_THAT(EnvironmentOf(Specs().at(0), ""), lists_both);
+  EXPECT_FALSE(alone.HasGpusOf(Specs().at(0))) << "its next server would take the third GPU";
 }
 
 TEST_F(SpecTest, SeveralSharesForAContainerNeedAHigherLimitInTheDaemon) {

@@ -34,10 +34,12 @@ bool NeedsDriver(const config::Settings& settings, const fs::path& root) {
 }
 
 // Which control daemons there should be. Also sets the compute mode of their GPUs and of those
-// `in_use` by control daemons that end later. Blocks on the driver.
+// `in_use` by control daemons that end later. The resources `without_server` get the default mode,
+// in which a server can start beside a process that bypasses MPS. Blocks on the driver.
 Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::path& root,
                                    const inventory::MachineState& before,
-                                   std::set<std::string> in_use) {
+                                   std::set<std::string> in_use,
+                                   const std::set<std::string>& without_server) {
   if (!NeedsDriver(settings, root)) return ScanResult{};  // an open driver would block a GPU reset
   NDP_TRY(driver::OneScan scan, driver::ScanOnce(settings.common));
   // As in the plugin, a missing GPU keeps its index and its place in a resource.
@@ -50,8 +52,9 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
   NDP_TRY(WriteInstalled(root, installed));
   NDP_TRY(const resources::Resources resources,
           resources::Build(settings, found.machine, {.mps_installed = installed}));
-  found.specs = SpecsOf(scan.machine, resources);  // without the missing GPUs
+  found.specs = SpecsOf(scan.machine, found.machine.gpus.size(), resources);
   for (const Spec& spec : found.specs) {
+    if (without_server.contains(spec.resource)) continue;
     for (const SpecGpu& gpu : spec.gpus) in_use.insert(gpu.pci_bus_id);
   }
   // MPS works without it, so this is only a warning.
@@ -179,7 +182,7 @@ void Supervisor::Scan() {
   }
   std::set<std::string> in_use;
   for (const auto& [resource, daemon] : daemons_) {
-    if (stopping_ || !daemon->running()) continue;
+    if (stopping_ || !daemon->running() || without_server_.contains(resource)) continue;
     for (const SpecGpu& gpu : daemon->spec().gpus) in_use.insert(gpu.pci_bus_id);
   }
   config::Settings settings = loaded_.settings;
@@ -187,13 +190,14 @@ void Supervisor::Scan() {
   if (stopping_) settings.sharing = {};
   if (!TakeTurn(settings)) return;
   scanning_ = true;
-  worker_.Run("driver",
-              [this, settings = std::move(settings), root = root_, before = machine_,
-               in_use = std::move(in_use)]() -> nvml::Queries::Done {
-                return [this, found = ScanAndSetModes(settings, root, before, in_use)] {
-                  OnScan(found);
-                };
-              });
+  worker_.Run(
+      "driver",
+      [this, settings = std::move(settings), root = root_, before = machine_,
+       in_use = std::move(in_use), without_server = without_server_]() -> nvml::Queries::Done {
+        return [this, found = ScanAndSetModes(settings, root, before, in_use, without_server)] {
+          OnScan(found);
+        };
+      });
 }
 
 // A scan asks every GPU, and one that is stalled would block the driver for all programs.
@@ -201,6 +205,21 @@ void Supervisor::ScanUnlessStalled() {
   if (health::HasStalledGpu(loaded_.settings)) return;
   retry_.Cancel();
   Scan();
+}
+
+void Supervisor::UpdateComputeModes() {
+  std::set<std::string> failed;
+  for (const auto& [resource, daemon] : daemons_) {
+    if (daemon->server_did_not_start()) failed.insert(resource);
+    if (failed.contains(resource) == without_server_.contains(resource)) continue;
+    log::Info(failed.contains(resource)
+                  ? "MPS server did not start; switching to the default compute mode"
+                  : "MPS server is ready; switching to the exclusive compute mode",
+              {{"resource", resource}});
+  }
+  if (failed == without_server_) return;
+  without_server_ = std::move(failed);
+  ScanUnlessStalled();
 }
 
 void Supervisor::OnScan(const Result<ScanResult>& found) {
@@ -308,6 +327,7 @@ void Supervisor::Publish() {
     ++at;
   }
   conditions_.Report(ConditionSource::kMps, std::move(problems));
+  if (!stopping_) UpdateComputeModes();
   std::error_code ignored;
   if (!all_ready) {
     fs::remove(root_ / kReady, ignored);

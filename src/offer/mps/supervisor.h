@@ -61,6 +61,8 @@ class Supervisor {
   bool TakeTurn(const config::Settings& settings);
   void Scan();
   void ScanUnlessStalled();
+  // Scans at once if a server has failed to start, or has started after that.
+  void UpdateComputeModes();
   void OnScan(const Result<ScanResult>& found);
   std::vector<Condition> NodeProblems() const;
   void RequestPublish();
@@ -74,6 +76,7 @@ class Supervisor {
   Conditions conditions_;
   std::optional<RootLock> lock_;
   std::map<std::string, std::unique_ptr<Daemon>> daemons_;  // by resource
+  std::set<std::string> without_server_;  // resources whose last server did not start
 
   nvml::QueryWorker worker_;
   inventory::MachineState machine_;   // of the last scan
