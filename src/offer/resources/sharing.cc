@@ -288,9 +288,32 @@ class Sharer {
     });
   }
 
+  // An MPS client looks up its limit by its own number for the GPU, which is 0 in every pod.
+  void CheckEqualLimits(const Resource& resource) {
+    std::vector<std::uint64_t> limits;
+    for (const Device& device : resource.devices) {
+      const inventory::Gpu* gpu = machine_.FindUuid(device.gpu_uuid);
+      if (gpu == nullptr || !gpu->present || gpu->before_volta()) continue;
+      if (device.mps && device.mps->memory_mib > 0) limits.push_back(device.mps->memory_mib);
+    }
+    if (limits.empty()) return;
+    const auto [least, most] = std::ranges::minmax(limits);
+    if (most - least <= least / 10) return;
+    out_.conditions.push_back(
+        {.target = {.resource = resource.name},
+         .reason = Reason::kMpsLimitsDiffer,
+         .message = fmt::format("{}: the memory limits of {} range from {}Mi to {}Mi, but MPS "
+                                "gives all pods the limit of the first GPU, {}Mi",
+                                EntryOf(resource).where.Text(), resource.name, least, most,
+                                limits.front()),
+         .next_step = "set one memoryLimit that fits all these GPUs, or use `rename` to give each "
+                      "kind of GPU its own resource"});
+  }
+
   // Every container with a device of an MPS resource gets access to its daemon, so the daemon must
   // serve all of them.
   Status CheckMps(Resource& resource) {
+    CheckEqualLimits(resource);
     // Limits are for each GPU. So two shares are worth twice as much only on the same one.
     if (!resource.fail_requests_greater_than_one && resource.devices.size() > 1) {
       resource.fail_requests_greater_than_one = true;

@@ -215,6 +215,25 @@ TEST(SharingTest, MpsSharesThatAreProbablyTooSmallHaveAWarning) {
               ElementsAre(Warns("MpsShareTooSmall", "100Mi of memory")));
 }
 
+TEST(SharingTest, MpsWarnsIfMemoryLimitsDifferByOverTenPercent) {
+  const auto with = [](std::uint64_t first_mib, std::uint64_t second_mib,
+                       std::optional<std::uint64_t> memory_limit = {}) {
+    auto machine = TestGpus(2);
+    machine.gpus[0].memory_bytes = first_mib << 20;
+    machine.gpus[1].memory_bytes = second_mib << 20;
+    config::Settings settings = Sharing({TestEntry(0, kGpu, 2)}, config::SharingStrategy::kMps);
+    settings.sharing.resources[0].memory_limit = memory_limit;
+    settings.sharing.fail_requests_greater_than_one = true;
+    auto found = Load(settings, machine).value().conditions;
+    std::erase_if(found, [](const Condition& each) { return each.reason == Reason::kMixedModels; });
+    return found;
+  };
+  EXPECT_THAT(with(20000, 22000), IsEmpty());
+  EXPECT_THAT(with(20000, 22002), ElementsAre(Warns("MpsLimitsDiffer", "first GPU, 10000Mi")));
+  EXPECT_THAT(with(40000, 20000), ElementsAre(Warns("MpsLimitsDiffer", "first GPU, 20000Mi")));
+  EXPECT_THAT(with(40000, 20000, 1 << 30), IsEmpty());
+}
+
 TEST(SharingTest, MpsRefusesOnlyTheGpusThatItCannotShare) {
   auto machine = TestGpus(3);
   machine.gpus[1].compute_capability = {6, 0};
