@@ -6,9 +6,10 @@ import pathlib
 import pytest
 import yaml
 
-from support.sim.node import eventually
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually
 from support.sim.node_kinds import HOOKS, KINDS
-from support.sim.pods import Instance
+from support.sim.pods import APIS, Instance, edits_of
 
 K3S = KINDS["k3s with the toolkit"]
 PROFILES = pathlib.Path(__file__).parents[2] / "sim/profiles"
@@ -65,3 +66,30 @@ def test_cdi_mounts_restores_its_links_after_ldconfig(node, brand, has_shell):
         before, after = ({word for word in part if "::" in word and word.endswith((".so.0", ".so.1"))}
                          for part in (words[:words.index(CACHE)], words[words.index(CACHE):]))
         assert after == before != set()
+
+
+@pytest.mark.parametrize("api", APIS)
+@pytest.mark.parametrize(("driver", "with_mps"), [("565.57.01", [CACHE]), ("570.86.15", [COMPAT, CACHE]),
+                                                  ("575.57.08", [CACHE]), ("580.65.06", [COMPAT, CACHE])])
+def test_a_client_of_an_older_mps_server_keeps_the_libcuda_of_the_node(node, api, driver, with_mps):
+    def config(replicas):
+        entry = {"name": GPU, "replicas": 2}
+        return {"devices": {"include": [0]},
+                "sharing": {"mps": {"resources": [entry | {"replicas": replicas}]},
+                            "timeSlicing": {"resources": [entry]}}}
+
+    def hooks_of_new_pod():
+        edits = edits_of(node, ndp.admit("pod", min(ndp.dra.devices()) if ndp.dra else "any"))
+        ndp.end("pod")
+        return [word for hook in edits["hooks"] for word in hook["args"] if word in (COMPAT, CACHE)]
+
+    K3S.up(node)
+    node.sim("driver upgrade", "--version", driver)
+    mps = Mps(node)
+    mps.pipe.mkdir(parents=True)
+    (mps.pipe.parent / ".started").touch()  # as NVIDIA's daemon does
+    ndp = Instance(node, api, "--device-list-strategy=cdi-mounts", *mps.plugin_args, config=config(4)).serve(4)
+    assert hooks_of_new_pod() == with_mps
+    node.write_config(config(100))  # too many for MPS
+    eventually(lambda: ndp.offered() == 2, "it falls back to time-slicing")
+    assert hooks_of_new_pod() == [COMPAT, CACHE]

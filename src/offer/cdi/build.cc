@@ -36,12 +36,16 @@ void AddLoaderHooks(const Discovery& discovery, const inventory::MachineState& m
     }
     AddLdcacheHook(discovery, libraries, edits);
   };
-  const auto takers = std::ranges::count_if(machine.gpus, TakesCompatLibrary);
+  const auto takes_compat = [&](const inventory::Gpu& gpu) {
+    const bool has_mps = discovery.options().mps_gpus.contains(gpu.uuid);
+    return TakesCompatLibrary(gpu) && !(has_mps && CompatLibraryHangsWithMps(version));
+  };
+  const auto takers = std::ranges::count_if(machine.gpus, takes_compat);
   if (takers == 0 || takers == std::ssize(machine.gpus)) return add(takers > 0, gpus.common);
   // Common hooks run first, and the cache must be written last. So each device gets both.
   for (Device& device : gpus.devices) {
     const inventory::Gpu* gpu = machine.FindUuid(device.id);
-    add(gpu != nullptr && TakesCompatLibrary(*gpu), device.edits);
+    add(gpu != nullptr && takes_compat(*gpu), device.edits);
   }
 }
 

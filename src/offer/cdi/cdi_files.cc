@@ -171,6 +171,11 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
               .driver_root = driver.root(),
               .host_root = host.root()};
   basis.options.memory_limits = std::move(limits);
+  for (const resources::Resource& resource : in.resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      if (device.mps) basis.options.mps_gpus.insert(device.uuid);
+    }
+  }
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
   if (watch_ == nullptr || basis.directory != basis_.directory) {
     watch_ = deps_.directories.Watch(basis.directory,

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/text.h"
 #include "nvml/abi.h"
 
 namespace ndp::cdi {
@@ -12,6 +13,12 @@ bool TakesCompatLibrary(const inventory::Gpu& gpu) {
   constexpr unsigned kRefused[] = {kBrandNvs, nvml::abi::kBrandGeForce, nvml::abi::kBrandTitan,
                                    nvml::abi::kBrandGeForceRtx, nvml::abi::kBrandTitanRtx};
   return std::ranges::count(kRefused, gpu.brand.value_or(0)) == 0;
+}
+
+bool CompatLibraryHangsWithMps(std::string_view driver_version) {
+  // Servers 535, 550, 555 and 575 were seen to hang, and 590 to serve a client of 595.
+  const auto branch = ParseUnsigned(driver_version.substr(0, driver_version.find('.')));
+  return branch && (*branch < 570 || *branch == 575);
 }
 
 std::string_view CompatDirectory(const inventory::MachineState& machine) {

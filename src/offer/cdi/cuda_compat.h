@@ -11,6 +11,9 @@ namespace ndp::cdi {
 // False if such a library is known to refuse the GPU with CUDA error 804, as it does a GeForce.
 bool TakesCompatLibrary(const inventory::Gpu& gpu);
 
+// True if a client with such a library can hang in cuInit on the MPS server of this driver.
+bool CompatLibraryHangsWithMps(std::string_view driver_version);
+
 // The directory in which images of a newer major CUDA version have a library that suits the driver
 // and all GPUs. Empty if there is none, or in doubt.
 std::string_view CompatDirectory(const inventory::MachineState& machine);
