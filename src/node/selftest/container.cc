@@ -38,6 +38,10 @@ namespace fs = std::filesystem;
 constexpr char kAnswerLibraries[] = "/usr/lib64";
 constexpr char kOwnProgram[] = "/proc/self/exe";
 constexpr char kProgramInContainer[] = "/ndp";
+constexpr char kMpsTimeoutStep[] =
+    "MPS is probably serving pods with another user ID, and older drivers serve one user ID at a "
+    "time. Run the selftest with the runAsUser of those pods, or after they have finished. If no "
+    "other pod uses MPS, read the log of the MPS pod";
 
 Status Succeeded(long result, const std::string& what) {
   return result == 0 ? Status() : ErrnoError(errno, what);
@@ -162,9 +166,11 @@ Status LinkLibraries(const fs::path& directory, const std::string& uuid,
   return {};
 }
 
-// `prepare` runs in the child. `alone`: CUDA must see no other device.
+// `prepare` runs in the child. `alone`: CUDA must see no other device. `timeout_step` is the advice
+// if a CUDA call does not return.
 CheckResult ExecKernel(const SelftestOptions& options, const char* program, const std::string& uuid,
-                       bool alone, const std::function<Status()>& prepare) {
+                       bool alone, const std::function<Status()>& prepare,
+                       const char* timeout_step = kKernelLogStep) {
   const auto result = AskChild(options.limit, [&] {
     BeginStep("the setup of the container");
     Status started = prepare();
@@ -178,8 +184,9 @@ CheckResult ExecKernel(const SelftestOptions& options, const char* program, cons
                           "check the driver's files and device nodes with `ndp doctor`"}));
   });
   if (result.ok()) return CheckFromDoc(*result);
-  return {Interrupted() ? Outcome::kSkipped : Outcome::kFailed, "", result.error().message(),
-          Interrupted() ? "" : kKernelLogStep};
+  if (Interrupted()) return {Outcome::kSkipped, "", result.error().message()};
+  return {Outcome::kFailed, "", result.error().message(),
+          result.error().code() == Code::kDeadlineExceeded ? timeout_step : kKernelLogStep};
 }
 
 }  // namespace
@@ -205,8 +212,16 @@ CheckResult RunKernelWithoutNamespace(const SelftestOptions& options, const fs::
                     [&] { return LinkLibraries(scratch / "libraries", uuid, answer); });
 }
 
-CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid) {
-  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [] { return Status(); });
+CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid, bool has_mig) {
+  const auto select_device = [&] {
+    // A device that the pod hides from CUDA stays hidden, because it may be that of another pod.
+    const bool visible = config::ProcessEnv("CUDA_VISIBLE_DEVICES").value_or(uuid).contains(uuid);
+    if (has_mig && visible && !uuid.empty()) SetVariable("CUDA_VISIBLE_DEVICES", uuid);
+    return Status();
+  };
+  const bool uses_mps = config::ProcessEnv("CUDA_MPS_PIPE_DIRECTORY").has_value();
+  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, select_device,
+                    uses_mps ? kMpsTimeoutStep : kKernelLogStep);
 }
 
 CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid) {

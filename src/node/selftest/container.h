@@ -25,8 +25,9 @@ CheckResult RunKernelWithoutNamespace(const SelftestOptions& options,
                                       const std::filesystem::path& scratch, const std::string& uuid,
                                       const DeviceAnswer& answer);
 
-// With the files and variables that we have. An empty `uuid` means the first device.
-CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid);
+// With the files and variables that we have. An empty `uuid` means the first device. If the
+// container `has_mig` devices, CUDA shows a process only one device, so this selects it.
+CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid, bool has_mig);
 
 // The same with the libcuda of the driver root, and whatever GPUs the user's variables hide.
 CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid);

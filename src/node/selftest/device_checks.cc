@@ -150,6 +150,7 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
 }
 
 void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
+  const bool has_mig = std::ranges::any_of(machine.gpus, &FoundGpu::mig_on);
   ForEachDevice(
       GpusOrOne(machine), list, [&](const FoundGpu&, const std::string& uuid) -> CheckResult {
         if (MayBeOfOtherPods(machine)) {
@@ -158,7 +159,7 @@ void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine
               "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
               "ask for one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
         }
-        CheckResult result = RunKernelHere(options, UuidForCuda(machine, uuid));
+        CheckResult result = RunKernelHere(options, UuidForCuda(machine, uuid), has_mig);
         if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
         return result;
       });
