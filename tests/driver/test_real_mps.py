@@ -1,0 +1,133 @@
+"""NVIDIA's real MPS server, and its clients in containers. Compute modes and GPU faults are those of the stand-in."""
+
+import os
+import re
+import shutil
+import signal
+
+import pytest
+
+from support import realdriver
+from support.realnvml import kernel
+from support.realnvml.apis import APIS
+from support.realnvml.containers import ContainerNode, install_toolkit
+from support.realnvml.cuda import ALL_CALLS_SUCCEED, COMPILE, MPS_LOG, CudaNode, mps, seen
+from support.realnvml.machine import PROBE, RELEASE, SLOW_BRANCHES, WORK, uuid
+from support.sim.node import GPU, eventually
+
+each_branch = pytest.mark.parametrize("branch", SLOW_BRANCHES)
+one_api_in_ci = pytest.mark.parametrize(("branch", "api"), [("550", "device-plugin"),
+                                                            pytest.param("535", "dra", marks=RELEASE)])
+# A quarter of an H100 has 20,389 MiB, of which the context takes some.
+EXCEED_QUARTER = "context alloc=15000 alloc=5400"
+
+
+def assert_has_a_quarter(node, pod, gpu, **more):
+    printed = node.run(pod, EXCEED_QUARTER, **more)
+    assert seen(printed) == [uuid(gpu)] and " sm=32\n" in printed, printed  # of 132
+    assert printed.endswith("allocated 15000 MiB\ncuMemAlloc_v2: CUDA_ERROR_OUT_OF_MEMORY (2)"), printed
+
+
+@each_branch
+@pytest.mark.parametrize("api", APIS)
+def test_a_pod_gets_its_gpu_and_its_limits(machine, branch, api):
+    node = CudaNode(machine.boot(branch, gpus=2), api, config=mps())
+    pod = node.admit(f"{uuid(1)}::0")
+    assert_has_a_quarter(node, pod, 1, user=1000)
+    assert ALL_CALLS_SUCCEED in node.selftest(pod)
+
+
+@RELEASE
+@pytest.mark.long
+@pytest.mark.parametrize(("branch", "debian_paths"), [("535", True), ("550", False)])
+def test_the_server_starts_in_the_pod_of_the_chart(machine, branch, debian_paths):
+    machine.boot(branch, gpus=2, debian_paths=debian_paths).add_cuda()
+    if debian_paths:
+        shutil.move("/usr/bin/nvidia-cuda-mps-server", "/usr/sbin")
+    node = ContainerNode(machine)
+    node.install(mps(), wait=False).running()
+    node.install_mps()
+    eventually(lambda: len(node.advertised().get(GPU, [])) == 8, "MPS is ready", 120, pause=0.5)
+    for user in 1000, 0:
+        printed, given = node.result(node.job({GPU: 1}, f"{PROBE} {COMPILE}", securityContext={"runAsUser": user}))
+        assert seen(printed) == given and " sm=32\n" in printed and printed.endswith("END 0"), printed
+
+
+@one_api_in_ci
+def test_a_server_starts_beside_a_container_that_bypasses_mps(machine, branch, api):
+    node = CudaNode(machine.boot(branch, gpus=2), api, config=mps() | {"rescanInterval": "1h"})
+    pods = [node.admit(f"{uuid(gpu)}::0") for gpu in (0, 1)]
+    node.mps.terminate()
+    node.mps.wait()
+    node.api.until_offered(0)
+    assert " sm=132\n" in node.hold(pods[1])[1]
+    node.start_mps()
+    eventually(node.api.offered, "MPS is back")
+    assert all(gpu.compute_mode for gpu in machine.gpus)
+
+    eventually(lambda: "context:" in node.run(pods[0], "context"), "a server starts", pause=1)
+    assert "MpsServerFailed" in MPS_LOG.read_text()
+    eventually(lambda: all(gpu.compute_mode for gpu in machine.gpus), "the GPUs are exclusive again")
+    for gpu, pod in enumerate(pods):
+        assert_has_a_quarter(node, pod, gpu)
+    eventually(lambda: node.api.offered() and not node.plugin.conditions(reason="MpsServerFailed"), "it has cleared")
+
+
+@one_api_in_ci
+@pytest.mark.parametrize("faulty", [pytest.param(0, marks=RELEASE), 1])
+def test_a_faulty_gpu_does_not_take_the_gpus_after_it(machine, branch, api, faulty):
+    node = CudaNode(machine.boot(branch, gpus=3), api, config=mps())
+    machine.gpus[faulty].failure = kernel.RESET_REQUIRED
+    machine.xid(faulty, 119)
+    for gpu in 2, 1 - faulty:
+        assert_has_a_quarter(node, node.admit(f"{uuid(gpu)}::0"), gpu)
+    warning = str(eventually(lambda: node.plugin.conditions("2 of 3 GPUs", blocks=False), "it warns"))
+    assert "faulty GPU" in warning and "newer driver" not in warning
+
+
+@each_branch
+def test_an_excluded_gpu_stays_free_and_pods_get_the_limit_of_the_first_gpu(machine, branch):
+    machine.boot(branch, gpus=3).gpus[2].half_memory = 1
+    node = CudaNode(machine, config=mps() | {"devices": {"exclude": [0]}})
+    assert_has_a_quarter(node, node.admit(f"{uuid(2)}::0"), 2)
+    assert re.findall(r"Creating server context on device (\d)", MPS_LOG.read_text()) == ["0", "1"]
+    assert node.plugin.conditions("first GPU, 20389Mi", reason="MpsLimitsDiffer", blocks=False)
+
+
+@each_branch
+def test_a_killed_server_is_a_warning_and_a_change_of_user_is_not(machine, branch):
+    node = CudaNode(machine.boot(branch, gpus=1), config=mps())
+    pod = node.admit(f"{uuid(0)}::0")
+    assert "context:" in node.run(pod, "context", user=1000)
+    assert "context:" in node.hold(pod)[1]
+    server = eventually(lambda: re.findall(r"NEW SERVER (\d+)", MPS_LOG.read_text())[1:], "root has a new server")[0]
+    assert "MpsServerFailed" not in MPS_LOG.read_text()
+
+    os.kill(int(server), signal.SIGKILL)
+    eventually(lambda: node.plugin.conditions("was killed", reason="MpsServerFailed", blocks=False), "it warns")
+    assert_has_a_quarter(node, pod, 0)
+    eventually(lambda: not node.plugin.conditions(reason="MpsServerFailed"), "the new server clears the warning")
+
+
+@each_branch
+def test_a_selftest_that_waits_for_another_user_says_so(machine, branch):
+    node = CudaNode(machine.boot(branch, gpus=1), config=mps())
+    assert "context:" in node.hold(node.admit(f"{uuid(0)}::0"), user=1000)[1]
+    printed = node.selftest(node.admit(f"{uuid(0)}::1"), "--timeout=15s")
+    assert "cuInit has not ended" in printed and "another user ID" in printed and "reboot" not in printed, printed
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_only_a_whole_gpu_gets_the_newer_libcuda_of_an_image(machine, api):
+    """The library of CUDA 12.4 would hang on the server of driver 535."""
+    machine.boot("535", gpus=2)
+    install_toolkit()
+    image = WORK / "cuda-12.4"
+    shutil.copytree(realdriver.root("550") / realdriver.LIBRARIES, image / "usr/local/cuda/compat", symlinks=True,
+                    ignore=shutil.ignore_patterns("libnvidia-ml*"))
+    config = mps(devices=[0], rename=f"{GPU}.shared") | {"flags": {"plugin": {"enableResourceNaming": True}}}
+    node = CudaNode(machine, api, "--device-list-strategy=cdi-mounts", config=config)
+    node.api.until_offered(2 if api == "dra" else 5)
+    shared, whole = node.admit(f"{uuid(0)}::0", resource=f"{GPU}.shared"), node.admit(uuid(1))
+    assert node.run(whole, "context version", files=image).endswith("sm=132\nCUDA 12.4")
+    assert node.run(shared, "context version", files=image).endswith("sm=32\nCUDA 12.2")
