@@ -74,6 +74,18 @@ def deleted(changes):
     return {request.removeprefix("DELETE ") for request, _ in changes if request.startswith("DELETE")}
 
 
+def replace_report(agent, report):
+    new = agent.link.parent / "node.new"
+    new.write_text(json.dumps(report))
+    new.rename(agent.link.parent / "node.json")
+
+
+def hold_lock_of_plugin(agent, request):
+    lock = os.open(agent.link.parent, os.O_RDONLY)
+    request.addfinalizer(lambda: os.close(lock))
+    fcntl.flock(lock, fcntl.LOCK_EX)
+
+
 def drain_a_shared_gpu(agent, node, *pods):
     """Returns the plugin's report, once that has both conditions and the names of the pods."""
     def report():
@@ -120,14 +132,25 @@ def test_a_mixed_pair_with_release_0_7_evicts_without_a_deadline(agent, node, re
             "gpu": node.uuid(0), "index": 0, "blocks": True, "cause": "fault", "remedy": "reset",
             "since": fault["since"], "pods": ["works"], "podNames": {"works": "default/works"}}
 
-    # The lock stands for a running plugin of 0.7.
-    (agent.link.parent / "node.json").write_text(json.dumps(report))
-    lock = os.open(agent.link.parent, os.O_RDONLY)
-    request.addfinalizer(lambda: os.close(lock))
-    fcntl.flock(lock, fcntl.LOCK_EX)
+    replace_report(agent, report)
+    hold_lock_of_plugin(agent, request)
     serve_pods(agent.api)
     agent.start("--evict")
     agent.until_event("works", "GpuEviction", "has deleted")
+
+
+@pytest.mark.long
+def test_a_pod_that_was_too_young_is_examined_again_when_the_fault_gets_a_later_time(agent, node, request):
+    report = drain_a_shared_gpu(agent, node, "late")
+    node.plugins[0].stop()
+    hold_lock_of_plugin(agent, request)
+    backdated = [each | {"since": "2019-01-01T00:00:00Z"} for each in report["conditions"]]
+    replace_report(agent, report | {"conditions": backdated})
+    serve_pods(agent.api, crashed={"late"})
+    agent.start("--evict")
+    agent.until_event("late", "GpuEvictionSkipped", "evictMinAge")
+    replace_report(agent, report)
+    agent.until_event("late", "GpuEviction", "has deleted")
 
 
 def test_a_drain_keeps_its_deadline_if_the_plugin_restarts_without_a_driver(agent, node):
