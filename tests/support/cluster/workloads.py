@@ -71,6 +71,7 @@ def broken_gpu(cluster, uuid):
         undo.callback(cluster.ndp, "health", "clear", uuid)
         undo.callback(cluster.sim, "set --recovery-action 0")
         cluster.sim("set --recovery-action -1")  # otherwise only a reset would end the fault
+        cluster.ndp("health", "forget", "all")  # a fault of an earlier test would make this a repeated one
         cluster.xid(uuid, 48)
         yield
 
