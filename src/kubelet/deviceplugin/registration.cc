@@ -40,6 +40,7 @@ void Registration::Attempt() {
   if (!options_.with_kubelet) {
     connect_delay_ = kFirstConnectDelay;
     phase_ = Phase::kServing;
+    last_error_.clear();
     log::Info("serving without a kubelet", {{"resource", options_.resource}, {"socket", current_}});
     return;
   }
@@ -221,6 +222,7 @@ void Registration::CheckSockets() {
     OnFailure(made.error(), IsDirectoryMissing(made.error()));
     repair_at_ = clock_.Now() + repair_delay_;
   }
+  if (phase_ == Phase::kServing && !repair_at_) last_error_.clear();
   repair_delay_ =
       repair_at_ ? std::min<Duration>(repair_delay_ * 2, kLongestDelay) : kFirstConnectDelay;
 }

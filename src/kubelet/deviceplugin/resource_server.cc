@@ -17,6 +17,8 @@ namespace {
 constexpr std::size_t kVersionsKept = 8;
 // Events are read in each round of the loop, and a round removes only a few sockets.
 constexpr std::size_t kRemovedKept = 16;
+// NVIDIA's plugin removes its socket and then binds the name again, which fails if we are faster.
+constexpr Duration kRebindTime = std::chrono::seconds(1);
 
 std::vector<std::string> FileNames(const std::filesystem::path& directory) {
   return os::HostFs(directory).List("/").value_or({});
@@ -207,8 +209,29 @@ void ResourceServer::Settle(bool changed) {
   if (changed) options_.on_change();
 }
 
+Status ResourceServer::CheckFixedNameIsFree(const std::string& endpoint) {
+  const std::filesystem::path path = options_.socket_dir / endpoint;
+  if (!os::HostFs(options_.socket_dir).IsDirectory("/")) return {};  // it has its own error
+  if (os::SomebodyListens(os::ConnectUnix(path))) {
+    fixed_name_free_at_.reset();
+    return Error(Code::kUnavailable,
+                 "another device plugin listens on " + path.string() +
+                     "; to watch the GPUs beside it, use `ndp observe` (docs/observe.md)");
+  }
+  const MonoTime now = deps_.clock.Now();
+  if (!fixed_name_free_at_) fixed_name_free_at_ = now + kRebindTime;
+  if (now < *fixed_name_free_at_) {
+    return Error(Code::kUnavailable, "waiting in case another plugin recreates " + path.string());
+  }
+  fixed_name_free_at_.reset();
+  return {};
+}
+
 Status ResourceServer::EnsureSocket(const std::string& endpoint) {
   const auto at = listeners_.find(endpoint);
+  if (options_.kubelet_socket.empty() && (at == listeners_.end() || !at->second->Intact())) {
+    NDP_TRY(CheckFixedNameIsFree(endpoint));
+  }
   if (at != listeners_.end()) return at->second->Restore();
   NDP_TRY(auto listener,
           os::UnixListener::Open(deps_.loop, {.path = options_.socket_dir / endpoint},

@@ -96,8 +96,8 @@ class ResourceServer final : private Registration::Host {
   void OnServerEvent(const ServerEvent& event);
   void CheckKubeletSocket();
   void FindPeers();
-  // Without a kubelet, our socket has the name that NVIDIA's plugin uses. kUnavailable while another
-  // plugin listens there, or may be about to.
+  // Without a kubelet, our socket has the name that NVIDIA's plugin uses. kUnavailable while
+  // another plugin listens there, or may be about to.
   Status CheckFixedNameIsFree(const std::string& endpoint);
   // After each call of the registration: sets its timer, and reports what has changed.
   void Settle(bool changed = false);
