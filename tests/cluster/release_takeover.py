@@ -164,7 +164,8 @@ def install_beside(admin, install, check):
 def take_over(admin, other):
     """Returns the commands of the way back."""
     cluster = admin.cluster
-    install, switch, look, *way_back = [each.replace("NVIDIAS_CHART", str(other.chart)) for each in admin.plan()]
+    install, switch, look, *way_back = [each.replace("NVIDIAS_CHART", str(other.chart))
+                                        for each in admin.plan() + admin.rollback]
     assert "on 0 of 1 nodes" in admin.run(switch, ok=False)  # out of order, it changes nothing
     install_beside(admin, install, check=switch.split(" && ")[0])
     assert other.process is not None and "gpu.ndp.nvidia.com" not in cluster.names(CLASSES)

@@ -490,3 +490,21 @@ def test_texts_of_the_cluster_stay_texts(fleet):
     assert plan.values["podAnnotations"] == annotations and "b" not in plan.values
     assert all(" " <= c <= "~" and c not in "$`" for c in plan.text.replace("\n", ""))
     assert "; id" not in plan.text
+
+
+def test_the_rollback_removes_ndp_before_the_operators_plugin_registers(fleet):
+    put_operator(fleet, gfd={"enabled": False})
+    _, uninstall, restart, enable, _ = Plan(fleet).rollback
+    assert uninstall == "helm -n gpu uninstall nvidia-device-plugin --cascade foreground --wait"
+    assert restart == f"kubectl -n gpu rollout restart daemonset/{NVIDIAS}"
+    assert yaml.safe_load(shlex.split(enable)[-1]) == {
+        "spec": {"devicePlugin": {"enabled": True}, "gfd": {"enabled": False}}}
+
+
+@pytest.mark.parametrize(("surge", "restarts"), [(0, False), ("0%", False), ("10%", True)])
+def test_the_rollback_of_a_release_restarts_pods_that_have_run_beside_ndp(fleet, surge, restarts):
+    made = of_release("nvdp-nvidia-device-plugin", pod_of(plain_manifest()))
+    made["spec"]["updateStrategy"] = {"rollingUpdate": {"maxSurge": surge}}
+    put(fleet, made)
+    commands = "\n".join(Plan(fleet).rollback)
+    assert "rollback nvdp REVISION" in commands and ("rollout restart" in commands) == restarts

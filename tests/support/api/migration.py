@@ -1,6 +1,7 @@
 """NVIDIA's installations in a fake cluster, and the plan that `kubectl ndp migrate` prints for them."""
 
 import json
+import re
 import subprocess
 
 import yaml
@@ -49,13 +50,16 @@ class Plan:
         print(self.text)
         as_json = run("-o", "json")
         parts = json.loads(as_json.stdout)
-        self.values, self.commands = yaml.safe_load(self.text), printed_commands(self.text)
+        self.values = yaml.safe_load(self.text)
+        self.commands, self.rollback = map(printed_commands, self.text.split("\n# Rollback"))
         assert self.values == parts["values"]
         assert self.commands == [step["command"] for step in parts["steps"] if step["command"]]
+        assert self.rollback == [step["command"] for step in parts["wayBack"] if step["command"]]
         assert as_json.stderr.count("solve this first: ") == len(parts["problems"])
         self.problems, self.notes = "\n".join(parts["problems"]), "\n".join(parts["notes"])
         self.steps, self.way_back = ("\n".join(step["text"] for step in parts[key]) for key in ["steps", "wayBack"])
-        check_length(parts["steps"])
+        check_length(parts["steps"] + parts["wayBack"])
+        assert re.search("Uninstall ndp|Roll back to|Restore the old chart", self.way_back)
 
 
 def report(healthy=0, *blocks, **more):

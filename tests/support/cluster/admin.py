@@ -44,10 +44,11 @@ class Admin:
         return done.stdout
 
     def plan(self):
-        """The commands of the steps. Helm must know all values."""
+        """The commands of the steps; those of the rollback are then in `rollback`. Helm must know all values."""
         self.run(recipe("migrate.md", "kubectl ndp migrate >"))
         self.run("helm template deploy/chart -n NAMESPACE -f ndp-values.yaml --set strictValues=true >/dev/null")
-        return printed_commands(self.run("cat ndp-values.yaml"))
+        steps, self.rollback = map(printed_commands, self.run("cat ndp-values.yaml").split("\n# Rollback"))
+        return steps
 
     def create(self, path, body):
         made = self.cluster.api("POST", path, body)

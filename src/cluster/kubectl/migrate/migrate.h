@@ -32,7 +32,7 @@ struct Migration {
   doc::Value values = doc::Value::Map();
   std::vector<std::string> problems;  // until these are solved, the offer may not be the same
   std::vector<MigrationStep> steps;
-  std::vector<MigrationStep> way_back;  // empty if the manual has it
+  std::vector<MigrationStep> way_back;  // the rollback; every plan has one
   std::vector<std::string> notes;       // what else is not carried over, or changes
   bool knows_image = false;             // the values name it
 };

@@ -156,13 +156,13 @@ std::string MigrationYaml(const Migration& plan) {
       "",
       fmt::format(
           "Nothing has been changed. Save this as {}, and keep it for upgrades. docs/migrate.md "
-          "has more, and the way back.",
+          "has more. To begin with one node, see docs/observe.md.",
           kValuesFile));
   out += CommentList("Solve these first, or the offer may not be the same:", plan.problems);
   out +=
       plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (build/image.yaml comes from make push):\n";
   out += StepList(plan.steps);
-  if (!plan.way_back.empty()) out += "#\n# The way back:\n" + StepList(plan.way_back);
+  out += "#\n# Rollback (only to undo the steps above):\n" + StepList(plan.way_back);
   out += CommentList("Not carried over, or different:", plan.notes);
   WriteYaml(plan.values, 0, out);
   return out;

@@ -27,6 +27,7 @@ class StepPlanner : StepCommands {
   void Plan() {
     const std::string name = fmt::format("DaemonSet {}/{}", old_.name_space(), old_.name());
     const std::string release = Annotation("meta.helm.sh/release-name");
+    BeginRollback();
     if (!facts_.cluster_policy.is_null()) {
       plan_.from = fmt::format("the GPU Operator's {}", name);
       FromOperator();
@@ -47,6 +48,8 @@ class StepPlanner : StepCommands {
     }
     CarryOverMps();
     CompareOffer();
+    plan_.way_back.push_back({.text = "Verify that all nodes have allocatable GPUs again.",
+                              .command = Tool("kubectl ndp", "")});
     Warn();
   }
 
@@ -144,6 +147,67 @@ class StepPlanner : StepCommands {
         old_.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0));
   }
 
+  void BeginRollback() {
+    plan_.way_back.push_back(
+        {.text = "Cordon each node that has a broken or fenced GPU. NVIDIA's plugin does not know "
+                 "about earlier faults, and can advertise these GPUs as healthy.",
+         .command = Tool("kubectl ndp", "")});
+    if (RunningMps().empty()) return;
+    plan_.way_back.push_back(
+        {.text = "Delete the pods that use MPS. ndp's MPS pods wait for them, and must terminate "
+                 "before NVIDIA's start."});
+  }
+
+  // `when`: the beginning of the sentence.
+  void RestartOldPlugin(std::string_view when) {
+    MigrationStep step{
+        .text = fmt::format("{}, restart its pods. On Kubernetes 1.36 and earlier, a node on which "
+                            "both plugins have run otherwise has no allocatable GPUs.",
+                            when),
+        .command =
+            fmt::format("{} rollout restart daemonset/{}", Kubectl(), ShellWord(old_.name()))};
+    if (old_.object().At("spec").At("updateStrategy").TextAt("type") == "OnDelete") {
+      step.text += " Its update strategy is OnDelete, so delete the pods yourself.";
+      step.command.clear();
+    }
+    plan_.way_back.push_back(std::move(step));
+  }
+
+  // `restore` undoes the removal of the old plugin. `owner`: see GitOwnerOf.
+  void RollBackInstall(MigrationStep restore, const std::string& owner) {
+    plan_.way_back.push_back(
+        {.text = fmt::format("Uninstall ndp, and wait until its pods have terminated. New GPU pods "
+                             "cannot start until the rollback is complete.{}",
+                             owner.empty() ? "" : " If ndp's chart is in Git, remove it there."),
+         .command = fmt::format("{} uninstall {} --cascade foreground --wait",
+                                Tool("helm", old_.name_space()), FreeReleaseName())});
+    RestartOldPlugin("If the old plugin is still running");
+    if (!owner.empty()) {
+      restore = {.text =
+                     fmt::format("Otherwise, revert your change in the Git source of {}.", owner)};
+    }
+    plan_.way_back.push_back(std::move(restore));
+  }
+
+  // For ndp's chart in the place of the old one.
+  void RollBackUpgrade(MigrationStep restore) {
+    if (!RunningMps().empty()) {
+      plan_.way_back.push_back(
+          {.text = "Remove ndp's MPS pods.",
+           .command = fmt::format("{} delete daemonset {} --cascade=foreground --ignore-not-found",
+                                  Kubectl(), ShellWord(old_.name() + "-mps"))});
+    }
+    plan_.way_back.push_back(std::move(restore));
+    const doc::Value& strategy = old_.object().At("spec").At("updateStrategy");
+    const std::string surge = strategy.At("rollingUpdate").TextAt("maxSurge");
+    if (strategy.TextAt("type") == "OnDelete") {
+      plan_.way_back.push_back(
+          {.text = "Delete ndp's pods, because the old update strategy OnDelete keeps them."});
+    } else if (surge.find_first_of("123456789") != std::string::npos) {
+      RestartOldPlugin("The old plugin has a maxSurge. When it has replaced ndp on all nodes");
+    }
+  }
+
   // `owner`: see GitOwnerOf. Then the removal is a change in Git, and has no command.
   // `mps_ends`: a command that returns when the old MPS pods are gone; empty if there are none.
   void InstallBeside(const MigrationStep& removal, const std::string& owner,
@@ -194,12 +258,17 @@ class StepPlanner : StepCommands {
     const std::string owner = GitOwnerOf(facts_.cluster_policy);
     if (!owner.empty()) text += " That is devicePlugin.enabled=false and gfd.enabled=false.";
     if (!mps.empty()) text += fmt::format(" {}", kMpsEnds);
-    InstallBeside({.text = text,
-                   .command = fmt::format(
-                       "{} patch clusterpolicies.nvidia.com {} --type=merge -p {}",
-                       Tool("kubectl", ""), old_.ClusterPolicy(),
-                       R"('{"spec":{"devicePlugin":{"enabled":false},"gfd":{"enabled":false}}}')")},
-                  owner,
+    const auto patch = [this](bool plugin, bool gfd) {
+      return fmt::format(
+          "{} patch clusterpolicies.nvidia.com {} --type=merge -p "
+          R"('{{"spec":{{"devicePlugin":{{"enabled":{}}},"gfd":{{"enabled":{}}}}}}}')",
+          Tool("kubectl", ""), old_.ClusterPolicy(), plugin, gfd);
+    };
+    const bool had_gfd = facts_.cluster_policy.At("spec").At("gfd").At("enabled").AsBool() != false;
+    RollBackInstall({.text = "Otherwise, enable it again, and restore the Operator's own values.",
+                     .command = patch(true, had_gfd)},
+                    owner);
+    InstallBeside({.text = text, .command = patch(false, false)}, owner,
                   mps.empty() ? ""
                               : fmt::format("{} wait --for=delete pod --timeout=10m -l "
                                             "app=nvidia-device-plugin-mps-control-daemon",
@@ -224,6 +293,7 @@ class StepPlanner : StepCommands {
       }
     }
     InstallBeside({.text = text, .command = Delete(old_)}, owner, mps_ends);
+    RollBackInstall({.text = "Otherwise, apply the manifests of the old plugin again."}, owner);
     if (owner.empty() && !mps.empty()) plan_.steps.back().text += fmt::format(" {}", kMpsEnds);
     for (const doc::Value& object : facts_.daemon_sets) {
       const DaemonSet each(object);
@@ -252,7 +322,8 @@ class StepPlanner : StepCommands {
     for (const DaemonSet& each : CompanionsThatRun("gpu-feature-discovery")) {
       plan_.notes.push_back(fmt::format(
           "The DaemonSet {} goes, because ndp's plugin makes the labels. So the values below gfd, "
-          "noTimestamp and sleepInterval are left out, and no node has nvidia.com/gfd.timestamp.",
+          "noTimestamp and sleepInterval are left out, and nvidia.com/gfd.timestamp is not "
+          "updated.",
           each.name()));
     }
     if (Companions([](const DaemonSet& each) {
@@ -312,6 +383,12 @@ class StepPlanner : StepCommands {
     upgrade.command += Helm("upgrade", release, name_space);
     plan_.steps.push_back(std::move(upgrade));
     CheckNewPods("Wait for the new pods, and check that they offer GPUs.", release);
+    const std::string helm = Tool("helm", name_space);
+    plan_.way_back.push_back(
+        {.text = fmt::format("Find the last REVISION that has the chart {}.", kChartName),
+         .command = fmt::format("{} history {}", helm, release)});
+    RollBackUpgrade({.text = "Roll back to that revision.",
+                     .command = fmt::format("{} rollback {} REVISION", helm, release)});
   }
 
   // From 2.2 on, Flux uninstalls a release whose chart gets another name.
@@ -327,8 +404,6 @@ class StepPlanner : StepCommands {
           {.text = "If you cannot set that, set spec.uninstall.disableHooks: true. Otherwise the "
                    "uninstall removes all labels of Node Feature Discovery from all nodes."});
     }
-    plan_.way_back.push_back({.text = "In Git, restore the old chart and its values, but keep "
-                                      "spec.upgrade.chartNameChangeStrategy: InPlaceUpdate."});
   }
 
   void FromChartInGit(const std::string& owner, const std::string& release) {
@@ -366,7 +441,14 @@ class StepPlanner : StepCommands {
           {.text = fmt::format("The next step must remove the old MPS pods first. {}", kMpsEnds)});
     }
     if (!plan_.knows_image) text += " Add image.repository.";
-    text += PruneAdvice(GitOwnerOf(old_.object()));
+    const std::string owner = GitOwnerOf(old_.object());
+    text += PruneAdvice(owner);
+    RollBackUpgrade({.text = fmt::format(
+                         "Restore the old chart and its values where you have replaced them{}.{}",
+                         owner.contains("HelmRelease ")
+                             ? ", but keep spec.upgrade.chartNameChangeStrategy: InPlaceUpdate"
+                             : "",
+                         PruneAdvice(owner))});
     plan_.steps.push_back({.text = std::move(text)});
     CheckNewPods(
         "When the change is applied, wait for the new pods, and check that they offer GPUs.",
