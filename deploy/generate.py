@@ -7,6 +7,7 @@ Usage: deploy/generate.py HELM [FOLDER]    FOLDER: where to write instead of dep
 import json
 import pathlib
 import re
+import string
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -106,6 +107,12 @@ def tag_simulator_image() -> None:
     file.write_text(re.sub(r"(localhost/ndp-simulator):.*", rf"\1:{version}", file.read_text()))
 
 
+def observer_manifest() -> str:
+    affinity = (DEPLOY.parent / "examples/pause-monitors/affinity.yaml").read_text()
+    return string.Template((DEPLOY / "observe.yaml.in").read_text()).substitute(
+        version=yaml.safe_load(chart_with_version())["appVersion"], affinity="\n      ".join(affinity.splitlines()))
+
+
 def main(helm: str, folder: str = str(DEPLOY)) -> None:
     if folder == str(DEPLOY):
         tag_simulator_image()
@@ -113,6 +120,7 @@ def main(helm: str, folder: str = str(DEPLOY)) -> None:
     (pathlib.Path(folder) / "chart/Chart.yaml").write_text(chart_with_version())
     (pathlib.Path(folder) / "chart/files/keys.json").write_text(table_for_templates())
     (pathlib.Path(folder) / "chart/README.md").write_text(table_of_values())
+    (pathlib.Path(folder) / "ndp-observe.yaml").write_text(observer_manifest())
     for name, version in MANIFESTS.items():
         (pathlib.Path(folder) / name).write_text(plain_manifests(helm, name, version))
 

@@ -108,7 +108,7 @@ $(explain_values_file)
 
 The image is \`$image\`. If your file has \`image:\`, delete that, or the old version keeps running. Before an upgrade, read CHANGELOG.md.
 
-Without Helm, apply ndp-1.30.yaml, or ndp.yaml before Kubernetes 1.30. To try ndp without a GPU, follow examples/simulator with ndp-simulator.yaml and ndp-simulator-values.yaml.
+Without Helm, apply ndp-1.30.yaml, or ndp.yaml before Kubernetes 1.30. To watch GPUs beside another plugin, follow docs/observe.md with ndp-observe.yaml. To try ndp without a GPU, follow examples/simulator with ndp-simulator.yaml and ndp-simulator-values.yaml.
 END
 }
 

@@ -11,5 +11,5 @@ ndp_group(kubelet MODULES dra rpc holders deviceplugin draplugin apis
   USES lib shared gpu offer)
 ndp_group(cluster MODULES kube agent kubectl ndp_kube
   USES lib shared gpu offer)
-ndp_group(node MODULES status compat app selftest cli
+ndp_group(node MODULES status observe compat app selftest cli
   USES lib shared gpu offer kubelet)

@@ -76,7 +76,7 @@ def test_the_plugin_has_time_to_finish_the_change_of_a_gpu(pod):
 
 def test_generated_files_are_up_to_date(tmp_path):
     subprocess.run([sys.executable, ROOT / "deploy/generate.py", HELM, tmp_path], check=True)
-    for name in ("chart/README.md", "chart/files/keys.json", "ndp.yaml", "ndp-1.30.yaml"):
+    for name in ("chart/README.md", "chart/files/keys.json", "ndp.yaml", "ndp-1.30.yaml", "ndp-observe.yaml"):
         assert filecmp.cmp(ROOT / "deploy" / name, tmp_path / name, shallow=False), f"{name}: run make chart"
 
 

@@ -24,7 +24,7 @@ RPMLINT_ALLOWED = {"no-signature", "no-packager-tag"}
 def downloads(architectures):
     names = ["ndp-{v}-{a}.deb", "ndp-{v}-{a}.rpm", "ndp-{v}-{a}.tar.gz", "kubectl-ndp-{v}-linux-{a}.tar.gz",
              "libraries-{a}.txt", "libraries-{a}.spdx.json", "kubectl-ndp.yaml", "ndp-{v}.tgz", "SHA256SUMS",
-             "ndp.yaml", "ndp-1.30.yaml", "ndp-simulator.yaml", "ndp-simulator-values.yaml"]
+             "ndp.yaml", "ndp-1.30.yaml", "ndp-observe.yaml", "ndp-simulator.yaml", "ndp-simulator-values.yaml"]
     ending = "-{v}-{a}.tar" if len(architectures) == 1 else "-{v}.tar"
     names += [f"ndp-image{ending}", f"ndp-simulator-image{ending}"]
     return {name.format(v=VERSION, a=arch) for name in names for arch in architectures}
@@ -46,7 +46,8 @@ def test_without_a_registry_the_chart_names_the_image_of_the_archive():
     assert set(re.findall(r"(?m)^ +image: (.*)", manifests)) == {index["annotations"]["io.containerd.image.name"]}
 
 
-@pytest.mark.parametrize("file,image", [("ndp", "ndp"), ("ndp-1.30", "ndp"), ("ndp-simulator", "ndp-simulator")])
+@pytest.mark.parametrize("file,image", [("ndp", "ndp"), ("ndp-1.30", "ndp"), ("ndp-observe", "ndp"),
+                                        ("ndp-simulator", "ndp-simulator")])
 def test_without_a_registry_a_manifest_names_the_image_of_its_archive(file, image):
     text = (DIST / f"{file}.yaml").read_text()
     (archive,) = DIST.glob(f"{image}-image-*.tar")

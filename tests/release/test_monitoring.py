@@ -7,8 +7,9 @@ import pytest
 import yaml
 
 from support import ROOT
-from support.shipped.prometheus import FILES, FIRING, check_queries, promtool, samples_of
+from support.shipped.prometheus import FILES, FIRING, check_alerts, check_queries, promtool, samples_of
 from support.sim.node import LASTING, eventually
+from support.sim.observer import Observer
 
 # A series on a good node and on a bad one, a value for each minute, and the alert of the bad node.
 ALERTS = [
@@ -86,6 +87,23 @@ def test_alerts_name_gpu_and_reason_and_a_fence_hides_no_fault(node):
     (node.dir / "test.yaml").write_text(json.dumps({"rule_files": [str(FILES / "alerts.yaml")], "tests": [
         {"interval": "1m", "input_series": series, "alert_rule_test": checks}]}))
     promtool("test", "rules", node.dir / "test.yaml")
+
+
+def test_an_observer_raises_alerts_only_for_faults_of_gpus(node):
+    def check(observer, *alerts):
+        check_alerts(node.dir, samples_of(observer.get("/metrics")[1]), *alerts)
+
+    node.up("dgx-b200", "--gpus", "3")
+    node.sim("mig --gpu 2 --mode on --permission off")
+    without_driver = Observer(node, config=LASTING, driver_root="none")
+    observer = Observer(node, config=LASTING)
+    observer.until_states("available", "available", "partly observed")
+    check(observer)
+    node.sim("set --gpu 0 --remap-failure 1")
+    node.sim("set --gpu 1 --unrepairable 1")
+    eventually(lambda: len(observer.conditions()) == 3 and without_driver.conditions(), "all is known")
+    check(observer, "NdpDevicesUnhealthy", "NdpGpuDegraded")
+    check(without_driver)
 
 
 def test_the_alert_for_degraded_gpus_knows_each_reason():

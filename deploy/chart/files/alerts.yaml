@@ -16,14 +16,14 @@ groups:
   - alert: NdpDevicesUnhealthy
     # The second part is for devices without a condition, and for nodes with ndp 0.5 or older.
     expr: |-
-      max without (instance, pod, next_step, kind) (ndp_problems{kind!="warning"} and on (node) ndp_devices_unhealthy)
+      max without (instance, pod, next_step, kind) (ndp_problems{kind!="warning"} and on (node) (ndp_devices_unhealthy or ndp_observer))
       or max without (instance, pod) (ndp_devices_unhealthy unless on (node) ndp_problems{kind!="warning"})
     for: 15m
     keep_firing_for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ with or $labels.index $labels.gpu }}GPU {{ . }} of {{ end }}{{ $labels.node }} has Unhealthy devices ({{ $labels.reason }})"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
   - alert: NdpGpuMissing
     # A GPU that the plugin has never seen is in no resource, so the alert above does not count it.
     # It has no index either. The others get theirs from ndp_gpu_degraded, which each known GPU has.
@@ -37,7 +37,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "the driver of {{ $labels.node }} does not have GPU {{ or $labels.index $labels.gpu }} ({{ $labels.reason }})"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`, and read the node's kernel log."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`, and read the node's kernel log. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
   - alert: NdpGpuDegraded
     expr: |-
       max without (instance, pod, blocks) (
@@ -49,7 +49,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "GPU {{ $labels.index }} of {{ $labels.node }} is degraded ({{ $labels.reason }}), and can slow a whole job down"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
   - alert: NdpNvSwitchError
     expr: max without (instance, pod) (ndp_conditions{reason="NvSwitchError"}) > 0
     keep_firing_for: 5m

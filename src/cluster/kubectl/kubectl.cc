@@ -19,6 +19,7 @@
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/move/move.h"
 #include "kubectl/node/node.h"
+#include "kubectl/observe/observe.h"
 #include "kubectl/read.h"
 #include "kubectl/top/top.h"
 #include "kubectl/why/why.h"
@@ -142,7 +143,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   arguments.Option("--context", choice.context, "context of the kubeconfig");
   arguments.Option("--request-timeout", timeout, "how long to wait for each answer [1m]");
   arguments.Option("-n,--namespace", name_space,
-                   "of the pod, of the pods for top, or of the plugin");
+                   "of the pod, of the pods for top, of the plugin, or of the observers");
   arguments.Option("-o,--output", output, "format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
   bool only_version = false;
@@ -163,6 +164,8 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
   bool all_namespaces = false;
   top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
+  const args::Arguments observe =
+      arguments.SubCommand("observe", "show where ndp's observers and the running plugin disagree");
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
   migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
@@ -184,11 +187,18 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
   if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty())
-    return args::RefuseArguments(kName, "-o is only for the list of nodes, top and migrate");
+    return args::RefuseArguments(kName,
+                                 "-o is only for the list of nodes, top, observe and migrate");
   if (node.chosen()) {
     if (!output.empty()) return args::RefuseArguments(kName, "put -o after the command of ndp");
     if (const Status valid = on_node.Check(); !valid.ok())
       return args::RefuseArguments(kName, valid.error().message());
+  }
+  if (observe.chosen() && !IsDns1123Subdomain(name_space)) {
+    return args::RefuseArguments(
+        kName,
+        "observe needs -n with the namespace in which you have installed the observers, "
+        "because any pod can imitate one");
   }
   if (move.chosen()) {
     if (const Status valid = moving.Check(); !valid.ok())
@@ -222,6 +232,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       : move.chosen()
           ? MoveNodes(**loop, route, cluster, moving, limit->value_or(std::chrono::minutes(1)))
       : check.chosen()   ? CheckRelease(cluster, name_space, checking, ToStdout)
+      : observe.chosen() ? ShowObservers(cluster, only, json, TerminalWidth(), ToStdout)
       : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
       : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
                          : EndList(ShowFleet(cluster, json, all), json);

@@ -150,8 +150,8 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
   for (std::size_t index = 0; index < scan.gpus.size(); ++index) {
     const auto& reply = scan.gpus[index];
     if (!reply) {
-      out.unreadable.push_back(
-          {static_cast<unsigned>(index), reply.error().Message(), reply.error().lost(), reply.error().denied()});
+      out.unreadable.push_back({static_cast<unsigned>(index), reply.error().Message(),
+                                reply.error().lost(), reply.error().denied()});
       continue;
     }
     out.unlisted.erase(reply->pci_bus_id);

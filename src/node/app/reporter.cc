@@ -12,7 +12,6 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "doc/json.h"
-#include "health/xid.h"
 #include "ledger/describe.h"
 #include "ledger/evictions.h"
 #include "os/file.h"
@@ -21,7 +20,7 @@
 #include "report/plugin_state.h"
 #include "status/dcgm_metrics.h"
 #include "status/gauges.h"
-#include "status/pod_use.h"
+#include "status/machine_report.h"
 #include "status/summary.h"
 #include "status/use_gauges.h"
 
@@ -213,38 +212,16 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.version = deps_.version;
   out.time = FormatWallTime(deps_.clock.Wall());
   const driver::DriverSession& session = deps_.machine.session();
-  out.driver.open = session.open();
-  out.driver.error = deps_.machine.driver_error();
   out.driver.released_since = report::TimeOf(session.released_since());
   if (session.released()) {
     out.driver.released_until = report::TimeOf(deps_.journal.release_end());
     out.driver.closed = session.closed();
   }
-  out.driver.last_answer = report::TimeOf(session.last_answer());
   out.driver.toolkit_version = toolkit_version_;
-  out.driver.kernel_log_error = deps_.machine.kernel_log_error();
   for (report::GpuReport& gpu : out.gpus) {
     gpu.memory_shares = deps_.apis.MemorySharesOf(gpu.uuid);
-    for (const auto& [xid, count, last] : deps_.machine.RecentXidsOf(gpu.uuid)) {
-      gpu.recent_xids.push_back(
-          {xid, count, std::string(health::XidMeaning(xid)), report::TimeOf(last)});
-    }
-    for (const health::Incident& each : deps_.machine.IncidentsOf(gpu.uuid)) {
-      gpu.past_faults.push_back(
-          {report::TimeOf(std::chrono::floor<std::chrono::seconds>(each.began)),
-           {each.reasons.begin(), each.reasons.end()}});
-    }
-    std::ranges::reverse(gpu.past_faults);
-    const auto use = deps_.machine.UseOf(gpu.uuid);
-    if (!use) continue;
-    gpu.use = {.load_percent = use->load_percent,
-               .memory_used_mib = use->memory_used_mib,
-               .memory_free_mib = use->memory_free_mib,
-               .power_milliwatts = use->power_milliwatts,
-               .temperature = use->temperature,
-               .idle_since = report::TimeOf(use->idle_since)};
-    status::AddPodUse(deps_.ledger, names, use->parts, gpu);
   }
+  status::DescribeMachine(deps_.machine, deps_.ledger, names, out);
   out.resources = deps_.apis.Report(with_ids);
   for (const resources::NotOffered& device : deps_.config.resources().not_offered) {
     out.not_offered.push_back({device.index, device.uuid, device.reason});

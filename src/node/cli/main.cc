@@ -6,6 +6,7 @@
 #include "cli/control.h"
 #include "compat/commands.h"
 #include "driver/roots.h"
+#include "observe/observer.h"
 #include "record/recorder.h"
 #include "selftest/kernel.h"
 
@@ -26,6 +27,10 @@ int RunPlugin(const std::string& name, const std::vector<std::string>& args,
 
 int RunDevicePlugin(const std::string& name, const std::vector<std::string>& args) {
   return RunPlugin<app::RunDevicePlugin>(name, args, {});
+}
+
+int RunObserve(const std::string& name, const std::vector<std::string>& args) {
+  return RunPlugin<observe::RunObserver>(name, args, {{"kubelet-socket", "never used"}});
 }
 
 // ServiceSettings sets these defaults.
@@ -68,6 +73,7 @@ constexpr Command kCommands[] = {
     {"device-plugin", "nvidia-device-plugin", "offer the GPUs of this node to the kubelet",
      RunDevicePlugin, true},
     {"service", "", "the same as a systemd service, before the kubelet", RunService, true},
+    {"observe", "", "only watch the health of the GPUs, beside another plugin", RunObserve, true},
     {"status", "", "show which GPUs are healthy, and what to do about the others", RunStatus},
     {"doctor", "", "check this node, also if the plugin does not run", RunDoctor},
     {"selftest", "", "prove that containers can compute on the GPUs", RunSelftest},

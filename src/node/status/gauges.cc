@@ -73,9 +73,14 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
   set("ndp_kernel_log_up", "Whether the kernel log is read.",
       !node.gpus.empty() && node.driver.kernel_log_error.empty() ? 1 : 0);
   const auto answered = ParseWallTime(node.driver.last_answer);
-  set("ndp_driver_last_answer_timestamp_seconds",
-      "When the driver last answered, as Unix time; 0 before its first answer.",
-      answered ? std::chrono::duration<double>(answered->time_since_epoch()).count() : 0);
+  const double seconds =
+      answered ? std::chrono::duration<double>(answered->time_since_epoch()).count() : 0;
+  // An observer without access to the driver cannot tell whether the driver answers.
+  const Condition* no_driver = node.FindCondition(Reason::kDriverUnavailable);
+  const bool is_unknown = node.observer && no_driver != nullptr && !no_driver->blocks;
+  metrics.ReplaceGauges("ndp_driver_last_answer_timestamp_seconds",
+                        "When the driver last answered, as Unix time; 0 before its first answer.",
+                        is_unknown ? Gauges() : Gauges{{{}, seconds}});
   set("ndp_gpus", "GPUs that are known, including missing ones.",
       static_cast<double>(AllGpus(node).size() + UnlistedGpus(node).size()));
   UpdateStateGauges(node, metrics);

@@ -103,6 +103,7 @@ class Page : private Html {
   void AddHead() {
     Add("<p class=\"facts\">");
     if (!status_.node_name.empty()) Add("<strong id=\"node\">{}</strong>", status_.node_name);
+    if (status_.observer) Add("<span>observer</span>");
     for (const std::string& model : ModelsOf(status_)) Add("<span>{}</span>", model);
     if (const std::string& driver = status_.driver.version; !driver.empty()) {
       Add("<span>driver {}</span>", driver);
@@ -188,6 +189,11 @@ class Page : private Html {
 
   void AddResources() {
     Add("<section aria-labelledby=\"resources\"><h2 id=\"resources\">Resources</h2>");
+    if (status_.observer) {
+      Add("<p>ndp only observes this node. Another plugin allocates its GPUs, and may still "
+          "advertise the ones that have faults.</p></section>");
+      return;
+    }
     if (status_.uses_dra) Add("<p>Offered through Dynamic Resource Allocation.</p>");
     if (status_.resources.empty()) {
       Add("<p>No resource is offered to the kubelet.</p></section>");

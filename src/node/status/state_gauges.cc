@@ -39,6 +39,7 @@ const char* StateLabel(const NodeReport& node, const GpuReport& gpu) {
   };
   if (gpu.state == GpuState::kUnreadable) return "broken";
   if (gpu.faulty) return std::ranges::any_of(node.conditions, breaks_it) ? "broken" : "fenced";
+  if (gpu.state == GpuState::kPartlyObserved) return "partly observed";
   const bool offered = gpu.availability == report::Availability::kAll &&
                        std::ranges::none_of(node.resources, kubelet_lacks);
   if (gpu.in_use > 0) return offered && HasRoomForPod(gpu) ? "partly used" : "used";

@@ -45,7 +45,7 @@ constexpr GpuState kWorstFirst[] = {
     GpuState::kWaitingForDriver, GpuState::kWaitingForMps,   GpuState::kRecovering,
     GpuState::kPartlyAvailable,  GpuState::kWaitingForReset, GpuState::kWaitingForPod,
     GpuState::kInMaintenance,    GpuState::kAvailable,       GpuState::kFenced,
-    GpuState::kNotOffered,       GpuState::kExcluded};
+    GpuState::kPartlyObserved,   GpuState::kNotOffered,      GpuState::kExcluded};
 
 constexpr int RankOfState(GpuState state) {
   return 2 + 2 * static_cast<int>(std::ranges::find(kWorstFirst, state) - kWorstFirst);
@@ -76,7 +76,8 @@ void AddGpuFindings(const NodeReport& node, std::vector<Finding>& findings) {
   };
   for (GpuReport gpu : gpus) {
     if (ToneOf(gpu) != Tone::kGood) note(gpu);
-    if (gpu.degraded && gpu.state == GpuState::kPartlyAvailable) {
+    if (gpu.degraded &&
+        (gpu.state == GpuState::kPartlyAvailable || gpu.state == GpuState::kPartlyObserved)) {
       gpu.state = GpuState::kAvailable;
       note(gpu);
     }
@@ -139,10 +140,11 @@ std::string CountSentence(const NodeReport& node) {
     out = fmt::format("All GPUs are one device, {}.",
                       resources.front().healthy == 0 ? "which is not healthy" : "which is healthy");
   } else if (total == 0) {
-    const bool is_starting = driver.platform == "unknown" && driver.error.empty();
+    const bool is_starting =
+        driver.platform == "unknown" && (driver.error.empty() || node.observer);
     out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
   }
-  if (total > 1 && (driver.platform == "tegra" || driver.platform == "wsl")) {
+  if (total > 1 && !node.observer && (driver.platform == "tegra" || driver.platform == "wsl")) {
     out += " They are offered as one device.";
   }
   return out;
@@ -201,13 +203,14 @@ std::string Summary(const NodeReport& node) {
 
 Tone NodeTone(const NodeReport& node) {
   if (node.HasCondition(Reason::kDriverUnavailable)) return Tone::kBad;
-  bool has_healthy = false;
+  bool has_healthy = node.observer && !node.gpus.empty();  // an observer has no resources
   for (const report::ResourceReport& resource : node.resources) {
     if (resource.registration.registered == false) return Tone::kBad;
     has_healthy = has_healthy || resource.healthy != 0;
   }
   if (!has_healthy || node.HasCondition(Reason::kGpuMissing)) return Tone::kBad;
-  bool warn = !node.driver.released_since.empty() || node.HasCondition(Reason::kNvSwitchError);
+  bool warn = !node.driver.released_since.empty() || node.HasCondition(Reason::kNvSwitchError) ||
+              node.HasCondition(Reason::kPartlyObserved);
   for (const NodeNotice& each : kNodeNotices) {
     if (!node.HasCondition(each.reason)) continue;
     if (each.tone == Tone::kBad) return Tone::kBad;

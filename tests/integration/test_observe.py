@@ -1,0 +1,217 @@
+"""`ndp observe` beside another plugin, and `kubectl ndp observe`."""
+
+import json
+import re
+import socket
+
+import pytest
+
+from support.api.fleet import READY, fleet
+from support.sim.container import PLUGINS, Containers
+from support.sim.node import GPU, LASTING, LIMIT_S, eventually, quick
+from support.sim.observer import Observer
+
+__all__ = ["fleet"]
+
+GOOD, PARTLY = "available", "partly observed"
+NDP_COMMAND = r"ndp (node|reset|health|status|doctor)"
+
+
+def add_observer(fleet, node, report):
+    path = f"/api/v1/namespaces/watch/pods/observer-{node}"
+    fleet.api.put(path, labels={"app.kubernetes.io/name": "ndp-observe"},
+                  spec={"nodeName": node, "containers": [{"name": "ndp-observe"}]},
+                  status={"phase": "Running", "conditions": READY})
+    if report:
+        fleet.api.objects[f"{path}:9440/proxy/status.json"] = report
+
+
+def results(fleet):
+    nodes = json.loads(fleet.run("observe", "-n", "watch", "-o", "json"))["nodes"]
+    return {each["name"]: each["result"] for each in nodes}
+
+
+def test_no_setting_makes_it_touch_the_kubelet_a_file_or_a_gpu(node):
+    node.up("dgx-h100", "--gpus", "3")
+    node.start_kubelet()
+    node.sim("set --gpu 1 --compute-mode 3 --memory-used 70000")  # as under NVIDIA's MPS
+    (node.dir / "agent").mkdir()
+
+    def files():
+        return {path for path in node.dir.rglob("*") if node.root not in path.parents}
+
+    before = files()
+    observer = Observer(node, "--device-list-strategy=cdi-cri", f"--agent-dir={node.dir}/agent", config=quick(
+        recovery={"autoReset": True}, degraded={"leftoverMemory": "block"}, stateFile=f"{node.dir}/state",
+    ) | {"mig": {"layout": "all-1g.10gb"}, "sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+    assert observer.until_states(GOOD, GOOD, GOOD)["summary"] == "3 GPUs, 3 healthy."
+    assert 'class="good">3 GPUs' in observer.get("/")[1] and observer.get("/readyz")[0] == 200
+    node.await_events()
+    node.xid(0, 48)
+    node.until_called("nvmlDeviceGetTemperature", 45)
+    status = observer.until_states("needs a reset", GOOD, GOOD)
+    assert {each["index"] for each in status["conditions"]} == {0}
+    assert status["observer"] and not status["resources"]
+    page, metrics = observer.get("/")[1], observer.get("/metrics")[1]
+    for text in json.dumps(status), page, metrics, observer.log():
+        assert f"nvidia-smi --gpu-reset -i {node.uuid(0)}" in text
+        assert not re.search(NDP_COMMAND + r'|[">]free|\d free', text)
+    assert "setting=mig-layout" in observer.log()
+    assert observer.stop() == 0
+    assert {path.name for path in files() - before} == {"config.yaml", "observer0.log"}
+    assert not node.resources()
+    assert not [name for name in node.calls() if re.match("nvmlDevice(Set|Create)", name)]
+
+
+def test_its_status_socket_cannot_replace_a_plugins(node):
+    node.up("pcie-t4")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    assert "is in the kubelet's directory" in node.ndp(
+        "observe", f"--listen-address={node.kubelet_dir}/nvidia-gpu.sock", ok=False)
+
+
+def test_mig_without_the_permission_is_partly_observed(node, fleet):
+    node.up("dgx-h100", "--gpus", "3")
+    for gpu in 1, 2:
+        node.partition(gpu, "3g.40gb*2")
+    node.sim("mig --gpu 2 --permission off")
+    observer = Observer(node, config=LASTING)
+    status = observer.until_states(GOOD, GOOD, PARTLY)
+    assert status["summary"] == "3 GPUs, 2 healthy. GPU 2 is partly observed."
+    assert status["gpus"][2]["health"] == "Unknown" and observer.metric("ndp_gpu_state", state=PARTLY) == 1
+    fleet.add_node("n1", gpus=5, healthy=3)
+    add_observer(fleet, "n1", status)
+    assert results(fleet) == {"n1": PARTLY}
+    node.sim("set --gpu 2 --temperature 120")
+    observer.until_states(GOOD, GOOD, "too hot")
+
+
+@pytest.mark.parametrize(("loss", "states"), [
+    ("function --function all --gpu 1 --error operating-system", (GOOD, PARTLY)),
+    ("function --function all --gpu 1 --error no-permission", (GOOD, PARTLY)),
+    ("function --function all --error operating-system", (PARTLY, PARTLY)),
+    ("driver gone", (PARTLY, PARTLY)),
+])
+def test_lost_access_is_no_fault(node, loss, states):
+    def scans():
+        return sum(count for name, count in node.calls().items() if re.match("nvmlInit|nvmlDeviceGetCount", name))
+
+    node.up("dgx-h100", "--gpus", "2")
+    observer = Observer(node, config=quick(grace="1ms"))
+    observer.until_states(GOOD, GOOD)
+    node.sim(loss)
+    observer.until_states(*states)
+    before = scans()
+    eventually(lambda: scans() >= before + 2, "it has tried two more scans", pause=0.1)
+    assert not any(each["blocks"] for each in observer.until_states(*states)["conditions"])
+
+
+@pytest.mark.parametrize(("change", "reason"), [("--remove", "GpuMissing"), ("--state lost", "GpuLost")])
+def test_a_gpu_that_leaves_the_bus_is_a_fault(node, change, reason):
+    node.up("dgx-h100", "--gpus", "2")
+    observer = Observer(node, config=LASTING)
+    observer.until_states(GOOD, GOOD)
+    node.sim(f"gpu --gpu 1 {change}")
+    observer.until_unhealthy(node.uuid(1), reason)
+    assert not re.search(NDP_COMMAND + "|PartlyObserved", json.dumps(observer.conditions(gpu=node.uuid(1))))
+
+
+def test_it_exits_for_a_new_container_when_the_injected_driver_is_gone(node):
+    node.up("dgx-h100", "--gpus", "1")
+    (node.root / "proc/self").mkdir(exist_ok=True)
+    (node.root / "proc/self/mountinfo").write_text("1 0 0:1 / / rw - overlay overlay rw\n")
+    library = next(node.root.glob("usr/lib/*/libnvidia-ml.so.1")).parent
+    observer = Observer(node, config=quick(), driver_root="none", LD_LIBRARY_PATH=str(library))
+    observer.until_states(GOOD)
+    node.sim("driver gone")
+    assert observer.process.wait(LIMIT_S) == 1 and "new container" in observer.log()
+
+
+def test_without_the_driver_it_names_nvidias_runtime(node, fleet):
+    node.up("pcie-t4")
+    observer = Observer(node, driver_root="none")
+    eventually(lambda: "runtimeClassName" in observer.get("/readyz")[1], "the probe says why it fails")
+    fleet.add_node("n1")
+    add_observer(fleet, "n1", observer.status())
+    assert results(fleet) == {"n1": "unknown"}
+    assert "NVIDIA's container runtime" in fleet.run("observe", "-n", "watch")
+
+
+def report(gpus):
+    """One letter for each GPU: good, broken, warned of, in MIG mode, or partly observed."""
+    reasons = {"b": "RowRemapFailed", "w": "MemoryUnrepairable", "p": "PartlyObserved"}
+    return {"reportVersion": 1, "observer": True, "nodeName": "forged",
+            "gpus": [{"index": i, "uuid": f"GPU-{i}", "mig": "enabled" if each == "m" else "disabled"}
+                     for i, each in enumerate(gpus)],
+            "conditions": [{"gpu": f"GPU-{i}", "index": i, "reason": reasons[each], "blocks": each == "b",
+                            "message": "\x1b[2J\u202e", "nextStep": "\x1b[2J"}
+                           for i, each in enumerate(gpus) if each in reasons]}
+
+
+def test_results_by_gpus_capacity_and_allocatable(fleet):
+    expected = {
+        "gggg-4-4": "agree", "gggb-4-3": "agree", "gggb-16-12": "agree", "gggb-3-3": "agree", "gggb-15-15": "agree",
+        "gggb-4-4": "disagree", "ggbb-16-12": "disagree", "gggg-4-3": "disagree", "gggw-4-4": "disagree",
+        "gggp-4-4": PARTLY, "gggp-4-3": PARTLY, "gggp-3-3": PARTLY, "gggp-4-2": "disagree", "ggbp-4-4": "disagree",
+        "mg-8-8": "agree", "mg-8-7": "disagree", "mb-8-8": "disagree", "mb-8-7": "unknown", "gb-0-0": "unknown"}
+    for name in expected:
+        gpus, capacity, allocatable = name.split("-")
+        fleet.add_node(name, int(capacity), int(allocatable), more={"nvidia.com/hostdev": "3"})
+        add_observer(fleet, name, report(gpus))
+    for name, answer in {"silent": None, "plugin": report("g") | {"observer": False}, "junk": {"gpus": 1}}.items():
+        fleet.add_node(name)
+        add_observer(fleet, name, answer)
+        expected[name] = "unknown"
+    fleet.add_node("no-pod", labels={"nvidia.com/ndp.observe": "true"})
+    fleet.add_node("not-observed")
+    assert results(fleet) == expected | {"no-pod": "unknown"}
+    for form in [], ["-o", "json"]:
+        assert not re.search("[\x1b\u202e]", fleet.run("observe", "-n", "watch", *form))
+
+
+def test_observers_are_read_only_in_the_named_namespace_and_by_no_other_command(fleet):
+    fleet.add_node("n1", healthy=7)
+    assert "no observer runs in the namespace watch" in fleet.run("observe", "-n", "watch", status=1)
+    assert [path.split("?")[0] for path, _ in fleet.seen if "/pods" in path] == ["/api/v1/namespaces/watch/pods"]
+    add_observer(fleet, "n1", report("b"))
+    fleet.add_pod("team/train", "n1")
+    assert "needs -n" in fleet.run("observe", status=2)
+    for command in [], ["top"], ["why", "team/train"]:
+        fleet.run(*command)
+    fleet.run("check", "ndp-observe", "-n", "watch", status=1)
+    assert not [path for path, _ in fleet.seen if "/proxy/" in path]
+
+
+def test_a_plugin_that_does_not_register_leaves_a_live_socket_alone(node):
+    node.up("pcie-t4")
+    containers = Containers(node)
+    path = containers.folder("plugins") / "nvidia-gpu.sock"
+
+    def listen():
+        path.unlink(missing_ok=True)
+        other = socket.socket(socket.AF_UNIX)
+        other.bind(str(path))
+        other.listen()
+        return other
+
+    def refusals():
+        return sum(log.read_text().count("another device plugin listens") for log in node.dir.glob("*.log"))
+
+    def answers():
+        with socket.socket(socket.AF_UNIX) as client:
+            return client.connect_ex(str(path)) == 0
+
+    other = listen()
+    plugin = containers.start(["nvidia-device-plugin"], {PLUGINS: path.parent}, {"KUBELET_SOCKET": ""})
+    try:
+        eventually(lambda: refusals() == 1, "it yields at its start")
+        other.close()
+        eventually(answers, "it replaces the dead socket")
+        with listen():
+            inode = path.stat().st_ino
+            eventually(lambda: refusals() == 2, "it yields to a plugin that starts later")
+            plugin.terminate()
+            plugin.wait()
+            assert path.stat().st_ino == inode
+    finally:
+        plugin.kill()
