@@ -95,15 +95,14 @@ def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, a
         "image": {"repository": repository, "tag": tag}, "config": {"map": CHART_CONFIGS, "default": "whole"}}))
     admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f old.yaml "
               "--set nvidiaDriverRoot=null")
-    try_separate_release(cluster, admin, "| jq", "rollout undo", RELEASE)
     with only_the_canary_changes(cluster, admin):
         follow(admin, "type=OnDelete")
         follow(admin, "instance=nvdp")
         check_canary(cluster, admin)
         follow(admin, "rollback nvdp", REVISION="1")
 
+    try_separate_release(cluster, admin, "| jq", "rollout undo", RELEASE)
     admin.plan()
-    follow(admin, "type=OnDelete")
     assert "on 2 of 2 nodes" in follow(admin, "kubectl ndp check")
     admin.run("\n".join(admin.rollback).replace("REVISION", "1"))
     until_served(cluster, node=False, second=False)

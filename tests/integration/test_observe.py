@@ -83,7 +83,8 @@ def test_mig_without_the_permission_is_partly_observed(node, fleet):
     add_observer(fleet, "n1", status)
     assert results(fleet) == {"n1": PARTLY}
     node.sim("set --gpu 2 --temperature 120")
-    observer.until_states(GOOD, GOOD, "too hot")
+    add_observer(fleet, "n1", observer.until_states(GOOD, GOOD, "too hot"))
+    assert fleet.run("observe", "-n", "watch").splitlines()[1].split() == f"n1 5 3 3 1 0 {PARTLY}".split()
 
 
 @pytest.mark.parametrize(("loss", "states"), [
@@ -114,6 +115,20 @@ def test_a_gpu_that_leaves_the_bus_is_a_fault(node, change, reason):
     node.sim(f"gpu --gpu 1 {change}")
     observer.until_unhealthy(node.uuid(1), reason)
     assert not re.search(NDP_COMMAND + "|PartlyObserved", json.dumps(observer.conditions(gpu=node.uuid(1))))
+
+
+@pytest.mark.parametrize(("gpus", "fault", "summary"), [
+    ("1", "gpu --gpu 0 --state lost", "GPU 0 is unreadable."),
+    ("2", "function --function all --gpu 1 --error unknown", "GPU 1 is unreadable."),
+    ("2", "function --function all --gpu 1 --error no-permission", "is not observed."),
+])
+def test_a_gpu_that_has_never_answered(node, gpus, fault, summary):
+    node.up("dgx-h100", "--gpus", gpus)
+    node.sim(fault)
+    observer = Observer(node)
+    eventually(lambda: summary in observer.status()["summary"], summary)
+    assert bool(observer.conditions(blocks=True)) == ("unreadable" in summary)
+    assert "runtimeClassName" not in observer.log()
 
 
 def test_it_exits_for_a_new_container_when_the_injected_driver_is_gone(node):

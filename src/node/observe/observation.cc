@@ -37,10 +37,10 @@ bool MayLackMigPermission(const inventory::Gpu& gpu) {
          (gpu.mig_failure || gpu.mig.empty() || !std::ranges::all_of(gpu.mig, is_readable));
 }
 
-// The GPU is known only from the PCI bus, and the driver does not say that it has lost one.
+// The GPU is known only from the PCI bus, and the driver reports no error for any GPU.
 bool IsOutsideContainer(const Condition& condition, const inventory::MachineState& machine) {
   return !condition.target.gpu.empty() && machine.FindUuid(condition.target.gpu) == nullptr &&
-         std::ranges::none_of(machine.unreadable, &inventory::UnreadableGpu::lost);
+         std::ranges::all_of(machine.unreadable, &inventory::UnreadableGpu::denied);
 }
 
 std::optional<Condition> FindGap(const inventory::Gpu& gpu, bool denied,
@@ -73,9 +73,10 @@ bool MayComeFromLostAccess(const Condition& condition) {
 std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
                                           const inventory::MachineState& machine,
                                           const ObserverAccess& access) {
-  const auto is_lack_of_driver = [&access](const Condition& each) {
-    return each.reason == Reason::kDriverUnavailable && each.target == Target{} &&
-           !access.driver_hangs;
+  const bool is_broken = access.driver_hangs ||
+                         std::ranges::any_of(machine.unreadable, &inventory::UnreadableGpu::lost);
+  const auto is_lack_of_driver = [is_broken](const Condition& each) {
+    return each.reason == Reason::kDriverUnavailable && each.target == Target{} && !is_broken;
   };
   const bool lacks_driver = std::ranges::any_of(found, is_lack_of_driver);
   const auto is_denied = [&](const std::string& gpu) {
@@ -86,7 +87,8 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
     const std::string gpu = each.target.gpu;
     if (is_lack_of_driver(each)) {
       each.blocks = false;
-      each.next_step = machine.gpus.empty() ? kUseNvidiasRuntime : kRegainAccess;
+      each.next_step =
+          machine.platform == inventory::Platform::kUnknown ? kUseNvidiasRuntime : kRegainAccess;
     } else if (IsOutsideContainer(each, machine)) {
       each = PartlyObserved(gpu, "the PCI bus has a GPU that the observer cannot access",
                             kRegainAccess);

@@ -92,6 +92,11 @@ void AddGpuFindings(const NodeReport& node, std::vector<Finding>& findings) {
     findings.push_back({text, is_long ? fmt::format("{} GPUs{}", count, predicate) : text,
                         RankOf(alike.first), ToneOf(alike.first)});
   }
+  for (const ConditionReport& each : node.conditions) {
+    if (each.reason != Reason::kPartlyObserved || each.index) continue;
+    const std::string text = fmt::format("GPU {} is not observed.", each.target.gpu);
+    findings.push_back({text, text, RankOfState(GpuState::kPartlyObserved), Tone::kOff});
+  }
   for (const std::string& address : unlisted) {
     const std::string text = fmt::format("GPU {} is missing.", address);
     findings.push_back({text, text, RankOfState(GpuState::kMissing), Tone::kBad});

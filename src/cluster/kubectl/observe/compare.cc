@@ -10,7 +10,9 @@
 namespace ndp::kubectl {
 namespace {
 
-ObserverComparison CountObservedGpus(const report::NodeReport& observed) {
+// `with_partly_observed`: whether findings on such GPUs count.
+ObserverComparison CountObservedGpus(const report::NodeReport& observed,
+                                     bool with_partly_observed) {
   std::set<std::string> gpus;
   for (const report::GpuReport& gpu : observed.gpus) {
     if (gpu.excluded.empty()) gpus.insert(gpu.uuid);
@@ -23,16 +25,18 @@ ObserverComparison CountObservedGpus(const report::NodeReport& observed) {
     bool partly = false, withheld = false, warned = false;
     for (const Condition& each : observed.conditions) {
       if (!each.target.Overlaps({.gpu = gpu})) continue;
-      partly = partly || each.reason == Reason::kPartlyObserved;
-      (each.blocks ? withheld : warned) = true;
+      if (each.reason == Reason::kPartlyObserved) {
+        partly = true;
+      } else if (each.blocks) {
+        withheld = true;
+      } else if (each.reason != Reason::kDriverUnavailable) {
+        warned = true;
+      }
     }
-    if (partly) {
-      ++counts.partly_observed;
-    } else if (withheld) {
-      ++counts.withheld;
-    } else if (warned) {
-      ++counts.warned;
-    }
+    if (partly) ++counts.partly_observed;
+    if (partly && !with_partly_observed) continue;
+    if (withheld) ++counts.withheld;
+    if (warned && !withheld) ++counts.warned;
   }
   return counts;
 }
@@ -57,6 +61,10 @@ std::pair<Agreement, std::string_view> JudgeAgreement(const report::NodeReport& 
                                                       const ObserverComparison& counts,
                                                       const AdvertisedDevices& advertised) {
   if (counts.gpus == 0) return {Agreement::kUnknown, "the observer sees no GPU"};
+  const Condition* no_driver = observed.FindCondition(Reason::kDriverUnavailable);
+  if (no_driver != nullptr && counts.withheld == 0) {
+    return {Agreement::kUnknown, "the observer cannot use the driver"};
+  }
   if (advertised.capacity == 0) {
     return {Agreement::kUnknown, "no device plugin advertises GPUs on this node"};
   }
@@ -81,8 +89,9 @@ std::pair<Agreement, std::string_view> JudgeAgreement(const report::NodeReport& 
 
 ObserverComparison CompareWithPlugin(const report::NodeReport& observed,
                                      const AdvertisedDevices& advertised) {
-  ObserverComparison result = CountObservedGpus(observed);
-  std::tie(result.agreement, result.why) = JudgeAgreement(observed, result, advertised);
+  ObserverComparison result = CountObservedGpus(observed, /*with_partly_observed=*/true);
+  std::tie(result.agreement, result.why) = JudgeAgreement(
+      observed, CountObservedGpus(observed, /*with_partly_observed=*/false), advertised);
   return result;
 }
 

@@ -18,7 +18,7 @@ struct AdvertisedDevices {
 enum class Agreement { kDisagree, kUnknown, kPartlyObserved, kAgree };
 
 struct ObserverComparison {
-  // Numbers of GPUs. A partly observed GPU counts neither as withheld nor as warned of.
+  // Numbers of GPUs. Findings on a partly observed GPU count here, but not for `agreement`.
   std::int64_t gpus = 0, withheld = 0, warned = 0, partly_observed = 0;
   Agreement agreement = Agreement::kUnknown;
   std::string_view why = {};  // empty if the conditions say it all
