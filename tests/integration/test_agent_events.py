@@ -3,7 +3,7 @@
 import time
 
 from support.api.agent import EVENTS, FEATURE, NODE, agent
-from support.sim.node import eventually
+from support.sim.node import eventually, quick
 from support.sim.pci import put_on_bus
 
 __all__ = ["agent"]
@@ -97,3 +97,19 @@ def test_a_storm_of_faults_is_no_storm_of_requests(agent, node):
     node.xid(7, 48)
     agent.until_event("n1", "Xid48", "GPU 7:")
     assert len(agent.api.requests) - before < 20
+
+
+def test_a_lasting_hardware_warning_is_one_event_and_heat_is_none(agent, node):
+    plugin = agent.serve(quick())
+    node.sim("set --gpu 1 --unrepairable 1")
+    node.sim("set --gpu 2 --clock-reasons 96")  # both bits for heat
+    node.sim("set --gpu 3 --memory-used 9000")
+    file = agent.link.parent / "node.json"
+    for reason in "MemoryUnrepairable", "HardwareSlowdown", "ThermalSlowdown", "LeftoverMemory":
+        eventually(lambda reason=reason: plugin.conditions(reason=reason) and reason in file.read_text(), reason)
+    agent.start_as_in_chart()
+    assert agent.until_event("n1", "MemoryUnrepairable", "GPU 1", "replacement")[1] == "Warning"
+    agent.start_as_in_chart()
+    agent.fence(7, "later")
+    agent.until_event("n1", "Fenced", "later")
+    assert {reason: each[0] for (_, reason), each in agent.events().items()} == {"MemoryUnrepairable": 1, "Fenced": 1}
