@@ -217,9 +217,13 @@ def test_a_step_that_hangs_stops_only_what_needs_the_driver_closed(node):
     node.wait_for(HALF, allocatable=2)
     assert profiles(node) == [None, HALVES]
     assert plugin.conditions("does not end", reason="Maintenance", gpu=node.uuid(0))
+    node.allocate(1, HALF, pod="train")
     node.write_config(config("all-7g.80gb") | impatient)
     waiting = until_condition(plugin, "MigChangePending", "a driver call of GPU 0 that hangs")
     assert waiting["gpu"] == node.uuid(1) and "reboot" in waiting["nextStep"]
+    eventually(lambda: plugin.conditions(reason="MigChangePending", pods=["train"]), "the pod is seen")
+    assert not plugin.conditions(awaitsPods=True)  # deleting it would not help
+    node.do("release", pod="train")
     node.sim(hang, "--ok")
     until_state(plugin, "all-7g.80gb")
 

@@ -11,6 +11,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "dra/devices.h"
+#include "report/awaited_pods.h"
 #include "report/dra_rules.h"
 
 namespace ndp::dra {
@@ -374,10 +375,11 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
                                         held->by_claim ? "a claim" : "the device plugin")
                           : fmt::format("a pod may hold it as {}, from another device plugin",
                                         held->foreign_id),
-           .next_step = "none: it is free when the pod has ended",
+           .next_step = report::kAwaitPodsStep,
            .blocks = true,
            .cause = Cause::kTransition,
-           .remedy = Remedy::kWait});
+           .remedy = Remedy::kWait,
+           .awaits_pods = true});
     }
   }
   return conditions;

@@ -6,6 +6,7 @@
 
 #include "base/text.h"
 #include "report/advice_text.h"
+#include "report/awaited_pods.h"
 #include "status/summary.h"
 
 namespace ndp::status {
@@ -46,7 +47,11 @@ bool SaysTheSame(const ConditionReport& a, const ConditionReport& b) {
   return a.reason == b.reason && a.message == b.message;
 }
 
-void AddPods(const ConditionReport& condition, Problem::Line& line) {
+void AddPods(const NodeReport& node, const ConditionReport& condition, Problem::Line& line) {
+  for (const std::string& pod : report::AwaitedPods(node, condition)) {
+    line.awaits_pods = true;
+    if (std::ranges::count(line.pods, pod) == 0) line.pods.push_back(pod);
+  }
   if (!condition.next_step.contains("pod")) return;
   for (const std::string& uid : condition.pods) {
     const auto named = condition.pod_names.find(uid);
@@ -101,7 +106,7 @@ std::vector<Subject> SubjectsOf(const NodeReport& node, const GpuReport* only) {
     if (line == at->lines.end())
       line = at->lines.insert(line, {.condition = condition, .devices = 0});
     ++line->devices;
-    AddPods(*condition, *line);
+    AddPods(node, *condition, *line);
   }
   std::ranges::stable_sort(subjects, {}, [](const Subject& each) {
     return std::pair(each.rank, -static_cast<int>(each.tone));
@@ -113,11 +118,12 @@ bool AreAlike(const Subject& a, const Subject& b) {
   return a.is_gpu && b.is_gpu &&
          std::ranges::equal(a.lines, b.lines, [](const auto& one, const auto& other) {
            return SaysTheSame(*one.condition, *other.condition) &&
+                  one.awaits_pods == other.awaits_pods &&
                   Generalize(*one.condition).text == Generalize(*other.condition).text;
          });
 }
 
-Problem Merge(const std::vector<const Subject*>& alike) {
+Problem Merge(const NodeReport& node, const std::vector<const Subject*>& alike) {
   const Subject& first = *alike.front();
   std::vector<std::string> names;
   names.reserve(alike.size());
@@ -143,6 +149,7 @@ Problem Merge(const std::vector<const Subject*>& alike) {
       continue;
     }
     line.step = alike.size() == 1 ? condition.next_step : Generalize(condition).text;
+    if (condition.reason == Reason::kHeldByPod) line.step = report::NextStepOf(node, condition);
     for (std::size_t n = 0; alike.size() > 1 && n < alike.size(); ++n) {
       const Problem::Line& its = alike[n]->lines[i];
       const std::string command = Generalize(*its.condition).command;
@@ -152,6 +159,7 @@ Problem Merge(const std::vector<const Subject*>& alike) {
         if (std::ranges::count(line.pods, pod) == 0) line.pods.push_back(pod);
       }
     }
+    if (line.awaits_pods) line.step += report::DeletePodsClause(line.pods);
   }
   return problem;
 }
@@ -169,7 +177,7 @@ std::vector<Problem> ProblemsOf(const NodeReport& node, const GpuReport* gpu) {
   }
   std::vector<Problem> problems;
   problems.reserve(groups.size());
-  for (const auto& group : groups) problems.push_back(Merge(group));
+  for (const auto& group : groups) problems.push_back(Merge(node, group));
   return problems;
 }
 

@@ -22,6 +22,7 @@ struct Problem {
     std::string step;
     std::vector<Command> commands;  // then the first of these commands, for each GPU
     std::vector<std::string> pods;  // that the step is about
+    bool awaits_pods = false;       // the step then ends with the command that deletes them
   };
   std::string subject;  // "GPU 3", "GPUs 0, 1", "nvidia.com/gpu"; empty for the node
   Tone tone = Tone::kWarn;

@@ -9,6 +9,7 @@
 
 #include "base/ids.h"
 #include "mps/status_files.h"
+#include "report/awaited_pods.h"
 
 namespace ndp::ledger {
 namespace {
@@ -134,11 +135,12 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
             {.target = device.target(resource.name),
              .reason = Reason::kHeldByPod,
              .message = fmt::format("a pod still holds it as {}, from before the change", *holder),
-             .next_step = pods_unknown ? "when the pod has ended, take the step of PodsUnknown"
-                                       : "none: it is free when the pod has ended",
+             .next_step = std::string(report::kAwaitPodsStep) +
+                          (pods_unknown ? report::kThenPodsUnknown : ""),
              .blocks = true,
              .cause = Cause::kTransition,
-             .remedy = Remedy::kWait});
+             .remedy = Remedy::kWait,
+             .awaits_pods = true});
       }
     }
   }

@@ -77,7 +77,8 @@ struct Job {
   Reason reason;
   std::string what;  // "the reset"; " waits for …" or " is under way" follows
   std::string next_step;
-  Duration limit{};  // after this time it counts as hanging
+  std::string step_for_pods = {};  // while pods hold it up; empty if it is not worth deleting one
+  Duration limit{};                // after this time it counts as hanging
   // False if it destroys and resets nothing. Then it can run beside a driver call that hangs.
   bool needs_closed_driver = true;
   bool resets_gpu = false;  // then it fails if any program has the GPU open

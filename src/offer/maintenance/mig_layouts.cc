@@ -9,6 +9,7 @@
 #include "base/one_line.h"
 #include "inventory/expected_gpus.h"
 #include "maintenance/mig_step.h"
+#include "report/awaited_pods.h"
 #include "report/mig_labels.h"
 
 namespace ndp::maintenance {
@@ -424,6 +425,7 @@ Job MigLayouts::JobFor(const GpuPlan& plan, const Pass& pass) const {
           .what = pass.What(),
           .next_step = pass.NextStep(
               "end or delete the pods that hold these devices, if any; a layout evicts no pod"),
+          .step_for_pods = pass.restores ? "" : report::kAwaitPodsStep,
           .limit = std::max(pass.facts.settings.health.watchdog, kShortestStepLimit),
           // A session that stays open would keep showing destroyed instances.
           .needs_closed_driver = !plan.changes.destroy.empty() || StepResetsGpu(plan),

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "health/xid.h"
 #include "inventory/selection.h"
+#include "report/awaited_pods.h"
 
 namespace ndp::maintenance {
 namespace {
@@ -182,15 +183,14 @@ void AddResetConditions(const Facts& facts, const std::string& uuid, const Reset
 Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
   reset.leaves_trace =
       !gpu.mig.empty() || (gpu.mig_mode && gpu.mig_mode->current != gpu.mig_mode->pending);
+  const std::string give_up = reset.automatic ? "" : "; to give up: ndp reset <GPU> --cancel";
   return {.id = "reset " + (reset.automatic ? reset.gpu : reset.id),
           .gpu = reset.gpu,
           .targets = {{.gpu = reset.gpu}},
           .reason = Reason::kResetWaits,
           .what = reset.automatic ? "the automatic reset" : "the reset",
-          .next_step =
-              reset.automatic
-                  ? "end the pods that hold the GPU, if any"
-                  : "end the pods that hold the GPU, if any; to give up: ndp reset <GPU> --cancel",
+          .next_step = "delete the pods that hold the GPU, if any" + give_up,
+          .step_for_pods = report::kAwaitPodsStep + give_up,
           .limit = kWatchdogsPerReset * facts.settings.health.watchdog,
           .resets_gpu = true,
           .work = reset};

@@ -1,4 +1,5 @@
 #include "maintenance/rounds.h"
+#include "report/awaited_pods.h"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -111,10 +112,10 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
     const Job& job = jobs[i];
     if (IsUnderWay(job)) continue;
     const bool hang = !HangInTheWay(facts, job.gpu, job.needs_closed_driver).empty();
-    std::string next_step = job.next_step;
-    if (MayWaitForEndedPod(job, facts)) {
-      next_step = "when the pods have ended, take the step of PodsUnknown";
-    }
+    const bool awaits_pods =
+        !hang && !job.step_for_pods.empty() && !facts.ledger.PodsOf(job.targets, {}).empty();
+    std::string next_step = awaits_pods ? job.step_for_pods : job.next_step;
+    if (MayWaitForEndedPod(job, facts)) next_step += report::kThenPodsUnknown;
     if (hang) next_step = kAfterHang;
     if (obstacles[i] == kUntilAlone) next_step = kEndOthers;
     AddForTargets({.reason = job.reason,
@@ -122,7 +123,8 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
                               (obstacles[i].empty() ? "for other maintenance" : obstacles[i]),
                    .next_step = std::move(next_step),
                    .cause = Cause::kTransition,
-                   .remedy = Remedy::kWait},
+                   .remedy = Remedy::kWait,
+                   .awaits_pods = awaits_pods},
                   job.gpu, job.targets, conditions);
     if (hang) actions.WakeAt(now + kHangPoll);
   }

@@ -46,8 +46,9 @@ std::size_t CommandLength(std::string_view text) {
 
 // Code in backticks can also be a part of its sentence, as in "`ndp status` says why".
 bool IsAdvised(std::string_view before, std::string_view code) {
-  constexpr std::string_view kPrograms[] = {"kubectl label ", "kubectl delete ", "kubectl -n ",
-                                            "nvidia-smi ",    "systemctl ",      "sudo "};
+  constexpr std::string_view kPrograms[] = {"kubectl label ",      "kubectl delete ", "kubectl -n ",
+                                            "nvidia-smi ",         "systemctl ",      "sudo ",
+                                            "kubectl get pods -A "};
   return (before.ends_with("run ") && !AfterProgram(code).empty()) ||
          std::ranges::any_of(kPrograms,
                              [&](std::string_view each) { return code.starts_with(each); });

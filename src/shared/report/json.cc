@@ -158,6 +158,7 @@ struct ReportFormat {
     IfAny(io, "nextStep", condition.next_step);
     io("since", condition.since);
     io("count", condition.count, !node_file);
+    io("awaitsPods", condition.awaits_pods, condition.awaits_pods && !node_file);
     IfAny(io, "pods", condition.pods);
     IfAny(io, "podNames", condition.pod_names);
     io("evictAt", condition.evict_at);

@@ -1,0 +1,75 @@
+#include "report/awaited_pods.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <iterator>
+#include <map>
+
+#include "base/text.h"
+
+namespace ndp::report {
+
+std::vector<std::string> PodsOn(const NodeReport& node, const Target& target) {
+  const auto gpu = std::ranges::find(node.gpus, target.gpu, &GpuReport::uuid);
+  if (target.gpu.empty() || gpu == node.gpus.end()) return {};
+  if (!target.gpu_instance) return gpu->pods;
+  std::vector<std::string> pods;
+  for (const MigReport& mig : gpu->mig_devices) {
+    if (target.Overlaps({"", gpu->uuid, mig.gpu_instance, mig.compute_instance}))
+      std::ranges::copy(mig.pods, std::back_inserter(pods));
+  }
+  return pods;
+}
+
+std::vector<std::string> AwaitedPods(const NodeReport& node, const ConditionReport& condition) {
+  if (!condition.blocks || !(condition.awaits_pods || condition.reason.properties().waits_for_pods))
+    return {};
+  // The condition's own list lacks the pods that hold the device under its previous resource name.
+  std::vector<std::string> pods = PodsOn(node, condition.target);
+  for (const std::string& uid : condition.pods) {
+    const auto named = condition.pod_names.find(uid);
+    const std::string& name = named == condition.pod_names.end() ? uid : named->second;
+    if (std::ranges::count(pods, name) == 0) pods.push_back(name);
+  }
+  // No field says which of the pods on a shared device are outdated.
+  if (condition.reason == Reason::kOutdatedAllocation && pods.size() > 1) return {};
+  return pods;
+}
+
+std::string NextStepOf(const NodeReport& node, const ConditionReport& condition) {
+  if (condition.reason != Reason::kHeldByPod || condition.awaits_pods ||
+      AwaitedPods(node, condition).empty()) {
+    return condition.next_step;
+  }
+  return std::string(kAwaitPodsStep) +
+         (node.HasCondition(Reason::kPodsUnknown) ? kThenPodsUnknown : "");
+}
+
+std::string DeletePodsClause(std::span<const std::string> pods) {
+  constexpr std::size_t kMostPods = 8;
+  if (pods.empty()) return "";
+  std::map<std::string_view, std::string> by_namespace;
+  std::size_t named = 0;
+  for (const std::string& pod : pods) {
+    const auto parts = Split(pod, '/');
+    if (parts.size() != 2 || !std::ranges::all_of(parts, IsDns1123Subdomain)) continue;
+    by_namespace[parts[0]].append(" ").append(parts[1]);
+    if (++named == kMostPods) break;
+  }
+  if (named == 0) {
+    return fmt::format(
+        "; to find the pod with the UID {}: `kubectl get pods -A -o "
+        "custom-columns=:metadata.uid,:metadata.namespace,:metadata.name`",
+        Join(pods.first(std::min(pods.size(), kMostPods)), " or "));
+  }
+  std::vector<std::string> commands;
+  for (const auto& [name_space, names] : by_namespace)
+    commands.push_back(fmt::format("`kubectl delete pod -n {}{}`", name_space, names));
+  const std::string which = named < pods.size()
+                                ? fmt::format("{} of the {} pods", named, pods.size())
+                                : (named == 1 ? "the pod" : "the pods");
+  return fmt::format("; to delete {}: {}", which, Join(commands, ", "));
+}
+
+}  // namespace ndp::report
