@@ -66,8 +66,9 @@ constexpr DegradedCheck kUncorrectableEcc{
     Remedy::kReset};
 constexpr DegradedCheck kLeftoverMemory{
     Reason::kLeftoverMemory, &Reactions::leftover_memory,
-    "run nvidia-smi on the node and end the process that is in no pod; if there is none: ndp reset "
-    "<GPU>; if it is meant to run, set health.degraded.leftoverMemory to ignore"};
+    "run nvidia-smi on the node to find the process: it runs on the host, or in a pod that has not "
+    "requested this GPU; stop it, or let its pod request a GPU; if there is none: ndp reset <GPU>; "
+    "if it is meant to run, set health.degraded.leftoverMemory to ignore"};
 constexpr DegradedCheck kVgpuUnlicensed{
     Reason::kVgpuUnlicensed, &Reactions::vgpu_license,
     "read the log of nvidia-gridd; check its token, and that it reaches the licence server"};
