@@ -1,9 +1,19 @@
 """`kubectl ndp`, started by a real kubectl, in states that the real scheduler and kubelet make."""
 
+import contextlib
+import re
+import subprocess
+
+import yaml
+
+from support.api.fleet import kubectl
 from support.cluster.cluster import EVENTS, NODE, OURS, PODS
 from support.cluster.kubectl import until_printed
+from support.cluster.workloads import Deployment, deployment_controllers
 from support.containers.node import main_container
 from support.sim.node import GPU
+
+CONFIG_LABEL = "nvidia.com/device-plugin.config"
 
 
 def test_a_pod_that_waits_for_a_node(cluster):
@@ -52,3 +62,26 @@ def test_a_pod_from_a_cordoned_node_to_a_lost_plugin(cluster):
     assert "Not known" not in until_printed(cluster, "nothing is wrong with its GPU", "why", runs.name)
     cluster.helm("uninstall", OURS)
     assert "the state of its GPU is not known" in until_printed(cluster, "no device plugin runs", "why", runs.name)
+
+
+def test_time_slicing_under_a_deployment_that_holds_the_only_gpu(cluster):
+    whole = {"version": "v1", "devices": {"include": [0]}}
+    shared = whole | {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}}
+    cluster.deploy("install", "config.default=whole",
+                   configs={"whole": yaml.safe_dump(whole), "shared": yaml.safe_dump(shared)})
+    cluster.rolled_out(gpus=1)
+    with deployment_controllers(cluster), contextlib.ExitStack() as undo:
+        server = Deployment(cluster, "server")
+        old = server.serving()
+        second = cluster.pod("second", {GPU: 1})
+        undo.callback(cluster.label_node, {CONFIG_LABEL: None})
+        with cluster.untouched(old):
+            cluster.label_node({CONFIG_LABEL: "shared"})
+            said = until_printed(cluster, "kubectl delete pod", "why", second.name)
+            (command,) = re.findall(r"^ *(kubectl delete pod .*)", said, re.MULTILINE)
+            assert "Broken" not in said
+            for args in (), ("why", old.name), ("node", cluster.name, "status"):
+                assert "a rolling restart is not enough" in " ".join(until_printed(cluster, command, *args).split())
+        env = {"PATH": str(kubectl().parent), "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}
+        subprocess.run(command.split(), env=env, timeout=180, check=True)
+        assert server.serving(after=old).gpu_nodes() == second.running().gpu_nodes()

@@ -110,7 +110,8 @@ def test_mistakes_and_faults_with_claims_get_a_step_that_helps(fleet):
 
 
 def held(*uids, **names):
-    return {"reason": "HeldByPod", "blocks": True, "cause": "transition", "pods": [*uids, *names], "podNames": names}
+    return {"reason": "HeldByPod", "blocks": True, "cause": "transition", "remedy": "wait",
+            "pods": [*uids, *names], "podNames": names}
 
 
 def test_gpus_that_wait_for_the_device_plugins_pods_are_not_broken(fleet):
@@ -125,11 +126,13 @@ def test_gpus_that_wait_for_the_device_plugins_pods_are_not_broken(fleet):
     waits = "3 devices wait for pods from before the change: ml/serve, ml/train"
     assert fleet.run().split()[:8] == ["NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN", "API", "WHY"]
     assert row_of(fleet, "plain") == "plain L4 8 8 0 0 device-plugin"
-    assert row_of(fleet, "n1") == f"n1 L4 8 5 4 0 dra {waits}"
+    assert row_of(fleet, "n1").startswith(f"n1 L4 8 5 4 0 dra {waits};")
+    assert row_of(fleet, "n1").endswith("`kubectl delete pod -n ml serve train`")
     # The plugin hides their names.
     fleet.add_plugin("n1", usesDra=True, conditions=[held(uid_of(fleet, "train"), uid_of(fleet, "serve"))])
     node = fleet.nodes()["n1"]
-    assert (node["held"], node["used"], node["waitsFor"], node["why"]) == (3, 4, ["ml/serve", "ml/train"], waits)
+    assert (node["held"], node["used"], node["waitsFor"]) == (3, 4, ["ml/serve", "ml/train"])
+    assert node["why"].startswith(waits) and "kubectl delete pod -n ml train serve" in node["why"]
     assert node["resources"] == {GPU: {"capacity": 8, "allocatable": 5, "used": 4}}
 
     fleet.api.delete("/api/v1/nodes/plain")
@@ -144,7 +147,8 @@ def test_claims_are_counted_after_the_way_back(fleet):
     fleet.add_pod("ml/new", "n1")
     add_claim(fleet, "plain", has=[0, 1], pods=["plain"])
     add_claim(fleet, "one", has=[2], pods=["a", "b"])
-    assert row_of(fleet, "n1") == "n1 L4 8 5 4 0 3 devices wait for pods from before the change: ml/a, ml/b, ml/plain"
+    assert row_of(fleet, "n1").startswith(
+        "n1 L4 8 5 4 0 3 devices wait for pods from before the change: ml/a, ml/b, ml/plain;")
     assert fleet.nodes()["n1"]["resources"] == {GPU: {"capacity": 8, "allocatable": 5, "used": 4}}
     # The scheduler counts the plain pod twice.
     fleet.add_pod("ml/p", gpus=3, phase="Pending", conditions=REFUSED)
@@ -155,7 +159,7 @@ def test_claims_are_counted_after_the_way_back(fleet):
     fleet.add_plugin("n1", conditions=[fault, held("uid-a")],
                      resources=[{"name": GPU, "unhealthy": {"HeldByPod": 2, "Xid79": 1}}])
     node = fleet.nodes()["n1"]
-    assert (node["held"], node["broken"]) == (2, 1) and node["why"].endswith("ml/plain; GPU 2: XID 79")
+    assert (node["held"], node["broken"]) == (2, 1) and node["why"].endswith("; GPU 2: XID 79")
 
 
 def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):

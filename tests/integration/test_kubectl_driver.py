@@ -32,16 +32,18 @@ def test_a_privileged_pod_sees_other_gpus(fleet):
     ("Error", "CUDA driver version is insufficient for CUDA runtime version", "update the driver"),
     ("Error", "x" * 900 + " cudaGetDeviceCount(): Error 803: system has unsupported display driver", "/usr/local/ndp"),
     ("Error", "cudaGetDeviceCount(): Error 804: forward compatibility was attempted", "cdi-mounts"),
-    ("Error", "curl: error 35", "kubectl logs"),
+    ("Error", "curl: error 35", "Next step: kubectl logs -n ml train -c c"),
     ("StartError", "hook #0: failed to create link libcuda.so: device or resource busy", "remove NVIDIA_VISIBLE"),
     ("StartError", "error mounting /etc/nvidia/rc.d/20-ndp.conf: read-only file system", "subPath"),
     ("StartError", "unresolvable CDI devices management.nvidia.com/gpu=GPU-1", "deviceListStrategy=auto"),
+    ("StartError", "unresolvable CDI devices nvidia.com/gpu=GPU-1", "deviceIDStrategy=index"),
+    ("StartError", "unresolvable CDI devices k8s.device-plugin.nvidia.com/gpu=GPU-1", "cdi.specDir"),
     ("StartError", "failed to set MOUNT_ATTR_IDMAP on /dev/null", "deviceListStrategy=auto"),
     ("StartError", "error creating device nodes: mount /dev/nvidia0: no such file", "remove hostUsers"),
     ("StartError", "error executing hook `/usr/bin/nvidia-ctk` (exit code: 1)", "update crun"),
     ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: cuda>=12.8", "an older CUDA"),
     ("StartError", "nvidia-container-cli: requirement error: unsatisfied condition: brand=tesla", "NVIDIA_REQUIRE_"),
-    ("StartError", LOST, "=void and deviceListStrategy=auto in ndp's chart, and create"),
+    ("StartError", LOST, "deviceListStrategy=auto in ndp's chart (also remove runtimeClassName and securityContext"),
 ], ids=lambda it: it[-20:])
 @pytest.mark.parametrize("phase", ["Running", "Failed"])
 def test_a_known_error_gets_its_remedy(fleet, phase, reason, message, step):
@@ -123,3 +125,36 @@ def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
         {"reason": "MigModeIgnored", "gpu": "GPU-0", "blocks": False, "message": "MIG mode is on",
          "nextStep": "turn it off"}])
     assert "it runs, but MIG mode is on" in why(fleet)
+
+
+@pytest.mark.parametrize(("message", "step"), [
+    ("NCCL WARN Error: failed to extend /dev/shm/nccl-a to 9 bytes", "medium: Memory"),
+    ("transport/nvls.cc:1 NCCL WARN Cuda failure 999 'unknown error'", "reboot node n1"),
+    ("NCCL: CUDA error 401", "reboot node n1"),
+    ("OpenEncodeSessionEx failed: unsupported device (2)", "driver branch"),
+    ("cuInit: error 100", "CUDA_VISIBLE_DEVICES"), ("RuntimeError: No CUDA GPUs are available", "n1 doctor"),
+    ("CUDA_ERROR_UNKNOWN", "nvidia-modprobe"), ("CUDA-capable device(s) is/are busy or unavailable", "compute-mode"),
+    ("CUDA error 221", "install that library"), ("CUDA error 802", "fabricmanager"), ("CUDA error 805", "n1 status"),
+    ("CUDA error 205", "/dev/shm"), ("CUDA error 804", "reboot the node"),
+    ("cuda: error 1000", None), ("cuda: error 350", None), ("nvidia/cuda: HTTP error 401", None),
+    ("unresolvable CDI devices nvidia.com/gpu=0", None)])
+def test_a_crashing_container_gets_a_likely_cause_and_its_own_log(fleet, message, step):
+    fleet.add_pod("ml/train", "n1", phase="Pending", initContainerStatuses=[
+        {"name": "warm", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+         "lastState": {"terminated": {"reason": "Error", "exitCode": 1, "message": message}}}])
+    said = why(fleet)
+    assert "kubectl logs -n ml train -c warm --previous" in said
+    assert ("Likely cause" in said) == bool(step) and (step or "") in said.partition("Next step")[2]
+
+
+def test_a_pod_can_use_gpus_through_its_runtime_class_alone(fleet):
+    fleet.add_pod("ml/train", "n1", gpus=0)
+    fleet.api.objects[POD]["spec"]["runtimeClassName"] = "nvidia"
+    assert "may still give it the node's GPUs" in why(fleet)
+
+
+@pytest.mark.parametrize("name", ["NVIDIA_VISIBLE_DEVICES", "NVIDIA_IMEX_CHANNELS", "NVIDIA_GDRCOPY"])
+def test_cdi_mounts_ignores_the_variables_of_a_pod(fleet, name):
+    fleet.add_plugin("n1", gpus=[], deviceList={"strategy": "cdi-mounts"})
+    fleet.api.objects[POD]["spec"]["containers"][0]["env"] = [{"name": name, "value": "0"}]
+    assert f"sets {name}, which cdi-mounts ignores" in why(fleet)

@@ -37,6 +37,11 @@ def test_a_rolling_update_that_waits_for_its_own_gpu(fleet, holder, replicas, un
     add_pod(fleet, "new", "", of_set("llm-new"), **REFUSED)
     said = fleet.run("why", "ml/new")
     assert ("maxUnavailable: 1" in said, "ready: holder" in said, "wait until" not in said) == (stuck,) * 3, said
+    fleet.add_node("other-pool", gpus=2, healthy=1)
+    for cordoned in False, True:
+        fleet.api.objects["/api/v1/nodes/other-pool"]["spec"] = {"unschedulable": cordoned}
+        said = fleet.run("why", "ml/new")
+        assert ("maxUnavailable: 1" in said) == stuck and "Broken devices: 1" in said, said
 
 
 @pytest.mark.parametrize(("node", "metadata", "status", "step"), [

@@ -10,13 +10,17 @@ ndp_library(NAME kubectl
     why/why.cc why/why_claims.cc why/why_driver.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
     node/node.cc why/rollout.cc why/why_deleted.cc
+    fleet_reports.cc node_view.cc
+    why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
   HDRS dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
     observe/compare.h observe/observe.h
     move/move.h move/move_check.h move/move_step.h
     node/node.h
-    why/rollout.h why/why.h
+    fleet_reports.h node_view.h
+    why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
     top/top.h top/top_memory.h
   DEPS base os doc config args kube report
-  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc)
+  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc node_view_test.cc
+  TEST_DEPS inventory resources ledger dra status)

@@ -16,6 +16,7 @@
 #include "kubectl/move/move_step.h"
 #include "kubectl/plugin.h"
 #include "report/advice_text.h"
+#include "report/awaited_pods.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
@@ -65,7 +66,7 @@ void RaiseTo(const DeviceCounts& least, DeviceCounts& counts) {
 
 void SortByNeed(std::vector<NodeGpus>& nodes) {
   std::ranges::sort(nodes, {}, [](const NodeGpus& node) {
-    return std::tuple(!node.needs_attention(), -node.broken(), node.held() == 0,
+    return std::tuple(!node.needs_attention(), -node.broken(), node.waiting() == 0,
                       node.config_warning.empty(), !node.cordoned, std::string_view(node.name));
   });
 }
@@ -94,6 +95,10 @@ std::string WhyOf(const NodeGpus& node) {
                                 held == 1 ? "device waits" : "devices wait",
                                 pods.empty() ? "" : ": ", fmt::join(pods, ", ")));
   }
+  for (const NodeFinding& wait : node.Waits()) {
+    // A change of the API is a part of the fault.
+    if (!wait.reason.properties().hinders_api) parts.push_back("waiting: " + wait.Text());
+  }
   if (node.offers_any() && node.missing() > 0)
     parts.push_back(fmt::format("it lacks {} of its {} GPUs", node.missing(), node.gpus()));
   if (!node.config_warning.empty())
@@ -111,7 +116,8 @@ bool ShowsApi(const Fleet& fleet) {
 }
 
 bool IsPlain(const NodeGpus& node) {
-  return !node.needs_attention() && node.held() == 0 && node.config_warning.empty();
+  return !node.needs_attention() && node.waiting() == 0 && node.reported_waits.empty() &&
+         node.config_warning.empty();
 }
 
 // A device of a slice is listed once for each of its shares.
@@ -123,6 +129,7 @@ std::int64_t CountDistinct(const std::vector<SliceDevice>& devices, std::size_t 
 
 struct Totals {
   std::int64_t nodes = 0, gpus = 0, allocatable = 0, used = 0, held = 0, broken = 0;
+  std::int64_t changing = 0, fenced = 0, degraded = 0;
 
   Totals& Add(const NodeGpus& node) {
     ++nodes;
@@ -131,6 +138,10 @@ struct Totals {
     used += node.used;
     held += node.held();
     broken += node.broken();
+    if (!node.reported) return *this;
+    changing += node.reported->changing;
+    fenced += node.reported->fenced;
+    degraded += node.reported->degraded_gpus;
     return *this;
   }
 };
@@ -175,11 +186,16 @@ std::string Summary(const Fleet& fleet) {
   Totals sum;
   for (const NodeGpus& node : fleet.nodes) sum.Add(node);
   const auto attention = std::ranges::count_if(fleet.nodes, &NodeGpus::needs_attention);
-  return fmt::format("GPU nodes: {}, {}. Devices: {} allocatable{}{}, {} broken.", sum.nodes,
-                     attention == 0 ? "all healthy" : fmt::format("{} with problems", attention),
-                     sum.allocatable, fleet.knows_used ? fmt::format(", {} in use", sum.used) : "",
-                     sum.held > 0 ? fmt::format(", {} waiting for pods", sum.held) : "",
-                     sum.broken);
+  std::string text = fmt::format(
+      "GPU nodes: {}, {}. Devices: {} allocatable", sum.nodes,
+      attention == 0 ? "all healthy" : fmt::format("{} with problems", attention), sum.allocatable);
+  if (fleet.knows_used) text += fmt::format(", {} in use", sum.used);
+  if (sum.held > 0) text += fmt::format(", {} waiting for pods", sum.held);
+  if (sum.changing > 0) text += fmt::format(", {} waiting for a change", sum.changing);
+  text += fmt::format(", {} broken", sum.broken);
+  if (sum.fenced > 0) text += fmt::format(" ({} only fenced)", sum.fenced);
+  if (sum.degraded > 0) text += fmt::format(". Degraded GPUs: {}", sum.degraded);
+  return text + ".";
 }
 
 }  // namespace
@@ -288,7 +304,7 @@ bool NodeGpus::LabelsConfirm(const std::string& resource) const {
 std::int64_t NodeGpus::missing() const {
   if (!offers_all) return 0;
   if (faulty_while_changing) return unlisted_gpus;
-  if (!offers_any()) return gpus();
+  if (!offers_any()) return waiting() > 0 ? unlisted_gpus : gpus();
   const std::int64_t listed =
       devices.empty() ? capacity() : CountDistinct(devices, &SliceDevice::id);
   const bool alike =
@@ -300,9 +316,19 @@ std::int64_t NodeGpus::missing() const {
 }
 
 std::int64_t NodeGpus::broken() const {
-  return faulty_while_changing.value_or(
-             std::max<std::int64_t>(capacity() - allocatable() - held(), 0) + left_out) +
+  const std::int64_t unhealthy = capacity() - allocatable() + (reported ? reported->left_out : 0);
+  return faulty_while_changing.value_or(std::max<std::int64_t>(unhealthy - waiting(), 0)) +
          missing();
+}
+
+std::vector<NodeFinding> NodeGpus::Waits() const {
+  std::vector<std::string> pods = AwaitedPods(*this);
+  if (!reported_waits.empty() || pods.empty()) return reported_waits;
+  return {{.impact = Impact::kHeld,
+           .reason = Reason::kHeldByPod,
+           .messages = {"the node has changed how it advertises its GPUs"},
+           .next_step = report::kAwaitPodsStep,
+           .awaited_pods = std::move(pods)}};
 }
 
 std::int64_t NodeGpus::Free(const std::string& resource) const {
@@ -310,6 +336,14 @@ std::int64_t NodeGpus::Free(const std::string& resource) const {
   if (found == resources.end()) return 0;
   const NodeResource& counts = found->second;
   return std::max<std::int64_t>(counts.allocatable - counts.used + counts.used_and_withheld, 0);
+}
+
+bool NodeGpus::Withholds(const DeviceCounts& wanted) const {
+  return std::ranges::any_of(wanted, [this](const auto& device) {
+    const auto found = resources.find(device.first);
+    return found != resources.end() && found->second.capacity >= device.second &&
+           found->second.withheld() > 0;
+  });
 }
 
 NodeGpus* Fleet::NodeOf(const doc::Value& object) {
@@ -422,6 +456,16 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
   if (!fleet.dead_pods.empty()) print(fleet.dead_pods.Text(width));
 }
 
+std::string CoverageText(const Fleet& fleet) {
+  const auto answered = std::ranges::count_if(
+      fleet.nodes, [](const NodeGpus& node) { return node.reported.has_value(); });
+  if (!fleet.queried || answered == std::ranges::count_if(fleet.nodes, &NodeGpus::ready)) return "";
+  return fmt::format(
+      "Queried {} of {} nodes, and {} answered. Degraded GPUs on the other nodes appear only in "
+      "events and metrics.",
+      *fleet.queried, fleet.nodes.size(), answered);
+}
+
 void PrintFleetJson(Fleet& fleet, const Print& print) {
   SortByNeed(fleet.nodes);
   const auto item = [&fleet](std::size_t i) {
@@ -443,9 +487,15 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
                                   {"broken", node.broken()},
                                   {"missing", node.missing()},
                                   {"held", node.held()},
+                                  {"waiting", node.waiting()},
+                                  {"reported", node.reported.has_value()},
                                   {"waitsFor", std::vector<doc::Value>(pods.begin(), pods.end())},
                                   {"why", WhyOf(node)}});
     if (fleet.knows_used) json.Set("used", node.used);
+    if (node.reported) {
+      json.Set("fenced", node.reported->fenced);
+      json.Set("degraded", node.reported->degraded_gpus);
+    }
     if (node.has_other_api()) json.Set("askedApi", node.asked_api);
     if (!node.moving_to.empty()) json.Set("movingTo", node.moving_to);
     return json;

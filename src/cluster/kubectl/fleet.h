@@ -13,6 +13,7 @@
 
 #include "doc/value.h"
 #include "kubectl/dead_pods.h"
+#include "kubectl/node_view.h"
 #include "kubectl/print.h"
 #include "kubectl/slices.h"
 #include "report/node_report.h"
@@ -53,6 +54,14 @@ struct NodeResource {
   std::int64_t withheld() const { return capacity > allocatable ? capacity - allocatable : 0; }
 };
 
+// What the plugin's report says of a node's devices.
+struct ReportedCounts {
+  std::int64_t held = 0, changing = 0, fenced = 0;  // of those that are not allocatable
+  // Unhealthy devices that its slices omit, because the API server drops taints.
+  std::int64_t left_out = 0;
+  std::int64_t degraded_gpus = 0;
+};
+
 struct NodeGpus {
   explicit NodeGpus(const doc::Value& node);
 
@@ -62,8 +71,8 @@ struct NodeGpus {
   std::int64_t replicas = 1;  // of each GPU, if the labels tell it
   // If the plugin was asked: the GPUs that it offers, and those that only the PCI bus has.
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
-  // If the plugin was asked: faulty devices that its slices omit, because the server drops taints.
-  std::int64_t left_out = 0;
+  std::optional<ReportedCounts> reported;  // set if the plugin has answered
+  std::vector<NodeFinding> reported_waits;
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
   // counts under the name of its class.
@@ -93,7 +102,11 @@ struct NodeGpus {
   std::int64_t Sum(std::int64_t NodeResource::* count) const;
   std::int64_t capacity() const { return Sum(&NodeResource::capacity); }
   std::int64_t allocatable() const { return Sum(&NodeResource::allocatable); }
-  std::int64_t held() const { return Sum(&NodeResource::held); }
+  std::int64_t held() const { return reported ? reported->held : Sum(&NodeResource::held); }
+  // Devices that are withheld only for a change, including the held ones.
+  std::int64_t waiting() const { return held() + (reported ? reported->changing : 0); }
+  // What they wait for. Without a report, the taints and claims may tell it.
+  std::vector<NodeFinding> Waits() const;
   std::int64_t gpus() const;
   // "dra" or "device-plugin"; empty if it is not known.
   std::string_view api() const;
@@ -104,13 +117,15 @@ struct NodeGpus {
   bool offers_any() const { return capacity() > 0; }
   // GPUs that the labels or the plugin count, but the kubelet does not.
   std::int64_t missing() const;
-  // Devices that are Unhealthy but not held, and missing GPUs.
+  // Devices that are Unhealthy and not known to be waiting, and missing GPUs.
   std::int64_t broken() const;
   bool needs_attention() const {
     return broken() > 0 || !ready || !fault.empty() || !offers_any() || has_other_api() ||
            !moving_to.empty();
   }
   std::int64_t Free(const std::string& resource) const;
+  // Whether it has enough devices of one of these resources, but not all are allocatable.
+  bool Withholds(const DeviceCounts& wanted) const;
 };
 
 struct Fleet {
@@ -121,6 +136,10 @@ struct Fleet {
   std::set<std::string> capacities;     // the names that the devices of slices have
   DeadPods dead_pods;
   bool knows_used = true;
+  std::optional<std::size_t> queried;  // nodes whose plugin was asked for faults
+
+  // Then only the plugins of some nodes are asked.
+  bool is_large() const { return nodes.size() > 20; }
 
   // The node in `spec.nodeName`, or null.
   NodeGpus* NodeOf(const doc::Value& object);
@@ -143,6 +162,8 @@ void CountPod(const doc::Value& pod, Fleet& fleet);
 // These sort the nodes again: those that need attention come first. `all`: list each healthy node
 // too, even if there are many. `width`: of the terminal; 0: each node has exactly one line.
 void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print);
+// Says how many nodes the overview knows from their plugins. Empty if it knows all that are ready.
+std::string CoverageText(const Fleet& fleet);
 void PrintFleetJson(Fleet& fleet, const Print& print);
 
 }  // namespace ndp::kubectl

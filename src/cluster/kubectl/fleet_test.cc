@@ -5,7 +5,7 @@
 
 #include "doc/json.h"
 #include "doc/yaml.h"
-#include "kubectl/plugin.h"
+#include "kubectl/node_view.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -123,13 +123,12 @@ TEST(Fleet, HealthyNodesAreSummedByApiUnlessTheyWaitForPods) {
   NodeGpus& moved = fleet.nodes.emplace_back(Node("x", 8, 7));
   moved.uses_dra = true;
   moved.resources["nvidia.com/gpu"].held = 1;
-  moved.waits_for["u1"] = "ml/train";
   EXPECT_EQ(FleetText(fleet, false, 100),
             "GPU nodes: 41, all healthy. Devices: 327 allocatable, 0 in use, 1 waiting for pods, 0 "
             "broken.\n\n"
             "NODE              MODEL           GPUS  ALLOCATABLE  USED  BROKEN  API\n"
             "x                 H100-80GB-HBM3     8            7     0       0  dra\n"
-            "    1 device waits for pods from before the change: ml/train\n"
+            "    1 device waits for pods from before the change\n"
             "39 healthy nodes  H100-80GB-HBM3   312          312     0       0  device-plugin\n"
             "1 healthy node    H100-80GB-HBM3     8            8     0       0  dra\n");
   EXPECT_THAT(
@@ -146,14 +145,18 @@ TEST(Fleet, TheWorstFaultComesFirstAndAFenceLast) {
     fault.message = text;
     fault.remedy = remedy;
     fault.blocks = true;
+    if (reason == Reason::kFenced) fault.cause = Cause::kOperator;
   };
   add(2, Reason::kFenced, "fenced", Remedy::kNone);
   add(0, Reason::kMaintenance, "busy", Remedy::kWait);
   add(1, Reason::kGpuMissing, "missing", Remedy::kNone);
   add(2, Reason::kRecoveryAction, "reset", Remedy::kReset);
   add(3, Reason::kGpuLost, "lost", Remedy::kReboot);
-  EXPECT_THAT(FaultTexts(node), ElementsAre("GPU 3: lost", "GPU 2: reset", "GPU 1: missing",
-                                            "GPU 0: busy", "GPU 2: fenced"));
+  const NodeView view = ViewOf(node);
+  std::vector<std::string> texts;
+  for (const NodeFinding& each : view.findings) texts.push_back(each.Text());
+  EXPECT_THAT(texts, ElementsAre("GPU 3: lost", "GPU 2: reset", "GPU 1: missing", "GPU 0: busy",
+                                 "GPU 2: fenced"));
 }
 
 TEST(Fleet, ManyHealthyNodesAreOneRow) {

@@ -77,6 +77,12 @@ Result<std::vector<std::string>> ShowFleet(Cluster& cluster, bool json, bool all
     PrintFleetJson(fleet, ToStdout);
   } else {
     PrintFleet(fleet, all, TerminalWidth(), ToStdout);
+    const std::string coverage = CoverageText(fleet);
+    const bool is_piped = TerminalWidth() == 0;  // then the output has one line for each node
+    if (!coverage.empty() && (!is_piped || fleet.is_large())) {
+      std::fflush(stdout);
+      fmt::print(is_piped ? stderr : stdout, "{}", Wrap(coverage, 0, TerminalWidth()));
+    }
   }
   return std::move(fleet.unknown);
 }

@@ -1,10 +1,9 @@
 #include "kubectl/plugin.h"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
-#include <set>
+#include <functional>
 #include <tuple>
 
 #include "kubectl/access/cluster.h"
@@ -55,7 +54,9 @@ std::optional<PluginPod> AsPlugin(const doc::Value& pod) {
 
 Result<report::NodeReport> ReportIn(kube::ApiResponse answer) {
   if (!answer.ok()) return Error(Code::kUnavailable, answer.error);
-  return report::FromPartialJson(std::move(answer.body));
+  auto read = report::FromPartialJson(std::move(answer.body));
+  if (read.ok() && read->observer) return Error(Code::kUnavailable, "its pod runs `ndp observe`");
+  return read;
 }
 
 std::string StatusPath(const PluginPod& pod) {
@@ -63,18 +64,45 @@ std::string StatusPath(const PluginPod& pod) {
                      UrlEscaped(pod.name_space), UrlEscaped(pod.name), UrlEscaped(pod.port));
 }
 
-// In a rollout that has stopped, the old pod serves, and only the new one knows why.
-void ReadStandby(Cluster& cluster, const std::vector<std::pair<PluginPod, PluginStatus*>>& pods) {
-  if (pods.empty()) return;
-  Query reports{.what = "the status of new device plugins", .paths = {}, .quick = true};
-  for (const auto& [pod, plugin] : pods) reports.paths.push_back(StatusPath(pod));
-  std::vector<kube::ApiResponse> answers = cluster.Read(reports);
-  for (std::size_t i = 0; i < pods.size(); ++i) {
-    const auto list = ReportIn(std::move(answers[i])).value_or({}).device_list;
-    if (!list || list->standby.empty()) continue;
-    pods[i].second->standby =
-        fmt::format("the new pod {} does not take over: {}", pods[i].first.name, list->standby);
+void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::string& node,
+                PluginStatus& plugin) {
+  const bool refused = answer.status == 401 || answer.status == 403;
+  auto api_change = report::ApiChangeIn(answer.body);
+  auto read = ReportIn(std::move(answer));
+  if (read.ok() && !pod.ready && read->device_list && !read->device_list->standby.empty()) {
+    plugin.standby =
+        fmt::format("the new pod {} does not take over: {}", pod.name, read->device_list->standby);
   }
+  // A second pod speaks for the node only if it serves, and the first has not answered.
+  if (plugin.report || (!plugin.error.empty() && !(read.ok() && pod.ready))) return;
+  if (read.ok()) {
+    plugin.error.clear();
+    plugin.api_change = std::move(api_change);
+    plugin.report = *std::move(read);
+    for (report::ConditionReport& each : plugin.report->conditions)
+      each.next_step = report::WithKubectlCommands(each.next_step, node);
+  } else if (pod.ready) {
+    plugin.error = "the device plugin does not show its status: " + read.error().message();
+    if (!pod.declares_port && !refused) {
+      plugin.error += fmt::format(
+          ". If it is ndp, run `kubectl ndp node {} status`; docs/install.md says "
+          "how to open its status port",
+          node);
+    }
+  } else {
+    plugin.error = fmt::format("the device plugin is not ready; see `kubectl {} -n {} {}`",
+                               pod.pending ? "describe pod" : "logs", pod.name_space, pod.name);
+  }
+}
+
+// Null if the first pod's answer is enough. In a rollout that has stopped, the old pod serves, and
+// only the new one knows why. And if no pod declares the port, only an answer shows which is ndp's.
+const PluginPod* SecondToAsk(const std::vector<PluginPod>& pods, const PluginStatus& plugin) {
+  for (std::size_t i = 1; i < pods.size(); ++i) {
+    const bool may_be_ndp = !plugin.report && !pods.front().declares_port;
+    if (!pods[i].pending && (!pods[i].ready || may_be_ndp)) return &pods[i];
+  }
+  return nullptr;
 }
 
 }  // namespace
@@ -117,92 +145,51 @@ Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
 }
 
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes) {
-  std::vector<std::optional<PluginPod>> pods(nodes.size()), unready(nodes.size());
+  std::vector<std::vector<PluginPod>> pods(nodes.size());
   Query lists{.what = "pods", .paths = {}, .fields = kPluginPodFields};
   for (const std::string& node : nodes) lists.paths.push_back(PodsOfNode(node));
-  lists.each = [&pods, &unready](std::size_t i, const doc::Value& object) {
-    // During an upgrade there are two.
-    auto pod = AsPlugin(object);
-    if (pod && !pod->ready && !pod->pending) unready[i] = pod;
-    if (pod && !(pods[i] && pods[i]->ready)) pods[i] = std::move(pod);
+  lists.each = [&pods](std::size_t i, const doc::Value& object) {
+    if (auto pod = AsPlugin(object)) pods[i].push_back(*std::move(pod));
   };
   const std::vector<kube::ApiResponse> listed = cluster.Read(lists);
 
   std::vector<PluginStatus> plugins(nodes.size());
-  Query reports{.what = "the status of device plugins", .paths = {}, .quick = true};
-  std::vector<std::size_t> asked;
   for (std::size_t i = 0; i < nodes.size(); ++i) {
     if (!listed[i].ok()) {
+      pods[i].clear();
       plugins[i].error = "the pods of the node cannot be read: " + listed[i].error;
-    } else if (!pods[i]) {
+    } else if (pods[i].empty()) {
       plugins[i].error =
           "no device plugin runs in a pod on the node; ndp.service also needs such a pod to "
           "show its status";
-      plugins[i].absent = true;
-    } else {
-      reports.paths.push_back(StatusPath(*pods[i]));
-      asked.push_back(i);
+    }
+    // ndp's pod comes before NVIDIA's, and during an upgrade the one that serves comes first.
+    std::ranges::stable_sort(pods[i], std::greater(), [](const PluginPod& pod) {
+      return std::tuple(!pod.pending, pod.declares_port, pod.ready, !pod.deleted);
+    });
+  }
+  for (const bool is_first : {true, false}) {
+    Query reports{.what = "the status of device plugins", .paths = {}, .quick = true};
+    std::vector<std::pair<std::size_t, const PluginPod*>> asked;
+    for (std::size_t i = 0; i < nodes.size(); ++i) {
+      if (pods[i].empty()) continue;
+      const PluginPod* const pod = is_first ? &pods[i].front() : SecondToAsk(pods[i], plugins[i]);
+      if (pod == nullptr) continue;
+      reports.paths.push_back(StatusPath(*pod));
+      asked.emplace_back(i, pod);
+    }
+    if (asked.empty()) break;
+    std::size_t next = 0;
+    for (kube::ApiResponse& answer : cluster.Read(reports)) {
+      const auto [i, pod] = asked[next++];
+      TakeAnswer(std::move(answer), *pod, nodes[i], plugins[i]);
     }
   }
-  std::vector<kube::ApiResponse> answers = cluster.Read(reports);
-  for (std::size_t i = 0; i < asked.size(); ++i) {
-    PluginStatus& plugin = plugins[asked[i]];
-    const PluginPod& pod = *pods[asked[i]];
-    const bool refused = answers[i].status == 401 || answers[i].status == 403;
-    plugin.api_change = report::ApiChangeIn(answers[i].body);
-    if (auto read = ReportIn(std::move(answers[i])); read.ok()) {
-      plugin.report = *std::move(read);
-      for (report::ConditionReport& each : plugin.report->conditions) {
-        each.next_step = report::WithKubectlCommands(each.next_step, nodes[asked[i]]);
-      }
-    } else if (pod.ready) {
-      plugin.error = "the device plugin does not show its status: " + read.error().message();
-      if (!pod.declares_port && !refused) {
-        plugin.error += fmt::format(
-            ". If it is ndp, run `kubectl ndp node {} status`; docs/install.md says "
-            "how to open its status port",
-            nodes[asked[i]]);
-      }
-    } else {
-      plugin.error = fmt::format("the device plugin is not ready; see `kubectl {} -n {} {}`",
-                                 pod.pending ? "describe pod" : "logs", pod.name_space, pod.name);
-      plugin.absent = true;
-    }
-  }
-  std::vector<std::pair<PluginPod, PluginStatus*>> second_pods;
   for (std::size_t i = 0; i < nodes.size(); ++i) {
-    const std::optional<PluginPod>&first = pods[i], &second = unready[i];
-    if (first && second && first->name != second->name)
-      second_pods.emplace_back(*second, &plugins[i]);
+    plugins[i].absent =
+        listed[i].ok() && !plugins[i].report && std::ranges::none_of(pods[i], &PluginPod::ready);
   }
-  ReadStandby(cluster, second_pods);
   return plugins;
-}
-
-std::vector<std::string> FaultTexts(const report::NodeReport& report,
-                                    const std::optional<std::string>& pod_uid) {
-  std::vector<const report::ConditionReport*> faults;
-  for (const report::ConditionReport& each : report.conditions) {
-    if (!each.is_fault() || (pod_uid && std::ranges::count(each.pods, *pod_uid) == 0)) continue;
-    faults.push_back(&each);
-  }
-  // A node's line shows only the first, and "unfence" is not the next step for a broken GPU.
-  std::ranges::stable_sort(faults, {}, [](const report::ConditionReport* each) {
-    return std::tuple(each->reason == Reason::kFenced, each->remedy == Remedy::kWait,
-                      -static_cast<int>(each->remedy));
-  });
-  std::vector<std::string> texts;
-  std::map<std::string, std::set<unsigned>> gpus;
-  for (const report::ConditionReport* fault : faults) {
-    const std::string text =
-        fault->message + (fault->next_step.empty() ? "" : ". Next step: " + fault->next_step);
-    if (gpus.try_emplace(text).second) texts.push_back(text);
-    if (fault->index) gpus[text].insert(*fault->index);
-  }
-  for (std::string& text : texts) {
-    if (!gpus[text].empty()) text = fmt::format("GPU {}: {}", fmt::join(gpus[text], ", "), text);
-  }
-  return texts;
 }
 
 }  // namespace ndp::kubectl

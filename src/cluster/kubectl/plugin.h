@@ -44,8 +44,4 @@ bool IsPluginPod(const doc::Value& pod);
 // The path of this list. The API server answers it from an index in its memory.
 std::string PodsOfNode(const std::string& node);
 
-// "GPU 1, 5: XID 48. Next step: …" for each fault. With `pod_uid`, only for those of its devices.
-std::vector<std::string> FaultTexts(const report::NodeReport& report,
-                                    const std::optional<std::string>& pod_uid = {});
-
 }  // namespace ndp::kubectl

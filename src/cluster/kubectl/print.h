@@ -48,6 +48,13 @@ struct Answer {
   std::string text;                       // "no node has 4 nvidia.com/gpu free"
   std::vector<std::string> details = {};  // facts that show it
   std::string next_step = {};
+  // For a pod without a node.
+  enum class Kind {
+    kOther,
+    kShortage,  // it could run if other pods freed their devices
+    kRefused,   // some nodes have room, but the scheduler does not choose them
+  };
+  Kind kind = Kind::kOther;
 };
 
 // For messages of the kubelet or the scheduler, which can repeat parts of a pod. Cuts them where

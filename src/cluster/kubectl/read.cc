@@ -10,6 +10,7 @@
 #include <tuple>
 
 #include "kubectl/dra.h"
+#include "kubectl/fleet_reports.h"
 #include "kubectl/plugin.h"
 #include "kubectl/why/rollout.h"
 
@@ -117,58 +118,8 @@ void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
   }
 }
 
-// What the objects of the API server do not tell about a change of the API or of the shares.
-void SetChange(const report::NodeReport& said, NodeGpus& node) {
-  node.knows_api = true;
-  if (node.asked_api.empty()) node.asked_api = said.settings.At("api").TextAt("value");
-  if (said.HasCondition(Reason::kApiChanging)) {
-    node.faulty_while_changing = std::ranges::count_if(said.gpus, &report::GpuReport::faulty);
-    // The Node is up to ten seconds behind, so its numbers may belong to either API.
-    for (NodeResource& counts : std::views::values(node.resources)) counts.held = 0;
-    node.uses_dra = said.uses_dra;
-    return;
-  }
-  // Its slices have not come yet, so its claims were taken for those of an earlier time.
-  if (said.uses_dra && !node.uses_dra) node.waits_for.clear();
-  for (const report::ConditionReport& condition : said.conditions) {
-    if (condition.reason != Reason::kHeldByPod) continue;
-    for (const std::string& uid : condition.pods) {
-      const auto name = condition.pod_names.find(uid);
-      node.waits_for.try_emplace(uid, name == condition.pod_names.end() ? uid : name->second);
-    }
-  }
-  if (node.uses_dra) return;  // its taints are exact
-  node.uses_dra = said.uses_dra;
-  for (const report::ResourceReport& resource : said.resources) {
-    const auto counts = node.resources.find(resource.name);
-    if (counts == node.resources.end()) continue;
-    const auto held = resource.unhealthy.find(Reason(Reason::kHeldByPod).name());
-    counts->second.held = std::min<std::int64_t>(
-        held == resource.unhealthy.end() ? 0 : held->second, counts->second.withheld());
-  }
-}
-
-// Why the node does not offer its GPUs through the API that it was asked for; null if it does.
-const report::ConditionReport* FindApiObstacle(const report::NodeReport& said) {
-  for (const Reason::Id reason : {Reason::kDraUnavailable, Reason::kNoCdiInRuntime,
-                                  Reason::kApiChanging, Reason::kSlicesNotPublished}) {
-    if (const auto* found = said.FindCondition(reason)) return found;
-  }
-  return nullptr;
-}
-
-// The kubelet keeps the capacity of a name for five minutes after its plugin has gone.
-void DropOldNames(const report::NodeReport& said, NodeGpus& node) {
-  if (node.uses_dra || said.uses_dra || said.resources.empty() || node.allocatable() == 0) return;
-  for (auto& [name, counts] : node.resources) {
-    const auto now = std::ranges::find(said.resources, name, &report::ResourceReport::name);
-    if (counts.allocatable == 0 && (now == said.resources.end() || now->capacity == 0))
-      counts.capacity = 0;
-  }
-}
-
-// The same without the plugin: if a name has all GPUs and their shares are Healthy, it is the old
-// one.
+// The kubelet keeps the capacity of a name for five minutes after its plugin has gone. If a name
+// has all GPUs and their shares are Healthy, it is such a name.
 void DropRenamed(NodeGpus& node) {
   for (auto& [name, counts] : node.resources) {
     const auto shared = node.resources.find(name + ".shared");
@@ -176,75 +127,6 @@ void DropRenamed(NodeGpus& node) {
         name == "nvidia.com/gpu" && shared != node.resources.end() &&
         shared->second.allocatable > 0)
       counts.capacity = 0;
-  }
-}
-
-// The first that does not end by itself.
-std::string ConfigWarningOf(const report::NodeReport& said) {
-  const auto lasts = [](const Condition& each) {
-    return each.reason == Reason::kConfigWarning && each.remedy != Remedy::kWait;
-  };
-  const auto count = std::ranges::count_if(said.conditions, lasts);
-  if (count == 0) return "";
-  return std::ranges::find_if(said.conditions, lasts)->message +
-         (count == 1 ? "" : fmt::format(" (and {} more)", count - 1));
-}
-
-void SetFault(const PluginStatus& plugin, NodeGpus& node) {
-  if (node.needs_attention()) node.fault = plugin.error;
-  if (!plugin.report) return;
-  const report::NodeReport& said = *plugin.report;
-  DropOldNames(said, node);
-  SetChange(said, node);
-  node.config_warning = ConfigWarningOf(said);
-  node.offered_gpus = std::ranges::count_if(
-      said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
-  if (!node.devices.empty() && std::ranges::any_of(said.gpus, &report::GpuReport::faulty)) {
-    std::int64_t unhealthy = 0;
-    for (const report::ResourceReport& resource : said.resources) {
-      const auto held = resource.unhealthy.find(Reason(Reason::kHeldByPod).name());
-      unhealthy += resource.capacity - resource.healthy -
-                   (held == resource.unhealthy.end() ? 0 : held->second);
-    }
-    // With taints, the slices have them all.
-    if (node.capacity() == node.allocatable()) node.left_out = unhealthy;
-  }
-  if (node.missing() == 0) {  // otherwise the labels still count them
-    node.unlisted_gpus =
-        std::ranges::count_if(said.conditions, [](const report::ConditionReport& each) {
-          return each.reason == Reason::kGpuMissing && !each.index;
-        });
-  }
-  const report::ConditionReport* const obstacle = FindApiObstacle(said);
-  if (const auto* driver = said.FindCondition(Reason::kDriverUnavailable);
-      driver != nullptr && said.gpus.empty()) {
-    node.fault = driver->message + ". Next step: " + driver->next_step;
-  } else if (const auto faults = FaultTexts(said); !faults.empty()) {
-    // The summary names all that is wrong. The first fault adds a next step.
-    node.fault = said.summary + (said.summary.empty() ? "" : " ") + faults.front();
-  } else if (node.needs_attention() && obstacle == nullptr) {
-    node.fault = "the device plugin says: " + said.summary;
-  }
-  if (obstacle != nullptr) {
-    node.fault += (node.fault.empty() ? "" : "; ") + obstacle->message;
-    // An unfinished move has its own next step.
-    if (node.moving_to.empty()) node.fault += ". Next step: " + obstacle->next_step;
-  }
-  if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
-  // They need not be the fault of any device, so the numbers may look good.
-  for (const Reason::Id reason :
-       {Reason::kSecondPlugin, Reason::kRuntimeNotSetUp, Reason::kHostPathMissing,
-        Reason::kHookMissing, Reason::kConfigInvalid, Reason::kLegacyHookFails,
-        Reason::kMigModeIgnored}) {
-    const auto* found = said.FindCondition(reason);
-    if (found == nullptr || node.fault.contains(found->message)) continue;
-    node.fault += fmt::format("{}{}. Next step: {}", node.fault.empty() ? "" : "; ", found->message,
-                              found->next_step);
-  }
-  if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
-      unknown != nullptr && node.needs_attention()) {
-    node.fault += fmt::format("{} Next step for the devices that wait for pods: {}",
-                              node.fault.ends_with('.') ? "" : ".", unknown->next_step);
   }
 }
 
@@ -268,8 +150,7 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
     const bool usual = std::has_single_bit(static_cast<std::uint64_t>(gpus)) &&
                        having(gpus + 1) == 0 && having(2 * gpus) <= having(gpus);
     const bool is_first = kinds.emplace(node.model, gpus, node.config).second;
-    if (!usual || is_first || may_lack_dra || node.held() > 0 ||
-        fleet.nodes.size() <= kPluginsAtOnce) {
+    if (!usual || is_first || may_lack_dra || node.held() > 0 || !fleet.is_large()) {
       nodes.push_back(&node);
     }
   }
@@ -283,47 +164,53 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
 void ReadFaults(Cluster& cluster, Fleet& fleet) {
   std::vector<NodeGpus*> broken;
   for (NodeGpus& node : fleet.nodes) {
-    if (!node.needs_attention() || !node.fault.empty()) continue;
-    broken.push_back(&node);
-    node.fault =
-        fmt::format("no time left to read the reason; run `kubectl ndp node {} status`", node.name);
+    // The Node's condition names the fault, but no degraded GPU and no wait.
+    const bool says_enough = !node.fault.empty() && (!node.ready || fleet.is_large());
+    if (node.needs_attention() && !says_enough) broken.push_back(&node);
   }
   std::ranges::stable_sort(broken, std::greater(), &NodeGpus::broken);
   std::ranges::copy(DoubtfulNodes(fleet), std::back_inserter(broken));
   const SystemClock clock;
   const MonoTime end = clock.Now() + kFaultsLimit;
-  for (std::size_t done = 0; done < broken.size() && clock.Now() < end;) {
+  std::size_t done = 0;
+  while (done < broken.size() && clock.Now() < end) {
     std::vector<std::string> names;
     for (std::size_t i = done; i < broken.size() && names.size() < kPluginsAtOnce; ++i) {
       names.push_back(broken[i]->name);
     }
     for (const PluginStatus& plugin : ReadPlugins(cluster, names))
-      SetFault(plugin, *broken[done++]);
+      AddReport(plugin, *broken[done++]);
+  }
+  fleet.queried = done;
+  for (NodeGpus* node : std::span(broken).subspan(done)) {
+    AddReport(
+        {.error = fmt::format("no time left to read the reason; run `kubectl ndp node {} status`",
+                              node->name)},
+        *node);
   }
 }
 
-// Devices that are withheld for ended pods do not come back by waiting, and only the plugin knows.
-void FindStuckNode(Cluster& cluster, Fleet& fleet, PodFacts& facts) {
+// Only the plugin knows whether withheld devices are broken, or wait for pods that run or have
+// ended. In a small fleet, also ask the nodes on which a change may bring the wanted resource.
+void ReadWithholdingNodes(Cluster& cluster, Fleet& fleet, PodFacts& facts) {
   const DeviceCounts wanted = RequestOf(facts.pod);
   std::vector<std::string> names;
   for (const NodeGpus& node : fleet.nodes) {
-    const auto withholds = [&node](const auto& device) {
-      const auto found = node.resources.find(device.first);
-      return found != node.resources.end() && found->second.capacity >= device.second &&
-             found->second.allocatable < found->second.capacity;
-    };
-    if (node.ready && std::ranges::any_of(wanted, withholds) && names.size() < kPluginsAtOnce) {
+    const bool withholds_any = node.allocatable() < node.capacity() || !node.offers_any();
+    if (node.ready && (fleet.is_large() ? node.Withholds(wanted) : withholds_any) &&
+        names.size() < kPluginsAtOnce) {
       names.push_back(node.name);
     }
   }
   std::size_t i = 0;
   for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
-    const std::string& name = names[i++];
-    if (plugin.report) DropOldNames(*plugin.report, *fleet.NodeNamed(name));
+    NodeGpus& node = *fleet.NodeNamed(names[i++]);
+    AddReport(plugin, node);
     const auto* unknown =
         plugin.report ? plugin.report->FindCondition(Reason::kPodsUnknown) : nullptr;
-    if (unknown == nullptr || facts.stuck_node) continue;
-    facts.stuck_node = StuckNode{.name = name, .next_step = unknown->next_step};
+    const bool could_serve = facts.claims.empty() ? node.Withholds(wanted) : node.uses_dra;
+    if (unknown == nullptr || facts.stuck_node || !could_serve) continue;
+    facts.stuck_node = StuckNode{.name = node.name, .next_step = unknown->next_step};
   }
 }
 
@@ -421,7 +308,7 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
     std::ranges::copy(fleet->unknown, std::back_inserter(facts.unknown));
     facts.other_devices = fleet->other_devices;
     std::ranges::for_each(fleet->nodes, DropRenamed);
-    FindStuckNode(cluster, *fleet, facts);
+    ReadWithholdingNodes(cluster, *fleet, facts);
     facts.fleet = *std::move(fleet);
   } else {
     NoteUnknown(facts, "which nodes have free GPUs", fleet.error().message());

@@ -55,8 +55,9 @@ SliceDevice DeviceOf(std::string name, const doc::Value& device) {
   out.exists = !out.is_mig || device.At("consumesCounters").items().empty();
   for (const doc::Value& taint : device.At("taints").items()) {
     if (taint.TextAt("effect") == "None") continue;
-    out.held =
-        (out.held || !out.tainted) && taint.TextAt("value") == Reason(Reason::kHeldByPod).name();
+    // A taint names only the first reason, and that of a reset or a MIG change can hide a fault.
+    out.held = (out.held || !out.tainted) &&
+               Reason::Named(taint.TextAt("value")).properties().waits_for_pods;
     out.tainted = true;
   }
   return out;

@@ -13,6 +13,7 @@
 
 #include "base/one_line.h"
 #include "base/quantity.h"
+#include "kubectl/node_view.h"
 #include "kubectl/plugin.h"
 #include "kubectl/read.h"
 #include "kubectl/top/top_memory.h"
@@ -33,7 +34,8 @@ struct PodGpus {
   bool partial = false;           // it has a share or a MIG device
   unsigned idle_gpus = 0;
   std::optional<std::uint64_t> memory_mib;
-  std::uint64_t share_mib = 0;  // the sum of its shares of their memory
+  std::uint64_t share_mib = 0;    // the sum of its shares of their memory
+  Impact impact = Impact::kNote;  // the worst of its devices
   auto operator<=>(const PodGpus&) const = default;
 };
 
@@ -118,6 +120,7 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
   if (gpus.partial) sum.power_milliwatts = sum.temperature = std::nullopt;
   if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(gpus.indices.size());
   gpus.memory_mib = memory_mib;
+  gpus.impact = ViewOf(node, &pod).worst();
   return sum;
 }
 
@@ -164,7 +167,7 @@ void ReadUsesOfNodes(Cluster& cluster, std::span<const std::string> nodes,
 }
 
 Cells CellsOfPod(const PodUse& pod) {
-  const auto& [indices, partial, idle_gpus, memory_mib, share_mib] = *pod.gpus;
+  const auto& [indices, partial, idle_gpus, memory_mib, share_mib, impact] = *pod.gpus;
   report::UseTexts texts = report::TextsOf(pod.use(), memory_mib,
                                            idle_gpus > 0 ? std::optional(pod.idle) : std::nullopt);
   if (idle_gpus > 0 && idle_gpus < indices.size()) {
@@ -173,7 +176,8 @@ Cells CellsOfPod(const PodUse& pod) {
   if (share_mib > 0) {
     texts.memory += (texts.memory.empty() ? "" : ", ") + MibText(share_mib) + " claimed";
   }
-  const std::string gpus = fmt::format("{}{}", partial ? "part of " : "", fmt::join(indices, ","));
+  std::string gpus = fmt::format("{}{}", partial ? "part of " : "", fmt::join(indices, ","));
+  if (impact != Impact::kNote) gpus += fmt::format(" ({})", NameOf(impact));
   return {std::string(pod.name), *pod.node,        gpus, texts.idle, texts.load, texts.memory,
           texts.power,           texts.temperature};
 }
@@ -187,13 +191,14 @@ void PrintPodTable(const std::deque<PodUse>& pods, std::size_t width, const Prin
 }
 
 doc::Value JsonOfPod(const PodUse& pod) {
-  const auto& [indices, partial, idle_gpus, memory_mib, share_mib] = *pod.gpus;
+  const auto& [indices, partial, idle_gpus, memory_mib, share_mib, impact] = *pod.gpus;
   doc::Value json = doc::MapOf({{"namespace", pod.name_space()},
                                 {"name", pod.name.substr(pod.name_space().size() + 1)},
                                 {"node", *pod.node},
                                 {"gpus", std::vector<doc::Value>(indices.begin(), indices.end())},
                                 {"partial", partial},
                                 {"use", report::ToJson(pod.use())}});
+  if (impact != Impact::kNote) json.Set("state", NameOf(impact));
   if (memory_mib) json.Set("memoryMiB", *memory_mib);
   if (share_mib > 0) json.Set("claimedMiB", share_mib);
   if (idle_gpus > 0) {

@@ -60,8 +60,6 @@ struct PodFacts {
 };
 
 Answer ExplainPod(const PodFacts& facts);
-// The part of it for a deleted pod that has a node. In why_deleted.cc.
-Answer ExplainDeletedPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
 // Nodes have enough free of `what`, and yet the scheduler has refused the pod.
@@ -70,18 +68,14 @@ Answer MayNotRunThere(std::int64_t nodes, std::string_view what);
 // `refused`: the scheduler has tried.
 Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 
-// These are in why_driver.cc. The first two return nothing for a text that they do not know.
-std::optional<Answer> ExplainCudaError(std::string_view last_words);
-std::optional<Answer> ExplainRuntimeError(const PodFacts& facts, std::string_view error);
-// Both return nothing unless the pod has that trouble.
+// These are in why_driver.cc. The first returns nothing unless the pod has that trouble.
 std::optional<Answer> ExplainHiddenMps(const PodFacts& facts);
-std::optional<Answer> ExplainMigMode(const PodFacts& facts);
 // Whether it is the plugin's own pod, or that of its MPS daemon or its labels.
 bool IsOfPlugin(const doc::Value& pod);
 void ExplainPrivileges(const std::string& container, Answer& answer);
 // Changes the answer for a running pod if its node lacks something, or the plugin cannot check
-// that.
-void ExplainDelivery(const PodFacts& facts, Answer& answer);
+// that. Returns whether it has changed the answer.
+bool ExplainDelivery(const PodFacts& facts, Answer& answer);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);

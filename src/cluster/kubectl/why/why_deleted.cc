@@ -1,18 +1,14 @@
 // Why a deleted pod has not ended.
 #include <fmt/format.h>
 
-#include "kubectl/why/why.h"
+#include "kubectl/why/pod_on_node.h"
 
 namespace ndp::kubectl {
 
-Answer ExplainDeletedPod(const PodFacts& facts) {
+Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view) {
   const doc::Value& metadata = facts.pod.At("metadata");
-  const std::string node = facts.pod.At("spec").TextAt("nodeName");
-  const std::string pod =
-      fmt::format("-n {} {}", metadata.TextAt("namespace"), metadata.TextAt("name"));
+  const std::string node = NodeOf(facts.pod), pod = PodName(facts.pod);
   Answer answer{.text = "it is being deleted on node " + node};
-  if (facts.plugin.report)
-    answer.details = FaultTexts(*facts.plugin.report, metadata.TextAt("uid"));
   const auto& finalizers = metadata.At("finalizers").items();
   const bool has_claims =
       !facts.claims.empty() || facts.pod.At("status").At("extendedResourceClaimStatus").is_map();
@@ -32,7 +28,7 @@ Answer ExplainDeletedPod(const PodFacts& facts) {
     answer.next_step =
         "get ndp's pod running on that node again, with DRA enabled; `kubectl ndp` says what is "
         "wrong. This pod then ends by itself";
-  } else if (!answer.details.empty()) {
+  } else if (view.harms_pods()) {
     answer.text += ", and its GPU is Unhealthy";
     AddEviction(facts.events, answer);
     answer.next_step =

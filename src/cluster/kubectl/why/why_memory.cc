@@ -198,7 +198,8 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
 
   Answer answer{.text = ask.Text() + (ask.bytes ? ", and no single GPU has that much free"
                                                 : ", and none is free"),
-                .next_step = "wait until other pods end, or add a node"};
+                .next_step = "wait until other pods end, or add a node",
+                .kind = Answer::Kind::kShortage};
   if (ask.class_name == kMigClass) {
     answer.text = ask.Text() + ", and no MIG device of that size is free";
   } else if (supply.shared == 0) {
@@ -268,7 +269,8 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
   }
   if (usable + closed == 0) {
     Answer answer{.text = "no node has room for all that its claims ask for",
-                  .next_step = "ask for less, wait until other pods end, or add a node"};
+                  .next_step = "ask for less, wait until other pods end, or add a node",
+                  .kind = Answer::Kind::kShortage};
     for (const Ask& ask : asks) {
       answer.details.push_back(
           fmt::format("Claim {}: {} of {} GPU{}", ask.claim, ask.bytes ? ask.as_written : "all",
@@ -279,7 +281,8 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
   }
   if (usable == 0) {
     return {.text = "each node with enough free GPU memory is not ready or cordoned",
-            .next_step = "bring such a node back, or add one; `kubectl ndp` lists them"};
+            .next_step = "bring such a node back, or add one; `kubectl ndp` lists them",
+            .kind = Answer::Kind::kShortage};
   }
   return refused ? MayNotRunThere(usable, "GPU memory") : Answer();
 }

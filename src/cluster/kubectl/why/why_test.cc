@@ -58,7 +58,7 @@ TEST(Why, AsksForNoGpu) {
   facts.pod = *doc::ParseYaml(
       "spec: {containers: [{name: c, env: [{name: NVIDIA_VISIBLE_DEVICES, value: all}]}]}");
   const Answer answer = ExplainPod(facts);
-  EXPECT_EQ(answer.text, "no container asks for a GPU, so none gets one");
+  EXPECT_EQ(answer.text, "no container asks for a GPU, so none is allocated to it");
   EXPECT_THAT(answer.details, ElementsAre(StartsWith("Container c sets NVIDIA_VISIBLE_DEVICES")));
 }
 

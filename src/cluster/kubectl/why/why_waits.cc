@@ -11,8 +11,6 @@
 namespace ndp::kubectl {
 namespace {
 
-constexpr std::string_view kMayNotRunThere = "the pod may not run there";
-
 // "4 nvidia.com/gpu"
 std::string CountsText(const DeviceCounts& devices) {
   std::vector<std::string> texts;
@@ -70,13 +68,14 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
 Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
                      const DeviceCounts& wanted, bool refused) {
   DeviceCounts largest;
-  std::int64_t broken = 0, held = 0;
+  std::int64_t broken = 0, held = 0, changing = 0;
   for (const NodeGpus& node : fleet.nodes) {
     for (const auto& [name, counts] : node.resources) {
       if (counts.capacity > 0) largest[name] = std::max(largest[name], counts.capacity);
     }
     broken += node.broken();
     held += node.held();
+    changing += node.waiting() - node.held();
   }
   for (const auto& [name, count] : wanted) {
     if (!largest.contains(name)) return NotOffered(fleet, name, largest);
@@ -96,14 +95,18 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
   for (const NodeGpus& node : fleet.nodes) {
     if (fits(node)) ++(!node.ready ? dead : node.cordoned ? cordoned : enough);
   }
-  Answer answer;
+  Answer answer{.kind = Answer::Kind::kShortage};
   for (const std::string& name : std::views::keys(wanted)) {
     answer.details.push_back(FreeText(fleet.nodes, name));
   }
-  if (dead > 0)
-    answer.details.push_back(fmt::format("Nodes with enough that are not ready: {}", dead));
-  if (cordoned > 0)
-    answer.details.push_back(fmt::format("Nodes with enough that are cordoned: {}", cordoned));
+  for (const auto& [what, count] :
+       {std::pair("Nodes with enough that are not ready", dead),
+        std::pair("Nodes with enough that are cordoned", cordoned),
+        std::pair("Devices that wait for pods from before a change", held),
+        std::pair("Devices that wait for a change", changing),
+        std::pair("Broken devices", broken)}) {
+    if (count > 0) answer.details.push_back(fmt::format("{}: {}", what, count));
+  }
   if (enough == 0 && dead + cordoned > 0) {
     answer.text = fmt::format("each node with {} free is {}", CountsText(wanted),
                               cordoned == 0 ? "not ready"
@@ -124,14 +127,7 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
         std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
     answer.next_step = any_used || broken == 0 ? "wait until other pods end, or add a node"
                                                : "repair a node, or add one";
-    if (held > 0) {
-      answer.details.push_back(
-          fmt::format("Devices that wait for pods from before a change: {}", held));
-    }
-    if (broken > 0) {
-      answer.details.push_back(fmt::format("Broken devices: {}", broken));
-      answer.next_step += "; `kubectl ndp` shows what is broken";
-    }
+    if (broken > 0) answer.next_step += "; `kubectl ndp` shows what is broken";
     return answer;
   }
   if (!refused) return {};
@@ -164,9 +160,9 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
   if (answer.text.empty()) answer = ExplainMemory(facts, fleet, refused);
   if (answer.text.empty() && !wanted.empty()) {
     for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
-    answer = Unschedulable(fleet, std::nullopt, wanted, refused);
+    answer = Unschedulable(fleet, facts.stuck_node, wanted, refused);
   }
-  if (answer.text.ends_with(kMayNotRunThere) && ClaimsAreChoosy(facts)) {
+  if (answer.kind == Answer::Kind::kRefused && ClaimsAreChoosy(facts)) {
     answer.text += ", or its claims do not accept them";
     answer.next_step =
         "see what the scheduler says, and compare the claims' selectors and constraints with "
@@ -186,6 +182,30 @@ void AddRollout(const StuckRollout& rollout, Answer& answer) {
   answer.next_step =
       "let an old pod end first: give the Deployment `strategy: {rollingUpdate: {maxSurge: 0, "
       "maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node";
+  answer.kind = Answer::Kind::kOther;
+}
+
+// A server never terminates by itself, so a change that waits for it needs more than patience.
+void AddWaits(const PodFacts& facts, const Fleet& fleet, const DeviceCounts& wanted,
+              Answer& answer) {
+  constexpr int kMostWaits = 3;
+  int shown = 0;
+  bool needs_step = answer.kind == Answer::Kind::kShortage && !facts.stuck_node;
+  for (const NodeGpus& node : fleet.nodes) {
+    if (!node.ready || node.cordoned) continue;
+    const bool could_serve =
+        node.waiting() > 0 && (facts.claims.empty() ? node.Withholds(wanted) : node.uses_dra);
+    for (const NodeFinding& wait : node.Waits()) {
+      const bool gives_step = needs_step && could_serve && !wait.next_step.empty();
+      if (!gives_step && shown >= kMostWaits) continue;
+      ++shown;
+      answer.details.push_back(fmt::format("Waiting on node {}: {}", node.name,
+                                           gives_step ? wait.Message() : wait.Text()));
+      if (!gives_step) continue;
+      answer.next_step = fmt::format("node {}: {}", node.name, wait.Step());
+      needs_step = false;
+    }
+  }
 }
 
 // The events are those of the Cluster Autoscaler and of Karpenter.
@@ -206,11 +226,12 @@ void AddAutoscaler(const PodFacts& facts, Answer& answer) {
 }  // namespace
 
 Answer MayNotRunThere(std::int64_t nodes, std::string_view what) {
-  return {.text = fmt::format("{} {} enough free {}, but {}", nodes,
-                              nodes == 1 ? "node has" : "nodes have", what, kMayNotRunThere),
+  return {.text = fmt::format("{} {} enough free {}, but the pod may not run there", nodes,
+                              nodes == 1 ? "node has" : "nodes have", what),
           .next_step =
               "fix the reason that the scheduler gives: for example, add a toleration for a taint, "
-              "or change the nodeSelector"};
+              "or change the nodeSelector",
+          .kind = Answer::Kind::kRefused};
 }
 
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
@@ -233,7 +254,7 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
                  : ClaimsUnschedulable(facts, *facts.fleet, !message.empty());
   }
   const std::string scheduler = facts.pod.At("spec").TextAt("schedulerName");
-  const bool dra_has_room = answer.text.ends_with(kMayNotRunThere) && facts.claims.empty() &&
+  const bool dra_has_room = answer.kind == Answer::Kind::kRefused && facts.claims.empty() &&
                             facts.fleet &&
                             std::ranges::any_of(facts.fleet->nodes, &NodeGpus::uses_dra);
   if (dra_has_room && !scheduler.empty() && scheduler != "default-scheduler") {
@@ -250,6 +271,7 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
     answer.text =
         fmt::format("the scheduler has chosen node {}, and waits until it can go there", nominated);
     answer.next_step = "wait; pods of a lower priority may have to end first";
+    answer.kind = Answer::Kind::kOther;
   } else if (answer.text.empty() && message.empty()) {
     answer.text = "it has no node yet; the reason is not known";
     answer.next_step = "ask again in a minute; then check that its scheduler runs";
@@ -257,11 +279,14 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
     answer.text = fmt::format("the scheduler finds no node for it and its {}",
                               facts.claims.empty() ? CountsText(wanted) : "claims");
     answer.next_step = "see what the scheduler says: for example, wait until other pods end";
+    answer.kind = Answer::Kind::kShortage;
   }
   const bool lacks_gpus = message.contains("Insufficient nvidia.com/") ||
                           message.contains("cannot allocate all claims");
-  if (facts.rollout && lacks_gpus && answer.next_step.contains("wait until other pods end"))
+  // Free GPUs on nodes that the pod may not use do not help its rollout.
+  if (facts.rollout && lacks_gpus && answer.kind != Answer::Kind::kOther && !facts.stuck_node)
     AddRollout(*facts.rollout, answer);
+  if (facts.fleet && nominated.empty()) AddWaits(facts, *facts.fleet, wanted, answer);
   if (nominated.empty()) AddAutoscaler(facts, answer);
   if (message.empty()) {
     answer.details.push_back("The scheduler has not said anything about it yet");

@@ -1,0 +1,172 @@
+#include "kubectl/node_view.h"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <ranges>
+#include <tuple>
+#include <utility>
+
+#include "kubectl/fleet.h"
+#include "report/awaited_pods.h"
+
+namespace ndp::kubectl {
+namespace {
+
+using report::ConditionReport;
+
+Impact ImpactOf(const ConditionReport& condition, const report::NodeReport& node) {
+  const ReasonProperties& reason = condition.reason.properties();
+  if (condition.blocks) {
+    if (condition.cause == Cause::kOperator) return Impact::kFenced;
+    if (condition.cause == Cause::kFault) return Impact::kBroken;
+    if (condition.awaits_pods || reason.waits_for_pods) return Impact::kHeld;
+    return condition.remedy == Remedy::kWait ? Impact::kChanging : Impact::kBroken;
+  }
+  const auto gpu = std::ranges::find(node.gpus, condition.target.gpu, &report::GpuReport::uuid);
+  if (reason.degrades && gpu != node.gpus.end() && gpu->degraded) return Impact::kDegraded;
+  const bool warns = reason.degrades || reason.troubles_node || reason.hinders_api ||
+                     (reason.always_an_event && !condition.target.gpu.empty());
+  return warns ? Impact::kWarning : Impact::kNote;
+}
+
+// Nullopt if the condition is not about a GPU of the pod.
+std::optional<Impact> ImpactOnPod(const ConditionReport& condition, const report::NodeReport& node,
+                                  const doc::Value& pod) {
+  if (IsAmong(pod, condition.pods)) return ImpactOf(condition, node);
+  const Target& target = condition.target;
+  if (target == Target{} && !condition.blocks && !condition.reason.properties().degrades)
+    return std::nullopt;
+  const auto is_its_gpu = [&](const report::GpuReport& gpu) {
+    const bool is_target = target.gpu.empty()
+                               ? target.resource.empty() || gpu.offered.contains(target.resource)
+                               : target.gpu == gpu.uuid;
+    return is_target && HoldsGpu(pod, gpu);
+  };
+  if (std::ranges::none_of(node.gpus, is_its_gpu)) return std::nullopt;
+  // A fault lists all pods that it hits.
+  const bool is_of_other_device =
+      condition.is_fault() || (target.gpu_instance && !IsAmong(pod, report::PodsOn(node, target)));
+  return is_of_other_device ? Impact::kNote : ImpactOf(condition, node);
+}
+
+void AddOnce(const std::string& text, std::vector<std::string>& to) {
+  if (std::ranges::count(to, text) == 0) to.push_back(text);
+}
+
+// Returns the finding that the condition has become a part of.
+NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
+                        const report::NodeReport& node, std::vector<NodeFinding>& findings) {
+  NodeFinding finding{.impact = impact,
+                      .reason = condition.reason,
+                      .remedy = condition.remedy,
+                      .harms_pods = impact == Impact::kBroken && condition.is_fault(),
+                      .messages = {condition.message},
+                      .next_step = report::NextStepOf(node, condition)};
+  auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {
+    return each.impact == finding.impact && each.reason == finding.reason &&
+           each.next_step == finding.next_step &&
+           (each.waits() || each.messages == finding.messages);
+  });
+  if (same == findings.end()) same = findings.insert(same, std::move(finding));
+  AddOnce(condition.message, same->messages);
+  if (condition.index) same->gpus.insert(*condition.index);
+  return *same;
+}
+
+// The report counts each device under the first reason that blocks it. A fence or a waiting reset
+// comes before the fault that it is for, so the devices of such a GPU move to the worse impact.
+std::map<Impact, std::int64_t> CountUnhealthy(const report::ResourceReport& resource,
+                                              const report::NodeReport& node) {
+  std::map<std::string, Impact> mildest;  // by reason
+  for (const ConditionReport& each : node.conditions) {
+    if (!each.blocks || !each.target.Overlaps({.resource = resource.name})) continue;
+    Impact& impact = mildest[each.reason.name()];
+    impact = std::max(impact, ImpactOf(each, node));
+  }
+  std::map<std::string, int> left = resource.unhealthy;
+  std::map<Impact, std::int64_t> counts;
+  for (const report::GpuReport& gpu : node.gpus) {
+    if (!gpu.offered.contains(resource.name)) continue;
+    std::string first;
+    Impact worst = Impact::kNote;
+    for (const ConditionReport& each : node.conditions) {
+      if (!each.blocks || !each.target.Overlaps({resource.name, gpu.uuid})) continue;
+      if (first.empty()) first = each.reason.name();
+      worst = std::min(worst, ImpactOf(each, node));
+    }
+    if (first.empty() || worst == mildest[first]) continue;
+    const int moved = std::min(left[first], gpu.offered.at(resource.name));
+    left[first] -= moved;
+    counts[worst] += moved;
+  }
+  for (const auto& [reason, count] : left) {
+    // An ID that only stays listed for its pod has no condition.
+    const bool is_held = Reason::Named(reason).properties().waits_for_pods;
+    mildest.try_emplace(reason, is_held ? Impact::kHeld : Impact::kBroken);
+    counts[mildest[reason]] += count;
+  }
+  std::int64_t unexplained = std::int64_t{resource.capacity} - resource.healthy;
+  for (const std::int64_t count : std::views::values(counts)) unexplained -= count;
+  counts[Impact::kBroken] += std::max<std::int64_t>(unexplained, 0);
+  return counts;
+}
+
+}  // namespace
+
+std::string_view NameOf(Impact impact) {
+  constexpr std::string_view kNames[] = {"broken",   "fenced",  "waiting", "waiting",
+                                         "degraded", "warning", ""};
+  return kNames[std::to_underlying(impact)];
+}
+
+std::string NodeFinding::Message() const {
+  return (gpus.empty() ? "" : fmt::format("GPU {}: ", fmt::join(gpus, ", "))) + FirstOf(messages);
+}
+
+std::string NodeFinding::Step() const {
+  if (next_step.empty()) return "";
+  return next_step + report::DeletePodsClause(awaited_pods);
+}
+
+std::string NodeFinding::Text() const {
+  return Message() + (next_step.empty() ? "" : ". Next step: " + Step());
+}
+
+std::int64_t NodeView::Count(Impact impact) const {
+  std::int64_t sum = 0;
+  for (const auto& counts : std::views::values(unhealthy))
+    sum += counts.contains(impact) ? counts.at(impact) : 0;
+  return sum;
+}
+
+NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
+  NodeView view;
+  for (const ConditionReport& condition : node.conditions) {
+    const std::optional<Impact> impact =
+        pod == nullptr ? ImpactOf(condition, node) : ImpactOnPod(condition, node, *pod);
+    if (!impact) continue;
+    NodeFinding& finding = AddFinding(condition, *impact, node, view.findings);
+    if (*impact == Impact::kNote) continue;
+    for (const std::string& awaited : report::AwaitedPods(node, condition)) {
+      const bool is_this_pod = pod != nullptr && IsAmong(*pod, {awaited});
+      AddOnce(is_this_pod ? FullNameOf(*pod) : awaited, finding.awaited_pods);
+    }
+    if (condition.evict_at && (!view.evict_at || condition.evict_at < view.evict_at))
+      view.evict_at = condition.evict_at;
+  }
+  std::ranges::stable_sort(view.findings, {}, [](const NodeFinding& each) {
+    return std::tuple(each.impact, !each.harms_pods, each.remedy == Remedy::kWait,
+                      -static_cast<int>(each.remedy));
+  });
+  if (pod != nullptr) return view;
+  for (const report::ResourceReport& resource : node.resources)
+    view.unhealthy[resource.name] = CountUnhealthy(resource, node);
+  view.degraded_gpus = std::ranges::count_if(node.gpus, [](const report::GpuReport& gpu) {
+    return gpu.degraded && gpu.remedy <= Remedy::kWait && gpu.state != GpuState::kUnhealthy;
+  });
+  return view;
+}
+
+}  // namespace ndp::kubectl

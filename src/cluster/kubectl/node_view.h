@@ -1,0 +1,65 @@
+// Classifies what a node reports. The overview, `why` and `top` print this view, and do not
+// interpret conditions themselves. Pure, any thread.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "doc/value.h"
+#include "report/node_report.h"
+
+namespace ndp::kubectl {
+
+// What a condition means for its devices. The worst comes first. Up to kHeld, they are Unhealthy.
+enum class Impact {
+  kBroken,
+  kFenced,
+  kChanging,  // they wait for a change that no pod is known to hold up
+  kHeld,      // they wait for pods to terminate
+  kDegraded,  // they work, but worse than they should
+  kWarning,   // they work, but somebody should look
+  kNote,      // only worth showing for a single pod
+};
+// "broken", "fenced", "waiting", "degraded" or "warning"; empty for kNote.
+std::string_view NameOf(Impact impact);
+
+// A condition, or the same condition of several GPUs.
+struct NodeFinding {
+  Impact impact = Impact::kNote;
+  Reason reason;
+  Remedy remedy = Remedy::kNone;
+  bool harms_pods = false;  // otherwise it at most keeps new pods off the devices
+  std::set<unsigned> gpus;
+  std::vector<std::string> messages;  // several only for a wait, whose messages name its pods
+  std::string next_step;
+  std::vector<std::string> awaited_pods;  // see report::AwaitedPods
+
+  bool waits() const { return impact == Impact::kChanging || impact == Impact::kHeld; }
+  std::string Message() const;  // "GPU 1, 5: XID 48"
+  // With the command that deletes the awaited pods.
+  std::string Step() const;
+  std::string Text() const;  // "GPU 1, 5: XID 48. Next step: …"
+};
+
+struct NodeView {
+  std::vector<NodeFinding> findings;  // the worst first
+  // The numbers of Unhealthy devices, by resource. Each device counts under its worst impact.
+  std::map<std::string, std::map<Impact, std::int64_t>> unhealthy;
+  std::int64_t degraded_gpus = 0;
+  std::optional<WallTime> evict_at;  // the earliest deadline of the findings
+
+  Impact worst() const { return findings.empty() ? Impact::kNote : findings.front().impact; }
+  bool harms_pods() const { return !findings.empty() && findings.front().harms_pods; }
+  std::int64_t Count(Impact impact) const;  // of Unhealthy devices, in all resources
+};
+
+// With `pod`, the view has only the findings about that pod's GPUs, and no numbers. A condition of
+// another device on these GPUs is then a note.
+NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod = nullptr);
+
+}  // namespace ndp::kubectl

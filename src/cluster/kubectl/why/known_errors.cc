@@ -1,0 +1,341 @@
+#include "kubectl/why/known_errors.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/text.h"
+#include "config/deployment.h"
+#include "kubectl/why/pod_on_node.h"
+
+namespace ndp::kubectl {
+namespace {
+
+struct KnownError {
+  ErrorSource source;
+  // In lower case. "a|b&c" matches a message that has a or b, and also c.
+  std::string_view pattern;
+  bool (*applies)(const PodFacts&) = nullptr;  // a further condition
+  // In the texts, <NODE> and <CLASS> stand for the pod's node and RuntimeClass, and <AUTO> for
+  // the strategy auto with all that it needs.
+  std::string_view error;              // what the message proves
+  std::string_view likely_cause = {};  // what it only suggests
+  std::string_view next_step = {};
+  std::string (*step_for)(const PodFacts&) = nullptr;  // if the step depends on the pod
+  std::string_view section;                            // an anchor in docs/troubleshooting.md
+};
+
+bool HasUserNamespace(const PodFacts& facts) {
+  return facts.pod.At("spec").TextAt("hostUsers") == "false";
+}
+
+// NVIDIA's runtime asks all GPUs in its legacy mode, and for NVIDIA_VISIBLE_DEVICES=all.
+std::string StepBesideLostGpu(const PodFacts& facts) {
+  if (RunsObserver(facts.pod)) return "drain and reboot the node";  // it needs all GPUs
+  // Without the variable, ndp's own new pod would fail in the same way.
+  const std::string values = "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and <AUTO>";
+  std::string meanwhile = values + ", and create the pod again";
+  if (IsOfPlugin(facts.pod)) {
+    meanwhile = values;
+  } else if (RequestOf(facts.pod).empty() && facts.claims.empty()) {
+    meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it asks for no GPU";
+  } else if (facts.strategy() == "cdi-mounts" || facts.strategy() == "driver-mounts") {
+    meanwhile = "create the pod again, without NVIDIA_VISIBLE_DEVICES: new pods get ndp's mounts";
+  }
+  return "drain and reboot the node. Until then, " + meanwhile;
+}
+
+// Without its class, a pod may lose its sandbox, or start without a GPU.
+std::string NextStepWithoutRuntime(const PodFacts& facts) {
+  const std::string name = facts.pod.At("spec").TextAt("runtimeClassName");
+  if (!name.starts_with("nvidia"))
+    return "install that runtime on the node, or keep the pod to nodes that have it";
+  if (IsOfPlugin(facts.pod)) {
+    return "remove runtimeClassName from ndp's values, and any securityContext, and set "
+           "deviceListStrategy=auto, which makes the plugin privileged; or install "
+           "NVIDIA's container toolkit on the node, and add its runtime with `nvidia-ctk runtime "
+           "configure`";
+  }
+  const std::string strategy = facts.strategy();
+  if (strategy == "driver-mounts" || strategy == "cdi-mounts" || strategy.contains("cdi-cri")) {
+    return "remove runtimeClassName from the pod, because ndp does not need it, or install "
+           "NVIDIA's container toolkit on the node";
+  }
+  return "install NVIDIA's container toolkit on the node, and add its runtime with `nvidia-ctk "
+         "runtime configure`";
+}
+
+// The first match wins.
+constexpr KnownError kKnownErrors[] = {
+    {.source = ErrorSource::kAdmission,
+     .pattern = "maximum request size",
+     .error = "a container may ask for only one share",
+     .next_step = "create it again with a limit of 1; more shares give no more of the GPU",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kAdmission,
+     .pattern = "unregistered",
+     .error = "the device plugin was not registered",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kAdmission,
+     .pattern = "no healthy devices",
+     .error = "no device was Healthy; the device plugin may just have started",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kAdmission,
+     .pattern = "no longer healthy",
+     .error = "its device had become Unhealthy",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kAdmission,
+     .pattern = "devices unavailable",
+     .error = "too few devices were free and Healthy",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kClaim,
+     .pattern = "not supported|maximum request size",
+     .error = "node <NODE> has not prepared the devices of its claim",
+     .next_step = "a claim cannot be changed: delete the pod and the claim, which keep the GPU, "
+                  "and create them again without what the event names",
+     .section = "failedpreparedynamicresources"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "gpu is lost|detection error: nvml error|error getting device handle",
+     .error = "NVIDIA's runtime asks every GPU of node <NODE>, and one of them is lost or does not "
+              "answer",
+     .step_for = StepBesideLostGpu,
+     .section = "nvidia-container-cli-detection-error-nvml-error-gpu-is-lost"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unsatisfied condition: cuda",
+     .error = "its image needs a newer CUDA than the node's driver has",
+     .next_step = "update the driver, or take an image with an older CUDA",
+     .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unresolvable cdi devices management.nvidia.com",
+     .error = "the GPU Operator's runtime cannot find a GPU by NVIDIA_VISIBLE_DEVICES",
+     .next_step = "set deviceListStrategy=cdi-mounts or <AUTO>, and recreate the pod",
+     .section = "unresolvable-cdi-devices"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unresolvable cdi devices nvidia.com/|unresolvable cdi devices runtime.nvidia.com/",
+     .error = "NVIDIA's runtime does not find the GPU in the CDI file of node <NODE>",
+     .likely_cause =
+         "that file, which ndp does not write, names the GPUs only by index or is outdated",
+     .next_step = "set deviceIDStrategy=index in ndp's chart, or regenerate the node's file with "
+                  "`nvidia-ctk cdi generate`; then recreate the pod",
+     .section = "unresolvable-cdi-devices"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unresolvable cdi devices",
+     .error = "the container runtime of node <NODE> does not know the GPU",
+     .likely_cause = "the runtime has CDI disabled, or reads another directory",
+     .next_step = "check that the runtime reads ndp's CDI directory (cdi.specDir in the chart); "
+                  "see docs/reference/cdi.md",
+     .section = "unresolvable-cdi-devices"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "20-ndp.conf&read-only",
+     .error = "ndp cannot add its file to the pod's read-only volume at /etc/nvidia",
+     .next_step = "mount the volume's files with subPath, or set "
+                  "devicePlugin.env.CDI_DISABLE_HOOKS=update-application-profile in ndp's chart",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "00-container-driver.conf&read-only",
+     .error = "ndp cannot add its file to the pod's read-only volume at /etc/ld.so.conf.d",
+     .next_step = "mount the volume's files with subPath, or set "
+                  "devicePlugin.env.CDI_DISABLE_HOOKS=update-ldcache in ndp's chart",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia|libcuda&device or resource busy",
+     .error = "a file of the driver cannot be added to its container",
+     .likely_cause = "NVIDIA's runtime tries to add the driver that ndp has mounted already",
+     .next_step = "remove NVIDIA_VISIBLE_DEVICES from the pod. It does not need NVIDIA's "
+                  "runtimeClassName either",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "idmap&/dev/null",
+     .applies = HasUserNamespace,
+     .error = "with hostUsers: false, it cannot have the mounts of volume-mounts",
+     .next_step = "set <AUTO>, and recreate the pod",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia|libcuda&idmap|/dev/nvidia",
+     .applies = HasUserNamespace,
+     .error = "with hostUsers: false, it cannot use the driver",
+     .likely_cause = "the driver comes from a driver container",
+     .next_step = "remove hostUsers from the pod, or install the driver on the node itself",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "hook&nvidia-ctk|nvidia-cdi-hook",
+     .error = "a hook of NVIDIA's container toolkit is missing or has failed",
+     .next_step =
+         "install the toolkit again; with crun and a read-only root, update crun to 1.28. A pod "
+         "without a memory limit needs no hook with deviceListStrategy=driver-mounts",
+     .section = "error-running-hook"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "no runtime for|runtimehandler|failed to find runtime handler",
+     .error = "node <NODE> does not have the runtime of its RuntimeClass \"<CLASS>\"",
+     .step_for = NextStepWithoutRuntime,
+     .section = "no-runtime-for-nvidia-is-configured"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia-container-cli&requirement error",
+     .error = "NVIDIA's container toolkit refuses its image",
+     .next_step = "take an image whose NVIDIA_REQUIRE_ variables this GPU and driver meet",
+     .section = "other-errors-of-nvidia-container-cli"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia-container-cli",
+     .error = "NVIDIA's container toolkit cannot use the driver of node <NODE>",
+     .next_step = "run nvidia-smi on the node; if it fails, repair the driver",
+     .section = "other-errors-of-nvidia-container-cli"},
+    // NCCL's and NVENC's messages come first, because they can include an error number of CUDA.
+    {.source = ErrorSource::kProgram,
+     .pattern = "nccl&/dev/shm|shared memory segment|posix_fallocate&no space left|while "
+                "creating|failed to extend",
+     .error = "NCCL cannot allocate shared memory",
+     .likely_cause = "the container's /dev/shm is too small",
+     .next_step =
+         "mount an emptyDir volume with `medium: Memory` at /dev/shm, unless the pod uses MPS",
+     .section = "nccl-no-space-left-on-device-in-devshm"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "nvls.cc|cuda error 401|cuda failure 401&warn|error|fail&nccl|nvls",
+     .error = "NCCL cannot set up NVLink multicast",
+     .likely_cause = "the fabric manager was restarted without a reset of the GPUs",
+     .next_step = "drain and reboot node <NODE>. Until then, set NCCL_NVLS_ENABLE=0 in the pod",
+     .section = "nccl-cuda-error-401-or-a-failure-in-nvlscc"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "nvenc|nv_enc|openencodesession&unsupported device|unsupported_device",
+     .error = "NVENC rejects its GPU",
+     .likely_cause = "with drivers 570 and 580, NVENC works in containers on only one of a node's "
+                     "GPUs; or this model has no encoder",
+     .next_step = "try another driver branch, or run the pod on the GPU on which NVENC works",
+     .section = "nvenc-unsupported-device"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit|nvidia&error 35|failure 35|driver version is insufficient|driver on "
+                "your system is too old",
+     .error = "its program reports CUDA error 35",
+     .likely_cause = "its image needs a newer driver than the node has",
+     .next_step = "update the driver, or take an image with an older CUDA. With a data centre GPU, "
+                  "NVIDIA's toolkit lets an image use its own newer libcuda, except with MPS",
+     .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit|nvidia&error 803|failure 803|unsupported display "
+                "driver|system_driver_mismatch",
+     .error = "its program reports CUDA error 803",
+     .likely_cause = "it loads a libcuda that does not fit the node's driver",
+     .next_step = "put /usr/local/ndp/lib64:/usr/local/nvidia/lib64 first in its LD_LIBRARY_PATH, "
+                  "and take directories named compat out. After an update of the driver, reboot "
+                  "the node and create the pod again",
+     .section = "cuda-error-803-unsupported-display-driver--cuda-driver-combination"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit|nvidia&error 804|failure 804|forward compatibility was "
+                "attempted|compat_not_supported",
+     .error = "its program reports CUDA error 804",
+     .likely_cause = "a GeForce gets a libcuda that is newer than the kernel module, from the "
+                     "image or from an update of the node's driver",
+     .next_step = "if the node's driver was updated, reboot the node. Otherwise take directories "
+                  "named compat out of its LD_LIBRARY_PATH. If NVIDIA's runtime serves the pod, "
+                  "set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver",
+     .section = "cuda-error-804-forward-compatibility-was-attempted"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit&error 802|failure 802|system not yet initialized|system_not_ready",
+     .error = "its program reports CUDA error 802",
+     .likely_cause = "a GPU that it can open has not joined the NVLink fabric",
+     .next_step =
+         "check that nvidia-fabricmanager runs on node <NODE>, and has the version of the driver",
+     .section = "cuda-error-802-system-not-yet-initialized"},
+    {.source = ErrorSource::kProgram,
+     .pattern =
+         "cuda|cuinit&error 805|failure 805|mps client failed to connect|mps_connection_failed",
+     .error = "its program reports CUDA error 805",
+     .likely_cause =
+         "the MPS server cannot start, for example because a process uses the GPU without MPS",
+     .next_step = "run `kubectl ndp node <NODE> status`",
+     .section = "cuda-fails-with-mps-for-example-with-error-205"},
+    {.source = ErrorSource::kProgram,
+     .pattern =
+         "cuda|cuinit&error 205|failure 205|mapping of buffer object failed|error_map_failed",
+     .error = "its program reports CUDA error 205",
+     .likely_cause = "with MPS, a volume hides the /dev/shm of the MPS server",
+     .next_step = "if the pod uses MPS, remove its volume at /dev/shm",
+     .section = "cuda-fails-with-mps-for-example-with-error-205"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit&error 100|failure 100|no cuda-capable device|no cuda gpus are "
+                "available|error_no_device",
+     .error = "its program reports CUDA error 100",
+     .likely_cause =
+         "CUDA_VISIBLE_DEVICES names a GPU that the container does not have, a device node is "
+         "missing or not accessible, or the GPU is lost or has MIG mode without MIG devices",
+     .next_step = "remove CUDA_VISIBLE_DEVICES from the pod, and check that this container "
+                  "requests a GPU; then run `kubectl ndp node <NODE> doctor`",
+     .section = "cuda-error-100-no-cuda-capable-device-is-detected"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit&error 46|failure 46|busy or unavailable|device_unavailable",
+     .error = "its program reports CUDA error 46",
+     .likely_cause =
+         "the GPU's compute mode is prohibited, or is exclusive while another process uses the GPU",
+     .next_step = "unless MPS shares the GPU, set the default compute mode on node <NODE>: "
+                  "`nvidia-smi --compute-mode=0`",
+     .section = "cuda-error-46-busy-or-unavailable"},
+    {.source = ErrorSource::kProgram,
+     .pattern =
+         "cuda|cuinit&error 221|failure 221|jit compiler library not found|jit_compiler_not_found",
+     .error = "its program reports CUDA error 221",
+     .likely_cause = "the node's driver lacks libnvidia-ptxjitcompiler",
+     .next_step = "install that library of the driver on node <NODE>, and recreate the pod",
+     .section = "cuda-error-221-ptx-jit-compiler-library-not-found"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda|cuinit&error 999|failure 999|cuda unknown error|cuda error: unknown "
+                "error|cuda_error_unknown",
+     .error = "its program reports CUDA error 999",
+     .likely_cause = "the container has no /dev/nvidia-uvm",
+     .next_step = "run `nvidia-modprobe -u -c=0` on node <NODE>, and recreate the pod",
+     .section = "cuda-error-999-unknown-error"},
+};
+
+// "error 35" is not in "error 350".
+bool HasPhrase(std::string_view text, std::string_view phrase) {
+  const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
+  for (std::size_t at = text.find(phrase); at != std::string_view::npos;
+       at = text.find(phrase, at + 1)) {
+    const std::size_t end = at + phrase.size();
+    if (end == text.size() || !is_digit(phrase.back()) || !is_digit(text[end])) return true;
+  }
+  return false;
+}
+
+bool MatchesPattern(std::string_view text, std::string_view pattern) {
+  return std::ranges::all_of(Split(pattern, '&'), [text](std::string_view choices) {
+    return std::ranges::any_of(Split(choices, '|'),
+                               [text](std::string_view phrase) { return HasPhrase(text, phrase); });
+  });
+}
+
+std::string FillMarks(const doc::Value& pod, std::string_view text) {
+  const std::pair<std::string_view, std::string> marks[] = {
+      {"<NODE>", NodeOf(pod)},
+      {"<CLASS>", pod.At("spec").TextAt("runtimeClassName")},
+      {"<AUTO>",
+       fmt::format("deviceListStrategy=auto in ndp's chart ({})", config::kWhatAutoNeeds)}};
+  std::string out(text);
+  for (const auto& [mark, value] : marks) {
+    if (const std::size_t at = out.find(mark); at != std::string::npos)
+      out.replace(at, mark.size(), value);
+  }
+  return out;
+}
+
+}  // namespace
+
+std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource source,
+                                        std::string_view message) {
+  const std::string text = ToLower(message);
+  for (const KnownError& known : kKnownErrors) {
+    if (known.source != source || !MatchesPattern(text, known.pattern)) continue;
+    if (known.applies != nullptr && !known.applies(facts)) continue;
+    Answer answer{.text = FillMarks(facts.pod, known.error),
+                  .next_step = FillMarks(facts.pod, known.step_for != nullptr
+                                                        ? known.step_for(facts)
+                                                        : std::string(known.next_step))};
+    if (!known.likely_cause.empty())
+      answer.details.push_back(fmt::format("Likely cause: {}", known.likely_cause));
+    answer.details.push_back(fmt::format("See docs/troubleshooting.md#{}", known.section));
+    return answer;
+  }
+  return std::nullopt;
+}
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,66 @@
+// What the answers for a pod that has a node share. Each phase has a file. Pure, any thread.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "doc/value.h"
+#include "kubectl/node_view.h"
+#include "kubectl/why/why.h"
+
+namespace ndp::kubectl {
+
+// These are in why.cc.
+std::string PodName(const doc::Value& pod);  // as arguments of kubectl: "-n ml train"
+std::string NodeOf(const doc::Value& pod);
+bool RunsObserver(const doc::Value& pod);  // `ndp observe`
+// Both include the init containers.
+std::vector<doc::Value> ContainersOf(const doc::Value& pod);
+std::vector<doc::Value> StatusesOf(const doc::Value& pod);
+// The value that the pod's spec gives this environment variable; empty if it gives none.
+std::string OwnVariable(const doc::Value& container, const char* name);
+// Whether the pod sets nodeName, and therefore lacks the claim or the devices that it needs.
+bool SkippedSchedulerOnDra(const PodFacts& facts);
+bool SkippedSchedulerWithClaim(const PodFacts& facts);
+void ExplainNodeName(const PodFacts& facts, Answer& answer);
+
+// These are in why_starting.cc.
+struct StartProblem {
+  std::string reason;
+  std::string detail;
+  bool is_of_claim = false;
+  std::string runtime_error = {};  // never what the container has written itself
+  std::string last_words = {};     // of the container, or the end of its log
+  std::string log_arguments = {};  // of `kubectl logs`; empty unless a container has terminated
+
+  bool is_of_runtime() const { return !runtime_error.empty(); }
+};
+
+// `container`: its status. Nullopt if it runs, is about to start, or has succeeded.
+std::optional<StartProblem> ProblemOf(const doc::Value& container);
+// Why containers do not start now; nullopt if nothing is known to hinder them.
+std::optional<StartProblem> FindStartProblem(const PodFacts& facts);
+Answer DoesNotStart(const PodFacts& facts, const StartProblem& found);
+
+// These are in why_gpus.cc. `view` is that of the pod. A function that makes the step of a finding
+// the answer's next step takes it out of the view, so that AddFindings does not repeat it.
+struct ReceivedDevice {
+  std::string text;
+  std::string health;  // Healthy, Unhealthy or Unknown
+};
+// The GPUs that the containers have, as the kubelet tells it from Kubernetes 1.36 on.
+std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts);
+// Both return nothing unless the pod has that trouble.
+std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view);
+std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& view);
+// For a running pod whose worst finding is more than a note, but does not harm it.
+Answer RunsWithFinding(const PodFacts& facts, NodeView& view);
+// Adds every finding and the eviction deadline to the details.
+void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer);
+
+Answer ExplainRunningPod(const PodFacts& facts, NodeView& view);        // why_running.cc
+Answer ExplainFailedPod(const PodFacts& facts, NodeView& view);         // why_failed.cc
+Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view);  // why_deleted.cc
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,168 @@
+// What the node and the kubelet say about a pod's GPUs, in any phase.
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "kubectl/why/pod_on_node.h"
+
+namespace ndp::kubectl {
+namespace {
+
+std::string TakeStep(NodeFinding& finding) {
+  std::string step = finding.Step();
+  finding.next_step.clear();
+  return step;
+}
+
+// Whether the report explains an Unhealthy device of the pod by something that does not harm it.
+bool OnlyKeepsNewPodsOff(const PodFacts& facts, const NodeView& view) {
+  if (!facts.plugin.report || view.harms_pods()) return false;
+  if (view.worst() <= Impact::kHeld) return true;
+  // An ID that only stays listed for its pod has no condition, and a report may not name the pod.
+  const NodeView node = ViewOf(*facts.plugin.report);
+  const bool names_pod = std::ranges::any_of(
+      facts.plugin.report->gpus, [&](const auto& gpu) { return HoldsGpu(facts.pod, gpu); });
+  const bool withholds = node.Count(Impact::kHeld) > 0 ||
+                         std::ranges::any_of(node.findings, [](const NodeFinding& each) {
+                           return each.impact <= Impact::kHeld && !each.harms_pods;
+                         });
+  return withholds && (names_pod || !node.harms_pods());
+}
+
+std::string HowToGetAnotherGpu(const PodFacts& facts) {
+  for (const PodClaim& claim : facts.claims) {
+    if (claim.object.At("status").At("reservedFor").items().size() < 2) continue;
+    return fmt::format(
+        "delete all pods of the claim {} before new ones start, because it keeps its GPU until "
+        "then",
+        claim.name);
+  }
+  return fmt::format(
+      "delete the pod, so that its replacement gets another GPU: `kubectl delete pod {}`",
+      PodName(facts.pod));
+}
+
+}  // namespace
+
+std::vector<ReceivedDevice> ReceivedDevices(const PodFacts& facts) {
+  const auto gpu_index = [&facts](const std::string& id) -> std::string {
+    if (!facts.plugin.report) return {};
+    for (const report::GpuReport& gpu : facts.plugin.report->gpus) {
+      if (!gpu.uuid.empty() && id.starts_with(gpu.uuid)) return fmt::format(" (GPU {})", gpu.index);
+    }
+    return {};
+  };
+  std::vector<ReceivedDevice> devices;
+  for (const doc::Value& container : StatusesOf(facts.pod)) {
+    for (const doc::Value& resource : container.At("allocatedResourcesStatus").items()) {
+      const std::string name = resource.TextAt("name");
+      const bool is_gpu =
+          KindOf(name) != ResourceKind::kOther && !facts.other_devices.contains(name);
+      for (const doc::Value& device : resource.At("resources").items()) {
+        const std::string id = device.TextAt("resourceID"), health = device.TextAt("health");
+        const bool of_claim = id.contains("gpu.nvidia.com/");
+        if (!is_gpu && !(name.starts_with("claim:") && of_claim)) continue;
+        const std::string what = of_claim ? ClaimedDeviceText(facts, id)
+                                          : fmt::format("{} {}{}", name, id, gpu_index(id));
+        devices.push_back(
+            {.text = fmt::format("Container {} has {}: {}", container.TextAt("name"), what, health),
+             .health = health});
+      }
+    }
+  }
+  return devices;
+}
+
+std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view) {
+  if (OnlyKeepsNewPodsOff(facts, view)) return std::nullopt;
+  Answer answer{.text =
+                    fmt::format("it is on node {}, and its GPU is Unhealthy", NodeOf(facts.pod))};
+  for (const ReceivedDevice& device : ReceivedDevices(facts)) {
+    if (device.health == "Unhealthy") answer.details.push_back(device.text);
+  }
+  if (answer.details.empty() && !view.harms_pods()) return std::nullopt;
+  const std::string leave = HowToGetAnotherGpu(facts);
+  const std::string step = view.harms_pods() ? TakeStep(view.findings.front()) : "";
+  if (step.empty()) {
+    // The kubelet also calls a device Unhealthy that only waits for a change.
+    answer.next_step = "`kubectl ndp` says what the GPU needs. If the pod does not work, " + leave;
+  } else if (view.findings.front().remedy > Remedy::kWait && !view.evict_at) {
+    answer.next_step = fmt::format("{}; then repair this GPU: {}", leave, step);
+  } else {
+    answer.next_step = fmt::format("{}. If the pod does not work, {}", step, leave);
+  }
+  if (const auto problem = FindStartProblem(facts); problem && problem->is_of_runtime())
+    answer.details.insert(answer.details.begin(), problem->detail);
+  AddEviction(facts.events, answer);
+  return answer;
+}
+
+// The kubelet's stored answer to Allocate no longer fits the node. The condition names a GPU, which
+// other pods may share, so the pod must show a sign of it too.
+std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& view) {
+  const auto& plugin = facts.plugin.report;
+  const auto finding =
+      std::ranges::find(view.findings, Reason(Reason::kOutdatedAllocation), &NodeFinding::reason);
+  if (finding == view.findings.end() || view.harms_pods()) return std::nullopt;
+  const auto problem = FindStartProblem(facts);
+  const bool shows_sign =
+      (problem && problem->reason.starts_with("CreateContainer")) ||
+      std::ranges::count(ReceivedDevices(facts), "Unhealthy", &ReceivedDevice::health) > 0;
+  for (const report::ConditionReport& condition : plugin->conditions) {
+    if (condition.reason != Reason::kOutdatedAllocation) continue;
+    const auto gpu =
+        std::ranges::find(plugin->gpus, condition.target.gpu, &report::GpuReport::uuid);
+    if (gpu == plugin->gpus.end() || !HoldsGpu(facts.pod, *gpu)) continue;
+    if (!shows_sign && gpu->pods.size() > 1) continue;
+    Answer answer{.text = fmt::format("the driver or the GPUs of node {} have changed since it got "
+                                      "its GPU",
+                                      NodeOf(facts.pod)),
+                  .details = {"The device plugin says: " + condition.message},
+                  .next_step = fmt::format("delete the pod and create it again, which interrupts "
+                                           "its work: `kubectl delete pod {}`",
+                                           PodName(facts.pod))};
+    view.findings.erase(finding);
+    if (problem) answer.details.push_back(problem->detail);
+    return answer;
+  }
+  return std::nullopt;
+}
+
+Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
+  NodeFinding& worst = view.findings.front();
+  std::string state = fmt::format("but its GPU is {}", NameOf(worst.impact));
+  if (worst.waits()) {
+    state = "and nothing is wrong with its GPU, but a change is waiting";
+    if (IsAmong(facts.pod, worst.awaited_pods)) state += " for this pod to terminate";
+  } else if (worst.impact == Impact::kBroken) {
+    state = "and keeps its GPU, which is Unhealthy for new pods";
+  } else if (worst.impact == Impact::kWarning) {
+    state = "but its GPU has a warning";
+  }
+  return {.text = fmt::format("it runs on node {}, {}", NodeOf(facts.pod), state),
+          .next_step = TakeStep(worst)};
+}
+
+void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
+  if (view.findings.empty()) return;
+  std::vector<std::string> lines;
+  for (const NodeFinding& each : view.findings) {
+    const bool only_withholds = each.impact <= Impact::kHeld && !view.harms_pods();
+    const char* prefix = only_withholds                 ? "Unhealthy only keeps new pods off: "
+                         : each.impact == Impact::kNote ? "The node also reports: "
+                                                        : "";
+    lines.push_back(prefix + each.Text());
+  }
+  const Condition* unknown = facts.plugin.report->FindCondition(Reason::kPodsUnknown);
+  if (unknown != nullptr && std::ranges::any_of(view.findings, &NodeFinding::waits))
+    lines.push_back("The step of PodsUnknown: " + unknown->next_step);
+  if (view.evict_at) {
+    lines.push_back(
+        fmt::format("Eviction deadline: {}. If eviction is enabled and the pod is not exempt, it "
+                    "is evicted by then; see docs/evict.md",
+                    FormatWallTime(*view.evict_at)));
+  }
+  answer.details.insert(answer.details.begin(), lines.begin(), lines.end());
+}
+
+}  // namespace ndp::kubectl

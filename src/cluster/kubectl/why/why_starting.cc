@@ -1,0 +1,132 @@
+// Why the containers of a pod do not start, or keep terminating.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "kubectl/why/known_errors.h"
+#include "kubectl/why/pod_on_node.h"
+
+namespace ndp::kubectl {
+namespace {
+
+// "OOMKilled, exit code 137"
+std::string EndText(const doc::Value& terminated) {
+  const std::string message = terminated.TextAt("message");
+  return fmt::format("{}, exit code {}{}", terminated.TextAt("reason"),
+                     terminated.TextAt("exitCode"),
+                     message.empty() ? "" : ", with the message " + Quoted(message));
+}
+
+StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
+                            const std::string& reason) {
+  return {.reason = reason,
+          .detail = fmt::format("{}: {}", container.TextAt("name"),
+                                ended.is_null() ? reason : EndText(ended)),
+          .runtime_error = ended.TextAt("reason") == "StartError" ? ended.TextAt("message") : "",
+          .last_words = ended.TextAt("message"),
+          .log_arguments = fmt::format("-c {}{}", container.TextAt("name"),
+                                       reason == "CrashLoopBackOff" ? " --previous" : "")};
+}
+
+std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& found) {
+  if (found.is_of_claim) return ExplainKnownError(facts, ErrorSource::kClaim, found.detail);
+  if (found.is_of_runtime()) {
+    // The container's own command follows these words.
+    return ExplainKnownError(facts, ErrorSource::kRuntime,
+                             found.runtime_error.substr(0, found.runtime_error.find("exec: \"")));
+  }
+  if (found.log_arguments.empty()) return std::nullopt;
+  auto known = ExplainKnownError(facts, ErrorSource::kProgram, found.last_words);
+  // The pod's spec proves this cause, whereas a message only suggests one.
+  if (auto hidden = ExplainHiddenMps(facts)) known = std::move(hidden);
+  if (known) {
+    known->details.push_back(
+        fmt::format("Its log: kubectl logs {} {}", PodName(facts.pod), found.log_arguments));
+  }
+  return known;
+}
+
+}  // namespace
+
+std::optional<StartProblem> ProblemOf(const doc::Value& container) {
+  const doc::Value& state = container.At("state");
+  const doc::Value& ended = state.At("terminated");
+  if (!ended.is_null() && ended.TextAt("exitCode") != "0")
+    return ProblemOfEnded(container, ended, "Error");
+  const std::string reason = state.At("waiting").TextAt("reason"),
+                    message = state.At("waiting").TextAt("message");
+  if (reason.empty() || reason == "ContainerCreating" || reason == "PodInitializing")
+    return std::nullopt;
+  // The reason why it ended is more helpful than that it starts again.
+  const doc::Value& before = container.At("lastState").At("terminated");
+  if (reason == "CrashLoopBackOff") return ProblemOfEnded(container, before, reason);
+  return StartProblem{
+      .reason = reason,
+      .detail = fmt::format("{}: {}: {}", container.TextAt("name"), reason, Quoted(message)),
+      .runtime_error = reason.ends_with("ContainerError") ? message : ""};
+}
+
+std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
+  bool any_started = false;
+  std::vector<StartProblem> problems;
+  for (const doc::Value& container : StatusesOf(facts.pod)) {
+    const doc::Value& state = container.At("state");
+    any_started |= !state.At("terminated").is_null() || !state.At("running").is_null();
+    if (auto problem = ProblemOf(container)) problems.push_back(*std::move(problem));
+  }
+  // One container may crash only because the runtime cannot start another.
+  std::ranges::stable_partition(problems, &StartProblem::is_of_runtime);
+  if (!problems.empty()) return problems.front();
+  // Only events tell what fails before that, and they stay when it is over.
+  if (any_started || facts.pod.At("status").TextAt("phase") == "Running") return std::nullopt;
+  const doc::Value event =
+      NewestEvent(facts.events, {"Failed*", "NetworkNotReady", "SuccessfulAttachVolume", "Pulling",
+                                 "Pulled", "Created", "Started", "Failed"});
+  const std::string reason = event.TextAt("reason"), message = event.TextAt("message");
+  const bool has_sandbox =
+      ConditionOf(facts.pod, "PodReadyToStartContainers").TextAt("status") == "True";
+  const bool fails = (reason.starts_with("Failed") && reason != "FailedScheduling" &&
+                      reason != "FailedToRetrieveImagePullSecret") ||
+                     reason == "NetworkNotReady";
+  if (!fails || (has_sandbox && reason != "Failed")) return std::nullopt;
+  return StartProblem{
+      .reason = {},
+      .detail = "An event says: " + Quoted(message),
+      .is_of_claim = reason == "FailedPrepareDynamicResources",
+      .runtime_error = reason == "FailedCreatePodSandBox" || reason == "Failed" ? message : ""};
+}
+
+Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
+  if (auto known = ExplainProblem(facts, found)) {
+    known->details.insert(known->details.begin(), found.detail);
+    return *known;
+  }
+  const std::string node = NodeOf(facts.pod);
+  Answer answer{.text = fmt::format("it does not start on node {}", node),
+                .details = {found.detail},
+                .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
+  if (found.is_of_claim) {
+    answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
+    answer.next_step =
+        facts.plugin.absent
+            ? "check that the plugin runs: kubectl ndp"
+            : "remove the cause that the event names. The kubelet tries again within 90 seconds";
+    if (SkippedSchedulerWithClaim(facts)) ExplainNodeName(facts, answer);
+  } else if (found.reason.contains("Image")) {
+    answer.text = "its image cannot be pulled; this is not about GPUs";
+  } else if (!found.log_arguments.empty() && !found.is_of_runtime()) {
+    const bool loops = found.reason == "CrashLoopBackOff";
+    answer.text = loops ? "its program ends again and again"
+                        : "one of its containers has ended with an error";
+    if (loops && !IsOfPlugin(facts.pod)) {
+      answer.details.emplace_back(
+          "If its log has an error such as CUDA error 35, see docs/troubleshooting.md. With "
+          "`terminationMessagePolicy: FallbackToLogsOnError`, this command recognizes such errors");
+    }
+    answer.next_step = fmt::format("kubectl logs {} {}", PodName(facts.pod), found.log_arguments);
+  }
+  return answer;
+}
+
+}  // namespace ndp::kubectl

@@ -1,0 +1,201 @@
+"""`ndp status`, the overview, `why` and `top` agree on what a real plugin reports.
+
+src/cluster/kubectl/node_view_test.cc checks the same for every reason.
+"""
+
+import json
+
+import pytest
+
+from support import ROOT
+from support.api.dra_fleet import DRIVER, add_claim, add_class, put_slice, uid_of, why
+from support.manual import blocks
+from support.sim.dra import Dra
+from support.sim.node import GPU, eventually, quick
+
+SLICING = {"resources": [{"name": GPU, "replicas": 4}]}
+WAIT = ["applies when the pods on the device terminate", "interrupts their work", "a rolling restart is not enough"]
+
+
+def flat(text):
+    return " ".join(text.split())
+
+
+class Scene:
+    """A node with one GPU, which a pod holds."""
+
+    def __init__(self, node, fleet, api, *args):
+        self.node, self.fleet = node, fleet
+        node.up("dgx-h100", "--gpus", "1")
+        node.start_kubelet()
+        self.dra = Dra(node) if api == "dra" else None
+        if self.dra:
+            self.plugin = self.dra.serve(*args, config=quick())
+            self.dra.prepare("a", *self.dra.devices())
+            self.pod, self.uid = "ns/pod-a", "uid-a"
+        else:
+            self.plugin = node.start_plugin(*args, config=quick())
+            node.wait_for(allocatable=1)
+            node.allocate(1, pod="server")
+            self.pod, self.uid = "default/server", "server"
+        self.delete = f"kubectl delete pod -n {self.pod.replace('/', ' ')}"
+        eventually(lambda: self.pod in node.ndp("status"), "the plugin knows the pod", pause=0.2)
+
+    def publish(self, reason, taints=True):
+        """Waits for the condition, and does the work of the kubelet and the agent."""
+        withheld = eventually(lambda: self.plugin.conditions(reason=reason, index=0), reason)[0]["blocks"]
+        fleet, status = self.fleet, self.plugin.status()
+        fleet.add_node("n1", 0, 0, {f"{GPU}.count": "1"})
+        if self.dra:
+            eventually(lambda: bool(self.dra.taints()) == withheld, "the slices have it")
+            add_class(fleet, DRIVER, GPU)
+            put_slice(fleet, "n1", [each for each in self.dra.devices().values() if taints or "taints" not in each])
+        else:
+            for key, count in ("capacity", "capacity"), ("allocatable", "healthy"):
+                fleet.api.objects["/api/v1/nodes/n1"]["status"][key] = {
+                    each["name"]: str(each[count]) for each in status["resources"]}
+        fleet.add_plugin("n1", **status)
+        device = {"resourceID": self.node.uuid(0), "health": "Unhealthy" if withheld else "Healthy"}
+        fleet.add_pod(self.pod, "n1", extendedResourceClaimStatus={"resourceClaimName": "a"} if self.dra else None,
+                      containerStatuses=[{"name": "c", "allocatedResourcesStatus": [
+                          {"name": GPU, "resources": [device]}]}])
+        fleet.api.objects[f"/api/v1/namespaces/{self.pod.replace('/', '/pods/')}"]["metadata"]["uid"] = self.uid
+        return fleet.nodes()["n1"]
+
+    def texts(self):
+        return [flat(each) for each in (self.node.ndp("status"), self.fleet.run(), self.fleet.run("why", self.pod))]
+
+    def state_in_top(self):
+        return json.loads(self.fleet.run("top", "-o", "json"))["pods"][0].get("state")
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+@pytest.mark.parametrize(("reason", "change"), [
+    ("HeldByPod", {"sharing": {"timeSlicing": SLICING}}),
+    ("HeldByPod", {"sharing": {"timeSlicing": SLICING | {"renameByDefault": True}}}),
+    ("MigChangePending", {"mig": {"layout": "all-3g.40gb"}}), ("ResetWaits", None),
+], ids=["shares", "renamed", "layout", "reset"])
+def test_a_wait_names_what_ends_it(node, fleet, api, reason, change):
+    scene = Scene(node, fleet, api)
+    if change:
+        node.write_config(quick() | change)
+    else:
+        node.ndp("reset", "0", "--no-wait")
+    row = scene.publish(reason)
+    texts = [*scene.texts(), flat(why(fleet))]
+    if scene.dra:
+        add_claim(fleet, "one")
+        texts.append(flat(why(fleet, "one")))
+    for said in texts:
+        assert [each for each in [*WAIT, scene.delete] if each not in said] == [], said
+        assert "repair" not in said and "Broken" not in said, said
+    assert (row["broken"], row["waitsFor"]) == (0, [scene.pod]) and row["held"] == row["waiting"] > 0
+    assert scene.state_in_top() == "waiting"
+    if scene.dra:  # an API server before 1.36 drops taints
+        assert scene.publish(reason, taints=False)["broken"] == 0
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_a_gpu_that_gets_worse(node, fleet, api):
+    scene = Scene(node, fleet, api)
+
+    def check(reason, state, counts, *words):
+        row = scene.publish(reason)
+        for said in scene.texts():
+            assert [each for each in words if each not in said] == [], said
+        assert [row[key] for key in ("broken", "waiting", "fenced", "degraded")] == counts
+        assert scene.state_in_top() == state and f"0 ({state})" in fleet.run("top")
+
+    node.sim("set --gpu 0 --unrepairable 1")
+    check("MemoryUnrepairable", "degraded", [0, 0, 0, 1], "is degraded", "due for replacement")
+    node.ndp("health", "fence", "0", "--reason=worn")
+    check("Fenced", "fenced", [1, 0, 1, 1], "fenced", "health unfence", "due for replacement")
+    assert "delete" not in fleet.run("why", scene.pod)
+    node.ndp("reset", "0", "--no-wait")
+    node.ndp("health", "unfence", "0")
+    node.await_events()
+    node.xid(0, 48)
+    check("RecoveryAction", "broken", [1, 0, 0, 0], "reset the GPU")
+
+
+def test_hidden_names_stay_hidden(node, fleet):
+    scene = Scene(node, fleet, "device-plugin", "--hide-pod-names")
+    node.write_config({"sharing": {"timeSlicing": SLICING}})
+    scene.publish("HeldByPod")
+    for said in fleet.run(), why(fleet), scene.plugin.get("/")[1]:
+        assert "the UID server" in said and scene.pod not in said and scene.delete not in said
+    assert scene.delete in node.ndp("status") and scene.delete in fleet.run("why", scene.pod)
+
+
+def test_the_step_for_pods_that_may_have_terminated_stays(fleet):
+    fleet.add_node("n1", 1, 0)
+    fleet.add_pod("ml/old", "n1")
+    fleet.add_plugin("n1", resources=[{"name": GPU, "capacity": 1, "unhealthy": {"HeldByPod": 1}}], conditions=[
+        {"reason": "HeldByPod", "blocks": True, "pods": [uid_of(fleet, "old")], "nextStep": "none"},
+        {"reason": "PodsUnknown", "nextStep": "start any pod"}])
+    for said in fleet.run(), why(fleet), fleet.run("why", "ml/old"):
+        assert "start any pod" in said and WAIT[0] in said
+
+
+def test_why_shows_the_conditions_and_the_deadline_of_its_own_gpu(fleet):
+    fleet.add_node("n1")
+    fleet.add_pod("ml/p", "n1", containerStatuses=[{"name": "c", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}])
+    gpus = [{"index": 0, "uuid": "GPU-0", "pods": ["ml/p"]}, {"index": 1, "uuid": "GPU-1"}]
+    fault = {"reason": "RecoveryAction", "blocks": True, "gpu": "GPU-0", "remedy": "reset", "nextStep": "reset it"}
+    conditions = [{"reason": "LeftoverMemory", "gpu": "GPU-0", "message": "14 GiB", "nextStep": "stop it"},
+                  {"reason": "ThermalSlowdown", "gpu": "GPU-1", "message": "it is hot"},
+                  fault | {"gpuInstance": 2, "pods": ["other"], "evictAt": "2026-01-01T01:00:00.000Z"}]
+    fleet.add_plugin("n1", gpus=gpus, conditions=conditions)
+    said = fleet.run("why", "ml/p")
+    assert "14 GiB. Next step: stop it" in said
+    assert [each for each in ("hot", "deadline", "Unhealthy") if each in said] == []
+    conditions += [fault | {"pods": [uid_of(fleet, "p")], "evictAt": f"2026-01-01T0{hour}:00:00.000Z"} for hour in "32"]
+    fleet.add_plugin("n1", gpus=gpus, conditions=conditions)
+    assert "Eviction deadline: 2026-01-01T02:00:00" in fleet.run("why", "ml/p")
+
+
+@pytest.mark.parametrize("declares_port", [True, False])
+@pytest.mark.parametrize("other", ["a", "z"])
+def test_of_two_plugins_ndp_is_asked(fleet, declares_port, other):
+    fleet.add_node("n1")
+    for namespace in sorted([other, "gpu"]):
+        pod = fleet.add_plugin("n1", namespace, conditions=[{"reason": "SecondPlugin", "message": "there are two"}])
+        if declares_port and namespace == "gpu":
+            pod["spec"]["containers"][0]["ports"] = [{"containerPort": 9440}]
+    fleet.api.refuse = {f"/namespaces/{other}/": 503}
+    assert "there are two" in fleet.run()
+
+
+def test_the_recipe_that_pins_a_pod_to_a_gpu(node):
+    (recipe,) = [each for each in blocks("docs/troubleshooting.md") if "gpu-video" in each]
+    node.serve(capacity=7, config=recipe)
+    node.wait_for(f"{GPU}-video", allocatable=1)
+    assert node.allocate(1, f"{GPU}-video")["devices"] == [node.uuid(1)]
+
+
+def test_an_observer_is_not_the_plugin(fleet):
+    fleet.add_node("n1", healthy=7)
+    fleet.add_plugin("n1", observer=True, summary="seen by the observer")
+    assert "seen by" not in fleet.run()
+    fleet.add_pod("ml/o", "n1", gpus=0)
+    fleet.api.objects["/api/v1/namespaces/ml/pods/o"]["spec"]["containers"][0]["command"] = ["ndp", "observe"]
+    assert "Next step: kubectl ndp observe" in fleet.run("why", "ml/o")
+
+
+def test_a_large_fleet_says_how_many_nodes_were_queried(fleet):
+    for i in range(30):
+        fleet.add_node(f"n{i}")
+        fleet.add_plugin(f"n{i}", gpus=[])
+    assert "Queried 1 of 30 nodes, and 1 answered" in fleet.run()
+    assert sum("/proxy/" in path for path, _ in fleet.seen) == 1
+    assert [name for name, each in fleet.nodes().items() if each["reported"] or "degraded" in each] == ["n0"]
+
+
+@pytest.mark.parametrize("file", sorted(ROOT.glob("tests/integration/released/*/node.json")),
+                         ids=lambda it: it.parent.name)
+def test_the_reports_of_released_versions_are_read(fleet, file):
+    report = json.loads(file.read_text())
+    fleet.add_node("n1", healthy=7)
+    fleet.add_plugin("n1", **report)
+    row = fleet.nodes()["n1"]
+    assert row["broken"] == 1 and any(each["message"] in row["why"] for each in report["conditions"])
