@@ -91,6 +91,9 @@ def test_a_wait_names_what_ends_it(node, fleet, api, reason, change):
         assert "repair" not in said and "Broken" not in said, said
     assert (row["broken"], row["waitsFor"]) == (0, [scene.pod]) and row["held"] == row["waiting"] > 0
     assert scene.state_in_top() == "waiting"
+    # After a new name or layout, the node has nothing for the pending pod.
+    helps = change in (None, {"sharing": {"timeSlicing": SLICING}})
+    assert (scene.delete in texts[3].rpartition("Next step")[2]) == helps, texts[3]
     if scene.dra:  # an API server before 1.36 drops taints
         assert scene.publish(reason, taints=False)["broken"] == 0
 
@@ -164,6 +167,27 @@ def test_of_two_plugins_ndp_is_asked(fleet, declares_port, other):
             pod["spec"]["containers"][0]["ports"] = [{"containerPort": 9440}]
     fleet.api.refuse = {f"/namespaces/{other}/": 503}
     assert "there are two" in fleet.run()
+
+
+def test_the_pod_that_serves_is_asked_beside_one_that_crashes(fleet):
+    fleet.add_node("n1", healthy=7)
+    fleet.add_plugin("n1", conditions=[{"reason": "Xid48", "blocks": True, "message": "XID 48"}])
+    crashes = fleet.add_plugin("n1", "new")
+    crashes["spec"]["containers"][0]["ports"] = [{"containerPort": 9440}]
+    crashes["status"] = {"phase": "Running"}
+    assert "XID 48" in fleet.run()
+
+
+@pytest.mark.parametrize("of_mps", [False, True])
+def test_a_wait_beside_a_free_gpu_in_another_pool(fleet, of_mps):
+    fleet.add_node("n1", 1, 0)
+    fleet.add_node("other-pool")
+    fleet.add_plugin("n1", gpus=[{"uuid": "GPU-0", "pods": ["ml/old"]}],
+                     resources=[{"name": GPU, "capacity": 1, "unhealthy": {"HeldByPod": 1}}],
+                     conditions=[{"reason": "HeldByPod", "blocks": True, "gpu": "GPU-0", "nextStep": "all clients",
+                                  "resource": "" if of_mps else GPU}])
+    fleet.add_pod("ml/p", phase="Pending", conditions=[{"type": "PodScheduled", "message": f"1 Insufficient {GPU}"}])
+    assert flat(fleet.run("why", "ml/p")).endswith("all clients" if of_mps else "kubectl delete pod -n ml old")
 
 
 def test_the_recipe_that_pins_a_pod_to_a_gpu(node):

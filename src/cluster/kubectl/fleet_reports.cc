@@ -124,7 +124,11 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
     const ReasonProperties& reason = each.reason.properties();
     const bool warns = each.impact == Impact::kDegraded || each.impact == Impact::kWarning ||
                        reason.troubles_node || reason.hinders_api;
-    if (!warns || shown.contains(each.reason.name())) continue;
+    if (!warns) continue;
+    if (shown.contains(each.reason.name())) {
+      if (each.impact == Impact::kWarning) parts.push_back(each.Message());  // the summary omits it
+      continue;
+    }
     shown.insert(each.reason.name());
     // An unfinished move has its own next step.
     parts.push_back(reason.hinders_api && !node.moving_to.empty() ? each.Message() : each.Text());

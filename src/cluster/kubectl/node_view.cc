@@ -72,6 +72,7 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
   if (same == findings.end()) same = findings.insert(same, std::move(finding));
   AddOnce(condition.message, same->messages);
   if (condition.index) same->gpus.insert(*condition.index);
+  if (!condition.target.resource.empty()) same->resources.insert(condition.target.resource);
   return *same;
 }
 

@@ -35,6 +35,7 @@ struct NodeFinding {
   Remedy remedy = Remedy::kNone;
   bool harms_pods = false;  // otherwise it at most keeps new pods off the devices
   std::set<unsigned> gpus;
+  std::set<std::string> resources;    // empty: all
   std::vector<std::string> messages;  // several only for a wait, whose messages name its pods
   std::string next_step;
   std::vector<std::string> awaited_pods;  // see report::AwaitedPods

@@ -73,8 +73,9 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
     plugin.standby =
         fmt::format("the new pod {} does not take over: {}", pod.name, read->device_list->standby);
   }
-  // A second pod speaks for the node only if it serves, and the first has not answered.
-  if (plugin.report || (!plugin.error.empty() && !(read.ok() && pod.ready))) return;
+  // A second pod speaks for the node only if it serves.
+  const bool is_second = plugin.report || !plugin.error.empty();
+  if (is_second && !(read.ok() && pod.ready)) return;
   if (read.ok()) {
     plugin.error.clear();
     plugin.api_change = std::move(api_change);
@@ -96,11 +97,11 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
 }
 
 // Null if the first pod's answer is enough. In a rollout that has stopped, the old pod serves, and
-// only the new one knows why. And if no pod declares the port, only an answer shows which is ndp's.
+// only the new one knows why. And only an answer shows whether a pod without the port is ndp's.
 const PluginPod* SecondToAsk(const std::vector<PluginPod>& pods, const PluginStatus& plugin) {
   for (std::size_t i = 1; i < pods.size(); ++i) {
-    const bool may_be_ndp = !plugin.report && !pods.front().declares_port;
-    if (!pods[i].pending && (!pods[i].ready || may_be_ndp)) return &pods[i];
+    const bool may_serve = !pods.front().ready || (!plugin.report && !pods.front().declares_port);
+    if (!pods[i].pending && (!pods[i].ready || may_serve)) return &pods[i];
   }
   return nullptr;
 }

@@ -9,6 +9,17 @@
 #include "base/text.h"
 
 namespace ndp::report {
+namespace {
+
+// MPS changes its GPUs only when it has no client on any of them. Only a daemon holds a GPU under
+// every resource name.
+bool AwaitsMpsClients(const Condition& condition) {
+  const Target& target = condition.target;
+  return condition.reason == Reason::kHeldByPod && !condition.awaits_pods &&
+         target.resource.empty() && !target.gpu.empty();
+}
+
+}  // namespace
 
 std::vector<std::string> PodsOn(const NodeReport& node, const Target& target) {
   const auto gpu = std::ranges::find(node.gpus, target.gpu, &GpuReport::uuid);
@@ -25,6 +36,7 @@ std::vector<std::string> PodsOn(const NodeReport& node, const Target& target) {
 std::vector<std::string> AwaitedPods(const NodeReport& node, const ConditionReport& condition) {
   if (!condition.blocks || !(condition.awaits_pods || condition.reason.properties().waits_for_pods))
     return {};
+  if (AwaitsMpsClients(condition)) return {};
   // The condition's own list lacks the pods that hold the device under its previous resource name.
   std::vector<std::string> pods = PodsOn(node, condition.target);
   for (const std::string& uid : condition.pods) {

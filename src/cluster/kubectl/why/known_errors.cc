@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/text.h"
 #include "config/deployment.h"
@@ -15,7 +16,7 @@ namespace {
 
 struct KnownError {
   ErrorSource source;
-  // In lower case. "a|b&c" matches a message that has a or b, and also c.
+  // In lower case. "a|b&c" matches a line that has a or b, and also c.
   std::string_view pattern;
   bool (*applies)(const PodFacts&) = nullptr;  // a further condition
   // In the texts, <NODE> and <CLASS> stand for the pod's node and RuntimeClass, and <AUTO> for
@@ -194,7 +195,8 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "nvls.cc|cuda error 401|cuda failure 401&warn|error|fail&nccl|nvls",
      .error = "NCCL cannot set up NVLink multicast",
      .likely_cause = "the fabric manager was restarted without a reset of the GPUs",
-     .next_step = "drain and reboot node <NODE>. Until then, set NCCL_NVLS_ENABLE=0 in the pod",
+     .next_step = "set NCCL_NVLS_ENABLE=0 in the pod. If the fabric manager was restarted, drain "
+                  "and reboot node <NODE>",
      .section = "nccl-cuda-error-401-or-a-failure-in-nvlscc"},
     {.source = ErrorSource::kProgram,
      .pattern = "nvenc|nv_enc|openencodesession&unsupported device|unsupported_device",
@@ -297,7 +299,7 @@ bool HasPhrase(std::string_view text, std::string_view phrase) {
   return false;
 }
 
-bool MatchesPattern(std::string_view text, std::string_view pattern) {
+bool LineMatches(std::string_view text, std::string_view pattern) {
   return std::ranges::all_of(Split(pattern, '&'), [text](std::string_view choices) {
     return std::ranges::any_of(Split(choices, '|'),
                                [text](std::string_view phrase) { return HasPhrase(text, phrase); });
@@ -323,8 +325,14 @@ std::string FillMarks(const doc::Value& pod, std::string_view text) {
 std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource source,
                                         std::string_view message) {
   const std::string text = ToLower(message);
+  // The lines of a program's log are unrelated, but any other message is one error.
+  const auto lines =
+      source == ErrorSource::kProgram ? Split(text, '\n') : std::vector<std::string_view>{text};
   for (const KnownError& known : kKnownErrors) {
-    if (known.source != source || !MatchesPattern(text, known.pattern)) continue;
+    const auto matches = [&known](std::string_view line) {
+      return LineMatches(line, known.pattern);
+    };
+    if (known.source != source || std::ranges::none_of(lines, matches)) continue;
     if (known.applies != nullptr && !known.applies(facts)) continue;
     Answer answer{.text = FillMarks(facts.pod, known.error),
                   .next_step = FillMarks(facts.pod, known.step_for != nullptr

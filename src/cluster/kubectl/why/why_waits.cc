@@ -185,27 +185,40 @@ void AddRollout(const StuckRollout& rollout, Answer& answer) {
   answer.kind = Answer::Kind::kOther;
 }
 
+// Whether the node will have what the pod requests once the wait is over. A MIG layout or a new
+// name can remove that resource, and then deleting a pod would gain nothing.
+bool WouldServe(const NodeFinding& wait, const NodeGpus& node, const PodFacts& facts) {
+  if (node.waiting() == 0 || wait.reason == Reason::kMigChangePending) return false;
+  if (!facts.claims.empty()) return node.uses_dra;
+  DeviceCounts wanted = RequestOf(facts.pod);
+  std::erase_if(wanted, [&wait](const auto& each) {
+    return !wait.resources.empty() && !wait.resources.contains(each.first);
+  });
+  return node.Withholds(wanted);
+}
+
 // A server never terminates by itself, so a change that waits for it needs more than patience.
-void AddWaits(const PodFacts& facts, const Fleet& fleet, const DeviceCounts& wanted,
-              Answer& answer) {
+// `needs_step`: free devices would let the pod run.
+void AddWaits(const PodFacts& facts, const Fleet& fleet, bool needs_step, Answer& answer) {
   constexpr int kMostWaits = 3;
   int shown = 0;
-  bool needs_step = answer.kind == Answer::Kind::kShortage && !facts.stuck_node;
+  bool has_step = false;
   for (const NodeGpus& node : fleet.nodes) {
     if (!node.ready || node.cordoned) continue;
-    const bool could_serve =
-        node.waiting() > 0 && (facts.claims.empty() ? node.Withholds(wanted) : node.uses_dra);
     for (const NodeFinding& wait : node.Waits()) {
-      const bool gives_step = needs_step && could_serve && !wait.next_step.empty();
+      const bool gives_step =
+          needs_step && !has_step && !wait.next_step.empty() && WouldServe(wait, node, facts);
       if (!gives_step && shown >= kMostWaits) continue;
       ++shown;
       answer.details.push_back(fmt::format("Waiting on node {}: {}", node.name,
                                            gives_step ? wait.Message() : wait.Text()));
       if (!gives_step) continue;
       answer.next_step = fmt::format("node {}: {}", node.name, wait.Step());
-      needs_step = false;
+      has_step = true;
     }
   }
+  if (shown > 0 && !has_step)
+    answer.next_step += ". If a waiting change provides what this pod requests, see its step above";
 }
 
 // The events are those of the Cluster Autoscaler and of Karpenter.
@@ -286,7 +299,10 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   // Free GPUs on nodes that the pod may not use do not help its rollout.
   if (facts.rollout && lacks_gpus && answer.kind != Answer::Kind::kOther && !facts.stuck_node)
     AddRollout(*facts.rollout, answer);
-  if (facts.fleet && nominated.empty()) AddWaits(facts, *facts.fleet, wanted, answer);
+  const bool needs_devices = answer.kind == Answer::Kind::kShortage ||
+                             (answer.kind == Answer::Kind::kRefused && lacks_gpus);
+  if (facts.fleet && nominated.empty())
+    AddWaits(facts, *facts.fleet, needs_devices && !facts.stuck_node, answer);
   if (nominated.empty()) AddAutoscaler(facts, answer);
   if (message.empty()) {
     answer.details.push_back("The scheduler has not said anything about it yet");
