@@ -158,7 +158,9 @@ std::vector<Condition> Daemon::held_gpus() const {
          .reason = Reason::kHeldByPod,
          .message = fmt::format("MPS still uses it for {}{}", spec_.resource,
                                 waits_for_.empty() ? "" : ", and waits for " + waits_for_),
-         .next_step = "none: it is free when all clients of that resource have ended",
+         .next_step = "the change applies when all MPS pods of the resource terminate, on every "
+                      "GPU; wait, or delete them with kubectl, which interrupts their work; for a "
+                      "Deployment, a rolling restart is not enough",
          .blocks = true});
   }
   return held;

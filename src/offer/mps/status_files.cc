@@ -144,13 +144,16 @@ std::vector<Condition> ReadStatus(const fs::path& root, const resources::Resourc
   for (Condition& problem : problems) problem.target.resource = resource.name;
   for (const resources::Device& device : resource.devices) {
     if (!ready || started->empty() || !device.mps || started->contains(device.uuid)) continue;
-    problems.push_back({.target = device.target(resource.name),
-                        .reason = Reason::kMpsNotReady,
-                        .message = "MPS does not serve this GPU yet",
-                        .next_step = "none: it will when all clients of the resource have ended",
-                        .blocks = true,
-                        .cause = Cause::kTransition,
-                        .remedy = Remedy::kWait});
+    problems.push_back(
+        {.target = device.target(resource.name),
+         .reason = Reason::kMpsNotReady,
+         .message = "MPS does not serve this GPU yet",
+         .next_step = "the change applies when all MPS pods of the resource terminate, on every "
+                      "GPU; wait, or delete them with kubectl, which interrupts their work; for a "
+                      "Deployment, a rolling restart is not enough",
+         .blocks = true,
+         .cause = Cause::kTransition,
+         .remedy = Remedy::kWait});
   }
   return problems;
 }
