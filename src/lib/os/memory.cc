@@ -6,4 +6,6 @@ namespace ndp::os {
 
 void TrimHeap() { ::malloc_trim(0); }
 
+void ShareHeapBetweenThreads() { ::mallopt(M_ARENA_MAX, 1); }
+
 }  // namespace ndp::os

@@ -7,6 +7,7 @@
 #include "compat/commands.h"
 #include "driver/roots.h"
 #include "observe/observer.h"
+#include "os/memory.h"
 #include "record/recorder.h"
 #include "selftest/kernel.h"
 
@@ -101,6 +102,7 @@ constexpr Command kCommands[] = {
 }  // namespace ndp::cli
 
 int main(int argc, char** argv) {
+  ndp::os::ShareHeapBetweenThreads();
   ndp::record::JoinRecording();
   return ndp::args::RunProgram("ndp", ndp::cli::kCommands, argc, argv);
 }
