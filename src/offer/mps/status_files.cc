@@ -194,6 +194,8 @@ void StatusReader::Watch(const fs::path& directory) {
   if (watch != nullptr) return;
   watch = deps_.directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
     if (name.empty() || IsStatusFile(name)) deps_.changed();
+    // The kernel reports that a file was closed before it releases the file's lock.
+    if (name == kLock) recheck_lock_ = deps_.loop.After(std::chrono::seconds(1), deps_.changed);
   });
 }
 

@@ -71,6 +71,7 @@ class StatusReader {
 
   const os::PartContext deps_;
   std::map<std::filesystem::path, std::unique_ptr<os::DirectoryWatch>> watches_;
+  os::EventLoop::Handle recheck_lock_;
 };
 
 }  // namespace ndp::mps
