@@ -60,4 +60,9 @@ def test_a_fault_costs_no_more_than_its_gpu(agent, scene):
     if not scene.fault.startswith("slow"):
         assert outcome.withdrawn_after_s is not None and not outcome.advertised_while_bad
         assert outcome.healthy_during_fault == run.all - {run.bad}
+    # A stall holds the driver's locks, so the other GPUs can be silent for a while too.
+    if scene.fault not in ("slow driver", "stall"):
+        assert outcome.ever_withdrawn <= {run.bad}
+    if scene.fault in ("contained", "xid 48") or (scene.fault, scene.when) == ("lost", "restart"):
+        assert outcome.sessions == len(run.node.plugins)
     assert outcome.recovered_after_s is not None

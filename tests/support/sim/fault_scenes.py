@@ -13,6 +13,7 @@ from support.sim.node import GPU, eventually
 
 HEALTH = {"grace": "3s", "watchdog": "8s", "polling": {"interval": "1s"},
           "recovery": {"holdOff": "1s", "probeInterval": "300ms"}}
+POLLED = "nvmlDeviceGetTemperature"
 LIMIT_S = 90
 # Longer than the agent waits before an eviction (15 s), and than ndp waits for its first scan (10 s).
 OBSERVE_S = 22
@@ -172,7 +173,7 @@ class SceneRun:
                     else "function --function nvmlDeviceGetUUID --hang")
             case "slow error":
                 for how in "--latency 1s", "--error unknown":
-                    sim(f"function --function nvmlDeviceGetPowerUsage {gpu} {how}")
+                    sim(f"function --function {POLLED} {gpu} {how}")
             case "stall":
                 sim(f"gpu {gpu} --state times-out")
             case "hang":
@@ -215,7 +216,7 @@ class SceneRun:
         assert self.watch(lambda: self.healthy == self.all) is not None
         self.start_pods()
         self.node.await_events()
-        self.node.until_called("nvmlDeviceGetTemperature", 2 * self.scene.gpus)
+        self.node.until_called(POLLED, 2 * self.scene.gpus)
         self.outcome.ever_withdrawn.clear()
 
         if self.scene.when == "restart":
@@ -224,7 +225,7 @@ class SceneRun:
         if self.scene.when == "restart":
             self.start_plugin()
         if self.scene.fault == "slow error":
-            self.node.until_called("nvmlDeviceGetPowerUsage", self.scene.gpus)
+            self.node.until_called(POLLED, self.scene.gpus)
             self.watch(seconds=2)
             self.end_fault()
         if self.scene.fault.startswith("slow"):
