@@ -3,12 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <set>
 #include <string_view>
 #include <utility>
 
 #include "base/path.h"
 #include "cdi/driver_access.h"
 #include "config/deployment.h"
+#include "health/xid.h"
 #include "inventory/selection.h"
 #include "ledger/device_conditions.h"
 #include "mps/status_files.h"
@@ -155,6 +157,20 @@ bool IsReported(const Conditions& conditions, const Lack& lack, const cdi::Deliv
                             &Condition::reason) > 0;
 }
 
+// Whether the instance has a driver session, but offers nothing because its calls fail or hang.
+bool GetsNoAnswers(const report::NodeReport& report) {
+  std::set<std::string> silent;
+  for (const Condition& each : report.conditions) {
+    const bool is_silence = each.reason == Reason::kDriverUnavailable ||
+                            each.reason == Reason::kGpuHangs || health::IsGspTimeout(each.reason);
+    if (each.blocks && is_silence && each.remedy != Remedy::kWait) silent.insert(each.target.gpu);
+  }
+  const auto is_out = [](const report::GpuReport& gpu) {
+    return gpu.health != report::Health::kHealthy || !gpu.excluded.empty();
+  };
+  return silent.contains("") || (!silent.empty() && std::ranges::all_of(report.gpus, is_out));
+}
+
 }  // namespace
 
 std::string DriverPlace(const doc::Value& settings) {
@@ -172,7 +188,8 @@ std::string DriverPlace(const doc::Value& settings) {
 }
 
 Findings FindingsOf(const report::NodeReport& report) {
-  Findings findings{.driver_is_away = !report.driver.error.empty()};
+  Findings findings{.driver_is_away = !report.driver.error.empty(),
+                    .gets_no_answers = GetsNoAnswers(report)};
   if (findings.driver_is_away) {
     findings.lacks.push_back(
         {.subject = std::string(kDriverSubject), .wanted = DriverPlace(report.settings)});
@@ -307,7 +324,8 @@ Findings Inspector::OfThisInstance(const cdi::Delivery& delivery, bool awaits_dr
                                    bool expects_gpus) const {
   const config::Settings& settings = deps_.in_use.settings;
   const MachineState& machine = *basis_.machine;
-  Findings findings{.driver_is_away = DriverIsAway()};
+  Findings findings{.driver_is_away = DriverIsAway(),
+                    .driver_is_late = deps_.machine.driver_is_late()};
   AddNeeds(settings, delivery, findings);
   // Without devices, nothing is missing.
   if (machine.platform != Platform::kUnknown || !expects_gpus) {

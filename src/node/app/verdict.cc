@@ -62,6 +62,11 @@ Verdict Decide(const Change& change) {
 Change CompareWithOther(const Role& role, const Findings& own, const OtherPlugin& other) {
   Change change{.next = own, .last = role.lack};
   if (other.answer == Answer::kGiven) change.present = other.findings;
+  // Both have met the same hang. It does not excuse a driver that fails in another way.
+  if (own.driver_is_late && change.present.gets_no_answers) {
+    change.present.driver_is_away = true;
+    change.present.lacks.push_back({.subject = std::string(kDriverSubject)});
+  }
   if (other.answer == Answer::kNotNdp) {
     std::ranges::copy_if(own.lacks, std::back_inserter(change.present.lacks),
                          &Lack::is_of_any_plugin);
@@ -111,7 +116,7 @@ Role NextRole(const Role& role, const Findings& own, bool offers, const OtherPlu
   const std::optional<Lack>& lack = is_unknown ? change.last : verdict.lack;
   if (!lack) {
     // The other instance keeps the devices of pods listed, and a rollout may replace it.
-    const bool both_wait = other.has_gpus && other.findings.driver_is_away && !other.stands_by;
+    const bool both_wait = other.has_gpus && change.present.driver_is_away && !other.stands_by;
     const bool has_waited = role.state == State::kStandingBy && !role.lack;
     const bool waits = is_unknown && other.runs && (both_wait || has_waited);
     return {.state = waits ? State::kStandingBy : State::kServing};
@@ -123,9 +128,11 @@ Role NextRole(const Role& role, const Findings& own, bool offers, const OtherPlu
     return {.state = State::kStarting, .lack = lack};
   }
   const bool was_proven = role.is_proven && role.lack && role.lack->IsAbout(*lack);
+  // A driver that hangs still answers some calls of an open session, so they prove nothing.
+  const bool is_in_doubt = is_unknown || (own.driver_is_late && lack->subject == kDriverSubject);
   return {.state = State::kStandingBy,
           .lack = lack,
-          .is_proven = was_proven || (!is_unknown && Proves(other, *lack)),
+          .is_proven = was_proven || (!is_in_doubt && Proves(other, *lack)),
           .grace_until = lack->blocks_node() ? now + kStandbyGrace : now};
 }
 
