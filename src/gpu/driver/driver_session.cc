@@ -16,6 +16,7 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr const char* kDriverKey = "driver";
+constexpr char kIndexPrefix = '#';  // for a GPU whose address is unknown
 constexpr const char* kLinksPrefix = "links ";
 // A scan does not wait longer for a GPU. A late answer is reported when it comes.
 constexpr Duration kScanPatience = 2s;
@@ -66,6 +67,8 @@ std::shared_ptr<const void> DriverSession::CountAsOpen() {
 bool DriverSession::scanned() const {
   return driver_ != nullptr && scanned_ && std::ranges::all_of(slots_, &Slot::has_value);
 }
+
+bool DriverSession::scan_runs() const { return driver_ != nullptr && (scanning_ || !scanned()); }
 
 bool DriverSession::skips_gpu() const { return std::ranges::any_of(slots_, IsStalled); }
 
@@ -139,6 +142,7 @@ void DriverSession::Open() {
     return OnFailed(Error(Code::kDeadlineExceeded, "opening the driver does not return"));
   }
   opened_ = std::move(opened);
+  open_started_ = deps_.clock.Now();
 }
 
 void DriverSession::OnOpened() {
@@ -160,7 +164,9 @@ void DriverSession::OnOpened() {
   OnAnswer();
   driver_ = *std::move(opened);
   scanned_ = false;
+  time_to_open_ = deps_.clock.Now() - open_started_;
   stalled_.clear();
+  if (!identified_.empty() && !fingerprint_.SameGpus(attempt->before)) identified_.clear();
   fingerprint_ = ReadFingerprint(deps_.host, deps_.devices, driver_->library());
   // The session may lack a GPU that came while it was opened. The next rescan must see a change.
   fingerprint_.KeepGpusOf(attempt->before);
@@ -234,6 +240,7 @@ void DriverSession::Refresh(const std::string& why) {
 void DriverSession::Close() {
   closing_until_ = deps_.clock.Now() + kClosePatience;
   ++scan_;  // ignore answers of the old session
+  oldest_valid_scan_ = scan_;
   scanning_ = false;
   scan_deadline_.reset();
   ++links_round_;
@@ -337,6 +344,8 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
   if (info) info_ = *info;
   if (!slots_.empty() && slots_.size() != *count) {
     stalled_.clear();
+    identified_.clear();
+    oldest_valid_scan_ = scan;
     events_.indices_invalid();
   }
   slots_.assign(*count, std::nullopt);
@@ -350,6 +359,7 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
   const std::vector<nvml::Gpu> expected = Matching(std::move(candidates), *count);
   addresses_.assign(*count, "");
   std::ranges::transform(expected, addresses_.begin(), &nvml::Gpu::pci_bus_id);
+  for (const auto& [index, gpu] : identified_) addresses_[index] = gpu.pci_bus_id;
   for (unsigned index = 0; index < slots_.size(); ++index) {
     const std::string& pci = addresses_[index];
     const auto refusal = stalled_.contains(index) ? stalled_.at(index) : deps_.gates->Refusal(pci);
@@ -357,10 +367,11 @@ void DriverSession::OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& cou
       slots_[index] = std::unexpected(*refusal);
       continue;
     }
-    const std::string key = pci.empty() ? fmt::format("#{}", index) : pci;
+    const std::string key = pci.empty() ? fmt::format("{}{}", kIndexPrefix, index) : pci;
     const bool queued = deps_.worker.Run(key, [this, scan, index, driver = driver_] {
       auto gpu = driver->ReadGpu(index);
       return [this, scan, index, gpu = std::move(gpu)]() mutable {
+        if (gpu) Identify(scan, index, *gpu);
         if (scan == scan_) OnGpu(index, std::move(gpu));
       };
     });
@@ -405,6 +416,15 @@ void DriverSession::CloseGateOf(unsigned index, const nvml::Failure& failure) {
   }
 }
 
+void DriverSession::Identify(std::uint64_t scan, unsigned index, const nvml::Gpu& gpu) {
+  if (scan < oldest_valid_scan_ || gpu.mig_outdated) return;
+  const bool has_moved = std::ranges::any_of(identified_, [&](const auto& each) {
+    return (each.first == index) != (each.second.uuid == gpu.uuid);
+  });
+  if (has_moved) identified_.clear();
+  identified_[index] = gpu;
+}
+
 void DriverSession::OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply) {
   if (reply && reply->mig_outdated) return Refresh("a MIG device has changed");
   if (!reply && reply.error().stalled()) CloseGateOf(index, reply.error());
@@ -443,28 +463,30 @@ std::vector<nvml::Gpu> DriverSession::Matching(std::vector<nvml::Gpu> known,
 // index that is left for it, because the driver never changes the order. `guessed`: it has a new
 // index.
 std::vector<nvml::Reply<nvml::Gpu>> DriverSession::Scanned(bool* guessed) const {
+  std::vector<Slot> slots = slots_;
+  for (const auto& [index, gpu] : identified_) {
+    if (!slots[index]) slots[index] = gpu;
+  }
   std::vector<nvml::Gpu> silent = known_;
   std::size_t places = 0;
-  for (const Slot& slot : slots_) {
+  for (const Slot& slot : slots) {
     if (!slot || !*slot) {
       ++places;
     } else {
       std::erase_if(silent, [&](const nvml::Gpu& gpu) { return gpu.uuid == (*slot)->uuid; });
     }
   }
-  // Beside a GPU that has never answered, the others keep their places if the count is the same.
-  const bool keep_places = silent.size() < places && slots_.size() == last_count_;
-  if (!keep_places) silent = Matching(std::move(silent), places);
+  silent = Matching(std::move(silent), places);
   std::vector<nvml::Reply<nvml::Gpu>> gpus;
   auto next = silent.begin();
   for (unsigned index = 0; index < slots_.size(); ++index) {
-    const Slot& slot = slots_[index];
+    const Slot& slot = slots[index];
     if (slot && *slot) {
       gpus.push_back(*slot);
       continue;
     }
     std::optional<nvml::Gpu> before;
-    if (next != silent.end() && (!keep_places || next->index == index)) before = std::move(*next++);
+    if (next != silent.end()) before = std::move(*next++);
     if (slot) {
       gpus.push_back(*slot);
     } else if (before) {
@@ -515,7 +537,6 @@ void DriverSession::Emit() {
   bool guessed = false;
   const inventory::ScanResult scan{.driver = info_, .gpus = Scanned(&guessed)};
   Remember(scan.gpus);
-  last_count_ = slots_.size();
   inventory::MachineState machine =
       inventory::Assemble(deps_.loader.PlatformOf(scan), scan, deps_.host);
   KeepStalledGpus(machine);
@@ -584,6 +605,9 @@ void DriverSession::OnSetAside(const std::string& key, bool set_aside) {
       if (opened_ != nullptr) OnOpened();
       if (!scanning_) Rescan("a hanging call has returned");
     }
+  } else if (!set_aside && key.starts_with(kIndexPrefix)) {
+    // Its answer was dropped, and no probe asks an unknown GPU.
+    Rescan("a hanging call has returned");
   } else if (set_aside && reading_links_ &&
              key == kLinksPrefix + link_targets_[links_at_].pci_bus_id) {
     ReadNextLinks(links_round_, links_at_ + 1);

@@ -102,6 +102,10 @@ class DriverSession {
   bool opens_late() const { return opened_ != nullptr && !opening_; }
   // Whether every GPU has answered a scan of this session.
   bool scanned() const;
+  // Whether a scan still waits for an answer, also if it has reported without that GPU.
+  bool scan_runs() const;
+  // How long the driver took to open for the latest session.
+  Duration time_to_open() const { return time_to_open_; }
   // Whether a GPU has timed out in this session, and is left out of its scans.
   bool skips_gpu() const;
   bool suspended() const { return suspended_; }
@@ -142,6 +146,8 @@ class DriverSession {
   void OnCount(std::uint64_t scan, const nvml::Reply<unsigned>& count,
                const nvml::Reply<nvml::DriverInfo>& info);
   void OnGpu(unsigned index, nvml::Reply<nvml::Gpu> reply);
+  // Notes which GPU has this index, also from an answer that is too late for its scan.
+  void Identify(std::uint64_t scan, unsigned index, const nvml::Gpu& gpu);
   std::vector<inventory::Gpu> LastSeen() const;
   void CloseGateOf(unsigned index, const nvml::Failure& failure);
   void KeepStalledGpus(inventory::MachineState& machine) const;
@@ -172,6 +178,8 @@ class DriverSession {
   std::optional<MonoTime> resume_at_;
   int failures_ = 0;  // to open, in a row
   MonoTime next_open_{};
+  MonoTime open_started_{};
+  Duration time_to_open_{};
   MonoTime next_rescan_{};
   MonoTime last_answer_at_{};
   std::optional<WallTime> last_answer_;
@@ -191,7 +199,10 @@ class DriverSession {
       stalled_;                   // by index: unknown GPUs that this session leaves out
   std::vector<nvml::Gpu> known_;  // by index, as last seen, with missing ones
   std::optional<std::vector<inventory::Gpu>> seen_before_;  // by an earlier process
-  std::size_t last_count_ = 0;                              // of the last scan that has ended
+  // The GPU that last answered at each index. It stands in while an answer is pending, until GPUs
+  // come, go or change their order.
+  std::map<unsigned, nvml::Gpu> identified_;
+  std::uint64_t oldest_valid_scan_ = 0;  // earlier ones had another session or number of GPUs
 
   std::uint64_t links_round_ = 0;
   bool reading_links_ = false;

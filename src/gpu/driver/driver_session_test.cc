@@ -230,6 +230,44 @@ TEST_F(DriverSessionTest, TheFirstScanNeverWaitsLongerThanTheWatchdog) {
   EXPECT_THAT(counts_, ElementsAre(1));
 }
 
+TEST_F(DriverSessionTest, BesideAMissingGpuPendingOnesKeepTheirIdentity) {
+  Settle();
+  machine_.RemoveGpu("0000:01:00.0");
+  Settle();
+  counts_.clear();
+  session_->Rescan("test");
+  queries_.Finish("driver");
+  EXPECT_THAT(queries_.keys(), ElementsAre("0000:00:00.0", "0000:02:00.0", "0000:03:00.0"));
+  Pass(2s);
+  EXPECT_TRUE(session_->scan_runs());
+  queries_.FinishAll();
+  EXPECT_FALSE(session_->scan_runs());
+  EXPECT_THAT(counts_, ElementsAre(3, 3, 3, 3));
+}
+
+TEST_F(DriverSessionTest, AnAnswerCountsEvenIfTheNextScanHasBegun) {
+  session_->Start();
+  queries_.Finish("driver");
+  queries_.Finish("driver");
+  Pass(30s);
+  queries_.Finish("driver");
+  queries_.Finish("#0");
+  Pass(10s);
+  EXPECT_THAT(counts_, ElementsAre(0, 1));
+}
+
+TEST_F(DriverSessionTest, AGpuWhoseFirstAnswerOutlastsTheWatchdogIsReadAgainAtOnce) {
+  session_->Start();
+  queries_.Finish("driver");
+  queries_.Finish("driver");
+  queries_.Hang("#1");
+  Settle();
+  queries_.ReturnAll();
+  EXPECT_TRUE(session_->scan_runs());
+  queries_.FinishAll();
+  EXPECT_EQ(counts_.back(), 4U);
+}
+
 TEST_F(DriverSessionTest, WithoutADriverTheReasonStaysTheSame) {
   machine_.SetInitError(Error(Code::kNotFound, "no libnvidia-ml.so.1"));
   session_->Start();
