@@ -64,6 +64,23 @@ def test_lost_gpus_keep_their_shape_and_labels(machine, branch, mig):
     assert shape() == before
 
 
+@pytest.mark.long
+def test_the_only_gpu_is_reported_as_lost_and_not_as_trouble_of_the_driver(machine, branch):
+    served = DevicePluginApi(machine.boot(branch, gpus=1)).start("--v=4", config=QUICK)
+    served.until_offered(1)
+    machine.until_polled(0, 2)
+    machine.lose(0)
+    for restart in False, True:
+        if restart:
+            assert served.plugin.stop() == 0
+            served.start("--v=4", config=QUICK)
+        enough = served.plugin.log().count("why=interval") + (13 if restart else 3)  # a retry would follow 10
+        eventually(lambda scans=enough: served.plugin.log().count("why=interval") >= scans, "it scans", pause=0.2)
+        assert served.plugin.conditions(gpu=uuid(0), remedy="reboot")
+        assert not served.plugin.conditions(reason="DriverUnavailable")
+        assert "driver session refreshed" not in served.plugin.log()
+
+
 def test_a_field_that_this_driver_lacks_is_not_a_failure(machine, branch):
     machine.boot(branch, gpus=1)
     inventory = subprocess.check_output([BIN / "ndp", "inventory", "--driver-root-ctr-path=/"], timeout=LIMIT_S)

@@ -171,6 +171,19 @@ def test_after_a_restart_the_stalled_gpu_is_still_left_alone(machine, branch):
     assert served.offered() == without(1)
 
 
+@pytest.mark.parametrize("api", APIS)
+def test_after_a_restart_beside_an_unknown_stall_the_good_gpus_return(machine, branch, api):
+    served = serve(machine, branch, APIS[api])
+    assert served.plugin.stop() == 0
+    machine.gpus[1].stop_firmware(TIMEOUT_S, logged=False)
+    served.start(config=config())
+    machine.until_polled(7, 2)
+    served.until_offered(without(1))
+    assert blamed(served) == {uuid(1)}
+    machine.gpus[1].heal()
+    served.until_offered(ALL)
+
+
 def test_auto_reset_tries_once_after_xid_119(machine, branch):
     """nvidia-smi refuses to reset a GPU whose firmware fails, and each try stalls all GPUs."""
     served = serve(machine, branch, autoReset=True)

@@ -1,5 +1,7 @@
 """GPUs that work worse than they should, and faults that only the kernel log has."""
 
+import datetime
+
 import pytest
 
 from support.sim.node import GPU, eventually, quick
@@ -205,6 +207,32 @@ def test_an_xid_counts_once_from_the_log_and_from_events(node):
     plugin = node.start_plugin(config=config())
     until_found(plugin, {(0, "Xid48"), (2, "Xid120")})
     assert plugin.metric("ndp_xid_events_total") == 1
+
+
+def test_an_earlier_record_dates_its_fault_until_the_gpu_breaks_again(node):
+    def since(gpu):
+        text = plugin.until_unhealthy(f"{node.uuid(gpu)}::0", "Xid95")["since"]
+        return datetime.datetime.fromisoformat(text)
+
+    shared = config() | {"sharing": {"timeSlicing": {"resources": [{"name": "nvidia.com/gpu", "replicas": 2}]}}}
+    node.up("dgx-h100", "--gpus", "3")
+    node.sim("set --recovery-action -1")
+    for gpu in range(3):
+        log_xid(node, gpu, 95)
+    node.start_kubelet()
+    installed = datetime.datetime.now(datetime.UTC)
+    plugin = node.start_plugin(config=shared)
+    first = [since(gpu) for gpu in range(3)]
+    assert max(first) < installed
+    plugin.stop()
+    log_xid(node, 2, 62)
+    restarted = datetime.datetime.now(datetime.UTC)
+    plugin = node.start_plugin(config=shared)
+    eventually(lambda: installed < since(2) < restarted, "the later record counts")
+    log_xid(node, 0, 95)
+    log_xid(node, 1, 94, "pid=7, Contained: DED CBC (0x1, 0x0). RST: No, D-RST: Yes")
+    plugin.until_unhealthy(f"{node.uuid(1)}::0", "Xid94")
+    assert since(0) > restarted and since(1) == first[1]
 
 
 def test_earlier_faults_count_unless_a_reset_came_after_them(node):

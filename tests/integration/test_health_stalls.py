@@ -209,6 +209,39 @@ def test_if_all_gpus_time_out_none_is_blamed_or_reset_and_the_agent_hears_of_it(
     assert len(smi.resets()) == 1, "the XID counts as soon as another GPU answers"
 
 
+def offered_since(node, first_list):
+    return {each["id"] for sent in node.lists()[first_list:] for each in sent["devices"] if each["health"] == "Healthy"}
+
+
+def test_a_gpu_that_still_hangs_stays_out_when_the_others_return(node):
+    plugin = serve(node, 2, config=quick(watchdog="2s", grace="2s", polling={"interval": "500ms"}))
+    plugin.signal(signal.SIGSTOP)
+    for gpu in 0, 1:
+        node.sim(f"function --function {POLL} --gpu {gpu} --hang")
+    plugin.signal(signal.SIGCONT)
+    node.wait_for(allocatable=0)
+    seen = len(node.lists())
+    node.sim(f"function --function {POLL} --gpu 1 --ok")
+    plugin.until_unhealthy(node.uuid(0), "GpuHangs")
+    node.wait_for(allocatable=1)
+    assert offered_since(node, seen) == {node.uuid(1)}
+    node.sim("clear")
+    node.wait_for(allocatable=2)
+
+
+def test_a_restart_does_not_offer_gpus_that_time_out(node):
+    serve(node, 2).stop()
+    node.wait_for(endpoints=0)
+    seen = len(node.lists())
+    for gpu in 0, 1:
+        node.sim(f"gpu --gpu {gpu} --state times-out")
+    node.start_plugin(config=quick(grace="1h"))
+    eventually(lambda: len(node.lists()) > seen and timeouts(node) >= 3, "they are probed again", pause=0.1)
+    assert not offered_since(node, seen)
+    node.sim("clear")
+    node.wait_for(allocatable=2)
+
+
 def test_after_xid_119_auto_reset_tries_once(node):
     plugin = serve(node, config=quick(recovery={"autoReset": True}))
     smi = Smi(node)

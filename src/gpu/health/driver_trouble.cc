@@ -19,7 +19,7 @@ DriverTrouble::DriverTrouble(os::EventLoop& loop, const Clock& clock,
       refresh_pause_(refresh_pause),
       callbacks_(std::move(callbacks)) {}
 
-void DriverTrouble::Begin(const std::string& why, bool not_found) {
+void DriverTrouble::Begin(const std::string& why, Code code) {
   if (why_ == why) return;
   if (!active()) {
     since_ = clock_.Wall();
@@ -35,18 +35,13 @@ void DriverTrouble::Begin(const std::string& why, bool not_found) {
     }
   }
   why_ = why;
-  not_found_ = not_found;
+  code_ = code;
   callbacks_.changed();
 }
 
 void DriverTrouble::BeginInProbes(const std::string& why) {
   in_probes_ = true;
   Begin(why);
-}
-
-void DriverTrouble::BeginSilence() {
-  silent_ = true;
-  BeginInProbes("the calls for all GPUs time out or do not return");
 }
 
 void DriverTrouble::OnGoodScan(bool found_gpus) {
@@ -56,7 +51,6 @@ void DriverTrouble::OnGoodScan(bool found_gpus) {
 
 void DriverTrouble::OnGoodProbe() {
   in_probes_ = false;
-  silent_ = false;
   if (!active()) return;
   grace_timer_.Cancel();
   why_.clear();
@@ -82,7 +76,7 @@ void DriverTrouble::AskForRefresh(const std::string& why) {
 
 std::optional<Condition> DriverTrouble::condition() const {
   if (!active()) return std::nullopt;
-  const bool is_missing = not_found_ && !had_gpus_;
+  const bool is_missing = code_ == Code::kNotFound && !had_gpus_;
   return Condition{.reason = Reason::kDriverUnavailable,
                    .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
                    .next_step = is_missing

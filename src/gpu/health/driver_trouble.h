@@ -8,6 +8,7 @@
 
 #include "base/clock.h"
 #include "base/conditions.h"
+#include "base/result.h"
 #include "config/settings.h"
 #include "os/event_loop.h"
 
@@ -27,11 +28,9 @@ class DriverTrouble {
   DriverTrouble(const DriverTrouble&) = delete;
   DriverTrouble& operator=(const DriverTrouble&) = delete;
 
-  void Begin(const std::string& why, bool not_found = false);
+  void Begin(const std::string& why, Code code = Code::kUnavailable);
   // For trouble that scans do not show. Only a good probe ends it.
   void BeginInProbes(const std::string& why);
-  // The same if the calls for all GPUs hang or time out.
-  void BeginSilence();
   void OnGoodScan(bool found_gpus);
   void OnGoodProbe();
 
@@ -40,7 +39,8 @@ class DriverTrouble {
 
   bool active() const { return !why_.empty(); }
   bool in_probes() const { return in_probes_; }
-  bool is_silent() const { return silent_; }
+  // Whether a call that concerns no single GPU has not returned.
+  bool is_late() const { return active() && code_ == Code::kDeadlineExceeded; }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* gone() const { return grace_over_ ? &why_ : nullptr; }
   // The driver may answer again before its device nodes exist. So they get a whole grace period,
@@ -57,11 +57,10 @@ class DriverTrouble {
 
   std::string why_;  // empty if the driver works
   WallTime since_{};
-  bool not_found_ = false;  // its library
+  Code code_ = Code::kUnavailable;
   bool had_gpus_ = false;
   bool grace_over_ = false;
   bool in_probes_ = false;
-  bool silent_ = false;
   std::optional<MonoTime> last_refresh_;
   int refreshes_ = 0;  // asked for since the driver last worked
 

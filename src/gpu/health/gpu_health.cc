@@ -13,8 +13,6 @@ constexpr Duration kLongestHoldOff = 1h;
 constexpr Duration kRelapseWindow = 24h;
 // A storm of different XIDs must not use more and more memory. Later ones only count.
 constexpr std::size_t kMaxFaults = 32;
-// The time between probes of a GPU that is stalled grows up to this number of hold-offs.
-constexpr int kCautiousGrowth = 10;
 // A node that boots should get its GPUs soon after its fabric manager has finished.
 constexpr Duration kFabricLook = 2s;
 constexpr Duration kFabricPatience = 15min;
@@ -52,7 +50,24 @@ bool IsAbsence(const Fault& fault) {
   return fault.condition.reason == Reason::kGpuMissing && !fault.condition.boot_unknown;
 }
 
-bool IsFirmwareFault(const Fault& fault) { return IsGspTimeout(fault.condition.reason); }
+// The state file has no field for backdating, but a restart must not forget it. So a backdated time
+// is a whole millisecond plus this mark, which is far below the precision of the kernel log.
+constexpr Duration kBackdatedMark = 1ns;
+
+WallTime BackdatedTime(const Clock& clock, MonoTime at) {
+  return std::chrono::floor<std::chrono::milliseconds>(clock.Wall() - (clock.Now() - at)) +
+         kBackdatedMark;
+}
+
+bool IsBackdated(const Fault& fault) {
+  const std::optional<WallTime>& since = fault.condition.since;
+  return IsXid(fault) && since && since->time_since_epoch() % 1ms == kBackdatedMark;
+}
+
+bool StopsRunningWork(const Fault& fault) {
+  return fault.needs_reset && !fault.asks_for_drain() &&
+         AdviceFor(fault, "").remedy >= Remedy::kReset;
+}
 
 }  // namespace
 
@@ -60,9 +75,7 @@ GpuHealth::GpuHealth(const Clock& clock, const config::Health& settings)
     : clock_(&clock), settings_(settings) {}
 
 void GpuHealth::Configure(const config::Health& settings) {
-  const bool new_hold_off = settings.recovery.hold_off != settings_.recovery.hold_off;
   settings_ = settings;
-  if (new_hold_off && cautious_until_) BeCautious();
   for (std::size_t i = 0; i < record_.problems.size(); ++i) {
     if (!settings.polling.enabled || !IsOn(static_cast<Check>(i), settings.polling.checks)) {
       record_.problems[i].reset();
@@ -79,7 +92,6 @@ void GpuHealth::Restore(GpuRecord record) {
   record_.updated = std::min(record_.updated, now);
   if (record_.recovered) record_.recovered = std::min(*record_.recovered, now);
   std::erase_if(record_.relapses, [now](MonoTime at) { return at > now; });
-  if (std::ranges::any_of(record_.faults, IsFirmwareFault)) OnStall();
 }
 
 void GpuHealth::OnBootKnown(bool rebooted) {
@@ -116,10 +128,14 @@ bool GpuHealth::MissedXidsOf(const GpuRecord& other) const {
 void GpuHealth::AddXidsOf(const GpuRecord& other) {
   const bool awaits_reset = record_.awaits_reset || other.awaits_reset;
   for (const Fault& fault : other.faults) {
+    for (Fault& ours : record_.faults) {
+      // The other instance has redated its copy if the new XID has broken the GPU.
+      if (IsBackdated(ours) && ours.condition.reason == fault.condition.reason)
+        ours.condition.since = std::max(ours.condition.since, fault.condition.since);
+    }
     if (!IsUnknownXid(fault)) continue;
     notes_.push_back("another instance has seen " + fault.condition.reason.name());
     AddFault(fault);
-    if (IsFirmwareFault(fault)) OnStall();
   }
   record_.awaits_reset = awaits_reset;
   // With a later time, the other instance would take the fault for a new one.
@@ -127,7 +143,8 @@ void GpuHealth::AddXidsOf(const GpuRecord& other) {
 }
 
 void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
-                      std::uint64_t count, std::string_view why) {
+                      std::uint64_t count, std::string_view why,
+                      std::optional<MonoTime> earlier_at) {
   if (xid_class != XidClass::kFault && xid_class != XidClass::kReset) return;
   Fault fault{.condition = {.reason = Reason::Xid(xid), .count = count},
               .needs_reset = xid_class == XidClass::kReset};
@@ -141,9 +158,17 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
   condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
                                   PartText(condition.target));
   if (!why.empty()) condition.message += fmt::format("; {}", why);
-  const bool gsp_timeout = IsFirmwareFault(fault);
+  if (earlier_at) condition.since = BackdatedTime(*clock_, *earlier_at);
   AddFault(std::move(fault));
-  if (gsp_timeout) OnStall();
+}
+
+void GpuHealth::RedateBackdatedFaults(std::optional<MonoTime> earlier_at) {
+  const WallTime time = earlier_at ? BackdatedTime(*clock_, *earlier_at) : clock_->Wall();
+  for (Fault& fault : record_.faults) {
+    if (!IsBackdated(fault) || fault.condition.since >= time) continue;
+    fault.condition.since = time;
+    Touch();
+  }
 }
 
 bool GpuHealth::HasXid(std::uint64_t xid) const {
@@ -196,53 +221,25 @@ void GpuHealth::OnPresent() {
   Touch();
 }
 
-void GpuHealth::OnModuleReloaded() {
-  OnEvidence("the nvidia module was loaded again");
-  EndPause();
-}
+void GpuHealth::OnModuleReloaded() { OnEvidence("the nvidia module was loaded again"); }
 
 void GpuHealth::OnHang() {
-  if (std::exchange(hung_, true)) return;
   AddFault({.condition = {.reason = Reason::kGpuHangs,
                           .message = "a driver call for this GPU does not return",
                           .next_step = "look for NVRM messages in the kernel log; a reboot may be "
                                        "needed"}});
 }
 
-void GpuHealth::OnHangOver() {
-  if (!std::exchange(hung_, false)) return;
-  notes_.emplace_back("the hanging driver call has returned");
-  BeCautious();
-}
-
-void GpuHealth::OnStall() {
-  stalled_ = true;
-  good_probes_ = 0;
-  if (!cautious_until_) BeCautious();
-}
-
-void GpuHealth::BlameForStall() {
-  if (std::ranges::any_of(record_.faults, IsFirmwareFault)) return;
+void GpuHealth::OnTimeout() {
+  if (record_.HasStall()) return;
   AddFault({.condition = {.reason = Reason::kGpuHangs,
                           .message = "a driver call for this GPU has timed out",
                           .next_step = "look for NVRM messages in the kernel log; if the GPU does "
                                        "not come back: ndp reset <GPU>, or reboot the node"}});
 }
 
-void GpuHealth::EndPause() {
-  if (cautious_until_) cautious_until_ = clock_->Now();
-}
-
-void GpuHealth::ExtendPause() {
-  if (!cautious_until_) return;
-  cautious_wait_ =
-      std::min<Duration>(cautious_wait_ * 2, settings_.recovery.hold_off * kCautiousGrowth);
-  cautious_until_ = clock_->Now() + std::max<Duration>(cautious_wait_, 1ms);
-}
-
-void GpuHealth::BeCautious() {
-  cautious_wait_ = std::max<Duration>(settings_.recovery.hold_off, 1ms);
-  cautious_until_ = clock_->Now() + cautious_wait_;
+bool GpuHealth::StillFails(Silence silence) const {
+  return silence == Silence::kHangs || silence == Silence::kTimedOut || last_probe_failed_;
 }
 
 void GpuHealth::AddFault(Fault fault, bool lasting) {
@@ -250,7 +247,7 @@ void GpuHealth::AddFault(Fault fault, bool lasting) {
   good_probes_ = 0;
   no_action_ = false;
   fault.condition.blocks = true;
-  fault.condition.since = clock_->Wall();
+  if (!IsBackdated(fault)) fault.condition.since = clock_->Wall();
   // For earlier releases, which show the next step that they find in the state file.
   if (fault.needs_reset) fault.condition.next_step = AdviceFor(fault, "<GPU>").next_step;
   const auto same = std::ranges::find_if(record_.faults, [&](const Fault& other) {
@@ -267,6 +264,8 @@ void GpuHealth::AddFault(Fault fault, bool lasting) {
   // After a reset it is a new fault, which needs another reset.
   const bool is_new = fault.needs_reset && !record_.awaits_reset;
   if (same != record_.faults.end() && lasting && !is_new) return;
+  const bool is_known = same != record_.faults.end() && !is_new;
+  if (!is_known && !IsXid(fault) && StopsRunningWork(fault)) RedateBackdatedFaults();
 
   if (record_.faults.empty() && record_.recovered) {
     record_.relapses.push_back(now);
@@ -293,7 +292,6 @@ void GpuHealth::OnEvidence(std::string_view what) {
   if (!std::exchange(record_.awaits_reset, false)) return;
   good_probes_ = 0;
   notes_.push_back(fmt::format("evidence of a reset: {}", what));
-  EndPause();
   Touch();
 }
 
@@ -308,14 +306,10 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   const ProbeResult& probe = report.probe;
   const auto due = NextProbe();
   const MonoTime now = clock_->Now();  // after `due`, which may be this moment
-  if (probe.stalled()) {
-    ExtendPause();
-    return OnStall();
-  }
+  if (probe.stalled()) return;
+  if (report.after_pause) good_probes_ = 0;
   // Other polls do not count for the recovery, and neither does the first probe after a pause.
-  const bool counts = due && now >= *due && !cautious_until_;
-  // An error that comes at once holds up no other GPU. But this probe may be older than an XID.
-  if (due && now >= *due) cautious_until_.reset();
+  const bool counts = due && now >= *due && !report.after_pause;
   if (counts || !due) last_probe_ = now;
 
   const nvml::HealthSample& sample = probe.sample;
@@ -347,7 +341,7 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
                       !(sample.remapped_rows && sample.remapped_rows->failure);
   if (passed) last_passed_ = clock_->Wall();
   const bool good = passed && action == 0;
-  if (good && !cautious_until_) stalled_ = false;
+  last_probe_failed_ = !passed;
   if (!good) {
     good_probes_ = 0;
   } else if (counts) {
@@ -366,6 +360,7 @@ void GpuHealth::OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabr
 void GpuHealth::AddProblem(const Finding& finding) {
   auto& problem = record_.problems[static_cast<std::size_t>(finding.check)];
   if (problem && !problem->boot_unknown) return;
+  if (RemedyOf(finding.check, /*blocks=*/true) == Remedy::kReset) RedateBackdatedFaults();
   problem = Condition{.reason = finding.reason,
                       .message = finding.message,
                       .next_step = finding.next_step,
@@ -414,7 +409,7 @@ void GpuHealth::UpdateProblems(const ProbeReport& report, const Judgement& judge
 
 void GpuHealth::OnGoodProbe(MonoTime now) {
   if (record_.faults.empty() || !settings_.recovery.enabled) return;
-  if (record_.awaits_reset || record_.absent || hung_) return;
+  if (record_.awaits_reset || record_.absent) return;
   if (now < record_.last_fault + HoldOff() || ++good_probes_ < settings_.recovery.probes) return;
   record_.faults.clear();
   record_.recovered = now;
@@ -432,9 +427,9 @@ void GpuHealth::Clear() {
 }
 
 // If the fault needs a reset, the next step depends on what was seen since.
-Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
+Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid, Silence silence) const {
   if (!fault.needs_reset) {
-    const bool is_over = !hung_ && !stalled_;
+    const bool is_over = !StillFails(silence);
     if (fault.condition.reason == Reason::kGpuHangs && is_over && settings_.recovery.enabled)
       return {Remedy::kWait, fault.condition.next_step};
     if (!IsXid(fault)) return {Remedy::kNone, fault.condition.next_step};
@@ -442,7 +437,7 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
     return {Remedy::kNone,
             "see the kernel log; health.recovery is off, so then run: ndp health clear <GPU>"};
   }
-  if (record_.awaits_reset || record_.absent || hung_) {
+  if (record_.awaits_reset || record_.absent || silence == Silence::kHangs) {
     // Do not advise a reset if another fault needs a reboot anyway.
     Advice advice = AdviceFor(fault, uuid);
     for (const Fault& other : record_.faults) {
@@ -451,10 +446,10 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
       Advice more = AdviceFor(other, uuid);
       if (more.remedy > std::max(advice.remedy, Remedy::kReset)) advice = std::move(more);
     }
-    // Only the recovery action shows a reset that an operator makes. It is not read while we are
-    // cautious.
+    // Only the recovery action shows a reset that an operator makes. It is not read while the GPU
+    // is silent.
     if (record_.awaits_reset && advice.remedy != Remedy::kReboot &&
-        (cautious() || (!record_.action_was_set && (!action_ || no_action_)))) {
+        (silence != Silence::kNone || (!record_.action_was_set && (!action_ || no_action_)))) {
       advice.next_step += "; after a reset by hand run: ndp health clear <GPU>";
     }
     return advice;
@@ -470,12 +465,14 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid) const {
                   FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
 }
 
-void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to) const {
+void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to,
+                              Silence silence) const {
   std::vector<const Fault*> faults;
   for (const Fault& fault : record_.faults) {
     // A reset can begin beside a stall, so the fault that asks for one says all.
-    const bool is_implied =
-        fault.condition.reason == Reason::kGpuHangs && !hung_ && stalled_ && record_.awaits_reset;
+    const bool is_implied = fault.condition.reason == Reason::kGpuHangs &&
+                            silence != Silence::kHangs && StillFails(silence) &&
+                            record_.awaits_reset;
     if (!is_implied) faults.push_back(&fault);
   }
   // Among faults that need a reset, XIDs come first: they say more than the recovery action.
@@ -488,11 +485,11 @@ void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& t
   };
   for (const Fault* fault : faults) {
     Condition condition = fault->condition;
-    Advice advice = Advise(*fault, uuid);
+    Advice advice = Advise(*fault, uuid, silence);
     condition.remedy = advice.remedy;
     condition.next_step = std::move(advice.next_step);
     if (condition.reason == Reason::kRecoveryAction) condition.recovery_action = fault->code;
-    if (condition.reason == Reason::kGpuHangs && (hung_ || stalled_))
+    if (condition.reason == Reason::kGpuHangs && StillFails(silence))
       condition.failing_since = std::max(condition.since, last_passed_);
     add(std::move(condition));
   }
@@ -512,8 +509,7 @@ void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& t
 }
 
 std::optional<MonoTime> GpuHealth::NextProbe() const {
-  if (hung_ || record_.absent) return std::nullopt;
-  if (cautious_until_) return stalled_ && record_.awaits_reset ? std::nullopt : cautious_until_;
+  if (record_.absent) return std::nullopt;
   Duration interval = settings_.recovery.probe_interval;
   if (WaitsForFabric()) interval = std::min(interval, kFabricLook);
   // If it was never probed: at once.

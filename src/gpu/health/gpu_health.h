@@ -14,6 +14,7 @@
 #include "config/settings.h"
 #include "health/advice.h"
 #include "health/gpu_record.h"
+#include "health/responsiveness.h"
 #include "health/xid.h"
 
 namespace ndp::health {
@@ -35,9 +36,13 @@ class GpuHealth {
   void AddXidsOf(const GpuRecord& other);
 
   // `part`: the MIG devices that the event names. Only the classes fault and reset have an effect.
-  // `why`: for the message, if it is not the XID's usual class.
+  // `why`: for the message, if it is not the XID's usual class. `earlier_at`: the time of a record
+  // from before ndp watched, to which the fault is backdated.
   void OnXid(std::uint64_t xid, XidClass xid_class, const Target& part, std::uint64_t count = 1,
-             std::string_view why = {});
+             std::string_view why = {}, std::optional<MonoTime> earlier_at = {});
+  // An XID has broken the GPU anew, now or at `earlier_at`. Backdated faults take that time, so
+  // that they concern the pods that have started since. Other kinds of fault do this by themselves.
+  void RedateBackdatedFaults(std::optional<MonoTime> earlier_at = {});
   void OnRecoveryAction(int action);
   void OnLost(const nvml::Failure& how);
   // The driver does not list the GPU, or lists it again.
@@ -45,17 +50,9 @@ class GpuHealth {
   void OnPresent();
   // The nvidia module was loaded again, which resets every GPU.
   void OnModuleReloaded();
-  // A driver call for this GPU does not return, or has returned.
+  // Responsiveness has blamed this GPU for a call that does not return, or has timed out.
   void OnHang();
-  void OnHangOver();
-  // A call has timed out, so the GPU is left alone for a while. OnProbe notices that by itself.
-  void OnStall();
-  // The timeout is the fault of this GPU.
-  void BlameForStall();
-  // Its probe has brought no answer, so a GPU that is left alone gets a longer pause.
-  void ExtendPause();
-  // A GPU that is left alone gets its next probe at once, unless it awaits a reset.
-  void EndPause();
+  void OnTimeout();
 
   struct ProbeReport {
     const ProbeResult& probe;
@@ -66,6 +63,7 @@ class GpuHealth {
     bool at_once = false;          // the wait for events has failed, so one bad answer is enough
     bool first = false;            // the GPU was never seen to work, so one bad sample is enough
     bool blame_gpu = true;         // as in ProbeContext
+    bool after_pause = false;      // the GPU was left alone, so its recovery only begins now
   };
   void OnProbe(const ProbeReport& report);
   // The state of the fabric when a session first lists the GPU. It counts at once, because a device
@@ -79,14 +77,10 @@ class GpuHealth {
   bool HasXid(std::uint64_t xid) const;
   const GpuRecord& record() const { return record_; }
   // Adds what is wrong, most serious first. `uuid` is that of the GPU.
-  void AddConditions(const std::string& uuid, std::vector<Condition>& to) const;
+  void AddConditions(const std::string& uuid, std::vector<Condition>& to,
+                     Silence silence = Silence::kNone) const;
 
-  bool hung() const { return hung_; }
-  // Whether it has a fault that explains its timeouts.
-  bool blamed_for_stall() const { return stalled_ && record_.HasStall(); }
-  // A call hangs, or has hung or timed out lately. Make no call before NextProbe.
-  bool cautious() const { return hung_ || cautious_until_.has_value(); }
-  // When to probe it in addition to the regular polls. Never, if it is stalled and awaits a reset.
+  // When to probe it in addition to the regular polls.
   std::optional<MonoTime> NextProbe() const;
   Duration HoldOff() const;
 
@@ -100,11 +94,12 @@ class GpuHealth {
   void OnEvidence(std::string_view what);
   void OnGoodProbe(MonoTime now);
   void UpdateProblems(const ProbeReport& report, const Judgement& judgement, bool counts);
-  void BeCautious();
+  // Whether the cause of GpuHangs lasts.
+  bool StillFails(Silence silence) const;
   void Touch() { record_.updated = clock_->Now(); }
   void AddProblem(const Finding& finding);
   bool WaitsForFabric() const;
-  Advice Advise(const Fault& fault, const std::string& uuid) const;
+  Advice Advise(const Fault& fault, const std::string& uuid, Silence silence) const;
 
   const Clock* clock_;  // never null
   config::Health settings_;
@@ -117,11 +112,8 @@ class GpuHealth {
   std::optional<WallTime> last_passed_;  // a probe without failing queries or a failed row remap
   std::optional<int> action_;            // as last read; never set if the driver does not report it
   bool no_action_ = false;               // it was "none" after the last fault
-  bool hung_ = false;
-  bool stalled_ = false;  // until a good probe
-  bool blamed_ = false;   // for queries that still fail
-  std::optional<MonoTime> cautious_until_;
-  Duration cautious_wait_{};
+  bool last_probe_failed_ = false;
+  bool blamed_ = false;  // for queries that still fail
   std::array<int, kChecks> bad_in_row_{};
   std::array<int, kChecks> good_in_row_{};
 };

@@ -35,9 +35,9 @@ class GpuHealthTest : public testing::Test {
                   .polled = polled,
                   .at_once = at_once});
   }
-  std::vector<Condition> Conditions() const {
+  std::vector<Condition> Conditions(Silence silence = Silence::kNone) const {
     std::vector<Condition> conditions;
-    gpu_.AddConditions("GPU-a", conditions);
+    gpu_.AddConditions("GPU-a", conditions, silence);
     return conditions;
   }
   std::string NextStep() const { return Conditions().at(0).next_step; }
@@ -223,7 +223,8 @@ TEST_F(GpuHealthTest, AResetThatLeavesNoTraceNeedsAClear) {
   EXPECT_THAT(NextStep(), Not(HasSubstr(kClear)));
   gpu_.OnRecoveryAction(0);
   Xid(119, XidClass::kReset);
-  EXPECT_THAT(NextStep(), HasSubstr(kClear)) << "the action is not read after a GSP timeout";
+  EXPECT_THAT(Conditions(Silence::kTimedOut).at(0).next_step, HasSubstr(kClear))
+      << "the action is not read after a GSP timeout";
 }
 
 // All GPUs of a node report it when the nvidia-imex daemon has died. They still work.
@@ -590,59 +591,46 @@ TEST_F(GpuHealthTest, WarningsEndIfPollingIsTurnedOff) {
   EXPECT_THAT(Conditions(), SizeIs(0));
 }
 
-TEST_F(GpuHealthTest, AGpuWithAHangingCallIsNotProbed) {
+TEST_F(GpuHealthTest, AHangEndsByItselfOnlyIfTheGpuAnswersWell) {
   gpu_.OnHang();
-  EXPECT_FALSE(gpu_.healthy());
-  EXPECT_TRUE(gpu_.cautious());
-  EXPECT_FALSE(gpu_.NextProbe());
-  clock_.Advance(5min);
-  gpu_.OnHangOver();
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 60s) << "first one probe, a minute later";
-  EXPECT_TRUE(gpu_.cautious());
-  clock_.Advance(60s);
-  Fail(nvml::kStalled);
-  Probe();
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 120s);
-  clock_.Advance(120s);
-  failure_.reset();
-  Probe();
-  EXPECT_FALSE(gpu_.cautious());
-  EXPECT_LE(Run(10min), 40s);
-}
-
-TEST_F(GpuHealthTest, AShorterHoldOffAlsoShortensTheTimeAfterAHang) {
-  gpu_.OnHang();
-  gpu_.OnHangOver();
-  settings_.recovery.hold_off = 5s;
-  gpu_.Configure(settings_);
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 5s);
-}
-
-TEST_F(GpuHealthTest, CautiousBackOffEndsAtTenMinutes) {
-  gpu_.OnHang();
-  gpu_.OnHangOver();
-  Fail(nvml::kStalled);
-  for (int i = 0; i < 10; ++i) {
-    clock_.Advance(10min);
-    Probe();
-  }
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now() + 10min);
-}
-
-TEST_F(GpuHealthTest, AfterAGspTimeoutTheNextProbeFollowsAReset) {
-  Xid(119, XidClass::kReset);
-  EXPECT_TRUE(gpu_.cautious());
-  EXPECT_FALSE(gpu_.NextProbe());
-  gpu_.OnModuleReloaded();
-  EXPECT_EQ(gpu_.NextProbe(), clock_.Now());
-}
-
-TEST_F(GpuHealthTest, AQuickErrorEndsThePausesOfAStalledGpu) {
-  gpu_.OnStall();
-  clock_.Advance(60s);
+  gpu_.OnTimeout();
+  ASSERT_THAT(Conditions(), SizeIs(1));
+  EXPECT_EQ(Conditions(Silence::kHangs)[0].remedy, Remedy::kNone);
+  EXPECT_EQ(Conditions(Silence::kTimedOut)[0].remedy, Remedy::kNone);
+  EXPECT_TRUE(Conditions(Silence::kHangs)[0].failing_since);
+  EXPECT_TRUE(Conditions(Silence::kTimedOut)[0].failing_since);
+  EXPECT_FALSE(Conditions()[0].failing_since) << "as after a restart";
+  EXPECT_EQ(Conditions(Silence::kHangReturned)[0].remedy, Remedy::kWait);
   Fail(nvml::kUnknown);
   Probe();
-  EXPECT_FALSE(gpu_.cautious()) << "only a new session may end that error";
+  EXPECT_EQ(Conditions()[0].remedy, Remedy::kNone);
+  failure_.reset();
+  Probe();
+  EXPECT_EQ(Conditions()[0].remedy, Remedy::kWait);
+  EXPECT_FALSE(Conditions()[0].failing_since);
+  EXPECT_EQ(Run(10min), 80s);
+}
+
+TEST_F(GpuHealthTest, ABackdatedFaultTakesTheTimeOfTheNextOneThatStopsWork) {
+  const auto age = [&](std::size_t fault) {
+    return std::chrono::round<std::chrono::minutes>(
+        clock_.Wall() - *gpu_.record().faults.at(fault).condition.since);
+  };
+  gpu_.OnRecoveryAction(1);
+  gpu_.OnXid(48, XidClass::kReset, {}, 1, "", clock_.Now() - 30min);
+  const GpuRecord stored = gpu_.record();
+  gpu_ = GpuHealth(clock_, settings_);
+  gpu_.Restore(stored);
+  for (const int known_or_mild : {1, 3, 4}) gpu_.OnRecoveryAction(known_or_mild);
+  gpu_.OnHang();
+  EXPECT_EQ(age(1), 30min);
+  clock_.Advance(5min);
+  gpu_.OnRecoveryAction(2);
+  EXPECT_EQ(age(0), 5min);
+  EXPECT_EQ(age(1), 0min);
+  clock_.Advance(5min);
+  gpu_.OnAbsent();
+  EXPECT_EQ(age(1), 5min) << "it is no longer backdated";
 }
 
 TEST_F(GpuHealthTest, TimesInTheFutureInADamagedFileDoNotLastForever) {

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <limits>
+#include <ranges>
 #include <utility>
 
 #include "os/file.h"
@@ -40,8 +41,14 @@ GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, HealthMemory r
                                              "Failed waits for events of the driver.")),
       trouble_(deps.loop, deps.clock, settings_, timing.refresh_pause,
                {.changed = [this] { Changed(); }, .refresh = callbacks_.refresh}),
-      restored_(std::move(restored)) {
-  kernel_log_.set_positions(restored_.degraded.kernel_log);
+      restored_(std::move(restored)),
+      logged_(deps.loop, deps.clock, restored_.degraded.kernel_log,
+              {.is_watched = [this](const std::string& pci) { return FindPci(pci) != nullptr; },
+               .changed =
+                   [this](const std::vector<LoggedXid>& xids) {
+                     for (const LoggedXid& xid : xids) OnEvent(xid.event, xid.details);
+                     Changed();
+                   }}) {
   for (const auto& [uuid, record] : restored_.gpus) {
     if (!record.healthy()) Track(uuid);
   }
@@ -51,6 +58,8 @@ GpuMonitor::GpuMonitor(Deps deps, const config::Health& settings, HealthMemory r
 void GpuMonitor::Configure(const config::Health& settings) {
   settings_ = settings;
   xids_ = XidTable(settings.xids);
+  responsiveness_.Configure({.first_pause = settings.recovery.hold_off, .grace = settings.grace},
+                            deps_.clock.Now());
   for (auto& [uuid, gpu] : gpus_) gpu->health.Configure(settings);
   if (!settings.polling.enabled) ForgetComputeModes();
   poll_timer_.Cancel();
@@ -59,6 +68,12 @@ void GpuMonitor::Configure(const config::Health& settings) {
   }
   ReadKernelLog();
   Changed();
+}
+
+void GpuMonitor::ReadKernelLog() {
+  if (!settings_.kernel_log) return logged_.Close("health.kernelLog is false");
+  if (!settings_.polling.enabled) return logged_.Close("polls are off");
+  if (!gpus_.empty()) logged_.Read(deps_.devices.Path("/dev/kmsg"));
 }
 
 void GpuMonitor::ForgetComputeModes() {
@@ -75,6 +90,8 @@ GpuMonitor::Gpu& GpuMonitor::Track(const std::string& uuid) {
     if (const auto saved = restored_.gpus.find(uuid); saved != restored_.gpus.end()) {
       gpu->health.Restore(saved->second);
       gpu->restored = gpu->health.record().updated;
+      if (saved->second.HasFirmwareTimeout())
+        responsiveness_.OnFirmwareTimeout(uuid, deps_.clock.Now());
     }
     if (restored_.degraded.gpus.contains(uuid)) {
       gpu->degradation = Degradation(restored_.degraded.gpus.at(uuid));
@@ -113,7 +130,11 @@ void GpuMonitor::OnStored(HealthMemory stored) {
   // Now, or the next scan could take an earlier reload of the module for the end of these faults.
   CheckModule();
   if (stored.module.empty() || restored_.module.empty() || stored.module == restored_.module) {
-    for (const std::string& uuid : missed) Track(uuid).health.AddXidsOf(stored.gpus.at(uuid));
+    for (const std::string& uuid : missed) {
+      const GpuRecord& record = stored.gpus.at(uuid);
+      Track(uuid).health.AddXidsOf(record);
+      if (record.HasFirmwareTimeout()) responsiveness_.OnFirmwareTimeout(uuid, deps_.clock.Now());
+    }
   }
   Changed();
 }
@@ -137,21 +158,50 @@ void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   if (gpu == nullptr || gpu->health.record().updated > time) return;
   gpu->degradation.OnReset();
   gpu->nvlinks = {};
-  gpu->xid_counts = {};
-  ForgetLoggedXids(*gpu, time);
-  gpu->health.Clear();
-  gpu->DropAnswers();
-  gpu->probed = false;
   gpu->lost = false;
-  OpenGate(*gpu);
-  StartProbe(*gpu, Why::kPoll);
+  StartOver(*gpu, time);
   Changed();
+}
+
+void GpuMonitor::StartOver(Gpu& gpu, MonoTime reset) {
+  ReadKernelLog();
+  logged_.Forget(gpu.seen.pci_bus_id, reset);
+  gpu.last_xids.clear();
+  gpu.xid_counts = {};
+  gpu.health.Clear();
+  responsiveness_.OnCleared(gpu.seen.uuid);
+  gpu.DropAnswers();
+  gpu.probed = false;
+  OpenGate(gpu);
+  StartProbe(gpu, Why::kPoll);
+}
+
+bool GpuMonitor::IsLost(const Gpu& gpu) const {
+  return gpu.health.record().IsLost() || logged_.Has(gpu.seen.pci_bus_id, kXidOffTheBus);
+}
+
+bool GpuMonitor::AllGpusAreLost() const {
+  auto usable = std::views::values(gpus_) | std::views::filter(&Gpu::usable);
+  return !usable.empty() &&
+         std::ranges::all_of(usable, [this](const auto& gpu) { return IsLost(*gpu); });
+}
+
+LackingGpu GpuMonitor::Lacks(const std::string& uuid) const {
+  if (!Has(uuid) || gpus_.at(uuid)->excluded) return LackingGpu::kNone;
+  const Gpu& gpu = *gpus_.at(uuid);
+  const GpuRecord& record = gpu.health.record();
+  const bool fails =
+      record.problems[static_cast<std::size_t>(Check::kAnswers)] && !gpu.answers_well;
+  if (!record.absent && !fails && gpu.unreadable.empty()) return LackingGpu::kNone;
+  if (IsLost(gpu)) return LackingGpu::kGone;
+  // NVML keeps no error of a scan if the session has read the GPU before.
+  return record.absent || fails || !gpu.scanned ? LackingGpu::kMayReturn : LackingGpu::kNone;
 }
 
 bool GpuMonitor::IsProbing(const std::string& uuid) const {
   const auto gpu = gpus_.find(uuid);
   return gpu != gpus_.end() &&
-         (gpu->second->probing || AwaitsPeer(*gpu->second) || AwaitsBlame(*gpu->second));
+         (gpu->second->probing || AwaitsPeer(*gpu->second) || responsiveness_.IsUndecided(uuid));
 }
 
 std::optional<std::string> GpuMonitor::FindMissing(std::string_view name) {
@@ -190,7 +240,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
   has_nvswitch_ = found.has_nvswitch;
   platform_ = found.platform;
   ReadKernelLog();
-  if (new_session) kernel_log_.MarkAllEarlier();
+  logged_.SetSessionOpen(true);
   for (const inventory::Gpu& seen : found.gpus) {
     Gpu& gpu = Track(seen.uuid);
     if (gpu.excluded || std::exchange(gpu.scanned, true)) continue;
@@ -198,12 +248,14 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
     gpu.health.OnFirstScan(seen.fabric, FabricExpected());
   }
   // If every GPU answers with an error, the driver is in trouble, not all GPUs at once.
-  if (found.gpus.empty() && !found.unreadable.empty()) {
+  const bool are_lost =
+      std::ranges::all_of(found.unreadable, &inventory::UnreadableGpu::lost) || AllGpusAreLost();
+  if (found.gpus.empty() && !found.unreadable.empty() && !are_lost) {
     trouble_.Begin(found.unreadable.front().reason);
   } else {
     trouble_.OnGoodScan(!found.gpus.empty());
   }
-  FollowGates();
+  UpdateResponsiveness();
   UpdateWatchedGpus();
   for (auto& [uuid, gpu] : gpus_) {
     if (!settings_.polling.enabled && !trouble_.in_probes()) break;
@@ -217,6 +269,7 @@ void GpuMonitor::CheckModule() {
   if (now.empty()) return;
   if (!restored_.module.empty() && restored_.module != now) {
     for (auto& [uuid, gpu] : gpus_) gpu->health.OnModuleReloaded();
+    responsiveness_.OnModuleReloaded(deps_.clock.Now());
   }
   restored_.module = now;
 }
@@ -249,7 +302,7 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
 
 void GpuMonitor::OnDriverFailed(const Error& why) {
   DropDriver();
-  trouble_.Begin(why.message(), /*not_found=*/why.code() == Code::kNotFound);
+  trouble_.Begin(why.message(), why.code());
 }
 
 void GpuMonitor::DropDriver() {
@@ -258,10 +311,11 @@ void GpuMonitor::DropDriver() {
   watch_timer_.Cancel();
   trouble_.CancelRefresh();
   driver_.reset();
+  logged_.SetSessionOpen(false);
   for (auto& [uuid, gpu] : gpus_) {
     gpu->scanned = false;
     gpu->answers_well = false;
-    if (gpu->probing) gpu->health.ExtendPause();
+    if (gpu->probing) responsiveness_.OnProbeAbandoned(uuid, deps_.clock.Now());
     gpu->DropAnswers();
     gpu->second_read.Cancel();
   }
@@ -297,21 +351,13 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     const WallTime last_fault = deps_.clock.Wall() - (deps_.clock.Now() - record.last_fault);
     if (before && (record.faults.empty() || last_fault > *before)) continue;
     // What is still wrong comes back at once.
-    const bool had_hung = gpu->health.hung();
-    gpu->health.Clear();
     gpu->degradation = Degradation();
     gpu->polls = 0;
-    gpu->xid_counts = {};
-    ForgetLoggedXids(*gpu, MonoTime::max());
-    gpu->DropAnswers();
-    gpu->probed = false;
-    OpenGate(*gpu);
-    if (had_hung) gpu->health.OnHang();
-    StartProbe(*gpu, Why::kPoll);
+    StartOver(*gpu, MonoTime::max());
     log::Info("faults cleared by an operator", {{"gpu", uuid}});
     cleared.push_back(uuid);
   }
-  if (only == nullptr && !before) ForgetSwitchErrors();
+  if (only == nullptr && !before) logged_.ForgetSwitchErrors();
   Changed();
   return cleared;
 }
@@ -337,41 +383,51 @@ void GpuMonitor::Report(Conditions& conditions, const std::vector<Condition>& of
 
   std::vector<Condition> gpus;
   for (const auto& [uuid, gpu] : gpus_) {
-    if (gpu->excluded || gpu->forgotten) continue;
-    gpu->health.AddConditions(uuid, gpus);
-    std::ranges::move(DegradedConditions(*gpu), std::back_inserter(gpus));
-    if (!gpu->unreadable.empty() && gpu->health.healthy()) {
-      gpus.push_back({.target = {.gpu = uuid},
-                      .reason = Reason::kGpuUnreadable,
-                      .message = "the driver cannot read the GPU: " + gpu->unreadable,
-                      .next_step = "look for NVRM messages in the kernel log",
-                      .blocks = true});
-    }
-    if (gpu->suspicion == Suspicion::kProbedAgain) {
-      gpus.push_back({.target = {.gpu = uuid},
-                      .reason = Reason::kDriverUnavailable,
-                      .message = "the GPU has not answered since all calls timed out",
-                      .next_step = "none: ndp is probing it",
-                      .blocks = true,
-                      .remedy = Remedy::kWait});
-    }
-    if (!gpu->not_watched.empty()) {
-      gpus.push_back({.target = {.gpu = uuid},
-                      .reason = Reason::kEventsNotWatched,
-                      .message = "events of the GPU cannot be watched: " + gpu->not_watched,
-                      .next_step = "none: the GPU is polled instead",
-                      .remedy = Remedy::kWait});
-    }
+    if (!gpu->excluded && !gpu->forgotten) AddConditions(*gpu, gpus);
   }
-  AddSwitchCondition(gpus);
+  if (auto error = logged_.SwitchCondition(settings_.degraded.nvswitch))
+    gpus.push_back(*std::move(error));
   gpus.insert(gpus.end(), of_gpus.begin(), of_gpus.end());
   conditions.Report(ConditionSource::kGpu, std::move(gpus));
+}
+
+void GpuMonitor::AddConditions(const Gpu& gpu, std::vector<Condition>& to) const {
+  const std::string& uuid = gpu.seen.uuid;
+  const Target whole{.gpu = uuid};
+  gpu.health.AddConditions(uuid, to, responsiveness_.SilenceOf(uuid));
+  std::ranges::move(DegradedConditions(gpu), std::back_inserter(to));
+  if (!gpu.unreadable.empty() && gpu.health.healthy()) {
+    to.push_back({.target = whole,
+                  .reason = Reason::kGpuUnreadable,
+                  .message = "the driver cannot read the GPU: " + gpu.unreadable,
+                  .next_step = "look for NVRM messages in the kernel log",
+                  .blocks = true});
+  }
+  const auto blocks_it = [&](const Condition& each) { return each.blocks && each.target == whole; };
+  if (responsiveness_.IsWithheld(uuid) && trouble_.gone() == nullptr &&
+      std::ranges::none_of(to, blocks_it)) {
+    to.push_back({.target = whole,
+                  .reason = Reason::kDriverUnavailable,
+                  .message = "the GPU has not answered since driver calls timed out or hung",
+                  .next_step = "none: ndp is probing it",
+                  .blocks = true,
+                  .cause = responsiveness_.MayAnswer(uuid) ? Cause::kTransition : Cause::kFault,
+                  .remedy = Remedy::kWait});
+  }
+  if (!gpu.not_watched.empty()) {
+    to.push_back({.target = whole,
+                  .reason = Reason::kEventsNotWatched,
+                  .message = "events of the GPU cannot be watched: " + gpu.not_watched,
+                  .next_step = "none: the GPU is polled instead",
+                  .remedy = Remedy::kWait});
+  }
 }
 
 std::vector<Condition> GpuMonitor::Faults() const {
   std::vector<Condition> faults;
   for (const auto& [uuid, gpu] : gpus_) {
-    if (!gpu->excluded && !gpu->forgotten) gpu->health.AddConditions(uuid, faults);
+    if (!gpu->excluded && !gpu->forgotten)
+      gpu->health.AddConditions(uuid, faults, responsiveness_.SilenceOf(uuid));
   }
   return faults;
 }
@@ -397,7 +453,7 @@ void GpuMonitor::AddUse(inventory::MachineState& machine) const {
 }
 
 void GpuMonitor::Changed() {
-  FollowGates();
+  UpdateResponsiveness();
   for (auto& [uuid, gpu] : gpus_) {
     for (const std::string& note : gpu->health.TakeNotes()) {
       log::Info(note, {{"gpu", uuid}});
@@ -409,7 +465,7 @@ void GpuMonitor::Changed() {
 
 HealthMemory GpuMonitor::Memory() const {
   HealthMemory memory = restored_;
-  memory.degraded.kernel_log = kernel_log_.positions();
+  memory.degraded.kernel_log = logged_.positions();
   for (const auto& [uuid, gpu] : gpus_) {
     if (gpu->health.record().updated != MonoTime{}) memory.gpus[uuid] = gpu->health.record();
     memory.degraded.gpus.erase(uuid);

@@ -2,9 +2,8 @@
 // driver. Loop thread only: the event watcher and the QueryWorker
 // make the driver calls. The key of a query is the PCI bus id of its GPU.
 //
-// The functions that use the driver are in gpu_monitor_driver.cc, those for the kernel log in
-// gpu_monitor_log.cc, those for use and degradation in gpu_monitor_degraded.cc, and those for calls
-// that hang or time out in gpu_monitor_stalls.cc.
+// The functions that use the driver are in gpu_monitor_driver.cc, and those for use and degradation
+// in gpu_monitor_degraded.cc. Responsiveness decides about calls that hang or time out.
 #pragma once
 
 #include <functional>
@@ -26,7 +25,10 @@
 #include "health/event_watcher.h"
 #include "health/gpu_health.h"
 #include "health/health_memory.h"
+#include "health/logged_xids.h"
 #include "health/partial_use.h"
+#include "health/responsiveness.h"
+#include "health/session_renewal.h"
 #include "inventory/machine_state.h"
 #include "nvml/gate.h"
 #include "nvml/query_worker.h"
@@ -101,16 +103,14 @@ class GpuMonitor {
   // Before the first session: closes the gates of GPUs that an earlier process has found stalled.
   void AvoidStalledGpus(const std::vector<inventory::Gpu>& last_seen);
   // Whether a GPU is stalled, or a call hangs.
-  bool AvoidsAnyGpu() const;
-  // Whether no GPU has answered since a call timed out.
-  bool AwaitsAnyAnswer() const;
-  // Whether there are several GPUs, and all are stalled or hang.
-  bool NoGpuAnswers() const;
-  // Whether a GPU has an error that NVML may keep although the GPU works again.
-  bool SessionMayKeepError() const;
-  // For a GPU that has never answered, so that only the kernel log can tell about it.
-  std::optional<Reason> LoggedGspTimeout(const std::string& pci_bus_id) const;
-  void ForgetLoggedFaults(const std::string& pci_bus_id);
+  bool AvoidsAnyGpu() const {
+    return deps_.worker.any_set_aside() || responsiveness_.AnyIsPaused();
+  }
+  const Responsiveness& responsiveness() const { return responsiveness_; }
+  // Whether the driver session lacks this GPU. It does not look at the PCI bus.
+  LackingGpu Lacks(const std::string& uuid) const;
+  const LoggedXids& logged_xids() const { return logged_; }
+  void ForgetLoggedFaults(const std::string& pci_bus_id) { logged_.Forget(pci_bus_id); }
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
   void OnStored(HealthMemory stored);
@@ -143,6 +143,9 @@ class GpuMonitor {
   void SetExcluded(std::set<std::string> uuids);
   // UUIDs of the GPUs whose memory should be free.
   void SetUnused(const std::set<std::string>& uuids);
+  // Tells by UUID whether a GPU is shared or in MIG mode.
+  using IsShared = std::function<bool(const std::string&)>;
+  void SetIsShared(IsShared is_shared) { is_shared_ = std::move(is_shared); }
   // Polls read the processes of only these GPUs, and look for only these pods.
   void SetSharingPods(PodsByGpu pods) { sharing_pods_ = std::move(pods); }
 
@@ -170,11 +173,9 @@ class GpuMonitor {
   std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const;
   // Whether programs have died on the GPU a short time ago.
   bool ProgramsDiedOn(const std::string& uuid) const;
-  const std::string& kernel_log_error() const { return kernel_log_.error(); }
+  const std::string& kernel_log_error() const { return logged_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.
   const std::string* driver_gone() const { return trouble_.gone(); }
-  // Whether that is so because the calls for all GPUs hang or time out.
-  bool driver_is_silent() const { return trouble_.is_silent(); }
   bool nodes_in_grace() const { return trouble_.nodes_in_grace(); }
 
   // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
@@ -185,13 +186,6 @@ class GpuMonitor {
  private:
   static constexpr Duration kSoonest = std::chrono::milliseconds(1);
 
-  // Of a GPU whose call has timed out, until another GPU answers.
-  enum class Suspicion {
-    kNone,
-    kStalled,         // then it is blamed
-    kStalledWithAll,  // then it is probed again, because the driver may have been the cause
-    kProbedAgain,     // until that probe ends, it is not offered
-  };
   struct Gpu {
     explicit Gpu(GpuHealth gpu_health) : health(std::move(gpu_health)) {}
     inventory::Gpu seen;  // as last scanned
@@ -205,9 +199,6 @@ class GpuMonitor {
     bool probing = false;
     bool reading_action = false;
     bool probed = false;
-    Suspicion suspicion = Suspicion::kNone;
-    std::optional<MonoTime> outlasted_since;  // its call hangs, and another GPU answered then
-    os::EventLoop::Handle second_look;
     WallTime last_poll{};
     std::optional<nvml::Failure> failure;  // of the last probe
     bool answers_well = false;             // all queries of its last probe in this session
@@ -228,9 +219,7 @@ class GpuMonitor {
     XidCounts xid_counts;
     nvml::NvLinkCount nvlinks;  // the next poll goes on with it
     MonoTime restored{};        // when an earlier process last changed its health
-    // When each XID last came as an event, or only as a record of the kernel log.
-    std::map<std::uint64_t, MonoTime> xid_events, xid_records;
-    std::uint64_t round = 0;  // only answers to queries of this round count
+    std::uint64_t round = 0;    // only answers to queries of this round count
     bool usable() const { return present && !excluded && !seen.pci_bus_id.empty(); }
     // For answers that are outdated before they arrive.
     void DropAnswers() {
@@ -255,10 +244,12 @@ class GpuMonitor {
   // The event types to watch; 0 if there are none.
   std::uint64_t WantedEvents() const;
   void OnEvents(const std::vector<EventCount>& events, std::uint64_t dropped);
-  // `asks_for_reset`: the kernel log says so of this XID.
-  void OnEvent(const EventCount& event, bool asks_for_reset = false);
+  void OnEvent(const EventCount& event, const XidLogDetails& logged = {});
   XidClass ClassOf(std::uint64_t xid, bool asks_for_reset) const;
-  void OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class);
+  void OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class,
+             std::optional<MonoTime> earlier_at);
+  // Whether no pod can go on using the GPU after this XID.
+  bool BreaksAllPods(const Gpu& gpu, std::uint64_t xid, XidClass xid_class) const;
   void NoteRecentXid(Gpu& gpu, const EventCount& event);
   void LogEvent(const std::string& gpu, const EventCount& event, XidClass xid_class);
   void OnRegistered(const std::map<std::string, nvml::Failure>& not_registered);
@@ -270,6 +261,10 @@ class GpuMonitor {
   void OnProbed(const std::string& uuid, Why why, const ProbeResult& probe);
   void ReadAction(Gpu& gpu);
   void OnAction(const std::string& uuid, const nvml::Reply<int>& action);
+  // Begins or ends trouble of the driver, and asks for a new session if the probe shows a need.
+  void JudgeSession(const Gpu& gpu, const ProbeResult& probe);
+  // MonoTime::max() if only the regular polls are due, or none.
+  MonoTime NextProbe(const Gpu& gpu) const;
   void ProbeDueGpus();
   void ArmProbes();
   void FinishFirstPoll();
@@ -278,32 +273,21 @@ class GpuMonitor {
   std::vector<Condition> DegradedConditions(const Gpu& gpu) const;
 
   void ReadKernelLog();
-  void ArmLogTimer();
-  void TakeNewXids(MonoTime until);
   // The probe tells whether they still matter.
   void TakeEarlierXids(Gpu& gpu, const ProbeResult& probe);
-  // Notes the event, and lowers its count if the kernel log had it first.
-  EventCount WithoutLogged(EventCount event);
-  // After a reset, what the kernel log had by then does not count.
-  void ForgetLoggedXids(Gpu& gpu, MonoTime reset);
-  void ForgetSwitchErrors();
-  void AddSwitchCondition(std::vector<Condition>& to) const;
+  // After a reset at that time, or for an operator: forgets the faults, and probes the GPU.
+  void StartOver(Gpu& gpu, MonoTime reset);
 
-  // Closes the gates of the GPUs that are left alone, and notices those that a timeout has closed.
-  void FollowGates();
-  void CloseGateIfCautious(const Gpu& gpu, const std::string& pci_bus_id);
-  bool PauseIsOver(const Gpu& gpu) const;
-  void OpenGate(Gpu& gpu);
-  void OnStalled(Gpu& gpu, const nvml::Failure& failure);
-  // Probes the GPUs that may still answer. If there are none, the driver is in trouble.
-  void AskPeers();
-  // Another GPU has answered a probe, perhaps with an error.
-  void BlameSilentGpus();
-  // Whether no other GPU can hold the driver's locks.
-  bool IsAlone(const Gpu& gpu) const;
-  bool HangsUnblamed(const Gpu& gpu) const;
-  // Whether it is still open if a call that hung or timed out is the fault of the GPU.
-  bool AwaitsBlame(const Gpu& gpu) const;
+  bool IsPaused(const Gpu& gpu) const { return responsiveness_.IsPaused(gpu.seen.uuid); }
+  void UpdateFacts();
+  // Tells Responsiveness what has happened, and carries out its decision.
+  void UpdateResponsiveness();
+  void OnTimeout(Gpu& gpu, const nvml::Failure& failure);
+  void OpenGate(const Gpu& gpu);
+  void AddConditions(const Gpu& gpu, std::vector<Condition>& to) const;
+  bool IsLost(const Gpu& gpu) const;
+  // Then the errors of all GPUs say nothing about the driver.
+  bool AllGpusAreLost() const;
 
   // Whether queries that fail are this GPU's fault, and not the driver's or ours.
   bool IsToBlame(const Gpu& gpu, const ProbeResult& probe) const;
@@ -325,6 +309,7 @@ class GpuMonitor {
   std::shared_ptr<nvml::Driver> driver_;
   std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
   std::set<std::string> excluded_;
+  IsShared is_shared_ = [](const std::string&) { return false; };
   PodsByGpu sharing_pods_;
   bool has_nvswitch_ = false;
   inventory::Platform platform_ = inventory::Platform::kUnknown;
@@ -339,17 +324,14 @@ class GpuMonitor {
   std::set<std::pair<std::string, std::uint64_t>> counted_xids_;  // GPUs and XIDs with a counter
 
   DriverTrouble trouble_;
+  Responsiveness responsiveness_;
 
   HealthMemory restored_;  // for GPUs that are not tracked yet; its module is kept up to date
-  KernelLog kernel_log_{deps_.loop, deps_.clock, [this] {
-                          ArmLogTimer();
-                          Changed();
-                        }};
+  LoggedXids logged_;
 
   std::function<void()> first_poll_;
 
   os::EventLoop::Handle poll_timer_;
-  os::EventLoop::Handle log_timer_;
   os::EventLoop::Handle probe_timer_;
   os::EventLoop::Handle watch_timer_;
   os::EventLoop::Handle first_poll_timer_;

@@ -85,8 +85,7 @@ void GpuMonitor::ForgetUse() {
 std::optional<GpuUse> GpuMonitor::UseOf(const std::string& uuid) const {
   const auto gpu = gpus_.find(uuid);
   const bool polled = gpu != gpus_.end() && driver_ != nullptr && !trouble_.active() &&
-                      settings_.polling.enabled && gpu->second->usable() &&
-                      !gpu->second->health.cautious();
+                      settings_.polling.enabled && gpu->second->usable() && !IsPaused(*gpu->second);
   return polled ? gpu->second->use : std::nullopt;
 }
 

@@ -1,4 +1,4 @@
-// The part of GpuMonitor that uses the driver: events, probes, recovery actions.
+// The part of GpuMonitor that uses the driver: events, probes, gates, recovery actions.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -63,7 +63,7 @@ std::vector<std::string> GpuMonitor::Watchable() const {
   std::vector<std::string> gpus;
   for (const auto& [uuid, gpu] : gpus_) {
     // The call to register a hanging GPU would hang too, and then no GPU would be watched.
-    const bool hangs = deps_.worker.set_aside(gpu->seen.pci_bus_id) || gpu->health.cautious();
+    const bool hangs = !responsiveness_.MayAnswer(uuid);
     if (gpu->usable() && !gpu->lost && !hangs) gpus.push_back(gpu->seen.pci_bus_id);
   }
   return gpus;
@@ -98,7 +98,8 @@ void GpuMonitor::UpdateWatchedGpus() {
   // can get lost meanwhile.
   const auto must_leave = [this](const std::string& pci) {
     const Gpu* gpu = FindPci(pci);
-    return gpu == nullptr || gpu->lost || gpu->health.hung();
+    return gpu == nullptr || gpu->lost ||
+           responsiveness_.SilenceOf(gpu->seen.uuid) == Silence::kHangs;
   };
   if (std::ranges::any_of(Watchable(), is_new) || std::ranges::any_of(watched_, must_leave) ||
       WantedEvents() != watched_events_) {
@@ -148,7 +149,7 @@ void GpuMonitor::OnEvents(const std::vector<EventCount>& events, std::uint64_t d
         .Increment(dropped - dropped_events_);
     dropped_events_ = dropped;
   }
-  for (const EventCount& event : events) OnEvent(WithoutLogged(event));
+  for (const EventCount& event : events) OnEvent(logged_.Deduplicate(event));
   Changed();
 }
 
@@ -158,7 +159,35 @@ XidClass GpuMonitor::ClassOf(std::uint64_t xid, bool asks_for_reset) const {
   return asks_for_reset && !chosen ? XidClass::kReset : usual;
 }
 
-void GpuMonitor::OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class) {
+bool GpuMonitor::BreaksAllPods(const Gpu& gpu, std::uint64_t xid, XidClass xid_class) const {
+  constexpr std::uint64_t kDoubleBitError = 48, kContainedError = 94;
+  const bool drains = gpu.health.HasXid(kContainedError) ||
+                      std::ranges::any_of(gpu.health.record().faults, &Fault::asks_for_drain);
+  const bool is_contained = xid == kContainedError || (xid == kDoubleBitError && drains);
+  return xid_class == XidClass::kReset && !(is_contained && is_shared_(gpu.seen.uuid));
+}
+
+void GpuMonitor::TakeEarlierXids(Gpu& gpu, const ProbeResult& probe) {
+  const int action = probe.sample.recovery_action.value_or(-1);
+  std::optional<MonoTime> last_broken;
+  for (const LoggedXid& logged : logged_.TakeEarlier(gpu.seen.pci_bus_id, gpu.restored)) {
+    const std::uint64_t xid = logged.event.event.data;
+    const MonoTime time = *logged.details.earlier_at;
+    const bool was_reset =
+        action == 0 || action == kRecoverImexDomain || (xid == kXidOffTheBus && !probe.failure);
+    const bool recovered = deps_.clock.Now() - time > settings_.recovery.hold_off;
+    const XidClass xid_class = ClassOf(xid, logged.details.asks_for_reset);
+    if ((xid_class == XidClass::kReset && !was_reset) ||
+        (xid_class == XidClass::kFault && !recovered)) {
+      if (!gpu.health.HasXid(xid)) OnEvent(logged.event, logged.details);
+      if (BreaksAllPods(gpu, xid, xid_class) && time > last_broken) last_broken = time;
+    }
+  }
+  if (last_broken) gpu.health.RedateBackdatedFaults(last_broken);
+}
+
+void GpuMonitor::OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class,
+                       std::optional<MonoTime> earlier_at) {
   const std::uint64_t xid = event.event.data;
   const Target part = PartOf(gpu.seen, event.event);
   const config::Health::Xids::Threshold& threshold = settings_.xids.threshold;
@@ -171,14 +200,18 @@ void GpuMonitor::OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class) {
     why = fmt::format("it came {} times within {}", threshold.count,
                       FormatDuration(threshold.within));
   }
-  gpu.health.OnXid(xid, xid_class, part, event.count, why);
+  if (!earlier_at && BreaksAllPods(gpu, xid, xid_class)) gpu.health.RedateBackdatedFaults();
+  gpu.health.OnXid(xid, xid_class, part, event.count, why, earlier_at);
+  const bool is_fault = xid_class == XidClass::kFault || xid_class == XidClass::kReset;
+  if (is_fault && IsGspTimeout(Reason::Xid(xid)))
+    responsiveness_.OnFirmwareTimeout(gpu.seen.uuid, deps_.clock.Now());
   if (!HasPart(gpu.seen, part)) trouble_.AskForRefresh("an event names an unknown MIG device");
 }
 
-void GpuMonitor::OnEvent(const EventCount& event, bool asks_for_reset) {
+void GpuMonitor::OnEvent(const EventCount& event, const XidLogDetails& logged) {
   const nvml::Event& what = event.event;
   const bool is_xid = what.type == nvml::kEventXid;
-  const XidClass xid_class = is_xid ? ClassOf(what.data, asks_for_reset) : XidClass::kDriver;
+  const XidClass xid_class = is_xid ? ClassOf(what.data, logged.asks_for_reset) : XidClass::kDriver;
   Gpu* gpu = FindPci(what.pci_bus_id);
   LogEvent(gpu != nullptr ? gpu->seen.uuid : what.pci_bus_id, event, xid_class);
   if (is_xid && gpu != nullptr) {
@@ -198,10 +231,10 @@ void GpuMonitor::OnEvent(const EventCount& event, bool asks_for_reset) {
     if (xid_class == XidClass::kApplication || xid_class == XidClass::kDriver) {
       NoteRecentXid(*gpu, event);
     }
-    OnXid(*gpu, event, xid_class);
+    OnXid(*gpu, event, xid_class, logged.earlier_at);
     gpu->degradation.DoubtLinks();
     // After a GSP timeout, each query may hang for 45 s.
-    if (gpu->health.cautious()) return;
+    if (IsPaused(*gpu)) return;
   } else if (what.type != nvml::kEventRecoveryAction) {
     StartProbe(*gpu, Why::kPoll);
   }
@@ -251,7 +284,7 @@ void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidCl
 }
 
 void GpuMonitor::ReadAction(Gpu& gpu) {
-  if (driver_ == nullptr || !gpu.usable() || gpu.reading_action || gpu.health.cautious()) return;
+  if (driver_ == nullptr || !gpu.usable() || gpu.reading_action || IsPaused(gpu)) return;
   gpu.reading_action = Query(
       gpu, [](nvml::Driver& driver, const std::string& pci) { return driver.RecoveryAction(pci); },
       [this, uuid = gpu.seen.uuid](const nvml::Reply<int>& action) { OnAction(uuid, action); });
@@ -274,15 +307,15 @@ void GpuMonitor::PollAll(Why why) {
   ReadKernelLog();
   events_overdue_ = watcher_.Overdue() > settings_.watchdog;
   for (auto& [uuid, gpu] : gpus_) {
-    if (!gpu->health.cautious()) StartProbe(*gpu, why);
+    if (!IsPaused(*gpu)) StartProbe(*gpu, why);
   }
   FinishFirstPoll();
 }
 
 void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
   if (driver_ == nullptr || !gpu.usable() || gpu.probing) return;
-  const bool ends_pause = gpu.health.cautious();
-  if (ends_pause && !PauseIsOver(gpu)) return;
+  const bool ends_pause = IsPaused(gpu);
+  if (ends_pause && NextProbe(gpu) > deps_.clock.Now()) return;
   const bool count_links = settings_.degraded.nvlink != config::Reaction::kIgnore &&
                            (gpu.degradation.WantsLinks() || gpu.nvlinks.next > 0);
   const WallTime last_poll = gpu.last_poll;
@@ -329,7 +362,15 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
     return FinishFirstPoll();
   }
   callbacks_.answered();
-  const bool was_cautious = gpu.health.cautious();
+  const bool was_paused = IsPaused(gpu);
+  // Otherwise a withheld GPU that answers with an error would be Healthy until the next poll.
+  const bool is_unproven = first || (probe.failure && responsiveness_.IsWithheld(uuid));
+  UpdateFacts();
+  if (probe.stalled()) {
+    OnTimeout(gpu, *probe.failure);
+  } else {
+    responsiveness_.OnAnswer(uuid, deps_.clock.Now());
+  }
   const bool at_once = why == Why::kWaitFailed && xids_.watches_events();
   const bool polled = settings_.polling.enabled;
   config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
@@ -342,13 +383,10 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
                       .fabric_expected = FabricExpected(),
                       .polled = polled || at_once,
                       .at_once = at_once,
-                      .first = first,
-                      .blame_gpu = blame});
-  if (probe.failure && probe.stalled()) OnStalled(gpu, *probe.failure);
-  if (was_cautious && !gpu.health.cautious()) {
-    gpu.suspicion = Suspicion::kNone;
-    callbacks_.gate_opened();
-  }
+                      .first = is_unproven,
+                      .blame_gpu = blame,
+                      .after_pause = was_paused});
+  if (was_paused && !IsPaused(gpu)) callbacks_.gate_opened();
   if (!probe.failure) NoteAnswers(gpu, probe);
   OnMeasured(gpu, why, probe);
   TakeEarlierXids(gpu, probe);
@@ -367,28 +405,108 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   if (!was_lost && gpu.lost && at_once && watch_timer_ && back_off_.first()) {
     watch_timer_ = deps_.loop.After(kLostGpuPause, [this] { WatchEvents(); });
   }
-  if (!probe.failure && probe.uuid != uuid) {
-    trouble_.AskForRefresh(fmt::format("another GPU answers at {}", gpu.seen.pci_bus_id));
-  } else if (probe.failure &&
-             (probe.failure->status == nvml::kNotFound || probe.failure->status == kGpuNotFound)) {
-    trouble_.AskForRefresh(fmt::format("no GPU answers at {}", gpu.seen.pci_bus_id));
-  } else if (const nvml::Failure* failure = FailureOfAll()) {
-    trouble_.BeginInProbes("no GPU answers: " + failure->Message());
-    trouble_.AskForRefresh("no GPU answers");
-  } else if (!probe.failure) {
-    trouble_.OnGoodProbe();
-  }
-  if (!gpu.health.cautious()) BlameSilentGpus();
+  UpdateResponsiveness();
+  JudgeSession(gpu, probe);
   if (!gpu.lost) UpdateWatchedGpus();
   Changed();
   FinishFirstPoll();
+}
+
+void GpuMonitor::JudgeSession(const Gpu& gpu, const ProbeResult& probe) {
+  const int status = probe.failure ? probe.failure->status : nvml::kSuccess;
+  if (!probe.failure && probe.uuid != gpu.seen.uuid) {
+    trouble_.AskForRefresh(fmt::format("another GPU answers at {}", gpu.seen.pci_bus_id));
+  } else if (status == nvml::kNotFound || status == kGpuNotFound) {
+    // If this session has never had the GPU, SessionRenewal decides about retries.
+    if (gpu.scanned)
+      trouble_.AskForRefresh(fmt::format("no GPU answers at {}", gpu.seen.pci_bus_id));
+  } else if (const nvml::Failure* failure = FailureOfAll()) {
+    trouble_.BeginInProbes("no GPU answers: " + failure->Message());
+    trouble_.AskForRefresh("no GPU answers");
+  } else if (!responsiveness_.driver_is_silent() && (!probe.failure || AllGpusAreLost())) {
+    trouble_.OnGoodProbe();
+  }
+}
+
+void GpuMonitor::AvoidStalledGpus(const std::vector<inventory::Gpu>& last_seen) {
+  for (const inventory::Gpu& seen : last_seen) {
+    if (responsiveness_.IsPaused(seen.uuid)) deps_.gates->Close(seen.pci_bus_id, "a driver call");
+  }
+}
+
+void GpuMonitor::OpenGate(const Gpu& gpu) {
+  if (deps_.gates->Open(gpu.seen.pci_bus_id)) callbacks_.gate_opened();
+}
+
+void GpuMonitor::OnTimeout(Gpu& gpu, const nvml::Failure& failure) {
+  log::Warning("a driver call has timed out; not asking the GPU for now",
+               {{"gpu", gpu.seen.uuid}, {"call", failure.call}});
+  // The calls for other GPUs have waited for this one.
+  deps_.worker.RestartWatchdog();
+  gpu.answers_well = false;
+  responsiveness_.OnTimeout(gpu.seen.uuid, deps_.clock.Now());
+}
+
+void GpuMonitor::OnSetAside(const std::string& key, bool set_aside) {
+  bool is_of_gpu = false;
+  // Also a GPU that is missing or excluded now, because it may come back.
+  for (const auto& [uuid, gpu] : gpus_) {
+    if (gpu->seen.pci_bus_id != key) continue;
+    is_of_gpu = true;
+    gpu->probing = false;
+    gpu->reading_action = false;
+    if (!set_aside) log::Info("the hanging driver call has returned", {{"gpu", uuid}});
+  }
+  if (!is_of_gpu) return;
+  Changed();
+  UpdateWatchedGpus();
+  FinishFirstPoll();
+}
+
+void GpuMonitor::UpdateFacts() {
+  using Presence = Responsiveness::Presence;
+  for (const auto& [uuid, gpu] : gpus_) {
+    Presence presence = gpu->present ? Presence::kExcluded : Presence::kAbsent;
+    if (gpu->usable()) presence = gpu->lost ? Presence::kLost : Presence::kInUse;
+    responsiveness_.SetFacts(uuid,
+                             {.presence = presence,
+                              .awaits_reset = gpu->health.record().awaits_reset,
+                              .call_is_overdue = deps_.worker.set_aside(gpu->seen.pci_bus_id),
+                              .last_return = deps_.gates->LastReturn(gpu->seen.pci_bus_id)},
+                             deps_.clock.Now());
+  }
+}
+
+void GpuMonitor::UpdateResponsiveness() {
+  UpdateFacts();
+  for (const auto& [uuid, gpu] : gpus_) {
+    // A scan, a registration or a query of links has closed the gate. A probe reports by itself.
+    const auto refusal = deps_.gates->Refusal(gpu->seen.pci_bus_id);
+    if (refusal && gpu->usable() && !gpu->probing && !IsPaused(*gpu)) OnTimeout(*gpu, *refusal);
+  }
+  const Responsiveness::Decision decision = responsiveness_.Decide();
+  for (const std::string& uuid : decision.timed_out) Track(uuid).health.OnTimeout();
+  for (const std::string& uuid : decision.hanging) Track(uuid).health.OnHang();
+  for (const auto& [uuid, gpu] : gpus_) {
+    if (!gpu->present || !IsPaused(*gpu)) continue;
+    const bool is_tried = gpu->probing && NextProbe(*gpu) <= deps_.clock.Now();
+    if (!is_tried) deps_.gates->Close(gpu->seen.pci_bus_id, "a driver call");
+  }
+  if (decision.silence_began) {
+    trouble_.BeginInProbes("the calls for all GPUs time out or do not return");
+  } else if (decision.silence_ended && driver_ != nullptr && FailureOfAll() == nullptr) {
+    trouble_.OnGoodProbe();
+  }
+  const bool is_late = driver_ == nullptr && trouble_.is_late();
+  if (trouble_.gone() != nullptr && (is_late || responsiveness_.driver_is_silent()))
+    responsiveness_.OnDriverBlocked();
 }
 
 bool GpuMonitor::IsToBlame(const Gpu& gpu, const ProbeResult& probe) const {
   bool alone = true;
   for (const auto& [uuid, other] : gpus_) {
     if (other.get() == &gpu || !other->usable() || other->lost) continue;
-    if (deps_.worker.set_aside(other->seen.pci_bus_id) || other->health.cautious()) continue;
+    if (!responsiveness_.MayAnswer(uuid)) continue;
     if (other->answers_well) return true;
     alone = false;
   }
@@ -427,18 +545,22 @@ const nvml::Failure* GpuMonitor::FailureOfAll() const {
   for (const auto& [uuid, gpu] : gpus_) {
     if (!gpu->usable()) continue;
     // A GPU that is lost or hangs says nothing about the driver.
-    if (!gpu->failure || gpu->lost || deps_.worker.set_aside(gpu->seen.pci_bus_id)) return nullptr;
-    if (gpu->health.cautious()) return nullptr;
+    if (!gpu->failure || gpu->lost || !responsiveness_.MayAnswer(uuid)) return nullptr;
     if (first == nullptr) first = &*gpu->failure;
   }
-  return first;
+  return AllGpusAreLost() ? nullptr : first;
+}
+
+MonoTime GpuMonitor::NextProbe(const Gpu& gpu) const {
+  const MonoTime needed = responsiveness_.NextProbe(gpu.seen.uuid).value_or(MonoTime::max());
+  if (!responsiveness_.MayAnswer(gpu.seen.uuid)) return needed;
+  return std::min(needed, gpu.health.NextProbe().value_or(MonoTime::max()));
 }
 
 void GpuMonitor::ProbeDueGpus() {
   const MonoTime now = deps_.clock.Now();
   for (auto& [uuid, gpu] : gpus_) {
-    const auto next = gpu->health.NextProbe();
-    if (next && *next <= now) StartProbe(*gpu, Why::kPoll);
+    if (NextProbe(*gpu) <= now) StartProbe(*gpu, Why::kPoll);
   }
   ArmProbes();
 }
@@ -446,16 +568,12 @@ void GpuMonitor::ProbeDueGpus() {
 void GpuMonitor::ArmProbes() {
   probe_timer_.Cancel();
   if (driver_ == nullptr) return;
-  std::optional<MonoTime> next;
+  MonoTime next = MonoTime::max();
   for (const auto& [uuid, gpu] : gpus_) {
-    // A probe of a GPU whose call hangs would fail at once, again and again.
-    const bool hangs = deps_.worker.set_aside(gpu->seen.pci_bus_id);
-    if (!gpu->usable() || gpu->probing || hangs) continue;
-    const auto due = gpu->health.NextProbe();
-    if (due && (!next || *due < *next)) next = due;
+    if (gpu->usable() && !gpu->probing) next = std::min(next, NextProbe(*gpu));
   }
-  if (!next) return;
-  probe_timer_ = deps_.loop.After(std::max<Duration>(*next - deps_.clock.Now(), kSoonest),
+  if (next == MonoTime::max()) return;
+  probe_timer_ = deps_.loop.After(std::max<Duration>(next - deps_.clock.Now(), kSoonest),
                                   [this] { ProbeDueGpus(); });
 }
 

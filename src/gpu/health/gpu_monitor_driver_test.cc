@@ -19,24 +19,22 @@ TEST_F(GpuMonitorTest, ALostGpuCausesFewerThanFiveWaitsASecond) {
   Start();
   machine_.Edit(kA, [](auto& gpu) { gpu.status = nvml::kGpuIsLost; });
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
-  const auto settled = [&] {
+  ASSERT_TRUE(Until([&] {
+    // If the probe was slow, the watcher was started again. Its old thread ends after its slice.
+    if (machine_.open_event_sets() > 1) machine_.PassTime(event_slice_);
     return machine_.registered(kB) && !machine_.registered(kA) && machine_.waiting() == 1;
-  };
-  ASSERT_TRUE(Until(settled));
-  // If the probe was slow, the lost GPU was tried again, and one more start of the watcher follows.
-  Pass(1ms);
-  ASSERT_TRUE(Until([&] { return settled() && Found("EventsNotWatched").empty(); }));
+  }));
   const int before = machine_.calls("Wait");
   for (int second = 1; second <= 20; ++second) {
     const int waits = machine_.calls("Wait");
     machine_.PassTime(1s);
-    ASSERT_TRUE(Until([&] {
-      return machine_.calls("Wait") == before + second / 5 && machine_.waiting() == 1;
-    })) << machine_.calls("Wait") - before
-        << " waits in " << second << " s";
+    Pass(5ms);
+    ASSERT_TRUE(Until([&] { return machine_.waiting() > 0; }));
     EXPECT_LT(machine_.calls("Wait") - waits, 5);
   }
-  EXPECT_EQ(machine_.calls("Wait") - before, 4) << "one a slice of 5 s, and no more";
+  EXPECT_TRUE(Until([&] { return machine_.calls("Wait") > before; }));
+  EXPECT_LE(machine_.calls("Wait") - before, 6)
+      << "one a slice of 5 s, and those of a last restart";
 }
 
 TEST_F(GpuMonitorTest, GpusAreWatchedAgainAfterAllWereLost) {

@@ -36,12 +36,32 @@ TEST_F(StallTest, IfAllGpusTimeOutNoneIsBlamed) {
   machine_.Raise({.type = nvml::kEventDoubleBitEcc, .pci_bus_id = kA});  // so that it is probed
   EXPECT_TRUE(Until([&] { return Summary() == "DriverUnavailable/DriverUnavailable"; }));
   EXPECT_THAT(Found("GpuHangs"), testing::IsEmpty());
-  EXPECT_TRUE(monitor_->NoGpuAnswers());
+  EXPECT_TRUE(monitor_->responsiveness().NoGpuAnswers());
   EXPECT_THAT(refreshes_, testing::IsEmpty());
   SetStatus(kB, nvml::kSuccess);
   EXPECT_TRUE(Until([&] { return Summary() == "GpuHangs/"; }));
-  EXPECT_FALSE(monitor_->NoGpuAnswers());
+  EXPECT_FALSE(monitor_->responsiveness().NoGpuAnswers());
   EXPECT_EQ(std::ranges::count(summaries_, "/"), 1) << "the stalled one was never offered again";
+}
+
+TEST_F(StallTest, AfterTheDriverHasHungEachGpuReturnsWithItsOwnAnswer) {
+  Start();
+  monitor_->OnDriverFailed(Error(Code::kDeadlineExceeded, "opening the driver does not return"));
+  ASSERT_TRUE(UntilUnhealthy("GPU-a"));
+  Scan();
+  EXPECT_EQ(Summary(), "DriverUnavailable/DriverUnavailable");
+  EXPECT_TRUE(Until([&] { return Summary() == "/"; }));
+}
+
+TEST_F(StallTest, AnErrorIsNoReasonToOfferASilentGpuAgain) {
+  settings_.polling.interval = 1h;
+  Start();
+  ASSERT_TRUE(Until([&] { return monitor_->WorkingGpus().size() == 2; }));
+  for (const char* pci : {kA, kB}) SetStatus(pci, nvml::kStalled);
+  machine_.Raise({.type = nvml::kEventDoubleBitEcc, .pci_bus_id = kA});  // so that it is probed
+  ASSERT_TRUE(Until([&] { return Summary() == "DriverUnavailable/DriverUnavailable"; }));
+  SetStatus(kA, nvml::kUnknown);
+  EXPECT_TRUE(Until([&] { return Summary() == "DriverError/GpuHangs"; }));
 }
 
 TEST_F(StallTest, AnExcludedGpuNeedNotAnswer) {
@@ -66,7 +86,7 @@ TEST_F(StallTest, GspTimeoutsOfAllGpusAreNotThoseOfOne) {
   Start();
   for (const char* pci : {kA, kB}) machine_.RaiseXid(pci, 119);
   EXPECT_TRUE(Until([&] { return Summary() == "Xid119/Xid119"; }));
-  EXPECT_TRUE(monitor_->NoGpuAnswers());
+  EXPECT_TRUE(monitor_->responsiveness().NoGpuAnswers());
 }
 
 TEST_F(StallTest, AfterAGspTimeoutOnlyAResetOpensTheGate) {

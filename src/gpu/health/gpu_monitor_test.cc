@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "testing/gpu_monitor_fixture.h"
+#include "testing/manual_clock.h"
 
 namespace ndp::health {
 namespace {
@@ -152,11 +153,18 @@ TEST_F(GpuMonitorTest, AWriteKeepsWhatAnotherInstanceHasStored) {
 }
 
 TEST_F(GpuMonitorTest, AFenceEndsWhenItsTimeIsOver) {
-  Start();
-  ASSERT_THAT(files_->SetFence("GPU-a", {.reason = "x", .until = clock_.Wall() + 50ms}), IsOk());
-  Update();
-  EXPECT_FALSE(Healthy("GPU-a"));
-  EXPECT_TRUE(UntilHealthy("GPU-a"));
+  ManualClock clock;
+  bool changed = false;
+  Fences fences({*loop_, clock, *directories_, metrics_, [&] { changed = true; }});
+  const auto holds = [&] {
+    return !fences.conditions([](const std::string&) { return true; }).empty();
+  };
+  fences.Add({{"GPU-a", {.reason = "x", .until = clock.Wall() + 50ms}}});
+  EXPECT_TRUE(holds());
+  changed = false;
+  clock.Advance(50ms);
+  EXPECT_TRUE(Until([&] { return changed; })) << "it asks for an update";
+  EXPECT_FALSE(holds());
 }
 
 TEST_F(GpuMonitorTest, AFenceThatCannotBeSavedIsRefused) {

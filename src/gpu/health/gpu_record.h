@@ -20,6 +20,9 @@ struct Fault {
   Condition condition;       // its target names MIG devices; if it is empty, the whole GPU is meant
   bool needs_reset = false;  // it ends only after a reset of the GPU
   int code = 0;              // of RecoveryAction: the action; of GpuLost: the status of NVML
+
+  // With the action "drain and reset", the driver lets running work finish.
+  bool asks_for_drain() const { return condition.reason == Reason::kRecoveryAction && code == 4; }
   bool operator==(const Fault&) const = default;
 };
 
@@ -41,6 +44,17 @@ struct GpuRecord {
     return std::ranges::any_of(faults, [](const Fault& fault) {
       return fault.condition.reason == Reason::kGpuHangs || IsGspTimeout(fault.condition.reason);
     });
+  }
+  bool HasFirmwareTimeout() const {
+    return std::ranges::any_of(
+        faults, [](const Fault& fault) { return IsGspTimeout(fault.condition.reason); });
+  }
+  // Whether it has fallen off the bus, and no reset has been seen since.
+  bool IsLost() const {
+    return awaits_reset && std::ranges::any_of(faults, [](const Fault& fault) {
+             return fault.condition.reason == Reason::Xid(kXidOffTheBus) ||
+                    (fault.condition.reason == Reason::kGpuLost && fault.code == nvml::kGpuIsLost);
+           });
   }
   bool healthy() const { return faults.empty() && problems == decltype(problems){}; }
   bool operator==(const GpuRecord&) const = default;

@@ -32,7 +32,7 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
          .next_step = MissingGpuNextStep(address),
          .blocks = true,
          .remedy = Remedy::kReboot});
-    if (const auto timeout = monitor.LoggedGspTimeout(address)) {
+    if (const auto timeout = monitor.logged_xids().FindGspTimeout(address)) {
       conditions.back().message +=
           fmt::format("; its firmware has timed out ({})", timeout->name());
     }
@@ -59,6 +59,21 @@ driver::DriverSession::Times SessionTimes(const config::Settings& settings) {
   return {.rescan_interval = rescan,
           .longest_silence = std::max({2 * interval, settings.health.watchdog, kMinSilence}),
           .watchdog = settings.health.watchdog};
+}
+
+// Nullopt if the bus is hidden, or if the driver's GPUs cannot be found on it.
+std::optional<std::set<std::string>> GpusOnBus(const inventory::MachineState& found,
+                                               const os::HostFs& host) {
+  if (found.platform != inventory::Platform::kNvml || !inventory::SeesAllGpus())
+    return std::nullopt;
+  std::set<std::string> bus = found.unlisted;
+  bool is_visible = !bus.empty() || (found.gpus.empty() && found.unreadable.empty());
+  for (const inventory::Gpu& gpu : found.gpus) {
+    if (!NormalizePciBusId(gpu.pci_bus_id)) return std::nullopt;
+    bus.insert(gpu.pci_bus_id);
+    is_visible = is_visible || host.Exists("/sys/bus/pci/devices/" + gpu.pci_bus_id);
+  }
+  return is_visible ? std::optional(std::move(bus)) : std::nullopt;
 }
 
 // Whether the links of all these GPUs were read.
@@ -151,7 +166,12 @@ Machine::Machine(os::PartContext deps, const config::Settings& settings)
                       Publish();
                     },
                 .failed = [this](const Error& why) { OnDriverFailed(why); },
-                .closing = [this] { monitor_.DropDriver(); },
+                .closing =
+                    [this] {
+                      monitor_.DropDriver();
+                      renew_soon_.Cancel();
+                      renewal_.Update({.session_open = false}, deps_.clock.Now());
+                    },
                 .links =
                     [this](std::shared_ptr<const inventory::Links> links) {
                       log::Info("GPU links read", {{"pairs", links->pairs.size() / 2}});
@@ -210,20 +230,80 @@ std::vector<inventory::Gpu> Machine::LastSeen() const {
   return gpus;
 }
 
-SessionRenewal::Need Machine::NeedForNewSession() const {
-  using Need = SessionRenewal::Need;
+LackingGpu Machine::LacksUnknownGpu() const {
+  std::ptrdiff_t unknown = 0, excluded = 0, lost = 0;
+  for (const inventory::UnreadableGpu& gpu : scanned_.unreadable) {
+    if (scanned_.FindIndex(gpu.index) != nullptr) continue;
+    ++unknown;
+    if (inventory::ExcludesIndex(settings_.devices, gpu.index)) {
+      ++excluded;
+    } else if (gpu.lost) {
+      ++lost;
+    }
+  }
+  // The driver does not tell the address of an unreadable GPU, so only the numbers can be compared.
+  // `unlisted` has no GPU that is off the bus, or excluded by its address.
+  if (bus_) unknown = std::ssize(scanned_.unlisted);
+  lost =
+      std::max(lost, std::ranges::count_if(scanned_.unlisted, [this](const std::string& address) {
+                 return monitor_.logged_xids().Has(address, kXidOffTheBus);
+               }));
+  if (unknown > excluded + lost) return LackingGpu::kMayReturn;
+  return unknown > excluded ? LackingGpu::kGone : LackingGpu::kNone;
+}
+
+SessionRenewal::Facts Machine::RenewalFacts() const {
+  LackingGpu lacking = LacksUnknownGpu();
+  bool has_good_gpu = false;
+  for (const inventory::Gpu& gpu : scanned_.gpus) {
+    LackingGpu lacks = monitor_.Lacks(gpu.uuid);
+    if (lacks == LackingGpu::kGone && back_on_bus_.contains(gpu.pci_bus_id))
+      lacks = LackingGpu::kMayReturn;
+    if (bus_ && !bus_->contains(gpu.pci_bus_id)) lacks = std::min(lacks, LackingGpu::kGone);
+    lacking = std::max(lacking, lacks);
+    has_good_gpu |= lacks == LackingGpu::kNone && gpu.excluded.empty();
+  }
   const auto has_timed_out = [this](const std::string& address) {
-    return monitor_.LoggedGspTimeout(address).has_value();
+    return monitor_.logged_xids().FindGspTimeout(address).has_value();
   };
-  if (!session_.open() || monitor_.AvoidsAnyGpu() ||
-      std::ranges::any_of(scanned_.unlisted, has_timed_out))
-    return Need::kNotNow;
-  const auto is_unknown = [this](const inventory::UnreadableGpu& gpu) {
-    return scanned_.FindIndex(gpu.index) == nullptr;
-  };
-  const bool lacks_gpu =
-      !scanned_.unlisted.empty() || std::ranges::any_of(scanned_.unreadable, is_unknown);
-  return lacks_gpu || monitor_.SessionMayKeepError() ? Need::kWanted : Need::kNone;
+  const config::Health& health = settings_.health;
+  // Half of the grace period is left for the scan, and for a start that is slower than the last.
+  const bool opens_slowly = session_.time_to_open() > health.watchdog + health.grace / 2;
+  return {.lacking = lacking,
+          .session_open = session_.open(),
+          .scan_runs = session_.scan_runs(),
+          .would_stall =
+              monitor_.AvoidsAnyGpu() || std::ranges::any_of(scanned_.unlisted, has_timed_out),
+          .too_slow = opens_slowly && has_good_gpu,
+          .shortest_pause = session_.skips_gpu() ? health.recovery.hold_off : Duration()};
+}
+
+void Machine::PlanRenewal() {
+  renewal_timer_.Cancel();
+  const MonoTime now = deps_.clock.Now();
+  const std::optional<MonoTime> due = renewal_.Update(RenewalFacts(), now);
+  if (!due) return;
+  // A scan may begin until then, so the facts are checked again.
+  if (*due > now) {
+    renewal_timer_ = deps_.loop.After(*due - now, [this] { PlanRenewal(); });
+    return;
+  }
+  // Not at once, because the caller may be handling a scan.
+  renew_soon_ = deps_.loop.After({}, [this] {
+    renewal_.OnRenewed();
+    RenewSession("a GPU may work again");
+  });
+}
+
+void Machine::FollowBus(const inventory::MachineState& found, bool same_session) {
+  std::erase_if(back_on_bus_,
+                [&](const std::string& each) { return !found.unlisted.contains(each); });
+  for (const std::string& address : found.unlisted) {
+    if (!bus_ || bus_->contains(address)) continue;
+    back_on_bus_.insert(address);
+    if (same_session) renewal_.OnSignOfChange();
+  }
+  bus_ = GpusOnBus(found, host_);
 }
 
 void Machine::RenewSession(const std::string& why) {
@@ -322,11 +402,11 @@ Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
       if (gpu == "all") {
         for (const std::string& address : scanned_.unlisted) monitor_.ForgetLoggedFaults(address);
       }
-      const bool may_keep_error = NeedForNewSession() == SessionRenewal::Need::kWanted;
+      const bool lacks_gpu = session_.open() && RenewalFacts().lacking != LackingGpu::kNone;
       auto cleared = monitor_.Clear(gpu);
       if (!cleared.ok()) return cleared;
       for (const std::string& uuid : *cleared) history_.Lift(uuid);
-      if (may_keep_error) RenewSession("faults were cleared");
+      if (lacks_gpu && !RenewalFacts().would_stall) RenewSession("faults were cleared");
       return cleared;
     }
     monitor_.Forget(*missing);
@@ -421,6 +501,7 @@ void Machine::OnScanned(const std::shared_ptr<nvml::Driver>& driver,
   // Also if the driver has come after our start.
   first_poll_ = !ready_ || state_->gpus.empty();
   if (!inventory::SeesAllGpus()) found.unlisted.clear();
+  FollowBus(found, same_session);
   for (const std::string& uuid : expected_.Update(found)) monitor_.Forget(uuid);
   scanned_ = expected_.machine();
   save_timer_ = deps_.loop.After(kSaveDelay, [this] { SaveGpus(); });
@@ -467,7 +548,7 @@ bool Machine::DriverHasFailed() const {
 
 std::string Machine::DriverSilence() const {
   const std::string* gone = monitor_.driver_gone();
-  return gone != nullptr && monitor_.driver_is_silent() ? *gone : "";
+  return gone != nullptr && monitor_.responsiveness().driver_is_silent() ? *gone : "";
 }
 
 void Machine::SetReady() {
@@ -478,7 +559,7 @@ void Machine::SetReady() {
 
 void Machine::Publish() {
   if (first_poll_) return;
-  renewal_.Update(NeedForNewSession(), settings_.health.recovery.hold_off, session_.skips_gpu());
+  PlanRenewal();
   inventory::MachineState next = scanned_;
   next.links = links_;
   monitor_.AddUse(next);
@@ -491,8 +572,11 @@ void Machine::Publish() {
 
 std::string Machine::StaleDriver() const {
   const std::string* gone = monitor_.driver_gone();
-  // A new container does not help a driver that is silent, and its start would stall again.
-  if (gone == nullptr || library_.empty() || monitor_.driver_is_silent()) return "";
+  if (gone == nullptr || library_.empty()) return "";
+  // A new container does not help a driver that is slow or silent, and its start would stall again.
+  const bool awaits_gpus = session_.open() && driver_error_.empty() &&
+                           (session_.scan_runs() || session_.skips_gpu() || call_hangs());
+  if (awaits_gpus || driver_is_late() || monitor_.responsiveness().driver_is_silent()) return "";
   const std::string mounts = driver::ReadOwnMounts(host_);
   const bool injected =
       driver::DriverIsInjected({.mountinfo = mounts,

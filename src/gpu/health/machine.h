@@ -69,6 +69,7 @@ class Machine {
     return CountedIncidents(history_.incidents(), uuid, deps_.clock.Wall());
   }
   void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
+  void SetIsShared(GpuMonitor::IsShared is_shared) { monitor_.SetIsShared(std::move(is_shared)); }
   void SetSharingPods(PodsByGpu pods) { monitor_.SetSharingPods(std::move(pods)); }
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
@@ -82,9 +83,9 @@ class Machine {
   // Whether it is so because it hangs, or because it is installed and its kernel module has not
   // been loaded for the GPUs on the bus since the boot. No setting of ndp causes either.
   bool DriverHasFailed() const;
-  // See GpuMonitor.
-  bool NoGpuAnswers() const { return monitor_.NoGpuAnswers(); }
-  bool AwaitsAnyAnswer() const { return monitor_.AwaitsAnyAnswer(); }
+  // See Responsiveness.
+  bool NoGpuAnswers() const { return monitor_.responsiveness().NoGpuAnswers(); }
+  bool AwaitsAnyAnswer() const { return monitor_.responsiveness().AwaitsAnyAnswer(); }
   // Why the driver counts as failed although it is open: the calls for all GPUs have hung or timed
   // out for the grace period. Otherwise empty.
   std::string DriverSilence() const;
@@ -127,7 +128,11 @@ class Machine {
   void ShowLastSeen();
   // The GPUs that were present at the last scan of this boot.
   std::vector<inventory::Gpu> LastSeen() const;
-  SessionRenewal::Need NeedForNewSession() const;
+  // Of the GPUs that have never answered, so that only an address or an index is known.
+  LackingGpu LacksUnknownGpu() const;
+  SessionRenewal::Facts RenewalFacts() const;
+  void PlanRenewal();
+  void FollowBus(const inventory::MachineState& found, bool same_session);
   void RenewSession(const std::string& why);
   void OnGateOpened();
   void OnScanned(const std::shared_ptr<nvml::Driver>& driver, inventory::MachineState found);
@@ -168,11 +173,15 @@ class Machine {
   nvml::QueryWorker worker_;
   GpuMonitor monitor_;
   driver::DriverSession session_;
-  SessionRenewal renewal_{deps_.loop, [this] { RenewSession("a GPU may work again"); }};
+  SessionRenewal renewal_;
+  std::optional<std::set<std::string>> bus_;  // the GPUs on the PCI bus; nullopt if it is hidden
+  std::set<std::string> back_on_bus_;         // until the driver lists them
 
   std::vector<std::unique_ptr<os::DirectoryWatch>> device_watches_;
   os::EventLoop::Handle devices_settle_;
   os::EventLoop::Handle links_timer_;
+  os::EventLoop::Handle renewal_timer_;
+  os::EventLoop::Handle renew_soon_;
   os::EventLoop::Handle save_timer_;
   os::EventLoop::Handle boot_id_timer_;
 };

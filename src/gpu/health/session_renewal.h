@@ -1,36 +1,45 @@
 // NVML keeps the first error of a GPU until the session ends, and a GPU that did not start stays
-// away from it. So while something may be such an error, new sessions are opened at growing
-// intervals. Loop thread only.
+// away from it. So while a GPU is lacking, new sessions are opened with exponential backoff.
 #pragma once
 
-#include <functional>
+#include <optional>
 
 #include "base/clock.h"
-#include "os/event_loop.h"
 
 namespace ndp::health {
 
+// Whether a GPU that is not excluded is missing, unreadable or failing. Of several GPUs, the
+// greatest value counts.
+enum class LackingGpu {
+  kNone,
+  kGone,       // it is lost or off the PCI bus, so a retry cannot help
+  kMayReturn,  // a new session may bring it back
+};
+
+// Decides when to open such a session. Pure.
 class SessionRenewal {
  public:
-  enum class Need {
-    kNone,
-    kWanted,
-    kNotNow,  // a new session would reach a GPU that is stalled or hangs, or none is open
+  struct Facts {
+    LackingGpu lacking = LackingGpu::kNone;
+    bool session_open = true;
+    bool scan_runs = false;
+    bool would_stall = false;  // a new session would reach a GPU that times out or hangs
+    bool too_slow = false;     // good GPUs would turn Unhealthy while the driver opens
+    Duration shortest_pause{};
   };
 
-  SessionRenewal(os::EventLoop& loop, std::function<void()> renew)
-      : loop_(loop), renew_(std::move(renew)) {}
-
-  // Call it after each change. The intervals grow up to ten times `hold_off`. They begin with it
-  // if a new session `may_stall` the driver.
-  void Update(Need need, Duration hold_off, bool may_stall);
+  // Call it after each change. Returns when to renew the session, which may have passed; nullopt
+  // if that has to wait for another change.
+  std::optional<MonoTime> Update(const Facts& facts, MonoTime now);
+  void OnRenewed();
+  // A GPU has returned to the bus, so the next retry needs no pause.
+  void OnSignOfChange() { has_sign_ = true; }
 
  private:
-  os::EventLoop& loop_;
-  const std::function<void()> renew_;
+  std::optional<MonoTime> waits_since_;
+  Duration pause_{};
   Duration last_pause_{};
-  Duration pause_{};  // of the timer
-  os::EventLoop::Handle timer_;
+  bool has_sign_ = false;
 };
 
 }  // namespace ndp::health

@@ -51,6 +51,8 @@ class XidCounts {
   std::map<std::pair<std::uint64_t, Target>, std::vector<MonoTime>> times_;
 };
 
+inline constexpr std::uint64_t kXidOffTheBus = 79;
+
 // After these XIDs, each call for the GPU may wait 45 s for its firmware.
 inline bool IsGspTimeout(const Reason& reason) {
   return reason == Reason::Xid(119) || reason == Reason::Xid(120);

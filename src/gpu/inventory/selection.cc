@@ -83,6 +83,19 @@ void ApplySelection(const config::Devices& devices, MachineState& machine) {
   });
 }
 
+bool ExcludesIndex(const config::Devices& devices, unsigned index) {
+  Gpu gpu;
+  gpu.index = index;
+  const auto names_another = [&](const config::DeviceSelector& selector) {
+    return std::ranges::any_of(selector.conditions, [&](const config::Condition& condition) {
+      const auto* named = std::get_if<config::GpuIndex>(&condition);
+      return named != nullptr && !ConditionHolds{gpu}(*named);
+    });
+  };
+  return FirstMatch(devices.exclude, gpu) != nullptr ||
+         (!devices.include.empty() && std::ranges::all_of(devices.include, names_another));
+}
+
 std::vector<std::string> UnusedSelectors(const config::Devices& devices,
                                          const MachineState& machine) {
   std::vector<std::string> warnings;

@@ -14,6 +14,9 @@ namespace ndp::inventory {
 // Sets Gpu::excluded of every GPU.
 void ApplySelection(const config::Devices& devices, MachineState& machine);
 
+// Whether a GPU of which only the index is known is certainly excluded.
+bool ExcludesIndex(const config::Devices& devices, unsigned index);
+
 // A warning for each selector that matches no GPU.
 std::vector<std::string> UnusedSelectors(const config::Devices& devices,
                                          const MachineState& machine);

@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "config/deployment.h"
 #include "ledger/device_conditions.h"
+#include "ledger/evictions.h"
 #include "mps/driver_turn.h"
 #include "report/answer_rules.h"
 #include "store/file.h"
@@ -66,6 +67,8 @@ App::App(config::Loaded loaded, Deps deps)
                  node_}) {}
 
 void App::Start() {
+  machine_.SetIsShared(
+      [this](const std::string& uuid) { return ledger::MayBeShared(uuid, ledger_, settings()); });
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
     signals_.push_back(deps_.loop.OnSignal(signal, [this, signal] {
       if (signal != SIGHUP) {

@@ -6,9 +6,7 @@
 #include "report/eviction_rule.h"
 
 namespace ndp::ledger {
-namespace {
 
-// Also true if that is unknown, so that a slow driver at ndp's start does not cut a drain short.
 bool MayBeShared(const std::string& uuid, const Ledger& ledger, const config::Settings& settings) {
   const inventory::Gpu* gpu = ledger.machine->FindUuid(uuid);
   if (gpu == nullptr || gpu->mig_enabled() || gpu->mig_failure) return true;
@@ -26,6 +24,8 @@ bool MayBeShared(const std::string& uuid, const Ledger& ledger, const config::Se
   // Claims for memory may be allocated, but not yet prepared.
   return settings.dra.memory_shares && ledger.PodsOf({{.gpu = uuid}}, {}).empty();
 }
+
+namespace {
 
 report::Eviction EvictionOnNode(const Condition& fault, const Ledger& ledger,
                                 const Conditions& conditions, const config::Settings& settings) {

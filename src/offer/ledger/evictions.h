@@ -2,11 +2,16 @@
 #pragma once
 
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "ledger/ledger.h"
 
 namespace ndp::ledger {
+
+// Whether the GPU is shared or in MIG mode. Also true if that is unknown, so that a slow driver at
+// ndp's start does not cut a drain short.
+bool MayBeShared(const std::string& uuid, const Ledger& ledger, const config::Settings& settings);
 
 struct DraEvictions {
   std::vector<Condition> due;    // the devices that these block get NoExecute
