@@ -89,12 +89,25 @@ def try_separate_release(cluster, admin, remove, restore, daemonset):
             follow(admin, step, DAEMONSET=daemonset)
 
 
-def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, admin):
+def install_old_release(second, cluster, admin):
     repository, tag = image_of_other_plugin(cluster, second).split(":")
     (admin.folder / "old.yaml").write_text(json.dumps({
         "image": {"repository": repository, "tag": tag}, "config": {"map": CHART_CONFIGS, "default": "whole"}}))
     admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f old.yaml "
               "--set nvidiaDriverRoot=null")
+
+
+def test_from_a_canary_with_on_delete_to_the_fleet(second, cluster, admin):
+    install_old_release(second, cluster, admin)
+    until_served(cluster, node=False, second=False)
+    for step in "kubectl ndp migrate", "type=OnDelete", "instance=nvdp":
+        follow(admin, step)
+    until_served(cluster, node=True, second=False)
+    assert "on 2 of 2 nodes" in follow(admin, "kubectl ndp check")
+
+
+def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, admin):
+    install_old_release(second, cluster, admin)
     with only_the_canary_changes(cluster, admin):
         follow(admin, "type=OnDelete")
         follow(admin, "instance=nvdp")
