@@ -4,6 +4,8 @@ src/cluster/kubectl/node_view_test.cc checks the same for every reason.
 """
 
 import json
+import re
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -22,20 +24,20 @@ def flat(text):
 
 
 class Scene:
-    """A node with one GPU, which a pod holds."""
+    """A node with one GPU, which a pod holds or has a share of."""
 
-    def __init__(self, node, fleet, api, *args):
+    def __init__(self, node, fleet, api, *args, **config):
         self.node, self.fleet = node, fleet
         node.up("dgx-h100", "--gpus", "1")
         node.start_kubelet()
         self.dra = Dra(node) if api == "dra" else None
         if self.dra:
-            self.plugin = self.dra.serve(*args, config=quick())
-            self.dra.prepare("a", *self.dra.devices())
+            self.plugin = self.dra.serve(*args, config=quick() | config)
+            self.dra.prepare("a", next(iter(self.dra.devices())))
             self.pod, self.uid = "ns/pod-a", "uid-a"
         else:
-            self.plugin = node.start_plugin(*args, config=quick())
-            node.wait_for(allocatable=1)
+            self.plugin = node.start_plugin(*args, config=quick() | config)
+            node.wait_for(allocatable=4 if "sharing" in config else 1)
             node.allocate(1, pod="server")
             self.pod, self.uid = "default/server", "server"
         self.delete = f"kubectl delete pod -n {self.pod.replace('/', ' ')}"
@@ -119,6 +121,29 @@ def test_a_gpu_that_gets_worse(node, fleet, api):
     node.await_events()
     node.xid(0, 48)
     check("RecoveryAction", "broken", [1, 0, 0, 0], "reset the GPU")
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_why_shows_the_deadline_of_a_contained_error(node, fleet, api):
+    shared = {"sharing": {"timeSlicing": SLICING}}
+    scene = Scene(node, fleet, api, **shared)
+
+    def deadline():
+        scene.publish("RecoveryAction")
+        shown = re.search(r"Eviction deadline: (\S+Z)", flat(fleet.run("why", scene.pod)))
+        return shown and datetime.fromisoformat(shown[1])
+
+    node.await_events()
+    node.sim("set --recovery-action 4")
+    node.xid(0, 94)
+    scene.publish("RecoveryAction")
+    since = min(datetime.fromisoformat(each["since"]) for each in scene.plugin.conditions(remedy="reset"))
+    assert deadline() == since + timedelta(hours=1)
+    node.write_config(quick(evictionDelay="3h") | shared)
+    eventually(lambda: deadline() == since + timedelta(hours=3), "the deadline follows the setting", pause=0.2)
+    node.xid(0, 95)  # an uncontained error ends the wait
+    scene.publish("Xid95")
+    assert deadline() is None
 
 
 def test_hidden_names_stay_hidden(node, fleet):
