@@ -281,6 +281,11 @@ def test_labels_choose_the_layout_and_events_name_the_pods(agent):
     eventually(lambda: labels(api)[STATE] == "failed" and api.objects[f"{EVENTS}/n1.miglayoutrefused"], "it has failed")
     eventually(lambda: not node.unhealthy(MIG + "3g.40gb"), "the devices are offered again")
 
+    label(api, {"nvidia.com/mig.config": "all-disabled"})  # the rollback of docs/sharing.md
+    node.do("release", pod="train")
+    node.wait_for(allocatable=1)
+    eventually(lambda: labels(api)[STATE] == "success", "the GPU is whole again")
+
 
 def test_the_service_gets_the_layout_from_the_pod_and_is_ready_with_it(agent):
     node = agent.node
