@@ -120,7 +120,8 @@ def test_a_gpu_that_gets_worse(node, fleet, api):
     node.ndp("health", "unfence", "0")
     node.await_events()
     node.xid(0, 48)
-    check("RecoveryAction", "broken", [1, 0, 0, 0], "reset the GPU")
+    check("RecoveryAction", "broken", [1, 0, 0, 0], "reset the GPU", scene.delete, "--cancel")
+    assert flat(fleet.run("why", scene.pod)).count("reset the GPU") == 1
 
 
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
@@ -139,6 +140,7 @@ def test_why_shows_the_deadline_of_a_contained_error(node, fleet, api):
     scene.publish("RecoveryAction")
     since = min(datetime.fromisoformat(each["since"]) for each in scene.plugin.conditions(remedy="reset"))
     assert deadline() == since + timedelta(hours=1)
+    assert "if the pod still works, let it finish" in flat(fleet.run("why", scene.pod))
     node.write_config(quick(evictionDelay="3h") | shared)
     eventually(lambda: deadline() == since + timedelta(hours=3), "the deadline follows the setting", pause=0.2)
     node.xid(0, 95)  # an uncontained error ends the wait

@@ -135,8 +135,8 @@ Problem Merge(const NodeReport& node, const std::vector<const Subject*>& alike) 
     // Several faults often need the same reset. A repair makes a milder one needless, and the
     // advice for a warning can wait until after it, unless it says what keeps the repair from
     // working.
-    const bool hinders =
-        condition.reason == Reason::kResetFailed || condition.reason == Reason::kAutoResetSkipped;
+    const bool hinders = line.awaits_pods || condition.reason == Reason::kResetFailed ||
+                         condition.reason == Reason::kAutoResetSkipped;
     const bool can_wait = !hinders && (!condition.blocks || condition.remedy != Remedy::kNone);
     const bool told = std::any_of(&problem.lines.front(), &line, [&](const Problem::Line& earlier) {
       const Condition& before = *earlier.condition;

@@ -8,9 +8,12 @@
 namespace ndp::kubectl {
 namespace {
 
-std::string TakeStep(NodeFinding& finding) {
-  std::string step = finding.Step();
-  finding.next_step.clear();
+// Removes the step of the worst finding from all findings that share it, and returns it.
+std::string TakeStep(NodeView& view) {
+  std::string step = view.findings.front().Step();
+  for (NodeFinding& each : view.findings) {
+    if (each.Step() == step) each.next_step.clear();
+  }
   return step;
 }
 
@@ -82,12 +85,13 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view) {
   }
   if (answer.details.empty() && !view.harms_pods()) return std::nullopt;
   const std::string leave = HowToGetAnotherGpu(facts);
-  const std::string step = view.harms_pods() ? TakeStep(view.findings.front()) : "";
+  const std::string step = view.harms_pods() ? TakeStep(view) : "";
   if (step.empty()) {
     // The kubelet also calls a device Unhealthy that only waits for a change.
     answer.next_step = "`kubectl ndp` says what the GPU needs. If the pod does not work, " + leave;
-  } else if (view.findings.front().remedy > Remedy::kWait && !view.evict_at) {
-    answer.next_step = fmt::format("{}; then repair this GPU: {}", leave, step);
+  } else if (view.findings.front().remedy > Remedy::kWait) {
+    const char* unless = view.evict_at ? "if the pod still works, let it finish. Otherwise " : "";
+    answer.next_step = fmt::format("{}{}; then repair this GPU: {}", unless, leave, step);
   } else {
     answer.next_step = fmt::format("{}. If the pod does not work, {}", step, leave);
   }
@@ -129,7 +133,7 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& vie
 }
 
 Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
-  NodeFinding& worst = view.findings.front();
+  const NodeFinding& worst = view.findings.front();
   std::string state = fmt::format("but its GPU is {}", NameOf(worst.impact));
   if (worst.waits()) {
     state = "and nothing is wrong with its GPU, but a change is waiting";
@@ -140,7 +144,7 @@ Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
     state = "but its GPU has a warning";
   }
   return {.text = fmt::format("it runs on node {}, {}", NodeOf(facts.pod), state),
-          .next_step = TakeStep(worst)};
+          .next_step = TakeStep(view)};
 }
 
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
