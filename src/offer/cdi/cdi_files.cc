@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <array>
 #include <functional>
 #include <utility>
 
@@ -72,40 +71,68 @@ void RemoveDisabled(const std::filesystem::path& directory, const std::vector<Sp
   }
 }
 
-// The programs and arguments of the hooks, without the shell script that only refers to them.
-std::set<std::string> HookWords(const doc::Value& edits) {
-  std::set<std::string> words;
-  for (const doc::Value& hook : edits.At("hooks").items()) {
-    words.insert(hook.TextAt("path"));
-    for (const doc::Value& word : hook.At("args").items()) {
-      if (!word.Text().contains('\n')) words.insert(word.Text());
+// What a container gets from one device of a CDI file. Edits can move between the two parts.
+struct EffectiveEdits {
+  const doc::Value& file;
+  const doc::Value& device;
+
+  std::vector<doc::Value> Items(const char* key) const {
+    std::vector<doc::Value> all = file.At("containerEdits").At(key).items();
+    for (const doc::Value& each : device.At("containerEdits").At(key).items()) all.push_back(each);
+    return all;
+  }
+
+  // The programs and arguments of the hooks, without the shell script that only refers to them.
+  std::set<std::string> HookWords() const {
+    std::set<std::string> words;
+    for (const doc::Value& hook : Items("hooks")) {
+      words.insert(hook.TextAt("path"));
+      for (const doc::Value& word : hook.At("args").items()) {
+        if (!word.Text().contains('\n')) words.insert(word.Text());
+      }
+    }
+    return words;
+  }
+
+  // All but what containers work without: the modeset node, which is created on demand, new mounts,
+  // and hooks other than those for memory limits.
+  std::vector<doc::Value> Essentials() const {
+    std::vector<doc::Value> all = Items("env");
+    for (const doc::Value& group : Items("additionalGids")) all.push_back(group);
+    for (const doc::Value& node : Items("deviceNodes")) {
+      if (node.TextAt("path") != "/dev/nvidia-modeset") all.push_back(node);
+    }
+    for (const doc::Value& hook : Items("hooks")) {
+      if (hook.TextAt("hookName") == "createRuntime") all.push_back(hook);
+    }
+    return all;
+  }
+};
+
+// Whether it has the essentials, and refers to nothing that is gone or no longer wanted.
+bool IsStillValid(const EffectiveEdits& on_disk, const EffectiveEdits& wanted) {
+  for (const char* key : {"mounts", "deviceNodes"}) {
+    const std::vector<doc::Value> allowed = wanted.Items(key);
+    for (const doc::Value& each : on_disk.Items(key)) {
+      if (std::ranges::find(allowed, each) == allowed.end()) return false;
     }
   }
-  return words;
-}
-
-// A file that only lacks new mounts or hooks still gives containers all that they got until now.
-bool HasValidCommonEdits(const doc::Value& on_disk, const doc::Value& wanted) {
-  const auto is_equal = [&](const char* key) { return on_disk.At(key) == wanted.At(key); };
-  const auto is_wanted = [&](const doc::Value& mount) {
-    return std::ranges::count(wanted.At("mounts").items(), mount) > 0;
-  };
-  return std::ranges::all_of(std::array{"env", "deviceNodes", "additionalGids"}, is_equal) &&
-         std::ranges::all_of(on_disk.At("mounts").items(), is_wanted) &&
-         std::ranges::includes(HookWords(wanted), HookWords(on_disk));
+  return on_disk.Essentials() == wanted.Essentials() &&
+         std::ranges::includes(wanted.HookWords(), on_disk.HookWords());
 }
 
 // The devices of `spec` that `file` describes correctly. `file` is null if there is none.
 Spec ValidOnDisk(const Spec& spec, const SpecFile* file) {
   Spec valid{.kind = spec.kind};
+  if (file == nullptr || file->kind != spec.kind) return valid;
   const doc::Value wanted = ToDocument(spec);
-  if (file == nullptr || file->kind != spec.kind ||
-      !HasValidCommonEdits(file->document.At("containerEdits"), wanted.At("containerEdits"))) {
-    return valid;
-  }
+  const auto& entries = file->devices();
   for (const doc::Value& entry : wanted.At("devices").items()) {
-    if (std::ranges::count(file->devices(), entry) == 1) {
-      valid.devices.push_back(*spec.Find(entry.TextAt("name")));
+    const std::string name = entry.TextAt("name");
+    const auto has_name = [&name](const doc::Value& each) { return each.TextAt("name") == name; };
+    if (std::ranges::count_if(entries, has_name) == 1 &&
+        IsStillValid({file->document, *std::ranges::find_if(entries, has_name)}, {wanted, entry})) {
+      valid.devices.push_back(*spec.Find(name));
     }
   }
   return valid;

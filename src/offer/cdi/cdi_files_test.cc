@@ -185,6 +185,13 @@ TEST_F(CdiFilesTest, AFullDiskWithholdsOnlyDevicesWithWrongEntries) {
   EXPECT_THAT(Problems(), IsEmpty());
 }
 
+TEST_F(CdiFilesTest, AFullDiskKeepsDevicesWhoseHooksOnlyMove) {
+  FillEightH100(node_);
+  Update();
+  node_.machine.gpus[0].brand = 5;  // a GeForce, which must not get the hook enable-cuda-compat
+  EXPECT_THAT(UpdateWithoutSpace().devices, SizeIs(7));
+}
+
 TEST_F(CdiFilesTest, MissingDriverFilesBlockAllDevicesUntilTheyAreThere) {
   FillEightH100(node_);
   const std::filesystem::path libraries = node_.files.Path("/usr/lib");
