@@ -144,7 +144,8 @@ def test_directories_that_may_be_network_mounts_are_never_entered(node, layout, 
     mounts = ["/home", "/shared", "/usr/local/lib"]
     for mount in mounts:
         files.link(mount, os.path.relpath("/server", os.path.dirname(mount)))
-    files.ldconfig(f"/shared/lib\n{directory}")
+    files.at("/server/stubs/libnvidia-ml.so").write_bytes((files.at(directory) / "libnvidia-ml.so.1").read_bytes())
+    files.ldconfig(f"/shared/lib\n/shared/stubs\n{directory}")
     assert b"/shared/lib/libcudart.so.12" in files.at("/etc/ld.so.cache").read_bytes()
     wires = {mount: tripwire(files.at(mount)) for mount in mounts}
     Instance(node, api, "--device-list-strategy=auto").serve(4).admit("pod", "gpu-0")

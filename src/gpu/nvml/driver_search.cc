@@ -118,7 +118,8 @@ DriverSearch::Paths DriverSearch::FindInCache(std::string_view pattern) {
     const std::string_view name = BaseName(entry);
     if (!name.starts_with(start) || !MayBeOfDriver(name) || !followed.insert(entry).second)
       continue;
-    if (followed.size() > kMaxFollowed) break;  // not a real cache
+    if (BaseName(ParentPath(entry)) == "stubs") continue;  // unusable, and maybe on a network mount
+    if (followed.size() > kMaxFollowed) break;             // not a real cache
     for (const std::string& path : root_.LinkChain(entry)) {
       if (!WildcardMatch(pattern, BaseName(path)) || !root_.IsFile(path)) continue;
       auto real = root_.Resolve(path);
@@ -202,12 +203,18 @@ DriverSearch::Paths DriverSearch::OptionalLibraries(std::string_view pattern) {
   if (!found.empty()) return found;
   Paths directories(kOtherDirectories.begin(), kOtherDirectories.end());
   const auto nvml = FindSoname(kNvmlLibrary);
+  const auto is_usual = [](std::string_view directory) {
+    return std::ranges::count(kUsualDirectories, directory) > 0;
+  };
   if (nvml && nvml->directory.empty()) {
-    std::erase(directories,
-               "/usr/local/lib");  // it may be a network mount, and the cache covers it
-  } else if (nvml && std::ranges::count(kUsualDirectories, nvml->directory) == 0 &&
-             std::ranges::count(kOtherDirectories, nvml->directory) == 0) {
-    directories = LibraryDirectories();  // only /etc/ld.so.conf says where this driver is
+    // It may be a network mount, and the cache covers it.
+    std::erase(directories, "/usr/local/lib");
+  } else if (nvml) {
+    // Then only /etc/ld.so.conf says where this driver, or another part of it, is.
+    const bool is_configured =
+        !is_usual(nvml->directory) && std::ranges::count(kOtherDirectories, nvml->directory) == 0;
+    const bool may_be_split = cached_.empty() && !is_usual(ParentPath(nvml->file));
+    if (is_configured || may_be_split) directories = LibraryDirectories();
   }
   // Only a link may lead to the driver's directory, as with Debian's alternatives.
   if (nvml) AppendOnce(directories, std::string(ParentPath(nvml->file)));

@@ -78,6 +78,13 @@ TEST(OptionalLibrariesTest, TheConfiguredDirectoriesCountOnlyIfNothingElseLeadsT
   }
 }
 
+TEST_F(DriverSearchTest, ASplitDriverIsFoundWithoutACache) {
+  node_.Library("/usr/local/lib", "libnvidia-ml.so.570.1", "libnvidia-ml.so.1");
+  node_.Library("/video", "libnvcuvid.so.570.1", "libnvcuvid.so.1");
+  node_.File("/etc/ld.so.conf", "/usr/local/lib\n/video\n");
+  EXPECT_THAT(search_.Libraries("lib*.so.570.1"), testing::SizeIs(2));
+}
+
 TEST_F(DriverSearchTest, AProgramIsLocatedBehindAbsoluteLinks) {
   node_.File("/usr/local/bin/nvidia-smi");
   node_.Program("/usr/lib/nvidia/nvidia-smi");
