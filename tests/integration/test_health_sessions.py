@@ -149,3 +149,56 @@ def test_a_stalled_gpu_does_not_excuse_a_new_instance_that_cannot_open_the_drive
     node.sim("function --function nvmlInitWithFlags --error unknown")
     new = node.start_plugin("--wait-for-driver", config=CALM)
     eventually(lambda: "Next step" in new.get("/readyz")[1], "it stands by and is not ready", pause=0.1)
+
+
+@pytest.mark.parametrize(("profile", "strategy"), [("thor", "tegra"), ("wsl-nvml", "auto")])
+def test_a_lost_gpu_without_an_address_blocks_the_node(node, profile, strategy):
+    node.up(profile)
+    node.start_kubelet()
+    node.sim("gpu --gpu 0 --state lost")
+    plugin = node.start_plugin(f"--device-discovery-strategy={strategy}", config=CALM)
+    eventually(lambda: plugin.conditions("lost", blocks=True), "it says so", pause=0.1)
+    if strategy == "tegra":
+        node.wait_for(capacity=1, allocatable=0)
+
+
+def test_a_lost_gpu_is_retried_after_a_reload_of_the_driver(node):
+    boot(node, 2)
+    plugin = node.start_plugin(config=CALM)
+    node.wait_for(allocatable=2)
+    address = node.gpus()[1]["pci"]
+    node.sim("gpu --gpu 1 --state lost")
+    plugin.until_unhealthy(node.uuid(1), "GpuLost")
+    node.ndp("release")
+    for step in "driver gone", "driver back", "gpu --gpu 1 --remove":
+        node.sim(step)
+    put_on_bus(node, address, "nvidia")
+    node.ndp("resume")
+    eventually(lambda: logged(plugin.log(), why="a GPU may work again"), "it is retried", pause=0.1)
+    node.wait_for(capacity=2, allocatable=1)
+
+
+def test_without_polls_a_hang_that_ends_in_a_loss_advertises_nothing(node):
+    boot(node, 2)
+    plugin = node.start_plugin(config=quick(polling={"enabled": False}, watchdog="2s") | {"rescanInterval": "5s"})
+    node.wait_for(allocatable=2)
+    node.sim("function --function nvmlDeviceGetUUID --hang")
+    node.wait_for(allocatable=0)
+    seen = len(node.lists())
+    for gpu in 0, 1:
+        node.sim(f"gpu --gpu {gpu} --state lost")
+    node.sim("function --function nvmlDeviceGetUUID --ok")
+    for gpu in 0, 1:
+        plugin.until_unhealthy(node.uuid(gpu), "GpuLost")
+    assert all(each["health"] == "Unhealthy" for sent in node.lists()[seen:] for each in sent["devices"])
+
+
+def test_an_unknown_gpu_that_is_back_on_the_bus_is_retried(node):
+    boot(node, 2)
+    address = node.gpus()[1]["pci"]
+    node.sim("log", "--message", f"NVRM: Xid (PCI:{address.removesuffix('.0')}): 79, GPU has fallen off the bus.")
+    node.sim("gpu --gpu 1 --remove")
+    plugin = node.start_plugin(config=CALM)
+    node.wait_for(allocatable=1)
+    put_on_bus(node, address, "nvidia")
+    eventually(lambda: reopenings(plugin) >= 2, "it is tried at once, and after a pause", pause=0.1)

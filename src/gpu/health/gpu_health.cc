@@ -210,9 +210,12 @@ void GpuHealth::OnAbsent() {
   const bool recorded =
       std::ranges::any_of(record_.faults, IsAbsence) || record_.faults.size() >= kMaxFaults;
   if (std::exchange(record_.absent, true) && recorded) return;
+  const bool was_lost = record_.IsLost();
   AddFault({.condition = {.reason = Reason::kGpuMissing,
                           .message = "the driver does not list the GPU any more"},
             .needs_reset = true});
+  // A loss that a reset has ended must not count again. `absent` keeps the GPU Unhealthy.
+  if (!was_lost && record_.IsLost()) record_.awaits_reset = false;
 }
 
 void GpuHealth::OnPresent() {

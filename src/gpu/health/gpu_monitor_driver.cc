@@ -364,14 +364,14 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   callbacks_.answered();
   const bool was_paused = IsPaused(gpu);
   // Otherwise a withheld GPU that answers with an error would be Healthy until the next poll.
-  const bool is_unproven = first || (probe.failure && responsiveness_.IsWithheld(uuid));
+  const bool fails_after_silence = probe.failure && responsiveness_.IsWithheld(uuid);
   UpdateFacts();
   if (probe.stalled()) {
     OnTimeout(gpu, *probe.failure);
   } else {
     responsiveness_.OnAnswer(uuid, deps_.clock.Now());
   }
-  const bool at_once = why == Why::kWaitFailed && xids_.watches_events();
+  const bool at_once = (why == Why::kWaitFailed || fails_after_silence) && xids_.watches_events();
   const bool polled = settings_.polling.enabled;
   config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
   checks.lost |= at_once;
@@ -383,7 +383,7 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
                       .fabric_expected = FabricExpected(),
                       .polled = polled || at_once,
                       .at_once = at_once,
-                      .first = is_unproven,
+                      .first = first || fails_after_silence,
                       .blame_gpu = blame,
                       .after_pause = was_paused});
   if (was_paused && !IsPaused(gpu)) callbacks_.gate_opened();

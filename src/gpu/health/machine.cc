@@ -37,6 +37,15 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
           fmt::format("; its firmware has timed out ({})", timeout->name());
     }
   }
+  // A GPU that was lost before it was ever read may have neither a UUID nor an address.
+  if (conditions.empty() && machine.gpus.empty() && !missing &&
+      std::ranges::all_of(machine.unreadable, &inventory::UnreadableGpu::lost)) {
+    conditions.push_back(
+        {.reason = Reason::kDriverUnavailable,
+         .message = "the driver has lost the GPU: " + machine.unreadable.front().reason,
+         .next_step = "reboot the node; if the GPU works again without that: ndp health clear all",
+         .blocks = true});
+  }
   return conditions;
 }
 
@@ -246,7 +255,8 @@ LackingGpu Machine::LacksUnknownGpu() const {
   if (bus_) unknown = std::ssize(scanned_.unlisted);
   lost =
       std::max(lost, std::ranges::count_if(scanned_.unlisted, [this](const std::string& address) {
-                 return monitor_.logged_xids().Has(address, kXidOffTheBus);
+                 return !back_on_bus_.contains(address) &&
+                        monitor_.logged_xids().Has(address, kXidOffTheBus);
                }));
   if (unknown > excluded + lost) return LackingGpu::kMayReturn;
   return unknown > excluded ? LackingGpu::kGone : LackingGpu::kNone;
