@@ -168,7 +168,8 @@ def test_results_by_gpus_capacity_and_allocatable(fleet):
         "gggg-4-4": "agree", "gggb-4-3": "agree", "gggb-16-12": "agree", "gggb-3-3": "agree", "gggb-15-15": "agree",
         "gggb-4-4": "disagree", "ggbb-16-12": "disagree", "gggg-4-3": "disagree", "gggw-4-4": "disagree",
         "gggp-4-4": PARTLY, "gggp-4-3": PARTLY, "gggp-3-3": PARTLY, "gggp-4-2": "disagree", "ggbp-4-4": "disagree",
-        "mg-8-8": "agree", "mg-8-7": "disagree", "mb-8-8": "disagree", "mb-8-7": "unknown", "gb-0-0": "unknown"}
+        "mg-8-8": "agree", "mg-8-7": "disagree", "mb-8-8": "disagree", "mb-8-7": "unknown", "gb-0-0": "unknown",
+        "mbb-9-8": "disagree"}
     for name in expected:
         gpus, capacity, allocatable = name.split("-")
         fleet.add_node(name, int(capacity), int(allocatable), more={"nvidia.com/hostdev": "3"})
@@ -188,6 +189,8 @@ def test_observers_are_read_only_in_the_named_namespace_and_by_no_other_command(
     fleet.add_node("n1", healthy=7)
     assert "no observer runs in the namespace watch" in fleet.run("observe", "-n", "watch", status=1)
     assert [path.split("?")[0] for path, _ in fleet.seen if "/pods" in path] == ["/api/v1/namespaces/watch/pods"]
+    fleet.add_node("n2", labels={"nvidia.com/ndp.observe": "true"})
+    assert "describe daemonset" in fleet.run("observe", "-n", "watch", status=1)
     add_observer(fleet, "n1", report("b"))
     fleet.add_pod("team/train", "n1")
     assert "needs -n" in fleet.run("observe", status=2)

@@ -281,7 +281,9 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                     only_drivers ? "DRA drivers" : "device plugins", fmt::join(names, ", ")));
   }
   if (!ours.empty()) {
-    return Error(Code::kNotFound, fmt::format("nothing to move: {} is from ndp's chart already",
+    return Error(Code::kNotFound, fmt::format("nothing to move: {} is from ndp's chart already. If "
+                                              "this command has emptied your values file, see "
+                                              "docs/install.md#recover-the-file-from-the-cluster",
                                               fmt::join(ours, ", ")));
   }
   const std::string advice = not_chosen.empty()

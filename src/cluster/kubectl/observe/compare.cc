@@ -68,10 +68,12 @@ std::pair<Agreement, std::string_view> JudgeAgreement(const report::NodeReport& 
   if (advertised.capacity == 0) {
     return {Agreement::kUnknown, "no device plugin advertises GPUs on this node"};
   }
-  const bool plugin_withholds = advertised.allocatable < advertised.capacity;
+  const std::int64_t unhealthy =
+      std::max<std::int64_t>(advertised.capacity - advertised.allocatable, 0);
+  const bool plugin_withholds = unhealthy > 0;
   const std::int64_t most = counts.gpus - counts.withheld, least = most - counts.partly_observed;
   const auto allocatable = AllocatableGpus(observed, counts, advertised);
-  if (allocatable ? *allocatable > most : counts.withheld > 0 && !plugin_withholds) {
+  if (allocatable ? *allocatable > most : counts.withheld > unhealthy) {
     return {Agreement::kDisagree, "the plugin advertises GPUs that ndp would withhold"};
   }
   if (allocatable ? *allocatable < least : least == counts.gpus && plugin_withholds) {

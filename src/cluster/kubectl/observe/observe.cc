@@ -106,6 +106,13 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
                       "{'nvidia.com/*'}, allocatable: {'nvidia.com/*'}}}",
                       add);
   if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the nodes: " + listed.error);
+  if (reports.paths.empty() && !nodes.empty()) {
+    return Error(
+        Code::kNotFound,
+        fmt::format("no observer runs in the namespace {0}, although a node has its label: check "
+                    "the namespace, and run `kubectl -n {0} describe daemonset ndp-observe`",
+                    name_space));
+  }
   if (reports.paths.empty()) {
     return Error(Code::kNotFound,
                  fmt::format("no observer runs in the namespace {}: apply ndp-observe.yaml there, "
