@@ -40,6 +40,7 @@ std::vector<std::string> Lines(const std::vector<FaultEvent>& events) {
 TEST(Events, OneForEachObjectAndReason) {
   EXPECT_THAT(Lines(EventsOf(FaultyNode(), "n1")),
               ElementsAre("n1.xid79 18:00:02 GPU 3, 5: XID 79. Next step: reset the GPU",
+                          "n1.rowremappending 18:00:00 GPU 5: m. Next step: reset the GPU",
                           "n1.configinvalid 18:00:00 line 3",
                           "p1.xid79 18:00:02 GPU 3, 5: XID 79. Next step: reset the GPU",
                           "p2.xid79 18:00:02 GPU 5: XID 79. Next step: reset the GPU"));
