@@ -192,9 +192,10 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   }
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
-  if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty())
+  if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty()) {
     return args::RefuseArguments(kName,
                                  "-o is only for the list of nodes, top, observe and migrate");
+  }
   if (node.chosen()) {
     if (!output.empty()) return args::RefuseArguments(kName, "put -o after the command of ndp");
     if (const Status valid = on_node.Check(); !valid.ok())
