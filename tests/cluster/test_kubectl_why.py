@@ -11,7 +11,7 @@ from support.cluster.cluster import EVENTS, NODE, OURS, PODS
 from support.cluster.kubectl import until_printed
 from support.cluster.workloads import Deployment, deployment_controllers
 from support.containers.node import main_container
-from support.sim.node import GPU
+from support.sim.node import GPU, eventually
 
 CONFIG_LABEL = "nvidia.com/device-plugin.config"
 
@@ -73,6 +73,8 @@ def test_time_slicing_under_a_deployment_that_holds_the_only_gpu(cluster):
     with deployment_controllers(cluster), contextlib.ExitStack() as undo:
         server = Deployment(cluster, "server")
         old = server.serving()
+        eventually(lambda: cluster.api("GET", NODE)["status"]["capacity"][GPU] == "1",
+                   "the IDs of earlier tests have left the list")
         second = cluster.pod("second", {GPU: 1})
         undo.callback(cluster.label_node, {CONFIG_LABEL: None})
         with cluster.untouched(old):

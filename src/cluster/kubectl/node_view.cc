@@ -103,9 +103,10 @@ std::map<Impact, std::int64_t> CountUnhealthy(const report::ResourceReport& reso
     counts[worst] += moved;
   }
   for (const auto& [reason, count] : left) {
-    // An ID that only stays listed for its pod has no condition.
-    const bool is_held = Reason::Named(reason).properties().waits_for_pods;
-    mildest.try_emplace(reason, is_held ? Impact::kHeld : Impact::kBroken);
+    // An ID has no condition if it only stays listed for its pod, or is about to leave the list.
+    const Reason named = Reason::Named(reason);
+    if (named.properties().waits_for_pods) mildest.try_emplace(reason, Impact::kHeld);
+    mildest.try_emplace(reason, named == Reason::kNotOffered ? Impact::kChanging : Impact::kBroken);
     counts[mildest[reason]] += count;
   }
   std::int64_t unexplained = std::int64_t{resource.capacity} - resource.healthy;
