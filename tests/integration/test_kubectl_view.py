@@ -150,7 +150,8 @@ def test_why_shows_the_deadline_of_a_contained_error(node, fleet, api):
 
 def test_ids_that_are_leaving_the_list_are_not_broken(fleet):
     fleet.add_node("n1", 10, 8)
-    fleet.add_plugin("n1", resources=[{"name": GPU, "capacity": 10, "healthy": 8, "unhealthy": {"NotOffered": 2}}])
+    fleet.add_plugin("n1", gpus=[], conditions=[],
+                     resources=[{"name": GPU, "capacity": 10, "healthy": 8, "unhealthy": {"NotOffered": 2}}])
     assert [fleet.nodes()["n1"][key] for key in ("broken", "waiting", "held")] == [0, 2, 0]
 
 
