@@ -22,7 +22,7 @@ enum class Impact {
   kChanging,  // they wait for a change that no pod is known to hold up
   kHeld,      // they wait for pods to terminate
   kDegraded,  // they work, but worse than they should
-  kWarning,   // they work, but somebody should look
+  kWarning,   // they work, but need an administrator's attention
   kNote,      // only worth showing for a single pod
 };
 // "broken", "fenced", "waiting", "degraded" or "warning"; empty for kNote.

@@ -40,7 +40,7 @@ class GpuHealth {
   // from before ndp watched, to which the fault is backdated.
   void OnXid(std::uint64_t xid, XidClass xid_class, const Target& part, std::uint64_t count = 1,
              std::string_view why = {}, std::optional<MonoTime> earlier_at = {});
-  // An XID has broken the GPU anew, now or at `earlier_at`. Backdated faults take that time, so
+  // An XID has broken the GPU again, now or at `earlier_at`. Backdated faults take that time, so
   // that they concern the pods that have started since. Other kinds of fault do this by themselves.
   void RedateBackdatedFaults(std::optional<MonoTime> earlier_at = {});
   void OnRecoveryAction(int action);

@@ -33,7 +33,7 @@ struct Lack {
 // What is known about one set of settings, or one instance, on this node.
 struct Findings {
   bool driver_is_away = false;
-  bool driver_is_late = false;   // it is away because a call has not returned
+  bool driver_is_late = false;   // the driver is unavailable because a call has not returned
   bool gets_no_answers = false;  // its session is open, but no GPU is Healthy and calls hang
   bool uses_mps = false;
   std::vector<Lack> lacks;
