@@ -6,6 +6,6 @@ namespace ndp::os {
 
 void TrimHeap() { ::malloc_trim(0); }
 
-void ShareHeapBetweenThreads() { ::mallopt(M_ARENA_MAX, 1); }
+void ReturnLargeBlocksToKernel() { ::mallopt(M_MMAP_THRESHOLD, 128 * 1024); }
 
 }  // namespace ndp::os

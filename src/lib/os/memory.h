@@ -6,8 +6,9 @@ namespace ndp::os {
 // Gives free heap back to the kernel. Call it after work that needed much memory for a short time.
 void TrimHeap();
 
-// Makes all threads allocate from one heap. Otherwise each driver session, which runs on new
-// threads, leaves NVML's freed memory in another heap. Call it before any thread starts.
-void ShareHeapBetweenThreads();
+// From now on, freeing a large block unmaps it. By default, glibc raises that threshold, and keeps
+// NVML's blocks in the heap of each thread that has had a driver session. One heap for all threads
+// would make the kubelet's calls wait for its lock.
+void ReturnLargeBlocksToKernel();
 
 }  // namespace ndp::os

@@ -102,7 +102,7 @@ constexpr Command kCommands[] = {
 }  // namespace ndp::cli
 
 int main(int argc, char** argv) {
-  ndp::os::ShareHeapBetweenThreads();
+  ndp::os::ReturnLargeBlocksToKernel();
   ndp::record::JoinRecording();
   return ndp::args::RunProgram("ndp", ndp::cli::kCommands, argc, argv);
 }
