@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -45,7 +45,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 spec:
   selector:
     matchLabels:
@@ -167,7 +167,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.7.0
+        image: localhost/ndp:0.8.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -184,7 +184,7 @@ spec:
         - {name: host-dev, mountPath: /driver-root/dev}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.7.0
+        image: localhost/ndp:0.8.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -216,7 +216,7 @@ spec:
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.7.0
+        image: localhost/ndp:0.8.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:
@@ -268,7 +268,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
 spec:
   failurePolicy: Fail
@@ -342,7 +342,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent-features
 spec:
   failurePolicy: Fail
@@ -378,7 +378,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent-events
 spec:
   failurePolicy: Fail
@@ -419,7 +419,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent
 spec:
   policyName: nvidia-device-plugin-agent
@@ -431,7 +431,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent-features
 spec:
   policyName: nvidia-device-plugin-agent-features
@@ -443,7 +443,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
   name: nvidia-device-plugin-agent-events
 spec:
   policyName: nvidia-device-plugin-agent-events
