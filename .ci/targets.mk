@@ -14,7 +14,7 @@ ARM64_MODULES := base os doc config cdi
 
 # If the tests would refuse this machine, they say so before the build.
 test-tools:
-	@tools/configure.sh test
+	@tools/configure.sh $(if $(filter check,$(MAKECMDGOALS)),check,test)
 	@tests/isolate.sh true
 
 unit: test-tools

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # Decides where the compiler and the libraries come from, gets them, and runs CMake.
-# Usage: tools/configure.sh demo|test
+# Usage: tools/configure.sh demo|test|check
 #
 #   apt      Debian 12, Ubuntu 24.04 or later, if the packages are installed or we are root
 #   system   any other system on which CMake finds all that it needs
 #   conda    build/conda, made from conda-forge; once it exists, it stays in use
 #
-# The build is in build/demo. Only the tests on Debian have a faster one of their own, build/dev.
+# The demo and the tests share build/demo. On Debian, `make check` and CI use build/dev instead.
 set -euo pipefail
 cd -P "$(dirname "$0")/.."
 purpose=$1
+[[ $purpose != test || -z ${CI:-} ]] || purpose=check
 log=build/system-check.log
 
 fail() {
@@ -29,9 +30,10 @@ apt_packages() {
   case $(os_release ID)-$purpose in
     # Debian's next release has no number.
     debian-demo) ! at_least "${version:-99}" 12 || echo demo ;;
-    debian-test) ! at_least "${version:-99}" 12 || echo dev ;;
+    debian-test) ! at_least "${version:-99}" 12 || echo build ;;
+    debian-check) ! at_least "${version:-99}" 12 || echo dev ;;
     ubuntu-demo) ! at_least "$version" 24.04 || echo demo ;;
-    ubuntu-test) ! at_least "$version" 24.04 || echo build ;;
+    ubuntu-*) ! at_least "$version" 24.04 || echo build ;;
   esac
 }
 
@@ -40,7 +42,7 @@ configure() {
   local tools
   tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
-  if [[ $purpose == test && ! -e build/demo/with-tests ]]; then
+  if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
     cmake --preset demo -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
     touch build/demo/with-tests
   elif [[ ! -e build/demo/build.ninja ]]; then
@@ -50,7 +52,7 @@ configure() {
 }
 
 system_serves() {
-  if [[ $purpose == test ]]; then
+  if [[ $purpose != demo ]]; then
     # The isolated tests see no other programs.
     local -x PATH=/usr/bin:/bin
     python3 -c 'import sys, ensurepip, pytest, xdist, yaml; assert sys.version_info >= (3, 11)' || return
