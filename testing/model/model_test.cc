@@ -16,7 +16,7 @@
 namespace ndp::maintenance {
 namespace {
 
-#ifdef NDEBUG
+#ifdef __OPTIMIZE__
 constexpr unsigned kSequences = 10'000;
 #else
 // Without optimisation they take ten times as long.
