@@ -130,7 +130,8 @@ ifeq ($(DUMPS),)
 	@echo "dumps-test is skipped: DUMPS names no directory with dumps of real machines"
 else
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_DUMPS="$(DUMPS)" tests/run-python.sh tests/integration/real_dumps.py tests/integration/real_dumps_selftest.py
+	NDP_BIN_DIR=build/dev/bin NDP_DUMPS="$(DUMPS)" \
+	  tests/run-python.sh tests/integration/real_dumps.py tests/integration/real_dumps_selftest.py
 endif
 
 # conda-forge has only this older control plane.
@@ -179,7 +180,7 @@ page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chro
 	tests/setup-venv.sh
 	build/venv/bin/pip install --quiet --disable-pip-version-check -r tests/page/requirements.txt
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
+	NDP_BIN_DIR=build/dev/bin NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
 
 picture:  ## make the README's picture of the status page again
 	NDP_UPDATE_GOLDEN=1 $(MAKE) page-test

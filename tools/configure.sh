@@ -6,11 +6,12 @@
 #   system   any other system on which CMake finds all that it needs
 #   conda    build/conda, made from conda-forge; once it exists, it stays in use
 #
-# The demo and the tests share build/demo. On Debian, `make check` and CI use build/dev instead.
+# The demo and the tests share build/demo. On Debian, `make check` and CI use build/dev instead, and so do
+# the tests once that directory exists.
 set -euo pipefail
 cd -P "$(dirname "$0")/.."
 purpose=$1
-[[ $purpose != test || -z ${CI:-} ]] || purpose=check
+if [[ $purpose == test && (-n ${CI:-} || -e build/dev/build.ninja) ]]; then purpose=check; fi
 log=build/system-check.log
 
 fail() {

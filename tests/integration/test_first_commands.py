@@ -115,6 +115,24 @@ def test_the_environment_is_made_again_only_after_a_failure_or_a_new_list(system
     assert "other>=1" in system.calls and not (system.clone / "build/demo/object").exists()
 
 
+@pytest.mark.parametrize(("commands", "directory"), [
+    (["demo", "test"], "demo"), (["test CI=true"], "dev"), (["test", "check"], "dev"), (["check", "test"], "dev")])
+def test_the_tests_share_the_demos_build_except_for_developers_and_ci(system, commands, directory):
+    system.describe("debian 12", installed=True)
+    system.has("cmake", '[ "$1" != --preset ] || { mkdir -p "build/$2" && touch "build/$2/build.ninja"; }')
+    system.has("env")
+    for name in "make", "nice":
+        (system.folder / "bin" / name).symlink_to(shutil.which(name))
+    shutil.copy(ROOT / "CMakePresets.json", system.clone)
+    (system.clone / "tests").mkdir()
+    for name in "isolate.sh", "run-python.sh", "run-unit.sh":
+        (system.clone / "tests" / name).symlink_to(shutil.which("true"))
+    for command in commands:
+        system.run("make", *command.split())
+    assert set(re.findall(r"--build \S+/build/(\w+)", system.calls)) == {directory}
+    assert ("clang" in system.calls) == (directory == "dev")
+
+
 @pytest.mark.parametrize(("kernel", "machine", "given", "platform"), [
     ("Darwin", "arm64", "", "linux/amd64"), ("Darwin", "arm64", "linux/arm64", "linux/arm64"),
     ("Linux", "aarch64", "", "linux/arm64"), ("Linux", "x86_64", "", "linux/amd64")])
