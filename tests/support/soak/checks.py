@@ -16,7 +16,7 @@ from support.sim.node import BIN
 Json = dict[str, Any]
 NODE = "/api/v1/nodes/n1"
 # These events do not say that a GPU is faulty, so no event Recovered need follow.
-OF_MIG_LAYOUTS = {"MigChangePending", "MigChangeFailed", "MigLayoutRefused"}
+WITHOUT_RECOVERY = {"MigChangePending", "MigChangeFailed", "MigLayoutRefused", "RepeatedFaults"}
 
 
 class Agent:
@@ -66,7 +66,7 @@ class Agent:
             if gpu["faulty"] and told[-1:] == ["Recovered"]:
                 yield f"GPU {gpu['index']} is {gpu['state']}, but its events are {told}"
             named = [event["reason"] for event in events
-                     if gpu["index"] in indices_in(event) and event["reason"] not in OF_MIG_LAYOUTS]
+                     if gpu["index"] in indices_in(event) and event["reason"] not in WITHOUT_RECOVERY]
             if gpu["availability"] == "all" and named[-1:] not in ([], ["Recovered"]):
                 yield f"GPU {gpu['index']} is available, but its events are {named}"
 
