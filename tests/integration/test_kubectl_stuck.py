@@ -42,6 +42,8 @@ def test_a_rolling_update_that_waits_for_its_own_gpu(fleet, holder, replicas, un
         fleet.api.objects["/api/v1/nodes/other-pool"]["spec"] = {"unschedulable": cordoned}
         said = fleet.run("why", "ml/new")
         assert ("maxUnavailable: 1" in said) == stuck and "Broken devices: 1" in said, said
+        # The pod may only lack a toleration for the free GPU, and then the old pod must stay.
+        assert ("toleration" in said.partition("maxUnavailable")[0]) != cordoned, said
 
 
 @pytest.mark.parametrize(("node", "metadata", "status", "step"), [

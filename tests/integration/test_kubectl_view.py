@@ -221,7 +221,9 @@ def test_a_wait_beside_a_free_gpu_in_another_pool(fleet, of_mps):
                      conditions=[{"reason": "HeldByPod", "blocks": True, "gpu": "GPU-0", "nextStep": "all clients",
                                   "resource": "" if of_mps else GPU}])
     fleet.add_pod("ml/p", phase="Pending", conditions=[{"type": "PodScheduled", "message": f"1 Insufficient {GPU}"}])
-    assert flat(fleet.run("why", "ml/p")).endswith("all clients" if of_mps else "kubectl delete pod -n ml old")
+    first, _, otherwise = flat(fleet.run("why", "ml/p")).partition("If the pod is not meant for")
+    assert "add a toleration" in first and "kubectl delete" not in first
+    assert otherwise.endswith("all clients" if of_mps else "kubectl delete pod -n ml old")
 
 
 def test_the_recipe_that_pins_a_pod_to_a_gpu(node):
@@ -237,7 +239,7 @@ def test_an_observer_is_not_the_plugin(fleet):
     assert "seen by" not in fleet.run()
     fleet.add_pod("ml/o", "n1", gpus=0)
     fleet.api.objects["/api/v1/namespaces/ml/pods/o"]["spec"]["containers"][0]["command"] = ["ndp", "observe"]
-    assert "Next step: kubectl ndp observe" in fleet.run("why", "ml/o")
+    assert "Next step: kubectl ndp observe -n ml" in fleet.run("why", "ml/o")
 
 
 def test_a_large_fleet_says_how_many_nodes_were_queried(fleet):

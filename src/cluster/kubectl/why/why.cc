@@ -29,7 +29,7 @@ bool SetsNodeName(const doc::Value& pod) {
 Answer AsksForNone(const PodFacts& facts) {
   if (RunsObserver(facts.pod)) {
     return {.text = "it runs `ndp observe`, which watches the GPUs and requests none",
-            .next_step = "kubectl ndp observe"};
+            .next_step = "kubectl ndp observe -n " + facts.pod.At("metadata").TextAt("namespace")};
   }
   if (IsOfPlugin(facts.pod)) {
     return {.text = "it is a pod of the device plugin, and needs no GPU of its own",

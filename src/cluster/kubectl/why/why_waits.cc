@@ -171,17 +171,29 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
   return answer;
 }
 
+// If some nodes have room, the scheduler's "Insufficient" can come from nodes without GPUs, and
+// terminating a pod would gain nothing. Only the user knows which nodes the pod is meant for.
+void SetStepThatFreesDevices(const std::string& step, Answer& answer) {
+  answer.next_step = answer.kind == Answer::Kind::kRefused
+                         ? fmt::format(
+                               "{}. If the pod is not meant for the nodes with free GPUs, "
+                               "this applies instead: {}",
+                               answer.next_step, step)
+                         : step;
+}
+
 void AddRollout(const StuckRollout& rollout, Answer& answer) {
   answer.details.insert(
       answer.details.begin(),
       {"So far, " + answer.text,
        "Old pods that end only when a new one is ready: " + FirstOf(rollout.old_pods)});
-  answer.text =
-      fmt::format("the rolling update of Deployment {} waits for the GPUs of its own old pods",
-                  rollout.deployment);
-  answer.next_step =
+  answer.text = fmt::format(
+      "the rolling update of Deployment {} {} for the GPUs of its own old pods", rollout.deployment,
+      answer.kind == Answer::Kind::kRefused ? "may be waiting" : "waits");
+  SetStepThatFreesDevices(
       "let an old pod end first: give the Deployment `strategy: {rollingUpdate: {maxSurge: 0, "
-      "maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node";
+      "maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node",
+      answer);
   answer.kind = Answer::Kind::kOther;
 }
 
@@ -213,7 +225,7 @@ void AddWaits(const PodFacts& facts, const Fleet& fleet, bool needs_step, Answer
       answer.details.push_back(fmt::format("Waiting on node {}: {}", node.name,
                                            gives_step ? wait.Message() : wait.Text()));
       if (!gives_step) continue;
-      answer.next_step = fmt::format("node {}: {}", node.name, wait.Step());
+      SetStepThatFreesDevices(fmt::format("node {}: {}", node.name, wait.Step()), answer);
       has_step = true;
     }
   }
