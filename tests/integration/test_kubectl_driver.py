@@ -136,6 +136,8 @@ def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
     ("CUDA_ERROR_UNKNOWN", "nvidia-modprobe"), ("CUDA-capable device(s) is/are busy or unavailable", "compute-mode"),
     ("CUDA error 221", "install that library"), ("CUDA error 802", "fabricmanager"), ("CUDA error 805", "n1 status"),
     ("CUDA error 205", "/dev/shm"), ("CUDA error 804", "reboot the node"),
+    ("cudaGetDeviceCount returned 802\n-> system not yet initialized", "fabricmanager"),
+    ("CUDA failed:\nforward compatibility was attempted on non supported HW", "reboot the node"),
     ("device cuda:0\nvalidation error 46.2", None),
     ("cuda: error 1000", None), ("cuda: error 350", None), ("nvidia/cuda: HTTP error 401", None),
     ("unresolvable CDI devices nvidia.com/gpu=0", None)])
