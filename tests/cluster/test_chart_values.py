@@ -6,6 +6,7 @@ import re
 import urllib.request
 
 from support.cluster.cluster import CHART, OURS, ClusterPod
+from support.cluster.workloads import broken_gpu
 from support.manual import EXAMPLES
 from support.shipped.chart import Release
 from support.sim.node import GPU, eventually
@@ -58,11 +59,8 @@ def test_the_least_privilege_example_serves_pods_and_withholds_a_faulty_gpu(clus
         assert all(each["securityContext"]["capabilities"] == {"drop": ["ALL"]} for each in spec["containers"])
         assert {each["name"] for each in spec["volumes"] if "hostPath" in each} == {"device-plugins", "pod-resources"}
         assert len(cluster.pod("one", {GPU: 1}).running().gpu_nodes()) == 1
-        cluster.xid(15, 61)
-        try:
+        with broken_gpu(cluster, "15"):
             eventually(lambda: cluster.offered_gpus() == 15, "the faulty GPU is not allocatable")
-        finally:
-            cluster.ndp("health", "clear", "15")
         cluster.rolled_out()
         cluster.clean()
 
