@@ -13,7 +13,7 @@ image:
 # Secrets for pulling the image
 imagePullSecrets: []
 
-# The API by which nodes offer their GPUs: `device-plugin` or `dra`; see docs/dra.md. The node's label `nvidia.com/ndp.api` wins over it. null: as in the configuration file, or else `device-plugin`
+# The API by which nodes offer their GPUs: `device-plugin` or `dra`; see docs/dra.md. The node's label `nvidia.com/ndp.api` takes precedence. null: as in the configuration file, or else `device-plugin`
 api: null
 dra:
   # Whether to install the classes and rights for DRA, so that a label can switch a node to it. `api: dra` implies it. Needs Kubernetes 1.34 or later

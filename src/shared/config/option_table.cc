@@ -203,8 +203,8 @@ std::vector<Option> NodeOptions() {
 std::vector<Option> PluginOptions() {
   return {
       Row("--api NDP_API api", kPlugin, NDP_FIELD(dra.api),
-          "The API by which the kubelet gets the GPUs. The node's label nvidia.com/ndp.api wins "
-          "over it. With dra, the default MIG strategy is mixed"),
+          "The API by which the kubelet gets the GPUs. The node's label nvidia.com/ndp.api "
+          "takes precedence. With dra, the default MIG strategy is mixed"),
       Row("--dra-admin-access NDP_DRA_ADMIN_ACCESS dra.adminAccess", kPlugin,
           NDP_FIELD(dra.admin_access),
           "Prepare claims with adminAccess, which get GPUs that other claims hold"),

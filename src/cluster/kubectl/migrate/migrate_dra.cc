@@ -479,7 +479,8 @@ class TakeoverPlanner : StepCommands {
           "Step 2 changes nothing if NVIDIA's chart is only a part of your own. Then set "
           "resources.gpus.enabled=false there, and run the step's last two lines.");
     }
-    plan_.steps.push_back({.text = "Look at the offer.", .command = Tool("kubectl ndp", "")});
+    plan_.steps.push_back(
+        {.text = "Check the allocatable GPUs.", .command = Tool("kubectl ndp", "")});
 
     plan_.way_back = {
         {.text = fmt::format(

@@ -158,7 +158,7 @@ std::string MigrationYaml(const Migration& plan) {
           "Nothing has been changed. Save this as {}, and keep it for upgrades. docs/migrate.md "
           "has more. To begin with one node, see docs/observe.md.",
           kValuesFile));
-  out += CommentList("Solve these first, or the offer may not be the same:", plan.problems);
+  out += CommentList("Solve these first, or the allocatable GPUs may change:", plan.problems);
   out +=
       plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (build/image.yaml comes from make push):\n";
   out += StepList(plan.steps);

@@ -465,9 +465,10 @@ class StepPlanner : StepCommands {
     for (const auto& [name, count] : offer) {
       if (count > 0) amounts.push_back(fmt::format("{} {}", count, name));
     }
-    plan_.steps.push_back({.text = fmt::format("Compare the offer. The cluster now has {}.",
-                                               amounts.empty() ? "no GPUs" : Join(amounts, ", ")),
-                           .command = Tool("kubectl ndp", "")});
+    plan_.steps.push_back(
+        {.text = fmt::format("Compare the allocatable GPUs. The cluster now has {}.",
+                             amounts.empty() ? "no GPUs" : Join(amounts, ", ")),
+         .command = Tool("kubectl ndp", "")});
   }
 
   void Warn() {
