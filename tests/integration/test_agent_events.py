@@ -1,5 +1,6 @@
 """Faults of the simulated machine become events, through the real plugin and `ndp-kube agent`."""
 
+import json
 import time
 
 from support.api.agent import EVENTS, FEATURE, NODE, agent
@@ -49,6 +50,22 @@ def test_faults_become_events(agent, node):
     node.xid(3, 48)
     assert agent.until_event("n1", "Xid48", "GPU 3:", "GPU 5:")[0] == 2
     assert [each for each in api.requests if "/pods" in each] == []
+
+
+def test_an_xid_of_an_old_kernel_record_is_an_event(agent, node):
+    plugin = agent.serve()
+    agent.fence(0, "reported long ago")
+    node.xid(1, 48)
+    file = agent.link.parent / "node.json"
+    eventually(lambda: "Xid48" in file.read_text(), "the plugin reports it")
+    report = json.loads(file.read_text())
+    plugin.stop()
+    for condition in report["conditions"]:
+        condition["since"] = "2020-01-01T00:00:00Z"
+    file.write_text(json.dumps(report))
+    agent.start()
+    agent.until_event("n1", "Xid48", "GPU 1")
+    assert list(agent.events()) == [("n1", "Xid48")]
 
 
 def test_a_gpu_has_recovered_only_when_the_kubelet_has_it_as_healthy(agent, node):

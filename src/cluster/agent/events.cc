@@ -120,7 +120,9 @@ void FaultReporter::Update(const report::NodeReport& report, const std::vector<F
 
 bool FaultReporter::IsPending(const FaultEvent& event) const {
   const auto known = known_.find(event.Name());
-  return event.time > oldest_ && (known == known_.end() || known->second < event.time);
+  if (known != known_.end()) return known->second < event.time;
+  // An XID from the kernel log can be old although the plugin has only just found it.
+  return event.time > oldest_ || (!event.time.empty() && Reason::Named(event.reason).xid());
 }
 
 // One at a time, until the server has all of them.

@@ -52,7 +52,7 @@ class FaultReporter {
   const Clock& clock_;
   kube::ApiClient& api_;
   const std::string node_;
-  const std::string oldest_;  // faults that began earlier get no event
+  const std::string oldest_;  // faults that began earlier get no event, except XIDs
 
   std::vector<FaultEvent> wanted_;
   std::map<std::string, std::string> known_;  // the time of events that the server has, by name
