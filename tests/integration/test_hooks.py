@@ -68,6 +68,36 @@ def test_cdi_mounts_restores_its_links_after_ldconfig(node, brand, has_shell):
         assert after == before != set()
 
 
+def start_beside_mps(node, api, driver, config):
+    K3S.up(node)
+    node.sim("driver upgrade", "--version", driver)
+    mps = Mps(node)
+    mps.pipe.mkdir(parents=True)
+    (mps.pipe.parent / ".started").touch()  # as NVIDIA's daemon does
+    return Instance(node, api, "--device-list-strategy=cdi-mounts", *mps.plugin_args, config=config)
+
+
+def admit(ndp, pod):
+    return ndp.admit(pod, min(ndp.dra.devices()) if ndp.dra else "any")
+
+
+def hooks_of(node, answer):
+    return [word for hook in edits_of(node, answer)["hooks"] for word in hook["args"] if word in (COMPAT, CACHE)]
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_a_pod_with_a_whole_gpu_keeps_its_libcuda_when_mps_is_enabled(node, api):
+    config = {"devices": {"include": [0]}}
+    ndp = start_beside_mps(node, api, "535.183.01", config).serve(1)
+    whole = admit(ndp, "whole")
+    node.write_config(config | {"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+    eventually(lambda: ndp.plugin.conditions(reason="HeldByPod"), "the shares wait for the pod")
+    assert hooks_of(node, whole) == [COMPAT, CACHE]
+    ndp.end("whole")
+    eventually(lambda: not ndp.plugin.conditions(reason="HeldByPod") and ndp.offered() == 2, "the shares are free")
+    assert hooks_of(node, admit(ndp, "client")) == [CACHE]
+
+
 @pytest.mark.parametrize("api", APIS)
 @pytest.mark.parametrize(("driver", "with_mps"), [("565.57.01", [CACHE]), ("570.86.15", [COMPAT, CACHE]),
                                                   ("575.57.08", [CACHE]), ("580.65.06", [COMPAT, CACHE])])
@@ -79,16 +109,11 @@ def test_a_client_of_an_older_mps_server_keeps_the_libcuda_of_the_node(node, api
                             "timeSlicing": {"resources": [entry]}}}
 
     def hooks_of_new_pod():
-        edits = edits_of(node, ndp.admit("pod", min(ndp.dra.devices()) if ndp.dra else "any"))
+        hooks = hooks_of(node, admit(ndp, "pod"))
         ndp.end("pod")
-        return [word for hook in edits["hooks"] for word in hook["args"] if word in (COMPAT, CACHE)]
+        return hooks
 
-    K3S.up(node)
-    node.sim("driver upgrade", "--version", driver)
-    mps = Mps(node)
-    mps.pipe.mkdir(parents=True)
-    (mps.pipe.parent / ".started").touch()  # as NVIDIA's daemon does
-    ndp = Instance(node, api, "--device-list-strategy=cdi-mounts", *mps.plugin_args, config=config(4)).serve(4)
+    ndp = start_beside_mps(node, api, driver, config(4)).serve(4)
     assert hooks_of_new_pod() == with_mps
     node.write_config(config(100))  # too many for MPS
     eventually(lambda: ndp.offered() == 2, "it falls back to time-slicing")

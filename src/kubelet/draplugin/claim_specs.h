@@ -9,6 +9,7 @@
 #include <memory>
 #include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -23,6 +24,7 @@
 #include "dra/devices.h"
 #include "dra/mps_claims.h"
 #include "dra/state.h"
+#include "ledger/ledger.h"
 #include "os/file.h"
 #include "os/file_snapshot.h"
 #include "resources/inputs.h"
@@ -39,7 +41,8 @@ class ClaimSpecs {
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
   std::vector<Condition> Discover(const resources::Inputs& in, const cdi::DriverAccess& access,
-                                  const dra::Shares& shares);
+                                  const dra::Shares& shares,
+                                  std::span<const ledger::ClaimedDevice> claimed);
   // The GPUs on which containers are held to the memory of their claims.
   const std::set<std::string>& enforced() const { return claim_limits_.enforced; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.

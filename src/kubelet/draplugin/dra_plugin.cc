@@ -124,7 +124,7 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
   }
   if (has_claims) {
     add(dra::FindHeldDevices(in, claimed_, open, shares_));
-    std::vector<Condition> without_entry = specs_.Discover(in, access, shares_);
+    std::vector<Condition> without_entry = specs_.Discover(in, access, shares_, claimed_);
     if (open) add(std::move(without_entry));
   }
   rank_ = FindRank();

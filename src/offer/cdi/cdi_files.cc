@@ -154,6 +154,19 @@ MemoryLimits LimitsOfOlderPods(const resources::Inputs& in, const Delivery& deli
   return limits;
 }
 
+// A pod that still holds a whole GPU is no client, and no share is allocated until it terminates.
+std::set<std::string> GpusOfMpsClients(const resources::Inputs& in) {
+  std::set<std::string> uuids;
+  for (const resources::Resource& resource : in.resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      if (device.mps) uuids.insert(device.uuid);
+    }
+  }
+  for (const std::string& resource : in.pods.ResourceNames())
+    std::erase_if(uuids, [&](const std::string& uuid) { return in.pods.Holds(resource, uuid); });
+  return uuids;
+}
+
 }  // namespace
 
 std::string SpecFileName(std::string_view kind) {
@@ -198,11 +211,7 @@ const Names* CdiFiles::Update(const resources::Inputs& in, const DriverAccess& a
               .driver_root = driver.root(),
               .host_root = host.root()};
   basis.options.memory_limits = std::move(limits);
-  for (const resources::Resource& resource : in.resources.resources) {
-    for (const resources::Device& device : resource.devices) {
-      if (device.mps) basis.options.mps_gpus.insert(device.uuid);
-    }
-  }
+  basis.options.mps_gpus = GpusOfMpsClients(in);
   basis.extras = DiscoverExtraClasses({basis.options, driver, host});
   if (watch_ == nullptr || basis.directory != basis_.directory) {
     watch_ = deps_.directories.Watch(basis.directory,
