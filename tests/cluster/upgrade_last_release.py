@@ -1,0 +1,196 @@
+"""Upgrades the last release to this one and rolls it back, under running pods. Run it by hand before each release.
+
+Change the version, and run `make native-image` in a checkout of the last release. Then:
+
+  NDP_LAST_RELEASE=/path/to/checkout make e2e E2E=tests/cluster/upgrade_last_release.py
+"""
+
+import contextlib
+import json
+import os
+import pathlib
+import shlex
+import shutil
+
+import pytest
+import yaml
+
+from support.cluster.admin import SHARING, Admin
+from support.cluster.cluster import OURS
+from support.cluster.dra import CLAIMS, SLICES, TEMPLATES, remove_pods, request_of
+from support.cluster.mps import MPS, ask, client, clients
+from support.cluster.pods import uuids_in
+from support.containers.node import PROGRAMS, main_container
+from support.manual import blocks, example, upgrade_command
+from support.sim.node import GPU, eventually
+
+LIBRARIES = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-ptxjitcompiler.so.1"]
+
+
+class Installation:
+    """The Helm release, and the pods, claims, fences and faults that must survive a change of its version."""
+
+    def __init__(self, cluster, folder, api, mps):
+        self.cluster, self.admin, self.dra, self.mps = cluster, Admin(cluster, folder, None), api == "dra", mps
+        self.uuids = [gpu["uuid"] for gpu in cluster.gpus()]
+        self.gpu_of = {}  # by pod
+        self.reasons = {}  # by the UUID of a fenced or faulty GPU
+        self.mps_root = cluster.dir / f"mps-{api}"
+        values = {"api": api, "nvidiaDriverRoot": str(cluster.root), "mps": {"root": str(self.mps_root)},
+                  "devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}},
+                  # What `auto` chooses on a node with NVIDIA's toolkit.
+                  "deviceListStrategy": "cdi-mounts", "cdi": {"nvidiaHookPath": f"{PROGRAMS}/nvidia-cdi-hook"}}
+        (folder / "ndp-values.yaml").write_text(yaml.safe_dump(values | (example("mps/values.yaml")[0] if mps else {})))
+
+    def ndp(self, command, daemonset=OURS):
+        (pod,) = self.cluster.plugin_pods(daemonset)
+        (container,) = [each["name"] for each in pod["spec"]["containers"] if each["name"] != "agent"]
+        return self.admin.run(f"kubectl -n kube-system exec {pod['metadata']['name']} -c {container} -- ndp {command}")
+
+    def status(self):
+        return json.loads(self.ndp("status -o json"))
+
+    def advertised(self):
+        if self.dra:
+            return [device["attributes"]["uuid"]["string"] for each in self.cluster.list(SLICES)
+                    for device in each["spec"].get("devices", []) if "taints" not in device]
+        return [device.split("::")[0] for device in self.cluster.advertised()[GPU]]
+
+    def wait_until_advertised(self, daemonset=OURS):
+        """Waits until the rollout is complete, and exactly the GPUs without a fence or fault are allocatable."""
+        wanted = sorted([uuid for uuid in self.uuids if uuid not in self.reasons] * (4 if self.mps else 1))
+        self.cluster.rolled_out(daemonset, gpus=0 if self.dra else len(wanted))
+        eventually(lambda: sorted(self.advertised()) == wanted, "exactly the healthy GPUs are advertised", 180)
+
+    def add_pod(self, claim=None):
+        """With DRA and without a claim's name, the scheduler creates the claim."""
+        if self.dra and claim:
+            # Beside a claim without a template, containers would not get NDP_VISIBLE_DEVICES.
+            spec = {"spec": {"devices": {"requests": [request_of()]}}}
+            self.cluster.api("POST", TEMPLATES, {"metadata": {"name": claim}, "spec": spec})
+            pod = self.cluster.pod(claim, containers=[main_container({}, resources={"claims": [{"name": "gpu"}]})],
+                                   resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": claim}])
+        else:
+            pod = self.cluster.pod("plain", {GPU: 1})
+        (uuid,) = uuids_in(self.cluster, pod.running())
+        assert uuid not in self.reasons and (self.mps or uuid not in self.gpu_of.values())
+        self.gpu_of[pod] = uuid
+        self.check_inside(pod)
+        return pod
+
+    def add_fence_and_fault(self, pod):
+        """Fences the pod's GPU, and gives a free GPU a fault that needs a reset."""
+        faulty = next(uuid for uuid in self.uuids if uuid not in [*self.reasons, *self.gpu_of.values()])
+        self.ndp(f"health fence {self.gpu_of[pod]} --reason RMA-{pod.name}")
+        self.cluster.xid(faulty, 48)
+        self.reasons |= {self.gpu_of[pod]: "Fenced", faulty: "Xid48"}
+        self.wait_until_advertised()
+
+    def check_inside(self, pod):
+        self.cluster.run_in(pod, "/bin/load", *LIBRARIES)  # fails if a library does not load
+        assert {pod.view().env["NDP_VISIBLE_DEVICES"]} == uuids_in(self.cluster, pod) == {self.gpu_of[pod]}
+        if self.mps:
+            assert ask(pod, "get_default_active_thread_percentage") == "25.0"
+            assert (pod.view().root / "dev/shm").samefile(self.mps_root / "shm")
+
+    def prepared_claims(self):
+        return json.loads((self.cluster.kubelet_dir / ".ndp-claims").read_text())["claims"] if self.dra else []
+
+    def state(self):
+        """The fences, faults and claims. They must be those that the test has added."""
+        held = {(uuid, f"default/{pod.name}") for pod, uuid in self.gpu_of.items()}
+        eventually(lambda: {(gpu["uuid"], pod) for gpu in self.status()["gpus"] for pod in gpu["pods"]} == held,
+                   "ndp knows the pods of each GPU", pause=1)
+        blocking = sorted([each.get(key, "") for key in ("gpu", "reason", "message", "remedy", "since")]
+                          for each in self.status()["conditions"] if each["blocks"])
+        assert [(uuid, reason) for uuid, reason, *_ in blocking] == sorted(self.reasons.items())
+        claims = {each["metadata"]["uid"]: each["status"] for each in self.cluster.list(CLAIMS)}
+        prepared = {each["uid"]: each for each in self.prepared_claims()}
+        assert claims.keys() == prepared.keys() and len(claims) == (len(self.gpu_of) if self.dra else 0)
+        return blocking, claims, prepared
+
+    @contextlib.contextmanager
+    def undisturbed(self):
+        """Checks that a change preserves the containers and the state, and that the containers can then restart."""
+        before = self.state()
+        with self.cluster.untouched(*self.gpu_of):
+            yield
+        restarts = {pod: pod.container_status()["restartCount"] for pod in self.gpu_of}
+        for pod in self.gpu_of:
+            self.check_inside(pod)
+            self.cluster.kill(pod)
+        for pod in self.gpu_of:
+            pod.restarted(restarts[pod] + 1)
+            self.check_inside(pod)
+        assert self.state() == before
+        self.wait_until_advertised()
+        for pod in self.cluster.plugin_pods(OURS) + self.cluster.plugin_pods(MPS):
+            assert not any(each["restartCount"] for each in pod["status"]["containerStatuses"])
+
+    def change_version(self, command, old, new):
+        pod = next(iter(self.gpu_of))
+        assert self.status()["version"].split()[1] == old
+        with self.undisturbed(), client(pod) if self.mps else contextlib.nullcontext() as pid:
+            self.admin.run(command)
+            self.wait_until_advertised()
+            assert self.status()["version"].split()[1] == new
+            assert not self.mps or clients(pod) == [pid]
+        if self.mps:
+            assert self.ndp("--version", MPS).split()[1] == old
+            self.replace_mps_pod(pod)
+            assert self.ndp("--version", MPS).split()[1] == new
+
+    def replace_mps_pod(self, pod):
+        (delete,) = [each for each in blocks(SHARING) if f"name={MPS}" in each]
+        with self.undisturbed():
+            with client(pod) as pid:
+                eventually(lambda: clients(pod) == [pid], "the pod is a client", pause=0.1)
+                self.admin.run(delete)
+                eventually(lambda: not self.advertised(), "the old MPS pod waits for its client", 180)
+                assert clients(pod) == [pid]
+            self.wait_until_advertised(MPS)
+
+
+@pytest.fixture(scope="module")
+def last_release(machine):
+    """Loads the image of the last release, and returns its chart and its version."""
+    checkout = pathlib.Path(os.environ.get("NDP_LAST_RELEASE", "/nonexistent")).resolve()
+    reference = checkout / "build/image/reference"
+    assert reference.exists(), "NDP_LAST_RELEASE must name a checkout in which `make native-image` has run"
+    version = reference.read_text().strip().rpartition(":")[2]
+    assert version != machine.version, "both images have the same version; change the version of this checkout first"
+    (archive,) = reference.parent.glob(f"ndp-{version}-*.tar")
+    machine.load_image(archive)
+    return checkout / "deploy/chart", version
+
+
+@pytest.fixture
+def installation(cluster, tmp_path, api, mps):
+    cluster.reset_node()
+    # As with driver 550, only ndp's stored state says that a GPU needs a reset.
+    cluster.sim("boot")
+    cluster.sim("set --recovery-action -1")
+    # The plugin looks for NVIDIA's hook program on the simulated machine.
+    programs = cluster.root / PROGRAMS.relative_to("/")
+    programs.mkdir(parents=True, exist_ok=True)
+    shutil.copy(PROGRAMS / "nvidia-cdi-hook", programs)
+    yield Installation(cluster, tmp_path, api, mps)
+    remove_pods(cluster)
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+@pytest.mark.parametrize("mps", [False, True], ids=["whole", "mps"])
+def test_pods_claims_fences_and_faults_survive_an_upgrade_and_a_rollback(last_release, cluster, installation):
+    chart, last = last_release
+    installation.admin.run(upgrade_command().replace("deploy/chart", shlex.quote(str(chart))))
+    installation.wait_until_advertised()
+    installation.add_pod(claim="old")
+    installation.add_fence_and_fault(installation.add_pod())
+
+    installation.change_version(upgrade_command(), last, cluster.version)
+    installation.add_fence_and_fault(installation.add_pod(claim="new"))
+
+    installation.change_version(f"helm rollback {OURS} --namespace kube-system", cluster.version, last)
+    installation.add_pod()
+    remove_pods(cluster)
+    eventually(lambda: not installation.prepared_claims(), "the claims of both releases are unprepared")
