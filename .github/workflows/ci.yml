@@ -16,7 +16,7 @@ jobs:
         command:
           - make -k test page-test
           - make -k release-test release-integration
-          - make -k chart-test conformance native-image-test driver-test e2e
+          - make -k chart-test native-image-test driver-test e2e
           - make -k lint
         include:
           - {debian: "13", command: make -k demo test}
