@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -107,34 +108,24 @@ class StoreTest : public testing::Test {
 };
 
 TEST_F(StoreTest, AKilledWriterLeavesAWholeFileAndNoLock) {
-  const std::string words[] = {std::string(100'000, 'a'), std::string(100'000, 'b')};
   for (const File& file : files_) {
     SCOPED_TRACE(file.row().name);
+    ASSERT_THAT(WriteWord(file, "before"), IsOk());
     const pid_t writer = fork();
     ASSERT_GE(writer, 0);
     if (writer == 0) {
-      for (std::size_t i = 0; WriteWord(file, words[i % 2]).ok();) ++i;
-      _exit(1);
+      // The kernel kills the writer in the middle of the file, without a core dump.
+      const rlimit half{.rlim_cur = 500, .rlim_max = 500};
+      if (setrlimit(RLIMIT_FSIZE, &half) != 0 || prctl(PR_SET_DUMPABLE, 0) != 0) _exit(2);
+      if (std::signal(SIGXFSZ, SIG_DFL) == SIG_ERR) _exit(2);
+      _exit(WriteWord(file, std::string(1000, 'a')).ok() ? 0 : 1);
     }
-    // It is killed when it is seen in the middle of a write.
-    bool caught = false;
-    for (const MonoTime end = clock_.Now() + 60s; !caught && clock_.Now() < end;) {
-      int status = 0;
-      kill(writer, SIGSTOP);
-      ASSERT_EQ(waitpid(writer, &status, WUNTRACED), writer);
-      ASSERT_TRUE(WIFSTOPPED(status));
-      caught = fs::exists(file.path()) && CountTemporaryFiles() > 0;
-      if (caught) break;
-      kill(writer, SIGCONT);
-      std::this_thread::sleep_for(200us);  // it must run between two looks
-    }
-    kill(writer, SIGKILL);
-    waitpid(writer, nullptr, 0);
-    ASSERT_TRUE(caught);
+    int status = 0;
+    ASSERT_EQ(waitpid(writer, &status, 0), writer);
+    ASSERT_TRUE(testing::KilledBySignal(SIGXFSZ)(status)) << status;
 
     Recover(plugins_);
-    const std::string word = WordIn(file);
-    EXPECT_TRUE(word == words[0] || word == words[1]) << word.substr(0, 200);
+    EXPECT_EQ(WordIn(file), "before");
     EXPECT_THAT(WriteWord(file, "next"), IsOkAnd(true));
     EXPECT_EQ(CountTemporaryFiles(), 1U) << "it may be that of a running instance";
     for (const auto& entry : fs::recursive_directory_iterator(plugins_)) {
