@@ -138,7 +138,7 @@ def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
     ("CUDA error 205", "/dev/shm"), ("CUDA error 804", "reboot the node"),
     ("cudaGetDeviceCount returned 802\n-> system not yet initialized", "fabricmanager"),
     ("CUDA failed:\nforward compatibility was attempted on non supported HW", "reboot the node"),
-    ("device cuda:0\nvalidation error 46.2", None),
+    ("device cuda:0\nvalidation error 46.2", None), ("search on cuda:0 returned 100 results", None),
     ("cuda: error 1000", None), ("cuda: error 350", None), ("nvidia/cuda: HTTP error 401", None),
     ("unresolvable CDI devices nvidia.com/gpu=0", None)])
 def test_a_crashing_container_gets_a_likely_cause_and_its_own_log(fleet, message, step):

@@ -206,17 +206,16 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "try another driver branch, or run the pod on the GPU on which NVENC works",
      .section = "nvenc-unsupported-device"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit|nvidia&error 35|failure 35|returned 35|driver version is "
-                "insufficient|driver on "
-                "your system is too old",
+     .pattern = "cuda|cuinit|nvidia&error 35|failure 35|devicecount returned 35|driver version is "
+                "insufficient|driver on your system is too old",
      .error = "its program reports CUDA error 35",
      .likely_cause = "its image needs a newer driver than the node has",
      .next_step = "update the driver, or take an image with an older CUDA. With a data centre GPU, "
                   "NVIDIA's toolkit lets an image use its own newer libcuda, except with MPS",
      .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit|nvidia&error 803|failure 803|returned 803|unsupported display "
-                "driver|system_driver_mismatch",
+     .pattern = "cuda|cuinit|nvidia&error 803|failure 803|devicecount returned 803|unsupported "
+                "display driver|system_driver_mismatch",
      .error = "its program reports CUDA error 803",
      .likely_cause = "it loads a libcuda that does not fit the node's driver",
      .next_step = "put /usr/local/ndp/lib64:/usr/local/nvidia/lib64 first in its LD_LIBRARY_PATH, "
@@ -224,9 +223,8 @@ constexpr KnownError kKnownErrors[] = {
                   "the node and create the pod again",
      .section = "cuda-error-803-unsupported-display-driver--cuda-driver-combination"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit|nvidia|forward compat&error 804|failure 804|returned 804|forward "
-                "compatibility was "
-                "attempted|compat_not_supported",
+     .pattern = "cuda|cuinit|nvidia|forward compat&error 804|failure 804|devicecount returned "
+                "804|forward compatibility was attempted|compat_not_supported",
      .error = "its program reports CUDA error 804",
      .likely_cause = "a GeForce gets a libcuda that is newer than the kernel module, from the "
                      "image or from an update of the node's driver",
@@ -235,7 +233,7 @@ constexpr KnownError kKnownErrors[] = {
                   "set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver",
      .section = "cuda-error-804-forward-compatibility-was-attempted"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit&error 802|failure 802|returned 802|system not yet "
+     .pattern = "cuda|cuinit&error 802|failure 802|devicecount returned 802|system not yet "
                 "initialized|system_not_ready",
      .error = "its program reports CUDA error 802",
      .likely_cause = "a GPU that it can open has not joined the NVLink fabric",
@@ -243,7 +241,7 @@ constexpr KnownError kKnownErrors[] = {
          "check that nvidia-fabricmanager runs on node <NODE>, and has the version of the driver",
      .section = "cuda-error-802-system-not-yet-initialized"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit&error 805|failure 805|returned 805|mps client failed to "
+     .pattern = "cuda|cuinit&error 805|failure 805|devicecount returned 805|mps client failed to "
                 "connect|mps_connection_failed",
      .error = "its program reports CUDA error 805",
      .likely_cause =
@@ -251,16 +249,15 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "run `kubectl ndp node <NODE> status`",
      .section = "cuda-fails-with-mps-for-example-with-error-205"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit&error 205|failure 205|returned 205|mapping of buffer object "
-                "failed|error_map_failed",
+     .pattern = "cuda|cuinit&error 205|failure 205|devicecount returned 205|mapping of buffer "
+                "object failed|error_map_failed",
      .error = "its program reports CUDA error 205",
      .likely_cause = "with MPS, a volume hides the /dev/shm of the MPS server",
      .next_step = "if the pod uses MPS, remove its volume at /dev/shm",
      .section = "cuda-fails-with-mps-for-example-with-error-205"},
     {.source = ErrorSource::kProgram,
-     .pattern =
-         "cuda|cuinit&error 100|failure 100|returned 100|no cuda-capable device|no cuda gpus are "
-         "available|error_no_device",
+     .pattern = "cuda|cuinit&error 100|failure 100|devicecount returned 100|no cuda-capable "
+                "device|no cuda gpus are available|error_no_device",
      .error = "its program reports CUDA error 100",
      .likely_cause =
          "CUDA_VISIBLE_DEVICES names a GPU that the container does not have, a device node is "
@@ -269,8 +266,8 @@ constexpr KnownError kKnownErrors[] = {
                   "requests a GPU; then run `kubectl ndp node <NODE> doctor`",
      .section = "cuda-error-100-no-cuda-capable-device-is-detected"},
     {.source = ErrorSource::kProgram,
-     .pattern =
-         "cuda|cuinit&error 46|failure 46|returned 46|busy or unavailable|device_unavailable",
+     .pattern = "cuda|cuinit&error 46|failure 46|devicecount returned 46|busy or "
+                "unavailable|device_unavailable",
      .error = "its program reports CUDA error 46",
      .likely_cause =
          "the GPU's compute mode is prohibited, or is exclusive while another process uses the GPU",
@@ -278,16 +275,15 @@ constexpr KnownError kKnownErrors[] = {
                   "`nvidia-smi --compute-mode=0`",
      .section = "cuda-error-46-busy-or-unavailable"},
     {.source = ErrorSource::kProgram,
-     .pattern = "cuda|cuinit&error 221|failure 221|returned 221|jit compiler library not "
-                "found|jit_compiler_not_found",
+     .pattern = "cuda|cuinit&error 221|failure 221|devicecount returned 221|jit compiler library "
+                "not found|jit_compiler_not_found",
      .error = "its program reports CUDA error 221",
      .likely_cause = "the node's driver lacks libnvidia-ptxjitcompiler",
      .next_step = "install that library of the driver on node <NODE>, and recreate the pod",
      .section = "cuda-error-221-ptx-jit-compiler-library-not-found"},
     {.source = ErrorSource::kProgram,
-     .pattern =
-         "cuda|cuinit&error 999|failure 999|returned 999|cuda unknown error|cuda error: unknown "
-         "error|cuda_error_unknown",
+     .pattern = "cuda|cuinit&error 999|failure 999|devicecount returned 999|cuda unknown "
+                "error|cuda error: unknown error|cuda_error_unknown",
      .error = "its program reports CUDA error 999",
      .likely_cause = "the container has no /dev/nvidia-uvm",
      .next_step = "run `nvidia-modprobe -u -c=0` on node <NODE>, and recreate the pod",
