@@ -172,8 +172,9 @@ def test_a_file_past_a_limit_is_refused_with_little_memory(node, name, size, kin
     process = pathlib.Path(f"/proc/{plugin.process.pid}")
     # Sanitizers need much more.
     if not re.search(rb"__[at]san_init", (BIN / "ndp").read_bytes()):
-        # The libraries of conda-forge are in no pod, so their pages do not count against its limit.
-        libraries = re.findall(r"/build/conda/lib/.*\n(?:.*\n)*?Rss:\s*(\d+)", (process / "smaps").read_text())
+        # The demo's shared libraries are in no pod, so their pages do not count against its limit.
+        maps = (process / "smaps").read_text()
+        libraries = re.findall(r"\.so\b.*\n(?:.*\n)*?Rss:\s*(\d+)", maps) if "/libgrpc" in maps else []
         peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1])
         assert peak - sum(map(int, libraries)) < 64 << 10
         eventually(lambda: int(re.search(r"RssAnon:\s*(\d+)", (process / "status").read_text())[1]) < 16 << 10,
