@@ -4,8 +4,9 @@
 # A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only earlier modules
 # of the groups that its own group uses, and include only headers of modules in its DEPS: the build
 # refuses everything else. Its tests are one program, `<module>_test`; TEST_DEPS names more modules for
-# them, also later ones. HOT: also optimised with AddressSanitizer, because the tests spend much time
-# in it. APART: sources that are not compiled together with others (see ndp_unity).
+# them, also later ones. HOT: optimised with AddressSanitizer, and once the demo's build has tests,
+# because the tests spend much time in it. APART: sources that are not compiled together with others
+# (see ndp_unity).
 
 # ndp_group(<directory> MODULES <module>... USES <group>...)
 function(ndp_group ndp_current_group)
@@ -86,8 +87,11 @@ function(ndp_library)
     add_library(ndp_${A_NAME} STATIC ${A_SRCS} ${A_HDRS})
     set(scope PUBLIC)
     ndp_check_includes(ndp_${A_NAME} FILES ${A_SRCS} ${A_HDRS} ALLOWED ${A_NAME} ${A_DEPS})
-    if(A_HOT AND NDP_SANITIZE MATCHES address)
+    if(A_HOT AND (NDP_SANITIZE MATCHES address OR (NDP_TESTS AND CMAKE_BUILD_TYPE STREQUAL "Demo")))
       target_compile_options(ndp_${A_NAME} PRIVATE -O2)
+      if(NDP_PCH)
+        target_precompile_headers(ndp_${A_NAME} PRIVATE ${ndp_pch_headers})
+      endif()
     elseif(NDP_PCH)
       target_precompile_headers(ndp_${A_NAME} REUSE_FROM ndp_pch)
     endif()

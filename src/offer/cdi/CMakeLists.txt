@@ -1,4 +1,4 @@
-ndp_library(NAME cdi
+ndp_library(NAME cdi HOT
   SRCS build.cc cdi_files.cc container_runtime.cc cuda_compat.cc cuda_links.cc delivery.cc device_nodes.cc devices.cc discovery.cc driver_access.cc
        driver_files.cc driver_mounts.cc generate.cc hook_program.cc layout.cc libraries.cc memory_limits.cc
        lost_gpu.cc node_facts.cc persistence_daemon.cc options.cc spec.cc tegra.cc toml.cc wsl.cc
