@@ -67,7 +67,7 @@ def eventually(condition: Callable[[], Any], what: str, limit_s: float = LIMIT_S
         if time.monotonic() > end:
             pytest.fail(f"did not happen within {limit_s} s: {what} (last: {last!r})")
         time.sleep(pause)
-        pause = min(pause * 1.4, 0.1)  # other tests wait for the processor
+        pause = min(pause * 1.4, 0.1 * SLOWDOWN)  # other tests wait for the processor
 
 
 def has_words(condition: dict[str, Any], words: tuple[str, ...]) -> bool:

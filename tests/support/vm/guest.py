@@ -58,10 +58,12 @@ class Guest(Cluster):
     def power_on(self) -> None:
         (kernel,) = disk.BASE.glob("kernel/boot/vmlinuz-*")
         # It needs no /dev/kvm. With cache=unsafe, what the guest has written still outlives qemu.
+        # With high-resolution timers, Go's runtimes cause many context switches, which are slow to emulate.
         self.qemu = self._spawn(
             "qemu-system-x86_64", "-accel", "tcg", "-smp", "1", "-m", "2560", "-nodefaults", "-display", "none",
             "-no-reboot", "-serial", "stdio", "-kernel", str(kernel),
-            "-append", "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=1 mitigations=off net.ifnames=0 no_timer_check",
+            "-append", "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=1 mitigations=off net.ifnames=0 no_timer_check"
+            " highres=off",
             "-drive", f"file={self.dir / 'disk'},format=raw,if=none,id=disk,cache=unsafe",
             "-device", "nvme,drive=disk,serial=disk", "-device", "virtio-rng-pci",
             "-netdev", "tap,id=net,ifname=guest,script=no,downscript=no",
