@@ -11,7 +11,7 @@ import pytest
 from support.sim.node import GPU
 from support.sim.node_kinds import KINDS, TOOLKIT_CONFIG, put
 
-LAST = pathlib.Path(__file__).parent / "released/3868944"
+LAST = pathlib.Path(__file__).parent / "released/fdfa626"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 

@@ -26,7 +26,7 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/3868944"
+LAST = pathlib.Path(__file__).parent / "released/fdfa626"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
@@ -121,6 +121,17 @@ def test_faults_fences_gpus_and_a_release(node):
         same(node, name, (stored / f".{name}").read_text)
     same(node, "ndp-changes", (stored / ".ndp-changes").read_text, kinds_of_changes)
     same_names(node, "files-of-a-plugin.txt", stored)
+
+
+def test_a_fault_that_was_logged_before_the_start(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    node.sim("log", "--message", f"NVRM: Xid (PCI:{node.gpus()[0]['pci'].removesuffix('.0')}): 48, pid=7, name=a, DBE")
+    node.start_kubelet()
+    node.start_plugin(config=SLOW).until_unhealthy(node.uuid(0), "Xid48")
+    # A backdated time is a whole millisecond and one nanosecond.
+    same(node, "ndp-health-backdated", (node.kubelet_dir / ".ndp-health").read_text,
+         lambda text: comparable(re.sub(r'"since":\d{13}000001\b', '"since":BACKDATED', text)))
 
 
 def test_past_faults(node):

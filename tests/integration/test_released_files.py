@@ -36,8 +36,8 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
-since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952", "3868944"])
+since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
+since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
 
 
 @pytest.fixture
@@ -130,8 +130,28 @@ def test_all_that_a_plugin_stores(node, release, where):
     assert json.loads((node.kubelet_dir / ".ndp-degraded").read_text()) == json.loads(stored["ndp-degraded"])
 
 
-def test_past_faults(upgraded):
-    restore(upgraded, "3868944", "ndp-faults", upgraded.kubelet_dir / ".ndp-faults")
+def test_a_backdated_fault_keeps_its_time_until_a_new_xid_breaks_the_gpu(upgraded):
+    node, file = upgraded, upgraded.kubelet_dir / ".ndp-health"
+
+    def since():
+        return json.loads(file.read_text())["gpus"][node.uuid(0)]["faults"][0]["since"]
+
+    node.sim("set --recovery-action -1")
+    restore(node, "fdfa626", "ndp-health-backdated", file)
+    stored = since()
+    plugin = start(node, config=LASTING)
+    assert blocked(plugin) == {0: "Xid48"}
+    node.ndp("health", "fence", "1", "--reason", "rewrites the file")
+    eventually(lambda: "rewrites the file" in file.read_text(), "the fence is stored")
+    assert since() == stored
+    node.await_events()
+    node.xid(0, 95)
+    eventually(lambda: since() > stored, "the fault has the time of the new XID")
+
+
+@pytest.mark.parametrize("release", ["3868944", "fdfa626"])
+def test_past_faults(upgraded, release):
+    restore(upgraded, release, "ndp-faults", upgraded.kubelet_dir / ".ndp-faults")
     plugin = start(upgraded)
     assert [each["reasons"] for each in plugin.status()["gpus"][0]["pastFaults"]] == [["Xid64"], ["Xid48"]]
     assert plugin.conditions(reason="RepeatedFaults", gpu=upgraded.uuid(0))
@@ -293,7 +313,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -307,7 +327,7 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944"])
+@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
 def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")

@@ -11,6 +11,7 @@ import yaml
 
 from support.sim.dra import Dra
 from support.sim.node import BIN, GPU, LASTING, eventually
+from support.sim.observer import Observer
 from support.sim.released import SHARES, machine_for_claims
 
 ROOT = pathlib.Path(__file__).parents[2]
@@ -160,6 +161,15 @@ def test_names_of_dra(node):
     eventually(lambda: not released("dra-status") - paths(plugin.status()), "the status has all keys")
     assert not released("dra-metric") - set(re.findall("^# TYPE (.*)", plugin.get("/metrics")[1], re.M))
     assert not released("taint") - set(re.findall(r'"(?:gpu\.nvidia\.com/)?([\w-]+)"', code("dra")))
+
+
+def test_status_keys_of_an_observer(node):
+    node.up("dgx-h100", "--gpus", "1")
+    assert not released("observer-status") - paths(Observer(node).until_states("available"))
+
+
+def test_rare_status_keys_are_not_renamed():
+    assert not released("rare-status") - set(re.findall(r'io\("(\w+)"', code("report")))
 
 
 def test_examine(node):
