@@ -18,10 +18,19 @@ list(APPEND CMAKE_MODULE_PATH ${CMAKE_SOURCE_DIR}/cmake)
 option(NDP_TESTS "Build unit tests" ON)
 option(NDP_BENCH "Build micro benchmarks" OFF)
 option(NDP_FUZZ "Build fuzzers (needs clang)" OFF)
+option(NDP_PORTABLE "Build only kubectl-ndp, without what needs Linux" ${APPLE})
+if(NDP_PORTABLE)
+  set(NDP_TESTS OFF)
+endif()
 
 include(Options)
 include(ThirdParty)
 include(NdpLibrary)
+
+if(NDP_PORTABLE)
+  add_subdirectory(src)
+  return()
+endif()
 
 enable_testing()
 

@@ -1,12 +1,12 @@
 # ndp_library(NAME <module> [HOT] SRCS ... HDRS ... DEPS <module>... LINK <third party>... TESTS ...
-#             APART <source>...)
+#             APART <source>... LINUX_SRCS ... PORTABLE_SRCS ...)
 #
 # A module is one static library `ndp_<module>` (alias ndp::<module>). It can use only earlier modules
 # of the groups that its own group uses, and include only headers of modules in its DEPS: the build
 # refuses everything else. Its tests are one program, `<module>_test`; TEST_DEPS names more modules for
 # them, also later ones. HOT: optimised with AddressSanitizer, and once the demo's build has tests,
 # because the tests spend much time in it. APART: sources that are not compiled together with others
-# (see ndp_unity).
+# (see ndp_unity). With NDP_PORTABLE, PORTABLE_SRCS are compiled in place of LINUX_SRCS.
 
 # ndp_group(<directory> MODULES <module>... USES <group>...)
 function(ndp_group ndp_current_group)
@@ -70,7 +70,12 @@ function(ndp_unity target)
 endfunction()
 
 function(ndp_library)
-  cmake_parse_arguments(A "HOT" "NAME" "SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
+  cmake_parse_arguments(A "HOT" "NAME" "SRCS;LINUX_SRCS;PORTABLE_SRCS;HDRS;DEPS;LINK;TESTS;TEST_DEPS;TEST_LINK;APART" ${ARGN})
+  if(NDP_PORTABLE)
+    list(APPEND A_SRCS ${A_PORTABLE_SRCS})
+  else()
+    list(APPEND A_SRCS ${A_LINUX_SRCS})
+  endif()
   set_property(GLOBAL PROPERTY NDP_GROUP_${A_NAME} "${ndp_current_group}")
   foreach(dep IN LISTS A_DEPS)
     if(NOT TARGET ndp::${dep})

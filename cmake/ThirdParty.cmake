@@ -1,7 +1,18 @@
 # The libraries of others, as the targets ndp_grpc, ndp_yaml and so on.
 option(NDP_STATIC "Link everything but glibc statically, from Debian's packages" OFF)
 
+# ndp_third_party(<target> <what it links>...)
+function(ndp_third_party name)
+  add_library(${name} INTERFACE)
+  target_link_libraries(${name} INTERFACE ${ARGN})
+endfunction()
+
 find_package(Threads REQUIRED)
+if(NDP_PORTABLE)
+  include(PortableLibraries)
+  return()
+endif()
+
 find_package(PkgConfig REQUIRED)
 find_package(CLI11 2.1 REQUIRED)
 find_package(nlohmann_json 3.11 REQUIRED)
@@ -11,12 +22,6 @@ if(NDP_TESTS OR NDP_BENCH)
   find_package(GTest REQUIRED)
 endif()
 target_link_libraries(ndp_options INTERFACE CLI11::CLI11 nlohmann_json::nlohmann_json)
-
-# ndp_third_party(<target> <what it links>...)
-function(ndp_third_party name)
-  add_library(${name} INTERFACE)
-  target_link_libraries(${name} INTERFACE ${ARGN})
-endfunction()
 
 # Only its headers. Debian's package file would link the shared library.
 find_path(NDP_TOML_INCLUDE toml++/toml.h REQUIRED)

@@ -1,6 +1,11 @@
 # The groups and their modules, lowest first. docs/dev/design.md says what each is for.
 # lib/glibc is linked by cmake/StaticLibraries.cmake.
 ndp_group(lib MODULES base os doc)
+if(NDP_PORTABLE)
+  ndp_group(shared MODULES report config args USES lib)
+  ndp_group(cluster MODULES kube kubectl ndp_kube USES lib shared)
+  return()
+endif()
 ndp_group(shared MODULES instances store report config args
   USES lib)
 ndp_group(gpu MODULES nvml record inventory driver health

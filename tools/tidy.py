@@ -50,8 +50,9 @@ def batches() -> list[Batch]:
         command = shlex.split(entry["command"])
         if sources:
             found.append(Batch(sources, command[1:command.index("-o")]))
-    # Those of other presets.
-    return found + [Batch([source], found[0].flags) for source in sorted(left)]
+    # Those of other configurations get the flags of a source in their directory, if there is one.
+    flags = {source.parent: batch.flags for batch in found for source in batch.sources}
+    return found + [Batch([source], flags.get(source.parent, found[0].flags)) for source in sorted(left)]
 
 
 def unused_headers() -> list[pathlib.Path]:

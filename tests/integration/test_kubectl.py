@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from support.api.fleet import Fleet
+from support.api.fleet import PORTABLE, Fleet
 from support.sim.node import GPU
 
 COUNT = "nvidia.com/gpu.count"
@@ -94,7 +94,8 @@ def test_why_does_not_tell_a_pod_to_wait_for_pods_that_have_ended(fleet):
 
 
 def test_bad_input(fleet):
-    assert 'no context has the name "x"' in fleet.run("--context=x", status=1)
+    refusal = 'context "x" does not exist' if PORTABLE else 'no context has the name "x"'
+    assert refusal in fleet.run("--context=x", status=1)
     assert "/none" in fleet.run("--kubeconfig=/none", status=1)
     assert "-o" in fleet.run("-o", "xml", status=2)
 

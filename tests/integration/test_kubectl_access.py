@@ -14,15 +14,18 @@ import threading
 
 import pytest
 
-from support.api.fleet import Fleet, Request, kubectl
+from support.api.fleet import PORTABLE, Fleet, Request, kubectl, linux_only
+from support.api.migration import put
+from support.api.nvidia_shapes import plain_manifest
 from support.api.server import FakeApi
 from support.sim.node import BIN, GPU, LIMIT_S, eventually
 
+ALONE = pytest.param("alone", marks=linux_only)
 only_with_kubectl = pytest.mark.parametrize("fleet", ["kubectl"], indirect=True)
-only_alone = pytest.mark.parametrize("fleet", ["alone"], indirect=True)
+only_alone = pytest.mark.parametrize("fleet", [ALONE], indirect=True)
 
 
-@pytest.fixture(params=["kubectl", "alone"])
+@pytest.fixture(params=["kubectl", ALONE])
 def fleet(tmp_path, request):
     fleet = Fleet(tmp_path, request.param == "kubectl")
     fleet.add_node("n1")
@@ -93,6 +96,57 @@ def test_a_broken_kubectl_is_not_needed(fleet):
     assert "no version is installed" in fleet.run("--as=eve", status=1)
 
 
+@only_with_kubectl
+@pytest.mark.parametrize(("working", "broken", "used"), [
+    ("oc", "", "oc"), ("launcher", "", "launcher"), ("launcher kubectl oc", "", "launcher"),
+    ("kubectl oc", "", "kubectl"), ("kubectl", "launcher", "kubectl"), ("oc", "kubectl", "oc")])
+def test_it_tries_kubectl_path_then_kubectl_then_oc(fleet, working, broken, used):
+    (fleet.folder / "bin/kubectl").unlink()
+    for name in working.split():
+        script(fleet.folder / "bin" / name, f'exec "{kubectl()}" "$@" --as-group={name}')
+    for name in broken.split():
+        script(fleet.folder / "bin" / name, "echo unknown command >&2; exit 1")
+    fleet.env["KUBECTL_PATH"] = str(fleet.folder / "bin/launcher")
+    assert "n1" in fleet.run("--as=eve")
+    assert {headers["Impersonate-Group"] for _, headers in fleet.seen} == {used}
+
+
+@pytest.mark.parametrize("variable", ["HTTPS_PROXY", "https_proxy"])
+def test_the_built_in_client_says_that_it_ignores_a_proxy(fleet, variable):
+    fleet.use_tls({"token": "t"})
+    fleet.env[variable] = f"http://user:secret@127.0.0.1:{fleet.api.port}"
+    shown = fleet.run()
+    assert shown.count("ignoring HTTPS_PROXY") == (0 if (fleet.folder / "bin/kubectl").exists() else 1)
+    assert "n1" in shown and "secret" not in shown
+
+
+@linux_only
+@pytest.mark.parametrize("command", ['cat "$1" | "$0" migrate --kubeconfig /dev/stdin',
+                                     '"$0" migrate --kubeconfig /dev/stdin <"$1"',
+                                     '"$0" migrate -o json --kubeconfig <(cat "$1")',
+                                     'cat "$1" >~/fifo & "$0" migrate --kubeconfig ~/fifo'])
+def test_printed_steps_do_not_name_a_pipe(fleet, command):
+    put(fleet, plain_manifest())
+    os.mkfifo(fleet.folder / "fifo")
+    (fleet.folder / "bin/cat").symlink_to("/bin/cat")
+    shown = subprocess.check_output(["/bin/bash", "-c", command, BIN / "kubectl-ndp", fleet.api.kubeconfig],
+                                    env=fleet.env, text=True, timeout=LIMIT_S)
+    assert shown.count("--kubeconfig") == shown.count("--kubeconfig=KUBECONFIG_FILE") > 0
+    assert "cannot read a kubeconfig from a pipe" in shown
+
+
+@only_with_kubectl
+def test_a_kubeconfig_that_is_larger_than_a_pipes_buffer(fleet):
+    fleet.use_tls({"token": "t"}, {"server": f"{fleet.url}/k8s/c1/"})
+    config = json.loads(fleet.api.kubeconfig.read_text())
+    config["contexts"] += [{"name": f"{i:0500}", "context": {"cluster": "c"}} for i in range(300)]
+    fleet.api.kubeconfig.write_text(json.dumps(config))
+    fleet.intercept = lambda request: setattr(request, "path", request.path.removeprefix("/k8s/c1"))
+    assert "n1" in fleet.run("--as=eve")
+    assert all(path.startswith("/k8s/c1/api") for path, _ in fleet.seen)
+
+
+@linux_only
 def test_a_kubeconfig_from_a_pipe_with_a_path_and_a_namespace(fleet):
     fleet.use_tls({"token": "t"}, {"server": f"{fleet.url}/k8s/clusters/c1"}, namespace="ml")
     fleet.add_pod("ml/p", gpus=0)
@@ -223,8 +277,11 @@ def test_nothing_is_left_behind(fleet, end):
     with subprocess.Popen([BIN / "kubectl-ndp", flag], env=fleet.env, stdout=subprocess.DEVNULL) as program:
         eventually(lambda: fleet.seen, "it has asked")
         sockets = proxies()
+        assert os.path.exists(sockets[0]) == PORTABLE
         if end == "killed":
             program.send_signal(signal.SIGKILL)
         go_on.set()
+    if PORTABLE and end == "killed":
+        eventually(lambda: not os.path.exists(os.path.dirname(sockets[0])), "the watcher has cleaned up")
     assert not os.path.exists(os.path.dirname(sockets[0]))
     eventually(lambda: not proxies(), "kubectl has ended")

@@ -69,8 +69,16 @@ def test_mistakes(fleet, given, status, error):
     assert error in fleet.run(*given.split(), status=status)
 
 
+@pytest.mark.parametrize("name", ["bin/oc", "launcher"])
+def test_it_runs_oc_or_the_program_in_kubectl_path(fleet, name):
+    (fleet.folder / "bin/kubectl").rename(fleet.folder / name)
+    fleet.env |= {"PATH": str(fleet.folder / "bin"), "KUBECTL_PATH": str(fleet.folder / "launcher")}
+    assert fleet.run("node", "n1", "status", status=7) == ndp_on("n1") + "status|"
+
+
 def test_it_needs_kubectl(fleet):
     (fleet.folder / "bin/kubectl").unlink()
+    fleet.env["PATH"] = str(fleet.folder / "bin")
     assert "needs kubectl in PATH" in fleet.run("node", "n1", "status", status=1)
 
 

@@ -8,7 +8,7 @@
 
 #include "doc/json_filter.h"
 #include "kube/api_access.h"
-#include "kube/api_client.h"
+#include "kube/api_message.h"
 
 struct z_stream_s;  // NOLINT(readability-identifier-naming): the library's
 

@@ -2,7 +2,7 @@
 # nodes, which is the default command, and what all commands share.
 ndp_library(NAME kubectl
   SRCS dead_pods.cc dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
-    access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc
+    access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc access/posix.cc
     migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
     observe/compare.cc observe/observe.cc
@@ -14,6 +14,7 @@ ndp_library(NAME kubectl
     why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
   HDRS dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
+    access/built_in_client.h access/platform.h access/posix.h access/transport.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
     observe/compare.h observe/observe.h
     move/move.h move/move_check.h move/move_step.h
@@ -21,6 +22,8 @@ ndp_library(NAME kubectl
     fleet_reports.h node_view.h
     why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
     top/top.h top/top_memory.h
+  LINUX_SRCS access/built_in_client.cc access/platform_linux.cc
+  PORTABLE_SRCS access/platform_portable.cc
   DEPS base os doc config args kube report
   TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc node_view_test.cc
   TEST_DEPS inventory resources ledger dra status)

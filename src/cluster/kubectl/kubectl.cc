@@ -2,7 +2,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <csignal>
 #include <cstdio>
 
 #include "args/arguments.h"
@@ -11,8 +10,8 @@
 #include "base/one_line.h"
 #include "base/table.h"
 #include "base/text.h"
-#include "config/load.h"
 #include "kubectl/access/cluster.h"
+#include "kubectl/access/posix.h"
 #include "kubectl/fleet.h"
 #include "kubectl/kubectl.h"
 #include "kubectl/migrate/check.h"
@@ -23,7 +22,6 @@
 #include "kubectl/read.h"
 #include "kubectl/top/top.h"
 #include "kubectl/why/why.h"
-#include "os/process.h"
 #include "report/advice.h"
 
 namespace ndp::kubectl {
@@ -107,24 +105,23 @@ Result<int> ExplainOne(Cluster& cluster, const std::string& name_space, const st
 Result<int> ShowMigration(Cluster& cluster, const RouteChoice& choice,
                           const std::string& name_space, const std::string& name, bool json) {
   MigrationFacts facts;
-  facts.kubeconfig = choice.kubeconfig;
+  // A placeholder, because without the flag the steps could change another cluster.
+  const bool is_piped = IsPipeOrDescriptor(choice.kubeconfig);
+  facts.kubeconfig = is_piped ? "KUBECONFIG_FILE" : choice.kubeconfig;
   facts.context = choice.context;
   facts.other_flags = std::ranges::any_of(
       choice.flags.given, [](const std::string& flag) { return !flag.starts_with("--v"); });
-  NDP_TRY(const Migration plan, ReadMigration(cluster, std::move(facts), name_space, name));
+  NDP_TRY(Migration plan, ReadMigration(cluster, std::move(facts), name_space, name));
+  if (is_piped) {
+    plan.notes.emplace_back(
+        "The steps cannot read a kubeconfig from a pipe. Replace KUBECONFIG_FILE with the path of "
+        "a kubeconfig file for the same cluster.");
+  }
   ToStdout(json ? MigrationJson(plan) : MigrationYaml(plan));
   // The output usually goes to a file.
   for (const std::string& problem : plan.problems)
     fmt::print(stderr, "solve this first: {}\n", OneLine(problem));
   return plan.problems.empty() ? args::kOk : args::kFailed;
-}
-
-Error WithProxyHint(Error error, const ApiRoute& route) {
-  const auto is_set = [](const char* name) {
-    return !config::ProcessEnv(name).value_or("").empty();
-  };
-  if (route.through_kubectl() || !(is_set("HTTPS_PROXY") || is_set("https_proxy"))) return error;
-  return {error.code(), error.message() + " (HTTPS_PROXY is used only if kubectl is in PATH)"};
 }
 
 }  // namespace
@@ -221,29 +218,24 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
     if (!parsed.ok()) return args::RefuseArguments(kName, parsed.error().message());
   }
 
-  // The server can close a connection while we write to it.
-  os::BlockSignals({SIGPIPE});
-  const auto loop = os::EventLoop::Create();
-  if (!loop.ok()) return args::Fail(kName, loop.error());
-  Progress progress(**loop);
-  ApiRoute route(**loop, progress);
+  Progress progress;
+  ApiRoute route(progress);
   if (const Status open = route.Open(choice); !open.ok()) return args::Fail(kName, open.error());
   const std::string only = all_namespaces ? "" : name_space;
   if (name_space.empty()) name_space = route.access().name_space;
   if (name_space.empty()) name_space = "default";
-  Cluster cluster(**loop, route, progress, *limit);
+  Cluster cluster(route, progress, *limit);
   if (node.chosen()) return args::Fail(kName, RunOnNode(route, cluster, only, on_node));
   const bool json = output == "json";
   const Result<int> status =
-      why.chosen() ? ExplainOne(cluster, name_space, pod)
-      : move.chosen()
-          ? MoveNodes(**loop, route, cluster, moving, limit->value_or(std::chrono::minutes(1)))
-      : check.chosen()   ? CheckRelease(cluster, name_space, checking, ToStdout)
+      why.chosen()     ? ExplainOne(cluster, name_space, pod)
+      : move.chosen()  ? MoveNodes(route, cluster, moving, limit->value_or(std::chrono::minutes(1)))
+      : check.chosen() ? CheckRelease(cluster, name_space, checking, ToStdout)
       : observe.chosen() ? ShowObservers(cluster, only, json, TerminalWidth(), ToStdout)
       : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
       : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
                          : EndList(ShowFleet(cluster, json, all), json);
-  return status.ok() ? *status : args::Fail(kName, WithProxyHint(status.error(), route));
+  return status.ok() ? *status : args::Fail(kName, status.error());
 }
 
 }  // namespace ndp::kubectl

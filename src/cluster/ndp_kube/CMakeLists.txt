@@ -1,3 +1,9 @@
+if(NDP_PORTABLE)
+  add_executable(kubectl-ndp plugin_main.cc)
+  target_link_libraries(kubectl-ndp PRIVATE ndp::kubectl)
+  return()
+endif()
+
 # ndp-kube: the second executable, and the only one that talks to the API server.
 add_executable(ndp-kube main.cc)
 target_link_libraries(ndp-kube PRIVATE ndp::agent ndp::kubectl ndp_runtime)

@@ -8,7 +8,8 @@ MonoTime SystemClock::Now() const { return std::chrono::steady_clock::now(); }
 WallTime SystemClock::Wall() const { return std::chrono::system_clock::now(); }
 
 std::string FormatWallTime(WallTime time) {
-  return absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::FromChrono(time), absl::UTCTimeZone());
+  const absl::Time moment = absl::FromUnixNanos(time.time_since_epoch().count());
+  return absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", moment, absl::UTCTimeZone());
 }
 
 std::optional<WallTime> ParseWallTime(const std::string& time) {

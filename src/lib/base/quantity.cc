@@ -1,5 +1,7 @@
 #include "base/quantity.h"
 
+#include <absl/strings/charconv.h>
+
 #include <fmt/core.h>
 
 #include <algorithm>
@@ -46,6 +48,16 @@ std::optional<std::uint64_t> ParseQuantity(std::string_view text) {
 std::string MibText(std::uint64_t mib) {
   if (mib < 1024 || mib % 512 != 0) return fmt::format("{} MiB", mib);
   return fmt::format("{}{} GiB", mib >> 10, mib % 1024 == 0 ? "" : ".5");
+}
+
+// Older releases of libc++ have std::from_chars only for integers. Abseil's also accepts 0x.
+std::optional<double> ParseDouble(std::string_view text) {
+  if (text.empty() || text.contains('x') || text.contains('X')) return std::nullopt;
+  double value = 0;
+  const char* end = &text.back() + 1;
+  const auto [at, error] = absl::from_chars(&text.front(), end, value);
+  if (error != std::errc() || at != end) return std::nullopt;
+  return value;
 }
 
 }  // namespace ndp

@@ -15,4 +15,7 @@ std::optional<std::uint64_t> ParseQuantity(std::string_view text);
 // "3 GiB", "1.5 GiB" or "2861 MiB". It is exact, so it suits limits.
 std::string MibText(std::uint64_t mib);
 
+// The whole text must be a decimal number, such as 0.5 or 1e3, or "inf" or "nan".
+std::optional<double> ParseDouble(std::string_view text);
+
 }  // namespace ndp

@@ -35,5 +35,13 @@ TEST(MibTextTest, NeverRounds) {
   EXPECT_EQ(MibText(512), "512 MiB");
 }
 
+TEST(ParseDouble, AcceptsOnlyAWholeDecimalNumber) {
+  EXPECT_EQ(ParseDouble("-.5"), -0.5);
+  EXPECT_EQ(ParseDouble("1e3"), 1000.0);
+  for (const char* text : {"", ".", " 1", "+1", "1 ", "1e", "1.2.3", "0x1p3", "1e999", "1e-999"}) {
+    EXPECT_EQ(ParseDouble(text), std::nullopt) << text;
+  }
+}
+
 }  // namespace
 }  // namespace ndp

@@ -7,7 +7,6 @@
 #include <yaml-cpp/parser.h>
 
 #include <algorithm>
-#include <charconv>
 #include <cstdint>
 #include <istream>
 #include <limits>
@@ -16,6 +15,7 @@
 #include <streambuf>
 #include <utility>
 
+#include "base/quantity.h"
 #include "base/text.h"
 
 namespace ndp::doc {
@@ -48,10 +48,8 @@ Value ParsePlain(const std::string& text) {
     value = *integer;
   } else if (const auto hex = ParseHex(number); hex && number.starts_with("0x")) {
     if (*hex <= std::numeric_limits<std::int64_t>::max()) value = *hex;
-  } else {
-    double parsed = 0;
-    const auto [end, error] = std::from_chars(number.begin(), number.end(), parsed);
-    if (error == std::errc() && end == number.end()) value = parsed;
+  } else if (const auto real = ParseDouble(number)) {
+    value = *real;
   }
   value.set_source_text(text);
   return value;

@@ -73,8 +73,13 @@ FileSnapshot::State FileSnapshot::StateOf(const std::string& path) {
   if (S_ISREG(info.st_mode) || S_ISLNK(info.st_mode) || path.ends_with("/.")) {
     state.size = info.st_size;
     state.links = info.st_nlink;
+#ifdef __APPLE__
+    const timespec changed = info.st_ctimespec;
+#else
+    const timespec changed = info.st_ctim;
+#endif
     state.changed =
-        std::chrono::seconds(info.st_ctim.tv_sec) + std::chrono::nanoseconds(info.st_ctim.tv_nsec);
+        std::chrono::seconds(changed.tv_sec) + std::chrono::nanoseconds(changed.tv_nsec);
   }
   return state;
 }

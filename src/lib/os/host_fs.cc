@@ -3,8 +3,11 @@
 #include <fcntl.h>
 #include <fmt/core.h>
 #include <sys/stat.h>
-#include <sys/sysmacros.h>
+#include <sys/types.h>
 #include <unistd.h>
+#if __has_include(<sys/sysmacros.h>)
+#include <sys/sysmacros.h>
+#endif
 
 #include <algorithm>
 #include <cerrno>
@@ -123,9 +126,9 @@ Result<DeviceNode> HostFs::Device(std::string_view path) const {
   struct stat info{};
   const int error = lstat(file.c_str(), &info) == 0 ? 0 : errno;
   if (error == 0 && S_ISCHR(info.st_mode)) {
-    return DeviceNode{.major = major(info.st_rdev),
-                      .minor = minor(info.st_rdev),
-                      .mode = info.st_mode & 07777,
+    return DeviceNode{.major = static_cast<unsigned>(major(info.st_rdev)),
+                      .minor = static_cast<unsigned>(minor(info.st_rdev)),
+                      .mode = info.st_mode & 07777U,
                       .gid = info.st_gid};
   }
   if (root_ != "/") {

@@ -7,7 +7,8 @@ add_custom_target(ndp_version
 
 # version.cc is compiled again after each commit, so it is not compiled together with others.
 ndp_library(NAME args
-  SRCS arguments.cc program.cc version.cc
+  SRCS arguments.cc version.cc
+  LINUX_SRCS program.cc
   HDRS arguments.h program.h
   DEPS base os report config
   TESTS arguments_test.cc

@@ -4,11 +4,11 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <charconv>
 #include <cmath>
 #include <limits>
 
 #include "base/duration.h"
+#include "base/quantity.h"
 #include "base/text.h"
 
 namespace ndp::config {
@@ -42,10 +42,10 @@ Status Parse(const std::string& text, int& out) {
 }
 
 Status Parse(const std::string& text, double& out) {
-  const char* end = text.data() + text.size();
-  const auto [at, error] = std::from_chars(text.data(), end, out);
-  if (error == std::errc() && at == end && std::isfinite(out)) return {};
-  return BadValue(text, "a number");
+  const auto value = ParseDouble(text);
+  if (!value || !std::isfinite(*value)) return BadValue(text, "a number");
+  out = *value;
+  return {};
 }
 
 Status Parse(const std::string& text, std::string& out) {

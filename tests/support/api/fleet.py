@@ -16,12 +16,17 @@ from support.api.server import FakeApi, Handler
 from support.sim.node import BIN, GPU, LIMIT_S
 
 READY = [{"type": "Ready", "status": "True"}]
+# The plugin under test has the configuration for macOS (tests/portable/run.sh).
+PORTABLE = "NDP_TEST_PORTABLE" in os.environ
+linux_only = pytest.mark.skipif(PORTABLE, reason="the portable plugin has no built-in client and reads no pipe")
 
 
 @functools.cache
 def kubectl() -> pathlib.Path:
     if os.environ.get("NDP_KUBECTL") == "":  # run-python.sh has found none
         pytest.skip("needs kubectl")
+    if given := os.environ.get("NDP_KUBECTL"):
+        return pathlib.Path(given).absolute()
     script = ROOT / "tools/kubectl.sh"
     return pathlib.Path(subprocess.check_output([script], text=True).strip())
 
@@ -56,6 +61,8 @@ class Fleet:
             (folder / "bin/kubectl").symlink_to(program)
         self.env = {name: value for name, value in os.environ.items() if "SAN_" in name} | {
             "PATH": str(folder / "bin"), "HOME": str(folder), "KUBECONFIG": f"/none:{self.api.kubeconfig}"}
+        if PORTABLE and not with_kubectl:
+            self.env["PATH"] += f":{kubectl().parent}"
         fleet = self
 
         class Intercepted(Request):

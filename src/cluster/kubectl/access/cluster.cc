@@ -54,7 +54,7 @@ class Cluster::Reading {
     const std::size_t most = cluster_.route_.compressed() ? kRequestsAtOnce : kUncompressedAtOnce;
     std::vector<Worker> workers(std::min(most, query_.paths.size()));
     for (Worker& worker : workers) TakeNext(worker);
-    while (done_ < next_) cluster_.loop_.RunOnce();
+    while (done_ < next_) cluster_.route_.RunOnce();
     cluster_.progress_.Clear();
     return std::move(answers_);
   }
@@ -70,8 +70,7 @@ class Cluster::Reading {
     std::ptrdiff_t sorted = 0;
   };
   struct Worker {
-    std::unique_ptr<kube::ApiClient> client;
-    int logins = -1;  // when the client was made
+    int logins = 0;  // when its request was sent
     Position at;
   };
 
@@ -82,19 +81,17 @@ class Cluster::Reading {
   }
 
   void Ask(Worker& worker) {
-    if (std::exchange(worker.logins, cluster_.logins_) != cluster_.logins_) {
-      ApiRoute& route = cluster_.route_;
-      const bool logs_in =
-          route.through_kubectl() && route.access().login_command && !cluster_.logged_in_;
-      const Duration limit = cluster_.limit_.value_or(logs_in ? kLoginLimit : kServerLimit);
-      worker.client = query_.quick ? route.NewClient(std::min(limit, kQuickLimit), 2)
-                                   : route.NewClient(limit, kube::ApiClient::Limits().retries);
-    }
+    ApiRoute& route = cluster_.route_;
+    const bool logs_in =
+        route.through_kubectl() && route.access().login_command && !cluster_.logged_in_;
+    RequestLimits limits{.answer = cluster_.limit_.value_or(logs_in ? kLoginLimit : kServerLimit)};
+    if (query_.quick) limits = {.answer = std::min(limits.answer, kQuickLimit), .retries = 2};
+    worker.logins = cluster_.logins_;
     std::string path = query_.paths[worker.at.index];
     if (!worker.at.token.empty()) path += "&continue=" + UrlEscaped(worker.at.token);
-    worker.client->Send(
+    route.Send(
         {.path = std::move(path), .fields = fields_, .items_as_text = query_.each != nullptr},
-        [this, &worker](kube::ApiResponse answer) { OnAnswer(worker, std::move(answer)); });
+        limits, [this, &worker](kube::ApiResponse answer) { OnAnswer(worker, std::move(answer)); });
   }
 
   // Whether there are newer credentials than those that the server has refused.

@@ -10,10 +10,9 @@
 
 #include "base/clock.h"
 #include "doc/value.h"
-#include "kube/api_client.h"
+#include "kube/api_message.h"
 #include "kubectl/access/progress.h"
 #include "kubectl/access/route.h"
-#include "os/event_loop.h"
 
 namespace ndp::kubectl {
 
@@ -31,8 +30,8 @@ struct Query {
 class Cluster {
  public:
   // `limit`: for each request.
-  Cluster(os::EventLoop& loop, ApiRoute& route, Progress& progress, std::optional<Duration> limit)
-      : loop_(loop), route_(route), progress_(progress), limit_(limit) {}
+  Cluster(ApiRoute& route, Progress& progress, std::optional<Duration> limit)
+      : route_(route), progress_(progress), limit_(limit) {}
 
   // One answer for each path, or with `all_or_none` for all. It is an error unless the whole list
   // was read.
@@ -45,7 +44,6 @@ class Cluster {
  private:
   class Reading;
 
-  os::EventLoop& loop_;
   ApiRoute& route_;
   Progress& progress_;
   const std::optional<Duration> limit_;

@@ -17,6 +17,7 @@ struct KubectlFlags {
 
   // The last value of "--name"; empty if there is none.
   std::string ValueOf(std::string_view name) const;
+  bool AllowCompression() const { return ValueOf("--disable-compression") != "true"; }
 };
 
 }  // namespace ndp::kubectl

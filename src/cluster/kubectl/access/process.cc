@@ -3,19 +3,18 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <fnmatch.h>
-#include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <cerrno>
 #include <csignal>
 #include <cstdio>
+#include <cstring>
 #include <optional>
 
 #include "base/text.h"
-#include "os/host_fs.h"
-#include "os/process.h"
+#include "kubectl/access/platform.h"
+#include "kubectl/access/posix.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -34,7 +33,27 @@ std::optional<std::string> LogMessage(const std::string& line) {
   return std::nullopt;
 }
 
+// Closes the pipe at its end.
+std::string ReadAvailable(os::UniqueFd& pipe) {
+  std::string text(std::size_t{64} << 10, '\0');  // all that a pipe holds, so no line is cut
+  const ssize_t size = pipe ? read(pipe.get(), text.data(), text.size()) : 0;
+  if (size == 0) pipe.Reset();
+  text.resize(size > 0 ? static_cast<std::size_t>(size) : 0);
+  return text;
+}
+
 }  // namespace
+
+int ExecProgram(std::string program, std::vector<std::string> args) {
+  std::vector<char*> argv = {program.data()};
+  for (std::string& arg : args) argv.push_back(arg.data());
+  argv.push_back(nullptr);
+  sigset_t none;
+  sigemptyset(&none);
+  sigprocmask(SIG_SETMASK, &none, nullptr);
+  execvp(argv[0], argv.data());
+  return errno;
+}
 
 KubectlProcess::~KubectlProcess() {
   if (pid_ < 0) return;
@@ -43,52 +62,58 @@ KubectlProcess::~KubectlProcess() {
 }
 
 Status KubectlProcess::Start(const std::vector<std::string>& args, int stdout_fd) {
-  std::string name = "kubectl";
-  std::vector<char*> argv = {name.data()};
-  for (const std::string& arg : args) argv.push_back(const_cast<char*>(arg.c_str()));
-  argv.push_back(nullptr);
-  int ends[2];
-  if (pipe2(ends, O_CLOEXEC) != 0) return ErrnoError(errno, "start kubectl");
-  messages_ = os::UniqueFd(ends[0]);
-  os::UniqueFd written(ends[1]);
+  NDP_TRY(Pipe messages, NewPipe());
   const pid_t parent = getpid();
   pid_ = fork();
-  if (pid_ < 0) return ErrnoError(errno, "start kubectl");
+  if (pid_ < 0) return ErrnoError(errno, "start " + program_);
   if (pid_ == 0) {
-    prctl(PR_SET_PDEATHSIG, SIGKILL);
-    sigset_t none;
-    sigemptyset(&none);
-    os::RestoreSignals(none);
-    dup2(stdout_fd >= 0 ? stdout_fd : written.get(), STDOUT_FILENO);
-    dup2(written.get(), STDERR_FILENO);
-    if (getppid() == parent) execvp(argv[0], argv.data());
+    platform::ExitWithParent();
+    dup2(stdout_fd >= 0 ? stdout_fd : messages.writer.get(), STDOUT_FILENO);
+    dup2(messages.writer.get(), STDERR_FILENO);
+    if (getppid() == parent) ExecProgram(program_, args);
     _exit(kNoSuchProgram);
   }
-  written = {};
+  messages_ = std::move(messages.reader);
   fcntl(messages_.get(), F_SETFL, O_NONBLOCK);
-  watch_ = loop_.Watch(messages_.get(), os::EventLoop::Ready::kRead, [this] { Read(); });
-  while (watch_ && !ready_) loop_.RunOnce();
   return {};
+}
+
+bool KubectlProcess::Poll(int other) {
+  pollfd pipes[] = {{.fd = messages_.get(), .events = POLLIN}, {.fd = other, .events = POLLIN}};
+  WaitForEvents(pipes, Progress::kRefreshPeriod);
+  if (pipes[0].revents != 0) ReadMessages();
+  progress_.Refresh();
+  return pipes[1].revents != 0;
 }
 
 Status KubectlProcess::Wait() {
   int status = 0;
   waitpid(std::exchange(pid_, -1), &status, 0);
-  const os::ExitStatus end{.code = WIFEXITED(status) ? WEXITSTATUS(status) : 0,
-                           .signal = WIFSIGNALED(status) ? WTERMSIG(status) : 0};
-  if (end.ok()) return {};
-  if (end.code == kNoSuchProgram) return Error(Code::kNotFound, "kubectl is not in PATH");
-  const std::string_view said = Trim(complaints_);
-  return Error(Code::kUnavailable, said.empty() ? end.Text() : std::string(said))
-      .WithContext("kubectl");
+  const int code = WIFEXITED(status) ? WEXITSTATUS(status) : -1;
+  if (code == 0) return {};
+  if (code == kNoSuchProgram) return Error(Code::kNotFound, program_ + " is not in PATH");
+  std::string cause(Trim(complaints_));
+  if (cause.empty()) {
+    cause = code > 0 ? fmt::format("exit code {}", code)
+                     : fmt::format("signal {} ({})", WTERMSIG(status), strsignal(WTERMSIG(status)));
+  }
+  return Error(Code::kUnavailable, cause).WithContext(program_);
 }
 
 Result<std::string> KubectlProcess::Output(const std::vector<std::string>& args) {
-  const os::UniqueFd output(memfd_create("kubectl", MFD_CLOEXEC));
-  if (!output) return ErrnoError(errno, "start kubectl");
-  NDP_TRY(Start(args, output.get()));
+  NDP_TRY(Pipe output, NewPipe());
+  NDP_TRY(Start(args, output.writer.get()));
+  output.writer.Reset();
+  std::string text;
+  while (messages_ || output.reader) {
+    if (Poll(output.reader.get())) text += ReadAvailable(output.reader);
+    if (text.size() > kLongestOutput) {
+      return Error(Code::kInvalidArgument,
+                   fmt::format("{} printed more than {} MiB", program_, kLongestOutput >> 20));
+    }
+  }
   NDP_TRY(Wait());
-  return os::HostFs().Read(fmt::format("/proc/self/fd/{}", output.get()), kLongestOutput);
+  return text;
 }
 
 Status KubectlProcess::StartUntil(const std::vector<std::string>& args, std::string sign,
@@ -96,22 +121,19 @@ Status KubectlProcess::StartUntil(const std::vector<std::string>& args, std::str
   sign_ = std::move(sign);
   verbose_ = verbose;
   NDP_TRY(Start(args, -1));
+  while (messages_ && !ready_) Poll(-1);
   if (ready_) return {};
   NDP_TRY(Wait());
-  return Error(Code::kUnavailable, "kubectl has ended at once");
+  return Error(Code::kUnavailable, program_ + " has ended at once");
 }
 
 std::string KubectlProcess::LastLogLine() {
-  Read();
+  ReadMessages();
   return last_log_line_;
 }
 
-void KubectlProcess::Read() {
-  std::string text(std::size_t{64} << 10, '\0');  // all that a pipe holds, so no line is cut
-  const ssize_t size = read(messages_.get(), text.data(), text.size());
-  if (size == 0) watch_.Cancel();
-  if (size <= 0) return;
-  text.resize(static_cast<std::size_t>(size));
+void KubectlProcess::ReadMessages() {
+  const std::string text = ReadAvailable(messages_);
   const std::vector<std::string_view> lines = Split(text, '\n');
   for (const std::string_view& line : lines) {
     const bool whole = &line != &lines.back();

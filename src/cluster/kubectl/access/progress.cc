@@ -7,17 +7,17 @@
 
 namespace ndp::kubectl {
 
-Progress::Progress(os::EventLoop& loop) {
-  if (isatty(STDERR_FILENO) == 0) return;
-  timer_ = loop.After(std::chrono::seconds(1), [this] {
-    due_ = true;
-    Set(text_);
-  });
+Progress::Progress() {
+  if (isatty(STDERR_FILENO) != 0) due_ = SystemClock().Now() + std::chrono::seconds(1);
 }
 
 void Progress::Set(std::string text) {
   text_ = std::move(text);
-  if (!due_ || text_ == shown_) return;
+  Refresh();
+}
+
+void Progress::Refresh() {
+  if (text_ == shown_ || SystemClock().Now() < due_) return;
   std::fputs(fmt::format("\r{:{}}\r{}", "", shown_.size(), text_).c_str(), stderr);
   shown_ = text_;
 }

@@ -3,13 +3,15 @@
 
 #include <string>
 
-#include "os/event_loop.h"
+#include "base/clock.h"
 
 namespace ndp::kubectl {
 
 class Progress {
  public:
-  explicit Progress(os::EventLoop& loop);
+  static constexpr Duration kRefreshPeriod = std::chrono::milliseconds(100);
+
+  Progress();
   ~Progress() { Clear(); }
   Progress(const Progress&) = delete;
   Progress& operator=(const Progress&) = delete;
@@ -18,11 +20,12 @@ class Progress {
   // Call it before other output. The line stays away until the next Set, so that it does not cover
   // the question of a login command.
   void Clear() { Set(""); }
+  // Shows the line if it has become due. Call it regularly while waiting.
+  void Refresh();
 
  private:
   std::string text_, shown_;
-  bool due_ = false;
-  os::EventLoop::Handle timer_;
+  MonoTime due_ = MonoTime::max();
 };
 
 }  // namespace ndp::kubectl

@@ -1,17 +1,15 @@
 #include "kubectl/access/proxy.h"
 
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/socket.h>
-#include <sys/un.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <csignal>
 #include <cstdlib>
 #include <optional>
+#include <utility>
 
 #include "base/duration.h"
 #include "base/one_line.h"
@@ -20,17 +18,35 @@
 #include "doc/json.h"
 #include "kube/api_answer.h"
 #include "kube/object.h"
-#include "kubectl/access/process.h"
-#include "os/unix_socket.h"
+#include "kubectl/access/posix.h"
+#include "os/unique_fd.h"
 
 namespace ndp::kubectl {
 namespace {
 
-constexpr std::string_view kSocketName = "/socket";
-
 std::vector<std::string> WithFlags(std::vector<std::string> command, const KubectlFlags& flags) {
   command.insert(command.end(), flags.given.begin(), flags.given.end());
   return command;
+}
+
+// [SCHEME://][USER@]HOST[:PORT][/PATH]. kubectl validates the address. The host can be empty.
+kube::ApiAccess SplitServerAddress(std::string_view url) {
+  kube::ApiAccess access;
+  access.tls = !ToLower(url).starts_with("http://");
+  if (url.contains("://")) url.remove_prefix(url.find("://") + 3);
+  url = url.substr(0, url.find_first_of("?#"));
+  while (url.ends_with('/')) url.remove_suffix(1);
+  std::string_view host = url.substr(0, url.find('/'));
+  access.path_prefix = url.substr(host.size());
+  if (host.contains('@')) host.remove_prefix(host.rfind('@') + 1);
+  access.port = access.tls ? 443 : 80;
+  if (host.contains(':') && !host.ends_with(']')) {
+    const std::size_t colon = host.rfind(':');
+    access.port = ParseWhole<std::uint16_t>(host.substr(colon + 1), 10).value_or(access.port);
+    host = host.substr(0, colon);
+  }
+  access.host = host.starts_with('[') ? host.substr(1, host.size() - 2) : host;
+  return access;
 }
 
 // `view` is the merged kubeconfig. The proxy itself does not tell the namespace, and leaves out the
@@ -46,24 +62,14 @@ kube::ApiAccess TargetOf(const doc::Value& view, const KubectlFlags& flags) {
   const doc::Value context = chosen("context", view.TextAt("current-context"));
   const std::string server =
       flag_or("server", chosen("cluster", context.TextAt("cluster")).TextAt("server"));
-  kube::ApiAccess access;
-  if (!kube::ParseServer(server.contains("://") ? server : "https://" + server, access).ok()) {
+  kube::ApiAccess access = SplitServerAddress(server);
+  if (access.host.empty()) {
     // What kubectl uses without a kubeconfig.
     access = kube::AccessOfPod(config::ProcessEnv).value_or({.host = "localhost", .port = 8080});
   }
   if (!context.TextAt("namespace").empty()) access.name_space = context.TextAt("namespace");
   access.login_command = chosen("user", context.TextAt("user")).At("exec").is_map();
   return access;
-}
-
-Result<std::string> MakePrivateDirectory() {
-  for (const std::string& parent :
-       std::array<std::string, 3>{config::ProcessEnv("TMPDIR").value_or(""), "/tmp", "/dev/shm"}) {
-    std::string path = parent + "/kubectl-ndp.XXXXXX";
-    const bool fits = path.size() + kSocketName.size() < sizeof(sockaddr_un::sun_path);
-    if (!parent.empty() && fits && mkdtemp(path.data()) != nullptr) return path;
-  }
-  return Error(Code::kUnavailable, "cannot create a directory for kubectl's socket; set TMPDIR");
 }
 
 // "HTTP/1.0 404 Not Found", and the headers.
@@ -92,25 +98,33 @@ bool IsBrokenConnection(std::string_view error) {
 
 }  // namespace
 
-// One request in HTTP/1.0, whose answer is a head and then the plain body until the connection
-// ends. libevent 2.1 has no HTTP client for unix sockets.
+// One request and its retries. In HTTP/1.0, an answer is a head and then the plain body until the
+// connection closes.
 class KubectlProxy::Exchange {
  public:
-  Exchange(KubectlProxy& proxy, kube::ApiRequest request, Duration limit,
-           kube::ApiClient::Done done)
-      : proxy_(proxy), request_(std::move(request)), done_(std::move(done)) {
+  Exchange(KubectlProxy& proxy, kube::ApiRequest request, RequestLimits limits, Done done)
+      : proxy_(proxy), request_(std::move(request)), limits_(limits), done_(std::move(done)) {}
+
+  int connection() const { return connection_.get(); }
+  MonoTime due() const { return due_; }
+  bool finished() const { return done_ == nullptr; }
+
+  void Advance(bool readable, MonoTime now) {
+    if (readable) Read();
+    if (finished() || now < due_) return;
+    if (connection_) {
+      return EndAttempt(
+          {.error = fmt::format("{} does not answer within {}", proxy_.access_.address(),
+                                FormatDuration(limits_.answer))});
+    }
+    due_ = proxy_.clock_.Now() + limits_.answer;
     const Status sent = Start().Context("kubectl proxy has ended");
-    const std::string error = sent.ok()
-                                  ? fmt::format("{} does not answer within {}",
-                                                proxy.access_.address(), FormatDuration(limit))
-                                  : sent.error().message();
-    limit_ = proxy.loop_.After(sent.ok() ? limit : Duration::zero(),
-                               [this, error] { Finish({.error = error}); });
+    if (!sent.ok()) EndAttempt({.error = sent.error().message()});
   }
 
  private:
   Status Start() {
-    NDP_TRY(connection_, proxy_.Connect());
+    NDP_TRY(connection_, ConnectToSocket(proxy_.socket_path_));
     const bool is_patch = request_.method == kube::ApiRequest::Method::kPatch;
     const std::string body = is_patch ? doc::ToJson(request_.body) : "";
     std::string headers = proxy_.compressed_ ? "Accept-Encoding: gzip\r\n" : "";
@@ -124,10 +138,9 @@ class KubectlProxy::Exchange {
         "application/json\r\n{}\r\n{}",
         is_patch ? "PATCH" : "GET", proxy_.access_.path_prefix, request_.path,
         proxy_.access_.address(), headers, body);
-    if (send(connection_.get(), text.data(), text.size(), MSG_NOSIGNAL) != std::ssize(text)) {
+    if (send(connection_.get(), text.data(), text.size(), 0) != std::ssize(text)) {
       return ErrnoError(errno, "send");
     }
-    watch_ = proxy_.loop_.Watch(connection_.get(), os::EventLoop::Ready::kRead, [this] { Read(); });
     return {};
   }
 
@@ -135,7 +148,7 @@ class KubectlProxy::Exchange {
     std::array<char, std::size_t{64} << 10> buffer;
     const ssize_t size = read(connection_.get(), buffer.data(), buffer.size());
     if (size < 0 && (errno == EAGAIN || errno == EINTR)) return;
-    if (size <= 0) return Finish(Response());
+    if (size <= 0) return EndAttempt(Response());
     const std::string_view part(buffer.data(), static_cast<std::size_t>(size));
     if (reader_) return reader_->Add(part);
     const std::string_view text = head_ += part;
@@ -153,88 +166,100 @@ class KubectlProxy::Exchange {
                      response.status == (reader_->text().empty() ? 502 : 500);
     if (!own) return response;
     const std::string error =
-        reader_->text().empty() ? proxy_.process_->LastLogLine() : reader_->text();
+        reader_->text().empty() ? proxy_.process_.LastLogLine() : reader_->text();
     if (error.empty()) return response;
     return {.error = OneLine(fmt::format("kubectl cannot reach {}: {}", server, Trim(error))),
             .cut_off = IsBrokenConnection(error)};
   }
 
-  // May destroy this.
-  void Finish(kube::ApiResponse response) {
-    watch_.Cancel();
-    limit_.Cancel();
-    connection_ = {};
+  void EndAttempt(kube::ApiResponse response) {
+    connection_.Reset();
     reader_.reset();
-    std::exchange(done_, nullptr)(std::move(response));
+    head_.clear();
+    std::optional<Duration> delay = response.retry_after;
+    // A change may have been applied although its answer was lost.
+    if (response.cut_off && request_.method == kube::ApiRequest::Method::kGet) {
+      delay = std::chrono::seconds(1);
+    }
+    if (delay && retries_ < limits_.retries) {
+      ++retries_;
+      due_ = proxy_.clock_.Now() + *delay;
+    } else {
+      std::exchange(done_, nullptr)(std::move(response));
+    }
   }
 
   KubectlProxy& proxy_;
   const kube::ApiRequest request_;
-  kube::ApiClient::Done done_;
+  const RequestLimits limits_;
+  Done done_;
+  int retries_ = 0;
+  MonoTime due_ =
+      {};  // the deadline of this attempt, or without a connection the start of the next
   std::string head_;
   std::optional<kube::AnswerReader> reader_;
   os::UniqueFd connection_;
-  os::EventLoop::Handle watch_, limit_;
 };
 
-KubectlProxy::KubectlProxy(os::EventLoop& loop) : loop_(loop) {}
+KubectlProxy::KubectlProxy(const std::string& program, Progress& progress)
+    : process_(program, progress) {}
 
-// If `kubectl` is a script, the process that listens is not our child but the script's.
-KubectlProxy::~KubectlProxy() {
-  const auto connection = Connect();
-  ucred listener{};
-  socklen_t size = sizeof listener;
-  if (connection.ok() &&
-      getsockopt(connection->get(), SOL_SOCKET, SO_PEERCRED, &listener, &size) == 0 &&
-      listener.pid > 0 && listener.pid != getpid()) {
-    kill(listener.pid, SIGKILL);
-  }
-}
+KubectlProxy::~KubectlProxy() = default;
 
-Result<std::unique_ptr<KubectlProxy>> KubectlProxy::Start(os::EventLoop& loop, Progress& progress,
+Result<std::unique_ptr<KubectlProxy>> KubectlProxy::Start(const std::string& program,
+                                                          Progress& progress,
                                                           const KubectlFlags& flags, bool patches) {
   NDP_TRY(
       const std::string text,
-      KubectlProcess(loop, progress).Output(WithFlags({"config", "view", "-o", "json"}, flags)));
-  NDP_TRY(const doc::Value view, doc::ParseJson(text).Context("kubectl config view"));
-  auto proxy = std::make_unique<KubectlProxy>(loop);
+      KubectlProcess(program, progress).Output(WithFlags({"config", "view", "-o", "json"}, flags)));
+  NDP_TRY(const doc::Value view, doc::ParseJson(text).Context(program + " config view"));
+  auto proxy = std::make_unique<KubectlProxy>(program, progress);
   proxy->access_ = TargetOf(view, flags);
-  proxy->compressed_ = flags.ValueOf("--disable-compression") != "true";
-  NDP_TRY(proxy->Listen(progress, flags, patches));
+  proxy->compressed_ = flags.AllowCompression();
+  NDP_TRY(proxy->Listen(flags, patches));
   return proxy;
 }
 
-// The socket has the user's rights. It is removed as soon as we hold it, so other programs do not
-// find it, and nothing is left however this one ends.
-Status KubectlProxy::Listen(Progress& progress, const KubectlFlags& flags, bool patches) {
-  NDP_TRY(const std::string directory, MakePrivateDirectory());
-  const std::string path = directory + std::string(kSocketName);
+Status KubectlProxy::Listen(const KubectlFlags& flags, bool patches) {
+  NDP_TRY(socket_, platform::NewProxySocket());
+  const std::string& path = socket_->path();
   // The proxy keeps little, so collecting garbage early is cheap. It only copies bytes, and each
   // further processor would cost memory. Login commands inherit this: a Go program gets slower.
   setenv("GOGC", "10", 0);
   setenv("GOMAXPROCS", "1", 0);
-  process_ = std::make_unique<KubectlProcess>(loop_, progress);
-  const Status started = process_->StartUntil(
+  const Status started = process_.StartUntil(
       WithFlags(
           {"proxy", "--unix-socket=" + path, "--accept-hosts=.*",
            patches ? "--reject-methods=POST,PUT,DELETE" : "--reject-methods=POST,PUT,PATCH,DELETE"},
           flags),
       " on " + path, !flags.ValueOf("--v").empty());
-  socket_file_ = os::UniqueFd(open(path.c_str(), O_PATH | O_CLOEXEC));
-  unlink(path.c_str());
-  rmdir(directory.c_str());
+  socket_path_ = socket_->Adopt();
   NDP_TRY(started);
-  if (Connect().ok()) return {};
+  if (ConnectToSocket(socket_path_).ok()) return {};
   return Error(Code::kUnavailable, "kubectl proxy does not listen on " + path);
 }
 
-Result<os::UniqueFd> KubectlProxy::Connect() const {
-  return os::ConnectUnix(fmt::format("/proc/self/fd/{}", socket_file_.get()));
+void KubectlProxy::Send(kube::ApiRequest request, RequestLimits limits, Done done) {
+  exchanges_.push_back(
+      std::make_unique<Exchange>(*this, std::move(request), limits, std::move(done)));
 }
 
-std::shared_ptr<void> KubectlProxy::Send(const kube::ApiRequest& request, Duration limit,
-                                         kube::ApiClient::Done done) {
-  return std::make_shared<Exchange>(*this, request, limit, std::move(done));
+void KubectlProxy::RunOnce(Duration longest) {
+  std::vector<pollfd> watched;
+  const MonoTime start = clock_.Now();
+  for (const auto& exchange : exchanges_) {
+    watched.push_back({.fd = exchange->connection(), .events = POLLIN});
+    longest = std::min(longest, exchange->due() - start);
+  }
+  watched.push_back({.fd = process_.messages(), .events = POLLIN});
+  WaitForEvents(watched, longest);
+  if (watched.back().revents != 0) process_.ReadMessages();
+  const MonoTime now = clock_.Now();
+  // By index, because callbacks append exchanges.
+  for (std::size_t i = 0; i + 1 < watched.size(); ++i) {
+    exchanges_[i]->Advance(watched[i].revents != 0, now);
+  }
+  std::erase_if(exchanges_, [](const auto& exchange) { return exchange->finished(); });
 }
 
 }  // namespace ndp::kubectl

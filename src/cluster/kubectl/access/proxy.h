@@ -1,47 +1,48 @@
 // `kubectl proxy` as a child that carries our requests. So kubectl deals with kubeconfigs, logins,
-// HTTP proxies and TLS. Loop thread only.
+// HTTP proxies and TLS.
 #pragma once
 
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "kube/api_access.h"
-#include "kube/api_client.h"
 #include "kubectl/access/flags.h"
+#include "kubectl/access/platform.h"
+#include "kubectl/access/process.h"
 #include "kubectl/access/progress.h"
-#include "os/event_loop.h"
-#include "os/unique_fd.h"
+#include "kubectl/access/transport.h"
 
 namespace ndp::kubectl {
 
-class KubectlProcess;
-
-class KubectlProxy {
+class KubectlProxy final : public Transport {
  public:
-  // Runs the loop until kubectl listens. kNotFound: there is no kubectl in PATH.
-  static Result<std::unique_ptr<KubectlProxy>> Start(os::EventLoop& loop, Progress& progress,
+  // Waits until `program` listens. It accepts only GET, and with `patches` also PATCH. kNotFound:
+  // there is no such program.
+  static Result<std::unique_ptr<KubectlProxy>> Start(const std::string& program, Progress& progress,
                                                      const KubectlFlags& flags, bool patches);
-  explicit KubectlProxy(os::EventLoop& loop);
-  ~KubectlProxy();
+  KubectlProxy(const std::string& program, Progress& progress);
+  ~KubectlProxy() override;
 
-  // The server and the namespace that kubectl uses, without credentials.
-  const kube::ApiAccess& access() const { return access_; }
-  bool compressed() const { return compressed_; }
-  // A kube::ApiClient::Carrier, only for GET, and with `patches` for PATCH.
-  std::shared_ptr<void> Send(const kube::ApiRequest& request, Duration limit,
-                             kube::ApiClient::Done done);
+  void Send(kube::ApiRequest request, RequestLimits limits, Done done) override;
+  void RunOnce(Duration longest) override;
+  // Without credentials.
+  const kube::ApiAccess& access() const override { return access_; }
+  // kubectl has run the login command when it saw the 401.
+  bool LogInAgain() override { return access_.login_command; }
 
  private:
   class Exchange;
-  Status Listen(Progress& progress, const KubectlFlags& flags, bool patches);
-  Result<os::UniqueFd> Connect() const;
+  Status Listen(const KubectlFlags& flags, bool patches);
 
-  os::EventLoop& loop_;
+  SystemClock clock_;
   kube::ApiAccess access_;
   bool compressed_ = true;
-  std::unique_ptr<KubectlProcess> process_;
-  os::UniqueFd socket_file_;  // it has no name any more
+  KubectlProcess process_;
+  std::unique_ptr<platform::ProxySocket> socket_;
+  std::string socket_path_;
+  std::vector<std::unique_ptr<Exchange>> exchanges_;
 };
 
 }  // namespace ndp::kubectl

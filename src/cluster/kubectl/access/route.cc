@@ -1,117 +1,132 @@
 #include "kubectl/access/route.h"
 
 #include <fmt/format.h>
-#include <sys/mman.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <csignal>
+#include <cstdio>
 #include <cstdlib>
-#include <fstream>
+#include <filesystem>
 
 #include "base/text.h"
 #include "config/load.h"
-#include "os/process.h"
+#include "kubectl/access/platform.h"
+#include "kubectl/access/process.h"
+#include "kubectl/access/proxy.h"
 
 namespace ndp::kubectl {
+namespace {
 
-// A pipe, as in `--kubeconfig <(command)`, can be read only once. Its copy is in memory, because it
-// has credentials, and kubectl inherits it.
-std::string ApiRoute::Rereadable(const std::string& file) {
-  std::error_code ignored;
-  if (!std::filesystem::is_fifo(file, ignored)) return file;
-  std::string copy =
-      fmt::format("/proc/self/fd/{}", copies_.emplace_back(memfd_create("kubeconfig", 0)).get());
-  std::ofstream(copy) << std::ifstream(file).rdbuf();
-  return copy;
+std::string EnvOrEmpty(const char* name) { return config::ProcessEnv(name).value_or(""); }
+
+// A peer can close its connection while we write to it.
+void BlockSigpipe() {
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGPIPE);
+  sigprocmask(SIG_BLOCK, &signals, nullptr);
 }
 
-Status ApiRoute::Open(RouteChoice choice) {
-  const bool needs_kubectl = !choice.flags.given.empty();
+// The files that kubectl will read. Updates KUBECONFIG if it names a pipe.
+Result<std::vector<std::string>> PrepareKubeconfigs(const std::string& flag) {
+  const std::string variable = EnvOrEmpty("KUBECONFIG");
+  const auto given = flag.empty() ? Split(variable, ':') : std::vector<std::string_view>{flag};
   std::vector<std::string> files;
-  if (!choice.kubeconfig.empty()) {
-    files.push_back(Rereadable(choice.kubeconfig));
-    choice.flags.given.push_back("--kubeconfig=" + files.front());
-  } else if (const auto variable = config::ProcessEnv("KUBECONFIG")) {
-    for (const std::string_view file : Split(*variable, ':')) {
-      if (!file.empty()) files.push_back(Rereadable(std::string(file)));
-    }
-    setenv("KUBECONFIG", Join(files, ":").c_str(), 1);
+  for (const std::string_view file : given) {
+    if (file.empty()) continue;
+    NDP_TRY(std::string path, platform::Rereadable(std::string(file)));
+    files.push_back(std::move(path));
   }
-  if (files.empty()) files.push_back(config::ProcessEnv("HOME").value_or("") + "/.kube/config");
-  if (!choice.context.empty()) choice.flags.given.push_back("--context=" + choice.context);
+  if (flag.empty() && !variable.empty()) setenv("KUBECONFIG", Join(files, ":").c_str(), 1);
+  if (files.empty()) files.push_back(EnvOrEmpty("HOME") + "/.kube/config");
+  return files;
+}
+
+}  // namespace
+
+Status ApiRoute::Open(const RouteChoice& choice) {
+  BlockSigpipe();
+  NDP_TRY(const std::vector<std::string> files, PrepareKubeconfigs(choice.kubeconfig));
   flags_ = choice.flags;
+  if (!choice.kubeconfig.empty()) flags_.given.push_back("--kubeconfig=" + files.front());
+  if (!choice.context.empty()) flags_.given.push_back("--context=" + choice.context);
 
   progress_.Set("starting kubectl");
-  auto proxy = KubectlProxy::Start(loop_, progress_, choice.flags, choice.patches);
+  Status proxy = StartProxy(choice.patches);
   progress_.Clear();
-  if (proxy.ok()) {
-    proxy_ = *std::move(proxy);
-    return {};
-  }
+  if (proxy.ok()) return {};
   const bool has_kubectl = proxy.error().code() != Code::kNotFound;
-  if (needs_kubectl) {
-    if (has_kubectl) return proxy.error();
+  if (!choice.flags.given.empty()) {
+    if (has_kubectl) return proxy;
     return Error(Code::kNotFound, fmt::format("{} needs kubectl in PATH",
                                               Split(choice.flags.given.front(), '=').front()));
   }
+  Status direct = ConnectDirectly(files, choice.context);
+  if (has_kubectl && !direct.ok() && direct.error().code() == Code::kUnsupported) return proxy;
+  return direct;
+}
 
-  kubeconfig_ = {
-      .files = {files.begin(), files.end()}, .context = choice.context, .run_exec = true};
-  const bool in_pod = choice.flags.given.empty() && config::ProcessEnv("KUBERNETES_SERVICE_HOST") &&
+// Newer releases of kubectl pass their own path in KUBECTL_PATH. If that program fails, the next
+// one is tried: the path can be that of a multi-call binary, and users' scripts set the variable
+// too.
+Status ApiRoute::StartProxy(bool patches) {
+  Error failure(Code::kNotFound, "kubectl is not in PATH");
+  for (const std::string& program :
+       std::vector<std::string>{EnvOrEmpty("KUBECTL_PATH"), "kubectl", "oc"}) {
+    if (program.empty()) continue;
+    auto proxy = KubectlProxy::Start(program, progress_, flags_, patches);
+    if (proxy.ok()) {
+      transport_ = *std::move(proxy);
+      program_ = program;
+      through_kubectl_ = true;
+      return {};
+    }
+    if (proxy.error().code() == Code::kNotFound) continue;
+    if (failure.code() == Code::kNotFound || program == "kubectl") {
+      failure = proxy.error();
+      program_ = program;
+    }
+  }
+  return failure;
+}
+
+Status ApiRoute::ConnectDirectly(const std::vector<std::string>& files,
+                                 const std::string& context) {
+  const bool in_pod = flags_.given.empty() && config::ProcessEnv("KUBERNETES_SERVICE_HOST") &&
                       std::ranges::none_of(files, [](const std::string& file) {
                         std::error_code ignored;
                         return std::filesystem::exists(file, ignored);
                       });
-  auto access =
-      in_pod ? kube::AccessOfPod(config::ProcessEnv) : kube::AccessOfKubeconfig(kubeconfig_);
-  if (access.ok()) {
-    access_ = *std::move(access);
-    return {};
+  kube::KubeconfigChoice kubeconfig{.context = context, .run_exec = true};
+  if (!in_pod) kubeconfig.files.assign(files.begin(), files.end());
+  NDP_TRY(transport_, platform::ConnectWithoutKubectl(kubeconfig));
+  if (!EnvOrEmpty("HTTPS_PROXY").empty() || !EnvOrEmpty("https_proxy").empty()) {
+    fmt::print(stderr,
+               "kubectl ndp: ignoring HTTPS_PROXY and connecting directly to {}; to use the proxy, "
+               "put a working kubectl or oc in PATH\n",
+               Printable(access().address()));
   }
-  if (access.error().code() != Code::kUnsupported) return access.error();
-  if (has_kubectl) return proxy.error();
-  return Error(Code::kUnsupported, access.error().message() + ", or put kubectl in PATH");
+  return {};
 }
 
-std::unique_ptr<kube::ApiClient> ApiRoute::NewClient(Duration limit, int retries) {
-  kube::ApiClient::Carrier carrier;
-  if (proxy_) {
-    carrier = [this, limit](const kube::ApiRequest& request, kube::ApiClient::Done done) {
-      return proxy_->Send(request, limit, std::move(done));
-    };
-  }
-  return std::make_unique<kube::ApiClient>(
-      loop_, clock_, access(),
-      kube::ApiClient::Limits{
-          .per_second = 0, .answer = limit, .compressed = true, .retries = retries},
-      std::move(carrier));
+void ApiRoute::RunOnce(Duration longest) {
+  transport_->RunOnce(std::min(longest, Progress::kRefreshPeriod));
+  if (after_wait_) after_wait_();
+  progress_.Refresh();
 }
 
 Error ApiRoute::ExecKubectl(std::vector<std::string> args) {
-  proxy_.reset();
+  transport_.reset();
   args.insert(args.begin(), flags_.given.begin(), flags_.given.end());
-  std::string name = "kubectl";
-  std::vector<char*> argv = {name.data()};
-  for (std::string& arg : args) argv.push_back(arg.data());
-  argv.push_back(nullptr);
-  sigset_t none;
-  sigemptyset(&none);
-  os::RestoreSignals(none);
-  execvp(argv[0], argv.data());
-  if (errno == ENOENT) return {Code::kNotFound, "this command needs kubectl in PATH"};
-  return ErrnoError(errno, "start kubectl");
+  const int error = ExecProgram(program_, std::move(args));
+  if (error == ENOENT) return {Code::kNotFound, "this command needs kubectl in PATH"};
+  return ErrnoError(error, "start " + program_);
 }
 
 bool ApiRoute::LogInAgain() {
-  if (!access().login_command) return false;
-  if (proxy_) return true;  // kubectl has done it when it saw the 401
   progress_.Clear();
-  auto renewed = kube::AccessOfKubeconfig(kubeconfig_);
-  if (!renewed.ok() || renewed->address() != access_.address()) return false;
-  access_ = *std::move(renewed);
-  return true;
+  return transport_->LogInAgain();
 }
 
 }  // namespace ndp::kubectl

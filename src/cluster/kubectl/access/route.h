@@ -1,19 +1,19 @@
 // The way to the API server: through kubectl, or without kubectl by our own client.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/result.h"
 #include "kube/api_access.h"
-#include "kube/api_client.h"
+#include "kube/api_message.h"
 #include "kubectl/access/flags.h"
 #include "kubectl/access/progress.h"
-#include "kubectl/access/proxy.h"
-#include "os/event_loop.h"
-#include "os/unique_fd.h"
+#include "kubectl/access/transport.h"
 
 namespace ndp::kubectl {
 
@@ -25,29 +25,37 @@ struct RouteChoice {
 
 class ApiRoute {
  public:
-  ApiRoute(os::EventLoop& loop, Progress& progress) : loop_(loop), progress_(progress) {}
-  Status Open(RouteChoice choice);
+  explicit ApiRoute(Progress& progress) : progress_(progress) {}
+  // Must succeed before the other calls.
+  Status Open(const RouteChoice& choice);
 
-  const kube::ApiAccess& access() const { return proxy_ ? proxy_->access() : access_; }
-  bool through_kubectl() const { return proxy_ != nullptr; }
-  bool compressed() const { return proxy_ == nullptr || proxy_->compressed(); }
-  std::unique_ptr<kube::ApiClient> NewClient(Duration limit, int retries);
-  // After a 401. Returns whether a new client has new credentials.
+  bool through_kubectl() const { return through_kubectl_; }
+  bool compressed() const { return flags_.AllowCompression(); }
+
+  // These four are described in Transport.
+  const kube::ApiAccess& access() const { return transport_->access(); }
+  void Send(kube::ApiRequest request, RequestLimits limits, Transport::Done done) {
+    transport_->Send(std::move(request), limits, std::move(done));
+  }
+  void RunOnce(Duration longest = Duration::max());
   bool LogInAgain();
+
+  // RunOnce calls it after each wait, several times a second. May be null.
+  void set_after_wait(std::function<void()> callback) { after_wait_ = std::move(callback); }
   // Replaces this process by kubectl, for the same cluster and user. Returns only if that fails.
   Error ExecKubectl(std::vector<std::string> args);
 
  private:
-  std::string Rereadable(const std::string& file);
+  // kNotFound: there is neither kubectl nor oc.
+  Status StartProxy(bool patches);
+  Status ConnectDirectly(const std::vector<std::string>& files, const std::string& context);
 
-  os::EventLoop& loop_;
   Progress& progress_;
-  SystemClock clock_;
-  std::vector<os::UniqueFd> copies_;
   KubectlFlags flags_;
-  kube::KubeconfigChoice kubeconfig_;
-  kube::ApiAccess access_;
-  std::unique_ptr<KubectlProxy> proxy_;
+  std::string program_ = "kubectl";
+  bool through_kubectl_ = false;
+  std::unique_ptr<Transport> transport_;
+  std::function<void()> after_wait_;
 };
 
 }  // namespace ndp::kubectl

@@ -22,7 +22,6 @@
 #include "kubectl/move/move_step.h"
 #include "kubectl/print.h"
 #include "kubectl/quotas.h"
-#include "os/process.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
@@ -73,11 +72,13 @@ bool UserAgrees() {
   return EqualsIgnoreCase(Trim(line), "y") || EqualsIgnoreCase(Trim(line), "yes");
 }
 
+volatile std::sig_atomic_t received_signal = 0;
+void RecordSignal(int signal) { received_signal = signal; }
+
 class Mover {
  public:
-  Mover(os::EventLoop& loop, ApiRoute& route, Cluster& cluster, const MoveOptions& options,
-        Duration limit)
-      : loop_(loop), route_(route), cluster_(cluster), options_(options), limit_(limit) {}
+  Mover(ApiRoute& route, Cluster& cluster, const MoveOptions& options, Duration limit)
+      : route_(route), cluster_(cluster), options_(options), limit_(limit) {}
 
   Result<int> Run() {
     NDP_TRY(const std::vector<std::string> names, ChooseNodes());
@@ -280,16 +281,19 @@ class Mover {
 
   Status Move(const std::string& name) {
     // The terminal also ends kubectl, so there is no way left to change the node.
-    const auto on_signal = [&](int signal) {
-      return loop_.OnSignal(signal, [this, &name, signal] {
-        fmt::print(stderr, "\n{}: interrupted{}\n", name, unfinished_ ? HowToGoOn(name) : "");
-        std::_Exit(128 + signal);
-      });
+    const auto exit_if_interrupted = [this, &name] {
+      if (received_signal == 0) return;
+      fmt::print(stderr, "\n{}: interrupted{}\n", name, unfinished_ ? HowToGoOn(name) : "");
+      std::_Exit(128 + received_signal);
     };
-    const sigset_t mask = os::BlockSignals({SIGINT, SIGTERM});
-    const os::EventLoop::Handle interrupt = on_signal(SIGINT), terminate = on_signal(SIGTERM);
+    const auto on_interrupt = std::signal(SIGINT, RecordSignal);
+    const auto on_terminate = std::signal(SIGTERM, RecordSignal);
+    route_.set_after_wait(exit_if_interrupted);
     Status status = TakeSteps(name);
-    os::RestoreSignals(mask);
+    route_.set_after_wait(nullptr);
+    std::signal(SIGINT, on_interrupt);
+    std::signal(SIGTERM, on_terminate);
+    exit_if_interrupted();
     if (status.ok() || !unfinished_) return status;
     return Error(status.error().code(), status.error().message() + HowToGoOn(name));
   }
@@ -361,20 +365,20 @@ class Mover {
     const bool before = std::exchange(unfinished_, true);  // the answer may get lost
     cordoned_ = cordoned_ || patch.At("spec").At("unschedulable").AsBool() == true;
     std::optional<kube::ApiResponse> answer;
-    const auto client = route_.NewClient(limit_, 2);
-    client->Send({.method = kube::ApiRequest::Method::kPatch,
-                  .path = fmt::format("{}?fieldManager={}", NodePath(name), kMoveManager),
-                  .body = patch},
-                 [&answer](kube::ApiResponse got) { answer = std::move(got); });
-    while (!answer) loop_.RunOnce();
+    route_.Send({.method = kube::ApiRequest::Method::kPatch,
+                 .path = fmt::format("{}?fieldManager={}", NodePath(name), kMoveManager),
+                 .body = patch},
+                {.answer = limit_, .retries = 2},
+                [&answer](kube::ApiResponse got) { answer = std::move(got); });
+    while (!answer) route_.RunOnce();
     if (answer->status >= 400 && answer->status < 500) unfinished_ = before;
     return StatusOf(*answer, "change the node");
   }
 
   void Pause(Duration time) {
-    bool over = false;
-    const os::EventLoop::Handle timer = loop_.After(time, [&over] { over = true; });
-    while (!over) loop_.RunOnce();
+    const SystemClock clock;
+    const MonoTime end = clock.Now() + time;
+    for (MonoTime now = clock.Now(); now < end; now = clock.Now()) route_.RunOnce(end - now);
   }
 
   std::string_view ApiText() const {
@@ -389,7 +393,6 @@ class Mover {
         options_.to == kDraApiName ? kDevicePluginApiName : kDraApiName);
   }
 
-  os::EventLoop& loop_;
   ApiRoute& route_;
   Cluster& cluster_;
   const MoveOptions& options_;
@@ -432,9 +435,9 @@ Status MoveOptions::Check() {
   return invalid("--timeout must be more than 0; expected e.g. 5m");
 }
 
-Result<int> MoveNodes(os::EventLoop& loop, ApiRoute& route, Cluster& cluster,
-                      const MoveOptions& options, Duration limit) {
-  return Mover(loop, route, cluster, options, limit).Run();
+Result<int> MoveNodes(ApiRoute& route, Cluster& cluster, const MoveOptions& options,
+                      Duration limit) {
+  return Mover(route, cluster, options, limit).Run();
 }
 
 }  // namespace ndp::kubectl

@@ -9,7 +9,6 @@
 #include "base/result.h"
 #include "kubectl/access/cluster.h"
 #include "kubectl/access/route.h"
-#include "os/event_loop.h"
 
 namespace ndp::kubectl {
 
@@ -25,7 +24,7 @@ struct MoveOptions {
 };
 
 // Returns the exit status. `limit`: for each request that changes a node.
-Result<int> MoveNodes(os::EventLoop& loop, ApiRoute& route, Cluster& cluster,
-                      const MoveOptions& options, Duration limit);
+Result<int> MoveNodes(ApiRoute& route, Cluster& cluster, const MoveOptions& options,
+                      Duration limit);
 
 }  // namespace ndp::kubectl
