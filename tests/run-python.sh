@@ -3,6 +3,8 @@
 # `make test`). Arguments go to pytest: `-k fence`, or files if not all of them. Most of a test is waiting,
 # so there are four at a time for each processor (NDP_TEST_JOBS).
 set -euo pipefail
+# shellcheck source=tests/arguments.sh
+source "$(dirname "$0")/arguments.sh"
 cd -P "$(dirname "$0")/.."
 # shellcheck source=tools/environment.sh
 source tools/environment.sh
@@ -12,7 +14,7 @@ export NDP_BIN_DIR
 # Debian's abseil was built without ASan: its containers and ours disagree on annotations.
 export ASAN_OPTIONS="detect_container_overflow=0:${ASAN_OPTIONS:-}"
 tests/setup-venv.sh
-[[ " $*" == *" tests/"* ]] || set -- tests/integration tests/python "$@"
+$names_tests || set -- tests/integration tests/python "$@"
 # The browser and NVIDIA's real libraries need more of the machine. They are not a part of `make test`.
 if [[ " $*" != *" tests/page"* && " $*" != *" tests/driver"* ]]; then
   isolate=tests/isolate.sh

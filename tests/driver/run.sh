@@ -6,6 +6,8 @@
 # Tests with real containers need the programs of `make go-programs`.
 # The real libcuda creates device nodes, so the tests get their own /dev. That needs root.
 set -euo pipefail
+# shellcheck source=tests/arguments.sh
+source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 
 if [[ -z ${NDP_PRIVATE_DEV:-} ]]; then
@@ -38,7 +40,7 @@ for device in null:3 zero:5 random:8 urandom:9; do mknod -m 0666 "/dev/${device%
 mkdir -m 1777 /dev/shm
 ln -s /proc/self/fd /dev/fd
 
-[[ " $*" == *" tests/"* ]] || set -- tests/driver "$@"
+$names_tests || set -- tests/driver "$@"
 # These tests wait even more than others.
 export NDP_TEST_JOBS=${NDP_TEST_JOBS:-$(($(nproc) * 6))}
 # No exec: this shell reaps orphans, and all remaining processes end with it.

@@ -7,6 +7,8 @@
 # Without a Go toolchain, or without the rights it takes, it says so and skips; with CI=true that
 # is a failure. The host stays as it is: own mounts, process ids, network and control groups.
 set -euo pipefail
+# shellcheck source=tests/arguments.sh
+source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 
 readonly least_go=1.26
@@ -41,7 +43,7 @@ tests/setup-venv.sh
 tests/e2e/clients.sh
 tools/kubectl.sh >/dev/null  # now, because the tests have no network
 make --silent build/docker-registry build/promtool
-[[ "${1:-}" == tests/* ]] || set -- tests/e2e "$@"
+$names_tests || set -- tests/e2e "$@"
 
 # Clean up after runs that were killed. The names contain their process ids.
 for folder in /tmp/ndp-e2e.*; do

@@ -2,6 +2,8 @@
 # Tests the release build with hundreds of restarts, reloads and driver sessions, and with the
 # largest list. Also checks how fast the plugin stops.
 set -euo pipefail
+# shellcheck source=tests/arguments.sh
+source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/release/bin}"
 tests/setup-venv.sh
@@ -11,4 +13,5 @@ if [ $# -eq 0 ]; then NDP_STOP_WITHIN_S=2 "${pytest[@]}" tests/integration/test_
 # The random rounds mostly wait, so more of them run at once than there are processors.
 # Lengths differ much, so the long tests come first, and `loadgroup` hands out one test at a time.
 mapfile -t others < <(find tests/soak -name 'test_*.py' ! -name test_soak.py | sort)
-exec "${pytest[@]}" -n 8 --dist=loadgroup tests/soak/test_soak.py "${others[@]}" "$@"
+$names_tests || set -- tests/soak/test_soak.py "${others[@]}" "$@"
+exec "${pytest[@]}" -n 8 --dist=loadgroup "$@"

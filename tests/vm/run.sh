@@ -5,6 +5,8 @@
 # It tests the image and the .deb of `make native-dist`. NDP_BIN_DIR has the simulator; the default is the
 # release build's. The host stays as it is: own mounts, process ids and network.
 set -euo pipefail
+# shellcheck source=tests/arguments.sh
+source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 
 fail() {
@@ -31,10 +33,11 @@ NDP_KUBECTL=$(tools/kubectl.sh)
 rm -rf build/vm/run
 mkdir build/vm/run
 export NDP_KUBECTL NDP_TEST_SLOWDOWN=4
+$names_tests || set -- tests/vm "$@"
 
 # All remaining processes end with the inner shell.
 # shellcheck disable=SC2016  # it expands them
 exec setpriv --pdeathsig KILL unshare --mount --pid --net --fork --kill-child --mount-proc bash -ec '
   mount -t tmpfs ndp-vm /run
   ip link set lo up
-  build/venv/bin/python -m pytest -q --durations=8 tests/vm "$@" || exit' tests/vm/run.sh "$@"
+  build/venv/bin/python -m pytest -q --durations=8 "$@" || exit' tests/vm/run.sh "$@"
