@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [demo|build|dev|arm64|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
+# Usage: tools/install-deps.sh [demo|build|dev|arm64|format|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
 #        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
 #        tools/install-deps.sh --libraries              prints the libraries that the programs link
 #
@@ -31,6 +31,7 @@ for purpose in "${@:-build}"; do
       dpkg-query --admindir="$sysroot/var/lib/dpkg" -W "${libraries[@]}" "${test_libraries[@]}" >/dev/null 2>&1 ||
         "$(dirname "$0")/unpack-debs.sh" arm64 "$sysroot" "${libraries[@]}" "${test_libraries[@]}"
       ;;
+    format) packages+=(clang-format-19) ;;
     lint) packages+=("${build[@]}" clang-19 clang-22 clang-tidy-22 clang-format-19 shellcheck) ;;
     release) packages+=(strace binutils groff-base) ;;
     package) packages+=(rpm file) ;;

@@ -1,19 +1,14 @@
 #!/usr/bin/env bash
-# ruff and shellcheck over the files that were added after 3f2e651, and mypy over the Python among them
-# that is not a test. Older files were written without these checks.
+# ruff and shellcheck over the files that are not in tools/lint-exempt.txt, and mypy over the Python among them
+# that is not a test.
 # Usage: tools/lint-scripts.sh [go]     go: go vet instead, which first compiles much of Kubernetes
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/go-flags.sh
 
-readonly base=3f2e651
-if ! git cat-file -e "$base^{commit}" 2>/dev/null; then
-  echo "lint: commit $base is not in this checkout; run git fetch --unshallow" >&2
-  exit 1
-fi
 added() {
-  git diff --name-only --find-renames --diff-filter=A "$base" -- "$@"
-  git ls-files --others --exclude-standard -- "$@"
+  git ls-files --cached --others --exclude-standard -- "$@" |
+    { grep -vxF -f tools/lint-exempt.txt -f <(git ls-files --deleted) || true; }
 }
 
 if [[ ${1:-} == go ]]; then

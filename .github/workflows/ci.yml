@@ -33,7 +33,6 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0  # the linters compare with an older commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v5
