@@ -1,6 +1,7 @@
 # `make demo` shows what the program does. If you change it, run `make check` after each edit and
 # `make test` before a commit. `make help` lists the rest. The targets demo, gpu-test, kubectl-ndp, check
 # and test work on any Linux (tools/configure.sh). The others install the Debian packages they need (as root, by apt).
+# On macOS, make 3.81 must be able to read this file and .ci/targets.mk.
 
 PREFIX ?= /usr
 DESTDIR ?=
@@ -82,17 +83,21 @@ gpu-test:  ## builds ndp, and tests this machine's real GPUs with it (docs/selft
 	tools/build.sh demo -j $(JOBS) --target ndp
 	@tools/gpu-test.sh build/demo/bin/ndp build/recordings
 
-kubectl-ndp:  ## the plugin for kubectl, for this machine: build/demo/bin/kubectl-ndp
+kubectl-ndp:  ## the plugin for kubectl, for this Linux machine or Mac: build/demo/bin/kubectl-ndp
+ifeq ($(shell uname -s),Darwin)
+	tools/portable-plugin.sh
+	@mkdir -p build/demo/bin && ln -sf ../../portable/bin/kubectl-ndp build/demo/bin
+else
 	@tools/configure.sh demo
 	tools/build.sh demo -j $(JOBS) --target ndp-kube
+endif
 	@echo 'To use it: export PATH="$(CURDIR)/build/demo/bin:$$PATH"'
 
 bench: build  ## measurements; a bad number does not fail it; OTHER=<binary> adds a second column
 	bench/run.sh
 
 format:  ## clang-format over the whole tree
-	tools/install-deps.sh lint
-	git ls-files '*.h' '*.cc' | xargs clang-format-19 -i
+	tools/format.sh -i
 
 lint: lint-quick tidy vet  ## all linters
 

@@ -101,6 +101,25 @@ debian13-test:  ## the demo of the last commit in a new Debian 13 system (as roo
 debian11-test:  ## the demo and the selftest in Debian 11, built from conda-forge by an ordinary user (needs micromamba and root)
 	tools/in-debian.sh --user bullseye tests/first-commands.sh
 
+.PHONY: portable-build portable-test macos-test workflow-lint
+portable-build: deps
+	JOBS=$(JOBS) tools/portable-plugin.sh $${CI:+-DNDP_WERROR=ON}
+
+portable-test: build portable-build  ## the tests of kubectl ndp with the configuration for macOS, built for Linux
+	tests/portable/run.sh
+
+macos-test: portable-build build/zig/bin/zig  ## the same sources compile for macOS, and its release step works (needs micromamba)
+	/usr/bin/python3 -m pytest -q tests/portable/test_macos_*.py
+
+build/zig/bin/zig:
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$(CURDIR)/build/zig" zig=0.15.2
+
+workflow-lint: build/actionlint  ## actionlint (needs micromamba)
+	build/actionlint
+
+build/actionlint:
+	tools/conda-program.sh actionlint=1.7.12 actionlint $@ || { echo "$@ needs micromamba" >&2; exit 1; }
+
 # Fills Go's cache with what only the older kubelet needs.
 conformance-build:
 	. tests/go-flags.sh && go list -C tests/conformance -modfile=kubelet-1.34.mod -tags=kubelet134 -export -deps -test . >/dev/null
@@ -213,7 +232,7 @@ fuzz: fuzz-build  ## a short run of each fuzzer; SECONDS_EACH=600 for a long one
 
 lint-quick:  ## clang-format, ruff, mypy and shellcheck
 	tools/install-deps.sh lint
-	git ls-files '*.h' '*.cc' | xargs clang-format-19 --dry-run -Werror; format=$$?; \
+	tools/format.sh --dry-run -Werror; format=$$?; \
 	  tools/lint-scripts.sh && exit $$format
 
 tidy:  ## clang-tidy over the whole tree, or over PATHS

@@ -78,7 +78,7 @@ def write_krew_manifest(platforms: list[dict[str, Any]]) -> None:
             "version": f"v{VERSION}",
             "shortDescription": "Show a cluster's NVIDIA GPUs and their faults",
             "description": "Shows the GPUs of the nodes that run ndp, their faults, and why a pod gets no GPU.",
-            "caveats": "It needs glibc 2.34 or later.",
+            "caveats": "It needs glibc 2.34 or later on Linux, or macOS 14 or later.",
             "platforms": platforms,
         },
     }, sort_keys=False))  # fmt: skip

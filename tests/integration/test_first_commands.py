@@ -100,6 +100,21 @@ def test_another_c_library_is_refused_at_once(system, getconf):
     assert "glibc 2.28" in system.run("tools/configure.sh", "demo", status=1) and not system.installers()
 
 
+def test_a_mac_builds_only_the_plugin_and_needs_neither_bash_nor_gnu_tools(system):
+    for name in set(BASICS.split()) - {"dirname", "echo", "grep", "mkdir"}:
+        (system.folder / "bin" / name).unlink()
+    (system.folder / "bin/ln").symlink_to(shutil.which("ln"))
+    system.has("uname", "echo Darwin")
+    make = shutil.which("make"), "kubectl-ndp"
+    assert "brew install cmake ninja\n" in system.run(*make, status=2)
+    system.has("brew", "echo /brew")
+    system.has("ninja")
+    system.has("cmake", "mkdir -p build/portable/bin && : >build/portable/bin/kubectl-ndp")
+    assert "build/demo/bin" in system.run(*make, "CONDA_PREFIX=/conda", "JOBS=3")
+    assert re.search(r"-DNDP_PORTABLE=ON .*_PREFIX_PATH=/conda;/brew\ncmake --build \S+ -j3\n", system.calls)
+    assert (system.clone / "build/demo/bin/kubectl-ndp").exists()
+
+
 def test_the_environment_is_made_again_only_after_a_failure_or_a_new_list(system):
     system.describe("rocky 9")
     system.has("conda", "mkdir build/conda; exit 1")
