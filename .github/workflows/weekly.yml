@@ -9,8 +9,12 @@ permissions:
 
 jobs:
   release-tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [dra, clusters, packages, sanitizers, soak, systems, guest]
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 180
     container:
       image: debian:12
       # The tests make namespaces and control groups, and start containers.
@@ -22,7 +26,6 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v5
@@ -33,4 +36,4 @@ jobs:
         with:
           init-shell: none
           generate-run-shell: false
-      - run: .ci/release
+      - run: .ci/release ${{ matrix.part }}

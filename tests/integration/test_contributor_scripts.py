@@ -1,0 +1,75 @@
+"""What the scripts for tests, linters and CI decide. Stand-ins print the commands that would take long."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from support import ROOT
+
+
+@pytest.fixture
+def clone(tmp_path):
+    """It has no history, like a shallow clone."""
+    for name in "tools", ".ci":
+        shutil.copytree(ROOT / name, tmp_path / name)
+    (tmp_path / "tests/integration").mkdir(parents=True)
+    (tmp_path / "tests/integration/test_use.py").touch()
+    for name in "Makefile", "tests/run-python.sh", "tests/arguments.sh", "tests/go-flags.sh":
+        shutil.copy(ROOT / name, tmp_path / name)
+    stand_in(tmp_path, "tests/setup-venv.sh", "tools/install-deps.sh", "tools/kubectl.sh")
+    run(tmp_path, "git init -q")
+    return tmp_path
+
+
+def stand_in(clone, *names):
+    for name in names:
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        (clone / name).write_text('#!/bin/sh\necho "${0##*/}" "$@"\n')
+        (clone / name).chmod(0o755)
+
+
+def run(clone, command, status=0):
+    done = subprocess.run(["bash", "-c", command], cwd=clone, env={"PATH": f"{clone}/bin:/usr/bin:/bin"},
+                          capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("command", "passed"), [
+    ("tests/run-python.sh ./tests/integration/test_use.py", "tests/integration/test_use.py"),
+    ("tests/run-python.sh -x $PWD/tests/integration/test_use.py::a[b/c]", "-x tests/integration/test_use.py::a[b/c]"),
+    ("cd tests/integration; ../run-python.sh test_use.py", "tests/integration/test_use.py"),
+    ("cd tests; ./run-python.sh tests/integration/", "tests/integration"),
+    ("tests/run-python.sh -k tools", "tests/integration tests/python -k tools"),
+    ("tests/run-python.sh --ignore tests/integration", "tests/integration tests/python --ignore tests/integration"),
+    ("tests/run-python.sh", "tests/integration tests/python")])
+def test_only_the_named_tests_run(clone, command, passed):
+    stand_in(clone, "tests/isolate.sh")
+    assert re.search(r" -n \d+ (?:--dist\S+ )?(.*)", run(clone, command))[1] == passed
+
+
+def test_format_covers_new_files_and_installs_no_linter(clone):
+    stand_in(clone, "bin/clang-format-19")
+    run(clone, "touch old.cc deleted.cc; git add *.cc; rm deleted.cc; touch new.h other.h; echo other.h >.gitignore")
+    assert run(clone, "make -s format") == "clang-format-19 -i new.h old.cc\n"
+
+
+def test_the_linters_need_no_history(clone):
+    stand_in(clone, "bin/shellcheck", "bin/go", *(f"build/venv/bin/{name}" for name in ("pip", "ruff", "mypy")))
+    said = run(clone, "touch old.py new.py; git add .; echo old.py >>tools/lint-exempt.txt; tools/lint-scripts.sh")
+    assert re.search(r"ruff check .*new\.py", said) and "old.py" not in said
+
+
+def test_the_parts_of_the_workflow_add_up_to_the_release_tests(clone):
+    def stages(part):
+        return set(re.findall(r"^== (\S+): make", run(clone, f".ci/release {part}"), re.MULTILINE))
+
+    stand_in(clone, "bin/make", "bin/sleep", "tools/linked-libraries.sh", ".ci/count.py")
+    (job,) = yaml.safe_load((ROOT / ".github/workflows/weekly.yml").read_text())["jobs"].values()
+    shared = {"build", "go-programs"}
+    in_parts = [stage for part in job["strategy"]["matrix"]["part"] for stage in stages(part) - shared]
+    assert "vm-test" in in_parts and sorted(in_parts) == sorted(stages("") - shared)
+    assert "expected any of: dra " in run(clone, ".ci/release gest", status=2)
