@@ -41,6 +41,7 @@ spec:
         - {name: NVIDIA_DRIVER_CAPABILITIES, value: utility}
         - {name: LISTEN_ADDRESS, value: ":9440"}
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        terminationMessagePolicy: FallbackToLogsOnError
         ports:
         - {name: http, containerPort: 9440}
         readinessProbe:
@@ -48,9 +49,9 @@ spec:
           timeoutSeconds: 5
         resources:
           requests: {cpu: 10m, memory: 64Mi}
-          # With room for `ndp selftest --record`.
+          # With room for `ndp selftest --observer-report`.
           limits: {memory: 256Mi}
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
+          # No readOnlyRootFilesystem: with it, NVIDIA's hooks fail under crun before 1.28.
           capabilities: {drop: [ALL]}

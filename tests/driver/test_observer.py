@@ -1,6 +1,7 @@
 """`ndp observe` as an ordinary user on the real NVML."""
 
 import functools
+import json
 import os
 import pathlib
 import re
@@ -9,8 +10,13 @@ import subprocess
 from unittest import mock
 
 import pytest
+import yaml
 
-from support.realnvml.machine import RELEASE, SLOW_BRANCHES, WORK, uuid
+from support import ROOT
+from support.containers.hard_images import CRUN
+from support.realnvml import images, isolation
+from support.realnvml.containers import HOOK, TOOLKIT_CONFIG, install_toolkit
+from support.realnvml.machine import RELEASE, SLOW_BRANCHES, WORK, uuid, write
 from support.sim.node import BIN, eventually
 from support.sim.observer import Observer
 
@@ -74,3 +80,42 @@ def test_it_sees_an_xid_and_blames_no_gpu_that_it_cannot_open(machine, branch):
     observer.until_states("needs a reset", GOOD, PARTLY)
     assert {each["gpu"] for each in observer.conditions(blocks=True)} == {uuid(0)}
     assert len(observer.conditions(reason="PartlyObserved")) == 2
+
+
+def test_the_manifests_container_starts_with_crun_under_nvidias_runtime(machine):
+    pod = yaml.safe_load((ROOT / "deploy/ndp-observe.yaml").read_text())["spec"]["template"]["spec"]
+    (container,), user = pod["containers"], pod["securityContext"]["runAsUser"]
+    machine.boot("550", 1)
+    install_toolkit()
+    subprocess.run(["ldconfig", "-X"], check=True)
+    # crun does not work with a mix of cgroup v1 and v2, so it gets none.
+    write("/usr/bin/crun", "#!/bin/sh\nmount -t tmpfs none /sys/fs/cgroup\n"
+          f'exec {CRUN} --cgroup-manager=disabled "$@"\n').chmod(0o755)
+    write(TOOLKIT_CONFIG, TOOLKIT_CONFIG.read_text().replace("mode =", 'runtimes = ["crun"]\nmode ='))
+    root, log = WORK / "bundle/rootfs", WORK / "observer.log"
+    root.mkdir(parents=True)
+    subprocess.run(["tar", "-xC", root], input=images.make_layer(WORK / "image"), check=True)
+    env = [f"{each['name']}={each.get('value', 'n1')}" for each in container["env"]]
+    write(root.parent / "config.json", json.dumps({
+        "ociVersion": "1.0.2", "hooks": {"prestart": [{"path": str(HOOK)}]},
+        "root": {"path": str(root), "readonly": container["securityContext"].get("readOnlyRootFilesystem", False)},
+        "process": {"cwd": "/", "args": container["command"], "user": {"uid": user, "gid": user},
+                    "noNewPrivileges": True, "capabilities": {}, "env": ["PATH=/usr/bin", *env]},
+        "mounts": [{"destination": f"/{path}", "type": kind, "source": kind, "options": options}
+                   for path, kind, options in (("proc", "proc", []), ("dev", "tmpfs", []), ("sys", "sysfs", ["ro"]))],
+        "linux": {"namespaces": [{"type": "mount"}, {"type": "pid"}], "cgroupsPath": f"{isolation.cgroup}/observer"}}))
+    with log.open("a") as output:
+        for command in ["create", "--bundle", root.parent], ["start"]:
+            subprocess.run(["nvidia-container-runtime", *command, "observer"], stdin=subprocess.DEVNULL, stdout=output,
+                           stderr=output, check=True)
+    eventually(lambda: "GPUs found count=1" in log.read_text(), "the observer finds its GPU")
+
+
+@pytest.mark.parametrize("branch", SLOW_BRANCHES)
+def test_it_names_the_permission_for_device_nodes_of_a_group(machine, branch):
+    node = machine.boot(branch, gpus=1, fixed_nodes=True).node()
+    for name in "nvidiactl", "nvidia0":
+        os.chmod(f"/dev/{name}", 0o660)
+    observer = observe(node)
+    (condition,) = eventually(lambda: observer.conditions(reason="DriverUnavailable"), "it has tried the driver")
+    assert "Insufficient Permissions" in condition["message"] and "supplementalGroups" in condition["nextStep"]

@@ -1,15 +1,19 @@
 """`ndp observe` beside another plugin, and `kubectl ndp observe`."""
 
+import gzip
 import json
+import os
 import re
 import socket
+import subprocess
 
 import pytest
 
 from support.api.fleet import READY, fleet
 from support.sim.container import PLUGINS, Containers
-from support.sim.node import GPU, LASTING, LIMIT_S, eventually, quick
-from support.sim.observer import Observer
+from support.sim.node import BIN, GPU, LASTING, LIMIT_S, eventually, quick
+from support.sim.observer import Observer, warn_often
+from support.sim.record import read, replay
 
 __all__ = ["fleet"]
 
@@ -152,27 +156,120 @@ def test_without_the_driver_it_names_nvidias_runtime(node, fleet):
     assert "NVIDIA's container runtime" in fleet.run("observe", "-n", "watch")
 
 
+@pytest.mark.parametrize(("error", "advice"), [("no-permission", "supplementalGroups"), ("unknown", "nvidia-smi")])
+def test_a_driver_that_is_present_needs_no_runtime_class(node, error, advice):
+    node.up("pcie-t4")
+    node.sim(f"function --function nvmlInitWithFlags --error {error}")
+    observer = Observer(node)
+    (condition,) = eventually(lambda: observer.conditions(reason="DriverUnavailable"), "it has tried the driver")
+    assert advice in condition["nextStep"] and "runtimeClassName" not in condition["nextStep"]
+
+
+@pytest.mark.parametrize("recovery", [True, False])
+def test_no_advice_needs_the_plugin(node, recovery):
+    node.up("dgx-h100")
+    observer = Observer(node, config=quick(recovery={"enabled": recovery, "holdOff": "1h"}))
+    observer.until_states(*[GOOD] * 8)
+    node.await_events()
+    for gpu, xid in enumerate([48, 62, 74, 95, 119, 79]):
+        node.xid(gpu, xid)
+    node.sim("set --gpu 6 --remap-pending 1")
+    node.sim("set --gpu 7 --unrepairable 1")
+    eventually(lambda: {each.get("index") for each in observer.conditions()} >= set(range(8)), "all have a finding")
+    assert not re.search(NDP_COMMAND, json.dumps(observer.status()))
+    assert re.search("pods.*stop.*observer.*--gpu-reset.*reboot", observer.conditions(reason="Xid48")[0]["nextStep"])
+
+
+def test_a_fault_that_has_cleared_is_listed_after_200_warnings(node, fleet):
+    def printed(status):
+        add_observer(fleet, "n1", status)
+        return " ".join(fleet.run("observe", "-n", "watch").split())
+
+    node.up("dgx-h100")
+    fleet.add_node("n1")
+    observer = Observer(node, config=quick())
+    start = observer.until_states(*[GOOD] * 8)
+    assert f"n1: no findings; observed since {start['history']['since'][:19]}Z" in printed(start)
+    assert "keeps no history" in printed(start | {"history": None})
+    node.sim("set --gpu 0 --temperature 120")
+    hot = observer.until_states("too hot", *[GOOD] * 7)
+    node.sim("set --gpu 0 --temperature 40")
+    cooled = observer.until_states(*[GOOD] * 8)
+    warn_often(node, 8, observer.status)
+    text = printed(observer.status())
+    fault, *warnings = json.loads(fleet.run("observe", "-n", "watch", "-o", "json"))["nodes"][0]["history"]["findings"]
+    assert start["time"] <= fault["first"] <= hot["time"] <= fault["last"] <= cooled["time"]
+    times = f"first {fault['first'][:19]}Z, last {fault['last'][:19]}Z"
+    assert f"GPU 0: would have withheld: {fault['message']} {times}" in text
+    assert [each["count"] for each in warnings] == [25] * 8 and text.count("would have warned") == 8
+
+
+def test_the_report_has_the_recording_and_the_xids_without_names(node):
+    def run(address, *more):
+        return subprocess.run(
+            [BIN / "ndp", "selftest", "--observer-report", f"--host-root={node.root}", *more,
+             f"--driver-root-ctr-path={node.root}", f"--kubelet-socket={node.kubelet_dir}/kubelet.sock"],
+            env=os.environ | {"LISTEN_ADDRESS": str(address), "TMPDIR": str(node.dir)}, capture_output=True,
+            timeout=10 * LIMIT_S, check=False)
+
+    node.up("dgx-h100", "--gpus", "2")
+    observer = Observer(node, config=LASTING, DP_DISABLE_HEALTHCHECKS="74")
+    observer.until_states(GOOD, GOOD)
+    node.await_events()
+    for gpu, xid in (0, 13), (0, 74), (1, 48):
+        node.xid(gpu, xid)
+    eventually(lambda: len(observer.status()["history"]["xids"]) == 3, "it has seen the XIDs")
+    node.sim("clear")  # only the observer still knows the fault
+    done = run(observer.web)
+    assert done.returncode == 0 and len(done.stderr.splitlines()) == 2, done.stderr
+    file = node.dir / "report.jsonl"
+    file.write_bytes(done.stdout)
+    assert "gunzip" in node.sim("up", "--replay", str(file), ok=False)
+    file.write_bytes(gzip.decompress(done.stdout))
+    assert node.uuid(0)[4:] not in file.read_text() and node.uuid(1)[4:] not in file.read_text()
+    xids = {each["reason"]: each["gpu"] for line in read(file)
+            if (each := line.get("observed", {})).get("kind") == "xid"}
+    assert read(file)[-1]["exitStatus"] == 3, "no kernel has run"
+    assert run(observer.web, "--change=0").returncode == 2
+    observer.stop()
+    for address in "", observer.web:
+        refused = run(address)
+        assert (refused.returncode, refused.stdout) == (1, b"") and b"an observer's container" in refused.stderr
+    replay(node, file)
+    replayed = Observer(node)
+    first, second = (gpu["uuid"] for gpu in eventually(lambda: replayed.status()["gpus"], "the replay has GPUs"))
+    assert xids == {"Xid13": first, "Xid74": first, "Xid48": second}
+
+
 def report(gpus):
-    """One letter for each GPU: good, broken, warned of, in MIG mode, or partly observed."""
-    reasons = {"b": "RowRemapFailed", "w": "MemoryUnrepairable", "p": "PartlyObserved"}
+    """One letter for each GPU: good, broken, lost, warned of, in MIG mode, or partly observed."""
+    reasons = {"l": "GpuLost", "b": "RowRemapFailed", "w": "MemoryUnrepairable", "p": "PartlyObserved"}
     return {"reportVersion": 1, "observer": True, "nodeName": "forged",
+            "history": {"since": "2026-12-01T09:12:40.000Z", "xids": [{"gpu": "\x1b[2J", "message": "\u202e"}]},
             "gpus": [{"index": i, "uuid": f"GPU-{i}", "mig": "enabled" if each == "m" else "disabled"}
                      for i, each in enumerate(gpus)],
-            "conditions": [{"gpu": f"GPU-{i}", "index": i, "reason": reasons[each], "blocks": each == "b",
+            "conditions": [{"gpu": f"GPU-{i}", "index": i, "reason": reasons[each], "blocks": each in "bl",
                             "message": "\x1b[2J\u202e", "nextStep": "\x1b[2J"}
                            for i, each in enumerate(gpus) if each in reasons]}
 
 
 def test_results_by_gpus_capacity_and_allocatable(fleet):
     expected = {
-        "gggg-4-4": "agree", "gggb-4-3": "agree", "gggb-16-12": "agree", "gggb-3-3": "agree", "gggb-15-15": "agree",
+        "gggg-4-4": "agree", "gggg-16-16": "agree", "gggg-16-16-4": "agree", "b-4-0": "agree", "bb-2-0": "agree",
+        # The plugin may withhold another GPU.
+        "gggb-4-3": "unknown", "gggb-16-12": "unknown", "gggb-3-3": "unknown", "gggb-15-15": "unknown",
+        "gggb-16-15": "disagree", "gggb-16-13": "disagree", "gggg-16-15": "disagree", "b-4-3": "disagree",
+        # Four GPUs with three replicas, or three with four. The last number is the label of the replicas.
+        "gggl-12-12": "unknown", "gggl-12-12-3": "disagree", "gggg-12-12-4": "disagree", "gggl-12-11": "disagree",
+        "gggg-15-15": "unknown", "gg-4-4-1": "unknown", "ml-7-7": "unknown", "mg-7-7": "unknown",
         "gggb-4-4": "disagree", "ggbb-16-12": "disagree", "gggg-4-3": "disagree", "gggw-4-4": "disagree",
         "gggp-4-4": PARTLY, "gggp-4-3": PARTLY, "gggp-3-3": PARTLY, "gggp-4-2": "disagree", "ggbp-4-4": "disagree",
         "mg-8-8": "agree", "mg-8-7": "disagree", "mb-8-8": "disagree", "mb-8-7": "unknown", "gb-0-0": "unknown",
         "mbb-9-8": "disagree"}
     for name in expected:
-        gpus, capacity, allocatable = name.split("-")
-        fleet.add_node(name, int(capacity), int(allocatable), more={"nvidia.com/hostdev": "3"})
+        gpus, capacity, allocatable, *replicas = name.split("-")
+        fleet.add_node(name, int(capacity), int(allocatable), more={"nvidia.com/hostdev": "3"},
+                       labels={"nvidia.com/gpu.replicas": replicas[0]} if replicas else {})
         add_observer(fleet, name, report(gpus))
     for name, answer in {"silent": None, "plugin": report("g") | {"observer": False}, "junk": {"gpus": 1}}.items():
         fleet.add_node(name)

@@ -5,7 +5,7 @@ ndp_library(NAME kubectl
     access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc access/posix.cc
     migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
-    observe/compare.cc observe/observe.cc
+    observe/compare.cc observe/findings.cc observe/observe.cc own_pods.cc
     move/move.cc move/move_check.cc move/move_step.cc
     why/why.cc why/why_claims.cc why/why_driver.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
@@ -16,7 +16,7 @@ ndp_library(NAME kubectl
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     access/built_in_client.h access/platform.h access/posix.h access/transport.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h
-    observe/compare.h observe/observe.h
+    observe/compare.h observe/findings.h observe/observe.h own_pods.h
     move/move.h move/move_check.h move/move_step.h
     node/node.h
     fleet_reports.h node_view.h

@@ -143,7 +143,8 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
     if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
   };
   if (!plugin.report) {
-    if (node.needs_attention() && node.fault.empty()) node.fault = plugin.error;
+    const bool says_more = !plugin.absent || plugin.standby.empty();
+    if (node.needs_attention() && node.fault.empty() && says_more) node.fault = plugin.error;
     add_standby();
     return;
   }

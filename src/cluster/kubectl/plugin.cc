@@ -8,16 +8,12 @@
 
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
+#include "kubectl/own_pods.h"
 #include "report/advice.h"
 #include "report/json.h"
 
 namespace ndp::kubectl {
 namespace {
-
-constexpr std::string_view kPluginPodFields =
-    "{metadata: {name, namespace, deletionTimestamp}, spec: {containers: {name, ports}, volumes: "
-    "{hostPath}}, "
-    "status: {phase, conditions: {type, status}}}";
 
 // A tenant can give a pod any name, label and owner. But Pod Security forbids a hostPath, and a
 // tenant who may use one controls the node anyway.
@@ -67,6 +63,8 @@ std::string StatusPath(const PluginPod& pod) {
 void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::string& node,
                 PluginStatus& plugin) {
   const bool refused = answer.status == 401 || answer.status == 403;
+  const bool unreachable = IsPortUnreachable(answer);
+  answer.error = StatusPortError(answer, pod.port);
   auto api_change = report::ApiChangeIn(answer.body);
   auto read = ReportIn(std::move(answer));
   if (read.ok() && !pod.ready && read->device_list && !read->device_list->standby.empty()) {
@@ -84,12 +82,15 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
       each.next_step = report::WithKubectlCommands(each.next_step, node);
   } else if (pod.ready) {
     plugin.error = "the device plugin does not show its status: " + read.error().message();
+    plugin.unreachable = unreachable && pod.declares_port;
     if (!pod.declares_port && !refused) {
       plugin.error += fmt::format(
           ". If it is ndp, run `kubectl ndp node {} status`; docs/install.md says "
           "how to open its status port",
           node);
     }
+  } else if (!pod.start_problem.empty()) {
+    plugin.error = "the device plugin does not start: " + pod.start_problem;
   } else {
     plugin.error = fmt::format("the device plugin is not ready; see `kubectl {} -n {} {}`",
                                pod.pending ? "describe pod" : "logs", pod.name_space, pod.name);
@@ -104,6 +105,14 @@ const PluginPod* SecondToAsk(const std::vector<PluginPod>& pods, const PluginSta
     if (!pods[i].pending && (!pods[i].ready || may_serve)) return &pods[i];
   }
   return nullptr;
+}
+
+// A node can look healthy although its new pod does not start, because the old pod serves.
+void NoteStuckPod(const std::vector<PluginPod>& pods, PluginStatus& plugin) {
+  for (const PluginPod& pod : pods) {
+    if (pod.start_problem.empty() || !plugin.standby.empty()) continue;
+    plugin.standby = fmt::format("the pod {} does not start: {}", pod.name, pod.start_problem);
+  }
 }
 
 }  // namespace
@@ -123,7 +132,7 @@ Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
   if (!name_space.empty()) path.insert(path.find("/pods"), "/namespaces/" + UrlEscaped(name_space));
   std::vector<PluginPod> pods;
   const kube::ApiResponse listed =
-      cluster.ForEach("pods", path, kPluginPodFields, [&](const doc::Value& object) {
+      cluster.ForEach("pods", path, kOwnPodFields, [&](const doc::Value& object) {
         if (auto pod = AsPlugin(object)) pods.push_back(*std::move(pod));
       });
   if (!listed.ok()) {
@@ -147,12 +156,24 @@ Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
 
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes) {
   std::vector<std::vector<PluginPod>> pods(nodes.size());
-  Query lists{.what = "pods", .paths = {}, .fields = kPluginPodFields};
+  Query lists{.what = "pods", .paths = {}, .fields = kOwnPodFields};
   for (const std::string& node : nodes) lists.paths.push_back(PodsOfNode(node));
-  lists.each = [&pods](std::size_t i, const doc::Value& object) {
-    if (auto pod = AsPlugin(object)) pods[i].push_back(*std::move(pod));
+  std::vector<doc::Value> unready;
+  std::vector<std::pair<std::size_t, std::size_t>> places;  // of these in `pods`
+  lists.each = [&](std::size_t i, const doc::Value& object) {
+    auto pod = AsPlugin(object);
+    if (!pod) return;
+    if (!pod->ready && !pod->deleted) {
+      unready.push_back(object);
+      places.emplace_back(i, pods[i].size());
+    }
+    pods[i].push_back(*std::move(pod));
   };
   const std::vector<kube::ApiResponse> listed = cluster.Read(lists);
+  const std::vector<std::string> problems = ReadStartProblems(cluster, unready);
+  for (std::size_t i = 0; i < places.size(); ++i) {
+    pods[places[i].first][places[i].second].start_problem = problems[i];
+  }
 
   std::vector<PluginStatus> plugins(nodes.size());
   for (std::size_t i = 0; i < nodes.size(); ++i) {
@@ -187,6 +208,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
     }
   }
   for (std::size_t i = 0; i < nodes.size(); ++i) {
+    NoteStuckPod(pods[i], plugins[i]);
     plugins[i].absent =
         listed[i].ok() && !plugins[i].report && std::ranges::none_of(pods[i], &PluginPod::ready);
   }

@@ -24,6 +24,7 @@ struct PluginPod {
   bool declares_port = false;  // only our own manifests do
   bool pending = false;        // it has no log yet
   bool deleted = false;
+  std::string start_problem = {};  // set only by ReadPlugins
 };
 // An error if the node has none, or its pods cannot be read. An empty `name_space` means all.
 Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
@@ -35,6 +36,7 @@ struct PluginStatus {
   bool absent = false;  // it is certain that the node has no plugin that is ready
   std::optional<report::ApiChange> api_change = {};
   std::string standby = {};  // a second pod leaves the node to that one: its name, and why
+  bool unreachable = false;  // ndp's pod is ready, but the API server cannot reach its port
 };
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes);
 

@@ -4,11 +4,13 @@
 
 #include <algorithm>
 #include <bit>
+#include <map>
 #include <ranges>
 #include <set>
 #include <span>
 #include <tuple>
 
+#include "base/text.h"
 #include "kubectl/dra.h"
 #include "kubectl/fleet_reports.h"
 #include "kubectl/plugin.h"
@@ -73,17 +75,35 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
   return others;
 }
 
+std::string PodsOfDaemonSet(const doc::Value& set) {
+  std::vector<std::string> labels;
+  for (const doc::Value::Entry& each : set.At("spec").At("selector").At("matchLabels").entries()) {
+    labels.push_back(fmt::format("{}={}", each.key, each.value.Text()));
+  }
+  return fmt::format("/api/v1/namespaces/{}/pods?limit=500&labelSelector={}",
+                     UrlEscaped(set.At("metadata").TextAt("namespace")),
+                     UrlEscaped(Join(labels, ",")));
+}
+
 // Most pods of a large cluster belong to DaemonSets, and hardly any of those asks for GPUs. Few
 // objects tell whether we can leave them out, and where the failed pods of the plugin would be.
-std::string PodsOfCluster(Cluster& cluster, std::set<std::string>& namespaces_of_plugin) {
+// `rollouts` gets the paths that list the pods of plugins whose rollout is unfinished.
+std::string PodsOfCluster(Cluster& cluster, std::set<std::string>& namespaces_of_plugin,
+                          std::vector<std::string>& rollouts) {
   bool leave_out = true;
   const kube::ApiResponse sets = cluster.ForEach(
       "daemon sets", "/apis/apps/v1/daemonsets?limit=500",
-      fmt::format("{{metadata: {{name, namespace}}, spec: {{template: {}}}}}", kPodFields),
+      fmt::format("{{metadata: {{name, namespace}}, spec: {{selector, template: {}}}, status}}",
+                  kPodFields),
       [&](const doc::Value& set) {
         if (!RequestOf(set.At("spec").At("template")).empty()) leave_out = false;
-        if (IsPluginPod(set.At("spec").At("template")))
-          namespaces_of_plugin.insert(set.At("metadata").TextAt("namespace"));
+        if (!IsPluginPod(set.At("spec").At("template"))) return;
+        const auto count = [&set](const char* key) {
+          return set.At("status").At(key).AsInt().value_or(0);
+        };
+        namespaces_of_plugin.insert(set.At("metadata").TextAt("namespace"));
+        if (count("updatedNumberScheduled") < count("desiredNumberScheduled"))
+          rollouts.push_back(PodsOfDaemonSet(set));
       });
   return fmt::format(
       "/api/v1/pods?limit=500&fieldSelector=spec.nodeName!%3D%2Cstatus.phase!%3DSucceeded%2C"
@@ -92,30 +112,43 @@ std::string PodsOfCluster(Cluster& cluster, std::set<std::string>& namespaces_of
 }
 
 // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
-void ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
-  Query query{.what = "pods", .paths = {}, .fields = kPodFields, .all_or_none = true};
-  query.each = [&fleet](std::size_t, const doc::Value& pod) {
-    CountPod(pod, fleet);
+// Returns the nodes that have two plugin pods, where a rollout may be stuck.
+std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
+  std::map<std::string, std::string> first_plugin;  // by node
+  std::set<std::string> in_rollout;
+  const auto note_plugin = [&](const doc::Value& pod) {
     fleet.dead_pods.Add(pod);
+    if (!IsPluginPod(pod) || HasEnded(pod)) return;
+    const std::string node = pod.At("spec").TextAt("nodeName");
+    first_plugin.try_emplace(node, FullNameOf(pod));
+    if (first_plugin[node] != FullNameOf(pod)) in_rollout.insert(node);
+  };
+  Query query{.what = "pods", .paths = {}, .fields = kPodFields, .all_or_none = true};
+  query.each = [&](std::size_t, const doc::Value& pod) {
+    CountPod(pod, fleet);
+    note_plugin(pod);
   };
   std::set<std::string> namespaces_of_plugin;
+  std::vector<std::string> rollouts;
   if (fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9) {
-    query.paths.push_back(PodsOfCluster(cluster, namespaces_of_plugin));
+    query.paths.push_back(PodsOfCluster(cluster, namespaces_of_plugin, rollouts));
   } else {
     for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
   const kube::ApiResponse pods = cluster.Read(query).front();
   fleet.knows_used &= pods.ok();
   if (!pods.ok()) fleet.unknown.push_back("which GPUs are in use: " + pods.error);
+  for (const std::string& path : rollouts) cluster.ForEach("pods", path, kPodFields, note_plugin);
   for (const std::string& name : namespaces_of_plugin) {
     const kube::ApiResponse failed = cluster.ForEach(
         "failed pods",
         fmt::format("/api/v1/namespaces/{}/pods?limit=500&fieldSelector=status.phase%3DFailed",
                     UrlEscaped(name)),
-        kPodFields, [&fleet](const doc::Value& pod) { fleet.dead_pods.Add(pod); });
+        kPodFields, note_plugin);
     if (!failed.ok() && pods.ok())
       fleet.unknown.push_back("whether the device plugin has failed pods: " + failed.error);
   }
+  return in_rollout;
 }
 
 // The kubelet keeps the capacity of a name for five minutes after its plugin has gone. If a name
@@ -161,15 +194,18 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
 }
 
 // Asks the nodes with the most broken devices first, and stops after kFaultsLimit.
-void ReadFaults(Cluster& cluster, Fleet& fleet) {
+void ReadFaults(Cluster& cluster, Fleet& fleet, const std::set<std::string>& in_rollout) {
   std::vector<NodeGpus*> broken;
   for (NodeGpus& node : fleet.nodes) {
     // The Node's condition names the fault, but no degraded GPU and no wait.
     const bool says_enough = !node.fault.empty() && (!node.ready || fleet.is_large());
-    if (node.needs_attention() && !says_enough) broken.push_back(&node);
+    if ((node.needs_attention() && !says_enough) || (node.ready && in_rollout.contains(node.name)))
+      broken.push_back(&node);
   }
   std::ranges::stable_sort(broken, std::greater(), &NodeGpus::broken);
-  std::ranges::copy(DoubtfulNodes(fleet), std::back_inserter(broken));
+  std::ranges::copy_if(DoubtfulNodes(fleet), std::back_inserter(broken),
+                       [&](const NodeGpus* node) { return !in_rollout.contains(node->name); });
+  std::map<std::string, std::vector<std::string>> unreachable;  // nodes by error
   const SystemClock clock;
   const MonoTime end = clock.Now() + kFaultsLimit;
   std::size_t done = 0;
@@ -178,8 +214,13 @@ void ReadFaults(Cluster& cluster, Fleet& fleet) {
     for (std::size_t i = done; i < broken.size() && names.size() < kPluginsAtOnce; ++i) {
       names.push_back(broken[i]->name);
     }
-    for (const PluginStatus& plugin : ReadPlugins(cluster, names))
+    for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
+      if (plugin.unreachable) unreachable[plugin.error].push_back(broken[done]->name);
       AddReport(plugin, *broken[done++]);
+    }
+  }
+  for (const auto& [error, names] : unreachable) {
+    fleet.unknown.push_back(fmt::format("the state of the GPUs on {}: {}", FirstOf(names), error));
   }
   fleet.queried = done;
   for (NodeGpus* node : std::span(broken).subspan(done)) {
@@ -276,8 +317,8 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
   ReadDraNodes(cluster, fleet);
-  ReadUsed(cluster, fleet, all_nodes);
-  if (faults) ReadFaults(cluster, fleet);
+  const std::set<std::string> in_rollout = ReadUsed(cluster, fleet, all_nodes);
+  if (faults) ReadFaults(cluster, fleet, in_rollout);
   return fleet;
 }
 

@@ -7,6 +7,9 @@ namespace ndp::health {
 namespace {
 
 constexpr int kMaxDoublings = 5;  // of the pause between refreshes
+constexpr const char* kGrantDeviceAccess =
+    "ndp lacks the permission to open /dev/nvidia*; if only a group may open these files, add it "
+    "to the pod's supplementalGroups; otherwise look for SELinux denials in the node's audit log";
 
 }  // namespace
 
@@ -82,6 +85,8 @@ std::optional<Condition> DriverTrouble::condition() const {
                    .next_step = is_missing
                                     ? "install NVIDIA's driver on the node. If it is installed, "
                                       "run `ndp doctor`"
+                                : code_ == Code::kPermissionDenied
+                                    ? kGrantDeviceAccess
                                     : "check the driver on the host; devices come back with it",
                    .blocks = grace_over_,
                    .since = since_};

@@ -49,6 +49,13 @@ struct GpuUse : nvml::UseSample {
 // is older than the others.
 using LastXids = std::map<std::optional<unsigned>, std::uint64_t>;
 
+// Events with an XID of any class, also an ignored one.
+struct SeenXid {
+  std::string gpu;  // the UUID, or the PCI address of an unknown GPU
+  std::uint64_t xid = 0, count = 0;
+  bool is_fault = false;
+};
+
 // An XID that does not by itself make the GPU Unhealthy, such as one that a program has caused.
 struct RecentXid {
   std::uint64_t xid = 0, count = 0;
@@ -171,6 +178,7 @@ class GpuMonitor {
   }
   // Those that last came within a day, the newest first.
   std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const;
+  void SetOnXid(std::function<void(const SeenXid&)> on_xid) { on_xid_ = std::move(on_xid); }
   // Whether programs have died on the GPU a short time ago.
   bool ProgramsDiedOn(const std::string& uuid) const;
   const std::string& kernel_log_error() const { return logged_.error(); }
@@ -328,6 +336,7 @@ class GpuMonitor {
 
   HealthMemory restored_;  // for GPUs that are not tracked yet; its module is kept up to date
   LoggedXids logged_;
+  std::function<void(const SeenXid&)> on_xid_;
 
   std::function<void()> first_poll_;
 

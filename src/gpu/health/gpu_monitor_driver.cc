@@ -269,6 +269,12 @@ void GpuMonitor::LogEvent(const std::string& gpu, const EventCount& event, XidCl
                    {"xid", counted ? fmt::to_string(what.data) : "other"},
                    {"class", counted ? std::string(config::Name(xid_class)) : ""}})
       .Increment(event.count);
+  if (on_xid_ && event.count > 0) {
+    on_xid_({.gpu = gpu,
+             .xid = what.data,
+             .count = event.count,
+             .is_fault = xid_class == XidClass::kFault || xid_class == XidClass::kReset});
+  }
   if (!limit_.Allow(fmt::format("xid {} {}", std::min(what.data, kUnknownXids), gpu))) return;
   const auto instance = [](const std::optional<unsigned>& id) {
     return id ? fmt::to_string(*id) : std::string();

@@ -68,6 +68,7 @@ class Machine {
   std::vector<Incident> IncidentsOf(const std::string& uuid) const {
     return CountedIncidents(history_.incidents(), uuid, deps_.clock.Wall());
   }
+  void SetOnXid(std::function<void(const SeenXid&)> take) { monitor_.SetOnXid(std::move(take)); }
   void SetUnused(const std::set<std::string>& uuids) { monitor_.SetUnused(uuids); }
   void SetIsShared(GpuMonitor::IsShared is_shared) { monitor_.SetIsShared(std::move(is_shared)); }
   void SetSharingPods(PodsByGpu pods) { monitor_.SetSharingPods(std::move(pods)); }
@@ -76,6 +77,9 @@ class Machine {
 
   // Why the driver cannot be used; empty if it can.
   const std::string& driver_error() const { return driver_error_; }
+  std::optional<Code> driver_error_code() const {
+    return driver_error_.empty() ? std::nullopt : std::optional(driver_error_code_);
+  }
   // Whether that is so because a call has not returned yet. A new process would only wait again.
   bool driver_is_late() const {
     return !driver_error_.empty() && driver_error_code_ == Code::kDeadlineExceeded;

@@ -141,7 +141,7 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
   }
   auto driver = DlDriver::Start(*library);
   if (!driver) {
-    return Error(Code::kUnavailable,
+    return Error(driver.error().no_permission() ? Code::kPermissionDenied : Code::kUnavailable,
                  fmt::format("{}: {}", file.string(), driver.error().Message()));
   }
   (*driver)->gates_ = gates_;

@@ -168,6 +168,16 @@ Recording Anonymize(Recording recording, std::span<const std::string> host_names
     files.emplace(std::move(path), std::move(file));
   }
   recording.files = std::move(files);
+  for (doc::Value& line : recording.observed) {
+    doc::Value anonymized = line;
+    for (const doc::Value::Entry& entry : line.entries()) {
+      std::optional<std::string> text = entry.value.AsString();
+      if (!text) continue;
+      anonymizer.Replace(*text);
+      anonymized.Set(entry.key, *text);
+    }
+    line = std::move(anonymized);
+  }
   return recording;
 }
 

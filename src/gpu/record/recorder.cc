@@ -7,6 +7,7 @@
 #include <sys/utsname.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include <zlib.h>
 
 #include <array>
 #include <cerrno>
@@ -32,7 +33,9 @@ class JournalReader {
  public:
   JournalReader(int journal, const RecorderOptions& options)
       : journal_(journal),
-        recording_{.program = options.program, .driver_root = RecordedDriverRoot(options.roots)} {}
+        recording_{.program = options.program,
+                   .driver_root = RecordedDriverRoot(options.roots),
+                   .observed = options.observed} {}
 
   const Recording& Read() {
     std::array<char, 64 << 10> buffer{};
@@ -128,13 +131,32 @@ class JournalReader {
   bool changed_ = false;
 };
 
-Status WriteRecording(const std::filesystem::path& file, const Recording& recording) {
+std::string Gzipped(std::string text) {
+  constexpr int kGzipFormat = 16 + MAX_WBITS;
+  z_stream stream{};
+  const int started = deflateInit2_(&stream, Z_DEFAULT_COMPRESSION, Z_DEFLATED, kGzipFormat,
+                                    MAX_MEM_LEVEL, Z_DEFAULT_STRATEGY, ZLIB_VERSION, sizeof stream);
+  NDP_CHECK(started == Z_OK);
+  std::string packed(deflateBound(&stream, text.size()), '\0');
+  stream.next_in = reinterpret_cast<Bytef*>(text.data());
+  stream.avail_in = static_cast<uInt>(text.size());
+  stream.next_out = reinterpret_cast<Bytef*>(packed.data());
+  stream.avail_out = static_cast<uInt>(packed.size());
+  const int finished = deflate(&stream, Z_FINISH);
+  NDP_CHECK(finished == Z_STREAM_END);
+  packed.resize(stream.total_out);
+  deflateEnd(&stream);
+  return packed;
+}
+
+Status WriteRecording(const RecorderOptions& options, const Recording& recording) {
   std::vector<std::string> hosts;
   if (utsname system{}; uname(&system) == 0) hosts.emplace_back(system.nodename);
   // NOLINTNEXTLINE(concurrency-mt-unsafe): there is one thread.
   if (const char* node = std::getenv("NODE_NAME")) hosts.emplace_back(node);
-  return os::WriteNamedFile(file, ToText(Anonymize(recording, hosts)))
-      .Context("write the recording");
+  std::string text = ToText(Anonymize(recording, hosts));
+  if (options.gzip) text = Gzipped(std::move(text));
+  return os::WriteNamedFile(options.file, text).Context("write the recording");
 }
 
 // A pipe or a terminal would get each version.
@@ -186,7 +208,7 @@ Result<int> RunRecorded(const RecorderOptions& options, const std::function<int(
   JournalReader reader(journal.get(), options);
   // A wrong path is reported before the command runs.
   const bool rewrites = CanBeRewritten(options.file);
-  if (rewrites) NDP_TRY(WriteRecording(options.file, reader.Read()));
+  if (rewrites) NDP_TRY(WriteRecording(options, reader.Read()));
 
   sigset_t signals, before;
   sigemptyset(&signals);
@@ -207,10 +229,10 @@ Result<int> RunRecorded(const RecorderOptions& options, const std::function<int(
     // The child has a terminal's signals already. It may have a GPU to restore, so we wait on.
     if (number > 0 && signal.si_code != SI_KERNEL) kill(child, number);
     const Recording& so_far = reader.Read();
-    if (rewrites) std::ignore = WriteRecording(options.file, so_far);  // the last write reports
+    if (rewrites) std::ignore = WriteRecording(options, so_far);  // the last write reports
   }
   reader.set_exit_status(*status);
-  NDP_TRY(WriteRecording(options.file, reader.Read()));
+  NDP_TRY(WriteRecording(options, reader.Read()));
   return *status;
 }
 

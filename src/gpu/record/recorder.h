@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <functional>
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "record/journal.h"
@@ -13,7 +14,9 @@ namespace ndp::record {
 struct RecorderOptions {
   std::filesystem::path file;
   Roots roots;
-  std::string program;  // with its version
+  std::string program;                    // with its version
+  std::vector<doc::Value> observed = {};  // see Recording
+  bool gzip = false;
 };
 
 // Runs `command` in a child process, and returns its exit status. This process never touches the

@@ -113,7 +113,7 @@ Status ReadEntry(const Value& line, Recording& out) {
   } else if (line.Find("error") != nullptr) {
     NDP_TRY(const int status, StatusAt(line, "error"));
     NDP_TRY(out.error_texts[status], StringAt(line, "text"));
-  } else {
+  } else if (line.Find("observed") == nullptr) {
     return Invalid("it is not a call, a path, a function or an error");
   }
   if (out.calls.size() <= kMaxCalls && out.files.size() <= kMaxFiles) return {};
@@ -223,6 +223,7 @@ std::string ToText(const Recording& recording) {
              {"program", recording.program},
              {"hardware", recording.hardware},
              {"driverRoot", recording.driver_root}}));
+  for (const Value& each : recording.observed) add(MapOf({{"observed", each}}));
   for (const auto& [path, file] : recording.files) add(FileLine(path, file));
   for (const std::string& function : recording.functions) add(MapOf({{"function", function}}));
   for (const auto& [status, words] : recording.error_texts) {
@@ -245,6 +246,8 @@ std::string ToText(const Recording& recording) {
 }
 
 Result<Recording> ParseRecording(std::string_view text) {
+  if (text.starts_with("\x1f\x8b"))
+    return Invalid("not a recording, but a compressed file; run gunzip on it first");
   // Editors and mail programs add byte order marks, blank lines and other line ends.
   const std::string utf8 = doc::ToUtf8(text);
   std::string_view rest = utf8;

@@ -59,6 +59,8 @@ struct Recording {
   std::map<int, std::string> error_texts;
   std::vector<Call> calls;                // in the order of their start
   std::map<std::string, NodeFile> files;  // by absolute path without links
+  // Flat objects with what an observer has seen. They are for people, so ParseRecording skips them.
+  std::vector<doc::Value> observed;
   bool operator==(const Recording&) const = default;
 };
 

@@ -1,6 +1,8 @@
 // The command line of `ndp selftest`.
 #include "selftest/selftest.h"
 
+#include <fcntl.h>
+#include <fmt/format.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -13,7 +15,9 @@
 #include "config/load.h"
 #include "config/variables.h"
 #include "doc/value.h"
+#include "observe/history_client.h"
 #include "os/host_fs.h"
+#include "os/unique_fd.h"
 #include "record/recorder.h"
 
 namespace ndp::cli {
@@ -38,6 +42,34 @@ bool IsStandardOutput(const std::string& file) {
   struct stat named{}, output{};
   return stat(file.c_str(), &named) == 0 && fstat(STDOUT_FILENO, &output) == 0 &&
          named.st_dev == output.st_dev && named.st_ino == output.st_ino;
+}
+
+// The checks only provide the calls to record. Their verdict and advice are for a node that runs
+// the plugin, so they are not shown.
+int WriteObserverReport(const std::string& name, selftest::SelftestOptions options) {
+  const auto history =
+      observe::ReadLocalHistory().Context("--observer-report must run in an observer's container");
+  if (!history.ok()) return Fail(name, history.error());
+  options.is_recorded = options.only_queries = true;
+  const auto run = [&options] {
+    const os::UniqueFd nowhere(open("/dev/null", O_WRONLY | O_CLOEXEC));
+    dup2(nowhere ? nowhere.get() : STDERR_FILENO, STDOUT_FILENO);
+    selftest::Checklist list(/*json=*/false, /*colour=*/false);
+    selftest::RunChecks(options, list);
+    return list.Finish();
+  };
+  fmt::print(stderr, "Recording the driver's answers. No CUDA kernel runs.\n");
+  const auto recorded =
+      record::RunRecorded({.file = "/dev/stdout",
+                           .roots = {options.common.host_root, options.common.driver_root_ctr_path},
+                           .program = VersionText(),
+                           .observed = report::HistoryLines(*history),
+                           .gzip = true},
+                          run);
+  if (!recorded.ok()) return Fail(name, recorded.error());
+  fmt::print(stderr, "Wrote the report. Findings: {}. XIDs: {}.\n", history->findings.size(),
+             history->xids.size());
+  return kOk;
 }
 
 }  // namespace
@@ -75,6 +107,10 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   arguments.Option("--record", recording,
                    "write what the driver answers to this file, without UUIDs and names; -: to "
                    "standard output, and the checks to standard error");
+  bool observer_report = false;
+  arguments.Flag("--observer-report", observer_report,
+                 "in an observer's pod: write a compressed recording with the observer's findings "
+                 "and XIDs to standard output, and run no kernel");
   AddSocketOption(arguments, kubelet_socket);
   arguments.Path("--driver-root-ctr-path", driver_root,
                  "where this process sees the driver root [detected] [$DRIVER_ROOT_CTR_PATH]");
@@ -96,6 +132,17 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   if (!options.even_if_used.empty() && !options.change.empty()) {
     return RefuseArguments(name, "--change needs a free GPU; leave out --even-if-used");
   }
+  if (observer_report && (output != "text" || !recording.empty() || !options.change.empty() ||
+                          !options.even_if_used.empty())) {
+    return RefuseArguments(
+        name,
+        "--observer-report cannot be combined with -o json, --record, --change or --even-if-used");
+  }
+  if (observer_report && isatty(STDOUT_FILENO) != 0) {
+    return RefuseArguments(name,
+                           "--observer-report writes compressed data; redirect it to a file, and "
+                           "run kubectl exec without -t");
+  }
   recording = recording == "-" ? "/dev/stdout" : AbsoluteFrom(recording);
   const bool records_to_output = IsStandardOutput(recording);
   if (records_to_output && output == "json") {
@@ -111,6 +158,7 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   driver_root = AbsoluteFrom(driver_root);
   options.kubelet_directory = SocketDirectory(kubelet_socket);
   options.in_pod = IsWorkloadPod(options);
+  if (observer_report) return WriteObserverReport(name, options);
   options.is_recorded = !recording.empty();
 
   const auto run = [&] {

@@ -6,19 +6,35 @@
 #include <optional>
 #include <utility>
 
-#include "base/text.h"
-#include "report/advice_text.h"
-
 namespace ndp::observe {
 namespace {
 
 constexpr const char* kRegainAccess =
     "run nvidia-smi on the node; if it shows all GPUs, delete the observer's pod so that a new "
-    "container gets access; otherwise look for NVRM messages in the kernel log";
+    "container gets access, and check its permissions if that does not help "
+    "(docs/observe.md#if-the-observer-is-not-ready); otherwise look for NVRM messages in the "
+    "kernel log";
 constexpr const char* kUseNvidiasRuntime =
     "the observer gets the driver from NVIDIA's container runtime; check that nvidia-smi works on "
     "the node, and set runtimeClassName in the observer's DaemonSet "
     "(docs/observe.md#if-the-observer-is-not-ready)";
+
+constexpr int kDrainPeerToPeer = 3;  // a recovery action
+
+std::string StepWithoutDriver(const Condition& condition, std::optional<Code> error,
+                              const inventory::MachineState& machine) {
+  if (error == Code::kPermissionDenied) return condition.next_step;
+  const bool never_had_driver = machine.platform == inventory::Platform::kUnknown;
+  return never_had_driver && error == Code::kNotFound ? kUseNvidiasRuntime : kRegainAccess;
+}
+
+std::string ManualResetStep(const std::string& gpu) {
+  return fmt::format(
+      "cordon the node, and delete any pods that use the GPU; stop the node's device plugin, "
+      "observer and other GPU monitors; on the node, run `nvidia-smi --gpu-reset -i {}`; if the "
+      "reset fails, drain and reboot the node",
+      gpu);
+}
 
 Condition PartlyObserved(const std::string& gpu, std::string message, std::string next_step) {
   return {.target = {.gpu = gpu},
@@ -87,16 +103,16 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
     const std::string gpu = each.target.gpu;
     if (is_lack_of_driver(each)) {
       each.blocks = false;
-      each.next_step =
-          machine.platform == inventory::Platform::kUnknown ? kUseNvidiasRuntime : kRegainAccess;
+      each.next_step = StepWithoutDriver(each, access.driver_error, machine);
     } else if (IsOutsideContainer(each, machine)) {
       each = PartlyObserved(gpu, "the PCI bus has a GPU that the observer cannot access",
                             kRegainAccess);
     } else if (each.reason == Reason::kNoPermission ||
                (MayComeFromLostAccess(each) && is_denied(gpu))) {
       continue;
+    } else {
+      each.next_step = StepWithoutPlugin(each);
     }
-    each.next_step = StepWithoutPlugin(each.next_step, gpu);
     observed.push_back(std::move(each));
   }
   for (const inventory::Gpu& gpu : machine.gpus) {
@@ -108,31 +124,40 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
   return observed;
 }
 
-std::string StepWithoutPlugin(std::string_view step, const std::string& gpu) {
-  std::vector<std::string> clauses;
-  bool resets = false;
-  for (const std::string_view clause : Split(step, ';')) {
-    std::string text;
-    bool needs_plugin = false;
-    for (const auto& [part, code] : report::SplitCode(Trim(clause))) {
-      if (!code) {
-        text += part;
-      } else if (part.starts_with("ndp reset")) {
-        text += fmt::format("`nvidia-smi --gpu-reset -i {}`", gpu);
-        resets = true;
-      } else {
-        text += fmt::format("`{}`", part);
-        needs_plugin = needs_plugin || part.starts_with("ndp ");
-      }
-    }
-    if (!needs_plugin && !text.empty()) clauses.push_back(std::move(text));
+std::string StepWithoutPlugin(const Condition& condition) {
+  const Reason& reason = condition.reason;
+  const std::string reset = ManualResetStep(condition.target.gpu);
+  if (reason == Reason::kGpuMissing || reason == Reason::kGpuUnreadable) {
+    return "look for NVRM and PCIe errors in the kernel log; drain and reboot the node; if the GPU "
+           "does not return, reseat or replace it";
   }
-  if (resets) {
-    clauses.emplace_back(
-        "before a reset, stop the node's device plugin, observer and other monitors");
+  if (reason == Reason::kNvSwitchError)
+    return "read the fabric manager's log; drain and reboot the node";
+  if (reason == Reason::kRepeatedFaults) return "have the GPU inspected";
+  if (reason == Reason::kUncorrectableEcc)
+    return reset + "; if the errors return, run NVIDIA's field diagnostic";
+  if (condition.remedy == Remedy::kReset) return reset;
+  if (condition.remedy == Remedy::kReboot || condition.remedy == Remedy::kBusReset) {
+    return "drain and reboot the node; if the fault returns, check the GPU's power, cooling and "
+           "slot";
   }
-  if (clauses.empty()) return "after the repair, delete the observer's pod to clear the fault";
-  return Join(clauses, "; ");
+  if (reason == Reason::kNvLinkDown || reason == Reason::kNoFabric ||
+      reason == Reason::kNotInFabric) {
+    return "check the GPU's NVLinks, and the state, version and log of nvidia-fabricmanager if the "
+           "node has NVSwitches; if the fault persists, " +
+           reset;
+  }
+  if (reason == Reason::kGpuHangs || reason == Reason::kDriverUnavailable) {
+    return "look for NVRM messages in the kernel log; if the fault persists, drain and reboot the "
+           "node";
+  }
+  const bool needs_clear = reason.id() == Reason::kXid || reason == Reason::kRecoveryAction ||
+                           reason == Reason::kGpuLost || reason == Reason::kResetPending;
+  if (!needs_clear || condition.remedy != Remedy::kNone) return condition.next_step;
+  return fmt::format("{}; after the repair, delete the observer's pod if the fault does not clear",
+                     condition.recovery_action == kDrainPeerToPeer
+                         ? "stop the applications that use peer-to-peer traffic with this GPU"
+                         : "look for NVRM messages in the kernel log");
 }
 
 void MarkAsObserved(report::NodeReport& node) {

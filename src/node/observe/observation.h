@@ -2,20 +2,22 @@
 // findings are about its own container and not about a GPU. Pure, any thread.
 #pragma once
 
+#include <optional>
 #include <set>
 #include <string>
-#include <string_view>
 #include <vector>
 
 #include "base/conditions.h"
+#include "base/result.h"
 #include "inventory/machine_state.h"
 #include "report/node_report.h"
 
 namespace ndp::observe {
 
 struct ObserverAccess {
-  std::set<std::string> denied;  // UUIDs of the GPUs that this container may not open or query
-  bool driver_hangs = false;     // unlike an error, a hang cannot come from a lack of access
+  std::set<std::string> denied;      // UUIDs of the GPUs that this container may not open or query
+  bool driver_hangs = false;         // unlike an error, a hang cannot come from a lack of access
+  std::optional<Code> driver_error;  // why the driver cannot be opened
 };
 
 // Whether a working GPU can have this condition only because the observer cannot access it.
@@ -27,9 +29,9 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
                                           const inventory::MachineState& machine,
                                           const ObserverAccess& access);
 
-// Replaces `ndp reset` with nvidia-smi's command for `gpu`, and drops clauses with other commands
-// of ndp.
-std::string StepWithoutPlugin(std::string_view step, const std::string& gpu);
+// The condition's next step for a node on which commands such as `ndp reset` do not work. The
+// reason and the remedy decide whether it differs from the plugin's.
+std::string StepWithoutPlugin(const Condition& condition);
 
 // Marks the report as an observer's, in which no GPU is advertised and no partly observed GPU is
 // healthy.

@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include <tuple>
+
 #include "base/text.h"
 
 namespace ndp::observe {
@@ -49,15 +51,24 @@ TEST(ObservationTest, OnlyAReadableInstanceProvesThePermissionForMig) {
             "RowRemapFailed! PartlyObserved");
 }
 
-TEST(ObservationTest, StepsNeedNoPlugin) {
-  const std::pair<std::string_view, std::string_view> steps[] = {
-      {"check `nvidia-smi -q`; ndp retries", "check `nvidia-smi -q`; ndp retries"},
-      {"inspect it; for dates: ndp status <GPU>; then: ndp health forget <GPU>", "inspect it"},
-      {"run `ndp doctor`", "after the repair, delete the observer's pod to clear the fault"},
-      {"try ndp reset <GPU> or a reboot",
-       "try `nvidia-smi --gpu-reset -i GPU-0` or a reboot; before a reset, stop the node's device "
-       "plugin, observer and other monitors"}};
-  for (const auto& [step, expected] : steps) EXPECT_EQ(StepWithoutPlugin(step, "GPU-0"), expected);
+TEST(ObservationTest, TheReasonAndTheRemedyChooseTheStep) {
+  const std::tuple<Reason, Remedy, std::string_view> steps[] = {
+      {Reason::Xid(48), Remedy::kReset, "cordon*pods*stop*observer*--gpu-reset -i GPU-0`*reboot*"},
+      {Reason::Xid(79), Remedy::kReboot, "drain and reboot*"},
+      {Reason::Xid(62), Remedy::kNone, "*delete the observer's pod*"},
+      {Reason::Xid(62), Remedy::kWait, "as for the plugin"},
+      {Reason::kGpuMissing, Remedy::kReboot, "*reseat*"},
+      {Reason::kGpuHangs, Remedy::kWait, "look for NVRM*"},
+      {Reason::kNvLinkDown, Remedy::kNone, "*NVLinks*stop*--gpu-reset*"},
+      {Reason::kRepeatedFaults, Remedy::kNone, "have the GPU inspected"},
+      {Reason::kTooHot, Remedy::kNone, "as for the plugin"}};
+  for (const auto& [reason, remedy, expected] : steps) {
+    const std::string step = StepWithoutPlugin({.target = {.gpu = "GPU-0"},
+                                                .reason = reason,
+                                                .next_step = "as for the plugin",
+                                                .remedy = remedy});
+    EXPECT_TRUE(WildcardMatch(expected, step)) << reason.name() << ": " << step;
+  }
 }
 
 }  // namespace

@@ -16,10 +16,12 @@
 
 #include "base/log.h"
 #include "health/machine.h"
+#include "health/xid.h"
 #include "ledger/describe.h"
 #include "ledger/device_conditions.h"
 #include "ledger/ledger.h"
 #include "mps/status_files.h"
+#include "observe/history.h"
 #include "observe/observation.h"
 #include "os/memory.h"
 #include "os/part_context.h"
@@ -115,7 +117,7 @@ class Observer {
                                        {.live = [](const std::function<void()>& done) { done(); },
                                         .ready = [this] { return Ready(); },
                                         .metrics = [this] { return MetricsText(); },
-                                        .status = [this] { return report::ToJson(Report()); },
+                                        .status = [this] { return StatusJson(); },
                                         .page = [this] { return Report(); }}));
     }
     for (const auto& [name, value] : config::NotDefault(loaded_)) {
@@ -129,6 +131,7 @@ class Observer {
     handles.push_back(os::ReapOrphans(loop_));
     handles.push_back(loop_.After(std::chrono::seconds(1), [] { os::TrimHeap(); }));
     log::Info("starting as an observer", {{"version", version_}});
+    machine_.SetOnXid([this](const health::SeenXid& seen) { RememberXid(seen); });
     machine_.LookUpMigOnce();
     machine_.Start();
     loop_.Run();
@@ -160,14 +163,31 @@ class Observer {
     conditions_.Report(ConditionSource::kGpu, ObservedConditions(found, *state, access_));
     conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
     ledger_ = ledger::BuildLedger(in, /*pods_known=*/false);
-    changes_.Update(Report());
+    const report::NodeReport node = Report();
+    changes_.Update(node);
+    history_.OnConditions(node.conditions, clock_.Wall());
     ExitIfDriverIsStale(*state);
+  }
+
+  void RememberXid(const health::SeenXid& seen) {
+    const auto state = machine_.state();
+    const inventory::Gpu* gpu = state == nullptr ? nullptr : state->FindUuid(seen.gpu);
+    const std::string_view meaning = health::XidMeaning(seen.xid);
+    history_.OnXid(
+        {.gpu = seen.gpu,
+         .index = gpu == nullptr ? std::nullopt : std::optional(gpu->index),
+         .reason = Reason::Xid(seen.xid),
+         .message = fmt::format("XID {}{}{}", seen.xid, meaning.empty() ? "" : ": ", meaning),
+         .blocks = seen.is_fault,
+         .count = seen.count},
+        clock_.Wall());
   }
 
   ObserverAccess FindAccess(const inventory::MachineState& state,
                             const std::vector<Condition>& found) const {
-    ObserverAccess now{.driver_hangs =
-                           machine_.driver_is_late() || !machine_.DriverSilence().empty()};
+    ObserverAccess now{
+        .driver_hangs = machine_.driver_is_late() || !machine_.DriverSilence().empty(),
+        .driver_error = machine_.driver_error_code()};
     for (const inventory::Gpu& gpu : state.gpus) {
       const bool fails = std::ranges::any_of(found, [&gpu](const Condition& each) {
         return each.target.gpu == gpu.uuid && each.reason != Reason::kNoPermission &&
@@ -241,6 +261,12 @@ class Observer {
     return node;
   }
 
+  doc::Value StatusJson() const {
+    doc::Value json = report::ToJson(Report());
+    report::AddHistory(history_.At(clock_.Wall()), json);
+    return json;
+  }
+
   std::string MetricsText() {
     const report::NodeReport node = Report();
     status::UpdateGauges(node, metrics_);
@@ -268,6 +294,7 @@ class Observer {
   ObserverAccess access_;
   ledger::Ledger ledger_;
   status::RecentChanges changes_;
+  HistoryKeeper history_{clock_.Wall()};
 };
 
 }  // namespace

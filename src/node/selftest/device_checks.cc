@@ -31,9 +31,11 @@ void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
                            mig.uuid);
     }
     if (devices.empty()) {
-      list.AddKernel({Outcome::kSkipped, gpu.name() + " kernel",
-                      "it is in MIG mode, and has no devices",
-                      "give it a MIG layout, or turn MIG mode off"});
+      list.AddKernel(
+          {Outcome::kSkipped, gpu.name() + " kernel",
+           "it is in MIG mode, and has no devices that this process can access",
+           "if `nvidia-smi -L` on the node lists MIG devices, run the selftest as root on the "
+           "node, or in a pod that requests one; otherwise give the GPU a MIG layout"});
     }
     for (const auto& [name, uuid] : devices) {
       if (Interrupted()) return;

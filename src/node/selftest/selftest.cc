@@ -64,7 +64,7 @@ void RunChecks(const SelftestOptions& options, Checklist& list) {
     list.Begin("recording");
     Survey(options);
   }
-  if (machine && !Interrupted()) CheckMachine(options, *machine, list);
+  if (machine && !options.only_queries && !Interrupted()) CheckMachine(options, *machine, list);
   if (options.change.empty() && !Interrupted()) {
     // The node's plugin comes first, because its settings decide what blocks a GPU.
     const std::vector<FoundGpu> gpus = machine ? machine->gpus : std::vector<FoundGpu>();

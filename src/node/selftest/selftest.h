@@ -22,6 +22,7 @@ struct SelftestOptions {
   std::string even_if_used;                 // the GPU whose processes do not count
   bool dry_run = false;
   bool is_recorded = false;
+  bool only_queries = false;  // run no CUDA kernel, because other pods may use the GPUs
 };
 
 void RunChecks(const SelftestOptions& options, Checklist& list);

@@ -1,5 +1,6 @@
 """`ndp observe` on a node of the tests."""
 
+from collections.abc import Callable
 from typing import Any
 
 from support.sim.node import Node, Plugin, eventually
@@ -25,3 +26,14 @@ class Observer(Plugin):
             return status
 
         return eventually(report, f"the GPUs are {states}")
+
+
+def warn_often(node: Node, gpus: int, status: Callable[[], dict[str, Any]]) -> None:
+    """Lets at least 200 warnings begin and clear."""
+    for pending in [1, 0] * -(-200 // gpus):
+        node.sim(f"set --remap-pending {pending}")
+
+        def is_seen(expected: int = pending * gpus) -> bool:
+            return [each["reason"] for each in status()["conditions"]].count("RowRemapPending") == expected
+
+        eventually(is_seen, "the observer has polled all GPUs", pause=0.05)

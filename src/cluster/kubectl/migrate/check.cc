@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <cstddef>
 #include <map>
-#include <set>
 #include <utility>
 #include <vector>
 
@@ -15,6 +14,7 @@
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate_commands.h"
+#include "kubectl/own_pods.h"
 #include "report/answer_rules.h"
 #include "report/json.h"
 
@@ -91,45 +91,58 @@ Result<int> CheckRelease(Cluster& cluster, const std::string& name_space,
                          const CheckOptions& options, const Print& print) {
   const std::string pods = fmt::format("/api/v1/namespaces/{}/pods", UrlEscaped(name_space));
   Query reports{.what = "the status of ndp's pods", .paths = {}, .quick = true};
-  std::vector<std::string> node_names;
-  std::set<std::string> unready;  // nodes
+  std::vector<std::string> node_names, port_names;
+  std::vector<doc::Value> unready;
   const auto add = [&](const doc::Value& pod) {
     if (HasEnded(pod) || !pod.At("metadata").At("deletionTimestamp").is_null()) return;
     for (const doc::Value& container : pod.At("spec").At("containers").items()) {
       const auto& ports = container.At("ports").items();
       if (container.TextAt("name") != "nvidia-device-plugin-ctr") continue;
-      reports.paths.push_back(fmt::format(
-          "{}/{}:{}/proxy/status.json", pods, UrlEscaped(pod.At("metadata").TextAt("name")),
-          ports.empty() ? "9440" : UrlEscaped(ports.front().TextAt("containerPort"))));
-      node_names.push_back(pod.At("spec").TextAt("nodeName"));
-      if (ConditionOf(pod, "Ready").TextAt("status") != "True") unready.insert(node_names.back());
+      port_names.push_back(ports.empty() ? "9440" : ports.front().TextAt("containerPort"));
+      reports.paths.push_back(fmt::format("{}/{}:{}/proxy/status.json", pods,
+                                          UrlEscaped(pod.At("metadata").TextAt("name")),
+                                          UrlEscaped(port_names.back())));
+      node_names.push_back(TargetNodeOf(pod));
+      if (ConditionOf(pod, "Ready").TextAt("status") != "True") unready.push_back(pod);
     }
   };
   const kube::ApiResponse listed = cluster.ForEach(
       "pods",
       fmt::format("{}?limit=500&labelSelector={}", pods,
                   UrlEscaped(fmt::format("{}={}", kInstanceLabel, options.release))),
-      "{metadata: {name, deletionTimestamp}, spec: {nodeName, containers: {name, ports}}, "
-      "status: {phase, conditions: {type, status}}}",
-      add);
+      kOwnPodFields, add);
   if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the pods: " + listed.error);
+  if (node_names.empty()) {
+    const std::string cause = ReadCreateProblem(cluster, name_space, options.release);
+    print(Printable(fmt::format("the release {} has no plugin pod in the namespace {}{}",
+                                options.release, name_space,
+                                cause.empty() ? "; compare the name and -n with `helm list -A`, "
+                                                "and check that the release selects a node"
+                                              : cause)) +
+          "\n");
+    if (options.nodes == 0) return args::kFailed;
+  }
 
   std::map<std::string, std::string> obstacles;  // by node, which has two pods in an upgrade
   std::size_t i = 0;
   for (kube::ApiResponse& answer : cluster.Read(reports)) {
+    const std::string& port = port_names[i];
     std::string& obstacle = obstacles[node_names[i++]];
     if (!obstacle.empty()) continue;
     if (!answer.ok()) {
-      obstacle = "its pod does not show its status: " + answer.error;
+      obstacle = "its pod does not show its status: " + StatusPortError(answer, port);
       continue;
     }
     const auto node = report::FromPartialJson(std::move(answer.body));
     obstacle = node.ok() ? WhyItCannotServe(*node, options) : node.error().message();
   }
-  // No pod is ready while it waits for NVIDIA's DRA driver to go.
-  for (const std::string& node : unready) {
-    if (!options.before_takeover && obstacles[node].empty())
-      obstacles[node] = "its pod is not ready; `kubectl describe pod` says why";
+  const std::vector<std::string> problems = ReadStartProblems(cluster, unready);
+  for (std::size_t k = 0; k < unready.size(); ++k) {
+    std::string& obstacle = obstacles[TargetNodeOf(unready[k])];
+    // No pod is ready while it waits for NVIDIA's DRA driver to go.
+    if (options.before_takeover && obstacle.empty()) continue;
+    if (!problems[k].empty()) obstacle = "its pod does not start: " + problems[k];
+    if (obstacle.empty()) obstacle = "its pod is not ready; `kubectl describe pod` says why";
   }
   std::uint64_t able = 0;
   for (const auto& [node, obstacle] : obstacles) {

@@ -1,11 +1,11 @@
 #include "kubectl/observe/compare.h"
 
 #include <algorithm>
-#include <optional>
 #include <set>
 #include <string>
 #include <tuple>
 #include <utility>
+#include <vector>
 
 namespace ndp::kubectl {
 namespace {
@@ -41,20 +41,85 @@ ObserverComparison CountObservedGpus(const report::NodeReport& observed,
   return counts;
 }
 
-// Not set if the GPUs may differ in their number of devices.
-std::optional<std::int64_t> AllocatableGpus(const report::NodeReport& observed,
-                                            const ObserverComparison& counts,
-                                            const AdvertisedDevices& advertised) {
-  const auto uses_mig = [](const auto& gpu) { return gpu.mig == report::MigMode::kEnabled; };
-  if (advertised.resources > 1 || std::ranges::any_of(observed.gpus, uses_mig)) return std::nullopt;
-  if (advertised.capacity < counts.gpus) return advertised.allocatable;
-  // A plugin that restarts beside a lost GPU leaves it out of the capacity.
-  for (const std::int64_t listed : {counts.gpus, counts.gpus - counts.withheld}) {
-    if (listed > 0 && advertised.capacity % listed == 0) {
-      return advertised.allocatable / (advertised.capacity / listed);
+// A plugin that restarts beside such a GPU leaves it out of the capacity.
+std::int64_t CountLostGpus(const report::NodeReport& observed) {
+  std::set<std::string> lost;
+  for (const Condition& each : observed.conditions) {
+    if (each.reason == Reason::kGpuLost || each.reason == Reason::kGpuMissing ||
+        each.reason == Reason::kGpuUnreadable || each.reason == Reason::Xid(79)) {
+      lost.insert(each.target.gpu);
     }
   }
-  return std::nullopt;
+  return std::ssize(lost);
+}
+
+// The numbers of replicas per GPU that explain the capacity. Empty if the GPUs may differ in their
+// number of devices.
+std::vector<std::int64_t> PossibleReplicas(const report::NodeReport& observed,
+                                           const ObserverComparison& counts,
+                                           const AdvertisedDevices& advertised) {
+  const auto uses_mig = [](const auto& gpu) { return gpu.mig == report::MigMode::kEnabled; };
+  if (advertised.resources > 1 || std::ranges::any_of(observed.gpus, uses_mig)) return {};
+  const std::int64_t capacity = advertised.capacity;
+  const auto divides = [capacity](std::int64_t n) { return n > 0 && capacity % n == 0; };
+  if (divides(advertised.replicas)) {
+    // Otherwise the label is outdated, or the plugin has GPUs that the observer does not see.
+    if (capacity / advertised.replicas <= counts.gpus) return {advertised.replicas};
+    return {};
+  }
+  if (capacity <= counts.gpus) return {1};
+  std::vector<std::int64_t> replicas;
+  for (const std::int64_t listed : {counts.gpus, counts.gpus - CountLostGpus(observed)}) {
+    if (divides(listed)) replicas.push_back(capacity / listed);
+  }
+  const std::int64_t healthy = counts.gpus - counts.withheld;
+  if (replicas.empty() && divides(healthy)) replicas.push_back(capacity / healthy);
+  return replicas;
+}
+
+// Why the counts rule out an agreement; empty if they do not.
+std::string_view FindDisagreement(const report::NodeReport& observed,
+                                  const ObserverComparison& counts,
+                                  const AdvertisedDevices& advertised) {
+  constexpr std::string_view kAdvertisesMore = "the plugin advertises GPUs that ndp would withhold";
+  constexpr std::string_view kAdvertisesFewer =
+      "the plugin withholds GPUs that ndp would advertise";
+  const std::int64_t most = counts.gpus - counts.withheld, least = most - counts.partly_observed;
+  const std::vector<std::int64_t> replicas = PossibleReplicas(observed, counts, advertised);
+  if (replicas.empty()) {
+    const std::int64_t unhealthy =
+        std::max<std::int64_t>(advertised.capacity - advertised.allocatable, 0);
+    if (counts.withheld - CountLostGpus(observed) > unhealthy) return kAdvertisesMore;
+    return least == counts.gpus && unhealthy > 0 ? kAdvertisesFewer : "";
+  }
+  const auto has_more = [&](std::int64_t each) { return advertised.allocatable > most * each; };
+  const auto has_fewer = [&](std::int64_t each) { return advertised.allocatable < least * each; };
+  if (!std::ranges::all_of(replicas,
+                           [&](std::int64_t each) { return has_more(each) || has_fewer(each); }))
+    return "";
+  return has_more(replicas.front()) ? kAdvertisesMore : kAdvertisesFewer;
+}
+
+// A Node does not say which devices are unhealthy. So the counts prove an agreement only if both
+// programs withhold everything or nothing.
+bool ProvesAgreement(const report::NodeReport& observed, const ObserverComparison& counts,
+                     const AdvertisedDevices& advertised) {
+  if (counts.withheld > 0) {
+    const auto is_partial = [](const Condition& each) {
+      return each.blocks && each.target.gpu_instance.has_value();
+    };
+    return counts.withheld == counts.gpus && advertised.allocatable == 0 &&
+           std::ranges::none_of(observed.conditions, is_partial);
+  }
+  std::int64_t devices = counts.gpus;
+  for (const report::GpuReport& gpu : observed.gpus) {
+    if (gpu.excluded.empty() && !gpu.mig_devices.empty())
+      devices += std::ssize(gpu.mig_devices) - 1;
+  }
+  const bool lists_all = advertised.replicas > 0 && advertised.resources == 1
+                             ? advertised.capacity == devices * advertised.replicas
+                             : advertised.capacity % devices == 0;
+  return lists_all && advertised.allocatable == advertised.capacity;
 }
 
 std::pair<Agreement, std::string_view> JudgeAgreement(const report::NodeReport& observed,
@@ -68,23 +133,15 @@ std::pair<Agreement, std::string_view> JudgeAgreement(const report::NodeReport& 
   if (advertised.capacity == 0) {
     return {Agreement::kUnknown, "no device plugin advertises GPUs on this node"};
   }
-  const std::int64_t unhealthy =
-      std::max<std::int64_t>(advertised.capacity - advertised.allocatable, 0);
-  const bool plugin_withholds = unhealthy > 0;
-  const std::int64_t most = counts.gpus - counts.withheld, least = most - counts.partly_observed;
-  const auto allocatable = AllocatableGpus(observed, counts, advertised);
-  if (allocatable ? *allocatable > most : counts.withheld > unhealthy) {
-    return {Agreement::kDisagree, "the plugin advertises GPUs that ndp would withhold"};
-  }
-  if (allocatable ? *allocatable < least : least == counts.gpus && plugin_withholds) {
-    return {Agreement::kDisagree, "the plugin withholds GPUs that ndp would advertise"};
-  }
+  const std::string_view disagreement = FindDisagreement(observed, counts, advertised);
+  if (!disagreement.empty()) return {Agreement::kDisagree, disagreement};
   if (counts.warned > 0) return {Agreement::kDisagree, "ndp would warn of some GPUs"};
   if (counts.partly_observed > 0) return {Agreement::kPartlyObserved, ""};
-  if (!allocatable && plugin_withholds) {
-    return {Agreement::kUnknown, "both withhold devices, but the counts cannot be matched to GPUs"};
-  }
-  return {Agreement::kAgree, ""};
+  if (ProvesAgreement(observed, counts, advertised)) return {Agreement::kAgree, ""};
+  return {Agreement::kUnknown,
+          counts.withheld > 0
+              ? "the counts do not show whether the plugin withholds the same GPUs as ndp would"
+              : "the plugin's capacity cannot be matched to the node's GPUs"};
 }
 
 }  // namespace

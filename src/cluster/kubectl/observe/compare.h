@@ -11,7 +11,8 @@ namespace ndp::kubectl {
 // From the status of a Node, which does not say which devices are unhealthy.
 struct AdvertisedDevices {
   std::int64_t capacity = 0, allocatable = 0;
-  int resources = 0;  // that have a capacity
+  int resources = 0;          // that have a capacity
+  std::int64_t replicas = 0;  // of each GPU, by the Node's label; 0 if it has none
 };
 
 // In the order in which nodes are listed.

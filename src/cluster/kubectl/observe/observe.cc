@@ -15,6 +15,8 @@
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/observe/compare.h"
+#include "kubectl/observe/findings.h"
+#include "kubectl/own_pods.h"
 #include "report/advice_text.h"
 #include "report/json.h"
 
@@ -30,6 +32,8 @@ struct ObservedNode {
   std::string name;
   AdvertisedDevices advertised;
   std::optional<report::NodeReport> report;
+  std::optional<report::ObserverHistory> history;
+  std::int64_t restarts = 0;  // of the observer's container
   ObserverComparison comparison;
   std::string why;
 
@@ -41,6 +45,8 @@ struct ObservedNode {
 AdvertisedDevices AdvertisedBy(const doc::Value& node) {
   const NodeGpus gpus(node);
   AdvertisedDevices sum;
+  const std::string replicas = node.At("metadata").At("labels").TextAt("nvidia.com/gpu.replicas");
+  if (replicas == fmt::to_string(gpus.replicas)) sum.replicas = gpus.replicas;
   for (const auto& [name, counts] : gpus.resources) {
     const bool is_gpu = KindOf(name) == ResourceKind::kGpu || gpus.LabelsConfirm(name);
     if (!is_gpu || counts.capacity == 0) continue;
@@ -55,6 +61,11 @@ const doc::Value& ObserverContainer(const doc::Value& pod) {
   return kube::ItemWith(pod.At("spec").At("containers"), "name", kObserverName);
 }
 
+std::string ObserverPort(const doc::Value& pod) {
+  const doc::Value& port = kube::ItemWith(ObserverContainer(pod).At("ports"), "name", "http");
+  return fmt::to_string(port.At("containerPort").AsInt().value_or(9440));
+}
+
 // By the name of their node.
 Result<std::map<std::string, doc::Value>> ReadObserverPods(Cluster& cluster,
                                                            const std::string& list) {
@@ -62,23 +73,48 @@ Result<std::map<std::string, doc::Value>> ReadObserverPods(Cluster& cluster,
   const kube::ApiResponse listed = cluster.ForEach(
       "pods",
       fmt::format("{}?limit=500&labelSelector=app.kubernetes.io%2Fname%3D{}", list, kObserverName),
-      "{metadata: {name, deletionTimestamp}, spec: {nodeName, containers: {name, ports}}, "
-      "status: {phase}}",
-      [&pods](const doc::Value& pod) {
+      kOwnPodFields, [&pods](const doc::Value& pod) {
         // The address of a terminated pod may belong to another pod now.
         if (HasEnded(pod) || !pod.At("metadata").At("deletionTimestamp").is_null()) return;
-        if (!ObserverContainer(pod).is_null()) pods[pod.At("spec").TextAt("nodeName")] = pod;
+        if (!ObserverContainer(pod).is_null()) pods[TargetNodeOf(pod)] = pod;
       });
   if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the pods: " + listed.error);
   return pods;
 }
 
-Result<report::NodeReport> ObserverReportIn(const kube::ApiResponse& answer) {
-  if (!answer.ok()) return Error(Code::kUnavailable, answer.error);
+Result<report::NodeReport> ObserverReportIn(const kube::ApiResponse& answer,
+                                            const doc::Value& pod) {
+  if (!answer.ok() && pod.At("status").TextAt("phase") == "Pending") {
+    return Error(Code::kUnavailable, "its pod has not started");
+  }
+  if (!answer.ok()) return Error(Code::kUnavailable, StatusPortError(answer, ObserverPort(pod)));
   NDP_TRY(report::NodeReport observed, report::FromJson(answer.body));
   if (!observed.observer) return Error(Code::kInvalidArgument, "it does not run `ndp observe`");
   std::ranges::stable_sort(observed.conditions, {}, &report::ConditionReport::index);
   return observed;
+}
+
+void TakeObserverAnswer(const kube::ApiResponse& answer, const doc::Value& pod,
+                        const std::string& start_problem, ObservedNode& node) {
+  auto observed = ObserverReportIn(answer, pod);
+  if (observed.ok()) {
+    node.comparison = CompareWithPlugin(*observed, node.advertised);
+    node.why = node.comparison.why;
+    node.report = *std::move(observed);
+    node.history = report::HistoryIn(answer.body);
+    node.restarts = kube::ItemWith(pod.At("status").At("containerStatuses"), "name", kObserverName)
+                        .At("restartCount")
+                        .AsInt()
+                        .value_or(0);
+  } else if (!start_problem.empty()) {
+    node.why = "the observer does not start: " + start_problem;
+  } else {
+    node.why = "cannot read the observer: " + observed.error().message();
+    if (IsPortUnreachable(answer) || answer.status == 403) return;  // the pod is not the cause
+    node.why +=
+        fmt::format("; run `kubectl -n {} describe pod {}`", pod.At("metadata").TextAt("namespace"),
+                    pod.At("metadata").TextAt("name"));
+  }
 }
 
 Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
@@ -86,15 +122,16 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
   const std::string list = fmt::format("/api/v1/namespaces/{}/pods", UrlEscaped(name_space));
   NDP_TRY(const auto pods, ReadObserverPods(cluster, list));
   std::vector<ObservedNode> nodes;
+  std::vector<doc::Value> asked;
   Query reports{.what = "the status of observers", .paths = {}, .quick = true};
   const auto add = [&](const doc::Value& node) {
     const std::string name = node.At("metadata").TextAt("name");
     if (pods.contains(name)) {
       const doc::Value& pod = pods.at(name);
-      const doc::Value& port = kube::ItemWith(ObserverContainer(pod).At("ports"), "name", "http");
+      asked.push_back(pod);
       reports.paths.push_back(fmt::format("{}/{}:{}/proxy/status.json", list,
                                           UrlEscaped(pod.At("metadata").TextAt("name")),
-                                          port.At("containerPort").AsInt().value_or(9440)));
+                                          ObserverPort(pod)));
     } else if (node.At("metadata").At("labels").TextAt(kObserveLabel) != "true") {
       return;
     }
@@ -106,12 +143,14 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
                       "{'nvidia.com/*'}, allocatable: {'nvidia.com/*'}}}",
                       add);
   if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the nodes: " + listed.error);
+  const std::string not_created =
+      asked.size() < nodes.size() ? ReadCreateProblem(cluster, name_space, kObserverName) : "";
   if (reports.paths.empty() && !nodes.empty()) {
     return Error(
         Code::kNotFound,
-        fmt::format("no observer runs in the namespace {0}, although a node has its label: check "
-                    "the namespace, and run `kubectl -n {0} describe daemonset ndp-observe`",
-                    name_space));
+        fmt::format("no observer runs in the namespace {0}, although a node has its label{1}; run "
+                    "`kubectl -n {0} describe daemonset ndp-observe`",
+                    name_space, not_created.empty() ? "; check the namespace" : not_created));
   }
   if (reports.paths.empty()) {
     return Error(Code::kNotFound,
@@ -120,26 +159,17 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
                              name_space, kObserveLabel));
   }
   const std::vector<kube::ApiResponse> answers = cluster.Read(reports);
-  auto answer = answers.begin();
+  const std::vector<std::string> problems = ReadStartProblems(cluster, asked);
+  std::size_t next = 0;
   for (ObservedNode& node : nodes) {
     if (!pods.contains(node.name)) {
       node.why = fmt::format(
-          "the node has the label but no observer; run `kubectl -n {} describe daemonset {}`",
-          name_space, kObserverName);
+          "the node has the label but no observer{}; run `kubectl -n {} describe daemonset {}`",
+          not_created, name_space, kObserverName);
       continue;
     }
-    auto observed = ObserverReportIn(*answer++);
-    if (!observed.ok()) {
-      const doc::Value& pod = pods.at(node.name);
-      const bool pending = pod.At("status").TextAt("phase") == "Pending";
-      node.why = fmt::format("cannot read the observer: {}; run `kubectl -n {} describe pod {}`",
-                             pending ? "its pod has not started" : observed.error().message(),
-                             name_space, pod.At("metadata").TextAt("name"));
-      continue;
-    }
-    node.comparison = CompareWithPlugin(*observed, node.advertised);
-    node.why = node.comparison.why;
-    node.report = *std::move(observed);
+    TakeObserverAnswer(answers[next], asked[next], problems[next], node);
+    ++next;
   }
   std::ranges::sort(nodes, {}, [](const ObservedNode& node) {
     return std::pair(node.comparison.agreement, std::string_view(node.name));
@@ -147,42 +177,22 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
   return nodes;
 }
 
-std::string ObservedEffect(const Condition& condition) {
-  if (condition.blocks) return "would withhold";
-  if (condition.reason == Reason::kDriverUnavailable) return "not observed";
-  return condition.reason == Reason::kPartlyObserved ? "partly observed" : "would warn";
+std::string ObservedPeriodText(const ObservedNode& node) {
+  if (!node.history) return "by a release that keeps no history; upgrade the observer";
+  const std::string restart = node.restarts > 0 ? ", when the observer restarted" : "";
+  return fmt::format("since {}{}", ObservedTimeText(node.history->since), restart);
 }
 
-// GPUs with the same finding share a line.
-std::string ObservedFindingsText(const report::NodeReport& observed, std::size_t width) {
-  std::vector<std::pair<const Condition*, std::vector<std::string>>> findings;
-  for (const report::ConditionReport& each : observed.conditions) {
-    auto same = std::ranges::find_if(findings, [&each](const auto& other) {
-      return other.first->message == each.message && other.first->next_step == each.next_step &&
-             other.first->blocks == each.blocks;
-    });
-    if (same == findings.end()) same = findings.insert(same, {&each, {}});
-    const std::string gpu = each.index ? fmt::to_string(*each.index) : each.target.gpu;
-    if (!gpu.empty() && std::ranges::count(same->second, gpu) == 0) same->second.push_back(gpu);
-  }
-  std::string text;
-  for (auto at = findings.begin(); at != findings.end(); ++at) {
-    const auto& [condition, gpus] = *at;
-    text += Wrap(fmt::format("  {}: {}: {}", gpus.empty() ? "All GPUs" : "GPU " + Join(gpus, ", "),
-                             ObservedEffect(*condition), condition->message),
-                 4, width);
-    if (at + 1 != findings.end() && at[1].first->next_step == condition->next_step) continue;
-    text += report::WrapStep("    Next step: " + condition->next_step, 4, width);
-  }
-  // These often explain why the other plugin withholds a GPU.
-  for (const report::GpuReport& gpu : observed.gpus) {
-    for (const report::XidReport& xid : gpu.recent_xids) {
-      text += Wrap(
-          fmt::format("  GPU {}: not a fault for ndp: XID {}: {}", gpu.index, xid.xid, xid.meaning),
-          4, width);
-    }
-  }
-  return text;
+// Empty if there is nothing to say but since when the node has been observed.
+std::string ObservedNodeText(const ObservedNode& node, std::size_t width) {
+  const std::string why = node.why.empty() ? node.result() + " at present" : node.why;
+  std::string text = report::WrapAdvice(fmt::format("{}: {}", node.name, why), 2, width);
+  if (!node.report) return text;
+  const std::string past = node.history ? ObserverHistoryText(*node.history, width)
+                                        : RecentXidsText(*node.report, width);
+  if (node.why.empty() && node.report->conditions.empty() && past.empty()) return "";
+  text += ObservedFindingsText(*node.report, width);
+  return text + Wrap("  Observed " + ObservedPeriodText(node), 4, width) + past;
 }
 
 void PrintObservedNodes(const std::vector<ObservedNode>& nodes, std::size_t width,
@@ -198,12 +208,17 @@ void PrintObservedNodes(const std::vector<ObservedNode>& nodes, std::size_t widt
   };
   PrintTable({"NODE", "CAPACITY", "ALLOCATABLE", "GPUS", "WITHHOLD", "WARN", "RESULT"}, rows,
              {.width = width, .may_wrap = {0}}, print);
+  std::string quiet;
   for (const ObservedNode& node : nodes) {
-    if (node.why.empty() && node.report->conditions.empty()) continue;
-    const std::string why = node.why.empty() ? node.result() : node.why;
-    print("\n" + report::WrapAdvice(fmt::format("{}: {}", node.name, why), 2, width));
-    if (node.report) print(ObservedFindingsText(*node.report, width));
+    if (const std::string text = ObservedNodeText(node, width); !text.empty()) {
+      print("\n" + text);
+    } else {
+      quiet +=
+          Wrap(fmt::format("{}: no findings; observed {}", node.name, ObservedPeriodText(node)), 2,
+               width);
+    }
   }
+  if (!quiet.empty()) print("\n" + quiet);
 }
 
 doc::Value ObservedNodeJson(const ObservedNode& node) {
@@ -217,6 +232,7 @@ doc::Value ObservedNodeJson(const ObservedNode& node) {
   json.Set("withhold", node.comparison.withheld);
   json.Set("warn", node.comparison.warned);
   json.Set("partlyObserved", node.comparison.partly_observed);
+  if (node.history) report::AddHistory(*node.history, json);
   json.Set("report", report::ToJson(*node.report));
   return json;
 }

@@ -1,0 +1,102 @@
+"""`kubectl ndp` names the cause if a pod of ndp is not created, does not start or cannot be reached."""
+
+import pytest
+
+from support.api.fleet import READY, fleet
+from support.api.migration import report
+
+__all__ = ["fleet"]
+
+GPU_NAMESPACE = "/api/v1/namespaces/gpu"
+PORTS = [{"name": "http", "containerPort": 9440}]
+OBSERVER = {"nodeName": "n1", "containers": [{"name": "ndp-observe", "ports": PORTS}]}
+OBSERVE, CHECK = "observe -n gpu", "check ndp -n gpu"
+
+
+def said(fleet, command, status=None):
+    return " ".join(fleet.run(*command.split(), status=int(command == CHECK) if status is None else status).split())
+
+
+def waiting(reason, message="", phase="Pending", kind="containerStatuses", **more):
+    return {"phase": phase, kind: [{"name": "c", "state": {"waiting": {"reason": reason, "message": message}}, **more}]}
+
+
+def add_event(fleet, reason, message):
+    fleet.api.put(f"{GPU_NAMESPACE}/events/one", reason=reason, message=message, involvedObject={"name": "ndp-observe"},
+                  lastTimestamp="2026-12-01T09:12:40Z")
+
+
+@pytest.fixture
+def plugin(fleet):
+    """The spec of a pod that serves."""
+    fleet.add_node("n1", 1, 1)
+    spec = fleet.add_plugin("n1", **report(1))["spec"]
+    spec["containers"][0]["ports"] = PORTS
+    return spec
+
+
+@pytest.mark.parametrize(("status", "cause"), [
+    (waiting("ImagePullBackOff"), "its image cannot be pulled"),
+    (waiting("InvalidImageName", kind="initContainerStatuses"), "its image cannot be pulled"),
+    (waiting("CreateContainerError", "hook failed\x1b[2J"), 'its container cannot be created: "hook failed'),
+    (waiting("CrashLoopBackOff", phase="Running", lastState={"terminated": {"message": "starting\nunknown key\n"}}),
+     'it exits with "unknown key"'),
+    (waiting("CrashLoopBackOff", phase="Running", lastState={"terminated": {"reason": "OOMKilled"}}), "OOMKilled"),
+    (waiting("ContainerCreating"), "no runtime for nvidia"),
+])
+def test_a_pod_that_does_not_start(fleet, plugin, status, cause):
+    add_event(fleet, "FailedCreatePodSandBox", "no runtime for nvidia")
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin, status=status)
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/observer", spec=OBSERVER, status=status)
+    for command, pod in {"": "new", CHECK: "new", OBSERVE: "observer"}.items():
+        text = said(fleet, command)
+        assert cause in text and f"kubectl ndp why gpu/{pod}" in text and "\x1b" not in text
+    fleet.api.delete(f"{GPU_NAMESPACE}/pods/ndp-n1")
+    fleet.add_node("n1", 1, 0)
+    assert said(fleet, "").count(cause) == 1
+
+
+def test_a_pod_that_is_only_starting_is_no_problem(fleet, plugin):
+    add_event(fleet, "Pulling", "")
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin, status=waiting("ContainerCreating"))
+    assert fleet.nodes()["n1"]["why"] == ""
+
+
+def test_a_stuck_rollout_is_found_in_a_large_fleet(fleet, plugin):
+    for i in range(25):
+        fleet.add_node(f"a{i}", 1, 1)
+    fleet.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp", spec={"template": {"spec": plugin}},
+                  status={"desiredNumberScheduled": 26})
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin, status=waiting("ErrImagePull"))
+    fleet.intercept = lambda request: "pod-template-generation" in request.path and request.reply(200, {"items": []})
+    assert "the pod new does not start" in fleet.nodes()["n1"]["why"]
+
+
+def test_a_pod_that_is_refused_or_not_scheduled(fleet):
+    fleet.add_node("n1", labels={"nvidia.com/ndp.observe": "true"})
+    add_event(fleet, "FailedCreate", "unable to validate against any security context constraint")
+    for command in OBSERVE, CHECK:
+        assert "security context constraint" in said(fleet, command, status=1)
+    terms = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "values": ["n1"]}]}]}
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/observer", spec=OBSERVER | {
+        "nodeName": "", "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
+    }, status={"phase": "Pending",
+               "conditions": [{"type": "PodScheduled", "status": "False", "message": "Too many pods"}]})
+    assert 'n1: the observer does not start: it cannot be scheduled: "Too many pods"' in said(fleet, OBSERVE)
+
+
+@pytest.mark.parametrize(("code", "message", "is_firewall", "commands"), [
+    (0, "", True, [OBSERVE]),  # each command waits for five seconds
+    (503, "dial tcp 192.0.2.7:9440: connect: no route to host", True, [OBSERVE, CHECK, "top", ""]),
+    (403, "cannot get resource pods/proxy", False, [OBSERVE, CHECK, "top"]),
+])
+@pytest.mark.usefixtures("plugin")
+def test_a_port_that_cannot_be_reached(fleet, code, message, is_firewall, commands):
+    fleet.add_pod("ml/train", "n1")
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/observer", spec=OBSERVER, status={"phase": "Running", "conditions": READY})
+    fleet.intercept = lambda request: "/proxy/" in request.path and (
+        not code or request.reply(code, {"message": message}))
+    for command in commands:
+        text = said(fleet, command)
+        assert ("port 9440" in text and "firewall" in text) == is_firewall and str(fleet.api.port) not in text
+        assert is_firewall or message in text
