@@ -85,9 +85,14 @@ write_values() {
     return
   fi
   printf 'image:\n  repository: "%s"\n  tag: "%s"\n' "$registry/ndp" "$version@$digest" >build/image.yaml
-  echo "Pushed $image@$digest for $platform. To install or upgrade it:"
-  printf '\n    %s\n\n' "helm upgrade --install nvidia-device-plugin deploy/chart --namespace kube-system -f ndp-values.yaml -f build/image.yaml"
-  [[ -e ndp-values.yaml ]] || explain_values_file
+  # No Helm command is right for every cluster: beside another plugin, an install takes over all nodes.
+  cat <<END
+Pushed $image@$digest for $platform, and wrote build/image.yaml. Continue with the guide for your cluster:
+
+  NVIDIA's plugin is running:   docs/observe.md
+  No device plugin is running:  docs/install.md#install-with-helm
+  ndp is running:               docs/install.md#upgrades
+END
 }
 
 publish() {
@@ -100,7 +105,7 @@ publish() {
   copy oci:build/dist-chart "$registry/charts/ndp:$version"
   # Without --reset-values, Helm keeps the old settings if the file is empty.
   tee build/release-notes.md <<END
-To install or upgrade ndp $version:
+If NVIDIA's plugin is running, follow docs/observe.md, because this command takes over all GPU nodes. Otherwise, to install or upgrade ndp $version:
 
     helm upgrade --install nvidia-device-plugin oci://$registry/charts/ndp --version $version --namespace kube-system -f ndp-values.yaml --reset-values
 

@@ -88,11 +88,11 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART, files=None):
+    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART, files=None, name=NAME):
         answers["/api/v1/namespaces/gpus/configmaps/mine"] = {"apiVersion": "v1", "kind": "ConfigMap", "data": files}
         daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet",
                      "spec": {"selector": {"matchLabels": selector or {}}, "template": {"spec": pod}}}
-        answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{NAME}"] = daemonset
+        answers[f"/apis/apps/v1/namespaces/gpus/daemonsets/{name}"] = daemonset
         answers["/api/v1/nodes"] = {"apiVersion": "v1", "kind": "NodeList", "items": nodes}
         options = ["--dry-run=server", "--is-upgrade", "--disable-openapi-validation"]
         if claims is not None:
@@ -245,3 +245,28 @@ def test_the_users_config_map_gets_a_warning_and_no_privileges(upgrade, text, sa
     release = upgrade(values, POD, files={"default": text})
     assert says in release.warnings and "privileged" not in str(release.pod())
     assert says not in upgrade(values | {"devicePlugin": {"allowReset": True}}, POD, files={"default": text}).warnings
+
+
+def test_a_first_install_warns_of_nodes_that_already_advertise_gpus(notes):
+    stopped = node("stopped", {})
+    stopped["status"]["allocatable"] = {"nvidia.com/gpu": "0"}
+    others = [*SAFE[:2], stopped, node("network", {}, "nvidia.com/hostdev")]
+    assert "WARNING Another plugin already advertises GPUs on 2 node(s): mig plain." in notes({}, {}, others + LOST)
+    assert "on 1 node(s): plain." in notes(POOL, {}, LOST)
+    no_agent = {"agent": {"enabled": False}}
+    for values, pod, nodes in ({}, {}, others), ({}, Release({}).pod(), SAFE), (no_agent, {}, SAFE):
+        assert "Another plugin" not in notes(values, pod, nodes)
+
+
+def test_the_notes_of_a_canary_name_withheld_gpus_and_no_rollout(notes):
+    broken = node("broken", {"nvidia.com/gpu.present": "true"}, count="4")
+    broken["status"]["allocatable"] = {"nvidia.com/gpu": "3"}
+    said = notes({"updateStrategy": {"type": "OnDelete"}}, POD, [broken, *SAFE])
+    assert "withholds devices on 1 node(s): broken." in said and "rollout status" not in said
+
+
+def test_a_canary_is_not_upgraded_without_its_values(upgrade):
+    selector = {"nodeSelector": {"nvidia.com/ndp.canary": "true"}}
+    assert "r" in upgrade(selector | {"fullnameOverride": "r"}, POD | selector, name="r").daemonsets
+    with pytest.raises(AssertionError, match=r"Add -f canary\.yaml"):
+        upgrade({}, POD | selector, name="r")

@@ -161,6 +161,25 @@ def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, sta
     assert any("labelSelector=app.kubernetes.io%2Finstance%3Dnvidia-device-plugin" in path for path, _ in fleet.seen)
 
 
+def test_a_named_daemonset_may_have_any_image_and_container_names(fleet):
+    made = plain_manifest("registry.example/gpus:1", name="main", env=variables(MIG_STRATEGY="mixed"))
+    pod_of(made)["containers"].insert(0, {"name": "sidecar", "image": "proxy"})
+    put(fleet, made)
+    put(fleet, daemonset("logs", {}, {"containers": [{"name": "main"}]}))
+    assert "add --daemonset NAME" in fleet.run("migrate", status=1)
+    assert "no DaemonSet named logs" in fleet.run("migrate", "--daemonset", "logs", status=1)
+    for name in NVIDIAS, f"gpu/{NVIDIAS}":
+        plan = Plan(fleet, "--daemonset", name)
+        assert plan.values["migStrategy"] == "mixed" and "The container main is assumed" in plan.notes
+
+
+def test_the_first_step_keeps_a_withheld_gpu_from_returning(fleet):
+    put(fleet, plain_manifest())
+    assert "cordon" not in Plan(fleet).steps
+    fleet.add_node("n2", 16, 15)
+    assert Plan(fleet).steps.startswith("Repair or cordon the nodes that have unhealthy devices: n2.")
+
+
 def test_the_check_fails_for_a_pod_that_is_not_ready(fleet):
     fleet.add_plugin("n1", **report(1, usesDra=True))["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
     assert fleet.run("check", "ndp", "-n", "gpu", status=1).startswith("n1: its pod is not ready")
@@ -168,8 +187,10 @@ def test_the_check_fails_for_a_pod_that_is_not_ready(fleet):
 
 
 def test_the_check_fails_without_pods_and_refuses_wrong_arguments(fleet):
-    assert fleet.run("check", "ndp", status=1) == "ndp offers GPUs on 0 of 1 nodes\n"
-    assert fleet.run("check", "ndp", "--nodes", "0", status=1) == "ndp offers GPUs on 0 of 1 nodes\n"
+    for more in [], ["--nodes", "0"]:
+        (line,) = fleet.run("check", "ndp", *more, status=1).splitlines()
+        assert line.startswith("the release ndp has no plugin pod in the namespace default; compare the name and -n")
+    assert fleet.run("check", "ndp", "--nodes", "2", status=1).endswith(" on 0 of 2 nodes\n")
     assert "--nodes is not a number" in fleet.run("check", "ndp", "--nodes", "all", status=2)
     assert "is not the name of a Helm release" in fleet.run("check", "a,b", status=2)
 
@@ -328,8 +349,8 @@ def test_a_release_with_its_own_config_map_mps_and_nfd(fleet):
     assert plan.values["mps"] == {"root": "/mps", "nodeSelector": {"nvidia.com/mps.capable": "true"}}
     assert not {"deviceListStrategy", "fullnameOverride", "selectorLabelsOverride"} & set(plan.values)
     assert plan.commands[0].split(" && ") == [
-        "helm -n gpu get metadata nvdp | grep -x 'CHART: nvidia-device-plugin'",
-        "kubectl -n gpu delete daemonset nvdp-mps --cascade=foreground",
+        "helm -n gpu get metadata nvdp | grep -xE 'CHART: (nvidia-device-plugin|ndp)'",
+        "kubectl -n gpu delete daemonset nvdp-mps --cascade=foreground --ignore-not-found",
         "helm -n gpu upgrade nvdp deploy/chart -f ndp-values.yaml -f build/image.yaml"]
     fleet.api.objects["/api/v1/nodes/n1"]["status"]["nodeInfo"] = {"kubeletVersion": "v1.29.3"}
     assert "agent.labelNode=true" in Plan(fleet, status=1).problems

@@ -34,7 +34,7 @@ def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
 
         def push():
             said = output("make", "-o", "build", *make, cwd=clone, env=env)
-            assert " ".join(helm).replace(f"{tmp_path}/", "") in said
+            assert "docs/install.md" in said and "helm " not in said
             (image,) = images(output(HELM, "template", *helm[2:], cwd=clone))
             tag = f"{host}/team/ndp:{VERSION}"
             assert image == f"{tag}@sha256:{hashlib.sha256(fetch_manifest(tag, env).encode()).hexdigest()}"
@@ -53,8 +53,9 @@ def test_another_platform_is_built_with_the_dockerfile(clone, tmp_path, push):
     (tmp_path / "docker").write_text(f'#!/bin/sh\necho "$*" >>calls\n[ "$1" = push ] || exit 0\n{push}\n')
     (tmp_path / "docker").chmod(0o755)
     digest = "sha256:" + 64 * "a"
-    output("make", "push", "REGISTRY=registry.example", "PLATFORM=linux/arm64", cwd=clone,
-           env={"PATH": f"{tmp_path}:/usr/bin:/bin", "VERSION": VERSION, "DIGEST": digest})
+    said = output("make", "push", "REGISTRY=registry.example", "PLATFORM=linux/arm64", cwd=clone,
+                  env={"PATH": f"{tmp_path}:/usr/bin:/bin", "VERSION": VERSION, "DIGEST": digest})
+    assert "docs/observe.md" in said and "helm " not in said
     calls = (clone / "calls").read_text()
     assert calls.startswith(f"build --platform linux/arm64 --tag registry.example/ndp:{VERSION} ")
     assert yaml.safe_load((clone / "build/image.yaml").read_text()) == {

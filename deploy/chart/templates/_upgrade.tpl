@@ -4,6 +4,11 @@
 {{- define "ndp.checkUpgrade" -}}
 {{- $pod := lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) | dig "spec" "template" "spec" dict -}}
 {{- $_ := set .Ndp "installed" $pod -}}
+{{- /* The canary of docs/observe.md gets its name and its selector from a second values file. */ -}}
+{{- if and (not $pod) (not (hasKey (.Values.nodeSelector | default dict) "nvidia.com/ndp.canary"))
+      (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) .Release.Name | dig "spec" "template" "spec" "nodeSelector" "nvidia.com/ndp.canary" "") -}}
+  {{- fail "nodeSelector: this release is a canary, and these values would run it on all GPU nodes. Add -f canary.yaml, or see docs/observe.md#migrate-the-fleet" -}}
+{{- end -}}
 {{- if and $pod .Values.devicePlugin.enabled (eq (include "ndp.needsNewLabel" .) "true") -}}
   {{- $lost := list -}}
   {{- range (lookup "v1" "Node" "" "").items -}}
@@ -84,6 +89,34 @@ Whoever may install the agent may also read nodes.
   {{- end -}}
   {{- if $matches }}true{{ end -}}
 {{- end -}}
+{{- end }}
+
+{{/*
+Nodes on which this release takes over from another plugin. A forbidden lookup would fail the install, but whoever
+may install the agent may also read nodes.
+*/}}
+{{- define "ndp.takeoverWarnings" -}}
+{{- if and .Values.devicePlugin.enabled .Values.agent.enabled (or (not .Ndp.installed) (include "ndp.replacesNvidiaChart" .)) -}}
+  {{- $served := dict -}}
+  {{- $unhealthy := dict -}}
+  {{- range $node := (lookup "v1" "Node" "" "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- if deepEqual $labels (merge dict ($.Values.nodeSelector | default dict) $labels) -}}
+      {{- range $name, $capacity := dig "status" "capacity" dict . -}}
+        {{- if and (hasPrefix "nvidia.com/" $name) (not (regexMatch "hostdev|rdma|sriov|mlnx|/roce|nvswitch" $name)) -}}
+          {{- $allocatable := dig "status" "allocatable" $name $capacity $node | toString -}}
+          {{- if ne $allocatable "0" }}{{ $_ := set $served $node.metadata.name true }}{{ end -}}
+          {{- if ne $allocatable (toString $capacity) }}{{ $_ := set $unhealthy $node.metadata.name true }}{{ end -}}
+        {{- end -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- if and $served (not .Ndp.installed) }}
+Another plugin already advertises GPUs on {{ len $served }} node(s): {{ keys $served | sortAlpha | join " " | abbrev 200 }}. This release takes over every node that it selects, which is expected during a migration. Otherwise, uninstall it, restart the other plugin's pods, and see docs/observe.md.
+{{- else if and $unhealthy .Ndp.installed }}
+The old plugin withholds devices on {{ len $unhealthy }} node(s): {{ keys $unhealthy | sortAlpha | join " " | abbrev 200 }}. Cordon these nodes until they are repaired. Unless ndp can read the kernel log, it does not know about earlier XIDs, and can advertise these GPUs as healthy.
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* Values to which earlier versions of this chart gave another effect. */}}

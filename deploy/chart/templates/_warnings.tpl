@@ -1,7 +1,7 @@
 {{/* Values that render, but may not do what their author expects. Each text begins with its subject. */}}
 {{- define "ndp.findWarnings" -}}
 {{- range .Ndp.unknown }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
-{{- range list "ndp.privilegeWarnings" "ndp.conflictWarnings" "ndp.labelWarnings" "ndp.operatorWarnings" "ndp.draWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" -}}
+{{- range list "ndp.privilegeWarnings" "ndp.conflictWarnings" "ndp.labelWarnings" "ndp.operatorWarnings" "ndp.draWarnings" "ndp.upgradeWarnings" "ndp.otherWarnings" "ndp.takeoverWarnings" -}}
   {{- range include . $ | splitList "\n" | compact }}{{ include "ndp.warn" (list $ .) }}{{ end -}}
 {{- end -}}
 {{- end }}

@@ -45,6 +45,7 @@ class Admin:
 
     def plan(self):
         """The commands of the steps; those of the rollback are then in `rollback`. Helm must know all values."""
+        (self.folder / "ndp-values.yaml").unlink(missing_ok=True)
         self.run(recipe("migrate.md", "kubectl ndp migrate >"))
         self.run("helm template deploy/chart -n NAMESPACE -f ndp-values.yaml --set strictValues=true >/dev/null")
         steps, self.rollback = map(printed_commands, self.run("cat ndp-values.yaml").split("\n# Rollback"))

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "kubectl/access/cluster.h"
+#include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/migrate/migrate_dra.h"
 #include "kubectl/quotas.h"
@@ -61,6 +62,22 @@ Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFact
   return plan;
 }
 
+// NVIDIA's plugin keeps its XIDs only in memory.
+void WarnOfWithheldGpus(const MigrationFacts& facts, Migration& plan) {
+  std::vector<std::string> names;
+  for (const doc::Value& object : facts.nodes) {
+    const NodeGpus node(object);
+    if (node.allocatable() < node.capacity()) names.push_back(node.name);
+  }
+  if (names.empty()) return;
+  plan.steps.insert(plan.steps.begin(),
+                    MigrationStep{.text = fmt::format(
+                                      "Repair or cordon the nodes that have unhealthy devices: {}. "
+                                      "Unless ndp can read the kernel log, it does not know about "
+                                      "earlier XIDs, and can advertise these GPUs as healthy.",
+                                      FirstOf(names))});
+}
+
 }  // namespace
 
 Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::string_view name_space,
@@ -80,6 +97,13 @@ Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::str
   Migration plan;
   CarryOver(old, facts, plan);
   PlanSteps(old, facts, plan);
+  WarnOfWithheldGpus(facts, plan);
+  if (DaemonSet(daemon_set.object()).PluginContainer().is_null()) {
+    plan.notes.push_back(
+        fmt::format("The container {} is assumed to run NVIDIA's plugin, because it mounts the "
+                    "kubelet's device-plugins directory. Verify this before you run the steps.",
+                    daemon_set.PluginContainer().TextAt("name")));
+  }
   NoteDraDrivers(facts, plan);
   return plan;
 }

@@ -374,11 +374,11 @@ class StepPlanner : StepCommands {
             "Upgrade the release. Kubernetes replaces the pods node by node, and stops if one "
             "does not get ready. The command does nothing if NVIDIA's chart is only a part of "
             "your own; then replace that part with ndp's chart and these values.",
-        .command = fmt::format("{} get metadata {} | grep -x 'CHART: {}' && ",
+        .command = fmt::format("{} get metadata {} | grep -xE 'CHART: ({}|ndp)' && ",
                                Tool("helm", name_space), release, kChartName)};
     for (const DaemonSet& mps : RunningMps()) {
       upgrade.text += fmt::format(" The old MPS pods go first. {}", kMpsEnds);
-      upgrade.command += Delete(mps) + " && ";
+      upgrade.command += Delete(mps) + " --ignore-not-found && ";
     }
     upgrade.command += Helm("upgrade", release, name_space);
     plan_.steps.push_back(std::move(upgrade));

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "config/option.h"
 #include "kube/object.h"
+#include "kubectl/fleet.h"
 #include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
@@ -64,6 +65,20 @@ MountedPath FindMount(const doc::Value& pod, const doc::Value& container, std::s
              .inside = fmt::to_string(fmt::join(parts, "/"))};
   }
   return found;
+}
+
+// A helper of the plugin can mount this directory too.
+bool MayBeRenamedPlugin(const DaemonSet& daemon_set, const doc::Value& container) {
+  const std::string program = ProgramOf(container);
+  for (const char* helper :
+       {"config-manager", "mps-control-daemon", "gpu-feature-discovery", "ndp-kube"}) {
+    if (program == helper) return false;
+  }
+  const auto has_sockets = [&](const doc::Value& mount) {
+    return daemon_set.HostPathOf(container, mount.TextAt("mountPath")).ends_with("/device-plugins");
+  };
+  return !daemon_set.HostPathOf(container, "/var/lib/kubelet/device-plugins").empty() ||
+         std::ranges::any_of(container.At("volumeMounts").items(), has_sockets);
 }
 
 // Reads the flags and variables of one container.
@@ -213,6 +228,10 @@ const doc::Value& DaemonSet::PluginContainer() const {
   for (const doc::Value& container : pod().At("containers").items()) {
     if (reaches_kubelet && RunsPlugin(container)) return container;
   }
+  if (!named_ || !DraContainer().is_null()) return NoContainer();
+  for (const doc::Value& container : pod().At("containers").items()) {
+    if (MayBeRenamedPlugin(*this, container)) return container;
+  }
   return NoContainer();
 }
 
@@ -253,12 +272,12 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
   std::vector<DaemonSet> found, drivers;
   std::vector<std::string> names, driver_names, ours, not_chosen;
   for (const doc::Value& object : daemon_sets) {
-    const DaemonSet each(object);
+    const std::string full_name = FullNameOf(object);
+    const bool named = name == full_name || name == DaemonSet(object).name();
+    const DaemonSet each(object, named);
     const bool is_driver = !each.DraContainer().is_null();
     if (each.PluginContainer().is_null() && !is_driver) continue;
-    const std::string full_name = each.name_space() + "/" + each.name();
-    if ((!name_space.empty() && each.name_space() != name_space) ||
-        (!name.empty() && each.name() != name && full_name != name)) {
+    if ((!name_space.empty() && each.name_space() != name_space) || (!name.empty() && !named)) {
       if (!each.IsOfOurChart()) not_chosen.push_back(full_name);
       continue;
     }
@@ -286,9 +305,14 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
                                               "docs/install.md#recover-the-file-from-the-cluster",
                                               fmt::join(ours, ", ")));
   }
-  const std::string advice = not_chosen.empty()
-                                 ? "To install ndp on a cluster without one, see docs/install.md"
-                                 : fmt::format("These do: {}", fmt::join(not_chosen, ", "));
+  const std::string advice =
+      not_chosen.empty()
+          ? fmt::format(
+                "{}To install ndp on a cluster without one, see docs/install.md",
+                name.empty()
+                    ? "If the plugin's image and container are renamed, add --daemonset NAME. "
+                    : "")
+          : fmt::format("These do: {}", fmt::join(not_chosen, ", "));
   return Error(Code::kNotFound,
                fmt::format("no DaemonSet{}{} runs NVIDIA's device plugin or DRA driver. {}",
                            name.empty() ? "" : fmt::format(" named {}", name),

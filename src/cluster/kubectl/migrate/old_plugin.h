@@ -16,7 +16,9 @@ namespace ndp::kubectl {
 // A view of the API server's object, which must outlive it.
 class DaemonSet {
  public:
-  explicit DaemonSet(const doc::Value& object) : object_(&object) {}
+  // `named`: the user says that it is the plugin, so its image and containers may have any names.
+  explicit DaemonSet(const doc::Value& object, bool named = false)
+      : object_(&object), named_(named) {}
 
   const doc::Value& object() const { return *object_; }
   const doc::Value& metadata() const { return object_->At("metadata"); }
@@ -44,6 +46,7 @@ class DaemonSet {
 
  private:
   const doc::Value* object_;
+  bool named_;
 };
 
 // An error, with what to do, unless exactly one fits. `name_space` and `name` may be empty. A DRA
