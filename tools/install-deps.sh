@@ -38,7 +38,7 @@ for purpose in "${@:-build}"; do
     package-test) packages+=(lintian rpmlint skopeo) ;;
     push) packages+=(skopeo ca-certificates) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;
-    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo ffmpeg libegl1 libyajl2 jq) ;;
+    e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo ffmpeg libegl1 libyajl2 jq curl) ;;
     driver) packages+=(g++ runc busybox-static iproute2 libtirpc3) ;;
     vm) packages+=(qemu-system-x86 e2fsprogs openssh-client gcc-12 make libelf1) ;;
     debian-root) packages+=(mmdebstrap debian-archive-keyring) ;;

@@ -10,7 +10,7 @@ from support.api.nvidia_shapes import DEPLOY, NVIDIAS, plain_manifest
 from support.cluster.admin import admin
 from support.cluster.cluster import DAEMONSETS, OURS
 from support.cluster.nvidias import CHART_CONFIGS, Operator, chart_like_nvidias, image_of_other_plugin
-from support.cluster.observe_guide import containers_on, follow
+from support.cluster.observe_guide import containers_on, follow, follow_twice
 from support.cluster.second_node import SecondNode
 from support.sim.node import GPU, eventually
 
@@ -65,6 +65,7 @@ def only_the_canary_changes(cluster, admin):
     eventually(lambda: containers_on(cluster, "second")[there.name][0], "the other node has a GPU pod", 180)
     before = other_node()
     with cluster.untouched(here.running()):
+        follow(admin, ".broken == 0")
         follow(admin, "kubectl ndp migrate")
         yield
         until_served(cluster, node=False, second=False)
@@ -80,13 +81,14 @@ def check_canary(cluster, admin):
 
 def try_separate_release(cluster, admin, remove, restore, daemonset):
     with only_the_canary_changes(cluster, admin):
-        follow(admin, "cat >canary.yaml")
-        follow(admin, remove, DAEMONSET=daemonset)
+        follow_twice(admin, "cat >canary.yaml")
+        follow_twice(admin, remove, DAEMONSET=daemonset)
         eventually(lambda: daemonset not in follow(admin, "NAMESPACE get pods"), "NVIDIA's pod is gone", 180, pause=0.1)
-        follow(admin, " install ndp-canary")
+        follow_twice(admin, "--install ndp-canary")
+        assert "Add -f canary.yaml" in follow(admin, "--install ndp-canary", ok=False, **{" -f canary.yaml": ""})
         check_canary(cluster, admin)
         for step in "uninstall ndp-canary", restore, "ndp.canary-":
-            follow(admin, step, DAEMONSET=daemonset)
+            follow_twice(admin, step, DAEMONSET=daemonset)
 
 
 def install_old_release(second, cluster, admin):
@@ -100,7 +102,7 @@ def install_old_release(second, cluster, admin):
 def test_from_a_canary_with_on_delete_to_the_fleet(second, cluster, admin):
     install_old_release(second, cluster, admin)
     until_served(cluster, node=False, second=False)
-    for step in "kubectl ndp migrate", "type=OnDelete", "instance=nvdp":
+    for step in "kubectl ndp migrate", "get metadata", "instance=nvdp":
         follow(admin, step)
     until_served(cluster, node=True, second=False)
     assert "on 2 of 2 nodes" in follow(admin, "kubectl ndp check")
@@ -109,10 +111,12 @@ def test_from_a_canary_with_on_delete_to_the_fleet(second, cluster, admin):
 def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, admin):
     install_old_release(second, cluster, admin)
     with only_the_canary_changes(cluster, admin):
-        follow(admin, "type=OnDelete")
+        assert "REVISION: 3" in follow_twice(admin, "get metadata")
+        follow(admin, "kubectl ndp migrate")
+        admin.run("helm -n NAMESPACE upgrade nvdp deploy/chart -f ndp-values.yaml -f build/image.yaml")
         follow(admin, "instance=nvdp")
         check_canary(cluster, admin)
-        follow(admin, "rollback nvdp", REVISION="1")
+        follow_twice(admin, "rollback nvdp", REVISION="1")
 
     try_separate_release(cluster, admin, "| jq", "rollout undo", RELEASE)
     admin.plan()

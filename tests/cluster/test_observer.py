@@ -1,5 +1,6 @@
 """The observer beside a plugin with running pods, by the commands of docs/observe.md."""
 
+import gzip
 import json
 import pathlib
 import re
@@ -57,7 +58,7 @@ def test_the_guide_adds_the_observer_shows_worn_gpus_and_removes_it(cluster, adm
                "no node is selected", pause=0.1)
     follow(admin, "observe=true")
     until_printed(admin, lambda text: "set runtimeClassName" in text)
-    follow(admin, "--ignore-not-found")
+    follow(admin, "NODE --ignore-not-found")
     eventually(lambda: not cluster.names(OBSERVERS), "the node has no observer")
 
     operators = {f"{DEPLOY}.client": "true", f"{DEPLOY}.device-plugin": "true"}
@@ -65,9 +66,8 @@ def test_the_guide_adds_the_observer_shows_worn_gpus_and_removes_it(cluster, adm
     for step in "runtimeClassName", 'client":"true"', 'device-plugin":"true"', "observe=true":
         follow(admin, step)
     until_printed(admin, lambda text: shows(SHOWN, text))
-    checks = follow(admin, "--record", ok=False)
-    assert "another pod may hold it" in checks and "numbers are right" not in checks
-    recording = (admin.folder / "gpus.jsonl").read_text()
+    assert "Findings: 2." in follow(admin, "--observer-report")
+    recording = gzip.decompress((admin.folder / "ndp-report.jsonl.gz").read_bytes()).decode()
     assert all(map(json.loads, recording.splitlines()))
     assert "nvmlDeviceGetRemappedRows" in recording and cluster.uuid(3) not in recording
     assert (state(), sockets()) == (before, first_sockets)

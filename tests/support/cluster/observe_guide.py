@@ -8,13 +8,23 @@ from support import ROOT
 GUIDE = "docs/observe.md"
 
 
-def follow(admin, text, ok=True, **words):
-    """Runs the only shell block that has this text, also in a list. `words`: values of its placeholders."""
+def printed(text, **words):
+    """The only shell block that has this text, also in a list. `words`: values of its placeholders."""
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", (ROOT / GUIDE).read_text(), re.MULTILINE | re.DOTALL)
     (block,) = [textwrap.dedent(each) for each in blocks if text in each]
     for word, value in ({"NODE": "node"} | words).items():
         block = block.replace(word, value)
-    return admin.run(block, ok)
+    return block
+
+
+def follow(admin, text, ok=True, **words):
+    return admin.run(printed(text, **words), ok)
+
+
+def follow_twice(admin, text, **words):
+    """The guide says that each step can be repeated. Returns the second output."""
+    follow(admin, text, **words)
+    return follow(admin, text, **words)
 
 
 def containers_on(cluster, node):
