@@ -8,9 +8,9 @@ cd -P "$(dirname "$0")/../.."
 
 programs=build/portable/test-bin
 rm -rf $programs
-mkdir $programs
-ln -s "$(realpath "${NDP_BIN_DIR:-build/release/bin}")"/* $programs
-ln -sf ../bin/kubectl-ndp $programs
+# Hard links, because some tests mount this directory where symbolic links would not resolve.
+cp -al "${NDP_BIN_DIR:-build/release/bin}/." $programs
+ln -f build/portable/bin/kubectl-ndp $programs
 $names_tests || set -- tests/portable/test_smoke.py tests/integration/test_kubectl*.py \
   tests/integration/test_{first_mistakes,guides,observe,pod_use}.py "$@"
 # Fails without a kubectl, because the tests would be skipped.
