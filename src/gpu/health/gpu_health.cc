@@ -91,6 +91,7 @@ void GpuHealth::Restore(GpuRecord record) {
   record_.last_fault = std::min(record_.last_fault, now);
   record_.updated = std::min(record_.updated, now);
   if (record_.recovered) record_.recovered = std::min(*record_.recovered, now);
+  if (record_.xid_cleared > now) record_.xid_cleared.reset();
   std::erase_if(record_.relapses, [now](MonoTime at) { return at > now; });
 }
 
@@ -414,6 +415,7 @@ void GpuHealth::OnGoodProbe(MonoTime now) {
   if (record_.faults.empty() || !settings_.recovery.enabled) return;
   if (record_.awaits_reset || record_.absent) return;
   if (now < record_.last_fault + HoldOff() || ++good_probes_ < settings_.recovery.probes) return;
+  if (std::ranges::any_of(record_.faults, IsXid)) record_.xid_cleared = now;
   record_.faults.clear();
   record_.recovered = now;
   good_probes_ = 0;
@@ -423,7 +425,10 @@ void GpuHealth::OnGoodProbe(MonoTime now) {
 void GpuHealth::Clear() {
   const bool absent = record_.absent;
   const bool fabric_completed = record_.fabric_completed;
+  const std::optional<MonoTime> xid_cleared =
+      std::ranges::any_of(record_.faults, IsXid) ? clock_->Now() : record_.xid_cleared;
   *this = GpuHealth(*clock_, settings_);
+  record_.xid_cleared = xid_cleared;
   record_.fabric_completed = fabric_completed;
   if (absent) OnAbsent();
   Touch();

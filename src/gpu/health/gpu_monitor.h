@@ -179,7 +179,7 @@ class GpuMonitor {
   // Those that last came within a day, the newest first.
   std::vector<RecentXid> RecentXidsOf(const std::string& uuid) const;
   void SetOnXid(std::function<void(const SeenXid&)> on_xid) { on_xid_ = std::move(on_xid); }
-  // Whether programs have died on the GPU a short time ago.
+  // Whether programs have died on the GPU, or it has recovered from an XID, a short time ago.
   bool ProgramsDiedOn(const std::string& uuid) const;
   const std::string& kernel_log_error() const { return logged_.error(); }
   // Why the driver cannot be used. Null if it can, and during the grace period.

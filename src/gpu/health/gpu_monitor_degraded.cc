@@ -71,7 +71,12 @@ std::vector<RecentXid> GpuMonitor::RecentXidsOf(const std::string& uuid) const {
 bool GpuMonitor::ProgramsDiedOn(const std::string& uuid) const {
   constexpr std::uint64_t kXidOfKilledProgram = 45;
   // Longer than the pauses between the tries of a Job.
-  const WallTime oldest = deps_.clock.Wall() - std::chrono::minutes(30);
+  constexpr Duration kAvoidFor = std::chrono::minutes(30);
+  if (gpus_.contains(uuid) &&
+      gpus_.at(uuid)->health.record().xid_cleared > deps_.clock.Now() - kAvoidFor) {
+    return true;
+  }
+  const WallTime oldest = deps_.clock.Wall() - kAvoidFor;
   return std::ranges::any_of(RecentXidsOf(uuid), [&](const RecentXid& each) {
     return each.last > oldest && each.xid != kXidOfKilledProgram &&
            xids_.Classify(each.xid) == XidClass::kApplication;

@@ -20,6 +20,23 @@ TEST_F(GpuMonitorTest, AFaultMarksItsGpuAndGoesAway) {
   EXPECT_TRUE(UntilHealthy("GPU-a"));
 }
 
+TEST_F(GpuMonitorTest, AGpuIsAvoidedForHalfAnHourAfterItsXidHasCleared) {
+  ManualClock clock;
+  HealthMemory memory;
+  memory.gpus["GPU-a"].faults = {{.condition = {.reason = Reason::Xid(61)}}};
+  memory.gpus["GPU-b"].faults = {{.condition = {.reason = Reason::kGpuHangs}}};
+  GpuMonitor monitor({*loop_, clock, *worker_, host_, metrics_, host_}, settings_, memory,
+                     {.changed = [] {}}, {});
+  clock.Advance(1h);
+  ASSERT_THAT(monitor.Clear("all"), IsOk());
+  clock.Advance(29min);
+  ASSERT_THAT(monitor.Clear("all"), IsOk());
+  EXPECT_TRUE(monitor.ProgramsDiedOn("GPU-a"));
+  EXPECT_FALSE(monitor.ProgramsDiedOn("GPU-b"));
+  clock.Advance(1min);
+  EXPECT_FALSE(monitor.ProgramsDiedOn("GPU-a"));
+}
+
 TEST_F(GpuMonitorTest, HarmlessXidsOnlyCount) {
   Start();
   machine_.RaiseXid(kA, 31);

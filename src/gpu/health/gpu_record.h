@@ -38,6 +38,8 @@ struct GpuRecord {
   std::optional<MonoTime> recovered;  // when it became Healthy after a fault
   std::vector<MonoTime> relapses;     // of the last 24 hours
   MonoTime updated{};                 // of two instances' records, the later one counts
+  // When it last recovered from a blocking XID, also by a reset or `ndp health clear`.
+  std::optional<MonoTime> xid_cleared = {};
 
   // Whether a fault says that calls for the GPU hang or time out.
   bool HasStall() const {

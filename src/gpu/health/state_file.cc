@@ -38,6 +38,7 @@ struct HealthFormat {
     io("recovered", record.recovered);
     io("relapses", record.relapses);
     io("updated", record.updated);
+    io("xidCleared", record.xid_cleared);
   }
 
   static void Fields(auto& io, doc::Is<Fence> auto& fence) {
