@@ -207,8 +207,10 @@ class Agent {
                             .present = repair_->present()};
     if (const auto verdict = RepairVerdict(report_, plugin, rules)) repair_->Set(*verdict, runs);
     overdue_poll_.Cancel();
-    if (runs && std::ranges::any_of(report_.conditions, CanBecomeOverdue))
-      overdue_poll_ = program_.loop.After(kOverduePoll, [this] { SetConditions(); });
+    if (!runs || std::ranges::none_of(report_.conditions, CanBecomeOverdue)) return;
+    overdue_poll_ = program_.loop.Every(kOverduePoll, [this] {
+      if (!pause_) SetConditions();  // during the pause, report_ is outdated
+    });
   }
 
   // `of_dra`, if it is set, takes longer than we do, and stops the loop.

@@ -11,6 +11,7 @@
 
 #include "agent/events.h"
 #include "base/text.h"
+#include "report/eviction_rule.h"
 
 namespace ndp::agent {
 namespace {
@@ -105,10 +106,33 @@ bool RepeatsFailedReset(const report::NodeReport& report) {
   });
 }
 
-bool NeedsRepair(const Condition& fault, const report::NodeReport& report,
+// Until when the pods that the fault blocks may finish their work. Not set if it is not a drain.
+std::optional<WallTime> EndOfDrain(const ConditionReport& fault) {
+  if (!report::BreaksGpu(fault) || fault.pods.empty()) return std::nullopt;
+  if (fault.evict_at) return std::min<WallTime>(*fault.evict_at, *fault.since + kResetWaitForPods);
+  // The driver may yet ask for a drain, and a False would not be withdrawn then.
+  if (fault.reason == Reason::Xid(48)) return *fault.since + report::kWaitForAction;
+  return std::nullopt;
+}
+
+bool WaitsForDrain(const ConditionReport& fault, const report::NodeReport& report,
+                   const RepairRules& rules) {
+  if (rules.present.status == "False") return false;
+  // UncorrectableEcc has no deadline of its own, but counts the memory error that began the drain.
+  if (!EndOfDrain(fault) && fault.reason != Reason::kUncorrectableEcc) return false;
+  std::optional<WallTime> earliest;
+  for (const ConditionReport& each : report.conditions) {
+    const std::optional<WallTime> end = EndOfDrain(each);
+    if (end && each.target.gpu == fault.target.gpu && (!earliest || end < earliest)) earliest = end;
+  }
+  return earliest > rules.now;
+}
+
+bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
                  const PluginFacts& plugin, const RepairRules& rules) {
   if (!fault.blocks || fault.cause != Cause::kFault || !fault.reason.properties().of_hardware)
     return false;
+  if (WaitsForDrain(fault, report, rules)) return false;
   if (NeedsRepairIfItLasts(fault)) {
     if (!fault.since || *fault.since > rules.overdue_since) return false;
     // A reset cannot begin beside a call that hangs.
@@ -140,11 +164,22 @@ bool NoGpuAnswers(const report::NodeReport& report) {
   });
 }
 
+// Repair programs take Unknown for a cure. If a reboot that did not help restarted the wait for the
+// driver, they would reboot the node again and again.
+std::optional<Verdict> KeepDriverFalse(std::optional<Verdict> trouble, const PluginFacts& plugin,
+                                       const RepairRules& rules) {
+  const std::string reason = Reason(Reason::kDriverUnavailable).name();
+  const bool was_false = rules.present.status == "False" && rules.present.reason == reason;
+  const bool is_upgrade = plugin.driver_upgrade == true || plugin.state.driver_unloaded;
+  if (was_false && !is_upgrade && trouble && trouble->reason == reason) trouble->status = "False";
+  return trouble;
+}
+
 }  // namespace
 
-bool CanBecomeOverdue(const Condition& condition) {
+bool CanBecomeOverdue(const ConditionReport& condition) {
   return NeedsRepairIfItLasts(condition) || MayComeFromDriver(condition) ||
-         condition.reason == Reason::kResetWaits;
+         condition.reason == Reason::kResetWaits || EndOfDrain(condition).has_value();
 }
 
 Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
@@ -183,14 +218,15 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   if (was_false && trouble && trouble->reason == kPluginNotRunning) return rules.present;
   if (plugin.life == PluginLife::kDown || plugin.state.driver == DriverState::kReleased ||
       plugin.driver_stays_away) {
-    return trouble;
+    return KeepDriverFalse(trouble, plugin, rules);
   }
 
   std::set<std::string> all, broken;  // a GPU that only the PCI bus knows has its address
   for (const report::GpuReport& gpu : report.gpus) all.insert(gpu.uuid);
   std::vector<ConditionReport> faults = report.conditions;
-  std::erase_if(faults,
-                [&](const Condition& each) { return !NeedsRepair(each, report, plugin, rules); });
+  std::erase_if(faults, [&](const ConditionReport& each) {
+    return !NeedsRepair(each, report, plugin, rules);
+  });
   if (*plugin.driver_upgrade && std::erase_if(faults, MayComeFromDriver) > 0) trouble = upgrade;
   if (NoGpuAnswers(report)) {
     // If none has ever answered here, the next machine would get the same image and do the same.
@@ -215,7 +251,7 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   if (was_false && RepeatsFailedReset(report)) return rules.present;
   if (AsksForRepair(rules) && plugin.state.resets_gpus && report.HasCondition(Reason::kMaintenance))
     return rules.present;
-  if (trouble) return trouble;
+  if (trouble) return KeepDriverFalse(trouble, plugin, rules);
   const auto is_offered = [](const report::GpuReport& gpu) {
     return gpu.availability != report::Availability::kNone;
   };

@@ -37,7 +37,7 @@ std::optional<Verdict> HealthVerdict(const report::NodeReport& report, const Plu
 std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const PluginFacts& plugin,
                                      const RepairRules& rules);
 // Whether time alone can change what the condition means for RepairVerdict.
-bool CanBecomeOverdue(const Condition& condition);
+bool CanBecomeOverdue(const report::ConditionReport& condition);
 
 // Why a plugin that is down has ended, as far as we know.
 Verdict VerdictOfDownPlugin(const PluginFacts& plugin);

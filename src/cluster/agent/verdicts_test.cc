@@ -219,6 +219,62 @@ TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
 }
 
+TEST_F(VerdictsTest, ADrainHasItsTimeWhilePodsHoldTheGpu) {
+  using namespace std::chrono_literals;
+  Add(0, Reason::kUncorrectableEcc, Remedy::kReset).since = now_;
+  Add(0, Reason::Xid(48), Remedy::kReset).since = now_;
+  report::ConditionReport& fault = node_.conditions.back();
+  const auto asks = [this] { return Repair().starts_with("False"); };
+  fault.pods = {"job"};
+  EXPECT_FALSE(asks()) << "the recovery action may follow";
+  now_ += 5s;
+  EXPECT_TRUE(asks());
+  fault.evict_at = now_ + 1h;
+  EXPECT_FALSE(asks());
+  EXPECT_TRUE(CanBecomeOverdue(fault));
+  present_ = {"False", "Xid79", ""};
+  EXPECT_TRUE(asks());
+  present_ = {};
+  fault.pods = {};
+  EXPECT_TRUE(asks());
+  fault.pods = {"job"};
+  now_ += 1h;
+  EXPECT_TRUE(asks());
+  fault.evict_at = now_ + 1000h;
+  now_ = *fault.since + 24h;
+  EXPECT_TRUE(asks());
+  now_ -= 1s;
+  EXPECT_FALSE(asks());
+  Add(0, Reason::kRowRemapFailed, Remedy::kReplace).since = now_;
+  node_.conditions.back().pods = {"job"};
+  node_.conditions.back().evict_at = now_ + 1h;
+  EXPECT_EQ(Repair(), "False RowRemapFailed") << "the deadline of a suspicion is not a drain";
+}
+
+TEST_F(VerdictsTest, FalseStaysUntilTheDriverWorksOrIsUpgraded) {
+  present_ = {"False", "DriverUnavailable", ""};
+  for (const PluginLife life : {PluginLife::kRuns, PluginLife::kDown}) {
+    for (const DriverState driver : {DriverState::kFailed, DriverState::kUnusable}) {
+      plugin_ = {.life = life, .state = {.driver = driver, .driver_error = "not loaded"}};
+      EXPECT_EQ(Repair(), "False DriverUnavailable");
+      plugin_.driver_upgrade = true;
+      EXPECT_EQ(Repair(), "Unknown DriverUpgrade");
+      plugin_.driver_upgrade = false;
+      plugin_.state.driver_unloaded = true;
+      EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+    }
+  }
+  plugin_ = {.state = {.driver = DriverState::kReleased}};
+  EXPECT_EQ(Repair(), "Unknown DriverReleased");
+  plugin_ = {};
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  for (unsigned gpu = 0; gpu < 4; ++gpu)
+    Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;
+  EXPECT_EQ(Repair(), "False DriverUnavailable");
+  present_.reason = "Xid79";
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+}
+
 TEST_F(VerdictsTest, GpusAreCountedOnce) {
   Add(0, Reason::Xid(79), Remedy::kReboot);
   Add(0, Reason::kGpuLost, Remedy::kReboot);

@@ -556,6 +556,10 @@ bool Machine::DriverHasFailed() const {
          !host_.Exists("/sys/module/nvidia") && !inventory::ReadPciBus(host_).gpus.empty();
 }
 
+bool Machine::DriverWasUnloaded() const {
+  return !expected_.rebooted() && !host_.Exists("/sys/module/nvidia");
+}
+
 std::string Machine::DriverSilence() const {
   const std::string* gone = monitor_.driver_gone();
   return gone != nullptr && monitor_.responsiveness().driver_is_silent() ? *gone : "";

@@ -87,6 +87,8 @@ class Machine {
   // Whether it is so because it hangs, or because it is installed and its kernel module has not
   // been loaded for the GPUs on the bus since the boot. No setting of ndp causes either.
   bool DriverHasFailed() const;
+  // Whether it has worked since the boot, and its kernel module is gone.
+  bool DriverWasUnloaded() const;
   // See Responsiveness.
   bool NoGpuAnswers() const { return monitor_.responsiveness().NoGpuAnswers(); }
   bool AwaitsAnyAnswer() const { return monitor_.responsiveness().AwaitsAnyAnswer(); }

@@ -8,8 +8,6 @@ namespace ndp::report {
 namespace {
 
 constexpr int kDrainAndReset = 4;
-// An XID event does not carry the recovery action, and the driver may set the action late.
-constexpr Duration kWaitForAction = std::chrono::seconds(5);
 // A longer delay means "never", and could overflow a WallTime.
 constexpr Duration kLongestEvictionDelay = std::chrono::years(100);
 

@@ -2,12 +2,16 @@
 // docs/evict.md has it as a table. Pure, any thread.
 #pragma once
 
+#include <chrono>
 #include <span>
 
 #include "base/clock.h"
 #include "base/conditions.h"
 
 namespace ndp::report {
+
+// An XID event does not carry the recovery action, and the driver may set the action late.
+inline constexpr Duration kWaitForAction = std::chrono::seconds(5);
 
 // Whether the GPU cannot take new work again without a reset or a reboot. The agent evicts for
 // these conditions only, from their ConditionReport::evict_at if they have one.

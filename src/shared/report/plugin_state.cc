@@ -13,6 +13,7 @@ struct PluginStateFormat {
     io("driver", state.driver);
     io("driverError", state.driver_error, !state.driver_error.empty());
     io("resetsGpus", state.resets_gpus);
+    io("driverUnloaded", state.driver_unloaded, state.driver_unloaded);
   }
 };
 

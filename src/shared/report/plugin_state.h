@@ -27,6 +27,8 @@ struct PluginState {
   DriverState driver = DriverState::kWorks;
   std::string driver_error;
   bool resets_gpus = false;  // health.recovery.autoReset
+  // The driver has worked since the boot, and its kernel module is gone, as in an upgrade.
+  bool driver_unloaded = false;
 
   bool operator==(const PluginState&) const = default;
 };
