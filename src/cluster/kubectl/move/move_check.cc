@@ -160,8 +160,10 @@ void WarnOfNeighbours(const MoveFacts& facts, const MoveSurroundings& around,
       continue;
     }
     warnings.push_back(
-        fmt::format("the cluster autoscaler, if you use it, takes a node with the label {} and "
-                    "with DRA for unready. With many such nodes, it stops all scaling",
+        fmt::format("the cluster autoscaler, if you use it, counts a DRA node with the label {} as "
+                    "unready. In versions 1.35 and 1.36, one such node outside the autoscaled "
+                    "groups stops all scaling. Inside a group, the node can be removed after 20 "
+                    "minutes",
                     label));
   }
   std::map<std::string, std::vector<std::string>> by_scheduler;
