@@ -22,6 +22,8 @@ dra:
   adminAccess: null
   # Whether Kubernetes evicts the pods of a faulty GPU. null: as in the configuration file, or else false
   evict: null
+  # A claim that was younger at the fault is not evicted, because it may have caused the fault. Use 10m with `dra.evict`. null: as in the configuration file, or else 0s
+  evictMinAge: null
   # Whether claims can ask for an amount of a GPU's memory, and so share the GPU. null: as in the configuration file, or else false
   memoryShares: null
   # Whether the class `gpu-memory.ndp.nvidia.com` also selects nodes that cannot enforce the amount

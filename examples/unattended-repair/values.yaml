@@ -6,6 +6,7 @@ agent:
   repairCondition: AcceleratedHardwareReady  # for Karpenter and others: docs/replace.md
 dra:
   evict: true          # pods with claims; this does not turn DRA on
+  evictMinAge: 10m     # a younger claim may have caused the fault, and would break the next GPU too
 config:
   map:
     default: |

@@ -6,8 +6,9 @@ import time
 import pytest
 
 from support import ROOT
-from support.cluster.cluster import CHART, NODE, OURS, PODS
-from support.cluster.dra import published
+from support.cluster.cluster import CHART, NODE, OURS, PODS, ClusterPod
+from support.cluster.dra import devices, published
+from support.cluster.dra_guide import shell
 from support.cluster.kubectl import until_printed
 from support.cluster.monitors import (
     LABEL,
@@ -20,7 +21,9 @@ from support.cluster.monitors import (
 )
 from support.cluster.pods import event_of, events, uuids_in
 from support.cluster.rights import as_pod_of
-from support.cluster.workloads import Deployment, break_gpu_of, deployment_controllers, eviction_events
+from support.cluster.workloads import JOBS, Deployment, break_gpu_of, deployment_controllers, eviction_events
+from support.containers import image
+from support.manual import blocks
 from support.sim.node import GPU, eventually
 
 __all__ = ["changeable"]
@@ -62,7 +65,7 @@ def repair_condition(cluster):
 
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
 def test_the_pod_moves_and_the_gpu_returns_until_it_fails_again(changeable, api):
-    with unattended(changeable, api, f"agent.evictMinAge={MIN_AGE_S}s") as cluster:
+    with unattended(changeable, api, f"agent.evictMinAge={MIN_AGE_S}s", f"dra.evictMinAge={MIN_AGE_S}s") as cluster:
         serve = Deployment(cluster, "serve")
         old, others = serve.serving(), cluster.pod("others", {GPU: 14}).running()
         old_enough = time.monotonic() + MIN_AGE_S
@@ -103,7 +106,7 @@ def test_the_pod_moves_and_the_gpu_returns_until_it_fails_again(changeable, api)
 
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
 def test_a_drain_does_not_delay_the_pod_of_a_whole_gpu_with_xid_48(changeable, api):
-    with unattended(changeable, api, "agent.evictMinAge=0s") as cluster:
+    with unattended(changeable, api, "agent.evictMinAge=0s", "dra.evictMinAge=0s") as cluster:
         serve = Deployment(cluster, "serve")
         old = serve.serving()
         (gpu,) = uuids_in(cluster, old)
@@ -123,14 +126,60 @@ def reboot(cluster, words):
     return until_printed(cluster, words, "node", "node", "status")
 
 
-def test_a_program_that_breaks_each_gpu_at_its_start_costs_one(changeable):
-    with unattended(changeable, "device-plugin") as cluster:
+def effects(cluster):
+    return {taint["effect"] for each in devices(cluster).values() for taint in each.get("taints", [])}
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_a_program_that_breaks_each_gpu_at_its_start_costs_one(changeable, api):
+    with unattended(changeable, api) as cluster:
         bad = Deployment(cluster, "bad")
         pod = bad.serving()
         break_gpu_of(cluster, pod)
-        assert "less than 10m" in event_of(cluster, pod, "GpuEvictionSkipped")
         until_offered(cluster, 15)
-        assert list(bad.pods()) == [pod.name]
+        if api == "dra":
+            until_printed(cluster, "dra.evictMinAge", "why", pod.name)
+            assert effects(cluster) == {"NoSchedule"}
+        else:
+            assert "less than 10m" in event_of(cluster, pod, "GpuEvictionSkipped")
+        eventually(lambda: pod.container_status()["restartCount"] > 1, "it keeps crashing on its GPU", 180, 0.1)
+        assert (list(bad.pods()), offered(cluster), repair_condition(cluster)) == ([pod.name], 15, "True")
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_the_example_job_survives_a_broken_gpu_until_automatic_actions_are_stopped(changeable, api, tmp_path):
+    def printed(words):
+        (block,) = [each for each in blocks("docs/evict.md") if words in each]
+        return block
+
+    def training(after=None):
+        path = f"{PODS}?labelSelector=job-name%3Dtrain&fieldSelector=status.phase%3DRunning"
+        (name,) = eventually(lambda: cluster.names(path) - {after}, "a new pod of the Job runs", 180, 0.1)
+        return ClusterPod(cluster, name, None).running()
+
+    with unattended(changeable, api, "agent.evictMinAge=0s", "dra.evictMinAge=0s") as cluster:
+        cluster.ctr("images", "tag", "--force", image.NAME, "docker.io/library/ubuntu:24.04")
+        assert "created" in shell(cluster, printed("training-job"))
+        old = training()
+        (gpu,) = uuids_in(cluster, old)
+        cluster.xid(gpu, 48)
+        new = training(after=old.name)
+        (other,) = uuids_in(cluster, new)
+        assert other != gpu
+        until_offered(cluster, 16)
+        assert not {"failed", "succeeded", "conditions"} & set(cluster.api("GET", f"{JOBS}/train")["status"])
+
+        (tmp_path / "stop.yaml").write_text(printed("maxSurge") + 'config: {map: {default: "version: v1"}}\n')
+        cluster.helm("upgrade", OURS, str(CHART), "--reuse-values", f"--values={tmp_path}/stop.yaml")
+        cluster.rolled_out(gpus=0 if api == "dra" else 16)
+        until_offered(cluster, 16)
+        assert "forbidden" in as_pod_of(cluster, OURS)("DELETE", f"{PODS}/{new.name}")
+        with cluster.untouched(new):
+            cluster.xid(f"{gpu},{other}", 48)
+            until_offered(cluster, 14)
+            assert "ResetWaits" not in until_printed(cluster, "Xid48", "node", "node", "status", "-o", "json")
+            event_of(cluster, new, "Xid48")
+            assert "NoExecute" not in effects(cluster) and repair_condition(cluster) != "False"
 
 
 def test_no_pod_goes_without_the_policy(changeable):

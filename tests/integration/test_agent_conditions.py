@@ -164,6 +164,44 @@ def test_a_gpu_that_does_not_answer_for_long_asks_for_a_repair(agent, node, how,
     until(agent, f"False {reason}", f"False {reason}")
 
 
+def test_a_drain_asks_for_a_repair_only_at_its_deadline(agent, node):
+    agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    (gpu,) = node.allocate(1, pod="train")["devices"]
+    node.sim(f"set --gpu {gpu} --recovery-action 4")
+    until(agent, "False RecoveryAction", "True NoRepairNeeded")
+    agent.until_event("n1", "RecoveryAction", "GPU")
+    node.write_config(quick(evictionDelay="8s"))
+    until(agent, "False RecoveryAction", "False RecoveryAction")
+    (fault,) = node.plugins[0].conditions(reason="RecoveryAction")
+    assert conditions(agent)[REPAIR]["lastTransitionTime"] >= fault["evictAt"]
+
+
+def test_a_reboot_that_does_not_bring_the_driver_keeps_false(agent, node):
+    plugin = without_driver(agent, node, "--fail-on-init-error=false")
+    agent.start(*BOTH, "--repair-driver-wait=0s")
+    until(agent, "False DriverUnavailable", "False DriverUnavailable")
+    agent.stop()
+    plugin.stop()
+    node.sim("boot")
+    before = conditions(agent)[REPAIR] | {"message": "ndp: before the reboot"}
+    agent.api.put(NODE, status={"conditions": [before]})
+    node.start_plugin(f"--agent-dir={agent.link.parent}", "--fail-on-init-error=false", config=LASTING)
+    agent.start(*BOTH)
+    eventually(lambda: conditions(agent)[REPAIR] != before, "the new agent has set the condition")
+    assert conditions(agent)[REPAIR]["lastTransitionTime"] == before["lastTransitionTime"]
+    node.sim("driver back")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+
+    agent.stop()
+    agent.api.put(NODE, status={"conditions": [before]})  # as after a driver that hung
+    node.sim("driver gone")
+    eventually(lambda: "driverError" in (agent.link.parent / "plugin.json").read_text(), "an upgrade has begun")
+    agent.start(*BOTH)
+    until(agent, "False DriverUnavailable", "Unknown DriverUnavailable")
+
+
 def test_a_node_at_rest_writes_nothing(agent, node):
     def written():
         files = {file.name: (file.stat().st_ino, file.stat().st_mtime_ns) for file in agent.link.parent.glob("*.json")}

@@ -189,6 +189,9 @@ def test_why_shows_the_conditions_and_the_deadline_of_its_own_gpu(fleet):
     conditions += [fault | {"pods": [uid_of(fleet, "p")], "evictAt": f"2026-01-01T0{hour}:00:00.000Z"} for hour in "32"]
     fleet.add_plugin("n1", gpus=gpus, conditions=conditions)
     assert "Eviction deadline: 2026-01-01T02:00:00" in fleet.run("why", "ml/p")
+    fleet.add_plugin("n1", gpus=gpus, conditions=[each | {"youngPods": each.get("pods", [])} for each in conditions])
+    said = fleet.run("why", "ml/p")
+    assert "dra.evictMinAge" in said and "deadline" not in said
 
 
 @pytest.mark.parametrize("declares_port", [True, False])

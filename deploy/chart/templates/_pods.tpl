@@ -242,6 +242,7 @@ rollingUpdate:
       "NDP_API" .Values.api
       "NDP_DRA_ADMIN_ACCESS" .Values.dra.adminAccess
       "NDP_DRA_EVICT" .Values.dra.evict
+      "NDP_DRA_EVICT_MIN_AGE" .Values.dra.evictMinAge
       "NDP_DRA_MEMORY_SHARES" .Values.dra.memoryShares
       "DEVICE_LIST_STRATEGY" .Values.deviceListStrategy
       "MIG_STRATEGY" .Values.migStrategy

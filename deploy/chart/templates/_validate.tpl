@@ -51,6 +51,9 @@
 {{- if and $v.agent.enabled $v.agent.nodeCondition (ne (include "ndp.hasPolicies" .) "true") -}}
 {{- fail "agent.nodeCondition: needs Kubernetes 1.30 or later, and agent.admissionPolicies" -}}
 {{- end -}}
+{{- if not (or (kindIs "invalid" $v.dra.evictMinAge) (regexMatch `^([0-9]+[smh])*$` (toString $v.dra.evictMinAge))) -}}
+{{- fail (printf "dra.evictMinAge: '%v' is not a duration; expected e.g. 10m or 0s" $v.dra.evictMinAge) -}}
+{{- end -}}
 {{- if $v.agent.evict -}}
 {{- if not (and $v.agent.enabled (eq (include "ndp.hasPolicies" .) "true") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version)) -}}
 {{- fail "agent.evict: needs Kubernetes 1.30 or later, agent.enabled and agent.admissionPolicies. Without a policy, the agent could delete any pod" -}}

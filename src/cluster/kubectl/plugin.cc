@@ -71,6 +71,10 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
     plugin.standby =
         fmt::format("the new pod {} does not take over: {}", pod.name, read->device_list->standby);
   }
+  if (read.ok() && read->device_list && !read->device_list->stops_rollout.empty()) {
+    plugin.standby =
+        fmt::format("the new pod {} is not ready: {}", pod.name, read->device_list->stops_rollout);
+  }
   // A second pod speaks for the node only if it serves.
   const bool is_second = plugin.report || !plugin.error.empty();
   if (is_second && !(read.ok() && pod.ready)) return;

@@ -35,6 +35,7 @@ struct StateFormat {
     io("devices", claim.devices);
     io("pods", claim.pods);
     io("inDoubt", claim.in_doubt, claim.in_doubt);
+    io("preparedAt", claim.prepared_at);
   }
 
   static void Fields(auto& io, doc::Is<GpuNumber> auto& gpu) {

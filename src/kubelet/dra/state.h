@@ -4,10 +4,12 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/result.h"
 #include "doc/value.h"
 #include "report/dra_files.h"
@@ -39,6 +41,8 @@ struct Claim : ClaimName {
   std::vector<ClaimDevice> devices;
   std::vector<report::DraPod> pods;
   bool in_doubt = false;  // another driver has listened since, and may have got its Unprepare
+  // Its first Prepare in the boot `boot_id`. Releases up to 0.8 drop it when they write the file.
+  std::optional<WallTime> prepared_at = {};
 
   // Whether all that we know of it is from its CDI file.
   bool is_adopted() const { return name.empty(); }

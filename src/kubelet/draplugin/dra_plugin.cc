@@ -46,8 +46,10 @@ void DraPlugin::ListHolders() {
       // After a reboot, another MIG device may have the name.
       std::string uuid = dra::UuidOf(device_names_, device.name);
       if (uuid.empty()) uuid = device.uuid.empty() ? device.name : device.uuid;
-      claimed_.push_back(
-          {claim.uid, std::move(uuid), pods, dra::KindOf(claim, device), device.memory_mib});
+      claimed_.push_back({claim.uid, std::move(uuid), pods, dra::KindOf(claim, device),
+                          device.memory_mib, device.name});
+      if (dra::StateOf(claim, store_.boot_id()) != dra::ClaimState::kOfEarlierBoot)
+        claimed_.back().prepared_at = claim.prepared_at;
     }
   }
 }

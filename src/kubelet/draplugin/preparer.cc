@@ -28,6 +28,17 @@ void DropMissingAdminDevices(const ClaimSpecs& specs, dra::Claim& claim) {
   if (!std::ranges::all_of(claim.devices, is_missing)) std::erase_if(claim.devices, is_missing);
 }
 
+// The kubelet repeats Prepare after its own restart, which must not make a claim young again.
+std::optional<WallTime> FirstPrepareOf(const dra::Claim& claim, const dra::State& state,
+                                       WallTime now) {
+  if (dra::Has(state, claim)) {
+    const dra::Claim& stored = *state.Find(claim.uid);
+    if (dra::StateOf(stored, claim.boot_id) != dra::ClaimState::kOfEarlierBoot)
+      return stored.prepared_at;
+  }
+  return std::chrono::floor<std::chrono::milliseconds>(now);  // the precision of the file
+}
+
 }  // namespace
 
 Preparer::Preparer(Deps deps)
@@ -150,6 +161,7 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   }
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {
+    claim.prepared_at = FirstPrepareOf(claim, state, deps_.clock.Wall());
     return dra::AddClaim(claim, *node.ledger.machine, state, deps_.settings);
   }));
   deps_.checker.OnPrepared(claim.uid);

@@ -13,6 +13,7 @@
 #include "dra/api_choice.h"
 #include "dra/gate_step.h"
 #include "ledger/evictions.h"
+#include "ledger/young_claims.h"
 #include "os/host_fs.h"
 
 namespace ndp::draplugin {
@@ -34,6 +35,14 @@ std::string PcieRootOf(const os::HostFs& host, const std::string& address) {
   return rest.substr(0, rest.find('/'));
 }
 
+void OmitNoExecute(doc::Value& device) {
+  doc::Value* taints = device.Find("taints");
+  if (taints == nullptr) return;
+  for (doc::Value& taint : taints->items()) {
+    if (taint.TextAt("effect") == "NoExecute") taint.Set("effect", "NoSchedule");
+  }
+}
+
 }  // namespace
 
 void Slices::Update(const resources::Inputs& in, const ledger::Ledger& ledger, Plan plan,
@@ -46,6 +55,7 @@ void Slices::Update(const resources::Inputs& in, const ledger::Ledger& ledger, P
     eviction_timer_ = context_.loop.After(*evictions.next - now, context_.changed);
   Basis basis = BasisOf(in, std::move(plan));
   basis.evicting = std::move(evictions.due);
+  basis.of_young_claims = ledger::DevicesOfYoungClaims(ledger, in.conditions, settings_.dra);
   if (basis != basis_) {
     basis_ = std::move(basis);
     Build(in, ledger);
@@ -103,6 +113,9 @@ void Slices::Build(const resources::Inputs& in, const ledger::Ledger& ledger) {
                                         .shares = plan.shares,
                                         .enforced = plan.enforced,
                                         .evicting = basis_.evicting});
+  }
+  for (doc::Value& listed : slices.devices) {
+    if (basis_.of_young_claims.contains(listed.TextAt("name"))) OmitNoExecute(listed);
   }
   offered_.clear();
   places_.clear();

@@ -2,7 +2,7 @@
 // scheduler has seen. Loop thread only.
 //
 // A node may have 1,024 devices, and each Prepare causes updates. So the devices are built again
-// only if something that they depend on has changed. Claims are not among that.
+// only if something that they depend on has changed. Only claims on faulty GPUs are among that.
 #pragma once
 
 #include <cstdint>
@@ -74,6 +74,7 @@ class Slices {
     bool has_cluster = false, resource_names = false, harmless_taints = false;
     config::AllocationPolicy policy = {};
     std::vector<Condition> evicting = {};
+    std::set<std::string> of_young_claims = {};  // names of devices
     bool operator==(const Basis&) const = default;
   };
 

@@ -62,7 +62,7 @@ App::App(config::Loaded loaded, Deps deps)
                    settings()),
       reporter_({context_, deps_.version, config_, machine_, driver_access_, ledger_,
                  maintenance_.layouts(), *apis_, conditions_, journal_, [this] { return Ready(); },
-                 role_}),
+                 role_, rollout_}),
       commands_({context_, config_, machine_, ledger_, maintenance_, *apis_, journal_, reporter_,
                  node_}) {}
 
@@ -292,7 +292,7 @@ Status App::Started() const {
   return {};
 }
 
-Status App::Ready() const {
+Status App::Ready() {
   NDP_TRY(config_.Ready());
   if (!role_.allows_readiness()) {
     const std::string why = StandbyText(role_);
@@ -309,7 +309,8 @@ Status App::Ready() const {
   if (!apis_->offers()) NDP_TRY(MigIsSetUp());
   // Without a driver its files and nodes are missing too, and a new release is not to blame.
   if (machine_.driver_error().empty()) NDP_TRY(AnswersWork(conditions_));
-  return apis_->Ready();
+  NDP_TRY(apis_->Ready());
+  return rollout_.Pass();
 }
 
 }  // namespace ndp::app

@@ -21,6 +21,7 @@
 #include "app/node_watch.h"
 #include "app/other_instance.h"
 #include "app/reporter.h"
+#include "app/rollout_guard.h"
 #include "app/verdict.h"
 #include "base/clock.h"
 #include "base/conditions.h"
@@ -103,14 +104,15 @@ class App {
   bool MustEnd() const;
   void Poll();
   bool SocketDirectoryIsDeleted() const;
-  Status Ready() const;
+  // Answers the readiness probe.
+  Status Ready();
 
   // app_delivery.cc, with WriteCdiFiles.
   void OnRuntimeChanged();
   // Asks the runtime again, and lets the next update read the node's files.
   void RefreshFacts();
   void ChooseRole();
-  // Asks it again while our role depends on it.
+  // Asks it again while our role or readiness depends on it.
   void FollowOtherPlugin();
 
   // app_maintenance.cc. Both return whether they have blocked or freed devices.
@@ -141,6 +143,7 @@ class App {
   NodeWatch node_{deps_.loop, directories_, [this] { OnRuntimeChanged(); }};
   Role role_;
   OtherInstance other_{context_};
+  RolloutGuard rollout_{context_};
   os::EventLoop::Handle standby_timer_;
   cdi::CdiFiles cdi_files_;
   const cdi::Names* cdi_names_ = nullptr;  // of this update; null while CDI files are missing

@@ -58,6 +58,9 @@ void App::FollowOtherPlugin() {
   standby_timer_.Cancel();
   if (watches) standby_timer_ = deps_.loop.After(kStandbyPoll, [this] { RequestUpdate(); });
   if (other_.last().runs) other_.Ask(settings().plugin.socket_dir, commands_.socket());
+  if (!role_.serves()) return;
+  rollout_.Update(ledger_, conditions_, instances_, settings().plugin.socket_dir,
+                  commands_.socket());
 }
 
 }  // namespace ndp::app

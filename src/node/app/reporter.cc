@@ -14,6 +14,7 @@
 #include "doc/json.h"
 #include "ledger/describe.h"
 #include "ledger/evictions.h"
+#include "ledger/young_claims.h"
 #include "os/file.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
@@ -228,6 +229,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   }
   out.uses_dra = deps_.apis.uses_dra();
   ledger::DescribeDeadlines(deps_.ledger, deps_.conditions, settings(), out);
+  ledger::DescribeYoungPods(deps_.ledger, deps_.conditions, settings().dra, out);
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {
@@ -236,6 +238,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   if (const cdi::Delivery& delivery = deps_.driver_access.in_use(); !delivery.strategies.empty()) {
     out.device_list = DescribeDelivery(delivery);
     out.device_list->standby = StandbyText(deps_.role);
+    out.device_list->stops_rollout = deps_.rollout.Objection();
   }
   if (!deps_.config.loaded().file_error.empty()) out.saved_config = config::SavedFile(settings());
   out.settings_from_pod = IsHandedOver(settings());
@@ -297,6 +300,7 @@ Status Reporter::WritePluginState() const {
   } else if (!deps_.machine.driver_error().empty()) {
     state.driver = deps_.machine.DriverHasFailed() ? DriverState::kFailed : DriverState::kUnusable;
     state.driver_error = deps_.machine.driver_error();
+    state.driver_unloaded = deps_.machine.DriverWasUnloaded();
   } else if (std::string silence = deps_.machine.DriverSilence(); !silence.empty()) {
     state.driver = DriverState::kFailed;
     state.driver_error = std::move(silence);

@@ -12,6 +12,7 @@
 #include "apis/apis.h"
 #include "app/journal.h"
 #include "app/live_config.h"
+#include "app/rollout_guard.h"
 #include "app/verdict.h"
 #include "base/conditions.h"
 #include "base/result.h"
@@ -50,6 +51,7 @@ class Reporter {
     Journal& journal;
     std::function<Status()> ready;  // for the probe
     const Role& role;
+    const RolloutGuard& rollout;
   };
   explicit Reporter(Deps deps) : deps_(std::move(deps)) {}
   Reporter(const Reporter&) = delete;

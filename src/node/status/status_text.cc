@@ -55,6 +55,8 @@ class TextWriter {
     out_ += '\n';
     for (const report::ResourceReport& resource : node_.resources) AddResource(resource);
     if (node_.resources.empty()) out_ += "no resource is offered\n";
+    if (node_.device_list && !node_.device_list->stops_rollout.empty())
+      Add("this instance is not ready: " + node_.device_list->stops_rollout, 2);
     if (node_.device_list && !node_.device_list->standby.empty()) {
       Add("this instance leaves the node to the other plugin: " + node_.device_list->standby, 2);
     }

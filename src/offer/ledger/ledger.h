@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <span>
 #include <string>
@@ -38,6 +39,9 @@ struct ClaimedDevice {
   std::vector<std::string> pods;  // UIDs
   Kind kind = Kind::kWhole;
   std::uint64_t memory_mib = 0;  // with kMemory
+  std::string name = {};         // in the slice
+  // The claim's first Prepare in this boot. Not set if it is unknown, or has not happened yet.
+  std::optional<WallTime> prepared_at = {};
   bool operator==(const ClaimedDevice&) const = default;
 };
 

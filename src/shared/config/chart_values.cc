@@ -33,6 +33,7 @@ constexpr ChartVariable kChartVariables[] = {
     {"NDP_API", "api"},
     {"NDP_DRA_ADMIN_ACCESS", "dra.adminAccess"},
     {"NDP_DRA_EVICT", "dra.evict"},
+    {"NDP_DRA_EVICT_MIN_AGE", "dra.evictMinAge"},
     {"NDP_DRA_MEMORY_SHARES", "dra.memoryShares"},
     {"DEVICE_LIST_STRATEGY", "deviceListStrategy"},
     {"MIG_STRATEGY", "migStrategy"},

@@ -211,6 +211,10 @@ std::vector<Option> PluginOptions() {
       Row("--dra-evict NDP_DRA_EVICT dra.evict", kPlugin, NDP_FIELD(dra.evict),
           "Taint a faulty GPU with NoExecute, so that Kubernetes evicts the pods whose claims hold "
           "it"),
+      Row("--dra-evict-min-age NDP_DRA_EVICT_MIN_AGE dra.evictMinAge", kPlugin,
+          NDP_FIELD(dra.evict_min_age, kNotNegative<Duration>),
+          "Do not evict from a device whose claims were all younger than this at the fault, "
+          "because they may have caused it"),
       Row("--dra-memory-shares NDP_DRA_MEMORY_SHARES dra.memoryShares", kPlugin,
           NDP_FIELD(dra.memory_shares),
           "Let claims ask for an amount of a GPU's memory, so that several of them share the GPU"),

@@ -83,6 +83,7 @@ struct Dra {
   Api api = Api::kDevicePlugin;  // the node's label wins over it
   bool admin_access = false;
   bool evict = false;
+  Duration evict_min_age = {};
   bool memory_shares = false;
 };
 

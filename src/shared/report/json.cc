@@ -162,6 +162,7 @@ struct ReportFormat {
     IfAny(io, "pods", condition.pods);
     IfAny(io, "podNames", condition.pod_names);
     io("evictAt", condition.evict_at);
+    IfAny(io, "youngPods", condition.young_pods);
   }
 
   static void Fields(auto& io, doc::Is<RegistrationReport> auto& registration) {
@@ -210,6 +211,7 @@ struct ReportFormat {
     io("onlyMounts", list.only_mounts, list.only_mounts);
     io("passesNodes", list.passes_nodes, list.passes_nodes);
     IfAny(io, "standby", list.standby);
+    IfAny(io, "stopsRollout", list.stops_rollout);
   }
 
   static void Fields(auto& io, doc::Is<MigLayoutReport> auto& layout) {

@@ -158,6 +158,7 @@ struct ConditionReport : Condition {
   // agent.evict or dra.evict is enabled; the agent evicts a failing pod earlier. It may be in the
   // past. Not set if the condition evicts immediately or never, or in reports up to 0.7.
   std::optional<WallTime> evict_at = {};
+  std::vector<std::string> young_pods = {};  // those of `pods` that dra.evictMinAge exempts
 };
 
 struct RegistrationReport {
@@ -199,6 +200,8 @@ struct DeviceListReport {
   bool only_mounts = false;            // no hook adds to them
   bool passes_nodes = false;  // the runtime learns of the device nodes, so systemd keeps them
   std::string standby = {};   // why this instance leaves the node to another one
+  // Why this instance serves, but is not ready beside the older one.
+  std::string stops_rollout = {};
 
   bool sees_runtime() const { return !needs.empty() && needs.front().met == true; }
 };

@@ -8,6 +8,7 @@ from support.containers.node import main_container
 from support.sim.node import GPU, eventually
 
 APPS = "/apis/apps/v1/namespaces/default"
+JOBS = "/apis/batch/v1/namespaces/default/jobs"
 PROGRAM = 'trap exit TERM; until [ -e "/broken/$POD" ]; do sleep 1 & wait; done; exit 1'
 
 
@@ -44,8 +45,8 @@ class Deployment:
 
 @contextlib.contextmanager
 def deployment_controllers(cluster):
-    """Removes all Deployments at the end. Their pods may stay."""
-    program = cluster.start_more_controllers("deployment-controller,replicaset-controller")
+    """Also runs Jobs. Removes all Deployments and Jobs at the end. Their pods may stay."""
+    program = cluster.start_more_controllers("deployment-controller,replicaset-controller,job-controller")
     try:
         yield
     finally:
@@ -53,6 +54,7 @@ def deployment_controllers(cluster):
         program.wait()
         for kind in "deployments", "replicasets":
             cluster.api("DELETE", f"{APPS}/{kind}")
+        cluster.api("DELETE", f"{JOBS}?propagationPolicy=Background")
 
 
 def break_gpu_of(cluster, pod):

@@ -160,7 +160,14 @@ void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
   const Condition* unknown = facts.plugin.report->FindCondition(Reason::kPodsUnknown);
   if (unknown != nullptr && std::ranges::any_of(view.findings, &NodeFinding::waits))
     lines.push_back("The step of PodsUnknown: " + unknown->next_step);
-  if (view.evict_at) {
+  const auto exempts_it = [&facts](const report::ConditionReport& each) {
+    return IsAmong(facts.pod, each.young_pods);
+  };
+  if (std::ranges::any_of(facts.plugin.report->conditions, exempts_it)) {
+    lines.emplace_back(
+        "The pod is not evicted: its claim was younger than dra.evictMinAge at the fault, so the "
+        "pod may have caused the fault; see docs/evict.md#workloads-that-cause-gpu-faults");
+  } else if (view.evict_at) {
     lines.push_back(
         fmt::format("Eviction deadline: {}. If eviction is enabled and the pod is not exempt, it "
                     "is evicted by then; see docs/evict.md",
