@@ -86,8 +86,13 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
   }
   if (!is_new) return {};
   const std::optional<std::uint64_t> replica = ReplicaOf(device.name);
-  if (row == nullptr ||
-      (replica && (row->ids == 1 || std::cmp_greater_equal(*replica, row->ids)))) {
+  const bool is_offered =
+      row != nullptr && (!replica || (row->ids > 1 && std::cmp_less(*replica, row->ids)));
+  // A monitor that claims all devices also gets those that stay in the slice for another claim.
+  const bool is_monitored =
+      device.admin_access &&
+      std::ranges::count(ledger.claims, device.name, &ledger::ClaimedDevice::name) > 0;
+  if (!is_offered && !is_monitored) {
     return Invalid(fmt::format("this node does not offer {}; {}", device.name, kDeleteThePod));
   }
   const auto gpu = std::ranges::find(ledger.gpus, target.gpu, &report::GpuReport::uuid);
@@ -149,23 +154,6 @@ Status CheckMemory(const Claim& claim, const ClaimDevice& wanted,
   if (taken + amount <= all) return {};
   return NotYet(fmt::format("it needs {} MiB of {}, and other claims still hold {} of its {}",
                             amount, wanted.name, taken, all));
-}
-
-// Whether the scheduler sees what a claim has of the device, in the way that it is offered now.
-bool SchedulerKnows(Kind kind, const resources::Device& device, const Shares& shares) {
-  switch (kind) {
-    case Kind::kWhole:
-      return !device.shared();
-    case Kind::kMemory:
-      return shares.by_memory.contains(device.uuid);
-    case Kind::kReplica:
-      return device.shared();
-    case Kind::kUnknown:
-      return !device.shared() && !shares.by_memory.contains(device.uuid);
-    case Kind::kAdmin:
-      break;
-  }
-  return true;
 }
 
 }  // namespace
@@ -341,12 +329,14 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
     Target target;
     bool by_claim = false;
     Kind kind = Kind::kWhole;
+    bool lacks_pipe = false;
     std::string foreign_id;
   };
   std::vector<Held> all;
   for (const ledger::ClaimedDevice& claim : claims) {
     if (claim.kind == Kind::kAdmin) continue;
-    all.push_back({ledger::TargetOf("", claim.uuid, *in.machine), true, claim.kind});
+    all.push_back(
+        {ledger::TargetOf("", claim.uuid, *in.machine), true, claim.kind, claim.lacks_pipe()});
   }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
@@ -362,8 +352,10 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
     for (const resources::Device& device : resource.devices) {
       const Target target = device.target("");
       const auto held = std::ranges::find_if(all, [&](const Held& each) {
-        const bool scheduler_knows = uses_dra && each.by_claim && each.target == target &&
-                                     SchedulerKnows(each.kind, device, shares);
+        const bool scheduler_knows =
+            uses_dra && each.by_claim && each.target == target &&
+            ledger::IsHeldAsAdvertised(each.kind, each.lacks_pipe, device,
+                                       shares.by_memory.contains(device.uuid));
         return !scheduler_knows && each.target.Overlaps(target);
       });
       if (held == all.end()) continue;

@@ -229,7 +229,7 @@ Value TaintsOf(const Target& device, const resources::Inputs& in, const SliceOpt
 
 Value DeviceOf(const resources::Inputs& in, const std::string& resource,
                const resources::Device& device, const Gpu& gpu, const DeviceNames& names,
-               const SliceOptions& options) {
+               const SliceOptions& options, bool by_memory) {
   Attributes attributes = AttributesOf(gpu, in.machine->driver, options);
   attributes.Text("type", device.mig() ? "mig" : "gpu");
   attributes.Text("uuid", device.uuid);
@@ -252,7 +252,6 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
     std::uint64_t bytes = gpu.memory_bytes.value_or(0);
     const std::uint64_t limit_mib = device.mps ? device.mps->memory_mib : device.share_limit_mib;
     if (limit_mib > 0) bytes = std::min(bytes, limit_mib << 20);
-    const bool by_memory = options.shares.by_memory.contains(device.uuid);
     out.Set("capacity",
             doc::MapOf({{"memory", by_memory ? SharedMemory(bytes) : Capacity(bytes)}}));
     if (by_memory) {
@@ -264,6 +263,23 @@ Value DeviceOf(const resources::Inputs& in, const std::string& resource,
   if (Value taints = TaintsOf(device.target(resource), in, options); !taints.items().empty()) {
     out.Set("taints", std::move(taints));
   }
+  return out;
+}
+
+// No new claim may get the name, even if the GPU's other names have no taint.
+Value RetainedDeviceOf(const resources::Inputs& in, const std::string& name,
+                       const RetainedDevice& held, const Gpu& gpu, const DeviceNames& names,
+                       const SliceOptions& options) {
+  Value out = DeviceOf(in, held.resource, held.device, gpu, names, options, held.by_memory);
+  out.Set("name", name);
+  if (const auto replica = ReplicaOf(name))
+    out.Find("attributes")->Set("replica", doc::MapOf({{"int", *replica}}));
+  const auto [kind, value] = TaintOf(Reason::kHeldByPod);
+  const std::string key = fmt::format("{}/{}", report::kDraDriver, kind);
+  std::vector<Value> taints = out.At("taints").items();
+  if (std::ranges::none_of(taints, [&key](const Value& each) { return each.TextAt("key") == key; }))
+    taints.push_back(doc::MapOf({{"key", key}, {"value", value}, {"effect", "NoSchedule"}}));
+  out.Set("taints", std::move(taints));
   return out;
 }
 
@@ -383,7 +399,8 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
       const int concerns = blocked ? 0 : ledger::CountConcerns(gpu->uuid, in.conditions);
       const std::string& name = names.at(device.uuid);
       const std::string place = fmt::format("{:>16} {}", names.at(gpu->uuid), name);
-      Value listed = DeviceOf(in, resource.name, device, *gpu, names, options);
+      Value listed = DeviceOf(in, resource.name, device, *gpu, names, options,
+                              options.shares.by_memory.contains(device.uuid));
       for (int n = 0; n < std::min(device.ids(), options.shares.most_replicas); ++n) {
         if (device.shared()) listed.Set("name", ReplicaName(name, n));
         if (device.shared()) listed.Find("attributes")->Set("replica", doc::MapOf({{"int", n}}));
@@ -393,6 +410,12 @@ std::vector<Value> SliceDevices(const resources::Inputs& in, const DeviceNames& 
   }
   std::vector<Value> devices;
   for (auto& [key, device] : sorted) devices.push_back(std::move(device));
+  for (const auto& [name, held] : options.retained) {
+    const Gpu* gpu = in.machine->FindUuid(held.device.gpu_uuid);
+    // A name that is invalid or used twice would cost the whole slice.
+    if (gpu == nullptr || !IsDnsLabel(name) || UuidOf(names, name) != held.device.uuid) continue;
+    devices.push_back(RetainedDeviceOf(in, name, held, *gpu, names, options));
+  }
   FillGaps(devices);
   return devices;
 }

@@ -10,6 +10,7 @@
 
 #include "base/conditions.h"
 #include "doc/value.h"
+#include "dra/retained_devices.h"
 #include "dra/shares.h"
 #include "dra/state.h"
 #include "inventory/machine_state.h"
@@ -44,6 +45,7 @@ struct SliceOptions {
   Shares shares;
   std::set<std::string> enforced;        // the GPUs whose driver sets and keeps memory limits
   std::vector<Condition> evicting = {};  // their taints have the effect NoExecute
+  RetainedDevices retained = {};
 };
 
 // The devices of a ResourceSlice, in the order in which the scheduler is to try them.

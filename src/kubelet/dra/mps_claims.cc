@@ -79,10 +79,18 @@ Status CheckMps(const Claim& claim, const resources::Resources& offered,
   return {};
 }
 
-bool MpsIsLeaving(const std::string& uuid, const Conditions& conditions) {
-  return std::ranges::any_of(conditions.Of(ConditionSource::kDevices), [&](const Condition& each) {
-    return IsOfLeavingDaemon(each) && each.target.gpu == uuid;
-  });
+Status CheckMpsNeighbors(const Claim& claim, const resources::Resources& offered,
+                         std::span<const ledger::ClaimedDevice> held) {
+  for (const ClaimDevice& device : claim.devices) {
+    if (device.admin_access || !FindOffered(offered, device.uuid).has_mps()) continue;
+    for (const ledger::ClaimedDevice& other : held) {
+      if (other.claim == claim.uid || other.uuid != device.uuid || !other.lacks_pipe()) continue;
+      return Error(Code::kUnavailable,
+                   fmt::format("{} waits for MPS: the claim {} still holds {} without MPS",
+                               device.name, other.claim, other.name));
+    }
+  }
+  return {};
 }
 
 MpsGpus FindMpsGpus(const resources::Resources& offered, const std::string& root) {

@@ -1,14 +1,15 @@
-// Claims on GPUs that the node's `sharing.mps` shares. Nothing of MPS is stored with a claim: its
-// replica is a share of MPS while the node shares the GPU in that way. Pure, any thread.
+// Claims on GPUs that the node's `sharing.mps` shares. Pure, any thread.
 #pragma once
 
 #include <map>
+#include <span>
 #include <string>
 
 #include "base/conditions.h"
 #include "base/result.h"
 #include "cdi/spec.h"
 #include "dra/state.h"
+#include "ledger/ledger.h"
 #include "mps/client.h"
 #include "resources/resources.h"
 
@@ -20,8 +21,10 @@ namespace ndp::dra {
 Status CheckMps(const Claim& claim, const resources::Resources& offered,
                 const Conditions& conditions);
 
-// Whether a daemon still has the GPU, and waits for its clients to end.
-bool MpsIsLeaving(const std::string& uuid, const Conditions& conditions);
+// For a new claim: kUnavailable while another claim uses the GPU of one of its shares without MPS.
+// The scheduler may not have seen the taint yet.
+Status CheckMpsNeighbors(const Claim& claim, const resources::Resources& offered,
+                         std::span<const ledger::ClaimedDevice> held);
 
 using MpsGpus = std::map<std::string, mps::SharedGpu>;  // by UUID
 // `root`: the directory of MPS on the host.

@@ -12,6 +12,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/conditions.h"
@@ -24,9 +25,12 @@
 #include "dra/devices.h"
 #include "dra/mps_claims.h"
 #include "dra/state.h"
+#include "holders/given_shares.h"
 #include "ledger/ledger.h"
+#include "mps/status_files.h"
 #include "os/file.h"
 #include "os/file_snapshot.h"
+#include "os/part_context.h"
 #include "resources/inputs.h"
 
 namespace ndp::draplugin {
@@ -37,6 +41,9 @@ class ClaimSpecs {
   // which the kubelet prefers. Only that one undoes what another has written, or they would never
   // stop.
   enum class Rank { kAlone, kNewest, kOlder, kNotServing };
+
+  ClaimSpecs(os::PartContext context, const holders::GivenShares& given)
+      : given_(given), mps_status_(std::move(context)) {}
 
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
@@ -72,10 +79,16 @@ class ClaimSpecs {
   // Makes the entries from it. All files are then outdated.
   void Use(cdi::Built built);
   std::string WhyNoEntry(const std::string& uuid) const;
-  // In MiB; 0: none.
-  std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const;
+  // Updates mps_gpus_ and kept_pipes_. Returns the GPUs whose containers are clients of MPS.
+  std::set<std::string> FollowMps(const resources::Inputs& in,
+                                  std::span<const ledger::ClaimedDevice> claimed);
+  // In MiB; 0: none. `given` may be null.
+  std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid,
+                        const holders::GivenShare* given) const;
   std::uint64_t MemoryOf(const std::string& uuid) const;
 
+  const holders::GivenShares& given_;
+  mps::StatusReader mps_status_;
   std::uint64_t decision_ =
       0;  // the version of DriverAccess for which the links and built_ were made
   Basis basis_;
@@ -86,8 +99,10 @@ class ClaimSpecs {
   std::set<std::string> sole_;                 // see dra::FindSoleClaims
   cdi::ClaimLimits claim_limits_;
   cdi::MemoryLimits replica_limits_;
-  dra::MpsGpus mps_gpus_;
-  dra::MpsGpus last_mps_gpus_;  // with those that the settings no longer share
+  std::set<std::string> time_sliced_;  // UUIDs, as configured
+  dra::MpsGpus mps_gpus_;              // as configured
+  // The resources and GPUs of daemons that still run for claims, but are no longer configured.
+  std::set<std::pair<std::string, std::string>> kept_pipes_;
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;

@@ -42,7 +42,8 @@ void DraPlugin::ListHolders() {
       pods.push_back(pod.uid);
       holder_names_[pod.uid] = claim.claim_namespace + "/" + pod.name;
     }
-    for (const dra::ClaimDevice& device : claim.devices) {
+    for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+      const dra::ClaimDevice& device = claim.devices[i];
       // After a reboot, another MIG device may have the name.
       std::string uuid = dra::UuidOf(device_names_, device.name);
       if (uuid.empty()) uuid = device.uuid.empty() ? device.name : device.uuid;
@@ -50,6 +51,7 @@ void DraPlugin::ListHolders() {
                           device.memory_mib, device.name});
       if (dra::StateOf(claim, store_.boot_id()) != dra::ClaimState::kOfEarlierBoot)
         claimed_.back().prepared_at = claim.prepared_at;
+      claimed_.back().pipe = given_.PipeOf(claim, i, store_.boot_id());
     }
   }
 }
@@ -122,6 +124,7 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
   ListHolders();
   if (store_.exists()) {
     add(checker_.Update(in, claimed_, duties_.beside_driver));
+    given_.Read(settings_.cdi.spec_dir, store_.state(), store_.boot_id());
     ListHolders();
   }
   if (has_claims) {

@@ -21,6 +21,7 @@
 #include "draplugin/share_watch.h"
 #include "draplugin/slices.h"
 #include "holders/claim_store.h"
+#include "holders/given_shares.h"
 #include "instances/instances.h"
 #include "os/part_context.h"
 
@@ -89,7 +90,8 @@ class DraPlugin {
   const instances::Instances& instances_;
   holders::ClaimStore& store_;
   AgentLink& agent_;
-  ClaimSpecs specs_;
+  holders::GivenShares given_;
+  ClaimSpecs specs_{context_, given_};
   ClaimChecker checker_{context_, store_, agent_};
   Slices slices_{context_, settings_, agent_};
   ShareWatch share_watch_{settings_};

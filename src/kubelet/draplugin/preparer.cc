@@ -154,6 +154,7 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
   if (is_new) NDP_TRY(dra::CheckOneReplica(claim, node.offered));
   NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
+  if (is_new) NDP_TRY(dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims));
   if (is_new) {
     const ledger::DraEvictions evictions =
         ledger::FindDraEvictions(node.ledger, node.conditions, deps_.settings, deps_.clock.Wall());

@@ -54,6 +54,8 @@ void Slices::Update(const resources::Inputs& in, const ledger::Ledger& ledger, P
   if (evictions.next)
     eviction_timer_ = context_.loop.After(*evictions.next - now, context_.changed);
   Basis basis = BasisOf(in, std::move(plan));
+  basis.retained = dra::FindRetainedDevices(in, ledger.claims, basis.plan.shares, basis_.resources,
+                                            basis_.retained);
   basis.evicting = std::move(evictions.due);
   basis.of_young_claims = ledger::DevicesOfYoungClaims(ledger, in.conditions, settings_.dra);
   if (basis != basis_) {
@@ -112,7 +114,8 @@ void Slices::Build(const resources::Inputs& in, const ledger::Ledger& ledger) {
                                         .harmless_taints = basis_.harmless_taints,
                                         .shares = plan.shares,
                                         .enforced = plan.enforced,
-                                        .evicting = basis_.evicting});
+                                        .evicting = basis_.evicting,
+                                        .retained = basis_.retained});
   }
   for (doc::Value& listed : slices.devices) {
     if (basis_.of_young_claims.contains(listed.TextAt("name"))) OmitNoExecute(listed);
@@ -123,6 +126,15 @@ void Slices::Build(const resources::Inputs& in, const ledger::Ledger& ledger) {
   for (const doc::Value& listed : slices.devices) {
     const std::string name = listed.TextAt("name");
     const std::string uuid = dra::UuidOf(plan.names, name);
+    if (const auto held = basis_.retained.find(name); held != basis_.retained.end()) {
+      places_[name] = offered_.size();
+      offered_.push_back({.resource = held->second.resource,
+                          .uuid = uuid,
+                          .name = name,
+                          .blocked_by = Reason::kHeldByPod,
+                          .retained = true});
+      continue;
+    }
     for (const resources::Resource& resource : in.resources.resources) {
       const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
       if (device == resource.devices.end()) continue;
@@ -175,7 +187,7 @@ void Slices::NoteTaints() {
                   (cluster->published.empty() && cluster->publish_problem.empty()));
   std::map<std::string, MonoTime> tainted;
   for (const Offered& device : offered_) {
-    if (device.blocked_by.empty()) continue;
+    if (device.retained || device.blocked_by.empty()) continue;
     if (const auto since = tainted_since_.find(device.uuid); since != tainted_since_.end()) {
       tainted.insert(*since);
     } else if (published) {
@@ -206,7 +218,7 @@ std::optional<Condition> Slices::trouble() const {
 MonoTime Slices::WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const {
   MonoTime end;
   for (const Offered& device : offered_) {
-    if (!uuids.contains(device.uuid)) continue;
+    if (device.retained || !uuids.contains(device.uuid)) continue;
     // The wait has an end, so that a GPU can be reset while the API server is away.
     const MonoTime latest = blocked + kPublishPatience;
     const auto since = tainted_since_.find(device.uuid);

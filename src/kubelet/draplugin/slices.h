@@ -2,7 +2,8 @@
 // scheduler has seen. Loop thread only.
 //
 // A node may have 1,024 devices, and each Prepare causes updates. So the devices are built again
-// only if something that they depend on has changed. Only claims on faulty GPUs are among that.
+// only if something that they depend on has changed. Claims count only on faulty GPUs, or if the
+// configuration no longer has their device.
 #pragma once
 
 #include <cstdint>
@@ -47,6 +48,7 @@ class Slices {
     std::string name;  // in the slice
     Reason blocked_by;
     bool claimed = false;
+    bool retained = false;  // it is listed only for its claim
   };
   // In the order of the slices.
   const std::vector<Offered>& offered() const { return offered_; }
@@ -69,6 +71,7 @@ class Slices {
     Plan plan;
     std::shared_ptr<const inventory::MachineState> machine;
     resources::Resources resources;
+    dra::RetainedDevices retained = {};
     std::vector<std::pair<ConditionSource, std::vector<Condition>>> conditions;
     std::map<std::string, std::string> pcie_roots;
     bool has_cluster = false, resource_names = false, harmless_taints = false;

@@ -42,7 +42,7 @@ resources::PodDevices DevicesOf(const std::set<std::string>& pods,
   resources::PodDevices theirs;
   for (const std::string& resource : all.ResourceNames()) {
     for (const auto& [id, pod] : all.Ids(resource)) {
-      if (pods.contains(pod)) theirs.Add(resource, id, pod);
+      if (pods.contains(pod)) theirs.Add(resource, id, pod, all.HasPipe(resource, id));
     }
   }
   return theirs;
@@ -52,7 +52,8 @@ void EndedPods::OnCheckpoint(const resources::PodDevices& written) {
   written_ = written;
   std::map<std::string, Pod> pods;
   for (const std::string& resource : written.ResourceNames()) {
-    for (const auto& [id, uid] : written.Ids(resource)) pods[uid].devices.Add(resource, id, uid);
+    for (const auto& [id, uid] : written.Ids(resource))
+      pods[uid].devices.Add(resource, id, uid, written.HasPipe(resource, id));
   }
   for (auto& [uid, pod] : pods) {
     // With other devices, it is a static pod that has been admitted again.
@@ -123,7 +124,7 @@ resources::PodDevices EndedPods::Held() const {
     if (!pod.is_forgotten) continue;
     for (const std::string& resource : pod.devices.ResourceNames()) {
       for (const std::string& id : std::views::keys(pod.devices.Ids(resource)))
-        held.Add(resource, id, uid);
+        held.Add(resource, id, uid, pod.devices.HasPipe(resource, id));
     }
   }
   return held;

@@ -2,10 +2,13 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <span>
 #include <string>
 
+#include "inventory/machine_state.h"
 #include "ledger/ledger.h"
+#include "mps/holders_file.h"
 #include "resources/pod_devices.h"
 
 namespace ndp::holders {
@@ -18,6 +21,9 @@ struct Holders {
   const ledger::PodNames& names;
   const std::map<std::string, std::string>& containers;  // by the UUID of their device
   std::span<const ledger::ClaimedDevice> claims;
+
+  // Without admin access, and without claims that have not been prepared in this boot.
+  std::set<mps::GpuHolder> OfGpus(const inventory::MachineState& machine) const;
 };
 
 }  // namespace ndp::holders

@@ -122,7 +122,7 @@ void App::Update() {
   // These can wait until the kubelet has its lists.
   commands_.Update();
   if (machine_.state() != nullptr) FollowOtherPlugin();
-  if (role_.serves()) config_.Save();
+  if (role_.serves()) SaveHoldersAndConfig();
   conditions_.Report(ConditionSource::kProgram, ProgramConditions());
   reporter_.Update();
   inspector_.OnUpdateDone();
@@ -182,6 +182,13 @@ void App::BuildLedger(const resources::Inputs& in) {
   ledger_ = ledger::BuildLedger(in, holders.known, holders.claims);
 }
 
+void App::SaveHoldersAndConfig() {
+  // The holders come first, because MPS acts on a new configuration at once.
+  const holders::Holders holders = apis_->holders();
+  if (holders.known) holders_file_.Publish(settings(), holders.OfGpus(*ledger_.machine));
+  config_.Save();
+}
+
 void App::OnResourcesBuilt() {
   reporter_.OnResourcesBuilt();
   conditions_.Report(ConditionSource::kResources, config_.resources().conditions);
@@ -199,6 +206,7 @@ std::vector<Condition> App::ProgramConditions() const {
   std::vector<Condition> conditions = config_.conditions();
   std::ranges::move(reporter_.conditions(), std::back_inserter(conditions));
   std::ranges::move(commands_.conditions(), std::back_inserter(conditions));
+  if (const auto trouble = holders_file_.trouble()) conditions.push_back(*trouble);
   if (handover_trouble_) conditions.push_back(*handover_trouble_);
   if (!directories_.trouble().empty()) {
     conditions.push_back(

@@ -35,6 +35,7 @@
 #include "instances/instances.h"
 #include "ledger/ledger.h"
 #include "maintenance/maintenance.h"
+#include "mps/holders_file.h"
 #include "mps/status_files.h"
 #include "os/directory_watcher.h"
 #include "os/event_loop.h"
@@ -95,6 +96,8 @@ class App {
   bool MayOffer() const;
   void Offer(const resources::Inputs& in);
 
+  // Saves what mps-control-daemon and the next start read.
+  void SaveHoldersAndConfig();
   void OnResourcesBuilt();
   // Gives a new configuration to the parts, unless its listen address cannot be used.
   Status Apply(const config::Loaded& next);
@@ -139,6 +142,7 @@ class App {
   health::Machine machine_;
   compat::FencesFile fences_file_;
   mps::StatusReader mps_status_;
+  mps::HoldersFile holders_file_{context_};
   LateDriver late_driver_{deps_.loop, settings(), machine_, [this] { config_.FollowDriver(); }};
   NodeWatch node_{deps_.loop, directories_, [this] { OnRuntimeChanged(); }};
   Role role_;

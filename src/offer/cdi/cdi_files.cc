@@ -6,6 +6,7 @@
 #include <functional>
 #include <utility>
 
+#include "base/ids.h"
 #include "base/log.h"
 #include "cdi/memory_limits.h"
 #include "doc/json.h"
@@ -154,7 +155,7 @@ MemoryLimits LimitsOfOlderPods(const resources::Inputs& in, const Delivery& deli
   return limits;
 }
 
-// A pod that still holds a whole GPU is no client, and no share is allocated until it terminates.
+// The pods that hold a GPU decide, and the configuration decides only for a free GPU.
 std::set<std::string> GpusOfMpsClients(const resources::Inputs& in) {
   std::set<std::string> uuids;
   for (const resources::Resource& resource : in.resources.resources) {
@@ -162,8 +163,15 @@ std::set<std::string> GpusOfMpsClients(const resources::Inputs& in) {
       if (device.mps) uuids.insert(device.uuid);
     }
   }
-  for (const std::string& resource : in.pods.ResourceNames())
-    std::erase_if(uuids, [&](const std::string& uuid) { return in.pods.Holds(resource, uuid); });
+  std::set<std::string> of_clients;
+  for (const std::string& resource : in.pods.ResourceNames()) {
+    for (const auto& [id, pod] : in.pods.Ids(resource)) {
+      const std::string uuid(StripReplica(id));
+      uuids.erase(uuid);
+      if (in.pods.HasPipe(resource, id)) of_clients.insert(uuid);
+    }
+  }
+  uuids.merge(of_clients);
   return uuids;
 }
 

@@ -303,4 +303,11 @@ void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint6
                {fmt::to_string(mib), fmt::to_string(all_mib), uuid, entry.name}));
 }
 
+std::uint64_t LimitOfShare(const Hook& hook, const std::string& entry) {
+  constexpr int kBeforeEntry = 3;  // the script's arguments are mib, all, gpu and entry
+  const auto name = std::ranges::find(hook.args, entry);
+  if (name == hook.args.end() || name - hook.args.begin() < kBeforeEntry) return 0;
+  return ParseUnsigned(*(name - kBeforeEntry)).value_or(0);
+}
+
 }  // namespace ndp::cdi

@@ -53,5 +53,7 @@ void AddSharesEntries(const Discovery& discovery, std::vector<Device>& devices);
 // such entries of one GPU gets their sum.
 void LimitToShare(const CdiOptions& options, const std::string& uuid, std::uint64_t mib,
                   std::uint64_t all_mib, Device& entry);
+// The `mib` of a hook that LimitToShare has added to the entry with this name; 0 for other hooks.
+std::uint64_t LimitOfShare(const Hook& hook, const std::string& entry);
 
 }  // namespace ndp::cdi

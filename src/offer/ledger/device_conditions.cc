@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/ids.h"
+#include "ledger/ledger.h"
 #include "mps/status_files.h"
 #include "report/awaited_pods.h"
 
@@ -89,8 +90,7 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
 }
 
 // The resource under which a pod holds the device in another way: by another name, as a GPU instead
-// of its MIG devices, as all GPUs instead of one, or whole instead of shared; or the reverse. It
-// would be handed out twice.
+// of its MIG devices, as all GPUs instead of one, or the reverse; or with other sharing.
 std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Resource& resource,
                                          const resources::Device& device) {
   const auto includes = [&](std::string_view whole, std::string_view part) {
@@ -102,8 +102,9 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
     for (const auto& [id, pod] : in.pods.Ids(name)) {
       const std::string_view held = StripReplica(id);
       if (held == device.uuid) {
-        const bool is_replica = id != held;
-        if (name != resource.name || is_replica != device.shared()) return name;
+        if (name != resource.name ||
+            !IsHeldAsAdvertised(KindOfId(id), !in.pods.HasPipe(name, id), device))
+          return name;
       } else if (includes(held, device.uuid) || includes(device.uuid, held)) {
         return name;
       }

@@ -14,15 +14,21 @@ bool MayBeShared(const std::string& uuid, const Ledger& ledger, const config::Se
   for (const auto& [device, row] : ledger.devices) {
     if (device.gpu == uuid) ids += row.ids;
   }
-  if (ids != 1) return true;
-  for (const ClaimedDevice& claimed : ledger.claims) {
+  const bool offers_shares = ids != 1 || settings.dra.memory_shares;
+  bool is_held = false;
+  for (const Holder& holder : ledger.holders) {
     using enum ClaimedDevice::Kind;
-    if (claimed.uuid != uuid || claimed.kind == kAdmin) continue;
-    if (claimed.kind == kMemory) return claimed.memory_mib != gpu->memory_bytes.value_or(0) >> 20;
-    return claimed.kind == kUnknown ? settings.dra.memory_shares : claimed.kind != kWhole;
+    if (!holder.device.Overlaps({.gpu = uuid})) continue;
+    is_held = true;
+    if (holder.kind == kReplica || (holder.kind == kUnknown && offers_shares) ||
+        (holder.kind == kMemory && holder.memory_mib != gpu->memory_bytes.value_or(0) >> 20)) {
+      return true;
+    }
   }
-  // Claims for memory may be allocated, but not yet prepared.
-  return settings.dra.memory_shares && ledger.PodsOf({{.gpu = uuid}}, {}).empty();
+  // Claims may be allocated, but not yet prepared.
+  if (!is_held) return offers_shares;
+  const auto row = std::ranges::find(ledger.gpus, uuid, &report::GpuReport::uuid);
+  return ids != 1 && (row == ledger.gpus.end() || row->occupancy == report::Occupancy::kUnknown);
 }
 
 namespace {

@@ -9,8 +9,9 @@
 
 namespace ndp::ledger {
 
-// Whether the GPU is shared or in MIG mode. Also true if that is unknown, so that a slow driver at
-// ndp's start does not cut a drain short.
+// Whether the GPU's holders were given shares, or it is in MIG mode. Without holders, the
+// configuration decides. Also true if that is unknown, so that a slow driver at ndp's start does
+// not cut a drain short.
 bool MayBeShared(const std::string& uuid, const Ledger& ledger, const config::Settings& settings);
 
 struct DraEvictions {

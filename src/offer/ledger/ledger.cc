@@ -163,14 +163,37 @@ std::vector<std::string> PodsAmong(const std::vector<Holder>& holders,
                                    const std::vector<Target>& targets, const PodNames& names) {
   std::set<std::string> pods;
   for (const Target& target : targets) {
-    for (const auto& [part, pod, claim] : holders) {
-      if (target.Overlaps(part)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
+    for (const Holder& holder : holders) {
+      const std::string& pod = holder.pod;
+      if (target.Overlaps(holder.device)) pods.insert(names.contains(pod) ? names.at(pod) : pod);
     }
   }
   return {pods.begin(), pods.end()};
 }
 
 }  // namespace
+
+bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool lacks_pipe, const resources::Device& device,
+                        bool by_memory) {
+  using enum ClaimedDevice::Kind;
+  switch (kind) {
+    case kWhole:
+      return !device.shared();
+    case kMemory:
+      return by_memory;
+    case kReplica:
+      return device.shared() && !(device.mps && lacks_pipe);
+    case kUnknown:
+      return !device.shared() && !by_memory;
+    case kAdmin:
+      break;
+  }
+  return true;
+}
+
+ClaimedDevice::Kind KindOfId(std::string_view id) {
+  return StripReplica(id) == id ? ClaimedDevice::Kind::kWhole : ClaimedDevice::Kind::kReplica;
+}
 
 int CountConcerns(const std::string& gpu, const Conditions& conditions) {
   std::set<Reason::Id> reasons;
@@ -207,8 +230,9 @@ std::vector<std::string> Ledger::MonitorsOf(const std::vector<Target>& targets,
 std::vector<std::string> Ledger::ClaimsOf(const Target& target, const PodNames& names) const {
   std::set<std::string> found;
   for (const std::vector<Holder>* all : {&holders, &monitors}) {
-    for (const auto& [part, pod, claim] : *all) {
-      if (claim.empty() || !target.Overlaps(part)) continue;
+    for (const Holder& holder : *all) {
+      const std::string& claim = holder.claim;
+      if (claim.empty() || !target.Overlaps(holder.device)) continue;
       found.insert(names.contains(claim) ? names.at(claim) : claim);
     }
   }
@@ -222,13 +246,16 @@ Ledger BuildLedger(const resources::Inputs& in, bool pods_known,
     const Target target = TargetOf("", held.uuid, *in.machine);
     std::vector<Holder>& all =
         held.kind == ClaimedDevice::Kind::kAdmin ? ledger.monitors : ledger.holders;
-    for (const std::string& pod : held.pods) all.push_back({target, pod, held.claim});
-    if (held.pods.empty()) all.push_back({target, held.claim, held.claim});
+    for (const std::string& pod : held.pods)
+      all.push_back({target, pod, held.claim, held.kind, held.memory_mib});
+    if (held.pods.empty())
+      all.push_back({target, held.claim, held.claim, held.kind, held.memory_mib});
   }
   for (const std::string& resource : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(resource)) {
       if (IsOwnIdForm(id)) {
-        ledger.holders.push_back({TargetOf(resource, StripReplica(id), *in.machine), pod});
+        ledger.holders.push_back(
+            {TargetOf(resource, StripReplica(id), *in.machine), pod, "", KindOfId(id)});
       } else if (in.resources.Find(resource) != nullptr) {
         pods_known = false;  // another device plugin has handed out one of our GPUs
       }

@@ -30,7 +30,7 @@ struct ClaimedDevice {
   enum class Kind {
     kWhole,
     kMemory,   // a share of a GPU's memory
-    kReplica,  // a time-sliced share
+    kReplica,  // a share of time-slicing or MPS
     kAdmin,    // adminAccess, which keeps no other claim away
     kUnknown,  // known only from a CDI file, which may be that of another driver's share
   };
@@ -42,8 +42,20 @@ struct ClaimedDevice {
   std::string name = {};         // in the slice
   // The claim's first Prepare in this boot. Not set if it is unknown, or has not happened yet.
   std::optional<WallTime> prepared_at = {};
+  // The resource whose MPS pipe its containers get; empty if they get none. Not set with
+  // adminAccess, or until the claim is prepared in this boot.
+  std::optional<std::string> pipe = {};
+
+  bool lacks_pipe() const { return pipe && pipe->empty(); }
   bool operator==(const ClaimedDevice&) const = default;
 };
+
+// Whether a holder of either API has the device in the way in which it is advertised now. Otherwise
+// no new pod may get the device. `by_memory`: it is advertised in shares of memory.
+bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool lacks_pipe, const resources::Device& device,
+                        bool by_memory = false);
+// Of an id that a pod has from the device plugin.
+ClaimedDevice::Kind KindOfId(std::string_view id);
 
 // One id that a pod holds, or one device of a claim for each of its pods.
 struct Holder {
@@ -51,6 +63,8 @@ struct Holder {
       device;  // if no GPU has the device, `gpu` is its own UUID; if it stands for all GPUs, empty
   std::string pod;    // UID
   std::string claim;  // UID; empty if the pod has the device from the device plugin
+  ClaimedDevice::Kind kind = ClaimedDevice::Kind::kWhole;
+  std::uint64_t memory_mib = 0;  // with kMemory
 };
 
 // A GPU or MIG device that is offered, with all its replicas.

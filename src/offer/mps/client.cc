@@ -11,7 +11,7 @@ ClientEdits EditsOfClient(const SharedGpu& gpu, std::size_t shares) {
   ClientEdits edits;
   edits.env["CUDA_MPS_PIPE_DIRECTORY"] = pipe;
   edits.mounts.push_back({fmt::format("{}/{}/pipe", gpu.root, gpu.resource), pipe});
-  edits.mounts.push_back({gpu.root + "/shm", "/dev/shm"});
+  edits.mounts.push_back({gpu.root + "/shm", kSharedMemory});
   if (gpu.one_share) return edits;
   // Then the daemon allows each client as much as all shares together (see SpecsOf). All shares are
   // on this GPU.
@@ -22,6 +22,15 @@ ClientEdits EditsOfClient(const SharedGpu& gpu, std::size_t shares) {
   edits.env["CUDA_MPS_PINNED_DEVICE_MEM_LIMIT"] =
       fmt::format("0={}M", shares * gpu.share.memory_mib);
   return edits;
+}
+
+std::string_view ResourceOfPipe(std::string_view path) {
+  constexpr std::string_view kPrefix = "/mps/", kSuffix = "/pipe";
+  if (!path.starts_with(kPrefix)) return {};
+  path.remove_prefix(kPrefix.size());
+  if (!path.ends_with(kSuffix)) return {};
+  path.remove_suffix(kSuffix.size());
+  return path;
 }
 
 }  // namespace ndp::mps

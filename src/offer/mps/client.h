@@ -4,11 +4,14 @@
 #include <cstddef>
 #include <map>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "resources/resources.h"
 
 namespace ndp::mps {
+
+inline constexpr char kSharedMemory[] = "/dev/shm";  // in the container
 
 // How MPS shares one GPU.
 struct SharedGpu {
@@ -27,5 +30,7 @@ struct ClientEdits {
 };
 
 ClientEdits EditsOfClient(const SharedGpu& gpu, std::size_t shares);
+// The resource whose pipe is at this path of a container. Empty for other paths.
+std::string_view ResourceOfPipe(std::string_view path);
 
 }  // namespace ndp::mps

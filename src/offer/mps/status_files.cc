@@ -189,6 +189,17 @@ std::vector<Condition> StatusReader::OfResource(const fs::path& root,
   return ReadStatus(root, resource, deployment);
 }
 
+bool StatusReader::DaemonHas(const fs::path& root, const std::string& resource,
+                             const std::string& uuid) {
+  Watch(root);
+  Watch(root / resource);
+  const os::HostFs files(root / resource);
+  const auto started = files.Read(kStarted);
+  if (started.ok() && started->empty()) return true;  // NVIDIA's daemon
+  // A daemon that is not ready does not list its GPUs.
+  return ProgramRuns(root) && (started.ok() ? started->contains(uuid) : files.Exists(kStatus));
+}
+
 void StatusReader::Watch(const fs::path& directory) {
   auto& watch = watches_[directory];
   if (watch != nullptr) return;

@@ -65,6 +65,10 @@ class StatusReader {
   std::vector<Condition> OfResource(const std::filesystem::path& root,
                                     const resources::Resource& resource,
                                     config::Deployment deployment);
+  // Whether the resource has a control daemon that may serve the GPU, even one that only waits for
+  // its last clients.
+  bool DaemonHas(const std::filesystem::path& root, const std::string& resource,
+                 const std::string& uuid);
 
  private:
   void Watch(const std::filesystem::path& directory);

@@ -1,5 +1,8 @@
 #include "mps/supervisor.h"
 
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <csignal>
 #include <iterator>
@@ -12,8 +15,10 @@
 #include "inventory/selection.h"
 #include "mps/compute_mode.h"
 #include "mps/driver_turn.h"
+#include "mps/holders_file.h"
 #include "mps/status_files.h"
 #include "resources/build.h"
+#include "store/table.h"
 
 namespace ndp::mps {
 namespace {
@@ -24,6 +29,8 @@ namespace fs = std::filesystem;
 constexpr Duration kRetry = 10s;
 // The end of a lock causes no event.
 constexpr Duration kTurnPoll = 500ms;
+// A kubelet that starts deletes several files, one by one.
+constexpr Duration kHoldersSettle = 50ms;
 constexpr const char* kReady = ".ready";
 constexpr const char* kExclusiveGpus = ".exclusive-gpus";
 
@@ -35,10 +42,11 @@ bool NeedsDriver(const config::Settings& settings, const fs::path& root) {
 
 // Which control daemons there should be. Also sets the compute mode of their GPUs and of those
 // `in_use` by control daemons that end later. The resources `without_server` get the default mode,
-// in which a server can start beside a process that bypasses MPS. Blocks on the driver.
+// in which a server can start beside a process that bypasses MPS. So does a GPU whose holder has no
+// MPS pipe. Blocks on the driver.
 Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::path& root,
                                    const inventory::MachineState& before,
-                                   std::set<std::string> in_use,
+                                   std::vector<SpecGpu> in_use,
                                    const std::set<std::string>& without_server) {
   if (!NeedsDriver(settings, root)) return ScanResult{};  // an open driver would block a GPU reset
   NDP_TRY(driver::OneScan scan, driver::ScanOnce(settings.common));
@@ -55,10 +63,17 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
   found.specs = SpecsOf(scan.machine, found.machine.gpus.size(), resources);
   for (const Spec& spec : found.specs) {
     if (without_server.contains(spec.resource)) continue;
-    for (const SpecGpu& gpu : spec.gpus) in_use.insert(gpu.pci_bus_id);
+    std::ranges::copy(spec.gpus, std::back_inserter(in_use));
+  }
+  for (const SpecGpu& gpu : in_use) found.modes.exclusive.insert(gpu.uuid);
+  // After the scan, because a pod may have been admitted while a slow driver answered.
+  found.modes.waiting = ReadWaitingGpus(settings, found.modes.exclusive);
+  std::set<std::string> exclusive;
+  for (const SpecGpu& gpu : in_use) {
+    if (!found.modes.waiting.contains(gpu.uuid)) exclusive.insert(gpu.pci_bus_id);
   }
   // MPS works without it, so this is only a warning.
-  if (const Status set = SetExclusive(*scan.driver, root / kExclusiveGpus, in_use); !set.ok()) {
+  if (const Status set = SetExclusive(*scan.driver, root / kExclusiveGpus, exclusive); !set.ok()) {
     found.mode_error = set.error().message();
   }
   return found;
@@ -66,9 +81,15 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
 
 // The plugin refuses a configuration that does not fit the machine. Both must keep the same one.
 Status CheckFit(const config::Settings& settings, inventory::MachineState machine) {
-  if (machine.gpus.empty()) return {};
+  // The plugin saves only what it has accepted, and its view of the GPUs may be newer than ours.
+  const bool is_accepted =
+      fs::path(settings.common.config_file).filename() == store::RowOf(store::Id::kConfig).name;
+  if (is_accepted || machine.gpus.empty()) return {};
   inventory::ApplySelection(settings.devices, machine);
-  NDP_TRY(resources::Build(settings, machine, {.loading = true}));
+  NDP_TRY(resources::Build(settings, machine,
+                           {.loading = true,
+                            .mps_installed = ReadInstalled(settings.plugin.mps_root_ctr_path),
+                            .devices_change = settings.mig.on()}));
   return {};
 }
 
@@ -103,7 +124,23 @@ void Supervisor::Start() {
     if (auto now = config::LoadDespiteMistakes(deps_.inputs); now.ok()) loaded_ = *std::move(now);
   }
   WatchExpectedGpus();
+  WatchHolders();
   Lock();
+}
+
+void Supervisor::WatchHolders() {
+  holders_watch_ = directories_.Watch(
+      loaded_.settings.plugin.socket_dir, [this](os::DirectoryChange, std::string_view name) {
+        if (holders_timer_ || !(name.empty() || AffectsWaitingGpus(name))) return;
+        holders_timer_ = deps_.loop.After(kHoldersSettle, [this] { FollowHolders(); });
+      });
+}
+
+void Supervisor::FollowHolders() {
+  holders_timer_.Cancel();
+  // A scan that is under way ends with this check, and one that has failed is retried.
+  if (stopping_ || scanning_ || !scanned_) return;
+  if (ReadWaitingGpus(loaded_.settings, modes_.exclusive) != modes_.waiting) ScanUnlessStalled();
 }
 
 void Supervisor::WatchExpectedGpus() {
@@ -180,10 +217,10 @@ void Supervisor::Scan() {
     scan_again_ = true;
     return;
   }
-  std::set<std::string> in_use;
+  std::vector<SpecGpu> in_use;
   for (const auto& [resource, daemon] : daemons_) {
     if (stopping_ || !daemon->running() || without_server_.contains(resource)) continue;
-    for (const SpecGpu& gpu : daemon->spec().gpus) in_use.insert(gpu.pci_bus_id);
+    std::ranges::copy(daemon->spec().gpus, std::back_inserter(in_use));
   }
   config::Settings settings = loaded_.settings;
   // Then no GPU keeps the mode, even if the program is killed because a client does not end.
@@ -235,6 +272,11 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
   }
   if (!found.ok()) return RequestPublish();
   mode_error_ = found->mode_error;
+  if (found->modes.waiting != modes_.waiting && !found->modes.waiting.empty()) {
+    log::Info("keeping the default compute mode for pods without MPS",
+              {{"gpus", fmt::format("{}", fmt::join(found->modes.waiting, ","))}});
+  }
+  modes_ = found->modes;
   const bool gpus_changed = machine_.gpus != found->machine.gpus;
   machine_ = found->machine;
   std::set<std::string> wanted;
@@ -263,6 +305,7 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
   RequestPublish();
   // The plugin may have seen the change first, and accepted the configuration.
   if (gpus_changed && !config_error_.empty()) Reload("the GPUs have changed");
+  FollowHolders();
 }
 
 std::vector<Condition> Supervisor::NodeProblems() const {

@@ -2,7 +2,8 @@
 // by MPS. Works the resources out as the plugin does. Loop thread only.
 //
 // Scan() looks at the GPUs and gives every Daemon what it should be. It runs at the start, when the
-// configuration has changed, when a control daemon must be started again, and from time to time.
+// configuration has changed, when a control daemon must be started again, when a GPU begins or
+// ceases to wait for a holder, and from time to time.
 #pragma once
 
 #include <filesystem>
@@ -29,10 +30,17 @@
 
 namespace ndp::mps {
 
+// UUIDs.
+struct ModePlan {
+  std::set<std::string> exclusive;  // the GPUs that should have the exclusive compute mode
+  std::set<std::string> waiting;    // those of them that keep the default mode for a holder
+};
+
 struct ScanResult {
   inventory::MachineState machine;
   std::vector<Spec> specs;
   MpsPrograms programs;
+  ModePlan modes;
   std::string mode_error;  // why a compute mode could not be set. MPS works without it
 };
 
@@ -63,6 +71,9 @@ class Supervisor {
   void ScanUnlessStalled();
   // Scans at once if a server has failed to start, or has started after that.
   void UpdateComputeModes();
+  void WatchHolders();
+  // Scans if the set of waiting GPUs has changed.
+  void FollowHolders();
   void OnScan(const Result<ScanResult>& found);
   std::vector<Condition> NodeProblems() const;
   void RequestPublish();
@@ -80,6 +91,7 @@ class Supervisor {
 
   nvml::QueryWorker worker_;
   inventory::MachineState machine_;   // of the last scan
+  ModePlan modes_;                    // of the last scan
   std::optional<os::UniqueFd> turn_;  // while a scan has the driver open
   Wait wait_ = Wait::kNone;
   os::EventLoop::Handle turn_timer_;
@@ -94,6 +106,8 @@ class Supervisor {
 
   os::DirectoryWatcher directories_;
   std::unique_ptr<os::FileWatch> config_watch_, gpus_watch_;
+  std::unique_ptr<os::DirectoryWatch> holders_watch_;
+  os::EventLoop::Handle holders_timer_;
   std::vector<os::EventLoop::Handle> signals_;
 };
 

@@ -4,6 +4,7 @@
 #include <set>
 
 #include "base/ids.h"
+#include "base/text.h"
 #include "doc/json.h"
 #include "os/host_fs.h"
 
@@ -22,11 +23,13 @@ std::vector<std::string> IdsOfEntry(const doc::Value& ids) {
 
 }  // namespace
 
-void PodDevices::Add(std::string_view resource, std::string_view id, std::string_view pod) {
+void PodDevices::Add(std::string_view resource, std::string_view id, std::string_view pod,
+                     bool has_pipe) {
   if (resource.empty() || id.empty()) return;
   auto at = by_resource_.find(resource);
   if (at == by_resource_.end()) at = by_resource_.try_emplace(std::string(resource)).first;
-  at->second.emplace(id, pod);
+  const bool is_new = at->second.emplace(id, pod).second;
+  if (is_new && has_pipe) with_pipe_.emplace(resource, id);
 }
 
 void PodDevices::AddContainer(std::string_view id, const std::string& name) {
@@ -35,6 +38,10 @@ void PodDevices::AddContainer(std::string_view id, const std::string& name) {
 
 bool PodDevices::Holds(std::string_view resource, std::string_view id) const {
   return Ids(resource).contains(id);
+}
+
+bool PodDevices::HasPipe(const std::string& resource, const std::string& id) const {
+  return with_pipe_.contains({resource, id});
 }
 
 const PodDevices::PodsById& PodDevices::Ids(std::string_view resource) const {
@@ -69,7 +76,7 @@ PodDevices PodDevices::OfPodsIn(const PodDevices& listed) const {
   PodDevices held;
   for (const auto& [name, ids] : by_resource_) {
     for (const auto& [id, pod] : ids) {
-      if (pods.contains(pod)) held.Add(name, id, pod);
+      if (pods.contains(pod)) held.Add(name, id, pod, HasPipe(name, id));
     }
   }
   return held;
@@ -113,7 +120,12 @@ Result<PodDevices> ParseCheckpoint(std::string_view json) {
   NDP_TRY(const auto entries, ParseCheckpointEntries(json));
   PodDevices held;
   for (const CheckpointEntry& entry : entries) {
-    for (const std::string& id : entry.ids) held.Add(entry.resource, id, entry.pod);
+    const bool has_replica = std::ranges::any_of(
+        entry.ids, [](const std::string& id) { return StripReplica(id) != id; });
+    // Protobuf stores the name of a variable as plain text.
+    const bool has_pipe =
+        has_replica && FromBase64(entry.answer).value_or("").contains("CUDA_MPS_PIPE_DIRECTORY");
+    for (const std::string& id : entry.ids) held.Add(entry.resource, id, entry.pod, has_pipe);
   }
   return held;
 }

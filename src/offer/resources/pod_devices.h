@@ -3,8 +3,10 @@
 
 #include <filesystem>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/result.h"
@@ -14,12 +16,15 @@ namespace ndp::resources {
 class PodDevices {
  public:
   // `pod`: its UID, or in an answer of the kubelet its "namespace/name".
-  void Add(std::string_view resource, std::string_view id, std::string_view pod = {});
+  void Add(std::string_view resource, std::string_view id, std::string_view pod = {},
+           bool has_pipe = false);
   // Only in an answer of the kubelet: the name of a container that holds a device, by its UUID.
   void AddContainer(std::string_view id, const std::string& name);
   const std::map<std::string, std::string>& containers() const { return containers_; }
 
   bool Holds(std::string_view resource, std::string_view id) const;
+  // Whether the pod got the resource's MPS pipe with this id. Only the checkpoint tells that.
+  bool HasPipe(const std::string& resource, const std::string& id) const;
   // Ascending, each with its pod.
   using PodsById = std::map<std::string, std::string, std::less<>>;
   const PodsById& Ids(std::string_view resource) const;
@@ -38,6 +43,7 @@ class PodDevices {
  private:
   std::map<std::string, PodsById, std::less<>> by_resource_;
   std::map<std::string, std::string> containers_;
+  std::set<std::pair<std::string, std::string>> with_pipe_;  // resource and id
 };
 
 // A file in the kubelet's plugin directory.

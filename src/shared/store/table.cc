@@ -122,6 +122,12 @@ constexpr Row kRows[] = {
      .lock = Lock::kLockFile,
      .spare = true,
      .consequence = "a restart would forget which GPUs have failed before"},
+    {.id = Id::kHolders,
+     .name = ".ndp-holders",
+     .lifetime = Lifetime::kBoot,
+     .boot_key = "bootId",
+     .spare = true,
+     .consequence = "enabling MPS could change the compute mode under a running pod"},
 };
 
 // These have no state: the spares, the control sockets, and what containers mount.

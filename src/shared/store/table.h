@@ -32,6 +32,7 @@ enum class Id {
   kClaims,
   kPodCluster,
   kFaults,
+  kHolders,
 };
 
 // A file with a version that we do not know is from a later release, and is never replaced.

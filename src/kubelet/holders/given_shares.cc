@@ -1,0 +1,85 @@
+#include "holders/given_shares.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "cdi/memory_limits.h"
+#include "doc/json.h"
+#include "doc/value.h"
+#include "dra/shares.h"
+#include "holders/claim_files.h"
+#include "mps/client.h"
+#include "os/host_fs.h"
+
+namespace ndp::holders {
+namespace {
+
+GivenShare ShareOfCdiDevice(const doc::Value& device) {
+  const doc::Value& edits = device.At("containerEdits");
+  GivenShare share;
+  for (const doc::Value& variable : edits.At("env").items()) {
+    if (variable.Text().starts_with("CUDA_MPS_")) share.mps.env.push_back(variable.Text());
+  }
+  for (const doc::Value& mount : edits.At("mounts").items()) {
+    const std::string path = mount.TextAt("containerPath");
+    const std::string_view resource = mps::ResourceOfPipe(path);
+    if (!resource.empty()) share.pipe = resource;
+    if (!resource.empty() || path == mps::kSharedMemory)
+      share.mps.mounts.push_back({mount.TextAt("hostPath"), path, /*socket=*/true});
+  }
+  for (const doc::Value& listed : edits.At("hooks").items()) {
+    cdi::Hook hook;
+    for (const doc::Value& argument : listed.At("args").items())
+      hook.args.push_back(argument.Text());
+    share.limit_mib = std::max(share.limit_mib, cdi::LimitOfShare(hook, device.TextAt("name")));
+  }
+  return share;
+}
+
+bool IsClaimedReplica(const dra::ClaimDevice& device) {
+  return !device.admin_access && dra::ReplicaOf(device.name).has_value();
+}
+
+}  // namespace
+
+void GivenShares::Read(const std::filesystem::path& directory, const dra::State& state,
+                       std::string_view boot_id) {
+  std::map<std::string, File> before = std::exchange(files_, {});
+  for (const dra::Claim& claim : state.claims) {
+    if (std::ranges::none_of(claim.devices, IsClaimedReplica) ||
+        dra::StateOf(claim, boot_id) == dra::ClaimState::kOfEarlierBoot) {
+      continue;
+    }
+    files_.insert(before.extract(claim.uid));
+    File& file = files_[claim.uid];
+    const std::filesystem::path path = ClaimFile(directory, claim.uid);
+    const auto version = os::Identify(path);
+    if (!version.ok() || file.version == *version) continue;
+    const auto text = os::HostFs(directory).Read(path.filename().string());
+    if (!text.ok()) continue;
+    file.version = *version;
+    const doc::Value spec = doc::ParseJson(*text).value_or({});
+    // The entry of a missing GPU leaves the file, and must return unchanged.
+    for (const doc::Value& device : spec.At("devices").items())
+      file.shares[device.TextAt("name")] = ShareOfCdiDevice(device);
+  }
+}
+
+const GivenShare* GivenShares::Find(const dra::Claim& claim, std::size_t index) const {
+  const auto file = files_.find(claim.uid);
+  if (file == files_.end() || !IsClaimedReplica(claim.devices[index])) return nullptr;
+  const auto share = file->second.shares.find(claim.uid + "-" + claim.EntryOf(index));
+  return share == file->second.shares.end() ? nullptr : &share->second;
+}
+
+std::optional<std::string> GivenShares::PipeOf(const dra::Claim& claim, std::size_t index,
+                                               std::string_view boot_id) const {
+  const dra::ClaimDevice& device = claim.devices[index];
+  if (device.admin_access || dra::StateOf(claim, boot_id) == dra::ClaimState::kOfEarlierBoot)
+    return std::nullopt;
+  if (!IsClaimedReplica(device)) return "";
+  const GivenShare* share = Find(claim, index);
+  return share == nullptr ? std::nullopt : std::optional(share->pipe);
+}
+
+}  // namespace ndp::holders
