@@ -216,6 +216,13 @@ build/docker-registry:
 soak: build  ## restarts, reloads, leaks
 	tests/soak/run.sh
 
+.PHONY: histories new-histories
+histories: build  ## fixed histories of pods, faults and changes, checked against the manual (as root)
+	tests/histories/run.sh tests/histories/fixed.txt
+
+new-histories: build  ## random histories for ten minutes (as root)
+	tests/histories/run.sh --new 600 --confirm
+
 tsan-build: dev-deps build/tsan/build.ninja
 	cmake --build --preset tsan -j $(JOBS) --target $(TSAN_MODULES:%=%_test)
 
