@@ -58,7 +58,7 @@ enter() {
   hide_driver
   bind "$clone" nodev
   for path in "$clone"/build "$clone"/build/* "${NDP_BIN_DIR:-}" "${NDP_DUMPS:-}" "${NDP_KUBECTL:-}" \
-    "${NVIDIA_DEPLOYMENTS:-}"; do
+    "${NVIDIA_DEPLOYMENTS:-}" "${NDP_LAST_RELEASE:-}"; do
     [[ ! -e $path || -e $root$(realpath "$path") ]] || bind "$(realpath "$path")" nodev
     # The path itself may be a link, or lead through one.
     [[ $path != /* || ! -e $path || -e $root$path || -L $root$path || $path == "$clone"/* ]] || bind "$path" nodev
@@ -86,7 +86,7 @@ variables=("PATH=${conda_env:+$conda_env/bin:}/usr/sbin:/usr/bin:/sbin:/bin" HOM
 for name in $(compgen -e); do
   case $name in
     NDP_BIN_DIR | NDP_DUMPS | NDP_KUBECTL | NDP_MODEL_* | NDP_RECORD_RELEASE | NDP_STOP_WITHIN_S | NDP_TEST_* | \
-      NDP_UPDATE_GOLDEN | NVIDIA_DEPLOYMENTS | *SAN_OPTIONS | CI | TERM) variables+=("$name=${!name}") ;;
+      NDP_LAST_RELEASE | NDP_UPDATE_GOLDEN | NVIDIA_DEPLOYMENTS | *SAN_OPTIONS | CI | TERM) variables+=("$name=${!name}") ;;
   esac
 done
 

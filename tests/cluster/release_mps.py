@@ -1,4 +1,4 @@
-"""A node whose pods use MPS moves to DRA, reboots, and moves back."""
+"""A node whose pods use MPS moves to DRA, reboots, and moves back. MPS is enabled and uninstalled under pods."""
 
 import os
 import shutil
@@ -6,15 +6,15 @@ import subprocess
 
 import pytest
 
-from support.cluster.cluster import NODE
+from support.cluster.cluster import NODE, OURS
 from support.cluster.dra import SLICES, make_claim, pod_with, remove_pods, request_of
 from support.cluster.dra_guide import shell
 from support.cluster.kubectl import until_printed
-from support.cluster.mps import PIPE, ask, client, clients
+from support.cluster.mps import MPS, PIPE, ask, client, clients
 from support.containers.node import main_container
 from support.sim.node import GPU, eventually
 
-CONFIGS = {"default": f"sharing: {{mps: {{resources: [{{name: {GPU}, replicas: 4}}]}}}}"}
+CONFIGS = {"default": f"sharing: {{mps: {{resources: [{{name: {GPU}, replicas: 4}}]}}}}", "whole": "version: v1"}
 
 
 def deploy(cluster, command, *values):
@@ -69,6 +69,30 @@ def reboot_with_late_mps(cluster, pods):
     for pod, container in zip(pods, containers, strict=True):
         assert pod.survives(container)
     return new.running()
+
+
+def test_mps_waits_for_a_whole_gpu_and_terminates_with_its_last_client(shared):
+    def exclusive_gpus():
+        file = shared.dir / "mps/.exclusive-gpus"
+        return len(file.read_text().split()) if file.exists() else 0
+
+    shared.label_node({"nvidia.com/device-plugin.config": "whole"})
+    try:
+        eventually(lambda: shared.offered_gpus() == 16 and not exclusive_gpus(), "the GPUs are whole", 180)
+        whole = shared.pod("whole", {GPU: 1}).running()
+    finally:
+        shared.label_node({"nvidia.com/device-plugin.config": None})
+    eventually(lambda: shared.offered_gpus() == 60, "the other GPUs are shared", 180)
+    assert exclusive_gpus() == 15
+
+    pod = shared.pod("client", {GPU: 1}).running()
+    with shared.untouched(whole, pod):
+        with client(pod) as pid:
+            eventually(lambda: clients(pod) == [pid], "it is a client")
+            shared.helm("uninstall", OURS)
+            eventually(lambda: not shared.plugin_pods(OURS) and not exclusive_gpus(), "only MPS is left", 180)
+            assert shared.plugin_pods(MPS) and clients(pod) == [pid]
+        eventually(lambda: not shared.plugin_pods(MPS), "the MPS pod has terminated", 180)
 
 
 def test_a_node_with_mps_pods_moves_both_ways(shared):

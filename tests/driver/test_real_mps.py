@@ -11,9 +11,10 @@ from support import realdriver
 from support.realnvml import kernel
 from support.realnvml.apis import APIS
 from support.realnvml.containers import ContainerNode, install_toolkit
-from support.realnvml.cuda import ALL_CALLS_SUCCEED, COMPILE, MPS_LOG, CudaNode, mps, seen
+from support.realnvml.cuda import ALL_CALLS_SUCCEED, COMPILE, MPS_LOG, MPS_ROOT, CudaNode, mps, seen
 from support.realnvml.machine import PROBE, RELEASE, SLOW_BRANCHES, WORK, uuid
 from support.sim.node import GPU, eventually
+from support.sim.pods import edits_of
 
 each_branch = pytest.mark.parametrize("branch", SLOW_BRANCHES)
 one_api_in_ci = pytest.mark.parametrize(("branch", "api"), [("550", "device-plugin"),
@@ -51,6 +52,37 @@ def test_the_server_starts_in_the_pod_of_the_chart(machine, branch, debian_paths
     for user in 1000, 0:
         printed, given = node.result(node.job({GPU: 1}, f"{PROBE} {COMPILE}", securityContext={"runAsUser": user}))
         assert seen(printed) == given and " sm=32\n" in printed and printed.endswith("END 0"), printed
+
+
+@one_api_in_ci
+def test_mps_waits_for_the_pod_of_each_gpu(machine, branch, api):
+    node = CudaNode(machine.boot(branch, gpus=2), api)
+    node.api.until_offered(2)
+    pods = {}
+    for gpu, name in enumerate("ab"):
+        edits = node.admit(uuid(gpu), pod=name) if api == "dra" else edits_of(
+            node.node, node.node.allocate(1, pod=name)["response"])
+        process, printed = node.hold(edits)
+        pods[seen(printed)[0]] = name, edits, process
+    node.start_mps()
+    node.node.write_config(mps() | {"rescanInterval": "1h"})
+    eventually((MPS_ROOT / GPU / ".started").exists, "MPS is ready")
+    node.api.until_offered(0)
+
+    clients = []
+    for gpu in 0, 1:
+        name, edits, process = pods[uuid(gpu)]
+        printed = node.run(edits, "context")
+        assert printed.endswith(" sm=132") and process.poll() is None, printed
+        node.end(process)
+        node.api.end_pod(name)
+        node.api.until_offered((gpu + 1) * (1 if api == "dra" else 4))
+        eventually(lambda gpu=gpu: machine.gpus[gpu].compute_mode, "the GPU is exclusive")
+        share = node.admit(f"{uuid(gpu)}::0")
+        assert_has_a_quarter(node, share, gpu)
+        clients.append(node.hold(share))
+    assert all(process.poll() is None and " sm=32" in printed for process, printed in clients), clients
+    assert len(set(re.findall(r"NEW SERVER (\d+)", MPS_LOG.read_text()))) == 1
 
 
 @one_api_in_ci

@@ -108,7 +108,7 @@ def test_mps_is_turned_on_and_off_under_claims(node, daemon):
     whole = dra.prepare("whole", "gpu-0")
     node.write_config(shared())
     eventually(lambda: daemon.served(SHARED), "MPS is ready")
-    until_taints(dra, dict.fromkeys(SHARES, HELD))
+    until_taints(dra, dict.fromkeys(["gpu-0", *SHARES], HELD))
     assert not of_mps(dra, whole)
     dra.unprepare("whole")
     share = dra.prepare("a", SHARES[0])
@@ -123,7 +123,27 @@ def test_mps_is_turned_on_and_off_under_claims(node, daemon):
     sliced = dra.prepare("b", SHARES[1])
     assert not of_mps(dra, sliced)
     node.write_config(shared())
-    eventually(lambda: of_mps(dra, sliced) == CLIENT, "a container that restarts gets the pipe")
+    until_taints(dra, dict.fromkeys(SHARES, HELD))
+    dra.cdi_file("b").unlink()
+    eventually(dra.cdi_file("b").exists, "the file is restored")
+    assert not of_mps(dra, sliced)
+
+
+@pytest.mark.parametrize("renamed", [False, True], ids=["disabled", "renamed"])
+def test_a_claim_keeps_its_pipe_over_a_restart_while_the_daemon_runs(node, daemon, renamed):
+    after = json.loads(json.dumps(shared()).replace(SHARED, "nvidia.com/other")) if renamed else PLAIN
+    old = serve(daemon, shared(failRequestsGreaterThanOne=False))
+    daemon.start()
+    share = old.prepare("a", *SHARES[:2])
+    given = of_mps(old, share)
+    assert given > CLIENT
+    with daemon.client():
+        old.plugin.kill()
+        dra = serve(daemon, after, "agent2")
+        eventually(lambda: dra.plugin.conditions("MPS still uses it"), "MPS waits for its client")
+        assert of_mps(dra, share) == given
+    later = {each.replace(SHARED, "nvidia.com/other") for each in CLIENT if renamed}
+    eventually(lambda: of_mps(dra, share) == later, "the claim follows the configuration")
 
 
 def test_mig_devices_are_refused_or_time_sliced(node, daemon):

@@ -1,0 +1,93 @@
+"""A claim keeps its device, its limit and its eviction rule when the configuration changes."""
+
+import pytest
+
+from support.sim.both_apis import HELD
+from support.sim.node import GPU, eventually
+from support.sim.shares import limits, prepare, up
+
+
+def sliced(replicas, name=GPU, **more):
+    return {"sharing": {"timeSlicing": {"resources": [{"name": name, "replicas": replicas, **more}]}}}
+
+
+def until_taints(dra, taints):
+    eventually(lambda: dra.taints() == taints, f"the taints are {taints}")
+
+
+def assert_keeps(device, before):
+    """Any tainted device also gets placeholders for the attributes that it lacks."""
+    attributes = {key: device["attributes"].get(key) for key in before["attributes"]}
+    assert device | {"attributes": attributes} == before | {"taints": device["taints"]}
+
+
+@pytest.mark.parametrize(("before", "name", "after", "also_held"), [
+    ({}, "gpu-0", sliced(2), ["gpu-0-share-0", "gpu-0-share-1"]),
+    ({"dra": {"memoryShares": True}}, "gpu-0", sliced(2), ["gpu-0-share-0", "gpu-0-share-1"]),
+    (sliced(4, memoryLimit="5Gi"), "gpu-0-share-1", {}, ["gpu-0"]),
+    (sliced(4), "gpu-0-share-2", sliced(2), []),
+], ids=["whole", "memory", "replica", "fewer replicas"])
+def test_a_held_device_stays_in_the_slice_and_a_fault_evicts_its_claim(node, before, name, after, also_held):
+    dra = up(node)
+    dra.serve("--dra-evict", config=before)
+    assert isinstance(prepare(dra, "a", (name, "1Gi")) if "dra" in before else dra.prepare("a", name), list)
+    listed = dra.devices()[name]
+    node.write_config(after)
+    until_taints(dra, dict.fromkeys([name, *also_held], HELD))
+    assert_keeps(dra.devices()[name], listed)
+
+    dra.plugin.stop()
+    (dra.agent / "dra-slices.json").unlink()
+    dra.serve("--dra-evict", config=after)
+    until_taints(dra, dict.fromkeys([name, *also_held], HELD))
+    assert dra.devices()[name]["attributes"].keys() >= listed["attributes"].keys()
+    # An XID is lost until the new instance listens.
+    eventually(lambda: node.xid(0, 119) or "xid=119:NoExecute" in dra.taints()[name], "it evicts", pause=0.1)
+    dra.unprepare("a")
+    eventually(lambda: name not in dra.devices(), "the name has left the slice")
+
+
+def test_a_monitor_may_get_a_held_device_but_does_not_keep_it_in_the_slice(node):
+    dra = up(node)
+    node.partition(0, "7g.80gb")
+    dra.serve("--dra-admin-access", config=sliced(2, "nvidia.com/mig-7g.80gb"))
+    name, listed = next(each for each in dra.devices().items() if "-mig-" in each[0])
+    assert isinstance(dra.prepare("a", name), list)
+    node.write_config({"flags": {"migStrategy": "mixed"}})
+    until_taints(dra, {name: HELD, name.removesuffix("-share-0"): HELD})
+    assert_keeps(dra.devices()[name], listed)
+    assert isinstance(dra.prepare("monitor", *dra.devices(), adminAccess=True), list)
+    dra.unprepare("a")
+    until_taints(dra, {})
+
+
+def test_a_replica_keeps_its_memory_limit_after_time_slicing_is_disabled(node):
+    dra = up(node)
+    dra.serve(config=sliced(2, memoryLimit="5Gi"))
+    assert isinstance(dra.prepare("a", "gpu-0-share-0"), list)
+    dra.plugin.stop()
+    dra.serve(config={})
+    eventually(lambda: "gpu-0" in dra.devices(), "the GPU is advertised as a whole")
+    assert limits(dra, "a-gpu-0-share-0") == {node.uuid(0): 5120}
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+@pytest.mark.parametrize("has_share", [True, False])
+def test_only_a_pod_that_was_given_a_share_gets_time_to_finish(node, api, has_share):
+    before, after = (sliced(2), {}) if has_share else ({}, sliced(2))
+    dra = up(node, 1)
+    if api == "dra":
+        plugin = dra.serve(config=before)
+        assert isinstance(dra.prepare("a", min(dra.devices())), list)
+    else:
+        node.start_kubelet()
+        plugin = node.start_plugin(config=before)
+        node.wait_for(allocatable=1 + has_share)
+        node.allocate(1, pod="a")
+    node.await_events()
+    node.write_config(after)
+    eventually(lambda: plugin.conditions(reason="HeldByPod"), "the change waits for the pod")
+    node.sim("set --recovery-action 4")
+    node.xid(0, 48)
+    eventually(lambda: plugin.conditions(reason="RecoveryAction") and plugin.conditions(reason="Xid48"), "it drains")
+    assert ("evictAt" in plugin.conditions(reason="Xid48")[0]) == has_share

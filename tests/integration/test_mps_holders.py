@@ -1,0 +1,252 @@
+"""MPS is enabled under running pods. Some tests need NDP_LAST_RELEASE, a checkout in which `make build` has run."""
+
+import contextlib
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+from support.sim.dra import Dra
+from support.sim.mps import Mps
+from support.sim.node import GPU, LIMIT_S, eventually, quick
+from support.sim.pods import APIS
+
+WHOLE = quick(watchdog="60s", polling={"interval": "1s"}) | {"rescanInterval": "1h", "dra": {"adminAccess": True}}
+DEFAULT_MODE = 0
+LAST_RELEASE = os.environ.get("NDP_LAST_RELEASE")
+each_api = pytest.mark.parametrize("api", APIS)
+with_last_release = pytest.mark.skipif(not LAST_RELEASE, reason="NDP_LAST_RELEASE is not set")
+
+
+def shared(how="mps", replicas=2, **more):
+    return WHOLE | {"sharing": {how: {"resources": [{"name": GPU, "replicas": replicas, **more}]}}}
+
+
+class Scene:
+    """Two GPUs. As in the chart, MPS reads the configuration that the plugin has saved."""
+
+    def __init__(self, node):
+        node.up("dgx-h100", "--gpus", "2")
+        node.start_kubelet()
+        self.node, self.mps, self.dra = node, Mps(node, "kubelet/.ndp-config"), None
+        self.file = node.kubelet_dir / ".ndp-holders"
+
+    def serve(self, api, config):
+        if api == "dra":
+            self.dra = Dra(self.node, f"agent{len(self.node.plugins)}")
+        self.plugin = (self.dra.serve if self.dra else self.node.start_plugin)(*self.mps.plugin_args, config=config)
+        eventually(lambda: self.plugin.get("/readyz")[0] == 200 and self.mps.config.exists(), "the plugin is ready")
+
+    def admit(self, pod, device):
+        """Returns its GPU. With the device plugin, ndp chooses that."""
+        if self.dra:
+            assert isinstance(self.dra.prepare(pod, device), list)
+            return int(device.split("-")[1])
+        eventually(lambda: self.node.resources()[GPU]["allocatable"], "a device is allocatable")
+        return int(self.node.allocate(1, pod=pod)["devices"][0].startswith(self.node.uuid(1)))
+
+    def delete(self, pod):
+        return self.dra.unprepare(pod) if self.dra else self.node.do("release", pod=pod)
+
+    def enable_mps(self, replicas=2):
+        """Returns when MPS has scanned the GPUs with this configuration."""
+        self.node.write_config(shared(replicas=replicas))
+        if not self.mps.process:
+            self.mps.start()
+        assert len(eventually(self.mps.served, "MPS is ready")) == 2
+        eventually(lambda: self.percent() == f"{100 // replicas}.0", "the limits apply", pause=0.1)
+
+    def percent(self):
+        with contextlib.suppress(subprocess.CalledProcessError):  # it serves one front end at a time
+            return self.mps.ask("get_default_active_thread_percentage")
+        return ""
+
+    def waiting(self):
+        return {gpu for gpu, mode in enumerate(self.mps.modes()) if mode == DEFAULT_MODE}
+
+    def until_waiting(self, *gpus):
+        eventually(lambda: self.waiting() == set(gpus), f"only {gpus} have the default compute mode", pause=0.1)
+
+    def until_held(self, *gpus):
+        wanted = sorted(("HeldByPod", GPU, self.node.uuid(gpu)) for gpu in gpus)
+        eventually(lambda: wanted == sorted((each["reason"], each.get("resource", ""), each.get("gpu", ""))
+                                            for each in self.plugin.conditions(blocks=True)), f"only {gpus} are held")
+
+    def until_published(self, *pipes):
+        eventually(lambda: sorted(each["pipe"] for each in json.loads(self.file.read_text())["holders"]) == list(pipes),
+                   f"the holders have the pipes {pipes}")
+
+
+@pytest.fixture
+def scene(node):
+    made = Scene(node)
+    yield made
+    made.mps.close()
+
+
+@contextlib.contextmanager
+def last_release():
+    """The programs that start meanwhile are those of the last release."""
+    with pytest.MonkeyPatch.context() as patch:
+        for module in "node", "mps":
+            patch.setattr(f"support.sim.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
+        yield
+
+
+@each_api
+@pytest.mark.parametrize(("before", "suffix"), [(WHOLE, ""), (shared("timeSlicing"), "-share-0")],
+                         ids=["whole", "time-sliced"])
+def test_each_gpu_waits_for_its_own_pod(scene, api, before, suffix):
+    scene.serve(api, before)
+    scene.mps.start()
+    scene.admit("a", f"gpu-0{suffix}")
+    second = scene.admit("b", f"gpu-1{suffix}")
+    scene.enable_mps()
+    assert scene.waiting() == {0, 1}
+    scene.until_held(0, 1)
+    if scene.dra:
+        assert "still holds gpu-0" in scene.dra.refusal("early", "gpu-0-share-1")
+        assert "CUDA_MPS" not in scene.dra.cdi_file("a").read_text()
+
+    control = scene.mps.control()
+    scene.delete("a")
+    scene.until_waiting(second)
+    scene.until_held(second)
+    assert scene.admit("client", "gpu-0-share-0") != second
+    scene.until_published("", GPU)
+    with scene.mps.client():
+        scene.enable_mps(replicas=4)
+        assert scene.waiting() == {second}
+        scene.delete("b")
+        scene.until_waiting()
+        scene.until_held()
+    assert scene.mps.control() == control
+
+
+def test_admin_access_and_claims_of_an_earlier_boot_do_not_count(scene, node):
+    scene.serve("dra", shared("timeSlicing"))
+    assert isinstance(scene.dra.prepare("monitor", "gpu-1-share-0", adminAccess=True), list)
+    scene.admit("a", "gpu-0-share-0")
+    scene.enable_mps()
+    assert scene.waiting() == {0}
+
+    scene.plugin.kill()
+    scene.mps.close()
+    shutil.rmtree(node.dir / "cdi")
+    node.sim("boot")
+    scene.mps.start()
+    scene.until_waiting()
+    scene.serve("dra", shared())
+    scene.until_held()
+    scene.admit("a", "gpu-0-share-0")
+    scene.until_published(GPU)
+
+
+@each_api
+def test_mps_needs_no_plugin_to_wait_or_to_go_on(scene, node, api):
+    scene.serve(api, WHOLE)
+    gpu = scene.admit("a", "gpu-0")
+    node.write_config(shared())
+    eventually(lambda: "mps" in scene.mps.config.read_text(), "the plugin has saved the configuration")
+    scene.plugin.stop()
+    scene.mps.config = node.dir / "config.yaml"
+    for file in filter(pathlib.Path.is_file, node.kubelet_dir.glob(".ndp*")):  # as an older kubelet at its start
+        file.unlink()
+    scene.enable_mps()
+    assert scene.waiting() == {gpu}
+    if scene.dra:
+        (node.kubelet_dir / ".ndp-claims").write_text('{"version": 1, "claims": []}')
+    else:
+        scene.delete("a")
+    scene.until_waiting()
+
+
+def test_unknown_holders_free_no_gpu(scene, node):
+    scene.serve("device-plugin", WHOLE)
+    gpu = scene.admit("a", "gpu-0")
+    scene.until_published("")
+    scene.plugin.stop()
+    node.do("stop")
+    (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{")
+    node.start_plugin(*scene.mps.plugin_args, config=shared())
+    scene.enable_mps()
+    assert scene.waiting() == {gpu}
+
+
+def test_only_a_change_of_the_waiting_gpus_causes_a_scan_and_sigterm_ignores_holders(scene, node):
+    def modes_set():
+        return node.calls()["nvmlDeviceSetComputeMode"]
+
+    scene.serve("dra", shared("timeSlicing"))
+    scene.admit("a", "gpu-0-share-0")
+    scene.admit("b", "gpu-0-share-1")
+    scene.enable_mps()
+    scene.until_held(0)
+    before = modes_set()
+    scene.admit("client", "gpu-1-share-0")
+    scene.delete("a")
+    scene.until_published("", GPU)
+    assert scene.waiting() == {0}
+    scene.delete("b")
+    scene.until_waiting()
+    assert modes_set() == before + 2
+
+    scene.plugin.stop()
+    with scene.mps.client():
+        scene.mps.process.terminate()
+        scene.until_waiting(0, 1)
+        assert scene.mps.process.poll() is None
+    assert scene.mps.process.wait(LIMIT_S) == 0
+
+
+@pytest.mark.parametrize("file", ["kubelet/.ndp-config", "config.yaml"])
+def test_mps_accepts_a_device_that_a_mig_layout_may_bring(scene, node, file):
+    layout = {"flags": {"plugin": {"enableResourceNaming": True}}, "mig": {"layout": "all-disabled"}}
+    scene.serve("device-plugin", shared() | layout)
+    scene.mps.config = node.dir / file
+    scene.mps.start()
+    node.wait_for(allocatable=4)
+    node.write_config(shared(devices=[5], rename="nvidia.com/small") | layout)
+    scene.until_waiting(0, 1)
+    assert not scene.plugin.conditions(reason="MpsConfigRefused")
+
+
+@with_last_release
+@each_api
+@pytest.mark.parametrize("older", ["plugin", "mps"])
+def test_neither_program_waits_for_one_of_the_last_release(scene, api, older):
+    with last_release() if older == "plugin" else contextlib.nullcontext():
+        scene.serve(api, WHOLE)
+    with last_release() if older == "mps" else contextlib.nullcontext():
+        scene.mps.start()
+    gpu = scene.admit("a", "gpu-0")
+    scene.enable_mps()
+    assert scene.waiting() <= {gpu}
+    scene.until_held(gpu)
+    assert scene.admit("client", "gpu-1-share-0") != gpu
+    scene.delete("a")
+    scene.until_held()
+    scene.until_waiting()
+    scene.delete("client")
+    scene.node.write_config(WHOLE)
+    scene.until_waiting(0, 1)
+
+
+@with_last_release
+@each_api
+def test_the_file_that_a_rollback_leaves_counts_only_until_its_pod_is_deleted(scene, api):
+    scene.serve(api, WHOLE)
+    gpu = scene.admit("a", "gpu-0")
+    scene.enable_mps()
+    scene.plugin.stop()
+    with last_release():
+        scene.serve(api, shared())
+    scene.enable_mps(replicas=4)
+    assert scene.waiting() == {gpu}
+    scene.delete("a")
+    scene.until_waiting()
+    scene.until_held()
+    assert scene.file.exists()
