@@ -55,6 +55,9 @@ def deployment_controllers(cluster):
         for kind in "deployments", "replicasets":
             cluster.api("DELETE", f"{APPS}/{kind}")
         cluster.api("DELETE", f"{JOBS}?propagationPolicy=Background")
+        # Only the Job controller would remove its finalizer.
+        for name in cluster.names(f"{PODS}?labelSelector=job-name"):
+            cluster.api("PATCH", f"{PODS}/{name}", {"metadata": {"finalizers": None}})
 
 
 def break_gpu_of(cluster, pod):
