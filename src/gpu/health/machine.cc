@@ -209,6 +209,11 @@ void Machine::ReadMigSetups(bool on) {
   if (nvml_.ReadMigSetups(on) && on) session_.Rescan("a MIG layout is planned");
 }
 
+void Machine::ReadPersistence(bool on) {
+  const bool changed = nvml_.ReadPersistence(on);
+  if (changed && on && session_.open()) session_.Rescan("memory limits may apply");
+}
+
 void Machine::Start() {
   FindDeviceNodes();
   session_.Start();

@@ -51,6 +51,8 @@ class Machine {
   void Refresh(const std::string& why) { session_.Refresh(why); }
   // Whether scans set Gpu::mig_setup. They do while the settings have a MIG layout.
   void ReadMigSetups(bool on);
+  // Whether scans set Gpu::persistence. By default they do not.
+  void ReadPersistence(bool on);
   // Call it before Start; see DlLoader.
   void LookUpMigOnce() { nvml_.LookUpMigOnce(); }
 

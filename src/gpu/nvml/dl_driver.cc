@@ -146,6 +146,7 @@ Result<std::shared_ptr<Driver>> DlLoader::Open() {
   }
   (*driver)->gates_ = gates_;
   (*driver)->reads_mig_setups_ = reads_mig_setups_;
+  (*driver)->reads_persistence_ = reads_persistence_;
   (*driver)->reads_use_details_ = reads_use_details_;
   (*driver)->looks_up_mig_once_ = looks_up_mig_once_;
   return std::shared_ptr<Driver>(*std::move(driver));

@@ -26,6 +26,9 @@ class DlLoader final : public Loader {
   bool ReadMigSetups(bool on) { return reads_mig_setups_->exchange(on) != on; }
   // Whether Sample also reads clocks, energy and the like, also in open sessions.
   void ReadUseDetails(bool on) { *reads_use_details_ = on; }
+  // Whether ReadGpu sets `persistence`, also in open sessions. Beside nvidia-persistenced, the
+  // query leaks memory in each session; see os::LowerFileLimit. Returns whether this is a change.
+  bool ReadPersistence(bool on) { return reads_persistence_->exchange(on) != on; }
   // Later sessions look up the MIG devices of a GPU only once, even if the result is incomplete.
   // Without the permission for MIG it always is, and a lookup takes hundreds of kernel calls.
   void LookUpMigOnce() { looks_up_mig_once_ = true; }
@@ -38,6 +41,8 @@ class DlLoader final : public Loader {
   std::filesystem::path driver_root_ NDP_GUARDED_BY(mutex_);
   std::atomic<bool> looks_up_mig_once_ = false;
   const std::shared_ptr<std::atomic<bool>> reads_mig_setups_ =
+      std::make_shared<std::atomic<bool>>();
+  const std::shared_ptr<std::atomic<bool>> reads_persistence_ =
       std::make_shared<std::atomic<bool>>();
   const std::shared_ptr<std::atomic<bool>> reads_use_details_ =
       std::make_shared<std::atomic<bool>>();
@@ -109,6 +114,8 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   std::shared_ptr<const Library> library_;
   bool looks_up_mig_once_ = false;
   std::shared_ptr<const std::atomic<bool>> reads_mig_setups_ =
+      std::make_shared<std::atomic<bool>>();
+  std::shared_ptr<const std::atomic<bool>> reads_persistence_ =
       std::make_shared<std::atomic<bool>>();
   std::shared_ptr<const std::atomic<bool>> reads_use_details_ =
       std::make_shared<std::atomic<bool>>();

@@ -47,9 +47,13 @@ void CompleteModel(GpuQuery& query, Gpu& gpu) {
   if (!gpu.cores) gpu.cores = query.Optional<unsigned>(lib.device_cores);
 }
 
-void ReadModes(GpuQuery& query, Gpu& gpu) {
+void ReadModes(GpuQuery& query, bool with_persistence, Gpu& gpu) {
   const Library& lib = query.lib;
-  if (const auto on = query.Optional<unsigned>(lib.device_persistence)) gpu.persistence = *on != 0;
+  if (!with_persistence) {
+    gpu.persistence_skipped = true;
+  } else if (const auto on = query.Optional<unsigned>(lib.device_persistence)) {
+    gpu.persistence = *on != 0;
+  }
   abi::AddressingMode mode{.version = abi::kAddressingModeV1, .value = 0};
   if (const auto got = query.Try(lib.device_addressing_mode, query.device, &mode); got) {
     gpu.addressing_mode = static_cast<int>(mode.value);
@@ -73,7 +77,7 @@ Reply<Gpu> DlDriver::ReadGpu(unsigned index) {
   }
   CompleteModel(query, kept.model);
   Gpu gpu = kept.model;
-  ReadModes(query, gpu);
+  ReadModes(query, *reads_persistence_, gpu);
   gpu.fabric = ReadFabric(query);
   ReadMig(query, kept, gpu);
   NDP_TRY(query.CheckReached());

@@ -142,6 +142,7 @@ struct Gpu {
   std::optional<unsigned> cores;       // CUDA cores; not known in MIG mode
   std::optional<int> addressing_mode;  // 0 none, 1 HMM, 2 ATS
   std::optional<bool> persistence;     // the driver keeps its state without a client
+  bool persistence_skipped = false;    // it was not queried; see DlLoader::ReadPersistence
   std::optional<MigMode> mig_mode;     // nullopt: the GPU does not support MIG
   unsigned mig_slots = 0;
   std::vector<MigDevice> mig_devices;

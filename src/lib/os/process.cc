@@ -19,6 +19,8 @@
 namespace ndp::os {
 namespace {
 
+constexpr rlim_t kEnoughFiles = 4096;
+
 // Those that this thread has started and not reaped yet.
 thread_local std::map<pid_t, Child*> children;
 
@@ -113,12 +115,11 @@ void RestoreSignals(const sigset_t& mask) {
 }
 
 Status RaiseFileLimit(std::uint64_t least) {
-  constexpr rlim_t kEnough = 4096;
   rlimit limit{};
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) {
     return ErrnoError(errno, "read the limit of open files");
   }
-  const rlim_t wanted = std::max<rlim_t>(kEnough, least);
+  const rlim_t wanted = std::max<rlim_t>(kEnoughFiles, least);
   if (limit.rlim_cur < wanted) {
     rlimit raised = limit;
     raised.rlim_cur = std::max(limit.rlim_cur, std::min(limit.rlim_max, wanted));
@@ -128,6 +129,14 @@ Status RaiseFileLimit(std::uint64_t least) {
   return Error(Code::kUnsupported, "the limit of open files (ulimit -n) is " +
                                        std::to_string(limit.rlim_cur) + ", expected at least " +
                                        std::to_string(least));
+}
+
+void LowerFileLimit() {
+  rlimit limit{};
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return;
+  limit.rlim_cur = std::min(limit.rlim_cur, kEnoughFiles);
+  limit.rlim_max = std::min(limit.rlim_max, kEnoughFiles);
+  setrlimit(RLIMIT_NOFILE, &limit);  // lowering needs no privilege
 }
 
 std::string ExitStatus::Text() const {

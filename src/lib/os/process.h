@@ -26,6 +26,10 @@ void RestoreSignals(const sigset_t& mask);
 // Raises the limit of open files to what a busy node can need. An error if it stays below `least`:
 // gRPC aborts if it gets no descriptor.
 Status RaiseFileLimit(std::uint64_t least);
+// Lowers the soft and the hard limit to that number, also for later children. When NVML connects
+// to nvidia-persistenced, it allocates 52 bytes for each file of the hard limit, and never frees
+// them.
+void LowerFileLimit();
 
 struct ExitStatus {
   int code = 0;

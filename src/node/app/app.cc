@@ -10,6 +10,7 @@
 
 #include "app/update_order.h"
 #include "base/log.h"
+#include "cdi/node_facts.h"
 #include "config/deployment.h"
 #include "ledger/device_conditions.h"
 #include "ledger/evictions.h"
@@ -67,6 +68,7 @@ App::App(config::Loaded loaded, Deps deps)
                  node_}) {}
 
 void App::Start() {
+  machine_.ReadPersistence(cdi::MayLimitMemory(settings()));
   machine_.SetIsShared(
       [this](const std::string& uuid) { return ledger::MayBeShared(uuid, ledger_, settings()); });
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
@@ -197,6 +199,7 @@ void App::OnResourcesBuilt() {
 Status App::Apply(const config::Loaded& next) {
   NDP_TRY(reporter_.Configure(next));
   log::Init(next.settings.log);
+  machine_.ReadPersistence(cdi::MayLimitMemory(next.settings));
   machine_.Configure(next.settings);
   inspector_.ForgetFacts();
   return {};

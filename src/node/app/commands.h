@@ -60,8 +60,8 @@ class Commands {
   // Answers, unless it returns an error.
   Status OnResetRequest(const Request& request, const Answer& answer);
 
-  // commands_diff.cc: what another configuration file would change. A MIG plan may need a scan
-  // first.
+  // commands_diff.cc: what another configuration file would change. A MIG plan or a memory limit
+  // may need a scan first.
   void RequestDiff(const Request& file, const Answer& answer);
   void AnswerDiffs(bool at_once);
   Result<status::ConfigDiff> DiffConfig(const Request& file) const;
@@ -70,6 +70,9 @@ class Commands {
   std::unique_ptr<status::ControlServer> server_;
   std::string error_;  // why there is no server
   std::vector<std::pair<Request, Answer>> diffs_;
+  struct {
+    bool mig_setups = false, persistence = false;
+  } diffs_need_;
   os::EventLoop::Handle diff_timer_;
 };
 

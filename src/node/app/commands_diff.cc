@@ -10,6 +10,7 @@
 #include "app/handover.h"
 #include "base/text.h"
 #include "cdi/memory_limits.h"
+#include "cdi/node_facts.h"
 #include "inventory/selection.h"
 #include "maintenance/gpu_programs.h"
 #include "resources/build.h"
@@ -19,7 +20,7 @@
 namespace ndp::app {
 namespace {
 
-constexpr Duration kMigScanPatience = std::chrono::seconds(4);
+constexpr Duration kDiffScanPatience = std::chrono::seconds(4);
 
 std::vector<status::ConfigDiff::MigChange> MigChanges(const maintenance::MigPlan& plan,
                                                       const ledger::Ledger& ledger,
@@ -64,6 +65,8 @@ void NameGpuUsers(const config::Common& common, const inventory::MachineState& m
   }
 }
 
+bool AwaitsPersistence(const inventory::Gpu& gpu) { return gpu.present && gpu.persistence_skipped; }
+
 Result<LiveConfig::Preview> TryFile(const LiveConfig& live, const status::ControlRequest& file) {
   if (file.command == status::ControlRequest::Command::kDiff) return live.Try(file.file, file.text);
   if (file.command == status::ControlRequest::Command::kDiffValues) {
@@ -82,19 +85,26 @@ Result<LiveConfig::Preview> TryFile(const LiveConfig& live, const status::Contro
 void Commands::RequestDiff(const Request& file, const Answer& answer) {
   diffs_.emplace_back(file, answer);
   const auto preview = TryFile(deps_.config, file);
-  if (!preview.ok() || !preview->loaded.settings.mig.on()) {
-    if (!diff_timer_) AnswerDiffs(/*at_once=*/true);
-    return;
+  if (preview.ok() && preview->loaded.settings.mig.on()) {
+    diffs_need_.mig_setups = true;
+    deps_.machine.ReadMigSetups(true);
   }
-  deps_.machine.ReadMigSetups(true);
+  if (preview.ok() && cdi::MayLimitMemory(preview->loaded.settings)) {
+    diffs_need_.persistence = true;
+    deps_.machine.ReadPersistence(true);
+  }
+  if (!diffs_need_.mig_setups && !diffs_need_.persistence) return AnswerDiffs(/*at_once=*/true);
   if (!diff_timer_) {
-    diff_timer_ = deps_.loop.After(kMigScanPatience, [this] { AnswerDiffs(/*at_once=*/true); });
+    diff_timer_ = deps_.loop.After(kDiffScanPatience, [this] { AnswerDiffs(/*at_once=*/true); });
   }
   deps_.changed();
 }
 
 void Commands::AnswerDiffs(bool at_once) {
-  const auto is_unread = [](const inventory::Gpu& gpu) { return gpu.mig_mode && !gpu.mig_setup; };
+  const auto is_unread = [this](const inventory::Gpu& gpu) {
+    return (diffs_need_.mig_setups && gpu.mig_mode && !gpu.mig_setup) ||
+           (diffs_need_.persistence && AwaitsPersistence(gpu));
+  };
   if (diffs_.empty() || (!at_once && std::ranges::any_of(deps_.ledger.machine->gpus, is_unread)))
     return;
   for (const auto& [file, answer] : std::exchange(diffs_, {})) {
@@ -110,6 +120,8 @@ void Commands::AnswerDiffs(bool at_once) {
     }).detach();
   }
   deps_.machine.ReadMigSetups(settings().mig.on());
+  deps_.machine.ReadPersistence(cdi::MayLimitMemory(settings()));
+  diffs_need_ = {};
   diff_timer_.Cancel();
 }
 
@@ -130,6 +142,10 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   }
   for (const Lack& need : verdict.unchecked) {
     diff.unchecked.push_back(fmt::format("{}: {}", need.subject, need.text));
+  }
+  if (cdi::MayLimitMemory(next.settings) &&
+      std::ranges::any_of(deps_.ledger.machine->gpus, AwaitsPersistence)) {
+    diff.unchecked.emplace_back("the persistence mode, which memory limits require");
   }
   if (file.command == Request::Command::kDiffLayouts) {
     diff = {};

@@ -8,6 +8,7 @@
 #include "driver/roots.h"
 #include "observe/observer.h"
 #include "os/memory.h"
+#include "os/process.h"
 #include "record/recorder.h"
 #include "selftest/kernel.h"
 
@@ -20,6 +21,7 @@ int RunPlugin(const std::string& name, const std::vector<std::string>& args,
   constexpr config::Program kProgram = config::Program::kDevicePlugin;
   const Parsed parsed = ParseCommandLine(kProgram, name, args, defaults);
   if (parsed.exit) return *parsed.exit;
+  os::LowerFileLimit();
   const Error error =
       Run({.program = kProgram, .flags = parsed.given, .adjust = driver::FindRoots}, VersionText());
   Fail(name, error);

@@ -17,6 +17,7 @@
 #include "doc/value.h"
 #include "observe/history_client.h"
 #include "os/host_fs.h"
+#include "os/process.h"
 #include "os/unique_fd.h"
 #include "record/recorder.h"
 
@@ -117,6 +118,7 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   arguments.Path("--host-root", host_root,
                  "where this process sees /proc and /sys [/] [$HOST_ROOT]");
   if (const auto status = arguments.Parse(args)) return *status;
+  os::LowerFileLimit();
   // A script's empty variable must not turn into a plain test that passes.
   for (std::size_t i = 1; i < args.size(); ++i) {
     if (args[i].empty() && (args[i - 1] == "--change" || args[i - 1] == "--record")) {

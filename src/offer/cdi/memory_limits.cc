@@ -142,6 +142,11 @@ bool IsPersistent(const inventory::Gpu& gpu, const NodeFacts& facts) {
   return gpu.persistence == true || facts.persistent_gpus.contains(gpu.pci_bus_id);
 }
 
+// After a reload that adds limits, the mode is unknown until the next scan.
+bool LacksPersistence(const inventory::Gpu& gpu, const NodeFacts& facts) {
+  return gpu.present && !gpu.persistence_skipped && !IsPersistent(gpu, facts);
+}
+
 // The driver shuts a GPU down when its last client ends, and then drops its limits.
 Obstacle NoPersistence() {
   return {"persistence mode is not on, so the driver forgets them while no program uses the GPU",
@@ -209,8 +214,7 @@ MemoryLimits PlanMemoryLimits(const config::Settings& settings,
         without_memory = gpu;
       } else {
         wanted[device.uuid] = LimitsByShares(resource, device, gpu);
-        may_forget =
-            may_forget || (gpu != nullptr && gpu->present && !IsPersistent(*gpu, delivery.facts));
+        may_forget = may_forget || (gpu != nullptr && LacksPersistence(*gpu, delivery.facts));
       }
     }
     std::vector<Obstacle> obstacles;
@@ -250,6 +254,7 @@ ClaimLimits PlanClaimLimits(const config::Settings& settings,
     if (!gpu.uses_system_memory && IsPersistent(gpu, delivery.facts)) {
       plan.enforced.insert(gpu.uuid);
     } else if (gpu.present && (shared == nullptr || shared->contains(gpu.uuid))) {
+      if (!gpu.uses_system_memory && !LacksPersistence(gpu, delivery.facts)) continue;
       plan.conditions.push_back(gpu.uses_system_memory
                                     ? NotEnforced({.gpu = gpu.uuid}, kNoLimit, {SystemMemory(gpu)})
                                     : NotEnforced({.gpu = gpu.uuid},

@@ -140,17 +140,6 @@ Fact IsLegacy(const config::Common& common, const NodeFacts& facts) {
   return facts.runtime.has_nvidia == Fact::kYes ? Fact::kNo : Fact::kUnseen;
 }
 
-bool MayLimitMemory(const config::Settings& settings) {
-  const auto has_limit = [](const config::Sharing& sharing) {
-    return sharing.strategy == config::SharingStrategy::kTimeSlicing &&
-           std::ranges::any_of(sharing.resources, [](const config::SharedResource& each) {
-             return each.memory_limit.has_value();
-           });
-  };
-  return settings.dra.memory_shares || has_limit(settings.sharing) ||
-         std::ranges::any_of(settings.sharing.fallback, has_limit);
-}
-
 // Empty if there is none. A path that is set is the only one that counts.
 std::string FindHook(const DriverRoot& root, const std::string& setting,
                      const std::vector<std::string>& of_operator) {
@@ -240,6 +229,17 @@ void ReadCgroups(const os::HostFs& host, const std::optional<os::HostFs>& node, 
 }
 
 }  // namespace
+
+bool MayLimitMemory(const config::Settings& settings) {
+  const auto has_limit = [](const config::Sharing& sharing) {
+    return sharing.strategy == config::SharingStrategy::kTimeSlicing &&
+           std::ranges::any_of(sharing.resources, [](const config::SharedResource& each) {
+             return each.memory_limit.has_value();
+           });
+  };
+  return settings.dra.memory_shares || has_limit(settings.sharing) ||
+         std::ranges::any_of(settings.sharing.fallback, has_limit);
+}
 
 std::vector<std::string> PossibleNodeRoots(const config::Common& common) {
   std::vector<std::string> roots = {SupposedNodeRoot(common)};

@@ -91,4 +91,7 @@ class NodeFactsReader {
   std::optional<Libraries> libraries_;
 };
 
+// Whether these settings can give a container a memory limit, which needs persistence mode.
+bool MayLimitMemory(const config::Settings& settings);
+
 }  // namespace ndp::cdi
