@@ -59,3 +59,22 @@ def test_disabling_the_links_also_leaves_out_the_directory(node):
     ndp = Instance(node, APIS[0], "--device-list-strategy=auto", "--cdi-disable-hooks=update-ldcache").serve(2)
     paths = [each["containerPath"] for each in ndp.admit("pod", "gpu-0")["mounts"]]
     assert paths and not [path for path in paths if path.startswith(("/usr/local", "/usr/lib/ndp"))]
+
+
+@pytest.mark.parametrize("has_hooks", [False, True], ids=["mounts", "hooks"])
+@pytest.mark.parametrize("api", APIS)
+def test_no_gke_files_hides_them_from_new_pods_and_leaves_them_to_running_ones(node, api, has_hooks):
+    COS.up(node)
+    put(node.root, NEW | (TOOLKIT if has_hooks else {}))
+    put(node.root / COS.driver_root[1:], {"lib64/libnccl.so.2": ""})
+    ndp = Instance(node, api, "--device-list-strategy=auto").serve(2)
+    old = edits_of(node, ndp.admit("old", "gpu-0"))["mounts"]
+    assert ndp.plugin.stop() == 0
+
+    ndp = Instance(node, api, "--device-list-strategy=auto", "--cdi-feature-flags=no-gke-files").serve(2)
+    new = edits_of(node, ndp.admit("new", "gpu-1"))
+    assert not [each for each in new["mounts"] if each["containerPath"].startswith("/usr/lib/ndp")]
+    assert ("/usr/local/nvidia" in str(new)) != has_hooks
+    link = source_of(node, old, ("/usr/lib/ndp" if has_hooks else "/usr/local") + "/nvidia/lib64/libnccl.so.2")
+    assert source_of(node, old, str(link.readlink())).exists()
+    assert ndp.plugin.conditions() == []

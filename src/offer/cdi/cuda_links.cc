@@ -179,6 +179,8 @@ Status AddLinksForPath(const OwnFiles& files, const config::Settings& settings,
 
 Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool with_hooks,
                    CudaLinks& links) {
+  // Existing links stay for running pods. Without the mount, they dangle in new ones.
+  if (settings.cdi.features.contains(config::CdiFeature::kNoGkeFiles)) return {};
   const os::HostFs driver(settings.common.driver_root_ctr_path);
   // A whole root file system at the same path is not GKE's, and containers must not get its /dev.
   if (links.mounts.empty() || !nvml::IsGkeDriverDirectory(settings.common.driver_root) ||

@@ -38,7 +38,7 @@ constexpr auto NamesOf(CdiFeature) {
   return ListNames("disable-nvsandboxutils", "enable-explicit-driver-libraries",
                    "enable-coherent-annotations", "no-additional-gids-for-device-nodes",
                    "disable-ipc-discoverer", "disable-multiple-csv-devices",
-                   "nvidia-layout-for-claims");
+                   "nvidia-layout-for-claims", "no-gke-files");
 }
 constexpr auto NamesOf(FallbackStrategy) { return ListNames("named", "single", "empty"); }
 constexpr auto NamesOf(MigSinglePartial) { return ListNames("none", "majority"); }

@@ -254,6 +254,7 @@ enum class CdiFeature {
   kDisableIpcDiscoverer,
   kDisableMultipleCsvDevices,
   kNvidiaLayoutForClaims,
+  kNoGkeFiles,
 };
 
 struct Cdi {

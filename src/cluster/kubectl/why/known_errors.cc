@@ -288,6 +288,16 @@ constexpr KnownError kKnownErrors[] = {
      .likely_cause = "the container has no /dev/nvidia-uvm",
      .next_step = "run `nvidia-modprobe -u -c=0` on node <NODE>, and recreate the pod",
      .section = "cuda-error-999-unknown-error"},
+    // Last, because NCCL also logs this for optional plugins, and then continues.
+    {.source = ErrorSource::kProgram,
+     .pattern = "undefined symbol&nccl",
+     .error = "its program cannot find a symbol of NCCL",
+     .likely_cause = "it loads another NCCL version than it was built for. On GKE, the node's NCCL "
+                     "precedes the image's",
+     .next_step =
+         "put the directory of the image's NCCL first in the pod's LD_LIBRARY_PATH. On GKE, you "
+         "can instead add no-gke-files to cdi.featureFlags in ndp's chart, and recreate the pod",
+     .section = "nccl-undefined-symbol"},
 };
 
 // "error 35" is not in "error 350".
