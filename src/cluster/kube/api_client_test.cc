@@ -95,12 +95,13 @@ TEST_F(ApiClientTest, MetadataOfAnObjectOrAList) {
   FakeApiServer server(*loop_);
   for (const char* path :
        {"/api/v1/nodes?limit=5", "/api/v1/nodes/n1", "/api/v1/namespaces/default/pods",
-        "/apis/apps/v1/deployments", "/apis/apps/v1/namespaces/default/deployments/a"}) {
+        "/apis/apps/v1/deployments", "/apis/apps/v1/namespaces/default/deployments/a",
+        "/api/v1/nodes/n1/status"}) {
     EXPECT_TRUE(Ask(server.access(), {.path = path, .metadata_only = true}).ok());
   }
   const auto list = HasSubstr("as=PartialObjectMetadataList;");
   const auto object = HasSubstr("as=PartialObjectMetadata;");
-  EXPECT_THAT(server.requests, ElementsAre(list, object, list, list, object));
+  EXPECT_THAT(server.requests, ElementsAre(list, object, list, list, object, object));
 }
 
 TEST_F(ApiClientTest, RequestsFollowEachOtherOverOneConnection) {

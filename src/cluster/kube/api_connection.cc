@@ -53,11 +53,13 @@ std::string PathOf(const ApiRequest& request) {
 }
 
 // The server refuses to show an object as a list, and a list as an object. /api/v1/nodes is a list,
-// and so is /apis/apps/v1/namespaces/default/deployments.
+// and so is /apis/apps/v1/namespaces/default/deployments, but not /api/v1/nodes/n1/status. A write
+// returns one object.
 bool IsList(const ApiRequest& request) {
+  if (request.method != ApiRequest::Method::kGet) return false;
   const std::string path = PathOf(request);
-  const bool has_group = path.starts_with("/apis/");
-  return (std::ranges::count(path, '/') - (has_group ? 1 : 0)) % 2 == 1;
+  const auto after_version = std::ranges::count(path, '/') - (path.starts_with("/apis/") ? 3 : 2);
+  return after_version == 1 || (after_version == 3 && path.contains("/namespaces/"));
 }
 
 // The last token stays while its file is missing or empty: it may be being replaced.

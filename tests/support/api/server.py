@@ -170,6 +170,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             api.requests.append(f"{self.command} {url.path}{'?watch' if watch else ''}")
             api.impersonated = self.headers.get("Impersonate-User")
             try:
+                if self.command != "GET" and "MetadataList" in self.headers.get("Accept", ""):
+                    raise Refused(406, "the requested object is not a list")
                 answer = api.answer(self.command, url.path, query, body)
             except Refused as refused:
                 status, watch = refused.status, False
