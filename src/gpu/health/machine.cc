@@ -596,6 +596,12 @@ std::string Machine::StaleDriver() const {
   const bool awaits_gpus = session_.open() && driver_error_.empty() &&
                            (session_.scan_runs() || session_.skips_gpu() || call_hangs());
   if (awaits_gpus || driver_is_late() || monitor_.responsiveness().driver_is_silent()) return "";
+  // A library that counts GPUs fits the kernel module, even if it cannot read them.
+  const bool counts_gpus =
+      driver_error_.empty() && (!scanned_.unreadable.empty() ||
+                                std::ranges::any_of(scanned_.gpus, &inventory::Gpu::present));
+  if (counts_gpus && std::ranges::none_of(scanned_.unreadable, &inventory::UnreadableGpu::denied))
+    return "";
   const std::string mounts = driver::ReadOwnMounts(host_);
   const bool injected =
       driver::DriverIsInjected({.mountinfo = mounts,
