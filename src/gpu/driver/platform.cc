@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/text.h"
+#include "inventory/pci_bus.h"
 #include "nvml/dl_driver.h"
 
 namespace ndp::driver {
@@ -128,6 +129,13 @@ inventory::Platform PlatformByFiles(const config::Common& common) {
   const inventory::Platform platform =
       DetectPlatform(EvidenceOfFiles(PlaceOf(common)), common.device_discovery_strategy);
   return platform == inventory::Platform::kUnknown ? inventory::Platform::kNvml : platform;
+}
+
+bool HasNoGpuHardware(const config::Common& common) {
+  const os::HostFs host(common.host_root);
+  if (!inventory::BusHasNoGpu(host) || host.Exists("/dev/dxg")) return false;
+  const PlatformEvidence files = EvidenceOfFiles(PlaceOf(common));
+  return !files.dxcore && !files.tegra_files;
 }
 
 Result<OneScan> ScanOnce(const config::Common& common) {

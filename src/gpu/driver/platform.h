@@ -59,6 +59,10 @@ PlatformLoader::Place PlaceOf(const config::Common& common);
 // For a program that must not open the driver. Tegra's files then count as an integrated GPU.
 inventory::Platform PlatformByFiles(const config::Common& common);
 
+// Whether the node's files prove that it has no NVIDIA GPU: none is on the PCI bus, and the system
+// is neither Tegra nor WSL.
+bool HasNoGpuHardware(const config::Common& common);
+
 // For programs that look at the GPUs now and then. Blocks on the driver. It is a new session each
 // time, because an old one still has deleted MIG devices.
 struct OneScan {

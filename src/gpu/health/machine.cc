@@ -353,6 +353,14 @@ void Machine::Report(Conditions& conditions) const {
   conditions.Report(ConditionSource::kFence, fences_.conditions([this](const std::string& uuid) {
     return monitor_.Has(uuid);
   }));
+  if (IsCpuNode()) {
+    conditions.Report(
+        ConditionSource::kDriver,
+        {{.reason = Reason::kDriverUnavailable,
+          .message = "this node has no NVIDIA GPU, so it needs no driver",
+          .next_step = "none; to keep ndp off such nodes, set nodeSelector in ndp's chart"}});
+    return conditions.Report(ConditionSource::kGpu, {});
+  }
   std::vector<Condition> of_gpus = UnlistedConditions(*state_, monitor_);
   std::ranges::move(FindRepeatedFaults(), std::back_inserter(of_gpus));
   const std::optional<Condition> not_saved = gpus_file_.trouble();
@@ -547,6 +555,8 @@ void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
 void Machine::OnDriverFailed(const Error& why) {
   driver_error_ = why.message();
   driver_error_code_ = why.code();
+  has_no_gpu_hardware_ = !settings_.common.fail_on_init_error && !driver_is_late() &&
+                         driver::HasNoGpuHardware(settings_.common);
   monitor_.OnDriverFailed(why);
   // Even without GPUs we must list the devices that pods still hold.
   SetReady();
@@ -563,6 +573,12 @@ bool Machine::DriverHasFailed() const {
 
 bool Machine::DriverWasUnloaded() const {
   return !expected_.rebooted() && !host_.Exists("/sys/module/nvidia");
+}
+
+bool Machine::IsCpuNode() const {
+  const inventory::MachineState& remembered = expected_.machine();
+  return !driver_error_.empty() && has_no_gpu_hardware_ && remembered.gpus.empty() &&
+         remembered.unlisted.empty();
 }
 
 std::string Machine::DriverSilence() const {

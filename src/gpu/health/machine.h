@@ -91,6 +91,9 @@ class Machine {
   bool DriverHasFailed() const;
   // Whether it has worked since the boot, and its kernel module is gone.
   bool DriverWasUnloaded() const;
+  // Whether the driver is unavailable on a node that has no GPU, remembers none, and may run
+  // without a driver. That is no fault.
+  bool IsCpuNode() const;
   // See Responsiveness.
   bool NoGpuAnswers() const { return monitor_.responsiveness().NoGpuAnswers(); }
   bool AwaitsAnyAnswer() const { return monitor_.responsiveness().AwaitsAnyAnswer(); }
@@ -173,7 +176,8 @@ class Machine {
       false;  // the first GPUs were found, and are not published until they are checked
   std::string driver_error_;
   Code driver_error_code_ = Code::kInternal;
-  std::filesystem::path library_;  // that was loaded last
+  bool has_no_gpu_hardware_ = false;  // at the driver's last failure
+  std::filesystem::path library_;     // that was loaded last
 
   Fences fences_;
   HealthFiles files_;

@@ -10,6 +10,8 @@
 namespace ndp::inventory {
 namespace {
 
+constexpr std::string_view kNvidiaVendor = "0x10de";
+constexpr std::string_view kDisplayClasses = "0x03";
 // Device IDs grow with the generations. NVIDIA's open modules support those from Turing on.
 constexpr std::uint64_t kFirstTuringId = 0x1e00;
 
@@ -33,7 +35,6 @@ std::optional<unsigned> LinkFigure(const os::HostFs& device, std::string_view fi
 }  // namespace
 
 PciBus ReadPciBus(const os::HostFs& host) {
-  constexpr std::string_view kDisplayClasses = "0x03";
   constexpr std::string_view kSwitchClass = "0x0680";
   PciBus bus;
   std::map<std::string, std::uint64_t> unbound_ids;
@@ -42,7 +43,7 @@ PciBus ReadPciBus(const os::HostFs& host) {
   const std::string all = "/sys/bus/pci/devices/";
   for (const std::string& address : host.List(all).value_or({})) {
     const std::string device = all + address;
-    if (!host.Read(device + "/vendor").value_or("").starts_with("0x10de")) continue;
+    if (!host.Read(device + "/vendor").value_or("").starts_with(kNvidiaVendor)) continue;
     if (host.Exists(device + "/physfn")) continue;  // a virtual function of a GPU
     const std::string driver = DriverOf(host, device);
     // A device that the driver has failed to start has none.
@@ -62,6 +63,18 @@ PciBus ReadPciBus(const os::HostFs& host) {
     if (id < oldest_supported) bus.gpus.erase(address);
   }
   return bus;
+}
+
+bool BusHasNoGpu(const os::HostFs& host) {
+  const std::string all = "/sys/bus/pci/devices/";
+  const auto addresses = host.List(all);
+  return addresses.ok() && std::ranges::all_of(*addresses, [&](const std::string& address) {
+           const auto vendor = host.Read(all + address + "/vendor");
+           if (!vendor.ok()) return false;
+           if (!vendor->starts_with(kNvidiaVendor)) return true;
+           const auto pci_class = host.Read(all + address + "/class");
+           return pci_class.ok() && !pci_class->starts_with(kDisplayClasses);
+         });
 }
 
 PcieLink ReadPcieLink(const os::HostFs& host, const std::string& address) {

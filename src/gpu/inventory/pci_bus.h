@@ -17,6 +17,8 @@ struct PciBus {
 
 // Reads only files that the kernel answers without asking the device.
 PciBus ReadPciBus(const os::HostFs& host);
+// Whether the whole bus is readable and has no NVIDIA GPU, not even one that another driver has.
+bool BusHasNoGpu(const os::HostFs& host);
 
 struct PcieLink {
   std::optional<unsigned> lanes;

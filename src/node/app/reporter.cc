@@ -230,6 +230,13 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.uses_dra = deps_.apis.uses_dra();
   ledger::DescribeDeadlines(deps_.ledger, deps_.conditions, settings(), out);
   ledger::DescribeYoungPods(deps_.ledger, deps_.conditions, settings().dra, out);
+  out.driver.cpu_node = deps_.machine.IsCpuNode() && out.resources.empty();
+  if (out.driver.cpu_node) {
+    // What the node lacks for GPU pods is worth no alert or event.
+    std::erase_if(out.conditions, [](const report::ConditionReport& each) {
+      return each.source != ConditionSource::kDriver && each.source != ConditionSource::kProgram;
+    });
+  }
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {

@@ -80,7 +80,7 @@ void UpdateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
   const bool is_unknown = node.observer && no_driver != nullptr && !no_driver->blocks;
   metrics.ReplaceGauges("ndp_driver_last_answer_timestamp_seconds",
                         "When the driver last answered, as Unix time; 0 before its first answer.",
-                        is_unknown ? Gauges() : Gauges{{{}, seconds}});
+                        is_unknown || node.driver.cpu_node ? Gauges() : Gauges{{{}, seconds}});
   set("ndp_gpus", "GPUs that are known, including missing ones.",
       static_cast<double>(AllGpus(node).size() + UnlistedGpus(node).size()));
   UpdateStateGauges(node, metrics);

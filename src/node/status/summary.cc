@@ -170,7 +170,8 @@ std::vector<Finding> Findings(const NodeReport& node) {
   if (!driver.released_since.empty()) {
     add(fmt::format("The driver is released until {}.", ReleaseEnd(driver)), kNodeFailure,
         Tone::kWarn);
-  } else if (!driver.error.empty() || node.HasCondition(Reason::kDriverUnavailable)) {
+  } else if (!driver.cpu_node &&
+             (!driver.error.empty() || node.HasCondition(Reason::kDriverUnavailable))) {
     add("The driver cannot be used.", kStopsAllGpus, Tone::kBad);
   }
   for (const report::ResourceReport& resource : node.resources) {

@@ -43,6 +43,7 @@ struct ReportFormat {
     IfAny(io, "toolkitVersion", driver.toolkit_version);
     io("linksRead", driver.links_read);
     IfAny(io, "kernelLogError", driver.kernel_log_error);
+    io("cpuNode", driver.cpu_node, driver.cpu_node);
   }
 
   static void Fields(auto& io, doc::Is<MigReport> auto& mig) {

@@ -50,6 +50,7 @@ struct DriverReport {
   std::string platform, version, toolkit_version;
   bool links_read = false;
   std::string kernel_log_error;  // why it is not read
+  bool cpu_node = false;         // the node has no GPU, so `error` is no fault
 };
 
 struct MigReport {
