@@ -459,6 +459,8 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid, Silence si
     if (record_.awaits_reset && advice.remedy != Remedy::kReboot &&
         (silence != Silence::kNone || (!record_.action_was_set && (!action_ || no_action_)))) {
       advice.next_step += "; after a reset by hand run: ndp health clear <GPU>";
+    } else if (record_.IsLost() && !record_.absent) {
+      advice.next_step += "; after a repair without a reboot: ndp health clear <GPU>";
     }
     return advice;
   }

@@ -153,6 +153,20 @@ void GpuMonitor::Forget(const std::string& uuid) {
   gpu.health.Restore({.updated = deps_.clock.Now()});
 }
 
+void GpuMonitor::OnMissingCleared(const std::string& pci_bus_id) {
+  logged_.Forget(pci_bus_id);
+  cleared_addresses_.insert(pci_bus_id);
+}
+
+void GpuMonitor::BlockUntilProbed(Gpu& gpu) {
+  if (!gpu.usable()) return;
+  std::vector<Condition> conditions;
+  AddConditions(gpu, conditions);
+  for (const Condition& each : conditions) {
+    if (each.blocks) gpu.unchecked.insert(each.target);
+  }
+}
+
 void GpuMonitor::OnReset(const std::string& uuid, MonoTime time) {
   Gpu* gpu = Find(uuid);
   if (gpu == nullptr || gpu->health.record().updated > time) return;
@@ -284,6 +298,7 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
     gpu.forgotten = false;
     gpu.unreadable.clear();
     gpu.health.OnPresent();
+    if (cleared_addresses_.erase(seen.pci_bus_id) > 0) gpu.unchecked = {Target{.gpu = seen.uuid}};
   }
   for (auto& [uuid, gpu] : gpus_) {
     if (there.contains(uuid) || gpu->forgotten) continue;
@@ -350,7 +365,7 @@ Result<std::vector<std::string>> GpuMonitor::Clear(std::string_view name,
     if (gpu->forgotten || record.absent) continue;
     const WallTime last_fault = deps_.clock.Wall() - (deps_.clock.Now() - record.last_fault);
     if (before && (record.faults.empty() || last_fault > *before)) continue;
-    // What is still wrong comes back at once.
+    BlockUntilProbed(*gpu);
     gpu->degradation = Degradation();
     gpu->polls = 0;
     StartOver(*gpu, MonoTime::max());
@@ -412,6 +427,16 @@ void GpuMonitor::AddConditions(const Gpu& gpu, std::vector<Condition>& to) const
                   .next_step = "none: ndp is probing it",
                   .blocks = true,
                   .cause = responsiveness_.MayAnswer(uuid) ? Cause::kTransition : Cause::kFault,
+                  .remedy = Remedy::kWait});
+  }
+  for (const Target& part : gpu.unchecked) {
+    if (trouble_.gone() != nullptr || std::ranges::any_of(to, blocks_it)) break;
+    to.push_back({.target = part,
+                  .reason = Reason::kDriverUnavailable,
+                  .message = "the GPU has not been probed since its faults were cleared",
+                  .next_step = "none: ndp probes the GPU as soon as the driver is open",
+                  .blocks = true,
+                  .cause = Cause::kTransition,
                   .remedy = Remedy::kWait});
   }
   if (!gpu.not_watched.empty()) {

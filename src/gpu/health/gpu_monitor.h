@@ -117,7 +117,6 @@ class GpuMonitor {
   // Whether the driver session lacks this GPU. It does not look at the PCI bus.
   LackingGpu Lacks(const std::string& uuid) const;
   const LoggedXids& logged_xids() const { return logged_; }
-  void ForgetLoggedFaults(const std::string& pci_bus_id) { logged_.Forget(pci_bus_id); }
   // The state file has changed. In a rollout, only the old pod gets the events that come while this
   // one opens the driver, and no poll would find them.
   void OnStored(HealthMemory stored);
@@ -125,6 +124,8 @@ class GpuMonitor {
   void OnBootKnown(bool rebooted);
   // The node is no longer meant to have this GPU.
   void Forget(const std::string& uuid);
+  // An operator has cleared the missing GPU at this address. If it returns, it awaits its probe.
+  void OnMissingCleared(const std::string& pci_bus_id);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
   void OnReset(const std::string& uuid, MonoTime time);
   bool IsProbing(const std::string& uuid) const;
@@ -187,7 +188,8 @@ class GpuMonitor {
   bool nodes_in_grace() const { return trouble_.nodes_in_grace(); }
 
   // For operators. `name` is a UUID (also of a MIG device), an index, a PCI address, or "all".
-  // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older.
+  // Returns the UUIDs of the GPUs. With `before`, only GPUs whose last fault is older. Devices that
+  // were Unhealthy stay so until their GPU has answered a probe.
   Result<std::vector<std::string>> Clear(std::string_view name,
                                          std::optional<WallTime> before = {});
 
@@ -207,6 +209,7 @@ class GpuMonitor {
     bool probing = false;
     bool reading_action = false;
     bool probed = false;
+    std::set<Target> unchecked;  // cleared by an operator, and blocked until the next probe
     WallTime last_poll{};
     std::optional<nvml::Failure> failure;  // of the last probe
     bool answers_well = false;             // all queries of its last probe in this session
@@ -285,6 +288,7 @@ class GpuMonitor {
   void TakeEarlierXids(Gpu& gpu, const ProbeResult& probe);
   // After a reset at that time, or for an operator: forgets the faults, and probes the GPU.
   void StartOver(Gpu& gpu, MonoTime reset);
+  void BlockUntilProbed(Gpu& gpu);
 
   bool IsPaused(const Gpu& gpu) const { return responsiveness_.IsPaused(gpu.seen.uuid); }
   void UpdateFacts();
@@ -317,6 +321,7 @@ class GpuMonitor {
   std::shared_ptr<nvml::Driver> driver_;
   std::map<std::string, std::unique_ptr<Gpu>> gpus_;  // by UUID
   std::set<std::string> excluded_;
+  std::set<std::string> cleared_addresses_;  // see OnMissingCleared
   IsShared is_shared_ = [](const std::string&) { return false; };
   PodsByGpu sharing_pods_;
   bool has_nvswitch_ = false;

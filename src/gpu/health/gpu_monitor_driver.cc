@@ -359,7 +359,7 @@ void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
 void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& probe) {
   Gpu& gpu = Track(uuid);
   gpu.probing = false;
-  const bool first = !std::exchange(gpu.probed, true);
+  const bool first = !std::exchange(gpu.probed, true) || !gpu.unchecked.empty();
   gpu.failure = probe.failure;
   if (probe.failure) gpu.answers_well = false;
   if (probe.failure && probe.failure->driver_gone()) {
@@ -370,26 +370,28 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   callbacks_.answered();
   const bool was_paused = IsPaused(gpu);
   // Otherwise a withheld GPU that answers with an error would be Healthy until the next poll.
-  const bool fails_after_silence = probe.failure && responsiveness_.IsWithheld(uuid);
+  const bool fails_while_withheld =
+      probe.failure && (responsiveness_.IsWithheld(uuid) || !gpu.unchecked.empty());
   UpdateFacts();
   if (probe.stalled()) {
     OnTimeout(gpu, *probe.failure);
   } else {
     responsiveness_.OnAnswer(uuid, deps_.clock.Now());
   }
-  const bool at_once = (why == Why::kWaitFailed || fails_after_silence) && xids_.watches_events();
+  const bool at_once = (why == Why::kWaitFailed || fails_while_withheld) && xids_.watches_events();
   const bool polled = settings_.polling.enabled;
   config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
   checks.lost |= at_once;
   const bool blame = IsToBlame(gpu, probe);
   gpu.needs_peer = first && !blame && probe.fails_queries();
+  if (!probe.stalled() && !AwaitsPeer(gpu)) gpu.unchecked.clear();
   gpu.health.OnProbe({.probe = probe,
                       .expected_uuid = uuid,
                       .checks = checks,
                       .fabric_expected = FabricExpected(),
                       .polled = polled || at_once,
                       .at_once = at_once,
-                      .first = first || fails_after_silence,
+                      .first = first || fails_while_withheld,
                       .blame_gpu = blame,
                       .after_pause = was_paused});
   if (was_paused && !IsPaused(gpu)) callbacks_.gate_opened();
@@ -560,6 +562,7 @@ const nvml::Failure* GpuMonitor::FailureOfAll() const {
 MonoTime GpuMonitor::NextProbe(const Gpu& gpu) const {
   const MonoTime needed = responsiveness_.NextProbe(gpu.seen.uuid).value_or(MonoTime::max());
   if (!responsiveness_.MayAnswer(gpu.seen.uuid)) return needed;
+  if (!gpu.unchecked.empty() && !AwaitsPeer(gpu)) return {};
   return std::min(needed, gpu.health.NextProbe().value_or(MonoTime::max()));
 }
 

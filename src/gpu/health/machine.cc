@@ -416,29 +416,41 @@ void Machine::SetFence(std::string_view gpu, Fence fence,
   });
 }
 
-Result<std::vector<std::string>> Machine::Clear(std::string_view gpu) {
-  NDP_TRY(inventory::CheckNameIsClear(scanned_, gpu));
+std::optional<std::string> Machine::ForgetMissing(std::string_view gpu) {
   auto missing = NormalizePciBusId(gpu);
-  if (!missing || scanned_.unlisted.erase(*missing) == 0) {
+  if (missing && scanned_.unlisted.contains(*missing)) {
+    scanned_.unlisted.erase(*missing);
+    monitor_.OnMissingCleared(*missing);
+  } else {
     missing = monitor_.FindMissing(gpu);
-    if (!missing) {
-      if (gpu == "all") {
-        for (const std::string& address : scanned_.unlisted) monitor_.ForgetLoggedFaults(address);
-      }
-      const bool lacks_gpu = session_.open() && RenewalFacts().lacking != LackingGpu::kNone;
-      auto cleared = monitor_.Clear(gpu);
-      if (!cleared.ok()) return cleared;
-      for (const std::string& uuid : *cleared) history_.Lift(uuid);
-      if (lacks_gpu && !RenewalFacts().would_stall) RenewSession("faults were cleared");
-      return cleared;
-    }
+    if (!missing) return std::nullopt;
+    if (const inventory::Gpu* known = scanned_.FindUuid(*missing))
+      monitor_.OnMissingCleared(known->pci_bus_id);
     monitor_.Forget(*missing);
     std::erase_if(scanned_.gpus, [&](const inventory::Gpu& each) { return each.uuid == *missing; });
   }
   expected_.Accept(*missing);
   SaveHealth();
-  Publish();
-  return std::vector{*missing};
+  return missing;
+}
+
+Result<Machine::Cleared> Machine::Clear(std::string_view gpu) {
+  NDP_TRY(inventory::CheckNameIsClear(scanned_, gpu));
+  const bool lacks_gpu = session_.open() && RenewalFacts().lacking != LackingGpu::kNone;
+  Cleared cleared;
+  if (const auto missing = ForgetMissing(gpu)) {
+    cleared.gpus = {*missing};
+  } else {
+    NDP_TRY(cleared.gpus, monitor_.Clear(gpu));
+  }
+  if (gpu == "all") {
+    for (const std::string& address : scanned_.unlisted) monitor_.OnMissingCleared(address);
+  }
+  for (const std::string& uuid : cleared.gpus) history_.Lift(uuid);
+  cleared.reopening_would_stall = lacks_gpu && RenewalFacts().would_stall;
+  if (lacks_gpu && !cleared.reopening_would_stall) RenewSession("faults were cleared");
+  if (ready_) Publish();
+  return cleared;
 }
 
 void Machine::Configure(const config::Settings& settings) {

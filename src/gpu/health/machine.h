@@ -121,8 +121,13 @@ class Machine {
     session_.Release(for_time, std::move(done));
   }
   void Resume() { session_.Resume(); }
-  // If `gpu` names a missing GPU, the node no longer expects it. "all" does not do that.
-  Result<std::vector<std::string>> Clear(std::string_view gpu);
+  struct Cleared {
+    std::vector<std::string> gpus;       // UUIDs, or the address of a GPU that was never listed
+    bool reopening_would_stall = false;  // a GPU is lacking, but the driver was not reopened
+  };
+  // Reopens the driver if a GPU is lacking. If `gpu` names a missing GPU, the node no longer
+  // expects it until the driver lists it again. "all" does not do that.
+  Result<Cleared> Clear(std::string_view gpu);
   Result<std::vector<std::string>> ClearBefore(std::string_view gpu, WallTime time) {
     return monitor_.Clear(gpu, time);
   }
@@ -137,6 +142,8 @@ class Machine {
   // Finds the directory with the device nodes, and watches it.
   void FindDeviceNodes();
   void ShowLastSeen();
+  // Returns its UUID or address; nullopt if `gpu` does not name a missing GPU.
+  std::optional<std::string> ForgetMissing(std::string_view gpu);
   // The GPUs that were present at the last scan of this boot.
   std::vector<inventory::Gpu> LastSeen() const;
   // Of the GPUs that have never answered, so that only an address or an index is known.

@@ -1,8 +1,8 @@
 ndp_library(NAME app
   SRCS app.cc commands.cc commands_diff.cc end_claims.cc journal.cc late_driver.cc live_config.cc node_watch.cc reporter.cc run.cc
     app_delivery.cc app_maintenance.cc handover.cc handover_writer.cc service.cc service_relay.cc service_settings.cc
-    findings.cc other_instance.cc rollout_guard.cc verdict.cc
-  HDRS app.h commands.h end_claims.h journal.h late_driver.h live_config.h node_watch.h reporter.h run.h update_order.h
+    clear_requests.cc findings.cc other_instance.cc rollout_guard.cc verdict.cc
+  HDRS app.h clear_requests.h commands.h end_claims.h journal.h late_driver.h live_config.h node_watch.h reporter.h run.h update_order.h
     handover.h handover_writer.h service.h service_relay.h service_settings.h findings.h other_instance.h verdict.h
     rollout_guard.h
   DEPS base os doc instances store report config nvml inventory driver health resources labels mps cdi ledger maintenance

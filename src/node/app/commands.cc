@@ -32,7 +32,7 @@ bool HasConditionOf(const report::NodeReport& node, const std::string& uuid,
   });
 }
 
-// These two get the node as it was before the command.
+// `before` is the node as it was before the command.
 std::string WhyNothingIsUnfenced(const report::NodeReport& before, const std::string& uuid) {
   if (HasConditionOf(before, uuid, ConditionSource::kFence)) return "";
   if (HasConditionOf(before, uuid, ConditionSource::kFencesFile)) {
@@ -45,25 +45,12 @@ std::string WhyNothingIsUnfenced(const report::NodeReport& before, const std::st
   return why;
 }
 
-status::GpusAnswer ClearAnswer(const report::NodeReport& before, const std::string& name,
-                               std::vector<std::string> cleared) {
-  const std::string subject =
-      name == "all" || cleared.empty() ? "no GPU has a" : cleared[0] + " has no";
-  if (name == "all" && before.HasCondition(Reason::kNvSwitchError)) return {std::move(cleared)};
-  std::erase_if(cleared, [&](const std::string& uuid) {
-    const auto gpu = std::ranges::find(before.gpus, uuid, &report::GpuReport::uuid);
-    return gpu != before.gpus.end() && gpu->present &&
-           !HasConditionOf(before, uuid, ConditionSource::kGpu);
-  });
-  if (!cleared.empty()) return {std::move(cleared)};
-  return {.gpus = {}, .unchanged = subject + " fault that can be cleared; see `ndp status`"};
-}
-
 }  // namespace
 
 void Commands::Update() {
   OpenSocket();
   AnswerDiffs(/*at_once=*/false);
+  clears_.Update();
 }
 
 std::vector<Condition> Commands::conditions() const {
@@ -105,12 +92,8 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
     case Command::kDiffLayouts:
     case Command::kDiffValues:
       return RequestDiff(request, answer);
-    case Command::kClear: {
-      const report::NodeReport before = deps_.reporter.Report(Reporter::Audience::kNode);
-      const auto cleared = deps_.machine.Clear(request.gpu);
-      if (!cleared.ok()) return answer(cleared.error());
-      return answer(ClearAnswer(before, request.gpu, *cleared));
-    }
+    case Command::kClear:
+      return clears_.Clear(request.gpu, answer);
     case Command::kForgetFaults: {
       const auto gpus = deps_.machine.ForgetIncidents(request.gpu);
       if (!gpus.ok()) return answer(gpus.error());

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "apis/apis.h"
+#include "app/clear_requests.h"
 #include "app/journal.h"
 #include "app/live_config.h"
 #include "app/node_watch.h"
@@ -74,6 +75,7 @@ class Commands {
     bool mig_setups = false, persistence = false;
   } diffs_need_;
   os::EventLoop::Handle diff_timer_;
+  ClearRequests clears_{deps_, deps_.machine, deps_.reporter};
 };
 
 }  // namespace ndp::app

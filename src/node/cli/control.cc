@@ -185,6 +185,8 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   const auto answers = AskAll<status::GpusAnswer>(kubelet_socket, request);
   if (!answers.ok()) return Fail(name, answers.error());
   if (const status::GpusAnswer* change = ChangeOrSayNone(*answers)) {
+    for (const std::string& line : change->outcomes) fmt::print("{}\n", args::ForReader(line));
+    if (!change->outcomes.empty()) return kOk;
     for (const std::string& uuid : change->gpus) fmt::print("{} {}\n", done, uuid);
   }
   return kOk;

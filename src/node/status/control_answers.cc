@@ -23,6 +23,7 @@ struct AnswerFormat {
   }
   static void Fields(auto& io, doc::Is<GpusAnswer> auto& answer) {
     io("gpus", answer.gpus);
+    io("outcomes", answer.outcomes, !answer.outcomes.empty());
     io("unchanged", answer.unchanged, !answer.unchanged.empty());
   }
   static void Fields(auto& io, doc::Is<ReleaseAnswer> auto& answer) {

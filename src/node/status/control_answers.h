@@ -24,6 +24,8 @@ struct StatusAnswer {
 struct GpusAnswer {
   std::vector<std::string> gpus;  // UUIDs
   std::string unchanged = {};     // why nothing has changed; empty if something has
+  // Only for clear, and only if a GPU is not simply Healthy again: a line for people for each GPU.
+  std::vector<std::string> outcomes = {};
   bool operator==(const GpusAnswer&) const = default;
 };
 
