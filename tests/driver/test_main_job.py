@@ -13,7 +13,8 @@ ALL = {uuid(gpu) for gpu in range(8)}
 @pytest.mark.parametrize("api", APIS)
 @pytest.mark.parametrize("branch", BRANCHES)
 def test_a_gpu_leaves_after_an_xid_and_returns_after_its_reset(machine, branch, api):
-    served = APIS[api](machine.boot(branch)).start()
+    machine.boot(branch).grant_sensor_page().start_persistenced()
+    served = APIS[api](machine).start()
     served.until_offered(ALL)
     held = served.start_pod("training", 2)
     assert len(held) == 2 and held < ALL

@@ -81,6 +81,23 @@ def test_the_only_gpu_is_reported_as_lost_and_not_as_trouble_of_the_driver(machi
         assert "driver session refreshed" not in served.plugin.log()
 
 
+@pytest.mark.long
+def test_clearing_a_repaired_gpu_brings_it_back_and_leaves_other_faults(machine, branch):
+    served = DevicePluginApi(machine.boot(branch, gpus=3)).start(config=QUICK)
+    served.until_offered(3)
+    machine.xid(2, 48)
+    served.plugin.until_unhealthy(uuid(2), "Xid48")
+    machine.lose(1)
+    machine.gpus[1].open_error = errno.EIO
+    served.plugin.until_unhealthy(uuid(1), "GpuLost")
+    assert served.plugin.stop() == 0
+    served.start(config=QUICK).plugin.until_unhealthy(uuid(1), "GpuMissing")
+    machine.gpus[1].heal()
+    assert "still missing" not in served.node.ndp("health", "clear", uuid(1))
+    served.until_offered({uuid(0), uuid(1)})
+    assert served.plugin.conditions(reason="Xid48", gpu=uuid(2))
+
+
 def test_a_field_that_this_driver_lacks_is_not_a_failure(machine, branch):
     machine.boot(branch, gpus=1)
     inventory = subprocess.check_output([BIN / "ndp", "inventory", "--driver-root-ctr-path=/"], timeout=LIMIT_S)
