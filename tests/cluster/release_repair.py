@@ -110,8 +110,11 @@ def test_a_drain_does_not_delay_the_pod_of_a_whole_gpu_with_xid_48(changeable, a
         serve = Deployment(cluster, "serve")
         old = serve.serving()
         (gpu,) = uuids_in(cluster, old)
+        with cluster.untouched(old):
+            cluster.sim(f"set --gpu {gpu} --recovery-action 4")
+            until_printed(cluster, "evictAt", "node", "node", "status", "-o", "json")  # the drain comes first
+            until_offered(cluster, 15)
         start = time.monotonic()
-        cluster.sim(f"set --gpu {gpu} --recovery-action 4")
         cluster.xid(gpu, 48)  # the pod stays Ready, so only the rule can evict it
         new = serve.serving(after=old)
         print(f"figure: {api}: a new pod serves {time.monotonic() - start:.0f} s after XID 48 with action 4")

@@ -13,6 +13,7 @@ import subprocess
 import pytest
 import yaml
 
+from support.containers import image
 from support.containers.node import PROGRAMS, main_container
 from support.containers.user_pods import (
     CUDA,
@@ -30,6 +31,7 @@ from support.sim.node_kinds import CDI, CONFIG, CONTAINERD, KINDS, NEW, TOOLKIT,
 
 # Some machines have one GPU.
 SHARES = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 4}]}}}
+TORCH = "ndp.test/torch:latest"
 HOOK = PROGRAMS / "nvidia-cdi-hook"
 
 
@@ -166,6 +168,26 @@ def test_pods_on_gke_load_nccl_plugins_with_and_without_a_volume_of_their_own(no
     for pod in pods[1:]:
         assert pathlib.Path(f"{pod.view().root}{path}").samefile(f"{kind.driver_root}/lib64/libnccl-net.so")
     assert plugin.conditions() == []
+
+
+@pytest.mark.parametrize("strategy", ["driver-mounts", CDI])
+def test_with_no_gke_files_a_pod_loads_the_nccl_of_its_image(node, undo, strategy):
+    def nccl_of(pod):
+        return node.run_in(pod.running(), "/bin/load", "libnccl.so.2").strip()
+
+    kind = dataclasses.replace(KINDS["GKE with Ubuntu"], files=NEW | TOOLKIT)
+    root, options = imitate(undo, node, kind)
+    library = root / kind.driver_root[1:] / "lib64/libnccl.so.2"
+    make_libcuda(library)
+    node.load_image(image.make(node.dir / "images", TORCH, {"torch/libnccl.so.2": library.read_bytes()},
+                               ("LD_LIBRARY_PATH=/usr/local/nvidia/lib64:/torch",)))
+    plugin = node.plugin(f"--device-list-strategy={strategy}", roots=options, config=SHARES)
+    old = start_pod(node, TORCH).running()
+    plugin.stop()
+    node.plugin(f"--device-list-strategy={strategy}", "--cdi-feature-flags=no-gke-files", roots=options, config=SHARES)
+    new = start_pod(node, TORCH)
+    check_pod(node, new, root)
+    assert [nccl_of(old), nccl_of(new)] == ["/usr/local/nvidia/lib64/libnccl.so.2", "/torch/libnccl.so.2"]
 
 
 def test_envvar_fails_with_a_hardened_toolkit_and_the_setting_that_ndp_names_cures_it(node, undo):

@@ -117,7 +117,7 @@ def test_if_the_only_gpu_is_lost_the_plugin_says_so_and_keeps_running(node):
         if restart:
             assert plugin.stop() == 0
             plugin = start_with_injected_driver(node)
-        node.until_called(SCAN, 3)
+        outlast_the_first_pause(node)
         assert plugin.until_unhealthy(node.uuid(0), "GpuLost")["remedy"] == "reboot"
         assert not plugin.conditions(reason="DriverUnavailable") and reopenings(plugin) == 0
 

@@ -1,13 +1,25 @@
-"""ndp asks nvidia-persistenced itself, because NVML in a container cannot. tests/driver has the real daemon."""
+"""When ndp queries the persistence mode.
+
+It also asks nvidia-persistenced itself, because NVML in a container cannot. tests/driver has the real daemon.
+"""
 
 import contextlib
+import resource
 import signal
 import socket
 import struct
 import threading
 
+import pytest
+import yaml
+
+from support.sim import shares
 from support.sim.memory_limits import REASON, config, up
-from support.sim.node import eventually
+from support.sim.mps import Mps
+from support.sim.node import GPU, eventually
+from support.sim.smi import Smi
+
+QUERY, SCAN = "nvmlDeviceGetPersistenceMode", "nvmlDeviceGetCount_v2"
 
 
 class Daemon:
@@ -72,3 +84,59 @@ def test_the_mode_follows_the_daemon_and_outlasts_its_silence(node):
     until(False)
     daemon.kill()
     assert not daemon.cut_off, "the real daemon would have died of SIGPIPE"
+
+
+def test_only_memory_limits_make_ndp_query_the_mode(node):
+    def queries_in_two_scans():
+        node.until_called(SCAN, 2)
+        before = node.calls().get(QUERY, 0)
+        node.until_called(SCAN, 2)
+        return node.calls().get(QUERY, 0) - before
+
+    often = {"version": "v1", "rescanInterval": "200ms"}
+    plain, limited = config(replicas=2) | often, config(replicas=3, memoryLimit="1Gi") | often
+    up(node, "pcie-t4")
+    plugin = node.start_plugin(config=plain)
+    node.wait_for(allocatable=8)
+    assert not node.calls().get(QUERY)
+
+    file = node.dir / "next.yaml"
+    file.write_text(yaml.safe_dump(limited))
+    for mode in 0, 1:
+        node.sim(f"set --persistence {mode}")
+        assert ("persistence" in node.ndp("config", "diff", str(file))) == (mode == 0)
+        assert queries_in_two_scans() == 0
+
+    node.write_config(limited)
+    node.wait_for(allocatable=12)
+    assert queries_in_two_scans() > 0 and REASON not in plugin.log()
+    node.write_config(plain)
+    node.wait_for(allocatable=8)
+    assert queries_in_two_scans() == 0
+
+
+def test_a_reload_that_enables_memory_shares_queries_the_mode_at_once(node):
+    dra = shares.up(node)
+    plugin = dra.serve(config={"rescanInterval": "1h"})
+    assert not node.calls().get(QUERY)
+    node.write_config({"rescanInterval": "1h", "dra": {"memoryShares": True}})
+    eventually(lambda: plugin.status()["gpus"][0].get("memoryShares") == "enforced", "limits are enforced")
+    assert REASON not in plugin.log()
+
+
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] <= 4096, reason="the hard limit is already low")
+def test_the_plugin_and_its_nvidia_smi_have_a_low_file_limit_but_mps_keeps_its_own(node):
+    def limits(pid):
+        return resource.prlimit(pid, resource.RLIMIT_NOFILE)
+
+    node.up("pcie-t4", "--gpus", "1")
+    smi = Smi(node)
+    with contextlib.closing(Mps(node)) as daemon:
+        plugin = daemon.start_plugin({"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}}, capacity=2)
+        daemon.start()
+        node.wait_for(allocatable=2)
+        assert limits(plugin.process.pid) == (4096, 4096) and limits(daemon.process.pid)[1] == limits(0)[1]
+        assert not node.calls().get(QUERY)
+        smi.script.write_text(smi.script.read_text().replace("status=$?", "status=$?; ulimit -Hn >limit"))
+        node.ndp("reset", "0", "--dry-run")
+        assert (smi.folder / "limit").read_text() == "4096\n"

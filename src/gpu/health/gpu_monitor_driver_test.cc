@@ -67,7 +67,8 @@ TEST_F(GpuMonitorTest, ALostGpuDoesNotAffectOthers) {
   ASSERT_THAT(cleared, IsOk());
   EXPECT_THAT(*cleared, ElementsAre("GPU-a"));
   Update();
-  EXPECT_TRUE(Healthy("GPU-a"));
+  EXPECT_FALSE(Healthy("GPU-a")) << "it has not been probed yet";
+  EXPECT_TRUE(UntilHealthy("GPU-a"));
 }
 
 TEST_F(GpuMonitorTest, AnAnswerFromBeforeARepairDoesNotBringTheFaultBack) {

@@ -194,7 +194,7 @@ class SceneRun:
         self.node.sim("clear")
         if (self.scene.fault, self.scene.when) == ("lost", "restart") and self.outcome.alive:
             # This session has no handle for the GPU. On a real node, a lost GPU needs a reboot.
-            self.node.ndp("health", "clear", "all")
+            self.node.ndp("health", "clear", self.machine[self.bad]["uuid"])
 
     def bad_gpu_is_withdrawn(self):
         return self.bad not in self.healthy and self.plugin.conditions(blocks=True)

@@ -1,0 +1,90 @@
+"""`ndp health clear` advertises a GPU only after its probe, and reports the outcome."""
+
+import pytest
+
+from support.sim.dra import Dra
+from support.sim.node import LASTING, eventually, logged
+
+
+def boot(node, gpus=2, profile="pcie-t4"):
+    node.up(profile, "--gpus", str(gpus))
+    node.start_kubelet()
+
+
+def serve(node, gpus=2):
+    boot(node, gpus)
+    plugin = node.start_plugin(config=LASTING)
+    node.wait_for(allocatable=gpus)
+    node.await_events()
+    return plugin
+
+
+@pytest.mark.parametrize(("gpus", "name", "fault", "reason"), [
+    (1, "0", "gpu --gpu 0 --state lost", "GpuLost"),
+    (2, "all", "set --gpu 0 --recovery-action 1", "RecoveryAction"),
+    (2, "0", "function --function nvmlDeviceGetTemperature --gpu 0 --error unknown", "DriverError")])
+def test_a_gpu_that_is_still_broken_is_never_advertised(node, gpus, name, fault, reason):
+    plugin, uuid = serve(node, gpus), node.uuid(0)
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")  # the driver closes at once
+    node.sim(fault)
+    plugin.until_unhealthy(uuid, reason)
+    node.wait_for(allocatable=gpus - 1)
+    seen = len(node.lists())
+    node.sim("function --function nvmlDeviceGetUUID --latency 100ms")
+    said = node.ndp("health", "clear", name)
+    assert said.startswith(f"the fault of {uuid} persists") and reason in said
+    assert node.lists()[seen:] == []
+
+
+def test_without_a_probe_the_device_keeps_its_taint(node):
+    boot(node)
+    dra = Dra(node)
+    plugin = dra.serve(config=LASTING)
+    node.await_events()
+    node.xid(0, 61)
+    plugin.until_unhealthy(node.uuid(0), "Xid61")
+    node.ndp("release")
+    assert "not yet checked, because the driver is released" in node.ndp("health", "clear", "all")
+    assert [each["gpu"] for each in plugin.conditions(blocks=True)] == [node.uuid(0)]
+    assert "taints" in dra.devices()["gpu-0"]
+    node.ndp("resume")
+    eventually(lambda: "taints" not in dra.devices()["gpu-0"], "the GPU has passed its probe")
+
+
+@pytest.mark.long
+def test_a_slow_probe_blocks_only_the_mig_device_that_had_the_fault(node):
+    boot(node, 1, "dgx-h100")
+    node.partition(0, "3g.40gb,3g.40gb")
+    node.start_plugin("--mig-strategy=single", config={"health": {"polling": {"enabled": False}}})
+    node.wait_for(allocatable=2)
+    node.await_events()
+    node.xid(0, 61, "--gi", str(node.gpus()[0]["mig"][0]["gi"]))
+    node.wait_for(allocatable=1)
+    seen = len(node.lists())
+    node.sim("function --function nvmlDeviceGetTemperature --hang")
+    assert "not yet checked, because the driver has not answered" in node.ndp("health", "clear", "0")
+    assert node.lists()[seen:] == []
+    node.sim("function --function nvmlDeviceGetTemperature --ok")
+    node.wait_for(allocatable=2)
+
+
+@pytest.mark.parametrize("stalled", [False, True], ids=["alone", "beside a stalled GPU"])
+def test_a_gpu_that_is_gone_is_forgotten(node, stalled):
+    plugin, gone = serve(node, 3), node.uuid(2)
+    assert plugin.stop() == 0
+    node.sim("gpu --gpu 2 --remove")
+    plugin = node.start_plugin(config=LASTING)
+    node.wait_for(capacity=3, allocatable=2)
+    xid = 119 if stalled else 61
+    eventually(lambda: node.xid(0, xid) or plugin.reasons(node.uuid(0)), "another GPU has a fault", pause=0.1)
+    said = node.ndp("health", "clear", gone)
+    assert "its alerts end" in said and ("another GPU" in said) == stalled
+    assert bool(logged(plugin.log(), why="faults were cleared")) != stalled
+    node.wait_for(capacity=2, allocatable=1)
+    assert [each["reason"] for each in plugin.conditions(blocks=True)] == [f"Xid{xid}"]
+
+
+def test_the_advice_for_a_lost_gpu_names_the_command(node):
+    plugin = serve(node)
+    node.sim("gpu --gpu 1 --state lost")
+    assert "without a reboot: ndp health clear" in plugin.until_unhealthy(node.uuid(1), "GpuLost")["nextStep"]
