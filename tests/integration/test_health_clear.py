@@ -36,6 +36,15 @@ def test_a_gpu_that_is_still_broken_is_never_advertised(node, gpus, name, fault,
     assert node.lists()[seen:] == []
 
 
+def test_a_probe_that_finds_no_driver_is_not_reported_as_a_success(node):
+    serve(node)
+    node.xid(0, 61)
+    node.wait_for(allocatable=1)
+    for function in "nvmlDeviceGetTemperature", "nvmlDeviceGetHandleByPciBusId_v2":
+        node.sim(f"function --function {function} --error driver-not-loaded")
+    assert "is not yet checked, because the driver" in node.ndp("health", "clear", "0")
+
+
 def test_without_a_probe_the_device_keeps_its_taint(node):
     boot(node)
     dra = Dra(node)
@@ -47,6 +56,7 @@ def test_without_a_probe_the_device_keeps_its_taint(node):
     assert "not yet checked, because the driver is released" in node.ndp("health", "clear", "all")
     assert [each["gpu"] for each in plugin.conditions(blocks=True)] == [node.uuid(0)]
     assert "taints" in dra.devices()["gpu-0"]
+    assert plugin.metric("ndp_driver_available") == 1
     node.ndp("resume")
     eventually(lambda: "taints" not in dra.devices()["gpu-0"], "the GPU has passed its probe")
 

@@ -137,7 +137,12 @@ bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
     if (!fault.since || *fault.since > rules.overdue_since) return false;
     // A reset cannot begin beside a call that hangs.
     if (fault.reason == Reason::kGpuHangs) return true;
-    return !report.HasCondition(Reason::kDriverUnavailable) &&
+    // Another GPU that awaits its probe must not restart the wait of the repair program.
+    const auto blames_driver = [&rules](const Condition& each) {
+      return each.reason == Reason::kDriverUnavailable &&
+             (each.cause != Cause::kTransition || !AsksForRepair(rules));
+    };
+    return std::ranges::none_of(report.conditions, blames_driver) &&
            !ResetMayCome(report, fault.target.gpu, /*automatically=*/false, rules);
   }
   if (fault.remedy == Remedy::kReset)

@@ -138,6 +138,16 @@ TEST_F(VerdictsTest, AResetThatWaitsDoesNotHideAHang) {
   EXPECT_EQ(Repair(), "False GpuHangs");
 }
 
+TEST_F(VerdictsTest, ClearingAnotherGpuDoesNotWithdrawARepair) {
+  Add(0, Reason::kDriverError, Remedy::kNone).since = kLimit;
+  Condition& unprobed = Add(1, Reason::kDriverUnavailable, Remedy::kWait, Cause::kTransition);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  present_ = {"False", "DriverError", ""};
+  EXPECT_EQ(Repair(), "False DriverError");
+  unprobed.cause = Cause::kFault;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+}
+
 TEST_F(VerdictsTest, AnUpgradeHidesOnlyWhatItCanCause) {
   plugin_.driver_upgrade = std::nullopt;
   EXPECT_EQ(Repair(), "stays");

@@ -48,6 +48,12 @@ bool IsFaultOrDegradation(const Condition& condition) {
          condition.reason == Reason::kDriverError;
 }
 
+// This condition replaces that of a GPU which awaits its probe.
+bool IsDriverOutage(const Condition& condition) {
+  return condition.reason == Reason::kDriverUnavailable && condition.blocks &&
+         condition.target.gpu.empty();
+}
+
 }  // namespace
 
 void ClearRequests::Clear(const std::string& gpu, const status::ControlServer::Answer& answer) {
@@ -126,6 +132,10 @@ std::string ClearRequests::Outcome(const Pending& request, const report::NodeRep
   if (faults.empty() && machine_.NoGpuAnswers()) faults = "no GPU answers";
   if (!faults.empty())
     return fmt::format("the fault of {} persists ({}); see `ndp status`", gpu, faults);
+  if (std::ranges::any_of(node.conditions, IsDriverOutage)) {
+    return fmt::format("{} is not yet checked, because the driver is unavailable; see `ndp status`",
+                       gpu);
+  }
   const std::string degraded = HealthReasons(request.before, known->uuid, IsMeasuredDegradation);
   if (degraded.empty()) return "";
   return fmt::format("cleared {}: not yet checked for {}, which can take several polls", gpu,

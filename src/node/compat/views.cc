@@ -22,6 +22,14 @@ struct Verdict {
   std::vector<doc::Value> warnings;
 };
 
+// A GPU that only awaits its probe has the same reason, although the driver works.
+const Condition* FindDriverTrouble(const NodeReport& node) {
+  for (const Condition& each : node.conditions) {
+    if (each.reason == Reason::kDriverUnavailable && each.cause != Cause::kTransition) return &each;
+  }
+  return nullptr;
+}
+
 // Other conditions withhold devices that work.
 bool IsAboutHealth(const ConditionReport& condition) {
   const Reason& reason = condition.reason;
@@ -99,7 +107,7 @@ void AddVerdict(const Verdict& verdict, doc::Value& to) {
 }
 
 doc::Value DriverAndDevices(const NodeReport& node, const std::vector<Verdict>& verdicts) {
-  const Condition* trouble = node.FindCondition(Reason::kDriverUnavailable);
+  const Condition* trouble = FindDriverTrouble(node);
   doc::Value driver = doc::MapOf({{"available", trouble == nullptr}});
   if (trouble != nullptr) {
     driver.Set("reason", trouble->message);
@@ -192,7 +200,7 @@ void UpdateGauges(const NodeReport& node, metrics::Registry& metrics) {
   }
   metrics.ReplaceGauges("ndp_device_healthy", "Deprecated: 1 if the device is Healthy.", healthy);
   metrics.AddGauge("ndp_driver_available", "Deprecated: 1 while the driver answers.")
-      .Set(node.HasCondition(Reason::kDriverUnavailable) ? 0 : 1);
+      .Set(FindDriverTrouble(node) != nullptr ? 0 : 1);
   metrics.AddGauge("ndp_config_error", "Deprecated: 1 while the configuration is invalid.")
       .Set(node.HasCondition(Reason::kConfigInvalid) ? 1 : 0);
   metrics.AddGauge("ndp_unwatched_folders", "Deprecated: 1 while directories are only polled.")
@@ -246,7 +254,7 @@ std::string HealthText(const NodeReport& node) {
   if (const std::string& since = node.driver.released_since; !since.empty()) {
     line(fmt::format("released since {}: no GPU is watched until ndp resume", since));
   }
-  if (const Condition* trouble = node.FindCondition(Reason::kDriverUnavailable)) {
+  if (const Condition* trouble = FindDriverTrouble(node)) {
     line(fmt::format("driver: not available since {}: {}", SinceText(*trouble), trouble->message));
   }
   for (const auto& [device, index, pci, why, warnings] : Verdicts(node)) {
