@@ -126,6 +126,26 @@ def test_each_gpu_waits_for_its_own_pod(scene, api, before, suffix):
     assert scene.mps.control() == control
 
 
+@pytest.mark.parametrize(("before", "device", "refusal"), [
+    (WHOLE, "gpu-0", "before MPS shared"), (shared("timeSlicing"), "gpu-0-share-0", "waits for MPS"),
+], ids=["whole", "time-sliced"])
+def test_a_claim_without_a_pipe_can_be_prepared_again_until_a_reboot(scene, node, before, device, refusal):
+    """A kubelet that has restarted no longer knows that the claim is prepared."""
+    scene.serve("dra", before)
+    first = scene.dra.prepare("a", device)
+    node.write_config(shared())
+    eventually(lambda: scene.plugin.conditions(reason="MpsNotReady"), "MPS is configured")
+    assert isinstance(first, list) and scene.dra.prepare("a") == first
+    assert "CUDA_MPS" not in scene.dra.cdi_file("a").read_text()
+
+    scene.plugin.kill()
+    node.sim("boot")
+    scene.serve("dra", shared())
+    if before is WHOLE:  # ndp also asks whether a claim that blocks shares still exists
+        scene.dra.answered.append(scene.dra.question("a"))
+    assert refusal in scene.dra.refusal("a", device)
+
+
 def test_admin_access_and_claims_of_an_earlier_boot_do_not_count(scene, node):
     scene.serve("dra", shared("timeSlicing"))
     assert isinstance(scene.dra.prepare("monitor", "gpu-1-share-0", adminAccess=True), list)

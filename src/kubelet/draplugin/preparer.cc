@@ -39,6 +39,18 @@ std::optional<WallTime> FirstPrepareOf(const dra::Claim& claim, const dra::State
   return std::chrono::floor<std::chrono::milliseconds>(now);  // the precision of the file
 }
 
+// Whether the claim was prepared in this boot without an MPS pipe. Its GPUs then keep the default
+// compute mode, so it can be prepared again although MPS has been enabled since.
+bool WasPreparedWithoutMps(const dra::Claim& claim, const ledger::Ledger& ledger) {
+  bool found = false;
+  for (const ledger::ClaimedDevice& held : ledger.claims) {
+    if (held.claim != claim.uid || held.kind == ledger::ClaimedDevice::Kind::kAdmin) continue;
+    if (!held.lacks_pipe()) return false;
+    found = true;
+  }
+  return found;
+}
+
 }  // namespace
 
 Preparer::Preparer(Deps deps)
@@ -153,7 +165,9 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   if (is_new) NDP_TRY(node.takes_claims);
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
   if (is_new) NDP_TRY(dra::CheckOneReplica(claim, node.offered));
-  NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
+  if (is_new || !WasPreparedWithoutMps(claim, node.ledger)) {
+    NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
+  }
   if (is_new) NDP_TRY(dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims));
   if (is_new) {
     const ledger::DraEvictions evictions =
