@@ -47,6 +47,26 @@ def test_a_held_device_stays_in_the_slice_and_a_fault_evicts_its_claim(node, bef
     eventually(lambda: name not in dra.devices(), "the name has left the slice")
 
 
+def test_the_minimum_age_also_exempts_a_device_that_is_no_longer_configured(node):
+    def until_evicting(*names):
+        eventually(lambda: {name for name, taints in dra.taints().items() if "NoExecute" in str(taints)} == set(names),
+                   f"only {names} have NoExecute")
+
+    min_age = {"dra": {"evictMinAge": "10m"}}
+    shares = ["gpu-0-share-0", "gpu-0-share-1"]
+    dra = up(node)
+    dra.serve("--dra-evict", config=min_age)
+    assert isinstance(dra.prepare("a", "gpu-0"), list)
+    node.await_events()
+    node.write_config(sliced(2) | min_age)
+    until_taints(dra, dict.fromkeys(["gpu-0", *shares], HELD))
+    node.xid(0, 119)
+    until_evicting(*shares)
+    assert "xid=119:NoSchedule" in dra.taints()["gpu-0"]
+    node.write_config(sliced(2))
+    until_evicting("gpu-0", *shares)
+
+
 def test_a_monitor_may_get_a_held_device_but_does_not_keep_it_in_the_slice(node):
     dra = up(node)
     node.partition(0, "7g.80gb")
