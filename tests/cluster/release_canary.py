@@ -118,7 +118,7 @@ def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, a
         check_canary(cluster, admin)
         follow_twice(admin, "rollback nvdp", REVISION="1")
 
-    try_separate_release(cluster, admin, "| jq", "rollout undo", RELEASE)
+    try_separate_release(cluster, admin, "--type=merge", "rollout undo", RELEASE)
     admin.plan()
     assert "on 2 of 2 nodes" in follow(admin, "kubectl ndp check")
     admin.run("\n".join(admin.rollback).replace("REVISION", "1"))
@@ -127,7 +127,7 @@ def test_both_canaries_and_then_the_fleet_from_a_helm_release(second, cluster, a
 
 def test_a_canary_beside_a_plain_manifest(second, cluster, admin):
     cluster.api("POST", DAEMONSETS, plain_manifest(image_of_other_plugin(cluster, second)))
-    try_separate_release(cluster, admin, "| jq", "rollout undo", NVIDIAS)
+    try_separate_release(cluster, admin, "--type=merge", "rollout undo", NVIDIAS)
 
 
 def test_a_canary_beside_the_operator(second, cluster, admin):
