@@ -36,7 +36,7 @@ enable_testing()
 
 add_subdirectory(proto)
 add_subdirectory(src)
-foreach(dir sim testing/model bench fuzz)
+foreach(dir sim testing/model testing/outputs bench fuzz)
   add_subdirectory(${dir})
 endforeach()
 include(Package)

@@ -40,7 +40,7 @@ def batches() -> list[Batch]:
     subprocess.run(["cmake", "--preset", "tidy"], cwd=ROOT, stdout=subprocess.DEVNULL, check=True)
     subprocess.run(["cmake", "--build", BUILD, "--target", "ndp_proto_generate", "ndp_version"],
                    stdout=subprocess.DEVNULL, check=True)
-    left = files("src/**/*.cc", "sim/**/*.cc", "testing/model/*.cc", "fuzz/*.cc")
+    left = files("src/**/*.cc", "sim/**/*.cc", "testing/*/*.cc", "fuzz/*.cc")
     found = []
     for entry in json.loads((BUILD / "compile_commands.json").read_text()):
         file = pathlib.Path(entry["file"])
@@ -57,7 +57,7 @@ def batches() -> list[Batch]:
 
 def unused_headers() -> list[pathlib.Path]:
     """A header is checked with the sources that include it."""
-    code = files("src/**/*.cc", "sim/**/*.cc", "testing/model/*.cc", "fuzz/*.cc",
+    code = files("src/**/*.cc", "sim/**/*.cc", "testing/*/*.cc", "fuzz/*.cc",
                  "src/**/*.h", "sim/**/*.h", "testing/**/*.h")
     used = {name for file in code for name in re.findall('#include "(.*)"', file.read_text())}
     return sorted(file for file in code if file.suffix == ".h" and not any(file.match(name) for name in used))

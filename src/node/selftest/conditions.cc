@@ -17,7 +17,6 @@
 #include "store/file.h"
 
 namespace ndp::selftest {
-namespace {
 
 // Fences and changes that are under way are not faults.
 void AddConditions(const report::NodeReport& node, Checklist& list) {
@@ -38,6 +37,8 @@ void AddConditions(const report::NodeReport& node, Checklist& list) {
     list.Add({outcome, name, each.message, each.next_step.empty() ? kDoctorStep : each.next_step});
   }
 }
+
+namespace {
 
 // The file may be old, so these are only warnings.
 void CheckRememberedGpus(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,

@@ -9,6 +9,9 @@
 
 namespace ndp::selftest {
 
+// Adds a check for each condition of the report.
+void AddConditions(const report::NodeReport& node, Checklist& list);
+
 // Of the node's own plugin, if it runs. If not, `gpus` are compared with those that it has last
 // seen.
 void CheckNodePlugin(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,

@@ -19,10 +19,9 @@
 #include "report/json.h"
 
 namespace ndp::kubectl {
-namespace {
 
 // A pod is ready also if all its devices are Unhealthy, and the node's status may still be that of
-// the old plugin. So only the pod's report can tell. Empty if it can serve.
+// the old plugin. So only the pod's report can tell.
 std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions& options) {
   if (!node.driver.open) return "it cannot use the driver: " + node.driver.error;
   if (options.before_takeover && !node.uses_dra) {
@@ -65,8 +64,6 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
   }
   return obstacles.empty() ? "it offers no GPU" : obstacles.front()->message;
 }
-
-}  // namespace
 
 void CheckOptions::AddTo(args::Arguments& command) {
   command.Required("RELEASE", release, "the name of ndp's Helm release");

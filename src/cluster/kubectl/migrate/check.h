@@ -8,6 +8,7 @@
 #include "args/arguments.h"
 #include "base/result.h"
 #include "kubectl/print.h"
+#include "report/node_report.h"
 
 namespace ndp::kubectl {
 
@@ -21,6 +22,9 @@ struct CheckOptions {
   void AddTo(args::Arguments& command);
   Status Check();
 };
+
+// Empty if the node passes the check.
+std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions& options);
 
 // Returns the exit status.
 Result<int> CheckRelease(Cluster& cluster, const std::string& name_space,
