@@ -90,7 +90,7 @@ NodeReport ReportWith(const Condition& condition, bool degraded) {
 }
 
 char InStatus(const NodeReport& node) {
-  if (!node.summary.starts_with("2 GPUs, 2 healthy")) return 'b';
+  if (node.conditions[0].blocks && !node.summary.starts_with("2 GPUs, 2 healthy")) return 'b';
   if (node.summary.contains("GPU 0 is degraded")) return 'd';
   return node.summary == status::CountSentence(node) ? '-' : 'w';
 }
@@ -106,7 +106,7 @@ char InOverview(const NodeReport& node) {
   kubectl::PrintFleetJson(fleet, [&json](std::string_view text) { json += text; });
   const doc::Value row = doc::ParseJson(json).value().At("nodes").items().at(0);
   if (!row.TextAt("why").contains(kMessage)) return '-';
-  if (gpus.allocatable() < 2) return 'b';
+  if (node.conditions[0].blocks && gpus.allocatable() < 2) return 'b';
   return row.TextAt("degraded") == "0" ? 'w' : 'd';
 }
 
@@ -183,7 +183,7 @@ std::vector<Reason> AllReasons() {
   return all;
 }
 
-TEST(OutputsTest, EachConditionHasItsGoldenRow) {
+TEST(OutputsTest, TheViewsAgreeAndEachConditionHasItsGoldenRow) {
   std::map<std::string, std::string> alerts = AlertsOfChart();
   std::string table = kLegend;
   for (const bool blocks : {false, true}) {
@@ -193,6 +193,8 @@ TEST(OutputsTest, EachConditionHasItsGoldenRow) {
     for (const Reason& reason : AllReasons()) {
       const std::string& alert = alerts[reason.name()];
       auto cells = CellsOf(reason, blocks, alert == "NdpGpuDegraded");
+      EXPECT_EQ(cells["overview"], cells["status"]) << reason;
+      EXPECT_EQ(cells["why"], cells["status"]) << reason;
       table += fmt::format("{:24}", reason.name());
       for (const Output& output : kOutputs) table += fmt::format("{:9}", cells[output.name]);
       table += (alert.empty() ? "-" : alert) + "\n";
@@ -201,6 +203,36 @@ TEST(OutputsTest, EachConditionHasItsGoldenRow) {
   const std::string golden = NDP_SOURCE_DIR "/tests/golden/conditions.txt";
   if (std::getenv("NDP_UPDATE_GOLDEN") != nullptr) std::ofstream(golden) << table;
   EXPECT_EQ(TextOfFile(golden), table);
+}
+
+TEST(OutputsTest, TheAlertsAreThoseOfTheCatalogue) {
+  std::map<std::string, std::string> alerts;
+  for (const Reason& reason : AllReasons()) {
+    if (!reason.properties().alert.empty()) alerts[reason.name()] = reason.properties().alert;
+  }
+  EXPECT_EQ(AlertsOfChart(), alerts);
+}
+
+TEST(OutputsTest, AConfigurationThatOnlyWaitsIsANote) {
+  const NodeReport node = ReportWith(
+      {.reason = Reason::kConfigWarning, .message = kMessage, .remedy = Remedy::kWait}, false);
+  for (const Output& output : kOutputs) EXPECT_EQ(output.letter(node), '-') << output.name;
+}
+
+TEST(OutputsTest, TheCatalogueSuppliesAMissingNextStep) {
+  Condition condition{.target = {.gpu = "GPU-1"}, .reason = Reason::kRowRemapPending};
+  const NodeReport node = ReportWith(condition, false);
+  EXPECT_EQ(node.conditions[0].next_step, "reset the GPU: ndp reset 1");
+  EXPECT_EQ(node.summary, "2 GPUs, 2 healthy, 1 free. A row remapping needs a reset (GPU 1).");
+  condition.next_step = "its own";
+  EXPECT_EQ(ReportWith(condition, false).conditions[0].next_step, "its own");
+}
+
+TEST(OutputsTest, OneSilentGpuIsNotAFailureOfTheDriver) {
+  const Condition silent{
+      .target = {.gpu = "GPU-1"}, .reason = Reason::kDriverUnavailable, .blocks = true};
+  EXPECT_EQ(ReportWith(silent, false).summary,
+            "2 GPUs, 1 healthy, 0 free. GPU 1 is waiting for the driver.");
 }
 
 }  // namespace

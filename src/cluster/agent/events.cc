@@ -23,10 +23,17 @@ constexpr Duration kEventLife = std::chrono::hours(1);
 constexpr std::size_t kMostConfigWarnings = 5;
 
 bool IsWorthAnEvent(const report::ConditionReport& condition) {
-  // It is sent once, so not before the names of the pods are known.
-  if (condition.reason == Reason::kMigChangePending) return !condition.pod_names.empty();
-  if (condition.reason == Reason::kConfigWarning) return condition.remedy != Remedy::kWait;
-  return condition.is_fault() || condition.reason.properties().always_an_event;
+  switch (condition.reason.properties().event) {
+    case EventRule::kIfFault:
+      break;
+    case EventRule::kAlways:
+      return true;
+    case EventRule::kIfLasting:
+      return condition.remedy != Remedy::kWait;
+    case EventRule::kWithPodNames:
+      return !condition.pod_names.empty();
+  }
+  return condition.is_fault();
 }
 
 void AddToEvents(const report::ConditionReport& condition, FaultEvent about,

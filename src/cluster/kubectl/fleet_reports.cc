@@ -24,8 +24,8 @@ void DropOldNames(const report::NodeReport& said, NodeGpus& node) {
 
 // The first that does not end by itself.
 std::string ConfigWarningOf(const report::NodeReport& said) {
-  const auto lasts = [](const Condition& each) {
-    return each.reason == Reason::kConfigWarning && each.remedy != Remedy::kWait;
+  const auto lasts = [&said](const Condition& each) {
+    return each.reason == Reason::kConfigWarning && report::ImpactOf(each, said) != Impact::kNote;
   };
   const auto count = std::ranges::count_if(said.conditions, lasts);
   if (count == 0) return "";
@@ -107,6 +107,7 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
   } else if (const auto* driver = said.FindCondition(Reason::kDriverUnavailable);
              driver != nullptr && said.gpus.empty()) {
     parts.push_back(driver->message + ". Next step: " + driver->next_step);
+    shown.insert(driver->reason.name());
   } else if (view.worst() <= Impact::kFenced &&
              !view.findings.front().reason.properties().hinders_api) {
     summary = said.summary;
@@ -122,11 +123,12 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
   }
   for (const NodeFinding& each : view.findings) {
     const ReasonProperties& reason = each.reason.properties();
-    const bool warns = each.impact == Impact::kDegraded || each.impact == Impact::kWarning ||
-                       reason.troubles_node || reason.hinders_api;
-    if (!warns) continue;
+    if (!report::NeedsMention(each.reason, each.impact) && !reason.hinders_api) continue;
+    if (each.reason == Reason::kConfigWarning) continue;  // see ConfigWarningOf
     if (shown.contains(each.reason.name())) {
-      if (each.impact == Impact::kWarning) parts.push_back(each.Message());  // the summary omits it
+      // The summary does not have the message of a warning.
+      if (each.impact == Impact::kWarning && !Join(parts, "; ").contains(each.Message()))
+        parts.push_back(each.Message());
       continue;
     }
     shown.insert(each.reason.name());

@@ -15,33 +15,20 @@ namespace ndp::kubectl {
 namespace {
 
 using report::ConditionReport;
-
-Impact ImpactOf(const ConditionReport& condition, const report::NodeReport& node) {
-  const ReasonProperties& reason = condition.reason.properties();
-  if (condition.blocks) {
-    if (condition.cause == Cause::kOperator) return Impact::kFenced;
-    if (condition.cause == Cause::kFault) return Impact::kBroken;
-    if (condition.awaits_pods || reason.waits_for_pods) return Impact::kHeld;
-    return condition.remedy == Remedy::kWait ? Impact::kChanging : Impact::kBroken;
-  }
-  const auto gpu = std::ranges::find(node.gpus, condition.target.gpu, &report::GpuReport::uuid);
-  if (reason.degrades && gpu != node.gpus.end() && gpu->degraded) return Impact::kDegraded;
-  const bool warns = reason.degrades || reason.troubles_node || reason.hinders_api ||
-                     (reason.always_an_event && !condition.target.gpu.empty());
-  return warns ? Impact::kWarning : Impact::kNote;
-}
+using report::ImpactOf;
 
 // Nullopt if the condition is not about a GPU of the pod.
 std::optional<Impact> ImpactOnPod(const ConditionReport& condition, const report::NodeReport& node,
                                   const doc::Value& pod) {
   if (IsAmong(pod, condition.pods)) return ImpactOf(condition, node);
   const Target& target = condition.target;
-  if (target == Target{} && !condition.blocks && !condition.reason.properties().degrades)
-    return std::nullopt;
+  if (target == Target{} && ImpactOf(condition, node) == Impact::kNote) return std::nullopt;
+  // No GPU is advertised under a name that another plugin has taken.
+  const bool is_requested = !condition.blocks && RequestOf(pod).contains(target.resource);
   const auto is_its_gpu = [&](const report::GpuReport& gpu) {
-    const bool is_target = target.gpu.empty()
-                               ? target.resource.empty() || gpu.offered.contains(target.resource)
-                               : target.gpu == gpu.uuid;
+    const bool is_target = target.gpu.empty() ? target.resource.empty() || is_requested ||
+                                                    gpu.offered.contains(target.resource)
+                                              : target.gpu == gpu.uuid;
     return is_target && HoldsGpu(pod, gpu);
   };
   if (std::ranges::none_of(node.gpus, is_its_gpu)) return std::nullopt;
@@ -62,6 +49,7 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
                       .reason = condition.reason,
                       .remedy = condition.remedy,
                       .harms_pods = impact == Impact::kBroken && condition.is_fault(),
+                      .is_of_node = condition.target == Target{},
                       .messages = {condition.message},
                       .next_step = report::NextStepOf(node, condition)};
   auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {

@@ -1,4 +1,4 @@
-// Classifies what a node reports. The overview, `why` and `top` print this view, and do not
+// Groups what a node reports. The overview, `why` and `top` print this view, and do not
 // interpret conditions themselves. Pure, any thread.
 #pragma once
 
@@ -11,20 +11,13 @@
 #include <vector>
 
 #include "doc/value.h"
+#include "report/impact.h"
 #include "report/node_report.h"
 
 namespace ndp::kubectl {
 
-// What a condition means for its devices. The worst comes first. Up to kHeld, they are Unhealthy.
-enum class Impact {
-  kBroken,
-  kFenced,
-  kChanging,  // they wait for a change that no pod is known to hold up
-  kHeld,      // they wait for pods to terminate
-  kDegraded,  // they work, but worse than they should
-  kWarning,   // they work, but need an administrator's attention
-  kNote,      // only worth showing for a single pod
-};
+using report::Impact;
+
 // "broken", "fenced", "waiting", "degraded" or "warning"; empty for kNote.
 std::string_view NameOf(Impact impact);
 
@@ -34,6 +27,7 @@ struct NodeFinding {
   Reason reason;
   Remedy remedy = Remedy::kNone;
   bool harms_pods = false;  // otherwise it at most keeps new pods off the devices
+  bool is_of_node = false;  // its target is neither a GPU nor a resource
   std::set<unsigned> gpus;
   std::set<std::string> resources;    // empty: all
   std::vector<std::string> messages;  // several only for a wait, whose messages name its pods

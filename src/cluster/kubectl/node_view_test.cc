@@ -174,12 +174,13 @@ TEST_P(NodeViewTest, AConditionThatDoesNotBlockIsNeverBroken) {
   for (const Condition& each : OfEachReason()) {
     SCOPED_TRACE(each.reason.name());
     const ReasonProperties& reason = each.reason.properties();
-    const Shown shown = Show({each}, reason.degrades);
-    EXPECT_EQ(Counts(shown), reason.degrades ? "0 0 0 1" : "0 0 0 0");
+    const bool degrades = reason.severity == Severity::kDegraded;
+    const Shown shown = Show({each}, degrades);
+    EXPECT_EQ(Counts(shown), degrades ? "0 0 0 1" : "0 0 0 0");
     EXPECT_THAT(shown.status, HasSubstr(each.next_step));
     EXPECT_THAT(shown.why, HasSubstr(each.next_step));
-    if (reason.degrades) ExpectEverywhere(shown, "is degraded");
-    if (reason.degrades || reason.troubles_node || reason.hinders_api || reason.always_an_event)
+    if (degrades) ExpectEverywhere(shown, "is degraded");
+    if (reason.severity != Severity::kNote && each.reason != Reason::kConfigWarning)
       ExpectEverywhere(shown, each.next_step);
   }
 }

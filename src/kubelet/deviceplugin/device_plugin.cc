@@ -34,8 +34,7 @@ void CheckSocketDirectory(const Inputs& in, std::vector<Condition>& conditions) 
   conditions.push_back(
       {.reason = Reason::kSocketDirectoryMissing,
        .message = fmt::format("the kubelet's directory {} is {}; waiting", directory,
-                              error ? error.message() : "not a directory"),
-       .next_step = "start the kubelet, and mount its device-plugins directory"});
+                              error ? error.message() : "not a directory")});
 }
 
 }  // namespace
@@ -223,8 +222,7 @@ void DevicePlugin::CheckSecondPlugins(const Inputs& in, std::vector<Condition>& 
          .reason = Reason::kSecondPlugin,
          .message = fmt::format("another device plugin serves {} too, at {}; the kubelet may use "
                                 "either, so fences and faults may not keep pods off a GPU",
-                                resource.name, socket),
-         .next_step = "remove that plugin, or keep ndp off this node; none during a migration"});
+                                resource.name, socket)});
   }
 }
 

@@ -51,6 +51,7 @@ void Conditions::Report(ConditionSource source, std::vector<Condition> all) {
   for (Condition& now : all) {
     const auto same =
         std::ranges::find_if(before, [&](const Condition& old) { return SameCondition(old, now); });
+    if (now.next_step.empty()) now.next_step = now.reason.properties().next_step;
     if (!now.since) now.since = same != before.end() ? same->since : clock_.Wall();
     // Also if a warning has begun to block.
     if (logs_ && (same == before.end() || same->blocks != now.blocks)) LogStart(now);

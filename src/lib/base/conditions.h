@@ -53,7 +53,7 @@ struct Condition {
   Target target;
   Reason reason;
   std::string message;    // for people
-  std::string next_step;  // what to do about it; may be empty
+  std::string next_step;  // what to do about it; default: that of the reason
   bool blocks = false;    // devices that it overlaps are Unhealthy
   Cause cause = Cause::kFault;
   Remedy remedy = Remedy::kNone;

@@ -1,4 +1,4 @@
-// The sources and reasons of conditions. reasons.cc has the table of their names and properties.
+// The sources and reasons of conditions. reasons.cc has the catalogue, with a row for each reason.
 // The names are released: docs/reference/conditions.md lists them. Pure, any thread.
 #pragma once
 
@@ -37,19 +37,42 @@ enum class ConditionSource {
 // In the order of the enum.
 std::span<const std::string_view> ConditionSourceNames();
 
+// How serious a condition is while it does not block. report::ImpactOf applies it.
+enum class Severity {
+  kUnstated,  // a row with this does not compile
+  kNote,      // only listed among the details
+  kWarning,   // in the headline of the status, in the overview and in the answer of `why`
+  kDegraded,  // the same, and the GPU works worse than it should
+  kFailure,   // a warning that also makes the status page red and `ndp doctor` fail
+};
+
+// When the agent sends a Kubernetes event.
+enum class EventRule {
+  kIfFault,  // see Condition::is_fault
+  kAlways,
+  kIfLasting,     // unless it clears by itself; it is then only a note in all other outputs too
+  kWithPodNames,  // an event is sent once, so not before the names of the pods are known
+};
+
 struct ReasonProperties {
   std::string_view name;
+  Severity severity = Severity::kUnstated;
+  std::string_view headline;   // a sentence without its full stop
+  std::string_view next_step;  // of a condition whose source has no more specific one
+  EventRule event = EventRule::kIfFault;
+  std::string_view alert;         // the rule in the chart's alerts.yaml that names this reason
   std::optional<GpuState> state;  // of a GPU that it blocks; if not set, the remedy decides
   bool usual_at_boot = false;     // a node that is booting has it for a while
   bool outlasts_reset = false;    // it ends only some time after a good reset
-  bool always_an_event = false;   // also if it is not a fault of a device
   // A fault of the machine, which no setting and no operator causes. Only these can have a node
   // replaced, and only if they block and their remedy is a reset or more.
   bool of_hardware = false;
-  bool degrades = false;        // if it does not block, the GPU works, but worse than it should
   bool waits_for_pods = false;  // it lasts at least until the pods on its devices have terminated
   bool hinders_api = false;     // the node does not serve through the API that it was asked for
-  bool troubles_node = false;   // the node needs attention even if all its devices are Healthy
+  bool troubles_node =
+      false;  // it is about the node's setup, so it has its headline if it blocks too
+  bool affects_all_gpus = false;  // it comes before the faults of single GPUs
+  bool counts_events = false;     // Condition::count is the number of failures, and not of polls
 };
 
 // An enum whose values can also be an XID with its number, or a name that another release has

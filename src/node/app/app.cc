@@ -214,8 +214,7 @@ std::vector<Condition> App::ProgramConditions() const {
   if (!directories_.trouble().empty()) {
     conditions.push_back(
         {.reason = Reason::kDirectoriesPolled,
-         .message = "directories cannot be watched, only polled: " + directories_.trouble(),
-         .next_step = "raise fs.inotify.max_user_instances and max_user_watches"});
+         .message = "directories cannot be watched, only polled: " + directories_.trouble()});
   }
   return conditions;
 }

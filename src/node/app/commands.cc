@@ -58,8 +58,7 @@ std::vector<Condition> Commands::conditions() const {
   if (!error_.empty()) {
     conditions.push_back(
         {.reason = Reason::kNoControlSocket,
-         .message = "commands such as `ndp status` cannot reach this instance: " + error_,
-         .next_step = "make the kubelet's device-plugins directory writable"});
+         .message = "commands such as `ndp status` cannot reach this instance: " + error_});
   }
   return conditions;
 }

@@ -134,16 +134,12 @@ void Reporter::Poll() {
 std::vector<Condition> Reporter::conditions() const {
   std::vector<Condition> conditions;
   if (!web_error_.empty()) {
-    conditions.push_back({.reason = Reason::kListenFailed,
-                          .message = web_error_,
-                          .next_step = "free the address, or change --listen-address"});
+    conditions.push_back({.reason = Reason::kListenFailed, .message = web_error_});
   }
   if (!node_file_error_.empty()) {
     conditions.push_back(
         {.reason = Reason::kNodeFileNotWritten,
-         .message = "the cluster gets no labels or events from this node: " + node_file_error_,
-         .next_step = "free the node's disk, make the directory --agent-dir writable, or leave the "
-                      "option out"});
+         .message = "the cluster gets no labels or events from this node: " + node_file_error_});
   }
   return conditions;
 }

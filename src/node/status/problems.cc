@@ -52,7 +52,9 @@ void AddPods(const NodeReport& node, const ConditionReport& condition, Problem::
     line.awaits_pods = true;
     if (std::ranges::count(line.pods, pod) == 0) line.pods.push_back(pod);
   }
-  if (!condition.next_step.contains("pod")) return;
+  // A fence, and whatever clears by itself, leaves the pods alone.
+  const bool hits_pods = condition.cause == Cause::kFault && condition.remedy != Remedy::kWait;
+  if (!hits_pods && !condition.reason.properties().waits_for_pods) return;
   for (const std::string& uid : condition.pods) {
     const auto named = condition.pod_names.find(uid);
     const std::string& name = named == condition.pod_names.end() ? uid : named->second;

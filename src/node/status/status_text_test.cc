@@ -46,7 +46,7 @@ TEST(SummaryTest, SaysIfTheNodeDoesNotDoWhatIsConfigured) {
     "gpus": [{"index": 0, "state": "available"}], "resources": [{"healthy": 1}],
     "conditions": [{"reason": "MemoryLimitNotEnforced"}, {"reason": "MigLayoutRefused"}]})");
   EXPECT_EQ(Summary(node),
-            "1 GPU, 1 healthy, 1 free. The MIG layout is refused. Memory limits are not enforced.");
+            "1 GPU, 1 healthy, 1 free. Memory limits are not enforced. The MIG layout is refused.");
   EXPECT_EQ(NodeTone(node), Tone::kWarn);
 }
 

@@ -7,35 +7,10 @@
 #include <map>
 
 #include "base/text.h"
+#include "report/impact.h"
 
 namespace ndp::status {
 namespace {
-
-// Conditions that block no device, but that the headline must not leave out.
-struct NodeNotice {
-  Reason::Id reason;
-  std::string_view text;
-  Tone tone;
-};
-constexpr NodeNotice kNodeNotices[] = {
-    {Reason::kOtherPlugin, "Another GPU plugin runs on this node.", Tone::kWarn},
-    {Reason::kSecondPlugin, "Another GPU plugin runs on this node, so fences may not hold.",
-     Tone::kWarn},
-    {Reason::kRuntimeNotSetUp, "The container runtime does not give every pod its GPU.",
-     Tone::kBad},
-    {Reason::kLegacyHookFails, "NVIDIA's runtime starts no GPU pod beside a lost GPU.", Tone::kBad},
-    {Reason::kHostPathMissing, "The node lacks files that pods need.", Tone::kBad},
-    {Reason::kDraUnavailable, "DRA cannot be used.", Tone::kWarn},
-    {Reason::kNoCdiInRuntime, "DRA needs CDI in the container runtime.", Tone::kWarn},
-    {Reason::kSlicesNotPublished, "The scheduler does not have the present devices.", Tone::kBad},
-    {Reason::kConfigInvalid, "The configuration is invalid.", Tone::kBad},
-    {Reason::kMigModeIgnored, "GPUs in MIG mode are offered whole, and pods cannot use them.",
-     Tone::kBad},
-    {Reason::kMigLayoutRefused, "The MIG layout is refused.", Tone::kWarn},
-    {Reason::kMigManagerRuns, "The MIG layout is left to NVIDIA's MIG manager.", Tone::kWarn},
-    {Reason::kMemoryLimitNotEnforced, "Memory limits are not enforced.", Tone::kWarn},
-    {Reason::kNoMemoryShares, "The cluster cannot share GPUs by memory.", Tone::kWarn},
-    {Reason::kMpsLimitRefused, "MPS has refused a limit.", Tone::kWarn}};
 
 // The worst first. Ranks leave gaps for what is not the state of a GPU.
 constexpr GpuState kWorstFirst[] = {
@@ -103,6 +78,57 @@ void AddGpuFindings(const NodeReport& node, std::vector<Finding>& findings) {
   }
 }
 
+bool IsFailure(const Condition& condition) {
+  return condition.reason.properties().severity == Severity::kFailure;
+}
+
+// A GPU can wait for the driver while the others work.
+bool DriverIsUnusable(const NodeReport& node) {
+  return !node.driver.error.empty() ||
+         std::ranges::any_of(node.conditions, [](const Condition& each) {
+           return each.reason == Reason::kDriverUnavailable && each.target.gpu.empty();
+         });
+}
+
+// Whether the sentence about the driver, or about the state of its GPU, stands for the condition.
+bool HasOtherFinding(const Condition& condition, const NodeReport& node) {
+  const Reason& reason = condition.reason;
+  if (reason == Reason::kDriverUnavailable && DriverIsUnusable(node)) return true;
+  if (reason == Reason::kPartlyObserved && node.observer) return true;
+  if (reason == Reason::kMigModeIgnored) return condition.blocks;  // then no pod gets the GPU
+  if (reason.properties().troubles_node) return false;
+  const auto gpu = std::ranges::find(node.gpus, condition.target.gpu, &GpuReport::uuid);
+  if (gpu == node.gpus.end())
+    return std::ranges::count(UnlistedGpus(node), condition.target.gpu) > 0;
+  return report::InfoOf(gpu->state).tone == Tone::kBad || (gpu->faulty && !gpu->fenced) ||
+         report::ImpactOf(condition, node) == report::Impact::kDegraded;
+}
+
+// One sentence for each reason.
+void AddHeadlines(const NodeReport& node, std::vector<Finding>& findings) {
+  std::map<Reason::Id, std::vector<const ConditionReport*>> by_reason;
+  for (const ConditionReport& each : node.conditions) {
+    if (report::NeedsMention(each.reason, report::ImpactOf(each, node)) &&
+        !HasOtherFinding(each, node))
+      by_reason[each.reason.id()].push_back(&each);
+  }
+  for (const auto& [id, conditions] : by_reason) {
+    const Condition& first = *conditions.front();
+    const ReasonProperties& reason = first.reason.properties();
+    std::vector<std::string> gpus;
+    for (const ConditionReport* each : conditions) {
+      if (!each->index || reason.troubles_node) continue;
+      const std::string name = GpuName(node, *each->index, each->target.gpu);
+      if (std::ranges::count(gpus, name) == 0) gpus.push_back(name);
+    }
+    const std::string brief = fmt::format("{}.", reason.headline);
+    const std::string text =
+        gpus.empty() ? brief : fmt::format("{} ({}).", reason.headline, GpusText(gpus));
+    findings.push_back({text, gpus.size() > 1 ? brief : text, RankOf(first),
+                        IsFailure(first) || reason.affects_all_gpus ? Tone::kBad : Tone::kWarn});
+  }
+}
+
 }  // namespace
 
 int RankOf(const GpuReport& gpu) {
@@ -114,13 +140,11 @@ int RankOf(const Condition& condition) {
   const Reason& reason = condition.reason;
   if (reason == Reason::kFenced) return RankOfState(GpuState::kFenced);
   if (reason == Reason::kGpuMissing) return RankOfState(GpuState::kMissing);
-  if (reason == Reason::kSlicesNotPublished || reason == Reason::kNvSwitchError ||
+  if (reason.properties().affects_all_gpus ||
       (condition.is_fault() && condition.target == Target{})) {
     return kStopsAllGpus;
   }
-  const auto* notice = std::ranges::find(kNodeNotices, reason.id(), &NodeNotice::reason);
-  const bool bad = notice != std::end(kNodeNotices) && notice->tone == Tone::kBad;
-  return bad || condition.is_fault() ? kNodeFailure : kNodeWarning;
+  return IsFailure(condition) || condition.is_fault() ? kNodeFailure : kNodeWarning;
 }
 
 std::string CountSentence(const NodeReport& node) {
@@ -170,9 +194,9 @@ std::vector<Finding> Findings(const NodeReport& node) {
   if (!driver.released_since.empty()) {
     add(fmt::format("The driver is released until {}.", ReleaseEnd(driver)), kNodeFailure,
         Tone::kWarn);
-  } else if (!driver.cpu_node &&
-             (!driver.error.empty() || node.HasCondition(Reason::kDriverUnavailable))) {
-    add("The driver cannot be used.", kStopsAllGpus, Tone::kBad);
+  } else if (!driver.cpu_node && DriverIsUnusable(node)) {
+    add(fmt::format("{}.", Reason(Reason::kDriverUnavailable).properties().headline), kStopsAllGpus,
+        Tone::kBad);
   }
   for (const report::ResourceReport& resource : node.resources) {
     if (resource.registration.registered != false) continue;
@@ -181,22 +205,8 @@ std::vector<Finding> Findings(const NodeReport& node) {
         kStopsAllGpus, Tone::kBad);
     if (node.uses_dra) break;
   }
-  if (node.HasCondition(Reason::kNvSwitchError)) {
-    add("An NVSwitch had a fatal error.", kStopsAllGpus, Tone::kBad);
-  }
   AddGpuFindings(node, findings);
-  for (const NodeNotice& each : kNodeNotices) {
-    if (const Condition* condition = node.FindCondition(each.reason)) {
-      // A GPU that it blocks is not offered, and has its own finding.
-      const auto is_offered = [&each](const Condition& other) {
-        return other.reason == each.reason && !other.blocks;
-      };
-      if (each.reason == Reason::kMigModeIgnored &&
-          std::ranges::none_of(node.conditions, is_offered))
-        continue;
-      add(std::string(each.text), RankOf(*condition), each.tone);
-    }
-  }
+  AddHeadlines(node, findings);
   std::ranges::stable_sort(findings, {}, &Finding::rank);
   return findings;
 }
@@ -208,20 +218,16 @@ std::string Summary(const NodeReport& node) {
 }
 
 Tone NodeTone(const NodeReport& node) {
-  if (node.HasCondition(Reason::kDriverUnavailable)) return Tone::kBad;
   bool has_healthy = node.observer && !node.gpus.empty();  // an observer has no resources
   for (const report::ResourceReport& resource : node.resources) {
     if (resource.registration.registered == false) return Tone::kBad;
     has_healthy = has_healthy || resource.healthy != 0;
   }
-  if (!has_healthy || node.HasCondition(Reason::kGpuMissing)) return Tone::kBad;
-  bool warn = !node.driver.released_since.empty() || node.HasCondition(Reason::kNvSwitchError) ||
-              node.HasCondition(Reason::kPartlyObserved);
-  for (const NodeNotice& each : kNodeNotices) {
-    if (!node.HasCondition(each.reason)) continue;
-    if (each.tone == Tone::kBad) return Tone::kBad;
-    warn = true;
-  }
+  if (!has_healthy || std::ranges::any_of(node.conditions, IsFailure)) return Tone::kBad;
+  bool warn = !node.driver.released_since.empty() ||
+              std::ranges::any_of(node.conditions, [&node](const Condition& each) {
+                return report::NeedsMention(each.reason, report::ImpactOf(each, node));
+              });
   for (const GpuReport& gpu : AllGpus(node)) {
     if (report::InfoOf(gpu.state).tone == Tone::kBad) return Tone::kBad;
     warn = warn || (ToneOf(gpu) != Tone::kGood && gpu.state != GpuState::kExcluded);

@@ -175,7 +175,6 @@ void Monitors::StepPause(const Facts& facts, bool needed, Actions& actions) {
   // Another message would give the condition a new start, and so the agent a new deadline.
   actions.conditions.push_back({.reason = Reason::kMonitorsPaused,
                                 .message = "monitoring is paused for the change of a GPU",
-                                .next_step = "none: ndp lets it return",
                                 .cause = Cause::kTransition,
                                 .remedy = Remedy::kWait});
   actions.WakeAt(facts.now + kFastScans);

@@ -141,7 +141,6 @@ struct GpuReport {
 
   // "needs a reset", "Unhealthy (ComputeProhibited)"
   std::string StateText() const;
-  bool only_degraded() const { return degraded && state == GpuState::kAvailable; }
 };
 
 struct UnreadableReport {

@@ -141,7 +141,7 @@ Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
   } else if (worst.impact == Impact::kBroken) {
     state = "and keeps its GPU, which is Unhealthy for new pods";
   } else if (worst.impact == Impact::kWarning) {
-    state = "but its GPU has a warning";
+    state = worst.is_of_node ? "but the node has a warning" : "but its GPU has a warning";
   }
   return {.text = fmt::format("it runs on node {}, {}", NodeOf(facts.pod), state),
           .next_step = TakeStep(view)};

@@ -148,6 +148,17 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   }
   const bool may_lack_driver = ExplainDelivery(facts, answer);
   if (view.worst() == Impact::kNote) return answer;
+  // What the node lacks for this pod is more specific than the node's warning about it.
+  if (view.worst() == Impact::kWarning && view.findings.front().is_of_node && plugin->device_list) {
+    const auto& needs = plugin->device_list->needs;
+    const auto lack =
+        std::ranges::find_if(needs, [](const auto& each) { return each.met == false; });
+    if (lack != needs.end()) {
+      std::erase_if(view.findings,
+                    [&](const NodeFinding& each) { return each.messages.front() == lack->text; });
+      return answer;
+    }
+  }
   Answer found = RunsWithFinding(facts, view);
   found.details = answer.details;
   if (may_lack_driver)
