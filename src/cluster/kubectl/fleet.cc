@@ -182,10 +182,17 @@ void ForEachRow(const Fleet& fleet, bool all,
   }
 }
 
+// A wait is no problem while the node can take pods, unless its pods have outdated devices.
+bool HasProblem(const NodeGpus& node) {
+  return node.needs_attention() || node.allocatable() == 0 || !node.config_warning.empty() ||
+         std::ranges::count(node.reported_waits, Reason(Reason::kOutdatedAllocation),
+                            &NodeFinding::reason) > 0;
+}
+
 std::string Summary(const Fleet& fleet) {
   Totals sum;
   for (const NodeGpus& node : fleet.nodes) sum.Add(node);
-  const auto attention = std::ranges::count_if(fleet.nodes, &NodeGpus::needs_attention);
+  const auto attention = std::ranges::count_if(fleet.nodes, HasProblem);
   std::string text = fmt::format(
       "GPU nodes: {}, {}. Devices: {} allocatable", sum.nodes,
       attention == 0 ? "all healthy" : fmt::format("{} with problems", attention), sum.allocatable);

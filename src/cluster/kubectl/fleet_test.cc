@@ -116,6 +116,16 @@ TEST(Fleet, JsonIsIndentedAsOneDocument) {
   }
 }
 
+TEST(Fleet, ANodeIsNotHealthyIfAllItsDevicesWaitOrItsPodsAreOutdated) {
+  Fleet fleet;
+  fleet.nodes.emplace_back(Node("all", 8, 0)).reported = ReportedCounts{.held = 8};
+  fleet.nodes.emplace_back(Node("one", 8, 7)).reported = ReportedCounts{.held = 1};
+  EXPECT_THAT(FleetText(fleet, false, 100), testing::StartsWith("GPU nodes: 2, 1 with problems."));
+  fleet.nodes[1].reported_waits = {
+      {.impact = Impact::kHeld, .reason = Reason::kOutdatedAllocation, .messages = {"outdated"}}};
+  EXPECT_THAT(FleetText(fleet, false, 100), testing::StartsWith("GPU nodes: 2, 2 with problems."));
+}
+
 TEST(Fleet, HealthyNodesAreSummedByApiUnlessTheyWaitForPods) {
   Fleet fleet;
   fleet.nodes.assign(40, Node("n", 8, 8));

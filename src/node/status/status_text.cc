@@ -224,7 +224,8 @@ class TextWriter {
         } else if (const auto instance = condition.target.gpu_instance) {
           text += fmt::format(", GPU instance {}", *instance);
         }
-        if (condition.count != 1) text += fmt::format(", {} times", condition.count);
+        if (condition.count != 1 && condition.reason.properties().counts_events)
+          text += fmt::format(", {} times", condition.count);
         if (condition.since) text += ", " + Ago(node_, report::TimeOf(condition.since));
         Add(text + ")", 2);
         if (!line.step.empty()) AddStep(line.step);
