@@ -102,7 +102,7 @@ def plugin_status(node: int, is_broken: bool) -> dict[str, object]:
             for i in range(GPUS_PER_NODE)]
     fault = {"reason": "Xid48", "gpu": gpus[0]["uuid"], "index": 0, "blocks": True,
              "message": "XID 48: double bit ECC error",
-             "nextStep": f"end its pods and reset the GPU: ndp reset {gpus[0]['uuid']}; if that is not possible, "
+             "nextStep": f"delete its pods, then reset the GPU: ndp reset {gpus[0]['uuid']}; if that is not possible, "
                          "drain and reboot the node"}
     return {"summary": "8 GPUs, 7 healthy, 7 free. GPU 0 needs a reset." if is_broken else "8 GPUs, 8 healthy, 8 free.",
             "gpus": gpus, "conditions": [fault] if is_broken else [],

@@ -8,9 +8,8 @@ namespace {
 constexpr const char* kDrainAndReboot = "drain and reboot the node";
 
 Advice ResetAdvice(const std::string& gpu) {
-  return {Remedy::kReset,
-          fmt::format("end its pods and reset the GPU: ndp reset {}; if that is not possible, {}",
-                      gpu, kDrainAndReboot)};
+  return {Remedy::kReset, fmt::format("reset the GPU: ndp reset {}; if that is not possible, {}",
+                                      gpu, kDrainAndReboot)};
 }
 
 Advice ActionAdvice(int action, const std::string& gpu) {
@@ -22,7 +21,7 @@ Advice ActionAdvice(int action, const std::string& gpu) {
     case 7:
       return {Remedy::kReboot, kDrainAndReboot};
     case 3:
-      return {Remedy::kNone, "end the applications that use peer-to-peer traffic with this GPU"};
+      return {Remedy::kNone, "stop the applications that use peer-to-peer traffic with this GPU"};
     case 6:
       return {Remedy::kBusReset, "reset the PCI bus of the GPU, or reboot the node"};
     default:

@@ -105,7 +105,7 @@ void JudgeQueries(const ProbeResult& probe, const ProbeContext& context, Judgeme
   if (context.blame_gpu) {
     result.bad.push_back({Check::kAnswers, Reason::kDriverError,
                           "queries of the GPU keep failing, such as " + example,
-                          "look for NVRM messages in the kernel log; end its pods and run: ndp "
+                          "look for NVRM messages in the kernel log; then reset the GPU: ndp "
                           "reset <GPU>; if that does not help, reboot the node"});
   } else {
     result.warnings.push_back({Check::kAnswers, Reason::kDriverError,

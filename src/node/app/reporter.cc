@@ -16,6 +16,7 @@
 #include "ledger/evictions.h"
 #include "ledger/young_claims.h"
 #include "os/file.h"
+#include "report/awaited_pods.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
 #include "report/plugin_state.h"
@@ -233,6 +234,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
       return each.source != ConditionSource::kDriver && each.source != ConditionSource::kProgram;
     });
   }
+  report::AddStepsForPods(out);
   out.labels = labels_;
   out.mig_layout = deps_.mig_layouts.status();
   if (out.mig_layout && settings().mig.from_label && !labels_.empty()) {

@@ -418,19 +418,19 @@ void MigLayouts::AddFailure(const GpuPlan& plan, const Failure& failure, Pass& p
 }
 
 Job MigLayouts::JobFor(const GpuPlan& plan, const Pass& pass) const {
-  return {.id = fmt::format("mig {} {}", plan.gpu.uuid, plan.Text()),
-          .gpu = plan.gpu.uuid,
-          .targets = plan.StepTargets(),
-          .reason = Reason::kMigChangePending,
-          .what = pass.What(),
-          .next_step = pass.NextStep(
-              "end or delete the pods that hold these devices, if any; a layout evicts no pod"),
-          .step_for_pods = pass.restores ? "" : report::kAwaitPodsStep,
-          .limit = std::max(pass.facts.settings.health.watchdog, kShortestStepLimit),
-          // A session that stays open would keep showing destroyed instances.
-          .needs_closed_driver = !plan.changes.destroy.empty() || StepResetsGpu(plan),
-          .resets_gpu = StepResetsGpu(plan),
-          .work = std::make_shared<const GpuPlan>(plan)};
+  return {
+      .id = fmt::format("mig {} {}", plan.gpu.uuid, plan.Text()),
+      .gpu = plan.gpu.uuid,
+      .targets = plan.StepTargets(),
+      .reason = Reason::kMigChangePending,
+      .what = pass.What(),
+      .next_step = pass.NextStep("wait until these devices are free; a MIG change evicts nothing"),
+      .step_for_pods = pass.restores ? "" : report::kAwaitPodsStep,
+      .limit = std::max(pass.facts.settings.health.watchdog, kShortestStepLimit),
+      // A session that stays open would keep showing destroyed instances.
+      .needs_closed_driver = !plan.changes.destroy.empty() || StepResetsGpu(plan),
+      .resets_gpu = StepResetsGpu(plan),
+      .work = std::make_shared<const GpuPlan>(plan)};
 }
 
 void MigLayouts::OnDone(const Facts& facts, const GpuPlan& plan, const Status& acted) {

@@ -189,7 +189,7 @@ Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
           .targets = {{.gpu = reset.gpu}},
           .reason = Reason::kResetWaits,
           .what = reset.automatic ? "the automatic reset" : "the reset",
-          .next_step = "delete the pods that hold the GPU, if any" + give_up,
+          .next_step = "wait until the reset begins" + give_up,
           .step_for_pods = report::kAwaitPodsStep + give_up,
           .limit = kWatchdogsPerReset * facts.settings.health.watchdog,
           .resets_gpu = true,

@@ -7,6 +7,7 @@
 #include <map>
 
 #include "base/text.h"
+#include "report/eviction_rule.h"
 
 namespace ndp::report {
 namespace {
@@ -56,6 +57,17 @@ std::string NextStepOf(const NodeReport& node, const ConditionReport& condition)
   }
   return std::string(kAwaitPodsStep) +
          (node.HasCondition(Reason::kPodsUnknown) ? kThenPodsUnknown : "");
+}
+
+void AddStepsForPods(NodeReport& node) {
+  for (ConditionReport& fault : node.conditions) {
+    // The step for a reboot begins with a drain.
+    if (!BreaksGpu(fault) || fault.remedy == Remedy::kReboot) continue;
+    if (PodsOn(node, {.gpu = fault.target.gpu}).empty()) continue;
+    fault.next_step.insert(0, fault.evict_at
+                                  ? "delete its failed pods, and let the others finish; then "
+                                  : "delete its pods, then ");
+  }
 }
 
 std::string DeletePodsClause(std::span<const std::string> pods) {

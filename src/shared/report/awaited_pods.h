@@ -30,6 +30,10 @@ std::vector<std::string> AwaitedPods(const NodeReport& node, const ConditionRepo
 // their conditions get kAwaitPodsStep.
 std::string NextStepOf(const NodeReport& node, const ConditionReport& condition);
 
+// Begins the step of each GPU that needs a reset with what to do about its pods, if it has any. The
+// conditions must have their deadlines.
+void AddStepsForPods(NodeReport& node);
+
 // To append to a step: "; to delete the pod: `kubectl delete pod -n ml a`". Empty without pods.
 // If there are only UIDs, as with hidePodNames, it says how to look them up.
 std::string DeletePodsClause(std::span<const std::string> pods);
