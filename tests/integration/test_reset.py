@@ -292,6 +292,17 @@ def test_a_refusal_names_the_persistence_daemon_if_it_has_not_let_go(node):
     assert "nvidia-persistenced has not let go" in refusal and "dcgm-exporter" not in refusal
 
 
+@pytest.mark.long
+def test_a_refusal_blames_no_monitor_if_no_process_has_the_gpu_open(node):
+    node.up("pcie-t4", "--gpus", "1")
+    _, smi = without_kubelet(node)
+    show_process(node, 2, "kthreadd")
+    in_use = 'case "$*" in *--gpu-reset*) echo "GPU is currently in use by another process."; exit 19; esac\n'
+    smi.script.write_text(smi.script.read_text().replace("cd ", in_use + "cd ", 1))
+    refusal = said(node, "0")
+    assert "no process has the GPU open" in refusal and "reboot" in refusal and "dcgm-exporter" not in refusal
+
+
 # The exit code, the words of the real program, and ndp's advice.
 REFUSALS = [
     (4, "Insufficient Permissions", "privileged"),

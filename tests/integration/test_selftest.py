@@ -337,6 +337,7 @@ def test_a_broken_nvidia_uvm_fails_a_free_gpu_and_is_a_warning_on_a_busy_one(nod
     checks = selftest(node, status=1)
     assert checks["GPU 0 kernel"].startswith("failed: cuInit: CUDA_ERROR_UNKNOWN")
     assert checks["GPU 1"].startswith("warning") and checks["GPU 1 kernel"].startswith("skipped")
+    assert "ndp release" in checks["GPU 1"].partition("rmmod")[0]
     assert "rmmod nvidia_uvm" in checks["GPU 0 kernel"] and "rmmod nvidia_uvm" in checks["GPU 1"]
 
 

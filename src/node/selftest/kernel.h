@@ -7,8 +7,9 @@
 namespace ndp::selftest {
 
 inline constexpr char kReloadUvmStep[] =
-    "if CUDA says \"unknown error\", end its programs and run `rmmod nvidia_uvm && modprobe "
-    "nvidia_uvm` on the node, or reboot it; see NVRM messages in the kernel log (dmesg)";
+    "look for NVRM messages in the kernel log (dmesg); if CUDA says \"unknown error\", stop all "
+    "CUDA programs, run `ndp release` if the plugin is running, run `rmmod nvidia_uvm && modprobe "
+    "nvidia_uvm` on the node, and run `ndp resume`; or reboot the node";
 
 // A command of `ndp` that only `ndp selftest` starts.
 inline constexpr char kKernelCommand[] = "selftest-kernel";

@@ -90,10 +90,14 @@ std::string HowToFree(const NodeTools::Place& place, const std::vector<std::stri
     causes += "; " + others.Text();
     advice.push_back(stop);
   }
-  if (causes.empty()) {
+  if (causes.empty() && programs) {
+    causes =
+        "; no process has the GPU open, and some virtual machines need a reboot instead of a reset";
+    advice.emplace_back("unload nvidia_drm if that kernel module is loaded");
+  } else if (causes.empty()) {
     advice.push_back(
         fmt::format("stop GPU monitoring such as dcgm-exporter: {}; also unload nvidia_drm", stop));
-    if (!programs) advice.push_back("if nvidia-persistenced runs, " + turn_off);
+    advice.push_back("if nvidia-persistenced runs, " + turn_off);
   }
   return advice.empty() ? causes : causes.append(kBeforeAdvice).append(Join(advice, "; "));
 }
