@@ -23,6 +23,10 @@ def flat(text):
     return " ".join(text.split())
 
 
+def enable_eviction(plugin_pod):
+    plugin_pod["spec"]["containers"].append({"name": "agent", "env": [{"name": "EVICT", "value": "true"}]})
+
+
 class Scene:
     """A node with one GPU, which a pod holds or has a share of."""
 
@@ -56,7 +60,7 @@ class Scene:
             for key, count in ("capacity", "capacity"), ("allocatable", "healthy"):
                 fleet.api.objects["/api/v1/nodes/n1"]["status"][key] = {
                     each["name"]: str(each[count]) for each in status["resources"]}
-        fleet.add_plugin("n1", **status)
+        self.plugin_pod = fleet.add_plugin("n1", **status)
         device = {"resourceID": self.node.uuid(0), "health": "Unhealthy" if withheld else "Healthy"}
         fleet.add_pod(self.pod, "n1", extendedResourceClaimStatus={"resourceClaimName": "a"} if self.dra else None,
                       containerStatuses=[{"name": "c", "allocatedResourcesStatus": [
@@ -127,11 +131,13 @@ def test_a_gpu_that_gets_worse(node, fleet, api):
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
 def test_why_shows_the_deadline_of_a_contained_error(node, fleet, api):
     shared = {"sharing": {"timeSlicing": SLICING}}
-    scene = Scene(node, fleet, api, **shared)
+    scene = Scene(node, fleet, api, f"--dra-evict={api == 'dra'}", **shared)
 
     def deadline():
         scene.publish("RecoveryAction")
-        shown = re.search(r"Eviction deadline: (\S+Z)", flat(fleet.run("why", scene.pod)))
+        if api != "dra":
+            enable_eviction(scene.plugin_pod)
+        shown = re.search(r"Eviction deadline: (\S+Z)\. If the pod is not exempt", flat(fleet.run("why", scene.pod)))
         return shown and datetime.fromisoformat(shown[1])
 
     node.await_events()
@@ -146,6 +152,18 @@ def test_why_shows_the_deadline_of_a_contained_error(node, fleet, api):
     node.xid(0, 95)  # an uncontained error ends the wait
     scene.publish("Xid95")
     assert deadline() is None
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_pods_may_finish_after_a_contained_error_and_have_no_deadline_without_eviction(node, fleet, api):
+    scene = Scene(node, fleet, api, sharing={"timeSlicing": SLICING})
+    node.await_events()
+    node.sim("set --recovery-action 4")
+    node.xid(0, 94)
+    scene.publish("RecoveryAction")
+    texts = scene.texts()
+    assert all("let the others finish; then reset the GPU" in each for each in texts), texts
+    assert "Eviction is disabled" in texts[2] and "deadline" not in texts[2]
 
 
 def test_ids_that_are_leaving_the_list_are_not_broken(fleet):
@@ -187,7 +205,7 @@ def test_why_shows_the_conditions_and_the_deadline_of_its_own_gpu(fleet):
     assert "14 GiB. Next step: stop it" in said
     assert [each for each in ("hot", "deadline", "Unhealthy") if each in said] == []
     conditions += [fault | {"pods": [uid_of(fleet, "p")], "evictAt": f"2026-01-01T0{hour}:00:00.000Z"} for hour in "32"]
-    fleet.add_plugin("n1", gpus=gpus, conditions=conditions)
+    enable_eviction(fleet.add_plugin("n1", gpus=gpus, conditions=conditions))
     assert "Eviction deadline: 2026-01-01T02:00:00" in fleet.run("why", "ml/p")
     fleet.add_plugin("n1", gpus=gpus, conditions=[each | {"youngPods": each.get("pods", [])} for each in conditions])
     said = fleet.run("why", "ml/p")

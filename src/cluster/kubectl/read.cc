@@ -11,6 +11,7 @@
 #include <tuple>
 
 #include "base/text.h"
+#include "kube/object.h"
 #include "kubectl/dra.h"
 #include "kubectl/fleet_reports.h"
 #include "kubectl/plugin.h"
@@ -275,6 +276,35 @@ bool ReadEvents(Cluster& cluster, const std::string& name_space, const std::stri
   return events.ok();
 }
 
+// The plugin has the setting for claims, and the agent in its pod has that for other pods.
+std::optional<bool> ReadEvictionSetting(Cluster& cluster, const std::string& node,
+                                        const PodFacts& facts) {
+  if (!facts.claims.empty() || facts.pod.At("status").At("extendedResourceClaimStatus").is_map())
+    return facts.plugin.report->settings.At("dra-evict").At("value").AsBool();
+  bool enabled = false, unclear = false;
+  const auto read_pod = [&](const doc::Value& pod) {
+    if (!IsPluginPod(pod) || HasEnded(pod)) return;
+    for (const doc::Value& container : pod.At("spec").At("containers").items()) {
+      const doc::Value& variable = kube::ItemWith(container.At("env"), "name", "EVICT");
+      enabled = enabled || variable.TextAt("value") == "true";
+      // The chart uses none of these forms.
+      unclear = unclear || (variable.is_map() && variable.TextAt("value") != "false") ||
+                !container.At("envFrom").items().empty();
+      for (const char* part : {"command", "args"}) {
+        for (const doc::Value& word : container.At(part).items())
+          unclear = unclear || word.Text().contains("--evict");
+      }
+    }
+  };
+  const kube::ApiResponse listed = cluster.ForEach(
+      "pods", PodsOfNode(node),
+      "{metadata: {name, namespace}, spec: {containers: {name, command, args, env, envFrom}, "
+      "volumes: {hostPath}}, status: {phase}}",
+      read_pod);
+  if (!enabled && (unclear || !listed.ok())) return std::nullopt;
+  return enabled;
+}
+
 void ReadNodeOfPod(Cluster& cluster, const std::string& name, PodFacts& facts) {
   const kube::ApiResponse node = cluster.Get("the node", "/api/v1/nodes/" + UrlEscaped(name));
   facts.node_is_gone = node.status == 404;
@@ -287,6 +317,8 @@ void ReadNodeOfPod(Cluster& cluster, const std::string& name, PodFacts& facts) {
   }
   facts.plugin = ReadPlugins(cluster, {name}).front();
   NoteUnknown(facts, "state of the GPUs", facts.plugin.error);
+  if (facts.plugin.report && ViewOf(*facts.plugin.report, &facts.pod).evict_at)
+    facts.eviction_enabled = ReadEvictionSetting(cluster, name, facts);
   if (!facts.strategy().contains("envvar")) return;
   cluster.ForEach("runtime classes", "/apis/node.k8s.io/v1/runtimeclasses?limit=500",
                   "{metadata: {name}}", [&facts](const doc::Value& each) {

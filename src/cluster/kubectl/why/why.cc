@@ -26,6 +26,29 @@ bool SetsNodeName(const doc::Value& pod) {
       });
 }
 
+// Schedulers such as KAI share GPUs by annotations, and reject a pod that also requests a GPU.
+std::optional<Answer> AsksOtherScheduler(const doc::Value& pod) {
+  const std::string scheduler = pod.At("spec").TextAt("schedulerName");
+  if (scheduler.empty() || scheduler == "default-scheduler") return std::nullopt;
+  for (const char* annotation : {"gpu-fraction", "gpu-memory"}) {
+    if (pod.At("metadata").At("annotations").Find(annotation) == nullptr) continue;
+    return Answer{.text = fmt::format("its annotation {} requests a share of a GPU from the "
+                                      "scheduler {}, so ndp does not allocate its GPU",
+                                      annotation, scheduler),
+                  .next_step = fmt::format(
+                      "read that scheduler's events: `kubectl describe pod {}`", PodName(pod))};
+  }
+  return std::nullopt;
+}
+
+// For a pod in which ndp finds no request for a GPU. Its scheduler may know more.
+Answer WithSchedulersMessage(Answer answer, const doc::Value& pod) {
+  const std::string message = ConditionOf(pod, "PodScheduled").TextAt("message");
+  if (NodeOf(pod).empty() && !message.empty())
+    answer.details.push_back("The scheduler says: " + message);
+  return answer;
+}
+
 Answer AsksForNone(const PodFacts& facts) {
   if (RunsObserver(facts.pod)) {
     return {.text = "it runs `ndp observe`, which watches the GPUs and requests none",
@@ -42,6 +65,7 @@ Answer AsksForNone(const PodFacts& facts) {
             .next_step = "kubectl describe resourceclaim -n " +
                          facts.pod.At("metadata").TextAt("namespace")};
   }
+  if (const auto shared = AsksOtherScheduler(facts.pod)) return *shared;
   Answer answer{.text = "no container asks for a GPU, so none is allocated to it",
                 .next_step =
                     "add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and "
@@ -52,6 +76,12 @@ Answer AsksForNone(const PodFacts& facts) {
     answer.details.emplace_back(
         "That runtime follows NVIDIA_VISIBLE_DEVICES, which CUDA images set to all. The scheduler "
         "does not count such use, and allocates the same GPUs to other pods");
+  } else if (!NodeOf(facts.pod).empty() &&
+             facts.pod.At("spec").TextAt("runtimeClassName").empty()) {
+    answer.details.emplace_back(
+        "If NVIDIA's runtime is the node's default, as on EKS and AKS, the pod may still see all "
+        "GPUs, because CUDA images set NVIDIA_VISIBLE_DEVICES to all. The scheduler does not count "
+        "such use");
   }
   for (const doc::Value& container : ContainersOf(facts.pod)) {
     if (OwnVariable(container, "NVIDIA_VISIBLE_DEVICES").empty()) continue;
@@ -74,14 +104,17 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
     const auto problem = FindStartProblem(facts);
     const bool comes_first =
         problem && (problem->is_of_runtime() || IsOfPlugin(facts.pod) || RunsObserver(facts.pod));
-    return comes_first ? DoesNotStart(facts, *problem) : AsksForNone(facts);
+    return comes_first ? DoesNotStart(facts, *problem)
+                       : WithSchedulersMessage(AsksForNone(facts), facts.pod);
   }
   if (phase == "Failed") return ExplainFailedPod(facts, view);
   std::erase_if(wanted,
                 [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
   if (wanted.empty() && facts.claims.empty()) {
-    return {.text = "none of the devices that it asks for is known to be a GPU",
-            .next_step = "kubectl describe pod " + PodName(facts.pod)};
+    return WithSchedulersMessage(
+        {.text = "none of the devices that it asks for is known to be a GPU",
+         .next_step = "kubectl describe pod " + PodName(facts.pod)},
+        facts.pod);
   }
   if (NodeOf(facts.pod).empty()) return ExplainWaitingPod(facts, wanted);
   if (facts.node_is_gone) {

@@ -49,11 +49,12 @@ struct PodFacts {
   std::optional<NodeGpus> node;  // on which it is
   std::optional<StuckRollout> rollout;
   bool node_is_gone = false;
-  std::optional<StuckNode> stuck_node;  // if the pod has no node: one that has what it asks for
-  PluginStatus plugin;                  // of that node
-  std::vector<std::string> runtimes;    // the names of the RuntimeClasses
-  std::vector<std::string> unknown;     // what could not be read, and why
-  std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
+  std::optional<StuckNode> stuck_node;   // if the pod has no node: one that has what it asks for
+  PluginStatus plugin;                   // of that node
+  std::vector<std::string> runtimes;     // the names of the RuntimeClasses
+  std::vector<std::string> unknown;      // what could not be read, and why
+  std::set<std::string> other_devices;   // resources of kind kUnknown that do not count
+  std::optional<bool> eviction_enabled;  // read only if the pod has a deadline
 
   // How the plugin hands out GPUs; empty if that is not known.
   std::string strategy() const;

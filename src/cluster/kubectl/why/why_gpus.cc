@@ -167,11 +167,14 @@ void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
     lines.emplace_back(
         "The pod is not evicted: its claim was younger than dra.evictMinAge at the fault, so the "
         "pod may have caused the fault; see docs/evict.md#workloads-that-cause-gpu-faults");
+  } else if (view.evict_at && facts.eviction_enabled == false) {
+    lines.emplace_back("Eviction is disabled on this node, so ndp does not evict the pod");
   } else if (view.evict_at) {
     lines.push_back(
-        fmt::format("Eviction deadline: {}. If eviction is enabled and the pod is not exempt, it "
-                    "is evicted by then; see docs/evict.md",
-                    FormatWallTime(*view.evict_at)));
+        fmt::format("Eviction deadline: {}. If {}the pod is not exempt, it is evicted by then; see "
+                    "docs/evict.md",
+                    FormatWallTime(*view.evict_at),
+                    facts.eviction_enabled.has_value() ? "" : "eviction is enabled and "));
   }
   answer.details.insert(answer.details.begin(), lines.begin(), lines.end());
 }
