@@ -70,8 +70,12 @@ class Program {
   }
 
  private:
-  CLI::App* Add(const char* name, const char* help, Status (*run)(const SimOptions&)) {
+  // `example`: the arguments that --help shows.
+  CLI::App* Add(const char* name, const std::string& example, const char* help,
+                Status (*run)(const SimOptions&)) {
     CLI::App* command = app_.add_subcommand(name, help);
+    command->footer(
+        fmt::format("Examples:\n  ndp-sim {}{}{}", name, example.empty() ? "" : " ", example));
     command->callback([this, name, run] {
       const Status status = run(o_);
       if (status.ok()) return;
@@ -81,14 +85,16 @@ class Program {
     return command;
   }
   // A command that needs --dir.
-  CLI::App* AddIn(const char* name, const char* help, Status (*run)(const SimOptions&)) {
-    CLI::App* command = Add(name, help, run);
+  CLI::App* AddIn(const char* name, const std::string& example, const char* help,
+                  Status (*run)(const SimOptions&)) {
+    CLI::App* command =
+        Add(name, (example.empty() ? "" : example + " ") + "--dir /tmp/node", help, run);
     command->add_option("--dir", o_.dir, kDir)->required();
     return command;
   }
 
   void AddMachineCommands() {
-    CLI::App* up = AddIn("up", "Make a machine", Up);
+    CLI::App* up = AddIn("up", "--profile dgx-h100 --gpus 4", "Make a machine", Up);
     CLI::App* source = ExactlyOne(up);
     source->add_option("--profile", o_.profile.profile,
                        "A name that `ndp-sim profiles` lists, or a .yaml file");
@@ -101,16 +107,17 @@ class Program {
     for (const char* other : {"--gpus", "--seed", "--pci-files"}) {
       replay->excludes(up->get_option(other));
     }
-    Add("profiles", "List the machines that can be made", ShowProfiles);
+    Add("profiles", "", "List the machines that can be made", ShowProfiles);
 
-    AddIn("status", "Show the machine and its GPUs", ShowStatus)
+    AddIn("status", "", "Show the machine and its GPUs", ShowStatus)
         ->add_flag("--json", o_.json, "As JSON on one line");
-    AddIn("calls", "Show how often each NVML function was called", ShowCalls)
+    AddIn("calls", "--json", "Show how often each NVML function was called", ShowCalls)
         ->add_flag("--json", o_.json, "As JSON on one line");
-    AddIn("sessions", "Show the processes that have NVML initialised", ShowSessions)
+    AddIn("sessions", "", "Show the processes that have NVML initialised", ShowSessions)
         ->add_flag("--json", o_.json, "As JSON on one line");
 
-    CLI::App* mig = AddIn("mig", "Change the MIG mode and the MIG devices of a GPU", ChangeMig);
+    CLI::App* mig = AddIn("mig", "--gpu 0 --mode on --profiles 3g.40gb",
+                          "Change the MIG mode and the MIG devices of a GPU", ChangeMig);
     mig->add_option("--gpu", o_.gpu, kGpu)->required();
     mig->add_option("--mode", o_.mode, "on or off; fails if a client uses the GPU");
     mig->add_option("--pending", o_.pending, "on or off, at the next reset");
@@ -120,7 +127,8 @@ class Program {
     mig->add_option("--permission", o_.permission,
                     "off: clients may not monitor MIG, as in a container without privileges");
 
-    CLI::App* driver = AddIn("driver", "Unload, load or upgrade the driver", ChangeDriver);
+    CLI::App* driver = AddIn("driver", "upgrade --version 575.57.08",
+                             "Unload, load or upgrade the driver", ChangeDriver);
     driver->add_option("action", o_.action, "gone, back or upgrade")
         ->required()
         ->check(CLI::IsMember({"gone", "back", "upgrade"}));
@@ -128,14 +136,15 @@ class Program {
         ->check(CLI::IsMember({9, 1}));
     driver->add_flag("--files", o_.files, "gone: also remove the driver's files");
     driver->add_option("--version", o_.version, "upgrade: the new version, such as 575.57.08");
-    AddIn("boot", "Reboot the machine", Boot)
+    AddIn("boot", "", "Reboot the machine", Boot)
         ->add_option("--order", o_.order,
                      "Move the GPUs to other slots, such as 3,2,1,0. That changes their minor "
                      "numbers, indices and addresses");
   }
 
   void AddFaultCommands() {
-    CLI::App* fault = AddIn("fault", "Send an event to the clients that wait for it", SendFault);
+    CLI::App* fault = AddIn("fault", "--gpu 3 --xid 48",
+                            "Send an event to the clients that wait for it", SendFault);
     fault->add_option("--gpu", o_.gpu, std::string(kGpu) + ". 0,3: several at once")->required();
     CLI::App* event = ExactlyOne(fault);
     AddNumber(event, "--xid", o_.xid, "An XID error with this number");
@@ -146,11 +155,13 @@ class Program {
     AddNumber(fault, "--count", o_.count, "How often")->check(CLI::Range(1, 1'000'000));
     fault->add_flag("--print-time", o_.print_time, "Print when it was sent, in ns since 1970");
 
-    AddIn("log", "Add a message to the machine's kernel log", LogMessage)
+    AddIn("log", "--message 'NVRM: a test'", "Add a message to the machine's kernel log",
+          LogMessage)
         ->add_option("--message", o_.message, "Such as 'NVRM: Xid (PCI:0000:1b:00): 119, Timeout'")
         ->required();
 
-    CLI::App* gpu = AddIn("gpu", "Change the state of a GPU, remove it or add it", ChangeGpu);
+    CLI::App* gpu = AddIn("gpu", "--gpu 3 --state lost",
+                          "Change the state of a GPU, remove it or add it", ChangeGpu);
     gpu->add_option("--gpu", o_.gpu, kGpu);
     CLI::App* change = ExactlyOne(gpu);
     change->add_option("--state", o_.state,
@@ -161,7 +172,8 @@ class Program {
     change->add_option("--order", o_.order, "New order of all GPUs, such as 3,2,1,0");
 
     CLI::App* function =
-        AddIn("function", "Make an NVML function slow, fail, hang or disappear", ChangeFunction);
+        AddIn("function", "--function all --latency 600ms",
+              "Make an NVML function slow, fail, hang or disappear", ChangeFunction);
     function->add_option("--function", o_.function, "Its name, or all")->required();
     function->add_option("--gpu", o_.gpu, "Only for this GPU");
     CLI::App* how = ExactlyOne(function);
@@ -172,7 +184,8 @@ class Program {
     how->add_flag("--ok", o_.ok, "End these faults");
     function->add_option("--for", o_.duration, "Only for this time, such as 5s");
 
-    CLI::App* set = AddIn("set", "Set what health checks read of a GPU, or of all", Set);
+    CLI::App* set = AddIn("set", "--gpu 3 --temperature 95",
+                          "Set what health checks read of a GPU, or of all", Set);
     set->add_option("--gpu", o_.gpu, kGpu);
     o_.settings.resize(Settings().size());
     for (std::size_t i = 0; i < Settings().size(); ++i) {
@@ -182,7 +195,7 @@ class Program {
     }
 
     CLI::App* process = AddIn(
-        "process",
+        "process", "--gpu 0 --pid 4711 --memory-used 2048",
         "Let the driver list a process; its GPU gets the load and memory of all its processes",
         ChangeProcess);
     process->add_option("--gpu", o_.gpu, kGpu)->required();
@@ -193,10 +206,10 @@ class Program {
     AddNumber(process, "--kinds", o_.process.kinds, "Bits: 1 compute, 2 graphics, 4 MPS client");
     process->add_flag("--remove", o_.remove, "It has ended");
 
-    AddIn("reset", "Reset a GPU; fails if a client uses it", ResetGpu)
+    AddIn("reset", "--gpu 3", "Reset a GPU; fails if a client uses it", ResetGpu)
         ->add_option("--gpu", o_.gpu, kGpu)
         ->required();
-    AddIn("clear",
+    AddIn("clear", "--gpu 3",
           "End all faults, of one GPU or all. Removed GPUs, MIG and the driver stay as they are",
           ClearFaults)
         ->add_option("--gpu", o_.gpu, kGpu);
@@ -204,21 +217,22 @@ class Program {
 
   void AddKubeletCommands() {
     constexpr const char* kLike = "Behave like kubelet 1.31, 1.34 (to 1.36) or 1.37 (default)";
-    CLI::App* kubelet =
-        AddIn("kubelet", "Run a kubelet stand-in at D/kubelet/kubelet.sock; prints events as JSON",
-              RunKubelet);
+    CLI::App* kubelet = AddIn(
+        "kubelet", "--like 1.34",
+        "Run a kubelet stand-in at D/kubelet/kubelet.sock; prints events as JSON", RunKubelet);
     kubelet->add_option("--like", o_.like, kLike);
     kubelet->add_flag("--topology-policy", o_.topology_policy,
                       "Crash where a kubelet with a topology policy does");
     kubelet->add_flag("--no-machine", o_.no_machine,
                       "The directory needs no simulated machine: for a plugin with real GPUs");
-    CLI::App* ctl = AddIn("kubelet-ctl", "Send a command to `ndp-sim kubelet`", ControlKubelet);
+    CLI::App* ctl =
+        AddIn("kubelet-ctl", "status", "Send a command to `ndp-sim kubelet`", ControlKubelet);
     ctl->add_option("command", o_.command, "A JSON object, or only a name such as status")
         ->required();
-    ctl->footer(CommandHelp());
+    ctl->footer(fmt::format("{}\n\n{}", CommandHelp(), ctl->get_footer()));
 
-    CLI::App* run =
-        Add("run", "Show a node with the plugin, a pod, a fault and a recovery", RunDemo);
+    CLI::App* run = Add("run", "--profile pcie-t4 --keep",
+                        "Show a node with the plugin, a pod, a fault and a recovery", RunDemo);
     o_.profile.profile = "dgx-h100";
     run->add_option("--profile", o_.profile.profile, "The machine (default dgx-h100)");
     run->add_option("--dir", o_.dir, "Its directory (default: a temporary one)");

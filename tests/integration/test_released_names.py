@@ -42,6 +42,14 @@ def documented(*pages):
     return {name for row in rows for name in re.findall("`(.*?)`", row)}
 
 
+def accepts(command, flag):
+    """An unknown option after it keeps the command from running. The error must name only that one."""
+    if flag == "--help-deprecated":
+        return run(*command, flag).returncode == 0
+    done = run(*command, f"{flag}=1", "--qqqqqqqq")
+    return done.returncode == 2 and "--qqqqqqqq" in done.stderr and f"{flag}=" not in done.stderr
+
+
 def test_commands_and_flags():
     commands = collections.defaultdict(set)
     for *command, flag in map(str.split, released("flag")):
@@ -49,8 +57,9 @@ def test_commands_and_flags():
     for command, flags in commands.items():
         shown = run(*command, "--help")
         assert shown.returncode == 0, command
-        if hidden := flags - set(re.findall(r"--[\w-]+", shown.stdout)):
-            assert not hidden - set(re.findall(r"--[\w-]+", run(*command, "--help-deprecated").stdout)), command
+        for flag in flags - set(re.findall(r"--[\w-]+", shown.stdout)):
+            assert accepts(command, flag), (command, flag)
+    assert not accepts(["ndp", "observe"], "--never-released") and not accepts(["kubectl-ndp"], "--never-released")
     assert "examine" not in run("ndp", "--help").stdout
 
 

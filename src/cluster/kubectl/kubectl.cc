@@ -145,8 +145,8 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   arguments.Option("--kubeconfig", choice.kubeconfig, "instead of $KUBECONFIG and ~/.kube/config");
   arguments.Option("--context", choice.context, "context of the kubeconfig");
   arguments.Option("--request-timeout", timeout, "how long to wait for each answer [1m]");
-  arguments.Option("-n,--namespace", name_space,
-                   "of the pod, of the pods for top, of the plugin, or of the observers");
+  arguments.Option("-n,--namespace", name_space, "namespace");
+  arguments.Hide("--namespace");  // each command that uses it lists it
   arguments.Option("-o,--output", output, "format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
   bool only_version = false;
@@ -159,29 +159,54 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
        {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"},
        {"kubectl ndp move gpu-7 --to dra --dry-run", "what would keep this node from DRA"}});
   args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
+  why.Inherit("--namespace", "namespace of the pod [that of the context]");
+  why.Examples({{"kubectl ndp why train-0 -n team", "explain the state of this pod and its GPUs"}});
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
   args::Arguments node = arguments.SubCommand("node", "run a command of ndp in the pod of a node");
   node.Required("NODE", on_node.node, "followed by the command; flags of kubectl come before that");
+  node.Inherit("--namespace", "namespace of ndp's pod [all]");
   node.Examples({{"kubectl ndp node gpu-7 status", "the GPUs of this node"},
                  {"kubectl ndp node gpu-7 help", "all commands"}});
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
+  top.Inherit("--namespace", "list only the pods of this namespace");
+  top.Inherit("--output");
+  top.Examples(
+      {{"kubectl ndp top -n team", "list the GPU pods of this namespace, idle ones first"}});
   bool all_namespaces = false;
   top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
-  const args::Arguments observe =
+  args::Arguments observe =
       arguments.SubCommand("observe", "show where ndp's observers and the running plugin disagree");
+  observe.Inherit("--namespace", "namespace of the observers (required)");
+  observe.Inherit("--output");
+  observe.Examples({{"kubectl ndp observe -n ndp-observe",
+                     "show the findings of the observers in this namespace"}});
   args::Arguments migrate = arguments.SubCommand(
       "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
+  migrate.Inherit("--namespace", "namespace of NVIDIA's plugin [all]");
+  migrate.Inherit("--output");
+  migrate.Examples(
+      {{"kubectl ndp migrate", "print the values and steps; the cluster is not changed"}});
   migrate.Option("--daemonset", daemon_set, "NAME or NAMESPACE/NAME, if there are several plugins");
   args::Arguments check =
       arguments.SubCommand("check", "fail unless the pods of a Helm release can serve GPUs");
+  check.Inherit("--namespace", "namespace of the release [that of the context]");
+  check.Examples({{"kubectl ndp check nvidia-device-plugin -n kube-system",
+                   "check all nodes of this release"}});
   CheckOptions checking;
   checking.AddTo(check);
   args::Arguments move =
       arguments.SubCommand("move", "move nodes to DRA or to the device plugin, without a drain");
+  move.Examples(
+      {{"kubectl ndp move gpu-7 --to dra --dry-run", "check whether this node can use DRA"},
+       {"kubectl ndp move -l pool=a --to dra", "move these nodes, one at a time"}});
   MoveOptions moving;
   moving.AddTo(move);
-  const args::Arguments version =
-      arguments.SubCommand("version", "print the version of this program");
+  args::Arguments version = arguments.SubCommand("version", "print the version of this program");
+  version.Examples({{"kubectl ndp version", "print the version and the commit"}});
+  for (args::Arguments* command : {&why, &node, &top, &observe, &migrate, &check, &move}) {
+    for (const char* flag : {"--kubeconfig", "--context", "--request-timeout"})
+      command->Inherit(flag);
+  }
   if (const auto status = arguments.Parse(own_args)) return *status;
   if (only_version || version.chosen()) {
     ToStdout(args::VersionText() + "\n");

@@ -15,7 +15,7 @@ constexpr args::Command kCommands[] = {
      agent::RunConfigManager, true},
     // kubectl starts the link for `kubectl ndp`.
     {"kubectl", "kubectl-ndp", "show the GPUs of the cluster, and why a pod has none",
-     kubectl::RunKubectl, false, "why node top migrate move"},
+     kubectl::RunKubectl, false, "why node top observe migrate check move"},
 };
 
 }  // namespace

@@ -36,12 +36,15 @@ Status GenerateCdi(const cdi::GenerateOptions& options, const std::string& forma
 
 int RunCdi(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name, "Container Device Interface (CDI) files of this machine's GPUs");
+  arguments.Examples({{"ndp cdi generate", "print a CDI file of all GPUs"}});
   arguments.RequireSubCommand();
   cdi::GenerateOptions options;
   std::string naming = "index";
   std::string format;
   std::string output;
   Arguments generate = arguments.SubCommand("generate", "write a CDI file of all GPUs");
+  generate.Examples({{"ndp cdi generate --output /etc/cdi/nvidia.yaml",
+                      "write the file where container runtimes find it"}});
   generate.Option("--format", format, "[by the name of the output, else yaml]", {"json", "yaml"});
   generate.Option("--output", output, "file to write [standard output]");
   generate.Path("--driver-root", options.cdi.driver_root, "driver root on the host [/]");

@@ -89,6 +89,7 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
 int RunCleanup(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
                       "Removes the files that the plugin leaves on a node when it is uninstalled.");
+  arguments.Examples({{"ndp cleanup", "remove the files, unless pods still use GPUs"}});
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   std::string cdi_directory = config::Cdi().spec_dir;

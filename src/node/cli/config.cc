@@ -149,6 +149,9 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
   std::string output;
   Arguments validate =
       arguments.SubCommand("validate", "check a file; on a node also against the plugin's GPUs");
+  validate.Inherit("--kubelet-socket");
+  validate.Examples({{"ndp config validate --strict ndp-values.yaml",
+                      "fail if the file has an error or a warning"}});
   validate.Required("FILE", file,
                     "Helm values, configuration, MIG layouts or fences; - is standard input");
   std::string kind;
@@ -156,6 +159,9 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
                   {"values", "config", "mig-layouts", "fences"});
   validate.Flag("--strict", strict, "fail because of warnings too");
   Arguments diff = arguments.SubCommand("diff", "show what a file would change on this node");
+  diff.Inherit("--kubelet-socket");
+  diff.Examples(
+      {{"ndp config diff ndp-values.yaml", "preview the change before you upgrade the release"}});
   diff.Required("FILE", file, "Helm values, configuration or MIG layouts; - is standard input");
   diff.Option("--kind", kind, "what the file is [by its keys and name]",
               {"values", "config", "mig-layouts"});

@@ -150,14 +150,23 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   const std::string gpu_help = "index, UUID or PCI address";
   Arguments clear =
       arguments.SubCommand("clear", "end the faults of a GPU, and a block for past ones");
+  clear.Inherit("--kubelet-socket");
+  clear.Examples({{"ndp health clear 3", "clear the faults of GPU 3"}});
   clear.Required("GPU", request.gpu, gpu_help + ", or `all`");
   Arguments forget = arguments.SubCommand("forget", "forget the faults of the last 30 days");
+  forget.Inherit("--kubelet-socket");
+  forget.Examples({{"ndp health forget 3", "delete the fault history of GPU 3 after a repair"}});
   forget.Required("GPU", request.gpu, gpu_help + ", or `all`");
   Arguments fence = arguments.SubCommand("fence", "keep new pods off a GPU until it is unfenced");
+  fence.Inherit("--kubelet-socket");
+  fence.Examples(
+      {{"ndp health fence 3 --reason slow --for 2h", "keep new pods off GPU 3 for two hours"}});
   fence.Required("GPU", request.gpu, gpu_help);
   fence.Option("--reason", request.reason, "why; `ndp status` shows it (required)");
   fence.Option("--for", for_text, "end the fence after this time, e.g. 2h");
   Arguments unfence = arguments.SubCommand("unfence", "end a fence");
+  unfence.Inherit("--kubelet-socket");
+  unfence.Examples({{"ndp health unfence 3", "allow new pods on GPU 3 again"}});
   unfence.Required("GPU", request.gpu, gpu_help);
   if (const auto status = arguments.Parse(args)) return *status;
 
@@ -223,6 +232,7 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
 
 int RunResume(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name, "Ends `ndp release`: opens the driver and scans all devices.");
+  arguments.Examples({{"ndp resume", "reopen the driver after your work with nvidia-smi"}});
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   if (const auto status = arguments.Parse(args)) return *status;

@@ -70,6 +70,7 @@ int RunForget(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
                       "Frees the GPUs of a ResourceClaim that has ended without a call from the "
                       "kubelet. The condition StaleClaim names such a claim.");
+  arguments.Examples({{"ndp forget team/train-gpu", "free the GPUs of this claim"}});
   std::string wanted;
   arguments.Required("CLAIM", wanted, "its UID, or NAMESPACE/NAME");
   std::string kubelet_socket;

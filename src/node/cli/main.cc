@@ -17,9 +17,9 @@ namespace {
 
 template <auto Run>
 int RunPlugin(const std::string& name, const std::vector<std::string>& args,
-              const std::map<std::string_view, std::string>& defaults) {
+              const std::optional<args::CommandHelp>& help) {
   constexpr config::Program kProgram = config::Program::kDevicePlugin;
-  const Parsed parsed = ParseCommandLine(kProgram, name, args, defaults);
+  const Parsed parsed = ParseCommandLine(kProgram, name, args, help);
   if (parsed.exit) return *parsed.exit;
   os::LowerFileLimit();
   const Error error =
@@ -33,21 +33,38 @@ int RunDevicePlugin(const std::string& name, const std::vector<std::string>& arg
 }
 
 int RunObserve(const std::string& name, const std::vector<std::string>& args) {
-  return RunPlugin<observe::RunObserver>(name, args, {{"kubelet-socket", "never used"}});
+  const args::CommandHelp help{
+      .description =
+          "Monitors the health of this node's GPUs while another device plugin allocates them. It "
+          "advertises nothing, and changes nothing on the node.",
+      .examples = {{"--listen-address :9440",
+                    "serve the findings as a status page, JSON and metrics"}},
+      .only = {"config-file", "strict-config", "device-discovery-strategy", "driver-root",
+               "driver-root-ctr-path", "host-root", "log-format", "v", "rescan-interval",
+               "listen-address", "dcgm-metrics", "exit-on-stale-injection", "kernel-log",
+               "node-name"},
+      .defaults = {{"node-name", "none"}}};
+  return RunPlugin<observe::RunObserver>(name, args, help);
 }
 
 // ServiceSettings sets these defaults.
 int RunService(const std::string& name, const std::vector<std::string>& args) {
-  return RunPlugin<app::RunService>(name, args,
-                                    {{"config-file", app::kPackagedConfig},
-                                     {"device-list-strategy", "auto"},
-                                     {"driver-root-ctr-path", "detected"},
-                                     {"fail-on-init-error", "always false"}});
+  const args::CommandHelp help{
+      .description =
+          "Runs the device plugin as the systemd service ndp.service. It starts before the "
+          "kubelet, so that GPU pods survive a reboot.",
+      .examples = {{"--listen-address :9440", "also serve the status page and metrics"}},
+      .without = {"fail-on-init-error", "exit-on-stale-injection"},
+      .defaults = {{"config-file", app::kPackagedConfig},
+                   {"device-list-strategy", "auto"},
+                   {"driver-root-ctr-path", "detected"}}};
+  return RunPlugin<app::RunService>(name, args, help);
 }
 
 int RunEndClaims(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
                       "Lets pods with claims end while the plugin cannot run. The chart uses it.");
+  arguments.Examples({{"ndp end-claims --until /run/ndp/ready", "run until this file exists"}});
   config::Settings settings;
   std::string socket, until;
   AddSocketOption(arguments, socket);

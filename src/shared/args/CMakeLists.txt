@@ -7,9 +7,9 @@ add_custom_target(ndp_version
 
 # version.cc is compiled again after each commit, so it is not compiled together with others.
 ndp_library(NAME args
-  SRCS arguments.cc version.cc
+  SRCS arguments.cc command_help.cc version.cc
   LINUX_SRCS program.cc
-  HDRS arguments.h program.h
+  HDRS arguments.h command_help.h program.h
   DEPS base os report config
   TESTS arguments_test.cc
   APART version.cc)

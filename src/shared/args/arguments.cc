@@ -38,6 +38,13 @@ class HelpFormatter : public CLI::Formatter {
   }
 };
 
+std::string ExamplesText(const HelpExamples& lines, const std::string& prefix = "") {
+  std::string text = "Examples:\n";
+  for (const auto& [command, meaning] : lines) text += HelpRow(prefix + command, meaning);
+  text.pop_back();
+  return text;
+}
+
 std::string Names(const config::Option& option) {
   std::string names = fmt::format("--{}", option.flag);
   for (std::string_view alias : option.aliases) {
@@ -181,14 +188,16 @@ int RefuseArguments(const std::string& name, std::string_view why) {
 }
 
 Parsed ParseCommandLine(config::Program program, const std::string& name,
-                        std::vector<std::string> args,
-                        const std::map<std::string_view, std::string>& defaults) {
+                        std::vector<std::string> args, std::optional<CommandHelp> help) {
   CompleteDashes(args);
-  CLI::App app(VersionText(), name);
+  if (!help) help = HelpOf(program);
+  CLI::App app(help->description, name);
+  app.footer(ExamplesText(help->examples, name + " "));
   app.set_version_flag("--version", VersionText());
   app.formatter(std::make_shared<HelpFormatter>());
   std::vector<std::pair<const config::Option*, CLI::Option*>> made;
   std::string deprecated;
+  bool lists_deprecated = false;
   for (const config::Option* option : config::OptionsOf(program)) {
     if (option->flag.empty()) continue;
     const Kind kind = option->bind.kind;
@@ -203,17 +212,20 @@ Parsed ParseCommandLine(config::Program program, const std::string& name,
     }
     cli->multi_option_policy(kind == Kind::kList ? CLI::MultiOptionPolicy::TakeAll
                                                  : CLI::MultiOptionPolicy::TakeLast);
-    cli->description(Help(*option, program, defaults));
+    cli->description(Help(*option, program, help->defaults));
     made.emplace_back(option, cli);
+    const bool is_listed = help->Lists(option->flag);
+    if (option->deprecated || !is_listed) cli->group("");  // hides it
     if (!option->deprecated) continue;
-    cli->group("");  // hides it
+    lists_deprecated = lists_deprecated || is_listed;
     deprecated += HelpRow(Names(*option), cli->get_description());
   }
   if (!deprecated.empty()) {
     deprecated.pop_back();
-    app.add_flag_callback(
+    CLI::Option* const flag = app.add_flag_callback(
         "--help-deprecated", [&deprecated] { throw CLI::CallForVersion(deprecated, 0); },
         "List the options of earlier releases and exit");
+    if (!lists_deprecated) flag->group("");
   }
   try {
     app.parse(Reversed(args));
@@ -270,11 +282,24 @@ void Arguments::Required(const std::string& name, std::string& value, const std:
   app_->add_option(name, value, help)->required();
 }
 
-void Arguments::Examples(const std::vector<std::pair<std::string, std::string>>& lines) {
-  std::string text = "Examples:\n";
-  for (const auto& [command, meaning] : lines) text += HelpRow(command, meaning);
-  text.pop_back();
-  app_->footer(text);
+void Arguments::Examples(const HelpExamples& lines) {
+  examples_ = ExamplesText(lines);
+  UpdateFooter();
+}
+
+void Arguments::Inherit(const std::string& flag, const std::string& help) {
+  const CLI::Option* option = app_->get_parent()->get_option(flag);
+  std::string names;
+  for (const std::string& letter : option->get_snames()) names += fmt::format("-{},", letter);
+  inherited_ += HelpRow(fmt::format("{}{} {}", names, flag, option->get_type_name()),
+                        help.empty() ? option->get_description() : help);
+  UpdateFooter();
+}
+
+void Arguments::Hide(const std::string& flag) { app_->get_option(flag)->group(""); }
+
+void Arguments::UpdateFooter() {
+  app_->footer((inherited_.empty() ? "" : "Common options:\n" + inherited_ + "\n") + examples_);
 }
 
 Arguments Arguments::SubCommand(const std::string& name, const std::string& description) {
@@ -282,6 +307,7 @@ Arguments Arguments::SubCommand(const std::string& name, const std::string& desc
   app_->require_subcommand(app_->get_require_subcommand_min(), 1);
   CLI::App* sub = app_->add_subcommand(name, description);
   sub->fallthrough();
+  sub->footer("");  // CLI11 has copied the parent's examples
   return Arguments(*sub);
 }
 

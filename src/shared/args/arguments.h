@@ -7,9 +7,9 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <utility>
 #include <vector>
 
+#include "args/command_help.h"
 #include "base/result.h"
 #include "config/option.h"
 
@@ -32,10 +32,9 @@ struct Parsed {
   // Set if there is nothing more to do: --help and --version (0), a bad command line (2).
   std::optional<int> exit;
 };
-// `defaults`: by flag, what --help shows if the command has other defaults than its program.
+// Without `help`, --help shows that of the program.
 Parsed ParseCommandLine(config::Program program, const std::string& name,
-                        std::vector<std::string> args,
-                        const std::map<std::string_view, std::string>& defaults = {});
+                        std::vector<std::string> args, std::optional<CommandHelp> help = {});
 
 // The command line of a small command:
 //
@@ -61,7 +60,11 @@ class Arguments {
   void Flag(const std::string& flag, bool& value, const std::string& help);
   void Required(const std::string& name, std::string& value, const std::string& help);
   // Lines at the end of --help, each with a command and what it does.
-  void Examples(const std::vector<std::pair<std::string, std::string>>& lines);
+  void Examples(const HelpExamples& lines);
+  // Lists an option of the parent in this sub-command's --help, by default with the parent's text.
+  void Inherit(const std::string& flag, const std::string& help = "");
+  // Keeps an option out of --help. It is still accepted.
+  void Hide(const std::string& flag);
 
   // Must not outlive this object. The sub-command has the options of this object too.
   Arguments SubCommand(const std::string& name, const std::string& description);
@@ -73,9 +76,11 @@ class Arguments {
 
  private:
   explicit Arguments(CLI::App& app);
+  void UpdateFooter();
 
   std::unique_ptr<CLI::App> own_;  // null in a sub-command
   CLI::App* app_;
+  std::string inherited_, examples_;  // parts of --help
 };
 
 // --kubelet-socket, as the plugin has it: the plugin keeps its own files and sockets beside it.
