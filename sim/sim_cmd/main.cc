@@ -94,27 +94,28 @@ class Program {
   }
 
   void AddMachineCommands() {
-    CLI::App* up = AddIn("up", "--profile dgx-h100 --gpus 4", "Make a machine", Up);
+    CLI::App* up = AddIn("up", "--profile dgx-h100 --gpus 4", "Create a simulated machine", Up);
     CLI::App* source = ExactlyOne(up);
     source->add_option("--profile", o_.profile.profile,
                        "A name that `ndp-sim profiles` lists, or a .yaml file");
     CLI::Option* replay =
         source->add_option("--replay", o_.replay, "A file from `ndp selftest --record`");
-    AddNumber(up, "--gpus", o_.profile.gpus, "Only the first ones")->check(CLI::Range(1, 32));
+    AddNumber(up, "--gpus", o_.profile.gpus, "Use only this many of the profile's GPUs")
+        ->check(CLI::Range(1, 32));
     up->add_option("--seed", o_.profile.seed, "Any text: another one gives other UUIDs");
     up->add_flag("--pci-files", o_.pci_files,
                  "Also make /proc/modules, in which nvidia-mig-parted looks for the driver");
     for (const char* other : {"--gpus", "--seed", "--pci-files"}) {
       replay->excludes(up->get_option(other));
     }
-    Add("profiles", "", "List the machines that can be made", ShowProfiles);
+    Add("profiles", "", "List the built-in machine profiles", ShowProfiles);
 
     AddIn("status", "", "Show the machine and its GPUs", ShowStatus)
-        ->add_flag("--json", o_.json, "As JSON on one line");
+        ->add_flag("--json", o_.json, "Print JSON on one line");
     AddIn("calls", "--json", "Show how often each NVML function was called", ShowCalls)
-        ->add_flag("--json", o_.json, "As JSON on one line");
+        ->add_flag("--json", o_.json, "Print JSON on one line");
     AddIn("sessions", "", "Show the processes that have NVML initialised", ShowSessions)
-        ->add_flag("--json", o_.json, "As JSON on one line");
+        ->add_flag("--json", o_.json, "Print JSON on one line");
 
     CLI::App* mig = AddIn("mig", "--gpu 0 --mode on --profiles 3g.40gb",
                           "Change the MIG mode and the MIG devices of a GPU", ChangeMig);
@@ -152,7 +153,7 @@ class Program {
                       "sbe, dbe, fatal-poison, unavailable or recovery-action");
     AddNumber(fault, "--gi", o_.gi, "ID of the GPU instance that it is about");
     AddNumber(fault, "--ci", o_.ci, "ID of the compute instance");
-    AddNumber(fault, "--count", o_.count, "How often")->check(CLI::Range(1, 1'000'000));
+    AddNumber(fault, "--count", o_.count, "Number of events")->check(CLI::Range(1, 1'000'000));
     fault->add_flag("--print-time", o_.print_time, "Print when it was sent, in ns since 1970");
 
     AddIn("log", "--message 'NVRM: a test'", "Add a message to the machine's kernel log",
@@ -167,8 +168,8 @@ class Program {
     change->add_option("--state", o_.state,
                        "ok, lost (off the bus), reset-required, hung (its calls do not return) or "
                        "times-out (its calls block all GPUs, and then fail)");
-    change->add_flag("--remove", o_.remove, "Take it out of the machine");
-    change->add_flag("--add", o_.add, "Put it back");
+    change->add_flag("--remove", o_.remove, "Remove the GPU from the machine");
+    change->add_flag("--add", o_.add, "Restore a removed GPU");
     change->add_option("--order", o_.order, "New order of all GPUs, such as 3,2,1,0");
 
     CLI::App* function =
@@ -181,7 +182,7 @@ class Program {
     how->add_option("--error", o_.error, "Calls return this error: a name or a number");
     how->add_flag("--hang", o_.hang, "Calls do not return");
     how->add_flag("--missing", o_.missing, "New clients do not find the function in the library");
-    how->add_flag("--ok", o_.ok, "End these faults");
+    how->add_flag("--ok", o_.ok, "Clear these faults");
     function->add_option("--for", o_.duration, "Only for this time, such as 5s");
 
     CLI::App* set = AddIn("set", "--gpu 3 --temperature 95",
@@ -204,13 +205,13 @@ class Program {
     AddNumber(process, "--memory-used", o_.process.memory_mib, "MiB; -1: not available");
     AddNumber(process, "--load", o_.process.load, "Percent");
     AddNumber(process, "--kinds", o_.process.kinds, "Bits: 1 compute, 2 graphics, 4 MPS client");
-    process->add_flag("--remove", o_.remove, "It has ended");
+    process->add_flag("--remove", o_.remove, "Remove the process");
 
     AddIn("reset", "--gpu 3", "Reset a GPU; fails if a client uses it", ResetGpu)
         ->add_option("--gpu", o_.gpu, kGpu)
         ->required();
     AddIn("clear", "--gpu 3",
-          "End all faults, of one GPU or all. Removed GPUs, MIG and the driver stay as they are",
+          "Clear all faults, of one GPU or all. Removed GPUs, MIG and the driver stay as they are",
           ClearFaults)
         ->add_option("--gpu", o_.gpu, kGpu);
   }
@@ -241,7 +242,7 @@ class Program {
     run->add_flag("--keep", o_.keep, "Keep the node up at the end, until ^C");
   }
 
-  CLI::App app_{"Plays a GPU node: driver, faults, MIG, kubelet. A directory is a machine.",
+  CLI::App app_{"Simulates a GPU node in a directory: the driver, faults, MIG and the kubelet.",
                 "ndp-sim"};
   SimOptions o_;
   int exit_status_ = 0;

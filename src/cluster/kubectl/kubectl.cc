@@ -141,39 +141,43 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   bool all = false;
   args::Arguments arguments(kName,
                             "Shows the GPUs of all nodes, those that need attention first. It also "
-                            "takes the flags of `kubectl options`, such as --as and --server.");
-  arguments.Option("--kubeconfig", choice.kubeconfig, "instead of $KUBECONFIG and ~/.kube/config");
-  arguments.Option("--context", choice.context, "context of the kubeconfig");
-  arguments.Option("--request-timeout", timeout, "how long to wait for each answer [1m]");
+                            "accepts the flags of `kubectl options`, such as --as and --server.");
+  arguments.Option("--kubeconfig", choice.kubeconfig,
+                   "kubeconfig file [$KUBECONFIG, or ~/.kube/config]");
+  arguments.Option("--context", choice.context, "kubeconfig context to use");
+  arguments.Option("--request-timeout", timeout, "timeout of each request [1m]");
   arguments.Option("-n,--namespace", name_space, "namespace");
   arguments.Hide("--namespace");  // each command that uses it lists it
-  arguments.Option("-o,--output", output, "format", {"json"});
+  arguments.Option("-o,--output", output, "output format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
   bool only_version = false;
   arguments.Flag("--version", only_version, "print the version of this program");
   arguments.Examples(
-      {{"kubectl ndp", "all GPU nodes, and what is broken"},
-       {"kubectl ndp top", "pods with GPUs, idle ones first"},
-       {"kubectl ndp why train-0 -n team", "why this pod does not start"},
+      {{"kubectl ndp", "list all GPU nodes and their problems"},
+       {"kubectl ndp top", "list pods with GPUs, idle ones first"},
+       {"kubectl ndp why train-0 -n team", "explain why this pod does not start"},
        {"kubectl ndp node gpu-7 reset 3", "run `ndp reset 3` on this node"},
-       {"kubectl ndp migrate >ndp-values.yaml", "how to move from NVIDIA's plugin"},
-       {"kubectl ndp move gpu-7 --to dra --dry-run", "what would keep this node from DRA"}});
-  args::Arguments why = arguments.SubCommand("why", "say why a pod does not start or has no GPU");
+       {"kubectl ndp migrate >ndp-values.yaml", "plan the migration from NVIDIA's plugin"},
+       {"kubectl ndp move gpu-7 --to dra --dry-run", "check whether this node can use DRA"}});
+  args::Arguments why =
+      arguments.SubCommand("why", "explain why a pod does not start or has no GPU");
   why.Inherit("--namespace", "namespace of the pod [that of the context]");
   why.Examples({{"kubectl ndp why train-0 -n team", "explain the state of this pod and its GPUs"}});
   why.Required("POD", pod, "NAME, pod/NAME or NAMESPACE/NAME");
-  args::Arguments node = arguments.SubCommand("node", "run a command of ndp in the pod of a node");
-  node.Required("NODE", on_node.node, "followed by the command; flags of kubectl come before that");
+  args::Arguments node = arguments.SubCommand("node", "run an ndp command in a node's ndp pod");
+  node.Required("NODE", on_node.node,
+                "the node, followed by the command; put kubectl's flags before the command");
   node.Inherit("--namespace", "namespace of ndp's pod [all]");
-  node.Examples({{"kubectl ndp node gpu-7 status", "the GPUs of this node"},
-                 {"kubectl ndp node gpu-7 help", "all commands"}});
+  node.Examples({{"kubectl ndp node gpu-7 status", "show the GPUs of this node"},
+                 {"kubectl ndp node gpu-7 help", "list all commands"}});
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
   top.Inherit("--namespace", "list only the pods of this namespace");
   top.Inherit("--output");
   top.Examples(
       {{"kubectl ndp top -n team", "list the GPU pods of this namespace, idle ones first"}});
   bool all_namespaces = false;
-  top.Flag("-A,--all-namespaces", all_namespaces, "the default, unless -n is given");
+  top.Flag("-A,--all-namespaces", all_namespaces,
+           "list the pods of all namespaces, which is the default without -n");
   args::Arguments observe =
       arguments.SubCommand("observe", "show where ndp's observers and the running plugin disagree");
   observe.Inherit("--namespace", "namespace of the observers (required)");
@@ -181,7 +185,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   observe.Examples({{"kubectl ndp observe -n ndp-observe",
                      "show the findings of the observers in this namespace"}});
   args::Arguments migrate = arguments.SubCommand(
-      "migrate", "print the values and steps that replace NVIDIA's plugin by ndp's chart");
+      "migrate", "print the values and steps that replace NVIDIA's plugin with ndp's chart");
   migrate.Inherit("--namespace", "namespace of NVIDIA's plugin [all]");
   migrate.Inherit("--output");
   migrate.Examples(

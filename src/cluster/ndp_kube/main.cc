@@ -7,11 +7,11 @@ namespace ndp {
 namespace {
 
 constexpr args::Command kCommands[] = {
-    {"agent", "", "connect the plugin of this node with its cluster", agent::RunAgent, true},
+    {"agent", "", "publish the plugin's state to the API server", agent::RunAgent, true},
     {"find-gpus", "", "label this node if it has a GPU", agent::RunGpuFinder, true},
     {"feature-discovery", "gpu-feature-discovery", "publish the labels of this node",
      agent::RunFeatureDiscovery, true},
-    {"config-manager", "config-manager", "link the configuration that the node's label names",
+    {"config-manager", "config-manager", "link the configuration that the node's label selects",
      agent::RunConfigManager, true},
     // kubectl starts the link for `kubectl ndp`.
     {"kubectl", "kubectl-ndp", "show the GPUs of the cluster, and why a pod has none",

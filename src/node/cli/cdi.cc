@@ -35,7 +35,8 @@ Status GenerateCdi(const cdi::GenerateOptions& options, const std::string& forma
 }  // namespace
 
 int RunCdi(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name, "Container Device Interface (CDI) files of this machine's GPUs");
+  Arguments arguments(name,
+                      "Generates Container Device Interface (CDI) files for this node's GPUs.");
   arguments.Examples({{"ndp cdi generate", "print a CDI file of all GPUs"}});
   arguments.RequireSubCommand();
   cdi::GenerateOptions options;
@@ -45,7 +46,8 @@ int RunCdi(const std::string& name, const std::vector<std::string>& args) {
   Arguments generate = arguments.SubCommand("generate", "write a CDI file of all GPUs");
   generate.Examples({{"ndp cdi generate --output /etc/cdi/nvidia.yaml",
                       "write the file where container runtimes find it"}});
-  generate.Option("--format", format, "[by the name of the output, else yaml]", {"json", "yaml"});
+  generate.Option("--format", format, "file format [the extension of --output, or yaml]",
+                  {"json", "yaml"});
   generate.Option("--output", output, "file to write [standard output]");
   generate.Path("--driver-root", options.cdi.driver_root, "driver root on the host [/]");
   generate.Path("--dev-root", options.cdi.dev_root,
@@ -59,8 +61,8 @@ int RunCdi(const std::string& name, const std::vector<std::string>& args) {
                   "NVIDIA's hook program on the host [/usr/bin/nvidia-cdi-hook]");
   generate.Option("--vendor", options.cdi.vendor, "first part of the kind [nvidia.com]");
   generate.Option("--class", options.cdi.gpu_class, "second part of the kind [gpu]");
-  generate.Flag("--no-all-device", options.no_all_device, "without the device `all`");
-  generate.List("--disable-hook", options.disabled_hooks, "hooks to leave out, or `all`");
+  generate.Flag("--no-all-device", options.no_all_device, "omit the device `all`");
+  generate.List("--disable-hook", options.disabled_hooks, "hooks to omit, or `all`");
   if (const auto status = arguments.Parse(args)) return *status;
   options.cdi.naming = naming == "uuid"    ? cdi::Naming::kUuid
                        : naming == "index" ? cdi::Naming::kIndex

@@ -96,7 +96,7 @@ int RunCleanup(const std::string& name, const std::vector<std::string>& args) {
   arguments.OptionOrEnv("--cdi-spec-dir", "CDI_SPEC_DIR", cdi_directory,
                         "directory with the plugin's CDI files");
   bool force = false;
-  arguments.Flag("--force", force, "even if pods still use GPUs");
+  arguments.Flag("--force", force, "remove the files even if pods still use GPUs");
   if (const auto status = arguments.Parse(args)) return *status;
   if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
     return Fail(name, valid.error());

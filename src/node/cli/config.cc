@@ -138,34 +138,35 @@ Result<status::ConfigDiff> CheckValues(const std::string& kubelet_socket, const 
 }  // namespace
 
 int RunConfig(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name, "Checks a file before it is used.");
-  arguments.Examples({{"ndp config validate ndp-values.yaml", "check the file; needs no GPU"},
-                      {"ndp config diff ndp-values.yaml", "what it would change on this node"}});
+  Arguments arguments(name,
+                      "Validates a configuration file or Helm values, or previews their effect.");
+  arguments.Examples(
+      {{"ndp config validate ndp-values.yaml", "check the file; needs no GPU"},
+       {"ndp config diff ndp-values.yaml", "show what it would change on this node"}});
   arguments.RequireSubCommand();
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);
   std::string file;
   bool strict = false;
   std::string output;
-  Arguments validate =
-      arguments.SubCommand("validate", "check a file; on a node also against the plugin's GPUs");
+  Arguments validate = arguments.SubCommand(
+      "validate", "validate a file; on a node, also check that it fits the GPUs");
   validate.Inherit("--kubelet-socket");
   validate.Examples({{"ndp config validate --strict ndp-values.yaml",
                       "fail if the file has an error or a warning"}});
   validate.Required("FILE", file,
                     "Helm values, configuration, MIG layouts or fences; - is standard input");
   std::string kind;
-  validate.Option("--kind", kind, "what the file is [by its keys and name]",
+  validate.Option("--kind", kind, "type of the file [detected]",
                   {"values", "config", "mig-layouts", "fences"});
-  validate.Flag("--strict", strict, "fail because of warnings too");
+  validate.Flag("--strict", strict, "treat warnings as errors");
   Arguments diff = arguments.SubCommand("diff", "show what a file would change on this node");
   diff.Inherit("--kubelet-socket");
   diff.Examples(
       {{"ndp config diff ndp-values.yaml", "preview the change before you upgrade the release"}});
   diff.Required("FILE", file, "Helm values, configuration or MIG layouts; - is standard input");
-  diff.Option("--kind", kind, "what the file is [by its keys and name]",
-              {"values", "config", "mig-layouts"});
-  diff.Option("-o,--output", output, "format [text]", {"text", "json"});
+  diff.Option("--kind", kind, "type of the file [detected]", {"values", "config", "mig-layouts"});
+  diff.Option("-o,--output", output, "output format [text]", {"text", "json"});
   if (const auto status = arguments.Parse(args)) return *status;
 
   const bool standard_input = file == "-";

@@ -138,9 +138,9 @@ Result<report::NodeReport> AskReport(const std::string& kubelet_socket) {
 int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name, "Fences a GPU or clears its faults. `ndp status` shows its health.");
   arguments.Examples(
-      {{"ndp health fence 3 --reason slow --for 2h", "no new pods on GPU 3 for two hours"},
-       {"ndp health unfence 3", "end the fence early"},
-       {"ndp health clear all", "end all faults"},
+      {{"ndp health fence 3 --reason slow --for 2h", "keep new pods off GPU 3 for two hours"},
+       {"ndp health unfence 3", "remove the fence"},
+       {"ndp health clear all", "clear the faults of all GPUs"},
        {"ndp health forget 3", "forget the past faults of GPU 3, after its repair"}});
   arguments.RequireSubCommand();
   std::string kubelet_socket;
@@ -149,11 +149,12 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   std::string for_text;
   const std::string gpu_help = "index, UUID or PCI address";
   Arguments clear =
-      arguments.SubCommand("clear", "end the faults of a GPU, and a block for past ones");
+      arguments.SubCommand("clear", "clear a GPU's faults, and unblock it after repeated faults");
   clear.Inherit("--kubelet-socket");
   clear.Examples({{"ndp health clear 3", "clear the faults of GPU 3"}});
   clear.Required("GPU", request.gpu, gpu_help + ", or `all`");
-  Arguments forget = arguments.SubCommand("forget", "forget the faults of the last 30 days");
+  Arguments forget =
+      arguments.SubCommand("forget", "delete a GPU's fault history of the last 30 days");
   forget.Inherit("--kubelet-socket");
   forget.Examples({{"ndp health forget 3", "delete the fault history of GPU 3 after a repair"}});
   forget.Required("GPU", request.gpu, gpu_help + ", or `all`");
@@ -162,9 +163,9 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
   fence.Examples(
       {{"ndp health fence 3 --reason slow --for 2h", "keep new pods off GPU 3 for two hours"}});
   fence.Required("GPU", request.gpu, gpu_help);
-  fence.Option("--reason", request.reason, "why; `ndp status` shows it (required)");
-  fence.Option("--for", for_text, "end the fence after this time, e.g. 2h");
-  Arguments unfence = arguments.SubCommand("unfence", "end a fence");
+  fence.Option("--reason", request.reason, "the reason, which `ndp status` shows (required)");
+  fence.Option("--for", for_text, "remove the fence after this time, e.g. 2h");
+  Arguments unfence = arguments.SubCommand("unfence", "remove a fence");
   unfence.Inherit("--kubelet-socket");
   unfence.Examples({{"ndp health unfence 3", "allow new pods on GPU 3 again"}});
   unfence.Required("GPU", request.gpu, gpu_help);
@@ -204,12 +205,13 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
 int RunRelease(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
                       "Closes the driver, so that a GPU can be reset or its MIG mode changed. The "
-                      "devices stay listed. `ndp resume` opens it again.");
-  arguments.Examples({{"ndp release --for 10m", "resume by itself after ten minutes"}});
+                      "devices remain advertised. `ndp resume` reopens the driver.");
+  arguments.Examples(
+      {{"ndp release --for 10m", "reopen the driver automatically after ten minutes"}});
   std::string kubelet_socket;
   std::string for_text;
   AddSocketOption(arguments, kubelet_socket);
-  arguments.Option("--for", for_text, "open it again after this time, e.g. 120s");
+  arguments.Option("--for", for_text, "reopen the driver after this time, e.g. 120s");
   if (const auto status = arguments.Parse(args)) return *status;
   const auto time = ParseFor(for_text);
   if (!time.ok()) return RefuseArguments(name, time.error().message());
@@ -231,7 +233,7 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
 }
 
 int RunResume(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name, "Ends `ndp release`: opens the driver and scans all devices.");
+  Arguments arguments(name, "Reopens the driver after `ndp release`, and rescans all devices.");
   arguments.Examples({{"ndp resume", "reopen the driver after your work with nvidia-smi"}});
   std::string kubelet_socket;
   AddSocketOption(arguments, kubelet_socket);

@@ -166,15 +166,16 @@ bool UsesColour() {
 
 int RunDoctor(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(
-      name, "Checks this node from the driver to the plugin, also if the plugin does not run.");
-  arguments.Examples({{"ndp doctor", "one line for each check, and what to do"},
-                      {"ndp doctor --bundle report.txt", "a file for a bug report"},
-                      {"ndp doctor --bundle - >report.txt", "the same from a pod"}});
+      name, "Checks this node from the driver to the plugin, even if the plugin is not running.");
+  arguments.Examples({{"ndp doctor", "print the result of each check, and what to do"},
+                      {"ndp doctor --bundle report.txt", "also write a file for a bug report"},
+                      {"ndp doctor --bundle - >report.txt", "get that file from a pod"}});
   std::string kubelet_socket;
   std::string driver_root;
   std::string host_root;
   std::string bundle;
-  arguments.Option("--bundle", bundle, "also write a file for a bug report; -: print only that");
+  arguments.Option("--bundle", bundle,
+                   "also write a file for a bug report; with -, print only that file");
   AddSocketOption(arguments, kubelet_socket);
   arguments.Path("--driver-root-ctr-path", driver_root,
                  "where this process sees the driver root [the plugin's, or detected]");

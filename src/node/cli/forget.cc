@@ -68,8 +68,8 @@ Status ForgetClaim(const std::filesystem::path& plugins, const std::string& cdi_
 
 int RunForget(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
-                      "Frees the GPUs of a ResourceClaim that has ended without a call from the "
-                      "kubelet. The condition StaleClaim names such a claim.");
+                      "Frees the GPUs of a ResourceClaim that is no longer in use, but that the "
+                      "kubelet has not unprepared. The condition StaleClaim names such a claim.");
   arguments.Examples({{"ndp forget team/train-gpu", "free the GPUs of this claim"}});
   std::string wanted;
   arguments.Required("CLAIM", wanted, "its UID, or NAMESPACE/NAME");
@@ -79,7 +79,8 @@ int RunForget(const std::string& name, const std::vector<std::string>& args) {
   arguments.OptionOrEnv("--cdi-spec-dir", "CDI_SPEC_DIR", cdi_directory,
                         "directory with the plugin's CDI files");
   bool force = false;
-  arguments.Flag("--force", force, "even if the kubelet does not confirm that it has ended");
+  arguments.Flag("--force", force,
+                 "free them even if the kubelet cannot confirm that the claim is unused");
   if (const auto status = arguments.Parse(args)) return *status;
   if (const Status valid = CheckSocketOption(kubelet_socket); !valid.ok()) {
     return Fail(name, valid.error());

@@ -103,7 +103,8 @@ Result<Value> ReadInventory(const std::string& driver_root, const os::HostFs& ho
 }  // namespace
 
 int RunInventory(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name, "Prints what the driver and the host's files say about this node.");
+  Arguments arguments(
+      name, "Prints what the driver and the host's files report about this node, as JSON.");
   arguments.Examples({{"ndp inventory >node.json", "save the inventory of this node"}});
   std::string driver_root = config::ProcessEnv("DRIVER_ROOT_CTR_PATH")
                                 .value_or(config::ProcessEnv("CONTAINER_DRIVER_ROOT").value_or(""));

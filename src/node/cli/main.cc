@@ -62,15 +62,15 @@ int RunService(const std::string& name, const std::vector<std::string>& args) {
 }
 
 int RunEndClaims(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name,
-                      "Lets pods with claims end while the plugin cannot run. The chart uses it.");
+  Arguments arguments(
+      name, "Lets pods with claims terminate while the plugin cannot run. The chart uses it.");
   arguments.Examples({{"ndp end-claims --until /run/ndp/ready", "run until this file exists"}});
   config::Settings settings;
   std::string socket, until;
   AddSocketOption(arguments, socket);
   arguments.OptionOrEnv("--cdi-spec-dir", "CDI_SPEC_DIR", settings.cdi.spec_dir,
                         "directory with the plugin's CDI files");
-  arguments.Option("--until", until, "end when this file exists");
+  arguments.Option("--until", until, "exit when this file exists");
   if (const auto status = arguments.Parse(args)) return *status;
   if (const Status valid = CheckSocketOption(socket); !valid.ok()) return Fail(name, valid.error());
   settings.plugin.socket_dir = SocketDirectory(socket);
@@ -90,26 +90,26 @@ int RunAnyCdi(const std::string& name, const std::vector<std::string>& args) {
 }
 
 constexpr Command kCommands[] = {
-    {"device-plugin", "nvidia-device-plugin", "offer the GPUs of this node to the kubelet",
+    {"device-plugin", "nvidia-device-plugin", "advertise this node's GPUs, and allocate them",
      RunDevicePlugin, true},
-    {"service", "", "the same as a systemd service, before the kubelet", RunService, true},
-    {"observe", "", "only watch the health of the GPUs, beside another plugin", RunObserve, true},
+    {"service", "", "run the device plugin as a systemd service", RunService, true},
+    {"observe", "", "monitor the GPUs while another plugin allocates them", RunObserve, true},
     {"status", "", "show which GPUs are healthy, and what to do about the others", RunStatus},
-    {"doctor", "", "check this node, also if the plugin does not run", RunDoctor},
-    {"selftest", "", "prove that containers can compute on the GPUs", RunSelftest},
+    {"doctor", "", "diagnose this node, even if the plugin is not running", RunDoctor},
+    {"selftest", "", "test that containers can run CUDA on the GPUs", RunSelftest},
     {"topology", "", "show how GPUs are connected, and which ones a pod would get", RunTopology},
     {"health", "", "keep pods off a GPU, or clear its faults", RunAnyHealth, false,
      "fence unfence clear"},
     {"reset", "", "reset a GPU as soon as no pod holds it", RunReset},
-    {"config", "", "check a configuration file, and show what it would change", RunConfig, false,
+    {"config", "", "validate a configuration file, or show what it would change", RunConfig, false,
      "validate diff"},
-    {"release", "", "close the driver for your own work with nvidia-smi", RunRelease},
-    {"resume", "", "end a release", RunResume},
-    {"forget", "", "free the GPUs of a claim that has ended", RunForget},
+    {"release", "", "close the driver, so that nvidia-smi can change GPUs", RunRelease},
+    {"resume", "", "reopen the driver after `ndp release`", RunResume},
+    {"forget", "", "free the GPUs of a stale ResourceClaim", RunForget},
     {"inventory", "", "print what the driver reports about this node, as JSON", RunInventory},
     {"cdi", "", "write a Container Device Interface file of this node's GPUs", RunAnyCdi, false,
      "generate"},
-    {"cleanup", "", "remove what the plugin leaves on a node when it is uninstalled", RunCleanup},
+    {"cleanup", "", "remove ndp's files from a node after uninstalling", RunCleanup},
     {"mps-control-daemon", "mps-control-daemon", "run the MPS control daemons of this node", RunMps,
      true},
     {"end-claims", "", "", RunEndClaims, true},

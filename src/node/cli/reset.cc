@@ -63,9 +63,9 @@ Status FollowReset(const std::string& kubelet_socket, const std::string& uuid,
 
 int RunReset(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name,
-                      "Resets a GPU as soon as no pod holds it, checks it and offers it again. It "
-                      "never ends a pod or kills a process.");
-  arguments.Examples({{"ndp reset 3 --dry-run", "what it would do, and what is in the way"},
+                      "Resets a GPU as soon as no pod holds it, checks it, and makes it "
+                      "allocatable again. The command never deletes a pod or kills a process.");
+  arguments.Examples({{"ndp reset 3 --dry-run", "show the steps, and what would prevent the reset"},
                       {"ndp reset 3", "reset GPU 3, and show the progress"}});
   std::string kubelet_socket;
   status::ControlRequest request{.command = ResetCommand::kReset};
@@ -73,9 +73,10 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
   bool no_wait = false;
   bool cancel = false;
   arguments.Required("GPU", request.gpu, "index, UUID or PCI address");
-  arguments.Flag("--dry-run", dry_run, "change nothing; exit status 1 if something is in the way");
-  arguments.Flag("--no-wait", no_wait, "return at once; `ndp status` shows the progress");
-  arguments.Flag("--cancel", cancel, "give up a reset that still waits");
+  arguments.Flag("--dry-run", dry_run,
+                 "change nothing; exit status 1 if something prevents the reset");
+  arguments.Flag("--no-wait", no_wait, "return immediately; `ndp status` shows the progress");
+  arguments.Flag("--cancel", cancel, "cancel a pending reset");
   AddSocketOption(arguments, kubelet_socket);
   if (const auto status = arguments.Parse(args)) return *status;
   if (dry_run && cancel) return RefuseArguments(name, "give either --dry-run or --cancel");

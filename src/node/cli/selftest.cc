@@ -76,13 +76,14 @@ int WriteObserverReport(const std::string& name, selftest::SelftestOptions optio
 }  // namespace
 
 int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
-  Arguments arguments(name,
-                      "Checks the driver, gets each GPU from a temporary plugin, and runs a small "
-                      "CUDA kernel on each free one. Only --change changes anything. Exit status: "
-                      "0 passed, 1 failed, 3 no kernel has run.");
-  arguments.Examples({{"ndp selftest", "on a node, or in a pod that has a GPU"},
-                      {"ndp selftest --even-if-used 0", "on a GPU that drives your desktop"},
-                      {"ndp selftest --change 0 --dry-run", "what --change would do"},
+  Arguments arguments(
+      name,
+      "Checks the driver, allocates each GPU through a temporary plugin, and runs a small "
+      "CUDA kernel on each free one. Only --change changes anything. Exit status: "
+      "0 passed, 1 failed, 3 no kernel has run.");
+  arguments.Examples({{"ndp selftest", "test the free GPUs of a node, or the GPUs of a pod"},
+                      {"ndp selftest --even-if-used 0", "test a GPU that drives your desktop"},
+                      {"ndp selftest --change 0 --dry-run", "show what --change would do"},
                       {"ndp selftest --record - >gpus.jsonl", "get a recording out of a pod"}});
   selftest::SelftestOptions options;
   std::string& driver_root = options.common.driver_root_ctr_path;
@@ -96,17 +97,18 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   std::string timeout = "60s";
   std::string kubelet_socket;
   std::string recording;
-  arguments.Option("-o,--output", output, "text or json [text]", {"text", "json"});
-  arguments.Option("--timeout", timeout, "how long one call of the driver may take [60s]");
+  arguments.Option("-o,--output", output, "output format [text]", {"text", "json"});
+  arguments.Option("--timeout", timeout, "timeout of each driver call [60s]");
   arguments.Option("--even-if-used", options.even_if_used,
-                   "run the kernel on this GPU (index, UUID or PCI address) beside its processes, "
-                   "such as your desktop; never beside a pod");
-  arguments.Option("--change", options.change,
-                   "for a spare machine: reset and divide this GPU (index, UUID or PCI address), "
-                   "and restore it");
+                   "run the kernel on this GPU (index, UUID or PCI address) even if processes such "
+                   "as your desktop use it, but never if a pod holds it");
+  arguments.Option(
+      "--change", options.change,
+      "for a spare machine: reset and partition this GPU (index, UUID or PCI address), "
+      "and restore it");
   arguments.Flag("--dry-run", options.dry_run, "with --change: only show what it would do");
   arguments.Option("--record", recording,
-                   "write what the driver answers to this file, without UUIDs and names; -: to "
+                   "record the driver's responses in this file, without UUIDs and names; -: to "
                    "standard output, and the checks to standard error");
   bool observer_report = false;
   arguments.Flag("--observer-report", observer_report,

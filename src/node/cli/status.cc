@@ -55,15 +55,15 @@ Result<std::string> ShowStatus(const StatusOptions& options) {
 int RunStatus(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(
       name, "Shows which GPUs are healthy, what is wrong with the others, and what to do.");
-  arguments.Examples({{"ndp status", "all GPUs of this node"},
-                      {"ndp status 5", "everything about GPU 5: who holds it, what helps"},
-                      {"ndp status -o json", "as JSON, for programs"}});
+  arguments.Examples({{"ndp status", "show all GPUs of this node"},
+                      {"ndp status 5", "show the details, pods and next steps of GPU 5"},
+                      {"ndp status -o json", "print the report as JSON"}});
   StatusOptions options;
   std::string output = "text";
   bool watch = false;
-  arguments.Option("GPU", options.gpu, "only this GPU: its index, UUID or PCI address");
-  arguments.Option("-o,--output", output, "format [text]", {"text", "json"});
-  arguments.Flag("-w,--watch", watch, "show it again every 2 seconds");
+  arguments.Option("GPU", options.gpu, "show only this GPU: its index, UUID or PCI address");
+  arguments.Option("-o,--output", output, "output format [text]", {"text", "json"});
+  arguments.Flag("-w,--watch", watch, "refresh every 2 seconds");
   AddSocketOption(arguments, options.kubelet_socket);
   if (const auto status = arguments.Parse(args)) return *status;
   options.json = output == "json";
@@ -82,13 +82,14 @@ int RunStatus(const std::string& name, const std::vector<std::string>& args) {
 
 int RunTopology(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(name, "Shows how the GPUs of this node are connected.");
-  arguments.Examples({{"ndp topology", "the links, as in nvidia-smi topo -m"},
-                      {"ndp topology --request 4", "which GPUs a pod would get now, and why"}});
+  arguments.Examples(
+      {{"ndp topology", "show the links, as in nvidia-smi topo -m"},
+       {"ndp topology --request 4", "show which GPUs a pod would get now, and why"}});
   std::string kubelet_socket;
   std::string count;
   status::ControlRequest request{.command = status::ControlRequest::Command::kPrefer};
   arguments.Option("--request", count, "show which devices a request for this many would get");
-  arguments.Option("--resource", request.resource, "of which resource [nvidia.com/gpu]");
+  arguments.Option("--resource", request.resource, "the resource to request [nvidia.com/gpu]");
   AddSocketOption(arguments, kubelet_socket);
   if (const auto status = arguments.Parse(args)) return *status;
   const auto node = AskReport(kubelet_socket);

@@ -334,7 +334,7 @@ std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
 void AddSocketOption(Arguments& arguments, std::string& kubelet_socket) {
   kubelet_socket = config::Plugin().kubelet_socket;
   arguments.OptionOrEnv("--kubelet-socket", "KUBELET_SOCKET", kubelet_socket,
-                        "the kubelet's socket; the plugin's files are beside it");
+                        "the kubelet's socket; the plugin's files are in the same directory");
 }
 
 std::filesystem::path SocketDirectory(const std::string& kubelet_socket) {

@@ -147,13 +147,14 @@ std::vector<Option> NodeOptions() {
       Row("--config-file GFD_CONFIG_FILE CONFIG_FILE", kNode,
           OfContainer(NDP_FIELD(common.config_file)), "Configuration file, YAML or JSON", "none"),
       Row("--strict-config STRICT_CONFIG", kNode, NDP_FIELD(common.strict_config),
-          "Refuse unknown keys in the configuration file and unknown values in lists, instead of "
+          "Reject unknown keys in the configuration file and unknown values in lists, instead of "
           "warning"),
       Row("--mig-strategy GFD_MIG_STRATEGY MIG_STRATEGY flags.migStrategy", kNode,
           NDP_FIELD(common.mig_strategy),
-          "How MIG devices are offered: not at all, as nvidia.com/gpu, or by profile"),
+          "How MIG devices are advertised: not at all, as nvidia.com/gpu, or by profile"),
       Row("--mig-layout MIG_LAYOUT mig.layout", kNode, NDP_FIELD(mig.layout),
-          "MIG layout that the plugin gives the GPUs, such as all-balanced. With it, the default "
+          "MIG layout that the plugin applies to the GPUs, such as all-balanced. With it, the "
+          "default "
           "MIG strategy is mixed",
           "none"),
       Row("--mig-config-file MIG_CONFIG_FILE mig.configFile", kPlugin,
@@ -171,7 +172,7 @@ std::vector<Option> NodeOptions() {
       Row("--wait-for-driver WAIT_FOR_DRIVER", kPlugin,
           OfContainer(NDP_FIELD(plugin.wait_for_driver)),
           "Unless --fail-on-init-error is set, wait for the driver without being ready. Create the "
-          "device nodes of a driver that comes late"),
+          "device nodes of a driver that loads later"),
       Row("--device-discovery-strategy DEVICE_DISCOVERY_STRATEGY flags.deviceDiscoveryStrategy",
           kNode, NDP_FIELD(common.device_discovery_strategy),
           "How devices are found; vfio is for gpu-feature-discovery only"),
@@ -203,7 +204,7 @@ std::vector<Option> NodeOptions() {
 std::vector<Option> PluginOptions() {
   return {
       Row("--api NDP_API api", kPlugin, NDP_FIELD(dra.api),
-          "The API by which the kubelet gets the GPUs. The node's label nvidia.com/ndp.api "
+          "The API through which the GPUs are advertised. The node's label nvidia.com/ndp.api "
           "takes precedence. With dra, the default MIG strategy is mixed"),
       Row("--dra-admin-access NDP_DRA_ADMIN_ACCESS dra.adminAccess", kPlugin,
           NDP_FIELD(dra.admin_access),
@@ -217,7 +218,7 @@ std::vector<Option> PluginOptions() {
           "because they may have caused it"),
       Row("--dra-memory-shares NDP_DRA_MEMORY_SHARES dra.memoryShares", kPlugin,
           NDP_FIELD(dra.memory_shares),
-          "Let claims ask for an amount of a GPU's memory, so that several of them share the GPU"),
+          "Let claims request an amount of a GPU's memory, so that several of them share the GPU"),
       Row("--device-list-strategy DEVICE_LIST_STRATEGY flags.plugin.deviceListStrategy", kPlugin,
           NDP_FIELD(plugin.device_list_strategies, kListStrategies),
           "How containers get their devices. Several can be combined, except driver-mounts, "
@@ -261,10 +262,11 @@ std::vector<Option> PluginOptions() {
       Row("--cdi-feature-flags CDI_FEATURE_FLAGS", kPlugin, NDP_FIELD(cdi.features),
           "Features of CDI generation", "none"),
       Row("--cdi-disable-hooks CDI_DISABLE_HOOKS", kPlugin, NDP_FIELD(cdi.disabled_hooks),
-          "Hooks to leave out of the CDI files", "none"),
+          "Hooks to omit from the CDI files", "none"),
       Row("--kubelet-socket KUBELET_SOCKET", kPlugin | kMps,
           OfContainer(NDP_FIELD(plugin.kubelet_socket)),
-          "The kubelet's socket; empty: do not register. The plugin's sockets are beside it"),
+          "The kubelet's socket; empty: do not register. The plugin's sockets are in the same "
+          "directory"),
       Row("--deployed-by DEPLOYED_BY", kPlugin, NDP_FIELD(plugin.deployment),
           "What has deployed the plugin, so that next steps name its settings", "detected"),
       Row("--rescan-interval RESCAN_INTERVAL rescanInterval", kPlugin | kMps,
@@ -275,10 +277,9 @@ std::vector<Option> PluginOptions() {
           "path of a unix socket",
           "empty: off"),
       Row("--hide-pod-names HIDE_POD_NAMES web.hidePodNames", kPlugin,
-          NDP_FIELD(web.hide_pod_names),
-          "Leave the names of pods out of what --listen-address serves"),
+          NDP_FIELD(web.hide_pod_names), "Omit pod names from what --listen-address serves"),
       Row("--dcgm-metrics DCGM_METRICS web.dcgmMetrics", kPlugin, NDP_FIELD(web.dcgm_metrics),
-          "Serve the use of GPUs also with the names and labels of dcgm-exporter"),
+          "Also export GPU usage with the names and labels of dcgm-exporter"),
       Row("--pod-metrics POD_METRICS web.podMetrics", kPlugin, NDP_FIELD(web.pod_metrics),
           "Read the memory and load of each pod on a shared GPU. A pod needs hostPID for that; the "
           "systemd service does it by default"),
@@ -394,14 +395,14 @@ std::vector<Option> ClusterOptions() {
       Row("--oneshot GFD_ONESHOT flags.gfd.oneshot", kGfd, NDP_FIELD(gfd.oneshot),
           "Write the labels once and exit"),
       Row("--no-timestamp GFD_NO_TIMESTAMP flags.gfd.noTimestamp", kGfd,
-          NDP_FIELD(gfd.no_timestamp), "Leave out the timestamp label"),
+          NDP_FIELD(gfd.no_timestamp), "Omit the timestamp label"),
       Row("--sleep-interval GFD_SLEEP_INTERVAL flags.gfd.sleepInterval", kGfd,
           NDP_FIELD(gfd.sleep_interval, kPositiveOrInfinite),
           "Interval between updates of the labels, or infinite"),
       Row("--output-file --output -o GFD_OUTPUT_FILE flags.gfd.outputFile", kGfd,
           NDP_FIELD(gfd.output_file), "File for the labels; empty: standard output"),
       Row("--keep-output-file KEEP_OUTPUT_FILE flags.gfd.keepOutputFile", kGfd,
-          NDP_FIELD(gfd.keep_output_file), "Keep the output file when the program ends"),
+          NDP_FIELD(gfd.keep_output_file), "Keep the output file when the program exits"),
       Row("--machine-type-file GFD_MACHINE_TYPE_FILE flags.gfd.machineTypeFile", kGfd,
           NDP_FIELD(gfd.machine_type_file), "File with the type of the machine"),
       Row("--use-node-feature-api GFD_USE_NODE_FEATURE_API USE_NODE_FEATURE_API "
@@ -411,7 +412,8 @@ std::vector<Option> ClusterOptions() {
       Row("--kube-api-qps KUBE_API_QPS", kGfd | kAgent,
           NDP_FIELD(gfd.kube_api_qps, kPositive<double>), "Requests per second to the API server"),
       Row("--kube-api-burst KUBE_API_BURST", kGfd | kAgent,
-          NDP_FIELD(gfd.kube_api_burst, kPositive<int>), "Requests to the API server at once"),
+          NDP_FIELD(gfd.kube_api_burst, kPositive<int>),
+          "Maximum burst of requests to the API server"),
       Row("--kubeconfig KUBECONFIG", kGfd | kFinder | kManager | kAgent,
           NDP_FIELD(cluster.kubeconfig), "How to reach the API server",
           "the pod's service account"),
@@ -460,10 +462,11 @@ std::vector<Option> ClusterOptions() {
           "replacement",
           "none"),
       Row("--repair-gpus REPAIR_GPUS", kAgent, NDP_FIELD(cluster.repair_gpus, kPositive<int>),
-          "How many GPUs must be broken for that"),
+          "How many GPUs must be broken before the repair condition is False"),
       Row("--repair-driver-wait REPAIR_DRIVER_WAIT", kAgent,
           NDP_FIELD(cluster.repair_driver_wait, kNotNegative<Duration>),
-          "How long the driver must have failed, or a GPU not have answered, for that"),
+          "How long the driver must have failed, or a GPU not have responded, before the repair "
+          "condition is False"),
       Row("--label-node LABEL_NODE", kAgent, NDP_FIELD(cluster.label_node),
           "Also put the labels on the Node object, so that Node Feature Discovery is not needed"),
       Row("--dra NDP_DRA", kAgent, NDP_FIELD(cluster.dra),
@@ -479,7 +482,7 @@ std::vector<Option> DeprecatedOptions() {
   std::vector<Option> options = {
       Row("--mig-single-partial MIG_SINGLE_PARTIAL flags.plugin.migSinglePartial", kNode,
           NDP_FIELD(deprecated.mig_single_partial),
-          "With `majority`, the MIG strategy `single` keeps offering the layout that most GPUs "
+          "With `majority`, the MIG strategy `single` keeps advertising the layout that most GPUs "
           "have while the layouts differ"),
       Row("health.fencesFile", kPlugin, CopiedAs("fences", NDP_FIELD(deprecated.fences_file)),
           "File that lists fenced GPUs; empty: none. Use `ndp health fence` instead"),

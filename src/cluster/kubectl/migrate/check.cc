@@ -68,8 +68,9 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
 void CheckOptions::AddTo(args::Arguments& command) {
   command.Required("RELEASE", release, "the name of ndp's Helm release");
   command.Option("--nodes", nodes_text, "how many nodes must be able to serve [all with a pod]");
-  command.Flag("--before-takeover", before_takeover, "NVIDIA's DRA driver may still have the GPUs");
-  command.Flag("--before-mps", before_mps, "devices may still wait for ndp's MPS pods");
+  command.Flag("--before-takeover", before_takeover,
+               "pass even if NVIDIA's DRA driver still has the GPUs");
+  command.Flag("--before-mps", before_mps, "pass even if devices still wait for ndp's MPS pods");
 }
 
 Status CheckOptions::Check() {

@@ -407,12 +407,12 @@ class Mover {
 
 void MoveOptions::AddTo(args::Arguments& command) {
   command.List("NODE", nodes, "nodes to move, one after the other");
-  command.Option("-l,--selector", selector, "instead of names: the GPU nodes with these labels");
-  command.Option("--to", to, "the API",
+  command.Option("-l,--selector", selector, "select the GPU nodes by label instead of by name");
+  command.Option("--to", to, "the API that the nodes are to use",
                  {std::string(kDraApiName), std::string(kDevicePluginApiName)});
-  command.Flag("--dry-run", dry_run, "only say what is in the way, and what pods lose");
-  command.Flag("-y,--yes", yes, "on a terminal, do not ask after a warning");
-  command.Option("--timeout", timeout_text, "how long one node may take [2m]");
+  command.Flag("--dry-run", dry_run, "only show what prevents the move, and how it affects pods");
+  command.Flag("-y,--yes", yes, "do not ask for confirmation after a warning");
+  command.Option("--timeout", timeout_text, "timeout for each node [2m]");
 }
 
 Status MoveOptions::Check() {
