@@ -113,7 +113,7 @@ class TestKubelet137:
         assert {pod["name"]: len(pod["gpus"]) for pod in top} == {
             by_claim.name: 1, by_template.name: 2, plain.name: 2, first.name: 1, second.name: 1, part.name: 1}
         for pod in by_template, plain:
-            assert "asks for no GPU" not in until_printed(dra, "nothing is wrong with its GPU", "why", pod.name)
+            assert "requests no GPU" not in until_printed(dra, "nothing is wrong with its GPU", "why", pod.name)
         until_printed(dra, f"no node has 10 {GPU} free", "why", dra.pod("large", {GPU: 10}).name)
         until_printed(dra, "its claim none does not exist", "why", pod_with(dra, "none").name)
 

@@ -20,7 +20,7 @@ def test_a_pod_that_waits_for_a_node(cluster):
     resource = "nvidia.com/mig-7g.999gb"  # the real node has never offered it
     pod = cluster.pod("waits", {resource: 1})
     why = ("why", f"pods/{pod.name}")
-    assert f"no node offers {resource}" in until_printed(cluster, "The scheduler says", *why)
+    assert f"no node advertises {resource}" in until_printed(cluster, "The scheduler says", *why)
     assert "403" in until_printed(cluster, 'User "eve" cannot', "--as=eve")
 
     # As the node controller leaves a node whose kubelet is silent.

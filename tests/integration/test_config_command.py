@@ -48,7 +48,7 @@ def test_a_plugin_compares_the_file_with_its_gpus(node):
     assert "no instance of the plugin" in config(node, "diff", "").stderr
     plugin = node.start_plugin("--enable-resource-naming", config={"rescanInterval": "20s"})
     node.wait_for(capacity=8, allocatable=8)
-    assert "GPUs in MIG mode are offered whole" in plugin.status()["summary"]
+    assert "GPUs in MIG mode are advertised whole" in plugin.status()["summary"]
     assert "MIG mode is on for GPU 3," in plugin.conditions(reason="MigModeIgnored")[0]["message"]
     node.allocate(1, pod="a")
 

@@ -67,7 +67,7 @@ def test_why(fleet):
     fleet.add_plugin("n1", gpus=[{"index": 0, "uuid": "GPU-0"}])
     assert fleet.run("why", "ml/second").startswith("ml/second: no node has 1 nvidia.com/gpu free.\n")
     assert "nothing is wrong with its GPU" in fleet.run("why", "-n", "ml", "first")
-    assert "no container asks for a GPU" in fleet.run("why", "ml/none")
+    assert "no container requests a GPU" in fleet.run("why", "ml/none")
     assert "default/first: there is no such pod" in fleet.run("why", "first", status=1)
 
     # If some permissions are missing, it answers with the data that it can read.

@@ -51,7 +51,7 @@ def test_slices_and_claims_are_counted(fleet):
 def test_why_a_pod_waits(fleet):
     fleet.add_node("plugin")
     add_claim(fleet, "one")
-    assert "need a node that offers its GPUs by DRA, and none does" in why(fleet, "one")
+    assert "need a node that advertises its GPUs by DRA, and none does" in why(fleet, "one")
     fleet.api.delete("/api/v1/nodes/plugin")
     fleet.add_node("n1", 0, 0, {"nvidia.com/gpu.count": "2"})
     add_slice(fleet, "n1", 2)
@@ -254,7 +254,7 @@ def test_why_a_claim_for_all_devices_waits(fleet):
     said = " ".join(why(fleet, "all").split())
     assert "a device of node n1 has a taint" in said and "tolerations: [{operator: Exists}]" in said
     add_claim(fleet, "all", allocationMode="All", adminAccess=True, tolerations=[{"operator": "Exists"}])
-    assert "asks for all devices" not in why(fleet, "all")
+    assert "requests all devices" not in why(fleet, "all")
     add_slice(fleet, "n1", 40)
     assert "node n1 has 40, but a claim may have only 32" in " ".join(why(fleet, "all").split())
 

@@ -49,11 +49,11 @@ def test_a_claim_that_fits_on_no_single_gpu(fleet):
     assert row_of(fleet, "n1") == "n1 L4 2 2 2 0 dra"
     for of in SHARES, DRIVER:
         assert ask(fleet, "40Gi", of) == (
-            "ml/p: its claim c asks for 40Gi of GPU memory, and no single GPU has that much free.\n"
+            "ml/p: its claim c requests 40Gi of GPU memory, and no single GPU has that much free.\n"
             "  The most that one GPU has free is 30Gi, on gpu-1 of node n1\n"
             "  Together the GPUs have 50Gi free, but a share cannot span GPUs\n"
             "  The scheduler says: 0/1 nodes\n"
-            "Next step: ask for at most 30Gi, wait until other pods end, or add a node\n")
+            "Next step: request at most 30Gi, wait until other pods terminate, or add a node\n")
         assert "1 node has enough free GPU memory, but the pod may not run there" in ask(fleet, "30Gi", of)
     assert "no single GPU" in ask(fleet, str(30 * 2**30 + 1))
     assert "Together" not in ask(fleet, "60G")
@@ -65,7 +65,7 @@ def test_a_claim_that_fits_on_no_single_gpu(fleet):
     add_claim(fleet, "whole")
     assert f"no node has 1 {DRIVER} free" in why(fleet, "whole")
     add_claim(fleet, "whole", deviceClassName=SHARES)
-    assert "asks for a whole GPU, and none is free" in why(fleet, "whole")
+    assert "requests a whole GPU, and none is free" in why(fleet, "whole")
     add_claim(fleet, "typo", capacity={"requests": {"mem": "1Gi"}})
     assert "the capacity mem, which no device has.\n  The devices have memory\n" in why(fleet, "typo")
 
@@ -85,7 +85,7 @@ def test_the_requests_of_a_pod_must_fit_together(fleet):
         fleet.api.put(f"{DRA}/namespaces/ml/resourceclaims/c", spec={"devices": {"requests": requests}})
         return why(fleet, "c")
 
-    assert "no node has room for all that its claims ask for" in explain(6, 6, 6)
+    assert "no node has room for all that its claims request" in explain(6, 6, 6)
     # They fit only as 5 + 3 + 2 and 4 + 3 + 3.
     assert "may not run there" in explain(5, 4, 3, 3, 3, 2)
 
@@ -93,14 +93,14 @@ def test_the_requests_of_a_pod_must_fit_together(fleet):
 def test_a_monitor_waits_for_memory_that_other_claims_have(fleet):
     add_node(fleet, "n1")
     add_claim(fleet, "all", allocationMode="All", adminAccess=True)
-    assert "asks for all devices" not in why(fleet, "all")
+    assert "requests all devices" not in why(fleet, "all")
     add_claim(fleet, "a", has=[0], memory="10Gi")
     assert "with dra.memoryShares, a monitor cannot use a claim" in " ".join(why(fleet, "all").split())
 
 
 def test_memory_shares_that_are_off_or_not_enforced(fleet):
     fleet.add_node("n1")
-    assert "need a node that offers its GPUs by DRA" in ask(fleet, "10Gi")
+    assert "need a node that advertises its GPUs by DRA" in ask(fleet, "10Gi")
     add_node(fleet, "n1", gpus=1, enforced=None)
     answer = ask(fleet, "10Gi")
     assert "memory shares are off on all nodes" in answer and "dra.memoryShares=true" in answer
@@ -127,7 +127,7 @@ def test_memory_shares_that_are_off_or_not_enforced(fleet):
     assert "more than any GPU of its class has" in ask(fleet, "100Gi")
     assert "a free GPU, but without memory shares: n2" in ask(fleet, "10Gi")
     fleet.api.delete(f"{DRA}/deviceclasses/{SHARES}")
-    assert "dra.enabled=true, and turn on memory shares" in " ".join(ask(fleet, "10Gi").split())
+    assert "dra.enabled=true, and enable memory shares" in " ".join(ask(fleet, "10Gi").split())
 
 
 def test_top_shows_memory_by_claim(fleet):

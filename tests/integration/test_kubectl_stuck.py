@@ -65,4 +65,4 @@ def test_the_capacity_of_an_old_name_is_not_broken(fleet, offered, gpus, renamed
         fleet.add_plugin("n1", gpus=[], resources=[{"name": name, "capacity": 2} for name in offered])
         assert fleet.nodes()["n1"]["broken"] == (0 if renamed else 2)
     said = fleet.run("why", "ml/job")
-    assert (f"Next step: ask for {SHARED}" in said, "Broken" not in said) == (renamed, renamed), said
+    assert (f"Next step: request {SHARED}" in said, "Broken" not in said) == (renamed, renamed), said

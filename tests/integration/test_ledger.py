@@ -95,7 +95,7 @@ def test_recent_changes_survive_a_restart(node):
     node.ndp("health", "unfence", "1")
     plugin.until_healthy(node.uuid(1))
     texts = [change["text"] for change in restart(node, plugin).status()["recentChanges"]]
-    assert [text for text in texts if "fenced" in text] == ["ended: fenced: fan", "fenced: cable", "fenced: fan"]
+    assert [text for text in texts if "fenced" in text] == ["cleared: fenced: fan", "fenced: cable", "fenced: fan"]
 
 
 def test_changes_that_cannot_be_stored_are_a_condition(node):

@@ -61,7 +61,7 @@ def test_gpus_of_another_plugin_are_not_available(node):
     plugin = node.start_plugin("--rescan-interval=100ms")
     eventually(lambda: plugin.conditions(reason="OtherPlugin"), "the other plugin is noticed")
     assert plugin.status()["summary"] == (
-        "1 GPU, 0 healthy. Another GPU plugin runs on this node. GPU 0 is not offered.")
+        "1 GPU, 0 healthy. Another GPU plugin runs on this node. GPU 0 is not advertised.")
     assert of_gpus(plugin, "offered") == [{}]
     node.do("restart", lose_checkpoint=True)
     node.wait_for(capacity=1, allocatable=1)

@@ -189,7 +189,7 @@ def test_a_change_names_the_pod_or_the_fault_that_it_waits_for(node):
     assert f"GPU 1: {waits} until the GPU works again" in diff(node, config("all-balanced"))
     node.write_config(config("all-balanced"))
     assert "delete the pods" in until_condition(plugin, "MigChangePending", "train")["nextStep"]
-    assert "GPU 0 is waiting for a pod to end" in plugin.status()["summary"]
+    assert "GPU 0 is waiting for a pod." in plugin.status()["summary"]
 
 
 def test_gpus_without_mig_do_not_wait_for_the_labels(node):

@@ -139,7 +139,7 @@ gpus:
 - {name: NVIDIA RTX PRO 6000, memoryMiB: 97887, computeCapability: "12.0", pci: ["02:00"]}
 """)
     plugin = node.serve(str(tmp_path / "igx.yaml"), 1)
-    assert plugin.status()["summary"].startswith("2 GPUs, 2 healthy, 2 free. They are offered as one device.")
+    assert plugin.status()["summary"].startswith("2 GPUs, 2 healthy, 2 free. They are advertised as one device.")
     plugin.stop()
     node.start_plugin("--device-discovery-strategy=nvml")
     node.wait_for(capacity=2, allocatable=2)

@@ -431,9 +431,8 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
     return print("No node is known to have GPUs.\n");
   if (fleet.nodes.empty()) {
     return print(
-        "No node has a GPU label, and none offers GPUs.\n"
-        "Next step: label each GPU node, so that it gets ndp's pod:\n"
-        "  kubectl label node NODE nvidia.com/gpu.present=true\n");
+        "No node has a GPU label, and none advertises GPUs.\nNext step: label each GPU node, so "
+        "that it gets ndp's pod:\n  kubectl label node NODE nvidia.com/gpu.present=true\n");
   }
   SortByNeed(fleet.nodes);
   std::string sides = ShowsApi(fleet) ? "<<>>>><" : "<<>>>>";

@@ -121,9 +121,8 @@ class NodeViewTest : public testing::TestWithParam<bool> {
       all.push_back({.reason = static_cast<Reason::Id>(id)});
     for (Condition& each : all) {
       each.message = "it happened";
-      each.next_step = each.reason == Reason::kOutdatedAllocation
-                           ? "delete the pod and create it again"
-                           : "cure-" + each.reason.name();
+      each.next_step = each.reason == Reason::kOutdatedAllocation ? "recreate the pod"
+                                                                  : "cure-" + each.reason.name();
     }
     return all;
   }

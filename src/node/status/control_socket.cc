@@ -268,7 +268,7 @@ Result<doc::Value> Ask(const std::filesystem::path& socket, const ControlRequest
     if (got < 0 && (errno == EINTR || errno == EAGAIN)) continue;
     if (got < 0 && errno != ECONNRESET) return ErrnoError(errno, socket.string());
     if (got <= 0) {
-      return Error(Code::kUnavailable, socket.string() + ": the instance has ended");
+      return Error(Code::kUnavailable, socket.string() + ": the instance has exited");
     }
     answer.append(buffer.data(), static_cast<std::size_t>(got));
     if (answer.size() > kLongestAnswer) {

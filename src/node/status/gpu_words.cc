@@ -102,6 +102,8 @@ std::string StateWords(const GpuReport& gpu, bool with_reason) {
   // People read the headline's word. JSON keeps the released "available".
   if (gpu.state == GpuState::kAvailable) words = "healthy";
   if (gpu.state == GpuState::kPartlyAvailable) words = "partly healthy";
+  if (gpu.state == GpuState::kNotOffered) words = "not advertised";
+  if (gpu.state == GpuState::kWaitingForPod) words = "waiting for a pod";
   if (ShowsAsDegraded(gpu)) words = "degraded";
   return std::string(words) + StateDetails(gpu, with_reason);
 }

@@ -194,9 +194,9 @@ class Page : private Html {
           "advertise the ones that have faults.</p></section>");
       return;
     }
-    if (status_.uses_dra) Add("<p>Offered through Dynamic Resource Allocation.</p>");
+    if (status_.uses_dra) Add("<p>Advertised through Dynamic Resource Allocation.</p>");
     if (status_.resources.empty()) {
-      Add("<p>No resource is offered to the kubelet.</p></section>");
+      Add("<p>No resource is advertised to the kubelet.</p></section>");
       return;
     }
     Add("<table><thead><tr><th scope=\"col\">Name</th><th scope=\"col\" class=\"n\">In use</th>"
@@ -289,7 +289,7 @@ class Page : private Html {
               mig.reason.empty() ? PodsText(gpu, mig.pods, "free") : mig.reason);
     }
     for (const auto& [resource, count] : gpu.offered) {
-      AddFact("Offered as", fmt::format("{} × {}", count, resource));
+      AddFact("Advertised as", fmt::format("{} × {}", count, resource));
     }
     AddFact("Shared", SharingText(status_, gpu));
     AddFact("Excluded", gpu.excluded);
@@ -297,7 +297,7 @@ class Page : private Html {
     for (const auto& device : status_.not_offered) {
       const std::string& which = device.index;
       if (which == index || which.starts_with(index + ":")) {
-        AddFact(which == index ? "Not offered" : "Not offered: " + which, device.reason);
+        AddFact(which == index ? "Not advertised" : "Not advertised: " + which, device.reason);
       }
     }
     AddFact("Model", gpu.name);

@@ -30,7 +30,7 @@ RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
     const std::string& message = condition.message;
     // A message may contain a figure that often changes, so it is not the value.
     facts.try_emplace(subject, Fact{.begun = message,
-                                    .ended = "ended: " + message,
+                                    .ended = "cleared: " + message,
                                     .time = report::TimeOf(condition.since),
                                     .index = condition.index,
                                     .gpu = condition.target.gpu});
@@ -55,8 +55,8 @@ RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
     }
     const std::string& name = resource.name;
     facts[name] = {.value = fmt::to_string(registration.registrations),
-                   .begun = name + " registered at the kubelet",
-                   .ended = name + " is no longer registered at the kubelet",
+                   .begun = name + " registered with the kubelet",
+                   .ended = name + " is no longer registered with the kubelet",
                    .time = registration.since};
   }
   for (const report::ChangedSetting& setting : status.changed_settings) {
@@ -77,7 +77,7 @@ RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
   if (const std::string& since = driver.released_since; !since.empty()) {
     facts["released"] = {.value = since,
                          .begun = "driver released",
-                         .ended = "the driver is used again",
+                         .ended = "the driver was reopened",
                          .time = since};
   }
   if (const auto& list = status.device_list) {

@@ -45,7 +45,7 @@ TEST_F(RecentChangesTest, FaultsBeginAndEnd) {
   Update("3", std::string(kFault) + R"(,"driver":{"version":"575"})");
   Update("4", std::string(kFault) + R"(,"driver":{"version":"575"})");
   Update("5", R"("driver":{"version":"575"})");
-  EXPECT_THAT(Lines(), ElementsAre("5 5 ended: lost", "3  driver 575", "1 5 lost",
+  EXPECT_THAT(Lines(), ElementsAre("5 5 cleared: lost", "3  driver 575", "1 5 lost",
                                    "1  ndp 1 started, driver 570"));
 }
 
@@ -56,7 +56,7 @@ TEST_F(RecentChangesTest, SettingsMigDevicesAndRegistrations) {
                    {"profile":"1g"},{"profile":"1g"},{"profile":"3g"}]}],
                  "resources":[{"name":"nvidia.com/gpu",
                    "registration":{"registered":true,"registrations":1,"since":"3"}}])");
-  EXPECT_THAT(Lines(), ElementsAre("3  nvidia.com/gpu registered at the kubelet",
+  EXPECT_THAT(Lines(), ElementsAre("3  nvidia.com/gpu registered with the kubelet",
                                    "2  v has its default again", "2 0 new MIG devices: 1g × 2, 3g",
                                    "1  ndp 1 started"));
 }

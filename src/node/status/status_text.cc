@@ -54,7 +54,7 @@ class TextWriter {
     AddClaims();
     out_ += '\n';
     for (const report::ResourceReport& resource : node_.resources) AddResource(resource);
-    if (node_.resources.empty()) out_ += "no resource is offered\n";
+    if (node_.resources.empty()) out_ += "no resource is advertised\n";
     if (node_.device_list && !node_.device_list->stops_rollout.empty())
       Add("this instance is not ready: " + node_.device_list->stops_rollout, 2);
     if (node_.device_list && !node_.device_list->standby.empty()) {
@@ -64,7 +64,7 @@ class TextWriter {
       out_ += report::WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
     AddDriver();
     if (node_.uses_dra) {
-      Add("the GPUs are offered through Dynamic Resource Allocation", 2);
+      Add("the GPUs are advertised through Dynamic Resource Allocation", 2);
     } else if (const auto& list = node_.device_list) {
       Add(fmt::format("containers get their devices by {} ({})", list->strategy, list->why), 2);
     }
@@ -91,7 +91,7 @@ class TextWriter {
     add("PCI", gpu.pci_bus_id);
     add("NUMA node", NumberText(gpu.numa_node));
     add("excluded", gpu.excluded);
-    add("offered as", OfferedText(gpu));
+    add("resource", OfferedText(gpu));
     add("shared", SharingText(node_, gpu));
     add("pods", PodsText(gpu, gpu.pods, "none"));
     add("claims", Join(gpu.claims, ", "));
@@ -177,8 +177,8 @@ class TextWriter {
       kIdle,
       kPods
     };
-    std::vector<TableRow> rows = {{{"GPU", "MODEL", "STATE", "OFFERED AS", "SHARED", "LOAD",
-                                    "MEMORY", "POWER", "TEMP", "IDLE", "PODS"}}};
+    std::vector<TableRow> rows = {{{"GPU", "MODEL", "STATE", "RESOURCE", "SHARED", "LOAD", "MEMORY",
+                                    "POWER", "TEMP", "IDLE", "PODS"}}};
     const bool one_model = ModelsOf(node_).size() == 1;
     const bool usual_name = std::ranges::all_of(node_.gpus, [](const GpuReport& gpu) {
       return gpu.mig_devices.empty() && gpu.offered.size() == gpu.offered.count("nvidia.com/gpu") &&
@@ -262,7 +262,7 @@ class TextWriter {
     if (registration.registered == false) {
       const std::string& error = registration.last_error;
       text += node_.uses_dra ? ", but the kubelet has not accepted the DRA driver: "
-                             : ", not registered at the kubelet: ";
+                             : ", not registered with the kubelet: ";
       text += error.empty() ? "it does not answer yet" : error;
     }
     const auto leaving = [&](const Reason& reason, std::string_view why) {
@@ -274,15 +274,15 @@ class TextWriter {
       text += fmt::format("; {} of them {}", count->second, why);
     };
     leaving(Reason::kHeldByPod,
-            "are not offered any more, and stay listed until their pods have ended");
-    leaving(Reason::kNotOffered, "are not offered any more, and leave the list in a few seconds");
+            "are not advertised anymore, and stay listed until their pods have terminated");
+    leaving(Reason::kNotOffered, "are not advertised anymore, and are removed in a few seconds");
     Add(text, 2);
   }
 
   void AddDriver() {
     const report::DriverReport& driver = node_.driver;
     if (const std::string& since = driver.released_since; !since.empty()) {
-      Add(fmt::format("driver: released {}; {}. `ndp resume` ends it{}", Ago(node_, since),
+      Add(fmt::format("driver: released {}; {}. `ndp resume` reopens it{}", Ago(node_, since),
                       driver.closed == true ? "it is closed, and GPUs are not watched"
                                             : "it is still open, so do not change a GPU yet",
                       driver.released_until.empty() ? "" : " early"),

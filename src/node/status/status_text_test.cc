@@ -37,7 +37,7 @@ TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
     "gpus": [{"index": 0, "state": "waiting for MPS"}, {"index": 1, "state": "waiting for MPS"}],
     "driver": {"releasedSince": "T"}, "conditions": [{"reason": "ConfigInvalid"}],
     "resources": [{"name": "r", "registration": {"registered": false}}]})"),
-            "2 GPUs, 0 healthy. r is not registered at the kubelet. The driver is released until "
+            "2 GPUs, 0 healthy. r is not registered with the kubelet. The driver is released until "
             "`ndp resume`. The configuration is invalid. All are waiting for MPS.");
 }
 
@@ -89,7 +89,7 @@ TEST(StatusTextTest, TheAnswerComesFirstThenATableThenWhatToDo) {
   EXPECT_EQ(StatusText(node, {.width = 80}), R"(3 GPUs, 2 healthy. GPU 1 needs a reset.
 Node n1, 3 × H100 80GB HBM3
 
-GPU  STATE              OFFERED AS       PODS
+GPU  STATE              RESOURCE         PODS
   0  healthy            1 × gpu          default/train-0
   1  needs a reset      1 × gpu
      (Xid79)
@@ -188,7 +188,7 @@ TEST(StatusTextTest, NothingIsLeftOut) {
                    "registration": {"registered": false, "lastError": "refused"}}]})"));
   EXPECT_THAT(text, AllOf(HasSubstr("GPU-gone: m (GpuMissing)"), HasSubstr("r: m (OtherPlugin)"),
                           HasSubstr("node: no (ConfigInvalid)"), HasSubstr("driver: released T"),
-                          HasSubstr("s: 3 devices, 0 Healthy, not registered at the kubelet: "),
+                          HasSubstr("s: 3 devices, 0 Healthy, not registered with the kubelet: "),
                           HasSubstr("; 3 of them are")));
 }
 
@@ -201,7 +201,7 @@ TEST(StatusTextTest, AGpuIsShownWithWhatHoldsItAndWhatBringsItBack) {
 model      NVIDIA H100 80GB HBM3
 UUID       GPU-b
 NUMA node  0
-offered as 1 × gpu
+resource   1 × gpu
 pods       none
 processes  python3 (4711)
 

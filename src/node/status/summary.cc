@@ -174,7 +174,7 @@ std::string CountSentence(const NodeReport& node) {
     out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
   }
   if (total > 1 && !node.observer && (driver.platform == "tegra" || driver.platform == "wsl")) {
-    out += " They are offered as one device.";
+    out += " They are advertised as one device.";
   }
   return out;
 }
@@ -201,7 +201,7 @@ std::vector<Finding> Findings(const NodeReport& node) {
   for (const report::ResourceReport& resource : node.resources) {
     if (resource.registration.registered != false) continue;
     add(node.uses_dra ? "The kubelet has not accepted the DRA driver."
-                      : fmt::format("{} is not registered at the kubelet.", resource.name),
+                      : fmt::format("{} is not registered with the kubelet.", resource.name),
         kStopsAllGpus, Tone::kBad);
     if (node.uses_dra) break;
   }

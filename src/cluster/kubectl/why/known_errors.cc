@@ -37,13 +37,13 @@ std::string StepBesideLostGpu(const PodFacts& facts) {
   if (RunsObserver(facts.pod)) return "drain and reboot the node";  // it needs all GPUs
   // Without the variable, ndp's own new pod would fail in the same way.
   const std::string values = "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and <AUTO>";
-  std::string meanwhile = values + ", and create the pod again";
+  std::string meanwhile = values + ", and recreate the pod";
   if (IsOfPlugin(facts.pod)) {
     meanwhile = values;
   } else if (RequestOf(facts.pod).empty() && facts.claims.empty()) {
-    meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it asks for no GPU";
+    meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it requests no GPU";
   } else if (facts.strategy() == "cdi-mounts" || facts.strategy() == "driver-mounts") {
-    meanwhile = "create the pod again, without NVIDIA_VISIBLE_DEVICES: new pods get ndp's mounts";
+    meanwhile = "recreate the pod, without NVIDIA_VISIBLE_DEVICES: new pods get ndp's mounts";
   }
   return "drain and reboot the node. Until then, " + meanwhile;
 }
@@ -72,8 +72,8 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
 constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kAdmission,
      .pattern = "maximum request size",
-     .error = "a container may ask for only one share",
-     .next_step = "create it again with a limit of 1; more shares give no more of the GPU",
+     .error = "a container may request only one share",
+     .next_step = "recreate it with a limit of 1; more shares give no more of the GPU",
      .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
     {.source = ErrorSource::kAdmission,
      .pattern = "unregistered",
@@ -95,12 +95,12 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "not supported|maximum request size",
      .error = "node <NODE> has not prepared the devices of its claim",
      .next_step = "a claim cannot be changed: delete the pod and the claim, which keep the GPU, "
-                  "and create them again without what the event names",
+                  "and recreate them without what the event names",
      .section = "failedpreparedynamicresources"},
     {.source = ErrorSource::kRuntime,
      .pattern = "gpu is lost|detection error: nvml error|error getting device handle",
-     .error = "NVIDIA's runtime asks every GPU of node <NODE>, and one of them is lost or does not "
-              "answer",
+     .error = "NVIDIA's runtime queries every GPU of node <NODE>, and one of them is lost or does "
+              "not answer",
      .step_for = StepBesideLostGpu,
      .section = "nvidia-container-cli-detection-error-nvml-error-gpu-is-lost"},
     {.source = ErrorSource::kRuntime,
@@ -163,9 +163,8 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kRuntime,
      .pattern = "hook&nvidia-ctk|nvidia-cdi-hook",
      .error = "a hook of NVIDIA's container toolkit is missing or has failed",
-     .next_step =
-         "install the toolkit again; with crun and a read-only root, update crun to 1.28. A pod "
-         "without a memory limit needs no hook with deviceListStrategy=driver-mounts",
+     .next_step = "reinstall the toolkit; with crun and a read-only root, update crun to 1.28. A "
+                  "pod without a memory limit needs no hook with deviceListStrategy=driver-mounts",
      .section = "error-running-hook"},
     {.source = ErrorSource::kRuntime,
      .pattern = "no runtime for|runtimehandler|failed to find runtime handler",
@@ -220,7 +219,7 @@ constexpr KnownError kKnownErrors[] = {
      .likely_cause = "it loads a libcuda that does not fit the node's driver",
      .next_step = "put /usr/local/ndp/lib64:/usr/local/nvidia/lib64 first in its LD_LIBRARY_PATH, "
                   "and take directories named compat out. After an update of the driver, reboot "
-                  "the node and create the pod again",
+                  "the node and recreate the pod",
      .section = "cuda-error-803-unsupported-display-driver--cuda-driver-combination"},
     {.source = ErrorSource::kProgram,
      .pattern = "cuda|cuinit|nvidia|forward compat&error 804|failure 804|devicecount returned "

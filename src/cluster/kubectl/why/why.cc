@@ -61,18 +61,18 @@ Answer AsksForNone(const PodFacts& facts) {
                              : fmt::format("kubectl ndp node {} status", NodeOf(facts.pod))};
   }
   if (!facts.pod.At("spec").At("resourceClaims").items().empty()) {
-    return {.text = "it asks for no GPU: its resource claims are for other devices",
+    return {.text = "it requests no GPU: its resource claims are for other devices",
             .next_step = "kubectl describe resourceclaim -n " +
                          facts.pod.At("metadata").TextAt("namespace")};
   }
   if (const auto shared = AsksOtherScheduler(facts.pod)) return *shared;
-  Answer answer{.text = "no container asks for a GPU, so none is allocated to it",
-                .next_step =
-                    "add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and "
-                    "create the pod again"};
+  Answer answer{
+      .text = "no container requests a GPU, so none is allocated to it",
+      .next_step =
+          "add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and recreate the pod"};
   if (facts.pod.At("spec").TextAt("runtimeClassName").starts_with("nvidia")) {
     answer.text =
-        "no container asks for a GPU, but NVIDIA's runtime may still give it the node's GPUs";
+        "no container requests a GPU, but NVIDIA's runtime may still give it the node's GPUs";
     answer.details.emplace_back(
         "That runtime follows NVIDIA_VISIBLE_DEVICES, which CUDA images set to all. The scheduler "
         "does not count such use, and allocates the same GPUs to other pods");
@@ -99,7 +99,7 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
   const bool is_deleted = !facts.pod.At("metadata").At("deletionTimestamp").is_null();
   if (is_deleted && !NodeOf(facts.pod).empty() && !(wanted.empty() && facts.claims.empty()))
     return ExplainDeletedPod(facts, view);
-  if (phase == "Succeeded") return {.text = "it has ended without an error"};
+  if (phase == "Succeeded") return {.text = "it has terminated without an error"};
   if (wanted.empty() && facts.claims.empty()) {
     const auto problem = FindStartProblem(facts);
     const bool comes_first =
@@ -112,14 +112,14 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
                 [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
   if (wanted.empty() && facts.claims.empty()) {
     return WithSchedulersMessage(
-        {.text = "none of the devices that it asks for is known to be a GPU",
+        {.text = "none of the devices that it requests is known to be a GPU",
          .next_step = "kubectl describe pod " + PodName(facts.pod)},
         facts.pod);
   }
   if (NodeOf(facts.pod).empty()) return ExplainWaitingPod(facts, wanted);
   if (facts.node_is_gone) {
     return {.text = fmt::format("its node {} does not exist", NodeOf(facts.pod)),
-            .next_step = "delete the pod, and create it again"};
+            .next_step = "recreate the pod"};
   }
   if (facts.node && !facts.node->ready) {
     return {.text = fmt::format("it is on node {}, which is not ready", facts.node->name),
@@ -135,7 +135,7 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
         NewestEvent(facts.events, {"Pulling", "Pulled"}).TextAt("reason") == "Pulling";
     return {.text = fmt::format("it is starting on node {}{}", NodeOf(facts.pod),
                                 pulls ? ": its image is being pulled" : ""),
-            .next_step = "ask again in a minute"};
+            .next_step = "run this command again in a minute"};
   }
   if (phase != "Running") {
     return {.text = fmt::format("it is on node {}; why it does not run is not known",
@@ -192,7 +192,7 @@ bool SkippedSchedulerWithClaim(const PodFacts& facts) {
 void ExplainNodeName(const PodFacts& facts, Answer& answer) {
   answer.text += ": it sets nodeName, and with DRA only the scheduler can give it a GPU";
   answer.next_step = fmt::format(
-      "create it again with `nodeSelector: {{kubernetes.io/hostname: {}}}` in place of nodeName",
+      "recreate it with `nodeSelector: {{kubernetes.io/hostname: {}}}` in place of nodeName",
       NodeOf(facts.pod));
 }
 

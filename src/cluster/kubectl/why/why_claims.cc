@@ -26,7 +26,7 @@ std::optional<Answer> ObstacleToAll(const doc::Value& request, const NodeGpus& n
     return Answer{.text = fmt::format("a device of node {} has a taint", node.name),
                   .next_step =
                       "for a monitor, add `tolerations: [{operator: Exists}]` to the request. "
-                      "Otherwise ask for a `count`, or repair the GPU; `kubectl ndp` says how"};
+                      "Otherwise request a `count`, or repair the GPU; `kubectl ndp` says how"};
   }
   if (!selects && devices.capacity > kMostDevicesOfClaim) {
     return Answer{.text = fmt::format("node {} has {}, but a claim may have only {}", node.name,
@@ -43,8 +43,9 @@ std::optional<Answer> ObstacleToAll(const doc::Value& request, const NodeGpus& n
         .next_step = "with dra.memoryShares, a monitor cannot use a claim; see docs/dra.md"};
   }
   if (!selects && devices.used > 0 && request.At("adminAccess").AsBool() != true) {
-    return Answer{.text = fmt::format("other claims have some of node {}", node.name),
-                  .next_step = "wait until their pods end. A monitor needs `adminAccess: true`"};
+    return Answer{
+        .text = fmt::format("other claims have some of node {}", node.name),
+        .next_step = "wait until their pods terminate. A monitor needs `adminAccess: true`"};
   }
   return Answer();
 }
@@ -82,7 +83,7 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
         answer.details.push_back("An event says: " + Quoted(event.TextAt("message")));
       if (event.TextAt("message").contains("exceeded quota")) {
         answer.next_step =
-            "wait until other pods end, or raise the quota: kubectl describe quota -n " +
+            "wait until other pods terminate, or raise the quota: kubectl describe quota -n " +
             name_space;
       }
       return answer;
@@ -95,8 +96,8 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
       const bool is_ours = claim.missing_class == kGpuClass || claim.missing_class == kMigClass ||
                            claim.missing_class == kMemoryClass;
       const std::string more =
-          claim.missing_class == kMemoryClass ? ", and turn on memory shares (docs/dra.md)" : "";
-      return {.text = fmt::format("its claim {} asks for the DeviceClass {}, which does not exist",
+          claim.missing_class == kMemoryClass ? ", and enable memory shares (docs/dra.md)" : "";
+      return {.text = fmt::format("its claim {} requests the DeviceClass {}, which does not exist",
                                   claim.name, claim.missing_class),
               .next_step = is_ours ? "in your values file, set dra.enabled=true" + more +
                                          "; then upgrade the chart"
@@ -111,7 +112,7 @@ Answer ExplainClaimObjects(const PodFacts& facts) {
                                 results.front().TextAt("pool")),
             .next_step =
                 "see what the scheduler says about that node, and `kubectl ndp` about its GPUs. "
-                "The claim is free again when all its pods have ended"};
+                "The claim is free again when all its pods have terminated"};
   }
   return {};
 }
@@ -138,7 +139,7 @@ Answer ExplainClaimOfAll(const PodFacts& facts, const Fleet& fleet) {
         if (obstacle->text.empty()) break;
       }
       if (first.text.empty()) continue;
-      first.text = fmt::format("its claim {} asks for all devices of a node, and {}", claim.name,
+      first.text = fmt::format("its claim {} requests all devices of a node, and {}", claim.name,
                                first.text);
       return first;
     }

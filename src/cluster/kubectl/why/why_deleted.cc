@@ -24,10 +24,10 @@ Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view) {
         "bring the node's kubelet back. Only if the machine is off: `kubectl delete pod --force " +
         pod + "`";
   } else if (has_claims && facts.plugin.absent) {
-    answer.text += ", and cannot end until ndp there has released its claims";
+    answer.text += ", and cannot terminate until ndp there has released its claims";
     answer.next_step =
         "get ndp's pod running on that node again, with DRA enabled; `kubectl ndp` says what is "
-        "wrong. This pod then ends by itself";
+        "wrong. This pod then terminates";
   } else if (view.harms_pods()) {
     answer.text += ", and its GPU is Unhealthy";
     AddEviction(facts.events, answer);

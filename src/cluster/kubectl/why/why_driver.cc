@@ -34,7 +34,7 @@ std::optional<Answer> ExplainHiddenMps(const PodFacts& facts) {
             .text = fmt::format("its volume {} hides the /dev/shm of MPS in container {}, so CUDA "
                                 "cannot reach the MPS server",
                                 mount.TextAt("name"), container.TextAt("name")),
-            .next_step = "remove the volume at /dev/shm: MPS brings a large one of its own"};
+            .next_step = "remove the volume at /dev/shm: MPS provides a large one of its own"};
       }
     }
   }

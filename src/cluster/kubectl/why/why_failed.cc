@@ -35,7 +35,7 @@ void ExplainReboot(const PodFacts& facts, Answer& answer) {
   answer.text = fmt::format(
       "it was lost in a reboot of node {}, or a restart of its kubelet: {}", NodeOf(facts.pod),
       had_list ? "its GPU was Unhealthy, or the driver or the order of the GPUs had changed"
-               : "no device plugin offered a Healthy GPU yet");
+               : "no device plugin advertised a Healthy GPU yet");
   const auto& plugin = facts.plugin.report;
   if (!had_list && plugin &&
       config::DeploymentIn(plugin->settings) == config::Deployment::kGpuOperator &&
@@ -63,7 +63,7 @@ Answer Rejected(const PodFacts& facts) {
   std::string meaning;
   const auto known = ExplainKnownError(facts, ErrorSource::kAdmission, message);
   if (reason == "UnexpectedAdmissionError") {
-    meaning = known ? known->text : "the devices could not be handed out";
+    meaning = known ? known->text : "the devices could not be allocated";
     if (known) std::ranges::copy(known->details, std::back_inserter(answer.details));
   } else if (reason.starts_with("OutOf")) {
     meaning = fmt::format("it did not have enough {} free", reason.substr(5));
@@ -74,7 +74,7 @@ Answer Rejected(const PodFacts& facts) {
   }
   answer.text = fmt::format("node {} has rejected it: at that moment, {}", node, meaning);
   const auto& owners = facts.pod.At("metadata").At("ownerReferences").items();
-  answer.next_step = owners.empty() ? "a rejected pod never starts: delete it and create it again"
+  answer.next_step = owners.empty() ? "a rejected pod never starts: recreate it"
                                     : "none if its owner has created a new pod. You can delete "
                                       "this one, because a rejected pod never starts";
   const bool about_gpus = message.contains("nvidia.com/");

@@ -122,9 +122,9 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& vie
                                       "its GPU",
                                       NodeOf(facts.pod)),
                   .details = {"The device plugin says: " + condition.message},
-                  .next_step = fmt::format("delete the pod and create it again, which interrupts "
-                                           "its work: `kubectl delete pod {}`",
-                                           PodName(facts.pod))};
+                  .next_step = fmt::format(
+                      "recreate the pod, which interrupts its work: `kubectl delete pod {}`",
+                      PodName(facts.pod))};
     view.findings.erase(finding);
     if (problem) answer.details.push_back(problem->detail);
     return answer;

@@ -38,8 +38,8 @@ struct Ask {
            (!device.claimed || device.free_memory() > 0);
   }
   std::string Text() const {
-    return bytes ? fmt::format("its claim {} asks for {} of GPU memory", claim, as_written)
-                 : fmt::format("its claim {} asks for a whole GPU", claim);
+    return bytes ? fmt::format("its claim {} requests {} of GPU memory", claim, as_written)
+                 : fmt::format("its claim {} requests a whole GPU", claim);
   }
 };
 
@@ -173,7 +173,7 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
     return Answer{.text = fmt::format("{}, more than any GPU{} has", ask.Text(), which),
                   .details = {fmt::format("The largest has {}", MemoryText(largest))},
                   .next_step = fmt::format(
-                      "ask for at most {}; a share cannot span GPUs. For several GPUs, set `count`",
+                      "request at most {}; a share cannot span GPUs. For several GPUs, set `count`",
                       MemoryText(largest))};
   };
   if (supply.selected == 0 && supply.unenforced.empty()) {
@@ -186,7 +186,7 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
   }
   if (ask.bytes > supply.largest && ask.class_name == kMigClass) {
     return {.text = ask.Text() + ", more than any MIG device has",
-            .next_step = fmt::format("ask for at most {}, or make larger MIG devices",
+            .next_step = fmt::format("request at most {}, or make larger MIG devices",
                                      MemoryText(supply.largest))};
   }
   if (ask.bytes > supply.largest) return too_large("", supply.largest);
@@ -198,7 +198,7 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
 
   Answer answer{.text = ask.Text() + (ask.bytes ? ", and no single GPU has that much free"
                                                 : ", and none is free"),
-                .next_step = "wait until other pods end, or add a node",
+                .next_step = "wait until other pods terminate, or add a node",
                 .kind = Answer::Kind::kShortage};
   if (ask.class_name == kMigClass) {
     answer.text = ask.Text() + ", and no MIG device of that size is free";
@@ -215,7 +215,7 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
                       MemoryText(supply.all_free)));
     }
     answer.next_step =
-        fmt::format("ask for at most {}, {}", MemoryText(supply.most_free), answer.next_step);
+        fmt::format("request at most {}, {}", MemoryText(supply.most_free), answer.next_step);
   }
   if (!supply.unshared_with_room.empty()) {
     answer.details.push_back("Nodes with a free GPU, but without memory shares: " +
@@ -236,10 +236,10 @@ Answer ExplainCapacityNames(const PodFacts& facts, const Fleet& fleet) {
       if (!facts.gpu_classes.contains(exactly.TextAt("deviceClassName"))) continue;
       for (const auto& [name, line, value] : exactly.At("capacity").At("requests").entries()) {
         if (fleet.capacities.empty() || fleet.capacities.contains(name)) continue;
-        return {.text = fmt::format("its claim {} asks for the capacity {}, which no device has",
+        return {.text = fmt::format("its claim {} requests the capacity {}, which no device has",
                                     claim.name, name),
                 .details = {fmt::format("The devices have {}", fmt::join(fleet.capacities, ", "))},
-                .next_step = "create the claim again with one of these names"};
+                .next_step = "recreate the claim with one of these names"};
       }
     }
   }
@@ -268,8 +268,8 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
     if (Packing(asks, node.devices).Fits()) ++(node.ready && !node.cordoned ? usable : closed);
   }
   if (usable + closed == 0) {
-    Answer answer{.text = "no node has room for all that its claims ask for",
-                  .next_step = "ask for less, wait until other pods end, or add a node",
+    Answer answer{.text = "no node has room for all that its claims request",
+                  .next_step = "request less, wait until other pods terminate, or add a node",
                   .kind = Answer::Kind::kShortage};
     for (const Ask& ask : asks) {
       answer.details.push_back(

@@ -50,7 +50,7 @@ void ExplainNoGpuFound(const PodFacts& facts, Answer& answer) {
   }
   answer.text =
       fmt::format("it runs on node {}, but the device plugin finds no GPU that it holds", node);
-  answer.next_step = "if it sees no GPU, delete it and create it again";
+  answer.next_step = "if it sees no GPU, recreate it";
 }
 
 // Returns whether the container may see other GPUs than its own. The answer then says so.
@@ -62,7 +62,7 @@ bool ExplainContainer(const PodFacts& facts, const doc::Value& container, bool h
       !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{container}}})}}))
            .empty();
   if (!asks) {
-    answer.details.push_back(fmt::format("Container {} asks for no GPU", name));
+    answer.details.push_back(fmt::format("Container {} requests no GPU", name));
     return false;
   }
   if (!has_whole_node && container.At("securityContext").TextAt("privileged") == "true") {
@@ -119,8 +119,8 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   if (std::ranges::count(devices, "Unhealthy", &ReceivedDevice::health) > 0 &&
       view.worst() > Impact::kHeld) {
     answer.details.emplace_back(
-        "Unhealthy only keeps new pods off: the node has changed how it offers its GPUs, and this "
-        "pod keeps its own");
+        "Unhealthy only keeps new pods off: the node has changed how it advertises its GPUs, and "
+        "this pod keeps its own");
   }
   const auto in_mig_mode =
       std::ranges::find(view.findings, Reason(Reason::kMigModeIgnored), &NodeFinding::reason);

@@ -111,14 +111,14 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.next_step =
         facts.plugin.absent
             ? "check that the plugin runs: kubectl ndp"
-            : "remove the cause that the event names. The kubelet tries again within 90 seconds";
+            : "remove the cause that the event names. The kubelet retries within 90 seconds";
     if (SkippedSchedulerWithClaim(facts)) ExplainNodeName(facts, answer);
   } else if (found.reason.contains("Image")) {
     answer.text = "its image cannot be pulled; this is not about GPUs";
   } else if (!found.log_arguments.empty() && !found.is_of_runtime()) {
     const bool loops = found.reason == "CrashLoopBackOff";
-    answer.text = loops ? "its program ends again and again"
-                        : "one of its containers has ended with an error";
+    answer.text =
+        loops ? "its program keeps exiting" : "one of its containers has terminated with an error";
     if (loops && !IsOfPlugin(facts.pod)) {
       answer.details.emplace_back(
           "If its log has an error such as CUDA error 35, see docs/troubleshooting.md. With "

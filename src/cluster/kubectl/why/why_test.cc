@@ -47,7 +47,7 @@ TEST(Why, NoNodeHasEnough) {
   EXPECT_EQ(ExplainPod(facts).text, "no node has 2 nvidia.com/gpu, even if all are free");
   facts.fleet->nodes = {Node(7, 7, 0, "mig-1g.10gb")};
   answer = ExplainPod(facts);
-  EXPECT_EQ(answer.text, "no node offers nvidia.com/gpu");
+  EXPECT_EQ(answer.text, "no node advertises nvidia.com/gpu");
   EXPECT_THAT(answer.details[0], HasSubstr("offer nvidia.com/mig-1g.10gb"));
   facts.fleet.reset();
   EXPECT_EQ(ExplainPod(facts).text, "the scheduler finds no node for it and its 2 nvidia.com/gpu");
@@ -58,7 +58,7 @@ TEST(Why, AsksForNoGpu) {
   facts.pod = *doc::ParseYaml(
       "spec: {containers: [{name: c, env: [{name: NVIDIA_VISIBLE_DEVICES, value: all}]}]}");
   const Answer answer = ExplainPod(facts);
-  EXPECT_EQ(answer.text, "no container asks for a GPU, so none is allocated to it");
+  EXPECT_EQ(answer.text, "no container requests a GPU, so none is allocated to it");
   EXPECT_THAT(answer.details, ElementsAre(StartsWith("Container c sets NVIDIA_VISIBLE_DEVICES")));
 }
 
@@ -217,7 +217,7 @@ TEST(Why, OnlyTheNewestEventCounts) {
   facts.events = {Event("TriggeredScaleUp", "1")};
   EXPECT_EQ(ExplainPod(facts).text, "it waits for a node that the autoscaler is adding");
   facts.events.push_back(Event("FailedScaleUp", "2"));
-  EXPECT_EQ(ExplainPod(facts).text, "no node offers nvidia.com/gpu");
+  EXPECT_EQ(ExplainPod(facts).text, "no node advertises nvidia.com/gpu");
 }
 
 TEST(Why, FreeGpusOfANodeThatTakesNoPodsDoNotCount) {
@@ -250,7 +250,7 @@ TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
       ExplainPod(Pod("nodeName: n1,", R"(phase: Running, containerStatuses: [{name: c,
       state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {reason: Error,
       exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])"));
-  EXPECT_EQ(answer.text, "its program ends again and again");
+  EXPECT_EQ(answer.text, "its program keeps exiting");
   EXPECT_THAT(answer.details,
               ElementsAre("c: Error, exit code 1, with the message \"nvidia-container-cli' …\"",
                           ::testing::HasSubstr("CUDA error 35")));

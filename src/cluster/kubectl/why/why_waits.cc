@@ -34,11 +34,11 @@ std::string FreeText(const std::vector<NodeGpus>& nodes, const std::string& reso
 
 Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCounts& offered) {
   Answer answer{
-      .text = fmt::format("no node offers {}", name),
-      .details = {offered.empty() ? "No node offers GPUs at all"
-                                  : fmt::format("The nodes offer {}",
+      .text = fmt::format("no node advertises {}", name),
+      .details = {offered.empty() ? "No node advertises GPUs at all"
+                                  : fmt::format("The nodes advertise {}",
                                                 fmt::join(std::views::keys(offered), ", "))},
-      .next_step = "ask for a resource that the nodes offer"};
+      .next_step = "request a resource that the nodes advertise"};
   const auto could_offer = [&](const NodeGpus& node) {
     return !node.offers_any() && (offered.empty() || node.resources.contains(name));
   };
@@ -55,11 +55,11 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
     answer.next_step = "check the GPU nodes that are not ready; `kubectl ndp` lists them";
   } else if (offered.contains(name + ".shared")) {
     answer.next_step =
-        fmt::format("ask for {}.shared: renameByDefault gives shared GPUs this name", name);
+        fmt::format("request {}.shared: renameByDefault gives shared GPUs this name", name);
   } else if (name.starts_with("nvidia.com/") && (offered.contains(std::string(kGpuClass)) ||
                                                  offered.contains(std::string(kMigClass)))) {
     answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
-    answer.next_step = "ask for a GPU by a resource claim, or upgrade these nodes";
+    answer.next_step = "request a GPU by a resource claim, or upgrade these nodes";
   }
   return answer;
 }
@@ -82,7 +82,7 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     if (largest[name] < count) {
       return {.text = fmt::format("no node has {} {}, even if all are free", count, name),
               .details = {fmt::format("The largest node has {}", largest[name])},
-              .next_step = fmt::format("ask for at most {} in one pod{}", largest[name],
+              .next_step = fmt::format("request at most {} in one pod{}", largest[name],
                                        broken > 0 ? "; `kubectl ndp` shows what is broken" : "")};
     }
   }
@@ -119,13 +119,13 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     answer.text = fmt::format("no node has {} free", CountsText(wanted));
     if (stuck) {
       answer.details.push_back(
-          fmt::format("Node {} withholds devices for pods that may have ended", stuck->name));
+          fmt::format("Node {} withholds devices for pods that may have terminated", stuck->name));
       answer.next_step = fmt::format("node {}: {}", stuck->name, stuck->next_step);
       return answer;
     }
     const bool any_used =
         std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
-    answer.next_step = any_used || broken == 0 ? "wait until other pods end, or add a node"
+    answer.next_step = any_used || broken == 0 ? "wait until other pods terminate, or add a node"
                                                : "repair a node, or add one";
     if (broken > 0) answer.next_step += "; `kubectl ndp` shows what is broken";
     return answer;
@@ -151,9 +151,9 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::uses_dra));
   if (fleet.nodes.empty()) {
     if (!fleet.unknown.empty() || !NamesOurClass(facts)) return {};
-    return {.text = "its claims need a node that offers its GPUs by DRA, and none does",
+    return {.text = "its claims need a node that advertises its GPUs by DRA, and none does",
             .next_step =
-                "label a node nvidia.com/ndp.api=dra, or ask for nvidia.com/gpu instead. If a node "
+                "label a node nvidia.com/ndp.api=dra, or request nvidia.com/gpu instead. If a node "
                 "should use DRA already, `kubectl ndp node NODE status` says why it does not"};
   }
   Answer answer = ExplainClaimOfAll(facts, fleet);
@@ -186,13 +186,13 @@ void AddRollout(const StuckRollout& rollout, Answer& answer) {
   answer.details.insert(
       answer.details.begin(),
       {"So far, " + answer.text,
-       "Old pods that end only when a new one is ready: " + FirstOf(rollout.old_pods)});
+       "Old pods that terminate only when a new one is ready: " + FirstOf(rollout.old_pods)});
   answer.text = fmt::format(
       "the rolling update of Deployment {} {} for the GPUs of its own old pods", rollout.deployment,
       answer.kind == Answer::Kind::kRefused ? "may be waiting" : "waits");
   SetStepThatFreesDevices(
-      "let an old pod end first: give the Deployment `strategy: {rollingUpdate: {maxSurge: 0, "
-      "maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node",
+      "let an old pod terminate first: give the Deployment `strategy: {rollingUpdate: {maxSurge: "
+      "0, maxUnavailable: 1}}` or the strategy Recreate. To update without a gap, add a node",
       answer);
   answer.kind = Answer::Kind::kOther;
 }
@@ -243,7 +243,7 @@ void AddAutoscaler(const PodFacts& facts, Answer& answer) {
     answer.details.insert(answer.details.begin(), "So far, " + answer.text);
     answer.text = "it waits for a node that the autoscaler is adding";
     answer.next_step =
-        "wait some minutes. If the node has come and offers no GPUs, `kubectl ndp` says why";
+        "wait some minutes. If the node has come and advertises no GPUs, `kubectl ndp` says why";
   }
   answer.details.push_back("An event about scaling says: " + Quoted(event.TextAt("message")));
 }
@@ -263,7 +263,7 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   if (const auto& gates = facts.pod.At("spec").At("schedulingGates").items(); !gates.empty()) {
     return {
         .text = fmt::format("it waits for the scheduling gate {}", gates.front().TextAt("name")),
-        .next_step = "ask the program that removes this gate, such as a queue for jobs"};
+        .next_step = "check the controller that removes this gate, such as a queue for jobs"};
   }
   const std::string message = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
   Answer answer = ExplainClaimObjects(facts);
@@ -295,15 +295,15 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   if (!nominated.empty()) {
     answer.text =
         fmt::format("the scheduler has chosen node {}, and waits until it can go there", nominated);
-    answer.next_step = "wait; pods of a lower priority may have to end first";
+    answer.next_step = "wait; pods of a lower priority may have to terminate first";
     answer.kind = Answer::Kind::kOther;
   } else if (answer.text.empty() && message.empty()) {
     answer.text = "it has no node yet; the reason is not known";
-    answer.next_step = "ask again in a minute; then check that its scheduler runs";
+    answer.next_step = "run this command again in a minute; then check that its scheduler runs";
   } else if (answer.text.empty()) {
     answer.text = fmt::format("the scheduler finds no node for it and its {}",
                               facts.claims.empty() ? CountsText(wanted) : "claims");
-    answer.next_step = "see what the scheduler says: for example, wait until other pods end";
+    answer.next_step = "see what the scheduler says: for example, wait until other pods terminate";
     answer.kind = Answer::Kind::kShortage;
   }
   const bool lacks_gpus = message.contains("Insufficient nvidia.com/") ||
