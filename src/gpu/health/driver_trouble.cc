@@ -22,7 +22,7 @@ DriverTrouble::DriverTrouble(os::EventLoop& loop, const Clock& clock,
       refresh_pause_(refresh_pause),
       callbacks_(std::move(callbacks)) {}
 
-void DriverTrouble::Begin(const std::string& why, Code code) {
+void DriverTrouble::Begin(const std::string& why, Code code, const std::string& next_step) {
   if (why_ == why) return;
   if (!active()) {
     since_ = clock_.Wall();
@@ -39,6 +39,7 @@ void DriverTrouble::Begin(const std::string& why, Code code) {
   }
   why_ = why;
   code_ = code;
+  next_step_ = next_step;
   callbacks_.changed();
 }
 
@@ -80,16 +81,18 @@ void DriverTrouble::AskForRefresh(const std::string& why) {
 std::optional<Condition> DriverTrouble::condition() const {
   if (!active()) return std::nullopt;
   const bool is_missing = code_ == Code::kNotFound && !had_gpus_;
-  return Condition{.reason = Reason::kDriverUnavailable,
-                   .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
-                   .next_step = is_missing
-                                    ? "install NVIDIA's driver on the node. If it is installed, "
-                                      "run `ndp doctor`"
-                                : code_ == Code::kPermissionDenied
-                                    ? kGrantDeviceAccess
-                                    : "check the driver on the host; devices come back with it",
-                   .blocks = grace_over_,
-                   .since = since_};
+  Condition trouble{.reason = Reason::kDriverUnavailable,
+                    .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
+                    .next_step = is_missing
+                                     ? "install NVIDIA's driver on the node. If it is installed, "
+                                       "run `ndp doctor`"
+                                 : code_ == Code::kPermissionDenied
+                                     ? kGrantDeviceAccess
+                                     : "check the driver on the host; devices come back with it",
+                    .blocks = grace_over_,
+                    .since = since_};
+  if (!next_step_.empty()) trouble.next_step = next_step_;
+  return trouble;
 }
 
 }  // namespace ndp::health

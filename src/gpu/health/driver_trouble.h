@@ -28,7 +28,9 @@ class DriverTrouble {
   DriverTrouble(const DriverTrouble&) = delete;
   DriverTrouble& operator=(const DriverTrouble&) = delete;
 
-  void Begin(const std::string& why, Code code = Code::kUnavailable);
+  // `next_step`: empty for the usual one.
+  void Begin(const std::string& why, Code code = Code::kUnavailable,
+             const std::string& next_step = "");
   // For trouble that scans do not show. Only a good probe ends it.
   void BeginInProbes(const std::string& why);
   void OnGoodScan(bool found_gpus);
@@ -56,6 +58,7 @@ class DriverTrouble {
   const Callbacks callbacks_;
 
   std::string why_;  // empty if the driver works
+  std::string next_step_;
   WallTime since_{};
   Code code_ = Code::kUnavailable;
   bool had_gpus_ = false;

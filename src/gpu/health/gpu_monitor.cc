@@ -315,9 +315,9 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
   }
 }
 
-void GpuMonitor::OnDriverFailed(const Error& why) {
+void GpuMonitor::OnDriverFailed(const Error& why, const std::string& next_step) {
   DropDriver();
-  trouble_.Begin(why.message(), why.code());
+  trouble_.Begin(why.message(), why.code(), next_step);
 }
 
 void GpuMonitor::DropDriver() {

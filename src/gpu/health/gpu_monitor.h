@@ -141,7 +141,7 @@ class GpuMonitor {
   // cannot be read.
   void OnScan(const inventory::MachineState& found, std::shared_ptr<nvml::Driver> driver);
   // The driver cannot be opened or asked. Devices become Unhealthy after the grace period.
-  void OnDriverFailed(const Error& why);
+  void OnDriverFailed(const Error& why, const std::string& next_step = "");
   // Drops all references to the driver, so that its session can close. The event thread drops its
   // own after its slice.
   void DropDriver();

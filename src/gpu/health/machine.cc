@@ -19,7 +19,7 @@ namespace {
 
 // For the GPUs that only the PCI bus knows. Their address stands for the UUID.
 std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine,
-                                          const GpuMonitor& monitor) {
+                                          const GpuMonitor& monitor, const LateGpus& late) {
   // The driver does not say the address of a GPU that it cannot read.
   const bool missing = machine.unreadable.empty();
   std::vector<Condition> conditions;
@@ -35,6 +35,8 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
     if (const auto timeout = monitor.logged_xids().FindGspTimeout(address)) {
       conditions.back().message +=
           fmt::format("; its firmware has timed out ({})", timeout->name());
+    } else if (missing && late.Contains(address)) {
+      LateGpus::Explain(conditions.back());
     }
   }
   // A GPU that was lost before it was ever read may have neither a UUID nor an address.
@@ -361,7 +363,7 @@ void Machine::Report(Conditions& conditions) const {
           .next_step = "none; to keep ndp off such nodes, set nodeSelector in ndp's chart"}});
     return conditions.Report(ConditionSource::kGpu, {});
   }
-  std::vector<Condition> of_gpus = UnlistedConditions(*state_, monitor_);
+  std::vector<Condition> of_gpus = UnlistedConditions(*state_, monitor_, late_gpus_);
   std::ranges::move(FindRepeatedFaults(), std::back_inserter(of_gpus));
   const std::optional<Condition> not_saved = gpus_file_.trouble();
   monitor_.Report(conditions, files_.conditions(not_saved ? not_saved : history_.trouble()),
@@ -536,6 +538,7 @@ void Machine::OnScanned(const std::shared_ptr<nvml::Driver>& driver,
   // Also if the driver has come after our start.
   first_poll_ = !ready_ || state_->gpus.empty();
   if (!inventory::SeesAllGpus()) found.unlisted.clear();
+  late_gpus_.OnScan(found, host_);
   FollowBus(found, same_session);
   for (const std::string& uuid : expected_.Update(found)) monitor_.Forget(uuid);
   scanned_ = expected_.machine();
@@ -565,11 +568,14 @@ void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
 }
 
 void Machine::OnDriverFailed(const Error& why) {
-  driver_error_ = why.message();
-  driver_error_code_ = why.code();
+  const bool only_vfio =
+      why.code() != Code::kDeadlineExceeded && inventory::ReadPciBus(host_).only_vfio;
+  const Error cause = only_vfio ? why.WithContext(inventory::kOnlyVfio) : why;
+  driver_error_ = cause.message();
+  driver_error_code_ = cause.code();
   has_no_gpu_hardware_ = !settings_.common.fail_on_init_error && !driver_is_late() &&
                          driver::HasNoGpuHardware(settings_.common);
-  monitor_.OnDriverFailed(why);
+  monitor_.OnDriverFailed(cause, only_vfio ? inventory::kOnlyVfioStep : "");
   // Even without GPUs we must list the devices that pods still hold.
   SetReady();
 }

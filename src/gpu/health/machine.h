@@ -18,6 +18,7 @@
 #include "health/fences.h"
 #include "health/gpu_monitor.h"
 #include "health/health_files.h"
+#include "health/late_gpus.h"
 #include "health/session_renewal.h"
 #include "inventory/expected_gpus.h"
 #include "inventory/machine_state.h"
@@ -186,6 +187,7 @@ class Machine {
   bool has_no_gpu_hardware_ = false;  // at the driver's last failure
   std::filesystem::path library_;     // that was loaded last
 
+  LateGpus late_gpus_;
   Fences fences_;
   HealthFiles files_;
   FaultHistory history_;

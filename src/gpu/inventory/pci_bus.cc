@@ -37,6 +37,7 @@ std::optional<unsigned> LinkFigure(const os::HostFs& device, std::string_view fi
 PciBus ReadPciBus(const os::HostFs& host) {
   constexpr std::string_view kSwitchClass = "0x0680";
   PciBus bus;
+  std::size_t with_vfio = 0;
   std::map<std::string, std::uint64_t> unbound_ids;
   std::uint64_t oldest_supported = kFirstTuringId;
   bus.has_nvswitch = !host.List("/proc/driver/nvidia-nvswitch/devices").value_or({}).empty();
@@ -51,6 +52,7 @@ PciBus ReadPciBus(const os::HostFs& host) {
     const std::string pci_class = host.Read(device + "/class").value_or("");
     if (pci_class.starts_with(kDisplayClasses)) {
       (ours ? bus.gpus : bus.passed_through).insert(address);
+      if (driver.contains("vfio")) ++with_vfio;
       const auto id = ParseHex(Trim(host.Read(device + "/device").value_or("")));
       if (id && driver.empty()) unbound_ids[address] = *id;
       if (id && driver == "nvidia") oldest_supported = std::min(oldest_supported, *id);
@@ -62,6 +64,7 @@ PciBus ReadPciBus(const os::HostFs& host) {
   for (const auto& [address, id] : unbound_ids) {
     if (id < oldest_supported) bus.gpus.erase(address);
   }
+  bus.only_vfio = with_vfio > 0 && with_vfio == bus.gpus.size() + bus.passed_through.size();
   return bus;
 }
 

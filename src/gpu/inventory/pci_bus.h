@@ -13,7 +13,13 @@ struct PciBus {
   std::set<std::string> gpus;            // addresses of the GPUs that NVIDIA's driver should list
   std::set<std::string> passed_through;  // of those that another driver has, such as vfio-pci
   bool has_nvswitch = false;
+  bool only_vfio = false;  // it has GPUs, and all are bound to a vfio driver
 };
+
+inline constexpr char kOnlyVfio[] = "all GPUs are bound to vfio for virtual machines";
+inline constexpr char kOnlyVfioStep[] =
+    "exclude this node with the nodeSelector or affinity of ndp's DaemonSet; if containers are to "
+    "use the GPUs, bind them to NVIDIA's driver instead";
 
 // Reads only files that the kernel answers without asking the device.
 PciBus ReadPciBus(const os::HostFs& host);

@@ -49,6 +49,10 @@ bool CheckModule(Examination& exam) {
     return exam.Add(Level::kFine, what, version == words.end() ? "loaded" : std::string(*version));
   }
   const inventory::PciBus bus = inventory::ReadPciBus(exam.host());
+  if (bus.only_vfio) {
+    return exam.Add(Level::kFailure, what, fmt::format("not loaded: {}", inventory::kOnlyVfio),
+                    inventory::kOnlyVfioStep);
+  }
   const std::size_t gpus = bus.gpus.size() + bus.passed_through.size();
   if (gpus == 0) {
     return exam.Add(Level::kFailure, what, "not loaded, and there is no NVIDIA GPU on the PCI bus",
