@@ -40,7 +40,8 @@ bool AwaitsProbe(const Condition& condition) { return condition.blocks && !condi
 
 // Clearing keeps the history of faults, so RepeatedFaults stays as a warning.
 bool IsMeasuredDegradation(const Condition& condition) {
-  return condition.reason.properties().degrades && condition.reason != Reason::kRepeatedFaults;
+  return condition.reason.properties().severity == Severity::kDegraded &&
+         condition.reason != Reason::kRepeatedFaults;
 }
 
 bool IsFaultOrDegradation(const Condition& condition) {
