@@ -48,7 +48,7 @@ TEST(Why, NoNodeHasEnough) {
   facts.fleet->nodes = {Node(7, 7, 0, "mig-1g.10gb")};
   answer = ExplainPod(facts);
   EXPECT_EQ(answer.text, "no node advertises nvidia.com/gpu");
-  EXPECT_THAT(answer.details[0], HasSubstr("offer nvidia.com/mig-1g.10gb"));
+  EXPECT_THAT(answer.details[0], HasSubstr("advertise nvidia.com/mig-1g.10gb"));
   facts.fleet.reset();
   EXPECT_EQ(ExplainPod(facts).text, "the scheduler finds no node for it and its 2 nvidia.com/gpu");
 }
