@@ -87,7 +87,8 @@ def test_a_new_default_install_has_no_warning():
 def test_the_notes_have_the_warnings():
     command = [HELM, "install", "r", CHART, "--namespace=gpus", "--dry-run=client", "--set=migStrategi=none"]
     notes = subprocess.run(command, check=True, capture_output=True, text=True).stdout.partition("NOTES:")[2]
-    assert "The nearest known key is migStrategy" in notes and "are privileged and mount the node's /" in notes
+    assert "The nearest known key is migStrategy" in notes
+    assert "are privileged and mount the host's root filesystem" in notes
 
 
 @pytest.mark.parametrize("empty", [None, ""])
@@ -180,9 +181,10 @@ def test_nvidias_runtime_needs_no_more_privileges(values):
 @pytest.mark.parametrize(
     ("values", "more"),
     [
-        ({"runtimeClassName": "crun"}, "are privileged and mount the node's /"),
+        ({"runtimeClassName": "crun"}, "are privileged and mount the host's root filesystem"),
         ({"nvidiaDriverRoot": "/"}, "are privileged"),
-        ({"runtimeClassName": "nvidia", "config": {"map": {"a": ONE_STRATEGY % "cdi-cri"}}}, "mount the node's /"),
+        ({"runtimeClassName": "nvidia", "config": {"map": {"a": ONE_STRATEGY % "cdi-cri"}}},
+     "mount the host's root filesystem"),
     ],
 )
 def test_more_privileges_are_a_warning(values, more):
@@ -191,7 +193,8 @@ def test_more_privileges_are_a_warning(values, more):
 
 def test_a_mig_layout_is_named_as_the_cause_of_privileges():
     warnings = Release({"runtimeClassName": "nvidia", "mig": {"layout": "own", "configMap": "layouts"}}).warnings
-    assert "are privileged and mount the node's /, to set up MIG layouts" in warnings and "envvar" not in warnings
+    assert "are privileged and mount the host's root filesystem, to set up MIG layouts" in warnings
+    assert "envvar" not in warnings
 
 
 def test_mps_gets_the_settings_of_the_pods():

@@ -147,7 +147,7 @@ def test_the_way_back_from_dra_lets_pods_with_claims_end(upgrade, volume, driver
     claims = [{"metadata": {"name": "pending"}, "status": {}},
               {"metadata": {"name": "a"}, "status": {"allocation": {"devices": {"results": [{"driver": driver}]}}}}]
     release = upgrade({"api": "device-plugin"}, POD | {"volumes": [{"name": volume}]}, claims=claims)
-    assert ("plugins_registry" in json.dumps(release.pod())) == ("dra.enabled: stays on" in release.warnings) == stays
+    assert ("plugins_registry" in json.dumps(release.pod())) == ("dra.enabled: remains on" in release.warnings) == stays
     assert {"name": "NDP_API", "value": "device-plugin"} in release.pod()["containers"][0]["env"]
 
 
@@ -236,8 +236,8 @@ def test_a_missing_label_comes_first(notes, values, labels, says):
 
 
 @pytest.mark.parametrize(("text", "says"), [
-    ("health: {recovery: {autoReset: true}}", "reset GPUs, which ConfigMap mine asks for. Set devicePlugin.allowReset"),
-    ("mig: {layout: all-balanced}", "to apply MIG layouts, which ConfigMap mine asks for"),
+    ("health: {recovery: {autoReset: true}}", "reset GPUs, which ConfigMap mine requires. Set devicePlugin.allowReset"),
+    ("mig: {layout: all-balanced}", "to apply MIG layouts, which ConfigMap mine requires"),
     ("flags: {plugin: {deviceListStrategy: auto}}", "Remove runtimeClassName"),
 ])
 def test_the_users_config_map_gets_a_warning_and_no_privileges(upgrade, text, says):

@@ -23,7 +23,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ with or $labels.index $labels.gpu }}GPU {{ . }} of {{ end }}{{ $labels.node }} has Unhealthy devices ({{ $labels.reason }})"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
+      description: "Run `kubectl ndp node {{ $labels.node }} status` to see the cause and the next step. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
   - alert: NdpGpuMissing
     # A GPU that the plugin has never seen is in no resource, so the alert above does not count it.
     # It has no index either. The others get theirs from ndp_gpu_degraded, which each known GPU has.
@@ -49,7 +49,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "GPU {{ $labels.index }} of {{ $labels.node }} is degraded ({{ $labels.reason }}), and can slow a whole job down"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
+      description: "Run `kubectl ndp node {{ $labels.node }} status` to see the cause and the next step. If ndp only observes the node, run `kubectl ndp observe -n NAMESPACE` instead."
   - alert: NdpNvSwitchError
     expr: max without (instance, pod) (ndp_conditions{reason="NvSwitchError"}) > 0
     keep_firing_for: 5m
@@ -71,7 +71,7 @@ groups:
     keep_firing_for: 5m
     labels: {severity: critical}
     annotations:
-      summary: "the scheduler does not learn the GPUs and faults of {{ $labels.node }}"
+      summary: "the scheduler does not receive the GPUs and faults of {{ $labels.node }}"
       description: "Run `kubectl ndp node {{ $labels.node }} status`, and read the log of the container agent in the node's ndp pod."
   - alert: NdpDriverSilent
     expr: |-
@@ -98,7 +98,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "the API, the MIG setup or the memory limits of {{ $labels.node }} are not as configured ({{ $labels.reason }})"
-      description: "Run `kubectl ndp node {{ $labels.node }} status`. It says why, and what to do."
+      description: "Run `kubectl ndp node {{ $labels.node }} status` to see the cause and the next step."
   - alert: NdpAllocationsRefused
     expr: |-
       sum without (instance, pod, resource) (increase(ndp_allocation_errors_total[10m])) > 0

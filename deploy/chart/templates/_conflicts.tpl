@@ -85,7 +85,7 @@ deviceListStrategy: with {{ $names }}, the plugin cannot inspect the node, so au
 {{- $mig := $v.devicePlugin.env.MIG_STRATEGY | default $v.migStrategy -}}
 {{- if and $tasks (not (or .Ndp.resets .Ndp.migLayouts (and .Ndp.privileged .Ndp.driverRoot))) }}
 {{- $change := set (deepCopy $restricted) "devicePlugin" (set (deepCopy $v.devicePlugin) "allowReset" true) }}
-config.name: the plugin lacks the privileges to {{ join " or " $tasks }}, which ConfigMap {{ $v.config.name }} asks for. Set devicePlugin.allowReset=true.{{ if $restricted }} Remove securityContext.{{ end }} {{ include "ndp.resultOf" (list . $change) }}
+config.name: the plugin lacks the privileges to {{ join " or " $tasks }}, which ConfigMap {{ $v.config.name }} requires. Set devicePlugin.allowReset=true.{{ if $restricted }} Remove securityContext.{{ end }} {{ include "ndp.resultOf" (list . $change) }}
 {{- else if $restricted }}
 {{- if .Ndp.opensDriver }}{{ $tasks = append $tasks "use driver-mounts without NVIDIA's runtime" }}{{ end -}}
 {{- if and (empty $mig | ternary $files.mig (ne $mig "none")) (not (regexMatch `SYS_ADMIN|"ALL"` (toJson ($v.securityContext.capabilities).add))) -}}

@@ -131,7 +131,7 @@ Sets in .Ndp:
 {{- fail (printf "%s: DRA needs Kubernetes 1.34 or later, and this is %s. With `helm template`, give your version with --kube-version" $value .Capabilities.KubeVersion.Version) -}}
 {{- end -}}
 {{- if not .Values.agent.enabled -}}
-{{- fail (printf "%s: with DRA, the agent publishes the GPUs and reads the claims. Set agent.enabled=true%s" $value (.Ndp.draForClaims | ternary " until the pods with claims have ended" "")) -}}
+{{- fail (printf "%s: with DRA, the agent publishes the GPUs and reads the claims. Set agent.enabled=true%s" $value (.Ndp.draForClaims | ternary " until the pods with claims have terminated" "")) -}}
 {{- end -}}
 {{- range join "," .Values.dra.resources | splitList "," | compact -}}
 {{- if not (include "ndp.isResourceName" .) -}}
@@ -145,16 +145,16 @@ Sets in .Ndp:
 dra.evict: without dra.evictMinAge, a workload that breaks its GPU is evicted, and can break one GPU after another. Set dra.evictMinAge to 10m, or to 0s to accept that. See docs/evict.md#workloads-that-cause-gpu-faults.
 {{- end }}
 {{- if .Ndp.draForClaims }}
-dra.enabled: stays on, because claims still have GPUs, and their pods could not end without it. Run `helm upgrade` again when they have ended.
+dra.enabled: remains on, because claims still have GPUs, and their pods could not terminate without it. Run `helm upgrade` again when they have terminated.
 {{- end }}
 {{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
-DRA: before Kubernetes 1.36, nodes with DRA run only pods with claims, and none that asks for nvidia.com/gpu. Run `helm upgrade` again after the cluster's upgrade.
+DRA: before Kubernetes 1.36, nodes with DRA run only pods with claims, and none that requests nvidia.com/gpu. Run `helm upgrade` again after the cluster's upgrade.
 {{- end }}
 {{- if and .Ndp.dra (semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version) }}
 Quotas: before Kubernetes 1.36, requests.nvidia.com/gpu counts no claim. Give each GPU quota the key gpu.nvidia.com.deviceclass.resource.k8s.io/devices too. See docs/dra.md.
 {{- end }}
 {{- with .Ndp.twoGpuClasses }}
-Quotas: claims of gpu.nvidia.com and pods that ask for nvidia.com/gpu are counted apart, because {{ . }}. Give each GPU quota both keys: requests.nvidia.com/gpu and gpu.nvidia.com.deviceclass.resource.k8s.io/devices. See docs/dra.md.
+Quotas: claims of gpu.nvidia.com and pods that request nvidia.com/gpu are counted separately, because {{ . }}. Give each GPU quota both keys: requests.nvidia.com/gpu and gpu.nvidia.com.deviceclass.resource.k8s.io/devices. See docs/dra.md.
 {{- end }}
 {{- with .Ndp.foreignClasses }}
 dra.classes: this release leaves {{ join ", " . | abbrev 200 }} to their present owner. If you remove that, such as NVIDIA's DRA driver, run `helm upgrade` again at once: new claims need the classes.

@@ -116,7 +116,7 @@
 {{- fail (printf "mig.layout: %q is unknown; expected all-disabled, all-enabled, all-balanced, a name such as all-1g.10gb, or one from mig.configMap" $layout) -}}
 {{- end -}}
 {{- if or (and (eq $strategy "none") (ne $layout "all-disabled")) (and (eq $strategy "single") (eq $layout "all-balanced")) -}}
-{{- fail (printf "migStrategy: %s cannot offer the devices of the MIG layout %s. Use mixed, or leave migStrategy out" $strategy $layout) -}}
+{{- fail (printf "migStrategy: %s cannot advertise the devices of the MIG layout %s. Use mixed, or omit migStrategy" $strategy $layout) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

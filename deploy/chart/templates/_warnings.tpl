@@ -12,19 +12,19 @@
 {{- $more := list -}}
 {{- $changes_gpus := or .Ndp.migLayouts .Ndp.resets -}}
 {{- if and (or .Ndp.opensDriver $changes_gpus) (not (or $v.securityContext $v.compatWithCPUManager .Ndp.labelsOnly)) }}{{ $more = list "are privileged" }}{{ end -}}
-{{- if and .Ndp.driverRoot (not $v.nvidiaDriverRoot) }}{{ $more = append $more "mount the node's /" }}{{ end -}}
+{{- if and .Ndp.driverRoot (not $v.nvidiaDriverRoot) }}{{ $more = append $more "mount the host's root filesystem" }}{{ end -}}
 {{- if and $changes_gpus $more }}
 Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to {{ list (ternary "set up MIG layouts" "" .Ndp.migLayouts) (ternary "reset GPUs" "" .Ndp.resets) | compact | join " and " }}. See docs/reference/security.md.
 {{- else if and .Ndp.dra $more (not .Ndp.opensDriver) }}
 Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, because DRA needs the driver's files. See docs/reference/security.md.
 {{- else if and .Ndp.hasPods $more }}
-Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to use the node's driver. If the nodes have NVIDIA's container toolkit, avoid this with deviceListStrategy=envvar, and runtimeClassName=nvidia unless that is the default runtime.{{ if and .Ndp.dra (not $v.nvidiaDriverRoot) }} With DRA the mount stays.{{ end }} See docs/migrate.md.
+Privileges: unlike those of NVIDIA's chart, the pods {{ join " and " $more }}, to use the node's driver. If the nodes have NVIDIA's container toolkit, avoid this with deviceListStrategy=envvar, and runtimeClassName=nvidia unless that is the default runtime.{{ if and .Ndp.dra (not $v.nvidiaDriverRoot) }} With DRA the mount is still needed.{{ end }} See docs/migrate.md.
 {{- end }}
 {{- if and .Ndp.hasPods .Ndp.opensDriver (not (or $v.affinity $v.nodeSelector)) }}
 Privileges: affinity and nodeSelector are both empty, so the pods also run on nodes without a GPU.
 {{- end }}
 {{- if and .Ndp.mps (not (or .Ndp.mpsByLabel $v.mps.nodeSelector)) }}
-Privileges: the privileged MPS pods run on all GPU nodes. To keep them to nodes that use MPS, as NVIDIA's chart does, set mps.nodeSelector to {nvidia.com/mps.capable: "true"}.
+Privileges: the privileged MPS pods run on all GPU nodes. To restrict them to nodes that use MPS, as NVIDIA's chart does, set mps.nodeSelector to {nvidia.com/mps.capable: "true"}.
 {{- end }}
 {{- end }}
 
@@ -60,7 +60,7 @@ gfd.{{ $name }}: has no effect, as in NVIDIA's chart from 0.15 on. Use {{ $name 
 {{- end }}
 {{- end }}
 {{- if and $v.gfd.resources (not (deepEqual $v.gfd.resources .Ndp.resources)) }}
-gfd.resources: has no effect, because the plugin's pod makes the labels. Use resources.
+gfd.resources: has no effect, because the plugin's pod sets the labels. Use resources.
 {{- end }}
 {{- if and .Ndp.mpsByLabel (not $labels_node) }}
 config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a file has sharing.mps and nothing sets that label, set mps.enabled=true.
@@ -91,7 +91,7 @@ Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is re
 {{- define "ndp.otherWarnings" -}}
 {{- $v := .Values -}}
 {{- if not .Ndp.hasPods }}
-devicePlugin.enabled, gfd.enabled: both are false, so this release neither offers nor describes GPUs.
+devicePlugin.enabled, gfd.enabled: both are false, so this release neither advertises nor labels GPUs.
 {{- end }}
 {{- if and $v.devicePlugin.enabled $v.config.name (not $v.deviceListStrategy) }}
 {{- if .Ndp.opensDriver }}
