@@ -23,7 +23,7 @@ describe() {  # command [sub-command]
 cat <<END
 .TH NDP 1 "" "$("$ndp" --version)"
 .SH NAME
-ndp \- offer NVIDIA GPUs to Kubernetes pods, and watch their health
+ndp \- advertise NVIDIA GPUs to Kubernetes, and monitor their health
 .SH DESCRIPTION
 ndp runs on each GPU node.
 If pods do not get their GPUs, begin with

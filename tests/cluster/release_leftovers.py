@@ -50,7 +50,7 @@ def test_the_named_command_frees_a_rollout_of_failed_pods(cluster):
     with shutting_down(cluster) as reject:
         eventually(lambda: reject() and len(failed_pods(cluster)) >= 20, "failed pods pile up", 180)
     notes = cluster.deploy("upgrade", f"image.tag={cluster.version}-next")
-    said = until_printed(cluster, "stop its rollouts")
+    said = until_printed(cluster, "block its rollouts")
     (command,) = set(re.findall(r"kubectl .*status\.phase=Failed", said))
     (from_helm,) = set(re.findall(r"kubectl .*status\.phase=Failed", notes))
     assert any(name in said for name in failed_pods(cluster)) and any(name in notes for name in failed_pods(cluster))

@@ -48,7 +48,7 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
         cluster.until_logged(OURS, "nvidia-device-plugin-ctr", "leaving the node to the other plugin")
         wait, rest_of_step = turn_off.split("&&", 1)
         assert "timed out" in admin.run(f"{wait} --timeout=5s", ok=False)
-        assert "offers GPUs on 0 of 1 nodes" in admin.run(rest_of_step, ok=False)
+        assert "advertises GPUs on 0 of 1 nodes" in admin.run(rest_of_step, ok=False)
         assert "gfd" not in cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
         admin.run(install.replace(" install ", " upgrade ") + f"\n{turn_off}")
         operator.follow_policy()
@@ -60,7 +60,7 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     # The names that KAI-Scheduler uses.
     specification = json.loads(pathlib.Path("/var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json").read_text())
     assert {gpu["uuid"] for gpu in cluster.gpus()} <= {device["name"] for device in specification["devices"]}
-    assert "nothing to move" in admin.run("kubectl ndp migrate", ok=False)
+    assert "already migrated" in admin.run("kubectl ndp migrate", ok=False)
 
     admin.run(recipe("migrate.md", "helm uninstall"))
     assert not cluster.plugin_pods(OURS)

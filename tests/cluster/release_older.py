@@ -98,7 +98,7 @@ def test_the_programs_are_the_old_ones(cluster):
 
 def test_helm_test_computes_on_a_gpu(cluster):
     try:
-        assert re.search(r"kernel: \d+ numbers are right", cluster.helm("test", OURS, "--logs"))
+        assert re.search(r"kernel: the CUDA test passed", cluster.helm("test", OURS, "--logs"))
     finally:
         cluster.api("DELETE", f"{OWN_PODS}/{OURS}-test")
 

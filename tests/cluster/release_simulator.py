@@ -97,7 +97,7 @@ def test_a_published_release_installs_without_the_clone(cluster, shell, tmp_path
         {helm} --plain-http
         kubectl -n kube-system rollout status daemonset/nvidia-device-plugin
         helm test nvidia-device-plugin --namespace kube-system --logs""", cwd=downloads)
-    assert "numbers are right, in this pod" in said
+    assert "the CUDA test passed, in this pod" in said
     assert set(shell(image_of_pods).split()) == published
     shell("""
         kubectl -n kube-system delete pod nvidia-device-plugin-test

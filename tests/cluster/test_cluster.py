@@ -34,7 +34,7 @@ def test_install_on_a_fresh_node(cluster, tmp_path):
     # The simulated libcuda needs the simulated /sys.
     said = cluster.ctr("task", "exec", "--exec-id=selftest", container.removeprefix("containerd://"),
                        "ndp", "selftest", "--host-root=/driver-root")
-    assert said.count("numbers are right, in a container") == 14 and said.count("holds it") == 2, said
+    assert said.count("the CUDA test passed, in a container") == 14 and said.count("holds it") == 2, said
 
     readme = (CHART.parents[1] / "README.md").read_text()
     command = re.search(r"^helm (test .*) --logs$", readme, re.MULTILINE)[1].split()
@@ -46,7 +46,7 @@ def test_install_on_a_fresh_node(cluster, tmp_path):
 
     test_pod = f"/api/v1/namespaces/kube-system/pods/{OURS}-test"
     try:
-        assert re.findall(r"kernel: (.*)", helm_test(ok=True)) == ["16507 numbers are right, in this pod"]
+        assert re.findall(r"kernel: (.*)", helm_test(ok=True)) == ["the CUDA test passed, in this pod"]
         cluster.sim("set --cuda-fault wrong-result")
         assert "kernel: wrong result" in helm_test(ok=False)
     finally:

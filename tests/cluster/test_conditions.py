@@ -126,7 +126,7 @@ def test_the_command_of_the_manual_gets_a_recording_out_of_the_pod(cluster):
     cluster.rolled_out()
     (pod,) = cluster.plugin_pods(OURS)
     said = run(cluster, record.replace("NODE", "node")).stderr
-    assert "selftest passed" in said and said.count("numbers are right") == 16, said
+    assert "selftest passed" in said and said.count("the CUDA test passed") == 16, said
     text = (cluster.dir / "gpus.jsonl").read_text()
     assert json.loads(text.splitlines()[-1])["exitStatus"] == 0
     assert not [each for each in [pod["metadata"]["name"], *(gpu["uuid"] for gpu in cluster.gpus())] if each in text]

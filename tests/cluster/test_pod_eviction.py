@@ -88,7 +88,7 @@ def test_a_pod_moves_and_those_that_stay_say_why(cluster, reader):
 
         for pod, why in (pinned, "sets nodeName"), (bare, "that a controller replaces"):
             event = event_of(cluster, pod, "GpuEvictionSkipped")
-            said = until_printed(cluster, "stays", "why", pod.name)
+            said = until_printed(cluster, "evicted:", "why", pod.name)
             assert why in event and event in " ".join(said.split())
             assert eviction_events(cluster, pod) == {"GpuEvictionSkipped": 1}
         (command,) = re.findall(r"^ *kubectl delete .*", said, re.MULTILINE)

@@ -146,7 +146,7 @@ def test_a_selftest_that_waits_for_another_user_says_so(machine, branch):
     node = CudaNode(machine.boot(branch, gpus=1), config=mps())
     assert "context:" in node.hold(node.admit(f"{uuid(0)}::0"), user=1000)[1]
     printed = node.selftest(node.admit(f"{uuid(0)}::1"), "--timeout=15s")
-    assert "cuInit has not ended" in printed and "another user ID" in printed and "reboot" not in printed, printed
+    assert "cuInit has not finished" in printed and "another user ID" in printed and "reboot" not in printed, printed
 
 
 @pytest.mark.parametrize("api", APIS)

@@ -134,7 +134,7 @@ def test_a_driver_that_was_unloaded_asks_for_no_repair_until_it_fails_after_a_bo
     until(agent, "False DriverUnavailable", "Unknown DriverUnavailable")
     plugin.stop()
     assert node.start_plugin(f"--agent-dir={agent.link.parent}").process.wait(LIMIT_S) == 1
-    eventually(lambda: "the plugin has ended" in conditions(agent)[REPAIR]["message"], "the agent sees its end")
+    eventually(lambda: "the plugin has exited" in conditions(agent)[REPAIR]["message"], "the agent sees its end")
     assert "False" not in history(agent, REPAIR)
     node.sim("boot")
     assert node.start_plugin(f"--agent-dir={agent.link.parent}").process.wait(LIMIT_S) == 1

@@ -137,7 +137,7 @@ def test_a_lack_is_certain_only_if_the_pod_has_the_mounts(node):
     node.serve()
     text = RUNTIME + "devicePlugin: {env: {IMEX_CHANNEL_IDS: 0, IMEX_REQUIRED: true}}"
     status, _, error = config(node, "diff", text)
-    assert status == 0 and "warning: unless the new pod's mounts cure it" in error, error
+    assert status == 0 and "warning: unless the new pod's mounts fix it" in error, error
     (node.dir / "cdi").mkdir()
     status, _, error = config(node, "diff", text)
     assert status == 1 and "pods would not get their GPUs" in error, error

@@ -67,7 +67,7 @@ def test_a_claim_gets_its_gpus_and_gives_them_back(node):
     assert "prepared claims: 1" in doctor.stdout
 
     assert "the claim ns/a still holds gpu-2" in dra.refusal("b", "gpu-1", "gpu-2")
-    assert "does not offer gpu-3; delete the pod" in dra.prepare("b", "gpu-3")
+    assert "does not advertise gpu-3; delete the pod" in dra.prepare("b", "gpu-3")
     waiting = dra.call("Prepare", "b")
     dra.answer(b={"results": results("gpu-2")})
     for _ in range(2):

@@ -97,8 +97,8 @@ def test_a_pod_that_cannot_end_claims_is_not_ready(node):
     dra.plugin.stop()
     dra.registry.rmdir()
     plugin = dra.start()
-    until_condition(plugin, "DraUnavailable", "pods with claims cannot end")
-    eventually(lambda: "cannot end" in plugin.get("/readyz")[1], "it is not ready")
+    until_condition(plugin, "DraUnavailable", "pods with claims cannot terminate")
+    eventually(lambda: "cannot terminate" in plugin.get("/readyz")[1], "it is not ready")
 
 
 @pytest.mark.long

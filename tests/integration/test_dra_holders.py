@@ -33,7 +33,7 @@ def test_a_device_in_doubt_is_withheld_until_an_operator_forgets_the_claim(node)
     assert "`ndp forget --force old`" in until_condition(plugin, "StaleClaim", "ns/old")["nextStep"]
     eventually(lambda: dra.taints() == {"gpu-0": STALE}, "only its device is withheld")
     assert "it has ns/old" in node.ndp("forget", "other", ok=False)
-    assert "not known whether the claim ns/old has ended" in node.ndp("forget", "old", ok=False)
+    assert "not known whether the claim ns/old is still in use" in node.ndp("forget", "old", ok=False)
     node.ndp("forget", "--force", "old", f"--cdi-spec-dir={node.dir / 'cdi'}")
     assert call.outcomes() == {"new": prepared("new", "gpu-0")} and not dra.cdi_file("old").exists()
     eventually(lambda: not dra.taints(), "it is offered again")

@@ -63,7 +63,7 @@ def test_validate_refuses_a_configuration_that_no_node_would_take(tmp_path):
         (f"health: {{fencesFile: {tmp_path}/broken}}", "expected fences"),
         (f"{{mig: {{layout: mine, configFile: {tmp_path}/mixed}}, flags: {{migStrategy: single}}}}", "one kind"),
         ("{mig: {layout: all-balanced}, flags: {migStrategy: single}}", "one kind"),
-        ("{mig: {layout: all-1g.10gb}, flags: {migStrategy: none}}", "offers no MIG devices"),
+        ("{mig: {layout: all-1g.10gb}, flags: {migStrategy: none}}", "advertises no MIG devices"),
         (SHARED % 70_000, "use fewer replicas"),
         ("flags: {plugin: {enableResourceNaming: true}}\n" + SHARED % "40000, devices: [0, 1]", "use fewer replicas"),
     ]:
@@ -135,7 +135,7 @@ def test_the_last_valid_fences_come_back_after_a_reboot(node):
 
 
 @pytest.mark.parametrize(("content", "says", "step"), [
-    ('{"version": 2}', "are not in force", "go back to the later release"), ('{"vers', "are lost", "fence GPUs again")])
+    ('{"version": 2}', "are not in force", "return to the later release"), ('{"vers', "are lost", "fence GPUs again")])
 def test_the_next_step_for_unreadable_state_fits_its_cause(node, content, says, step):
     node.kubelet_dir.mkdir()
     (node.kubelet_dir / ".ndp-health").write_text(content)

@@ -262,7 +262,7 @@ def test_gpu_test_records_and_leads_to_a_kernel(node, profile, status):
     assert str(recording) in done.stdout and "hand it in" in done.stdout
     if profile == "desktop":
         done = run("bash", "-c", re.search(r"tests it anyway:\n(.*)", done.stdout)[1])
-    assert ("numbers are right" in done.stdout) == (profile != "none"), done.stdout
+    assert ("the CUDA test passed" in done.stdout) == (profile != "none"), done.stdout
 
 
 @pytest.mark.parametrize("sign", ["proc/driver/nvidia", "dev/nvidiactl", "dev/nvmap", "usr/lib64/libnvidia-ml.so.1",

@@ -88,7 +88,7 @@ def test_a_gpu_that_is_gone_is_forgotten(node, stalled):
     xid = 119 if stalled else 61
     eventually(lambda: node.xid(0, xid) or plugin.reasons(node.uuid(0)), "another GPU has a fault", pause=0.1)
     said = node.ndp("health", "clear", gone)
-    assert "its alerts end" in said and ("another GPU" in said) == stalled
+    assert "its alerts resolve" in said and ("another GPU" in said) == stalled
     assert bool(logged(plugin.log(), why="faults were cleared")) != stalled
     node.wait_for(capacity=2, allocatable=1)
     assert [each["reason"] for each in plugin.conditions(blocks=True)] == [f"Xid{xid}"]

@@ -183,7 +183,7 @@ def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):
     for name in "labelled", "by-setting":
         assert [nodes[name][key] for key in ("api", "askedApi", "broken", "why")] == [
             "device-plugin", "dra", 0,
-            "asked for DRA, but keeps the device plugin; no CDI. Next step: use containerd 2"]
+            "configured for DRA, but keeps the device plugin; no CDI. Next step: use containerd 2"]
     assert row_of(fleet, "changing") == "changing L4 8 0 1 0 dra it waits. Next step: none"
     assert "askedApi" not in nodes["n1"]
     fleet.api.refuse = {"/resourceslices": 403}

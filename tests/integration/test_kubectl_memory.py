@@ -117,7 +117,7 @@ def test_memory_shares_that_are_off_or_not_enforced(fleet):
 
     add_node(fleet, "n2", enforced=False)
     answer = ask(fleet, "10Gi")
-    assert "only nodes that cannot enforce an amount share their GPUs" in answer and "leaves them out: n2\n" in answer
+    assert "only nodes that cannot enforce an amount share their GPUs" in answer and "excludes them: n2\n" in answer
     add_node(fleet, "n1", gpus=1)
     assert "only nodes that cannot enforce an amount have room" in ask(fleet, "10Gi")
     add_class_of_shares(fleet, "hasValue()")

@@ -138,7 +138,7 @@ def only_mig_is_healthy(reason):
     (report(1, conditions=[{"reason": "RuntimeNotSetUp", "message": "only some pods"}]), 0, "only some pods"),
     (report(1, driver={"open": False, "error": "gone"}), 0, "cannot use the driver: gone"),
     (report(1, usesDra=True, conditions=[{"reason": "SlicesNotPublished", "message": "forbidden"}]), 0, "forbidden"),
-    (only_mig_is_healthy("NotInFabric"), 0, f"it offers no {GPU}: it has NotInFabric"),
+    (only_mig_is_healthy("NotInFabric"), 0, f"it advertises no {GPU}: it has NotInFabric"),
     (only_mig_is_healthy("MpsNotReady"), 0, "it has MpsNotReady"), (only_mig_is_healthy("MpsNotReady"), 1, ""),
     (only_mig_is_healthy("HeldByPod"), 0, ""),
 ])
@@ -156,7 +156,7 @@ def test_the_old_plugin_stays_unless_ndp_offers_gpus_on_all_its_nodes(fleet, sta
         if each is None:
             fleet.api.refuse[f"ndp-{node}:9440"] = 503
     *reasons, last = fleet.run(*check.split()[2:], status=1 if says else 0).splitlines()
-    assert last == f"ndp offers GPUs on {1 if says else 2} of 2 nodes" and reasons[0] == "broken: it has Xid79"
+    assert last == f"ndp advertises GPUs on {1 if says else 2} of 2 nodes" and reasons[0] == "broken: it has Xid79"
     assert [each.startswith("n2: ") and says in each for each in reasons[1:]] == [True] * bool(says)
     assert any("labelSelector=app.kubernetes.io%2Finstance%3Dnvidia-device-plugin" in path for path, _ in fleet.seen)
 
@@ -266,7 +266,7 @@ def test_mps_of_a_manifest_moves_through_git(fleet):
     plan = Plan(fleet)
     install, _, remove, start_mps, _ = plan.steps.splitlines()
     assert "release name nvidia-device-plugin, the namespace gpu" in install and "that the command sets" in install
-    assert "spec.prune: true" in remove and "ends the programs that use MPS" in remove
+    assert "spec.prune: true" in remove and "terminates the programs that use MPS" in remove
     assert "remove mps.nodeSelector.migration there" in start_mps
     assert "delete daemonset mps --cascade=foreground --ignore-not-found && " in plan.commands[2]
 
@@ -287,7 +287,7 @@ def test_the_label_by_which_argo_cd_2_tracks_is_a_note(fleet):
 @pytest.mark.parametrize(("version", "on", "note"), [
     (":v0.19.0", True, "default of version 0.19.0"), (":v0.19.2-ubi9@sha256:01", True, "default of version 0.19.2"),
     (":v0.19.3", None, ""), (":v0.19.10", None, ""), (":v0.18.2", None, ""),
-    ("@sha256:01", None, "does not tell its version"),
+    ("@sha256:01", None, "does not show its version"),
 ])
 def test_the_versions_that_turn_on_more_devices_by_default(fleet, version, on, note):
     put(fleet, plain_manifest(f"mirror:5000/nvidia/k8s-device-plugin{version}", env=variables(GDS_ENABLED="false")))
@@ -373,7 +373,7 @@ def test_the_settings_of_a_releases_other_pods_are_carried_over_or_named(fleet):
     plan = Plan(fleet)
     assert plan.values["nfd"] == {"enabled": True, "worker": placement | resources | {"annotations": {"a": "b"}}}
     assert plan.values["mps"] == {"enableHostNetwork": True} | of_mps
-    for words in "pull policy Always", "maxSurge of 20%", "hostPID", "nvdp-gfd goes", "defaults differ":
+    for words in "pull policy Always", "maxSurge of 20%", "hostPID", "nvdp-gfd is deleted", "defaults differ":
         assert words in plan.notes
 
 
@@ -470,12 +470,12 @@ def test_no_plugin_or_several(fleet):
     ours["metadata"]["name"] = "nvidia-device-plugin"
     pod_of(ours)["serviceAccountName"] = "nvidia-device-plugin-service-account"
     put(fleet, ours)
-    assert "gpu/nvidia-device-plugin is from ndp's chart already" in fleet.run("migrate", status=1)
+    assert "already migrated: gpu/nvidia-device-plugin is from ndp's chart" in fleet.run("migrate", status=1)
     put(fleet, plain_manifest(), "a")
     put(fleet, plain_manifest(name="renamed"), "b")
     assert f"several device plugins: a/{NVIDIAS}, b/{NVIDIAS}." in fleet.run("migrate", status=1)
     plan = Plan(fleet, "-n", "b", "--daemonset", NVIDIAS, status=1)
-    assert "runs already as the DaemonSet gpu/nvidia-device-plugin" in plan.problems
+    assert "already runs as the DaemonSet gpu/nvidia-device-plugin" in plan.problems
     assert plan.commands[0].startswith("helm -n b install ndp ")
     assert Plan(fleet, "--daemonset", f"b/{NVIDIAS}", status=1).commands == plan.commands
     assert f"These do: a/{NVIDIAS}, b/{NVIDIAS}" in fleet.run("migrate", "--daemonset", "typo", status=1)

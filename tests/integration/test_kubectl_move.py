@@ -300,7 +300,7 @@ def test_a_pod_that_is_never_admitted_does_not_leave_a_cordon(fleet):
     fleet.add("n1")
     fleet.add_pod("ml/slow", "n1", phase="Pending")
     said = fleet.run("move", "n1", "--to", "dra", "--timeout", "1ms", status=1)
-    assert "pods that are on their way: ml/slow. The move was taken back" in said
+    assert "pods that are about to start: ml/slow. The move was rolled back" in said
     assert fleet.state("n1") == (None, False, None) and len(fleet.patches) == 2
 
 
@@ -311,7 +311,7 @@ def test_a_claim_that_is_never_prepared_keeps_the_node_on_dra(fleet):
     fleet.add_pod("ml/slow", "n1", gpus=0, phase="Pending", startTime="2020-01-01T00:00:00Z")
     said = fleet.run("move", "n1", "--to", "device-plugin", "--timeout", "1ms", status=1)
     assert "start or are deleted: ml/slow\n" in said
-    assert "not yet prepared: ml/slow. The move was taken back" in said and fleet.state("n1") == ("dra", False, None)
+    assert "not yet prepared: ml/slow. The move was rolled back" in said and fleet.state("n1") == ("dra", False, None)
 
 
 def test_on_a_terminal_it_asks_after_a_warning(fleet):

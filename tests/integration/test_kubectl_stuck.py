@@ -47,7 +47,7 @@ def test_a_rolling_update_that_waits_for_its_own_gpu(fleet, holder, replicas, un
 
 
 @pytest.mark.parametrize(("node", "metadata", "status", "step"), [
-    ("n1", {}, {}, "wait for the end of its grace period"),
+    ("n1", {}, {}, "wait until its grace period is over"),
     ("n1", {}, {"extendedResourceClaimStatus": {"resourceClaimName": "c"}}, "get ndp's pod running"),
     ("n1", {"finalizers": ["a.b/c"], "deletionGracePeriodSeconds": 0}, {"phase": "Failed"}, "removes this finalizer"),
     ("lost", {}, {}, "Only if the machine is off: kubectl delete pod --force -n ml job")])

@@ -63,7 +63,7 @@ def test_the_chart_with_its_defaults(fleet):
     assert install["command"].endswith(" --set dra.classes=false")
     check, _, off, classes, _ = switch["command"].split(" && ")
     assert check == "kubectl ndp -n gpu check nvidia-device-plugin --nodes 1 --before-takeover"
-    assert "ComputeDomains stay" in switch["text"] and "dra.classes" not in classes
+    assert "ComputeDomains remain" in switch["text"] and "dra.classes" not in classes
     assert off == ("helm -n gpu upgrade nvidia NVIDIAS_CHART --version 0.5.0 --reuse-values "
                    "--set resources.gpus.enabled=false")
     checkpoint, uninstall, on = plan.way_back
@@ -117,7 +117,7 @@ def test_shares_of_the_memory_of_whole_gpus_need_not_end(fleet):
     put_driver(fleet, CONSUMABLE_SHARES="memory", FEATURE_GATES="ConsumableShares=true,")
     claim("part", "gpu-0", memory="4Gi")
     notes = Takeover(fleet).notes
-    assert "have ended: a/part." in notes and "MIG device" in notes
+    assert "have terminated: a/part." in notes and "MIG device" in notes
     claim("mig", "gpu-1-mig-1g10gb-19-0", memory="4Gi")
     claim("counted", "gpu-0", memory="4Gi", shares="1")
     claim("unlimited", "gpu-0", memory="0")
@@ -131,7 +131,7 @@ def test_nodes_that_cannot_follow_are_named(fleet):
     add_node(fleet, "both", capacity={GPU: "8"}, allocatable={GPU: "8"})
     plan = Takeover(fleet, status=1)
     assert plan.problem("1.34.2").endswith(" old.") and plan.problem("device plugin").endswith(" both.")
-    assert "That is so on claims." in plan.notes and plan.values["dra"] == {"oneGpuClass": False}
+    assert "This applies to claims." in plan.notes and plan.values["dra"] == {"oneGpuClass": False}
 
 
 def test_beside_a_device_plugin_each_has_its_own_plan(fleet):

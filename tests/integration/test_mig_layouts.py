@@ -129,7 +129,7 @@ def test_a_kill_a_failure_and_a_reset_are_made_good(node):
     assert profiles(node) == [BALANCED] * 2 and "nvmlComputeInstanceDestroy" not in node.calls()
 
     before = uuids(node)
-    assert "destroys its MIG devices, and ndp creates them again" in node.ndp("reset", "1")
+    assert "destroys its MIG devices, and ndp recreates them" in node.ndp("reset", "1")
     eventually(lambda: uuids(node) == before, "the instances are back", pause=0.1)
     node.wait_for(MIG + "3g.40gb", allocatable=2)
 
@@ -216,7 +216,7 @@ def test_what_cannot_work_is_refused_and_changes_nothing(node):
     ]:
         assert why in diff(node, own(node, entries), ok=False)
     assert 'did you mean "all-balanced"' in diff(node, config("all-balance"), ok=False)
-    for flags, why in [({"migStrategy": "single"}, "one kind"), ({"migStrategy": "none"}, "offers no MIG"),
+    for flags, why in [({"migStrategy": "single"}, "one kind"), ({"migStrategy": "none"}, "advertises no MIG"),
                        ({"plugin": {"deviceIDStrategy": "index"}}, "expected uuid")]:
         assert why in diff(node, config("all-balanced") | {"flags": flags}, ok=False)
     node.sim("mig --gpu 0 --permission off")

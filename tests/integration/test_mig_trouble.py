@@ -69,7 +69,7 @@ def test_with_single_a_reset_costs_only_the_devices_of_its_gpu(node):
     node.kubelet_dir.mkdir(exist_ok=True)  # without a kubelet, a reset waits for no admission
     plugin = node.start_plugin(SINGLE)
     eventually(lambda: plugin.status()["resources"], "there are devices")
-    assert "you must create them again" in node.ndp("reset", "1")
+    assert "you must recreate them" in node.ndp("reset", "1")
     assert profiles(node) == [HALVES, []]
     node.start_kubelet()
     node.wait_for(allocatable=2)
@@ -216,7 +216,7 @@ def test_a_step_that_hangs_stops_only_what_needs_the_driver_closed(node):
     plugin = node.start_plugin(config=config("all-3g.40gb") | impatient)
     node.wait_for(HALF, allocatable=2)
     assert profiles(node) == [None, HALVES]
-    assert plugin.conditions("does not end", reason="Maintenance", gpu=node.uuid(0))
+    assert plugin.conditions("does not finish", reason="Maintenance", gpu=node.uuid(0))
     node.allocate(1, HALF, pod="train")
     node.write_config(config("all-7g.80gb") | impatient)
     waiting = until_condition(plugin, "MigChangePending", "a driver call of GPU 0 that hangs")

@@ -71,7 +71,7 @@ def test_gpus_are_offered_only_while_mps_works(node, daemon):
 
 
 @pytest.mark.parametrize(("fault", "says"), [
-    (lambda daemon: os.kill(daemon.control(), signal.SIGKILL), ["has ended (signal 9"]),
+    (lambda daemon: os.kill(daemon.control(), signal.SIGKILL), ["has exited (signal 9"]),
     (lambda daemon: os.kill(daemon.control(), signal.SIGSTOP), ["does not answer", "did not answer and was killed"]),
     (lambda daemon: (daemon.pipe / "control").unlink(), ["Cannot find MPS control daemon process"])],
     ids=["crash", "hang", "lost pipe"])
@@ -130,8 +130,8 @@ def test_a_changed_configuration_does_not_end_clients(node, daemon):
         server = daemon.ask("get_server_list")
         eventually(lambda: daemon.ask(f"get_device_pinned_mem_limit {server} 0") == "39G", "the server has it too")
         node.write_config(mps(replicas=2) | {"devices": {"exclude": [1]}})
-        eventually(lambda: plugin.conditions("have ended: 1 client", str(os.getpid()), reason="MpsWaits", blocks=False),
-                   "it says what it waits for")
+        eventually(lambda: plugin.conditions("have terminated: 1 client", str(os.getpid()), reason="MpsWaits",
+                                             blocks=False), "it says what it waits for")
         node.wait_for(allocatable=2)
         assert daemon.control() == first
     node.wait_for(allocatable=2)
@@ -339,7 +339,7 @@ def test_sigterm_waits_for_clients(node, daemon):
     assert envs["CUDA_MPS_PINNED_DEVICE_MEM_LIMIT"] == f"0={81559 // 4 * 3}M"
     with daemon.client():
         daemon.process.terminate()
-        plugin.until_unhealthy(f"{node.uuid(0)}::0", "will end; it waits for 1 client", str(os.getpid()))
+        plugin.until_unhealthy(f"{node.uuid(0)}::0", "will exit; it waits for 1 client", str(os.getpid()))
         # The kubelet may kill it now.
         eventually(lambda: daemon.modes() == [0], "the compute mode is the default")
         assert daemon.process.poll() is None

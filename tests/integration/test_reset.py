@@ -81,7 +81,7 @@ def test_refusals_say_why(node):
 
 def test_a_waiting_reset_outlasts_the_plugin_and_can_be_cancelled(node):
     plugin, smi = serve(node)
-    assert "Nothing is in the way" in said(node, "3", "--dry-run", ok=True)
+    assert "nothing that prevents the reset" in said(node, "3", "--dry-run", ok=True)
     node.allocate(8, pod="train")
     said(node, "3", "--no-wait", ok=True)
     plugin.kill()
@@ -289,7 +289,7 @@ def test_a_refusal_names_the_persistence_daemon_if_it_has_not_let_go(node):
     smi.script.write_text(smi.script.read_text().replace("cd ", broken + "cd ", 1))
     assert "41, nvidia-persiste" in said(node, "0", "--dry-run")
     refusal = said(node, "0")
-    assert "nvidia-persistenced has not let go" in refusal and "dcgm-exporter" not in refusal
+    assert "nvidia-persistenced has not closed the GPU" in refusal and "dcgm-exporter" not in refusal
 
 
 @pytest.mark.long
@@ -412,7 +412,7 @@ def test_only_an_idle_mps_server_is_ended(node):
         eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
         with mps.client():
             assert f"not idle (clients: {os.getpid()})" in said(node, "1", "--dry-run")
-        assert "ask the idle MPS server to end" in said(node, "1", "--dry-run", ok=True)
+        assert "stop the idle MPS server" in said(node, "1", "--dry-run", ok=True)
         assert mps.ask("get_server_list")
         node.sim("gpu --gpu 1 --state reset-required")
         plugin.signal(signal.SIGHUP)
@@ -452,7 +452,7 @@ def test_a_reset_that_hangs_does_not_stop_that_of_another_gpu(node):
     smi.until_held()
     said(node, "1", "--no-wait", ok=True)
     eventually(lambda: "GPU was reset" in plugin.log(), "the other GPU is reset")
-    assert [each["gpu"] for each in plugin.conditions("does not end", reason="Maintenance")] == [node.uuid(0)]
+    assert [each["gpu"] for each in plugin.conditions("does not finish", reason="Maintenance")] == [node.uuid(0)]
     hold.unlink()
     eventually(lambda: plugin.log().count("GPU was reset") == 2, "the first reset ends too")
     eventually(lambda: not plugin.conditions(reason="Maintenance"), "both are checked")

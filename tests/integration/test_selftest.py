@@ -53,7 +53,7 @@ def test_each_mig_device_computes_also_without_a_namespace(node):
     lines = process.communicate(timeout=10 * LIMIT_S)[0].splitlines()
     assert process.returncode == 0 and lines[-1] == "selftest passed in part: only 3 of 4 kernels have run"
     assert any(line.startswith("skipped  container: kernels run without a mount namespace") for line in lines)
-    assert "passed   GPU 0 MIG 1 (1g.10gb) kernel: 16507 numbers are right, without a container" in lines
+    assert "passed   GPU 0 MIG 1 (1g.10gb) kernel: the CUDA test passed, without a container" in lines
 
 
 @pytest.mark.parametrize("lacks", ["driver", "module", "GPUs"])
@@ -125,8 +125,8 @@ def test_hangs_end_in_a_verdict(node):
     node.sim("gpu --gpu 0 --state hung")
     node.sim("set --gpu 1 --cuda-fault hang")
     checks = selftest(node, "--timeout=10s", status=1)
-    assert checks["GPU 0"].startswith("failed: the scan of the GPU has not ended within 10s")
-    assert checks["GPU 1 kernel"].startswith("failed: cuCtxSynchronize has not ended within 10s")
+    assert checks["GPU 0"].startswith("failed: the scan of the GPU has not finished within 10s")
+    assert checks["GPU 1 kernel"].startswith("failed: cuCtxSynchronize has not finished within 10s")
     assert checks["GPU 2 kernel"].startswith("passed")
     node.sim("function --function nvmlInitWithFlags --hang")
     assert results(selftest(node, "--timeout=1s", status=1), "") == ["failed"]
@@ -213,7 +213,7 @@ def test_in_a_pod_it_checks_the_gpu_of_the_pod(node):
     assert status == 1 and "give the pod a GPU" in said
     (dev / "nvidia1").touch()
     status, said = run()
-    assert status == 0 and "GPU 1 kernel: 16507 numbers are right, in this pod" in said and "GPU 0" not in said
+    assert status == 0 and "GPU 1 kernel: the CUDA test passed, in this pod" in said and "GPU 0" not in said
     assert run(visible="all")[0] == 3
     # The test pod of the chart says that it has asked for one GPU.
     assert run(visible="all", NDP_GPU_REQUESTED="true")[0] == 0
@@ -238,7 +238,7 @@ def test_a_first_gpu_passes_in_a_pod_and_does_not_fail_on_the_node(node, profile
     status, result = (3, "skipped") if profile == "desktop" else (0, "passed")
     assert results(selftest(node, status=status), "kernel") == [result]
     status, said = in_pod(node, [device], visible)
-    assert status == 0 and "numbers are right, in this pod" in said and "selftest passed: " in said, said
+    assert status == 0 and "the CUDA test passed, in this pod" in said and "selftest passed: " in said, said
 
 
 @pytest.mark.parametrize("profile", ["wsl-nvml", "orin"])

@@ -149,7 +149,7 @@ def test_the_service_names_what_people_can_change(node):
         pod = node.start_plugin("--mig-layout=a", f"--mig-config-file={layouts}",
                                 config={"health": {"fencesFile": fences}})
     fenced = eventually(lambda: service.conditions(reason="Fenced"), "the pod's fence")[0]
-    assert f"remove it from {fences} of the plugin's pod" in fenced["nextStep"]
+    assert f"remove the fence from {fences} of the plugin's pod" in fenced["nextStep"]
     eventually(lambda: service.conditions(f"{layouts} of the plugin's pod", reason="MigLayoutRefused"), "the layouts")
     assert service.conditions(fences, "no GPU 9") and ".ndp-service" not in str(service.conditions())
 

@@ -96,7 +96,7 @@ def test_a_request_gets_what_the_kubelet_gets(node):
     indices = [str(gpu["index"]) for gpu in plugin.status()["gpus"] if gpu["uuid"] in chosen]
     assert shown.startswith(f"A request for 2 × nvidia.com/gpu would get GPUs {', '.join(indices)}.\n4 are free.")
     assert "GPU0  X" in shown
-    assert "asked for 5" in node.ndp("topology", "--request", "5", ok=False)
+    assert "requested 5" in node.ndp("topology", "--request", "5", ok=False)
 
 
 def test_the_doctor_does_not_wait_for_the_driver_to_shut_down(node):

@@ -82,7 +82,7 @@ def test_a_new_file_waits_for_the_driver(node, api, kind, gpus):
     file = node.write_config(SHARED)
     eventually(lambda: ndp.plugin.conditions("waits until the driver", reason="ConfigWarning"), "the file waits")
     assert is_ready(ndp) and saved(node) == good
-    assert "not checked: the driver is away" in node.ndp("config", "diff", str(file))
+    assert "not checked: the driver is unavailable" in node.ndp("config", "diff", str(file))
     restore_driver(node, ndp, 2 * gpus)
     eventually(lambda: saved(node) == file.read_text() and not ndp.plugin.conditions(), "it is in use, and saved")
 

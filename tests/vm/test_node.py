@@ -129,7 +129,7 @@ def test_the_readme_gives_a_pod_a_gpu_that_it_can_open(guest, tmp_path):
         guest.shell(label.replace("NODE", guest.name))
         guest.rolled_out(gpus=8)
     said = guest.shell("\n".join(checks))
-    assert "8 GPUs" in said and "numbers are right, in this pod" in said, said
+    assert "8 GPUs" in said and "the CUDA test passed, in this pod" in said, said
     guest.shell(f"kubectl -n kube-system delete pod {OURS}-test")
 
     spec = yaml.safe_load((ROOT / "examples/one-gpu/pod.yaml").read_text())["spec"]

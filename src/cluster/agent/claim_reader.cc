@@ -170,7 +170,7 @@ void ClaimReader::WarnOfInterval(const report::DraQuestion& question,
   const std::string interval = report::IgnoredInterval(answer.configs);
   if (interval.empty()) return;
   const std::string message = fmt::format(
-      "the claim {} asks for the time-slice interval {}, which has no effect: the GPU keeps its "
+      "the claim {} requests the time-slice interval {}, which has no effect: the GPU keeps its "
       "own",
       question.name, interval);
   for (const report::DraPod& pod : answer.pods) {

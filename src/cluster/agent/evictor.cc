@@ -161,7 +161,7 @@ void Evictor::Conclude(const PodOnBrokenGpu& pod, const EvictionDecision& decisi
   if (!IsDue(pod.uid)) return;
   if (!decision.why.empty()) {
     Announce(pod, kube::kGpuEvictionSkipped,
-             fmt::format("{}, but this pod stays: {}", pod.fault, decision.why));
+             fmt::format("{}, but this pod is not evicted: {}", pod.fault, decision.why));
   }
   Progress& progress = progress_.at(pod.uid);
   progress.last = decision;

@@ -40,7 +40,7 @@ Verdict VerdictOfWorst(std::vector<ConditionReport> faults) {
 std::optional<Verdict> VerdictOfDriver(const report::NodeReport& report,
                                        const PluginFacts& plugin) {
   if (plugin.state.driver == DriverState::kReleased)
-    return Verdict{"Unknown", "DriverReleased", "the driver is released; `ndp resume` ends that"};
+    return Verdict{"Unknown", "DriverReleased", "the driver is released; `ndp resume` reopens it"};
   const Reason reason = Reason::kDriverUnavailable;
   if (const Condition* trouble = report.FindCondition(reason))
     return Verdict{"Unknown", reason.name(), Printable(trouble->message)};
@@ -194,7 +194,7 @@ Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
             "ndp's pod on this node. If it does run, it cannot write its report: check the disk"};
   }
   return {"False", Reason(Reason::kDriverUnavailable).name(),
-          fmt::format("the plugin has ended, because the driver cannot be reached: {}. Next step: "
+          fmt::format("the plugin has exited, because the driver cannot be reached: {}. Next step: "
                       "check the driver on the host",
                       Printable(plugin.state.driver_error))};
 }
@@ -261,10 +261,10 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
     return gpu.availability != report::Availability::kNone;
   };
   if (std::ranges::none_of(report.gpus, is_offered))
-    return Verdict{"Unknown", "NoGpuOffered", "no GPU is offered; `ndp status` says why"};
+    return Verdict{"Unknown", "NoGpuOffered", "no GPU is advertised; `ndp status` says why"};
   if (broken.empty()) return Verdict{"True", "NoRepairNeeded", "no GPU needs a repair of the node"};
   return Verdict{"True", "FewGpusBroken",
-                 fmt::format("{} of {} GPUs are broken, and a repair takes {}", broken.size(),
+                 fmt::format("{} of {} GPUs are broken, and a repair requires {}", broken.size(),
                              all.size(), rules.least_gpus)};
 }
 

@@ -38,8 +38,8 @@ std::string DeadPods::Text(std::size_t width) const {
   std::string text;
   for (const auto& [group, pods] : groups_) {
     const std::string sentence = fmt::format(
-        "Failed pods of the device plugin, as a node's shutdown leaves them, stop its rollouts: "
-        "{}{}. Next step:",
+        "Failed pods of the device plugin, such as those left by a node shutdown, block its "
+        "rollouts: {}{}. Next step:",
         fmt::join(pods | std::views::take(kMostNames), ", "),
         pods.size() > kMostNames ? fmt::format(" and {} more", pods.size() - kMostNames) : "");
     text += fmt::format("\n{}  {}\n", Wrap(sentence, 0, width), Printable(CommandFor(group)));

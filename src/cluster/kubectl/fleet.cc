@@ -82,12 +82,13 @@ std::vector<std::string> AwaitedPods(const NodeGpus& node) {
 std::string WhyOf(const NodeGpus& node) {
   std::vector<std::string> parts;
   if (!node.moving_to.empty()) {
-    parts.push_back(fmt::format(
-        "its move is not finished: unless that still runs, run `kubectl ndp move {} --to {}`",
-        node.name, node.moving_to));
+    parts.push_back(
+        fmt::format("its move is not finished: unless the move is still running, run `kubectl ndp "
+                    "move {} --to {}`",
+                    node.name, node.moving_to));
   } else if (node.has_other_api()) {
-    parts.emplace_back(node.uses_dra ? "asked for the device plugin, but uses DRA"
-                                     : "asked for DRA, but keeps the device plugin");
+    parts.emplace_back(node.uses_dra ? "configured for the device plugin, but uses DRA"
+                                     : "configured for DRA, but keeps the device plugin");
   }
   if (const std::int64_t held = node.held(); held > 0) {
     const std::vector<std::string> pods = AwaitedPods(node);

@@ -113,7 +113,7 @@ std::vector<std::string> QuotaGaps(const std::vector<doc::Value>& quotas,
   gaps.reserve(namespaces.size());
   for (const auto& [remedy, names] : namespaces) {
     gaps.push_back(
-        fmt::format("Some DeviceClasses get around the GPU quota of these namespaces: {}. {}",
+        fmt::format("Some DeviceClasses bypass the GPU quota of these namespaces: {}. {}",
                     Join(names, ", "), remedy));
   }
   return gaps;

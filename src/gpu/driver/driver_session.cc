@@ -271,12 +271,12 @@ void DriverSession::StartReleased(WallTime since, std::optional<Duration> left) 
 void DriverSession::AnswerReleases() {
   Status result;
   if (!released()) {
-    result = Error(Code::kInternal, "`ndp resume` has ended the release");
+    result = Error(Code::kInternal, "`ndp resume` has reopened the driver");
   } else if (!closed()) {
     result = Error(Code::kDeadlineExceeded,
                    fmt::format("the driver is still open after {} s, because a call or a change of "
-                               "a GPU has not ended. The release stays, and GPUs are not watched. "
-                               "`ndp status` shows when the driver is closed",
+                               "a GPU has not finished. The release remains in effect, and GPUs "
+                               "are not watched. `ndp status` shows when the driver is closed",
                                kReleasePatience.count()));
   }
   // Closing takes seconds. The operator's time begins now.

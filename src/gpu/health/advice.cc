@@ -52,9 +52,8 @@ Remedy RemedyOf(Check check, bool blocks) {
 std::string MissingGpuNextStep(const std::string& gpu) {
   return fmt::format(
       "look for NVRM and PCIe errors in the kernel log (a GPU before Turing needs the proprietary "
-      "kernel module); {}; if the GPU stays away, reseat or replace it; after a repair without a "
-      "reboot, or if it is gone on purpose: "
-      "ndp health clear {}",
+      "kernel module); {}; if the GPU remains missing, reseat or replace it; after a repair "
+      "without a reboot, or if the GPU was removed on purpose: ndp health clear {}",
       kDrainAndReboot, gpu);
 }
 

@@ -59,11 +59,10 @@ constexpr DegradedCheck kThermalSlowdown{
 constexpr DegradedCheck kSramThreshold{
     Reason::kSramThresholdExceeded, &Reactions::sram,
     "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
-constexpr DegradedCheck kUncorrectableEcc{
-    Reason::kUncorrectableEcc, &Reactions::ecc,
-    "reset the GPU when no pod uses it: ndp reset <GPU>; if the errors come back, run NVIDIA's "
-    "field diagnostic",
-    Remedy::kReset};
+constexpr DegradedCheck kUncorrectableEcc{Reason::kUncorrectableEcc, &Reactions::ecc,
+                                          "reset the GPU when no pod uses it: ndp reset <GPU>; if "
+                                          "the errors recur, run NVIDIA's field diagnostic",
+                                          Remedy::kReset};
 constexpr DegradedCheck kLeftoverMemory{
     Reason::kLeftoverMemory, &Reactions::leftover_memory,
     "run nvidia-smi on the node to find the process: it runs on the host, or in a pod that has not "

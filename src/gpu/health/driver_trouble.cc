@@ -81,16 +81,16 @@ void DriverTrouble::AskForRefresh(const std::string& why) {
 std::optional<Condition> DriverTrouble::condition() const {
   if (!active()) return std::nullopt;
   const bool is_missing = code_ == Code::kNotFound && !had_gpus_;
-  Condition trouble{.reason = Reason::kDriverUnavailable,
-                    .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
-                    .next_step = is_missing
-                                     ? "install NVIDIA's driver on the node. If it is installed, "
-                                       "run `ndp doctor`"
-                                 : code_ == Code::kPermissionDenied
-                                     ? kGrantDeviceAccess
-                                     : "check the driver on the host; devices come back with it",
-                    .blocks = grace_over_,
-                    .since = since_};
+  Condition trouble{
+      .reason = Reason::kDriverUnavailable,
+      .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
+      .next_step = is_missing ? "install NVIDIA's driver on the node. If it is installed, "
+                                "run `ndp doctor`"
+                   : code_ == Code::kPermissionDenied
+                       ? kGrantDeviceAccess
+                       : "check the driver on the host; devices recover when the driver does",
+      .blocks = grace_over_,
+      .since = since_};
   if (!next_step_.empty()) trouble.next_step = next_step_;
   return trouble;
 }

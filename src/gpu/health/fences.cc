@@ -53,7 +53,7 @@ std::vector<Condition> Fences::conditions(
     conditions.push_back({.target = {.gpu = uuid},
                           .reason = Reason::kFenced,
                           .message = "fenced: " + fence.reason,
-                          .next_step = "ndp health unfence <GPU> when it may be used again",
+                          .next_step = "ndp health unfence <GPU> when the GPU may be used again",
                           .blocks = true,
                           .cause = Cause::kOperator,
                           .since = fence.changed});

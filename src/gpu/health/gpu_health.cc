@@ -153,7 +153,7 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
   // A reset concerns the whole GPU: pods on its other MIG devices would block it.
   if (!fault.needs_reset) {
     condition.target = part;
-    condition.next_step = "none if it recovers by itself; see the kernel log";
+    condition.next_step = "none if the GPU recovers by itself; see the kernel log";
   }
   const std::string_view meaning = XidMeaning(xid);
   condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
@@ -239,7 +239,7 @@ void GpuHealth::OnTimeout() {
   AddFault({.condition = {.reason = Reason::kGpuHangs,
                           .message = "a driver call for this GPU has timed out",
                           .next_step = "look for NVRM messages in the kernel log; if the GPU does "
-                                       "not come back: ndp reset <GPU>, or reboot the node"}});
+                                       "not recover: ndp reset <GPU>, or reboot the node"}});
 }
 
 bool GpuHealth::StillFails(Silence silence) const {
@@ -458,7 +458,7 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid, Silence si
     // is silent.
     if (record_.awaits_reset && advice.remedy != Remedy::kReboot &&
         (silence != Silence::kNone || (!record_.action_was_set && (!action_ || no_action_)))) {
-      advice.next_step += "; after a reset by hand run: ndp health clear <GPU>";
+      advice.next_step += "; after a manual reset, run: ndp health clear <GPU>";
     } else if (record_.IsLost() && !record_.absent) {
       advice.next_step += "; after a repair without a reboot: ndp health clear <GPU>";
     }
@@ -470,9 +470,10 @@ Advice GpuHealth::Advise(const Fault& fault, const std::string& uuid, Silence si
   const WallTime from = clock_->Wall() + (record_.last_fault + HoldOff() - clock_->Now());
   return {
       Remedy::kWait,
-      fmt::format("none: a reset was seen; it is Healthy after {} good probes, but not before {}",
-                  settings_.recovery.probes,
-                  FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
+      fmt::format(
+          "none: a reset was seen; the GPU becomes Healthy after {} good probes, but not before {}",
+          settings_.recovery.probes,
+          FormatWallTime(std::chrono::floor<std::chrono::seconds>(from)))};
 }
 
 void GpuHealth::AddConditions(const std::string& uuid, std::vector<Condition>& to,

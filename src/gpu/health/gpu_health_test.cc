@@ -208,7 +208,7 @@ TEST_F(GpuHealthTest, ALowerEccCounterIsNotEvidenceOfAReset) {
 }
 
 TEST_F(GpuHealthTest, AResetThatLeavesNoTraceNeedsAClear) {
-  constexpr const char* kClear = "after a reset by hand run: ndp health clear";
+  constexpr const char* kClear = "after a manual reset, run: ndp health clear";
   Xid(48, XidClass::kReset);
   EXPECT_THAT(NextStep(), HasSubstr(kClear)) << "a driver without recovery actions";
   gpu_.Clear();
@@ -264,7 +264,8 @@ TEST_F(GpuHealthTest, EvidenceDoesNotShortenTheHoldOff) {
   EXPECT_THAT(NextStep(), HasSubstr("reset the GPU")) << "it was not reset yet";
   gpu_.OnModuleReloaded();
   EXPECT_FALSE(gpu_.record().awaits_reset);
-  EXPECT_THAT(NextStep(), HasSubstr("a reset was seen; it is Healthy after 3 good probes"));
+  EXPECT_THAT(NextStep(),
+              HasSubstr("a reset was seen; the GPU becomes Healthy after 3 good probes"));
   EXPECT_EQ(Run(10min), 75s);
 }
 

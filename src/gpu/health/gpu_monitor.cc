@@ -424,7 +424,7 @@ void GpuMonitor::AddConditions(const Gpu& gpu, std::vector<Condition>& to) const
     to.push_back({.target = whole,
                   .reason = Reason::kDriverUnavailable,
                   .message = "the GPU has not answered since driver calls timed out or hung",
-                  .next_step = "none: ndp is probing it",
+                  .next_step = "none: ndp is probing the GPU",
                   .blocks = true,
                   .cause = responsiveness_.MayAnswer(uuid) ? Cause::kTransition : Cause::kFault,
                   .remedy = Remedy::kWait});

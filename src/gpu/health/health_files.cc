@@ -27,8 +27,8 @@ Condition StateLost(const Error& why) {
                      (damaged ? "lost: " : "not in force: ") + why.message(),
           .next_step = damaged ? "fence GPUs again that must not be used"
                        : why.code() == Code::kUnsupported
-                           ? "go back to the later release that has written the file; or remove "
-                             "the file, and then fence GPUs again that must not be used"
+                           ? "return to the later release that has written the file; or remove the "
+                             "file, and then fence GPUs again that must not be used"
                            : "make the file readable, and restart the plugin"};
 }
 

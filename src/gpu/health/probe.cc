@@ -67,8 +67,8 @@ void JudgeFailedRegistration(int status, const ProbeContext& context, Judgement&
 void JudgeFabric(const nvml::HealthSample& sample, const ProbeContext& context, Judgement& result) {
   if (!sample.fabric) return;
   constexpr const char* kNextStep =
-      "check that nvidia-fabricmanager runs and has the version of the driver; the GPU comes back "
-      "by itself";
+      "check that nvidia-fabricmanager runs and has the version of the driver; the GPU recovers by "
+      "itself";
   const auto bad = [&](const std::string& message) {
     result.bad.push_back(
         {Check::kFabric, Reason::kNotInFabric, message + ", so CUDA cannot start", kNextStep});

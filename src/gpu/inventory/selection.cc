@@ -127,8 +127,8 @@ Status CheckNameIsClear(const MachineState& machine, std::string_view name) {
   }
   if (machine.indices_valid) return {};
   return Error(Code::kInvalidArgument,
-               fmt::format("GPUs came or went, so the index {} may mean another one; give a UUID "
-                           "or a PCI address",
+               fmt::format("GPUs were added or removed, so the index {} may mean another one; give "
+                           "a UUID or a PCI address",
                            name));
 }
 

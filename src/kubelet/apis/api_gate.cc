@@ -27,7 +27,7 @@ constexpr Duration kAgentPatience = std::chrono::seconds(30);
 Condition Changing(std::string_view to, const std::string& obstacle) {
   return {.reason = Reason::kApiChanging,
           .message = fmt::format("the change to {} waits {}", to, obstacle),
-          .next_step = "none, unless another GPU plugin is to stay on this node",
+          .next_step = "none, unless another GPU plugin is to remain on this node",
           .blocks = true,
           .cause = Cause::kTransition,
           .remedy = Remedy::kWait};
@@ -75,7 +75,7 @@ draplugin::Duties ApiGate::Update(const std::optional<report::DraCluster>& clust
     if (const std::string rival = FindRival(socket); !rival.empty()) {
       duties.conditions.push_back({.reason = Reason::kOtherPlugin,
                                    .message = rival,
-                                   .next_step = "remove that plugin, or keep this one off the node",
+                                   .next_step = "remove that plugin, or remove ndp from this node",
                                    .blocks = true});
       duties.takes_claims = Error(Code::kUnavailable, rival);
       // The kubelet would call either of two DRA drivers, and each would delete the other's slices.
@@ -192,7 +192,7 @@ std::string ApiGate::FindRival(const std::string& socket) {
                         OneLine(others.other_driver));
   } else if (store_.state().open && ignores_gate(instances_) &&
              ignores_gate(instances::Instances(settings_.plugin.socket_dir))) {
-    found = "a device plugin that does not know claims offers the GPUs of this node";
+    found = "a device plugin that does not know claims advertises the GPUs of this node";
   }
   if (!found.empty()) {
     rival_ = found;

@@ -186,11 +186,10 @@ Unit UnitOf(const resources::Inputs& in, const resources::Device& device,
 Result<ContainerEdits> EditsFor(const std::string& resource, const EditOptions& options,
                                 std::span<const Grant> grants) {
   if (options.ids_by_index && !options.indices_valid) {
-    return Error(
-        Code::kUnavailable,
-        fmt::format("{}: devices are handed out by index, and GPUs came or went; try again "
-                    "in a few seconds",
-                    resource));
+    return Error(Code::kUnavailable,
+                 fmt::format("{}: devices are allocated by index, and GPUs were added or removed; "
+                             "try again in a few seconds",
+                             resource));
   }
   const bool only_cdi =
       !options.envvar && !options.volume_mounts && options.driver_mounts == nullptr;

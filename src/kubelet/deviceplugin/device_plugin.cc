@@ -198,14 +198,13 @@ std::vector<Condition> DevicePlugin::FindOtherPlugins(const Inputs& in) {
     const std::string id = resources::ForeignDevice(*checkpoint, resource.name);
     // After a plugin has ended, the checkpoint still has its devices for some minutes.
     if (id.empty() || !instances_.ForeignPluginRuns()) continue;
-    std::string why =
-        fmt::format("another device plugin offers {} here, with other ids ({})", resource.name, id);
-    conditions.push_back(
-        {.target = {.resource = resource.name},
-         .reason = Reason::kOtherPlugin,
-         .message = why,
-         .next_step = "remove that plugin, or keep this one off the node; if it was removed, "
-                      "this ends within five minutes"});
+    std::string why = fmt::format("another device plugin advertises {} here, with other ids ({})",
+                                  resource.name, id);
+    conditions.push_back({.target = {.resource = resource.name},
+                          .reason = Reason::kOtherPlugin,
+                          .message = why,
+                          .next_step = "remove that plugin, or remove ndp from this node; if it "
+                                       "was removed, this clears within five minutes"});
     refused_.emplace(resource.name, std::move(why));
   }
   return conditions;

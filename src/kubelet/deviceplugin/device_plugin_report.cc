@@ -48,10 +48,10 @@ Result<report::Preview> DevicePlugin::Preview(const std::string& resource, int c
   if (server == servers_.end()) {
     std::vector<std::string> names;
     for (const auto& [name, each] : servers_) names.push_back(name);
-    return Error(Code::kNotFound, names.empty()
-                                      ? "this node offers no resource"
-                                      : fmt::format("this node does not offer {}; it offers {}",
-                                                    resource, Join(names, ", ")));
+    return Error(Code::kNotFound,
+                 names.empty() ? "this node advertises no resource"
+                               : fmt::format("this node does not advertise {}; it advertises {}",
+                                             resource, Join(names, ", ")));
   }
   const ResourceView& view = *server->second->view();
   std::vector<std::string_view> free;
@@ -60,7 +60,7 @@ Result<report::Preview> DevicePlugin::Preview(const std::string& resource, int c
       free.emplace_back(device.id);
   }
   if (std::cmp_greater(count, free.size())) {
-    return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",
+    return Error(Code::kUnavailable, fmt::format("{}: requested {}; free and Healthy: {}",
                                                  view.name(), count, free.size()));
   }
   const config::AllocationPolicy policy = view.resource().policy;

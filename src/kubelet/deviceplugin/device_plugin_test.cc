@@ -189,7 +189,8 @@ TEST_F(DevicePluginTest, AnAnswerWithAnAddressDoesNotStartUntilChangedGpusAreSca
   machine_.indices_valid = false;
   EXPECT_THAT(Listed(), ElementsAre(Pair("GPU-0", ""), Pair("GPU-1", "")));
   EXPECT_TRUE(served().pre_start);
-  EXPECT_THAT(served().refused_starts, ElementsAre(Pair("GPU-1", HasSubstr("came or went"))));
+  EXPECT_THAT(served().refused_starts,
+              ElementsAre(Pair("GPU-1", HasSubstr("were added or removed"))));
   machine_.indices_valid = true;
   Update();
   EXPECT_FALSE(served().pre_start);

@@ -26,8 +26,8 @@ using StoredAnswer = v1beta1::ContainerAllocateResponse;
 
 // The answer may still be good, so this refuses starts and is not a condition.
 constexpr std::string_view kUntilScanned =
-    "GPUs came or went, so this container could get another GPU; it waits until the device plugin "
-    "has scanned them (after `ndp release`, run `ndp resume`)";
+    "GPUs were added or removed, so this container could get another GPU; it waits until the "
+    "device plugin has scanned them (after `ndp release`, run `ndp resume`)";
 
 // An address names a device only until the driver is loaded again: an index ("3", "3:1"), or the
 // node of a GPU or a MIG device.
@@ -341,7 +341,7 @@ std::vector<Condition> OutdatedConditions(const resources::Inputs& in,
              "the node has changed since pod {} got its device: {}{}", pods.begin()->first,
              pods.begin()->second,
              pods.size() > 1 ? fmt::format(" ({} pods are outdated)", pods.size()) : ""),
-         .next_step = "delete the pod and create it again, unless it has ended",
+         .next_step = "recreate the pod, unless it has terminated",
          .blocks = blocks,
          .cause = Cause::kTransition});
   }
@@ -362,9 +362,9 @@ Condition ConflictCondition(const ConflictingAnswers& conflict, const ledger::Po
           "{} cannot use all its devices: {} each set {}, and the kubelet keeps only one value",
           who, fmt::join(conflict.resources, " and "), conflict.variable),
       .next_step = conflict.variable == "NVIDIA_VISIBLE_DEVICES"
-                       ? "ask for one of these resources in each container, or use the device list "
-                         "strategy cdi-mounts or driver-mounts; then create the pod again"
-                       : "ask for one of these resources in each container"};
+                       ? "request only one of these resources in each container, or use the device "
+                         "list strategy cdi-mounts or driver-mounts; then recreate the pod"
+                       : "request only one of these resources in each container"};
 }
 
 }  // namespace
@@ -397,7 +397,7 @@ void StoredAnswers::Update(const resources::Inputs& in, const cdi::Names& names,
          .message = fmt::format(
              "these pods got their shares while no memory limit was set, and still have none: {}",
              fmt::join(without_limit_, ", ")),
-         .next_step = "delete them and create them again, unless they have ended"});
+         .next_step = "recreate them, unless they have terminated"});
   }
   in.conditions.Report(ConditionSource::kAnswers, std::move(conditions));
 }
@@ -406,12 +406,11 @@ void StoredAnswers::RefuseStarts(Resource& resource) const {
   for (const OutdatedAnswer& answer : outdated_) {
     if (answer.resource != resource.name || !answer.must_not_start) continue;
     resource.pre_start = true;
-    const std::string why = answer.until_scanned
-                                ? answer.why
-                                : fmt::format(
-                                      "the node has changed since this pod got its GPU: {}; delete "
-                                      "the pod and create it again",
-                                      answer.why);
+    const std::string why =
+        answer.until_scanned
+            ? answer.why
+            : fmt::format("the node has changed since this pod got its GPU: {}; recreate the pod",
+                          answer.why);
     for (const std::string& id : answer.ids) resource.refused_starts[id] = why;
   }
 }

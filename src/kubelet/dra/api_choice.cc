@@ -36,7 +36,7 @@ std::vector<Condition> FindLacksOfNode(const config::Settings& settings, const A
   if (facts.platform == Platform::kTegra || facts.platform == Platform::kWsl) {
     lacks.push_back(
         Lacks(fmt::format("DRA does not work on platform {}", PlatformName(facts.platform)),
-              "give this node the api device-plugin"));
+              "switch this node to the device plugin API"));
   }
   if (!facts.has_registry) {
     lacks.push_back(Lacks("the kubelet's directory plugins_registry is missing",
@@ -82,7 +82,7 @@ std::vector<std::string> FindLimits(const config::Settings& settings,
   std::vector<std::string> limits;
   if (!ServesPlainPods(cluster)) {
     limits.emplace_back(
-        "pods that ask for nvidia.com/gpu need kubelet 1.36, so only claims get GPUs");
+        "pods that request nvidia.com/gpu need kubelet 1.36, so only claims get GPUs");
   }
   if (settings.health.pre_start_check) {
     limits.emplace_back("health.preStartCheck checks new pods, but not containers that restart");
@@ -103,7 +103,7 @@ std::vector<std::string> FindLimits(const config::Settings& settings,
   for (const auto* rules : {&settings.names.gpus, &settings.names.mig}) {
     for (const config::NameRule& rule : *rules) {
       if (rule.resource.size() <= kMaxAttributeSize) continue;
-      limits.push_back(fmt::format("pods cannot ask for {}, which has more than {} characters",
+      limits.push_back(fmt::format("pods cannot request {}, which has more than {} characters",
                                    rule.resource, kMaxAttributeSize));
     }
   }
@@ -137,7 +137,7 @@ ApiChoice ChooseForDra(const config::Settings& settings, const ApiFacts& facts) 
     choice.conditions.push_back(
         {.reason = Reason::kDraLimited,
          .message = Join(limits, "; "),
-         .next_step = "if that matters, give this node the api device-plugin"});
+         .next_step = "if that matters, switch this node to the device plugin API"});
   }
   return choice;
 }
@@ -167,7 +167,7 @@ ApiChoice ChooseApi(const config::Settings& settings, const ApiFacts& facts) {
         {.reason = Reason::kConfigWarning,
          .message = fmt::format("the label {} is \"{}\"; expected device-plugin or dra",
                                 report::kApiLabel, OneLine(facts.cluster->api)),
-         .next_step = "correct the label; until then the setting `api` counts"});
+         .next_step = "correct the label; until then the setting `api` applies"});
   }
   return choice;
 }

@@ -93,7 +93,7 @@ Status CheckDevice(const ClaimDevice& device, bool is_new, const ledger::Ledger&
       device.admin_access &&
       std::ranges::count(ledger.claims, device.name, &ledger::ClaimedDevice::name) > 0;
   if (!is_offered && !is_monitored) {
-    return Invalid(fmt::format("this node does not offer {}; {}", device.name, kDeleteThePod));
+    return Invalid(fmt::format("this node does not advertise {}; {}", device.name, kDeleteThePod));
   }
   const auto gpu = std::ranges::find(ledger.gpus, target.gpu, &report::GpuReport::uuid);
   if (gpu == ledger.gpus.end() || gpu->occupancy == report::Occupancy::kUnknown) {
@@ -218,7 +218,7 @@ Status CheckStart(const Claim& claim, bool is_new, const ledger::Ledger& ledger,
         !is_new || ledger.devices.empty() || !conditions.Of(ConditionSource::kMaintenance).empty();
     return Error(may_come ? Code::kUnavailable : Code::kNotFound,
                  fmt::format("this node does not have {}; {}{}", device.name,
-                             may_come ? "if it does not come, " : "", kDeleteThePod));
+                             may_come ? "if the device does not appear, " : "", kDeleteThePod));
   }
   return {};
 }

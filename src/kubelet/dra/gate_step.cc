@@ -6,7 +6,7 @@
 namespace ndp::dra {
 namespace {
 
-constexpr std::string_view kPodsArrive = "for pods that are on their way";
+constexpr std::string_view kPodsArrive = "for pods that are about to start";
 
 }  // namespace
 

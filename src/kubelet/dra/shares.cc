@@ -74,7 +74,7 @@ Shares PlanShares(const resources::Inputs& in, bool server_drops_shares,
          .message = fmt::format("each device of {} has {} replicas instead of {}, because a node "
                                 "with DRA lists at most {} devices",
                                 resource.name, shares.most_replicas, replicas, kMaxDevices),
-         .next_step = "lower `replicas`, or give this node the api device-plugin"});
+         .next_step = "lower `replicas`, or switch this node to the device plugin API"});
   }
   return shares;
 }

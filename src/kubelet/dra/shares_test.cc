@@ -246,14 +246,14 @@ TEST_F(SharesTest, ReplicasTakeTurnsInTheListAndHaveTheTaintsOfTheirGpu) {
 }
 
 TEST_F(SharesTest, EachReplicaHasOneClaim) {
-  EXPECT_THAT(Add("a", {"gpu-0-share-0"}), testing::HasSubstr("does not offer gpu-0-share-0"));
+  EXPECT_THAT(Add("a", {"gpu-0-share-0"}), testing::HasSubstr("does not advertise gpu-0-share-0"));
   Slice(3);
   EXPECT_EQ(Add("a", {"gpu-0-share-0", "gpu-0-share-1"}), "ok");
   EXPECT_EQ(Ledger().gpus[0].in_use, 2);
   EXPECT_EQ(Add("b", {"gpu-0-share-1"}), "the claim ns/a still holds gpu-0-share-1");
   EXPECT_EQ(Add("b", {"gpu-0-share-2", "gpu-0-share-2"}), "it has gpu-0-share-2 twice");
   EXPECT_THAT(Add("b", {"gpu-0-share-01"}), testing::HasSubstr("does not have"));
-  EXPECT_THAT(Add("b", {"gpu-0-share-3"}), testing::HasSubstr("does not offer"));
+  EXPECT_THAT(Add("b", {"gpu-0-share-3"}), testing::HasSubstr("does not advertise"));
   settings_.sharing.fail_requests_greater_than_one = true;
   EXPECT_THAT(Add("b", {"gpu-0-share-2", "gpu-1-share-0"}),
               testing::HasSubstr("found 2 (failRequestsGreaterThanOne)"));

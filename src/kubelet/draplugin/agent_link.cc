@@ -100,7 +100,8 @@ Result<report::DraAnswer> AgentLink::TakeAnswer(const std::string& request) {
     Forget(request);
     return std::move(answer.mapped());
   }
-  if (!ask_error_.empty()) return Error(Code::kUnavailable, "cannot ask the agent: " + ask_error_);
+  if (!ask_error_.empty())
+    return Error(Code::kUnavailable, "cannot query the agent: " + ask_error_);
   if (!answers_error_.empty()) {
     return Error(Code::kUnavailable, "cannot read the agent's answers: " + OneLine(answers_error_));
   }

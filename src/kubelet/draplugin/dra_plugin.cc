@@ -99,14 +99,14 @@ void DraPlugin::Listen(const instances::Instances& instances) {
 
 std::optional<Condition> DraPlugin::ListenTrouble() const {
   if (!duties_.listens || server_->listens() || store_.state().claims.empty()) return std::nullopt;
-  return Condition{.reason = Reason::kDraUnavailable,
-                   .message =
-                       "pods with claims cannot end, because the kubelet cannot reach the "
-                       "plugin: " +
-                       server_->registration().last_error,
-                   .next_step =
-                       "keep the kubelet's plugins_registry mounted until they have "
-                       "ended; the chart does so with dra.enabled"};
+  return Condition{
+      .reason = Reason::kDraUnavailable,
+      .message =
+          "pods with claims cannot terminate, because the kubelet cannot reach the plugin: " +
+          server_->registration().last_error,
+      .next_step =
+          "keep the kubelet's plugins_registry mounted until these pods have terminated; the chart "
+          "does so with dra.enabled"};
 }
 
 void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& access) {

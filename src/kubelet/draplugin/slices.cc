@@ -258,7 +258,8 @@ Result<report::Preview> Slices::Preview(const std::string& resource, int count) 
   if (!has(out.resource) && resource.empty() && !offered_.empty())
     out.resource = offered_.front().resource;
   if (has("nvidia.com/" + resource)) out.resource = "nvidia.com/" + resource;
-  if (!has(out.resource)) return Error(Code::kNotFound, "this node does not offer " + out.resource);
+  if (!has(out.resource))
+    return Error(Code::kNotFound, "this node does not advertise " + out.resource);
   for (const Offered& device : offered_) {
     if (device.resource != out.resource || !device.blocked_by.empty() || device.claimed) continue;
     if (std::cmp_greater_equal(out.free++, count)) continue;
@@ -270,7 +271,7 @@ Result<report::Preview> Slices::Preview(const std::string& resource, int count) 
     out.policy = config::Name(settings_.plugin.shared_devices_allocation_policy);
   }
   if (std::cmp_less_equal(count, out.free)) return out;
-  return Error(Code::kUnavailable, fmt::format("{}: asked for {}; free and Healthy: {}",
+  return Error(Code::kUnavailable, fmt::format("{}: requested {}; free and Healthy: {}",
                                                out.resource, count, out.free));
 }
 

@@ -283,17 +283,18 @@ void ClaimSteps::Report(const ClaimFacts& facts, const Watch& watch, Evidence ev
 
   const dra::Claim& claim = watch.known;
   const std::string name = facts.hides_names ? claim.uid : OneLine(claim.Text());
-  std::string message = fmt::format("it is not known whether the claim {} has ended", name);
+  std::string message = fmt::format("it is not known whether the claim {} is still in use", name);
   std::string next_step =
       fmt::format("if no container uses it any more, run `ndp forget --force {}`", claim.uid);
   if (evidence == Evidence::kUsed) {
     message = fmt::format("the claim {} still holds it, but the scheduler does not know", name);
-    next_step = "none: it is free when the claim's pods have ended";
+    next_step = "none: the device is freed when the claim's pods have terminated";
   } else if (evidence == Evidence::kEnded) {
-    message = fmt::format("the claim {} has ended without a call from the kubelet", name);
-    next_step = "none: it is free in a moment";
+    message = fmt::format("the claim {} is no longer in use, but the kubelet has not unprepared it",
+                          name);
+    next_step = "none: the device is freed in a moment";
   } else if (!kubelet_error_.empty()) {
-    message += "; the kubelet cannot be asked: " + OneLine(kubelet_error_);
+    message += "; the kubelet cannot be queried: " + OneLine(kubelet_error_);
   }
 
   std::set<std::string> uuids;

@@ -172,7 +172,7 @@ std::vector<Condition> PodDevicesReader::conditions(config::Deployment deploymen
   if (!file_error_.empty()) {
     conditions.push_back({.reason = Reason::kCheckpointUnreadable,
                           .message = "cannot tell which devices pods hold: " + file_error_,
-                          .next_step = "none: it ends when the kubelet writes the file again",
+                          .next_step = "none: this clears when the kubelet writes the file again",
                           .remedy = Remedy::kWait});
   }
   if (!ask_error_.empty()) {
@@ -182,20 +182,21 @@ std::vector<Condition> PodDevicesReader::conditions(config::Deployment deploymen
         held, [](const std::string& name) { return name.starts_with("nvidia.com/"); });
     conditions.push_back(
         {.reason = Reason::kPodsUnknown,
-         .message = "devices wait for pods that may have ended, and the kubelet cannot be asked: " +
-                    ask_error_,
-         .next_step = fmt::format(
-             "when those pods have ended, run a pod with the limit `{}: 0` on this node "
-             "(docs/install.md has the command); to avoid that step: {}",
-             ours == held.end() ? "nvidia.com/gpu" : *ours,
-             config::HowToReachPodResources(deployment))});
+         .message =
+             "devices wait for pods that may have terminated, and the kubelet cannot be queried: " +
+             ask_error_,
+         .next_step =
+             fmt::format("when those pods have terminated, run a pod with the limit `{}: 0` on "
+                         "this node (docs/install.md has the command); to avoid that step: {}",
+                         ours == held.end() ? "nvidia.com/gpu" : *ours,
+                         config::HowToReachPodResources(deployment))});
   } else if (const std::string pods = DoubtfulPods(); !pods.empty()) {
     conditions.push_back(
         {.reason = Reason::kPodsUnknown,
-         .message = "devices wait, and ndp cannot tell whether these pods have ended: " + pods,
-         .next_step = "when they have ended, start any pod on this node, even one without a GPU "
-                      "(docs/install.md has a command). Until then, a kubelet before 1.32 keeps "
-                      "the last pod"});
+         .message = "devices wait, and ndp cannot tell whether these pods have terminated: " + pods,
+         .next_step = "when they have terminated, start any pod on this node, even one without a "
+                      "GPU (docs/install.md has a command). Until then, a kubelet before 1.32 "
+                      "keeps the last pod"});
   }
   return conditions;
 }

@@ -91,7 +91,7 @@ void App::Start() {
   maintenance_.Start();
   const WallTime now = deps_.clock.Wall();
   if (const auto release = journal_.LoadRelease(now)) {
-    log::Warning("the driver is still released; `ndp resume` ends that");
+    log::Warning("the driver is still released; `ndp resume` reopens it");
     machine_.StartReleased(release->since,
                            release->until ? std::optional(*release->until - now) : std::nullopt);
   } else {

@@ -123,11 +123,11 @@ std::string ClearRequests::Outcome(const Pending& request, const report::NodeRep
         "{} is not yet checked, because {}. {}", gpu, unchecked,
         known != nullptr
             ? "It becomes Healthy only after its probe; see `ndp status`"
-            : "ndp has forgotten it, so its alerts end. It returns when the driver lists it");
+            : "ndp has forgotten it, so its alerts resolve. It returns when the driver lists it");
   }
   if (known == nullptr) {
     return fmt::format(
-        "cleared {}: the GPU is still missing. ndp has forgotten it, so its alerts end", gpu);
+        "cleared {}: the GPU is still missing. ndp has forgotten it, so its alerts resolve", gpu);
   }
   std::string faults = HealthReasons(node, known->uuid, IsFaultOrDegradation);
   if (faults.empty() && machine_.NoGpuAnswers()) faults = "no GPU answers";

@@ -136,9 +136,10 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   if (verdict.kind == Verdict::Kind::kUnknown) {
     diff.unchecked.push_back(fmt::format(
         "{}, so ndp would not use this file yet",
-        verdict.driver_is_away ? "the driver is away" : "its last lack cannot be seen"));
+        verdict.driver_is_away ? "the driver is unavailable"
+                               : "ndp cannot check whether the last problem is solved"));
   } else if (verdict.driver_is_away && offered) {
-    diff.unchecked.emplace_back("the driver is away, so ndp would try this file at once");
+    diff.unchecked.emplace_back("the driver is unavailable, so ndp would try this file at once");
   }
   for (const Lack& need : verdict.unchecked) {
     diff.unchecked.push_back(fmt::format("{}: {}", need.subject, need.text));

@@ -27,7 +27,7 @@ Error EndClaims(const config::Settings& settings, const std::string& until) {
   NDP_TRY(const auto loop, os::EventLoop::Create());
   const os::EventLoop::Handle orphans = os::ReapOrphans(*loop);
   log::Init(settings.log);
-  log::Info("waiting until the GPU Operator is ready; pods with claims can end meanwhile",
+  log::Info("waiting until the GPU Operator is ready; pods with claims can terminate meanwhile",
             {{"file", until}});
   const std::string& directory = settings.plugin.socket_dir;
   store::Recover(directory);

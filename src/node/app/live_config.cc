@@ -85,7 +85,8 @@ bool KeepsVariable(const config::Settings& settings, const std::string& name,
 }
 
 constexpr char kWaitsForDriver[] =
-    "the changed configuration waits until the driver is back, because it cannot be checked now";
+    "the changed configuration waits until the driver is available, because it cannot be checked "
+    "now";
 
 }  // namespace
 
@@ -287,7 +288,7 @@ Result<LiveConfig::Preview> LiveConfig::TryInNewPod(
                           os::HostFs().IsDirectory(next.settings.cdi.spec_dir) &&
                           DriverPlace(config::ToJson(next)) == DriverPlace(config::ToJson(loaded_));
   if (verdict.lack && verdict.lack->subject != kComputeModeSubject && !has_mounts) {
-    next.warnings.push_back("unless the new pod's mounts cure it, pods would not get their GPUs: " +
+    next.warnings.push_back("unless the new pod's mounts fix it, pods would not get their GPUs: " +
                             verdict.lack->text);
     verdict = {};
   }
@@ -384,7 +385,7 @@ std::vector<Condition> LiveConfig::conditions() const {
           {.reason = Reason::kConfigWarning,
            .message = config::kAgentHasNotChosen,
            .next_step =
-               "none, unless it lasts; the last accepted or the only configuration is in use",
+               "none, unless this persists; the last accepted or the only configuration is in use",
            .remedy = Remedy::kWait});
       continue;
     }

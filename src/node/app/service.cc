@@ -76,7 +76,7 @@ Result<bool> HostService::TakeNode() {
   os::EventLoop::Handle poll = loop_.Every(kStartPoll, [] {});
   handles.push_back(loop_.After(kPodPatience, [&] {
     const std::string why =
-        "another device plugin offers the GPUs; waiting until it is removed or upgraded";
+        "another device plugin advertises the GPUs; waiting until it is removed or upgraded";
     log::Warning(why);
     NotifySystemd("READY=1\nSTATUS=" + why);
     poll = loop_.Every(std::chrono::seconds(1), [] { NotifySystemd("WATCHDOG=1"); });

@@ -76,7 +76,7 @@ class ServiceRelay {
     if (exit_code_) return;
     ticks_alone_ = os::IsLocked(paths_.lock) ? 0 : ticks_alone_ + 1;
     if (ticks_alone_ >= kTicksUntilTakeover) {
-      log::Info("ndp.service has ended; this instance offers the GPUs now");
+      log::Info("ndp.service has exited; this instance advertises the GPUs now");
       exit_code_ = kStartAgain;
       return;
     }
@@ -185,7 +185,8 @@ class ServiceRelay {
 
 int RunServiceRelay(os::EventLoop& loop, const config::Inputs& inputs,
                     const config::Settings& settings) {
-  log::Info("ndp.service offers the GPUs of this node; for its log, run `journalctl -u ndp` there");
+  log::Info(
+      "ndp.service advertises the GPUs of this node; for its log, run `journalctl -u ndp` there");
   return ServiceRelay(loop, inputs, settings).Run();
 }
 

@@ -29,9 +29,10 @@ Status RefuseIfHeld(const std::filesystem::path& plugin_directory) {
   for (const std::string& resource : held.ResourceNames()) {
     for (const auto& [id, pod] : held.Ids(resource)) {
       if (!IsOwnIdForm(id)) continue;
-      return Error(Code::kUnavailable,
-                   fmt::format("a pod still uses {} ({}): wait until it has ended, or use --force",
-                               id, resource));
+      return Error(
+          Code::kUnavailable,
+          fmt::format("a pod still uses {} ({}): wait until it has terminated, or use --force", id,
+                      resource));
     }
   }
   return {};
@@ -54,8 +55,8 @@ Status CleanUp(const CleanupOptions& options, std::vector<std::string>& removed)
   for (const auto& [claim, evidence] : claims) {
     if (options.force || evidence == holders::Evidence::kEnded) continue;
     return Error(Code::kUnavailable,
-                 fmt::format("the claim {} is still prepared: its pod needs the plugin to end. "
-                             "Install it again until then, or use --force",
+                 fmt::format("the claim {} is still prepared: its pod cannot terminate without the "
+                             "plugin. Reinstall the plugin until then, or use --force",
                              claim.Text()));
   }
   const auto remove_if = [&](const std::filesystem::path& directory,

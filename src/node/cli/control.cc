@@ -226,8 +226,8 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
   if (std::ranges::any_of(*answers, &status::ReleaseAnswer::mps)) {
     fmt::print(
         "This node uses MPS. An MPS server keeps its GPUs open after its last client, and a reset "
-        "then fails.\nEnd the pods that use MPS, then delete the pod of mps-control-daemon on this "
-        "node.\n");
+        "then fails.\nDelete the pods that use MPS, then delete the pod of mps-control-daemon on "
+        "this node.\n");
   }
   return kOk;
 }

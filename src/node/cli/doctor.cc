@@ -153,8 +153,9 @@ std::string UsersOfNode(const std::string& node, const std::vector<os::HostFs>& 
     }
   }
   if (hidden) {
-    users.emplace_back(geteuid() == 0 ? "some processes are hidden, even from root"
-                                      : "some processes are hidden; run this on the node as root");
+    users.emplace_back(geteuid() == 0
+                           ? "some processes cannot be listed"
+                           : "some processes cannot be listed; run this on the node as root");
   }
   return users.empty() ? "none" : Join(users, ", ");
 }

@@ -196,7 +196,8 @@ void CheckDelivery(Examination& exam, inventory::Platform platform) {
   if (exam.status && exam.status->uses_dra) {
     CheckDra(exam, *exam.status);
   } else if (list.strategy.empty()) {
-    exam.Add(Level::kNotChecked, "device list strategy", "the plugin has not said which it uses");
+    exam.Add(Level::kNotChecked, "device list strategy",
+             "the plugin has not reported its strategy");
   } else {
     exam.Add(Level::kFine, "device list strategy", fmt::format("{} ({})", list.strategy, list.why));
   }

@@ -41,11 +41,10 @@ void CheckKubelet(Examination& exam) {
   exam.Add(Level::kFine, what, socket);
   const std::filesystem::path pods = holders::FindPodResourcesSocket(exam.loaded.settings);
   if (!os::SomebodyListens(os::ConnectUnix(pods))) {
-    exam.Add(
-        Level::kWarning, what, fmt::format("{} does not answer", pods.string()),
-        fmt::format("the plugin needs it to see which pods have ended: {}. Then run this check "
-                    "in the plugin's pod",
-                    config::HowToReachPodResources(exam.deployment)));
+    exam.Add(Level::kWarning, what, fmt::format("{} does not answer", pods.string()),
+             fmt::format("the plugin needs this socket to see which pods have terminated: {}. Then "
+                         "run this check in the plugin's pod",
+                         config::HowToReachPodResources(exam.deployment)));
   }
 }
 
@@ -78,11 +77,12 @@ void CheckConfiguration(Examination& exam) {
   }
 
   if (!error.empty()) {
-    exam.Add(Level::kFailure, what, error, "correct it; `ndp config validate FILE` checks a file");
+    exam.Add(Level::kFailure, what, error,
+             "correct the file, and check it with `ndp config validate FILE`");
     return;
   }
   for (const std::string& warning : warnings) {
-    exam.Add(Level::kWarning, what, warning, "correct it, or remove it if it is not needed");
+    exam.Add(Level::kWarning, what, warning, "correct the file, or remove it if it is not needed");
   }
   if (!warnings.empty() || from_pod) return;
   if (file.empty() && !exam.status) {

@@ -24,13 +24,14 @@ Result<holders::StoredClaim> FindClaim(const std::filesystem::path& plugins,
     if (each.claim.uid == wanted || each.claim.Text() == wanted) found.push_back(each);
     names += (names.empty() ? "" : ", ") + OneLine(each.claim.Text());
   }
+  if (names.empty()) return Error(Code::kNotFound, "this node has no claims");
   if (found.size() == 1) return found.front();
   if (!found.empty()) {
     return Error(Code::kInvalidArgument,
                  fmt::format("several claims have had the name {}; give the UID", OneLine(wanted)));
   }
-  return Error(Code::kNotFound, fmt::format("this node has no claim {}; it has {}", OneLine(wanted),
-                                            names.empty() ? "none" : names));
+  return Error(Code::kNotFound,
+               fmt::format("this node has no claim {}; it has {}", OneLine(wanted), names));
 }
 
 Status CheckEnded(const holders::StoredClaim& stored) {
@@ -45,9 +46,10 @@ Status CheckEnded(const holders::StoredClaim& stored) {
   for (const report::DraPod& pod : stored.claim.pods) {
     pods += (pods.empty() ? "; its pods were " : ", ") + OneLine(pod.name);
   }
-  return Error(Code::kUnavailable, fmt::format("it is not known whether the claim {} has ended{}. "
-                                               "If no container uses it any more, use --force",
-                                               claim, pods));
+  return Error(Code::kUnavailable,
+               fmt::format("it is not known whether the claim {} is still in use{}. If no "
+                           "container uses it any more, use --force",
+                           claim, pods));
 }
 
 Status ForgetClaim(const std::filesystem::path& plugins, const std::string& cdi_directory,

@@ -24,7 +24,7 @@ int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
   if (!steps.empty()) fmt::print("A reset of {} would:\n", gpu);
   for (const std::string& step : steps) fmt::print("{}", Wrap("- " + step, 2));
   if (obstacles.empty()) {
-    fmt::print("Nothing is in the way that ndp can see.\n");
+    fmt::print("ndp sees nothing that prevents the reset.\n");
     return kOk;
   }
   fmt::print("In the way:\n");
@@ -91,13 +91,14 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
     return kOk;
   }
   if (answer->loses_mig) {
-    fmt::print("{}: a reset destroys its MIG devices, and you must create them again\n", gpu);
+    fmt::print("{}: a reset destroys its MIG devices, and you must recreate them\n", gpu);
   } else if (answer->restores_mig) {
-    fmt::print("{}: a reset destroys its MIG devices, and ndp creates them again\n", gpu);
+    fmt::print("{}: a reset destroys its MIG devices, and ndp recreates them\n", gpu);
   }
   if (dry_run) return PrintResetPlan(gpu, *answer);
-  fmt::print("{} takes no new pods. The reset goes on without this command; --cancel ends it.\n",
-             gpu);
+  fmt::print(
+      "{} takes no new pods. The reset continues without this command; --cancel cancels it.\n",
+      gpu);
   if (no_wait) return kOk;
   const Status done = FollowReset(kubelet_socket, answer->gpu, gpu).Context(gpu);
   if (done.ok()) return kOk;

@@ -134,7 +134,7 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
     return RefuseArguments(name, "--dry-run needs --change GPU; without it nothing is changed");
   }
   if (!options.even_if_used.empty() && !options.change.empty()) {
-    return RefuseArguments(name, "--change needs a free GPU; leave out --even-if-used");
+    return RefuseArguments(name, "--change needs a free GPU; omit --even-if-used");
   }
   if (observer_report && (output != "text" || !recording.empty() || !options.change.empty() ||
                           !options.even_if_used.empty())) {

@@ -57,7 +57,7 @@ Status CheckMigStrategy(const config::Settings& settings, const config::MigLayou
   const bool enables = layout.kind != config::MigLayout::Kind::kEntries ||
                        std::ranges::any_of(layout.entries, &config::MigEntry::enabled);
   if (settings.common.mig_strategy == config::MigStrategy::kNone && enables) {
-    return refuse("the MIG strategy none offers no MIG devices: expected mixed or single");
+    return refuse("the MIG strategy none advertises no MIG devices: expected mixed or single");
   }
   const auto is_mixed = [](const config::MigEntry& entry) {
     std::set<std::pair<std::string, unsigned>> kinds;

@@ -106,7 +106,7 @@ Result<config::ChartValues> CheckValuesFile(const std::string& path, std::string
 Result<ValuesForNode> ForThisNode(const std::string& path, const config::ChartValues& values) {
   if (!values.has_plugin) {
     return Error(Code::kInvalidArgument,
-                 "devicePlugin.enabled is false, so this node would offer no GPUs");
+                 "devicePlugin.enabled is false, so this node would advertise no GPUs");
   }
   ValuesForNode node{.request = {.command = status::ControlRequest::Command::kDiffValues,
                                  .file = path,

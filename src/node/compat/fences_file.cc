@@ -134,7 +134,7 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
         {.target = gpu->TargetOf(uuid),
          .reason = Reason::kFenced,
          .message = "fenced: " + fence.reason,
-         .next_step = fmt::format("remove it from {} when it may be used again", name_),
+         .next_step = fmt::format("remove the fence from {} when the GPU may be used again", name_),
          .blocks = true,
          .cause = Cause::kOperator});
   }

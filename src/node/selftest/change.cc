@@ -110,7 +110,7 @@ class GpuChange {
     }
     if (!found_.mig_obstacle.empty()) {
       return Fail("plan", "it could not be restored: " + found_.mig_obstacle,
-                  "run it as root, on a GPU without MIG or with whole MIG devices");
+                  "run the selftest as root, on a GPU without MIG or with whole MIG devices");
     }
     const auto reset = PlanReset();
     if (!reset.ok()) return Fail("plan", reset.error().message(), kDoctorStep);
@@ -118,7 +118,7 @@ class GpuChange {
       if (found_.has_mig) {
         Add(Outcome::kPlanned, "MIG layout",
             found_.mig_devices.empty() ? "apply all-balanced"
-                                       : "create its MIG devices again after the reset");
+                                       : "recreate its MIG devices after the reset");
       }
       Add(Outcome::kPlanned, "reset",
           Join(reset->steps.value_or(std::vector<std::string>()), "; "));
@@ -129,8 +129,9 @@ class GpuChange {
     }
     if (options_.dry_run) return true;
     // For the person who has to restore it if we are killed.
-    return Add(Outcome::kPassed, "plan",
-               "nothing is in the way" + (found_.has_mig ? "; it has " + MigText(found_) : ""));
+    return Add(
+        Outcome::kPassed, "plan",
+        "nothing prevents the change" + (found_.has_mig ? "; it has " + MigText(found_) : ""));
   }
 
   // Waits until the GPU has the plugin's layout, and reads it.
@@ -204,7 +205,7 @@ class GpuChange {
     list_.Begin(found_.name() + " MIG UUIDs");
     const auto after = AwaitLayout();
     if (!after.ok()) {
-      Fail("MIG UUIDs", "the layout is not back after the reset: " + after.error().message(),
+      Fail("MIG UUIDs", "the layout was not restored after the reset: " + after.error().message(),
            "see the limits in docs/sharing.md");
       return;
     }
@@ -254,7 +255,8 @@ std::string FindOtherPlugin(const SelftestOptions& options) {
   if (const std::string socket = others.OtherDraPlugins("").other_driver; !socket.empty()) {
     return "another GPU plugin runs: " + (instances::RegistryOf(directory) / socket).string();
   }
-  return fmt::format("another GPU plugin runs in {}, or we may not look there", directory.string());
+  return fmt::format("another GPU plugin runs in {}, or that directory is not accessible",
+                     directory.string());
 }
 
 void CheckChanges(const SelftestOptions& options, const FoundGpu& gpu, Checklist& list) {

@@ -142,7 +142,7 @@ int Checklist::Finish() {
     exit_status = args::kFailed;
   } else if (count(Outcome::kPlanned) > 0) {
     result = "planned";
-    summary = "nothing was changed, and nothing is in the way that ndp can see";
+    summary = "nothing was changed, and ndp sees nothing that prevents the change";
   } else if (passed == 0) {
     result = "incomplete";
     summary = "nothing has failed, but no kernel has run";

@@ -74,7 +74,7 @@ Status WaitUntil(const std::function<bool()>& done, Duration limit, std::string_
     if (Interrupted()) return Error(Code::kUnavailable, "interrupted");
     if (clock.Now() - start > limit) {
       return Error(Code::kDeadlineExceeded,
-                   fmt::format("{} has not ended within {}", what, FormatDuration(limit)));
+                   fmt::format("{} has not finished within {}", what, FormatDuration(limit)));
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(kPauseMs));
   }
@@ -177,7 +177,7 @@ Status RunInChild(Duration limit, const std::function<void()>& work,
 Result<doc::Value> AskChild(Duration limit, const std::function<void()>& work) {
   std::optional<doc::Value> answer;
   NDP_TRY(RunInChild(limit, work, [&](const doc::Value& value) { answer = value; }));
-  if (!answer) return Error(Code::kInternal, "the check has ended without a result");
+  if (!answer) return Error(Code::kInternal, "the check has exited without a result");
   return *std::move(answer);
 }
 

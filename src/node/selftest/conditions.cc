@@ -57,7 +57,8 @@ void CheckRememberedGpus(const SelftestOptions& options, const std::vector<Found
     list.Add({Outcome::kWarning, "earlier GPU " + old.pci_bus_id,
               fmt::format("when the plugin last ran, the node had {} GPUs, and now {} work",
                           saved->machine.gpus.size(), gpus.size()),
-              "look for NVRM and PCIe errors in the kernel log; none if it is gone on purpose"});
+              "look for NVRM and PCIe errors in the kernel log; none if the GPU was removed on "
+              "purpose"});
   }
 }
 

@@ -61,7 +61,7 @@ CheckResult WhyWithheld(const SelftestOptions& options, const report::NodeReport
     return {Outcome::kFailed, "", "pods would not get it: " + each.message,
             each.next_step.empty() ? kDoctorStep : each.next_step};
   }
-  return {Outcome::kFailed, "", "the plugin does not offer it", kDoctorStep};
+  return {Outcome::kFailed, "", "the plugin does not advertise it", kDoctorStep};
 }
 
 // In a container, the plugin takes its directory for that of the kubelet.
@@ -120,14 +120,15 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
   if (std::ranges::any_of(*answers, [](const auto& each) { return each.second.healthy; })) {
     list.Add({Outcome::kPassed, "plugin", "it lists, prefers and allocates " + Join(offers, ", ")});
   } else {
-    list.Add({Outcome::kSkipped, "plugin", "it has no Healthy device to ask for"});
+    list.Add({Outcome::kSkipped, "plugin", "it has no Healthy device to request"});
   }
 
   const Status contained = TryNamespace(options, plugin.directory());
   if (!contained.ok()) {
-    list.Add({Outcome::kSkipped, "container",
-              "kernels run without a mount namespace: " + contained.error().message(),
-              "run it as root, to see whether the answer has all that a container needs"});
+    list.Add(
+        {Outcome::kSkipped, "container",
+         "kernels run without a mount namespace: " + contained.error().message(),
+         "run the selftest as root, to see whether the allocation has all that a container needs"});
   }
   ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
     const auto found = answers->find(uuid);
@@ -159,7 +160,7 @@ void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine
           return {
               Outcome::kSkipped, "",
               "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
-              "ask for one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
+              "request one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
         }
         CheckResult result = RunKernelHere(options, UuidForCuda(machine, uuid), has_mig);
         if (result.outcome == Outcome::kPassed) result.message += ", in this pod";

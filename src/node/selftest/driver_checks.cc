@@ -25,7 +25,7 @@ namespace ndp::selftest {
 namespace {
 
 constexpr char kReportStep[] =
-    "ndp expects another answer of this driver; please report that, with this output";
+    "this driver's response is unexpected; please report that, with this output";
 
 struct FoundFormat {
   static void Fields(auto& io, doc::Is<FoundMigDevice> auto& mig) {
@@ -153,7 +153,7 @@ Status CheckEvents(nvml::Driver& driver, const std::string& pci_bus_id) {
   NDP_TRY(Believe(!nothing, "it can be watched for no event at all"));
   const auto mask = (*events)->Register(pci_bus_id, kWanted);
   if (!mask) return Expected(mask);
-  NDP_TRY(Believe((*mask & ~kWanted) == 0, "it is watched for other events than we asked for"));
+  NDP_TRY(Believe((*mask & ~kWanted) == 0, "it is watched for other events than ndp requested"));
   return Expected((*events)->Wait(std::chrono::milliseconds(20)));
 }
 
@@ -270,7 +270,7 @@ Status CheckRules(const SelftestOptions& options, const std::vector<FoundGpu>& g
   DriverSession session(options);
   NDP_TRY(const std::shared_ptr<nvml::Driver> driver, session.Open());
   NDP_TRY(session.Open());
-  NDP_TRY(Believe(driver->DeviceCount().has_value(), "the end of one session ends another one"));
+  NDP_TRY(Believe(driver->DeviceCount().has_value(), "closing one session closes another one"));
   BeginStep("the search for a GPU that does not exist");
   NDP_TRY(Believe(!driver->Identify("0000:fe:1f.7"), "a GPU is found at an unused PCI address"));
   NDP_TRY(Believe(!driver->ReadGpu(count), "a GPU is found after the last one"));
@@ -278,10 +278,10 @@ Status CheckRules(const SelftestOptions& options, const std::vector<FoundGpu>& g
     BeginStep("the query of the topology");
     for (const FoundGpu& b : gpus) {
       if (a.index >= b.index) continue;
-      NDP_TRY(
-          Believe(driver->CommonAncestor(a.pci_bus_id, b.pci_bus_id).value_or(-1) ==
-                      driver->CommonAncestor(b.pci_bus_id, a.pci_bus_id).value_or(-1),
-                  fmt::format("the way from {} to {} is not the way back", a.name(), b.name())));
+      NDP_TRY(Believe(
+          driver->CommonAncestor(a.pci_bus_id, b.pci_bus_id).value_or(-1) ==
+              driver->CommonAncestor(b.pci_bus_id, a.pci_bus_id).value_or(-1),
+          fmt::format("the link from {} to {} differs in the two directions", a.name(), b.name())));
     }
   }
   return {};
@@ -303,7 +303,7 @@ CheckResult DriverResult(const doc::Value& said, bool in_pod) {
   const std::string no_gpu =
       in_pod ? "give the pod a GPU: resources.limits nvidia.com/gpu: 1; if it has one and only a "
                "group may open /dev/nvidia*, add that group to its supplementalGroups"
-             : "check that this machine has a GPU; `ndp doctor` tells more";
+             : "check that this machine has a GPU; `ndp doctor` shows details";
   if (said.Find("error") != nullptr) {
     return {Outcome::kFailed, "driver", said.TextAt("error"), no_gpu};
   }
@@ -316,7 +316,7 @@ CheckResult DriverResult(const doc::Value& said, bool in_pod) {
   const std::string text =
       fmt::format("version {}, CUDA {}.{}", version, cuda / 1000, cuda % 1000 / 10);
   if (version.contains('.') && cuda > 0) return {Outcome::kPassed, "driver", text};
-  return {Outcome::kWarning, "driver", "it does not tell all its versions: " + text,
+  return {Outcome::kWarning, "driver", "it does not report all its versions: " + text,
           "none on a Jetson; otherwise check that libcuda is installed, with `ndp doctor`"};
 }
 

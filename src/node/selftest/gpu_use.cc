@@ -36,7 +36,7 @@ std::string PodKnownToPlugin(const SelftestOptions& options, const FoundGpu& gpu
   if (!node.ok()) {
     return node.error().code() == Code::kNotFound
                ? ""
-               : "the plugin cannot be asked who holds it: " + node.error().message();
+               : "the plugin cannot report who holds it: " + node.error().message();
   }
   const auto known = std::ranges::find(node->gpus, gpu.uuid, &report::GpuReport::uuid);
   if (known == node->gpus.end() || known->occupancy == report::Occupancy::kFree) return "";
@@ -76,7 +76,7 @@ std::string ClaimOnGpu(const SelftestOptions& options, const FoundGpu& gpu) {
 // In a child, because the question to the kubelet starts threads.
 std::string StoredHolder(const SelftestOptions& options, const FoundGpu& gpu) {
   const auto holder = AskChild(options.limit, [&] {
-    BeginStep("the question to the kubelet");
+    BeginStep("the query of the kubelet");
     const std::string pod = PodOnGpu(options, gpu);
     SendValue(pod.empty() ? ClaimOnGpu(options, gpu) : pod);
   });
@@ -135,8 +135,7 @@ std::optional<CheckResult> FindKnownFault(const SelftestOptions& options, const 
   if (!node.ok()) return std::nullopt;
   for (const report::ConditionReport& each : node->conditions) {
     if (each.blocks && each.cause == Cause::kFault && each.target.gpu == gpu.uuid) {
-      return CheckResult{Outcome::kFailed, "",
-                         "the node's plugin has a fault of it: " + each.message,
+      return CheckResult{Outcome::kFailed, "", "the node's plugin reports a fault: " + each.message,
                          fmt::format("see `ndp status {}`", gpu.index)};
     }
   }
@@ -149,7 +148,7 @@ std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundG
   if (!user.empty()) {
     const bool may_lack_rights = geteuid() != 0 && user.contains("Permission denied");
     return CheckResult{Outcome::kSkipped, "", user,
-                       may_lack_rights ? "run it as root" : kWhenFreeStep};
+                       may_lack_rights ? "run the selftest as root" : kWhenFreeStep};
   }
   if (gpu.pci_bus_id.empty() || gpu.IsCalled(options.even_if_used)) return std::nullopt;
   const auto process = AskChild(options.limit, [&] { SendValue(ProcessOnGpu(options, gpu)); });
@@ -160,7 +159,7 @@ std::optional<CheckResult> FindUser(const SelftestOptions& options, const FoundG
   if (process->Text().empty()) return std::nullopt;
   return CheckResult{
       Outcome::kSkipped, "", process->Text(),
-      fmt::format("end that process; if it is only your desktop, add --even-if-used {}",
+      fmt::format("stop that process; if it is only your desktop, add --even-if-used {}",
                   gpu.index)};
 }
 

@@ -80,7 +80,7 @@ std::string StepAfter(int status) {
       return "libcuda and the kernel module have different versions: reboot the node";
     case kOutOfMemory:
     case kDeviceUnavailable:
-      return "see with nvidia-smi who uses the GPU, and check its compute mode";
+      return "use nvidia-smi to see which processes use the GPU, and check its compute mode";
     case kUnknownError:
       return kReloadUvmStep;
     default:
@@ -109,7 +109,7 @@ class KernelRun {
           fmt::format("wrong result: number {} is {:#x}, expected {:#x}", i, output[i], expected),
           kDiagnosticStep};
     }
-    return {Outcome::kPassed, "", fmt::format("{} numbers are right", kCount)};
+    return {Outcome::kPassed, "", "the CUDA test passed"};
   }
 
  private:
@@ -150,8 +150,8 @@ class KernelRun {
     int count = 0;
     if (!Call(cuDeviceGetCount, &count)) return false;
     if (alone && count > 1) {
-      return Fail(fmt::format("CUDA sees {} devices, but the answer gives one", count),
-                  "containers may not be kept apart; please report that, with this output");
+      return Fail(fmt::format("CUDA sees {} devices, but the allocation has one", count),
+                  "containers may not be isolated; please report that, with this output");
     }
     const bool has_prefix = uuid.starts_with("GPU-") || uuid.starts_with("MIG-");
     std::string digits = uuid.substr(has_prefix ? 4 : 0);
@@ -208,7 +208,7 @@ CheckResult LoadAndRun(const std::string& uuid, bool alone) {
 int RunKernelCommand(const std::string& name, const std::vector<std::string>& args) {
   if (args.size() != 2) return args::RefuseArguments(name, "only `ndp selftest` starts this");
   SendValue(CheckToDoc(cuda::LoadAndRun(args[0], args[1] == "alone")));
-  BeginStep("the end of CUDA");
+  BeginStep("the shutdown of CUDA");
   _exit(0);
 }
 

@@ -23,7 +23,8 @@ bool MayBegin(const SelftestOptions& options, Checklist& list) {
   }
   const std::string maintenance = FindMaintenance(options);
   if (maintenance.empty()) return true;
-  list.Add({Outcome::kSkipped, "driver", maintenance, "try again when `ndp status` shows its end"});
+  list.Add({Outcome::kSkipped, "driver", maintenance,
+            "try again when `ndp status` shows that it has finished"});
   return false;
 }
 

@@ -120,7 +120,7 @@ Result<report::NodeReport> TemporaryPlugin::AwaitStatus(
     return Error(waited.error().code(), message);
   }
   if (const auto ended = process_->Ended()) {
-    return Error(Code::kInternal, fmt::format("the plugin has ended with {}{}", ended->Text(),
+    return Error(Code::kInternal, fmt::format("the plugin has exited with {}{}", ended->Text(),
                                               process_->LastWords()));
   }
   return node;

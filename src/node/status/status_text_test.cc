@@ -130,12 +130,12 @@ TEST(StatusTextTest, GpusWithTheSameFaultShareItsTextButNotItsCommand) {
     "conditions": [
       {"reason": "Fenced", "gpu": "GPU-a", "message": "f", "count": 1},
       {"reason": "Xid48", "gpu": "GPU-b", "message": "m", "count": 1, "pods": ["u"],
-       "podNames": {"u": "ns/p"}, "nextStep": "end its pods: ndp reset GPU-b; or reboot"},
+       "podNames": {"u": "ns/p"}, "nextStep": "delete its pods: ndp reset GPU-b; or reboot"},
       {"reason": "Xid48", "gpu": "GPU-c", "message": "m", "count": 1,
-       "nextStep": "end its pods: ndp reset GPU-c; or reboot"}]})");
+       "nextStep": "delete its pods: ndp reset GPU-c; or reboot"}]})");
   EXPECT_THAT(StatusText(node), HasSubstr(R"(
 GPUs 1, 2: m (Xid48)
-  next: end its pods: ndp reset <GPU>; or reboot
+  next: delete its pods: ndp reset <GPU>; or reboot
     ndp reset GPU-b  # GPU 1
     ndp reset GPU-c  # GPU 2
   pods: ns/p
@@ -220,8 +220,8 @@ recent changes:
 TEST(StatusTextTest, ACommandStaysInOneLine) {
   const std::string command = "ndp reset GPU-798e9882-cbff-27bb-9b78-95a72af7f36a";
   EXPECT_EQ(
-      report::WrapStep("  next: end its pods and reset the GPU: " + command + "; or reboot", 2),
-      "  next: end its pods and reset the GPU:\n    " + command + "\n  or reboot\n");
+      report::WrapStep("  next: delete its pods and reset the GPU: " + command + "; or reboot", 2),
+      "  next: delete its pods and reset the GPU:\n    " + command + "\n  or reboot\n");
 }
 
 TEST(StatusTextTest, ACommandOfAnotherProgramHasItsOwnLine) {

@@ -150,7 +150,7 @@ MemoryLimits LimitsOfOlderPods(const resources::Inputs& in, const Delivery& deli
     conditions.push_back(
         {.reason = Reason::kMemoryLimitNotEnforced,
          .message = "containers with a memory limit cannot restart without " + toolkit.hook_path,
-         .next_step = "install NVIDIA's container toolkit again, or create those pods again"});
+         .next_step = "reinstall NVIDIA's container toolkit, or recreate those pods"});
   }
   return limits;
 }
@@ -288,11 +288,12 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
       overwritten_ |= before->hash != own_hashes_[spec.kind];
     } else {
       if (written_) {
-        problems_.push_back({.reason = Reason::kCdiFileReplaced,
-                             .message = fmt::format("{} was deleted or replaced, and lacked names "
-                                                    "that are handed out; written again",
-                                                    file.string()),
-                             .next_step = "find the program that changes it"});
+        problems_.push_back(
+            {.reason = Reason::kCdiFileReplaced,
+             .message = fmt::format(
+                 "{} was deleted or replaced, and lacked names that are allocated; written again",
+                 file.string()),
+             .next_step = "find the program that changes it"});
       }
       if (const Status status = Write(spec, file, before, in.pods); !status.ok()) {
         complete = false;
@@ -383,7 +384,7 @@ void CdiFiles::AddNamesAfterFailure(const resources::Inputs& in, const Spec& spe
       .reason = Reason::kCdiFileNotWritten,
       .message = fmt::format("write the CDI file of {}: {}", spec.kind, error.message()),
       .next_step = error.code() == Code::kInvalidArgument
-                       ? "move that file away"
+                       ? "move that file elsewhere"
                        : "make the directory writable, and check its free space"};
   const Spec valid = ValidOnDisk(spec, on_disk);
   if (&spec == built_.Find(kGpuClass)) {

@@ -28,7 +28,7 @@ bool NeedsHooks(Platform platform) {
 }
 
 std::string WhySettingsAreUnseen(const NodeFacts& facts) {
-  if (!facts.runtime.name.empty()) return facts.runtime.name + " does not tell its settings";
+  if (!facts.runtime.name.empty()) return facts.runtime.name + " does not report its settings";
   return facts.sees_node ? "no container runtime has answered" : kNodeUnseen;
 }
 
@@ -224,7 +224,7 @@ class NeedFinder {
       need.text = fmt::format("the settings of {} name {}, which is missing", runtime().name,
                               runtime().nvidia_program);
       need.next_step = fmt::format(
-          "install NVIDIA's container toolkit again, or take its runtime out of them and "
+          "reinstall NVIDIA's container toolkit, or remove its runtime from these settings and "
           "restart {} and ndp",
           runtime().name);
     } else if (need.met == kNo) {
@@ -376,7 +376,7 @@ class NeedFinder {
     if (need.met == kUnseen) need.text = "the driver's files cannot be checked from here";
     if (need.met == kNo) {
       need.text = fmt::format("the driver has no {}, so no pod can use CUDA", facts_.libcuda);
-      need.next_step = "install it in that version; Debian's package is libcuda1";
+      need.next_step = "install that library in the driver's version; Debian's package is libcuda1";
     }
     Add(std::move(need));
   }

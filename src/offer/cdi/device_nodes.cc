@@ -47,7 +47,7 @@ void CheckDevice(const inventory::MachineState& machine, const resources::Resour
     conditions.push_back(
         {.target = device.target(resource.name),
          .reason = Reason::kDeviceNodeUnknown,
-         .message = "its minor number is unknown, so we do not know its device node",
+         .message = "its minor number is unknown, so ndp does not know its device node",
          .next_step = "check that /proc/driver/nvidia is readable",
          .blocks = true});
   }

@@ -28,7 +28,7 @@ void CheckIndices(const Inputs& in, std::vector<Condition>& conditions) {
     return;
   }
   conditions.push_back({.reason = Reason::kIndicesChanging,
-                        .message = "GPUs came or went, so an index may mean another GPU",
+                        .message = "GPUs were added or removed, so an index may mean another GPU",
                         .next_step = "none: the GPUs are being scanned again",
                         .blocks = true,
                         .cause = Cause::kTransition,

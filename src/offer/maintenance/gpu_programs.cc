@@ -70,7 +70,7 @@ std::string HowToStopOnHost(const GpuProgram& program) {
   const std::string unit = UnitOf(program);
   // Otherwise the service may be sshd or cron.
   if (!program.child_of_init || !unit.ends_with(".service"))
-    return fmt::format("end process {} on the node", program.pid);
+    return fmt::format("stop process {} on the node", program.pid);
   return fmt::format("run `systemctl stop {0}` on the node, and afterwards `systemctl start {0}`",
                      unit);
 }
@@ -78,7 +78,7 @@ std::string HowToStopOnHost(const GpuProgram& program) {
 std::string HowToStopGkeExporter(const std::string& label_node) {
   return fmt::format(
       "for GKE's exporter, note the value of the label, run `{} "
-      "cloud.google.com/gke-gpu-driver-version=reset`, and afterwards put the value back",
+      "cloud.google.com/gke-gpu-driver-version=reset`, and afterwards restore the value",
       label_node);
 }
 

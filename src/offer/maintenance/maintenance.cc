@@ -275,7 +275,7 @@ void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
   // nvidia-smi opens the driver.
   if (facts.driver.released || facts.round) {
     plan.steps.clear();
-    plan.obstacles.emplace_back("other maintenance is under way, so nvidia-smi was not asked");
+    plan.obstacles.emplace_back("other maintenance is under way, so nvidia-smi was not run");
     return done(plan);
   }
   if (facts.driver.call_hangs) {  // so would nvidia-smi
@@ -287,7 +287,7 @@ void Maintenance::Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
                monitors = in.ledger.MonitorsOf({{.gpu = gpu.uuid}}, in.names),
                loop = deps_.loop.poster()]() mutable {
     tools.Describe(users, monitors, plan);
-    plan.steps.emplace_back("open the driver, check the GPU, and offer it again");
+    plan.steps.emplace_back("open the driver, check the GPU, and advertise it again");
     loop.Post([plan, done = std::move(done)] { done(plan); });
   }).detach();
 }

@@ -88,7 +88,7 @@ struct MigLayouts::Pass {
     if (!restores) return step;
     return fmt::format("first correct the refused layout {}, see MigLayoutRefused{}{}",
                        OneLine(facts.choice.name),
-                       step.empty() ? "" : "; only to go back instead: ", step);
+                       step.empty() ? "" : "; only to roll back instead: ", step);
   }
 };
 
@@ -115,7 +115,7 @@ std::vector<Job> MigLayouts::Step(const Facts& facts, const Rounds& rounds, Moni
          .next_step =
              facts.settings.cluster.agent_dir.empty()
                  ? "only ndp's agent reads labels, and this pod has none: remove MIG_FROM_LABEL"
-                 : "if this lasts, check --agent-dir and the log of `ndp-kube agent`",
+                 : "if this persists, check --agent-dir and the log of `ndp-kube agent`",
          .cause = Cause::kTransition,
          .remedy = Remedy::kWait});
     pass.soon = facts.settings.mig.expects_labels &&
@@ -209,7 +209,7 @@ MigPlan MigLayouts::Refuse(const Error& why, Pass& pass) {
   not_ready_ = fmt::format("the MIG layout {} is refused: {}", OneLine(pass.facts.choice.name),
                            why.message());
   MigPlan plan;
-  std::string outcome = "the GPUs stay as they are";
+  std::string outcome = "the GPUs remain unchanged";
   const MigChoice& choice = pass.facts.choice;
   const auto fit = [&](const config::MigLayout& layout) {
     return PlanMig(layout, pass.strategy(), pass.facts.machine(), pass.facts.ledger.holders,

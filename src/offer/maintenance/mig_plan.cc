@@ -261,7 +261,7 @@ bool IsUnread(const inventory::MachineState& machine, const inventory::Gpu& gpu)
 Status CheckStrategy(config::MigStrategy strategy, const MigPlan& plan,
                      const inventory::MachineState& machine) {
   if (strategy == config::MigStrategy::kNone && std::ranges::any_of(plan.gpus, &GpuPlan::enable)) {
-    return Misfit("the MIG strategy none offers no MIG devices: expected mixed or single");
+    return Misfit("the MIG strategy none advertises no MIG devices: expected mixed or single");
   }
   if (strategy != config::MigStrategy::kSingle ||
       std::ranges::any_of(plan.gpus, &GpuPlan::lacks_profiles)) {

@@ -186,7 +186,7 @@ TEST(OpenersTest, TheStepsFitTheProgram) {
       steps(service),
       "run `systemctl stop d.service` on the node, and afterwards `systemctl start d.service`");
   service.child_of_init = false;
-  EXPECT_EQ(steps(service), "end process 40 on the node");
+  EXPECT_EQ(steps(service), "stop process 40 on the node");
 }
 
 }  // namespace

@@ -80,10 +80,10 @@ std::string HowToFree(const NodeTools::Place& place, const std::vector<std::stri
       "run `nvidia-smi -i {0} -pm 0` on the node, and after the reset `nvidia-smi -i {0} -pm 1`",
       place.pci_bus_id);
   if (std::erase_if(others.programs, std::mem_fn(&GpuProgram::is_persistence_daemon)) > 0) {
-    causes += "; nvidia-persistenced has not let go";
+    causes += "; nvidia-persistenced has not closed the GPU";
     advice.push_back(turn_off);
   }
-  if (!processes.empty()) causes += "; end these processes: " + OneLine(Join(processes, "; "));
+  if (!processes.empty()) causes += "; stop these processes: " + OneLine(Join(processes, "; "));
   std::erase_if(others.programs, [&](const GpuProgram& each) { return Computes(each, processes); });
   const std::string stop = others.HowToStop(place.node_name, place.pauses_monitors);
   if (!others.empty()) {
@@ -106,7 +106,7 @@ std::string HowToFree(const NodeTools::Place& place, const std::vector<std::stri
 void DescribeOpeners(const NodeTools::Place& place, const Openers& openers, bool seen,
                      ResetPlan& plan) {
   if (place.pauses_monitors && std::ranges::none_of(openers.programs, &GpuProgram::RunsOnHost)) {
-    std::string wait = "wait up to two minutes for it to end, and let it return after the reset";
+    std::string wait = "wait up to two minutes for it to stop, and let it return after the reset";
     if (!openers.empty()) wait += "; " + openers.Text();
     if (!seen) wait += "; ndp cannot see the node's processes";
     // Before the driver is closed.
@@ -133,7 +133,7 @@ void NodeTools::Describe(const std::vector<std::string>& users,
       !idle.ok()) {
     plan.obstacles.push_back(idle.error().message());
   } else if (!idle->empty()) {
-    plan.steps.push_back("ask the idle MPS server to end: " + Join(*idle, ", "));
+    plan.steps.push_back("stop the idle MPS server: " + Join(*idle, ", "));
   }
   const auto smi = FindSmi();
   if (!smi.ok()) return plan.obstacles.push_back(smi.error().message());

@@ -80,7 +80,7 @@ bool NeedsChroot(const nvml::DriverRoot& root) {
 Status CheckConfirmed(const std::string& output) {
   if (ToLower(output).contains("successfully reset")) return {};
   return Error(Code::kInternal,
-               fmt::format("nvidia-smi {} ends without an error, but does not confirm the reset: "
+               fmt::format("nvidia-smi {} exits without an error, but does not confirm the reset: "
                            "\"{}\"; drain and reboot the node instead",
                            kResetOption, OneLine(Join(LinesOf(output), " "))));
 }
@@ -99,7 +99,7 @@ Result<std::vector<std::string>> AskMps(const MpsServers& servers, const std::st
   for (int tries = 0; tries < kMpsTries; ++tries) {
     const os::UniqueFd input(memfd_create("mps-commands", MFD_CLOEXEC));
     if (!input || pwrite(input.get(), commands.data(), commands.size(), 0) < 0) {
-      return ErrnoError(errno, "ask the MPS control daemon");
+      return ErrnoError(errno, "query the MPS control daemon");
     }
     NDP_TRY(const ProgramOutput output,
             RunToEnd(
@@ -153,7 +153,7 @@ Result<std::string> NvidiaSmi::Run(const std::vector<std::string>& arguments) co
           RunToEnd({.argv = argv, .environment = environment_, .stdin_fd = lock_fd_}));
   if (output.status.ok()) return output.text;
   const std::string text =
-      fmt::format("nvidia-smi {} ends with {}: \"{}\"", Join(arguments, " "), output.status.Text(),
+      fmt::format("nvidia-smi {} exits with {}: \"{}\"", Join(arguments, " "), output.status.Text(),
                   OneLine(Join(LinesOf(output.text), " ")));
   if (output.status.code == kSmiNoPermission || output.text.starts_with("chroot:")) {
     return Error(Code::kPermissionDenied, text + "; " + config::HowToMakePrivileged(deployment_));
@@ -213,7 +213,7 @@ Result<std::vector<std::string>> MpsServers::FindIdle() const {
     if (clients.empty()) continue;
     return Error(Code::kUnavailable,
                  fmt::format("an MPS server keeps all GPUs of the resource open, and is not idle "
-                             "(clients: {}); end the pods of that resource",
+                             "(clients: {}); delete the pods of that resource",
                              OneLine(Join(clients, ", "))));
   }
   return servers;
@@ -229,7 +229,7 @@ Status MpsServers::EndIdle() const {
     if (left.empty()) return {};
     std::this_thread::sleep_for(kMpsPause);
   }
-  return Error(Code::kUnavailable, "the MPS server does not end; a new pod may be using it");
+  return Error(Code::kUnavailable, "the MPS server does not exit; a new pod may be using it");
 }
 
 }  // namespace ndp::maintenance

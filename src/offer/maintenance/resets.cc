@@ -126,7 +126,7 @@ Status CheckAutomatic(const Facts& facts, const inventory::Gpu& gpu, const Reset
     return Refusal("a reset has failed, and after a GSP timeout each try may stall all GPUs");
   }
   if (gpu.mig_enabled() && !layouts.Restores(gpu.uuid)) {
-    return Refusal("that would destroy its MIG devices, and no layout would create them again");
+    return Refusal("that would destroy its MIG devices, and no layout would recreate them");
   }
   return CheckRequest(facts, gpu);
 }
@@ -183,7 +183,7 @@ void AddResetConditions(const Facts& facts, const std::string& uuid, const Reset
 Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
   reset.leaves_trace =
       !gpu.mig.empty() || (gpu.mig_mode && gpu.mig_mode->current != gpu.mig_mode->pending);
-  const std::string give_up = reset.automatic ? "" : "; to give up: ndp reset <GPU> --cancel";
+  const std::string give_up = reset.automatic ? "" : "; to cancel: ndp reset <GPU> --cancel";
   return {.id = "reset " + (reset.automatic ? reset.gpu : reset.id),
           .gpu = reset.gpu,
           .targets = {{.gpu = reset.gpu}},
@@ -226,8 +226,8 @@ Status CheckRequest(const Facts& facts, const inventory::Gpu& gpu) {
   if (facts.driver.released) return Refusal("the driver is released; run `ndp resume` first");
   if (!HoldersAreKnown(gpu.uuid, facts.ledger)) {
     return Refusal(
-        "it is not known which pods hold it: the kubelet's checkpoint or its MIG devices "
-        "cannot be read, or another device plugin has handed out GPUs; see `ndp status`");
+        "it is not known which pods hold it: the kubelet's checkpoint or its MIG devices cannot be "
+        "read, or another device plugin has allocated GPUs; see `ndp status`");
   }
   return CheckLinks(gpu, facts.machine());
 }
@@ -464,11 +464,11 @@ ResetProgress ProgressOf(const std::string& gpu, const ResetRecord& record,
     }
   }
   if (other != nullptr && other->reason == Reason::kRepeatedFaults)
-    return {record.state, "reset and checked, but it stays out: " + other->message};
+    return {record.state, "reset and checked, but it remains Unhealthy: " + other->message};
   std::string message = other != nullptr
-                            ? "reset and checked, but not offered yet: " + other->message
+                            ? "reset and checked, but not advertised yet: " + other->message
                         : warnings.empty() ? "reset, checked and Healthy"
-                                           : "reset, checked and offered";
+                                           : "reset, checked and advertised";
   if (!warnings.empty()) message += fmt::format("; still wrong: {}", fmt::join(warnings, "; "));
   return ResetProgress{record.state, std::move(message)};
 }

@@ -159,11 +159,11 @@ std::string Rounds::HangInTheWay(const Facts& facts, const std::string& gpu,
                                  bool needs_closed_driver) const {
   for (const Task& task : tasks_) {
     if (task.stage == Stage::kHanging && task.job.gpu == gpu) {
-      return fmt::format("for {}, which does not end", task.job.what);
+      return fmt::format("for {}, which does not finish", task.job.what);
     }
   }
   if (phase_ == Phase::kKeepingClosed && facts.now >= other_.deadline) {
-    return "for a change that an earlier instance has begun, and that does not end";
+    return "for a change that an earlier instance has begun, and that does not finish";
   }
   const bool stays_open = facts.driver.call_hangs || (stuck_ && facts.driver.old_session);
   if (!stays_open || !needs_closed_driver) return "";
@@ -360,11 +360,11 @@ void Rounds::AddRoundConditions(const Facts& facts, std::vector<Condition>& to) 
   const auto add = [&](const auto& change, bool hangs) {
     Condition condition{.reason = Reason::kMaintenance,
                         .message = change.what + " is under way",
-                        .next_step = "none: it ends when the GPU has been checked",
+                        .next_step = "none: this clears when the GPU has been checked",
                         .cause = Cause::kTransition,
                         .remedy = Remedy::kWait};
     if (hangs) {
-      condition.message = change.what + " does not end";
+      condition.message = change.what + " does not finish";
       condition.next_step = kAfterHang;
       condition.cause = Cause::kFault;
       condition.remedy = Remedy::kReboot;

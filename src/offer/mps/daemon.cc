@@ -99,9 +99,10 @@ std::vector<Condition> Daemon::problems() const {
   }
   if (wanted_ && !waits_for_.empty()) {
     add(Reason::kMpsWaits,
-        "the GPUs of this resource have changed; MPS uses the new ones when these have ended: " +
+        "the GPUs of this resource have changed; MPS uses the new ones when these have "
+        "terminated: " +
             waits_for_,
-        "end these pods, or wait until they have ended", false);
+        "delete these pods, or wait until they have terminated", false);
   }
   if (!start_error_.empty()) {
     add(Reason::kMpsServerFailed,
@@ -117,7 +118,7 @@ std::vector<Condition> Daemon::problems() const {
   if (locked_out_) {
     add(Reason::kMpsLimitsUnchecked,
         "another nvidia-cuda-mps-control is connected, so limits cannot be set or read back",
-        "end that program; it runs on the node or in a pod that uses MPS", false);
+        "stop that program; it runs on the node or in a pod that uses MPS", false);
   }
   const auto refused = [&](const std::string& why, const char* next_step) {
     add(Reason::kMpsLimitRefused, "MPS does not limit its clients as configured: " + why, next_step,
@@ -143,7 +144,7 @@ std::vector<Condition> Daemon::problems() const {
     add(Reason::kMpsOldLimits,
         "the limits have changed, but running processes keep those that they started with: " +
             Describe(earlier_clients_),
-        "restart these pods, or wait until they have ended", false);
+        "restart these pods, or wait until they have terminated", false);
   }
   return problems;
 }
@@ -303,9 +304,9 @@ void Daemon::OnExit(os::ExitStatus status) {
     if (!multi_user_known_) return Launch();
   }
   const std::string why = silent_since_ ? "it did not answer and was killed" : status.Text();
-  Withhold(fmt::format("the MPS control daemon has ended ({}){}", why,
+  Withhold(fmt::format("the MPS control daemon has exited ({}){}", why,
                        last_line_.empty() || status.signal != 0 ? "" : ": " + last_line_),
-           "restart the pods that used it; the daemon itself is started again");
+           "restart the pods that used it; the daemon itself is restarted");
 }
 
 void Daemon::Check() {
@@ -364,7 +365,7 @@ void Daemon::OnSilence(const Error& error) {
   if (!silent_since_ || access(programs_.control.c_str(), X_OK) != 0) silent_since_ = now;
   if (now - *silent_since_ >= times_.longest_silence) return child_->Signal(SIGKILL);
   SetNotReady("the MPS control daemon does not answer: " + error.message(),
-              "none: it is started again if this goes on");
+              "none: the daemon is restarted if this persists");
   CheckAfter(kSilencePoll);
 }
 
@@ -396,14 +397,14 @@ void Daemon::OnStatus(const ControlStatus& status) {
   const std::string clients = stays && !status.fault ? "" : Describe(status.clients);
   waits_for_ = stays ? "" : clients;
   if (!wanted_) {
-    SetNotReady("the MPS control daemon will end; it waits for " + clients,
-                "end these pods, or wait; if the control daemon is killed, their CUDA calls fail");
+    SetNotReady(
+        "the MPS control daemon will exit; it waits for " + clients,
+        "delete these pods, or wait; if the control daemon is killed, their CUDA calls fail");
   } else if (status.fault) {
     SetNotReady(
-        "a GPU fault has stopped MPS; it takes no new clients before the old ones have "
-        "ended: " +
+        "a GPU fault has stopped MPS; it takes no new clients before the old ones have exited: " +
             clients,
-        "end these pods");
+        "delete these pods");
   } else {
     if (!std::exchange(ready_, true)) ready_since_ = deps_.clock.Now();
     deps_.changed();
@@ -415,7 +416,7 @@ void Daemon::End() {
   ending_ = true;
   waits_for_.clear();
   SetNotReady(wanted_ ? "the MPS control daemon is starting again with other GPUs"
-                      : "the MPS control daemon is ending",
+                      : "the MPS control daemon is exiting",
               "none: wait a few seconds");
   Ask("quit -t 5\n", nullptr);
   timer_ = deps_.loop.After(std::min(kAnswerLimit, times_.longest_silence),
@@ -434,7 +435,7 @@ void Daemon::Ask(const std::string& commands, std::function<void(const std::stri
   os::UniqueFd output(memfd_create("mps-answer", MFD_CLOEXEC));
   if (!input || !output ||
       pwrite(input.get(), commands.data(), commands.size(), 0) != std::ssize(commands)) {
-    return fail(ErrnoError(errno, "ask the MPS control daemon"));
+    return fail(ErrnoError(errno, "query the MPS control daemon"));
   }
   question_ = std::make_unique<Question>();
   auto child = os::Spawn(

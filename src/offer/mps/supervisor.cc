@@ -328,7 +328,7 @@ std::vector<Condition> Supervisor::NodeProblems() const {
     const bool released = wait_ == Wait::kForResume;
     warn(Reason::kMpsScanFailed, "mps-control-daemon does not start MPS while ",
          released ? "the driver is released" : "the plugin changes a GPU",
-         released ? "run `ndp resume`" : "none: it starts when the GPU has been checked");
+         released ? "run `ndp resume`" : "none: MPS starts when the GPU has been checked");
   }
   if (stopping_) return problems;  // the GPUs have the default compute mode again
   for (const auto& [resource, daemon] : daemons_) {

@@ -76,7 +76,7 @@ TEST(BuildTest, MixedOffersEachProfileUnderItsName) {
                                        Pair("nvidia.com/mig-3g.20gb", ElementsAre("1:2"))));
   EXPECT_THAT(set.not_offered,
               ElementsAre(NotOffered{"3", "GPU-3", "it is in MIG mode and has no MIG devices"}));
-  EXPECT_THAT(set.conditions, ElementsAre(IsCondition("NotOffered", "GPU 3 is not offered")));
+  EXPECT_THAT(set.conditions, ElementsAre(IsCondition("NotOffered", "GPU 3 is not advertised")));
   EXPECT_EQ(set.conditions[0].target, Target{.gpu = "GPU-3"});
   EXPECT_FALSE(set.conditions[0].blocks);
 }
@@ -123,7 +123,7 @@ TEST(BuildTest, GpuWhoseMigCannotBeReadIsNeitherOfferedWholeNorInTheOthersWay) {
   EXPECT_THAT(mixed.not_offered,
               ElementsAre(Field(&NotOffered::reason, HasSubstr("MIG devices cannot be read: "))));
   EXPECT_THAT(mixed.conditions,
-              ElementsAre(IsCondition("NotOffered", "GPU 1 is not offered"),
+              ElementsAre(IsCondition("NotOffered", "GPU 1 is not advertised"),
                           IsCondition("MigModeUnreadable",
                                       "MIG mode of GPU 2 cannot be read: nvmlDeviceGetMigMode")));
   EXPECT_THAT(mixed.conditions[1].next_step, HasSubstr("privileged"));

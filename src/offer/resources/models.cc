@@ -53,11 +53,11 @@ void CheckModels(const Resource& resource, const inventory::MachineState& machin
   conditions.push_back(
       {.target = {.resource = resource.name},
        .reason = Reason::kMixedModels,
-       .message = fmt::format("a pod that asks for {} can get any of these: {}", resource.name,
+       .message = fmt::format("a pod that requests {} can get any of these: {}", resource.name,
                               Join(texts, ", ")),
        .next_step = nameable ? "if that matters, give each model a name of its own with "
-                               "resources.gpus, or leave some GPUs out with devices.exclude"
-                             : "if that matters, leave some GPUs out with devices.exclude"});
+                               "resources.gpus, or exclude some GPUs with devices.exclude"
+                             : "if that matters, exclude some GPUs with devices.exclude"});
 }
 
 }  // namespace ndp::resources

@@ -28,7 +28,7 @@ std::string MigResourceName(std::string profile) {
 std::string NextStep(const nvml::Failure& failure) {
   return failure.no_permission() ? std::string(nvml::kMigMonitorPrivilege)
                                  : "run nvidia-smi on the node, and look for NVRM messages in the "
-                                   "kernel log; if the error stays, drain and reboot the node";
+                                   "kernel log; if the error persists, drain and reboot the node";
 }
 
 using Layouts = std::map<std::string, std::set<unsigned>>;  // and the indices of their GPUs
@@ -124,9 +124,9 @@ void CheckMigModes(const inventory::MachineState& machine, config::Deployment de
          .reason = Reason::kMigModeIgnored,
          .message = fmt::format("MIG mode is on for GPU {}, {}", gpu.index,
                                 is_empty ? "and it has no MIG devices, so containers cannot use it"
-                                         : "but migStrategy none offers only whole GPUs, which "
+                                         : "but migStrategy none advertises only whole GPUs, which "
                                            "containers cannot use in that mode"),
-         .next_step = fmt::format("to turn MIG off, {}; to offer MIG devices, {}{}",
+         .next_step = fmt::format("to turn MIG off, {}; to advertise MIG devices, {}{}",
                                   config::HowToTurnMigOff(deployment),
                                   is_empty ? "create them and " : "", offer),
          .blocks = is_empty});
@@ -173,7 +173,7 @@ class Offering {
     out_.conditions.push_back(
         {.target = device.target(""),
          .reason = Reason::kNotOffered,
-         .message = fmt::format("{} {} is not offered: {}", device.mig() ? "MIG device" : "GPU",
+         .message = fmt::format("{} {} is not advertised: {}", device.mig() ? "MIG device" : "GPU",
                                 device.index, why),
          .next_step = std::move(next_step)});
   }

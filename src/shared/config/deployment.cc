@@ -54,7 +54,8 @@ std::string HowToSet(Deployment deployment, std::string_view variable, std::stri
                : fmt::format("set {}={} in the GPU Operator's values", names.in_operator, value);
   }
   if (deployment == Deployment::kManifest || names.in_charts.empty()) {
-    return fmt::format("set the variable {}={} in the plugin's DaemonSet", variable, value);
+    return fmt::format("set the environment variable {}={} in the plugin's DaemonSet", variable,
+                       value);
   }
   if (deployment == Deployment::kNvidiaChart) {
     return fmt::format("set {}={} in the values of NVIDIA's chart", names.in_charts, value);

@@ -44,11 +44,11 @@ std::optional<Mistake> FindEmptySharing(const Node& sharing) {
     // NVIDIA's plugin takes `mps:` alone for no MPS.
     if (section.key == "mps" && section.value.is_null()) continue;
     // An empty list may be on purpose, or come from a template that has failed.
-    return Mistake{
-        .message = fmt::format("{} has no resources: expected e.g. resources: [{{name: "
-                               "nvidia.com/gpu, replicas: 2}}]; to end sharing, remove `sharing`",
-                               sharing.At(section.key).where().Text()),
-        .usable = section.value.At("resources").is_list()};
+    return Mistake{.message = fmt::format(
+                       "{} has no resources: expected e.g. resources: [{{name: nvidia.com/gpu, "
+                       "replicas: 2}}]; to disable sharing, remove `sharing`",
+                       sharing.At(section.key).where().Text()),
+                   .usable = section.value.At("resources").is_list()};
   }
   return std::nullopt;
 }

@@ -66,7 +66,7 @@ class Kubelet134Tests:
             dra.helm("test", OURS)
             pod = dra.api("GET", path)
             log = next(pathlib.Path("/var/log/pods").glob(f"*_{pod['metadata']['uid']}/selftest/0.log")).read_text()
-            assert re.findall(r"kernel: (.*)", log) == ["16507 numbers are right, in this pod"]
+            assert re.findall(r"kernel: (.*)", log) == ["the CUDA test passed, in this pod"]
             assert pod["spec"]["resourceClaims"] and "limits" not in pod["spec"]["containers"][0]["resources"]
         finally:
             print(*(log.read_text() for log in pathlib.Path("/var/log/pods").glob("*/selftest/0.log")))

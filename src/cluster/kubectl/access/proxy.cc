@@ -118,7 +118,7 @@ class KubectlProxy::Exchange {
                                 FormatDuration(limits_.answer))});
     }
     due_ = proxy_.clock_.Now() + limits_.answer;
-    const Status sent = Start().Context("kubectl proxy has ended");
+    const Status sent = Start().Context("kubectl proxy has exited");
     if (!sent.ok()) EndAttempt({.error = sent.error().message()});
   }
 

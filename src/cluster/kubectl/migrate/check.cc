@@ -47,7 +47,7 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
     if (resource.healthy > 0) continue;
     for (const report::ConditionReport* each : obstacles) {
       if (each->reason != Reason::kHeldByPod && resource.unhealthy.contains(each->reason.name()))
-        return fmt::format("it offers no {}: {}", resource.name, each->message);
+        return fmt::format("it advertises no {}: {}", resource.name, each->message);
     }
   }
   const auto is_clear = [&obstacles](const report::GpuReport& gpu) {
@@ -62,7 +62,7 @@ std::string WhyItCannotServe(const report::NodeReport& node, const CheckOptions&
       (waits && std::ranges::any_of(node.gpus, is_clear))) {
     return "";
   }
-  return obstacles.empty() ? "it offers no GPU" : obstacles.front()->message;
+  return obstacles.empty() ? "it advertises no GPU" : obstacles.front()->message;
 }
 
 void CheckOptions::AddTo(args::Arguments& command) {
@@ -153,7 +153,7 @@ Result<int> CheckRelease(Cluster& cluster, const std::string& name_space,
   const std::uint64_t wanted =
       std::max<std::uint64_t>(options.nodes_text.empty() ? obstacles.size() : options.nodes, 1);
   print(fmt::format("ndp {} on {} of {} nodes\n",
-                    options.before_takeover ? "can take over" : "offers GPUs", able, wanted));
+                    options.before_takeover ? "can take over" : "advertises GPUs", able, wanted));
   return able >= wanted ? args::kOk : args::kFailed;
 }
 

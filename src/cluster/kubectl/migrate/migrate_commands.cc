@@ -34,8 +34,9 @@ std::string GitOwnerOf(const doc::Value& object) {
 
 std::string_view PruneAdvice(std::string_view owner) {
   if (owner.contains("HelmRelease ")) return "";
-  if (owner.contains("Kustomization ")) return " Set spec.prune: true, or the old objects stay.";
-  return " Sync with pruning, or the old objects stay.";
+  if (owner.contains("Kustomization "))
+    return " Set spec.prune: true, or the old objects are not deleted.";
+  return " Sync with pruning, or the old objects are not deleted.";
 }
 
 std::string StepCommands::ShellWord(std::string_view text) {
@@ -93,10 +94,10 @@ void StepCommands::CheckCircumstances() {
   if (old_.name_space() == "default") plan_.values.Set("allowDefaultNamespace", true);
   for (const doc::Value& object : facts_.daemon_sets) {
     if (const DaemonSet each(object); each.IsOfOurChart()) {
-      plan_.problems.push_back(fmt::format(
-          "ndp's chart runs already as the DaemonSet {}/{}. If that is for the same nodes, do "
-          "not install it again: go on with the steps that you had.",
-          each.name_space(), each.name()));
+      plan_.problems.push_back(
+          fmt::format("ndp's chart already runs as the DaemonSet {}/{}. If that is for the same "
+                      "nodes, do not install it again: continue with the steps that you saved.",
+                      each.name_space(), each.name()));
     }
   }
   // Many charts set this label too, so it does not prove that Argo CD owns the object.

@@ -27,15 +27,16 @@ struct DriverFeature {
 };
 constexpr DriverFeature kDriverFeatures[] = {
     {"DynamicMIG",
-     "ndp makes no MIG devices on demand. It offers those that exist, and leaves them when their "
-     "claims end. A reboot removes them, also under a claim. Choose a layout with mig.layout.",
+     "ndp does not create MIG devices on demand. It advertises existing ones, and keeps them when "
+     "their claims are released. A reboot removes them, even if they are allocated. Choose a "
+     "layout with mig.layout.",
      true},
-    {"PassthroughSupport", "ndp offers no vfio devices. Keep NVIDIA's driver on nodes for them.",
-     true},
+    {"PassthroughSupport",
+     "ndp advertises no vfio devices. Keep NVIDIA's driver on nodes for them.", true},
     {"FabricManagerPartitioning",
      "ndp does not activate partitions of Fabric Manager, and lacks their attributes.", true},
     {"MPSSupport",
-     "ndp refuses claims that ask for MPS. Set sharing.mps for the node instead "
+     "ndp refuses claims that request MPS. Set sharing.mps for the node instead "
      "(docs/sharing.md)."},
     {"TimeSlicingSettings", "ndp accepts the time slice of a claim, but does not apply it."},
     {"DeviceMetadata", "ndp gives containers no files with the attributes of their devices."},
@@ -113,13 +114,13 @@ class TakeoverPlanner : StepCommands {
     Neighbours();
     Steps();
     CheckCircumstances();
-    plan_.notes.push_back(fmt::format(
-        "Keep {} on the nodes while pods from before run: their containers need the hook program "
-        "in it to restart.",
-        StateDirectory()));
+    plan_.notes.push_back(
+        fmt::format("Keep {} on the nodes while existing pods run: their containers need the hook "
+                    "program in it to restart.",
+                    StateDirectory()));
     if (plan_.values.Find("cdi") != nullptr) return;
     plan_.notes.emplace_back(
-        "ndp brings no hook program. On nodes without NVIDIA's container toolkit, new containers "
+        "ndp includes no hook program. On nodes without NVIDIA's container toolkit, new containers "
         "get the driver as mounts (docs/reference/cdi.md), and no memory limit is enforced.");
   }
 
@@ -202,11 +203,13 @@ class TakeoverPlanner : StepCommands {
     }
     if (!container_.At("envFrom").items().empty()) {
       plan_.problems.emplace_back(
-          "NVIDIA's driver takes variables from envFrom. Add those that ndp needs to the values.");
+          "NVIDIA's driver takes environment variables from envFrom. Add those that ndp needs to "
+          "the values.");
     }
     if (!left_out.empty()) {
       plan_.notes.push_back(fmt::format(
-          "These variables are left out, as ndp does not read them: {}.", Join(left_out, ", ")));
+          "These environment variables are omitted, because ndp does not read them: {}.",
+          Join(left_out, ", ")));
     }
     plan_.notes.emplace_back(
         "The service account, security contexts, probes, metrics, network policy and webhook of "
@@ -254,8 +257,8 @@ class TakeoverPlanner : StepCommands {
       // Under `helm template`, the chart cannot see the old kubelets.
       SetDra("oneGpuClass", false);
       plan_.notes.emplace_back(
-          "With dra.oneGpuClass: false, quotas count claims and pods that ask for nvidia.com/gpu "
-          "apart. Remove that value when all kubelets are 1.36 or later.");
+          "With dra.oneGpuClass: false, quotas count claims and pods that request nvidia.com/gpu "
+          "separately. Remove that value when all kubelets are 1.36 or later.");
     }
     if (std::ranges::any_of(nodes_, is_new)) AddMigClasses(classes);
     for (const std::string& gap : QuotaGaps(objects_.quotas, classes))
@@ -280,12 +283,12 @@ class TakeoverPlanner : StepCommands {
     if (shares == "memory") {
       SetDra("memoryShares");
       plan_.notes.emplace_back(
-          "ndp enforces the memory that a claim asks for, and NVIDIA's driver does not. "
-          "ndp gives a MIG device to only one claim.");
+          "ndp enforces the memory that a claim requests, and NVIDIA's driver does not. ndp gives "
+          "a MIG device to only one claim.");
     } else if (!shares.empty() && shares != "disabled") {
       plan_.problems.push_back(fmt::format(
           "consumableShares is {}, and ndp has no capacity named shares. Use time-slicing "
-          "(docs/sharing.md) or dra.memoryShares, and change the claims that ask for shares.",
+          "(docs/sharing.md) or dra.memoryShares, and change the claims that request shares.",
           shares));
     }
   }
@@ -302,15 +305,15 @@ class TakeoverPlanner : StepCommands {
       if (NodeGpus(*node).allocatable() > 0) both.push_back(PathOfObject(*node));
     }
     Problem("ndp needs kubelet 1.34.2 or later for DRA. Upgrade", too_old);
-    Problem("ndp gives out nothing beside a device plugin. Take that plugin off", both);
+    Problem("ndp allocates no GPUs while a device plugin runs. Remove that plugin from", both);
     if (nodes_.empty()) {
       plan_.problems.emplace_back(
           "NVIDIA's driver has published no ResourceSlice, so the steps cannot check ndp's nodes.");
     }
     if (only_claims.empty()) return;
     plan_.notes.push_back(
-        fmt::format("Before kubelet 1.36, ndp serves claims, but no pod that asks for "
-                    "nvidia.com/gpu. That is so on {}.",
+        fmt::format("Before kubelet 1.36, ndp serves claims, but no pod that requests "
+                    "nvidia.com/gpu. This applies to {}.",
                     FirstOf(only_claims)));
   }
 
@@ -339,22 +342,22 @@ class TakeoverPlanner : StepCommands {
       }
     }
     Problem(
-        "End the pods of these claims first. ndp cannot prepare them again, and only NVIDIA's "
+        "Delete the pods of these claims first. ndp cannot prepare them again, and only NVIDIA's "
         "driver can undo what they have changed",
         refused);
     Problem("ndp refuses new claims from these templates and classes", later);
     Problem(
-        "End the pods of these claims with adminAccess first, and start them again afterwards. "
-        "ndp would take them for ordinary holders of their GPUs",
+        "Delete the pods of these claims with adminAccess first, and recreate them afterwards. ndp "
+        "would treat them as ordinary holders of their GPUs",
         admins);
     Problem(
-        "End the pods of these claims for shares first. ndp shares only the memory of whole GPUs, "
-        "and cannot prepare them again",
+        "Delete the pods of these claims for shares first. ndp shares only the memory of whole "
+        "GPUs, and cannot prepare them again",
         shares);
     if (!kept_shares.empty()) {
       plan_.notes.push_back(
           fmt::format("Until a reboot, the pods of these claims get no memory limit, and their "
-                      "GPUs get no new claim until they have ended: {}.",
+                      "GPUs get no new claim until these pods have terminated: {}.",
                       FirstOf(kept_shares)));
     }
     if (admins.empty()) {
@@ -374,8 +377,8 @@ class TakeoverPlanner : StepCommands {
       if (each.wanted_pods() == 0 || each.IsOfOurChart()) continue;
       if (!each.PluginContainer().is_null()) {
         plan_.notes.push_back(
-            fmt::format("The device plugin {0} stays. To replace it too, run kubectl ndp migrate "
-                        "--daemonset {0}.",
+            fmt::format("The device plugin {0} is not replaced. To replace it too, run kubectl ndp "
+                        "migrate --daemonset {0}.",
                         PathOfObject(object)));
       } else if (each.name().contains("gpu-feature-discovery")) {
         plan_.notes.push_back(
@@ -437,8 +440,8 @@ class TakeoverPlanner : StepCommands {
     const std::string release = FreeReleaseName(), name_space = old_.name_space();
     // Ours for nvidia.com/gpu would win over NVIDIA's, and finds no device of that driver.
     plan_.steps.push_back(
-        {.text = "Install ndp without its DeviceClasses. Its pods wait for NVIDIA's driver to go, "
-                 "and are not ready until then.",
+        {.text = "Install ndp without its DeviceClasses. Its pods wait until NVIDIA's driver is "
+                 "removed, and are not ready until then.",
          .command = Helm("install", release, name_space) + " --set dra.classes=false"});
     const std::string check = CheckPods(release, "--before-takeover", std::ssize(nodes_));
     const std::string finish =
@@ -449,7 +452,7 @@ class TakeoverPlanner : StepCommands {
     const std::string_view domains =
         old_.ContainerThatMentions("compute-domain-kubelet-plugin").is_null()
             ? ""
-            : " Its ComputeDomains stay, so do not uninstall it.";
+            : " Its ComputeDomains remain in use, so do not uninstall it.";
     const std::string off = SwitchGpus(false);
     if (off.empty()) {
       plan_.steps.push_back(
@@ -464,7 +467,8 @@ class TakeoverPlanner : StepCommands {
                            PruneAdvice(owner), domains)});
       // Our chart leaves out a class that still has another owner.
       plan_.steps.push_back(
-          {.text = "Create ndp's classes as soon as NVIDIA's are gone: new GPU pods wait for them.",
+          {.text =
+               "Create ndp's classes as soon as NVIDIA's are deleted: new GPU pods wait for them.",
            .command = fmt::format("{} wait --for=delete --timeout=30m deviceclass gpu.nvidia.com "
                                   "mig.nvidia.com && {}",
                                   Tool("kubectl", ""), finish)});
@@ -484,14 +488,14 @@ class TakeoverPlanner : StepCommands {
 
     plan_.way_back = {
         {.text = fmt::format(
-             "On each node, delete {}/checkpoint.json. Until a reboot it has the claims that have "
-             "ended under ndp, and NVIDIA's driver would refuse their GPUs.",
+             "On each node, delete {}/checkpoint.json. Until a reboot that file lists claims that "
+             "ndp has since released, and NVIDIA's driver would refuse their GPUs.",
              StateDirectory())},
-        {.text = "Remove ndp with its classes. Running pods keep their GPUs, but cannot end until "
-                 "the next step.",
+        {.text = "Remove ndp with its classes. Running pods keep their GPUs, but cannot terminate "
+                 "until the next step.",
          .command = fmt::format("{} uninstall {} --cascade foreground --wait",
                                 Tool("helm", name_space), release)},
-        {.text = "Turn the GPUs of NVIDIA's driver on again.", .command = SwitchGpus(true)}};
+        {.text = "Enable the GPUs in NVIDIA's driver again.", .command = SwitchGpus(true)}};
   }
 
   const DraObjects& objects_;
@@ -511,8 +515,8 @@ void NoteDraDrivers(const MigrationFacts& facts, Migration& plan) {
   for (const doc::Value& object : facts.daemon_sets) {
     if (DaemonSet(object).DraContainer().is_null()) continue;
     plan.notes.push_back(fmt::format(
-        "NVIDIA's DRA driver {0} also offers GPUs, and stays. Keep the two on different "
-        "nodes. To replace it too, run kubectl ndp migrate --daemonset {0}.",
+        "NVIDIA's DRA driver {0} also advertises GPUs, and is not replaced. Keep the two on "
+        "different nodes. To replace it too, run kubectl ndp migrate --daemonset {0}.",
         PathOfObject(object)));
   }
 }

@@ -153,11 +153,9 @@ std::string MigrationYaml(const Migration& plan) {
   std::string out =
       YamlComment("", fmt::format("Values for ndp's chart, in place of {}.", plan.from));
   out += YamlComment(
-      "",
-      fmt::format(
-          "Nothing has been changed. Save this as {}, and keep it for upgrades. docs/migrate.md "
-          "has more. To begin with one node, see docs/observe.md.",
-          kValuesFile));
+      "", fmt::format("Nothing has been changed. Save this as {}, and keep it for upgrades. See "
+                      "docs/migrate.md. To begin with one node, see docs/observe.md.",
+                      kValuesFile));
   out += CommentList("Solve these first, or the allocatable GPUs may change:", plan.problems);
   out +=
       plan.knows_image ? "#\n# Steps:\n" : "#\n# Steps (build/image.yaml comes from make push):\n";

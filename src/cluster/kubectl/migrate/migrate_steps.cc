@@ -18,7 +18,8 @@
 namespace ndp::kubectl {
 namespace {
 
-constexpr std::string_view kMpsEnds = "This ends the programs that use MPS: stop their pods first.";
+constexpr std::string_view kMpsEnds =
+    "This terminates the programs that use MPS: stop their pods first.";
 
 class StepPlanner : StepCommands {
  public:
@@ -227,28 +228,28 @@ class StepPlanner : StepCommands {
                     CheckPods(release, mps_ends.empty() ? "" : "--before-mps", NodesWithOffer()));
     if (owner.empty()) {
       plan_.steps.push_back(
-          {.text = "When ndp is ready on all nodes and offers their GPUs, " + removal.text,
+          {.text = "When ndp is ready on all nodes and advertises their GPUs, " + removal.text,
            .command = fmt::format("{} && {}", check, removal.command)});
     } else {
       plan_.steps.back().text += fmt::format(
           " Or add the chart to Git, with the release name {}, the namespace {}, these values, and "
           "any that the command sets.",
           release, old_.name_space());
-      plan_.steps.push_back({.text = "Check that ndp is ready on all nodes and offers their GPUs.",
-                             .command = check});
       plan_.steps.push_back(
-          {.text = fmt::format("{} would undo a change by hand. Only if the check has passed, "
-                               "change its source in Git: {}",
-                               owner, removal.text)});
+          {.text = "Check that ndp is ready on all nodes and advertises their GPUs.",
+           .command = check});
+      plan_.steps.push_back({.text = fmt::format("{} would undo a manual change. Only if the check "
+                                                 "has passed, change its source in Git: {}",
+                                                 owner, removal.text)});
     }
     if (mps_ends.empty()) return;
-    plan_.steps.push_back({.text = "When the old MPS pods are gone, start ndp's.",
+    plan_.steps.push_back({.text = "When the old MPS pods have terminated, start ndp's.",
                            .command = fmt::format("{} && {} && {}", ready, mps_ends,
                                                   Helm("upgrade", release, old_.name_space()))});
     if (owner.empty()) return;
     plan_.steps.back().text +=
-        " If ndp's chart is in Git, leave out the last line, and then remove "
-        "mps.nodeSelector.migration there.";
+        " If ndp's chart is in Git, omit the last line, and then remove mps.nodeSelector.migration "
+        "there.";
   }
 
   void FromOperator() {
@@ -276,7 +277,7 @@ class StepPlanner : StepCommands {
     if (!owner.empty()) return;
     plan_.steps.push_back(
         {.text = "Put devicePlugin.enabled=false and gfd.enabled=false into the Operator's own "
-                 "values too. Otherwise its next upgrade can bring both back."});
+                 "values too. Otherwise its next upgrade can enable both again."});
   }
 
   void FromManifest() {
@@ -320,11 +321,11 @@ class StepPlanner : StepCommands {
 
   void ReplaceFeatureDiscovery() {
     for (const DaemonSet& each : CompanionsThatRun("gpu-feature-discovery")) {
-      plan_.notes.push_back(fmt::format(
-          "The DaemonSet {} goes, because ndp's plugin makes the labels. So the values below gfd, "
-          "noTimestamp and sleepInterval are left out, and nvidia.com/gfd.timestamp is not "
-          "updated.",
-          each.name()));
+      plan_.notes.push_back(
+          fmt::format("The DaemonSet {} is deleted, because ndp's plugin sets the labels. So the "
+                      "values below gfd, noTimestamp and sleepInterval are omitted, and "
+                      "nvidia.com/gfd.timestamp is not updated.",
+                      each.name()));
     }
     if (Companions([](const DaemonSet& each) {
           return each.Label(kNameLabel) == "node-feature-discovery" ||
@@ -335,9 +336,9 @@ class StepPlanner : StepCommands {
     plan_.values.Set("nfd", doc::MapOf({{"enabled", true}}));
     for (const DaemonSet& worker : CompanionsThatRun("nfd-worker")) CarryOverWorker(worker);
     plan_.notes.emplace_back(
-        "Node Feature Discovery leaves with the old chart, and ndp finds the GPU nodes instead. "
-        "The nodes keep their labels. If you need its other labels, install it with its own "
-        "chart.");
+        "Node Feature Discovery is uninstalled with the old chart, and ndp finds the GPU nodes "
+        "instead. The nodes keep their labels. If you need its other labels, install it with its "
+        "own chart.");
     const auto is_old = [](const doc::Value& node) {
       return WildcardMatch("v1.2*.*", node.At("status").At("nodeInfo").TextAt("kubeletVersion"));
     };
@@ -371,18 +372,18 @@ class StepPlanner : StepCommands {
     // The objects of a subchart look the same, and the upgrade would remove all others.
     MigrationStep upgrade{
         .text =
-            "Upgrade the release. Kubernetes replaces the pods node by node, and stops if one "
-            "does not get ready. The command does nothing if NVIDIA's chart is only a part of "
-            "your own; then replace that part with ndp's chart and these values.",
+            "Upgrade the release. Kubernetes replaces the pods node by node, and stops if one does "
+            "not become ready. The command does nothing if NVIDIA's chart is only a part of your "
+            "own; then replace that part with ndp's chart and these values.",
         .command = fmt::format("{} get metadata {} | grep -xE 'CHART: ({}|ndp)' && ",
                                Tool("helm", name_space), release, kChartName)};
     for (const DaemonSet& mps : RunningMps()) {
-      upgrade.text += fmt::format(" The old MPS pods go first. {}", kMpsEnds);
+      upgrade.text += fmt::format(" The old MPS pods are deleted first. {}", kMpsEnds);
       upgrade.command += Delete(mps) + " --ignore-not-found && ";
     }
     upgrade.command += Helm("upgrade", release, name_space);
     plan_.steps.push_back(std::move(upgrade));
-    CheckNewPods("Wait for the new pods, and check that they offer GPUs.", release);
+    CheckNewPods("Wait for the new pods, and check that they advertise GPUs.", release);
     const std::string helm = Tool("helm", name_space);
     plan_.way_back.push_back(
         {.text = fmt::format("Find the last REVISION that has the chart {}.", kChartName),
@@ -451,7 +452,7 @@ class StepPlanner : StepCommands {
                          PruneAdvice(owner))});
     plan_.steps.push_back({.text = std::move(text)});
     CheckNewPods(
-        "When the change is applied, wait for the new pods, and check that they offer GPUs.",
+        "When the change is applied, wait for the new pods, and check that they advertise GPUs.",
         release);
   }
 
@@ -474,7 +475,7 @@ class StepPlanner : StepCommands {
   void Warn() {
     if (const auto count = old_.object().At("status").At("numberUnavailable").AsInt()) {
       plan_.notes.push_back(
-          fmt::format("{} of the old plugin's pods are not ready. If ndp's do not get ready on "
+          fmt::format("{} of the old plugin's pods are not ready. If ndp's do not become ready on "
                       "these nodes either, the steps wait for them.",
                       *count));
     }

@@ -95,8 +95,8 @@ class ValuesBuilder {
     LeftBehind();
     OtherMounts();
     plan_.notes.emplace_back(
-        "These defaults differ from NVIDIA's: a GPU that has recovered is offered again, the pod "
-        "has a status port, and a second container labels the node and sends events. "
+        "These defaults differ from NVIDIA's: a GPU that has recovered is advertised again, the "
+        "pod has a status port, and a second container labels the node and sends events. "
         "docs/reference/differences.md has the others.");
   }
 
@@ -298,7 +298,7 @@ class ValuesBuilder {
         "NVIDIA's versions 0.19.0 to 0.19.2 turn these on by default, and ndp does not: {}. {}",
         Join(open, ", "),
         on ? "Only some of your configurations may set them. Set them in the others too."
-           : "The image's name does not tell its version. If it is one of these, set them."));
+           : "The image's name does not show its version. If it is one of these, set them."));
   }
 
   void Directories() {
@@ -332,8 +332,8 @@ class ValuesBuilder {
     // Otherwise these pods would never be ready, and would stop each rollout.
     Set("failOnInitError", false);
     plan_.notes.push_back(fmt::format(
-        "The plugin runs on {} nodes, and only {} offer GPUs. With failOnInitError: false, ndp "
-        "waits for a driver on the others. docs/install.md says how to keep it to GPU nodes.",
+        "The plugin runs on {} nodes, and only {} advertise GPUs. With failOnInitError: false, ndp "
+        "waits for a driver on the others. docs/install.md says how to restrict it to GPU nodes.",
         pods, gpu_nodes));
   }
 
@@ -428,7 +428,7 @@ class ValuesBuilder {
           "root. Install two, with nvidiaDriverRoot {} and {}, and add the label "
           "nvidia.com/gpu.deploy.driver of their nodes to each nodeSelector. The patch of the "
           "ClusterPolicy removes the Operator's plugin from all nodes, but its step checks only "
-          "one release. So run the patch by itself, when both are ready and offer their GPUs.",
+          "one release. So run the patch by itself, when both are ready and advertise their GPUs.",
           FirstOf(in_container), FirstOf(on_host), directory, host));
     } else if (!container && !(installs_driver && host_is_known)) {
       plan_.problems.push_back(fmt::format(
@@ -445,8 +445,8 @@ class ValuesBuilder {
     for (const std::string& name : variables) {
       if (!name.starts_with("LD_")) continue;
       plan_.problems.push_back(fmt::format(
-          "The variable {} is left out, and the old plugin may find the driver by it. If so, set "
-          "nvidiaDriverRoot to the driver's directory on the node.",
+          "The environment variable {} is omitted, but the old plugin may use it to find the "
+          "driver. If so, set nvidiaDriverRoot to the driver's directory on the node.",
           name));
     }
     std::erase_if(variables, [](const std::string& name) {
@@ -456,7 +456,8 @@ class ValuesBuilder {
     });
     if (!variables.empty()) {
       plan_.notes.push_back(fmt::format(
-          "These variables are left out, as ndp does not read them: {}.", Join(variables, ", ")));
+          "These environment variables are omitted, because ndp does not read them: {}.",
+          Join(variables, ", ")));
     }
     std::vector<std::string> containers;
     for (const char* kind : {"initContainers", "containers"}) {
@@ -470,7 +471,7 @@ class ValuesBuilder {
     }
     if (!containers.empty()) {
       plan_.notes.push_back(
-          fmt::format("These containers of the old pod are left out: {}.", Join(containers, ", ")));
+          fmt::format("These containers of the old pod are omitted: {}.", Join(containers, ", ")));
     }
   }
 
@@ -581,15 +582,15 @@ void CopyPodDetails(DaemonSet old, const doc::Value& container, Migration& plan)
   const doc::Value& strategy = spec.At("updateStrategy");
   if (strategy.TextAt("type") == "OnDelete") {
     plan.notes.emplace_back(
-        "The update strategy OnDelete is left out, because the steps wait for a rollout. You can "
+        "The update strategy OnDelete is omitted, because the steps wait for a rollout. You can "
         "set updateStrategy.type afterwards.");
   }
   for (const char* key : {"maxUnavailable", "maxSurge"}) {
     const std::string at_once = strategy.At("rollingUpdate").TextAt(key);
     if (at_once.empty() || at_once == "0" || at_once == "1") continue;
     plan.notes.push_back(
-        fmt::format("The update strategy's {} of {} is left out, so that a pod that fails stops "
-                    "the rollout. You can set updateStrategy afterwards.",
+        fmt::format("The update strategy's {} of {} is omitted, so that a pod that fails stops the "
+                    "rollout. You can set updateStrategy afterwards.",
                     key, at_once));
   }
 }

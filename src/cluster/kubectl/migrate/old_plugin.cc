@@ -90,9 +90,10 @@ class OptionReader {
 
   void ReadVariables() {
     if (!container_.At("envFrom").items().empty()) {
-      unreadable_.push_back(fmt::format(
-          "The container {} takes variables from envFrom. Add those that it needs to the values.",
-          container_.TextAt("name")));
+      unreadable_.push_back(
+          fmt::format("The container {} takes environment variables from envFrom. Add those that "
+                      "it needs to the values.",
+                      container_.TextAt("name")));
     }
     std::map<std::string, const doc::Value*, std::less<>> given;  // the last one of a name counts
     for (const doc::Value& variable : container_.At("env").items())
@@ -295,15 +296,16 @@ Result<DaemonSet> FindOldPlugin(const std::vector<doc::Value>& daemon_sets,
   if (found.size() > 1) {
     return Error(
         Code::kInvalidArgument,
-        fmt::format("the cluster has several {}: {}. Move them one by one, "
-                    "with -n NAMESPACE --daemonset NAME",
+        fmt::format("the cluster has several {}: {}. Migrate them one by one, with -n NAMESPACE "
+                    "--daemonset NAME",
                     only_drivers ? "DRA drivers" : "device plugins", fmt::join(names, ", ")));
   }
   if (!ours.empty()) {
-    return Error(Code::kNotFound, fmt::format("nothing to move: {} is from ndp's chart already. If "
-                                              "this command has emptied your values file, see "
-                                              "docs/install.md#recover-the-file-from-the-cluster",
-                                              fmt::join(ours, ", ")));
+    return Error(
+        Code::kNotFound,
+        fmt::format("already migrated: {} is from ndp's chart. If this command has emptied your "
+                    "values file, see docs/install.md#recover-the-file-from-the-cluster",
+                    fmt::join(ours, ", ")));
   }
   const std::string advice =
       not_chosen.empty()

@@ -97,7 +97,7 @@ class Mover {
     }
     for (auto name = names.begin(); name != names.end(); ++name) {
       const Status moved = blocked.contains(*name)
-                               ? Error(Code::kUnavailable, "not moved; see what is in the way")
+                               ? Error(Code::kUnavailable, "not moved; see what prevents the move")
                                : Move(*name);
       if (moved.ok()) continue;
       const std::vector<std::string> rest(name + 1, names.end());
@@ -356,7 +356,7 @@ class Mover {
   Status GiveUp(const std::string& name, std::string why, const doc::Value& undo) {
     if (!undo.is_null() && Patch(name, undo).ok()) {
       unfinished_ = false;
-      why += ". The move was taken back";
+      why += ". The move was rolled back";
     }
     return Error(Code::kUnavailable, Printable(why));
   }
@@ -389,7 +389,7 @@ class Mover {
     return fmt::format(
         ". The node {}. The same command finishes the move, and `kubectl ndp move {} --to {}` "
         "undoes it",
-        cordoned_ ? "is still cordoned" : "may offer no GPUs", name,
+        cordoned_ ? "is still cordoned" : "may advertise no GPUs", name,
         options_.to == kDraApiName ? kDevicePluginApiName : kDraApiName);
   }
 

@@ -87,7 +87,7 @@ void CheckVersion(std::string_view part, const std::string& version,
                   std::vector<std::string>& obstacles) {
   if (report::ServesPlainPods(version)) return;
   obstacles.push_back(
-      fmt::format("the {} is {}, and pods that ask for nvidia.com/gpu need 1.36 with DRA. Next "
+      fmt::format("the {} is {}, and pods that request nvidia.com/gpu need 1.36 with DRA. Next "
                   "step: upgrade it",
                   part, version.empty() ? "of an unknown version" : version));
 }
@@ -236,7 +236,7 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
                  check.obstacles);
     if (around.gate_is_off) {
       check.obstacles.emplace_back(
-          "pods that ask for nvidia.com/gpu need the kubelet's feature gate DRAExtendedResource. "
+          "pods that request nvidia.com/gpu need the kubelet's feature gate DRAExtendedResource. "
           "Next step: turn it on");
     }
   }
@@ -260,16 +260,16 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
     check.losses.emplace_back("claims: a new pod that has one gets no GPU here");
     if (const auto stuck = StuckPods(facts, around.now); !stuck.empty()) {
       check.warnings.push_back(
-          "the move would wait, and the node offer no GPUs, until these pods start or are "
-          "deleted: " +
+          "the move would wait, and the node would advertise no GPUs, until these pods start or "
+          "are deleted: " +
           FirstOf(stuck));
     }
     if (pods.by_dra_name.empty()) return check;
-    check.warnings.push_back(fmt::format(
-        "Kubernetes counts the GPUs of these pods twice until they end: {}. As many free GPUs "
-        "stay unused. And if the kubelet restarts while the plugin is away, it can end newer GPU "
-        "pods",
-        FirstOf(pods.by_dra_name)));
+    check.warnings.push_back(
+        fmt::format("Kubernetes counts the GPUs of these pods twice until they terminate: {}. As "
+                    "many free GPUs remain unused. And if the kubelet restarts while the plugin is "
+                    "down, the kubelet can terminate newer GPU pods",
+                    FirstOf(pods.by_dra_name)));
     return check;
   }
   check.obstacles.insert(check.obstacles.end(), change.obstacles.begin(), change.obstacles.end());
@@ -277,12 +277,13 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
   AddLosses(node, around, check.losses);
   check.losses.insert(check.losses.end(), change.limits.begin(), change.limits.end());
   if (!pods.by_plugin.empty()) {
-    check.warnings.push_back("these pods would not come back after a reboot of the node: " +
+    check.warnings.push_back("these pods would not restart after a reboot of the node: " +
                              FirstOf(pods.by_plugin));
   }
   if (!pods.by_plugin_for_init.empty()) {
     check.warnings.push_back(
-        "a restart of the kubelet would end these pods, because an init container had a GPU: " +
+        "a restart of the kubelet would terminate these pods, because an init container had a "
+        "GPU: " +
         FirstOf(pods.by_plugin_for_init));
   }
   WarnOfNeighbours(facts, around, check.warnings);

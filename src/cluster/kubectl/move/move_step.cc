@@ -139,7 +139,7 @@ class Step {
     }
     // A nominated pod may wait long for its volumes or victims, so that comes before the cordon.
     if (const auto pods = PodsOnTheirWay(/*also_bound=*/now_.cordoned); !pods.empty()) {
-      return Wait("for pods that are on their way: " + FirstOf(pods), undo);
+      return Wait("for pods that are about to start: " + FirstOf(pods), undo);
     }
     if (!now_.cordoned) return Patch("cordoning", moving.Cordoned());
     return Patch("closing the device plugin", moving.Labelled(kDraApiName));
@@ -162,7 +162,7 @@ class Step {
   MoveAction LeaveDra(bool takes_claims) const {
     if (takes_claims) {
       const doc::Value undo = PatchTo(now_.Labelled(kDraApiName).Ended());
-      if (facts_.has_slices) return Wait("for the node's ResourceSlices to go", undo);
+      if (facts_.has_slices) return Wait("for the node's ResourceSlices to be deleted", undo);
       if (!facts_.settled) {
         return {Kind::kSettle, "waiting for the scheduler to see that the slices are gone"};
       }
@@ -186,11 +186,12 @@ class Step {
       }
     }
     if (pods.empty()) return {};
-    return {Kind::kDone,
-            pods.size() == 1
-                ? "1 pod keeps its GPUs until it ends; `kubectl ndp` names it"
-                : fmt::format("{} pods keep their GPUs until they end; `kubectl ndp` names them",
-                              pods.size())};
+    return {
+        Kind::kDone,
+        pods.size() == 1
+            ? "1 pod keeps its GPUs until it terminates; `kubectl ndp` names it"
+            : fmt::format("{} pods keep their GPUs until they terminate; `kubectl ndp` names them",
+                          pods.size())};
   }
 
   // The kubelet gives a pod its start time when it has admitted it.
@@ -227,7 +228,8 @@ class Step {
 
   MoveAction AwaitPlugin(const doc::Value& undo = {}) const {
     const std::string& error = facts_.plugin.error;
-    return Wait("for the plugin: " + (error.empty() ? "it cannot change its API" : error), undo);
+    return Wait("for the plugin: " + (error.empty() ? "the node cannot change its API" : error),
+                undo);
   }
   MoveAction AwaitGate() const {
     const report::ConditionReport* const why = Report().FindCondition(Reason::kApiChanging);

@@ -149,11 +149,11 @@ TEST(MoveStepTest, TheDevicePluginStaysOpenForPodsOnTheirWay) {
                      GpuPod("bound", "phase: Pending"), GpuPod("rejected", "phase: Failed"),
                      GpuPod("admitted", "phase: Pending, startTime: now")};
   EXPECT_THAT(node.Run(kDraApiName), IsEmpty());
-  EXPECT_EQ(node.Next(kDraApiName).text, "waiting for pods that are on their way: ml/nominated");
+  EXPECT_EQ(node.Next(kDraApiName).text, "waiting for pods that are about to start: ml/nominated");
   node.facts.pods.erase(node.facts.pods.begin());
   EXPECT_THAT(node.Run(kDraApiName), ElementsAre("cordoning"));
   const MoveAction wait = node.Next(kDraApiName);
-  EXPECT_EQ(wait.text, "waiting for pods that are on their way: ml/bound");
+  EXPECT_EQ(wait.text, "waiting for pods that are about to start: ml/bound");
   Merge(wait.patch, node.facts.node);
   EXPECT_FALSE(node.cordoned() || IsMoving(node.facts.node) || !node.label().empty());
 }
@@ -287,7 +287,8 @@ TEST_F(MoveCheckTest, WarnsOfThePodsThatCouldBeEnded) {
   EXPECT_THAT(Check().warnings, ElementsAre(testing::EndsWith("node: ml/init, ml/sidecar"),
                                             testing::EndsWith("had a GPU: ml/init")));
   Merge(Object("{metadata: {labels: {nvidia.com/ndp.api: dra}}}"), node_.facts.node);
-  EXPECT_THAT(Check(kDevicePluginApiName).warnings, ElementsAre(HasSubstr("they end: ml/by-dra.")));
+  EXPECT_THAT(Check(kDevicePluginApiName).warnings,
+              ElementsAre(HasSubstr("they terminate: ml/by-dra.")));
 }
 
 }  // namespace

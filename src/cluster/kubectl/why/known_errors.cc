@@ -52,7 +52,7 @@ std::string StepBesideLostGpu(const PodFacts& facts) {
 std::string NextStepWithoutRuntime(const PodFacts& facts) {
   const std::string name = facts.pod.At("spec").TextAt("runtimeClassName");
   if (!name.starts_with("nvidia"))
-    return "install that runtime on the node, or keep the pod to nodes that have it";
+    return "install that runtime on the node, or restrict the pod to nodes that have it";
   if (IsOfPlugin(facts.pod)) {
     return "remove runtimeClassName from ndp's values, and any securityContext, and set "
            "deviceListStrategy=auto, which makes the plugin privileged; or install "
@@ -106,7 +106,7 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kRuntime,
      .pattern = "unsatisfied condition: cuda",
      .error = "its image needs a newer CUDA than the node's driver has",
-     .next_step = "update the driver, or take an image with an older CUDA",
+     .next_step = "update the driver, or use an image with an older CUDA",
      .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
     {.source = ErrorSource::kRuntime,
      .pattern = "unresolvable cdi devices management.nvidia.com",
@@ -174,7 +174,7 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kRuntime,
      .pattern = "nvidia-container-cli&requirement error",
      .error = "NVIDIA's container toolkit refuses its image",
-     .next_step = "take an image whose NVIDIA_REQUIRE_ variables this GPU and driver meet",
+     .next_step = "use an image whose NVIDIA_REQUIRE_ variables this GPU and driver meet",
      .section = "other-errors-of-nvidia-container-cli"},
     {.source = ErrorSource::kRuntime,
      .pattern = "nvidia-container-cli",
@@ -209,7 +209,7 @@ constexpr KnownError kKnownErrors[] = {
                 "insufficient|driver on your system is too old",
      .error = "its program reports CUDA error 35",
      .likely_cause = "its image needs a newer driver than the node has",
-     .next_step = "update the driver, or take an image with an older CUDA. With a data centre GPU, "
+     .next_step = "update the driver, or use an image with an older CUDA. With a data centre GPU, "
                   "NVIDIA's toolkit lets an image use its own newer libcuda, except with MPS",
      .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
     {.source = ErrorSource::kProgram,
@@ -227,9 +227,9 @@ constexpr KnownError kKnownErrors[] = {
      .error = "its program reports CUDA error 804",
      .likely_cause = "a GeForce gets a libcuda that is newer than the kernel module, from the "
                      "image or from an update of the node's driver",
-     .next_step = "if the node's driver was updated, reboot the node. Otherwise take directories "
-                  "named compat out of its LD_LIBRARY_PATH. If NVIDIA's runtime serves the pod, "
-                  "set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver",
+     .next_step = "if the node's driver was updated, reboot the node. Otherwise remove directories "
+                  "named compat from the pod's LD_LIBRARY_PATH. If NVIDIA's runtime serves the "
+                  "pod, set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver",
      .section = "cuda-error-804-forward-compatibility-was-attempted"},
     {.source = ErrorSource::kProgram,
      .pattern = "cuda|cuinit&error 802|failure 802|devicecount returned 802|system not yet "

@@ -21,7 +21,7 @@ Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view) {
   } else if (facts.node_is_gone || (facts.node && !facts.node->ready)) {
     answer.text += facts.node_is_gone ? ", which does not exist" : ", which is not ready";
     answer.next_step =
-        "bring the node's kubelet back. Only if the machine is off: `kubectl delete pod --force " +
+        "restore the node's kubelet. Only if the machine is off: `kubectl delete pod --force " +
         pod + "`";
   } else if (has_claims && facts.plugin.absent) {
     answer.text += ", and cannot terminate until ndp there has released its claims";
@@ -36,8 +36,8 @@ Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view) {
         "node";
   } else {
     answer.next_step = fmt::format(
-        "wait for the end of its grace period. If it stays, see `kubectl describe pod {}` and "
-        "`kubectl ndp node {} status`",
+        "wait until its grace period is over. If the pod remains, see `kubectl describe pod {}` "
+        "and `kubectl ndp node {} status`",
         pod, node);
   }
   return answer;

@@ -42,7 +42,7 @@ void ExplainReboot(const PodFacts& facts, Answer& answer) {
       plugin->settings.At("driver-root").TextAt("value") != "/") {
     answer.next_step +=
         ". The GPU Operator's driver starts after the kubelet, so only an owner such as a Job or a "
-        "Deployment brings GPU pods back after a reboot";
+        "Deployment recreates GPU pods after a reboot";
     return;
   }
   answer.next_step +=

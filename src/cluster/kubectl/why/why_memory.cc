@@ -157,8 +157,7 @@ std::string NodesText(const std::set<std::string>& nodes) {
 Answer CannotEnforce(const Ask& ask, std::string_view what, const std::set<std::string>& nodes) {
   return {
       .text = fmt::format("{}, and only nodes that cannot enforce an amount {}", ask.Text(), what),
-      .details = {fmt::format("The class {} leaves them out: {}", ask.class_name,
-                              NodesText(nodes))},
+      .details = {fmt::format("The class {} excludes them: {}", ask.class_name, NodesText(nodes))},
       .next_step =
           "`kubectl ndp node NODE status` says what a node lacks. To use them without a limit, "
           "set the chart's value dra.unenforcedShares=true"};
@@ -281,7 +280,7 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
   }
   if (usable == 0) {
     return {.text = "each node with enough free GPU memory is not ready or cordoned",
-            .next_step = "bring such a node back, or add one; `kubectl ndp` lists them",
+            .next_step = "repair or uncordon such a node, or add one; `kubectl ndp` lists them",
             .kind = Answer::Kind::kShortage};
   }
   return refused ? MayNotRunThere(usable, "GPU memory") : Answer();

@@ -112,7 +112,7 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
                               cordoned == 0 ? "not ready"
                               : dead == 0   ? "cordoned"
                                             : "not ready or cordoned");
-    answer.next_step = "bring such a node back, or add one; `kubectl ndp` lists them";
+    answer.next_step = "repair or uncordon such a node, or add one; `kubectl ndp` lists them";
     return answer;
   }
   if (enough == 0) {
@@ -293,8 +293,8 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   }
   const std::string nominated = facts.pod.At("status").TextAt("nominatedNodeName");
   if (!nominated.empty()) {
-    answer.text =
-        fmt::format("the scheduler has chosen node {}, and waits until it can go there", nominated);
+    answer.text = fmt::format(
+        "the scheduler has chosen node {}, and waits until the pod can run there", nominated);
     answer.next_step = "wait; pods of a lower priority may have to terminate first";
     answer.kind = Answer::Kind::kOther;
   } else if (answer.text.empty() && message.empty()) {
