@@ -184,7 +184,7 @@ def test_nvidias_runtime_needs_no_more_privileges(values):
         ({"runtimeClassName": "crun"}, "are privileged and mount the host's root filesystem"),
         ({"nvidiaDriverRoot": "/"}, "are privileged"),
         ({"runtimeClassName": "nvidia", "config": {"map": {"a": ONE_STRATEGY % "cdi-cri"}}},
-     "mount the host's root filesystem"),
+         "mount the host's root filesystem"),
     ],
 )
 def test_more_privileges_are_a_warning(values, more):
