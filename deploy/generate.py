@@ -32,6 +32,11 @@ MANIFEST_HEAD = """\
 # `make chart` writes this file from deploy/chart. See docs/install.md.
 """
 
+POLICY_WARNING = """\
+# Do not use Kustomize's namePrefix or nameSuffix: they disable the admission policies in this file.
+# The policies recognise the agent by the name of its service account, and a renamed agent could change every node.
+"""
+
 # The oldest Kubernetes for each file. From 1.30 on, admission policies limit the agent, and it may label its node.
 MANIFESTS = {"ndp.yaml": "1.25", "ndp-1.30.yaml": "1.30"}
 
@@ -92,7 +97,10 @@ def plain_manifests(helm: str, name: str, version: str) -> str:
                "--kube-version", version]
     manifests = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     of_helm = r"^\n|^(# Source:|# WARNING| +helm.sh/chart:| +app.kubernetes.io/managed-by:) .*\n"
-    return MANIFEST_HEAD.format(name=name, version=version) + re.sub(of_helm, "", manifests, flags=re.MULTILINE)
+    head = MANIFEST_HEAD.format(name=name, version=version)
+    if "kind: ValidatingAdmissionPolicy" in manifests:
+        head += POLICY_WARNING
+    return head + re.sub(of_helm, "", manifests, flags=re.MULTILINE)
 
 
 def chart_with_version() -> str:

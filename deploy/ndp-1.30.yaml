@@ -1,5 +1,7 @@
 # ndp without Helm, for Kubernetes 1.30 or later: kubectl apply -f deploy/ndp-1.30.yaml
 # `make chart` writes this file from deploy/chart. See docs/install.md.
+# Do not use Kustomize's namePrefix or nameSuffix: they disable the admission policies in this file.
+# The policies recognise the agent by the name of its service account, and a renamed agent could change every node.
 ---
 # Its token is mounted only into the container `agent`. The privileged one does not use the API server.
 apiVersion: v1

@@ -80,6 +80,11 @@ def test_generated_files_are_up_to_date(tmp_path):
         assert filecmp.cmp(ROOT / "deploy" / name, tmp_path / name, shallow=False), f"{name}: run make chart"
 
 
+def test_the_manifest_with_policies_warns_of_renaming():
+    head = (ROOT / "deploy/ndp-1.30.yaml").read_text().partition("\n---\n")[0]
+    assert "namePrefix or nameSuffix" in head
+
+
 def test_version_is_that_of_the_program():
     version = re.search(r"project\(ndp VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
