@@ -62,9 +62,9 @@ def test_ndp_in_the_operator_and_then_beside_it(cluster, admin):
     assert {gpu["uuid"] for gpu in cluster.gpus()} <= {device["name"] for device in specification["devices"]}
     assert "already migrated" in admin.run("kubectl ndp migrate", ok=False)
 
-    admin.run(recipe("migrate.md", "helm uninstall"))
+    admin.run(recipe("reference/migration.md", "helm uninstall"))
     assert not cluster.plugin_pods(OURS)
-    admin.run(recipe("migrate.md", "kubectl patch"))
+    admin.run(recipe("reference/migration.md", "kubectl patch"))
     spec = cluster.api("GET", f"{POLICIES}/cluster-policy")["spec"]
     assert spec["devicePlugin"]["enabled"] is True and spec["gfd"]["enabled"] is True
 
@@ -91,7 +91,8 @@ def test_mps_moves_from_an_older_operator_and_does_not_block_it(cluster, admin):
 def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster, admin):
     plugin = f"nvdp-{OURS}"
     (admin.folder / "ndp-values.yaml").write_text(json.dumps({"config": {"map": CHART_CONFIGS, "default": "whole"}}))
-    (admin.folder / "image.yaml").write_text(recipe("install.md", "tag: ").replace("REGISTRY", "localhost"))
+    image_values = recipe("reference/install.md", "tag: ").replace("REGISTRY", "localhost")
+    (admin.folder / "image.yaml").write_text(image_values)
     cluster.label_node({CHOICE: "slices"})
     # The driver is not installed in the node's /.
     admin.run(f"helm install nvdp {chart_like_nvidias(admin.folder / 'old')} -n NAMESPACE -f ndp-values.yaml "
@@ -99,7 +100,7 @@ def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster,
     cluster.rolled_out(plugin, gpus=32)
     pod = cluster.pod("runs", {GPU: 1}).running()
     with cluster.untouched(pod):
-        for commands in [recipe("migrate.md", "helm upgrade"), recipe("migrate.md", "helm rollback")]:
+        for commands in [recipe("reference/migration.md", each) for each in ("helm upgrade", "helm rollback")]:
             admin.run(commands)
             cluster.rolled_out(plugin, gpus=32)
         steps = admin.plan()
@@ -143,7 +144,7 @@ def test_from_the_plain_manifest_to_the_chart_and_back_and_to_our_manifest(clust
         assert cluster.names(DAEMONSETS) == {OURS}
         second = cluster.pod("second", {GPU: 2}).running()
         with cluster.untouched(second):
-            admin.run(recipe("migrate.md", "helm uninstall"))
+            admin.run(recipe("reference/migration.md", "helm uninstall"))
             assert not cluster.plugin_pods(OURS)
             apply_manifest(admin)
             third = cluster.pod("third", {GPU: 2}).running()

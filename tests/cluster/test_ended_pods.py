@@ -1,4 +1,4 @@
-"""The step that frees the GPUs of ended pods if the plugin cannot ask the kubelet, as docs/install.md prints it."""
+"""The step that frees the GPUs of ended pods if the plugin cannot ask the kubelet, as the manual prints it."""
 
 import re
 import subprocess
@@ -12,7 +12,7 @@ SHARING = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2
 
 
 def test_a_pod_without_gpus_frees_those_of_ended_pods_only(cluster):
-    page = (ROOT / "docs/install.md").read_text()
+    page = (ROOT / "docs/reference/install.md").read_text()
     (recipe,) = re.findall(r"```sh\n(kubectl run forget-ended-pods.*?)```", page, re.S)
     script = recipe.replace("REGISTRY", "localhost").replace("NODE", cluster.name)
     env = {"PATH": f"{kubectl().parent}:/usr/bin:/bin", "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}

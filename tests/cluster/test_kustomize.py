@@ -16,7 +16,7 @@ from support.sim.node import eventually
 
 def test_the_policies_follow_the_service_account(cluster, tmp_path):
     shutil.copy(ROOT / "deploy/ndp-1.30.yaml", tmp_path)
-    (printed,) = [each for each in blocks("docs/install.md") if each.startswith("# kustomization.yaml")]
+    (printed,) = [each for each in blocks("docs/reference/install.md") if each.startswith("# kustomization.yaml")]
     (tmp_path / "kustomization.yaml").write_text(printed.replace("NAMESPACE", "moved"))
     build = ["kustomize", "build"] if shutil.which("kustomize") else [kubectl(), "kustomize"]
     built = subprocess.check_output([*build, tmp_path], text=True)

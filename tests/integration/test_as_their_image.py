@@ -105,7 +105,7 @@ def test_variables_that_nvidias_plugin_ignores_cost_no_gpu(node, containers):
 
 
 def test_the_plain_manifest_with_what_the_docs_add(node, containers):
-    section = (DOCS / "install.md").read_text().split("### With NVIDIA's plain manifest")[1].split("###")[0]
+    section = (DOCS / "reference/install.md").read_text().split("### With NVIDIA's plain manifest")[1].split("###")[0]
     env = {"LISTEN_ADDRESS": "/status.sock"} | dict(re.findall(r"`(\w+)=(\w+)`", section))
     mounts = containers.plugin_mounts(DEPLOYMENTS["manifest"])
     node.start_kubelet()

@@ -53,7 +53,7 @@ def node_reader(account):
 
 
 class Operator:
-    """Does what the GPU Operator would, with the values of docs/install.md and a ConfigMap."""
+    """Does what the GPU Operator would, with the values of docs/reference/install.md and a ConfigMap."""
 
     def __init__(self, admin, node_labels):
         cluster = self.cluster = admin.cluster
@@ -70,7 +70,8 @@ class Operator:
         TOOLKIT_READY.touch()
         ready.write_text(f"NVIDIA_DRIVER_ROOT={driver}\nNVIDIA_DEV_ROOT={driver}\nDRIVER_ROOT_CTR_PATH=/driver-root\n")
 
-        spec = yaml.safe_load(recipe("install.md", "repository: REGISTRY").replace("REGISTRY", "localhost"))
+        printed = recipe("reference/install.md", "repository: REGISTRY")
+        spec = yaml.safe_load(printed.replace("REGISTRY", "localhost"))
         spec["devicePlugin"] |= {"config": {"name": "mine", "default": "whole"},
                                  "mps": {"root": str(cluster.dir / "operators-mps")}}
         spec |= {"hostPaths": {"driverInstallDir": str(driver)}, "toolkit": {"installDir": str(admin.folder)}}

@@ -1,6 +1,6 @@
 """Kinds of nodes, imitated by the files that ndp reads and a stand-in for the runtime. None of these systems is run.
 
-Each kind names the source of its layout. Its name is that of a row in docs/install.md.
+Each kind names the source of its layout. Its name is that of a row in docs/reference/install.md.
 """
 
 from __future__ import annotations
