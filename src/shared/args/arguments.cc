@@ -22,9 +22,19 @@ using config::Kind;
 constexpr std::size_t kHelpWidth = 76;  // the man page indents it by four
 constexpr std::size_t kHelpColumn = 24;
 
+// Newer releases of CLI11 reflow these texts, which would merge the columns of the examples.
+void KeepLayout([[maybe_unused]] auto& formatter) {
+  if constexpr (requires { formatter.enable_footer_formatting(false); }) {
+    formatter.enable_footer_formatting(false);
+    formatter.enable_description_formatting(false);
+  }
+}
+
 // CLI11's own help does not break long lines.
 class HelpFormatter : public CLI::Formatter {
  public:
+  HelpFormatter() { KeepLayout(*this); }
+
   std::string make_description(const CLI::App* app) const override {
     return Wrap(app->get_description(), 0, kHelpWidth);
   }
