@@ -280,3 +280,31 @@ def test_the_reports_of_released_versions_are_read(fleet, file):
     fleet.add_plugin("n1", **report)
     row = fleet.nodes()["n1"]
     assert row["broken"] == 1 and any(each["message"] in row["why"] for each in report["conditions"])
+
+
+def why_with(node, fleet, *conditions):
+    """Each condition replaces fields of one that a real plugin has reported for the pod's GPU."""
+    scene = Scene(node, fleet, "device-plugin")
+    healthy = scene.plugin.status()
+    node.await_events()
+    node.xid(0, 48)
+    scene.publish("Xid48")
+    (fault,) = scene.plugin.conditions(reason="Xid48")
+    reported = [{key: value for key, value in (fault | each).items() if value is not None} for each in conditions]
+    fleet.add_plugin("n1", **healthy | {"conditions": reported})
+    fleet.api.objects["/api/v1/namespaces/default/pods/server"]["status"]["containerStatuses"] = []
+    return flat(fleet.run("why", scene.pod))
+
+
+def test_a_warning_about_the_pods_gpu_comes_before_one_about_the_node(node, fleet):
+    warning = {"blocks": False, "remedy": "none", "pods": []}
+    said = why_with(node, fleet,
+                    warning | {"reason": "ConfigWarning", "gpu": None, "index": None, "nextStep": "correct it"},
+                    warning | {"reason": "ResetFailed", "nextStep": "reboot"})
+    assert "its GPU has a warning" in said and said.endswith("Next step: reboot")
+    assert "correct it" in said
+
+
+def test_a_gpu_that_awaits_its_probe_is_not_called_fine(node, fleet):
+    said = why_with(node, fleet, {"reason": "DriverUnavailable", "cause": "transition", "remedy": "wait"})
+    assert "the health of its GPU is unknown" in said and "nothing is wrong" not in said

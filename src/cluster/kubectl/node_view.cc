@@ -146,8 +146,10 @@ NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
     if (condition.evict_at && (!view.evict_at || condition.evict_at < view.evict_at))
       view.evict_at = condition.evict_at;
   }
-  std::ranges::stable_sort(view.findings, {}, [](const NodeFinding& each) {
-    return std::tuple(each.impact, !each.harms_pods, each.remedy == Remedy::kWait,
+  std::ranges::stable_sort(view.findings, {}, [pod](const NodeFinding& each) {
+    // For a pod, a warning about its GPU matters more than one about the node.
+    const bool is_general = pod != nullptr && each.impact == Impact::kWarning && each.is_of_node;
+    return std::tuple(each.impact, is_general, !each.harms_pods, each.remedy == Remedy::kWait,
                       -static_cast<int>(each.remedy));
   });
   if (pod != nullptr) return view;

@@ -135,7 +135,9 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& vie
 Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
   const NodeFinding& worst = view.findings.front();
   std::string state = fmt::format("but its GPU is {}", NameOf(worst.impact));
-  if (worst.waits()) {
+  if (worst.waits() && worst.reason == Reason::kDriverUnavailable) {
+    state = "but the health of its GPU is unknown until ndp has probed the GPU";
+  } else if (worst.waits()) {
     state = "and nothing is wrong with its GPU, but a change is waiting";
     if (IsAmong(facts.pod, worst.awaited_pods)) state += " for this pod to terminate";
   } else if (worst.impact == Impact::kBroken) {
