@@ -82,7 +82,7 @@ void CheckConfiguration(Examination& exam) {
     return;
   }
   for (const std::string& warning : warnings) {
-    exam.Add(Level::kWarning, what, warning, "correct the file, or remove it if it is not needed");
+    exam.Add(Level::kWarning, what, warning, "correct or remove the setting");
   }
   if (!warnings.empty() || from_pod) return;
   if (file.empty() && !exam.status) {
