@@ -192,6 +192,17 @@ def test_the_step_for_pods_that_may_have_terminated_stays(fleet):
         assert "start any pod" in said and WAIT[0] in said
 
 
+@pytest.mark.parametrize(("min_age", "first"), [("0s", "delete the pod"), ("10m", "if the workload caused the fault")])
+def test_why_separates_the_step_for_the_pod_from_the_repair(node, fleet, min_age, first):
+    scene = Scene(node, fleet, "dra", dra={"evict": True, "evictMinAge": min_age})
+    node.sim("set --recovery-action 1")
+    scene.publish("RecoveryAction")
+    steps = flat(fleet.run("why", scene.pod)).rpartition("Next step: ")[2]
+    step, _, repair = steps.partition(" To repair this GPU: ")
+    assert step.startswith(first) and step.endswith(scene.delete)
+    assert repair.startswith("delete its pods, then reset the GPU: kubectl ndp node n1 reset GPU-")
+
+
 def test_why_shows_the_conditions_and_the_deadline_of_its_own_gpu(fleet):
     fleet.add_node("n1")
     fleet.add_pod("ml/p", "n1", containerStatuses=[{"name": "c", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}])

@@ -32,6 +32,14 @@ bool OnlyKeepsNewPodsOff(const PodFacts& facts, const NodeView& view) {
   return withholds && (names_pod || !node.harms_pods());
 }
 
+// Whether dra.evictMinAge exempts the pod from eviction.
+bool HasYoungClaim(const PodFacts& facts) {
+  const auto exempts_it = [&facts](const report::ConditionReport& each) {
+    return IsAmong(facts.pod, each.young_pods);
+  };
+  return facts.plugin.report && std::ranges::any_of(facts.plugin.report->conditions, exempts_it);
+}
+
 std::string HowToGetAnotherGpu(const PodFacts& facts) {
   for (const PodClaim& claim : facts.claims) {
     if (claim.object.At("status").At("reservedFor").items().size() < 2) continue;
@@ -91,7 +99,11 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view) {
     answer.next_step = "`kubectl ndp` says what the GPU needs. If the pod does not work, " + leave;
   } else if (view.findings.front().remedy > Remedy::kWait) {
     const char* unless = view.evict_at ? "if the pod still works, let it finish. Otherwise " : "";
-    answer.next_step = fmt::format("{}{}; then repair this GPU: {}", unless, leave, step);
+    if (!view.evict_at && HasYoungClaim(facts)) {
+      unless = "if the workload caused the fault, fix or suspend it first. Then ";
+    }
+    // The node's step is complete in itself: it covers all pods of the GPU.
+    answer.next_step = fmt::format("{}{}. To repair this GPU: {}", unless, leave, step);
   } else {
     answer.next_step = fmt::format("{}. If the pod does not work, {}", step, leave);
   }
@@ -162,10 +174,7 @@ void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
   const Condition* unknown = facts.plugin.report->FindCondition(Reason::kPodsUnknown);
   if (unknown != nullptr && std::ranges::any_of(view.findings, &NodeFinding::waits))
     lines.push_back("The step of PodsUnknown: " + unknown->next_step);
-  const auto exempts_it = [&facts](const report::ConditionReport& each) {
-    return IsAmong(facts.pod, each.young_pods);
-  };
-  if (std::ranges::any_of(facts.plugin.report->conditions, exempts_it)) {
+  if (HasYoungClaim(facts)) {
     lines.emplace_back(
         "The pod is not evicted: its claim was younger than dra.evictMinAge at the fault, so the "
         "pod may have caused the fault; see docs/evict.md#workloads-that-cause-gpu-faults");
