@@ -249,8 +249,9 @@ def test_a_file_of_a_later_release_is_left_alone(upgraded, name):
     assert file.read_text() == '{"version": 2}'
 
 
-def test_a_pause_of_monitors_that_an_earlier_agent_has_left_ends(agent):
-    agent.api.put(NODE, labels=json.loads((RELEASED / "290b952/labels-of-a-pause.json").read_text()))
+@pytest.mark.parametrize("release", ["290b952", "3868944", "fdfa626"])
+def test_a_pause_of_monitors_that_an_earlier_agent_has_left_ends(agent, release):
+    agent.api.put(NODE, labels=json.loads((RELEASED / release / "labels-of-a-pause.json").read_text()))
     agent.start("--pause-monitors")
     eventually(lambda: labels(agent.api) == {"nvidia.com/gpu.deploy.dcgm-exporter": "true"}, "the pause has ended")
 
