@@ -83,9 +83,9 @@ def test_the_flags_of_kubectl_are_passed_on(fleet):
 
 @only_alone
 def test_it_says_what_needs_kubectl(fleet):
-    assert fleet.run("--token=secret", status=1) == "kubectl ndp: --token needs kubectl in PATH\n"
+    assert fleet.run("--token=secret", status=1) == "kubectl ndp: --token needs kubectl or oc in PATH\n"
     fleet.use_tls({"token": "t", "as": "eve"})
-    assert "or put kubectl in PATH" in fleet.run(status=1)
+    assert "or put kubectl or oc in PATH" in fleet.run(status=1)
     assert not fleet.seen
 
 

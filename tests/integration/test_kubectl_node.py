@@ -79,7 +79,7 @@ def test_it_runs_oc_or_the_program_in_kubectl_path(fleet, name):
 def test_it_needs_kubectl(fleet):
     (fleet.folder / "bin/kubectl").unlink()
     fleet.env["PATH"] = str(fleet.folder / "bin")
-    assert "needs kubectl in PATH" in fleet.run("node", "n1", "status", status=1)
+    assert "needs kubectl or oc in PATH" in fleet.run("node", "n1", "status", status=1)
 
 
 def test_advice_has_this_form(fleet):

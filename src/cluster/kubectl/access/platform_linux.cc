@@ -74,7 +74,7 @@ Result<std::unique_ptr<ProxySocket>> NewProxySocket() {
 Result<std::unique_ptr<Transport>> ConnectWithoutKubectl(const kube::KubeconfigChoice& kubeconfig) {
   auto client = OpenBuiltInClient(kubeconfig);
   if (client.ok() || client.error().code() != Code::kUnsupported) return client;
-  return Error(Code::kUnsupported, client.error().message() + ", or put kubectl in PATH");
+  return Error(Code::kUnsupported, client.error().message() + ", or put kubectl or oc in PATH");
 }
 
 }  // namespace ndp::kubectl::platform

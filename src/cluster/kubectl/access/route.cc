@@ -59,7 +59,7 @@ Status ApiRoute::Open(const RouteChoice& choice) {
   const bool has_kubectl = proxy.error().code() != Code::kNotFound;
   if (!choice.flags.given.empty()) {
     if (has_kubectl) return proxy;
-    return Error(Code::kNotFound, fmt::format("{} needs kubectl in PATH",
+    return Error(Code::kNotFound, fmt::format("{} needs kubectl or oc in PATH",
                                               Split(choice.flags.given.front(), '=').front()));
   }
   Status direct = ConnectDirectly(files, choice.context);
@@ -120,7 +120,7 @@ Error ApiRoute::ExecKubectl(std::vector<std::string> args) {
   transport_.reset();
   args.insert(args.begin(), flags_.given.begin(), flags_.given.end());
   const int error = ExecProgram(program_, std::move(args));
-  if (error == ENOENT) return {Code::kNotFound, "this command needs kubectl in PATH"};
+  if (error == ENOENT) return {Code::kNotFound, "this command needs kubectl or oc in PATH"};
   return ErrnoError(error, "start " + program_);
 }
 
