@@ -26,6 +26,14 @@ def add_event(fleet, reason, message):
                   lastTimestamp="2026-12-01T09:12:40Z")
 
 
+def add_unschedulable(fleet, name, spec):
+    terms = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "values": ["n1"]}]}]}
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/{name}", spec=spec | {
+        "nodeName": "", "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
+    }, status={"phase": "Pending",
+               "conditions": [{"type": "PodScheduled", "status": "False", "message": "Too many pods"}]})
+
+
 @pytest.fixture
 def plugin(fleet):
     """The spec of a pod that serves."""
@@ -77,12 +85,25 @@ def test_a_pod_that_is_refused_or_not_scheduled(fleet):
     add_event(fleet, "FailedCreate", "unable to validate against any security context constraint")
     for command in OBSERVE, CHECK:
         assert "security context constraint" in said(fleet, command, status=1)
-    terms = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "values": ["n1"]}]}]}
-    fleet.api.put(f"{GPU_NAMESPACE}/pods/observer", spec=OBSERVER | {
-        "nodeName": "", "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
-    }, status={"phase": "Pending",
-               "conditions": [{"type": "PodScheduled", "status": "False", "message": "Too many pods"}]})
+    add_unschedulable(fleet, "observer", OBSERVER)
     assert 'n1: the observer does not start: it cannot be scheduled: "Too many pods"' in said(fleet, OBSERVE)
+
+
+@pytest.mark.parametrize("other_nodes", [0, 25])
+def test_the_overview_names_a_new_pod_that_is_refused_or_not_scheduled(fleet, plugin, other_nodes):
+    def roll_out(**status):
+        fleet.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp", spec={"template": {"spec": plugin}},
+                      status={"desiredNumberScheduled": 1, "numberReady": 1} | status)
+
+    for i in range(other_nodes):
+        fleet.add_node(f"a{i}", 1, 1)
+    add_event(fleet, "FailedCreate", "violates PodSecurity")
+    roll_out(updatedNumberScheduled=1)
+    assert "PodSecurity" not in said(fleet, "")
+    roll_out(updatedNumberScheduled=0)
+    assert 'the DaemonSet cannot create pods: "violates PodSecurity"' in said(fleet, "")
+    add_unschedulable(fleet, "new", plugin)
+    assert fleet.nodes()["n1"]["why"].startswith('the pod new does not start: it cannot be scheduled: "Too many pods"')
 
 
 @pytest.mark.parametrize(("code", "message", "is_firewall", "commands"), [

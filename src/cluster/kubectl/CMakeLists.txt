@@ -1,7 +1,7 @@
 # Each command has a directory. access/ is the way to the API server. The files here are the list of
 # nodes, which is the default command, and what all commands share.
 ndp_library(NAME kubectl
-  SRCS dead_pods.cc dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
+  SRCS daemon_sets.cc dead_pods.cc dra.cc fleet.cc kubectl.cc plugin.cc print.cc quotas.cc read.cc slices.cc
     access/cluster.cc access/flags.cc access/process.cc access/progress.cc access/proxy.cc access/route.cc access/posix.cc
     migrate/check.cc migrate/migrate_commands.cc migrate/migrate_dra.cc migrate/migrate_print.cc migrate/migrate_read.cc
     migrate/migrate_steps.cc migrate/migrate_values.cc migrate/old_plugin.cc
@@ -12,7 +12,7 @@ ndp_library(NAME kubectl
     node/node.cc why/rollout.cc why/why_deleted.cc
     fleet_reports.cc node_view.cc
     why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
-  HDRS dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
+  HDRS daemon_sets.h dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     access/built_in_client.h access/platform.h access/posix.h access/transport.h
     migrate/check.h migrate/migrate.h migrate/migrate_commands.h migrate/migrate_dra.h migrate/old_plugin.h

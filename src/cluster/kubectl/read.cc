@@ -12,6 +12,7 @@
 
 #include "base/text.h"
 #include "kube/object.h"
+#include "kubectl/daemon_sets.h"
 #include "kubectl/dra.h"
 #include "kubectl/fleet_reports.h"
 #include "kubectl/plugin.h"
@@ -76,45 +77,17 @@ std::set<std::string> DropOtherDevices(Cluster& cluster, std::span<NodeGpus> nod
   return others;
 }
 
-std::string PodsOfDaemonSet(const doc::Value& set) {
-  std::vector<std::string> labels;
-  for (const doc::Value::Entry& each : set.At("spec").At("selector").At("matchLabels").entries()) {
-    labels.push_back(fmt::format("{}={}", each.key, each.value.Text()));
-  }
-  return fmt::format("/api/v1/namespaces/{}/pods?limit=500&labelSelector={}",
-                     UrlEscaped(set.At("metadata").TextAt("namespace")),
-                     UrlEscaped(Join(labels, ",")));
-}
-
-// Most pods of a large cluster belong to DaemonSets, and hardly any of those asks for GPUs. Few
-// objects tell whether we can leave them out, and where the failed pods of the plugin would be.
-// `rollouts` gets the paths that list the pods of plugins whose rollout is unfinished.
-std::string PodsOfCluster(Cluster& cluster, std::set<std::string>& namespaces_of_plugin,
-                          std::vector<std::string>& rollouts) {
-  bool leave_out = true;
-  const kube::ApiResponse sets = cluster.ForEach(
-      "daemon sets", "/apis/apps/v1/daemonsets?limit=500",
-      fmt::format("{{metadata: {{name, namespace}}, spec: {{selector, template: {}}}, status}}",
-                  kPodFields),
-      [&](const doc::Value& set) {
-        if (!RequestOf(set.At("spec").At("template")).empty()) leave_out = false;
-        if (!IsPluginPod(set.At("spec").At("template"))) return;
-        const auto count = [&set](const char* key) {
-          return set.At("status").At(key).AsInt().value_or(0);
-        };
-        namespaces_of_plugin.insert(set.At("metadata").TextAt("namespace"));
-        if (count("updatedNumberScheduled") < count("desiredNumberScheduled"))
-          rollouts.push_back(PodsOfDaemonSet(set));
-      });
+// Most pods of a large cluster belong to DaemonSets, and hardly any of those asks for GPUs.
+std::string PodsOfCluster(const DaemonSetSurvey& sets) {
   return fmt::format(
       "/api/v1/pods?limit=500&fieldSelector=spec.nodeName!%3D%2Cstatus.phase!%3DSucceeded%2C"
       "status.phase!%3DFailed{}",
-      sets.ok() && leave_out ? "&labelSelector=!pod-template-generation" : "");
+      sets.may_request_gpus ? "" : "&labelSelector=!pod-template-generation");
 }
 
-// One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
-// Returns the nodes that have two plugin pods, where a rollout may be stuck.
-std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_nodes) {
+// With `sets`, it reads one list of all pods, and otherwise one for each node. Returns the nodes
+// that have two plugin pods, where a rollout may be stuck.
+std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, const DaemonSetSurvey* sets) {
   std::map<std::string, std::string> first_plugin;  // by node
   std::set<std::string> in_rollout;
   const auto note_plugin = [&](const doc::Value& pod) {
@@ -131,8 +104,12 @@ std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, std::size_t all_n
   };
   std::set<std::string> namespaces_of_plugin;
   std::vector<std::string> rollouts;
-  if (fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9) {
-    query.paths.push_back(PodsOfCluster(cluster, namespaces_of_plugin, rollouts));
+  if (sets != nullptr) {
+    query.paths.push_back(PodsOfCluster(*sets));
+    for (const PluginDaemonSet& set : sets->plugins) {
+      namespaces_of_plugin.insert(set.name_space);
+      if (!set.is_updated) rollouts.push_back(set.pods_path);
+    }
   } else {
     for (const NodeGpus& node : fleet.nodes) query.paths.push_back(PodsOfNode(node.name));
   }
@@ -349,8 +326,14 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
   ReadDraNodes(cluster, fleet);
-  const std::set<std::string> in_rollout = ReadUsed(cluster, fleet, all_nodes);
-  if (faults) ReadFaults(cluster, fleet, in_rollout);
+  // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
+  const bool one_list = fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9;
+  DaemonSetSurvey sets;
+  if (one_list || (faults && !fleet.nodes.empty())) sets = ReadDaemonSetSurvey(cluster);
+  const std::set<std::string> in_rollout = ReadUsed(cluster, fleet, one_list ? &sets : nullptr);
+  if (!faults) return fleet;
+  ReadFaults(cluster, fleet, in_rollout);
+  for (const PluginDaemonSet& set : sets.plugins) AddMissingPluginPods(cluster, set, fleet);
   return fleet;
 }
 
