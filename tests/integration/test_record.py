@@ -79,7 +79,9 @@ class View:
     def settled(self):
         status = self.plugin.status()
         if not status["resources"]:
-            return not status["gpus"] and status["conditions"]
+            in_grace_period = not status["driver"].get("cpuNode") and any(
+                each["reason"] == "DriverUnavailable" and not each["blocks"] for each in status["conditions"])
+            return not status["gpus"] and status["conditions"] and not in_grace_period
         listed = {name: len(each["devices"]) for name, each in self.node.resources().items()}
         has_nvml = UUID.search(self.inventory)
         return all(listed.get(each["name"]) == len(each["devices"]) for each in status["resources"]) and (

@@ -4,6 +4,7 @@
 #include <set>
 
 #include "inventory/pci_bus.h"
+#include "labels/labels.h"
 #include "nvml/dl_driver.h"
 #include "selftest/child.h"
 #include "selftest/temporary_plugin.h"
@@ -32,7 +33,10 @@ void LetAPluginPoll(const SelftestOptions& options) {
 // Only in a child. A plugin asks these only with some settings, or spreads them over many polls.
 void AskTheRest(const SelftestOptions& options) {
   const os::HostFs host(options.common.host_root);
-  (void)host.Read(config::Settings().gfd.machine_type_file);
+  config::Settings settings;
+  settings.common = options.common;
+  (void)host.Read(settings.gfd.machine_type_file);
+  (void)labels::ReadHostFacts(settings);  // the plugin may have exited before it read them
   nvml::DlLoader loader(options.common.driver_root_ctr_path);
   loader.ReadMigSetups(true);
   loader.ReadUseDetails(true);
