@@ -87,7 +87,8 @@ write_values() {
   printf 'image:\n  repository: "%s"\n  tag: "%s"\n' "$registry/ndp" "$version@$digest" >build/image.yaml
   # No Helm command is right for every cluster: beside another plugin, an install takes over all nodes.
   cat <<END
-Pushed $image@$digest for $platform, and wrote build/image.yaml. Continue with the guide for your cluster:
+Pushed $image@$digest for $platform.
+build/image.yaml names this image. Continue with the guide for your cluster:
 
   NVIDIA's plugin is running:   docs/observe.md
   No device plugin is running:  docs/install.md#install-with-helm

@@ -13,7 +13,6 @@ import pytest
 import yaml
 
 from support import ROOT
-from support.manual import blocks, upgrade_command
 from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
@@ -234,15 +233,14 @@ def test_an_update_of_a_library_rebuilds_the_programs(outdated):
     assert is_cleaned()
 
 
-def test_a_push_prints_the_manuals_command_and_leaves_the_values_file_to_the_user(system):
+def test_a_push_points_to_the_guides_and_leaves_the_values_file_to_the_user(system):
     system.has("git")
     system.has("docker", f'echo "1: digest: {DIGEST} size: 528"')
     push = shutil.which("make"), "push", "REGISTRY=r.example", "BUILDER=auto"
-    (fetch,) = [each for each in blocks("docs/install.md") if each.startswith("helm get values")]
     values = system.clone / "ndp-values.yaml"
-    assert fetch in system.run(*push) and not values.exists()
+    assert "docs/observe.md" in system.run(*push) and not values.exists()
     values.write_text("api: dra\n")
-    assert re.findall(r"helm .*", system.run(*push)) == [upgrade_command()]
+    assert "helm " not in system.run(*push)
     assert values.read_text() == "api: dra\n"
 
 

@@ -177,7 +177,8 @@ def test_only_the_pods_of_gpu_nodes_are_read(fleet):
         fleet.api.put(f"/api/v1/nodes/cpu{i}")
     assert fleet.run().count(" 1       0\n") == 30
     nodes = ["gpu0", *(f"gpu{i}" for i in range(30))]  # the first one's plugin is looked for too
-    assert sorted(path.rpartition("%3D")[2] for path, _ in fleet.seen[1:]) == sorted(nodes)
+    assert "/daemonsets?" in fleet.seen[1][0]
+    assert sorted(path.rpartition("%3D")[2] for path, _ in fleet.seen[2:]) == sorted(nodes)
 
 
 def test_an_error_for_the_pods_of_one_node_is_not_lost(fleet):

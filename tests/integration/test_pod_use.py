@@ -207,7 +207,8 @@ def test_pods_with_memory_shares(node):
     until_figures(plugin, {"ns/pod-a": (3072, 30)})
     claim_share(dra, "b", "gpu-0", "20Gi")
     until_figures(plugin, {"ns/pod-a": (3072, 30), "ns/pod-b": (512, 5)})
-    assert top(node, plugin, "ns/pod-a")[0] == "ns/pod-a n1 part of 0 - 30% 3.0 GiB, 10 GiB claimed - -"
+    assert plugin.conditions(reason="MemoryLimitNotEnforced")
+    assert top(node, plugin, "ns/pod-a")[0] == "ns/pod-a n1 part of 0 (warning) - 30% 3.0 GiB, 10 GiB claimed - -"
 
 
 def test_mps_tells_memory_but_no_load(node):

@@ -43,7 +43,7 @@ def test_a_piped_kubeconfig_is_refused(fleet):
 
 def test_it_needs_kubectl_or_oc(fleet):
     (fleet.folder / "bin/kubectl").unlink()
-    assert "needs kubectl in PATH, oc in PATH" in fleet.run(status=1)
+    assert "needs kubectl or oc in PATH" in fleet.run(status=1)
 
 
 @pytest.mark.parametrize("killed", [False, True])

@@ -127,9 +127,10 @@ EvictionDecision AfterFailedRequest(const kube::ApiResponse& answer) {
 EvictionDecision DecideEviction(const PodOnBrokenGpu& pod, const DeletionDryRuns& dry_runs,
                                 Duration min_age, WallTime now) {
   const auto& [probe, plain] = dry_runs;
-  if (pod.uid.size() == kStaticUidLength)
+  if (pod.uid.size() == kStaticUidLength) {
     return {Action::kLeave,
             "it is a static pod, which stops only when its manifest on the node changes"};
+  }
   if (plain.status == 409) return {Action::kNothing};  // a new pod has its name
   if (const std::string rule = RefusalOfPolicy(plain); !rule.empty()) return {Action::kLeave, rule};
   if (!plain.ok()) return AfterFailedRequest(plain);

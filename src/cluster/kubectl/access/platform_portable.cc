@@ -104,7 +104,7 @@ Result<std::unique_ptr<ProxySocket>> NewProxySocket() {
 Result<std::unique_ptr<Transport>> ConnectWithoutKubectl(
     const kube::KubeconfigChoice& /*kubeconfig*/) {
   return Error(Code::kUnsupported,
-               "this build needs kubectl in PATH, oc in PATH, or either program in KUBECTL_PATH");
+               "this build needs kubectl or oc in PATH, or either program in KUBECTL_PATH");
 }
 
 }  // namespace ndp::kubectl::platform
