@@ -171,6 +171,12 @@ bool GetsNoAnswers(const report::NodeReport& report) {
   return silent.contains("") || (!silent.empty() && std::ranges::all_of(report.gpus, is_out));
 }
 
+// A control daemon that waits for its last clients holds whole GPUs, in the exclusive compute mode.
+bool IsHeldByMps(const report::ConditionReport& condition) {
+  return condition.reason == Reason::kHeldByPod && condition.source == ConditionSource::kDevices &&
+         condition.target.resource.empty();
+}
+
 }  // namespace
 
 std::string DriverPlace(const doc::Value& settings) {
@@ -214,6 +220,7 @@ Findings FindingsOf(const report::NodeReport& report) {
                               .blocks = needs_block,
                               .comes_with_driver = ComesWithDriver(need.subject)});
   }
+  findings.uses_mps = std::ranges::any_of(report.conditions, IsHeldByMps);
   for (const report::GpuReport& gpu : report.gpus) {
     findings.uses_mps |=
         std::ranges::count(gpu.sharing, "mps", &report::SharingReport::strategy) > 0;
