@@ -126,7 +126,7 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
 
 std::string StepWithoutPlugin(const Condition& condition) {
   const Reason& reason = condition.reason;
-  const std::string reset = ManualResetStep(condition.target.gpu);
+  std::string reset = ManualResetStep(condition.target.gpu);
   if (reason == Reason::kGpuMissing || reason == Reason::kGpuUnreadable) {
     return "look for NVRM and PCIe errors in the kernel log; drain and reboot the node; if the GPU "
            "does not return, reseat or replace it";
