@@ -259,6 +259,8 @@ def main() -> None:
             answer.cache_clear()
             for args in commands:
                 measure("kubectl ndp", program, args, folder)
+                if options.other:
+                    measure(options.other, os.path.abspath(options.other), args, folder)
 
 
 if __name__ == "__main__":
