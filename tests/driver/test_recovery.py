@@ -91,7 +91,8 @@ def test_clearing_a_repaired_gpu_brings_it_back_and_leaves_other_faults(machine,
     machine.gpus[1].open_error = errno.EIO
     served.plugin.until_unhealthy(uuid(1), "GpuLost")
     assert served.plugin.stop() == 0
-    served.start(config=QUICK).plugin.until_unhealthy(uuid(1), "GpuMissing")
+    # Driver 535 still counts a GPU that it cannot open.
+    served.start(config=QUICK).plugin.until_unhealthy(uuid(1), "DriverError" if branch == "535" else "GpuMissing")
     machine.gpus[1].heal()
     assert "still missing" not in served.node.ndp("health", "clear", uuid(1))
     served.until_offered({uuid(0), uuid(1)})
