@@ -108,8 +108,13 @@ def test_from_nvidias_chart_and_back_and_without_node_feature_discovery(cluster,
         admin.run("\n".join(steps))
         cluster.rolled_out(plugin, gpus=32)
         assert len(cluster.pod("new", {GPU: 1}).running().gpu_nodes()) == 1
-    # The release has another chart now, as a release has of which NVIDIA's is only a part.
-    assert "upgraded" not in admin.run(steps[0], ok=False)
+        assert "upgraded" in admin.run(steps[0])  # it can be repeated
+    # A release of which NVIDIA's chart is only a part has another chart.
+    (admin.folder / "stack").mkdir()
+    (admin.folder / "stack/Chart.yaml").write_text("{apiVersion: v2, name: stack, version: 1.0.0}")
+    admin.run("helm install stack ./stack -n NAMESPACE")
+    assert not admin.run(steps[0].replace(" nvdp ", " stack "), ok=False).strip()
+    admin.run("helm uninstall stack -n NAMESPACE")
 
     # As Node Feature Discovery marks its label, and as its uninstall job removes both.
     cluster.api("PATCH", NODE, {"metadata": {"annotations": {NFD_LABELS: "kernel-version.full,pci-10de.present"}}})
