@@ -121,8 +121,17 @@ void AddImexChannels(const config::Settings& settings, const MachineState& machi
   }
 }
 
+// The last known mode of a lost GPU can neither be read again nor changed.
+bool IsLostGpu(const inventory::Gpu& gpu, const Conditions& conditions) {
+  const auto is_its_loss = [&gpu](const Condition& each) {
+    return each.target.gpu == gpu.uuid &&
+           (each.reason == Reason::kGpuLost || each.reason == Reason::Xid(79));
+  };
+  return !gpu.present || std::ranges::any_of(conditions.Of(ConditionSource::kGpu), is_its_loss);
+}
+
 void AddExclusiveGpus(const config::Settings& settings, const MachineState& machine,
-                      Findings& findings) {
+                      const Conditions& conditions, Findings& findings) {
   findings.uses_mps = settings.sharing.strategy == config::SharingStrategy::kMps;
   if (!settings.health.polling.checks.compute_mode ||
       std::ranges::none_of(machine.gpus, ledger::IsExclusive)) {
@@ -139,6 +148,7 @@ void AddExclusiveGpus(const config::Settings& settings, const MachineState& mach
     for (const resources::Device& device : resource.devices) {
       const inventory::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
       if (!device.shared() || gpu == nullptr || !ledger::IsExclusive(*gpu)) continue;
+      if (IsLostGpu(*gpu, conditions)) continue;
       findings.lacks.push_back(
           {.subject = std::string(kComputeModeSubject),
            .gpu = gpu->uuid,
@@ -294,7 +304,7 @@ Findings Inspector::Examine(const config::Settings& settings, const cdi::NodeFac
     }
   }
   AddImexChannels(settings, *machine, findings);
-  AddExclusiveGpus(settings, *machine, findings);
+  AddExclusiveGpus(settings, *machine, deps_.conditions, findings);
   return findings;
 }
 
@@ -360,7 +370,7 @@ Findings Inspector::OfThisInstance(const cdi::Delivery& delivery, bool awaits_dr
     }
   }
   if (!machine.gpus.empty() || expects_gpus) AddImexChannels(settings, machine, findings);
-  AddExclusiveGpus(settings, machine, findings);
+  AddExclusiveGpus(settings, machine, deps_.conditions, findings);
   // The worst one is told, and decides how long we wait.
   std::ranges::stable_partition(findings.lacks, &Lack::blocks_node);
   return findings;
