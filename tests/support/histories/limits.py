@@ -33,7 +33,7 @@ def observe(w: World) -> None:
         if pod.answer is not None:
             pod.limits.discard(MIG_AT_BOOT)
             pod.layouts = [collections.Counter(each["profile"] for each in gpu.sim["mig"]) for gpu in gpus]
-        elif pod.has_run and w.settings["layout"] != "no" and any(
+        elif pod.has_run and pod.layouts and w.settings["layout"] != "no" and any(
                 had != mig_profiles(w.settings, gpu.number) or (had and gpu.fenced)
                 for gpu, had in zip(gpus, pod.layouts, strict=True)):
             pod.limits.add(MIG_AT_BOOT)
