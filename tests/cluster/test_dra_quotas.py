@@ -45,6 +45,8 @@ spec:
 
 @pytest.fixture(scope="class")
 def installation(machine):
+    # The guide shows GPUs 0 and 1, but a GPU comes last if ndp remembers an XID from an earlier test.
+    machine.reset_node()
     with installed(machine, "1.37", 16, "dra.adminAccess=true"):
         yield machine
 
