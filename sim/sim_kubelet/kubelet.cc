@@ -190,7 +190,7 @@ void Kubelet::Stop(bool leave_socket) {
   connections_.clear();
   state_ = {};
   last_admitted_.clear();
-  ended_pods_.insert(ended_pods_.end(), last_ended_.begin(), last_ended_.end());
+  ended_pods_.clear();
   last_ended_.clear();
   node_.clear();
   Log("stopped", {});
@@ -494,6 +494,7 @@ Result<Kubelet::Admission> Kubelet::Choose(const std::string& pod, const std::st
        .devices = {available.begin(), available.end()},
        .init = init,
        .answer = absl::Base64Escape(allocated.container_responses(0).SerializeAsString())});
+  terminated_.erase(pod);
   WriteCheckpoint();
   return Admission{.devices = available, .response = allocated.container_responses(0)};
 }
@@ -534,6 +535,7 @@ Status Kubelet::End(const std::string& pod, bool keep_checkpoint) {
   if (std::erase_if(state_.pods, [&](const Pod& held) { return held.name == pod; }) == 0) {
     return Error(Code::kNotFound, "pod " + pod + " holds nothing");
   }
+  terminated_.insert(pod);
   if (!keep_checkpoint) WriteCheckpoint();
   changed_.notify_all();
   return {};
@@ -606,8 +608,9 @@ void Kubelet::ReadCheckpoint() {
   };
   for (const auto& entry : at(*data, "RegisteredDevices").entries()) state_.resources[entry.key];
   for (const doc::Value& entry : at(*data, "PodDeviceEntries").items()) {
-    if (std::ranges::count(ended_pods_, entry.TextAt("PodUID"), &Pod::name) > 0) continue;
-    Pod& pod = state_.pods.emplace_back(entry.TextAt("PodUID"), entry.TextAt("ResourceName"));
+    std::vector<Pod>& pods =
+        terminated_.contains(entry.TextAt("PodUID")) ? ended_pods_ : state_.pods;
+    Pod& pod = pods.emplace_back(entry.TextAt("PodUID"), entry.TextAt("ResourceName"));
     pod.init = entry.TextAt("ContainerName") == "init";
     pod.answer = entry.TextAt("AllocResp");
     for (const auto& node : at(entry, "DeviceIDs").entries()) {

@@ -184,6 +184,8 @@ class Kubelet {
   std::string last_admitted_;    // only with k131
   std::vector<Pod> last_ended_;  // its entries, if it has ended
   bool lists_last_ended_ = false;
+  // After a restart, a real kubelet learns from the API server that these pods no longer run.
+  std::set<std::string> terminated_;
   std::map<std::string, std::pair<int, int>> node_;  // capacity and allocatable, as last reported
   std::vector<std::shared_ptr<PluginConnection>> connections_;
   std::vector<std::thread> readers_;

@@ -40,6 +40,18 @@ def test_the_stand_in_keeps_what_real_kubelets_keep(node):
         assert traces("job", "job", node.kubelet_dir, cgroups(node)) == wanted
 
 
+def test_a_restart_of_the_stand_in_revives_no_pod_from_its_checkpoint(node):
+    start(node, like="1.37")
+    node.allocate(2, pod="job")
+    node.do("release", pod="job", keep_checkpoint=True)
+    # An admission forgets the pod. This one fails, so the checkpoint is not written.
+    assert not node.ask("allocate", resource=GPU, count=3, pod="large")["ok"]
+    node.do("stop")
+    node.do("start")
+    node.wait_for(allocatable=2)
+    assert len(node.allocate(2, pod="next")["devices"]) == 2
+
+
 @pytest.mark.parametrize("end", ["completed", "deleted"])
 @pytest.mark.parametrize("seen", ["cgroups", "directories"])
 def test_a_change_of_the_sharing_ends_with_the_pod(node, seen, end):
