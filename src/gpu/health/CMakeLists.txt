@@ -1,7 +1,8 @@
 ndp_library(NAME health
   SRCS advice.cc late_gpus.cc degradation.cc degraded_file.cc driver_trouble.cc event_watcher.cc fences.cc
        gpu_health.cc gpu_monitor.cc gpu_monitor_degraded.cc gpu_monitor_driver.cc logged_xids.cc
-       health_files.cc kernel_log.cc kernel_record.cc machine.cc memory_use.cc probe.cc sample_document.cc
+       health_files.cc kernel_log.cc kernel_record.cc machine.cc machine_renewal.cc memory_use.cc probe.cc
+       sample_document.cc
        fault_history.cc incidents.cc partial_use.cc responsiveness.cc session_renewal.cc state_file.cc xid.cc
   HDRS advice.h late_gpus.h degradation.h degraded_file.h driver_trouble.h event_watcher.h fences.h gpu_health.h
        gpu_monitor.h gpu_record.h health_files.h health_memory.h kernel_log.h kernel_record.h
