@@ -1,5 +1,6 @@
 """One bad workload or one wrong check must not cost GPU after GPU, or node after node."""
 
+import contextlib
 import json
 import signal
 
@@ -9,7 +10,8 @@ from support.api.agent import share
 from support.api.fleet import fleet
 from support.sim import claims
 from support.sim.dra import Dra
-from support.sim.node import LASTING, eventually, quick
+from support.sim.mps import Mps
+from support.sim.node import GPU, LASTING, eventually, quick
 
 __all__ = ["fleet"]
 
@@ -132,6 +134,18 @@ def test_the_rollout_continues_unless_the_old_pod_reports_a_healthy_gpu(node, ol
      "silent": lambda: old.signal(signal.SIGSTOP)}[old_pod]()
     until_ready(new)
     assert "stopsRollout" not in new.status()["deviceList"]
+
+
+def test_a_rollout_that_enables_mps_waits_for_it_and_says_so(node):
+    node.serve()
+    with contextlib.closing(Mps(node, "kubelet/.ndp-config")) as mps:
+        sharing = {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}
+        new = node.start_plugin(*mps.plugin_args, config={"sharing": sharing})
+        eventually(lambda: "MpsNotReady" in new.get("/readyz")[1], "the new pod says why it is not ready")
+        assert "the rollout continues when MPS is ready" in new.get("/readyz")[1]
+        mps.start()
+        until_ready(new)
+        node.wait_for(allocatable=16)
 
 
 def test_a_pod_that_was_ready_stays_ready(node):

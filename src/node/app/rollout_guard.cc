@@ -83,6 +83,9 @@ void RolloutGuard::Update(const ledger::Ledger& ledger, const Conditions& condit
   const Condition* fault = FaultOfAllGpus(ledger, conditions);
   if (fault == nullptr || !instances.AnotherGpuPluginRuns()) return Forget();
   fault_ = fault->reason.name() + ": " + fault->message;
+  // An upgrade that enables MPS always gets here, because MPS follows the new instance's settings.
+  if (fault->reason == Reason::kMpsNotReady)
+    fault_ += "; if MPS is only starting, wait: the rollout continues when MPS is ready";
   if (query_ == nullptr && !pause_) Ask(directory, own);
 }
 
