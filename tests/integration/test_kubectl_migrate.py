@@ -1,6 +1,7 @@
 """`kubectl ndp migrate` against an API server. tests/cluster/release_migrate.py runs the steps that it prints."""
 
 import shlex
+import subprocess
 
 import pytest
 import yaml
@@ -354,6 +355,20 @@ def test_a_release_with_its_own_config_map_mps_and_nfd(fleet):
         "helm -n gpu upgrade nvdp deploy/chart -f ndp-values.yaml -f build/image.yaml"]
     fleet.api.objects["/api/v1/nodes/n1"]["status"]["nodeInfo"] = {"kubeletVersion": "v1.29.3"}
     assert "agent.labelNode=true" in Plan(fleet, status=1).problems
+
+
+@pytest.mark.parametrize(("length", "deletes_again"), [(57, True), (58, False), (59, False)])
+def test_a_repeated_upgrade_does_not_delete_ndps_mps_pods(fleet, length, deletes_again):
+    """NVIDIA's chart truncates names to 63 characters, so its MPS DaemonSet can have the name of ndp's."""
+    name = "n" * length
+    mps = f"{name}-mps-control-daemon"[:63].rstrip("-")
+    put(fleet, of_release(name, pod_of(plain_manifest())))
+    put(fleet, of_release(mps, {"containers": [{"command": ["mps-control-daemon"]}]}))
+    step = Plan(fleet).commands[0]
+    for chart, deletes in ("nvidia-device-plugin", True), ("ndp", deletes_again):
+        script = f'helm() {{ echo "CHART: {chart}"; }}; kubectl() {{ echo "$@"; }}; {step}'
+        said = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False).stdout
+        assert (f"delete daemonset {mps} " in said) == deletes
 
 
 def test_the_settings_of_a_releases_other_pods_are_carried_over_or_named(fleet):

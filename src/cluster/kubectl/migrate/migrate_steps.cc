@@ -369,14 +369,19 @@ class StepPlanner : StepCommands {
   void FromRelease(const std::string& release) {
     const std::string name_space = KeepNamespace();
     KeepNames(release);
+    // NVIDIA's chart can truncate the name of its MPS DaemonSet to that of ndp's. The step must
+    // then refuse a migrated release, because it would delete ndp's MPS pods.
+    const bool is_repeatable =
+        std::ranges::count(RunningMps(), old_.name() + "-mps", &DaemonSet::name) == 0;
     // The objects of a subchart look the same, and the upgrade would remove all others.
     MigrationStep upgrade{
         .text =
             "Upgrade the release. Kubernetes replaces the pods node by node, and stops if one does "
             "not become ready. The command does nothing if NVIDIA's chart is only a part of your "
             "own; then replace that part with ndp's chart and these values.",
-        .command = fmt::format("{} get metadata {} | grep -xE 'CHART: ({}|ndp)' && ",
-                               Tool("helm", name_space), release, kChartName)};
+        .command = fmt::format("{} get metadata {} | grep -xE 'CHART: ({}{})' && ",
+                               Tool("helm", name_space), release, kChartName,
+                               is_repeatable ? "|ndp" : "")};
     for (const DaemonSet& mps : RunningMps()) {
       upgrade.text += fmt::format(" The old MPS pods are deleted first. {}", kMpsEnds);
       upgrade.command += Delete(mps) + " --ignore-not-found && ";
