@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <functional>
 #include <map>
 #include <ranges>
 #include <set>
@@ -88,14 +89,18 @@ std::string PodsOfCluster(const DaemonSetSurvey& sets) {
 // With `sets`, it reads one list of all pods, and otherwise one for each node. Returns the nodes
 // that have two plugin pods, where a rollout may be stuck.
 std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, const DaemonSetSurvey* sets) {
-  std::map<std::string, std::string> first_plugin;  // by node
+  // For each node, a hash of the pod's name, because two lists can have the same pod.
+  std::vector<std::size_t> first_plugin(fleet.nodes.size());
   std::set<std::string> in_rollout;
   const auto note_plugin = [&](const doc::Value& pod) {
     fleet.dead_pods.Add(pod);
     if (!IsPluginPod(pod) || HasEnded(pod)) return;
-    const std::string node = pod.At("spec").TextAt("nodeName");
-    first_plugin.try_emplace(node, FullNameOf(pod));
-    if (first_plugin[node] != FullNameOf(pod)) in_rollout.insert(node);
+    const NodeGpus* const node = fleet.NodeOf(pod);
+    if (node == nullptr) return;
+    const std::size_t hash = std::hash<std::string>()(FullNameOf(pod));
+    std::size_t& first = first_plugin[static_cast<std::size_t>(node - fleet.nodes.data())];
+    if (first == 0) first = hash;
+    if (first != hash) in_rollout.insert(node->name);
   };
   Query query{.what = "pods", .paths = {}, .fields = kPodFields, .all_or_none = true};
   query.each = [&](std::size_t, const doc::Value& pod) {
