@@ -129,6 +129,23 @@ def test_mps_is_turned_on_and_off_under_claims(node, daemon):
     assert not of_mps(dra, sliced)
 
 
+@pytest.mark.parametrize("program", ["ndp", "nvidia"])
+def test_a_time_sliced_claim_gets_the_pipe_if_mps_sets_the_exclusive_mode_under_it(node, daemon, program):
+    dra = serve(daemon, PLAIN | {"sharing": {"timeSlicing": shared()["sharing"]["mps"]}})
+    sliced = dra.prepare("a", SHARES[0])
+    assert not of_mps(dra, sliced)
+    node.write_config(shared())
+    if program == "ndp":  # without the list of holders, it acts as 0.8 does
+        (node.dir / "empty").mkdir()
+        daemon.env["KUBELET_SOCKET"] = str(node.dir / "empty/kubelet.sock")
+        daemon.start()
+    else:
+        daemon.pipe.mkdir(parents=True)
+        (daemon.root / SHARED / ".started").touch()
+    eventually(lambda: of_mps(dra, sliced) == CLIENT, "a container that restarts gets the pipe")
+    until_taints(dra, {})
+
+
 @pytest.mark.parametrize("renamed", [False, True], ids=["disabled", "renamed"])
 def test_a_claim_keeps_its_pipe_over_a_restart_while_the_daemon_runs(node, daemon, renamed):
     after = json.loads(json.dumps(shared()).replace(SHARED, "nvidia.com/other")) if renamed else PLAIN

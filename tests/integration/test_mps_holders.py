@@ -256,6 +256,16 @@ def test_neither_program_waits_for_one_of_the_last_release(scene, api, older):
 
 
 @with_last_release
+def test_a_time_sliced_claim_has_a_pipe_or_the_default_mode_beside_mps_of_the_last_release(scene):
+    scene.serve("dra", shared("timeSlicing"))
+    with last_release():
+        scene.mps.start()
+    scene.admit("a", "gpu-0-share-0")
+    scene.enable_mps()
+    scene.until_published("" if scene.waiting() else GPU)
+
+
+@with_last_release
 @each_api
 def test_the_file_that_a_rollback_leaves_counts_only_until_its_pod_is_deleted(scene, api):
     scene.serve(api, WHOLE)

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <filesystem>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -43,7 +44,7 @@ class ClaimSpecs {
   enum class Rank { kAlone, kNewest, kOlder, kNotServing };
 
   ClaimSpecs(os::PartContext context, const holders::GivenShares& given)
-      : given_(given), mps_status_(std::move(context)) {}
+      : given_(given), changed_(context.changed), mps_status_(std::move(context)) {}
 
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
@@ -79,7 +80,8 @@ class ClaimSpecs {
   // Makes the entries from it. All files are then outdated.
   void Use(cdi::Built built);
   std::string WhyNoEntry(const std::string& uuid) const;
-  // Updates mps_gpus_ and kept_pipes_. Returns the GPUs whose containers are clients of MPS.
+  // Updates mps_gpus_, kept_pipes_ and needs_pipe_. Returns the GPUs whose containers are clients
+  // of MPS.
   std::set<std::string> FollowMps(const resources::Inputs& in,
                                   std::span<const ledger::ClaimedDevice> claimed);
   // In MiB; 0: none. `given` may be null.
@@ -88,6 +90,7 @@ class ClaimSpecs {
   std::uint64_t MemoryOf(const std::string& uuid) const;
 
   const holders::GivenShares& given_;
+  const std::function<void()> changed_;
   mps::StatusReader mps_status_;
   std::uint64_t decision_ =
       0;  // the version of DriverAccess for which the links and built_ were made
@@ -103,6 +106,9 @@ class ClaimSpecs {
   dra::MpsGpus mps_gpus_;              // as configured
   // The resources and GPUs of daemons that still run for claims, but are no longer configured.
   std::set<std::pair<std::string, std::string>> kept_pipes_;
+  // The GPUs on which MPS has set the exclusive mode under a time-sliced claim, as NVIDIA's daemon
+  // and ndp up to 0.8 do. A container that restarts can use them only through the pipe.
+  std::set<std::string> needs_pipe_;
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;

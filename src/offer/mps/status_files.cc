@@ -77,7 +77,8 @@ std::vector<Condition> ReadProblems(const fs::path& directory) {
 
 // Whether a change of this file can change what the Read functions return.
 bool IsStatusFile(std::string_view name) {
-  return name == kLock || name == kStarted || name == kStatus || name == kNotInstalled;
+  return name == kLock || name == kStarted || name == kStatus || name == kNotInstalled ||
+         name == kExclusiveGpus;
 }
 
 }  // namespace
@@ -198,6 +199,18 @@ bool StatusReader::DaemonHas(const fs::path& root, const std::string& resource,
   if (started.ok() && started->empty()) return true;  // NVIDIA's daemon
   // A daemon that is not ready does not list its GPUs.
   return ProgramRuns(root) && (started.ok() ? started->contains(uuid) : files.Exists(kStatus));
+}
+
+bool StatusReader::ServesExclusively(const fs::path& root, const std::string& resource,
+                                     const inventory::Gpu& gpu) {
+  Watch(root);
+  Watch(root / resource);
+  const bool runs = ProgramRuns(root);
+  const auto started = os::HostFs(root / resource).Read(kStarted);
+  if (!started.ok()) return false;
+  if (started->empty()) return true;  // NVIDIA's daemon always sets that mode
+  return runs && started->contains(gpu.uuid) &&
+         os::HostFs(root).Read(kExclusiveGpus).value_or("").contains(gpu.pci_bus_id);
 }
 
 void StatusReader::Watch(const fs::path& directory) {

@@ -3,6 +3,7 @@
 //
 //   .lock                 locked as long as the program runs, so a killed one is noticed
 //   .checks-limits-v1     locked too, if the program is a version that reads its limits back
+//   .exclusive-gpus       the PCI addresses of the GPUs that it has put in the exclusive mode
 //   .ready                exists while all resources are ready
 //   .not-installed        exists if the driver lacks the programs of MPS
 //   .status               what is wrong, if it is not about one resource
@@ -20,6 +21,7 @@
 #include "base/conditions.h"
 #include "base/result.h"
 #include "config/settings.h"
+#include "inventory/machine_state.h"
 #include "mps/spec.h"
 #include "os/directory_watcher.h"
 #include "os/file.h"
@@ -27,6 +29,8 @@
 #include "resources/resources.h"
 
 namespace ndp::mps {
+
+inline constexpr const char* kExclusiveGpus = ".exclusive-gpus";
 
 struct RootLock {
   os::FileLock checks_limits;
@@ -69,6 +73,10 @@ class StatusReader {
   // its last clients.
   bool DaemonHas(const std::filesystem::path& root, const std::string& resource,
                  const std::string& uuid);
+  // Whether the resource's control daemon is ready for the GPU, and has set the exclusive compute
+  // mode.
+  bool ServesExclusively(const std::filesystem::path& root, const std::string& resource,
+                         const inventory::Gpu& gpu);
 
  private:
   void Watch(const std::filesystem::path& directory);

@@ -32,7 +32,6 @@ constexpr Duration kTurnPoll = 500ms;
 // A kubelet that starts deletes several files, one by one.
 constexpr Duration kHoldersSettle = 50ms;
 constexpr const char* kReady = ".ready";
-constexpr const char* kExclusiveGpus = ".exclusive-gpus";
 
 bool NeedsDriver(const config::Settings& settings, const fs::path& root) {
   std::error_code ignored;
