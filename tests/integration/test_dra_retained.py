@@ -1,5 +1,7 @@
 """A claim keeps its device, its limit and its eviction rule when the configuration changes."""
 
+import json
+
 import pytest
 
 from support.sim.both_apis import HELD
@@ -35,16 +37,55 @@ def test_a_held_device_stays_in_the_slice_and_a_fault_evicts_its_claim(node, bef
     node.write_config(after)
     until_taints(dra, dict.fromkeys([name, *also_held], HELD))
     assert_keeps(dra.devices()[name], listed)
+    if also_held:  # `kubectl ndp` would count any other taint as a fault
+        assert dra.plugin.status()["resources"][0]["unhealthy"] == {"HeldByPod": 1 + len(also_held)}
 
     dra.plugin.stop()
     (dra.agent / "dra-slices.json").unlink()
     dra.serve("--dra-evict", config=after)
     until_taints(dra, dict.fromkeys([name, *also_held], HELD))
-    assert dra.devices()[name]["attributes"].keys() >= listed["attributes"].keys()
+    assert_keeps(dra.devices()[name], listed)
     # An XID is lost until the new instance listens.
     eventually(lambda: node.xid(0, 119) or "xid=119:NoExecute" in dra.taints()[name], "it evicts", pause=0.1)
     dra.unprepare("a")
     eventually(lambda: name not in dra.devices(), "the name has left the slice")
+
+
+@pytest.mark.parametrize("recorded", [True, False], ids=["restart", "claim of an earlier release"])
+def test_a_held_device_keeps_its_resource(node, recorded):
+    before = sliced(4, memoryLimit="5Gi")
+    before["sharing"]["timeSlicing"]["renameByDefault"] = True
+    name = "gpu-0-share-1"
+    dra = up(node)
+    dra.serve(config=before)
+    assert isinstance(dra.prepare("a", name), list)
+    listed = dra.devices()[name]
+    assert listed["attributes"]["resourceName"] == {"string": f"{GPU}.shared"}
+    dra.plugin.stop()
+    (dra.agent / "dra-slices.json").unlink()
+    if recorded:
+        dra.serve(config={})
+    else:
+        file = node.kubelet_dir / ".ndp-claims"
+        state = json.loads(file.read_text())
+        del state["claims"][0]["devices"][0]["advertised"]
+        file.write_text(json.dumps(state))
+        dra.serve(config=before)
+        node.write_config({})
+    until_taints(dra, {name: HELD, "gpu-0": HELD})
+    assert_keeps(dra.devices()[name], listed)
+
+
+@pytest.mark.parametrize(("after", "capacity"), [(sliced(2), 4), (sliced(3) | {"devices": {"exclude": [0]}}, 3)],
+                         ids=["fewer replicas", "excluded"])
+def test_a_device_that_is_no_longer_configured_raises_no_alert(node, after, capacity):
+    dra = up(node)
+    plugin = dra.serve(config=sliced(4))
+    assert isinstance(dra.prepare("a", "gpu-0-share-2"), list)
+    node.write_config(after)
+    eventually(lambda: [each["healthy"] for each in plugin.status()["resources"]] == [capacity], "the change applies")
+    assert "\nndp_devices_unhealthy{" not in plugin.get("/metrics")[1]
+    assert plugin.status()["resources"][0]["capacity"] == capacity
 
 
 def test_the_minimum_age_also_exempts_a_device_that_is_no_longer_configured(node):

@@ -283,7 +283,7 @@ def test_claims_from_the_api_server_through_the_agent_to_their_files(node, agent
     for name in ALLOCATED:
         assert isinstance(outcome := dra.prepare(name), list), outcome
     same(node, "ndp-claims", (node.kubelet_dir / ".ndp-claims").read_text,
-         lambda text: comparable(text).replace(',"preparedAt":TIME', ""))  # an optional key since 0.9
+         lambda text: re.sub(r',"preparedAt":TIME|,"advertised":{[^}]*}', "", comparable(text)))  # optional since 0.9
     for name in ALLOCATED:
         same(node, f"claim-{name}.yaml", dra.cdi_file(name).read_text, without_the_driver)
     same_names(node, "files-of-cdi.txt", node.dir / "cdi")

@@ -272,6 +272,9 @@ Value RetainedDeviceOf(const resources::Inputs& in, const std::string& name,
                        const SliceOptions& options) {
   Value out = DeviceOf(in, held.resource, held.device, gpu, names, options, held.by_memory);
   out.Set("name", name);
+  // Without configured limits, ndp no longer queries the persistence mode that this depends on.
+  if (held.by_memory && held.memory_enforced)
+    out.Find("attributes")->Set("memoryEnforced", doc::MapOf({{"bool", true}}));
   if (const auto replica = ReplicaOf(name))
     out.Find("attributes")->Set("replica", doc::MapOf({{"int", *replica}}));
   const auto [kind, value] = TaintOf(Reason::kHeldByPod);

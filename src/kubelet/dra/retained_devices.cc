@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "config/settings.h"
+#include "dra/claims.h"
 #include "inventory/machine_state.h"
 
 namespace ndp::dra {
@@ -38,12 +39,44 @@ RetainedDevice ReconstructDevice(const ledger::ClaimedDevice& held, const invent
   return out;
 }
 
+std::optional<AdvertisedAs> FindAdvertised(const resources::Resources& all,
+                                           const std::set<std::string>& enforced,
+                                           const std::string& uuid, const std::string& name) {
+  const OfferedDevice offered = FindOffered(all, uuid);
+  if (!IsListedAs(offered, name, kMaxDevices)) return std::nullopt;
+  const resources::Device& device = *offered.device;
+  return AdvertisedAs{.resource = offered.resource->name,
+                      .replicas = device.replicas,
+                      .limit_mib = device.mps ? device.mps->memory_mib : device.share_limit_mib,
+                      .memory_enforced = enforced.contains(uuid)};
+}
+
+std::optional<AdvertisedAs> FindRecorded(std::span<const Claim> claims, const std::string& name) {
+  for (const Claim& claim : claims) {
+    for (const ClaimDevice& device : claim.devices) {
+      if (device.name == name && device.advertised) return device.advertised;
+    }
+  }
+  return std::nullopt;
+}
+
 }  // namespace
+
+void RecordAdvertised(const State& state, const resources::Resources& offered,
+                      const std::set<std::string>& enforced, Claim& claim) {
+  const Claim* stored = Has(state, claim) ? state.Find(claim.uid) : nullptr;
+  for (ClaimDevice& device : claim.devices) {
+    if (device.admin_access) continue;
+    device.advertised = stored != nullptr
+                            ? FindRecorded({stored, 1}, device.name)
+                            : FindAdvertised(offered, enforced, device.uuid, device.name);
+  }
+}
 
 RetainedDevices FindRetainedDevices(const resources::Inputs& in,
                                     std::span<const ledger::ClaimedDevice> claims,
-                                    const Shares& shares, const resources::Resources& last_offered,
-                                    const RetainedDevices& last) {
+                                    std::span<const Claim> stored, const Shares& shares,
+                                    const PreviousSlices& previous) {
   using enum ledger::ClaimedDevice::Kind;
   RetainedDevices retained;
   for (const ledger::ClaimedDevice& held : claims) {
@@ -54,14 +87,19 @@ RetainedDevices FindRetainedDevices(const resources::Inputs& in,
       continue;
     }
     RetainedDevice& out = retained[held.name];
-    const auto known = last.find(held.name);
-    const OfferedDevice before = FindOffered(last_offered, held.uuid);
-    if (known != last.end() && known->second.device.uuid == held.uuid) {
+    const auto known = previous.retained.find(held.name);
+    if (known != previous.retained.end() && known->second.device.uuid == held.uuid) {
       out = known->second;
-    } else if (IsListedAs(before, held.name, kMaxDevices)) {
-      out = {.resource = before.resource->name, .device = *before.device};
     } else {
       out = ReconstructDevice(held, *gpu, offered, in.settings.common.mig_strategy);
+      std::optional<AdvertisedAs> as = FindRecorded(stored, held.name);
+      if (!as) as = FindAdvertised(previous.offered, previous.enforced, held.uuid, held.name);
+      if (as) {
+        out.resource = as->resource;
+        out.device.replicas = as->replicas;
+        out.device.share_limit_mib = as->limit_mib;
+        out.memory_enforced = as->memory_enforced;
+      }
     }
     out.by_memory = held.kind == kMemory;
   }

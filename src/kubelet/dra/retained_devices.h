@@ -3,10 +3,12 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <span>
 #include <string>
 
 #include "dra/shares.h"
+#include "dra/state.h"
 #include "ledger/ledger.h"
 #include "resources/inputs.h"
 #include "resources/resources.h"
@@ -18,15 +20,27 @@ struct RetainedDevice {
   std::string resource;
   resources::Device device;
   bool by_memory = false;
+  bool memory_enforced = false;
   bool operator==(const RetainedDevice&) const = default;
 };
 using RetainedDevices = std::map<std::string, RetainedDevice>;  // by the name in the slice
 
-// `last_offered` and `last` are those of the previous slices. After a restart they are empty, so
-// the resource and the number of replicas follow from the present configuration and the name.
+// Sets `advertised` of the claim's devices. A claim that `state` has keeps its stored values.
+// `enforced`: as in SliceOptions.
+void RecordAdvertised(const State& state, const resources::Resources& offered,
+                      const std::set<std::string>& enforced, Claim& claim);
+
+// All are empty after a restart.
+struct PreviousSlices {
+  const resources::Resources& offered;
+  const std::set<std::string>& enforced;
+  const RetainedDevices& retained;
+};
+// If neither `stored` nor `previous` tells how a device was advertised, its resource and number of
+// replicas follow from the present configuration and its name.
 RetainedDevices FindRetainedDevices(const resources::Inputs& in,
                                     std::span<const ledger::ClaimedDevice> claims,
-                                    const Shares& shares, const resources::Resources& last_offered,
-                                    const RetainedDevices& last);
+                                    std::span<const Claim> stored, const Shares& shares,
+                                    const PreviousSlices& previous);
 
 }  // namespace ndp::dra

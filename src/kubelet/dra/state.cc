@@ -12,6 +12,13 @@ namespace ndp::dra {
 namespace {
 
 struct StateFormat {
+  static void Fields(auto& io, doc::Is<AdvertisedAs> auto& as) {
+    io("resource", as.resource);
+    io("replicas", as.replicas, as.replicas > 0);
+    io("limitMiB", as.limit_mib, as.limit_mib > 0);
+    io("memoryEnforced", as.memory_enforced, as.memory_enforced);
+  }
+
   static void Fields(auto& io, doc::Is<ClaimDevice> auto& device) {
     io("request", device.request);
     io("name", device.name);
@@ -19,6 +26,7 @@ struct StateFormat {
     io("adminAccess", device.admin_access, device.admin_access);
     io("memoryMiB", device.memory_mib, device.memory_mib > 0);
     io("shareID", device.share_id, !device.share_id.empty());
+    io("advertised", device.advertised);
   }
 
   static void Fields(auto& io, doc::Is<report::DraPod> auto& pod) {

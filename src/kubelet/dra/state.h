@@ -25,6 +25,15 @@ struct ClaimName {
   bool operator==(const ClaimName&) const = default;
 };
 
+// The attributes of a device that depend on the configuration.
+struct AdvertisedAs {
+  std::string resource;
+  int replicas = 0;             // 0: not shared
+  std::uint64_t limit_mib = 0;  // the memory of a replica; 0: not limited
+  bool memory_enforced = false;
+  bool operator==(const AdvertisedAs&) const = default;
+};
+
 struct ClaimDevice {
   std::string request;  // empty if the claim was restored from its CDI file
   std::string name;     // "gpu-3": the scheduler allocates by it
@@ -32,6 +41,8 @@ struct ClaimDevice {
   bool admin_access = false;
   std::uint64_t memory_mib = 0;  // 0 unless it is a share of memory
   std::string share_id;
+  // At the claim's first Prepare. Releases up to 0.8 drop it when they write the file.
+  std::optional<AdvertisedAs> advertised = {};
   bool operator==(const ClaimDevice&) const = default;
 };
 

@@ -9,6 +9,7 @@
 #include "base/one_line.h"
 #include "dra/claims.h"
 #include "dra/mps_claims.h"
+#include "dra/retained_devices.h"
 #include "holders/claim_files.h"
 #include "ledger/evictions.h"
 #include "report/dra_rules.h"
@@ -177,6 +178,7 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {
     claim.prepared_at = FirstPrepareOf(claim, state, deps_.clock.Wall());
+    dra::RecordAdvertised(state, node.offered, deps_.specs.enforced(), claim);
     return dra::AddClaim(claim, *node.ledger.machine, state, deps_.settings);
   }));
   deps_.checker.OnPrepared(claim.uid);

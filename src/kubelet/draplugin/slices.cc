@@ -54,8 +54,9 @@ void Slices::Update(const resources::Inputs& in, const ledger::Ledger& ledger, P
   if (evictions.next)
     eviction_timer_ = context_.loop.After(*evictions.next - now, context_.changed);
   Basis basis = BasisOf(in, std::move(plan));
-  basis.retained = dra::FindRetainedDevices(in, ledger.claims, basis.plan.shares, basis_.resources,
-                                            basis_.retained);
+  basis.retained =
+      dra::FindRetainedDevices(in, ledger.claims, claims, basis.plan.shares,
+                               {basis_.resources, basis_.plan.enforced, basis_.retained});
   basis.evicting = std::move(evictions.due);
   basis.of_young_claims = ledger::DevicesOfYoungClaims(ledger, in.conditions, settings_.dra);
   if (basis != basis_) {
@@ -126,15 +127,7 @@ void Slices::Build(const resources::Inputs& in, const ledger::Ledger& ledger) {
   for (const doc::Value& listed : slices.devices) {
     const std::string name = listed.TextAt("name");
     const std::string uuid = dra::UuidOf(plan.names, name);
-    if (const auto held = basis_.retained.find(name); held != basis_.retained.end()) {
-      places_[name] = offered_.size();
-      offered_.push_back({.resource = held->second.resource,
-                          .uuid = uuid,
-                          .name = name,
-                          .blocked_by = Reason::kHeldByPod,
-                          .retained = true});
-      continue;
-    }
+    if (basis_.retained.contains(name)) continue;
     for (const resources::Resource& resource : in.resources.resources) {
       const auto device = std::ranges::find(resource.devices, uuid, &resources::Device::uuid);
       if (device == resource.devices.end()) continue;
@@ -187,7 +180,7 @@ void Slices::NoteTaints() {
                   (cluster->published.empty() && cluster->publish_problem.empty()));
   std::map<std::string, MonoTime> tainted;
   for (const Offered& device : offered_) {
-    if (device.retained || device.blocked_by.empty()) continue;
+    if (device.blocked_by.empty()) continue;
     if (const auto since = tainted_since_.find(device.uuid); since != tainted_since_.end()) {
       tainted.insert(*since);
     } else if (published) {
@@ -218,7 +211,7 @@ std::optional<Condition> Slices::trouble() const {
 MonoTime Slices::WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const {
   MonoTime end;
   for (const Offered& device : offered_) {
-    if (device.retained || !uuids.contains(device.uuid)) continue;
+    if (!uuids.contains(device.uuid)) continue;
     // The wait has an end, so that a GPU can be reset while the API server is away.
     const MonoTime latest = blocked + kPublishPatience;
     const auto since = tainted_since_.find(device.uuid);
@@ -231,7 +224,19 @@ MonoTime Slices::WithheldFrom(const std::set<std::string>& uuids, MonoTime block
 
 std::vector<report::ResourceReport> Slices::Report(bool with_ids) const {
   std::map<std::string, report::ResourceReport> by_name;
-  for (const Offered& device : offered_) {
+  std::vector<Offered> devices = offered_;
+  // A retained device alone has no condition, and must raise no alert. But beside Unhealthy
+  // devices, `kubectl ndp` counts each taint that the report does not explain as a fault.
+  if (!std::ranges::all_of(offered_, [](const Offered& each) { return each.blocked_by.empty(); })) {
+    for (const auto& [name, held] : basis_.retained) {
+      devices.push_back({.resource = held.resource,
+                         .uuid = held.device.uuid,
+                         .name = name,
+                         .blocked_by = Reason::kHeldByPod,
+                         .claimed = true});
+    }
+  }
+  for (const Offered& device : devices) {
     report::ResourceReport& out = by_name[device.resource];
     out.name = device.resource;
     const bool healthy = device.blocked_by.empty();

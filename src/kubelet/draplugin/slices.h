@@ -48,9 +48,8 @@ class Slices {
     std::string name;  // in the slice
     Reason blocked_by;
     bool claimed = false;
-    bool retained = false;  // it is listed only for its claim
   };
-  // In the order of the slices.
+  // In the order of the slices, without the retained devices.
   const std::vector<Offered>& offered() const { return offered_; }
   bool Has(const std::string& name) const { return places_.contains(name); }
   // How often they were built.
