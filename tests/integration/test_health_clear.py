@@ -61,6 +61,33 @@ def test_without_a_probe_the_device_keeps_its_taint(node):
     eventually(lambda: "taints" not in dra.devices()["gpu-0"], "the GPU has passed its probe")
 
 
+@pytest.mark.parametrize("mig", [False, True], ids=["whole", "mig"])
+def test_a_restart_does_not_replace_the_probe(node, mig):
+    def restart():
+        assert node.plugins[-1].stop() == 0
+        node.wait_for(endpoints=0)
+        seen = len(node.lists())
+        node.start_plugin("--mig-strategy=single", config=LASTING)
+        first = eventually(lambda: node.lists()[seen], "the new instance has sent a list")
+        return sorted(each["health"] for each in first["devices"])
+
+    boot(node, 1 if mig else 2, "dgx-h100")
+    if mig:
+        node.partition(0, "3g.40gb,3g.40gb")
+    node.start_plugin("--mig-strategy=single", config=LASTING)
+    node.wait_for(allocatable=2)
+    node.await_events()
+    node.xid(0, 61, *(["--gi", str(node.gpus()[0]["mig"][0]["gi"])] if mig else []))
+    node.wait_for(allocatable=1)
+    node.ndp("release")
+    node.ndp("health", "clear", "0")
+    assert restart() == ["Healthy", "Unhealthy"]
+    node.ndp("resume")
+    node.wait_for(allocatable=2)
+    node.ndp("release")
+    assert restart() == ["Healthy", "Healthy"]
+
+
 @pytest.mark.long
 def test_a_slow_probe_blocks_only_the_mig_device_that_had_the_fault(node):
     boot(node, 1, "dgx-h100")

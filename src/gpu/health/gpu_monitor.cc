@@ -88,6 +88,10 @@ GpuMonitor::Gpu& GpuMonitor::Track(const std::string& uuid) {
     gpu->seen.index = std::numeric_limits<unsigned>::max();  // not known before a scan
     gpu->excluded = excluded_.contains(uuid);
     if (const auto saved = restored_.gpus.find(uuid); saved != restored_.gpus.end()) {
+      for (Target& part : std::exchange(saved->second.unchecked, {})) {
+        part.gpu = uuid;
+        gpu->unchecked.insert(std::move(part));
+      }
       gpu->health.Restore(saved->second);
       gpu->restored = gpu->health.record().updated;
       if (saved->second.HasFirmwareTimeout())
@@ -492,7 +496,10 @@ HealthMemory GpuMonitor::Memory() const {
   HealthMemory memory = restored_;
   memory.degraded.kernel_log = logged_.positions();
   for (const auto& [uuid, gpu] : gpus_) {
-    if (gpu->health.record().updated != MonoTime{}) memory.gpus[uuid] = gpu->health.record();
+    if (gpu->health.record().updated != MonoTime{}) {
+      memory.gpus[uuid] = gpu->health.record();
+      memory.gpus[uuid].unchecked.assign(gpu->unchecked.begin(), gpu->unchecked.end());
+    }
     memory.degraded.gpus.erase(uuid);
     const DegradedRecord& record = gpu->degradation.record();
     if (!record.findings.empty()) memory.degraded.gpus[uuid] = record;

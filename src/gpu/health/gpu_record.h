@@ -40,6 +40,8 @@ struct GpuRecord {
   MonoTime updated{};                 // of two instances' records, the later one counts
   // When it last recovered from a blocking XID, also by a reset or `ndp health clear`.
   std::optional<MonoTime> xid_cleared = {};
+  // The parts that an operator has cleared since the last probe. Only stored records have them.
+  std::vector<Target> unchecked = {};
 
   // Whether a fault says that calls for the GPU hang or time out.
   bool HasStall() const {

@@ -12,9 +12,13 @@ namespace {
 struct HealthFormat {
   static constexpr bool kTimesInNanoseconds = true;
 
+  static void Fields(auto& io, doc::Is<Target> auto& part) {
+    io("gpuInstance", part.gpu_instance);
+    io("computeInstance", part.compute_instance);
+  }
+
   static void Fields(auto& io, doc::Is<Condition> auto& condition) {
-    io("gpuInstance", condition.target.gpu_instance);
-    io("computeInstance", condition.target.compute_instance);
+    Fields(io, condition.target);
     io("reason", condition.reason);
     io("message", condition.message);
     io("nextStep", condition.next_step);
@@ -39,6 +43,7 @@ struct HealthFormat {
     io("relapses", record.relapses);
     io("updated", record.updated);
     io("xidCleared", record.xid_cleared);
+    io("unchecked", record.unchecked, !record.unchecked.empty());
   }
 
   static void Fields(auto& io, doc::Is<Fence> auto& fence) {
