@@ -29,7 +29,7 @@ DraAgent::DraAgent(NodeProgram& program, os::DirectoryWatcher& directories,
       file_(
           program.loop,
           std::filesystem::absolute(program.settings.cluster.agent_dir) / report::DraCluster::kFile,
-          "cannot pass on what the cluster offers for DRA"),
+          "cannot tell the plugin which DRA features the cluster has"),
       pool_{.node_name = program.settings.cluster.node_name,
             .writer = FormatWallTime(program.clock.Wall())},
       cluster_{.node_name = pool_.node_name} {

@@ -23,7 +23,8 @@ constexpr Duration kCloseLimit = std::chrono::seconds(30);
 constexpr int kWatchdogsPerCheck = 5;
 constexpr char kAfterHang[] = "look for NVRM messages in the kernel log; drain and reboot the node";
 constexpr char kUntilAlone[] = "until no other GPU plugin runs on this node";
-constexpr char kEndOthers[] = "none during an upgrade; otherwise remove the other GPU plugin";
+constexpr char kEndOthers[] =
+    "this is expected during an upgrade; otherwise remove the other GPU plugin";
 
 bool AnyOverlaps(const std::vector<Target>& targets, const Target& device) {
   return std::ranges::any_of(targets, [&](const Target& each) { return each.Overlaps(device); });
