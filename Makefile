@@ -40,7 +40,7 @@ help:  ## this list
 check: test-tools  ## after each change: the unit tests it can break, and the main job; one minute
 	tools/build.sh test -j $(JOBS)
 	JOBS=$(JOBS) tests/run-unit.sh --changed
-	tests/run-python.sh $(CHECKS:%=tests/integration/%)
+	NDP_TEST_JOBS=$(words $(CHECKS)) tests/run-python.sh $(CHECKS:%=tests/integration/%)
 
 # Integration tests mostly wait, so the unit tests are compiled meanwhile. They run afterwards,
 # because with a low priority they would miss their time limits.

@@ -149,7 +149,7 @@ ifeq ($(DUMPS),)
 	@echo "dumps-test is skipped: DUMPS names no directory with dumps of real machines"
 else
 	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_BIN_DIR=build/dev/bin NDP_DUMPS="$(DUMPS)" \
+	NDP_BIN_DIR=build/dev/bin NDP_DUMPS="$(DUMPS)" NDP_TEST_JOBS=$$(($$(nproc) * 4)) \
 	  tests/run-python.sh tests/integration/real_dumps.py tests/integration/real_dumps_selftest.py
 endif
 

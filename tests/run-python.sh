@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # The tests written in Python, against the programs of one build (NDP_BIN_DIR, default that of
 # `make test`). Arguments go to pytest: `-k fence`, or files if not all of them. Most of a test is waiting,
-# so there are four at a time for each processor (NDP_TEST_JOBS).
+# so eight run at a time for each processor (NDP_TEST_JOBS). The default is at most 32, because a user
+# usually has only 128 inotify instances.
 set -euo pipefail
 # shellcheck source=tests/arguments.sh
 source "$(dirname "$0")/arguments.sh"
@@ -22,4 +23,5 @@ if [[ " $*" != *" tests/page"* && " $*" != *" tests/driver"* ]]; then
   NDP_KUBECTL=$(tools/kubectl.sh) || [[ -z ${CI:-} ]]
   export NDP_KUBECTL
 fi
-exec ${isolate:-} build/venv/bin/python -m pytest -q -rfEs -n "${NDP_TEST_JOBS:-$(($(nproc) * 4))}" "$@"
+jobs=$(($(nproc) * 8))
+exec ${isolate:-} build/venv/bin/python -m pytest -q -rfEs -n "${NDP_TEST_JOBS:-$((jobs < 32 ? jobs : 32))}" "$@"
