@@ -61,17 +61,21 @@ def gpu_of(cluster, pod):
 
 @contextlib.contextmanager
 def plugin_down(cluster, node):
-    """The runtime pauses, in place of the back-off after some crashes. The agent goes on."""
+    """The pod's shim pauses, in place of the back-off after some crashes. The agent goes on.
+
+    containerd itself must answer, because the kubelet asks it before each update of the Node.
+    """
     (pod,) = [each for each in cluster.plugin_pods(OURS) if each["spec"]["nodeName"] == node]
     (id,) = [each["containerID"] for each in pod["status"]["containerStatuses"] if each["name"] == PLUGIN]
     tasks = files_of(cluster, node) / "run/containerd/io.containerd.runtime.v2.task/k8s.io"
-    runtime = (cluster.second if node == "second" else cluster).containerd
-    runtime.send_signal(signal.SIGSTOP)
+    plugin = int((tasks / id.removeprefix("containerd://") / "init.pid").read_text())
+    shim = int(re.search(r"PPid:\s+(\d+)", pathlib.Path(f"/proc/{plugin}/status").read_text())[1])
+    os.kill(shim, signal.SIGSTOP)
     try:
-        os.kill(int((tasks / id.removeprefix("containerd://") / "init.pid").read_text()), signal.SIGKILL)
+        os.kill(plugin, signal.SIGKILL)
         yield
     finally:
-        runtime.send_signal(signal.SIGCONT)
+        os.kill(shim, signal.SIGCONT)
 
 
 @pytest.fixture(scope="module")
