@@ -95,6 +95,28 @@ def test_mps_waits_for_a_whole_gpu_and_terminates_with_its_last_client(shared):
         eventually(lambda: not shared.plugin_pods(MPS), "the MPS pod has terminated", 180)
 
 
+def test_a_claim_keeps_its_pipe_when_an_upgrade_disables_mps(shared):
+    move(shared, "dra")
+    for name in ("busy", "restarts"):
+        make_claim(shared, name)
+    busy, pod = pod_with(shared, "busy").running(), pod_with(shared, "restarts").running()
+    with shared.untouched(busy), client(busy) as pid:
+        eventually(lambda: clients(busy) == [pid], "it is a client")
+        # The second upgrade finds no MPS DaemonSet. Neither has the value mps.root.
+        for restarts, tag in enumerate((shared.version, f"{shared.version}-next"), 1):
+            shared.deploy("upgrade", "dra.enabled=true", "devicePlugin.env.HOST_ROOT=/driver-root", f"image.tag={tag}")
+            shared.rolled_out(gpus=0)
+            shared.kill(pod)
+            pod.restarted(restarts)
+            check_it_reaches_mps(shared, pod)
+    eventually(lambda: not shared.plugin_pods(MPS), "the MPS pod has terminated", 180)
+    shared.kill(pod)
+    pod.restarted(3)
+    assert "CUDA_MPS_PIPE_DIRECTORY" not in pod.view().env and len(pod.gpu_nodes()) == 1
+    remove_pods(shared)
+    move(shared, "device-plugin")
+
+
 def test_a_node_with_mps_pods_moves_both_ways(shared):
     old = shared.pod("old", {GPU: 1}).running()
     with client(old) as pid, shared.untouched(old):

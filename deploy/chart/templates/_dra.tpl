@@ -17,6 +17,20 @@
 {{- end }}
 
 {{/*
+The node's MPS directory, if the plugin must read it. After an upgrade that disables MPS, the control daemon waits for
+its last clients. Their claims keep the pipe only while the plugin sees that daemon.
+*/}}
+{{- define "ndp.mpsRootOfPlugin" -}}
+{{- if .Ndp.mps -}}
+  {{- include "ndp.path" .Values.mps.root -}}
+{{- else if .Ndp.dra -}}
+  {{- range lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) | dig "spec" "template" "spec" "volumes" list -}}
+    {{- if and (eq .name "mps") .hostPath }}{{ include "ndp.path" .hostPath.path }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/*
 Sets in .Ndp:
   classes         the specs of the DeviceClasses of this release, by name
   foreignClasses  the names of those that we need, but that exist and are not ours. Helm would refuse to install them

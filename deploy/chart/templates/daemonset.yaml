@@ -9,6 +9,7 @@
 {{- $agent := .Values.agent.enabled }}
 {{- $cgroups := eq (include "ndp.needsCgroups" .) "true" }}
 {{- $waits := and $plugin .Values.devicePlugin.waitForOperator }}
+{{- $mps_root := include "ndp.mpsRootOfPlugin" . }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -143,7 +144,7 @@ spec:
         # The nodes of new MIG devices must be created on the node.
         - {name: dev, mountPath: /dev}
         {{- end }}
-        {{- if .Ndp.mps }}
+        {{- if $mps_root }}
         - {name: mps, mountPath: /mps, readOnly: true}
         {{- end }}
         {{- if .Values.mig.configMap }}
@@ -240,9 +241,9 @@ spec:
       - name: dev
         hostPath: {path: {{ include "ndp.path" . }}, type: Directory}
       {{- end }}
-      {{- if .Ndp.mps }}
+      {{- if $mps_root }}
       - name: mps
-        hostPath: {path: {{ include "ndp.path" .Values.mps.root }}, type: DirectoryOrCreate}
+        hostPath: {path: {{ $mps_root }}, type: DirectoryOrCreate}
       {{- end }}
       {{- with include "ndp.cdiAndDraVolumes" . }}
       {{- trim . | nindent 6 }}
