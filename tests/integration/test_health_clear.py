@@ -88,6 +88,32 @@ def test_a_restart_does_not_replace_the_probe(node, mig):
     assert restart() == ["Healthy", "Healthy"]
 
 
+@pytest.mark.parametrize("repaired", [False, True], ids=["broken", "repaired"])
+def test_a_gpu_that_is_cleared_before_the_first_scan_awaits_its_probe(node, repaired):
+    plugin, uuid = serve(node, 1), node.uuid(0)
+    node.sim("set --gpu 0 --recovery-action 1")
+    node.wait_for(allocatable=0)
+    assert plugin.stop() == 0
+    node.wait_for(endpoints=0)
+    node.sim("driver gone")
+    plugin = node.start_plugin("--fail-on-init-error=false", config=LASTING)
+    eventually(lambda: plugin.conditions(reason="DriverUnavailable"), "ndp waits for the driver")
+    said = node.ndp("health", "clear", "all")
+    seen = len(node.lists())
+    node.sim("function --function nvmlDeviceGetTemperature --latency 4s")
+    node.ndp("release")
+    node.sim("driver back")
+    node.sim(f"set --gpu 0 --recovery-action {int(not repaired)}")
+    node.ndp("resume")
+    if repaired:
+        node.wait_for(allocatable=1)
+    else:
+        plugin.until_unhealthy(uuid, "RecoveryAction")
+        lists = eventually(lambda: node.lists()[seen:], "the new instance has sent a list")
+        assert {device["health"] for each in lists for device in each["devices"]} == {"Unhealthy"}
+    assert "It becomes Healthy only after its probe" in said
+
+
 @pytest.mark.long
 def test_a_slow_probe_blocks_only_the_mig_device_that_had_the_fault(node):
     boot(node, 1, "dgx-h100")

@@ -163,7 +163,8 @@ void GpuMonitor::OnMissingCleared(const std::string& pci_bus_id) {
 }
 
 void GpuMonitor::BlockUntilProbed(Gpu& gpu) {
-  if (!gpu.usable()) return;
+  // Before the first scan, a GPU with stored faults is not yet present.
+  if (gpu.excluded) return;
   std::vector<Condition> conditions;
   AddConditions(gpu, conditions);
   for (const Condition& each : conditions) {

@@ -343,7 +343,7 @@ Result<Machine::Cleared> Machine::Clear(std::string_view gpu) {
   const bool lacks_gpu = session_.open() && RenewalFacts().lacking != LackingGpu::kNone;
   Cleared cleared;
   if (const auto missing = ForgetMissing(gpu)) {
-    cleared.gpus = {*missing};
+    cleared = {.gpus = {*missing}, .forgotten = true};
   } else {
     NDP_TRY(cleared.gpus, monitor_.Clear(gpu));
   }

@@ -124,6 +124,7 @@ class Machine {
   void Resume() { session_.Resume(); }
   struct Cleared {
     std::vector<std::string> gpus;       // UUIDs, or the address of a GPU that was never listed
+    bool forgotten = false;              // the GPU was missing, and is no longer expected
     bool reopening_would_stall = false;  // a GPU is lacking, but the driver was not reopened
   };
   // Reopens the driver if a GPU is lacking. If `gpu` names a missing GPU, the node no longer

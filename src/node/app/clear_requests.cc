@@ -121,7 +121,7 @@ std::string ClearRequests::Outcome(const Pending& request, const report::NodeRep
   if (!unchecked.empty()) {
     return fmt::format(
         "{} is not yet checked, because {}. {}", gpu, unchecked,
-        known != nullptr
+        known != nullptr || !request.cleared.forgotten
             ? "It becomes Healthy only after its probe; see `ndp status`"
             : "ndp has forgotten it, so its alerts resolve. It returns when the driver lists it");
   }
