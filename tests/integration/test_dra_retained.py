@@ -76,6 +76,19 @@ def test_a_held_device_keeps_its_resource(node, recorded):
     assert_keeps(dra.devices()[name], listed)
 
 
+@pytest.mark.parametrize(("before", "name", "after", "replicas"), [
+    (sliced(600), "gpu-0-share-500", {}, 512),
+    (sliced(600) | {"devices": {"exclude": [1]}}, "gpu-0-share-550", sliced(600), 600)], ids=["was", "becomes"])
+def test_a_held_device_keeps_its_replicas_on_a_node_with_too_many_devices(node, before, name, after, replicas):
+    dra = up(node, 2)
+    dra.serve(config=before)
+    assert isinstance(dra.prepare("a", name), list)
+    assert dra.devices()[name]["attributes"]["replicas"] == {"int": replicas}
+    node.write_config(after)
+    eventually(lambda: name in dra.taints(), "the name is no longer configured", pause=0.2)
+    assert dra.devices()[name]["attributes"]["replicas"] == {"int": replicas}
+
+
 @pytest.mark.parametrize(("after", "capacity"), [(sliced(2), 4), (sliced(3) | {"devices": {"exclude": [0]}}, 3)],
                          ids=["fewer replicas", "excluded"])
 def test_a_device_that_is_no_longer_configured_raises_no_alert(node, after, capacity):

@@ -275,8 +275,10 @@ Value RetainedDeviceOf(const resources::Inputs& in, const std::string& name,
   // Without configured limits, ndp no longer queries the persistence mode that this depends on.
   if (held.by_memory && held.memory_enforced)
     out.Find("attributes")->Set("memoryEnforced", doc::MapOf({{"bool", true}}));
-  if (const auto replica = ReplicaOf(name))
+  if (const auto replica = ReplicaOf(name)) {
     out.Find("attributes")->Set("replica", doc::MapOf({{"int", *replica}}));
+    out.Find("attributes")->Set("replicas", doc::MapOf({{"int", held.device.replicas}}));
+  }
   const auto [kind, value] = TaintOf(Reason::kHeldByPod);
   const std::string key = fmt::format("{}/{}", report::kDraDriver, kind);
   std::vector<Value> taints = out.At("taints").items();

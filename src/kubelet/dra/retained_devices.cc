@@ -43,10 +43,11 @@ std::optional<AdvertisedAs> FindAdvertised(const resources::Resources& all,
                                            const std::set<std::string>& enforced,
                                            const std::string& uuid, const std::string& name) {
   const OfferedDevice offered = FindOffered(all, uuid);
-  if (!IsListedAs(offered, name, kMaxDevices)) return std::nullopt;
+  const int most_replicas = MostReplicas(all);
+  if (!IsListedAs(offered, name, most_replicas)) return std::nullopt;
   const resources::Device& device = *offered.device;
   return AdvertisedAs{.resource = offered.resource->name,
-                      .replicas = device.replicas,
+                      .replicas = std::min(device.replicas, most_replicas),
                       .limit_mib = device.mps ? device.mps->memory_mib : device.share_limit_mib,
                       .memory_enforced = enforced.contains(uuid)};
 }

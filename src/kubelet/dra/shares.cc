@@ -12,6 +12,8 @@ namespace {
 constexpr int kExclusiveThread = 1;
 constexpr int kExclusiveProcess = 3;
 
+}  // namespace
+
 int MostReplicas(const resources::Resources& offered) {
   const auto fits = [&offered](int most) {
     int devices = 0;
@@ -26,8 +28,6 @@ int MostReplicas(const resources::Resources& offered) {
   while (most > 1 && !fits(most)) --most;
   return most;
 }
-
-}  // namespace
 
 OfferedDevice FindOffered(const resources::Resources& offered, std::string_view uuid) {
   for (const resources::Resource& resource : offered.resources) {

@@ -32,6 +32,9 @@ struct OfferedDevice {
 // Both pointers are null if no resource has the device.
 OfferedDevice FindOffered(const resources::Resources& offered, std::string_view uuid);
 
+// The most replicas of one device with which the node stays within kMaxDevices.
+int MostReplicas(const resources::Resources& offered);
+
 // What the node's slices offer.
 struct Shares {
   std::set<std::string> by_memory;  // UUIDs of GPUs
