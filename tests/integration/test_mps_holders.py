@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import pathlib
 import shutil
 import subprocess
@@ -10,15 +9,14 @@ import subprocess
 import pytest
 
 from support.sim.dra import Dra
+from support.sim.last_release import last_release, with_last_release
 from support.sim.mps import Mps
 from support.sim.node import GPU, LIMIT_S, eventually, quick
 from support.sim.pods import APIS
 
 WHOLE = quick(watchdog="60s", polling={"interval": "1s"}) | {"rescanInterval": "1h", "dra": {"adminAccess": True}}
 DEFAULT_MODE = 0
-LAST_RELEASE = os.environ.get("NDP_LAST_RELEASE")
 each_api = pytest.mark.parametrize("api", APIS)
-with_last_release = pytest.mark.skipif(not LAST_RELEASE, reason="NDP_LAST_RELEASE is not set")
 
 
 def shared(how="mps", replicas=2, **more):
@@ -85,15 +83,6 @@ def scene(node):
     made = Scene(node)
     yield made
     made.mps.close()
-
-
-@contextlib.contextmanager
-def last_release():
-    """The programs that start meanwhile are those of the last release."""
-    with pytest.MonkeyPatch.context() as patch:
-        for module in "node", "mps":
-            patch.setattr(f"support.sim.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
-        yield
 
 
 @each_api

@@ -1,0 +1,19 @@
+"""The programs of NDP_LAST_RELEASE, a checkout in which `make build` has run."""
+
+import contextlib
+import os
+import pathlib
+
+import pytest
+
+LAST_RELEASE = os.environ.get("NDP_LAST_RELEASE")
+with_last_release = pytest.mark.skipif(not LAST_RELEASE, reason="NDP_LAST_RELEASE is not set")
+
+
+@contextlib.contextmanager
+def last_release():
+    """The programs that start meanwhile are those of the last release."""
+    with pytest.MonkeyPatch.context() as patch:
+        for module in "node", "mps":
+            patch.setattr(f"support.sim.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
+        yield
