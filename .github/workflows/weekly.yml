@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [dra, clusters, packages, sanitizers, soak, systems, guest]
+        part: [dra, features, clusters, packages, sanitizers, soak, systems, guest]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
