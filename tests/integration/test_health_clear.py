@@ -139,12 +139,14 @@ def test_a_gpu_that_is_gone_is_forgotten(node, stalled):
     plugin = node.start_plugin(config=LASTING)
     node.wait_for(capacity=3, allocatable=2)
     xid = 119 if stalled else 61
-    eventually(lambda: node.xid(0, xid) or plugin.reasons(node.uuid(0)), "another GPU has a fault", pause=0.1)
+    eventually(lambda: node.xid(0, xid) or plugin.conditions(reason=f"Xid{xid}"), "GPU 0 has a fault", pause=0.1)
     said = node.ndp("health", "clear", gone)
     assert "its alerts resolve" in said and ("another GPU" in said) == stalled
     assert bool(logged(plugin.log(), why="faults were cleared")) != stalled
     node.wait_for(capacity=2, allocatable=1)
-    assert [each["reason"] for each in plugin.conditions(blocks=True)] == [f"Xid{xid}"]
+    # A poll can find the recovery action of XID 119 before the event arrives.
+    blocking = {(each["gpu"], each["reason"]) for each in plugin.conditions(blocks=True)}
+    assert blocking - {(node.uuid(0), "RecoveryAction")} == {(node.uuid(0), f"Xid{xid}")}
 
 
 def test_the_advice_for_a_lost_gpu_names_the_command(node):
