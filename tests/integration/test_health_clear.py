@@ -136,6 +136,7 @@ def test_a_gpu_that_is_gone_is_forgotten(node, stalled):
     plugin, gone = serve(node, 3), node.uuid(2)
     assert plugin.stop() == 0
     node.sim("gpu --gpu 2 --remove")
+    node.sim("set --gpu 0 --recovery-action=-1")  # unsupported, or a poll could find it before XID 119
     plugin = node.start_plugin(config=LASTING)
     node.wait_for(capacity=3, allocatable=2)
     xid = 119 if stalled else 61
@@ -144,9 +145,7 @@ def test_a_gpu_that_is_gone_is_forgotten(node, stalled):
     assert "its alerts resolve" in said and ("another GPU" in said) == stalled
     assert bool(logged(plugin.log(), why="faults were cleared")) != stalled
     node.wait_for(capacity=2, allocatable=1)
-    # A poll can find the recovery action of XID 119 before the event arrives.
-    blocking = {(each["gpu"], each["reason"]) for each in plugin.conditions(blocks=True)}
-    assert blocking - {(node.uuid(0), "RecoveryAction")} == {(node.uuid(0), f"Xid{xid}")}
+    assert [each["reason"] for each in plugin.conditions(blocks=True)] == [f"Xid{xid}"]
 
 
 def test_the_advice_for_a_lost_gpu_names_the_command(node):
