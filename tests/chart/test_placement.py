@@ -1,7 +1,5 @@
 """Nodes that would get a pod too many or too few."""
 
-import re
-
 import pytest
 import yaml
 
@@ -47,9 +45,8 @@ def test_a_node_selector_that_is_not_enough_is_a_warning(values, warns):
     assert ("kubernetes.io/os Exists" in Release({"nodeSelector": {"pool": "gpu"}} | values).warnings) == warns
 
 
-def test_beside_the_operator_as_the_docs_say():
-    page = (ROOT / "docs/migrate.md").read_text()
-    values = yaml.safe_load(re.search(r"^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1])
+def test_beside_the_operator_with_the_values_of_a_migration():
+    values = yaml.safe_load((ROOT / "tests/golden/operator-values.yaml").read_text())
     release = Release(values | {"strictValues": True, "mps": {"enabled": True}})
     for pod in [release.pod(), release.pod("-mps")]:
         assert set(pod["nodeSelector"]) == {"nvidia.com/gpu.deploy.device-plugin", "nvidia.com/gpu.deploy.client"}

@@ -184,7 +184,7 @@ for name in set(re.findall(r'(lib\S+) .*=>', os.popen('/sbin/ldconfig -p').read(
     found['cache has ' + name] = 'yes'
 print(found)""")
 COMPUTE = r"(libcuda.so.1|libnvidia-ml.so.1|libnvidia-nvvm.so.4|libnvidia-ptxjitcompiler.so.1)"
-# All that we add to NVIDIA's container, and all that we change in it. docs/dev/details.md gives the reasons.
+# All that we add to NVIDIA's container, and all that we change in it. docs/dev/internals.md says why.
 ADDED = {rf"/usr/lib(64)?/{COMPUTE}": "mount", rf"/(usr/lib64|{LIB})/(gbm/|vdpau/)?[^/]*\.so[.\d]*": "link",
          r"/usr/local/ndp/(bin|lib64)/[^/]*": "link", r"/etc/ld.so.conf.d/00-container-driver.conf": "mount",
          r"/usr/bin/nvidia-cuda-mps-server": "mount", r"\$TRITON_LIBCUDA_PATH": "/usr/lib64",

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 import yaml
 
+from support import ROOT
 from support.api.fleet import Fleet
 from support.api.migration import FLUX, NEW_OPERATOR, OLD_OPERATOR, POLICY, Plan, pod_of, put, put_operator, report
 from support.api.nvidia_shapes import (
@@ -18,7 +19,6 @@ from support.api.nvidia_shapes import (
     host,
     mount,
     plain_manifest,
-    recipe,
     variables,
 )
 from support.manual import check_sample
@@ -53,12 +53,12 @@ def of_release(name, pod, selector=RELEASE):
     return made
 
 
-def test_the_operator_with_its_defaults_gives_the_values_of_the_docs(fleet):
+def test_the_operator_with_its_defaults_gives_the_golden_values(fleet):
     put_operator(fleet)
     fleet.add_node("paused", labels=NEW_OPERATOR | {f"{DEPLOY}.client": "paused-for-mig-change"})
     fleet.api.put("/api/v1/nodes/virtual-machines", labels={f"{DEPLOY}.client": "true"})
     plan = Plan(fleet)
-    assert plan.values == yaml.safe_load(recipe("migrate.md", "nodeSelector:")) | {
+    assert plan.values == yaml.safe_load((ROOT / "tests/golden/operator-values.yaml").read_text()) | {
         "compatWithCPUManager": True, "failOnInitError": True, "deviceIDStrategy": "uuid",
         "mps": {"root": "/run/nvidia/mps"}, "priorityClassName": "system-node-critical",
         "tolerations": [{"key": GPU, "operator": "Exists", "effect": "NoSchedule"}],
