@@ -39,9 +39,9 @@ dra:
 
 # How containers get their GPUs: `auto`, `driver-mounts`, `cdi-mounts`, or one or more of `envvar`, `volume-mounts`, `cdi-annotations` and `cdi-cri`, separated by commas. null: as in the configuration file, or else `auto`. With NVIDIA's runtime class or an unprivileged `securityContext`, the default is `envvar`, and `auto` usually has no effect
 deviceListStrategy: null
-# How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `none`
+# How MIG devices are offered: `none`, `single` or `mixed`. null: as in the configuration file, or else `mixed` with a MIG layout or `api: dra`, and `none` without them
 migStrategy: null
-# What a pod does if there is no driver. true: exit and start again. false: wait for it, and be ready meanwhile. null: wait without being ready, but exit if only NVIDIA's runtime brings the driver
+# Whether the plugin exits if it finds no driver. With false, it waits for the driver, and its pod is ready. With null, it waits, and its pod is not ready. A plugin that depends on NVIDIA's runtime for the driver also exits with null, because it needs a new container
 failOnInitError: null
 # Whether the kubelet also gives containers their device nodes. Needed for `envvar` if the kubelet uses the static CPU manager
 compatWithCPUManager: null
@@ -168,7 +168,7 @@ networkPolicy:
   from: []
 
 mps:
-  # Whether all GPU nodes get an MPS pod. false: all if `config.map` has `sharing.mps`; with `config.name`, those with the label `nvidia.com/mps.capable=true`
+  # Whether to run an MPS pod on every GPU node, regardless of the configuration. You rarely need this, because `sharing.mps` in `config.map` has the same effect. With `config.name`, MPS pods otherwise run only on nodes with the label `nvidia.com/mps.capable=true`
   enabled: false
   # Directory on the node that the MPS control daemons share with the plugin and the containers
   root: /run/nvidia/mps
@@ -188,6 +188,8 @@ test:
   enabled: true
   # The resource that this pod asks for
   resource: nvidia.com/gpu
+  # Its other requests and limits, such as CPU and memory. The pod always requests one GPU
+  resources: {}
   # Labels that its node must have, for example `kubernetes.io/hostname`
   nodeSelector: {}
   # Taints that it tolerates
@@ -249,6 +251,8 @@ tolerations:
 - operator: Exists
 # Annotations of the pods
 podAnnotations: {}
+# Additional labels of all pods, including the test pod. A key that a selector uses is ignored with a warning
+podLabels: {}
 # Security settings of the pods
 podSecurityContext: {}
 # Security settings of the plugin's container. They replace the chart's, also those that resets and MIG need. Empty: as few privileges as the other values allow

@@ -149,6 +149,23 @@ def test_nvidias_image_is_replaced(given, used):
     assert release.pod()["containers"][0]["image"] == image and image in release.warnings
 
 
+@pytest.mark.parametrize(("tag", "kept"), [
+    ("v{version}", True), ("v0.10.3-rc.1", True), (f"v0.10.0@sha256:{'a' * 64}", True),
+    ("v0.11.0", False), (f"v0.20.0@sha256:{'a' * 64}", False)])
+def test_only_nvidias_tags_are_replaced(tag, kept):
+    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+    tag = tag.format(version=version)
+    release = Release({"image": {"repository": "registry.example/ndp", "tag": tag}})
+    assert release.pod()["containers"][0]["image"] == f"registry.example/ndp:{tag if kept else version}"
+    assert ("image:" not in release.warnings) == kept
+
+
+def test_reused_values_without_pod_labels_and_test_resources(tmp_path):
+    old = yaml.safe_load((CHART / "values.yaml").read_text())
+    del old["podLabels"], old["test"]["resources"]
+    assert reusing(tmp_path, old).objects == Release({}).objects
+
+
 @pytest.mark.parametrize("override", [{}, {"app.kubernetes.io/name": "mine"}])
 def test_each_daemonset_selects_only_its_pods(override):
     values = nested(["componentSelectorLabels.enabled", "gfd.enabled", "mps.enabled"], True)

@@ -258,6 +258,15 @@ def test_a_first_install_warns_of_nodes_that_already_advertise_gpus(notes):
         assert "Another plugin" not in notes(values, pod, nodes)
 
 
+@pytest.mark.parametrize("installed", [{}, POD])
+def test_a_list_of_the_other_plugins_nodes_says_that_it_ignores_the_affinity(notes, installed):
+    other = node("other", {"pool": "b"}, count="4")
+    other["status"]["allocatable"] = {"nvidia.com/gpu": "3"}
+    terms = [{"matchExpressions": [{"key": "pool", "operator": "In", "values": ["a"]}]}]
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+    assert "1 node(s): other. This list ignores the affinity" in notes({"affinity": affinity}, installed, [other])
+
+
 def test_the_notes_of_a_canary_name_withheld_gpus_and_no_rollout(notes):
     broken = node("broken", {"nvidia.com/gpu.present": "true"}, count="4")
     broken["status"]["allocatable"] = {"nvidia.com/gpu": "3"}

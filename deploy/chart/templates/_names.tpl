@@ -34,7 +34,7 @@ releases keep the name, because the selector of a DaemonSet cannot change.
 {{- end }}
 
 {{/* Of the plugin's pods. Up to 0.4 the component had another name than in NVIDIA's chart, and a selector cannot change. */}}
-{{- define "ndp.podLabels" -}}
+{{- define "ndp.pluginLabels" -}}
 {{- $installed := dict -}}
 {{- if .Values.componentSelectorLabels.enabled -}}
   {{- $installed = lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) (include "ndp.fullname" .) | dig "spec" "selector" "matchLabels" dict -}}
@@ -47,7 +47,7 @@ releases keep the name, because the selector of a DaemonSet cannot change.
 {{- if .Values.selectorLabelsOverride -}}
 {{ toYaml .Values.selectorLabelsOverride }}
 {{- else -}}
-{{ include "ndp.podLabels" . }}
+{{ include "ndp.pluginLabels" . }}
 {{- end }}
 {{- end }}
 
@@ -62,6 +62,24 @@ app.kubernetes.io/component: {{ last . }}
 {{- define "ndp.selectorLabelsOf" -}}
 app.kubernetes.io/name: {{ include "ndp.name" (first .) | trunc (sub 63 (len (last .)) | int) }}{{ last . }}
 app.kubernetes.io/instance: {{ toYaml (first .).Release.Name }}
+{{- end }}
+
+{{/*
+Removes the keys that selectors use from podLabels. That applies to all pods, because with a key of
+selectorLabelsOverride, the plugin's DaemonSet would select the other pods too.
+*/}}
+{{- define "ndp.checkPodLabels" -}}
+{{- range $key, $_ := include "ndp.pluginLabels" . | fromYaml -}}
+  {{- if hasKey $.Values.podLabels $key -}}
+    {{- $_ := unset $.Values.podLabels $key -}}
+    {{- include "ndp.warn" (list $ (printf "podLabels: the key %s is ignored, because a selector of this chart uses it." $key)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* list CONTEXT LABELS: a pod's own labels, as YAML, and podLabels. Never use the result in a selector. */}}
+{{- define "ndp.withPodLabels" -}}
+{{ last . | fromYaml | mergeOverwrite (deepCopy (first .).Values.podLabels) | toYaml }}
 {{- end }}
 
 {{/* Of an object whose name ends with a suffix: list CONTEXT SUFFIX */}}

@@ -16,6 +16,7 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
   {{- include "ndp.replaceNvidiaImage" . -}}
   {{- include "ndp.chooseName" . -}}
   {{- include "ndp.validate" . -}}
+  {{- include "ndp.checkPodLabels" . -}}
   {{- include "ndp.findNeeds" . -}}
   {{- include "ndp.checkDriverAccess" . -}}
   {{- include "ndp.findClasses" . -}}
@@ -82,7 +83,7 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
     {{- $nearest := include "ndp.nearestKey" (list $root (trunc 60 $path)) -}}
     {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary "Keys of the configuration file belong in the text of config.map.default" (print "The nearest known key is " $nearest) -}}
     {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. %s." $path $hint | append $root.Ndp.unknown) -}}
-  {{- else if has $path (list "resources" "mps.resources" "devicePlugin.resources" "gfd.resources" "configManager.resources") -}}
+  {{- else if has $path (list "resources" "mps.resources" "devicePlugin.resources" "gfd.resources" "configManager.resources" "test.resources") -}}
     {{- range $other, $_ := omit $value "requests" "limits" "claims" -}}
       {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. Expected requests or limits." (print $path "." $other) | append $root.Ndp.unknown) -}}
     {{- end -}}
@@ -129,7 +130,10 @@ empty map here: Helm merges the user's own with our default.
 {{- end -}}
 {{- end }}
 
-{{/* Many values name NVIDIA's image, or only its version. That image does not have our programs. */}}
+{{/*
+Many values name NVIDIA's image, or only its version. That image does not have our programs.
+The range of NVIDIA's tags must begin above ndp's own version.
+*/}}
 {{- define "ndp.replaceNvidiaImage" -}}
 {{- $image := .Values.image -}}
 {{- $given := include "ndp.image" . -}}
@@ -138,7 +142,7 @@ empty map here: Helm merges the user's own with our default.
   {{- $_ := set $image "tag" "" -}}
 {{- else if contains "k8s-device-plugin" $image.repository -}}
   {{- include "ndp.warn" (list . (printf "image.repository: %s looks like a copy of NVIDIA's image. The pods start only with ndp's." $image.repository)) -}}
-{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.(1[0-9]|20)\.` $image.tag) -}}
+{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.(1[1-9]|20)\.` $image.tag) -}}
   {{- $_ := set $image "tag" "" -}}
 {{- end -}}
 {{- if ne $given (include "ndp.image" .) -}}

@@ -4,7 +4,7 @@
 {{- $suffix := $plugin | ternary "" "-labels" }}
 {{- $container := $plugin | ternary "nvidia-device-plugin-ctr" "gpu-feature-discovery-ctr" }}
 {{- $selector := $plugin | ternary (include "ndp.selectorLabels" .) (include "ndp.selectorLabelsOf" (list . $suffix)) }}
-{{- $labels := $plugin | ternary (include "ndp.podLabels" .) (include "ndp.componentLabel" (list . "gpu-feature-discovery") | print $selector) }}
+{{- $labels := $plugin | ternary (include "ndp.pluginLabels" .) (include "ndp.componentLabel" (list . "gpu-feature-discovery") | print $selector) }}
 {{- $config := or .Values.config.map .Values.config.name }}
 {{- $agent := .Values.agent.enabled }}
 {{- $cgroups := eq (include "ndp.needsCgroups" .) "true" }}
@@ -23,7 +23,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- $labels | nindent 8 }}
+        {{- $labels | list . | include "ndp.withPodLabels" | nindent 8 }}
       {{- /* So that `kubectl exec` and `kubectl logs` need no -c. */ -}}
       {{- $annotations := dict "kubectl.kubernetes.io/default-container" $container }}
       {{- if and .Values.config.map (not $agent) }}

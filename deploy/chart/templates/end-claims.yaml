@@ -13,7 +13,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "ndp.selectorLabelsOf" (list . "-end-claims") | nindent 8 }}
+        {{- include "ndp.selectorLabelsOf" (list . "-end-claims") | list . | include "ndp.withPodLabels" | nindent 8 }}
     spec:
       serviceAccountName: {{ include "ndp.fullname" . }}-service-account
       {{- pick .Values "priorityClassName" "imagePullSecrets" "tolerations" | merge (dict "securityContext" .Values.podSecurityContext)

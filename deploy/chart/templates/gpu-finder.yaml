@@ -16,7 +16,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (fromYaml $labels) ($worker.labels | default dict) | toYaml | nindent 8 }}
+        {{- merge (fromYaml $labels) ($worker.labels | default dict) | toYaml | list . | include "ndp.withPodLabels" | nindent 8 }}
       {{- with $worker.annotations }}
       annotations:
         {{- toYaml . | nindent 8 }}

@@ -20,7 +20,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "ndp.componentLabel" (list . "mps-control-daemon") | print $labels | nindent 8 }}
+        {{- include "ndp.componentLabel" (list . "mps-control-daemon") | print $labels | list . | include "ndp.withPodLabels" | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}

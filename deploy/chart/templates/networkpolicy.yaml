@@ -8,7 +8,7 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      {{- include "ndp.podLabels" . | nindent 6 }}
+      {{- include "ndp.pluginLabels" . | nindent 6 }}
   policyTypes: [Ingress]
   {{- /* A rule with an empty `from` would allow everybody. */}}
   {{- with .Values.networkPolicy.from }}

@@ -37,7 +37,7 @@ metadata:
   namespace: {{ include "ndp.namespace" . | toYaml }}
   # With the labels of the release, the DaemonSet would take it for one of its pods.
   labels:
-    {{- include "ndp.selectorLabelsOf" (list . "-test") | nindent 4 }}
+    {{- include "ndp.selectorLabelsOf" (list . "-test") | list . | include "ndp.withPodLabels" | nindent 4 }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
@@ -61,9 +61,10 @@ spec:
     securityContext:
       {{- mergeOverwrite (omit (include "ndp.agentSecurityContext" . | fromYaml) "runAsNonRoot" "runAsUser" "readOnlyRootFilesystem") (dict "runAsUser" 0) | toYaml | nindent 6 }}
     resources:
-      {{- if $by_claim }}
-      claims: [{name: gpu}]
-      {{- else }}
-      limits: {{ dict .Values.test.resource 1 | toJson }}
+      {{- /* The pod gets exactly one GPU, even if test.resources names that resource too. */}}
+      {{- $resources := $by_claim | ternary (dict "claims" (list (dict "name" "gpu"))) (dict "limits" (dict .Values.test.resource 1)) }}
+      {{- range $kind, $amounts := pick .Values.test.resources "requests" "limits" }}
+        {{- with omit ($amounts | default dict) $.Values.test.resource }}{{ $_ := merge $resources (dict $kind .) }}{{ end }}
       {{- end }}
+      {{- toYaml $resources | nindent 6 }}
 {{- end }}
