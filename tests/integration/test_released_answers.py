@@ -10,8 +10,8 @@ import pytest
 
 from support.sim.node import GPU
 from support.sim.node_kinds import KINDS, TOOLKIT_CONFIG, put
+from support.sim.released import LAST
 
-LAST = pathlib.Path(__file__).parent / "released/fdfa626"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 

@@ -20,13 +20,12 @@ from support.sim.mps import Mps
 from support.sim.node import GPU, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.record import read, record
-from support.sim.released import ALLOCATED, BOOT_ID, SHARES, boot_id, machine_for_claims
+from support.sim.released import ALLOCATED, BOOT_ID, LAST, SHARES, boot_id, machine_for_claims
 from support.sim.service import start_service
 from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-LAST = pathlib.Path(__file__).parent / "released/fdfa626"
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
 
 SLOW = quick(recovery={"holdOff": "1h"}, polling={"interval": "200ms"})
@@ -44,7 +43,7 @@ def comparable(text):
     text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
     text = re.sub(r'"inode":"?\d+"?', '"inode":NUMBER', text)
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
-    return re.sub(r'"(lastFault|updated|deadline|resetAt|ended)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
+    return re.sub(r'"(lastFault|updated|deadline|resetAt|ended|xidCleared)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
 
 
 def same(node, sample, read, view=comparable):
@@ -132,6 +131,18 @@ def test_a_fault_that_was_logged_before_the_start(node):
     # A backdated time is a whole millisecond and one nanosecond.
     same(node, "ndp-health-backdated", (node.kubelet_dir / ".ndp-health").read_text,
          lambda text: comparable(re.sub(r'"since":\d{13}000001\b', '"since":BACKDATED', text)))
+
+
+def test_a_gpu_that_was_cleared_and_awaits_its_probe(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=SLOW)
+    node.await_events()
+    node.xid(0, 61)
+    plugin.until_unhealthy(node.uuid(0), "Xid61")
+    node.ndp("release")
+    node.ndp("health", "clear", "0")
+    same(node, "ndp-health-cleared", (node.kubelet_dir / ".ndp-health").read_text)
 
 
 def test_past_faults(node):
@@ -282,8 +293,8 @@ def test_claims_from_the_api_server_through_the_agent_to_their_files(node, agent
     eventually(lambda: "nvlinkGroup" in dra.devices()["gpu-0"]["attributes"], "the links are read")
     for name in ALLOCATED:
         assert isinstance(outcome := dra.prepare(name), list), outcome
-    same(node, "ndp-claims", (node.kubelet_dir / ".ndp-claims").read_text,
-         lambda text: re.sub(r',"preparedAt":TIME|,"advertised":{[^}]*}', "", comparable(text)))  # optional since 0.9
+    for name in "ndp-claims", "ndp-holders":
+        same(node, name, (node.kubelet_dir / f".{name}").read_text)
     for name in ALLOCATED:
         same(node, f"claim-{name}.yaml", dra.cdi_file(name).read_text, without_the_driver)
     same_names(node, "files-of-cdi.txt", node.dir / "cdi")

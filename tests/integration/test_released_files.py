@@ -36,8 +36,15 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-since_0_3 = pytest.mark.parametrize("release", ["fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
-since_0_4 = pytest.mark.parametrize("release", ["db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
+RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e"]
+
+
+def since_release(first):
+    return pytest.mark.parametrize("release", RELEASES[RELEASES.index(first):])
+
+
+since_0_3 = since_release("fbdd589")
+since_0_4 = since_release("db5c22a")
 
 
 @pytest.fixture
@@ -59,7 +66,7 @@ def restore(node, release, name, file):
     for pattern, now in [
         (r"\d{4}-[\d-]+T[\d:.]+Z", lambda old: (parse(old[0]) + age).isoformat(timespec="milliseconds")[:-6] + "Z"),
         (r"\b\d{19}\b", lambda old: str(int(old[0]) + int(age.total_seconds()) * 10**9)),
-        (r'("(?:lastFault|updated|resetAt|ended)":)\d{10,18}\b', lambda old: f"{old[1]}{time.monotonic_ns()}"),
+        (r'("(?:lastFault|updated|resetAt|ended|xidCleared)":)\d{10,18}\b', lambda old: f"{old[1]}{time.monotonic_ns()}"),
         (r'("deadline":)\d+', lambda old: f"{old[1]}{time.monotonic_ns() + 300 * 10**9}"),
         (r'("module":")[\d:]+', lambda old: f"{old[1]}{module.st_dev}:{module.st_ino}"),
     ]:
@@ -149,7 +156,7 @@ def test_a_backdated_fault_keeps_its_time_until_a_new_xid_breaks_the_gpu(upgrade
     eventually(lambda: since() > stored, "the fault has the time of the new XID")
 
 
-@pytest.mark.parametrize("release", ["3868944", "fdfa626"])
+@since_release("3868944")
 def test_past_faults(upgraded, release):
     restore(upgraded, release, "ndp-faults", upgraded.kubelet_dir / ".ndp-faults")
     plugin = start(upgraded)
@@ -249,7 +256,7 @@ def test_a_file_of_a_later_release_is_left_alone(upgraded, name):
     assert file.read_text() == '{"version": 2}'
 
 
-@pytest.mark.parametrize("release", ["290b952", "3868944", "fdfa626"])
+@since_release("290b952")
 def test_a_pause_of_monitors_that_an_earlier_agent_has_left_ends(agent, release):
     agent.api.put(NODE, labels=json.loads((RELEASED / release / "labels-of-a-pause.json").read_text()))
     agent.start("--pause-monitors")
@@ -314,7 +321,7 @@ def test_the_saved_configuration(upgraded):
     upgraded.wait_for(capacity=16, allocatable=16)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
+@since_release("3f2e651")
 def test_the_status_of_mps(upgraded, release):
     root = upgraded.dir / "mps"
     (root / GPU).mkdir(parents=True)
@@ -328,7 +335,7 @@ def test_the_status_of_mps(upgraded, release):
         assert plugin.conditions(reason="MpsOneUser", blocks=False)
 
 
-@pytest.mark.parametrize("release", ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626"])
+@since_release("3f2e651")
 def test_the_file_for_the_agent(tmp_path, agent, release):
     file = RELEASED / release / "node.json"
     shutil.copy(file, tmp_path / "shared")
@@ -466,3 +473,31 @@ def test_a_recording(node, release):
     check_replay(node, RELEASED / release / "recording.jsonl")
     assert {name: len(each["devices"]) for name, each in node.resources().items()} == {
         GPU: 1, "nvidia.com/mig-2g.12gb": 2}
+
+
+@since_release("c54f39e")
+def test_mps_keeps_the_default_mode_on_the_gpus_of_stored_holders(node, release):
+    node.up("dgx-h100", "--gpus", "5")
+    for name in "ndp-claims", "ndp-holders":
+        restore(node, release, name, node.kubelet_dir / f".{name}")
+    node.write_config({"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+    daemon = Mps(node)
+    daemon.start()
+    try:
+        eventually(daemon.served, "MPS is ready")
+        assert daemon.modes() == [0, 0, 0, 0, 3]
+    finally:
+        daemon.close()
+
+
+@since_release("c54f39e")
+def test_a_cleared_gpu_still_needs_its_probe(node, release):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    start(node).stop()
+    for name, file in ("ndp-health-cleared", ".ndp-health"), ("ndp-release", ".ndp-release"):
+        restore(node, release, name, node.kubelet_dir / file)
+    start(node, config=LASTING)
+    node.wait_for(capacity=2, allocatable=1)
+    node.ndp("resume")
+    node.wait_for(allocatable=2)

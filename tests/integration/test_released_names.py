@@ -178,7 +178,7 @@ def test_status_keys_of_an_observer(node):
 
 
 def test_rare_status_keys_are_not_renamed():
-    assert not released("rare-status") - set(re.findall(r'io\("(\w+)"', code("report")))
+    assert not released("rare-status") - set(re.findall(r'io(?:\(|, )"(\w+)"', code("report")))
 
 
 def test_examine(node):

@@ -15,6 +15,7 @@ ALLOCATED = {
     "monitor": {"device": "gpu-0", "adminAccess": True},
 }
 RELEASED = ROOT / "tests/integration/released"
+LAST = RELEASED / (RELEASED / "LAST").read_text().strip()
 
 
 def boot_id(node):
