@@ -62,7 +62,8 @@ spec:
       {{- mergeOverwrite (omit (include "ndp.agentSecurityContext" . | fromYaml) "runAsNonRoot" "runAsUser" "readOnlyRootFilesystem") (dict "runAsUser" 0) | toYaml | nindent 6 }}
     resources:
       {{- /* The pod gets exactly one GPU, even if test.resources names that resource too. */}}
-      {{- $resources := $by_claim | ternary (dict "claims" (list (dict "name" "gpu"))) (dict "limits" (dict .Values.test.resource 1)) }}
+      {{- $resources := dict "limits" (dict .Values.test.resource 1) }}
+      {{- if $by_claim }}{{ $resources = dict "claims" (list (dict "name" "gpu")) }}{{ end }}
       {{- range $kind, $amounts := pick .Values.test.resources "requests" "limits" }}
         {{- with omit ($amounts | default dict) $.Values.test.resource }}{{ $_ := merge $resources (dict $kind .) }}{{ end }}
       {{- end }}
