@@ -68,11 +68,19 @@ target_compile_options(ndp_options INTERFACE -pthread)
 # Before glibc 2.34, these are libraries of their own.
 link_libraries(Threads::Threads ${CMAKE_DL_LIBS})
 ndp_third_party(ndp_runtime)
-ndp_third_party(ndp_abseil absl::time absl::strings)
 ndp_third_party(ndp_yaml PkgConfig::yaml)
 ndp_third_party(ndp_zlib ZLIB::ZLIB)
 ndp_third_party(ndp_event PkgConfig::event)
 ndp_third_party(ndp_event_tls PkgConfig::event_tls OpenSSL::SSL)
+
+# The tests start thousands of programs, and each would load dozens of shared libraries for gRPC.
+cmake_host_system_information(RESULT system QUERY DISTRIB_ID DISTRIB_VERSION_ID)
+if(CMAKE_BUILD_TYPE STREQUAL "Demo" AND system MATCHES "^debian;1[23]$"
+    AND gRPC_DIR MATCHES "^(/usr)?/lib/x86_64-linux-gnu/")
+  include(StaticGrpc)
+  return()
+endif()
+ndp_third_party(ndp_abseil absl::time absl::strings)
 ndp_third_party(ndp_grpc gRPC::grpc++ protobuf::libprotobuf absl::strings)
 if(gRPC_VERSION VERSION_GREATER_EQUAL 1.65)
   add_library(ndp_quiet_grpc OBJECT ${CMAKE_CURRENT_LIST_DIR}/quiet_grpc.cc)

@@ -24,4 +24,6 @@ if [[ " $*" != *" tests/page"* && " $*" != *" tests/driver"* ]]; then
   export NDP_KUBECTL
 fi
 jobs=$(($(nproc) * 8))
+# In a new clone, each worker would otherwise compile all test modules. The workers report any error.
+$names_tests || ${isolate:-} build/venv/bin/python -m pytest --collect-only "$@" &>/dev/null || true
 exec ${isolate:-} build/venv/bin/python -m pytest -q -rfEs -n "${NDP_TEST_JOBS:-$((jobs < 32 ? jobs : 32))}" "$@"

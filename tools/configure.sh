@@ -38,11 +38,21 @@ apt_packages() {
   esac
 }
 
+# Whether a new build/demo uses Clang, which compiles faster than GCC (docs/adr/0012). As root, installs it.
+prefers_clang() {
+  [[ -z ${CXX:-} && -n $packages && $(os_release ID) == debian ]] || return
+  if ! command -v clang++-19 >/dev/null && [[ $(id -u) == 0 ]]; then
+    tools/install-deps.sh clang || { echo "Could not install Clang 19. Using the default compiler." && return 1; }
+  fi
+  command -v clang++-19 >/dev/null
+}
+
 # Runs CMake for build/demo, unless it has run with these tools. With new tools, it starts from nothing.
 configure() {
   local tools
   tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
+  if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-19; fi
   if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
     cmake --preset demo -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
     touch build/demo/with-tests

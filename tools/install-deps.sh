@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [demo|build|dev|arm64|format|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
+# Usage: tools/install-deps.sh [demo|clang|build|dev|arm64|format|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
 #        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
 #        tools/install-deps.sh --libraries              prints the libraries that the programs link
 #
@@ -23,6 +23,7 @@ packages=()
 for purpose in "${@:-build}"; do
   case $purpose in
     demo) packages+=("${demo[@]}") ;;
+    clang) packages+=(clang-19) ;;
     build) packages+=("${build[@]}") ;;
     dev) packages+=("${build[@]}" clang-19 libclang-rt-19-dev llvm-19 mold openssl) ;;
     arm64)

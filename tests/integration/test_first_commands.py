@@ -84,6 +84,42 @@ def test_the_system_comes_first_and_conda_forge_second(system, release, facts, i
     assert system.installers() == installers and (system.clone / "build/demo/build.ninja").exists()
 
 
+def configured_compiler(system, *variables, purpose="demo"):
+    """CMake reads CXX only in a new directory."""
+    system.has("cmake", 'mkdir -p build/demo && cd build/demo && touch build.ninja\n'
+                        '[ -e compiler ] || echo "${CXX:-c++}" >compiler')
+    system.run(shutil.which("env"), *variables, "tools/configure.sh", purpose)
+    return (system.clone / "build/demo/compiler").read_text().strip()
+
+
+@pytest.mark.parametrize(("release", "user", "clang", "variables", "compiler", "calls_apt"), [
+    ("debian 12", 1000, "installed", [], "clang++-19", False),
+    ("debian 12", 1000, "available", [], "c++", False),
+    ("debian 13", 0, "available", [], "clang++-19", True),
+    ("debian 12", 0, "unavailable", [], "c++", True),
+    ("debian 12", 0, "available", ["CXX=g++"], "g++", False),
+    ("debian 12", 0, "installed", ["CXX=g++"], "g++", False),
+    ("ubuntu 24.04", 0, "installed", [], "c++", False),
+])
+def test_the_demo_prefers_clang_on_debian(system, release, user, clang, variables, compiler, calls_apt):
+    system.describe(release, user)
+    system.has("dpkg-query", '[ "$3" = clang-19 ] || echo install ok installed')
+    system.has("apt-get", "exit 100" if clang == "unavailable" else "cp ../bin/id ../bin/clang++-19")
+    if clang == "installed":
+        system.has("clang++-19")
+    assert configured_compiler(system, *variables) == compiler
+    assert bool(system.installers()) == calls_apt
+
+
+def test_an_existing_build_directory_keeps_its_compiler(system):
+    system.describe("debian 12", installed=True)
+    assert configured_compiler(system) == "c++"
+    system.has("id", "echo 0")
+    assert configured_compiler(system) == "c++" and "clang" not in system.calls
+    system.has("clang++-19")
+    assert configured_compiler(system, purpose="test") == "c++"
+
+
 @pytest.mark.parametrize(("release", "user", "by_apt"), [("debian 12", 1000, True), ("ubuntu 22.04", 0, False)])
 def test_without_either_it_says_what_to_get(system, release, user, by_apt):
     system.describe(release, user)
@@ -144,7 +180,7 @@ def test_the_tests_share_the_demos_build_except_for_developers_and_ci(system, co
     for command in commands:
         system.run("make", *command.split())
     assert set(re.findall(r"--build \S+/build/(\w+)", system.calls)) == {directory}
-    assert ("clang" in system.calls) == (directory == "dev")
+    assert ("mold" in system.calls) == (directory == "dev")
 
 
 @pytest.mark.parametrize(("kernel", "machine", "given", "platform"), [
