@@ -17,8 +17,11 @@ test-tools:
 	@tools/configure.sh $(if $(filter check,$(MAKECMDGOALS)),check,test)
 	@tests/isolate.sh true
 
-unit: test-tools
+.PHONY: unit-build
+unit-build: test-tools
 	tools/build.sh test -j $(JOBS) $(KEEP_GOING)
+
+unit: unit-build
 	JOBS=$(JOBS) tests/run-unit.sh
 
 integration-build: test-tools
@@ -132,8 +135,10 @@ abi:  ## our view of libnvidia-ml against NVIDIA's own header (needs a C++ compi
 
 # Directories or patterns of files. Each gets a node of its own.
 E2E := tests/e2e tests/cluster
+# An expression of pytest's markers that selects among their tests.
+MARKERS :=
 e2e: native-image build/chart/helm  ## real containers, and a whole cluster with the image and the chart (needs Go and root)
-	@failed=; $(foreach tests,$(E2E),tests/e2e/run.sh $(tests) || failed=1;) test -z "$$failed"
+	@failed=; $(foreach tests,$(E2E),tests/e2e/run.sh $(tests) -m '$(MARKERS)' || failed=1;) test -z "$$failed"
 
 release-test: build build/promtool build/chart/helm  ## the release: size, dependencies, system calls, metrics, where it is installed
 	tools/install-deps.sh release
@@ -144,12 +149,11 @@ release-test: build build/promtool build/chart/helm  ## the release: size, depen
 release-integration: build  ## the integration tests with the shipped programs, which GCC compiles
 	NDP_BIN_DIR="$(CURDIR)/$(BIN)" tests/run-python.sh
 
-dumps-test: build/dev/build.ninja  ## machines rebuilt from the dumps of nvidia-smi in DUMPS
+dumps-test: build  ## machines rebuilt from the dumps of nvidia-smi in DUMPS
 ifeq ($(DUMPS),)
 	@echo "dumps-test is skipped: DUMPS names no directory with dumps of real machines"
 else
-	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_BIN_DIR=build/dev/bin NDP_DUMPS="$(DUMPS)" NDP_TEST_JOBS=$$(($$(nproc) * 4)) \
+	NDP_BIN_DIR=$(BIN) NDP_DUMPS="$(DUMPS)" NDP_TEST_JOBS=$$(($$(nproc) * 4)) \
 	  tests/run-python.sh tests/integration/real_dumps.py tests/integration/real_dumps_selftest.py
 endif
 
@@ -194,12 +198,11 @@ vm-base:
 vm-test: build native-dist build/chart/helm go-programs  ## the image, the chart and the .deb in a guest under qemu (needs Go and root)
 	tests/vm/run.sh
 
-page-test: build/dev/build.ninja  ## the status page in a browser (Debian's Chromium)
+page-test: build  ## the status page in a browser (Debian's Chromium)
 	tools/install-deps.sh page
 	tests/setup-venv.sh
 	build/venv/bin/pip install --quiet --disable-pip-version-check -r tests/page/requirements.txt
-	cmake --build --preset dev -j $(JOBS) --target ndp ndp-sim
-	NDP_BIN_DIR=build/dev/bin NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
+	NDP_BIN_DIR=$(BIN) NDP_TEST_JOBS=2 tests/run-python.sh tests/page/
 
 picture:  ## make the README's picture of the status page again
 	NDP_UPDATE_GOLDEN=1 $(MAKE) page-test
@@ -222,6 +225,22 @@ histories: build  ## fixed histories of pods, faults and changes, checked agains
 
 new-histories: build  ## random histories for ten minutes (as root)
 	tests/histories/run.sh --new 600 --confirm
+
+# NDP_LAST_RELEASE can name a checkout in which `make native-image` has run.
+WITH_LAST_RELEASE := NDP_LAST_RELEASE="$$(realpath "$(or $(NDP_LAST_RELEASE),build/last-release)")" NDP_TEST_NO_SKIPS=1
+.PHONY: last-release last-release-test upgrade-test mixed-histories
+last-release:
+	$(if $(NDP_LAST_RELEASE),,tools/last-release.sh)
+
+last-release-test: build last-release  ## the integration tests that run the last release's programs too
+	$(WITH_LAST_RELEASE) NDP_BIN_DIR=$(BIN) tests/run-python.sh -m last_release
+
+upgrade-test: native-image build/chart/helm last-release  ## the upgrade from the last release, and its rollback (needs Go and root)
+	$(WITH_LAST_RELEASE) tests/e2e/run.sh tests/cluster/upgrade_last_release.py
+
+mixed-histories: build last-release  ## fixed and random histories with this release and the last (as root)
+	$(WITH_LAST_RELEASE) tests/histories/run.sh tests/histories/mixed.txt
+	$(WITH_LAST_RELEASE) tests/histories/run.sh --mixed --new 300 --confirm
 
 tsan-build: dev-deps build/tsan/build.ninja
 	cmake --build --preset tsan -j $(JOBS) --target $(TSAN_MODULES:%=%_test)

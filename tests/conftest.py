@@ -1,5 +1,7 @@
 """The order of all Python tests, when they fail besides their own checks, and what they report then."""
 
+import os
+
 import pytest
 
 pytest.register_assert_rewrite("support")
@@ -11,6 +13,8 @@ from support import endings, failures  # noqa: E402
 def pytest_runtest_makereport(item):
     """A crash fails the test. Fixtures look at `failed` to decide whether they show their logs."""
     report = (yield).get_result()
+    if report.skipped and os.environ.get("NDP_TEST_NO_SKIPS"):
+        report.outcome, report.longrepr = "failed", f"NDP_TEST_NO_SKIPS forbids this skip: {report.longrepr}"
     if crashes := "\n".join(endings.new_crashes()):
         if report.failed:
             report.sections.append(("crashes", crashes))
@@ -26,6 +30,14 @@ def pytest_runtest_makereport(item):
 def pytest_configure(config):
     endings.watch()
     config.addinivalue_line("markers", "long: ten seconds or more, nearly all of it waiting")
+    config.addinivalue_line("markers", "last_release: needs the programs in NDP_LAST_RELEASE")
+    config.addinivalue_line("markers", "ci_main: a cluster test that .ci/run runs, of the main job or an upgrade")
+    config.addinivalue_line("markers", "ci_feature: a cluster test that .ci/run runs, of one path through a feature")
+
+
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("last_release") and not os.environ.get("NDP_LAST_RELEASE"):
+        pytest.skip("NDP_LAST_RELEASE is not set; `make last-release-test` runs this test")
 
 
 def pytest_collection_modifyitems(items):

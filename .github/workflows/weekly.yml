@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [dra, features, clusters, packages, sanitizers, soak, systems, guest]
+        part: [dra, features, clusters, upgrade, packages, sanitizers, soak, systems, guest]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -27,6 +27,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The part `upgrade` builds the last release.
+          fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v5
         with:

@@ -14,6 +14,7 @@ from support.shipped.registry import readme_commands, running_registry
 from support.sim.node import BIN, GPU
 
 
+@pytest.mark.ci_main
 def test_install_on_a_fresh_node(cluster, tmp_path):
     """The node has the driver, and nothing else of NVIDIA's."""
     # Plain runc, with a mount by which the simulated libraries find their machine.
@@ -106,6 +107,7 @@ def kubelet_log(cluster: Cluster) -> str:
 
 
 @pytest.mark.parametrize("cluster", ["1.37", "1.34"], indirect=True)
+@pytest.mark.ci_main
 def test_upgrade_and_rollback_under_load(cluster):
     cluster.deploy("install")
     cluster.rolled_out()

@@ -85,6 +85,7 @@ def lasting_xid(dra):
 
 
 class TestKubelet137:
+    @pytest.mark.ci_main
     def test_pods_get_their_gpus_in_every_way(self, dra):
         writes = slice_writes()
         for name in "claim", "shared":
@@ -123,6 +124,7 @@ class TestKubelet137:
         assert uuids_in(dra, second) == gpus[4]
         assert slice_writes() == writes
 
+    @pytest.mark.ci_main
     def test_a_fault_keeps_new_pods_off_until_the_gpu_recovers(self, dra, lasting_xid):
         uuid = next(iter(devices(dra)))
         for name in "holds", "waits":
@@ -161,6 +163,7 @@ class TestKubelet137:
             assert word in until_printed(dra, "has not prepared the devices of its claim", "why", pod.name)
         dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: None}}})
 
+    @pytest.mark.ci_main
     def test_the_token_reads_only_the_claims_of_its_node(self, dra):
         agent = as_pod_of(dra, OURS)
         for name in "here", "there", "unused":
@@ -189,6 +192,7 @@ class TestKubelet137:
             assert "forbidden" in agent("DELETE", f"{CLAIMS}/here", None, headers)
         assert "forbidden" in agent("DELETE", f"{DRA}/deviceclasses/gpu.nvidia.com")
 
+    @pytest.mark.ci_main
     def test_the_token_changes_only_the_slices_of_its_node(self, dra):
         check_rights_to_slices(dra)
 
@@ -204,6 +208,7 @@ class TestKubelet137:
             assert dra.api("GET", SLICE)["spec"]["devices"] == before["spec"]["devices"]
             assert not uuids_in(dra, dra.pod("new", {GPU: 1}).running()) & uuids_in(dra, pod)
 
+    @pytest.mark.ci_main
     def test_an_upgrade_under_load_fails_no_pod(self, dra):
         pod = dra.pod("runs", {GPU: 2}).running()
         uid = dra.api("GET", SLICE)["metadata"]["uid"]
@@ -221,6 +226,7 @@ class TestKubelet137:
             pod.gone()
         published(dra, 17)
 
+    @pytest.mark.ci_main
     def test_pods_keep_their_gpus_over_a_reboot_with_a_late_driver(self, dra):
         make_claim(dra, "claim")
         pods = [pod_with(dra, "claim"), dra.pod("plain", {GPU: 2})]

@@ -67,6 +67,7 @@ def limits_of(cluster, pod):
     return {gpu: int(hard) / (1 << 30) for gpu, _, hard, path in lines if path == f"/sys/fs/cgroup{cgroup}"}
 
 
+@pytest.mark.ci_feature
 def test_claims_share_gpus_and_the_driver_gets_each_amount_also_after_a_reboot(shares):
     gpus = [shares.uuid(index) for index in range(5)]
     notebook = start_example(shares, "memory-share").running()

@@ -1,5 +1,7 @@
 """A label changes the MIG layout while one pod runs and others arrive."""
 
+import pytest
+
 from support.cluster.cluster import NODE, PODS
 from support.cluster.mig import CONFIG, HALF, QUARTER, SMALL, changeable, check_device
 from support.sim.node import eventually
@@ -11,6 +13,7 @@ def until_state(cluster, state):
     eventually(lambda: cluster.api("GET", NODE)["metadata"]["labels"][f"{CONFIG}.state"] == state, state, 180, 0.1)
 
 
+@pytest.mark.ci_feature
 def test_the_layout_changes_around_running_pods(changeable):
     cluster = changeable
     destroyed_before = cluster.calls().get("nvmlGpuInstanceDestroy", 0)

@@ -2,12 +2,15 @@
 
 import os
 
+import pytest
+
 from support.cluster.mps import MPS, PIPE, ask, client, clients
 from support.sim.node import GPU, eventually
 
 CONFIGS = {"default": "version: v1", "shared": f"sharing: {{mps: {{resources: [{{name: {GPU}, replicas: 4}}]}}}}"}
 
 
+@pytest.mark.ci_feature
 def test_containers_share_a_gpu_through_upgrades(cluster):
     root = cluster.dir / "mps"
     cluster.deploy("install", f"mps.root={root}", configs=CONFIGS)

@@ -3,6 +3,8 @@
 import contextlib
 import re
 
+import pytest
+
 from support.cluster.admin import reader
 from support.cluster.cluster import OURS, PODS
 from support.cluster.kubectl import until_printed
@@ -63,6 +65,7 @@ def test_the_token_reaches_only_gpu_pods_of_its_node(cluster):
         assert "only pods of the node" in unbound("DELETE", f"{PODS}/unscheduled")
 
 
+@pytest.mark.ci_feature
 def test_a_pod_moves_and_those_that_stay_say_why(cluster, reader):
     reader.values.add({"agent": {"evictMinAge": "0s"}})
     reader.follow("evict: true", "docs/evict.md")

@@ -58,6 +58,7 @@ def check_nvidia_smi_starts(cluster, debian):
     assert "run chroot /driver-root /usr/bin/nvidia-smi" in shown and "library version mismatch" in shown
 
 
+@pytest.mark.ci_feature
 def test_pods_get_the_real_libcuda_and_real_mps_has_the_limits(cluster, debian):
     real = realdriver.root(BRANCH)
     mps = debian.dir / "mps"

@@ -52,6 +52,7 @@ def restored(cluster):
 
 @pytest.mark.usefixtures("restored")
 @pytest.mark.parametrize("cluster", ["1.34", "1.37"], indirect=True)
+@pytest.mark.ci_feature
 def test_pods_get_their_own_gpu_and_the_present_driver_or_are_rejected(cluster):
     pods = by_mounts, by_cdi = [pod_of(cluster, "mounts"), pod_of(cluster, "cdi", CDI)]
     gpus = [uuids_in(cluster, pod) for pod in pods]

@@ -17,6 +17,8 @@ PCI = "feature.node.kubernetes.io/pci-10de.present"
 PRODUCT = "nvidia.com/gpu.product"
 NODE_NAME = "nfd.node.kubernetes.io/node-name"
 
+pytestmark = pytest.mark.ci_feature
+
 
 def labels(cluster):
     return cluster.api("GET", NODE)["metadata"]["labels"]

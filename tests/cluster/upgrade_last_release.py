@@ -1,9 +1,4 @@
-"""Upgrades the last release to this one and rolls it back, under running pods. Run it by hand before each release.
-
-Change the version, and run `make native-image` in a checkout of the last release. Then:
-
-  NDP_LAST_RELEASE=/path/to/checkout make e2e E2E=tests/cluster/upgrade_last_release.py
-"""
+"""Upgrades the last release to this one and rolls it back, under running pods. `make upgrade-test` runs it."""
 
 import contextlib
 import json

@@ -63,6 +63,20 @@ def test_the_linters_need_no_history(clone):
     assert re.search(r"ruff check .*new\.py", said) and "old.py" not in said
 
 
+def test_the_last_release_is_built_from_the_history_unless_it_is_given(clone):
+    stand_in(clone, "bin/make")
+    make, last = "/usr/bin/make -s last-release", clone / "tests/integration/released/LAST"
+    last.parent.mkdir()
+    last.write_text("1234567\n")
+    assert "git fetch --unshallow" in run(clone, make, status=2)
+    assert run(clone, f"NDP_LAST_RELEASE=/old {make}") == ""
+    run(clone, "for text in old new; do echo $text >file; git add file; "
+               "git -c user.name=a -c user.email=a@example.com commit -qm $text; done")
+    last.write_text(run(clone, "git rev-parse --short HEAD^"))
+    assert run(clone, make).startswith("make -C build/last-release native-image")
+    assert (clone / "build/last-release/file").read_text() == "old\n"
+
+
 def test_the_parts_of_the_workflow_add_up_to_the_release_tests(clone):
     def stages(part):
         return set(re.findall(r"^== (\S+): make", run(clone, f".ci/release {part}"), re.MULTILINE))

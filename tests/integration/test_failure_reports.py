@@ -52,3 +52,15 @@ def test_the_logs_of_a_failure_outlast_its_pods_and_the_next_run(tmp_path):
     kept = list((tmp_path / "build/failed").iterdir())
     assert [(folder / "e2e/pods/0.log").read_text() for folder in kept] == ["the cause"] * 2
     assert all(str(folder) in said for folder in kept)
+
+
+@pytest.mark.parametrize(("env", "summary"), [
+    ({}, "2 skipped"), ({"NDP_LAST_RELEASE": "/old"}, "1 passed, 1 skipped"),
+    ({"NDP_TEST_NO_SKIPS": "1"}, "1 failed, 1 error")])
+def test_a_skip_can_be_forbidden(tmp_path, env, summary):
+    shutil.copy(ROOT / "tests/conftest.py", tmp_path)
+    (tmp_path / "test_it.py").write_text(
+        "import pytest\n@pytest.mark.last_release\ndef test_old(): pass\ndef test_other(): pytest.skip()\n")
+    done = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True,
+                          env=env | {"PYTHONPATH": str(ROOT / "tests")})
+    assert done.stdout.splitlines()[-1].startswith(f"{summary} in "), done.stdout

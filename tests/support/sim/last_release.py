@@ -7,7 +7,7 @@ import pathlib
 import pytest
 
 LAST_RELEASE = os.environ.get("NDP_LAST_RELEASE")
-with_last_release = pytest.mark.skipif(not LAST_RELEASE, reason="NDP_LAST_RELEASE is not set")
+with_last_release = pytest.mark.last_release
 
 
 @contextlib.contextmanager
