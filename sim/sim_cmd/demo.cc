@@ -87,7 +87,7 @@ class Demo {
     const auto timer = loop_->After(limit, [&] { late = true; });
     while (!condition()) {
       if (interrupted_) return Error(Code::kUnavailable, "interrupted");
-      if (late) return Error(Code::kDeadlineExceeded, "it takes too long");
+      if (late) return Error(Code::kDeadlineExceeded, "timed out");
       loop_->RunOnce();
     }
     return {};
@@ -102,9 +102,9 @@ class Demo {
               return exit_ || reached();
             }).Context(fmt::format("waiting for {} of {} GPUs", allocatable, gpus_)));
     if (exit_) {
-      return Error(Code::kInternal, "the plugin has ended with " + exit_->Text());
+      return Error(Code::kInternal, "the plugin terminated with " + exit_->Text());
     }
-    Say("   the kubelet lists {}: {} ({} allocatable)", kGpu, gpus_, allocatable);
+    Say("   The kubelet reports {}: {} ({} allocatable).", kGpu, gpus_, allocatable);
     return {};
   }
 
@@ -146,22 +146,21 @@ class Demo {
 };
 
 Status Demo::StartPlugin() {
-  Say("\n== The device plugin starts");
+  Say("\n== ndp starts, and registers with the kubelet");
   NDP_TRY(const Simulation simulation, Simulation::Open(dir_));
-  Say("   its log, while this runs: {}", log().string());
+  Say("   While the demo runs, the log is in {}", log().string());
   const MonoTime begin = SystemClock().Now();
   NDP_TRY(Start({"device-plugin", "--driver-root-ctr-path=" + simulation.driver_root().string(),
                  "--host-root=" + simulation.root().string()},
                 log(), &child_, &exit_));
   NDP_TRY(UntilGpus(gpus_));
-  Say("   {:.0f} ms after its start", MillisecondsSince(begin));
+  Say("   ndp advertised the GPUs {:.0f} ms after it started.", MillisecondsSince(begin));
   return {};
 }
 
 Status Demo::ShowPod() {
   const int count = std::min(2, gpus_);
-  Say("\n== A pod asks for {} GPU{}: the plugin chooses them and says what the container needs",
-      count, count == 1 ? "" : "s");
+  Say("\n== A pod requests {} GPU{}", count, count == 1 ? "" : "s");
   const MonoTime begin = SystemClock().Now();
   Result<Kubelet::Admission> pod = Kubelet::Admission();
   std::atomic<bool> answered = false;
@@ -177,7 +176,7 @@ Status Demo::ShowPod() {
     return in_time;
   }
   NDP_TRY(pod);
-  Say("   answered in {:.1f} ms; its container gets", MillisecondsSince(begin));
+  Say("   The allocation took {:.1f} ms. The container gets:", MillisecondsSince(begin));
   for (const auto& [key, value] : pod->response.envs()) Say("     env    {}={}", key, value);
   for (const auto& device : pod->response.devices()) Say("     device {}", device.host_path());
   for (const auto& mount : pod->response.mounts()) Say("     mount  {}", mount.host_path());
@@ -200,9 +199,9 @@ Status Demo::ShowFault() {
   const MonoTime begin = SystemClock().Now();
   NDP_TRY(SendEvents(simulation, victim_, {.type = kXidEvent, .data = kXid}, 1));
   NDP_TRY(UntilGpus(gpus_ - 1));
-  Say("   {:.1f} ms after the fault. No new pod gets this GPU; running pods are left alone",
-      MillisecondsSince(begin));
-  Say("   why:");
+  Say("   ndp marked the GPU Unhealthy {:.1f} ms after the fault.", MillisecondsSince(begin));
+  Say("   The GPU is not allocated to new pods, and existing pods keep running.");
+  Say("\n== The status shows the cause and the next step");
   return ShowCommand({"status", victim_});
 }
 
@@ -213,7 +212,7 @@ Status Demo::ShowCommand(const std::vector<std::string>& args) {
   NDP_TRY(Start(args, output, &child, &exit));
   NDP_TRY(Until([&] { return exit.has_value(); }));
   const std::string text = ReadAll(output);
-  if (!exit->ok()) return Error(Code::kInternal, fmt::format("ndp {} fails: {}", args[0], text));
+  if (!exit->ok()) return Error(Code::kInternal, fmt::format("ndp {} failed: {}", args[0], text));
   for (const std::string_view line : Split(text, '\n')) {
     if (!line.empty()) Say("     {}", line);
   }
@@ -221,9 +220,9 @@ Status Demo::ShowCommand(const std::vector<std::string>& args) {
 }
 
 Status Demo::ShowRecovery() {
-  Say("\n== ndp resets the GPU, as the next step says. This takes about 15 s");
+  Say("\n== The administrator resets the GPU, which takes about 15 seconds");
   if (victim_is_held_) {
-    Say("   its pod ends first");
+    Say("   The pod that holds the GPU is deleted first.");
     NDP_TRY(kubelet_.Release("training"));
   }
   NDP_TRY(ShowCommand({"reset", victim_}));
@@ -231,12 +230,13 @@ Status Demo::ShowRecovery() {
 }
 
 Status Demo::StopPlugin() {
-  Say("\n== The plugin is told to end");
+  Say("\n== ndp receives SIGTERM");
   const MonoTime begin = SystemClock().Now();
   child_->Signal(SIGTERM);
   NDP_TRY(Until([&] { return exit_ && kubelet_.state().Healthy(kGpu) == 0; }));
-  if (!exit_->ok()) return Error(Code::kInternal, "the plugin ended with " + exit_->Text());
-  Say("   it ended after {:.0f} ms; the node has no allocatable GPU", MillisecondsSince(begin));
+  if (!exit_->ok()) return Error(Code::kInternal, "the plugin terminated with " + exit_->Text());
+  Say("   ndp terminated after {:.0f} ms, so the node has no allocatable GPUs.",
+      MillisecondsSince(begin));
   return {};
 }
 
@@ -318,15 +318,16 @@ Status RunDemo(const SimOptions& given) {
                                                ": this demo needs a machine with GPUs and NVML");
     }
   }
-  Say("\n== A machine: {} ({} GPUs), simulated in the directory {}", options.profile.profile, gpus,
-      directory.path.string());
+  Say("\n== The demo simulates a node with {} GPU{} ({})", gpus, gpus == 1 ? "" : "s",
+      options.profile.profile);
+  Say("   Its files are in {}", directory.path.string());
 
   NDP_TRY(auto loop, os::EventLoop::Create());
   Demo demo(directory.path, plugin, kubelet, std::move(loop));
   Status status = demo.Play(gpus);
   const std::string sim = CommandName();
   if (status.ok() && options.keep) {
-    Say("\n== The node stays up; ^C ends it. In another terminal:\n"
+    Say("\n== The node runs until you press Ctrl-C. Try these commands in another terminal:\n"
         "   '{0}' kubelet-ctl --dir '{1}' status\n"
         "   '{0}' kubelet-ctl --dir '{1}' "
         R"('{{"command":"allocate","resource":"nvidia.com/gpu","count":4,"pod":"mine"}}')"
@@ -340,8 +341,9 @@ Status RunDemo(const SimOptions& given) {
   }
   demo.End();
   if (status.ok()) {
-    Say("\nAll of it happened as it should.{}",
-        options.keep ? "" : " To play with such a node: " + sim + " run --keep");
+    Say("\nThe demo completed successfully.{}",
+        options.keep ? ""
+                     : " To explore a simulated node yourself, run:\n   " + sim + " run --keep");
   } else {
     fmt::print(stderr, "ndp-sim run: {}\n", status.error().message());
     if (!demo.interrupted()) ShowLog(directory, demo.log());

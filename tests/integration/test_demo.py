@@ -71,6 +71,7 @@ def test_a_node_is_shown_from_its_start_to_its_end(start, tmp_path, profile):
     assert demo.returncode == 0, shown + (tmp_path / "errors").read_text()
     assert "NVIDIA_VISIBLE_DEVICES=GPU-" in shown and "Xid48" in shown
     assert shown.index("Xid48") < shown.index("reset, checked and Healthy") < shown.rindex("allocatable)")
+    assert shown.index("A pod requests 2 GPUs") < shown.index("GPU Unhealthy") < shown.index("completed successfully")
     assert_nothing_is_left(tmp_path)
 
 
