@@ -287,7 +287,7 @@ class Steps:
 
     def _replace(self, old: Gpu) -> None:
         new = self.machine.replace(old)
-        for pod in self.k8s.pods:  # dev/details.md: a replacement inherits the name of the device
+        for pod in self.k8s.pods:  # reference/dra.md: a replacement inherits the name of the device
             pod.devices = [each._replace(id=each.id.replace(old.uuid, new.uuid)) if each.name else each
                            for each in pod.devices]
 
