@@ -64,8 +64,10 @@ def assert_left_alone(machine, *gpus):
 def start_monitor(gpu):
     """Another program that asks the GPU again and again, as DCGM does."""
     monitor = Client()
-    monitor.ask(f"nvmlInit(); watched = gpu({gpu}); None")
-    monitor.begin("keep_asking(lambda: nvmlDeviceGetRetiredPagesPendingStatus(watched))")  # not on the sensor page
+    # Each call must reach the firmware. NVML 550 reads other values from the sensor page, and caches "not supported".
+    query = "nvmlDeviceGetPcieReplayCounter(watched)"
+    assert monitor.ask(f"nvmlInit(); watched = gpu({gpu}); {query}") == 0
+    monitor.begin(f"keep_asking(lambda: {query})")
     return monitor
 
 
