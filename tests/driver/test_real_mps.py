@@ -85,6 +85,37 @@ def test_mps_waits_for_the_pod_of_each_gpu(machine, branch, api):
     assert len(set(re.findall(r"NEW SERVER (\d+)", MPS_LOG.read_text()))) == 1
 
 
+@pytest.mark.parametrize(("branch", "restart"), [("550", True), pytest.param("535", False, marks=RELEASE)])
+def test_a_claim_works_after_mps_is_removed_and_restored(machine, branch, restart):
+    node = CudaNode(machine.boot(branch, gpus=1), "dra", config=mps())
+    assert_has_a_quarter(node, node.admit(f"{uuid(0)}::0", pod="a"), 0)
+    answer = {"cdiDevices": [each[3] for each in node.api.dra.prepare("a")], "mounts": [], "devices": [], "envs": {}}
+
+    node.node.write_config({"health": mps()["health"]})
+    eventually(lambda: "CUDA_MPS" not in node.api.dra.cdi_file("a").read_text() and not machine.gpus[0].compute_mode,
+               "MPS has left the GPU")
+    without_pipe = edits_of(node.node, answer)
+    container, printed = node.hold(without_pipe)
+    assert " sm=132" in printed, printed
+
+    if restart:
+        node.plugin.stop()
+        node.api.start(f"--mps-root={MPS_ROOT}", f"--mps-root-ctr-path={MPS_ROOT}", config=mps(),
+                       env={"DEVICE_LIST_STRATEGY": "auto"})
+    else:
+        node.node.write_config(mps())
+    eventually(lambda: len(node.api.dra.devices()) == 4 and not node.api.dra.taints(), "all shares are allocatable")
+    share = node.admit(f"{uuid(0)}::1")
+    assert_has_a_quarter(node, share, 0)
+    neighbor, _ = node.hold(share)
+    assert node.run(without_pipe, "context").endswith(" sm=132") and container.poll() is None
+    node.end(container)
+    assert_has_a_quarter(node, edits_of(node.node, answer), 0)
+    assert neighbor.poll() is None and not machine.gpus[0].compute_mode
+    node.api.end_pod("a")
+    eventually(lambda: machine.gpus[0].compute_mode, "the GPU is exclusive")
+
+
 @one_api_in_ci
 def test_a_server_starts_beside_a_container_that_bypasses_mps(machine, branch, api):
     node = CudaNode(machine.boot(branch, gpus=2), api, config=mps() | {"rescanInterval": "1h"})

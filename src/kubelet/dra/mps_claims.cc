@@ -125,4 +125,14 @@ cdi::Edits MpsEditsOf(const Claim& claim, const ClaimDevice& device, const std::
   return edits;
 }
 
+KeptEdits ChooseKeptEdits(GivenPipe given, mps::DaemonReadiness daemon, bool time_sliced) {
+  using enum GivenPipe;
+  if (given == kOfLeavingDaemon) return {.mps = true, .limit = true};
+  if (given == kLost && daemon != mps::DaemonReadiness::kNotReady) return {};
+  // NVIDIA's daemon and ndp up to 0.8 set that mode under a time-sliced claim. A container that
+  // restarts can then use the GPU only through the pipe.
+  if (given == kNone && daemon == mps::DaemonReadiness::kExclusiveMode) return {};
+  return {.mps = given != kOther, .limit = !time_sliced};
+}
+
 }  // namespace ndp::dra

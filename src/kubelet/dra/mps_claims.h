@@ -11,6 +11,7 @@
 #include "dra/state.h"
 #include "ledger/ledger.h"
 #include "mps/client.h"
+#include "mps/status_files.h"
 #include "resources/resources.h"
 
 namespace ndp::dra {
@@ -34,5 +35,23 @@ MpsGpus FindMpsGpus(const resources::Resources& offered, const std::string& root
 // if it is not a share of MPS.
 cdi::Edits MpsEditsOf(const Claim& claim, const ClaimDevice& device, const std::string& uuid,
                       const MpsGpus& gpus);
+
+// The MPS pipe in the present CDI entry of a claimed replica.
+enum class GivenPipe {
+  kNone,             // no pipe is known to have been there
+  kLost,             // the entry had a pipe in this boot
+  kOfLeavingDaemon,  // its daemon still has the GPU, but is no longer configured for it
+  kOther,            // its daemon is the configured one, or has left the GPU
+};
+
+// Which parts of that entry remain. The others become those of a new claim.
+struct KeptEdits {
+  bool mps = false;    // the pipe and the limits of MPS, or their absence
+  bool limit = false;  // the memory limit of time-slicing, or its absence
+  bool operator==(const KeptEdits&) const = default;
+};
+
+// `daemon` and `time_sliced` describe what is configured for the replica's GPU.
+KeptEdits ChooseKeptEdits(GivenPipe given, mps::DaemonReadiness daemon, bool time_sliced);
 
 }  // namespace ndp::dra

@@ -124,5 +124,27 @@ TEST_F(MpsClaimsTest, TheSharesOfARequestAddUp) {
                                      "CUDA_MPS_PIPE_DIRECTORY=/mps/single/pipe"));
 }
 
+TEST(ChooseKeptEdits, FollowsTheGivenPipeAndTheConfiguration) {
+  using enum GivenPipe;
+  using enum mps::DaemonReadiness;
+  constexpr KeptEdits kAsNew{}, kMps{.mps = true}, kLimit{.limit = true}, kBoth{true, true};
+  const struct {
+    GivenPipe given;
+    KeptEdits time_sliced, no_daemon, default_mode, exclusive_mode;
+  } rows[] = {
+      {kNone, kMps, kBoth, kBoth, kAsNew},
+      {kLost, kMps, kBoth, kAsNew, kAsNew},
+      {kOfLeavingDaemon, kBoth, kBoth, kBoth, kBoth},
+      {kOther, kAsNew, kLimit, kLimit, kLimit},
+  };
+  for (const auto& row : rows) {
+    SCOPED_TRACE(static_cast<int>(row.given));
+    EXPECT_EQ(ChooseKeptEdits(row.given, kNotReady, true), row.time_sliced);
+    EXPECT_EQ(ChooseKeptEdits(row.given, kNotReady, false), row.no_daemon);
+    EXPECT_EQ(ChooseKeptEdits(row.given, kDefaultMode, false), row.default_mode);
+    EXPECT_EQ(ChooseKeptEdits(row.given, kExclusiveMode, false), row.exclusive_mode);
+  }
+}
+
 }  // namespace
 }  // namespace ndp::dra

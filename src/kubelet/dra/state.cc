@@ -27,6 +27,7 @@ struct StateFormat {
     io("memoryMiB", device.memory_mib, device.memory_mib > 0);
     io("shareID", device.share_id, !device.share_id.empty());
     io("advertised", device.advertised);
+    io("lostPipe", device.lost_pipe, device.lost_pipe);
   }
 
   static void Fields(auto& io, doc::Is<report::DraPod> auto& pod) {

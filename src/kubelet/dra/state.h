@@ -43,6 +43,8 @@ struct ClaimDevice {
   std::string share_id;
   // At the claim's first Prepare. Releases up to 0.8 drop it when they write the file.
   std::optional<AdvertisedAs> advertised = {};
+  // Its CDI entry has lost an MPS pipe in the claim's boot. Releases up to 0.9 drop it.
+  bool lost_pipe = false;
   bool operator==(const ClaimDevice&) const = default;
 };
 

@@ -26,6 +26,7 @@
 #include "dra/devices.h"
 #include "dra/mps_claims.h"
 #include "dra/state.h"
+#include "holders/claim_store.h"
 #include "holders/given_shares.h"
 #include "ledger/ledger.h"
 #include "mps/status_files.h"
@@ -43,8 +44,8 @@ class ClaimSpecs {
   // stop.
   enum class Rank { kAlone, kNewest, kOlder, kNotServing };
 
-  ClaimSpecs(os::PartContext context, const holders::GivenShares& given)
-      : given_(given), changed_(context.changed), mps_status_(std::move(context)) {}
+  ClaimSpecs(os::PartContext context, holders::ClaimStore& store, holders::GivenShares& given)
+      : store_(store), given_(given), changed_(context.changed), mps_status_(std::move(context)) {}
 
   // Finds out what containers need now. Returns why offered devices cannot be given to any, and why
   // shares get no limit.
@@ -55,17 +56,16 @@ class ClaimSpecs {
   const std::set<std::string>& enforced() const { return claim_limits_.enforced; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
   // `names` says which device has a name now. Returns the failures.
-  std::vector<Condition> Sync(const std::vector<dra::Claim>& claims, const dra::DeviceNames& names,
-                              Rank rank);
+  std::vector<Condition> Sync(const dra::DeviceNames& names, Rank rank);
 
   bool HasEntry(const std::string& uuid) const { return entries_.contains(uuid); }
   // kUnavailable if a device of the claim has no entry.
   Status Check(const dra::Claim& claim) const;
-  // For a claim that has just been prepared. `claims` has it too.
-  Status WriteNew(const dra::Claim& claim, const std::vector<dra::Claim>& claims,
-                  const dra::DeviceNames& names);
+  // For a claim that has just been prepared and stored.
+  Status WriteNew(const dra::Claim& claim, const dra::DeviceNames& names);
 
  private:
+  // It can change the store, so `claim` must be a copy.
   Status Write(const dra::Claim& claim, const dra::DeviceNames& names, Rank rank);
 
   struct Basis {  // what the entries depend on, besides the driver's files
@@ -80,16 +80,19 @@ class ClaimSpecs {
   // Makes the entries from it. All files are then outdated.
   void Use(cdi::Built built);
   std::string WhyNoEntry(const std::string& uuid) const;
-  // Updates mps_gpus_, kept_pipes_ and needs_pipe_. Returns the GPUs whose containers are clients
+  // Updates mps_gpus_, kept_pipes_ and daemons_. Returns the GPUs whose containers are clients
   // of MPS.
   std::set<std::string> FollowMps(const resources::Inputs& in,
                                   std::span<const ledger::ClaimedDevice> claimed);
-  // In MiB; 0: none. `given` may be null.
-  std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid,
-                        const holders::GivenShare* given) const;
+  // `pipe` and `lost_pipe` are as in ledger::ClaimedDevice.
+  dra::KeptEdits KeptEditsOf(const std::string& uuid, const std::string& pipe,
+                             bool lost_pipe) const;
+  // What a new claim gets, in MiB; 0: none.
+  std::uint64_t LimitOf(const dra::ClaimDevice& device, const std::string& uuid) const;
   std::uint64_t MemoryOf(const std::string& uuid) const;
 
-  const holders::GivenShares& given_;
+  holders::ClaimStore& store_;
+  holders::GivenShares& given_;
   const std::function<void()> changed_;
   mps::StatusReader mps_status_;
   std::uint64_t decision_ =
@@ -106,9 +109,8 @@ class ClaimSpecs {
   dra::MpsGpus mps_gpus_;              // as configured
   // The resources and GPUs of daemons that still run for claims, but are no longer configured.
   std::set<std::pair<std::string, std::string>> kept_pipes_;
-  // The GPUs on which MPS has set the exclusive mode under a time-sliced claim, as NVIDIA's daemon
-  // and ndp up to 0.8 do. A container that restarts can use them only through the pipe.
-  std::set<std::string> needs_pipe_;
+  // Of the GPUs in mps_gpus_ that have a claimed replica without a pipe.
+  std::map<std::string, mps::DaemonReadiness> daemons_;
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;

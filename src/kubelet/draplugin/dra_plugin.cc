@@ -52,6 +52,7 @@ void DraPlugin::ListHolders() {
       if (dra::StateOf(claim, store_.boot_id()) != dra::ClaimState::kOfEarlierBoot)
         claimed_.back().prepared_at = claim.prepared_at;
       claimed_.back().pipe = given_.PipeOf(claim, i, store_.boot_id());
+      claimed_.back().lost_pipe = given_.HasLostPipe(claim, i);
     }
   }
 }
@@ -125,6 +126,7 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
   if (store_.exists()) {
     add(checker_.Update(in, claimed_, duties_.beside_driver));
     given_.Read(settings_.cdi.spec_dir, store_.state(), store_.boot_id());
+    given_.SaveLostPipes(store_);
     ListHolders();
   }
   if (has_claims) {
@@ -133,7 +135,7 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
     if (open) add(std::move(without_entry));
   }
   rank_ = FindRank();
-  add(specs_.Sync(store_.state().claims, device_names_, rank_));
+  add(specs_.Sync(device_names_, rank_));
   add(share_watch_.Update(store_.state().claims, checker_.Containers(), shares_, *in.machine));
   if (const auto trouble = store_.trouble()) add({*trouble});
   if (const auto trouble = slices_.trouble()) add({*trouble});

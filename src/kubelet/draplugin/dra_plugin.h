@@ -91,7 +91,7 @@ class DraPlugin {
   holders::ClaimStore& store_;
   AgentLink& agent_;
   holders::GivenShares given_;
-  ClaimSpecs specs_{context_, given_};
+  ClaimSpecs specs_{context_, store_, given_};
   ClaimChecker checker_{context_, store_, agent_};
   Slices slices_{context_, settings_, agent_};
   ShareWatch share_watch_{settings_};

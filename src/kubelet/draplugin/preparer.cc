@@ -29,24 +29,29 @@ void DropMissingAdminDevices(const ClaimSpecs& specs, dra::Claim& claim) {
   if (!std::ranges::all_of(claim.devices, is_missing)) std::erase_if(claim.devices, is_missing);
 }
 
-// The kubelet repeats Prepare after its own restart, which must not make a claim young again.
-std::optional<WallTime> FirstPrepareOf(const dra::Claim& claim, const dra::State& state,
-                                       WallTime now) {
-  if (dra::Has(state, claim)) {
-    const dra::Claim& stored = *state.Find(claim.uid);
-    if (dra::StateOf(stored, claim.boot_id) != dra::ClaimState::kOfEarlierBoot)
-      return stored.prepared_at;
+// The kubelet repeats Prepare after its own restart, which must neither make a claim young again
+// nor hide that it has lost a pipe.
+void KeepFactsOfThisBoot(const dra::State& state, WallTime now, dra::Claim& claim) {
+  const dra::Claim* stored = state.Find(claim.uid);
+  const bool is_repeated = dra::Has(state, claim) &&
+                           dra::StateOf(*stored, claim.boot_id) != dra::ClaimState::kOfEarlierBoot;
+  claim.prepared_at = std::chrono::floor<std::chrono::milliseconds>(now);  // as in the file
+  if (is_repeated) claim.prepared_at = stored->prepared_at;
+  for (dra::ClaimDevice& device : claim.devices) {
+    const auto has_lost_pipe = [&device](const dra::ClaimDevice& each) {
+      return each.lost_pipe && each.name == device.name;
+    };
+    device.lost_pipe = is_repeated && std::ranges::any_of(stored->devices, has_lost_pipe);
   }
-  return std::chrono::floor<std::chrono::milliseconds>(now);  // the precision of the file
 }
 
-// Whether the claim was prepared in this boot without an MPS pipe. Its GPUs then keep the default
+// Whether the claim has been without an MPS pipe in this boot. Its GPUs then keep the default
 // compute mode, so it can be prepared again although MPS has been enabled since.
 bool WasPreparedWithoutMps(const dra::Claim& claim, const ledger::Ledger& ledger) {
   bool found = false;
   for (const ledger::ClaimedDevice& held : ledger.claims) {
     if (held.claim != claim.uid || held.kind == ledger::ClaimedDevice::Kind::kAdmin) continue;
-    if (!held.lacks_pipe()) return false;
+    if (!held.lacks_pipe() && !held.lost_pipe) return false;
     found = true;
   }
   return found;
@@ -177,13 +182,13 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   }
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {
-    claim.prepared_at = FirstPrepareOf(claim, state, deps_.clock.Wall());
+    KeepFactsOfThisBoot(state, deps_.clock.Wall(), claim);
     dra::RecordAdvertised(state, node.offered, deps_.specs.enforced(), claim);
     return dra::AddClaim(claim, *node.ledger.machine, state, deps_.settings);
   }));
   deps_.checker.OnPrepared(claim.uid);
   // If this fails, the claim stays a holder. The kubelet still calls Unprepare.
-  NDP_TRY(deps_.specs.WriteNew(claim, deps_.store.state().claims, node.names));
+  NDP_TRY(deps_.specs.WriteNew(claim, node.names));
   return claim;
 }
 

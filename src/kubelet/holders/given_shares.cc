@@ -1,6 +1,7 @@
 #include "holders/given_shares.h"
 
 #include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include "cdi/memory_limits.h"
@@ -40,6 +41,10 @@ bool IsClaimedReplica(const dra::ClaimDevice& device) {
   return !device.admin_access && dra::ReplicaOf(device.name).has_value();
 }
 
+std::string CdiNameOf(const dra::Claim& claim, std::size_t index) {
+  return claim.uid + "-" + claim.EntryOf(index);
+}
+
 }  // namespace
 
 void GivenShares::Read(const std::filesystem::path& directory, const dra::State& state,
@@ -52,6 +57,9 @@ void GivenShares::Read(const std::filesystem::path& directory, const dra::State&
     }
     files_.insert(before.extract(claim.uid));
     File& file = files_[claim.uid];
+    for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+      if (claim.devices[i].lost_pipe) MarkLostPipe(claim, i);
+    }
     const std::filesystem::path path = ClaimFile(directory, claim.uid);
     const auto version = os::Identify(path);
     if (!version.ok() || file.version == *version) continue;
@@ -60,15 +68,20 @@ void GivenShares::Read(const std::filesystem::path& directory, const dra::State&
     file.version = *version;
     const doc::Value spec = doc::ParseJson(*text).value_or({});
     // The entry of a missing GPU leaves the file, and must return unchanged.
-    for (const doc::Value& device : spec.At("devices").items())
-      file.shares[device.TextAt("name")] = ShareOfCdiDevice(device);
+    for (const doc::Value& device : spec.At("devices").items()) {
+      const std::string name = device.TextAt("name");
+      GivenShare& share = file.shares[name];
+      const bool had_pipe = !share.pipe.empty();
+      share = ShareOfCdiDevice(device);
+      if (had_pipe && share.pipe.empty()) file.lost_pipes.insert(name);
+    }
   }
 }
 
 const GivenShare* GivenShares::Find(const dra::Claim& claim, std::size_t index) const {
   const auto file = files_.find(claim.uid);
   if (file == files_.end() || !IsClaimedReplica(claim.devices[index])) return nullptr;
-  const auto share = file->second.shares.find(claim.uid + "-" + claim.EntryOf(index));
+  const auto share = file->second.shares.find(CdiNameOf(claim, index));
   return share == file->second.shares.end() ? nullptr : &share->second;
 }
 
@@ -80,6 +93,31 @@ std::optional<std::string> GivenShares::PipeOf(const dra::Claim& claim, std::siz
   if (!IsClaimedReplica(device)) return "";
   const GivenShare* share = Find(claim, index);
   return share == nullptr ? std::nullopt : std::optional(share->pipe);
+}
+
+bool GivenShares::HasLostPipe(const dra::Claim& claim, std::size_t index) const {
+  const auto file = files_.find(claim.uid);
+  return file != files_.end() && file->second.lost_pipes.contains(CdiNameOf(claim, index));
+}
+
+void GivenShares::MarkLostPipe(const dra::Claim& claim, std::size_t index) {
+  files_[claim.uid].lost_pipes.insert(CdiNameOf(claim, index));
+}
+
+void GivenShares::SaveLostPipes(ClaimStore& store) const {
+  const auto has_marks = [](const auto& file) { return !file.second.lost_pipes.empty(); };
+  if (!store.known() || std::ranges::none_of(files_, has_marks)) return;
+  const auto mark = [this](dra::State& state) {
+    for (dra::Claim& claim : state.claims) {
+      for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+        if (HasLostPipe(claim, i)) claim.devices[i].lost_pipe = true;
+      }
+    }
+    return Status();
+  };
+  dra::State marked = store.state();
+  std::ignore = mark(marked);
+  if (marked != store.state()) std::ignore = store.Change(mark);
 }
 
 }  // namespace ndp::holders

@@ -7,11 +7,13 @@
 #include <filesystem>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 
 #include "cdi/spec.h"
 #include "dra/state.h"
+#include "holders/claim_store.h"
 #include "os/file.h"
 
 namespace ndp::holders {
@@ -33,10 +35,18 @@ class GivenShares {
   std::optional<std::string> PipeOf(const dra::Claim& claim, std::size_t index,
                                     std::string_view boot_id) const;
 
+  // Whether the device has lost an MPS pipe in this boot, even if it has one again.
+  bool HasLostPipe(const dra::Claim& claim, std::size_t index) const;
+  void MarkLostPipe(const dra::Claim& claim, std::size_t index);
+  // Stores the marks that `store` lacks, which invalidates references to its claims. After a
+  // failure, which the store reports, they remain in memory for the next call.
+  void SaveLostPipes(ClaimStore& store) const;
+
  private:
   struct File {
     std::optional<os::FileIdentity> version;
     std::map<std::string, GivenShare> shares;  // by the name of the CDI device
+    std::set<std::string> lost_pipes;          // by the same names
   };
   std::map<std::string, File> files_;  // by the UID of the claim
 };

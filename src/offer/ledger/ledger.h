@@ -45,6 +45,7 @@ struct ClaimedDevice {
   // The resource whose MPS pipe its containers get; empty if they get none. Not set with
   // adminAccess, or until the claim is prepared in this boot.
   std::optional<std::string> pipe = {};
+  bool lost_pipe = false;  // in this boot, so a container may run without `pipe`
 
   bool lacks_pipe() const { return pipe && pipe->empty(); }
   bool operator==(const ClaimedDevice&) const = default;

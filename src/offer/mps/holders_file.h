@@ -20,7 +20,7 @@ namespace ndp::mps {
 struct GpuHolder {
   std::string uid;   // of a pod of the device plugin, or of a claim
   std::string gpu;   // UUID
-  std::string pipe;  // the resource whose MPS pipe it has; empty if it has none
+  std::string pipe;  // the resource whose MPS pipe it has; empty if a container may have none
   auto operator<=>(const GpuHolder&) const = default;
 };
 

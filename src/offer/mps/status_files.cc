@@ -201,16 +201,18 @@ bool StatusReader::DaemonHas(const fs::path& root, const std::string& resource,
   return ProgramRuns(root) && (started.ok() ? started->contains(uuid) : files.Exists(kStatus));
 }
 
-bool StatusReader::ServesExclusively(const fs::path& root, const std::string& resource,
-                                     const inventory::Gpu& gpu) {
+DaemonReadiness StatusReader::ReadinessFor(const fs::path& root, const std::string& resource,
+                                           const inventory::Gpu& gpu) {
+  using enum DaemonReadiness;
   Watch(root);
   Watch(root / resource);
   const bool runs = ProgramRuns(root);
   const auto started = os::HostFs(root / resource).Read(kStarted);
-  if (!started.ok()) return false;
-  if (started->empty()) return true;  // NVIDIA's daemon always sets that mode
-  return runs && started->contains(gpu.uuid) &&
-         os::HostFs(root).Read(kExclusiveGpus).value_or("").contains(gpu.pci_bus_id);
+  if (!started.ok()) return kNotReady;
+  if (started->empty()) return kExclusiveMode;  // NVIDIA's daemon always sets that mode
+  if (!runs || !started->contains(gpu.uuid)) return kNotReady;
+  const std::string exclusive = os::HostFs(root).Read(kExclusiveGpus).value_or("");
+  return exclusive.contains(gpu.pci_bus_id) ? kExclusiveMode : kDefaultMode;
 }
 
 void StatusReader::Watch(const fs::path& directory) {

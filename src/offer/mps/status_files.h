@@ -58,6 +58,9 @@ std::vector<Condition> ReadNodeStatus(const std::filesystem::path& root);
 Status WriteInstalled(const std::filesystem::path& root, bool installed);
 bool ReadInstalled(const std::filesystem::path& root);
 
+// Whether a control daemon is ready for a GPU, and in which compute mode.
+enum class DaemonReadiness { kNotReady, kDefaultMode, kExclusiveMode };
+
 // Reads the status, and from then on asks for an update when it changes. Loop thread only.
 class StatusReader {
  public:
@@ -73,10 +76,8 @@ class StatusReader {
   // its last clients.
   bool DaemonHas(const std::filesystem::path& root, const std::string& resource,
                  const std::string& uuid);
-  // Whether the resource's control daemon is ready for the GPU, and has set the exclusive compute
-  // mode.
-  bool ServesExclusively(const std::filesystem::path& root, const std::string& resource,
-                         const inventory::Gpu& gpu);
+  DaemonReadiness ReadinessFor(const std::filesystem::path& root, const std::string& resource,
+                               const inventory::Gpu& gpu);
 
  private:
   void Watch(const std::filesystem::path& directory);
