@@ -119,7 +119,8 @@ def test_a_fault_is_found_and_repaired(node, fleet, monkeypatch):
     until_shown(REPAIR, "kubectl ndp", fleet.run)
     until_shown(REPAIR, "kubectl ndp why ml/large", lambda: fleet.run("why", "ml/large"))
 
-    until_shown(REPAIR, "ndp reset 0 --dry-run", lambda: node.ndp("reset", "0", "--dry-run", ok=False))
+    until_shown(REPAIR, "ndp reset 0 --dry-run",  # without root, a warning about privileges follows
+                lambda: node.ndp("reset", "0", "--dry-run", ok=False).partition("Warning: ")[0])
     node.do("release", pod="train")
     node.sim("set --gpu 0 --load 0 --memory-used 0")
     said = node.ndp("reset", "0")

@@ -81,7 +81,8 @@ def test_refusals_say_why(node):
 
 def test_a_waiting_reset_outlasts_the_plugin_and_can_be_cancelled(node):
     plugin, smi = serve(node)
-    assert "nothing that prevents the reset" in said(node, "3", "--dry-run", ok=True)
+    verdict = "nothing that prevents the reset" if os.geteuid() == 0 else "lack of privileges"
+    assert verdict in said(node, "3", "--dry-run", ok=True)
     node.allocate(8, pod="train")
     said(node, "3", "--no-wait", ok=True)
     plugin.kill()

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/one_line.h"
+#include "maintenance/node_tools.h"
 
 namespace ndp::app {
 namespace {
@@ -172,6 +173,7 @@ Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
                             .loses_mig = !gpu->mig.empty() && !restores,
                             .restores_mig = !gpu->mig.empty() && restores};
   if (request.command == Command::kResetPlan) {
+    reply.warning = maintenance::PrivilegeWarning(settings().plugin.deployment);
     deps_.maintenance.Plan(in, *gpu, [reply, answer](const auto& plan) mutable {
       reply.steps = plan.steps;
       reply.obstacles = plan.obstacles;

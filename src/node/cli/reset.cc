@@ -23,14 +23,13 @@ int PrintResetPlan(const std::string& gpu, const status::ResetAnswer& plan) {
   const auto obstacles = plan.obstacles.value_or(std::vector<std::string>());
   if (!steps.empty()) fmt::print("A reset of {} would:\n", gpu);
   for (const std::string& step : steps) fmt::print("{}", Wrap("- " + step, 2));
-  if (obstacles.empty()) {
+  if (obstacles.empty() && plan.warning.empty())
     fmt::print("ndp sees nothing that prevents the reset.\n");
-    return kOk;
-  }
-  fmt::print("In the way:\n");
+  if (!obstacles.empty()) fmt::print("In the way:\n");
   for (const std::string& each : obstacles)
     fmt::print("{}", report::WrapAdvice("- " + args::ForReader(each), 2));
-  return kFailed;
+  if (!plan.warning.empty()) fmt::print("{}", Wrap("Warning: " + plan.warning, 2));
+  return obstacles.empty() ? kOk : kFailed;
 }
 
 Status FollowReset(const std::string& kubelet_socket, const std::string& uuid,

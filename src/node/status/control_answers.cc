@@ -42,6 +42,7 @@ struct AnswerFormat {
     io("restoresMig", answer.restores_mig);
     io("steps", answer.steps);
     io("obstacles", answer.obstacles);
+    io("warning", answer.warning, !answer.warning.empty());
     const bool is_progress = answer.state != ResetAnswer::State::kUnknown;
     io("state", answer.state, is_progress);
     io("message", answer.message, is_progress);

@@ -46,6 +46,7 @@ struct ResetAnswer {
   bool restores_mig = false;
   // Only for reset-plan. For people.
   std::optional<std::vector<std::string>> steps, obstacles;
+  std::string warning;
   // Only for reset-progress.
   State state = State::kUnknown;
   std::string message;

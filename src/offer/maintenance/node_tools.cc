@@ -1,8 +1,11 @@
 #include "maintenance/node_tools.h"
 
 #include <fmt/format.h>
+#include <linux/capability.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -10,6 +13,7 @@
 #include "base/log.h"
 #include "base/one_line.h"
 #include "base/text.h"
+#include "config/deployment.h"
 #include "health/machine.h"
 #include "maintenance/gpu_programs.h"
 #include "maintenance/monitors.h"
@@ -197,6 +201,17 @@ Status NodeTools::ResetGpu() {
 
 Status NodeTools::EndIdleMps() {
   return MpsServers{place_.common.driver_root_ctr_path, place_.mps_pipe}.EndIdle();
+}
+
+std::string PrivilegeWarning(config::Deployment deployment) {
+  // For MIG, charts add CAP_SYS_ADMIN to containers that are not privileged.
+  constexpr unsigned kPrivileged = CAP_TO_MASK(CAP_SYS_ADMIN) | CAP_TO_MASK(CAP_SYS_RAWIO);
+  __user_cap_header_struct header{.version = _LINUX_CAPABILITY_VERSION_3, .pid = 0};
+  __user_cap_data_struct own[_LINUX_CAPABILITY_U32S_3]{};
+  if (syscall(SYS_capget, &header, own) != 0 || (own[0].effective & kPrivileged) == kPrivileged)
+    return "";
+  return "the reset will probably fail for lack of privileges; " +
+         config::HowToMakePrivileged(deployment);
 }
 
 Status CreateCapabilityNode(const config::Common& common, const std::string& path) {

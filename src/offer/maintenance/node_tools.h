@@ -62,6 +62,9 @@ class NodeTools final : public GpuTools {
   bool resets_once_ = false;
 };
 
+// Empty unless this process lacks capabilities that a privileged container has.
+std::string PrivilegeWarning(config::Deployment deployment);
+
 // Creates a node of /dev/nvidia-caps on the host, with its link in /dev/char. NVML does that only
 // in the caller's own /dev.
 Status CreateCapabilityNode(const config::Common& common, const std::string& path);
