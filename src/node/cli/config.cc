@@ -176,6 +176,9 @@ int RunConfig(const std::string& name, const std::vector<std::string>& args) {
               : std::filesystem::is_fifo(path, ignored) ? ReadPipe(std::fopen(path.c_str(), "re"))
                                                         : config::ReadConfigFile(path);
   if (!text.ok()) return Fail(name, std::move(text).error().WithContext("configuration file"));
+  if (const Status plain = CheckIsNoRelease(doc::ToUtf8(*text)); !plain.ok()) {
+    return Fail(name, plain.error().WithContext(path));
+  }
   if (kind.empty()) {
     kind = GuessFileKind(path, doc::ToUtf8(*text));
     if (kind == "config" && MayBeValues(path, *text)) {

@@ -109,6 +109,27 @@ bool MayBeValues(const std::string& path, std::string_view text) {
          config::WhoseKeys(doc::ParseYaml(text).value_or({})) == config::KeysOf::kBoth;
 }
 
+Status CheckIsNoRelease(std::string_view text) {
+  constexpr std::pair<std::string_view, std::string_view> kPlaces[] = {
+      {"HelmRelease", "spec.values"},
+      {"HelmChart", "spec.valuesContent"},
+      {"HelmChartConfig", "spec.valuesContent"},
+      {"Application", "spec.source.helm.valuesObject or .values"}};
+  const auto documents = doc::ParseYamlDocuments(text, {});
+  if (!documents.ok() || documents->front().Find("kind") == nullptr) return {};
+  for (const doc::Value& each : *documents) {
+    for (const auto& [kind, place] : kPlaces) {
+      if (each.TextAt("kind") != kind) continue;
+      return Error(
+          Code::kInvalidArgument,
+          fmt::format("this is a Kubernetes manifest (kind {}); expected only the Helm values: "
+                      "save the content of {} as ndp-values.yaml, and check that file",
+                      kind, place));
+    }
+  }
+  return {};
+}
+
 std::string GuessFileKind(const std::string& path, std::string_view text) {
   // The manual's name for the values, even if a whole configuration was pasted into that file.
   if (IsNamed(path, "ndp-values")) return "values";

@@ -12,6 +12,8 @@
 
 namespace ndp::cli {
 
+// Fails if the text is a manifest that contains Helm values, and says where they are.
+Status CheckIsNoRelease(std::string_view text);
 // "config", "values", "mig-layouts" or "fences".
 std::string GuessFileKind(const std::string& path, std::string_view text);
 // Whether the name or the keys of a configuration are also those of Helm values.
