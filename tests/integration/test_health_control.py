@@ -120,6 +120,6 @@ def test_a_command_that_changes_nothing_says_so(node):
     plugin.until_unhealthy(node.uuid(2), "Xid48")
     node.sim("set --gpu 2 --recovery-action 0")
     assert node.ndp("health", "clear", "all") == f"cleared {node.uuid(2)}\n"
-    for command, done in [("release", "released in 1 instance"), ("resume", "resumed in 1 instance")]:
+    for command, done in [("release", "released the driver; "), ("resume", "reopened the driver\n")]:
         assert node.ndp(command).startswith(done)
         assert node.ndp(command).startswith(nothing)

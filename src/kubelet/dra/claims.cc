@@ -362,11 +362,12 @@ std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
       conditions.push_back(
           {.target = device.target(resource.name),
            .reason = Reason::kHeldByPod,
-           .message = held->foreign_id.empty()
-                          ? fmt::format("a pod still holds it through {}, from before the change",
-                                        held->by_claim ? "a claim" : "the device plugin")
-                          : fmt::format("a pod may hold it as {}, from another device plugin",
-                                        held->foreign_id),
+           .message =
+               held->foreign_id.empty()
+                   ? fmt::format("a pod from before the change still holds the device through {}",
+                                 held->by_claim ? "a claim" : "the device plugin")
+                   : fmt::format("a pod may hold it as {}, from another device plugin",
+                                 held->foreign_id),
            .next_step = report::kAwaitPodsStep,
            .blocks = true,
            .cause = Cause::kTransition,

@@ -64,7 +64,7 @@ Error NoInstance(const std::filesystem::path& directory) {
 }
 
 std::string Instances(std::size_t count) {
-  return fmt::format("{} instance{}", count, count == 1 ? "" : "s");
+  return count == 1 ? "" : fmt::format(" in {} instances of ndp", count);
 }
 
 // The answer of an instance that has changed something. If there is none, says so and returns null.
@@ -219,7 +219,7 @@ int RunRelease(const std::string& name, const std::vector<std::string>& args) {
       kubelet_socket, {.command = ControlRequest::Command::kRelease, .for_time = *time});
   if (!answers.ok()) return Fail(name, answers.error());
   if (ChangeOrSayNone(*answers) != nullptr) {
-    fmt::print("released in {}; no GPU is watched {}\n", Instances(answers->size()),
+    fmt::print("released the driver{}; no GPU is watched {}\n", Instances(answers->size()),
                *time ? fmt::format("for {}", FormatDuration(**time))
                      : args::ForReader("until `ndp resume`"));
   }
@@ -242,7 +242,7 @@ int RunResume(const std::string& name, const std::vector<std::string>& args) {
       AskAll<status::GpusAnswer>(kubelet_socket, {.command = ControlRequest::Command::kResume});
   if (!answers.ok()) return Fail(name, answers.error());
   if (ChangeOrSayNone(*answers) != nullptr) {
-    fmt::print("resumed in {}\n", Instances(answers->size()));
+    fmt::print("reopened the driver{}\n", Instances(answers->size()));
   }
   return kOk;
 }

@@ -142,9 +142,7 @@ class Page : private Html {
       }
       std::string_view heading = "What to do";
       for (const Problem::Line& line : problem.lines) {
-        if (line.step.empty()) continue;
-        const bool waits = line.condition->remedy == Remedy::kWait;
-        if (!waits || !line.pods.empty()) AddStep(line, std::exchange(heading, "Also"));
+        if (!line.step.empty()) AddStep(line, std::exchange(heading, "Also"));
       }
       Add("</li>");
     }

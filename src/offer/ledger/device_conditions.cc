@@ -135,7 +135,8 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
         conditions.push_back(
             {.target = device.target(resource.name),
              .reason = Reason::kHeldByPod,
-             .message = fmt::format("a pod still holds it as {}, from before the change", *holder),
+             .message =
+                 fmt::format("a pod from before the change still holds the device as {}", *holder),
              .next_step = std::string(report::kAwaitPodsStep) +
                           (pods_unknown ? report::kThenPodsUnknown : ""),
              .blocks = true,
