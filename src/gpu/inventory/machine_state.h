@@ -44,6 +44,7 @@ struct Gpu : nvml::Gpu {
   // index: otherwise [7] would be another GPU when GPU 3 goes.
   std::optional<unsigned> first_index;
   bool uses_system_memory = false;  // it has none of its own, as a GB10
+  bool vgpu = false;                // a virtual GPU, whose MIG mode only the host can change
   bool degraded = false;            // it works, but worse than it should
   bool programs_died = false;       // with XIDs, a short time ago
   // Polls set these two. Whether they matter depends on how the GPU is used.

@@ -115,10 +115,16 @@ void CheckLayouts(const inventory::MachineState& machine, const config::Settings
 // without instances. With them, a container that may open them gets one.
 void CheckMigModes(const inventory::MachineState& machine, config::Deployment deployment,
                    std::vector<Condition>& conditions) {
+  const Layouts layouts = LayoutsOf(machine, {});
+  const bool has_one_profile =
+      layouts.size() == 1 && !layouts.contains(kWholeGpu) && !layouts.contains(kUnknownProfile);
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (!gpu.excluded.empty() || !gpu.mig_enabled()) continue;
     const bool is_empty = gpu.mig.empty() && !gpu.mig_failure;
-    const std::string offer = config::HowToSet(deployment, "MIG_STRATEGY", "mixed");
+    const std::string offer =
+        config::HowToSet(deployment, "MIG_STRATEGY", has_one_profile ? "single" : "mixed");
+    const std::string turn_off =
+        gpu.vgpu ? "" : fmt::format("to turn MIG off, {}; ", config::HowToTurnMigOff(deployment));
     conditions.push_back(
         {.target = {.gpu = gpu.uuid},
          .reason = Reason::kMigModeIgnored,
@@ -126,8 +132,7 @@ void CheckMigModes(const inventory::MachineState& machine, config::Deployment de
                                 is_empty ? "and it has no MIG devices, so containers cannot use it"
                                          : "but migStrategy none advertises only whole GPUs, which "
                                            "containers cannot use in that mode"),
-         .next_step = fmt::format("to turn MIG off, {}; to advertise MIG devices, {}{}",
-                                  config::HowToTurnMigOff(deployment),
+         .next_step = fmt::format("{}to advertise MIG devices, {}{}", turn_off,
                                   is_empty ? "create them and " : "", offer),
          .blocks = is_empty});
   }
