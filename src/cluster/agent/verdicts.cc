@@ -195,7 +195,7 @@ Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
   }
   return {"False", Reason(Reason::kDriverUnavailable).name(),
           fmt::format("the plugin has exited, because the driver cannot be reached: {}. Next step: "
-                      "check the driver on the host",
+                      "check the driver on the host, as the log of ndp's pod advises",
                       Printable(plugin.state.driver_error))};
 }
 

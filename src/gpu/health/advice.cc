@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include "inventory/pci_bus.h"
+
 namespace ndp::health {
 namespace {
 
@@ -51,10 +53,10 @@ Remedy RemedyOf(Check check, bool blocks) {
 
 std::string MissingGpuNextStep(const std::string& gpu) {
   return fmt::format(
-      "look for NVRM and PCIe errors in the kernel log (a GPU before Turing needs the proprietary "
-      "kernel module); {}; if the GPU remains missing, reseat or replace it; after a repair "
+      "look for NVRM and PCIe errors in the kernel log ({}); {}; if the GPU remains missing, "
+      "reseat or replace it; after a repair "
       "without a reboot, or if the GPU was removed on purpose: ndp health clear {}",
-      kDrainAndReboot, gpu);
+      inventory::kOldCardHint, kDrainAndReboot, gpu);
 }
 
 }  // namespace ndp::health

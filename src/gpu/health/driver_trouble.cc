@@ -7,9 +7,6 @@ namespace ndp::health {
 namespace {
 
 constexpr int kMaxDoublings = 5;  // of the pause between refreshes
-constexpr const char* kGrantDeviceAccess =
-    "ndp lacks the permission to open /dev/nvidia*; if only a group may open these files, add it "
-    "to the pod's supplementalGroups; otherwise look for SELinux denials in the node's audit log";
 
 }  // namespace
 
@@ -23,7 +20,7 @@ DriverTrouble::DriverTrouble(os::EventLoop& loop, const Clock& clock,
       callbacks_(std::move(callbacks)) {}
 
 void DriverTrouble::Begin(const std::string& why, Code code, const std::string& next_step) {
-  if (why_ == why) return;
+  if (why_ == why && (next_step.empty() || next_step == next_step_)) return;
   if (!active()) {
     since_ = clock_.Wall();
     grace_timer_ = loop_.After(settings_.grace, [this] {
@@ -84,10 +81,9 @@ std::optional<Condition> DriverTrouble::condition() const {
   Condition trouble{
       .reason = Reason::kDriverUnavailable,
       .message = is_missing ? why_ : "the driver cannot be reached: " + why_,
-      .next_step = is_missing ? "install NVIDIA's driver on the node. If it is installed, "
-                                "run `ndp doctor`"
-                   : code_ == Code::kPermissionDenied
-                       ? kGrantDeviceAccess
+      .next_step = is_missing
+                       ? "install NVIDIA's driver on the node. If it is installed, "
+                         "run `ndp doctor`"
                        : "check the driver on the host; devices recover when the driver does",
       .blocks = grace_over_,
       .since = since_};

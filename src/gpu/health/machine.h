@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/conditions.h"
 #include "config/settings.h"
+#include "driver/diagnosis.h"
 #include "driver/driver_session.h"
 #include "driver/platform.h"
 #include "health/fault_history.h"
@@ -80,6 +81,7 @@ class Machine {
 
   // Why the driver cannot be used; empty if it can.
   const std::string& driver_error() const { return driver_error_; }
+  const driver::Diagnosis& diagnosis() const { return diagnosis_; }  // of that error
   std::optional<Code> driver_error_code() const {
     return driver_error_.empty() ? std::nullopt : std::optional(driver_error_code_);
   }
@@ -183,6 +185,7 @@ class Machine {
   bool ready_ = false;
   bool first_poll_ =
       false;  // the first GPUs were found, and are not published until they are checked
+  driver::Diagnosis diagnosis_;
   std::string driver_error_;
   Code driver_error_code_ = Code::kInternal;
   bool has_no_gpu_hardware_ = false;  // at the driver's last failure

@@ -54,6 +54,9 @@ PciBus ReadPciBus(const os::HostFs& host) {
       (ours ? bus.gpus : bus.passed_through).insert(address);
       if (driver.contains("vfio")) ++with_vfio;
       const auto id = ParseHex(Trim(host.Read(device + "/device").value_or("")));
+      ++bus.cards;
+      if (id && *id < kFirstTuringId && driver != "nvidia" && !driver.contains("vfio"))
+        ++bus.old_cards;
       if (id && driver.empty()) unbound_ids[address] = *id;
       if (id && driver == "nvidia") oldest_supported = std::min(oldest_supported, *id);
     } else if (ours && pci_class.starts_with(kSwitchClass)) {

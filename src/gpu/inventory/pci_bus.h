@@ -14,8 +14,13 @@ struct PciBus {
   std::set<std::string> passed_through;  // of those that another driver has, such as vfio-pci
   bool has_nvswitch = false;
   bool only_vfio = false;  // it has GPUs, and all are bound to a vfio driver
+  // Only for advice: all GPUs, and those before Turing that neither NVIDIA's driver nor vfio has.
+  unsigned cards = 0, old_cards = 0;
 };
 
+inline constexpr char kOldCardHint[] =
+    "a GPU before Turing needs the proprietary kernel module, and may need an older branch of the "
+    "driver";
 inline constexpr char kOnlyVfio[] = "all GPUs are bound to vfio for virtual machines";
 inline constexpr char kOnlyVfioStep[] =
     "exclude this node with the nodeSelector or affinity of ndp's DaemonSet; if containers are to "

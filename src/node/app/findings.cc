@@ -352,13 +352,14 @@ Findings Inspector::OfThisInstance(const cdi::Delivery& delivery, bool awaits_dr
   if (awaits_driver) {
     // Without --fail-on-init-error, a rollout must pass the nodes that have no driver at all.
     const bool is_needed = settings.common.fail_on_init_error;
-    findings.lacks.insert(findings.lacks.begin(),
-                          {.subject = std::string(kDriverSubject),
-                           .wanted = DriverPlace(config::ToJson(deps_.in_use)),
-                           .blocks = is_needed,
-                           .is_of_any_plugin = !is_needed && !HasModule(settings.common),
-                           .text = deps_.machine.driver_error(),
-                           .next_step = config::HowToReachDriver(settings)});
+    findings.lacks.insert(
+        findings.lacks.begin(),
+        {.subject = std::string(kDriverSubject),
+         .wanted = DriverPlace(config::ToJson(deps_.in_use)),
+         .blocks = is_needed,
+         .is_of_any_plugin = !is_needed && !HasModule(settings.common),
+         .text = deps_.machine.driver_error(),
+         .next_step = deps_.machine.diagnosis().StepOr(config::HowToReachDriver(settings))});
   }
   for (const ConditionSource source : {ConditionSource::kDriverFiles, ConditionSource::kCdi}) {
     if (machine.platform == Platform::kUnknown) break;

@@ -131,8 +131,13 @@ void CheckNeeds(Examination& exam, const report::DeviceListReport& list) {
     for (const Condition& each : exam.status->conditions) {
       if (!report::SpoilsAnswers(each) || !reasons.insert(each.reason.id()).second) continue;
       reported.insert(each.message);
+      const bool has_no_step =
+          each.next_step.empty() ||
+          each.next_step == Reason(Reason::kNoCdiEntry).properties().next_step;  // `ndp doctor`
       exam.Add(Level::kFailure, "GPUs in containers", each.message,
-               each.next_step.empty() ? "see `ndp status`" : each.next_step);
+               has_no_step
+                   ? fmt::format("see {} in docs/reference/conditions.md", each.reason.name())
+                   : each.next_step);
     }
   }
   for (const report::NeedReport& need : list.needs) {

@@ -13,7 +13,7 @@ constexpr const char* kRegainAccess =
     "run nvidia-smi on the node; if it shows all GPUs, delete the observer's pod so that a new "
     "container gets access, and check its permissions if that does not help "
     "(docs/observe.md#if-the-observer-is-not-ready); otherwise look for NVRM messages in the "
-    "kernel log";
+    "kernel log; if nvidia-smi reports a version mismatch, drain and reboot the node";
 constexpr const char* kUseNvidiasRuntime =
     "the observer gets the driver from NVIDIA's container runtime; check that nvidia-smi works on "
     "the node, and set runtimeClassName in the observer's DaemonSet "

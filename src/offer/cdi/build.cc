@@ -183,6 +183,7 @@ Built Build(const CdiOptions& options, const inventory::MachineState& machine,
     built.troubles = std::move(gpus->troubles);
   } else {
     built.gpu_trouble = gpus.error().message();
+    built.gpu_trouble_step = StepForLibraries(gpus.error());
   }
   add(kImexClass, DiscoverImexChannels(discovery, machine), {});
   for (auto& [device_class, edits] : DiscoverExtraClasses(discovery)) {

@@ -20,7 +20,7 @@ struct Built {
   // Why devices have no entry, by their ID in the kubelet.
   std::map<std::string, std::string, std::less<>> troubles;
   // Why no GPU has an entry; empty if that is not so.
-  std::string gpu_trouble;
+  std::string gpu_trouble, gpu_trouble_step;
   // About files that are left out.
   std::vector<std::string> warnings;
 

@@ -269,8 +269,10 @@ bool CdiFiles::WriteAll(const resources::Inputs& in) {
   }
   problems_ = OptionalProblems(basis_.extras, built_.warnings);
   if (!built_.gpu_trouble.empty()) {
-    problems_.push_back(
-        {.reason = Reason::kNoCdiEntry, .message = built_.gpu_trouble, .blocks = true});
+    problems_.push_back({.reason = Reason::kNoCdiEntry,
+                         .message = built_.gpu_trouble,
+                         .next_step = built_.gpu_trouble_step,
+                         .blocks = true});
   }
   bool complete = true;
   overwritten_ = false;

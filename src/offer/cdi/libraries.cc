@@ -5,6 +5,7 @@
 #include <array>
 
 #include "base/text.h"
+#include "driver/diagnosis.h"
 
 namespace ndp::cdi {
 namespace {
@@ -32,6 +33,11 @@ Result<std::string> FindVersion(const DriverRoot& root, DriverSearch& search,
     const std::string_view name = BaseName(files.front());
     if (name.starts_with(library) && name.size() > library.size()) {
       return std::string(name.substr(library.size()));
+    }
+  }
+  if (!version.empty()) {
+    if (const auto other = FindVersion(root, search, ""); other.ok() && *other != version) {
+      return Error(Code::kUnavailable, driver::VersionMismatchText(*other, version));
     }
   }
   return Error(
@@ -133,6 +139,10 @@ Result<DriverLibraries> DiscoverLibraries(const Discovery& discovery, DriverSear
     for (const std::string_view name : kExplicitLibraries) add(libraries.directories, name);
   }
   return libraries;
+}
+
+std::string StepForLibraries(const Error& error) {
+  return error.code() == Code::kUnavailable ? driver::kVersionMismatchStep : "";
 }
 
 std::vector<std::string> LibraryLinks(const Discovery& discovery,

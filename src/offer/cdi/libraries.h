@@ -18,9 +18,12 @@ struct DriverLibraries {
 };
 
 // `version` is the one that the driver reports. If it is empty, the name of libcuda or libnvidia-ml
-// tells the version. kNotFound if no library of that version is below the root.
+// tells the version. kUnavailable if the root has only another version, and kNotFound if it has
+// none.
 Result<DriverLibraries> DiscoverLibraries(const Discovery& discovery, DriverSearch& search,
                                           std::string_view version);
+// The next step for such an error; empty if the default step of the reason applies.
+std::string StepForLibraries(const Error& error);
 
 // The symbolic links to `files` that programs expect, as SymlinkArgs, each once.
 std::vector<std::string> LibraryLinks(const Discovery& discovery,

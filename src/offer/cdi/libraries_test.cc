@@ -72,7 +72,9 @@ TEST_F(LibrariesTest, WithoutAVersionTheNameOfLibcudaTellsIt) {
 
 TEST_F(LibrariesTest, LibrariesOfAnotherVersionAreNotTheDriver) {
   node_.Library("/usr/lib64", "libcuda.so.550.1", "libcuda.so.1");
-  EXPECT_THAT(Discover("570.1"), IsErrorThat(Code::kNotFound, HasSubstr("libcuda.so.570.1")));
+  EXPECT_THAT(
+      Discover("570.1"),
+      IsErrorThat(Code::kUnavailable, HasSubstr("550.1, but its kernel module has version 570.1")));
 }
 
 TEST_F(LibrariesTest, AVersionThatIsAPatternIsRefused) {

@@ -1,0 +1,98 @@
+#include "driver/diagnosis.h"
+
+#include <fmt/format.h>
+
+#include <cstring>
+
+#include "base/text.h"
+#include "driver/injection.h"
+#include "driver/platform.h"
+#include "nvml/library.h"
+
+namespace ndp::driver {
+
+std::string VersionMismatchText(std::string_view library, std::string_view module) {
+  return fmt::format("the driver's libraries have version {}, but its kernel module has version {}",
+                     library, module);
+}
+
+std::optional<std::string> ReadModuleVersion(const os::HostFs& host) {
+  const auto text = host.Read("/proc/driver/nvidia/version");
+  if (!text.ok()) return std::nullopt;
+  // "NVRM version: NVIDIA UNIX x86_64 Kernel Module  580.65.06  Wed Jul …"
+  for (const auto word : Split(std::string_view(*text).substr(0, text->find('\n')), ' ')) {
+    if (word.contains('.') && word.front() >= '0' && word.front() <= '9') return std::string(word);
+  }
+  return "";
+}
+
+DriverEvidence ReadDriverEvidence(const config::Settings& settings, Code error, bool has_worked) {
+  DriverEvidence evidence{
+      .error = error, .has_worked = has_worked, .node_name = settings.cluster.node_name};
+  if (error == Code::kDeadlineExceeded) return evidence;  // the driver's files can hang too
+  const os::HostFs host(settings.common.host_root);
+  evidence.bus = inventory::ReadPciBus(host);
+  evidence.has_no_gpu_hardware = HasNoGpuHardware(settings.common);
+  evidence.module_version = ReadModuleVersion(host);
+  if (error != Code::kUnavailable || !evidence.module_version) return evidence;
+  const std::filesystem::path roots[] = {settings.common.driver_root_ctr_path};
+  std::filesystem::path library = nvml::FindLibrary(roots[0]);
+  if (!library.is_absolute() || roots[0] == "/") {
+    evidence.library_is_injected = RunsInContainer(host);
+    if (!library.is_absolute()) library = InjectedLibrary(LastOwnMounts(host), roots);
+  }
+  const std::string name = library.filename();
+  if (WildcardMatch("*.so.*.*", name))
+    evidence.library_version = name.substr(name.find(".so.") + 4);
+  return evidence;
+}
+
+Diagnosis Diagnose(const DriverEvidence& evidence) {
+  const inventory::PciBus& bus = evidence.bus;
+  if (evidence.error == Code::kDeadlineExceeded) {
+    return {"",
+            "a GPU may hang: look for NVRM messages in the kernel log; drain and reboot the node "
+            "unless the driver recovers"};
+  }
+  if (bus.only_vfio) return {inventory::kOnlyVfio, inventory::kOnlyVfioStep};
+  if (evidence.has_no_gpu_hardware) {
+    return {"there is no NVIDIA GPU on the PCI bus",
+            fmt::format("check that the card is seated and has power, or that the virtual machine "
+                        "has a GPU; only if the card was removed deliberately, remove the labels "
+                        "that keep ndp on the node: `kubectl label node {} nvidia.com/gpu.present- "
+                        "feature.node.kubernetes.io/pci-10de.present-`",
+                        evidence.node_name.empty() ? "NODE" : evidence.node_name)};
+  }
+  if (evidence.error == Code::kPermissionDenied) {
+    return {"",
+            "ndp lacks the permission to open /dev/nvidia*; if only a group may open these files, "
+            "add it to the pod's supplementalGroups; otherwise look for SELinux denials in the "
+            "node's audit log"};
+  }
+  if (!evidence.module_version && bus.cards > 0) {
+    return {"",
+            fmt::format(
+                "install NVIDIA's driver for the running kernel, or run `modprobe nvidia` on the "
+                "node and read the kernel log; {}if a pod installs the driver, read its log",
+                bus.old_cards > 0 ? fmt::format("{}; ", inventory::kOldCardHint) : "")};
+  }
+  if (evidence.error == Code::kNotFound) return {};
+  const std::string& library = evidence.library_version;
+  const std::string loaded = evidence.module_version.value_or("");
+  const bool differ = !library.empty() && !loaded.empty() && library != loaded;
+  const std::string cause = differ ? VersionMismatchText(library, loaded) : "";
+  // A container that starts after a package upgrade already has the node's present libraries.
+  const bool may_be_stale =
+      evidence.has_worked || (differ && strverscmp(library.c_str(), loaded.c_str()) < 0);
+  if (evidence.library_is_injected && may_be_stale) {
+    return {cause,
+            "delete ndp's pod on this node, so that a new container gets the node's current driver "
+            "files; if the error remains, check that nvidia-smi works on the node"};
+  }
+  if (differ) return {cause, kVersionMismatchStep};
+  return {"",
+          "check the driver on the host with nvidia-smi; after a driver update, drain and reboot "
+          "the node; devices recover when the driver does"};
+}
+
+}  // namespace ndp::driver

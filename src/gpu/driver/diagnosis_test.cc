@@ -1,0 +1,41 @@
+#include "driver/diagnosis.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+namespace ndp::driver {
+namespace {
+
+TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
+  const auto versions = [](const char* library, bool injected, bool has_worked) {
+    return DriverEvidence{.has_worked = has_worked,
+                          .module_version = "550.90.07",
+                          .library_version = library,
+                          .library_is_injected = injected};
+  };
+  const std::pair<DriverEvidence, const char*> cases[] = {
+      {{.error = Code::kDeadlineExceeded}, "a GPU may hang.*"},
+      {{.bus = {.only_vfio = true, .cards = 1}}, "exclude this node.*"},
+      {{.has_no_gpu_hardware = true, .node_name = "n1"}, "check that the card.* node n1 .*"},
+      {{.error = Code::kNotFound, .has_no_gpu_hardware = true}, ".* node NODE .*"},
+      {{.error = Code::kPermissionDenied, .bus = {.cards = 1}}, ".*supplementalGroups.*"},
+      {{.bus = {.cards = 1}}, "install .* kernel log; if a pod.*"},
+      {{.bus = {.cards = 1, .old_cards = 1}}, "install .* may need an older branch.*"},
+      {{.error = Code::kNotFound, .bus = {.cards = 1}, .module_version = "550.90.07"}, "unknown"},
+      {{.error = Code::kNotFound}, "unknown"},  // Tegra and WSL have no card on the bus
+      {versions("550.127.05", false, true), "drain and reboot.*"},
+      {versions("535.183.01", false, false), "drain and reboot.*"},
+      {versions("550.127.05", true, false), "drain and reboot.*"},
+      {versions("550.127.05", true, true), "delete ndp's pod.*"},
+      {versions("535.183.01", true, false), "delete ndp's pod.*"},
+      {versions("550.90.07", true, false), "check the driver.*"},
+      {versions("", false, true), "check the driver.*"},
+  };
+  for (const auto& [evidence, step] : cases) {
+    EXPECT_THAT(Diagnose(evidence).StepOr("unknown"), ::testing::MatchesRegex(step))
+        << evidence.library_version;
+  }
+}
+
+}  // namespace
+}  // namespace ndp::driver
