@@ -34,6 +34,27 @@ def test_cuda_sees_just_the_devices_of_the_pod_beside_a_lost_gpu(machine, branch
 
 
 @pytest.mark.parametrize("api", APIS)
+def test_pods_have_contexts_on_mig_devices_while_the_fabric_registration_is_in_progress(machine, branch, api):
+    machine.boot(branch, gpus=2)
+    for gpu in machine.gpus[:2]:
+        gpu.fabric_in_progress = True
+    machine.partition(1, "1g.10gb,1g.10gb")
+    node = CudaNode(machine, api, "--mig-strategy=mixed")
+    node.api.until_offered(machine.mig_uuids())
+    for device in machine.mig_uuids():
+        pod = node.admit(device, resource=SMALL)
+        printed = node.run(pod, COMPILE)
+        assert seen(printed) == [device] and "context:" in printed and "compiled" in printed, printed
+    printed = node.selftest(pod)
+    assert printed.count(ALL_CALLS_SUCCEED) == 1 and "fabric" not in printed, printed
+
+    # The whole GPU is withheld, because CUDA does not start on it.
+    assert [each["gpu"] for each in node.plugin.conditions(reason="NotInFabric", blocks=True)] == [uuid(0)]
+    nodes = [{"path": f"/dev/nvidia{name}"} for name in ("0", "ctl", "-uvm")]
+    assert "802" in node.run(pod | {"deviceNodes": nodes}, "context")
+
+
+@pytest.mark.parametrize("api", APIS)
 def test_two_pods_have_a_context_on_a_time_sliced_gpu(machine, branch, api):
     config = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}}
     node = CudaNode(machine.boot(branch, gpus=2), api, config=config)

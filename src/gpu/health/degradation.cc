@@ -149,7 +149,7 @@ bool IsInLaptop(const inventory::Gpu& gpu) {
 DegradationContext WithModelAndPeers(DegradationContext context, const inventory::Gpu& gpu,
                                      const std::vector<DegradationPeer>& gpus) {
   context.nvlinks_off = gpu.mig_enabled();
-  context.desktop_card = IsConsumerCard(gpu) || IsInLaptop(gpu);
+  context.desktop_card = IsConsumerCard(gpu) || IsInLaptop(gpu) || gpu.uses_system_memory;
   context.usual_clock_reasons = UsualClockReasons(gpu);
   for (const DegradationPeer& peer : gpus) {
     if (peer.gpu->name != gpu.name) continue;
@@ -189,8 +189,10 @@ void Degradation::OnPoll(const ProbeResult& probe, const DegradationContext& con
                          MonoTime now) {
   const nvml::HealthSample& sample = probe.sample;
   const auto state = sample.fabric.value_or(nvml::Fabric()).state;
-  const bool joining = context.switched && (state == nvml::FabricState::kNotStarted ||
-                                            state == nvml::FabricState::kInProgress);
+  // With MIG, the registration may never finish, and each count of the links locks all GPUs.
+  const bool joining =
+      context.switched && !context.nvlinks_off &&
+      (state == nvml::FabricState::kNotStarted || state == nvml::FabricState::kInProgress);
   polls_without_links_ = probe.nvlinks.complete ? 0 : polls_without_links_ + 1;
   if (joining) {
     DoubtLinks();

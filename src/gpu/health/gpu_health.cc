@@ -353,10 +353,17 @@ void GpuHealth::OnProbe(const ProbeReport& report) {
   }
 }
 
-void GpuHealth::OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabric_expected) {
+void GpuHealth::OnFirstScan(const inventory::Gpu& gpu, bool fabric_expected) {
+  const config::Health::Checks checks = ChecksFor(gpu, settings_.polling.checks);
+  for (const Check check : {Check::kTemperature, Check::kFabric}) {
+    auto& problem = record_.problems[static_cast<std::size_t>(check)];
+    if (!problem || IsOn(check, checks)) continue;
+    problem.reset();
+    Touch();
+  }
   if (!settings_.polling.enabled) return;
   const Judgement judgement =
-      Judge({.sample = {.fabric = fabric}}, settings_.polling.checks,
+      Judge({.sample = {.fabric = gpu.fabric}}, checks,
             {.fabric_expected = fabric_expected || record_.fabric_completed});
   for (const Finding& finding : judgement.bad) AddProblem(finding);
 }

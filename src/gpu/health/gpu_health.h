@@ -66,9 +66,10 @@ class GpuHealth {
     bool after_pause = false;      // the GPU was left alone, so its recovery only begins now
   };
   void OnProbe(const ProbeReport& report);
-  // The state of the fabric when a session first lists the GPU. It counts at once, because a device
-  // list may follow before a probe.
-  void OnFirstScan(const std::optional<nvml::Fabric>& fabric, bool fabric_expected);
+  // For a session's first scan of the GPU, and the first one with or without MIG devices. A device
+  // list may follow before a probe, so this judges the fabric, and clears the problems of checks
+  // that do not apply.
+  void OnFirstScan(const inventory::Gpu& gpu, bool fabric_expected);
 
   // Forgets everything. What is still wrong comes back when it is seen again.
   void Clear();

@@ -479,11 +479,34 @@ TEST_F(GpuHealthTest, TheFabricIsExpectedIfItWasCompletedBefore) {
 
 TEST_F(GpuHealthTest, ABootingNodeGetsItsGpuSecondsAfterTheFabric) {
   sample_.fabric = nvml::Fabric{.state = nvml::FabricState::kInProgress};
-  gpu_.OnFirstScan(sample_.fabric, /*fabric_expected=*/false);
+  inventory::Gpu scanned;
+  scanned.fabric = sample_.fabric;
+  gpu_.OnFirstScan(scanned, /*fabric_expected=*/false);
   EXPECT_FALSE(gpu_.healthy());
   EXPECT_EQ(Run(1min), std::nullopt);
   sample_.fabric->state = nvml::FabricState::kCompleted;
   EXPECT_EQ(Run(1min), 2s);
+}
+
+TEST_F(GpuHealthTest, AScanClearsOnlyTheProblemsOfChecksThatDoNotApply) {
+  const struct {
+    Check check;
+    bool has_mig, uses_system_memory, clears;
+  } rows[] = {{Check::kFabric, true, false, true},
+              {Check::kFabric, false, true, false},
+              {Check::kTemperature, false, true, true},
+              {Check::kTemperature, true, false, false},
+              {Check::kRowRemap, true, true, false}};
+  for (const auto& row : rows) {
+    GpuRecord stored;
+    stored.problems[static_cast<std::size_t>(row.check)] = Condition{.blocks = true};
+    gpu_.Restore(stored);
+    inventory::Gpu scanned;
+    scanned.mig.resize(row.has_mig ? 1 : 0);
+    scanned.uses_system_memory = row.uses_system_memory;
+    gpu_.OnFirstScan(scanned, /*fabric_expected=*/true);
+    EXPECT_EQ(gpu_.healthy(), row.clears) << "row " << &row - rows;
+  }
 }
 
 TEST_F(GpuHealthTest, TheMostDrasticRemedyCountsForAllFaults) {

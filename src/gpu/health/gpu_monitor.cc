@@ -264,7 +264,7 @@ void GpuMonitor::OnScan(const inventory::MachineState& found,
     Gpu& gpu = Track(seen.uuid);
     if (gpu.excluded || std::exchange(gpu.scanned, true)) continue;
     gpu.degradation.DoubtLinks();
-    gpu.health.OnFirstScan(seen.fabric, FabricExpected());
+    gpu.health.OnFirstScan(seen, FabricExpected());
   }
   // If every GPU answers with an error, the driver is in trouble, not all GPUs at once.
   const bool are_lost =
@@ -298,6 +298,8 @@ void GpuMonitor::UpdatePresence(const inventory::MachineState& found) {
   for (const inventory::Gpu& seen : found.gpus) {
     there.insert(seen.uuid);
     Gpu& gpu = Track(seen.uuid);
+    // The fabric matters only without MIG devices, so OnScan must judge it again.
+    if (gpu.seen.mig.empty() != seen.mig.empty()) gpu.scanned = false;
     gpu.seen = seen;
     gpu.present = true;
     gpu.forgotten = false;
@@ -477,6 +479,7 @@ void GpuMonitor::AddUse(inventory::MachineState& machine) const {
     if (at == gpus_.end()) continue;
     gpu.compute_mode = at->second->compute_mode;
     gpu.degraded = !DegradedConditions(*at->second).empty();
+    gpu.vgpu = at->second->vgpu;
     gpu.programs_died = ProgramsDiedOn(gpu.uuid);
     gpu.needs_imex_recovery = at->second->needs_imex_recovery;
   }

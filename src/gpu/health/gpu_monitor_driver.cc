@@ -380,7 +380,8 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   }
   const bool at_once = (why == Why::kWaitFailed || fails_while_withheld) && xids_.watches_events();
   const bool polled = settings_.polling.enabled;
-  config::Health::Checks checks = polled ? settings_.polling.checks : kNoChecks;
+  config::Health::Checks checks =
+      polled ? ChecksFor(gpu.seen, settings_.polling.checks) : kNoChecks;
   checks.lost |= at_once;
   const bool blame = IsToBlame(gpu, probe);
   gpu.needs_peer = first && !blame && probe.fails_queries();
@@ -398,6 +399,7 @@ void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& p
   if (!probe.failure) NoteAnswers(gpu, probe);
   OnMeasured(gpu, why, probe);
   TakeEarlierXids(gpu, probe);
+  gpu.vgpu = gpu.vgpu || probe.sample.vgpu;
   if (!probe.failure && polled) {
     const auto mode = checks.compute_mode ? probe.sample.compute_mode : std::nullopt;
     const bool is_default = mode == static_cast<int>(nvml::ComputeMode::kDefault);

@@ -170,6 +170,14 @@ int BadSamplesNeeded(Check check, const ProbeResult& probe) {
   }
 }
 
+config::Health::Checks ChecksFor(const inventory::Gpu& gpu, config::Health::Checks checks) {
+  // CUDA needs no fabric on a MIG device, and a GPU with instances does not finish registering.
+  if (!gpu.mig.empty()) checks.fabric = false;
+  // The GB10 reports a shutdown threshold that is within its operating range.
+  if (gpu.uses_system_memory) checks.temperature = false;
+  return checks;
+}
+
 Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
                 const ProbeContext& context) {
   Judgement result;

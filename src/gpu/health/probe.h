@@ -62,6 +62,9 @@ struct ProbeContext {
   bool blame_gpu = true;          // for queries that fail; false if it may be the driver's fault
 };
 
+// `checks` without those that do not apply to this GPU.
+config::Health::Checks ChecksFor(const inventory::Gpu& gpu, config::Health::Checks checks = {});
+
 // Values that the driver does not support are good.
 Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
                 const ProbeContext& context);

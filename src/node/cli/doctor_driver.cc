@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "cli/doctor_checks.h"
 #include "config/deployment.h"
+#include "driver/diagnosis.h"
 #include "driver/platform.h"
 #include "health/health_files.h"
 #include "health/machine.h"
@@ -38,28 +39,25 @@ Result<driver::OneScan> ScanInTime(const config::Common& common) {
   return Error(Code::kDeadlineExceeded, "the driver does not answer within 10 seconds");
 }
 
+driver::Diagnosis DiagnoseError(const Examination& exam, Code error) {
+  const bool has_worked = exam.status && !exam.status->driver.version.empty();
+  return driver::Diagnose(driver::ReadDriverEvidence(exam.loaded.settings, error, has_worked));
+}
+
 bool CheckModule(Examination& exam) {
   const std::string what = "driver module";
-  if (const auto text = exam.host().Read("/proc/driver/nvidia/version"); text.ok()) {
-    // "NVRM version: NVIDIA UNIX x86_64 Kernel Module  580.65.06  Wed Jul …"
-    const auto words = Split(Split(*text, '\n').front(), ' ');
-    const auto version = std::ranges::find_if(words, [](std::string_view word) {
-      return word.contains('.') && word.front() >= '0' && word.front() <= '9';
-    });
-    return exam.Add(Level::kFine, what, version == words.end() ? "loaded" : std::string(*version));
+  if (const auto version = driver::ReadModuleVersion(exam.host())) {
+    return exam.Add(Level::kFine, what, version->empty() ? "loaded" : *version);
   }
-  const inventory::PciBus bus = inventory::ReadPciBus(exam.host());
-  if (bus.only_vfio) {
-    return exam.Add(Level::kFailure, what, fmt::format("not loaded: {}", inventory::kOnlyVfio),
-                    inventory::kOnlyVfioStep);
+  const driver::Diagnosis found = DiagnoseError(exam, Code::kNotFound);
+  std::string text = "not loaded";
+  if (!found.cause.empty()) {
+    text += ": " + found.cause;
+  } else if (const unsigned cards = inventory::ReadPciBus(exam.host()).cards; cards > 0) {
+    text += fmt::format(", but the node has {} GPU{}", cards, cards == 1 ? "" : "s");
   }
-  const std::size_t gpus = bus.gpus.size() + bus.passed_through.size();
-  if (gpus == 0) {
-    return exam.Add(Level::kFailure, what, "not loaded, and there is no NVIDIA GPU on the PCI bus",
-                    "check that this node has a GPU, and that a virtual machine gets it");
-  }
-  return exam.Add(Level::kFailure, what, fmt::format("not loaded, but the node has {} GPUs", gpus),
-                  "install NVIDIA's driver, or run `modprobe nvidia` and read the kernel log");
+  return exam.Add(Level::kFailure, what, text,
+                  found.StepOr(config::HowToReachDriver(exam.deployment)));
 }
 
 // Only the plugin knows whether a reset can help.
@@ -79,16 +77,12 @@ std::string NextStepFor(const Examination& exam, const inventory::UnreadableGpu&
 void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool has_module) {
   const std::string what = "driver library";
   if (!scan.ok() && !has_module) return;  // the library cannot work without it
-  if (!scan.ok() && scan.error().code() == Code::kDeadlineExceeded) {
-    exam.Add(Level::kFailure, what, scan.error().message(),
-             "a GPU may hang: see `ndp status`, and look for NVRM messages in the kernel log; "
-             "drain and reboot the node");
-    return;
-  }
   if (!scan.ok()) {
-    exam.Add(
-        Level::kFailure, what, scan.error().message(),
-        config::HowToReachDriver(exam.deployment) + "; after a driver update, reboot the node");
+    const driver::Diagnosis found = DiagnoseError(exam, scan.error().code());
+    const bool hangs = scan.error().code() == Code::kDeadlineExceeded;  // the plugin knows where
+    exam.Add(Level::kFailure, what, found.Explain(scan.error()).message(),
+             (hangs ? "see `ndp status`; " : "") +
+                 found.StepOr(config::HowToReachDriver(exam.deployment)));
     return;
   }
   exam.Add(Level::kFine, what, scan->driver->library().empty() ? "none" : scan->driver->library());
@@ -98,8 +92,9 @@ void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool h
              NextStepFor(exam, gpu));
   }
   for (const inventory::Gpu& gpu : machine.gpus) {
-    const health::Judgement fabric = health::Judge({.sample = {.fabric = gpu.fabric}}, {},
-                                                   {.fabric_expected = machine.has_nvswitch});
+    const health::Judgement fabric =
+        health::Judge({.sample = {.fabric = gpu.fabric}}, health::ChecksFor(gpu),
+                      {.fabric_expected = machine.has_nvswitch});
     if (fabric.bad.empty()) continue;
     exam.Add(Level::kFailure, "fabric", fmt::format("GPU {}: {}", gpu.index, fabric.bad[0].message),
              fabric.bad[0].next_step);
@@ -111,6 +106,11 @@ void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool h
              fmt::format("the driver knows {} of {} GPUs on the PCI bus", known, gpus),
              fmt::format("look for NVRM messages about {} in the kernel log",
                          fmt::join(machine.unlisted, ", ")));
+  } else if (const auto bus = inventory::ReadPciBus(exam.host());
+             bus.old_cards > 0 && bus.cards > known) {
+    exam.Add(
+        Level::kFine, "GPUs",
+        fmt::format("the driver knows {} of {}; {}", known, bus.cards, inventory::kOldCardHint));
   } else {
     exam.Add(Level::kFine, "GPUs", fmt::format("the driver knows {}", known));
   }

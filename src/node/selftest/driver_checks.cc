@@ -184,7 +184,8 @@ CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu,
   // As for the plugin: other kinds of driver lack many queries, and WSL says "unknown error" then.
   const bool is_usual = machine.platform == inventory::Platform::kNvml && !probe.sample.vgpu;
   const health::Judgement judged =
-      health::Judge(probe, {}, {.fabric_expected = machine.has_nvswitch, .blame_gpu = is_usual});
+      health::Judge(probe, health::ChecksFor(gpu),
+                    {.fabric_expected = machine.has_nvswitch, .blame_gpu = is_usual});
   if (judged.lost) return {Outcome::kFailed, "", judged.lost->Message(), kKernelLogStep};
   if (!judged.bad.empty()) {
     const health::Finding& first = judged.bad.front();

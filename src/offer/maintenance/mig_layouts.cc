@@ -348,16 +348,11 @@ void MigLayouts::AddGpu(const GpuPlan& plan, std::string obstacle, Pass& pass) {
     }
   }
   const bool trial_failed = !obstacle.empty() && failures_.contains(uuid);
-  if (std::string trouble = TroubleOf(uuid, pass.facts.conditions); !trouble.empty()) {
-    // A GPU joins the fabric only while it has no instances. So old ones go, and new ones wait.
-    if ((!plan.enable || !plan.changes.destroy.empty()) &&
-        TroubleOf(uuid, pass.facts.conditions, /*needs_fabric=*/false).empty()) {
-      GpuPlan clearing = plan;
-      clearing.changes.create.clear();
-      job = JobFor(clearing, pass);
-    } else {
-      obstacle = std::move(trouble);
-    }
+  // A GPU joins the fabric only while it has no instances, so its first ones wait for that.
+  const bool needs_fabric = plan.enable && plan.setup.instances.empty();
+  if (std::string trouble = TroubleOf(uuid, pass.facts.conditions, needs_fabric);
+      !trouble.empty()) {
+    obstacle = std::move(trouble);
   }
   const Hindrance held = pass.monitors.Check(job, pass.facts);
   if (held.kind == Hindrance::Kind::kLasting) {
