@@ -15,6 +15,8 @@ namespace {
 // The end of a process causes no event.
 constexpr Duration kFastScans = std::chrono::seconds(1);
 constexpr Duration kSlowScans = std::chrono::seconds(10);
+// A scan reads every descriptor of every process, and a pod can hold its GPU for days.
+constexpr Duration kScansBesidePods = std::chrono::minutes(5);
 // For a program that opens the GPU only for a moment, or that is ending. Also for a scan.
 constexpr Duration kOpenerPatience = std::chrono::seconds(10);
 // A DaemonSet's pod has usually ended this long after its label has changed.
@@ -28,6 +30,10 @@ constexpr Duration kLongestRest = std::chrono::hours(4);
 
 bool SeesPrograms(const Facts& facts) {
   return facts.programs != nullptr && facts.programs->found.has_value();
+}
+
+bool ScanIsOlderThan(MonoTime time, const Facts& facts) {
+  return facts.programs != nullptr && facts.programs->taken + 2 * kFastScans < time;
 }
 
 // Those beside which the job must not begin. Most programs do not keep MIG instances open.
@@ -74,8 +80,14 @@ Hindrance Monitors::Check(const Job& job, const Facts& facts) {
   watch.checked = true;
   const Reset* reset = std::get_if<Reset>(&job.work);
   watch.withholds |= reset != nullptr && !reset->can_wait;
-  if (job.resets_gpu && AwaitsScan(job, facts)) return {.kind = Hindrance::Kind::kUnknown};
   const Openers openers = OpenersOf(job, facts);
+  const bool awaits_only_pods = openers.empty() && !facts.ledger.PodsOf(job.targets, {}).empty();
+  if (watch.awaits_only_pods && !awaits_only_pods) watch.since = facts.now;
+  watch.awaits_only_pods = awaits_only_pods;
+  if (job.resets_gpu && AwaitsScan(job, facts)) {
+    // Devices that are already withheld must not be advertised during the scan.
+    return {.kind = watch.withholds ? Hindrance::Kind::kNone : Hindrance::Kind::kUnknown};
+  }
   if (openers.empty() || MayPause(job, openers, facts)) {
     watch.withholds = true;
     watch.hindered_since.reset();
@@ -83,7 +95,9 @@ Hindrance Monitors::Check(const Job& job, const Facts& facts) {
   }
   const MonoTime since = watch.hindered_since.value_or(facts.now);
   watch.hindered_since = since;
-  if (watch.withholds && facts.now < since + kOpenerPatience) return {};
+  const MonoTime deadline = since + kOpenerPatience;
+  const bool is_unconfirmed = openers.pods.empty() && ScanIsOlderThan(deadline, facts);
+  if (watch.withholds && (facts.now < deadline || is_unconfirmed)) return {};
   const bool stayed = HasGivenUp(job.gpu, openers, facts.now);
   return {.kind = Hindrance::Kind::kLasting,
           .why = (stayed ? "a pause of monitoring has not helped; " : "") + openers.Text(),
@@ -93,9 +107,8 @@ Hindrance Monitors::Check(const Job& job, const Facts& facts) {
 
 bool Monitors::AwaitsScan(const Job& job, const Facts& facts) const {
   const auto watch = watches_.find(job.id);
-  return facts.programs != nullptr && watch != watches_.end() &&
-         facts.programs->taken + 2 * kFastScans < watch->second.since &&
-         facts.now < watch->second.since + kOpenerPatience;
+  return watch != watches_.end() && ScanIsOlderThan(watch->second.since, facts) &&
+         (job.resets_gpu || facts.now < watch->second.since + kOpenerPatience);
 }
 
 bool Monitors::HasGivenUp(const std::string& gpu, const Openers& openers, MonoTime now) const {
@@ -187,7 +200,9 @@ void Monitors::AskForScan(const Facts& facts, Actions& actions) const {
         const Watch& watch = entry.second;
         return facts.now < watch.hindered_since.value_or(watch.since) + kOpenerPatience;
       });
-  const Duration interval = soon ? kFastScans : kSlowScans;
+  const bool seldom = std::ranges::all_of(
+      watches_, [](const auto& entry) { return entry.second.awaits_only_pods; });
+  const Duration interval = soon ? kFastScans : seldom ? kScansBesidePods : kSlowScans;
   actions.scan_programs =
       facts.programs != nullptr && facts.now >= facts.programs->taken + interval;
   actions.WakeAt(facts.now + interval);

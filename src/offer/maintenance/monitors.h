@@ -48,10 +48,11 @@ class Monitors {
   void StartOver() { given_up_.clear(); }
 
  private:
-  struct Watch {  // of a job
-    MonoTime since{};
-    bool checked = false;    // in this step
-    bool withholds = false;  // its devices have been blocked for it
+  struct Watch {                    // of a job
+    MonoTime since{};               // an earlier scan is stale
+    bool awaits_only_pods = false;  // and the last scan found no other process
+    bool checked = false;           // in this step
+    bool withholds = false;         // its devices have been blocked for it
     std::optional<MonoTime> hindered_since = {};
   };
   struct Attempt {  // to free a GPU

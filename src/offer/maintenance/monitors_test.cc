@@ -45,12 +45,16 @@ class MonitorsTest : public testing::Test {
   }
   // One step: what becomes of the job, and whether monitors are paused.
   std::string After(Duration time) {
+    scan_.taken = now_ + time;
+    return WithoutScanAfter(time);
+  }
+  std::string WithoutScanAfter(Duration time) {
     now_ += time;
-    scan_.taken = now_;
     std::vector<Job> jobs;
     if (wanted_ && monitors_.Check(job_, Now()).kind != Hindrance::Kind::kLasting) jobs = {job_};
     Actions actions;
     monitors_.Step(Now(), Rounds(1), jobs, actions);
+    wants_scan_ = actions.scan_programs;
     const std::string job = jobs.empty() ? "no job" : jobs[0].waits.empty() ? "free" : "waits";
     return actions.conditions.empty() ? job : job + ", paused";
   }
@@ -66,6 +70,7 @@ class MonitorsTest : public testing::Test {
   MonoTime now_{1h};
   bool others_run_ = false;
   bool wanted_ = true;
+  bool wants_scan_ = false;
   Job job_ = JobOn("GPU-0");
   Monitors monitors_;
 };
@@ -96,6 +101,50 @@ TEST_F(MonitorsTest, WithoutAPauseAResetWaitsBrieflyAndALayoutNotAtAll) {
   ledger_.monitors = {{{.gpu = "GPU-0"}, "monitor", "claim"}};
   EXPECT_EQ(After(0s), "waits");
   EXPECT_EQ(After(10s), "no job");
+}
+
+TEST_F(MonitorsTest, ScansAreSeldomOnlyWhileNothingButPodsDelaysTheReset) {
+  const struct {
+    bool has_pod, has_monitor;
+    Duration interval;
+  } rows[] = {{true, false, 5min}, {true, true, 10s}, {false, false, 10s}};
+  settings_.cluster.pause_monitors = false;
+  for (const auto& row : rows) {
+    ledger_.holders.clear();
+    if (row.has_pod) ledger_.holders = {{{.gpu = "GPU-0"}, "job"}};
+    Show(row.has_monitor ? GpuPrograms{TestProgram("dcgm-exporter")} : GpuPrograms());
+    After(0s);
+    After(1min);
+    WithoutScanAfter(row.interval - 1s);
+    EXPECT_FALSE(wants_scan_);
+    WithoutScanAfter(1s);
+    EXPECT_TRUE(wants_scan_);
+  }
+}
+
+TEST_F(MonitorsTest, AStaleScanNeitherStartsNorRefusesAReset) {
+  settings_.cluster.pause_monitors = false;
+  for (const GpuPrograms& of_pod :
+       {GpuPrograms(),
+        GpuPrograms{TestProgram("python3", "0::/kubepods-poda_b.slice/c.scope\n")}}) {
+    ledger_.holders = {{{.gpu = "GPU-0"}, "a-b"}};
+    Show(of_pod);
+    After(0s);
+    ledger_.holders.clear();
+    EXPECT_EQ(WithoutScanAfter(4min), "waits");
+    EXPECT_TRUE(wants_scan_);
+    EXPECT_EQ(monitors_.Check(job_, Now()).kind, Hindrance::Kind::kNone) << "it stays withheld";
+    EXPECT_EQ(WithoutScanAfter(1min), "waits");
+    Show({});
+    EXPECT_EQ(After(1s), "free");
+  }
+}
+
+TEST_F(MonitorsTest, OnlyASecondScanMakesAnOpenerLasting) {
+  settings_.cluster.pause_monitors = false;
+  EXPECT_EQ(After(0s), "waits");
+  EXPECT_EQ(WithoutScanAfter(1min), "waits");
+  EXPECT_EQ(After(1s), "no job");
 }
 
 TEST_F(MonitorsTest, AResetThatCanWaitDoesNotTakeTheGpuBesideAMonitor) {
