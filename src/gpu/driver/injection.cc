@@ -5,7 +5,9 @@
 #include <string>
 #include <vector>
 
+#include "base/mutex.h"
 #include "base/text.h"
+#include "config/load.h"
 #include "os/mount_table.h"
 
 namespace ndp::driver {
@@ -34,6 +36,16 @@ bool NamesDriverLibrary(std::string_view text) {
   return text.contains("/libnvidia-ml.so") || text.contains("/libcuda.so");
 }
 
+struct MountsCache {
+  Mutex mutex;
+  std::map<std::filesystem::path, std::string> by_host_root NDP_GUARDED_BY(mutex);
+};
+
+MountsCache& CachedMounts() {
+  static MountsCache cache;
+  return cache;
+}
+
 }  // namespace
 
 std::string ReadOwnMounts(const os::HostFs& host) {
@@ -47,13 +59,38 @@ std::string ReadOwnMounts(const os::HostFs& host) {
     if (is_new) lines.emplace_back();
     lines[known->second] = line;
   });
-  return Join(lines, "\n");
+  std::string mounts = Join(lines, "\n");
+  MountsCache& cache = CachedMounts();
+  const MutexLock lock(cache.mutex);
+  cache.by_host_root[host.root()] = mounts;
+  return mounts;
 }
 
-// The root of a container is an overlay.
-bool RunsInContainer(std::string_view mountinfo) {
-  const std::string_view type = TypeAt(mountinfo, "/");
-  return type.ends_with("overlay") || type.ends_with("overlayfs");
+std::string LastOwnMounts(const os::HostFs& host) {
+  {
+    MountsCache& cache = CachedMounts();
+    const MutexLock lock(cache.mutex);
+    const auto last = cache.by_host_root.find(host.root());
+    if (last != cache.by_host_root.end()) return last->second;
+  }
+  return ReadOwnMounts(host);
+}
+
+bool IsContainer(const ContainerSigns& signs) {
+  const std::string_view type = TypeAt(signs.mountinfo, "/");
+  const bool on_overlay = type.ends_with("overlay") || type.ends_with("overlayfs");
+  if (signs.has_host_root) return on_overlay;
+  // The root of Fedora CoreOS is an overlay, and that of a pod on ZFS or btrfs is not.
+  return !signs.has_systemd && (signs.has_kubernetes_variable || on_overlay);
+}
+
+bool RunsInContainer(const os::HostFs& host) {
+  const std::string mounts = LastOwnMounts(host);
+  return IsContainer(
+      {.mountinfo = mounts,
+       .has_host_root = host.root() != "/",
+       .has_systemd = host.IsDirectory("/run/systemd/system"),
+       .has_kubernetes_variable = config::ProcessEnv("KUBERNETES_SERVICE_HOST").has_value()});
 }
 
 // The host's /dev is a devtmpfs. That of a container is a tmpfs, which is filled only once.
@@ -62,7 +99,7 @@ bool IsHostDevMount(std::string_view mountinfo, std::string_view path) {
 }
 
 bool DriverIsInjected(const InjectionInputs& in) {
-  if (!RunsInContainer(in.mountinfo)) return false;
+  if (!in.in_container) return false;
   const bool host_library = in.driver_root != "/" && Under(in.library, in.driver_root);
   const bool host_devices = in.devices_root != "/" || IsHostDevMount(in.mountinfo, "/dev");
   return !host_library || !host_devices;

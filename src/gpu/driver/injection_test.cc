@@ -20,7 +20,30 @@ constexpr const char* kInContainer = "/usr/lib64/libnvidia-ml.so.570";
 
 bool Injected(std::string_view mounts, const char* library, const char* root = "/driver-root",
               const char* devices = "/") {
-  return DriverIsInjected({mounts, library, root, devices});
+  return DriverIsInjected({IsContainer({.mountinfo = mounts}), mounts, library, root, devices});
+}
+
+TEST(InjectionTest, WhatMakesAContainer) {
+  const struct {
+    const char* name;
+    ContainerSigns signs;
+    bool is_container;
+  } rows[] = {
+      {"a host without systemd", {kHost}, false},
+      {"Docker", {kPod}, true},
+      {"a pod on ZFS", {.mountinfo = kHost, .has_kubernetes_variable = true}, true},
+      {"Fedora CoreOS", {.mountinfo = kPod, .has_systemd = true}, false},
+      {"chroot /host",
+       {.mountinfo = kPod, .has_systemd = true, .has_kubernetes_variable = true},
+       false},
+      {"--host-root on an overlay",
+       {.mountinfo = kPod, .has_host_root = true, .has_systemd = true},
+       true},
+      {"--host-root elsewhere",
+       {.mountinfo = kHost, .has_host_root = true, .has_kubernetes_variable = true},
+       false},
+  };
+  for (const auto& row : rows) EXPECT_EQ(IsContainer(row.signs), row.is_container) << row.name;
 }
 
 TEST(InjectionTest, OutsideAContainerNothingIsInjected) {

@@ -470,14 +470,14 @@ void Machine::OnLinksCounted(const std::string& uuid, unsigned up) {
 }
 
 void Machine::OnDriverFailed(const Error& why) {
-  const bool only_vfio =
-      why.code() != Code::kDeadlineExceeded && inventory::ReadPciBus(host_).only_vfio;
-  const Error cause = only_vfio ? why.WithContext(inventory::kOnlyVfio) : why;
+  const auto evidence =
+      driver::ReadDriverEvidence(settings_, why.code(), /*has_worked=*/!library_.empty());
+  diagnosis_ = driver::Diagnose(evidence);
+  const Error cause = diagnosis_.Explain(why);
   driver_error_ = cause.message();
   driver_error_code_ = cause.code();
-  has_no_gpu_hardware_ = !settings_.common.fail_on_init_error && !driver_is_late() &&
-                         driver::HasNoGpuHardware(settings_.common);
-  monitor_.OnDriverFailed(cause, only_vfio ? inventory::kOnlyVfioStep : "");
+  has_no_gpu_hardware_ = !settings_.common.fail_on_init_error && evidence.has_no_gpu_hardware;
+  monitor_.OnDriverFailed(cause, diagnosis_.next_step);
   // Even without GPUs we must list the devices that pods still hold.
   SetReady();
 }
@@ -538,9 +538,10 @@ std::string Machine::StaleDriver() const {
                                 std::ranges::any_of(scanned_.gpus, &inventory::Gpu::present));
   if (counts_gpus && std::ranges::none_of(scanned_.unreadable, &inventory::UnreadableGpu::denied))
     return "";
-  const std::string mounts = driver::ReadOwnMounts(host_);
+  const std::string mounts = driver::LastOwnMounts(host_);
   const bool injected =
-      driver::DriverIsInjected({.mountinfo = mounts,
+      driver::DriverIsInjected({.in_container = driver::RunsInContainer(host_),
+                                .mountinfo = mounts,
                                 .library = library_,
                                 .driver_root = settings_.common.driver_root_ctr_path,
                                 .devices_root = devices_.root()});

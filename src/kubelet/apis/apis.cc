@@ -77,7 +77,8 @@ holders::Holders Apis::holders() const {
           .known = pods.known && claims_.known(),
           .names = of_claims.empty() ? pods.names : names_,
           .containers = pods.containers,
-          .claims = dra_.claimed()};
+          .claims = dra_.claimed(),
+          .checkpoint = pods.checkpoint};
 }
 
 // Without resources, the device plugin lists only what pods hold, as Unhealthy. So they can
@@ -95,7 +96,8 @@ resources::Inputs Apis::ForDevicePlugin(const resources::Inputs& in) {
           .machine = in.machine,
           .pods = in.pods,
           .resources = dra_.duties().lists_devices ? in.resources : only_names_,
-          .conditions = in.conditions};
+          .conditions = in.conditions,
+          .checkpoint = in.checkpoint};
 }
 
 void Apis::Check(const resources::Inputs& in, const cdi::Names* names,

@@ -73,7 +73,8 @@ holders::Holders DevicePlugin::holders() const {
   return {.devices = pod_devices_.held(),
           .known = pod_devices_.known(),
           .names = pod_devices_.names(),
-          .containers = pod_devices_.containers()};
+          .containers = pod_devices_.containers(),
+          .checkpoint = pod_devices_.checkpoint()};
 }
 
 void DevicePlugin::Check(const Inputs& in, const cdi::Names* names,
@@ -188,18 +189,15 @@ std::vector<resources::Resource> DevicePlugin::ResourcesOf(const Inputs& in) con
 // If two plugins register the same resource with ids of different forms, each list replaces that of
 // the other, and pods get devices that one of them does not know.
 std::vector<Condition> DevicePlugin::FindOtherPlugins(const Inputs& in) {
-  const std::string& directory = in.settings.plugin.socket_dir;
+  const std::map<std::string, std::string>& foreign = in.checkpoint.foreign_devices;
   std::vector<Condition> conditions;
   refused_.clear();
   for (const resources::Resource& resource : ResourcesOf(in)) {
     if (servers_.contains(resource.name)) continue;
-    const auto checkpoint = resources::ReadCheckpoint(directory);
-    if (!checkpoint.ok()) break;
-    const std::string id = resources::ForeignDevice(*checkpoint, resource.name);
     // After a plugin has ended, the checkpoint still has its devices for some minutes.
-    if (id.empty() || !instances_.ForeignPluginRuns()) continue;
+    if (!foreign.contains(resource.name) || !instances_.ForeignPluginRuns()) continue;
     std::string why = fmt::format("another device plugin advertises {} here, with other ids ({})",
-                                  resource.name, id);
+                                  resource.name, foreign.at(resource.name));
     conditions.push_back({.target = {.resource = resource.name},
                           .reason = Reason::kOtherPlugin,
                           .message = why,

@@ -51,7 +51,8 @@ class DevicePluginTest : public testing::Test {
     const auto machine = std::make_shared<const inventory::MachineState>(machine_);
     const auto resources = resources::Build(settings_, machine_, {});
     ASSERT_THAT(resources, IsOk());
-    const resources::Inputs in{settings_, machine, pods_, *resources, conditions_};
+    const resources::Inputs in{settings_,   machine, pods_,      *resources,
+                               conditions_, false,   checkpoint_};
     conditions_.Report(ConditionSource::kDevices, ledger::FindDeviceConditions(in, mps_status_));
     plugin_.Check(in, &names_, access_);
     plugin_.Offer(in, ledger::BuildLedger(in, /*pods_known=*/true), names_, access_,
@@ -79,6 +80,7 @@ class DevicePluginTest : public testing::Test {
   config::Settings settings_;
   inventory::MachineState machine_ = TestGpus(2);
   resources::PodDevices pods_;
+  resources::Checkpoint checkpoint_;
   cdi::Names names_;
   cdi::DriverAccess access_{.delivery = {.strategies = {config::DeviceListStrategy::kEnvvar}}};
   ManualClock clock_;
@@ -158,8 +160,8 @@ TEST_F(DevicePluginTest, AnOutdatedShareIsUnhealthyForAWhileAndNeverStarts) {
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1::0"], "AllocResp": "{1}"}},
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1::1"], "AllocResp": "not base64!"}}]}}}})",
       kResource, absl::Base64Escape(answer.SerializeAsString()));
-  dir_.Write(kCheckpointFile, checkpoint);
-  pods_ = *resources::ParseCheckpoint(checkpoint);
+  checkpoint_ = *resources::DecodeCheckpoint(checkpoint);
+  pods_ = checkpoint_.Devices();
   Update();
   EXPECT_THAT(Listed(), ElementsAre(Pair("GPU-0::0", "OutdatedAllocation"),
                                     Pair("GPU-0::1", "OutdatedAllocation"), Pair("GPU-1::0", ""),
@@ -182,8 +184,8 @@ TEST_F(DevicePluginTest, AnAnswerWithAnAddressDoesNotStartUntilChangedGpusAreSca
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-0"], "AllocResp": "{1}"}},
         {{"ResourceName": "{0}", "DeviceIDs": ["GPU-1"], "AllocResp": "{2}"}}]}}}})",
       kResource, visible("GPU-0"), visible("1"));
-  dir_.Write(kCheckpointFile, checkpoint);
-  pods_ = *resources::ParseCheckpoint(checkpoint);
+  checkpoint_ = *resources::DecodeCheckpoint(checkpoint);
+  pods_ = checkpoint_.Devices();
   const auto served = [this] { return plugin_.servers().at(kResource)->view()->resource(); };
 
   machine_.indices_valid = false;
@@ -237,7 +239,8 @@ TEST_F(DevicePluginTest, AnMpsResourceWaitsForItsDaemon) {
 }
 
 TEST_F(DevicePluginTest, AResourceOfAnotherDevicePluginIsReportedAtOnceAndNotServed) {
-  dir_.Write(kCheckpointFile, R"({"Data":{"RegisteredDevices":{"nvidia.com/gpu":["nvidia0"]}}})");
+  checkpoint_ = *resources::DecodeCheckpoint(
+      R"({"Data":{"RegisteredDevices":{"nvidia.com/gpu":["nvidia0"]}}})");
   {
     const auto other = os::UnixSocketFile::Open(dir_ / "kubelet/plugins/other.sock", 0600);
     ASSERT_THAT(other, IsOk());

@@ -151,7 +151,7 @@ class AnswerCheck {
     const std::vector<std::string_view> parts = Split(name, '=');
     const os::HostFs directory(in_.settings.cdi.spec_dir);
     // Without a CDI strategy, our pod does not have the host's directory.
-    if (!directory.IsDirectory("/") && driver::RunsInContainer(driver::ReadOwnMounts(host_))) {
+    if (!directory.IsDirectory("/") && driver::RunsInContainer(host_)) {
       return;
     }
     const auto [file, is_new] = cdi_files_.try_emplace(cdi::SpecFileName(parts.front()));
@@ -242,8 +242,9 @@ class AnswerCheck {
   const os::HostFs host_{in_.settings.common.host_root};
   const cdi::Discovery discovery_{options_, driver_, host_};
   // While the driver is unloaded, all nodes are missing.
-  const bool sees_nodes_ = discovery_.devices().Device("/dev/nvidiactl").ok() &&
-                           cdi::ReadDevView(in_.settings.common).is_hosts;
+  const bool sees_nodes_ =
+      discovery_.devices().Device("/dev/nvidiactl").ok() &&
+      cdi::ReadDevView(in_.settings.common, driver::LastOwnMounts(host_)).is_hosts;
   std::map<std::string, Uuids> devices_at_;      // by address
   Uuids located_;                                // devices whose addresses are all known
   std::set<std::string_view> mounted_;           // host paths in a new answer
@@ -276,18 +277,16 @@ struct Findings {
   std::set<std::string> without_limit;
 };
 
-Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::Names& names,
-                              const cdi::DriverAccess& access) {
+Findings CheckAnswers(const resources::Inputs& in, const cdi::Names& names,
+                      const cdi::DriverAccess& access) {
   if (in.pods.ResourceNames().empty() || in.machine->platform != inventory::Platform::kNvml)
     return Findings();
   std::vector<OutdatedAnswer> outdated;
   std::set<std::string> without_limit;
   VariablesByContainer variables;
-  NDP_TRY(const std::string text, resources::ReadCheckpoint(in.settings.plugin.socket_dir));
-  NDP_TRY(auto entries, resources::ParseCheckpointEntries(text));
   AnswerCheck check(in, access);
-  for (resources::CheckpointEntry& entry : entries) {
-    const std::optional<std::string> bytes = FromBase64(entry.answer);
+  for (const resources::CheckpointEntry& entry : in.checkpoint.entries) {
+    const std::optional<std::string>& bytes = entry.answer;
     StoredAnswer answer;
     // The kubelet, too, skips an entry that it cannot decode.
     if (entry.ids.empty() || !std::ranges::all_of(entry.ids, IsOwnIdForm) || !bytes ||
@@ -302,7 +301,7 @@ Result<Findings> CheckAnswers(const resources::Inputs& in, const cdi::Names& nam
       const bool needs_limit = uuid != id && !names.OfShares(uuid).empty();
       if (needs_limit && !cdi::NamesShares(*bytes, uuid)) without_limit.insert(entry.pod);
     }
-    OutdatedAnswer out{.pod = entry.pod, .resource = entry.resource, .ids = std::move(entry.ids)};
+    OutdatedAnswer out{.pod = entry.pod, .resource = entry.resource, .ids = entry.ids};
     check.Check(answer, out);
     if (!out.why.empty()) outdated.push_back(out);
     if (!out.must_not_start && check.NeedsScan(answer)) {
@@ -364,7 +363,8 @@ Condition ConflictCondition(const ConflictingAnswers& conflict, const ledger::Po
       .next_step = conflict.variable == "NVIDIA_VISIBLE_DEVICES"
                        ? "request only one of these resources in each container, or use the device "
                          "list strategy cdi-mounts or driver-mounts; then recreate the pod"
-                       : "request only one of these resources in each container"};
+                       : "request only one of these resources in each container",
+      .pod = conflict.pod};
 }
 
 }  // namespace
@@ -378,14 +378,12 @@ void StoredAnswers::Update(const resources::Inputs& in, const cdi::Names& names,
               .offers_limits = names.offers_limits,
               .mounts = access.known_mounts};
   if (basis == basis_ && outdated_.empty() && conflicts_.empty()) return;
-  // An error is the condition CheckpointUnreadable. The last result counts meanwhile.
   if (basis != basis_ || !outdated_.empty()) {
-    if (auto found = CheckAnswers(in, names, access); found.ok()) {
-      outdated_ = std::move(found->outdated);
-      conflicts_ = std::move(found->conflicts);
-      without_limit_ = std::move(found->without_limit);
-      basis_ = std::move(basis);
-    }
+    Findings found = CheckAnswers(in, names, access);
+    outdated_ = std::move(found.outdated);
+    conflicts_ = std::move(found.conflicts);
+    without_limit_ = std::move(found.without_limit);
+    basis_ = std::move(basis);
   }
   std::vector<Condition> conditions = OutdatedConditions(in, outdated_, blocks);
   for (const ConflictingAnswers& conflict : conflicts_) {

@@ -21,6 +21,7 @@ struct Holders {
   const ledger::PodNames& names;
   const std::map<std::string, std::string>& containers;  // by the UUID of their device
   std::span<const ledger::ClaimedDevice> claims;
+  const resources::Checkpoint& checkpoint = resources::kEmptyCheckpoint;
 
   // Without admin access, and without claims that have not been prepared in this boot.
   std::set<mps::GpuHolder> OfGpus(const inventory::MachineState& machine) const;

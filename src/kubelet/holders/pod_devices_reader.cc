@@ -32,7 +32,9 @@ PodDevicesReader::PodDevicesReader(os::EventLoop& loop, Ask ask, Look look,
 void PodDevicesReader::Watch(os::DirectoryWatcher& directories,
                              const std::filesystem::path& directory) {
   watch_ = directories.Watch(directory, [this](os::DirectoryChange, std::string_view name) {
-    if (name.empty() || name == resources::kCheckpoint) changed_();
+    if (!name.empty() && name != resources::kCheckpoint) return;
+    version_.reset();  // two quick writes can result in the same inode and time
+    changed_();
   });
 }
 
@@ -45,21 +47,24 @@ const resources::PodDevices& PodDevicesReader::Read(const std::filesystem::path&
     version_.reset();
     file_error_.clear();
     ended_ = {};
+    checkpoint_ = {};
     held_ = written_ = {};  // no kubelet has handed out anything yet
     return held_;
   }
   const auto text = version.ok() ? resources::ReadCheckpoint(directory) : version.error();
-  auto written =
-      text.ok() ? resources::ParseCheckpoint(*text).Context(file_.string()) : text.error();
-  if (!written) {
+  auto decoded =
+      text.ok() ? resources::DecodeCheckpoint(*text).Context(file_.string()) : text.error();
+  if (!decoded) {
     // What was held before counts until the file can be read again.
-    file_error_ = written.error().message();
+    file_error_ = decoded.error().message();
     return held_;
   }
   file_error_.clear();
   version_ = *version;
-  if (*written == written_) return held_;
-  written_ = *std::move(written);
+  checkpoint_ = *std::move(decoded);
+  resources::PodDevices written = checkpoint_.Devices();
+  if (written == written_) return held_;
+  written_ = std::move(written);
   ended_.OnCheckpoint(written_);
   if (ended_.awaits_stop()) ended_.OnTraces(look_(ended_.All()));
   held_ = ended_.Held();

@@ -65,6 +65,8 @@ class PodDevicesReader {
   const resources::PodDevices& Read(const std::filesystem::path& directory);
   // What Read returned last.
   const resources::PodDevices& held() const { return held_; }
+  // The last one that could be read.
+  const resources::Checkpoint& checkpoint() const { return checkpoint_; }
   // False while the checkpoint cannot be read. Then held() may lack devices.
   bool known() const { return file_error_.empty(); }
   // "namespace/name" of the pods that hold devices, by UID. Names of new pods come later. A pod
@@ -94,7 +96,8 @@ class PodDevicesReader {
   const Duration ask_every_;
   std::unique_ptr<os::DirectoryWatch> watch_;
   std::filesystem::path file_;
-  std::optional<os::FileIdentity> version_;  // nullopt: no file
+  std::optional<os::FileIdentity> version_;  // nullopt: no file, or it must be read again
+  resources::Checkpoint checkpoint_;
   resources::PodDevices written_;
   EndedPods ended_;
   resources::PodDevices held_;  // what ended_ makes of written_

@@ -72,6 +72,22 @@ class PodDevicesReaderTest : public testing::Test {
   PodDevicesReader reader_;
 };
 
+TEST_F(PodDevicesReaderTest, AnEventCountsEvenIfTheFileHasItsOldIdentity) {
+  const fs::path file = directory_ / resources::kCheckpoint;
+  Write("GPU-a");
+  os::DirectoryWatcher directories(*loop_);
+  PodDevicesReader reader(
+      *loop_, nullptr, [](const auto&) { return PodTraces(); }, nullptr, [this] { ++changes_; });
+  reader.Watch(directories, directory_);
+  EXPECT_EQ(reader.Read(directory_).ResourceNames().size(), 1U);
+  const auto modified = fs::last_write_time(file);
+  fs::rename(file, directory_ / "new");
+  Write("GPU-b");
+  fs::last_write_time(file, modified);
+  while (changes_ == 0) loop_->RunOnce();
+  EXPECT_EQ(reader.Read(directory_), Held("GPU-b"));
+}
+
 TEST_F(PodDevicesReaderTest, NothingIsHeldBeforeTheKubeletHasWritten) {
   reader_.Read(directory_);
   EXPECT_THAT(Held().ResourceNames(), IsEmpty());

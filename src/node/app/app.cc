@@ -24,6 +24,12 @@ namespace {
 // The poll finds changes that cause no event.
 constexpr Duration kPoll = std::chrono::seconds(20);
 
+// A mount of a deleted directory stays empty for ever. Outside of a container, stat fails instead.
+bool IsDeletedOnHost(const std::string& path) {
+  struct stat directory{};
+  return stat(path.c_str(), &directory) == 0 && directory.st_nlink == 0;
+}
+
 Status AnswersWork(const Conditions& conditions) {
   // A GPU in MIG mode never has a CDI entry. That costs only this GPU, and no release is to blame.
   const auto is_in_mig_mode = [&conditions](const std::string& gpu) {
@@ -116,6 +122,14 @@ void App::Update() {
   if (stopping_) return;
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
+  // This comes first, or `auto` would replace CDI with a strategy that has no memory limits.
+  if (HasLostCdiDirectory() && !maintenance_.acting()) {
+    log::Error(
+        "the CDI directory was deleted on the host; exiting, so that a new container mounts the "
+        "new one",
+        {{"directory", settings().cdi.spec_dir}});
+    return Stop(EXIT_FAILURE);
+  }
   instances_ = instances::Instances(settings().plugin.socket_dir);
   // No list before the runtime was asked, and the GPUs have been scanned and checked.
   if (!node_.has_asked()) return;
@@ -150,13 +164,15 @@ bool App::BuildResources() {
 }
 
 resources::Inputs App::ReadHolders() {
+  const holders::Holders holders = apis_->ReadHolders();
   return {.settings = settings(),
           .machine = machine_.state(),
-          .pods = apis_->ReadHolders().devices,
+          .pods = holders.devices,
           .resources = config_.resources(),
           .conditions = conditions_,
           // A claim that is prepared now would never get a late node.
-          .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra()};
+          .nodes_in_grace = machine_.nodes_in_grace() && !apis_->uses_dra(),
+          .checkpoint = holders.checkpoint};
 }
 
 void App::CheckDevices(const resources::Inputs& in) {
@@ -228,7 +244,8 @@ bool App::MustEnd() const {
   if (!error.empty() && settings().common.fail_on_init_error && !waits && !had_claims_ &&
       !machine_.driver_is_late() && machine_.state()->platform == inventory::Platform::kUnknown) {
     log::Error("no usable NVIDIA driver (--fail-on-init-error is set)",
-               {{"why", error}, {"next", config::HowToReachDriver(settings())}});
+               {{"why", error},
+                {"next", machine_.diagnosis().StepOr(config::HowToReachDriver(settings()))}});
     return true;
   }
   if (!settings().health.exit_on_stale_injection) return false;
@@ -244,7 +261,7 @@ bool App::MustEnd() const {
 void App::Poll() {
   reporter_.Poll();
   had_claims_ = false;
-  if (SocketDirectoryIsDeleted()) {
+  if (IsDeletedOnHost(settings().plugin.socket_dir)) {
     log::Error(
         "the kubelet's directory was deleted on the host, and this container still has the old "
         "one; exiting, so that a new container gets the new one",
@@ -256,10 +273,11 @@ void App::Poll() {
   RequestUpdate();
 }
 
-// A mount of a deleted directory stays empty for ever.
-bool App::SocketDirectoryIsDeleted() const {
-  struct stat directory{};
-  return stat(settings().plugin.socket_dir.c_str(), &directory) == 0 && directory.st_nlink == 0;
+bool App::HasLostCdiDirectory() const {
+  if (!IsDeletedOnHost(settings().cdi.spec_dir)) return false;
+  // The chart can also mount the directory for a strategy that does not use it.
+  const bool uses_cdi = driver_access_.needs_cdi_files || driver_access_.uses_dra;
+  return (uses_cdi && !config_.resources().resources.empty()) || !apis_->holders().claims.empty();
 }
 
 void App::Stop(int code) {

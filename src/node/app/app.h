@@ -106,7 +106,8 @@ class App {
   // Whether only a new start of the program can help.
   bool MustEnd() const;
   void Poll();
-  bool SocketDirectoryIsDeleted() const;
+  // Whether there are CDI files to write, and only a new container can reach their directory.
+  bool HasLostCdiDirectory() const;
   // Answers the readiness probe.
   Status Ready();
 

@@ -123,6 +123,9 @@ Status DropPrivileges() {
 
 Status EnterContainer(const SelftestOptions& options, const fs::path& root,
                       const DeviceAnswer& answer) {
+  // In the new namespace, the link would begin with the directory of a chroot, such as /host.
+  std::error_code ignored;
+  const fs::path program = fs::read_symlink(kOwnProgram, ignored);
   NDP_TRY(EnterNamespace(root));
   std::map<std::string, std::string> sources = answer.mounts;
   sources.insert(answer.device_nodes.begin(), answer.device_nodes.end());
@@ -135,8 +138,7 @@ Status EnterContainer(const SelftestOptions& options, const fs::path& root,
     sources.emplace(path, path);
   }
   sources.emplace("/sys", os::HostFs(options.common.host_root).Path("/sys"));
-  std::error_code ignored;
-  sources.emplace(kProgramInContainer, fs::read_symlink(kOwnProgram, ignored));
+  sources.emplace(kProgramInContainer, program);
   for (const auto& [path, source] : sources) NDP_TRY(Bind(source, root, path));
   for (const char* path : {"tmp", "dev/shm"}) NDP_TRY(os::MakeDirectory(root / path));
   NDP_TRY(Succeeded(chroot(root.c_str()), "change the root"));

@@ -59,7 +59,7 @@ class OwnFiles {
  public:
   explicit OwnFiles(const config::Settings& settings)
       : parent_(settings.plugin.socket_dir), host_(settings.common.host_root) {
-    const bool contained = driver::RunsInContainer(driver::ReadOwnMounts(host_));
+    const bool contained = driver::RunsInContainer(host_);
     on_node_ = contained ? kHostPluginDirectory : settings.plugin.socket_dir;
   }
 

@@ -78,12 +78,11 @@ bool DriverIsAway(const resources::Inputs& in) {
 
 }  // namespace
 
-DevView ReadDevView(const config::Common& common) {
+DevView ReadDevView(const config::Common& common, std::string_view mounts) {
   const os::HostFs driver(common.driver_root_ctr_path);
   const os::HostFs host(common.host_root);
   if (driver.root() != "/" && driver.IsDirectory("/dev"))
     return {.is_hosts = true, .can_pass = true};
-  const std::string mounts = driver::ReadOwnMounts(host);
   const bool is_hosts =
       (host.root() != "/" && host.IsDirectory("/dev")) || driver::IsHostDevMount(mounts, "/dev");
   // NVIDIA's hook mounts each node. They may also come from a driver container that we do not know.

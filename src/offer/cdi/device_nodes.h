@@ -1,6 +1,7 @@
 // Whether the device nodes that CUDA needs exist, as far as this process can tell. Any thread.
 #pragma once
 
+#include <string_view>
 #include <vector>
 
 #include "base/conditions.h"
@@ -15,7 +16,8 @@ struct DevView {
   // The host has the nodes that we see, below --dev-root. So an answer may name them.
   bool can_pass = false;
 };
-DevView ReadDevView(const config::Common& common);
+// `mounts`: see driver::ReadOwnMounts.
+DevView ReadDevView(const config::Common& common, std::string_view mounts);
 
 struct Delivery;
 

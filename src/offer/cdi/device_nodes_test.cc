@@ -83,11 +83,12 @@ TEST_F(DeviceNodesTest, NodesThatGoWithTheDriverDoNotEndItsGracePeriod) {
 
 TEST_F(DeviceNodesTest, InjectedNodesArePassedOnOnlyIfTheyAreThoseOfTheHost) {
   node_.File("/proc/self/mountinfo", "9 8 0:77 /nvidiactl /dev/nvidiactl ro - tmpfs tmpfs rw\n");
-  EXPECT_FALSE(ReadDevView(settings_.common).can_pass) << "from a driver container";
+  EXPECT_FALSE(NodeFactsReader().Read(settings_, inventory::Platform::kNvml).dev.can_pass)
+      << "from a driver container";
   node_.File("/proc/self/mountinfo", "9 8 0:5 /nvidiactl /dev/nvidiactl ro - devtmpfs udev rw\n");
-  EXPECT_TRUE(ReadDevView(settings_.common).can_pass);
+  EXPECT_TRUE(NodeFactsReader().Read(settings_, inventory::Platform::kNvml).dev.can_pass);
   settings_.common.dev_root = "/home/kubernetes/bin/nvidia";
-  EXPECT_FALSE(ReadDevView(settings_.common).can_pass);
+  EXPECT_FALSE(NodeFactsReader().Read(settings_, inventory::Platform::kNvml).dev.can_pass);
 }
 
 }  // namespace

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "cdi/build.h"
 #include "cdi/device_nodes.h"
+#include "cdi/libraries.h"
 #include "cdi/memory_limits.h"
 
 namespace ndp::cdi {
@@ -124,14 +125,12 @@ void DriverAccessFinder::Decide(const resources::Inputs& in) {
 
 void DriverAccessFinder::ReadStoredAnswers(const resources::Inputs& in) {
   if (in.pods == pods_) return;
-  const auto entries = resources::ParseCheckpointEntries(
-      resources::ReadCheckpoint(in.settings.plugin.socket_dir).value_or(""));
-  if (!entries.ok()) return;  // CheckpointUnreadable says so
   pods_ = in.pods;
   pods_have_mounts_ = pods_have_cdi_names_ = access_.pods_have_limits = false;
-  for (const resources::CheckpointEntry& entry : *entries) {
+  for (const resources::CheckpointEntry& entry : in.checkpoint.entries) {
+    if (!entry.answer) continue;
     // The message has its strings as they are.
-    const std::string answer = FromBase64(entry.answer).value_or("");
+    const std::string& answer = *entry.answer;
     pods_have_mounts_ = pods_have_mounts_ || answer.contains(kMountedCuda);
     pods_have_cdi_names_ = pods_have_cdi_names_ || answer.contains(kVendor);
     access_.pods_have_limits |= std::ranges::any_of(entry.ids, [&answer](const std::string& id) {
@@ -172,8 +171,10 @@ void DriverAccessFinder::SearchMounts() {
   extra_nodes_.clear();
   std::vector<Mount> mounts;
   if (!found.ok()) {
-    conditions_.push_back(
-        {.reason = Reason::kNoDriverMounts, .message = found.error().message(), .blocks = true});
+    conditions_.push_back({.reason = Reason::kNoDriverMounts,
+                           .message = found.error().message(),
+                           .next_step = StepForLibraries(found.error()),
+                           .blocks = true});
   } else {
     mounts = *std::move(found);
     std::ranges::move(basis_.links.Warnings(), std::back_inserter(conditions_));

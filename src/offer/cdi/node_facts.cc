@@ -36,10 +36,6 @@ std::vector<std::string> OperatorToolkits(const config::Settings& settings,
   return directories;
 }
 
-std::string OwnMounts(const config::Common& common) {
-  return driver::ReadOwnMounts(os::HostFs(common.host_root));
-}
-
 // The directory that is the node's / if the settings are right.
 std::string SupposedNodeRoot(const config::Common& common) {
   const std::string root = CleanPath(common.driver_root);
@@ -197,13 +193,12 @@ void ReadRoots(const config::Common& common, const std::optional<os::HostFs>& no
 }
 
 void ReadInjection(const config::Common& common, const std::optional<os::HostFs>& node,
-                   NodeFacts& facts) {
-  const std::string mounts = OwnMounts(common);
+                   std::string_view mounts, NodeFacts& facts) {
   const std::filesystem::path of_host[] = {common.driver_root_ctr_path, common.host_root,
                                            node ? node->root().string() : SupposedNodeRoot(common)};
   facts.injected_library = driver::InjectedLibrary(mounts, of_host);
   if (facts.injected_library.empty()) {
-    if (driver::RunsInContainer(mounts)) facts.injected = Fact::kNo;
+    if (driver::RunsInContainer(os::HostFs(common.host_root))) facts.injected = Fact::kNo;
     return;
   }
   facts.injected = Fact::kYes;
@@ -245,7 +240,7 @@ std::vector<std::string> PossibleNodeRoots(const config::Common& common) {
   std::vector<std::string> roots = {SupposedNodeRoot(common)};
   nvml::AppendOnce(roots, common.host_root);
   if (common.host_root == "/") nvml::AppendOnce(roots, "/host");  // in the GPU Operator's pod
-  if (std::ranges::count(roots, "/") > 0 && driver::RunsInContainer(OwnMounts(common))) {
+  if (std::ranges::count(roots, "/") > 0 && driver::RunsInContainer(os::HostFs(common.host_root))) {
     std::erase(roots, "/");
   }
   return roots;
@@ -304,6 +299,7 @@ void NodeFactsReader::ReadLibcuda(const config::Common& common, NodeFacts& facts
 NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Platform platform,
                                 const ContainerRuntime& runtime) {
   const config::Common& common = settings.common;
+  const std::string mounts = driver::ReadOwnMounts(os::HostFs(common.host_root));
   std::optional<os::HostFs> node = FindNodeRoot(common);
   if (node) node_root_ = node->root();
   if (!node && !node_root_.empty()) node.emplace(node_root_);
@@ -315,7 +311,7 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
   NodeFacts facts{.platform = platform,
                   .sees_node = node.has_value(),
                   .runtime = runtime,
-                  .dev = ReadDevView(common)};
+                  .dev = ReadDevView(common, mounts)};
   facts.reads_cdi_directory = ReadsDirectory(root, facts.runtime, settings.cdi.spec_dir);
 
   const std::vector<std::string> of_operator = OperatorToolkits(settings, runtime);
@@ -343,7 +339,7 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
                                              os::HostFs(common.host_root));
   }
   ReadRoots(common, node, facts);
-  ReadInjection(common, node, facts);
+  ReadInjection(common, node, mounts, facts);
   ReadLibcuda(common, facts);
   facts.has_only_injected_driver = HasOnlyInjectedDriver(common, facts);
   ReadCgroups(os::HostFs(common.host_root), node, facts);

@@ -40,8 +40,8 @@ Result<std::set<std::string>> ReadHolderUids(const store::Place& place) {
   const auto checkpoint = resources::ReadCheckpoint(place.plugins);
   if (!checkpoint.ok() && checkpoint.error().code() == Code::kNotFound) return uids;
   if (!checkpoint.ok()) return checkpoint.error();
-  NDP_TRY(const auto entries, resources::ParseCheckpointEntries(*checkpoint));
-  for (const resources::CheckpointEntry& entry : entries) uids.insert(entry.pod);
+  NDP_TRY(const auto decoded, resources::DecodeCheckpoint(*checkpoint));
+  for (const resources::CheckpointEntry& entry : decoded.entries) uids.insert(entry.pod);
   return uids;
 }
 

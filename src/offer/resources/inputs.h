@@ -20,6 +20,7 @@ struct Inputs {
   Conditions& conditions;
   // The driver went away less than health.grace ago, and its device nodes may still return.
   bool nodes_in_grace = false;
+  const Checkpoint& checkpoint = kEmptyCheckpoint;  // the last readable one; `pods` comes from it
 };
 
 }  // namespace ndp::resources

@@ -87,15 +87,20 @@ Result<std::string> ReadCheckpoint(const std::filesystem::path& directory) {
   return os::HostFs(directory).Read(kCheckpoint, /*limit=*/256 << 20);
 }
 
-Result<std::vector<CheckpointEntry>> ParseCheckpointEntries(std::string_view json) {
+Result<Checkpoint> DecodeCheckpoint(std::string_view json) {
   NDP_TRY(const doc::Value document, doc::ParseJson(json));
   const doc::Value* data = document.Find("Data");
   if (data == nullptr || !data->is_map()) {
     return Error(Code::kInvalidArgument, "no map 'Data': not a device manager's checkpoint");
   }
-  std::vector<CheckpointEntry> held;
+  Checkpoint checkpoint;
+  for (const auto& resource : data->At("RegisteredDevices").entries()) {
+    for (const doc::Value& id : resource.value.items()) {
+      if (!IsOwnIdForm(id.Text())) checkpoint.foreign_devices.try_emplace(resource.key, id.Text());
+    }
+  }
   const doc::Value* entries = data->Find("PodDeviceEntries");
-  if (entries == nullptr || entries->is_null()) return held;  // no pod holds anything
+  if (entries == nullptr || entries->is_null()) return checkpoint;  // no pod holds anything
   if (!entries->is_list()) {
     return Error(Code::kInvalidArgument,
                  "Data.PodDeviceEntries is not a list: not a device manager's checkpoint");
@@ -107,36 +112,31 @@ Result<std::vector<CheckpointEntry>> ParseCheckpointEntries(std::string_view jso
       return Error(Code::kInvalidArgument,
                    "an entry of Data.PodDeviceEntries has no ResourceName or no DeviceIDs");
     }
-    held.push_back({.pod = entry.TextAt("PodUID"),
-                    .container = entry.TextAt("ContainerName"),
-                    .resource = resource->Text(),
-                    .ids = IdsOfEntry(*ids),
-                    .answer = entry.TextAt("AllocResp")});
+    checkpoint.entries.push_back({.pod = entry.TextAt("PodUID"),
+                                  .container = entry.TextAt("ContainerName"),
+                                  .resource = resource->Text(),
+                                  .ids = IdsOfEntry(*ids),
+                                  .answer = FromBase64(entry.TextAt("AllocResp"))});
   }
-  return held;
+  return checkpoint;
 }
 
-Result<PodDevices> ParseCheckpoint(std::string_view json) {
-  NDP_TRY(const auto entries, ParseCheckpointEntries(json));
+PodDevices Checkpoint::Devices() const {
   PodDevices held;
   for (const CheckpointEntry& entry : entries) {
     const bool has_replica = std::ranges::any_of(
         entry.ids, [](const std::string& id) { return StripReplica(id) != id; });
     // Protobuf stores the name of a variable as plain text.
     const bool has_pipe =
-        has_replica && FromBase64(entry.answer).value_or("").contains("CUDA_MPS_PIPE_DIRECTORY");
+        has_replica && entry.answer && entry.answer->contains("CUDA_MPS_PIPE_DIRECTORY");
     for (const std::string& id : entry.ids) held.Add(entry.resource, id, entry.pod, has_pipe);
   }
   return held;
 }
 
-std::string ForeignDevice(std::string_view json, std::string_view resource) {
-  const auto document = doc::ParseJson(json);
-  if (!document.ok()) return "";
-  for (const doc::Value& id : document->At("Data").At("RegisteredDevices").At(resource).items()) {
-    if (!IsOwnIdForm(id.Text())) return id.Text();
-  }
-  return "";
+Result<PodDevices> ParseCheckpoint(std::string_view json) {
+  NDP_TRY(const Checkpoint checkpoint, DecodeCheckpoint(json));
+  return checkpoint.Devices();
 }
 
 }  // namespace ndp::resources

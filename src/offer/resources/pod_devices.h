@@ -3,6 +3,7 @@
 
 #include <filesystem>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -56,16 +57,22 @@ struct CheckpointEntry {
   std::string container;
   std::string resource;
   std::vector<std::string> ids;
-  std::string answer;  // to Allocate: the message in base64
+  std::optional<std::string> answer;  // to Allocate, serialized; not set if it is not valid base64
 };
+
+struct Checkpoint {
+  std::vector<CheckpointEntry> entries;
+  // By resource: a registered device whose ID has none of our forms, so another plugin owns it.
+  std::map<std::string, std::string> foreign_devices;
+
+  PodDevices Devices() const;
+};
+inline const Checkpoint kEmptyCheckpoint;
 
 // Only the kubelet can compute the checksum, so it is not checked. kInvalidArgument: the text is
 // something else.
-Result<std::vector<CheckpointEntry>> ParseCheckpointEntries(std::string_view json);
+Result<Checkpoint> DecodeCheckpoint(std::string_view json);
+// The same, for a caller that needs only the devices.
 Result<PodDevices> ParseCheckpoint(std::string_view json);
-
-// A device that the kubelet has registered for the resource and whose id has none of our forms: it
-// belongs to another plugin. Empty if there is none. Takes the same text.
-std::string ForeignDevice(std::string_view json, std::string_view resource);
 
 }  // namespace ndp::resources

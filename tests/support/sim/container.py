@@ -55,6 +55,7 @@ class Containers:
             pytest.skip("needs root or user namespaces")
         self.node = node
         self.started = []
+        self.on_overlay = False  # otherwise the root is a tmpfs
 
     def folder(self, name):
         (self.node.dir / name).mkdir(parents=True, exist_ok=True)
@@ -75,6 +76,10 @@ class Containers:
             "PATH": f"{BIN.resolve()}:/injected/usr/bin:/usr/bin:/bin", "KUBERNETES_SERVICE_HOST": "127.0.0.1",
             "LD_LIBRARY_PATH": f"/injected/{library.relative_to(node.root)}", "KERNEL_LOG": "false"} | env
         steps = [["mount", "-t", "tmpfs", "container", root]]
+        if self.on_overlay:
+            layers = {name: root / name for name in ("lowerdir", "upperdir", "workdir")}
+            options = ",".join(f"{name}={path}" for name, path in layers.items())
+            steps += [["mkdir", *layers.values()], ["mount", "-t", "overlay", "-o", options, "container", root]]
         for inside, source in every.items():
             steps += [["mkdir", "-p", f"{root}{inside}"], ["mount", "--rbind", source, f"{root}{inside}"]]
         chroot = shutil.which("chroot", path="/usr/sbin:/usr/bin:/sbin")
