@@ -25,11 +25,12 @@ Condition StateLost(const Error& why) {
   return {.reason = Reason::kStateLost,
           .message = std::string("faults and fences from before the start are ") +
                      (damaged ? "lost: " : "not in force: ") + why.message(),
-          .next_step = damaged ? "fence GPUs again that must not be used"
+          .next_step = damaged ? "fence GPUs again that must not be used; if no GPU is fenced or "
+                                 "faulty, remove the file; then restart ndp"
                        : why.code() == Code::kUnsupported
                            ? "return to the later release that has written the file; or remove the "
-                             "file, and then fence GPUs again that must not be used"
-                           : "make the file readable, and restart the plugin"};
+                             "file, fence GPUs again that must not be used, and then restart ndp"
+                           : "make the file readable, and then restart ndp"};
 }
 
 void MarkBootUnknown(std::map<std::string, GpuRecord>& gpus) {

@@ -60,6 +60,7 @@ struct Condition {
   std::optional<WallTime> since;  // default: when it was first reported
   std::uint64_t count = 1;
   bool awaits_pods = false;  // deleting the pods on its devices lets the change go ahead
+  std::string pod = {};      // its UID, if the condition concerns only one pod
 
   // Facts for the eviction rule. They are neither stored nor reported.
   int recovery_action = 0;  // of RecoveryAction: the driver's number

@@ -160,6 +160,7 @@ struct ReportFormat {
     io("since", condition.since);
     io("count", condition.count, !node_file);
     io("awaitsPods", condition.awaits_pods, condition.awaits_pods && !node_file);
+    if (!node_file) IfAny(io, "pod", condition.pod);
     IfAny(io, "pods", condition.pods);
     IfAny(io, "podNames", condition.pod_names);
     io("evictAt", condition.evict_at);
