@@ -251,7 +251,7 @@ def test_progress_on_a_terminal(fleet):
         while b"reading nodes" not in shown:
             shown += os.read(terminal, 4096)
         go_on.set()
-        while b"all healthy" not in shown:
+        while b"no known problem" not in shown:
             shown += os.read(terminal, 4096)
     os.close(terminal)
     assert b"   \rGPU nodes: 1" in shown

@@ -100,7 +100,7 @@ def test_mistakes_and_faults_with_claims_get_a_step_that_helps(fleet):
 
     device = {"resourceID": "k8s.gpu.nvidia.com/claim=1-gpu-0", "health": "Unhealthy"}
     broken = [{"name": "main", "allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [device]}]}]
-    assert "delete the pod, so that" in explain("both", node="n1", containerStatuses=broken)
+    assert "delete and recreate the pod, so that" in explain("both", node="n1", containerStatuses=broken)
     fleet.api.objects[f"{DRA}/namespaces/ml/resourceclaims/both"]["status"]["reservedFor"] = [{}, {}]
     assert "delete all pods of the claim both" in explain("both", node="n1", containerStatuses=broken)
 
@@ -165,7 +165,7 @@ def test_claims_are_counted_after_the_way_back(fleet):
 def test_a_node_that_changes_or_keeps_its_api_says_why(fleet):
     eight = {"nvidia.com/gpu.count": "8"}
     no_cdi = {"reason": "NoCdiInRuntime", "message": "no CDI", "nextStep": "use containerd 2"}
-    for i in range(30):  # so many are not all asked
+    for i in range(110):  # so many are not all asked
         fleet.add_node(f"plain{i}", labels=eight | {API: "device-plugin"})
     fleet.add_node("labelled", labels=eight | {API: "dra"})
     fleet.add_plugin("labelled", conditions=[no_cdi])
@@ -235,7 +235,7 @@ def test_why_does_not_tell_a_pod_from_before_the_change_to_go(fleet):
         fleet.add_plugin("n1", usesDra=True, gpus=[{"index": 0, "pods": [uid]}],
                          conditions=[of_another, held(uid) | {"reason": reason}])
         answer = fleet.run("why", "ml/p")
-        assert "nothing is wrong with its GPU" in answer and "only keeps new pods off" in answer
+        assert "nothing is wrong with its GPU" in answer and "keeps its GPU, but new pods cannot get it" in answer
 
 
 def test_devices_that_the_slices_leave_out_are_broken(fleet):

@@ -116,7 +116,7 @@ def test_a_running_pod_is_not_blamed_for_the_lost_gpu_beside_it(fleet):
     fleet.add_pod("ml/train", "n1", containerStatuses=[{"name": "c", "allocatedResourcesStatus": [
         {"name": "nvidia.com/gpu", "resources": [{"resourceID": "GPU-0", "health": "Unhealthy"}]}]}])
     said = why(fleet)
-    assert "only keeps new pods off: the hook fails" in said and "delete" not in said
+    assert "new pods cannot get it. Cause: the hook fails" in said and "delete" not in said
     assert "the hook fails. Next step: cure" in str(fleet.nodes()["n1"])
 
 

@@ -161,3 +161,14 @@ n1    1    (free)        71319 MiB  -         -
     assert [each["index"] for each in shown["sharedGpus"]] == [0, 1]
     assert shown["sharedGpus"][0] == {"node": "n1", "index": 0, "memoryMiB": 81559, "freeMiB": 29405, "enforced": True,
                                       "claims": [{"claim": "ml/large", "memoryMiB": 51200, "pods": ["ml/llm"]}]}
+
+
+def test_a_claim_does_not_wait_for_memory_of_broken_gpus(fleet):
+    add_node(fleet, "n1")
+    add_claim(fleet, "a", has=[0], memory="50Gi")
+    devices = fleet.api.objects[f"{DRA}/resourceslices/n1-1"]["spec"]["devices"]
+    devices[1]["taints"] = [{"effect": "NoSchedule", "value": "Xid79"}]
+    assert "wait until other pods terminate" in ask(fleet, "40Gi")
+    for memory in "10Gi", "40Gi":
+        step = ask(fleet, memory, count=2).rpartition("Next step")[2]
+        assert "repair a node" in step and "wait" not in step

@@ -65,3 +65,16 @@ def test_version_and_typing_errors_need_no_cluster(fleet):
         assert f"did you mean `kubectl ndp {meant}`?" in fleet.run(typed, status=2)
     assert "did you mean `kubectl ndp node NODE reset 0 --dry-run`?" in fleet.run("reset", "0", "--dry-run", status=2)
     assert "did you mean --namespace?" in fleet.run("top", "--namepsace=ml", status=2)
+
+
+def test_a_large_fleet_calls_only_the_queried_nodes_healthy(fleet):
+    for i in range(130):
+        fleet.add_node(f"n{i:03}", *([7, 7] if i == 129 else []))
+        fleet.add_plugin(f"n{i:03}", gpus=[])
+    assert "Queried 100 of 130 nodes, and 100 answered" in fleet.run()
+    assert sum("/proxy/" in path for path, _ in fleet.seen) == 100
+    assert [name for name, each in fleet.nodes().items() if each["reported"] or "degraded" in each] == [
+        f"n{i:03}" for i in [*range(99), 129]]
+    lines = [" ".join(line.split()) for line in at_terminal(fleet, 120)]
+    assert lines[0].startswith("GPU nodes: 130, no known problem.")
+    assert lines[3:5] == ["100 healthy nodes L4 799 799 0 0", "30 other nodes L4 240 240 0 0 no known problem"]

@@ -197,6 +197,7 @@ def test_why_separates_the_step_for_the_pod_from_the_repair(node, fleet, min_age
     scene = Scene(node, fleet, "dra", dra={"evict": True, "evictMinAge": min_age})
     node.sim("set --recovery-action 1")
     scene.publish("RecoveryAction")
+    fleet.api.objects["/api/v1/namespaces/ns/pods/pod-a"]["metadata"]["ownerReferences"] = [{"controller": True}]
     steps = flat(fleet.run("why", scene.pod)).rpartition("Next step: ")[2]
     step, _, repair = steps.partition(" To repair this GPU: ")
     assert step.startswith(first) and step.endswith(scene.delete)
@@ -272,15 +273,6 @@ def test_an_observer_is_not_the_plugin(fleet):
     fleet.add_pod("ml/o", "n1", gpus=0)
     fleet.api.objects["/api/v1/namespaces/ml/pods/o"]["spec"]["containers"][0]["command"] = ["ndp", "observe"]
     assert "Next step: kubectl ndp observe -n ml" in fleet.run("why", "ml/o")
-
-
-def test_a_large_fleet_says_how_many_nodes_were_queried(fleet):
-    for i in range(30):
-        fleet.add_node(f"n{i}")
-        fleet.add_plugin(f"n{i}", gpus=[])
-    assert "Queried 1 of 30 nodes, and 1 answered" in fleet.run()
-    assert sum("/proxy/" in path for path, _ in fleet.seen) == 1
-    assert [name for name, each in fleet.nodes().items() if each["reported"] or "degraded" in each] == ["n0"]
 
 
 @pytest.mark.parametrize("file", sorted(ROOT.glob("tests/integration/released/*/node.json")),

@@ -253,6 +253,13 @@ def report(gpus):
                            for i, each in enumerate(gpus) if each in reasons]}
 
 
+def test_a_gpu_may_have_failed_before_the_observer_started(fleet):
+    fleet.add_node("n1", 2, 1)
+    add_observer(fleet, "n1", report("gg"))
+    said = " ".join(fleet.run("observe", "-n", "watch").split())
+    assert "cannot see XIDs from before its start. Next step: look for an earlier XID in the plugin's log" in said
+
+
 def test_results_by_gpus_capacity_and_allocatable(fleet):
     expected = {
         "gggg-4-4": "agree", "gggg-16-16": "agree", "gggg-16-16-4": "agree", "b-4-0": "agree", "bb-2-0": "agree",

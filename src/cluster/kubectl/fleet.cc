@@ -25,6 +25,8 @@ namespace {
 constexpr std::string_view kDomain = "nvidia.com/";
 // More healthy nodes are summed up by model.
 constexpr std::ptrdiff_t kMaxHealthyRows = 30;
+// Only its report shows that a node is healthy.
+constexpr char kNoKnownProblem[] = "no known problem";
 
 // Labels that mark a GPU node before its driver works.
 constexpr std::pair<std::string_view, std::string_view> kGpuNodeLabels[] = {
@@ -166,10 +168,10 @@ void ForEachRow(const Fleet& fleet, bool all,
   };
   row({"NODE", "MODEL", "GPUS", "ALLOCATABLE", "USED", "BROKEN", "API"}, "WHY");
   const auto healthy = std::ranges::count_if(fleet.nodes, IsPlain);
-  std::map<std::pair<std::string, std::string_view>, Totals> kinds;
+  std::map<std::tuple<bool, std::string, std::string_view>, Totals> kinds;
   for (const NodeGpus& node : fleet.nodes) {
     if (!all && healthy > kMaxHealthyRows && IsPlain(node)) {
-      kinds[{node.model, node.api()}].Add(node);
+      kinds[{!node.reported, node.model, node.api()}].Add(node);
       continue;
     }
     std::string why = Printable(WhyOf(node));
@@ -177,9 +179,11 @@ void ForEachRow(const Fleet& fleet, bool all,
     row(cells(node.name, node.model, node.api(), Totals().Add(node)), why);
   }
   for (const auto& [kind, sum] : kinds) {
-    row(cells(fmt::format("{} healthy node{}", sum.nodes, sum.nodes == 1 ? "" : "s"), kind.first,
-              kind.second, sum),
-        "");
+    const auto& [lacks_report, model, api] = kind;
+    const char* nodes = sum.nodes == 1 ? "node" : "nodes";
+    row(cells(fmt::format("{} {} {}", sum.nodes, lacks_report ? "other" : "healthy", nodes), model,
+              api, sum),
+        lacks_report ? kNoKnownProblem : "");
   }
 }
 
@@ -194,9 +198,11 @@ std::string Summary(const Fleet& fleet) {
   Totals sum;
   for (const NodeGpus& node : fleet.nodes) sum.Add(node);
   const auto attention = std::ranges::count_if(fleet.nodes, HasProblem);
-  std::string text = fmt::format(
-      "GPU nodes: {}, {}. Devices: {} allocatable", sum.nodes,
-      attention == 0 ? "all healthy" : fmt::format("{} with problems", attention), sum.allocatable);
+  const auto has_report = [](const NodeGpus& node) { return node.reported.has_value(); };
+  const char* fine = std::ranges::all_of(fleet.nodes, has_report) ? "all healthy" : kNoKnownProblem;
+  std::string text = fmt::format("GPU nodes: {}, {}. Devices: {} allocatable", sum.nodes,
+                                 attention == 0 ? fine : fmt::format("{} with problems", attention),
+                                 sum.allocatable);
   if (fleet.knows_used) text += fmt::format(", {} in use", sum.used);
   if (sum.held > 0) text += fmt::format(", {} waiting for pods", sum.held);
   if (sum.changing > 0) text += fmt::format(", {} waiting for a change", sum.changing);
@@ -324,7 +330,8 @@ std::int64_t NodeGpus::missing() const {
 }
 
 std::int64_t NodeGpus::broken() const {
-  const std::int64_t unhealthy = capacity() - allocatable() + (reported ? reported->left_out : 0);
+  const std::int64_t unhealthy =
+      capacity() - allocatable() + (reported ? reported->left_out - reported->retained : 0);
   return faulty_while_changing.value_or(std::max<std::int64_t>(unhealthy - waiting(), 0)) +
          missing();
 }
@@ -332,6 +339,10 @@ std::int64_t NodeGpus::broken() const {
 std::vector<NodeFinding> NodeGpus::Waits() const {
   std::vector<std::string> pods = AwaitedPods(*this);
   if (!reported_waits.empty() || pods.empty()) return reported_waits;
+  // A tainted device that a claim holds is only retained. The devices that wait for it have no
+  // claim.
+  const auto waits = [](const SliceDevice& each) { return each.held && !each.claimed; };
+  if (!devices.empty() && std::ranges::none_of(devices, waits)) return {};
   return {{.impact = Impact::kHeld,
            .reason = Reason::kHeldByPod,
            .messages = {"the node has changed how it advertises its GPUs"},
@@ -454,7 +465,8 @@ void PrintFleet(Fleet& fleet, bool all, std::size_t width, const Print& print) {
   if (width > 0) print(Wrap(Summary(fleet), 0, width) + "\n");
   ForEachRow(fleet, all || width == 0, [&](Cells cells, std::string why) {
     if (!with_model) {
-      if (cells[0].contains(' ')) why = cells[1];  // only the model tells the sums of nodes apart
+      // Only the model tells the sums of nodes apart.
+      if (cells[0].contains(' ')) why = cells[1] + (why.empty() ? "" : ": ") + why;
       cells.erase(cells.begin() + 1);
     }
     print(columns.Line(cells, beside ? why : ""));
@@ -501,6 +513,7 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
     if (fleet.knows_used) json.Set("used", node.used);
     if (node.reported) {
       json.Set("fenced", node.reported->fenced);
+      json.Set("retained", node.reported->retained);
       json.Set("degraded", node.reported->degraded_gpus);
     }
     if (node.has_other_api()) json.Set("askedApi", node.asked_api);

@@ -36,6 +36,9 @@ inline constexpr std::string_view kPodFields =
     "volumes: {hostPath}, containers: {name, resources: {limits: {'nvidia.com/*'}}}, "
     "initContainers: {restartPolicy, resources: {limits: {'nvidia.com/*'}}}}}";
 
+// Of the resources of the MIG strategy `mixed`.
+inline constexpr std::string_view kMigPrefix = "nvidia.com/mig-";
+
 // The DeviceClasses of all GPUs and all MIG devices.
 inline constexpr std::string_view kGpuClass = "gpu.nvidia.com", kMigClass = "mig.nvidia.com";
 // That of the GPUs that share their memory.
@@ -57,6 +60,7 @@ struct NodeResource {
 // What the plugin's report says of a node's devices.
 struct ReportedCounts {
   std::int64_t held = 0, changing = 0, fenced = 0;  // of those that are not allocatable
+  std::int64_t retained = 0;  // no longer advertised, and listed only until their pods terminate
   // Unhealthy devices that its slices omit, because the API server drops taints.
   std::int64_t left_out = 0;
   std::int64_t degraded_gpus = 0;
@@ -73,6 +77,8 @@ struct NodeGpus {
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
   std::optional<ReportedCounts> reported;  // set if the plugin has answered
   std::vector<NodeFinding> reported_waits;
+  std::vector<NodeFinding> driver_findings;  // the driver is unusable or released
+  std::string mig_step;                // set if the strategy `none` ignores the MIG mode of a GPU
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
   // counts under the name of its class.

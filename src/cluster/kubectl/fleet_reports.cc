@@ -3,10 +3,13 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <ranges>
 #include <set>
+#include <utility>
 
 #include "base/text.h"
+#include "config/deployment.h"
 #include "kubectl/node_view.h"
 
 namespace ndp::kubectl {
@@ -70,6 +73,10 @@ ReportedCounts CountsOf(const report::NodeReport& said, const NodeView& view,
       if (view.unhealthy.contains(name)) divide(resource.withheld(), view.unhealthy.at(name));
     }
   }
+  // A change that waits for pods has a condition.
+  if (!said.resources.empty() &&
+      std::ranges::count(view.findings, Impact::kHeld, &NodeFinding::impact) == 0)
+    counts.retained = std::exchange(counts.held, 0);
   return counts;
 }
 
@@ -157,6 +164,11 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
   SetWaits(view, node);
   node.reported = CountsOf(said, view, node);
   node.config_warning = ConfigWarningOf(said);
+  std::ranges::copy_if(
+      view.findings, std::back_inserter(node.driver_findings),
+      [](const NodeFinding& each) { return each.is_unusable_driver() || each.reason.empty(); });
+  if (said.HasCondition(Reason::kMigModeIgnored))
+    node.mig_step = config::HowToSet(config::DeploymentIn(said.settings), "MIG_STRATEGY", "mixed");
   node.offered_gpus = std::ranges::count_if(
       said.gpus, [](const report::GpuReport& gpu) { return !gpu.offered.empty(); });
   if (node.missing() == 0) {  // otherwise the labels still count them

@@ -129,10 +129,12 @@ TEST(Fleet, ANodeIsNotHealthyIfAllItsDevicesWaitOrItsPodsAreOutdated) {
 TEST(Fleet, HealthyNodesAreSummedByApiUnlessTheyWaitForPods) {
   Fleet fleet;
   fleet.nodes.assign(40, Node("n", 8, 8));
+  for (NodeGpus& node : fleet.nodes) node.reported.emplace();
   fleet.nodes[0].uses_dra = true;
   NodeGpus& moved = fleet.nodes.emplace_back(Node("x", 8, 7));
   moved.uses_dra = true;
   moved.resources["nvidia.com/gpu"].held = 1;
+  moved.reported = ReportedCounts{.held = 1};
   EXPECT_EQ(FleetText(fleet, false, 100),
             "GPU nodes: 41, all healthy. Devices: 327 allocatable, 0 in use, 1 waiting for pods, 0 "
             "broken.\n\n"
@@ -172,6 +174,7 @@ TEST(Fleet, TheWorstFaultComesFirstAndAFenceLast) {
 TEST(Fleet, ManyHealthyNodesAreOneRow) {
   Fleet fleet;
   fleet.nodes.assign(5000, Node("n", 8, 8));
+  for (NodeGpus& node : fleet.nodes) node.reported.emplace();
   fleet.nodes.push_back(Node("x", 8, 6));
   fleet.knows_used = false;
   EXPECT_EQ(FleetText(fleet, false, 100),

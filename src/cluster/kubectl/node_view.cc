@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "kubectl/fleet.h"
+#include "report/advice.h"
 #include "report/awaited_pods.h"
 
 namespace ndp::kubectl {
@@ -20,9 +21,13 @@ using report::ImpactOf;
 // Nullopt if the condition is not about a GPU of the pod.
 std::optional<Impact> ImpactOnPod(const ConditionReport& condition, const report::NodeReport& node,
                                   const doc::Value& pod) {
+  if (!condition.pod.empty())
+    return IsAmong(pod, {condition.pod}) ? std::optional(ImpactOf(condition, node)) : std::nullopt;
   if (IsAmong(pod, condition.pods)) return ImpactOf(condition, node);
   const Target& target = condition.target;
   if (target == Target{} && ImpactOf(condition, node) == Impact::kNote) return std::nullopt;
+  // Without a driver, the plugin may not know which pods hold GPUs.
+  if (target == Target{} && condition.reason == Reason::kDriverUnavailable) return Impact::kWarning;
   // No GPU is advertised under a name that another plugin has taken.
   const bool is_requested = !condition.blocks && RequestOf(pod).contains(target.resource);
   const auto is_its_gpu = [&](const report::GpuReport& gpu) {
@@ -49,7 +54,7 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
                       .reason = condition.reason,
                       .remedy = condition.remedy,
                       .harms_pods = impact == Impact::kBroken && condition.is_fault(),
-                      .is_of_node = condition.target == Target{},
+                      .is_of_node = condition.target == Target{} && condition.pod.empty(),
                       .messages = {condition.message},
                       .next_step = report::NextStepOf(node, condition)};
   auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {
@@ -62,6 +67,17 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
   if (condition.index) same->gpus.insert(*condition.index);
   if (!condition.target.resource.empty()) same->resources.insert(condition.target.resource);
   return *same;
+}
+
+NodeFinding ReleasedDriverFinding(const report::NodeReport& node) {
+  const report::Time& until = node.driver.released_until;
+  return {
+      .impact = Impact::kWarning,
+      .is_of_node = true,
+      .messages = {fmt::format("the driver was released at {}, so ndp monitors no GPU{}",
+                               node.driver.released_since, until.empty() ? "" : " until " + until)},
+      .next_step = report::WithKubectlCommands("if the maintenance is finished, run `ndp resume`",
+                                               node.node_name)};
 }
 
 // The report counts each device under the first reason that blocks it. A fence or a waiting reset
@@ -133,6 +149,7 @@ std::int64_t NodeView::Count(Impact impact) const {
 
 NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
   NodeView view;
+  if (!node.driver.released_since.empty()) view.findings.push_back(ReleasedDriverFinding(node));
   for (const ConditionReport& condition : node.conditions) {
     const std::optional<Impact> impact =
         pod == nullptr ? ImpactOf(condition, node) : ImpactOnPod(condition, node, *pod);
@@ -148,8 +165,9 @@ NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
   }
   std::ranges::stable_sort(view.findings, {}, [pod](const NodeFinding& each) {
     // For a pod, a warning about its GPU matters more than one about the node.
-    const bool is_general = pod != nullptr && each.impact == Impact::kWarning && each.is_of_node;
-    return std::tuple(each.impact, is_general, !each.harms_pods, each.remedy == Remedy::kWait,
+    const bool is_general = pod != nullptr && each.is_node_warning();
+    return std::tuple(each.impact, is_general, each.reason == Reason::kConfigWarning,
+                      !each.harms_pods, each.remedy == Remedy::kWait,
                       -static_cast<int>(each.remedy));
   });
   if (pod != nullptr) return view;

@@ -21,13 +21,13 @@ using report::Impact;
 // "broken", "fenced", "waiting", "degraded" or "warning"; empty for kNote.
 std::string_view NameOf(Impact impact);
 
-// A condition, or the same condition of several GPUs.
+// A condition, the same condition of several GPUs, or a released driver, which has no reason.
 struct NodeFinding {
   Impact impact = Impact::kNote;
   Reason reason;
   Remedy remedy = Remedy::kNone;
   bool harms_pods = false;  // otherwise it at most keeps new pods off the devices
-  bool is_of_node = false;  // its target is neither a GPU nor a resource
+  bool is_of_node = false;  // its target is no GPU, resource or pod
   std::set<unsigned> gpus;
   std::set<std::string> resources;    // empty: all
   std::vector<std::string> messages;  // several only for a wait, whose messages name its pods
@@ -35,6 +35,8 @@ struct NodeFinding {
   std::vector<std::string> awaited_pods;  // see report::AwaitedPods
 
   bool waits() const { return impact == Impact::kChanging || impact == Impact::kHeld; }
+  bool is_node_warning() const { return is_of_node && impact == Impact::kWarning; }
+  bool is_unusable_driver() const { return is_of_node && reason == Reason::kDriverUnavailable; }
   std::string Message() const;  // "GPU 1, 5: XID 48"
   // With the command that deletes the awaited pods.
   std::string Step() const;

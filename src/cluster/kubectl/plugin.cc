@@ -10,6 +10,7 @@
 #include "kubectl/fleet.h"
 #include "kubectl/own_pods.h"
 #include "report/advice.h"
+#include "report/awaited_pods.h"
 #include "report/json.h"
 
 namespace ndp::kubectl {
@@ -60,8 +61,24 @@ std::string StatusPath(const PluginPod& pod) {
                      UrlEscaped(pod.name_space), UrlEscaped(pod.name), UrlEscaped(pod.port));
 }
 
-void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::string& node,
-                PluginStatus& plugin) {
+// Empty if the old pod is already terminating. `pods` has ndp's pods before NVIDIA's.
+std::string DeleteOldPodClause(const std::vector<PluginPod>& pods, const PluginPod& new_pod) {
+  const auto old = std::ranges::find_if(pods, [&](const auto& each) { return &each != &new_pod; });
+  if (old == pods.end() || old->deleted || old->pending) return "";
+  return report::DeletePodsClause(std::vector{old->name_space + "/" + old->name});
+}
+
+// Releases up to 0.9 name the pod of a conflict only in the message.
+std::string PodOfOlderConflict(std::string_view message) {
+  const auto end = message.find(" cannot use all its devices");
+  if (end == std::string_view::npos) return "";
+  const std::string_view subject = message.substr(0, end);
+  return std::string(subject.substr(subject.rfind(' ') + 1));
+}
+
+// `pod` is one of `pods`.
+void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::vector<PluginPod>& pods,
+                const std::string& node, PluginStatus& plugin) {
   const bool refused = answer.status == 401 || answer.status == 403;
   const bool unreachable = IsPortUnreachable(answer);
   answer.error = StatusPortError(answer, pod.port);
@@ -72,8 +89,8 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
         fmt::format("the new pod {} does not take over: {}", pod.name, read->device_list->standby);
   }
   if (read.ok() && read->device_list && !read->device_list->stops_rollout.empty()) {
-    plugin.standby =
-        fmt::format("the new pod {} is not ready: {}", pod.name, read->device_list->stops_rollout);
+    plugin.standby = fmt::format("the new pod {} is not ready: {}{}", pod.name,
+                                 read->device_list->stops_rollout, DeleteOldPodClause(pods, pod));
   }
   // A second pod speaks for the node only if it serves.
   const bool is_second = plugin.report || !plugin.error.empty();
@@ -82,8 +99,12 @@ void TakeAnswer(kube::ApiResponse answer, const PluginPod& pod, const std::strin
     plugin.error.clear();
     plugin.api_change = std::move(api_change);
     plugin.report = *std::move(read);
-    for (report::ConditionReport& each : plugin.report->conditions)
+    plugin.report->node_name = node;  // the plugin may know only its host name
+    for (report::ConditionReport& each : plugin.report->conditions) {
       each.next_step = report::WithKubectlCommands(each.next_step, node);
+      if (each.reason == Reason::kResourcesConflict && each.pod.empty())
+        each.pod = PodOfOlderConflict(each.message);
+    }
   } else if (pod.ready) {
     plugin.error = "the device plugin does not show its status: " + read.error().message();
     plugin.unreachable = unreachable && pod.declares_port;
@@ -208,7 +229,7 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
     std::size_t next = 0;
     for (kube::ApiResponse& answer : cluster.Read(reports)) {
       const auto [i, pod] = asked[next++];
-      TakeAnswer(std::move(answer), *pod, nodes[i], plugins[i]);
+      TakeAnswer(std::move(answer), *pod, pods[i], nodes[i], plugins[i]);
     }
   }
   for (std::size_t i = 0; i < nodes.size(); ++i) {

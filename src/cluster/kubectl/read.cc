@@ -26,6 +26,7 @@ constexpr std::size_t kFewNodes = 10;
 constexpr std::size_t kPluginsAtOnce = 20;
 constexpr std::size_t kPluginsForAName = 3;
 constexpr std::size_t kMostDoubtfulNodes = 100;
+constexpr std::size_t kEnoughQueriedNodes = 100;
 constexpr Duration kFaultsLimit = std::chrono::seconds(10);
 
 // GPUs can be renamed, and NVIDIA's network cards can have any name too. The plugins know which
@@ -86,9 +87,13 @@ std::string PodsOfCluster(const DaemonSetSurvey& sets) {
       sets.may_request_gpus ? "" : "&labelSelector=!pod-template-generation");
 }
 
-// With `sets`, it reads one list of all pods, and otherwise one for each node. Returns the nodes
-// that have two plugin pods, where a rollout may be stuck.
-std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, const DaemonSetSurvey* sets) {
+struct PodSurvey {
+  std::set<std::string> in_rollout;  // nodes with two plugin pods, where a rollout may be stuck
+  bool is_forbidden = false;         // then no plugin can be found either
+};
+
+// With `sets`, it reads one list of all pods, and otherwise one for each node.
+PodSurvey ReadUsed(Cluster& cluster, Fleet& fleet, const DaemonSetSurvey* sets) {
   // For each node, a hash of the pod's name, because two lists can have the same pod.
   std::vector<std::size_t> first_plugin(fleet.nodes.size());
   std::set<std::string> in_rollout;
@@ -131,7 +136,7 @@ std::set<std::string> ReadUsed(Cluster& cluster, Fleet& fleet, const DaemonSetSu
     if (!failed.ok() && pods.ok())
       fleet.unknown.push_back("whether the device plugin has failed pods: " + failed.error);
   }
-  return in_rollout;
+  return {.in_rollout = std::move(in_rollout), .is_forbidden = pods.status == 403};
 }
 
 // The kubelet keeps the capacity of a name for five minutes after its plugin has gone. If a name
@@ -147,7 +152,7 @@ void DropRenamed(NodeGpus& node) {
 }
 
 // A GPU that has not come back after a reboot is not in the labels either, so only the plugin knows
-// of it. In a large fleet, ask only the nodes whose number of GPUs or whose API is unusual,
+// of it. In a large fleet, first ask the nodes whose number of GPUs or whose API is unusual,
 // and one of each other kind: a second plugin or an ignored key is usually on all nodes of a pool.
 std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
   std::map<std::pair<std::string, std::int64_t>, int> alike;
@@ -177,7 +182,8 @@ std::vector<NodeGpus*> DoubtfulNodes(Fleet& fleet) {
 }
 
 // Asks the nodes with the most broken devices first, and stops after kFaultsLimit.
-void ReadFaults(Cluster& cluster, Fleet& fleet, const std::set<std::string>& in_rollout) {
+void ReadFaults(Cluster& cluster, Fleet& fleet, const PodSurvey& pods) {
+  const std::set<std::string>& in_rollout = pods.in_rollout;
   std::vector<NodeGpus*> broken;
   for (NodeGpus& node : fleet.nodes) {
     // The Node's condition names the fault, but no degraded GPU and no wait.
@@ -188,6 +194,11 @@ void ReadFaults(Cluster& cluster, Fleet& fleet, const std::set<std::string>& in_
   std::ranges::stable_sort(broken, std::greater(), &NodeGpus::broken);
   std::ranges::copy_if(DoubtfulNodes(fleet), std::back_inserter(broken),
                        [&](const NodeGpus* node) { return !in_rollout.contains(node->name); });
+  for (NodeGpus& node : fleet.nodes) {
+    if (pods.is_forbidden || broken.size() >= kEnoughQueriedNodes) break;
+    if (node.ready && node.offers_all && std::ranges::count(broken, &node) == 0)
+      broken.push_back(&node);
+  }
   std::map<std::string, std::vector<std::string>> unreachable;  // nodes by error
   const SystemClock clock;
   const MonoTime end = clock.Now() + kFaultsLimit;
@@ -218,13 +229,20 @@ void ReadFaults(Cluster& cluster, Fleet& fleet, const std::set<std::string>& in_
 // ended. In a small fleet, also ask the nodes on which a change may bring the wanted resource.
 void ReadWithholdingNodes(Cluster& cluster, Fleet& fleet, PodFacts& facts) {
   const DeviceCounts wanted = RequestOf(facts.pod);
+  // Only the plugin knows of MIG devices that its strategy does not advertise.
+  const bool lacks_profile = std::ranges::any_of(wanted, [&fleet](const auto& each) {
+    return each.first.starts_with(kMigPrefix) &&
+           std::ranges::none_of(fleet.nodes, [&each](const NodeGpus& node) {
+             return node.resources.contains(each.first) &&
+                    node.resources.at(each.first).capacity > 0;
+           });
+  });
   std::vector<std::string> names;
   for (const NodeGpus& node : fleet.nodes) {
     const bool withholds_any = node.allocatable() < node.capacity() || !node.offers_any();
-    if (node.ready && (fleet.is_large() ? node.Withholds(wanted) : withholds_any) &&
-        names.size() < kPluginsAtOnce) {
-      names.push_back(node.name);
-    }
+    const bool may_explain =
+        lacks_profile || (fleet.is_large() ? node.Withholds(wanted) : withholds_any);
+    if (node.ready && may_explain && names.size() < kPluginsAtOnce) names.push_back(node.name);
   }
   std::size_t i = 0;
   for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
@@ -301,7 +319,7 @@ void ReadNodeOfPod(Cluster& cluster, const std::string& name, PodFacts& facts) {
   NoteUnknown(facts, "state of the GPUs", facts.plugin.error);
   if (facts.plugin.report && ViewOf(*facts.plugin.report, &facts.pod).evict_at)
     facts.eviction_enabled = ReadEvictionSetting(cluster, name, facts);
-  if (!facts.strategy().contains("envvar")) return;
+  if (!facts.needs_nvidia_runtime()) return;
   cluster.ForEach("runtime classes", "/apis/node.k8s.io/v1/runtimeclasses?limit=500",
                   "{metadata: {name}}", [&facts](const doc::Value& each) {
                     facts.runtimes.push_back(each.At("metadata").TextAt("name"));
@@ -335,9 +353,9 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
   const bool one_list = fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9;
   DaemonSetSurvey sets;
   if (one_list || (faults && !fleet.nodes.empty())) sets = ReadDaemonSetSurvey(cluster);
-  const std::set<std::string> in_rollout = ReadUsed(cluster, fleet, one_list ? &sets : nullptr);
+  const PodSurvey pods = ReadUsed(cluster, fleet, one_list ? &sets : nullptr);
   if (!faults) return fleet;
-  ReadFaults(cluster, fleet, in_rollout);
+  ReadFaults(cluster, fleet, pods);
   for (const PluginDaemonSet& set : sets.plugins) AddMissingPluginPods(cluster, set, fleet);
   return fleet;
 }

@@ -83,7 +83,8 @@ std::string_view FindDisagreement(const report::NodeReport& observed,
                                   const AdvertisedDevices& advertised) {
   constexpr std::string_view kAdvertisesMore = "the plugin advertises GPUs that ndp would withhold";
   constexpr std::string_view kAdvertisesFewer =
-      "the plugin withholds GPUs that ndp would advertise";
+      "the plugin withholds GPUs that ndp would advertise, but the observer cannot see XIDs from "
+      "before its start. Next step: look for an earlier XID in the plugin's log";
   const std::int64_t most = counts.gpus - counts.withheld, least = most - counts.partly_observed;
   const std::vector<std::int64_t> replicas = PossibleReplicas(observed, counts, advertised);
   if (replicas.empty()) {

@@ -120,7 +120,9 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
   if (gpus.partial) sum.power_milliwatts = sum.temperature = std::nullopt;
   if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(gpus.indices.size());
   gpus.memory_mib = memory_mib;
-  gpus.impact = ViewOf(node, &pod).worst();
+  const NodeView view = ViewOf(node, &pod);
+  if (!view.findings.empty() && !view.findings.front().is_node_warning())
+    gpus.impact = view.worst();
   return sum;
 }
 

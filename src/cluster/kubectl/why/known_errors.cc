@@ -25,11 +25,16 @@ struct KnownError {
   std::string_view likely_cause = {};  // what it only suggests
   std::string_view next_step = {};
   std::string (*step_for)(const PodFacts&) = nullptr;  // if the step depends on the pod
-  std::string_view section;                            // an anchor in docs/troubleshooting.md
+  bool may_lack_driver = false;  // a pod that lacks its runtime class has this error too
+  std::string_view section;      // an anchor in docs/troubleshooting.md
 };
 
 bool HasUserNamespace(const PodFacts& facts) {
   return facts.pod.At("spec").TextAt("hostUsers") == "false";
+}
+
+bool IsWorkload(const PodFacts& facts) {
+  return !IsOfPlugin(facts.pod) && !RunsObserver(facts.pod);
 }
 
 // NVIDIA's runtime asks all GPUs in its legacy mode, and for NVIDIA_VISIBLE_DEVICES=all.
@@ -161,6 +166,11 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "remove hostUsers from the pod, or install the driver on the node itself",
      .section = "mount-errors"},
     {.source = ErrorSource::kRuntime,
+     .pattern = "driver/library version mismatch",
+     .error = "the driver's libraries on node <NODE> do not match its kernel module",
+     .next_step = "drain and reboot node <NODE>",
+     .section = "driver-not-loaded-driverlibrary-version-mismatch"},
+    {.source = ErrorSource::kRuntime,
      .pattern = "hook&nvidia-ctk|nvidia-cdi-hook",
      .error = "a hook of NVIDIA's container toolkit is missing or has failed",
      .next_step = "reinstall the toolkit; with crun and a read-only root, update crun to 1.28. A "
@@ -211,6 +221,7 @@ constexpr KnownError kKnownErrors[] = {
      .likely_cause = "its image needs a newer driver than the node has",
      .next_step = "update the driver, or use an image with an older CUDA. With a data centre GPU, "
                   "NVIDIA's toolkit lets an image use its own newer libcuda, except with MPS",
+     .may_lack_driver = true,
      .section = "cuda-error-35-driver-version-is-insufficient-or-unsatisfied-condition-cuda"},
     {.source = ErrorSource::kProgram,
      .pattern = "cuda|cuinit|nvidia&error 803|failure 803|devicecount returned 803|unsupported "
@@ -287,6 +298,35 @@ constexpr KnownError kKnownErrors[] = {
      .likely_cause = "the container has no /dev/nvidia-uvm",
      .next_step = "run `nvidia-modprobe -u -c=0` on node <NODE>, and recreate the pod",
      .section = "cuda-error-999-unknown-error"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "driver/library version mismatch",
+     .error = "its program loads a driver library that does not match the kernel module",
+     .next_step = "if nvidia-smi fails on node <NODE> too, drain and reboot the node. Otherwise "
+                  "recreate the pod, with an image that contains no driver",
+     .section = "driver-not-loaded-driverlibrary-version-mismatch"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "no kernel image is available|no_binary_for_gpu|nokernelimagefordevice",
+     .error = "its image does not support this GPU model",
+     .next_step = "use an image that was built for the GPU's compute capability, or select a node "
+                  "with another model",
+     .section = "cuda-error-209-no-kernel-image-is-available"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "libcuda.so|nvidia-smi|no nvidia driver&cannot open|cannot load|could not load|not "
+                "found|no such file|found no",
+     .applies = IsWorkload,
+     .error = "its container does not find NVIDIA's driver",
+     .next_step =
+         "check that this container requests a GPU; then run `kubectl ndp node <NODE> doctor`",
+     .may_lack_driver = true,
+     .section = "libcudaso1-cannot-open-shared-object-file-nvidia-smi-not-found"},
+    {.source = ErrorSource::kProgram,
+     .pattern =
+         "libnvidia-encode.so|libnvcuvid.so&cannot open|cannot load|could not load|not found",
+     .error = "its container lacks the driver's video libraries",
+     .likely_cause = "the node lacks the driver's video packages",
+     .next_step = "install the driver's video packages on node <NODE>, and recreate the pod. Under "
+                  "NVIDIA's runtime, the pod also needs video in NVIDIA_DRIVER_CAPABILITIES",
+     .section = "cannot-load-libnvidia-encodeso1"},
     // Last, because NCCL also logs this for optional plugins, and then continues.
     {.source = ErrorSource::kProgram,
      .pattern = "undefined symbol&nccl",
@@ -349,8 +389,14 @@ std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource sourc
                   .next_step = FillMarks(facts.pod, known.step_for != nullptr
                                                         ? known.step_for(facts)
                                                         : std::string(known.next_step))};
-    if (!known.likely_cause.empty())
-      answer.details.push_back(fmt::format("Likely cause: {}", known.likely_cause));
+    const std::string class_step = known.may_lack_driver ? RuntimeClassStep(facts) : "";
+    if (!class_step.empty())
+      answer.next_step = fmt::format("{}. Otherwise {}", class_step, answer.next_step);
+    if (!known.likely_cause.empty()) {
+      answer.details.push_back(fmt::format(
+          "Likely cause: {}{}", class_step.empty() ? "" : "it lacks its runtime class, or ",
+          known.likely_cause));
+    }
     answer.details.push_back(fmt::format("See docs/troubleshooting.md#{}", known.section));
     return answer;
   }

@@ -14,7 +14,10 @@ namespace ndp::kubectl {
 // These are in why.cc.
 std::string PodName(const doc::Value& pod);  // as arguments of kubectl: "-n ml train"
 std::string NodeOf(const doc::Value& pod);
-bool RunsObserver(const doc::Value& pod);  // `ndp observe`
+bool RunsObserver(const doc::Value& pod);   // `ndp observe`
+bool HasController(const doc::Value& pod);  // which replaces it
+// To put before a step that deletes the pod. Empty if the pod has a controller.
+std::string SaveWorkClause(const doc::Value& pod);
 // Both include the init containers.
 std::vector<doc::Value> ContainersOf(const doc::Value& pod);
 std::vector<doc::Value> StatusesOf(const doc::Value& pod);
@@ -56,6 +59,10 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view);
 std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& view);
 // For a running pod whose worst finding is more than a note, but does not harm it.
 Answer RunsWithFinding(const PodFacts& facts, NodeView& view);
+// While the node's driver is unusable, the report's step precedes the pod's own.
+void PutDriverStepFirst(NodeView& view, Answer& answer);
+// Adds the XIDs that are no faults of the GPU, if a container of the pod has crashed.
+void AddRecentXids(const PodFacts& facts, Answer& answer);
 // Adds every finding and the eviction deadline to the details.
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer);
 

@@ -124,7 +124,10 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
   if (facts.node && !facts.node->ready) {
     return {.text = fmt::format("it is on node {}, which is not ready", facts.node->name),
             .details = {facts.node->fault},
-            .next_step = "check the kubelet on the node. If the node is lost, delete the pod"};
+            .next_step = "check the kubelet on the node. If the node is lost, delete the pod" +
+                         std::string(HasController(facts.pod)
+                                         ? ""
+                                         : ", and recreate it, because it has no controller")};
   }
   if (const auto outdated = HasOutdatedAllocation(facts, view)) return *outdated;
   // A broken GPU can also make a program crash.
@@ -171,6 +174,16 @@ bool RunsObserver(const doc::Value& pod) {
   });
 }
 
+bool HasController(const doc::Value& pod) {
+  return kube::ItemWith(pod.At("metadata").At("ownerReferences"), "controller", "true").is_map();
+}
+
+std::string SaveWorkClause(const doc::Value& pod) {
+  if (HasController(pod) || HasEnded(pod)) return "";
+  return "save the pod's work before any deletion, and recreate the pod afterwards, because it has "
+         "no controller; ";
+}
+
 std::string OwnVariable(const doc::Value& container, const char* name) {
   return kube::ItemWith(container.At("env"), "name", name).TextAt("value");
 }
@@ -203,7 +216,17 @@ std::string PodFacts::strategy() const {
 
 Answer ExplainPod(const PodFacts& facts) {
   NodeView view = facts.plugin.report ? ViewOf(*facts.plugin.report, &facts.pod) : NodeView();
+  for (NodeFinding& each : view.findings) {
+    if (IsAmong(facts.pod, each.awaited_pods)) each.next_step.insert(0, SaveWorkClause(facts.pod));
+  }
   Answer answer = ExplainByPhase(facts, view);
+  const auto problem = FindStartProblem(facts);
+  if (problem && !view.harms_pods() && facts.pod.At("metadata").At("deletionTimestamp").is_null()) {
+    const bool crashes = problem->is_of_runtime() || !problem->log_arguments.empty();
+    if (crashes) AddDeliveryHints(facts, answer);
+    if (crashes || problem->is_of_claim) PutDriverStepFirst(view, answer);
+  }
+  AddRecentXids(facts, answer);
   AddFindings(facts, view, answer);
   return answer;
 }

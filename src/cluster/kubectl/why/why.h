@@ -58,6 +58,9 @@ struct PodFacts {
 
   // How the plugin hands out GPUs; empty if that is not known.
   std::string strategy() const;
+  bool needs_nvidia_runtime() const {
+    return strategy().contains("envvar") || strategy().contains("volume-mounts");
+  }
 };
 
 Answer ExplainPod(const PodFacts& facts);
@@ -65,6 +68,8 @@ Answer ExplainPod(const PodFacts& facts);
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
 // Nodes have enough free of `what`, and yet the scheduler has refused the pod.
 Answer MayNotRunThere(std::int64_t nodes, std::string_view what);
+// For a pod that would not fit even if all other pods terminated.
+std::string StepForMoreDevices(const Fleet& fleet);
 // In why_memory.cc. No text if no claim asks for memory, or the slices do not explain it.
 // `refused`: the scheduler has tried.
 Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
@@ -77,6 +82,10 @@ void ExplainPrivileges(const std::string& container, Answer& answer);
 // Changes the answer for a running pod if its node lacks something, or the plugin cannot check
 // that. Returns whether it has changed the answer.
 bool ExplainDelivery(const PodFacts& facts, Answer& answer);
+// The same hints as details, for a pod that crashes.
+void AddDeliveryHints(const PodFacts& facts, Answer& answer);
+// Empty unless the pod may lack the driver because it has no runtime class.
+std::string RuntimeClassStep(const PodFacts& facts);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);

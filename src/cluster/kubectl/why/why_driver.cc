@@ -2,11 +2,41 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <span>
 
 #include "base/path.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
+namespace {
+
+std::span<const report::NeedReport> NeedsOfNode(const PodFacts& facts) {
+  if (!facts.plugin.report || !facts.plugin.report->device_list) return {};
+  return facts.plugin.report->device_list->needs;
+}
+
+const report::NeedReport* FindUnmetNeed(const PodFacts& facts) {
+  for (const report::NeedReport& need : NeedsOfNode(facts)) {
+    if (need.met == false) return &need;
+  }
+  return nullptr;
+}
+
+// Mounts need nothing of the runtime, and DRA goes by the version that the API server tells.
+bool IsDeliveryUnchecked(const PodFacts& facts) {
+  const auto& plugin = facts.plugin.report;
+  return !NeedsOfNode(facts).empty() && !plugin->device_list->sees_runtime() && !plugin->uses_dra &&
+         facts.strategy() != "driver-mounts";
+}
+
+void AddUncheckedNeeds(const PodFacts& facts, Answer& answer) {
+  for (const report::NeedReport& need : NeedsOfNode(facts)) {
+    if (!need.met)
+      answer.details.push_back(fmt::format("Not checked: {}: {}", need.subject, need.text));
+  }
+}
+
+}  // namespace
 
 bool IsOfPlugin(const doc::Value& pod) {
   return std::ranges::any_of(pod.At("spec").At("containers").items(), [](const doc::Value& each) {
@@ -49,37 +79,42 @@ void ExplainPrivileges(const std::string& container, Answer& answer) {
       "CUDA_VISIBLE_DEVICES=${NDP_VISIBLE_DEVICES:?}`; see docs/reference/cdi.md";
 }
 
+std::string RuntimeClassStep(const PodFacts& facts) {
+  if (!facts.needs_nvidia_runtime() || std::ranges::count(facts.runtimes, "nvidia") == 0 ||
+      !facts.pod.At("spec").TextAt("runtimeClassName").empty())
+    return "";
+  return "if it sees no GPU, set `runtimeClassName: nvidia`: this node needs NVIDIA's runtime, "
+         "which may not be the default one";
+}
+
 bool ExplainDelivery(const PodFacts& facts, Answer& answer) {
-  const bool may_need_class = facts.strategy().contains("envvar") &&
-                              std::ranges::count(facts.runtimes, "nvidia") > 0 &&
-                              facts.pod.At("spec").TextAt("runtimeClassName").empty();
-  if (may_need_class) {
-    answer.next_step =
-        "if it sees no GPU, set `runtimeClassName: nvidia`: this node needs NVIDIA's runtime, "
-        "which may not be the default one";
-  }
-  const auto& plugin = facts.plugin.report;
-  if (!plugin || !plugin->device_list || plugin->device_list->needs.empty()) return may_need_class;
-  const report::DeviceListReport& list = *plugin->device_list;
+  const std::string class_step = RuntimeClassStep(facts);
+  if (!class_step.empty()) answer.next_step = class_step;
   const std::string node = facts.pod.At("spec").TextAt("nodeName");
-  for (const report::NeedReport& need : list.needs) {
-    if (need.met != false) continue;
-    answer.text = fmt::format("it runs on node {}, but may lack the driver: {}", node, need.text);
-    answer.next_step = need.next_step;
+  if (const report::NeedReport* need = FindUnmetNeed(facts)) {
+    answer.text = fmt::format("it runs on node {}, but may lack the driver: {}", node, need->text);
+    answer.next_step = need->next_step;
     return true;
   }
-  // Mounts need nothing of the runtime, and DRA goes by the version that the API server tells.
-  if (list.sees_runtime() || plugin->uses_dra || list.strategy == "driver-mounts")
-    return may_need_class;
+  if (!IsDeliveryUnchecked(facts)) return !class_step.empty();
   answer.text =
       fmt::format("it runs on node {}, but ndp could not check that it gets the driver", node);
-  for (const report::NeedReport& need : list.needs) {
-    if (!need.met)
-      answer.details.push_back(fmt::format("Not checked: {}: {}", need.subject, need.text));
-  }
-  const std::string& step = list.needs.front().next_step;
+  AddUncheckedNeeds(facts, answer);
+  const std::string& step = NeedsOfNode(facts).front().next_step;
   if (!step.empty()) answer.next_step = fmt::format("{}. Meanwhile, {}", step, answer.next_step);
   return true;
+}
+
+void AddDeliveryHints(const PodFacts& facts, Answer& answer) {
+  if (const report::NeedReport* need = FindUnmetNeed(facts)) {
+    answer.details.push_back(
+        fmt::format("It may lack the driver: {}; {}", need->text, need->next_step));
+  } else if (IsDeliveryUnchecked(facts)) {
+    AddUncheckedNeeds(facts, answer);
+  }
+  if (const std::string step = RuntimeClassStep(facts);
+      !step.empty() && !answer.next_step.contains(step))
+    answer.details.push_back("It has no runtime class; " + step);
 }
 
 }  // namespace ndp::kubectl

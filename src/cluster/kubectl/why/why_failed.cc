@@ -74,9 +74,10 @@ Answer Rejected(const PodFacts& facts) {
   }
   answer.text = fmt::format("node {} has rejected it: at that moment, {}", node, meaning);
   const auto& owners = facts.pod.At("metadata").At("ownerReferences").items();
-  answer.next_step = owners.empty() ? "a rejected pod never starts: recreate it"
-                                    : "none if its owner has created a new pod. You can delete "
-                                      "this one, because a rejected pod never starts";
+  answer.next_step = !HasController(facts.pod)
+                         ? "a rejected pod never starts: recreate it"
+                         : "none if its owner has created a new pod. You can delete "
+                           "this one, because a rejected pod never starts";
   const bool about_gpus = message.contains("nvidia.com/");
   if (about_gpus && SkippedSchedulerOnDra(facts)) {
     answer.text = fmt::format("node {} has rejected it", node);

@@ -8,6 +8,9 @@
 namespace ndp::kubectl {
 namespace {
 
+constexpr char kSaveWorkFirst[] =
+    "save the pod's work, because it has no controller to replace it. Then ";
+
 // Removes the step of the worst finding from all findings that share it, and returns it.
 std::string TakeStep(NodeView& view) {
   std::string step = view.findings.front().Step();
@@ -41,16 +44,44 @@ bool HasYoungClaim(const PodFacts& facts) {
 }
 
 std::string HowToGetAnotherGpu(const PodFacts& facts) {
+  const bool is_replaced = HasController(facts.pod);
+  const auto is_healthy = [](const report::ResourceReport& each) { return each.healthy > 0; };
+  const bool needs_other_node =
+      facts.plugin.report && std::ranges::none_of(facts.plugin.report->resources, is_healthy);
+  const char* where = needs_other_node ? ", provided that another node has one" : "";
   for (const PodClaim& claim : facts.claims) {
     if (claim.object.At("status").At("reservedFor").items().size() < 2) continue;
     return fmt::format(
-        "delete all pods of the claim {} before new ones start, because it keeps its GPU until "
+        "{}delete all pods of the claim {} before new ones start, because it keeps its GPU until "
         "then",
-        claim.name);
+        SaveWorkClause(facts.pod), claim.name);
   }
-  return fmt::format(
-      "delete the pod, so that its replacement gets another GPU: `kubectl delete pod {}`",
-      PodName(facts.pod));
+  if (HasEnded(facts.pod)) {
+    return fmt::format("{}, so that it gets another GPU{}",
+                       is_replaced ? "run the workload again unless its controller has done so"
+                                   : "recreate the pod",
+                       where);
+  }
+  return fmt::format("{}{} gets another GPU{}: `kubectl delete pod {}`",
+                     is_replaced ? "" : kSaveWorkFirst,
+                     is_replaced ? "delete the pod, so that its replacement"
+                                 : "delete and recreate the pod, so that it",
+                     where, PodName(facts.pod));
+}
+
+// When a container last terminated with an error. Not set if none has; `max` if the time is
+// unknown.
+std::optional<WallTime> LastCrashOf(const doc::Value& pod) {
+  std::optional<WallTime> last;
+  for (const doc::Value& container : StatusesOf(pod)) {
+    for (const char* state : {"state", "lastState"}) {
+      const doc::Value& ended = container.At(state).At("terminated");
+      if (ended.is_null() || ended.TextAt("exitCode") == "0") continue;
+      last = std::max(last.value_or(WallTime()),
+                      ParseWallTime(ended.TextAt("finishedAt")).value_or(WallTime::max()));
+    }
+  }
+  return last;
 }
 
 }  // namespace
@@ -135,9 +166,10 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& vie
                                       NodeOf(facts.pod)),
                   .details = {"The device plugin says: " + condition.message},
                   .next_step = fmt::format(
-                      "recreate the pod, which interrupts its work: `kubectl delete pod {}`",
-                      PodName(facts.pod))};
+                      "{}recreate the pod, which interrupts its work: `kubectl delete pod {}`",
+                      HasController(facts.pod) ? "" : kSaveWorkFirst, PodName(facts.pod))};
     view.findings.erase(finding);
+    PutDriverStepFirst(view, answer);
     if (problem) answer.details.push_back(problem->detail);
     return answer;
   }
@@ -154,6 +186,8 @@ Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
     if (IsAmong(facts.pod, worst.awaited_pods)) state += " for this pod to terminate";
   } else if (worst.impact == Impact::kBroken) {
     state = "and keeps its GPU, which is Unhealthy for new pods";
+  } else if (worst.reason == Reason::kResourcesConflict) {
+    state = "but cannot use all its devices";
   } else if (worst.impact == Impact::kWarning) {
     state = worst.is_of_node ? "but the node has a warning" : "but its GPU has a warning";
   }
@@ -161,12 +195,50 @@ Answer RunsWithFinding(const PodFacts& facts, NodeView& view) {
           .next_step = TakeStep(view)};
 }
 
+void PutDriverStepFirst(NodeView& view, Answer& answer) {
+  const auto driver = std::ranges::find_if(view.findings, &NodeFinding::is_unusable_driver);
+  if (driver == view.findings.end() || driver->next_step.empty()) return;
+  answer.next_step =
+      fmt::format("{}. If the pod still fails afterwards: {}", driver->next_step, answer.next_step);
+  driver->next_step.clear();
+}
+
+void AddRecentXids(const PodFacts& facts, Answer& answer) {
+  constexpr Duration kXidDelay = std::chrono::minutes(1);  // until the plugin has recorded it
+  const auto crash = LastCrashOf(facts.pod);
+  if (!crash || !facts.plugin.report) return;
+  const auto start = ParseWallTime(facts.pod.At("status").TextAt("startTime"));
+  const auto& gpus = facts.plugin.report->gpus;
+  const auto holds = [&facts](const report::GpuReport& gpu) { return HoldsGpu(facts.pod, gpu); };
+  // The report does not say which GPU a terminated pod had.
+  const bool may_be_any = HasEnded(facts.pod) && std::ranges::none_of(gpus, holds);
+  for (const report::GpuReport& gpu : gpus) {
+    if (!holds(gpu) && !may_be_any) continue;
+    const bool is_shared = gpu.pods.size() > 1 || !gpu.sharing.empty() ||
+                           gpu.mig_devices.size() > 1 || gpu.memory_shares.has_value();
+    for (const report::XidReport& xid : gpu.recent_xids) {
+      const auto last = ParseWallTime(xid.last);
+      if (last && (last < start || (HasEnded(facts.pod) && *last - kXidDelay > *crash))) continue;
+      answer.details.push_back(fmt::format(
+          "GPU {} reported XID {} at {}: {}{}", gpu.index, xid.xid, xid.last, xid.meaning,
+          may_be_any  ? ". The pod may have had another GPU"
+          : is_shared ? ". The GPU is shared, so another pod may be the cause"
+                      : ""));
+    }
+  }
+}
+
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer) {
   if (view.findings.empty()) return;
   std::vector<std::string> lines;
   for (const NodeFinding& each : view.findings) {
+    const auto has_it = [&each](const std::string& text) { return text.contains(each.Message()); };
+    if (each.is_node_warning() &&
+        (has_it(answer.text) || std::ranges::any_of(answer.details, has_it)))
+      continue;
     const bool only_withholds = each.impact <= Impact::kHeld && !view.harms_pods();
-    const char* prefix = only_withholds                 ? "Unhealthy only keeps new pods off: "
+    const char* prefix = only_withholds
+                             ? "This pod keeps its GPU, but new pods cannot get it. Cause: "
                          : each.impact == Impact::kNote ? "The node also reports: "
                                                         : "";
     lines.push_back(prefix + each.Text());

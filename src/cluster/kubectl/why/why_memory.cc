@@ -103,6 +103,17 @@ class Packing {
   int tries_ = 0;
 };
 
+// Whether the requests would fit once the node's pods have terminated and its changes have applied.
+bool FitsWhenIdle(const std::vector<Ask>& asks, const NodeGpus& node) {
+  std::vector<SliceDevice> devices = node.devices;
+  for (SliceDevice& device : devices) {
+    device.claimed = false;
+    device.claimed_memory = 0;
+    device.tainted = device.tainted && !device.held && node.broken() > 0;
+  }
+  return node.ready && !node.cordoned && Packing(asks, std::move(devices)).Fits();
+}
+
 // In whole MiB, as the claims get it.
 std::string MemoryText(std::int64_t bytes) { return QuantityText(bytes / kMiB * kMiB); }
 
@@ -163,8 +174,8 @@ Answer CannotEnforce(const Ask& ask, std::string_view what, const std::set<std::
           "set the chart's value dra.unenforcedShares=true"};
 }
 
-// No text if some device has room for it.
-Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
+// No text if some device has room for it. `shortage` has the step and kind for a lack of room.
+Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used, const Answer& shortage) {
   constexpr char kTurnOn[] =
       "set the chart's value dra.memoryShares=true. It has no effect on GPUs with time-slicing or "
       "MIG; for other GPUs, `kubectl ndp node NODE status` says what is missing";
@@ -197,8 +208,8 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
 
   Answer answer{.text = ask.Text() + (ask.bytes ? ", and no single GPU has that much free"
                                                 : ", and none is free"),
-                .next_step = "wait until other pods terminate, or add a node",
-                .kind = Answer::Kind::kShortage};
+                .next_step = shortage.next_step,
+                .kind = shortage.kind};
   if (ask.class_name == kMigClass) {
     answer.text = ask.Text() + ", and no MIG device of that size is free";
   } else if (supply.shared == 0) {
@@ -214,7 +225,8 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used) {
                       MemoryText(supply.all_free)));
     }
     answer.next_step =
-        fmt::format("request at most {}, {}", MemoryText(supply.most_free), answer.next_step);
+        fmt::format("request at most {}, {}{}", MemoryText(supply.most_free),
+                    answer.kind == Answer::Kind::kShortage ? "" : "or ", answer.next_step);
   }
   if (!supply.unshared_with_room.empty()) {
     answer.details.push_back("Nodes with a free GPU, but without memory shares: " +
@@ -254,11 +266,17 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
     return ask.bytes || ask.needs != ClassNeeds::kNothing;
   };
   if (std::ranges::none_of(asks, is_share)) return {};
+  const bool waiting_helps = std::ranges::any_of(
+      fleet.nodes, [&asks](const NodeGpus& node) { return FitsWhenIdle(asks, node); });
+  const Answer shortage{.next_step = waiting_helps
+                                         ? "wait until other pods terminate, or add a node"
+                                         : StepForMoreDevices(fleet),
+                        .kind = waiting_helps ? Answer::Kind::kShortage : Answer::Kind::kOther};
   for (const Ask& ask : asks) {
     const Supply supply(ask, fleet);
     if (supply.of_kind == 0) return {};
     if (!is_share(ask)) continue;
-    if (Answer answer = ExplainAsk(ask, supply, fleet.knows_used); !answer.text.empty())
+    if (Answer answer = ExplainAsk(ask, supply, fleet.knows_used, shortage); !answer.text.empty())
       return answer;
   }
   if (!fleet.knows_used) return {};
@@ -267,9 +285,10 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
     if (Packing(asks, node.devices).Fits()) ++(node.ready && !node.cordoned ? usable : closed);
   }
   if (usable + closed == 0) {
-    Answer answer{.text = "no node has room for all that its claims request",
-                  .next_step = "request less, wait until other pods terminate, or add a node",
-                  .kind = Answer::Kind::kShortage};
+    Answer answer{
+        .text = "no node has room for all that its claims request",
+        .next_step = (waiting_helps ? "request less, " : "request less, or ") + shortage.next_step,
+        .kind = shortage.kind};
     for (const Ask& ask : asks) {
       answer.details.push_back(
           fmt::format("Claim {}: {} of {} GPU{}", ask.claim, ask.bytes ? ask.as_written : "all",

@@ -119,8 +119,8 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   if (std::ranges::count(devices, "Unhealthy", &ReceivedDevice::health) > 0 &&
       view.worst() > Impact::kHeld) {
     answer.details.emplace_back(
-        "Unhealthy only keeps new pods off: the node has changed how it advertises its GPUs, and "
-        "this pod keeps its own");
+        "This pod keeps its device, but new pods cannot get it, because the node has changed how "
+        "it advertises its GPUs");
   }
   const auto in_mig_mode =
       std::ranges::find(view.findings, Reason(Reason::kMigModeIgnored), &NodeFinding::reason);
@@ -148,17 +148,7 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   }
   const bool may_lack_driver = ExplainDelivery(facts, answer);
   if (view.worst() == Impact::kNote) return answer;
-  // What the node lacks for this pod is more specific than the node's warning about it.
-  if (view.worst() == Impact::kWarning && view.findings.front().is_of_node && plugin->device_list) {
-    const auto& needs = plugin->device_list->needs;
-    const auto lack =
-        std::ranges::find_if(needs, [](const auto& each) { return each.met == false; });
-    if (lack != needs.end()) {
-      std::erase_if(view.findings,
-                    [&](const NodeFinding& each) { return each.messages.front() == lack->text; });
-      return answer;
-    }
-  }
+  if (may_lack_driver && view.findings.front().is_node_warning()) return answer;
   Answer found = RunsWithFinding(facts, view);
   found.details = answer.details;
   if (may_lack_driver)

@@ -33,8 +33,11 @@ std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& 
   if (found.is_of_claim) return ExplainKnownError(facts, ErrorSource::kClaim, found.detail);
   if (found.is_of_runtime()) {
     // The container's own command follows these words.
-    return ExplainKnownError(facts, ErrorSource::kRuntime,
-                             found.runtime_error.substr(0, found.runtime_error.find("exec: \"")));
+    const std::size_t command = found.runtime_error.find("exec: \"");
+    auto known =
+        ExplainKnownError(facts, ErrorSource::kRuntime, found.runtime_error.substr(0, command));
+    if (known || command == std::string::npos) return known;
+    return ExplainKnownError(facts, ErrorSource::kProgram, found.runtime_error.substr(command));
   }
   if (found.log_arguments.empty()) return std::nullopt;
   auto known = ExplainKnownError(facts, ErrorSource::kProgram, found.last_words);

@@ -32,6 +32,29 @@ std::string FreeText(const std::vector<NodeGpus>& nodes, const std::string& reso
   return fmt::format("Free {}: {}", resource, fmt::join(texts, ", "));
 }
 
+// Whether the node would have enough once its pods have terminated and its changes have applied.
+bool CouldFit(const NodeGpus& node, const DeviceCounts& wanted) {
+  return std::ranges::all_of(wanted, [&node](const auto& device) {
+    const auto found = node.resources.find(device.first);
+    return found != node.resources.end() &&
+           std::min(found->second.capacity, found->second.allocatable + node.waiting()) >=
+               device.second;
+  });
+}
+
+// Takes the step of the first node that may lack the devices only because of its driver.
+void BlameDriver(const Fleet& fleet, const DeviceCounts& wanted, Answer& answer) {
+  for (const NodeGpus& node : fleet.nodes) {
+    if (node.driver_findings.empty() || node.allocatable() > 0 ||
+        (node.offers_any() && !node.Withholds(wanted)))
+      continue;
+    const NodeFinding& driver = node.driver_findings.front();
+    answer.details.push_back(fmt::format("Node {}: {}", node.name, driver.Message()));
+    answer.next_step = fmt::format("node {}: {}", node.name, driver.Step());
+    return;
+  }
+}
+
 Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCounts& offered) {
   Answer answer{
       .text = fmt::format("no node advertises {}", name),
@@ -42,15 +65,24 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
   const auto could_offer = [&](const NodeGpus& node) {
     return !node.offers_any() && (offered.empty() || node.resources.contains(name));
   };
+  const auto ignores_mig = std::ranges::find_if(
+      fleet.nodes, [](const NodeGpus& node) { return !node.mig_step.empty(); });
   if (fleet.without_class.contains(name)) {
     answer.details = {"Nodes with DRA have it, but no DeviceClass serves this name"};
     answer.next_step = "add it to dra.resources in your values file, and upgrade the chart";
+  } else if (name.starts_with(kMigPrefix) && ignores_mig != fleet.nodes.end()) {
+    answer.details.push_back(
+        fmt::format("Node {} has GPUs in MIG mode, but migStrategy none advertises only whole "
+                    "GPUs, which containers cannot use in that mode",
+                    ignores_mig->name));
+    answer.next_step = ignores_mig->mig_step + ". A GPU must also have MIG devices of this profile";
   } else if (fleet.nodes.empty()) {
     answer.next_step = "add a GPU node. If there is one, label it nvidia.com/gpu.present=true";
   } else if (std::ranges::any_of(fleet.nodes, [&](const NodeGpus& node) {
                return node.ready && could_offer(node);
              })) {
     answer.next_step = "check that the device plugin runs: kubectl ndp";
+    BlameDriver(fleet, {{name, 1}}, answer);
   } else if (std::ranges::any_of(fleet.nodes, could_offer)) {
     answer.next_step = "check the GPU nodes that are not ready; `kubectl ndp` lists them";
   } else if (offered.contains(name + ".shared")) {
@@ -60,6 +92,8 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
                                                  offered.contains(std::string(kMigClass)))) {
     answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
     answer.next_step = "request a GPU by a resource claim, or upgrade these nodes";
+  } else if (name.starts_with(kMigPrefix)) {
+    answer.next_step += ". This name needs migStrategy mixed, and MIG devices of this profile";
   }
   return answer;
 }
@@ -123,10 +157,19 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
       answer.next_step = fmt::format("node {}: {}", stuck->name, stuck->next_step);
       return answer;
     }
-    const bool any_used =
-        std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) { return node.used > 0; });
-    answer.next_step = any_used || broken == 0 ? "wait until other pods terminate, or add a node"
-                                               : "repair a node, or add one";
+    if (std::ranges::none_of(fleet.nodes, [&](const NodeGpus& node) {
+          return node.ready && !node.cordoned && CouldFit(node, wanted);
+        })) {
+      answer.details.emplace_back(
+          "No schedulable node has enough healthy devices, even if all are free");
+      answer.next_step = StepForMoreDevices(fleet);
+      if (wanted.size() > 1 || wanted.begin()->second > 1)
+        answer.next_step.insert(0, "request fewer devices, or ");
+      answer.kind = Answer::Kind::kOther;
+      BlameDriver(fleet, wanted, answer);
+      return answer;
+    }
+    answer.next_step = "wait until other pods terminate, or add a node";
     if (broken > 0) answer.next_step += "; `kubectl ndp` shows what is broken";
     return answer;
   }
@@ -203,6 +246,9 @@ bool WouldServe(const NodeFinding& wait, const NodeGpus& node, const PodFacts& f
   if (node.waiting() == 0 || wait.reason == Reason::kMigChangePending) return false;
   if (!facts.claims.empty()) return node.uses_dra;
   DeviceCounts wanted = RequestOf(facts.pod);
+  std::erase_if(wanted,
+                [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
+  if (!CouldFit(node, wanted)) return false;
   std::erase_if(wanted, [&wait](const auto& each) {
     return !wait.resources.empty() && !wait.resources.contains(each.first);
   });
@@ -249,6 +295,14 @@ void AddAutoscaler(const PodFacts& facts, Answer& answer) {
 }
 
 }  // namespace
+
+std::string StepForMoreDevices(const Fleet& fleet) {
+  if (std::ranges::any_of(fleet.nodes,
+                          [](const NodeGpus& node) { return node.broken() > 0 || !node.ready; }))
+    return "repair a node, or add one; `kubectl ndp` shows what is broken";
+  return std::ranges::any_of(fleet.nodes, &NodeGpus::cordoned) ? "uncordon a node, or add one"
+                                                               : "add a node that has enough";
+}
 
 Answer MayNotRunThere(std::int64_t nodes, std::string_view what) {
   return {.text = fmt::format("{} {} enough free {}, but the pod may not run there", nodes,
