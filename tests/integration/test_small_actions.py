@@ -127,6 +127,22 @@ def test_a_rollout_stops_if_only_the_new_pod_blocks_all_gpus_and_can_be_rolled_b
     node.wait_for(allocatable=8)
 
 
+def test_the_old_pod_of_a_stopped_rollout_advertises_gpus_until_it_is_deleted(node, fleet):
+    old, new = stopped_rollout(node)
+    node.ndp("health", "fence", "0", "--reason=worn")
+    node.wait_for(allocatable=7)
+    fleet.add_plugin("n1", "old", **old.status())
+    fleet.add_plugin("n1", "new", **new.status())["status"]["conditions"] = []
+    for allocatable in 0, 7, 8:
+        fleet.add_node("n1", healthy=allocatable)
+        said = fleet.nodes()["n1"]["why"]
+        assert "can advertise the GPUs again" in said and "at once" in said
+        assert said.endswith("`kubectl delete pod -n old ndp-n1`")
+    old.stop()
+    until_ready(new)
+    node.wait_for(allocatable=0)
+
+
 @pytest.mark.parametrize("old_pod", ["deleted", "agrees", "silent"])
 def test_the_rollout_continues_unless_the_old_pod_reports_a_healthy_gpu(node, old_pod):
     old, new = stopped_rollout(node)
@@ -174,6 +190,7 @@ def test_a_rollout_stops_with_dra_too(node):
     new.start("--api=dra")
     new.register()
     until_rollout_stops(new.plugin)
+    assert "advertise" not in new.plugin.get("/readyz")[1]
     eventually(lambda: len(new.taints()) == 4, "the new pod withholds the GPUs")
     old.stop()
     until_ready(new.plugin)

@@ -60,7 +60,7 @@ void App::FollowOtherPlugin() {
   if (other_.last().runs) other_.Ask(settings().plugin.socket_dir, commands_.socket());
   if (!role_.serves()) return;
   rollout_.Update(ledger_, conditions_, instances_, settings().plugin.socket_dir,
-                  commands_.socket());
+                  commands_.socket(), apis_->uses_dra());
 }
 
 }  // namespace ndp::app
