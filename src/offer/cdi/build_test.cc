@@ -85,7 +85,8 @@ TEST_F(BuildTest, MissingDriverFilesConcernOnlyTheGpuClass) {
   options_.gdrcopy = true;
   Built built = Run();
   EXPECT_EQ(built.Find("gpu"), nullptr);
-  EXPECT_THAT(built.gpu_trouble, HasSubstr("libcuda.so.999.1"));
+  EXPECT_THAT(built.gpu_trouble, HasSubstr("its kernel module has version 999.1"));
+  EXPECT_THAT(built.gpu_trouble_step, HasSubstr("drain and reboot"));
   EXPECT_NE(built.Find("gdrcopy"), nullptr);
 }
 
