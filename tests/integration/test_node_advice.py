@@ -112,6 +112,14 @@ def test_a_card_before_turing_may_need_an_older_branch(node, config, device, dri
     assert "not loaded, but the node has 1 GPU " in doctor(node)
 
 
+def test_a_card_that_the_driver_does_not_list_may_need_the_open_module(node):
+    node.up("desktop")
+    node.start_kubelet()
+    (put_on_bus(node, "0000:e1:00.0", "nvidia") / "device").write_text("0x2bb5")
+    step = until(node.start_plugin(config=quick()), "GpuMissing")["nextStep"]
+    assert "Blackwell needs the open module" in step.partition("reboot")[0]
+
+
 def test_an_ignored_old_card_is_mentioned_but_is_no_fault(node):
     node.up("pcie-t4")
     (put_on_bus(node, "0000:e1:00.0") / "device").write_text("0x1b38")

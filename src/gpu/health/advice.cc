@@ -53,8 +53,8 @@ Remedy RemedyOf(Check check, bool blocks) {
 
 std::string MissingGpuNextStep(const std::string& gpu) {
   return fmt::format(
-      "look for NVRM and PCIe errors in the kernel log ({}); {}; if the GPU remains missing, "
-      "reseat or replace it; after a repair "
+      "look for NVRM and PCIe errors in the kernel log ({}, whereas Blackwell needs the open "
+      "module); {}; if the GPU remains missing, reseat or replace it; after a repair "
       "without a reboot, or if the GPU was removed on purpose: ndp health clear {}",
       inventory::kOldCardHint, kDrainAndReboot, gpu);
 }

@@ -73,6 +73,15 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
          "runtime configure`";
 }
 
+// NVIDIA's runtime can leave out video libraries that the node has.
+std::string StepWithoutVideo(const PodFacts& facts) {
+  std::string install = "install the driver's video packages on node <NODE>, and recreate the pod";
+  if (facts.plugin.report && !facts.needs_nvidia_runtime()) return install;
+  return "add video to the container's NVIDIA_DRIVER_CAPABILITIES, for example "
+         "compute,utility,video. If the error remains, " +
+         install;
+}
+
 // The first match wins.
 constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kAdmission,
@@ -323,10 +332,16 @@ constexpr KnownError kKnownErrors[] = {
      .pattern =
          "libnvidia-encode.so|libnvcuvid.so&cannot open|cannot load|could not load|not found",
      .error = "its container lacks the driver's video libraries",
-     .likely_cause = "the node lacks the driver's video packages",
-     .next_step = "install the driver's video packages on node <NODE>, and recreate the pod. Under "
-                  "NVIDIA's runtime, the pod also needs video in NVIDIA_DRIVER_CAPABILITIES",
+     .step_for = StepWithoutVideo,
      .section = "cannot-load-libnvidia-encodeso1"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "cuda&out of memory|out_of_memory",
+     .error = "its program reports that CUDA is out of memory",
+     .likely_cause = "it needs more than its GPU or its limit allows, or another pod uses the "
+                     "memory of a shared GPU",
+     .next_step = "reduce the GPU memory that it uses. If the GPU is shared, limit the other pods "
+                  "too; `kubectl ndp node <NODE> status` lists them",
+     .section = "cuda-out-of-memory-on-a-shared-gpu"},
     // Last, because NCCL also logs this for optional plugins, and then continues.
     {.source = ErrorSource::kProgram,
      .pattern = "undefined symbol&nccl",

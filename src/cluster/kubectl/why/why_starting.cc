@@ -29,11 +29,28 @@ StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended
                                        reason == "CrashLoopBackOff" ? " --previous" : "")};
 }
 
+// For a container that the kubelet keeps restarting although it exits with code 0.
+std::optional<StartProblem> FindSuccessLoop(const doc::Value& pod) {
+  if (pod.At("spec").TextAt("restartPolicy") != "Always" || HasEnded(pod) || IsOfPlugin(pod) ||
+      RunsObserver(pod) || !pod.At("metadata").At("deletionTimestamp").is_null())
+    return std::nullopt;
+  for (const doc::Value& container : pod.At("status").At("containerStatuses").items()) {
+    const doc::Value& state = container.At("state");
+    const doc::Value& before = container.At("lastState").At("terminated");
+    if (before.TextAt("exitCode") == "0" &&
+        (state.At("terminated").TextAt("exitCode") == "0" ||
+         state.At("waiting").TextAt("reason") == "CrashLoopBackOff"))
+      return ProblemOfEnded(container, before, "CrashLoopBackOff");
+  }
+  return std::nullopt;
+}
+
 std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& found) {
   if (found.is_of_claim) return ExplainKnownError(facts, ErrorSource::kClaim, found.detail);
   if (found.is_of_runtime()) {
-    // The container's own command follows these words.
-    const std::size_t command = found.runtime_error.find("exec: \"");
+    // The container's own command follows these words of runc or crun.
+    const std::size_t command = std::min(found.runtime_error.find("exec: \""),
+                                         found.runtime_error.find("executable file `"));
     auto known =
         ExplainKnownError(facts, ErrorSource::kRuntime, found.runtime_error.substr(0, command));
     if (known || command == std::string::npos) return known;
@@ -81,6 +98,7 @@ std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   // One container may crash only because the runtime cannot start another.
   std::ranges::stable_partition(problems, &StartProblem::is_of_runtime);
   if (!problems.empty()) return problems.front();
+  if (auto loop = FindSuccessLoop(facts.pod)) return loop;
   // Only events tell what fails before that, and they stay when it is over.
   if (any_started || facts.pod.At("status").TextAt("phase") == "Running") return std::nullopt;
   const doc::Value event =
@@ -118,6 +136,13 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     if (SkippedSchedulerWithClaim(facts)) ExplainNodeName(facts, answer);
   } else if (found.reason.contains("Image")) {
     answer.text = "its image cannot be pulled; this is not about GPUs";
+  } else if (const auto loop = FindSuccessLoop(facts.pod);
+             loop && loop->log_arguments == found.log_arguments) {
+    answer.text = "its program keeps exiting with code 0, and the kubelet restarts it";
+    answer.next_step = fmt::format(
+        "give it a command that keeps running, or run it once with `restartPolicy: Never` or as a "
+        "Job. If it is a server, check its probes and its log: `kubectl logs {} {}`",
+        PodName(facts.pod), found.log_arguments);
   } else if (!found.log_arguments.empty() && !found.is_of_runtime()) {
     const bool loops = found.reason == "CrashLoopBackOff";
     answer.text =
