@@ -110,8 +110,9 @@ def test_a_retained_device_is_no_wait(node, fleet, fenced):
     assert "pod-a" not in row["why"]
 
 
-def test_a_warning_of_the_node_leads_only_without_a_step_of_the_pod(fleet):
-    add_node(fleet, conditions=[WARNING])
+@pytest.mark.parametrize("target", [{}, {"resource": GPU}])
+def test_a_warning_of_the_node_leads_only_without_a_step_of_the_pod(fleet, target):
+    add_node(fleet, conditions=[WARNING | target])
     pod = add_pod(fleet)
     said, step = why(fleet)
     assert step.startswith(CLASS_STEP) and "unknown key" in said
@@ -127,6 +128,7 @@ def test_a_warning_of_the_node_leads_only_without_a_step_of_the_pod(fleet):
     ("RuntimeError: Found no NVIDIA driver on your system", "Error", True, "n1 doctor"),
     ("sh: 1: nvidia-smi: not found", "Error", True, "n1 doctor"),
     ('exec: "nvidia-smi": executable file not found in $PATH', "StartError", True, "n1 doctor"),
+    ("executable file `nvidia-smi` not found in $PATH: No such file or directory", "StartError", True, "n1 doctor"),
     ('exec: "train": executable file not found in $PATH', "StartError", False, "kubectl describe"),
     ("", "Error", False, "kubectl logs"),
     ("Cannot load libnvidia-encode.so.1", "Error", False, "video packages on node n1"),
@@ -163,6 +165,23 @@ def test_an_unusable_driver_has_the_step_of_the_report(fleet, add, blocks, knows
     add(fleet)
     said, step = why(fleet)
     assert "two versions" in said and step.removeprefix("node n1: ").startswith("drain and reboot")
+
+
+@pytest.mark.parametrize(("blocks", "gpus"), [(True, []), (False, [ITS_GPU])])
+def test_an_unusable_driver_precedes_the_runtime_class_and_other_warnings(fleet, blocks, gpus):
+    add_node(fleet, gpus=gpus, conditions=[
+        {"reason": "StateLost", "message": "no fences", "nextStep": "restart ndp"},
+        {"reason": "DriverUnavailable", "blocks": blocks, "message": "two versions", "nextStep": "drain and reboot"}])
+    add_pod(fleet)
+    assert why(fleet)[1] == "drain and reboot"
+
+
+def test_a_pending_pod_does_not_get_the_step_of_a_cpu_node(fleet):
+    fleet.add_node("n1", 0, 0, {f"{GPU}.present": "true"})
+    fleet.add_plugin("n1", driver={"cpuNode": True}, conditions=[{"reason": "DriverUnavailable", "nextStep": "none"}])
+    fleet.add_node("n2", 2, 0)
+    add_pending(fleet, {GPU: "2"})
+    assert why(fleet)[1].startswith("repair a node")
 
 
 def test_each_of_21_equal_nodes_is_queried(fleet):
@@ -203,7 +222,7 @@ def test_a_pod_without_a_controller_saves_its_work_before_a_change(fleet, reason
 @pytest.mark.parametrize(("wanted", "held", "cordoned", "step"), [
     (8, 0, False, "request fewer devices, or repair a node"), (7, 0, False, "wait until other pods terminate"),
     (8, 1, False, "request fewer devices, or repair a node"), (7, 1, False, "node n1: the change applies"),
-    (7, 0, True, "request fewer devices, or repair a node")])
+    (7, 0, True, "uncordon node n1"), (8, 0, True, "repair a node")])
 def test_a_pod_waits_only_for_gpus_that_it_can_get(fleet, wanted, held, cordoned, step):
     fleet.add_node("n1", 8, 7 - held)
     fleet.api.objects["/api/v1/nodes/n1"]["spec"] = {"unschedulable": cordoned}

@@ -165,8 +165,9 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
   node.reported = CountsOf(said, view, node);
   node.config_warning = ConfigWarningOf(said);
   std::ranges::copy_if(
-      view.findings, std::back_inserter(node.driver_findings),
-      [](const NodeFinding& each) { return each.is_unusable_driver() || each.reason.empty(); });
+      view.findings, std::back_inserter(node.driver_findings), [&said](const NodeFinding& each) {
+        return !said.driver.cpu_node && (each.is_unusable_driver() || each.reason.empty());
+      });
   if (said.HasCondition(Reason::kMigModeIgnored))
     node.mig_step = config::HowToSet(config::DeploymentIn(said.settings), "MIG_STRATEGY", "mixed");
   node.offered_gpus = std::ranges::count_if(

@@ -50,11 +50,14 @@ void AddOnce(const std::string& text, std::vector<std::string>& to) {
 // Returns the finding that the condition has become a part of.
 NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
                         const report::NodeReport& node, std::vector<NodeFinding>& findings) {
+  // A setting without effect harms no pod, even if it is about the pod's resource.
+  const bool is_of_node = (condition.target == Target{} && condition.pod.empty()) ||
+                          condition.reason == Reason::kConfigWarning;
   NodeFinding finding{.impact = impact,
                       .reason = condition.reason,
                       .remedy = condition.remedy,
                       .harms_pods = impact == Impact::kBroken && condition.is_fault(),
-                      .is_of_node = condition.target == Target{} && condition.pod.empty(),
+                      .is_of_node = is_of_node,
                       .messages = {condition.message},
                       .next_step = report::NextStepOf(node, condition)};
   auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {
@@ -165,7 +168,7 @@ NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
   }
   std::ranges::stable_sort(view.findings, {}, [pod](const NodeFinding& each) {
     // For a pod, a warning about its GPU matters more than one about the node.
-    const bool is_general = pod != nullptr && each.is_node_warning();
+    const bool is_general = pod != nullptr && each.is_node_warning() && !each.is_unusable_driver();
     return std::tuple(each.impact, is_general, each.reason == Reason::kConfigWarning,
                       !each.harms_pods, each.remedy == Remedy::kWait,
                       -static_cast<int>(each.remedy));

@@ -148,7 +148,8 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   }
   const bool may_lack_driver = ExplainDelivery(facts, answer);
   if (view.worst() == Impact::kNote) return answer;
-  if (may_lack_driver && view.findings.front().is_node_warning()) return answer;
+  const NodeFinding& worst = view.findings.front();
+  if (may_lack_driver && worst.is_node_warning() && !worst.is_unusable_driver()) return answer;
   Answer found = RunsWithFinding(facts, view);
   found.details = answer.details;
   if (may_lack_driver)

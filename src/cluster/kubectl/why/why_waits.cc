@@ -42,6 +42,18 @@ bool CouldFit(const NodeGpus& node, const DeviceCounts& wanted) {
   });
 }
 
+std::string StepIfWaitingCannotHelp(const Fleet& fleet, const DeviceCounts& wanted) {
+  bool fewer_fit = false;
+  for (const NodeGpus& node : fleet.nodes) {
+    if (!node.ready) continue;
+    if (node.cordoned && CouldFit(node, wanted))
+      return fmt::format("uncordon node {} after its maintenance, or add a node", node.name);
+    for (const std::string& name : std::views::keys(wanted))
+      fewer_fit |= !node.cordoned && CouldFit(node, {{name, 1}});
+  }
+  return (fewer_fit ? "request fewer devices, or " : "") + StepForMoreDevices(fleet);
+}
+
 // Takes the step of the first node that may lack the devices only because of its driver.
 void BlameDriver(const Fleet& fleet, const DeviceCounts& wanted, Answer& answer) {
   for (const NodeGpus& node : fleet.nodes) {
@@ -162,9 +174,7 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
         })) {
       answer.details.emplace_back(
           "No schedulable node has enough healthy devices, even if all are free");
-      answer.next_step = StepForMoreDevices(fleet);
-      if (wanted.size() > 1 || wanted.begin()->second > 1)
-        answer.next_step.insert(0, "request fewer devices, or ");
+      answer.next_step = StepIfWaitingCannotHelp(fleet, wanted);
       answer.kind = Answer::Kind::kOther;
       BlameDriver(fleet, wanted, answer);
       return answer;
