@@ -113,6 +113,20 @@ def test_the_pipe_waits_for_the_daemon_and_a_time_sliced_neighbor_gets_none(scen
     scene.until_healed()
 
 
+def test_the_claim_stays_listed_while_its_cdi_file_is_missing(scene, node):
+    scene.remove_mps(SLICED)
+    assert isinstance(scene.dra.prepare("b", SHARES[2]), list)
+    file = node.kubelet_dir / ".ndp-holders"
+    eventually(lambda: '"b"' in file.read_text(), "both claims are listed")
+    scene.plugin.stop()
+    scene.dra.cdi_file("a").unlink()
+    scene.dra.cdi_file("a").mkdir()  # keeps the plugin from restoring the file
+    scene.serve(MPS)
+    scene.dra.unprepare("b")
+    eventually(lambda: '"b"' not in file.read_text(), "the new instance has listed the holders")
+    assert json.loads(file.read_text())["holders"] == [{"uid": "a", "gpu": node.uuid(0), "pipe": ""}]
+
+
 def test_a_reboot_clears_the_key(scene, node):
     scene.remove_mps()
     scene.plugin.kill()

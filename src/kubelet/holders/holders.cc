@@ -18,7 +18,11 @@ std::set<mps::GpuHolder> Holders::OfGpus(const inventory::MachineState& machine)
     }
   }
   for (const ledger::ClaimedDevice& held : claims) {
-    if (held.pipe) all.insert({held.claim, gpu_of(held.uuid), held.lost_pipe ? "" : *held.pipe});
+    if (held.lost_pipe) {
+      all.insert({held.claim, gpu_of(held.uuid), ""});
+    } else if (held.pipe) {
+      all.insert({held.claim, gpu_of(held.uuid), *held.pipe});
+    }
   }
   return all;
 }
