@@ -184,6 +184,15 @@ def test_a_pending_pod_does_not_get_the_step_of_a_cpu_node(fleet):
     assert why(fleet)[1].startswith("repair a node")
 
 
+def test_without_a_report_broken_devices_may_only_be_held(fleet):
+    fleet.add_node("n1", 1, 0)
+    add_pod(fleet, "old")
+    add_pending(fleet, {GPU: "1"})
+    assert "may only be held by pods" in " ".join(fleet.run("why", "default/p").split())
+    fleet.add_plugin("n1", conditions=[])
+    assert "may only be held by pods" not in " ".join(fleet.run("why", "default/p").split())
+
+
 def test_each_of_21_equal_nodes_is_queried(fleet):
     troubles = {7: "ThermalSlowdown", 9: "MigLayoutRefused"}
     for i in range(21):

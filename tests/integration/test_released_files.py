@@ -66,7 +66,8 @@ def restore(node, release, name, file):
     for pattern, now in [
         (r"\d{4}-[\d-]+T[\d:.]+Z", lambda old: (parse(old[0]) + age).isoformat(timespec="milliseconds")[:-6] + "Z"),
         (r"\b\d{19}\b", lambda old: str(int(old[0]) + int(age.total_seconds()) * 10**9)),
-        (r'("(?:lastFault|updated|resetAt|ended|xidCleared)":)\d{10,18}\b', lambda old: f"{old[1]}{time.monotonic_ns()}"),
+        (r'("(?:lastFault|updated|resetAt|ended|xidCleared)":)\d{10,18}\b',
+         lambda old: f"{old[1]}{time.monotonic_ns()}"),
         (r'("deadline":)\d+', lambda old: f"{old[1]}{time.monotonic_ns() + 300 * 10**9}"),
         (r'("module":")[\d:]+', lambda old: f"{old[1]}{module.st_dev}:{module.st_ino}"),
     ]:

@@ -127,6 +127,14 @@ def test_a_rollout_stops_if_only_the_new_pod_blocks_all_gpus_and_can_be_rolled_b
     node.wait_for(allocatable=8)
 
 
+def test_the_overview_does_not_repeat_that_the_old_pod_finds_all_gpus_healthy(node, fleet):
+    old, new = stopped_rollout(node)
+    fleet.add_node("n1", healthy=0)
+    fleet.add_plugin("n1", "old", **old.status())
+    fleet.add_plugin("n1", "new", **new.status())["status"]["conditions"] = []
+    assert fleet.nodes()["n1"]["why"].startswith("the new pod ndp-n1 is not ready")
+
+
 def test_the_old_pod_of_a_stopped_rollout_advertises_gpus_until_it_is_deleted(node, fleet):
     old, new = stopped_rollout(node)
     node.ndp("health", "fence", "0", "--reason=worn")

@@ -178,7 +178,8 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
           return each.reason == Reason::kGpuMissing && !each.index;
         });
   }
-  node.fault = FaultOf(said, view, node);
+  // In a stopped rollout, the old pod calls the GPUs healthy that the new pod withholds.
+  if (plugin.standby.empty() || !view.findings.empty()) node.fault = FaultOf(said, view, node);
   add_standby();
   if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
       unknown != nullptr && (node.needs_attention() || node.waiting() > 0)) {

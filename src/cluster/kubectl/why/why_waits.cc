@@ -174,6 +174,13 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
         })) {
       answer.details.emplace_back(
           "No schedulable node has enough healthy devices, even if all are free");
+      if (std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) {
+            return !node.reported && !node.uses_dra && node.used > 0 && node.broken() > 0;
+          })) {
+        answer.details.emplace_back(
+            "On a node without a report, devices that look broken may only be held by pods from "
+            "before a configuration change");
+      }
       answer.next_step = StepIfWaitingCannotHelp(fleet, wanted);
       answer.kind = Answer::Kind::kOther;
       BlameDriver(fleet, wanted, answer);
