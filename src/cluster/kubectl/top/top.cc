@@ -121,8 +121,12 @@ PodUse UseOfPod(const doc::Value& pod, const report::NodeReport& node, PodGpus& 
   if (sum.load_percent) *sum.load_percent /= static_cast<unsigned>(gpus.indices.size());
   gpus.memory_mib = memory_mib;
   const NodeView view = ViewOf(node, &pod);
-  if (!view.findings.empty() && !view.findings.front().is_node_warning())
-    gpus.impact = view.worst();
+  const auto concerns_pod = [](const NodeFinding& each) {
+    return !each.is_node_warning() || each.is_unusable_driver() ||
+           each.reason == Reason::kMemoryLimitNotEnforced;
+  };
+  const auto worst = std::ranges::find_if(view.findings, concerns_pod);
+  if (worst != view.findings.end()) gpus.impact = worst->impact;
   return sum;
 }
 
