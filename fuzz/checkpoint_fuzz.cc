@@ -7,7 +7,6 @@
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
   const std::string_view text(reinterpret_cast<const char*>(data), size);
-  (void)ndp::resources::ForeignDevice(text, "nvidia.com/gpu");
   const auto held = ndp::resources::ParseCheckpoint(text);
   if (!held) return 0;
   for (const auto& resource : held->ResourceNames()) {

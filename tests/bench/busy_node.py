@@ -1,7 +1,7 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """The plugin's processor time on a busy node, as a ratio to that of another release.
 
-    NDP_BIN_DIR=build/release/bin tests/bench/busy_node.py OTHER/build/release/bin [pods] [mounts] [processes]
+    PYTHONPATH=tests NDP_BIN_DIR=$PWD/build/release/bin tests/bench/busy_node.py OTHER_BIN [pods] [mounts] [processes]
 
 Both releases run at the same time, so the machine's load affects them alike. It takes about seven minutes, of
 which "processes" waits five. "mounts" needs root or user namespaces. A bad ratio does not fail it.
@@ -17,9 +17,6 @@ import subprocess
 import sys
 import tempfile
 import time
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "bench"))
-import harness  # noqa: F401
 
 from support.sim.container import PLUGINS, UNSHARE, Containers
 from support.sim.node import BIN, GPU, Node, eventually
