@@ -5,6 +5,7 @@ import pathlib
 import re
 import urllib.request
 
+from support.cluster.admin import Admin
 from support.cluster.cluster import CHART, OURS, ClusterPod
 from support.cluster.workloads import broken_gpu
 from support.manual import EXAMPLES
@@ -31,6 +32,22 @@ def test_nvidias_runtime_class_with_mps_in_the_users_config_map(cluster):
         cluster.clean()
     cluster.api("DELETE", f"{RUNTIME_CLASSES}/nvidia")
     cluster.api("DELETE", f"{CONFIG_MAPS}/mine")
+
+
+def test_the_value_that_a_dry_run_advises_makes_the_plugin_privileged(cluster, tmp_path):
+    def dry_run():
+        cluster.rolled_out()
+        return " ".join(admin.run("kubectl ndp node node reset 0 --dry-run || true").split())
+
+    admin, values = Admin(cluster, tmp_path, None), "runtimeClassName=nvidia,nvidiaDriverRoot=null"
+    cluster.api("POST", RUNTIME_CLASSES, {"metadata": {"name": "nvidia"}, "handler": "nvidia"})
+    with cluster.toolkit():
+        cluster.deploy("install", values)
+        cluster.deploy("upgrade", values, re.search(r"lack of privileges.* set (\S+=true)", dry_run())[1])
+        said = dry_run()
+        assert "A reset of GPU 0 would" in said and "lack of privileges" not in said
+        cluster.clean()
+    cluster.api("DELETE", f"{RUNTIME_CLASSES}/nvidia")
 
 
 def test_a_moved_kubelet_directory(cluster):
