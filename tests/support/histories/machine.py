@@ -141,6 +141,10 @@ class Machine:
         edit(state := bytearray(self._state()))
         with (self.node.root / ".ndp-sim/state").open("r+b") as file:
             file.write(state)
+        self.add(gpus)
+
+    def add(self, gpus: list[Gpu]) -> None:
+        """Restores removed GPUs. As with NVML, the indices follow the PCI addresses, and not the minor numbers."""
         for gpu in gpus:
             self.node.sim(f"gpu --gpu {gpu.sim['minor']} --add")
         by_address = sorted(self.node.gpus(), key=lambda each: each["pci"])

@@ -235,9 +235,8 @@ class Steps:
         for name in self.outages.keys() - {"apiserver"}:
             del self.outages[name]
         self.w.ran, self.w.disturbed_at, self.k8s.cordoned = [], 0, False
-        for gpu in self.gpus:
-            if "missing" in gpu.faults:
-                self.node.sim(f"gpu --gpu {gpu.uuid} --add")
+        if missing := [gpu for gpu in self.gpus if "missing" in gpu.faults]:
+            self.machine.add(missing)
         self.node.sim("driver back")
         if unpacked or how == "upgraded":
             self.machine.install_next_driver()
