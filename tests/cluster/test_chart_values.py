@@ -39,10 +39,11 @@ def test_the_value_that_a_dry_run_advises_makes_the_plugin_privileged(cluster, t
         cluster.rolled_out()
         return " ".join(admin.run("kubectl ndp node node reset 0 --dry-run || true").split())
 
-    admin, values = Admin(cluster, tmp_path, None), "runtimeClassName=nvidia,nvidiaDriverRoot=null"
+    admin, values = Admin(cluster, tmp_path, None), "runtimeClassName=nvidia"
     cluster.api("POST", RUNTIME_CLASSES, {"metadata": {"name": "nvidia"}, "handler": "nvidia"})
     with cluster.toolkit():
-        cluster.deploy("install", values)
+        cluster.deploy("install", values, "nvidiaDriverRoot=null")
+        # The privileged pod mounts the node's root, for which `deploy` names the simulated machine.
         cluster.deploy("upgrade", values, re.search(r"lack of privileges.* set (\S+=true)", dry_run())[1])
         said = dry_run()
         assert "A reset of GPU 0 would" in said and "lack of privileges" not in said
