@@ -13,7 +13,7 @@ from support.histories.plan import Json
 
 
 class Pipe(enum.IntEnum):
-    """What has happened to the MPS pipe of a share. Only a claim can lose it, and a reboot prepares a claim anew."""
+    """The state of a share's MPS pipe. Only a claim can lose its pipe, and a reboot resets this state."""
 
     NONE, KEPT, LOST, REGAINED = range(4)
 

@@ -44,7 +44,7 @@ class Steps:
             self.k8s.end_pod(pod)
 
     def finish(self, which: str) -> None:
-        """As the pod of a Job, which nobody deletes."""
+        """The pod terminates but is not deleted, like the pod of a completed Job."""
         for pod in self._pods(which):
             self.counts["finished"] += 1
             pod.stays = True
