@@ -1,5 +1,7 @@
 """Health checks that do not apply to a GPU: the fabric for MIG devices, and the shutdown threshold for a GB10."""
 
+import time
+
 import pytest
 
 from support.sim import rebuilt
@@ -80,11 +82,13 @@ def test_an_upgrade_advertises_the_mig_devices(node):
     with last_release():
         old = node.start_plugin(MIXED, config=ONLY_SCANS)
     node.wait_for(HALF, capacity=2)
+    # If both instances register at nearly the same time, the new one registers again when the old one terminates.
+    (socket,) = node.kubelet_dir.glob("nvidia-mig-*.sock")
+    eventually(lambda: time.time() > socket.stat().st_mtime + 3, "the old instance's socket is clearly older")
     new = node.start_plugin(MIXED, config=ONLY_SCANS)
     eventually(lambda: new.get("/readyz")[0] == 200, "the new pod is ready")
     assert old.stop() == 0
-    # The new instance can register a second socket when the old one terminates.
-    eventually(lambda: node.resources()[HALF]["allocatable"] == 2, "both MIG devices are allocatable")
+    node.wait_for(HALF, allocatable=2, endpoints=1)
 
 
 @pytest.mark.long
