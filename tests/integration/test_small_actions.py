@@ -127,10 +127,11 @@ def test_a_rollout_stops_if_only_the_new_pod_blocks_all_gpus_and_can_be_rolled_b
     node.wait_for(allocatable=8)
 
 
-def test_the_overview_does_not_repeat_that_the_old_pod_finds_all_gpus_healthy(node, fleet):
+@pytest.mark.parametrize("notes", [[], [{"reason": "MixedModels", "message": "two models"}]])
+def test_the_overview_does_not_repeat_that_the_old_pod_finds_all_gpus_healthy(node, fleet, notes):
     old, new = stopped_rollout(node)
     fleet.add_node("n1", healthy=0)
-    fleet.add_plugin("n1", "old", **old.status())
+    fleet.add_plugin("n1", "old", **old.status() | {"conditions": notes})
     fleet.add_plugin("n1", "new", **new.status())["status"]["conditions"] = []
     assert fleet.nodes()["n1"]["why"].startswith("the new pod ndp-n1 is not ready")
 

@@ -104,8 +104,10 @@ void SetWaits(const NodeView& view, NodeGpus& node) {
 }
 
 // The summary names every GPU that is not healthy. The worst fault and each kind of warning add
-// their next steps.
-std::string FaultOf(const report::NodeReport& said, const NodeView& view, const NodeGpus& node) {
+// their next steps. In a stopped rollout, the summary calls the GPUs healthy that the new pod
+// withholds.
+std::string FaultOf(const report::NodeReport& said, const NodeView& view, const NodeGpus& node,
+                    bool has_new_pod) {
   std::vector<std::string> parts;
   std::set<std::string> shown;  // reasons
   std::string summary;
@@ -122,7 +124,7 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
     shown.insert(view.findings.front().reason.name());
   } else if (view.degraded_gpus > 0) {
     summary = said.summary;
-  } else if (node.needs_attention() &&
+  } else if (node.needs_attention() && !has_new_pod &&
              std::ranges::none_of(view.findings, [](const NodeFinding& each) {
                return each.reason.properties().hinders_api;
              })) {
@@ -178,8 +180,7 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
           return each.reason == Reason::kGpuMissing && !each.index;
         });
   }
-  // In a stopped rollout, the old pod calls the GPUs healthy that the new pod withholds.
-  if (plugin.standby.empty() || !view.findings.empty()) node.fault = FaultOf(said, view, node);
+  node.fault = FaultOf(said, view, node, !plugin.standby.empty());
   add_standby();
   if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
       unknown != nullptr && (node.needs_attention() || node.waiting() > 0)) {
