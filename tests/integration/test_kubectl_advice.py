@@ -174,6 +174,7 @@ def test_an_unusable_driver_precedes_the_runtime_class_and_other_warnings(fleet,
         {"reason": "DriverUnavailable", "blocks": blocks, "message": "two versions", "nextStep": "drain and reboot"}])
     add_pod(fleet)
     assert why(fleet)[1] == "drain and reboot"
+    assert states_in_top(fleet) == ["warning"] * len(gpus)
 
 
 def test_a_pending_pod_does_not_get_the_step_of_a_cpu_node(fleet):
@@ -184,13 +185,21 @@ def test_a_pending_pod_does_not_get_the_step_of_a_cpu_node(fleet):
     assert why(fleet)[1].startswith("repair a node")
 
 
-def test_without_a_report_broken_devices_may_only_be_held(fleet):
+@pytest.mark.parametrize(("plugin", "cordoned", "may_be_held"), [
+    ("forbidden", False, True), ("forbidden", True, False), ("answers", False, False), ("absent", False, False)])
+def test_without_a_report_devices_that_look_broken_may_be_held(fleet, plugin, cordoned, may_be_held):
     fleet.add_node("n1", 1, 0)
+    fleet.api.objects["/api/v1/nodes/n1"]["spec"] = {"unschedulable": cordoned}
+    if plugin != "absent":
+        fleet.add_plugin("n1", conditions=[])
+    if plugin == "forbidden":
+        fleet.api.refuse = {"/proxy/": 403}
     add_pod(fleet, "old")
-    add_pending(fleet, {GPU: "1"})
-    assert "may only be held by pods" in " ".join(fleet.run("why", "default/p").split())
-    fleet.add_plugin("n1", conditions=[])
-    assert "may only be held by pods" not in " ".join(fleet.run("why", "default/p").split())
+    add_pending(fleet)
+    said, _, step = " ".join(fleet.run("why", "default/p").split()).rpartition("Next step:")
+    assert ("may instead be held" in said, "even if all are free" in said) == (may_be_held, not may_be_held)
+    assert ("wait until the older pods terminate" in step) == may_be_held
+    assert "repair a node" in step
 
 
 def test_each_of_21_equal_nodes_is_queried(fleet):

@@ -96,6 +96,7 @@ struct NodeGpus {
   bool ready = false;
   bool cordoned = false;
   bool labelled = false;       // as a GPU node, even if its driver has never worked
+  bool lacks_plugin = false;   // it is certain that no plugin is ready
   bool uses_dra = false;       // instead of a device plugin
   bool offers_all = true;      // NVIDIA's DRA driver may have only some of the GPUs
   std::string fault;           // what is wrong; empty: nothing, or unknown

@@ -153,6 +153,7 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
   const auto add_standby = [&] {
     if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
   };
+  node.lacks_plugin = plugin.absent;
   if (!plugin.report) {
     const bool says_more = !plugin.absent || plugin.standby.empty();
     if (node.needs_attention() && node.fault.empty() && says_more) node.fault = plugin.error;

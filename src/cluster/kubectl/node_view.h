@@ -27,7 +27,7 @@ struct NodeFinding {
   Reason reason;
   Remedy remedy = Remedy::kNone;
   bool harms_pods = false;  // otherwise it at most keeps new pods off the devices
-  bool is_of_node = false;  // its target is no GPU, resource or pod
+  bool is_of_node = false;  // it is about the configuration or the whole node
   std::set<unsigned> gpus;
   std::set<std::string> resources;    // empty: all
   std::vector<std::string> messages;  // several only for a wait, whose messages name its pods

@@ -339,8 +339,8 @@ constexpr KnownError kKnownErrors[] = {
      .error = "its program reports that CUDA is out of memory",
      .likely_cause = "it needs more than its GPU or its limit allows, or another pod uses the "
                      "memory of a shared GPU",
-     .next_step = "reduce the GPU memory that it uses. If the GPU is shared, limit the other pods "
-                  "too; `kubectl ndp node <NODE> status` lists them",
+     .next_step = "reduce the GPU memory that it uses. If the GPU is shared, set GPU memory "
+                  "limits for the other pods; `kubectl ndp node <NODE> status` lists them",
      .section = "cuda-out-of-memory-on-a-shared-gpu"},
     // Last, because NCCL also logs this for optional plugins, and then continues.
     {.source = ErrorSource::kProgram,

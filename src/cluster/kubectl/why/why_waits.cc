@@ -42,6 +42,12 @@ bool CouldFit(const NodeGpus& node, const DeviceCounts& wanted) {
   });
 }
 
+// Without DRA, only the plugin's report tells held devices from broken ones.
+bool MayHideHeldDevices(const NodeGpus& node, const DeviceCounts& wanted) {
+  return node.ready && !node.cordoned && !node.reported && !node.lacks_plugin && !node.uses_dra &&
+         node.used > 0 && node.Withholds(wanted);
+}
+
 std::string StepIfWaitingCannotHelp(const Fleet& fleet, const DeviceCounts& wanted) {
   bool fewer_fit = false;
   for (const NodeGpus& node : fleet.nodes) {
@@ -172,16 +178,18 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     if (std::ranges::none_of(fleet.nodes, [&](const NodeGpus& node) {
           return node.ready && !node.cordoned && CouldFit(node, wanted);
         })) {
-      answer.details.emplace_back(
-          "No schedulable node has enough healthy devices, even if all are free");
-      if (std::ranges::any_of(fleet.nodes, [](const NodeGpus& node) {
-            return !node.reported && !node.uses_dra && node.used > 0 && node.broken() > 0;
-          })) {
-        answer.details.emplace_back(
-            "On a node without a report, devices that look broken may only be held by pods from "
-            "before a configuration change");
-      }
       answer.next_step = StepIfWaitingCannotHelp(fleet, wanted);
+      const auto may_hide = [&](const NodeGpus& node) { return MayHideHeldDevices(node, wanted); };
+      if (std::ranges::any_of(fleet.nodes, may_hide)) {
+        answer.details.emplace_back(
+            "On a node without a report, devices that look broken may instead be held by pods "
+            "from before a configuration change");
+        answer.next_step.insert(
+            0, "after a configuration change, wait until the older pods terminate. Otherwise, ");
+      } else {
+        answer.details.emplace_back(
+            "No schedulable node has enough healthy devices, even if all are free");
+      }
       answer.kind = Answer::Kind::kOther;
       BlameDriver(fleet, wanted, answer);
       return answer;
