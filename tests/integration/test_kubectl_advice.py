@@ -174,7 +174,7 @@ def test_an_unusable_driver_precedes_the_runtime_class_and_other_warnings(fleet,
         {"reason": "DriverUnavailable", "blocks": blocks, "message": "two versions", "nextStep": "drain and reboot"}])
     add_pod(fleet)
     assert why(fleet)[1] == "drain and reboot"
-    assert states_in_top(fleet) == ["warning"] * len(gpus)
+    assert states_in_top(fleet) == ["warning" if gpus else ""]
 
 
 def test_a_pending_pod_does_not_get_the_step_of_a_cpu_node(fleet):
