@@ -127,6 +127,27 @@ def test_the_claim_stays_listed_while_its_cdi_file_is_missing(scene, node):
     assert json.loads(file.read_text())["holders"] == [{"uid": "a", "gpu": node.uuid(0), "pipe": ""}]
 
 
+@pytest.mark.parametrize("is_sliced", [True, False], ids=["time-sliced", "mps"])
+def test_a_new_instance_restores_a_deleted_cdi_file_with_or_without_its_pipe(scene, node, is_sliced):
+    if is_sliced:
+        scene.remove_mps(SLICED)
+        scene.dra.unprepare("a")
+        assert isinstance(scene.dra.prepare("a", *SHARES[:2]), list)
+        node.write_config(MPS)
+        eventually(lambda: scene.mps.served() and scene.plugin.conditions(reason="HeldByPod"), "MPS waits")
+        assert limits(scene.dra, f"a-{SHARES[0]}") == {node.uuid(0): 10240} and not scene.marks()
+    before = scene.entries()
+    scene.plugin.kill()
+    shutil.rmtree(node.dir / "cdi")
+    scene.serve(MPS)
+    eventually(scene.dra.cdi_file("a").exists, "the file is restored")
+    assert scene.entries() == before
+    scene.until_listed("" if is_sliced else GPU)
+    assert scene.mps.modes() == [DEFAULT if is_sliced else EXCLUSIVE]
+    scene.dra.unprepare("a")
+    scene.until_mode(EXCLUSIVE)
+
+
 def test_a_reboot_clears_the_key(scene, node):
     scene.remove_mps()
     scene.plugin.kill()

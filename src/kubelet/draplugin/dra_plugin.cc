@@ -125,7 +125,7 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
   ListHolders();
   if (store_.exists()) {
     add(checker_.Update(in, claimed_, duties_.beside_driver));
-    given_.Read(settings_.cdi.spec_dir, store_.state(), store_.boot_id());
+    given_.Read(settings_, store_.state(), store_.boot_id());
     given_.SaveLostPipes(store_);
     ListHolders();
   }

@@ -1,6 +1,7 @@
 #include "holders/given_shares.h"
 
 #include <algorithm>
+#include <filesystem>
 #include <tuple>
 #include <utility>
 
@@ -10,6 +11,7 @@
 #include "dra/shares.h"
 #include "holders/claim_files.h"
 #include "mps/client.h"
+#include "mps/holders_file.h"
 #include "os/host_fs.h"
 
 namespace ndp::holders {
@@ -45,23 +47,40 @@ std::string CdiNameOf(const dra::Claim& claim, std::size_t index) {
   return claim.uid + "-" + claim.EntryOf(index);
 }
 
+// For a claim whose CDI file was deleted before this instance started. Otherwise, it would follow
+// the configuration, and MPS could set the exclusive compute mode under its containers.
+std::map<std::string, GivenShare> RestoreTimeSliced(const config::Settings& settings,
+                                                    const dra::Claim& claim) {
+  const auto holders = mps::ReadHolders(settings);
+  std::map<std::string, GivenShare> shares;
+  for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+    const dra::ClaimDevice& device = claim.devices[i];
+    const mps::GpuHolder without_pipe{claim.uid, device.uuid, ""};
+    if (device.lost_pipe || std::ranges::count(holders, without_pipe) == 0) continue;
+    shares[CdiNameOf(claim, i)].limit_mib = device.advertised ? device.advertised->limit_mib : 0;
+  }
+  return shares;
+}
+
 }  // namespace
 
-void GivenShares::Read(const std::filesystem::path& directory, const dra::State& state,
+void GivenShares::Read(const config::Settings& settings, const dra::State& state,
                        std::string_view boot_id) {
+  const std::filesystem::path directory = settings.cdi.spec_dir;
   std::map<std::string, File> before = std::exchange(files_, {});
   for (const dra::Claim& claim : state.claims) {
     if (std::ranges::none_of(claim.devices, IsClaimedReplica) ||
         dra::StateOf(claim, boot_id) == dra::ClaimState::kOfEarlierBoot) {
       continue;
     }
-    files_.insert(before.extract(claim.uid));
+    const bool is_known = files_.insert(before.extract(claim.uid)).inserted;
     File& file = files_[claim.uid];
     for (std::size_t i = 0; i < claim.devices.size(); ++i) {
       if (claim.devices[i].lost_pipe) MarkLostPipe(claim, i);
     }
     const std::filesystem::path path = ClaimFile(directory, claim.uid);
     const auto version = os::Identify(path);
+    if (!version.ok() && !is_known) file.shares = RestoreTimeSliced(settings, claim);
     if (!version.ok() || file.version == *version) continue;
     const auto text = os::HostFs(directory).Read(path.filename().string());
     if (!text.ok()) continue;

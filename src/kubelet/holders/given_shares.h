@@ -4,7 +4,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <filesystem>
 #include <map>
 #include <optional>
 #include <set>
@@ -12,6 +11,7 @@
 #include <string_view>
 
 #include "cdi/spec.h"
+#include "config/settings.h"
 #include "dra/state.h"
 #include "holders/claim_store.h"
 #include "os/file.h"
@@ -27,8 +27,7 @@ struct GivenShare {
 class GivenShares {
  public:
   // Reads the files that have changed. If a file is missing or damaged, its last content counts.
-  void Read(const std::filesystem::path& directory, const dra::State& state,
-            std::string_view boot_id);
+  void Read(const config::Settings& settings, const dra::State& state, std::string_view boot_id);
   // Of claim.devices[index]. Null if it is not known, as for a claim that is being prepared.
   const GivenShare* Find(const dra::Claim& claim, std::size_t index) const;
   // The value of ledger::ClaimedDevice::pipe.

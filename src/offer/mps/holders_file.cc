@@ -33,7 +33,8 @@ Result<doc::Value> ReadFileOrSpare(store::Id id, const store::Place& place) {
 }
 
 // The UIDs in the kubelet's checkpoint and in `.ndp-claims`.
-Result<std::set<std::string>> ReadHolderUids(const store::Place& place) {
+Result<std::set<std::string>> ReadHolderUids(const config::Settings& settings) {
+  const store::Place place = store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root);
   std::set<std::string> uids;
   NDP_TRY(const doc::Value claims, ReadFileOrSpare(store::Id::kClaims, place));
   for (const doc::Value& claim : claims.At("claims").items()) uids.insert(claim.TextAt("uid"));
@@ -71,18 +72,22 @@ std::optional<Condition> HoldersFile::trouble() const {
   return file_ == nullptr ? std::nullopt : file_->trouble();
 }
 
+std::vector<GpuHolder> ReadHolders(const config::Settings& settings) {
+  const store::Place place = store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root);
+  const doc::Value content = ReadFileOrSpare(store::Id::kHolders, place).value_or({});
+  return doc::Read<std::vector<GpuHolder>>(HoldersFormat(), content.At("holders"));
+}
+
 std::set<std::string> ReadWaitingGpus(const config::Settings& settings,
                                       const std::set<std::string>& gpus) {
   if (gpus.empty()) return {};
-  const store::Place place = store::PlaceOf(settings.plugin.socket_dir, settings.common.host_root);
-  const doc::Value content = ReadFileOrSpare(store::Id::kHolders, place).value_or({});
-  auto holders = doc::Read<std::vector<GpuHolder>>(HoldersFormat(), content.At("holders"));
+  std::vector<GpuHolder> holders = ReadHolders(settings);
   std::erase_if(holders, [&gpus](const GpuHolder& holder) {
     return !holder.pipe.empty() || !gpus.contains(holder.gpu);
   });
   if (holders.empty()) return {};
   // After a rollback, nothing updates the file. An unreadable source frees no GPU.
-  const auto uids = ReadHolderUids(place);
+  const auto uids = ReadHolderUids(settings);
   std::set<std::string> waiting;
   for (const GpuHolder& holder : holders) {
     if (!uids.ok() || uids->contains(holder.uid)) waiting.insert(holder.gpu);

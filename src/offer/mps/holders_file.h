@@ -8,6 +8,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "base/conditions.h"
 #include "config/settings.h"
@@ -40,8 +41,9 @@ class HoldersFile {
   std::optional<os::FileIdentity> written_;
 };
 
-// Those of `gpus` (UUIDs) that have a holder without an MPS pipe. Empty if the file is missing,
-// unreadable or from an earlier boot. Any thread.
+// Empty if the file is missing, unreadable or from an earlier boot. Any thread.
+std::vector<GpuHolder> ReadHolders(const config::Settings& settings);
+// Those of `gpus` (UUIDs) that one of these holders still has without an MPS pipe. Any thread.
 std::set<std::string> ReadWaitingGpus(const config::Settings& settings,
                                       const std::set<std::string>& gpus);
 // Whether that result depends on this entry of the kubelet's plugin directory.
