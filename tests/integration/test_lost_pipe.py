@@ -136,16 +136,29 @@ def test_a_new_instance_restores_a_deleted_cdi_file_with_or_without_its_pipe(sce
         node.write_config(MPS)
         eventually(lambda: scene.mps.served() and scene.plugin.conditions(reason="HeldByPod"), "MPS waits")
         assert limits(scene.dra, f"a-{SHARES[0]}") == {node.uuid(0): 10240} and not scene.marks()
-    before = scene.entries()
     scene.plugin.kill()
     shutil.rmtree(node.dir / "cdi")
     scene.serve(MPS)
     eventually(scene.dra.cdi_file("a").exists, "the file is restored")
-    assert scene.entries() == before
+    assert scene.has_pipe() != is_sliced and not scene.marks()
+    assert limits(scene.dra, f"a-{SHARES[0]}") == {}  # only the file had the claim's last limit
+    assert is_sliced or scene.entries() == scene.original
     scene.until_listed("" if is_sliced else GPU)
     assert scene.mps.modes() == [DEFAULT if is_sliced else EXCLUSIVE]
     scene.dra.unprepare("a")
     scene.until_mode(EXCLUSIVE)
+
+
+def test_a_claim_regains_the_pipe_that_it_lost_with_its_cdi_file(scene, node):
+    with scene.mps.client():
+        scene.plugin.kill()
+        shutil.rmtree(node.dir / "cdi")
+        scene.serve(WHOLE)
+        eventually(scene.dra.cdi_file("a").exists, "the file is restored")
+        assert not scene.has_pipe() and scene.marks() == 2
+        scene.until_mode(DEFAULT)
+        node.write_config(MPS)
+        scene.until_healed()
 
 
 def test_a_reboot_clears_the_key(scene, node):

@@ -47,17 +47,18 @@ std::string CdiNameOf(const dra::Claim& claim, std::size_t index) {
   return claim.uid + "-" + claim.EntryOf(index);
 }
 
-// For a claim whose CDI file was deleted before this instance started. Otherwise, it would follow
-// the configuration, and MPS could set the exclusive compute mode under its containers.
-std::map<std::string, GivenShare> RestoreTimeSliced(const config::Settings& settings,
+// For a claim whose CDI file was deleted before this instance started. If it followed the
+// configuration, MPS could set the exclusive compute mode under time-sliced containers. The edits
+// and the limit are unknown; `advertised` can have an outdated limit that is too low.
+std::map<std::string, GivenShare> SharesFromHolders(const config::Settings& settings,
                                                     const dra::Claim& claim) {
-  const auto holders = mps::ReadHolders(settings);
   std::map<std::string, GivenShare> shares;
-  for (std::size_t i = 0; i < claim.devices.size(); ++i) {
-    const dra::ClaimDevice& device = claim.devices[i];
-    const mps::GpuHolder without_pipe{claim.uid, device.uuid, ""};
-    if (device.lost_pipe || std::ranges::count(holders, without_pipe) == 0) continue;
-    shares[CdiNameOf(claim, i)].limit_mib = device.advertised ? device.advertised->limit_mib : 0;
+  for (const mps::GpuHolder& holder : mps::ReadHolders(settings)) {
+    for (std::size_t i = 0; i < claim.devices.size(); ++i) {
+      const dra::ClaimDevice& device = claim.devices[i];
+      if (holder.uid == claim.uid && holder.gpu == device.uuid && !device.lost_pipe)
+        shares[CdiNameOf(claim, i)].pipe = holder.pipe;
+    }
   }
   return shares;
 }
@@ -80,7 +81,7 @@ void GivenShares::Read(const config::Settings& settings, const dra::State& state
     }
     const std::filesystem::path path = ClaimFile(directory, claim.uid);
     const auto version = os::Identify(path);
-    if (!version.ok() && !is_known) file.shares = RestoreTimeSliced(settings, claim);
+    if (!version.ok() && !is_known) file.shares = SharesFromHolders(settings, claim);
     if (!version.ok() || file.version == *version) continue;
     const auto text = os::HostFs(directory).Read(path.filename().string());
     if (!text.ok()) continue;
