@@ -132,7 +132,9 @@ def test_a_new_instance_restores_a_deleted_cdi_file_with_or_without_its_pipe(sce
     if is_sliced:
         scene.remove_mps(SLICED)
         scene.dra.unprepare("a")
+        eventually(lambda: '"a"' not in (node.kubelet_dir / ".ndp-holders").read_text(), "no claim is listed")
         assert isinstance(scene.dra.prepare("a", *SHARES[:2]), list)
+        scene.until_listed("")
         node.write_config(MPS)
         eventually(lambda: scene.mps.served() and scene.plugin.conditions(reason="HeldByPod"), "MPS waits")
         assert limits(scene.dra, f"a-{SHARES[0]}") == {node.uuid(0): 10240} and not scene.marks()
