@@ -54,6 +54,7 @@ class Machine:
         self.gpus = [Gpu(each["gpu"], each["uuid"], each) for each in status["gpus"]]
         self.removed: list[Gpu] = []  # those that were replaced
         self.parents: dict[str, Gpu] = {}  # of each device that has ever existed
+        self.places: dict[str, tuple[str, int, int]] = {}  # of each MIG device; its simulated IDs follow its position
         self.mode_offsets, self.last_state = self._find_compute_modes(), b""
         # What the last `read` has seen.
         self.were_reset: list[Gpu] = []
@@ -78,6 +79,7 @@ class Machine:
             self.counts["mig_changes"] += gpu.sim["mig"] != seen[gpu.uuid]["mig"]
             gpu.sim = seen[gpu.uuid]
             self.parents |= {each["uuid"]: gpu for each in [gpu.sim, *gpu.sim["mig"]]}
+            self.places |= {each["uuid"]: (each["profile"], each["gi"], each["ci"]) for each in gpu.sim["mig"]}
             if gpu.exclusive != (state[self.mode_offsets[gpu.sim["minor"]]] == 3):
                 gpu.exclusive = not gpu.exclusive
                 self.changed_mode.append(gpu)
@@ -118,6 +120,16 @@ class Machine:
         self._edit_state([old], edit)
         self.parents[new.uuid] = new
         return new
+
+    def successor_of(self, device: str) -> str:
+        """The UUID of the device in the same place on the replacement of its GPU. Without one, its own UUID."""
+        if (old := self.parents[device]) not in self.removed:
+            return device
+        new = self.gpus[old.number]
+        if device == old.uuid:
+            return new.uuid
+        same = (each["uuid"] for each in new.sim["mig"] if self.places[each["uuid"]] == self.places[device])
+        return next(same, device)
 
     def swap_addresses(self) -> None:
         """The two swapped GPUs get their addresses and indices back, so only their minor numbers have changed."""
