@@ -251,6 +251,7 @@ class Steps:
         elif how == "renumbered" and len(self.gpus) == 3:
             self.machine.swap_addresses()
         elif how == "late":
+            self.w.driver_is_late = True
             self.node.sim("driver gone")
             self.outages.begin("driver", number, self.machine.load_driver)
             self.w.disturbed_at = self.now() + int(number)
