@@ -77,7 +77,11 @@ class Steps:
 
     # -- the administrator --
     def set(self, *changes: str) -> None:
-        if self.k8s.api.runs:
+        # reference/configuration.md: ndp can miss an XID from the seconds before its GPU is excluded.
+        hides_drain = self.settings["actions"] == "no" and any(
+            f"exclude={self.machine.slot_of(gpu)}" in changes for gpu in self.gpus
+            if "drain" in gpu.faults - gpu.noticed)
+        if self.k8s.api.runs and not hides_drain:
             self.settings |= dict(each.split("=") for each in changes)
             self.counts["changes"] += len(changes)
             self.w.configure()
