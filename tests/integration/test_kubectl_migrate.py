@@ -531,7 +531,10 @@ def test_texts_of_the_cluster_stay_texts(fleet):
 def test_the_rollback_removes_ndp_before_the_operators_plugin_registers(fleet):
     put_operator(fleet, gfd={"enabled": False})
     _, uninstall, restart, enable, _ = Plan(fleet).rollback
-    assert uninstall == "helm -n gpu uninstall nvidia-device-plugin --cascade foreground --wait"
+    assert uninstall.split(" && ") == [
+        "helm -n gpu uninstall nvidia-device-plugin",
+        "kubectl -n gpu wait --for=delete pod --timeout=5m "
+        "-l app.kubernetes.io/instance=nvidia-device-plugin,controller-revision-hash"]
     assert restart == f"kubectl -n gpu rollout restart daemonset/{NVIDIAS}"
     assert yaml.safe_load(shlex.split(enable)[-1]) == {
         "spec": {"devicePlugin": {"enabled": True}, "gfd": {"enabled": False}}}

@@ -72,6 +72,12 @@ std::string StepCommands::Rollout(const std::string& daemon_set) const {
   return fmt::format("{} rollout status daemonset/{}", Kubectl(), ShellWord(daemon_set));
 }
 
+std::string StepCommands::Uninstall(const std::string& release) const {
+  return fmt::format(
+      "{} uninstall {} && {} wait --for=delete pod --timeout=5m -l {}={},controller-revision-hash",
+      Tool("helm", old_.name_space()), release, Kubectl(), kInstanceLabel, release);
+}
+
 std::string StepCommands::FreeReleaseName() const {
   const auto is_taken = [this](const std::string& release) {
     return std::ranges::any_of(facts_.daemon_sets, [&release](const doc::Value& each) {

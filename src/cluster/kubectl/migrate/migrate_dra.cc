@@ -493,8 +493,7 @@ class TakeoverPlanner : StepCommands {
              StateDirectory())},
         {.text = "Remove ndp with its classes. Running pods keep their GPUs, but cannot terminate "
                  "until the next step.",
-         .command = fmt::format("{} uninstall {} --cascade foreground --wait",
-                                Tool("helm", name_space), release)},
+         .command = Uninstall(release)},
         {.text = "Enable the GPUs in NVIDIA's driver again.", .command = SwitchGpus(true)}};
   }
 

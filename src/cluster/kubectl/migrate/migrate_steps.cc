@@ -180,8 +180,7 @@ class StepPlanner : StepCommands {
         {.text = fmt::format("Uninstall ndp, and wait until its pods have terminated. New GPU pods "
                              "cannot start until the rollback is complete.{}",
                              owner.empty() ? "" : " If ndp's chart is in Git, remove it there."),
-         .command = fmt::format("{} uninstall {} --cascade foreground --wait",
-                                Tool("helm", old_.name_space()), FreeReleaseName())});
+         .command = Uninstall(FreeReleaseName())});
     RestartOldPlugin("If the old plugin is still running");
     if (!owner.empty()) {
       restore = {.text =
