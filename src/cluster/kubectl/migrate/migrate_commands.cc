@@ -74,8 +74,9 @@ std::string StepCommands::Rollout(const std::string& daemon_set) const {
 
 std::string StepCommands::Uninstall(const std::string& release) const {
   return fmt::format(
-      "{} uninstall {} && {} wait --for=delete pod --timeout=5m -l {}={},controller-revision-hash",
-      Tool("helm", old_.name_space()), release, Kubectl(), kInstanceLabel, release);
+      "{0} uninstall {1} --cascade foreground && "
+      "{2} wait --for=delete --timeout=5m daemonset {3} {3}-mps",
+      Tool("helm", old_.name_space()), release, Kubectl(), DaemonSetOfRelease(release));
 }
 
 std::string StepCommands::FreeReleaseName() const {

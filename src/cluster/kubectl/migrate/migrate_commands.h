@@ -39,7 +39,7 @@ class StepCommands {
   std::string Helm(std::string_view verb, const std::string& release,
                    const std::string& name_space) const;
   std::string Rollout(const std::string& daemon_set) const;
-  // Waits for the pods of its DaemonSets. The --wait of Helm 4 can return early, or fail.
+  // Waits for its plugin and MPS pods. The --wait of Helm 4 can return early, or fail.
   std::string Uninstall(const std::string& release) const;
   // In any namespace, because the chart's cluster roles are named after it.
   std::string FreeReleaseName() const;
