@@ -533,7 +533,8 @@ def test_the_rollback_removes_ndp_before_the_operators_plugin_registers(fleet):
     _, uninstall, restart, enable, _ = Plan(fleet).rollback
     assert uninstall.split(" && ") == [
         "helm -n gpu uninstall nvidia-device-plugin --cascade foreground",
-        "kubectl -n gpu wait --for=delete --timeout=5m daemonset nvidia-device-plugin nvidia-device-plugin-mps"]
+        "kubectl -n gpu delete daemonset nvidia-device-plugin nvidia-device-plugin-mps "
+        "--cascade=foreground --ignore-not-found"]
     assert restart == f"kubectl -n gpu rollout restart daemonset/{NVIDIAS}"
     assert yaml.safe_load(shlex.split(enable)[-1]) == {
         "spec": {"devicePlugin": {"enabled": True}, "gfd": {"enabled": False}}}

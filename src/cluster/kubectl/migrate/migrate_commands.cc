@@ -75,7 +75,7 @@ std::string StepCommands::Rollout(const std::string& daemon_set) const {
 std::string StepCommands::Uninstall(const std::string& release) const {
   return fmt::format(
       "{0} uninstall {1} --cascade foreground && "
-      "{2} wait --for=delete --timeout=5m daemonset {3} {3}-mps",
+      "{2} delete daemonset {3} {3}-mps --cascade=foreground --ignore-not-found",
       Tool("helm", old_.name_space()), release, Kubectl(), DaemonSetOfRelease(release));
 }
 
