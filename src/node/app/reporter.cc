@@ -54,6 +54,12 @@ report::DeviceListReport DescribeDelivery(const cdi::Delivery& delivery) {
                                .why = delivery.why,
                                .only_mounts = delivery.has_only_mounts(),
                                .passes_nodes = delivery.passes_nodes()};
+  // CRI-O's settings come from its files, which it may not have loaded.
+  const cdi::ContainerRuntime& runtime = delivery.facts.runtime;
+  out.nvidia_is_default =
+      runtime.name == "containerd" && runtime.nvidia_is_default == cdi::Fact::kYes;
+  out.has_toolkit = delivery.facts.toolkit.has_runtime == cdi::Fact::kYes;
+  out.ids_by_index = delivery.ids_by_index;
   for (const cdi::Need& need : delivery.needs) {
     out.needs.push_back({.subject = need.subject, .text = need.text, .next_step = need.next_step});
     if (need.met != cdi::Fact::kUnseen) out.needs.back().met = need.met == cdi::Fact::kYes;

@@ -214,6 +214,9 @@ struct ReportFormat {
     io("passesNodes", list.passes_nodes, list.passes_nodes);
     IfAny(io, "standby", list.standby);
     IfAny(io, "stopsRollout", list.stops_rollout);
+    io("nvidiaIsDefault", list.nvidia_is_default, list.nvidia_is_default);
+    io("hasToolkit", list.has_toolkit, list.has_toolkit);
+    io("idsByIndex", list.ids_by_index, list.ids_by_index);
   }
 
   static void Fields(auto& io, doc::Is<MigLayoutReport> auto& layout) {
