@@ -25,16 +25,13 @@ using cdi::Fact;
 using inventory::MachineState;
 using inventory::Platform;
 
-// Subjects of cdi::Need. Reports have them too, so they never change.
-constexpr std::string_view kDriverRoot = "driver root", kDeviceRoot = "device root",
-                           kLibcuda = "CUDA's library", kHook = "CDI hook",
-                           kCdiDirectory = "CDI directory";
 constexpr char kDriverFiles[] = "driver files";
 constexpr char kImexChannel[] = "IMEX channel";
 constexpr char kControlNode[] = "/dev/nvidiactl";
 
 bool ComesWithDriver(std::string_view subject) {
-  return subject == kDriverRoot || subject == kDeviceRoot || subject == kLibcuda;
+  return subject == cdi::kDriverRootSubject || subject == cdi::kDeviceRootSubject ||
+         subject == cdi::kLibcudaSubject;
 }
 
 bool HasModule(const config::Common& common) {
@@ -53,10 +50,10 @@ Lack NoDriverBelow(const config::Common& common) {
 
 std::string WantedBy(const cdi::Need& need, const config::Settings& settings,
                      const cdi::Delivery& delivery) {
-  if (need.subject == kDriverRoot) return settings.common.driver_root;
-  if (need.subject == kDeviceRoot) return settings.common.dev_root;
-  if (need.subject == kHook) return settings.cdi.hook_path;
-  if (need.subject == kCdiDirectory) return settings.cdi.spec_dir;
+  if (need.subject == cdi::kDriverRootSubject) return settings.common.driver_root;
+  if (need.subject == cdi::kDeviceRootSubject) return settings.common.dev_root;
+  if (need.subject == cdi::kHookSubject) return settings.cdi.hook_path;
+  if (need.subject == cdi::kCdiDirectorySubject) return settings.cdi.spec_dir;
   return need.blocks ? delivery.name() : "";
 }
 

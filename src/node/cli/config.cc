@@ -43,7 +43,7 @@ Result<status::ConfigDiff> Validate(const std::string& kubelet_socket,
   const auto answers = AskAll<status::ConfigDiff>(kubelet_socket, request);
   if (!answers.ok() && answers.error().code() == Code::kInternal) {
     // A plugin of an earlier release cannot check layouts.
-    if (!answers.error().message().starts_with("unknown command")) return answers.error();
+    if (!answers.error().message().starts_with(status::kUnknownCommand)) return answers.error();
   }
   if (request.command == status::ControlRequest::Command::kDiffLayouts) {
     return answers.ok() ? answers->front() : status::ConfigDiff();
@@ -106,7 +106,7 @@ Result<status::ConfigDiff> AskAboutValues(const std::string& kubelet_socket,
     if (!node.note.empty()) fmt::print(stderr, "note: {}\n", node.note);
     return answers->front();
   }
-  if (!answers.error().message().starts_with("unknown command")) return answers.error();
+  if (!answers.error().message().starts_with(status::kUnknownCommand)) return answers.error();
   return Error(Code::kUnsupported,
                "this node's plugin cannot compare Helm values: expected ndp 0.7 or later");
 }

@@ -46,7 +46,7 @@ config::Settings SettingsOfPlugin(const Examination& exam) {
   if (const auto& chosen = exam.status->device_list) {
     // `auto` takes the index itself if the runtime needs it.
     const bool by_index =
-        value("device-id-strategy").Text() == "index" || chosen->why != "configured";
+        value("device-id-strategy").Text() == "index" || chosen->why != cdi::kWhyConfigured;
     settings.plugin.device_id_strategy =
         by_index ? config::DeviceIdStrategy::kIndex : config::DeviceIdStrategy::kUuid;
     settings.plugin.device_list_strategies.clear();
@@ -108,7 +108,8 @@ report::DeviceListReport LookAtNode(const Examination& exam, const std::optional
     report::DeviceListReport said = *exam.status->device_list;
     if (said.needs.empty()) {  // an earlier release
       said.only_mounts = list.only_mounts;
-      said.passes_nodes = list.passes_nodes || (said.why != "configured" && facts.dev.can_pass);
+      said.passes_nodes =
+          list.passes_nodes || (said.why != cdi::kWhyConfigured && facts.dev.can_pass);
     }
     if (node || said.needs.empty()) said.needs = list.needs;
     return said;

@@ -318,7 +318,7 @@ class NeedFinder {
   }
 
   void NeedCdiDirectory() {
-    Need need{.subject = "CDI directory", .met = facts_.reads_cdi_directory};
+    Need need{.subject = kCdiDirectorySubject, .met = facts_.reads_cdi_directory};
     const auto directories = runtime().cdi_directories.value_or(std::vector<std::string>());
     if (need.met == kNo) {
       need.text = fmt::format("{} does not read ndp's CDI files, but only [{}]", runtime().name,
@@ -338,7 +338,7 @@ class NeedFinder {
 
   void NeedHook(const std::string& or_else) {
     if (settings_.cdi.disabled_hooks.contains("all")) return;
-    Need need{.subject = "CDI hook", .reason = Reason::kHookMissing, .met = toolkit().has_hook};
+    Need need{.subject = kHookSubject, .reason = Reason::kHookMissing, .met = toolkit().has_hook};
     need.text = need.met == kYes ? toolkit().hook_path : kNodeUnseen;
     if (need.met == kNo) {
       need.text = fmt::format(
@@ -353,7 +353,7 @@ class NeedFinder {
   // The mounts work without it, so this is never a lack.
   void WantHook() {
     if (!delivery_.adds_hooks) return;
-    Need need{.subject = "CDI hook", .reason = Reason::kHookMissing, .met = toolkit().has_hook};
+    Need need{.subject = kHookSubject, .reason = Reason::kHookMissing, .met = toolkit().has_hook};
     need.text = need.met == kYes ? toolkit().hook_path : kNodeUnseen;
     if (toolkit().hook && !toolkit().hook->host_has_shell && runtime().uses_crun) {
       need.met = kUnseen;
@@ -368,7 +368,7 @@ class NeedFinder {
   // Pods that only render work without it.
   void NeedLibcuda() {
     if (facts_.platform != Platform::kNvml) return;
-    Need need{.subject = "CUDA's library",
+    Need need{.subject = kLibcudaSubject,
               .reason = Reason::kHostPathMissing,
               .met = facts_.has_libcuda,
               .text = facts_.libcuda,
@@ -382,11 +382,11 @@ class NeedFinder {
   }
 
   void NeedDriverRoot() {
-    NeedRoot("driver root", facts_.has_driver_root, settings_.common.driver_root,
+    NeedRoot(kDriverRootSubject, facts_.has_driver_root, settings_.common.driver_root,
              "the driver's files", "NVIDIA_DRIVER_ROOT", facts_.found_driver_root);
   }
   void NeedDevRoot() {
-    NeedRoot("device root", facts_.has_dev_root, settings_.common.dev_root,
+    NeedRoot(kDeviceRootSubject, facts_.has_dev_root, settings_.common.dev_root,
              "the GPUs' device nodes", "NVIDIA_DEV_ROOT", facts_.found_dev_root);
   }
   void NeedRoot(std::string subject, Fact met, const std::string& root, std::string_view content,
@@ -460,7 +460,7 @@ Delivery ChooseDelivery(const config::Settings& settings, NodeFacts facts, confi
   } else {
     delivery.strategies =
         plugin.uses(kCdiMounts) ? CdiOn(delivery.facts.platform) : plugin.device_list_strategies;
-    delivery.why = "configured";
+    delivery.why = kWhyConfigured;
   }
   if (delivery.uses(kDriverMounts) || plugin.pass_device_specs) {
     delivery.passed_nodes = PassedNodes::kAll;

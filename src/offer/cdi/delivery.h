@@ -20,6 +20,12 @@ enum class PassedNodes { kNone, kThoseSeen, kAll };
 
 // Of the first need. It is met if the runtime has answered.
 inline constexpr std::string_view kRuntimeSubject = "container runtime";
+// Other processes compare these subjects in the report, so they never change.
+inline constexpr char kDriverRootSubject[] = "driver root", kDeviceRootSubject[] = "device root",
+                      kLibcudaSubject[] = "CUDA's library", kHookSubject[] = "CDI hook",
+                      kCdiDirectorySubject[] = "CDI directory";
+// Delivery::why unless `auto` has chosen. It never changes either.
+inline constexpr char kWhyConfigured[] = "configured";
 
 // Something that the node must have, so that an answer works.
 struct Need {
