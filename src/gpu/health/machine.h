@@ -137,6 +137,7 @@ class Machine {
   }
   // `gpu` may be "all". Returns the UUIDs of the GPUs that had incidents.
   Result<std::vector<std::string>> ForgetIncidents(std::string_view gpu);
+  const FencesByUuid& fences() const { return fences_.all(); }
   const FencePins& fence_pins() const { return fences_.pins(); }
   void SetFencePins(FencePins pins);
   // `done` gets the UUID when the fence is on the disk. kUnavailable: try again soon.

@@ -59,8 +59,9 @@ struct Condition {
   Remedy remedy = Remedy::kNone;
   std::optional<WallTime> since;  // default: when it was first reported
   std::uint64_t count = 1;
-  bool awaits_pods = false;  // deleting the pods on its devices lets the change go ahead
-  std::string pod = {};      // its UID, if the condition concerns only one pod
+  bool awaits_pods = false;            // deleting the pods on its devices lets the change go ahead
+  std::string pod = {};                // its UID, if the condition concerns only one pod
+  std::optional<WallTime> until = {};  // when a fence expires
 
   // Facts for the eviction rule. They are neither stored nor reported.
   int recovery_action = 0;  // of RecoveryAction: the driver's number

@@ -26,6 +26,14 @@ struct GpusAnswer {
   std::string unchanged = {};     // why nothing has changed; empty if something has
   // Only for clear, and only if a GPU is not simply Healthy again: a line for people for each GPU.
   std::vector<std::string> outcomes = {};
+  // Only for fence: when it expires, and the fence that it has replaced, if that ended later.
+  struct ReplacedFence {
+    std::string reason;
+    std::optional<WallTime> until;
+    bool operator==(const ReplacedFence&) const = default;
+  };
+  std::optional<WallTime> until = {};
+  std::optional<ReplacedFence> shortened = {};
   bool operator==(const GpusAnswer&) const = default;
 };
 

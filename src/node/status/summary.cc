@@ -31,10 +31,7 @@ constexpr int kNodeWarning = RankOfState(GpuState::kAvailable) + 1;
 
 // "`ndp resume`", or "2026-01-02 03:10:00 UTC"
 std::string ReleaseEnd(const report::DriverReport& driver) {
-  if (driver.released_until.empty()) return "`ndp resume`";
-  std::string time = driver.released_until.substr(0, driver.released_until.find_first_of(".Z"));
-  std::ranges::replace(time, 'T', ' ');
-  return time + " UTC";
+  return driver.released_until.empty() ? "`ndp resume`" : report::UtcText(driver.released_until);
 }
 
 void AddGpuFindings(const NodeReport& node, std::vector<Finding>& findings) {

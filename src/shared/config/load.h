@@ -20,7 +20,10 @@
 
 namespace ndp::config {
 
-// The end of the error for a link that the agent has not made. ndp.service gets only this text.
+// The code of the error for a link that the agent has not made. No other error of Load has it.
+inline constexpr Code kAgentIsLate = Code::kDeadlineExceeded;
+// The end of that error. ndp.service gets only this text, also from other releases, so it never
+// changes.
 inline constexpr char kAgentHasNotChosen[] =
     "`ndp-kube agent` has not chosen the configuration yet; see its log";
 
@@ -74,7 +77,13 @@ struct Loaded {
   std::string text = {};                                    // of the configuration file
   // Why the file is invalid (LoadSaved, LoadDespiteMistakes). Empty if it is valid.
   std::string file_error = {};
+  bool awaits_agent = false;  // that error is kAgentIsLate
 };
+
+// Whether Load has failed because there is no file, or none yet.
+inline bool IsMissing(const Error& error) {
+  return error.code() == Code::kNotFound || error.code() == kAgentIsLate;
+}
 
 // kInvalidArgument says which option, key path and line is wrong and what would be right. Other
 // codes mean that the file cannot be read.

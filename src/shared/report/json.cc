@@ -158,6 +158,7 @@ struct ReportFormat {
     io("message", condition.message);
     IfAny(io, "nextStep", condition.next_step);
     io("since", condition.since);
+    if (!node_file) io("until", condition.until);
     io("count", condition.count, !node_file);
     io("awaitsPods", condition.awaits_pods, condition.awaits_pods && !node_file);
     if (!node_file) IfAny(io, "pod", condition.pod);

@@ -33,6 +33,12 @@ constexpr StateInfo kStates[] = {
 
 }  // namespace
 
+std::string UtcText(const Time& time) {
+  std::string text = time.substr(0, time.find_first_of(".Z"));
+  std::ranges::replace(text, 'T', ' ');
+  return text + " UTC";
+}
+
 const StateInfo& InfoOf(GpuState state) {
   const auto* info = std::ranges::find(kStates, state, &StateInfo::state);
   NDP_CHECK(info != std::end(kStates));

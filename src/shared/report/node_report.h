@@ -18,6 +18,8 @@ namespace ndp::report {
 // As FormatWallTime writes it, so later times sort last. Empty: none.
 using Time = std::string;
 inline Time TimeOf(std::optional<WallTime> time) { return time ? FormatWallTime(*time) : ""; }
+// For people: "2026-01-02 03:10:00 UTC".
+std::string UtcText(const Time& time);
 
 enum class Health { kHealthy, kUnhealthy, kUnknown };  // only an observer reports kUnknown
 // How many of a GPU's devices are Healthy in the kubelet's lists. kNone also if it has no device.
