@@ -1,6 +1,7 @@
 // The GPUs that operators have taken out of use. HealthFiles stores them. Loop thread only.
 #pragma once
 
+#include <chrono>
 #include <functional>
 #include <map>
 #include <optional>
@@ -25,6 +26,8 @@ struct Fence {
   bool holds(WallTime now) const { return !lifted && (!until || now < *until); }
   bool operator==(const Fence&) const = default;
 };
+// Reports cannot have a later time, so a fence that would end later is shown without an end.
+inline constexpr std::chrono::sys_days kLatestFenceEnd = std::chrono::year(2261) / 12 / 31;
 using FencesByUuid = std::map<std::string, Fence>;
 
 // The later fence of each GPU; of two with the same time, ours.

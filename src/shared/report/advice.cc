@@ -1,8 +1,10 @@
 #include "report/advice.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
+#include <cctype>
 
 #include "base/text.h"
 
@@ -42,6 +44,15 @@ std::string WithKubectlCommands(std::string_view text, std::string_view node) {
     }
   }
   return out;
+}
+
+std::string ShellWord(std::string_view text) {
+  const auto is_plain = [](char c) {
+    return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
+           std::string_view("_-./:=@,").contains(c);
+  };
+  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
+  return fmt::format("'{}'", fmt::join(Split(text, '\''), "'\\''"));
 }
 
 }  // namespace ndp::report

@@ -16,4 +16,7 @@ bool IsNodeCommand(std::string_view word);
 // as it is if `node` is not the name of a node.
 std::string WithKubectlCommands(std::string_view text, std::string_view node);
 
+// The text as one word of a shell command, in quotes if it needs them.
+std::string ShellWord(std::string_view text);
+
 }  // namespace ndp::report

@@ -4,7 +4,6 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <cctype>
 #include <utility>
 
 #include "base/text.h"
@@ -37,15 +36,6 @@ std::string_view PruneAdvice(std::string_view owner) {
   if (owner.contains("Kustomization "))
     return " Set spec.prune: true, or the old objects are not deleted.";
   return " Sync with pruning, or the old objects are not deleted.";
-}
-
-std::string StepCommands::ShellWord(std::string_view text) {
-  const auto is_plain = [](char c) {
-    return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
-           std::string_view("_-./:=@,").contains(c);
-  };
-  if (!text.empty() && std::ranges::all_of(text, is_plain)) return std::string(text);
-  return fmt::format("'{}'", fmt::join(Split(text, '\''), "'\\''"));
 }
 
 std::string StepCommands::Annotation(std::string_view key) const {

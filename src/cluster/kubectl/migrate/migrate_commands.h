@@ -6,8 +6,11 @@
 #include <string_view>
 
 #include "kubectl/migrate/migrate.h"
+#include "report/advice.h"
 
 namespace ndp::kubectl {
+
+using report::ShellWord;
 
 // Of NVIDIA's chart for the device plugin, and of ours.
 inline constexpr std::string_view kChartName = "nvidia-device-plugin";
@@ -30,7 +33,6 @@ class StepCommands {
       : old_(old), facts_(facts), plan_(plan) {}
 
  protected:
-  static std::string ShellWord(std::string_view text);
   std::string Annotation(std::string_view key) const;
   // The program with the flags that choose the cluster and the namespace.
   std::string Tool(std::string_view program, const std::string& name_space) const;
