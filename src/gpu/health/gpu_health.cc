@@ -155,6 +155,7 @@ void GpuHealth::OnXid(std::uint64_t xid, XidClass xid_class, const Target& part,
     condition.target = part;
     condition.next_step = "none if the GPU recovers by itself; see the kernel log";
   }
+  // The message is stored and compared, so it must not be reworded; see AddFault.
   const std::string_view meaning = XidMeaning(xid);
   condition.message = fmt::format("XID {}{}{}{}", xid, meaning.empty() ? "" : ": ", meaning,
                                   PartText(condition.target));
@@ -182,6 +183,7 @@ void GpuHealth::OnRecoveryAction(int action) {
   action = ActionForGpu(action);
   if (action != 0) {
     record_.action_was_set = true;
+    // Do not reword the stored message: StoredCode reads the action from it, and see AddFault.
     AddFault({.condition = {.reason = Reason::kRecoveryAction,
                             .message = std::string(kAsksForAction) + RecoveryActionText(action)},
               .needs_reset = true,
@@ -198,6 +200,7 @@ void GpuHealth::OnRecoveryAction(int action) {
 void GpuHealth::OnLost(const nvml::Failure& how) {
   // It cannot be read now, but it is not "none".
   if (action_) record_.action_was_set = true;
+  // Do not reword the stored message: StoredCode reads the status from its end, and see AddFault.
   AddFault(
       {.condition = {.reason = Reason::kGpuLost,
                      .message = "the driver has lost the GPU or needs it reset: " + how.Message()},
@@ -212,6 +215,7 @@ void GpuHealth::OnAbsent() {
       std::ranges::any_of(record_.faults, IsAbsence) || record_.faults.size() >= kMaxFaults;
   if (std::exchange(record_.absent, true) && recorded) return;
   const bool was_lost = record_.IsLost();
+  // The message is stored and compared, so it must not be reworded; see AddFault.
   AddFault({.condition = {.reason = Reason::kGpuMissing,
                           .message = "the driver does not list the GPU any more"},
             .needs_reset = true});
@@ -227,6 +231,7 @@ void GpuHealth::OnPresent() {
 
 void GpuHealth::OnModuleReloaded() { OnEvidence("the nvidia module was loaded again"); }
 
+// These two messages are stored and compared, so they must not be reworded; see AddFault.
 void GpuHealth::OnHang() {
   AddFault({.condition = {.reason = Reason::kGpuHangs,
                           .message = "a driver call for this GPU does not return",
@@ -246,6 +251,8 @@ bool GpuHealth::StillFails(Silence silence) const {
   return silence == Silence::kHangs || silence == Silence::kTimedOut || last_probe_failed_;
 }
 
+// The message identifies a fault, also one that another release has stored. After a rewording, an
+// upgrade would record a lasting fault again as a new one.
 void GpuHealth::AddFault(Fault fault, bool lasting) {
   const MonoTime now = clock_->Now();
   good_probes_ = 0;

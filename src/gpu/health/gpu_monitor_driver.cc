@@ -197,6 +197,7 @@ void GpuMonitor::OnXid(Gpu& gpu, const EventCount& event, XidClass xid_class,
   } else if (xid_class == XidClass::kApplication && event.count > 0 &&
              gpu.xid_counts.Add(xid, part, deps_.clock.Now(), threshold)) {
     xid_class = XidClass::kFault;
+    // Part of a stored message; see GpuHealth::AddFault.
     why = fmt::format("it came {} times within {}", threshold.count,
                       FormatDuration(threshold.within));
   }

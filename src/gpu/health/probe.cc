@@ -206,6 +206,7 @@ Judgement Judge(const ProbeResult& probe, const config::Health::Checks& checks,
   return result;
 }
 
+// Part of a stored message, which must not be reworded; see GpuHealth::AddFault and StoredCode.
 std::string RecoveryActionText(int action) {
   constexpr const char* kNames[] = {"none",
                                     "GPU reset",

@@ -162,6 +162,7 @@ XidClass CatalogueClass(std::uint64_t xid) {
 
 }  // namespace
 
+// The meanings are part of stored messages, which must not be reworded; see GpuHealth::AddFault.
 std::string_view XidMeaning(std::uint64_t xid) {
   const auto found = std::ranges::lower_bound(
       kMeanings, xid, {}, [](const Meaning& m) { return std::uint64_t{m.xid}; });

@@ -61,6 +61,7 @@ void* ResolveFunction(void* library, const char*& name, const char* fallback) {
   return address;
 }
 
+// Faults store this text, and health/state_file.cc reads the status from it. Do not reword it.
 std::string Failure::Message() const {
   if (stalled()) return fmt::format("{}: {}", call, text);
   return fmt::format("{}: {} ({})", call, text, status);
