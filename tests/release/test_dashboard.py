@@ -122,6 +122,7 @@ def no_kubelet(node):
 # The rows of each panel, with its columns in their order.
 TRUTH = {
     "Silent nodes": [(1,)],
+    "Nodes with faults": [(4,)],
     "Broken GPUs": [(2,)],
     "Fenced GPUs": [(1,)],
     "Problems": [
@@ -132,9 +133,9 @@ TRUTH = {
         ("fault", "whole", "2", "Xid48", Has("kubectl ndp node whole reset GPU-")),
         ("fence", "whole", "2", "Fenced", Has("unfence 2")),
         ("fence", "whole", "3", "Fenced", Has("unfence 3")),
+        ("warning", "whole", "4", "HardwareSlowdown", ANY),
         ("warning", "claims", None, "MemoryLimitNotEnforced", ANY),
         ("warning", "claims", None, "SlicesNotPublished", ANY),
-        ("warning", "whole", "4", "HardwareSlowdown", ANY),
     ],
     "Free GPUs": [(H100, 3), (T4, 0)],
     "Nodes with room": [("whole", H100, 2, 0), ("mig", H100, 1, 0), ("claims", H100, 0, 1), ("sliced", T4, 0, 1)],
@@ -219,9 +220,12 @@ def rows_of(panel, query, node=".*"):
     columns = sorted(layout["indexByName"], key=layout["indexByName"].get)
     assert all(row.keys() <= {*columns, *layout["excludeByName"]} for row in joined.values()), "a column has no name"
     titles = [layout["renameByName"][column] for column in columns]
-    (order,) = panel["options"]["sortBy"]
-    rows = sorted(([row.get(column) for column in columns] for row in joined.values()), key=str)
-    rows.sort(key=lambda row: row[titles.index(order["displayName"])], reverse=order["desc"])
+    frame = sorted(joined.values(), key=lambda row: str([row.get(column) for column in columns]))
+    for (order,) in [each["options"]["sort"] for each in panel["transformations"] if each["id"] == "sortBy"]:
+        frame.sort(key=lambda row, field=order["field"]: row.get(field, ""))
+    rows = [[row.get(column) for column in columns] for row in frame]
+    for order in panel["options"].get("sortBy", []):
+        rows.sort(key=lambda row, at=titles.index(order["displayName"]): row[at], reverse=order["desc"])
     for override in panel["fieldConfig"]["overrides"]:
         at = titles.index(override["matcher"]["options"])
         for words in [each["value"][0]["options"] for each in override["properties"] if each["id"] == "mappings"]:
@@ -254,14 +258,34 @@ def test_each_panel_shows_what_is_true(plugins, relay, tmp_path, pods, honor_lab
         listed = query(re.fullmatch(r"label_values\((.*), node\)", menu)[1])
         assert {labels["node"] for labels, _ in listed} == {*plugins}
         of_dead = {title: rows for title, panel in panels().items() if (rows := rows_of(panel, query, "dead"))}
-        assert of_dead == {"Silent nodes": [(1,)], "Broken GPUs": [(0,)], "Fenced GPUs": [(0,)],
-                           "Problems": TRUTH["Problems"][:1]}
+        assert of_dead == {"Silent nodes": [(1,)], "Nodes with faults": [(0,)], "Broken GPUs": [(0,)],
+                           "Fenced GPUs": [(0,)], "Problems": TRUTH["Problems"][:1]}
 
         # OpenCost and autoscalers select by these labels.
         prefix = "" if honor_labels else "exported_"
         for name, pod, load in ("DCGM_FI_PROF_GR_ENGINE_ACTIVE", "train", 0.97), ("ndp_pod_gpu_load_ratio", "a", 0.3):
             wanted = f'avg({name}{{{prefix}namespace="default", {prefix}pod="{pod}"}}) == {load}'
             eventually(lambda wanted=wanted: query(wanted), wanted)
+
+
+def test_the_neighbours_of_a_lost_gpu_are_one_row(node, tmp_path):
+    plugin = node.serve(config={"health": CONFIG["health"]})
+    node.await_events()
+    node.sim("gpu --gpu 3 --state lost")
+    node.sim("set --recovery-action 2")
+    eventually(lambda: len(plugin.conditions(reason="RecoveryAction")) >= 7, "the driver demands a reboot")
+    series = {name.replace("{", '{node="lost",', 1): value
+              for name, value in samples_of(plugin.get("/metrics")[1]).items() if name.startswith("ndp_problems")}
+    # GPUs with different steps keep their rows.
+    series |= {f'ndp_problems{{node="other",index="{gpu}",kind="fault",reason="RecoveryAction",next_step="{gpu}"}}': "1"
+               for gpu in "01"}
+    problems = panels()["Problems"]["targets"][0]["expr"].replace("$node", ".*")
+    assert len(series) == 10
+    check_queries(tmp_path, series, "0m", {
+        f"count({problems}) == bool 4": "{}",
+        **{f'count(({problems}) and on (node, index) label_replace(label_replace(vector(1), "node", "{name}", "", ""), '
+           f'"index", "{gpu}", "", ""))': "{}"
+           for name, gpu in [("lost", "3"), ("lost", "several"), ("other", "0"), ("other", "1")]}})
 
 
 def test_promtool_accepts_the_metrics_and_500_nodes_add_no_line_to_a_chart(plugins, tmp_path):
