@@ -1,5 +1,6 @@
 """Today's programs store the same names and bytes as the last release. See released/README.md."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -307,6 +308,20 @@ def test_claims_from_the_api_server_through_the_agent_to_their_files(node, agent
     same(node, "resource-slice.json", lambda: json.dumps(agent.api.objects[FIRST]["spec"], sort_keys=True),
          lambda text: re.sub(r'"(generation|timeAdded)": [^,}]+', "", text))
     same_names(node, "files-of-an-agent.txt", dra.agent)
+
+
+def test_a_claim_that_has_lost_its_mps_pipe(node):
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    stored = node.kubelet_dir / ".ndp-claims"
+    with contextlib.closing(Mps(node)) as daemon:
+        dra = Dra(node)
+        dra.serve(*daemon.plugin_args, config={"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+        daemon.start()
+        assert isinstance(outcome := dra.prepare("a", "gpu-0-share-0"), list), outcome
+        node.write_config(SLOW)
+        until_stored(stored, "lostPipe")
+        same(node, "ndp-claims-lost-pipe", stored.read_text)
 
 
 def test_the_question_about_a_claim_and_its_answer(node, agents):

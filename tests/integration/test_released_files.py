@@ -1,5 +1,6 @@
 """What a release has stored opens whole. See released/README.md."""
 
+import contextlib
 import datetime
 import fcntl
 import json
@@ -36,7 +37,7 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e"]
+RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e", "f532d83"]
 
 
 def since_release(first):
@@ -502,3 +503,16 @@ def test_a_cleared_gpu_still_needs_its_probe(node, release):
     node.wait_for(capacity=2, allocatable=1)
     node.ndp("resume")
     node.wait_for(allocatable=2)
+
+
+@since_release("f532d83")
+def test_a_claim_regains_the_mps_pipe_that_it_lost(node, release):
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    restore(node, release, "ndp-claims-lost-pipe", node.kubelet_dir / ".ndp-claims")
+    with contextlib.closing(Mps(node)) as daemon:
+        dra = Dra(node)
+        dra.serve(*daemon.plugin_args, config={"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+        daemon.start()
+        eventually(lambda: "CUDA_MPS_PIPE_DIRECTORY" in dra.cdi_file("a").read_text(), "the claim has its pipe")
+        eventually(lambda: "gpu-0-share-1" in dra.devices() and not dra.taints(), "the other share is allocatable")
