@@ -16,7 +16,7 @@ imagePullSecrets: []
 # The API by which nodes offer their GPUs: `device-plugin` or `dra`; see docs/dra.md. The node's label `nvidia.com/ndp.api` takes precedence. null: as in the configuration file, or else `device-plugin`
 api: null
 dra:
-  # Whether to install the classes and rights for DRA, so that a label can switch a node to it. `api: dra` implies it. Needs Kubernetes 1.34 or later
+  # Whether to install the classes and rights for DRA, so that a label can switch a node to it. `api: dra` implies it. Needs Kubernetes 1.34.2 or later
   enabled: false
   # Whether claims with `adminAccess` get GPUs that other claims hold. null: as in the configuration file, or else false
   adminAccess: null

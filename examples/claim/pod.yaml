@@ -24,6 +24,6 @@ spec:
   - {name: gpus, resourceClaimTemplateName: pair}
   containers:
   - name: main
-    image: ubuntu:24.04
+    image: docker.io/library/ubuntu:24.04
     command: [sleep, "3600"]
     resources: {claims: [{name: gpus}]}

@@ -20,6 +20,6 @@ spec:
   - {name: gpu, resourceClaimTemplateName: ten-gib}
   containers:
   - name: main
-    image: ubuntu:24.04
+    image: docker.io/library/ubuntu:24.04
     command: [sleep, "3600"]
     resources: {claims: [{name: gpu}]}

@@ -25,6 +25,6 @@ spec:
   - {name: gpus, resourceClaimTemplateName: monitor}
   containers:
   - name: main
-    image: ubuntu:24.04
+    image: docker.io/library/ubuntu:24.04
     command: [sleep, "3600"]
     resources: {claims: [{name: gpus}]}

@@ -6,6 +6,6 @@ spec:
   tolerations: [{key: nvidia.com/gpu, operator: Exists}]
   containers:
   - name: main
-    image: ubuntu:24.04
+    image: docker.io/library/ubuntu:24.04
     command: [nvidia-smi, -L]
     resources: {limits: {nvidia.com/gpu: 1}}

@@ -17,7 +17,7 @@ spec:
       tolerations: [{key: nvidia.com/gpu, operator: Exists}]
       containers:
       - name: main
-        image: ubuntu:24.04
+        image: docker.io/library/ubuntu:24.04
         # Replace sleep with a program that resumes from its last checkpoint.
         # After SIGTERM, it must not exit with status 0, or the Job counts as complete.
         command: [sh, -c, 'trap "exit 143" TERM; sleep 600 & wait $!']

@@ -25,7 +25,7 @@ def shell(cluster, tmp_path):
     arch = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
     subprocess.run([ROOT / "deploy/simulator-image.py", f"{arch}={BIN.parent}"], check=True)
     assert not list((IMAGES / arch).rglob("*ndp-sim*")), "the product's image has no simulator"
-    name = "docker.io/library/" + example("one-gpu/pod.yaml")[0]["spec"]["containers"][0]["image"]
+    name = example("one-gpu/pod.yaml")[0]["spec"]["containers"][0]["image"]
     cluster.reset_node()
     with contextlib.ExitStack() as undo:
         host, env = undo.enter_context(running_registry(tmp_path / "registry"))

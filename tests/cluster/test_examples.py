@@ -48,10 +48,12 @@ def test_time_slicing_and_then_mps(cluster, reader):
     eventually(lambda: shows(row, reader.run(STATUS)), "the status shows the pod", pause=0.1)
     reader.values.take_out(*example("time-slicing/values.yaml"))
     reader.follow("delete -f examples/time-slicing")
+    reader.apply()
     assert installed(cluster) == before
     until_offered(cluster, 16)
 
     reader.follow("mps/values.yaml")
+    reader.follow("apply -f examples/mps")
     until_offered(cluster, 64)
     assert "CUDA_MPS_PIPE_DIRECTORY" in Applied(cluster, "mps").running().view().env
     (first,) = cluster.plugin_pods(MPS)
@@ -81,9 +83,11 @@ def test_mig_and_back(changeable, reader):
         reader.until_shown("apply -f examples/mig")
         check_device(cluster, Applied(cluster, "mig").running(), SMALL)
         eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][SMALL] == "32", "all GPUs are divided")
+        reader.follow("apply -f examples/mig/layouts.yaml")
         reader.follow("layout: inference")
         cluster.rolled_out(gpus=14)
         eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][SMALL] == "8", "two GPUs are divided")
+        reader.follow("delete -f examples/mig/pod.yaml")
         reader.follow("layout: all-disabled")
         cluster.rolled_out()
         reader.values.take_out({"mig": None, "migStrategy": None})

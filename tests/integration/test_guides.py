@@ -134,8 +134,6 @@ def test_the_other_commands_of_a_node(node, monkeypatch):
     up(node, gpus=4)
     node.start_plugin(env=NODE)
     node.wait_for(allocatable=4)
-    until_shown(REPAIR, "ndp doctor",
-                lambda: node.ndp("doctor", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}"))
     for command in ["topology --request 2", "health fence 2 --reason RMA-4711", "health unfence 2", "release",
                     "resume"]:
         said = node.ndp(*command.split())

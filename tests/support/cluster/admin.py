@@ -86,13 +86,17 @@ class Reader(Admin):
         self.follow("helm get values", "docs/install.md")
 
     def follow(self, text, page=SHARING):
-        """Runs the only block that has this text. If that has values, adds them to the file and runs the next block."""
-        found = [each for each in blocks(page) if not each.startswith("$")]
-        (at,) = [at for at, each in enumerate(found) if text in each]
-        if f"```yaml\n{found[at]}" in (ROOT / page).read_text():
-            self.values.add(yaml.safe_load(found[at]))
-            at += 1
-        self.run(found[at])
+        """Runs the only block that has this text. If that has values, adds them to the file and applies it."""
+        (block,) = [each for each in blocks(page) if text in each and not each.startswith("$")]
+        if f"```yaml\n{block}" in (ROOT / page).read_text():
+            self.values.add(yaml.safe_load(block))
+            self.apply()
+        else:
+            self.run(block)
+
+    def apply(self):
+        """The step "Apply your values", to which the guides link."""
+        self.follow("-f build/image.yaml\nkubectl", "docs/install.md")
 
     def upgrade(self):
         self.run(upgrade_command())
@@ -110,9 +114,9 @@ class Reader(Admin):
 @pytest.fixture
 def reader(cluster, tmp_path):
     name = example("time-slicing/pod.yaml")[0]["spec"]["containers"][0]["image"]
-    cluster.ctr("images", "tag", "--force", image.NAME, f"docker.io/library/{name}")
+    cluster.ctr("images", "tag", "--force", image.NAME, name)
     # The minors of MIG devices are only in the simulated /proc.
     cluster.deploy("install", f"mps.root={cluster.dir}/examples-mps", "devicePlugin.env.HOST_ROOT=/driver-root")
     cluster.rolled_out()
     yield Reader(cluster, tmp_path)
-    cluster.ctr("images", "remove", f"docker.io/library/{name}")
+    cluster.ctr("images", "remove", name)

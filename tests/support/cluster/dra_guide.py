@@ -35,6 +35,6 @@ def shell(cluster, line):
 def start_example(cluster, name):
     """As the guide does. The image of the tests stands in for that of the example."""
     _, pod = example(f"{name}/pod.yaml")
-    cluster.ctr("images", "tag", "--force", image.NAME, f"docker.io/library/{pod['spec']['containers'][0]['image']}")
+    cluster.ctr("images", "tag", "--force", image.NAME, pod["spec"]["containers"][0]["image"])
     run_sample(cluster, f"apply -f examples/{name}/pod.yaml")
     return ClusterPod(cluster, pod["metadata"]["name"], None)
