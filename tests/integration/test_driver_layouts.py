@@ -7,47 +7,13 @@ import subprocess
 
 import pytest
 
+from support.sim.driver_layouts import MULTIARCH, SMI, Files, flatcar, rhel, talos, ubuntu
 from support.sim.node import BIN, GPU
 from support.sim.node_kinds import CONFIG, KINDS, containerd, put, running, wrapped
 from support.sim.pods import APIS, Instance, edits_of
 
-MULTIARCH = f"/usr/lib/{os.uname().machine}-linux-gnu"
-SMI = "/usr/bin/nvidia-smi"
-
-
-class Files:
-    def __init__(self, root):
-        self.root = root
-
-    def at(self, path):
-        place = self.root / path.lstrip("/")
-        place.parent.mkdir(parents=True, exist_ok=True)
-        return place
-
-    def move(self, source, target):
-        self.at(source).rename(self.at("/moving")).rename(self.at(target))
-        return target
-
-    def link(self, path, target):
-        self.at(path).symlink_to(target)
-
-    def ldconfig(self, directory):
-        self.at("/etc/ld.so.conf").write_text("include /etc/ld.so.conf.d/*.conf\n")
-        self.at("/etc/ld.so.conf.d/nvidia.conf").write_text(directory + "\n")
-        subprocess.run(["/sbin/ldconfig", "-X", "-r", self.root], check=True)
-
 
 # Each returns the real directory of the libraries, and the nvidia-smi that containers must get.
-def ubuntu(files):
-    files.ldconfig(MULTIARCH)
-    return MULTIARCH, SMI
-
-
-def rhel(files):
-    files.link("/lib64", "usr/lib64")
-    return files.move(MULTIARCH, "/usr/lib64"), SMI
-
-
 def debian_tesla(files):
     """Libraries with the version in their SONAME stay in the usual directory."""
     own = files.move(MULTIARCH, f"{MULTIARCH}/nvidia/tesla-470")
@@ -57,22 +23,6 @@ def debian_tesla(files):
         files.link(f"/etc/alternatives/nvidia--{name}", f"{own}/{name}")
         files.link(f"{MULTIARCH}/{name}", f"/etc/alternatives/nvidia--{name}")
     return own, SMI
-
-
-def flatcar(files):
-    """As setup-nvidia in flatcar/scripts installs it."""
-    own = files.move(MULTIARCH, "/opt/nvidia/570/6.6.0-flatcar/usr/lib64")
-    files.link("/opt/nvidia/current", "570/6.6.0-flatcar")
-    files.ldconfig("/opt/nvidia/current/usr/lib64")
-    return own, files.move(SMI, "/opt/bin/nvidia-smi")
-
-
-def talos(files):
-    """As nvidia-pkgs and glibc in siderolabs/extensions install it."""
-    own = files.move(MULTIARCH, "/usr/local/lib")
-    files.ldconfig(own)
-    files.link(SMI, files.move(SMI, "/usr/local/bin/nvidia-smi"))
-    return own, "/usr/local/bin/nvidia-smi"
 
 
 def talos_1_12(files):

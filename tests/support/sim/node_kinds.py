@@ -1,16 +1,19 @@
 """Kinds of nodes, imitated by the files that ndp reads and a stand-in for the runtime. None of these systems is run.
 
 Each kind names the source of its layout. Its name is that of a row in docs/reference/install.md.
+Recorded answers depend on these kinds, so what else a platform does to a node is in node_variants.py.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import pathlib
+from collections.abc import Callable
 
 import yaml
 
 from support import ROOT
+from support.sim import driver_layouts
 from support.sim.node import Node
 from support.sim.runtime import RUNTIMES, start_runtime
 
@@ -93,6 +96,10 @@ class Kind:
     dev_root: str = "/"
     hook: str = "/usr/bin/nvidia-ctk"
     setting: str = ""  # what ndp tells the user to set
+    has_shell: bool = True
+    has_dra: bool = True
+    layout: Callable[[driver_layouts.Files], object] | None = None
+    can_start_nvml: bool = True  # in ndp's container
 
     def up(self, node: Node) -> None:
         profile = self.profile
@@ -106,13 +113,17 @@ class Kind:
             (node.root / "usr/local").mkdir(exist_ok=True)
             next(node.root.glob("usr/lib/*-linux-gnu")).rename(node.root / "usr/local/lib")
         self.install(node.root)
+        if self.layout:
+            self.layout(driver_layouts.Files(node.root))
+        if not self.can_start_nvml:
+            node.sim("function", "--function", "nvmlInitWithFlags", "--error", "9")
 
     def install(self, root: pathlib.Path) -> None:
         """Also what the privileged container of the plugin sees of its own mounts."""
         mounts = "1 0 0:50 / / rw - overlay overlay rw\n"
         if self.nvidia_is_default or self.has_class:
             mounts += "2 1 8:1 /x /usr/lib64/libnvidia-ml.so.1 ro - ext4 /dev/sda1 rw\n"
-        shell = {} if self.name == "Talos" else {"bin/sh": ""}
+        shell = {"bin/sh": ""} if self.has_shell else {}
         put(root, self.files | shell | {"proc/self/mountinfo": mounts})
         (root / "run/cdi").mkdir(parents=True, exist_ok=True)
 
@@ -143,7 +154,7 @@ KINDS = {kind.name: kind for kind in [
          WITH_RUNTIME | {TOOLKIT_CONFIG: HARDENED}, CDI, nvidia_is_default=True),
     Kind("kubeadm with a hardened toolkit and containerd 1.7", "the same; containerd 1.7 has CDI off by default",
          OLD | TOOLKIT | {TOOLKIT_CONFIG: HARDENED, CONFIG: containerd(2, "nvidia", "/usr/bin", "enable_cdi = false")},
-         "driver-mounts", nvidia_is_default=True),
+         "driver-mounts", nvidia_is_default=True, has_dra=False),
     Kind("k3s with the toolkit", "k3s-io/k3s, issue 4391, and the configuration that k3s 1.33 writes",
          k3s(3) | TOOLKIT, CDI),
     Kind("RKE2 with the toolkit", "public process lists of RKE2 1.33", rke2(3) | TOOLKIT, CDI),
@@ -155,7 +166,7 @@ KINDS = {kind.name: kind for kind in [
          {"run/k0s/containerd.sock": "", "run/k0s/containerd-cri.toml": containerd(2, nvidia="/usr/bin"), **TOOLKIT,
           **running("1.7", "--address=/run/k0s/containerd.sock", "--config=/etc/k0s/containerd.toml"),
           "etc/k0s/containerd.toml": 'version = 2\nimports = [\n\t"/run/k0s/containerd-cri.toml",\n]\n'},
-         "driver-mounts"),
+         "driver-mounts", has_dra=False),
     Kind("Talos", "siderolabs/talos: hack/cri-containerd.toml and cri-plugin.part; siderolabs/extensions: "
                   "nvidia-container-runtime/pkg.yaml and glibc/pkg.yaml",
          {CONTAINERD: "", CONFIG: "version = 3\n", **wrapped("usr/local/bin"), "sbin/ldconfig": "",
@@ -163,17 +174,26 @@ KINDS = {kind.name: kind for kind in [
           "etc/cri/containerd.toml": 'version = 3\nimports = ["/etc/cri/conf.d/cri.toml"]\n',
           "etc/cri/conf.d/cri.toml": containerd(3, nvidia="/usr/local/bin",
                                                 more='enable_cdi = true\ncdi_spec_dirs = ["/run/cdi"]')},
-         CDI, hook="/usr/local/bin/nvidia-ctk"),
+         CDI, hook="/usr/local/bin/nvidia-ctk", has_shell=False),
     Kind("GKE with Container-Optimized OS", "the driver root in the install guide of NVIDIA's DRA driver",
-         OLD, "driver-mounts", "gke", driver_root="/home/kubernetes/bin/nvidia"),
+         OLD, "driver-mounts", "gke", driver_root="/home/kubernetes/bin/nvidia", has_dra=False),
     Kind("GKE with Ubuntu", "the driver root in Google's tutorial for DRA; the files in it are taken to be the same",
-         OLD, "driver-mounts", "gke", driver_root="/opt/nvidia"),
+         OLD, "driver-mounts", "gke", driver_root="/opt/nvidia", has_dra=False),
     Kind("EKS with Amazon Linux 2023", "awslabs/amazon-eks-ami: nodeadm/internal/containerd/config2.template.toml",
          WITH_RUNTIME | {CONFIG: containerd(3, "nvidia", "/usr/bin", "enable_cdi = true")},
          "envvar", nvidia_is_default=True),
     Kind("AKS", "Azure/AgentBaker: aks-node-controller/parser/templates/containerd.toml.gtpl",
          OLD | TOOLKIT | {CONFIG: containerd(2, "nvidia-container-runtime", "/usr/bin")},
-         "envvar", nvidia_is_default=True),
+         "envvar", nvidia_is_default=True, has_dra=False),
+    Kind("Bottlerocket", "bottlerocket-os/bottlerocket-kernel-kit: kmod-6.12-nvidia-r580.spec; "
+                         "bottlerocket-core-kit: nvidia-container-toolkit-config-k8s",
+         WITH_RUNTIME | {TOOLKIT_CONFIG: HARDENED}, CDI, nvidia_is_default=True, has_shell=False,
+         layout=driver_layouts.bottlerocket),
+    Kind("Oracle OKE", "oracle-quickstart/oci-hpc-oke names CRI-O; the driver is taken to be Ubuntu's",
+         {"run/crio/crio.sock": "", **TOOLKIT}, CDI, layout=driver_layouts.ubuntu),
+    Kind("minikube", "kubernetes/minikube: pkg/minikube/cruntime/docker.go",
+         {"run/cri-dockerd.sock": "", **TOOLKIT}, "envvar", nvidia_is_default=True, has_dra=False,
+         layout=driver_layouts.ubuntu),
     Kind("OpenShift with the GPU Operator's driver and toolkit",
          "the default directories of NVIDIA/gpu-operator and CRI-O",
          {"run/crio/crio.sock": "", "sbin/ldconfig": "",
@@ -182,8 +202,9 @@ KINDS = {kind.name: kind for kind in [
           **wrapped("usr/local/nvidia/toolkit")},
          CDI, "driver-container", driver_root="/run/nvidia/driver", dev_root="/run/nvidia/driver",
          hook="/usr/local/nvidia/toolkit/nvidia-ctk"),
-    Kind("Jetson with k3s", "NVIDIA/k8s-device-plugin, issue 984", k3s(3) | TOOLKIT, ONLY_HOOKS, "jetson"),
+    Kind("Jetson with k3s", "NVIDIA/k8s-device-plugin, issue 984", k3s(3) | TOOLKIT, ONLY_HOOKS, "jetson",
+         has_dra=False),
     Kind("Jetson with k3s and containerd 1.7", "the same", k3s(2) | TOOLKIT, "envvar", "jetson",
-         setting="runtimeClassName=nvidia"),
-    Kind("WSL with k3s", "NVIDIA/OpenShell, issue 404", k3s(3) | TOOLKIT, ONLY_HOOKS, "wsl"),
+         setting="runtimeClassName=nvidia", has_dra=False),
+    Kind("WSL with k3s", "NVIDIA/OpenShell, issue 404", k3s(3) | TOOLKIT, ONLY_HOOKS, "wsl", has_dra=False),
 ]}

@@ -82,9 +82,19 @@ def can_start(node: Node, edits: Edits) -> bool:
     return all((node.root / each[1:]).exists() for each in programs)
 
 
+def on_node(node: Node, path: str) -> pathlib.Path:
+    """The file that a runtime finds at this path of the node. An absolute link starts at the node's root."""
+    own = path.removeprefix("/var/lib/kubelet/device-plugins/")
+    if own != path:
+        return node.kubelet_dir / own
+    found = node.root
+    for name in pathlib.PurePath(path).parts[1:]:
+        found = found.parent if name == ".." and found != node.root else found / name
+        if found.is_symlink():
+            found = on_node(node, str("/" / found.parent.relative_to(node.root) / found.readlink()))
+    return found
+
+
 def missing_sources(node: Node, edits: Edits) -> list[str]:
     """The mounts for which a runtime would find nothing on the node."""
-    def on_node(path: str) -> pathlib.Path:
-        own = path.removeprefix("/var/lib/kubelet/device-plugins/")
-        return node.root / path[1:] if own == path else node.kubelet_dir / own
-    return [each["hostPath"] for each in edits["mounts"] if not on_node(each["hostPath"]).exists()]
+    return [each["hostPath"] for each in edits["mounts"] if not on_node(node, each["hostPath"]).exists()]

@@ -122,6 +122,9 @@ def start_runtime(root: pathlib.Path, name: str) -> None:
     if "crio" in name:
         RUNTIMES[path] = Runtime(path, "cri-o", "1.33.4")
         return
+    if "dockerd" in name:
+        RUNTIMES[path] = Runtime(path, "docker", "28.4.0")
+        return
     version = (root / "proc/700/version").read_text()
     named = re.search(r"\0(?:-c|--config)[=\0]([^\0]*)", (root / "proc/700/cmdline").read_text())
     settings = read_settings(root, named[1] if named else "/etc/containerd/config.toml")
