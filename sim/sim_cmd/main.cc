@@ -239,7 +239,8 @@ class Program {
     run->add_option("--dir", o_.dir, "Its directory (default: a temporary one)");
     run->add_option("--like", o_.like, kLike);
     run->add_option("--plugin", o_.plugin, "The program ndp (default: the one beside this one)");
-    run->add_flag("--keep", o_.keep, "Keep the node up at the end, until ^C");
+    run->add_flag("--keep", o_.keep,
+                  "Keep the node up until Ctrl-C, and serve its status page on a loopback port");
   }
 
   CLI::App app_{"Simulates a GPU node in a directory: the driver, faults, MIG and the kubelet.",
