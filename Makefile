@@ -25,13 +25,18 @@ CHECKS := test_main_job.py test_registration.py::TestOrders::test_kubelet_restar
   test_health_control.py::test_resume_ends_a_release_and_the_node_is_scanned \
   test_dra.py::test_a_claim_gets_its_gpus_and_gives_them_back
 
+# $(1): the processor minutes of a first build.
+say_duration = test -e build/demo/bin/ndp || \
+  echo "Compiling ndp. The first build takes about $$(($(JOBS) < 3 ? ($(1) + $(JOBS) - 1) / $(JOBS) : 2)) minutes."
+
 .PHONY: help demo check test build install image push push-simulator dist publish chart gpu-test kubectl-ndp bench format lint clean
 
-# The plugin gets none of the user's variables, and leaves the CDI files of this machine alone.
-demo:  ## a simulated DGX: eight GPUs offered, two handed out, one fails and comes back
+# The plugin gets none of the user's variables.
+demo:  ## a simulated DGX: a pod's GPU fails, is reset, and becomes allocatable again
 	@tools/configure.sh demo
-	tools/build.sh demo -j $(JOBS) --target ndp ndp-sim
-	@env -i PATH="$$PATH" TERM="$$TERM" CDI_SPEC_DIR="$(CURDIR)/build/demo/cdi" build/demo/bin/ndp-sim run --profile dgx-h100
+	@$(call say_duration,5)
+	@tools/build.sh demo -j $(JOBS) --target ndp ndp-sim
+	@env -i PATH="$$PATH" TERM="$$TERM" build/demo/bin/ndp-sim run --profile dgx-h100
 
 help:  ## this list
 	@awk -F ':.*## ' 'FNR == 1 && NR > 1 { print "\nFor CI and releases:" } \
@@ -79,8 +84,10 @@ chart: deps build/chart/helm  ## the table of the chart's values, and the manife
 	/usr/bin/python3 deploy/generate.py build/chart/helm
 
 gpu-test:  ## builds ndp, and tests this machine's real GPUs with it (docs/selftest.md)
+	@tools/gpu-test.sh --check
 	@tools/configure.sh demo
-	tools/build.sh demo -j $(JOBS) --target ndp
+	@$(call say_duration,4)
+	@tools/build.sh demo -j $(JOBS) --target ndp
 	@tools/gpu-test.sh build/demo/bin/ndp build/recordings
 
 kubectl-ndp:  ## the plugin for kubectl, for this Linux machine or Mac: build/demo/bin/kubectl-ndp

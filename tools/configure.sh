@@ -47,6 +47,13 @@ prefers_clang() {
   command -v clang++-19 >/dev/null
 }
 
+# CMake reports each optional library that it does not find, so its output is shown only if it fails.
+configure_preset() {
+  local output
+  echo "Configuring the build in build/demo."
+  output=$(cmake --preset demo "$@" 2>&1) || { echo "$output" >&2 && return 1; }
+}
+
 # Runs CMake for build/demo, unless it has run with these tools. With new tools, it starts from nothing.
 configure() {
   local tools
@@ -54,10 +61,10 @@ configure() {
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
   if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-19; fi
   if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
-    cmake --preset demo -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
+    configure_preset -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
     touch build/demo/with-tests
   elif [[ ! -e build/demo/build.ninja ]]; then
-    cmake --preset demo || return
+    configure_preset || return
   fi
   echo "$tools" >build/demo/tools
 }

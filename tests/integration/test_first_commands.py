@@ -293,10 +293,53 @@ def test_gpu_test_records_and_leads_to_a_kernel(node, profile, status):
     assert done.returncode == status, done.stdout
     (recording,) = node.dir.glob("my recordings/*.jsonl")
     assert json.loads(recording.read_text().splitlines()[-1])["exitStatus"] == status
-    assert str(recording) in done.stdout and "hand it in" in done.stdout
+    assert (str(recording) in done.stdout) == ("hand it in" in done.stdout) == (profile != "none")
     if profile == "desktop":
         done = run("bash", "-c", re.search(r"tests it anyway:\n(.*)", done.stdout)[1])
     assert ("the CUDA test passed" in done.stdout) == (profile != "none"), done.stdout
+
+
+def test_gpu_test_asks_for_no_recording_if_the_driver_shows_no_gpu(node):
+    node.up("pcie-t4")
+    node.sim("driver gone")
+    env = os.environ | {"DRIVER_ROOT_CTR_PATH": str(node.root), "HOST_ROOT": str(node.root),
+                        "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}
+    done = subprocess.run([ROOT / "tools/gpu-test.sh", BIN / "ndp", node.dir], env=env, capture_output=True, text=True,
+                          timeout=10 * LIMIT_S, check=False)
+    assert done.returncode == 1 and "driver" in done.stdout and "hand it in" not in done.stdout
+
+
+@pytest.mark.parametrize(("path", "text", "builds"), [
+    ("sys/bus/pci/devices/0000:01:00.0/vendor", "0x10de", True), ("sys/module/nvidia/version", "570.86.15", True),
+    ("proc/modules", "nvidia 1 0 - Live 0x0", True), ("proc/driver/nvidia/version", "NVRM", True),
+    ("dev/dxg", "", True), ("etc/nv_tegra_release", "# R36", True), ("sys/devices/soc0/family", "Tegra", True),
+    ("sys/bus/pci/devices/0000:01:00.0/vendor", "0x1002", False), ("sys/devices/soc0/family", "Snapdragon", False),
+    ("proc/modules", "nvidia_wmi_ec_backlight 1 0 - Live 0x0", False)])
+def test_gpu_test_builds_only_with_a_sign_of_a_gpu(system, path, text, builds):
+    system.describe("debian 12", installed=True)
+    file = system.folder / "the host" / path
+    file.parent.mkdir(parents=True)
+    file.write_text(f"{text}\n")
+    # The stand-in for CMake builds no ndp, so the selftest fails too.
+    said = system.run(shutil.which("make"), "gpu-test", f"HOST_ROOT={system.folder}/the host", status=2)
+    assert ("--build" in system.calls) == bool(system.calls) == builds
+    assert ("No NVIDIA GPU was found" in said) != builds and "hand it in" not in said
+
+
+@pytest.mark.parametrize(("jobs", "minutes"), [(1, 5), (2, 3), (64, 2)])
+def test_the_demo_says_how_long_it_compiles_and_hides_the_output_of_cmake(system, jobs, minutes):
+    system.describe("debian 12", installed=True)
+    system.has("cmake", '[ "$1" != --build ] || exec echo Building\n'
+                        "echo Could NOT find c-ares; mkdir -p build/demo && touch build/demo/build.ninja")
+    system.has("env")
+    said = system.run(shutil.which("make"), "demo", f"JOBS={jobs}")
+    assert said.endswith(f"about {minutes} minutes.\nBuilding\n") and "c-ares" not in said
+
+
+def test_the_output_of_cmake_is_shown_if_it_fails(system):
+    system.describe("debian 12", installed=True)
+    system.has("cmake", "echo Could NOT find fmt; echo CMake Error >&2; exit 1")
+    assert "Could NOT find fmt\nCMake Error\n" in system.run("tools/configure.sh", "demo", status=1)
 
 
 @pytest.mark.parametrize("sign", ["proc/driver/nvidia", "dev/nvidiactl", "dev/nvmap", "usr/lib64/libnvidia-ml.so.1",
