@@ -121,6 +121,7 @@ def test_without_the_boot_id_stored_faults_block_but_do_not_evict(node, rebooted
     plugin.stop()
     file = node.root / "proc/sys/kernel/random/boot_id"
     boot_id = file.read_text()
+    file.chmod(0o644)
     file.write_text("")
 
     plugin = dra.serve("--dra-evict", config=config("1h"))
