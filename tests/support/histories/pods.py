@@ -47,6 +47,7 @@ class Pod:
     given_pipe: Pipe | None = None  # None until it runs with a share
     may_lose_pipe: bool = False  # in this boot, its daemon was told to leave while it had no CUDA process
     rebooted: bool = False
+    met_rollout: bool = False  # ndp's pod was replaced, and its MIG layout is not restored yet
     missed_driver: bool = False  # the driver was absent, and its MIG layout is not restored yet
     blocked_at: float = 0  # when it last had a GPU that may be Unhealthy without a fault
     ending: bool = False
