@@ -50,6 +50,13 @@ def test_a_second_plugin_is_named_although_all_gpus_are_allocatable(fleet, nodes
 
 
 def test_a_large_fleet_needs_few_requests(fleet):
+    def answer_from_index(method, path, query, body):
+        """On a busy machine, a search of all objects for each node would use up the program's 10 seconds."""
+        if number := query.get("fieldSelector", "").partition("spec.nodeName=n")[2]:
+            return {"items": [fleet.api.objects[f"/api/v1/namespaces/ml/pods/p{number}"]]}
+        return answer(method, path, query, body)
+
+    answer, fleet.api.answer = fleet.api.answer, answer_from_index
     for i in range(1200):
         fleet.add_node(f"n{i}")
         fleet.add_pod(f"ml/p{i}", f"n{i}")
