@@ -47,11 +47,8 @@ check: test-tools  ## after each change: the unit tests it can break, and the ma
 	JOBS=$(JOBS) tests/run-unit.sh --changed
 	NDP_TEST_JOBS=$(words $(CHECKS)) tests/run-python.sh $(CHECKS:%=tests/integration/%)
 
-# Integration tests mostly wait, so the unit tests are compiled meanwhile. They run afterwards,
-# because with a low priority they would miss their time limits.
-test: integration-build  ## every test that needs no GPU, no Go and no root
-	nice tools/build.sh test -j $(JOBS) $(KEEP_GOING) >/dev/null & tests/run-python.sh; integration=$$?; \
-	  wait; $(MAKE) unit && exit $$integration
+test:  ## every test that needs no GPU, no Go and no root
+	@MAKE="$(MAKE)" tests/run-all.sh
 
 build: build/release/build.ninja  ## release programs into build/release/bin
 	cmake --build --preset release -j $(JOBS) $(if $(RELEASE_TARGETS),--target $(RELEASE_TARGETS)) $(KEEP_GOING)

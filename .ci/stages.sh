@@ -3,6 +3,8 @@
 # failed. The caller sets `logs`, the directory for their logs, times.txt and failed.txt.
 set -uo pipefail
 export CI="${CI:-true}"
+# An ordinary user runs some of what root builds.
+umask 022
 rm -rf "${logs:?}"
 mkdir -p "$logs"
 : >"$logs/failed.txt"

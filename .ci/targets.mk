@@ -30,6 +30,13 @@ integration-build: test-tools
 integration: integration-build
 	tests/run-python.sh
 
+.PHONY: user-test root-test
+user-test: unit-build  ## `make test` as an ordinary user (as root)
+	.ci/privileges.sh user
+
+root-test:  ## after user-test, its tests that skip or branch on privileges (as root)
+	.ci/privileges.sh root
+
 image-host:
 	@grep -qs '^12' /etc/debian_version || { echo "This needs Debian 12. On other systems, make push builds the image with the Dockerfile." >&2; exit 1; }
 	@git rev-parse HEAD >/dev/null || { echo "The image names its commit, so it needs a git clone" >&2; exit 1; }

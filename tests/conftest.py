@@ -6,13 +6,32 @@ import pytest
 
 pytest.register_assert_rewrite("support")
 
-from support import endings, failures  # noqa: E402
+from support import endings, failures, privileges  # noqa: E402
+
+
+def list_for_root(test):
+    """For `make root-test`."""
+    if path := os.environ.get("NDP_TEST_LIST_FOR_ROOT"):
+        with open(path, "a") as file:
+            file.write(f"{test}\n")
+
+
+def pytest_collectreport(report):
+    if report.skipped:
+        list_for_root(report.nodeid)
+
+
+def pytest_collection_finish():
+    if privileges.take_branched():
+        raise pytest.UsageError("A module branches on privileges when it is imported. Do that in a test or fixture.")
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     """A crash fails the test. Fixtures look at `failed` to decide whether they show their logs."""
     report = (yield).get_result()
+    if privileges.take_branched() or report.skipped:
+        list_for_root(item.nodeid)
     if report.skipped and os.environ.get("NDP_TEST_NO_SKIPS"):
         report.outcome, report.longrepr = "failed", f"NDP_TEST_NO_SKIPS forbids this skip: {report.longrepr}"
     if crashes := "\n".join(endings.new_crashes()):

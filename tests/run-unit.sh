@@ -2,23 +2,33 @@
 # Runs the unit tests of `make test`: one program for each module. Shows the output only of a
 # program that fails.
 # Usage: tests/run-unit.sh [--changed]     only programs that were built after they last passed
+#        tests/run-unit.sh --skipped       only the tests that the last run has skipped
 set -uo pipefail
 # shellcheck source=tools/environment.sh
 source "$(dirname "$0")/../tools/environment.sh"
 cd "$test_build" || exit
-mkdir -p passed
+export results=passed
+[ "${1:-}" != --skipped ] || results=rerun
+mkdir -p $results
+
+# The program's skipped tests, as a filter for GoogleTest.
+skipped() {
+  sed -nE 's/.*<testcase name="([^"]+)".* result="skipped".* classname="([^"]+)".*/\2.\1/p' "passed/$1.xml" | paste -sd:
+}
 
 run() {
-  rm -f "passed/$1"
-  if timeout 300 ../../tests/isolate.sh "bin/$1" --gtest_brief=1 >"passed/$1.log" 2>&1; then
-    touch "passed/$1"
+  local options=(--gtest_brief=1 "--gtest_output=xml:$results/$1.xml")
+  [ "$results" = passed ] || options+=("--gtest_filter=$(skipped "$1")")
+  rm -f "$results/$1" "$results/$1".{log,xml}
+  if timeout 300 ../../tests/isolate.sh "bin/$1" "${options[@]}" >"$results/$1.log" 2>&1; then
+    touch "$results/$1"
   else
-    cat "passed/$1.log"
+    cat "$results/$1.log"
     echo "FAILED: build/${PWD##*/}/bin/$1"
     return 1
   fi
 }
-export -f run
+export -f run skipped
 
 # Whether the program, or a file that it reads, has changed since it passed.
 changed() {
@@ -33,20 +43,23 @@ changed() {
 
 programs=()
 for name in $(ninja -t targets all | sed -n 's,^bin/\(\w*_test\): .*,\1,p'); do
-  if [ "${1:-}" != --changed ] || changed "$name"; then
-    programs+=("$name")
-  fi
+  case ${1:-} in
+    --changed) changed "$name" || continue ;;
+    --skipped) [ -n "$(skipped "$name")" ] || continue ;;
+  esac
+  programs+=("$name")
 done
+[[ ${#programs[@]} -gt 0 || ${1:-} != --skipped ]] || { echo "unit tests: none was skipped"; exit 0; }
 [ ${#programs[@]} -gt 0 ] || { echo "unit tests: nothing has changed since they passed"; exit 0; }
 
 printf '%s\n' "${programs[@]}" | xargs -P "${JOBS:-$(nproc)}" -I{} bash -c 'run {}'
 status=$?
 for name in "${programs[@]}"; do
-  sed -nE "s|^\[  FAILED  \] ([^ ,]+).* ms\)$|failed: build/${PWD##*/}/bin/$name --gtest_filter=\1|p" "passed/$name.log"
-  sed -n '/: Skipped$/ { N; s/: Skipped\n/: /; s/^/SKIPPED /p; }' "passed/$name.log"
+  sed -nE "s|^\[  FAILED  \] ([^ ,]+).* ms\)$|failed: build/${PWD##*/}/bin/$name --gtest_filter=\1|p" "$results/$name.log"
+  sed -n '/: Skipped$/ { N; s/: Skipped\n/: /; s/^/SKIPPED /p; }' "$results/$name.log"
 done
 # In pytest's format, which .ci/count.py adds up.
-cd passed && awk -v seconds="$SECONDS" '
+cd $results && awk -v seconds="$SECONDS" '
   /^\[  PASSED  \] [0-9]+ test/ { passed += $4 }
   /^\[  FAILED  \] .* ms\)$/ { failed++ }
   /^\[  SKIPPED \] [0-9]+ test/ { skipped += $4 }

@@ -18,7 +18,8 @@ import sys
 import tempfile
 import time
 
-from support.sim.container import PLUGINS, UNSHARE, Containers
+from support.privileges import unshare
+from support.sim.container import PLUGINS, Containers
 from support.sim.node import BIN, GPU, Node, eventually
 from support.sim.node_kinds import KINDS, put
 from support.sim.use import time_sliced
@@ -102,7 +103,7 @@ def mounts(stack: contextlib.ExitStack, node: Node, programs: pathlib.Path) -> f
         ["/programs/ndp", "device-plugin", "--device-list-strategy=cdi-mounts"],
         {"/programs": programs, "/driver-root": node.root, "/volumes": volumes, PLUGINS: node.kubelet_dir,
          "/var/lib/kubelet/pod-resources": node.dir / "pod-resources", "/var/run/cdi": node.root / "run/cdi"}, {})
-    plugin = spawn(stack, node, [*UNSHARE, sys.executable, "-c", MOUNT_VOLUMES, volumes, *command])
+    plugin = spawn(stack, node, [*unshare(), sys.executable, "-c", MOUNT_VOLUMES, volumes, *command])
     node.wait_for(allocatable=4)
     until_idle(plugin)
     return used_within(plugin, 3 * POLL_S) / 3

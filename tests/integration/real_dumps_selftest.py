@@ -4,9 +4,10 @@ import re
 
 import pytest
 
+from support.privileges import can_mount
 from support.sim import rebuilt, smidump
 from support.sim.dumps import BROKEN, FILES, mig_layout
-from support.sim.selftest import CAN_MOUNT, in_pod, results, selftest
+from support.sim.selftest import in_pod, results, selftest
 
 # Each GPU of these shows more memory in use than an idle server does, and no compute process.
 DESKTOPS = {"rtx-3080", "titan-v", "gt-1030", "rtx-3060-v12", "rtx-3080-v12", "tesla_p4"}
@@ -43,6 +44,6 @@ def test_an_idle_machine_passes_and_only_a_broken_one_has_warnings(node, file):
         assert results(checks, "kernel") == ["passed"] * sum(len(gpu.mig_sizes) or 1 for gpu in gpus), checks
         return
     assert "--even-if-used 0" in checks["GPU 0 kernel"]
-    if CAN_MOUNT:
+    if can_mount():
         status, said = in_pod(node, ["nvidia0"])
         assert status == 0 and "selftest passed: " in said, said

@@ -177,6 +177,7 @@ def test_the_tests_share_the_demos_build_except_for_developers_and_ci(system, co
     (system.clone / "tests").mkdir()
     for name in "isolate.sh", "run-python.sh", "run-unit.sh":
         (system.clone / "tests" / name).symlink_to(shutil.which("true"))
+    shutil.copy(ROOT / "tests/run-all.sh", system.clone / "tests")
     for command in commands:
         system.run("make", *command.split())
     assert set(re.findall(r"--build \S+/build/(\w+)", system.calls)) == {directory}

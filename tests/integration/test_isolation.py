@@ -7,14 +7,14 @@ import subprocess
 
 import pytest
 
-from support.sim.container import UNSHARE
+from support.privileges import unshare
 
 ISOLATE = pathlib.Path(__file__).parents[1] / "isolate.sh"
 
 
 @pytest.fixture(autouse=True)
 def needs_namespaces():
-    if subprocess.run([*UNSHARE, "--net", "--pid", "--fork", "--mount-proc", "true"], check=False).returncode != 0:
+    if subprocess.run([*unshare(), "--net", "--pid", "--fork", "--mount-proc", "true"], check=False).returncode != 0:
         pytest.skip("needs root or user namespaces")
 
 

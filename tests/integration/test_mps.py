@@ -9,7 +9,7 @@ import time
 import pytest
 
 from support.sim.mps import Mps
-from support.sim.node import BIN, GPU, LIMIT_S, eventually, logged, quick
+from support.sim.node import BIN, GPU, LIMIT_S, eventually, logged, needs_real_root, quick
 from support.sim.smi import Smi
 
 SHARED = f"{GPU}.shared"
@@ -420,9 +420,8 @@ def test_works_with_nvidias_daemon(node, daemon):
     node.wait_for(allocatable=0)
 
 
+@needs_real_root
 def test_mount_shm(node):
-    if os.getuid() != 0:
-        pytest.skip("needs root")
     command = f"'{BIN}/mps-control-daemon' mount-shm --mps-root-ctr-path={node.dir}/mps"
     shm = node.dir / "mps/shm"
     # Running pods keep the file system that they started with, so the second run must keep it too.

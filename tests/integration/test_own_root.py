@@ -5,12 +5,10 @@ import json
 
 import pytest
 
+from support.privileges import needs_root
 from support.sim.container import PLUGINS, Containers
 from support.sim.node import LIMIT_S, UnixHttp, eventually, quick
 from support.sim.node_kinds import KINDS
-from support.sim.selftest import CAN_MOUNT
-
-needs_root = pytest.mark.skipif(not CAN_MOUNT, reason="needs root")
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ import socket
 
 import pytest
 
+from support.privileges import is_root
 from support.sim.mps import Mps
 from support.sim.node import BIN, GPU, Node, eventually, open_files, quick
 from support.sim.reset import ONE_RESET, said, show_process
@@ -81,7 +82,7 @@ def test_refusals_say_why(node):
 
 def test_a_waiting_reset_outlasts_the_plugin_and_can_be_cancelled(node):
     plugin, smi = serve(node)
-    verdict = "nothing that prevents the reset" if os.geteuid() == 0 else "lack of privileges"
+    verdict = "nothing that prevents the reset" if is_root() else "lack of privileges"
     assert verdict in said(node, "3", "--dry-run", ok=True)
     node.allocate(8, pod="train")
     said(node, "3", "--no-wait", ok=True)

@@ -11,13 +11,10 @@ import subprocess
 import pytest
 
 from support.manual import check_sample
+from support.privileges import can_mount, needs_root
 from support.sim.container import Containers
 from support.sim.node import BIN, LIMIT_S, eventually, quick
-from support.sim.selftest import CAN_MOUNT, finish, in_pod, results, selftest, start
-
-needs_root = pytest.mark.skipif(not CAN_MOUNT, reason="needs root")
-WITHOUT_RIGHT = ["setpriv", "--bounding-set=-sys_admin"] if CAN_MOUNT else []
-WHERE = "in a container" if CAN_MOUNT else "without a container"
+from support.sim.selftest import finish, in_pod, results, selftest, start
 
 
 def files(folder):
@@ -38,7 +35,8 @@ def test_a_good_machine_passes_and_stays_as_it_is(node, profile, driver_root):
     checks = selftest(node, driver_root=driver_root, env=settings)
     kernels = [text for name, text in checks.items() if name.endswith("kernel")]
     assert len(kernels) == sum(len(gpu["mig"]) or 1 for gpu in node.gpus())
-    assert all(text.startswith("passed") and WHERE in text for text in kernels), checks
+    where = "in a container" if can_mount() else "without a container"
+    assert all(text.startswith("passed") and where in text for text in kernels), checks
     assert checks["driver rules"].startswith("passed") and checks["plugin"].startswith("passed")
     assert "warning" not in results(checks, ""), checks
     assert files(node.root) == before and not node.kubelet_dir.joinpath(".ndp").exists()
@@ -49,7 +47,7 @@ def test_each_mig_device_computes_also_without_a_namespace(node):
     node.partition(0, "3g.40gb,1g.10gb")
     node.sim("mig", "--gpu", "2", "--mode", "on")
     assert results(selftest(node), "kernel") == ["passed", "passed", "passed", "skipped"]
-    process = start(node, before=WITHOUT_RIGHT)
+    process = start(node, before=["setpriv", "--bounding-set=-sys_admin"] if can_mount() else [])
     lines = process.communicate(timeout=10 * LIMIT_S)[0].splitlines()
     assert process.returncode == 0 and lines[-1] == "selftest passed in part: only 3 of 4 kernels have run"
     assert any(line.startswith("skipped  container: kernels run without a mount namespace") for line in lines)
@@ -347,7 +345,7 @@ def test_the_manual_shows_what_it_prints(node):
 
     node.up("dgx-h100", "--gpus", "3")
     check_sample("docs/selftest.md", "--dry-run", printed("--change=0", "--dry-run"))
-    if CAN_MOUNT:
+    if can_mount():
         node.sim("set --gpu 1 --memory-used 61440")
         node.sim("set --gpu 2 --pcie-lanes 4")
         check_sample("docs/selftest.md", "sudo ndp selftest", printed())

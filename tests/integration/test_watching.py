@@ -5,11 +5,13 @@ import subprocess
 
 import pytest
 
+from support import privileges
 from support.sim.node import GPU, eventually
 
 
 def mirror_nodes(node):
     """The folder /dev as the machine has it, also if device nodes can only be listed in dev.list."""
+    privileges.note_branch()
     listed = {line.split()[0] for line in (node.dir / "root/dev.list").read_text().splitlines()}
     for number in range(8):
         file = node.dir / f"root/dev/nvidia{number}"

@@ -9,10 +9,10 @@ import subprocess
 
 import pytest
 
+from support.privileges import unshare
 from support.sim.node import BIN, LIMIT_S
 
 PLUGINS = "/var/lib/kubelet/device-plugins"
-UNSHARE = ["unshare", "--mount", *([] if os.geteuid() == 0 else ["--map-root-user"])]
 RUNTIME = {"NVIDIA_VISIBLE_DEVICES": "all", "NVIDIA_DRIVER_CAPABILITIES": "compute,utility"}
 
 
@@ -51,7 +51,7 @@ DEPLOYMENTS = {
 
 class Containers:
     def __init__(self, node):
-        if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
+        if subprocess.run([*unshare(), "true"], check=False).returncode != 0:
             pytest.skip("needs root or user namespaces")
         self.node = node
         self.started = []
@@ -84,7 +84,7 @@ class Containers:
             steps += [["mkdir", "-p", f"{root}{inside}"], ["mount", "--rbind", source, f"{root}{inside}"]]
         chroot = shutil.which("chroot", path="/usr/sbin:/usr/bin:/sbin")
         steps.append(["exec", chroot, root, "env", "-i", *(f"{key}={value}" for key, value in env.items()), *argv])
-        return [*UNSHARE, "sh", "-ec", "\n".join(shlex.join(map(str, step)) for step in steps)]
+        return [*unshare(), "sh", "-ec", "\n".join(shlex.join(map(str, step)) for step in steps)]
 
     def run(self, argv, mounts, env):
         return subprocess.run(self.command(argv, mounts, env), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

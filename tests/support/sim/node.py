@@ -23,7 +23,6 @@ import pathlib
 import re
 import signal
 import socket
-import stat
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -32,7 +31,7 @@ from typing import Any
 import pytest
 import yaml
 
-from support import ROOT, endings
+from support import ROOT, endings, privileges
 
 BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", ROOT / "build/dev/bin"))
 GPU = "nvidia.com/gpu"
@@ -246,10 +245,10 @@ class Node:
             devices.write(f"{path} c {major} {minor} 0666 0\n")
         node = self.dir / f"root{path}"
         node.parent.mkdir(parents=True, exist_ok=True)
-        with contextlib.suppress(PermissionError):
-            os.mknod(node, 0o666 | stat.S_IFCHR, os.makedev(major, minor))
+        privileges.make_device_if_permitted(node, major, minor)
 
     def remove_device(self, path: str) -> None:
+        privileges.note_branch()  # only root's simulator has made the node
         listed = self.dir / "root/dev.list"
         listed.write_text("".join(
             line for line in listed.read_text().splitlines(True) if line.split()[0] != path))

@@ -6,13 +6,13 @@ import shutil
 import stat
 import subprocess
 
+from support import privileges
 from support.sim.container import Containers
 from support.sim.node import BIN, LIMIT_S
 
-CAN_MOUNT = subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode == 0
-
 
 def start(node, *args, before=(), driver_root="", env=None, program=BIN / "ndp"):
+    privileges.note_branch()  # for root, the kernels run in a container
     (node.dir / "tmp").mkdir(exist_ok=True)
     return subprocess.Popen(
         [*before, program, "selftest", f"--driver-root-ctr-path={node.root / driver_root}",
