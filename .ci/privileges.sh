@@ -18,7 +18,7 @@ fi
 
 # Some tests always need root, so an empty list is an error.
 [[ -s $list ]] || { echo "error: $list lists no tests. Run make user-test first." >&2 && exit 1; }
-mapfile -t tests < <(sort -u "$list")
+mapfile -t tests < <(LC_ALL=C sort -u "$list")
 status=0
 tests/run-python.sh "${tests[@]}" || status=1
 tests/run-unit.sh --skipped || status=1

@@ -41,8 +41,9 @@ changed() {
   [ ! -f "passed/$1" ] || [ -n "$(find "${inputs[@]}" -newer "passed/$1" -print -quit)" ]
 }
 
+names=$(ninja -t targets all | sed -n 's,^bin/\(\w*_test\): .*,\1,p') || exit
 programs=()
-for name in $(ninja -t targets all | sed -n 's,^bin/\(\w*_test\): .*,\1,p'); do
+for name in $names; do
   case ${1:-} in
     --changed) changed "$name" || continue ;;
     --skipped) [ -n "$(skipped "$name")" ] || continue ;;
