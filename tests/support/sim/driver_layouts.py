@@ -211,6 +211,8 @@ def jetpack(files):
     files.at(sensors).write_bytes(
         files.at(f"{own}/libnvrm_gpu.so").read_bytes().replace(b"libnvrm_gpu.so".ljust(len(soname), b"\0"), soname))
     listed = [*texts, sensors, f"{own}/libnvidia-ml.so.1", files.move(SMI, "/usr/sbin/nvidia-smi")]
-    with files.at("/etc/nvidia-container-runtime/host-files-for-container.d/drivers.csv").open("a") as csv:
+    drivers = files.at("/etc/nvidia-container-runtime/host-files-for-container.d/drivers.csv")
+    drivers.chmod(0o644)
+    with drivers.open("a") as csv:
         csv.writelines(f"lib, {path}\n" for path in listed)
     _only_nvml_stays(files, own)
