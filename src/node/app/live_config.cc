@@ -223,7 +223,8 @@ void LiveConfig::FollowDriver() {
   const config::Common& before = settings().common;
   const config::Common& now = next->settings.common;
   // While a driver container restarts, no directory has the driver.
-  if ((now.driver_root == before.driver_root && now.dev_root == before.dev_root) ||
+  if ((now.driver_root == before.driver_root && now.dev_root == before.dev_root &&
+       now.driver_root_ctr_path == before.driver_root_ctr_path) ||
       !nvml::HasDriver(os::HostFs(now.driver_root_ctr_path))) {
     return;
   }
