@@ -79,14 +79,6 @@ bool IsFailure(const Condition& condition) {
   return condition.reason.properties().severity == Severity::kFailure;
 }
 
-// A GPU can wait for the driver while the others work.
-bool DriverIsUnusable(const NodeReport& node) {
-  return !node.driver.error.empty() ||
-         std::ranges::any_of(node.conditions, [](const Condition& each) {
-           return each.reason == Reason::kDriverUnavailable && each.target.gpu.empty();
-         });
-}
-
 // Whether the sentence about the driver, or about the state of its GPU, stands for the condition.
 bool HasOtherFinding(const Condition& condition, const NodeReport& node) {
   const Reason& reason = condition.reason;
@@ -174,6 +166,14 @@ std::string CountSentence(const NodeReport& node) {
     out += " They are advertised as one device.";
   }
   return out;
+}
+
+// A GPU can wait for the driver while the others work.
+bool DriverIsUnusable(const NodeReport& node) {
+  return !node.driver.error.empty() ||
+         std::ranges::any_of(node.conditions, [](const Condition& each) {
+           return each.reason == Reason::kDriverUnavailable && each.target.gpu.empty();
+         });
 }
 
 bool IsRegistered(const NodeReport& node) {

@@ -12,6 +12,8 @@ namespace ndp::status {
 // healthy, and no pod holds any part of it. That count is left out if it is not known.
 std::string CountSentence(const NodeReport& node);
 
+// Whether the driver fails, or has stopped answering, for all GPUs.
+bool DriverIsUnusable(const NodeReport& node);
 // False if the kubelet lacks one of the resources.
 bool IsRegistered(const NodeReport& node);
 inline constexpr char kRegisterStep[] =
