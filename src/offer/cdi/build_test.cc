@@ -182,6 +182,24 @@ TEST_F(BuildTest, AByPathLinkToAnotherGpusNodeIsNotTaken) {
               Not(Contains(HasSubstr("card2"))));
 }
 
+TEST_F(BuildTest, OnlyDrmFilesThatTheNodeShouldHaveAreMissed) {
+  FillA100Mig(node_);
+  const std::string sysfs = "/sys/bus/pci/devices/0000:07:00.0/drm/";
+  const auto nodes = [this](const Built& built) {
+    return built.Find("gpu")->Find(node_.machine.gpus[0].uuid)->edits.device_nodes.size();
+  };
+  const std::size_t usual = nodes(Run());
+  node_.files.Link(sysfs + "controlD65", "card1");
+  EXPECT_THAT(Run().warnings, IsEmpty());
+  std::filesystem::remove(node_.files.Path("/dev/dri/by-path/pci-0000:07:00.0-card"));
+  EXPECT_THAT(Run().warnings, ElementsAre(HasSubstr("no link /dev/dri/by-path")));
+  std::filesystem::remove_all(node_.files.Path("/dev/dri/by-path"));
+  EXPECT_THAT(Run().warnings, IsEmpty());
+  EXPECT_EQ(nodes(Run()), usual);
+  node_.files.RemoveDevice("/dev/dri/card1");
+  EXPECT_THAT(Run().warnings, ElementsAre(HasSubstr("/dev/dri/card1 is left out")));
+}
+
 TEST_F(BuildTest, TheDevRootCountsEvenIfTheDriverRootHasNodes) {
   FillEightH100(node_);
   options_.driver_root = "/run/nvidia/driver";

@@ -31,13 +31,14 @@ void AddDrm(const Discovery& discovery, const inventory::Gpu& gpu, Edits& edits)
     std::string path = JoinPath("/dev/dri", name);
     if (const Status added = AddDeviceNode(discovery, path, edits); added.ok()) {
       nodes.push_back(std::move(path));
-    } else {
+    } else if (!name.starts_with("controlD")) {  // a link in sysfs, which has no device node
       discovery.Warn(
           fmt::format("GPU {}: {} is left out: {}", gpu.uuid, path, added.error().message()));
     }
   }
-  if (nodes.empty()) return;
   const DriverRoot devices(discovery.devices());
+  // Only udev creates that directory, and a node that is a container has no udev.
+  if (nodes.empty() || !devices.IsDirectory("/dev/dri/by-path")) return;
   std::vector<std::string> links;
   for (const std::string_view kind : {"card", "render"}) {
     const std::string link = fmt::format("/dev/dri/by-path/pci-{}-{}", gpu.pci_bus_id, kind);

@@ -78,6 +78,8 @@ std::optional<std::string> WellKnownLink(std::string_view directory, std::string
 std::optional<std::string> SonameOf(const Discovery& discovery, const std::string& file) {
   const auto read = discovery.driver().Soname(file);
   if (!read.ok()) {
+    // Tegra's CSV files also list text files, such as ld.so.conf, as libraries.
+    if (!WildcardMatch("lib*.so*", BaseName(file))) return std::nullopt;
     discovery.Warn(
         fmt::format("no links for library {}: {}", BaseName(file), read.error().message()));
     return std::nullopt;

@@ -147,6 +147,19 @@ TEST_F(LibrariesTest, AFileThatIsNotALibraryLosesOnlyItsLinks) {
   EXPECT_THAT(discovery_->warnings(), ElementsAre(HasSubstr("libnvidia-ml.so.570.1")));
 }
 
+TEST_F(LibrariesTest, ATextFileInAListOfLibrariesIsNoProblem) {
+  node_.File("/tegra/ld.so.conf", "/tegra\n");
+  node_.File("/tegra/nvgstcapture-1.0_README.txt", "text");
+  node_.Library("/tegra", "libsensors_hal.nvs.so", "libsensors_hal.so");
+  node_.File("/tegra/libbroken.nvs.so");
+  discovery_.emplace(options_, node_.fs(), node_.fs());
+  EXPECT_THAT(
+      LibraryLinks(*discovery_, {"/tegra/ld.so.conf", "/tegra/nvgstcapture-1.0_README.txt",
+                                 "/tegra/libsensors_hal.nvs.so", "/tegra/libbroken.nvs.so"}),
+      ElementsAre("libsensors_hal.nvs.so::/tegra/libsensors_hal.so"));
+  EXPECT_THAT(discovery_->warnings(), ElementsAre(HasSubstr("libbroken")));
+}
+
 TEST_F(LibrariesTest, ASonameCannotPlaceALinkElsewhere) {
   node_.Library("/usr/lib64", "libcuda.so.570.1", "libcuda.so.1");
   node_.File("/usr/lib64/libevil.so.570.1", ElfFile("../../etc/ld.so.preload"));
