@@ -19,9 +19,7 @@ bool HasTegraFiles(const os::HostFs& root) {
   return family && ToLower(*family).starts_with("tegra");
 }
 
-// Windows' library under the driver root, or where the loader finds it.
-bool HasDxcore(const os::HostFs& driver_root) {
-  if (driver_root.Exists("/usr/lib/wsl/lib/libdxcore.so")) return true;
+bool LoaderFindsDxcore() {
   void* library = ::dlopen("libdxcore.so", RTLD_LAZY | RTLD_LOCAL);
   if (library != nullptr) ::dlclose(library);
   return library != nullptr;
@@ -29,7 +27,7 @@ bool HasDxcore(const os::HostFs& driver_root) {
 
 PlatformEvidence EvidenceOfFiles(const PlatformLoader::Place& place) {
   const os::HostFs driver_root(place.driver_root);
-  return {.dxcore = HasDxcore(driver_root),
+  return {.dxcore = driver_root.Exists("/usr/lib/wsl/lib/libdxcore.so") || LoaderFindsDxcore(),
           .tegra_files = HasTegraFiles(driver_root) || HasTegraFiles(os::HostFs(place.host_root)),
           .nvml = false,
           .gpu_names = {}};
@@ -95,8 +93,12 @@ Result<std::shared_ptr<nvml::Driver>> PlatformLoader::Open() {
     place = place_;
   }
   auto opened = nvml_.Open();
-  const bool absent = !opened.ok() && opened.error().code() == Code::kNotFound;
+  if (opened.ok()) nvml_has_worked_ = true;
   PlatformEvidence evidence = EvidenceOfFiles(place);
+  // WSL's NVML opens libdxcore.so by name, so it never starts in a container that lacks that file.
+  const bool absent =
+      !opened.ok() && (opened.error().code() == Code::kNotFound ||
+                       (evidence.dxcore && !nvml_has_worked_ && !LoaderFindsDxcore()));
   evidence.nvml = !absent;
   {
     const MutexLock lock(mutex_);

@@ -1,6 +1,7 @@
 // Which kind of system this is, and a driver session that fits it.
 #pragma once
 
+#include <atomic>
 #include <filesystem>
 #include <memory>
 #include <string>
@@ -29,8 +30,8 @@ inventory::Platform DetectPlatform(
     const PlatformEvidence& evidence,
     config::DiscoveryStrategy strategy = config::DiscoveryStrategy::kAuto);
 
-// Opens NVML. On a Tegra or WSL system without NVML it opens a session that has no GPUs.
-// Thread-safe.
+// Opens NVML. On a Tegra or WSL system without NVML it opens a session that has no GPUs. On
+// WSL, that includes an NVML that cannot start in this container. Thread-safe.
 class PlatformLoader final : public nvml::Loader {
  public:
   // Roots as this process sees them.
@@ -49,6 +50,7 @@ class PlatformLoader final : public nvml::Loader {
 
  private:
   nvml::Loader& nvml_;
+  std::atomic<bool> nvml_has_worked_ = false;
   mutable Mutex mutex_;
   Place place_ NDP_GUARDED_BY(mutex_);
   PlatformEvidence evidence_ NDP_GUARDED_BY(mutex_);

@@ -66,6 +66,29 @@ TEST_F(PlatformLoaderTest, AWslSystemWithoutNvmlToo) {
   EXPECT_EQ(loader.PlatformOf({}), inventory::Platform::kWsl);
 }
 
+TEST_F(PlatformLoaderTest, OnWslALibraryThatHasNeverStartedCountsAsAbsent) {
+  files_.File("/usr/lib/wsl/lib/libdxcore.so");
+  for (const Code code : {Code::kUnavailable, Code::kPermissionDenied}) {
+    machine_.SetInitError(Error(code, "it does not start"));
+    PlatformLoader loader = Loader();
+    ASSERT_THAT(loader.Open(), IsOk());
+    ASSERT_THAT(loader.Open(), IsOk());
+    EXPECT_EQ(loader.PlatformOf({}), inventory::Platform::kWsl);
+    PlatformLoader asked_for = Loader(DiscoveryStrategy::kNvml);
+    EXPECT_THAT(asked_for.Open(), IsError(code));
+  }
+}
+
+TEST_F(PlatformLoaderTest, OnWslALibraryThatHasWorkedIsTriedAgain) {
+  files_.File("/usr/lib/wsl/lib/libdxcore.so");
+  machine_.SetInitError(std::nullopt);
+  PlatformLoader loader = Loader();
+  ASSERT_THAT(loader.Open(), IsOk());
+  machine_.SetInitError(Error(Code::kUnavailable, "driver not loaded"));
+  EXPECT_THAT(loader.Open(), IsError(Code::kUnavailable));
+  EXPECT_THAT(loader.Open(), IsError(Code::kUnavailable));
+}
+
 TEST_F(PlatformLoaderTest, AnyOtherSystemNeedsNvml) {
   PlatformLoader loader = Loader();
   EXPECT_THAT(loader.Open(), IsErrorThat(Code::kNotFound, HasSubstr("libnvidia-ml")));
