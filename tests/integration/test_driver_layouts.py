@@ -102,6 +102,20 @@ def test_directories_that_may_be_network_mounts_are_never_entered(node, layout, 
     assert [mount for mount, is_tripped in wires.items() if is_tripped()] == []
 
 
+def test_home_is_not_entered_if_the_libraries_mismatch_the_kernel_module(node):
+    node.up("pcie-t4")
+    files = Files(node.root)
+    nvml = files.at(f"{MULTIARCH}/libnvidia-ml.so.1")
+    other = nvml.resolve().rename(nvml.with_name("libnvidia-ml.so.535.230.02"))
+    nvml.unlink()
+    nvml.symlink_to(other.name)
+    files.at("/server").mkdir()
+    files.link("/home", "server")
+    is_tripped = tripwire(files.at("/home"))
+    assert "535.230.02" in node.ndp("doctor", f"--host-root={node.root}", ok=False)
+    assert not is_tripped()
+
+
 @pytest.mark.parametrize(("kind", "gpus", "is_named"), [("GKE with Ubuntu", 2, False),
                                                         ("kubeadm without the toolkit", 4, True)])
 def test_the_toolkit_of_gke_is_found_by_the_driver_root_or_the_runtime(node, kind, gpus, is_named):

@@ -4,26 +4,24 @@
 
 #include <cstring>
 
-#include "base/text.h"
 #include "driver/injection.h"
 #include "driver/platform.h"
+#include "nvml/driver_search.h"
 #include "nvml/library.h"
 
 namespace ndp::driver {
+namespace {
+
+constexpr const char* kNouveau = "a GPU is bound to nouveau, so NVIDIA's driver cannot use it";
+constexpr const char* kNouveauStep =
+    "to disable nouveau, write `blacklist nouveau` to /etc/modprobe.d/nouveau.conf, rebuild the "
+    "initramfs, and drain and reboot the node";
+
+}  // namespace
 
 std::string VersionMismatchText(std::string_view library, std::string_view module) {
   return fmt::format("the driver's libraries have version {}, but its kernel module has version {}",
                      library, module);
-}
-
-std::optional<std::string> ReadModuleVersion(const os::HostFs& host) {
-  const auto text = host.Read("/proc/driver/nvidia/version");
-  if (!text.ok()) return std::nullopt;
-  // "NVRM version: NVIDIA UNIX x86_64 Kernel Module  580.65.06  Wed Jul …"
-  for (const auto word : Split(std::string_view(*text).substr(0, text->find('\n')), ' ')) {
-    if (word.contains('.') && word.front() >= '0' && word.front() <= '9') return std::string(word);
-  }
-  return "";
 }
 
 DriverEvidence ReadDriverEvidence(const config::Settings& settings, Code error, bool has_worked) {
@@ -33,7 +31,7 @@ DriverEvidence ReadDriverEvidence(const config::Settings& settings, Code error, 
   const os::HostFs host(settings.common.host_root);
   evidence.bus = inventory::ReadPciBus(host);
   evidence.has_no_gpu_hardware = HasNoGpuHardware(settings.common);
-  evidence.module_version = ReadModuleVersion(host);
+  evidence.module_version = nvml::ReadModuleVersion(host);
   if (error != Code::kUnavailable || !evidence.module_version) return evidence;
   const std::filesystem::path roots[] = {settings.common.driver_root_ctr_path};
   std::filesystem::path library = nvml::FindLibrary(roots[0]);
@@ -41,9 +39,7 @@ DriverEvidence ReadDriverEvidence(const config::Settings& settings, Code error, 
     evidence.library_is_injected = RunsInContainer(host);
     if (!library.is_absolute()) library = InjectedLibrary(LastOwnMounts(host), roots);
   }
-  const std::string name = library.filename();
-  if (WildcardMatch("*.so.*.*", name))
-    evidence.library_version = name.substr(name.find(".so.") + 4);
+  evidence.library_version = nvml::VersionInName(library.native());
   return evidence;
 }
 
@@ -58,9 +54,11 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
   if (evidence.has_no_gpu_hardware) {
     return {"there is no NVIDIA GPU on the PCI bus",
             fmt::format("check that the card is seated and has power, or that the virtual machine "
-                        "has a GPU; only if the card was removed deliberately, remove the labels "
-                        "that keep ndp on the node: `kubectl label node {} nvidia.com/gpu.present- "
+                        "has a GPU; if a reboot has not brought a lost GPU back, {}; only if the "
+                        "card was removed deliberately, remove the labels that keep ndp on the "
+                        "node: `kubectl label node {} nvidia.com/gpu.present- "
                         "feature.node.kubernetes.io/pci-10de.present-`",
+                        inventory::kPowerCycleStep,
                         evidence.node_name.empty() ? "NODE" : evidence.node_name)};
   }
   if (evidence.error == Code::kPermissionDenied) {
@@ -70,12 +68,15 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
             "node's audit log"};
   }
   if (!evidence.module_version && bus.cards > 0) {
-    return {"",
-            fmt::format(
-                "install NVIDIA's driver for the running kernel, or run `modprobe nvidia` on the "
-                "node and read the kernel log; {}if a pod installs the driver, read its log",
-                bus.old_cards > 0 ? fmt::format("{}; ", inventory::kOldCardHint) : "")};
+    const std::string install = fmt::format(
+        "install NVIDIA's driver for the running kernel, or run `modprobe nvidia` on the node and "
+        "read the kernel log; {}if a pod installs the driver, read its log",
+        bus.old_cards > 0 ? fmt::format("{}; ", inventory::kOldCardHint) : "");
+    if (!bus.has_nouveau) return {"", install};
+    return {kNouveau,
+            fmt::format("{}; if NVIDIA's module is still not loaded, {}", kNouveauStep, install)};
   }
+  if (bus.has_nouveau && bus.gpus.empty()) return {kNouveau, kNouveauStep};
   if (evidence.error == Code::kNotFound) return {};
   const std::string& library = evidence.library_version;
   const std::string loaded = evidence.module_version.value_or("");

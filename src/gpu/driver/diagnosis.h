@@ -8,7 +8,6 @@
 #include "base/result.h"
 #include "config/settings.h"
 #include "inventory/pci_bus.h"
-#include "os/host_fs.h"
 
 namespace ndp::driver {
 
@@ -16,9 +15,6 @@ inline constexpr char kVersionMismatchStep[] =
     "drain and reboot the node to load the matching kernel module; if the versions still differ, "
     "reinstall the driver";
 std::string VersionMismatchText(std::string_view library, std::string_view module);
-
-// Not set if the kernel module is not loaded. Empty if its version is unknown.
-std::optional<std::string> ReadModuleVersion(const os::HostFs& host);
 
 struct DriverEvidence {
   Code error = Code::kUnavailable;  // of opening NVML

@@ -16,11 +16,20 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
   const std::pair<DriverEvidence, const char*> cases[] = {
       {{.error = Code::kDeadlineExceeded}, "a GPU may hang.*"},
       {{.bus = {.only_vfio = true, .cards = 1}}, "exclude this node.*"},
-      {{.has_no_gpu_hardware = true, .node_name = "n1"}, "check that the card.* node n1 .*"},
+      {{.has_no_gpu_hardware = true, .node_name = "n1"},
+       "check that the card.*power-cycle.* n1 .*"},
       {{.error = Code::kNotFound, .has_no_gpu_hardware = true}, ".* node NODE .*"},
       {{.error = Code::kPermissionDenied, .bus = {.cards = 1}}, ".*supplementalGroups.*"},
       {{.bus = {.cards = 1}}, "install .* kernel log; if a pod.*"},
       {{.bus = {.cards = 1, .old_cards = 1}}, "install .* may need an older branch.*"},
+      {{.bus = {.cards = 1, .has_nouveau = true}}, "to disable nouveau.*modprobe nvidia.*"},
+      {{.bus = {.cards = 1, .has_nouveau = true}, .module_version = "550.90.07"},
+       "to disable nouveau.*reboot the node"},
+      // The card of the console is not why the driver fails for another one.
+      {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true},
+        .module_version = "550.90.07",
+        .library_version = "550.127.05"},
+       "drain and reboot.*"},
       {{.error = Code::kNotFound, .bus = {.cards = 1}, .module_version = "550.90.07"}, "unknown"},
       {{.error = Code::kNotFound}, "unknown"},  // Tegra and WSL have no card on the bus
       {versions("550.127.05", false, true), "drain and reboot.*"},

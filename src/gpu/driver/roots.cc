@@ -16,21 +16,14 @@ bool IsSet(const config::Loaded& loaded, std::string_view id) {
   return origin != loaded.origins.end() && origin->second.source != config::Source::kDefault;
 }
 
-// The directory below `mounted` that has the driver.
-std::optional<std::string> FindBelow(const os::HostFs& mounted, const config::Loaded& loaded) {
-  if (!IsSet(loaded, "driver-root")) return nvml::FindDriverDirectory(mounted);
-  // A configuration file can name a root, but the chart then still mounts the node's /.
-  for (const std::string& directory : {std::string("/"), loaded.settings.common.driver_root}) {
-    if (nvml::HasDriver(os::HostFs(mounted.Path(directory)))) return CleanPath(directory);
-  }
-  return std::nullopt;
-}
-
 }  // namespace
 
 void FindRoots(config::Loaded& loaded) {
   config::Common& common = loaded.settings.common;
-  const auto directory = FindBelow(os::HostFs(common.driver_root_ctr_path), loaded);
+  // A configuration file can name a root, but the chart then still mounts the node's /.
+  const auto directory = nvml::FindDriverDirectory(
+      os::HostFs(common.driver_root_ctr_path), os::HostFs(common.host_root),
+      IsSet(loaded, "driver-root") ? std::optional(common.driver_root) : std::nullopt);
   // A driver container that starts later brings its own dev.
   if (!directory) return;
   if (*directory != "/") {

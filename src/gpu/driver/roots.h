@@ -5,9 +5,9 @@
 
 namespace ndp::driver {
 
-// For config::Inputs::adjust. If the node's / is at --driver-root-ctr-path and has no driver, it
-// looks in the directories of the GPU Operator and of GKE. The device nodes are in the driver root
-// if that has a dev, and otherwise in the node's. A root that is set stays as it is.
+// For config::Inputs::adjust. If the node's / is at --driver-root-ctr-path, the driver can be in a
+// directory below it; see nvml::FindDriverDirectory. The device nodes are in the driver root if
+// that has a dev, and otherwise in the node's. No other directory replaces a root that is set.
 void FindRoots(config::Loaded& loaded);
 
 }  // namespace ndp::driver

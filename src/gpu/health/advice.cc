@@ -40,8 +40,9 @@ Advice AdviceFor(const Fault& fault, const std::string& gpu) {
   // nvidia-smi cannot reach a GPU that has fallen off the bus.
   if (reason == Reason::Xid(79) || (reason == Reason::kGpuLost && fault.code == nvml::kGpuIsLost)) {
     return {Remedy::kReboot,
-            fmt::format("{}; if it happens again, check the GPU's power, cooling and slot",
-                        kDrainAndReboot)};
+            fmt::format("{}; if the GPU does not return, {}; if it is lost again, check its power, "
+                        "cooling and slot",
+                        kDrainAndReboot, inventory::kPowerCycleStep)};
   }
   return ResetAdvice(gpu);
 }
@@ -54,9 +55,9 @@ Remedy RemedyOf(Check check, bool blocks) {
 std::string MissingGpuNextStep(const std::string& gpu) {
   return fmt::format(
       "look for NVRM and PCIe errors in the kernel log ({}, whereas Blackwell needs the open "
-      "module); {}; if the GPU remains missing, reseat or replace it; after a repair "
-      "without a reboot, or if the GPU was removed on purpose: ndp health clear {}",
-      inventory::kOldCardHint, kDrainAndReboot, gpu);
+      "module); {}; if the GPU remains missing, {}; if that fails too, reseat or replace the GPU; "
+      "after a repair without a reboot, or if the GPU was removed on purpose: ndp health clear {}",
+      inventory::kOldCardHint, kDrainAndReboot, inventory::kPowerCycleStep, gpu);
 }
 
 }  // namespace ndp::health

@@ -45,7 +45,9 @@ std::vector<Condition> UnlistedConditions(const inventory::MachineState& machine
     conditions.push_back(
         {.reason = Reason::kDriverUnavailable,
          .message = "the driver has lost the GPU: " + machine.unreadable.front().reason,
-         .next_step = "reboot the node; if the GPU works again without that: ndp health clear all",
+         .next_step = fmt::format("reboot the node; if the GPU does not return, {}; if it works "
+                                  "again without a reboot: ndp health clear all",
+                                  inventory::kPowerCycleStep),
          .blocks = true});
   }
   return conditions;

@@ -53,6 +53,7 @@ PciBus ReadPciBus(const os::HostFs& host) {
     if (pci_class.starts_with(kDisplayClasses)) {
       (ours ? bus.gpus : bus.passed_through).insert(address);
       if (driver.contains("vfio")) ++with_vfio;
+      if (driver == "nouveau") bus.has_nouveau = true;
       const auto id = ParseHex(Trim(host.Read(device + "/device").value_or("")));
       ++bus.cards;
       if (id && *id < kFirstTuringId && driver != "nvidia" && !driver.contains("vfio"))

@@ -16,11 +16,15 @@ struct PciBus {
   bool only_vfio = false;  // it has GPUs, and all are bound to a vfio driver
   // Only for advice: all GPUs, and those before Turing that neither NVIDIA's driver nor vfio has.
   unsigned cards = 0, old_cards = 0;
+  bool has_nouveau = false;  // a GPU is bound to that driver
 };
 
 inline constexpr char kOldCardHint[] =
     "a GPU before Turing needs the proprietary kernel module, and may need an older branch of the "
     "driver";
+// A reboot does not cut a GPU's power, and leaves a virtual machine on its host.
+inline constexpr char kPowerCycleStep[] =
+    "power-cycle the node, or stop and start the virtual machine";
 inline constexpr char kOnlyVfio[] = "all GPUs are bound to vfio for virtual machines";
 inline constexpr char kOnlyVfioStep[] =
     "exclude this node with the nodeSelector or affinity of ndp's DaemonSet; if containers are to "

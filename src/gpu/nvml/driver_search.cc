@@ -38,6 +38,7 @@ constexpr std::array<std::string_view, 2> kOtherPath = {
     "/run/current-system/sw/bin",  // NixOS
 };
 
+constexpr const char* kOperatorDriver = "/run/nvidia/driver";  // also on OpenShift
 constexpr const char* kGkeCosDriver = "/home/kubernetes/bin/nvidia";
 constexpr const char* kGkeUbuntuDriver = "/opt/nvidia";
 
@@ -53,19 +54,64 @@ bool MayBeOfDriver(std::string_view name) {
          std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); });
 }
 
-}  // namespace
-
-bool HasDriver(const os::HostFs& root) {
+std::optional<std::string> FindNvml(const os::HostFs& root) {
   const DriverRoot files(root);
-  return DriverSearch(files).Library(kNvmlLibrary).has_value();
+  return DriverSearch(files).Library(kNvmlLibrary);
 }
 
-std::optional<std::string> FindDriverDirectory(const os::HostFs& node) {
-  // The second is the driver container of the GPU Operator, also on OpenShift.
-  for (const char* path : {"/", "/run/nvidia/driver", kGkeCosDriver, kGkeUbuntuDriver}) {
-    if (HasDriver(os::HostFs(node.Path(path)))) return path;
+// An ordinary node can have a part of its driver in /opt/nvidia, and the rest in the usual places.
+bool HasWholeDriver(const os::HostFs& directory, const DriverRoot& node) {
+  const DriverRoot files(directory);
+  DriverSearch search(files);
+  return search.Library("libcuda.so.1") && search.Program("nvidia-smi") &&
+         !DriverSearch(node).Program("nvidia-smi");
+}
+
+}  // namespace
+
+bool HasDriver(const os::HostFs& root) { return FindNvml(root).has_value(); }
+
+std::string VersionInName(std::string_view library) {
+  constexpr std::string_view kBefore = ".so.";
+  const std::string_view name = BaseName(library);
+  if (!WildcardMatch("*.so.*.*", name)) return "";
+  return std::string(name.substr(name.find(kBefore) + kBefore.size()));
+}
+
+std::optional<std::string> ReadModuleVersion(const os::HostFs& host) {
+  const auto text = host.Read("/proc/driver/nvidia/version");
+  if (!text.ok()) return std::nullopt;
+  // "NVRM version: NVIDIA UNIX x86_64 Kernel Module  580.65.06  Wed Jul …"
+  for (const auto word : Split(std::string_view(*text).substr(0, text->find('\n')), ' ')) {
+    if (word.contains('.') && word.front() >= '0' && word.front() <= '9') return std::string(word);
   }
-  return std::nullopt;
+  return "";
+}
+
+std::optional<std::string> FindDriverDirectory(const os::HostFs& node, const os::HostFs& host,
+                                               const std::optional<std::string>& configured) {
+  const DriverRoot root(node);
+  const auto below = [&node](const std::string& path) { return os::HostFs(node.Path(path)); };
+  std::vector<std::string> others = {kOperatorDriver, kGkeCosDriver, kGkeUbuntuDriver};
+  if (configured) others = {root.Followable(*configured)};
+  const auto nvml = FindNvml(node);
+  if (!nvml) {
+    const auto found = std::ranges::find_if(others, HasDriver, below);
+    return found == others.end() ? std::nullopt : std::optional(*found);
+  }
+  // An installer can register its directory with the node's loader. The known directories are
+  // compared as text, because /home can be a network mount that hangs.
+  for (const std::string& path : others) {
+    const std::string real = configured ? root.Resolve(path).value_or(path) : path;
+    if (!nvml->starts_with(real + "/") || !HasDriver(below(path))) continue;
+    if (configured || path != kGkeUbuntuDriver || HasWholeDriver(below(path), root)) return path;
+  }
+  // A package can leave the NVML of another driver on the node.
+  const std::string loaded = ReadModuleVersion(host).value_or("");
+  const std::string version = VersionInName(*nvml);
+  if (loaded.empty() || version.empty() || version == loaded) return "/";
+  const std::string other = root.Followable(others.front());
+  return VersionInName(FindNvml(below(other)).value_or("")) == loaded ? other : "/";
 }
 
 bool IsGkeDriverDirectory(std::string_view directory) {
@@ -83,7 +129,7 @@ std::string FindMountedRoot(const std::string& mounted, const os::HostFs& host) 
 
 std::string DetectDriverRoot(const std::string& mounted, const os::HostFs& host) {
   const std::string root = AbsoluteFrom(FindMountedRoot(mounted, host));
-  return JoinPath(root, FindDriverDirectory(os::HostFs(root)).value_or("/"));
+  return JoinPath(root, FindDriverDirectory(os::HostFs(root), host).value_or("/"));
 }
 
 bool IsOnDefaultPath(std::string_view directory) {

@@ -64,9 +64,18 @@ class DriverSearch {
 
 // Whether NVML is below this root.
 bool HasDriver(const os::HostFs& root);
+// "570.86.15" of "/usr/lib64/libcuda.so.570.86.15". Empty if the name has no such version.
+std::string VersionInName(std::string_view library);
+// Not set if the kernel module is not loaded. Empty if its version is unknown.
+std::optional<std::string> ReadModuleVersion(const os::HostFs& host);
+
 // The directory of a node that has the driver: "/", or one of those that the GPU Operator and GKE
-// use. Not set if none has it.
-std::optional<std::string> FindDriverDirectory(const os::HostFs& node);
+// use. A `configured` directory replaces the latter. Not set if none has NVML. `host` has /proc.
+//
+// "/" comes first, unless its NVML lies in one of the others, or mismatches the kernel module while
+// the NVML of the Operator's or the configured directory matches.
+std::optional<std::string> FindDriverDirectory(const os::HostFs& node, const os::HostFs& host,
+                                               const std::optional<std::string>& configured = {});
 // Whether GKE installs the driver in this directory of a node.
 bool IsGkeDriverDirectory(std::string_view directory);
 

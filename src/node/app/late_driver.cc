@@ -61,8 +61,12 @@ bool GrowingPauses::Poll(std::string fingerprint) {
 
 void LateDriver::Update() {
   if (is_done_) return;
+  if (!has_worked_ && machine_.session().open() && machine_.driver_error().empty()) {
+    has_worked_ = true;
+    // The node's loader cache can lead to a new driver before a poll has found its directory.
+    look_();
+  }
   const inventory::MachineState& machine = *machine_.state();
-  has_worked_ |= machine_.session().open() && machine_.driver_error().empty();
   const bool has_nodes = machine.platform != inventory::Platform::kNvml ||
                          (machine.device_nodes.contains("/dev/nvidiactl") &&
                           machine.device_nodes.contains("/dev/nvidia-uvm"));

@@ -36,7 +36,10 @@ struct Examination {
   std::vector<Finding> findings;
 };
 
-// doctor_driver.cc: module, library, GPUs and device nodes. kUnknown if the driver does not work.
+// The subject of a need in the plugin's report, and of a check of that file's content.
+inline constexpr char kLibcudaCheck[] = "CUDA's library";
+
+// doctor_driver.cc: module, libraries, GPUs and device nodes. kUnknown if the driver does not work.
 inventory::Platform CheckDriver(Examination& exam);
 // doctor_delivery.cc: the container runtime, and how containers get their GPUs.
 void CheckDelivery(Examination& exam, inventory::Platform platform);

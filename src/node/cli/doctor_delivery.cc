@@ -141,7 +141,10 @@ void CheckNeeds(Examination& exam, const report::DeviceListReport& list) {
                    : each.next_step);
     }
   }
+  const bool libcuda_is_broken = std::ranges::any_of(
+      exam.findings, [](const Finding& each) { return each.what == kLibcudaCheck; });
   for (const report::NeedReport& need : list.needs) {
+    if (libcuda_is_broken && need.subject == kLibcudaCheck) continue;
     if (need.subject != cdi::kRuntimeSubject && !reported.contains(need.text)) AddNeed(exam, need);
   }
 }

@@ -8,6 +8,7 @@
 #include <thread>
 
 #include "base/text.h"
+#include "cdi/options.h"
 #include "cli/doctor_checks.h"
 #include "config/deployment.h"
 #include "driver/diagnosis.h"
@@ -17,6 +18,8 @@
 #include "health/probe.h"
 #include "inventory/pci_bus.h"
 #include "inventory/scan.h"
+#include "nvml/driver_search.h"
+#include "status/summary.h"
 
 namespace ndp::cli {
 namespace {
@@ -46,7 +49,7 @@ driver::Diagnosis DiagnoseError(const Examination& exam, Code error) {
 
 bool CheckModule(Examination& exam) {
   const std::string what = "driver module";
-  if (const auto version = driver::ReadModuleVersion(exam.host())) {
+  if (const auto version = nvml::ReadModuleVersion(exam.host())) {
     return exam.Add(Level::kFine, what, version->empty() ? "loaded" : *version);
   }
   const driver::Diagnosis found = DiagnoseError(exam, Code::kNotFound);
@@ -146,6 +149,35 @@ void CheckNodes(Examination& exam, const inventory::MachineState& machine) {
   }
 }
 
+// The plugin does not check these files. An installer rewrites them, and a lack stops rollouts.
+void CheckDriverFiles(Examination& exam, bool expects_smi) {
+  const os::HostFs files(exam.common().driver_root_ctr_path);
+  const nvml::DriverRoot root(files);
+  nvml::DriverSearch search(root);
+  const auto library = search.Library(nvml::kNvmlLibrary);
+  if (expects_smi && library && !search.Program("nvidia-smi", cdi::ProcessEnvironment().path)) {
+    exam.Add(Level::kWarning, "nvidia-smi",
+             fmt::format("not found in the driver root {}, so pods cannot run it. CUDA does not "
+                         "need it",
+                         exam.common().driver_root),
+             "install it in the driver's version, and recreate the pods that need it; Ubuntu's "
+             "package is nvidia-utils-BRANCH, and RHEL's is nvidia-driver-cuda");
+  }
+  const std::string version = nvml::VersionInName(library.value_or(""));
+  const auto cuda = search.Libraries("libcuda.so." + (version.empty() ? "1" : version));
+  if (cuda.empty() || root.Is32BitLibrary(cuda.front())) return;
+  const auto soname = root.Soname(cuda.front());
+  if (soname.ok() || soname.error().code() != Code::kInvalidArgument) return;
+  exam.Add(Level::kFailure, kLibcudaCheck,
+           fmt::format("{} is empty or not a valid library, so no pod can use CUDA", cuda.front()),
+           "reinstall the driver, unless it is being installed now");
+}
+
+bool PluginHasWorkingDriver(const Examination& exam) {
+  return exam.status && exam.status->driver.open && !exam.status->gpus.empty() &&
+         !status::DriverIsUnusable(*exam.status);
+}
+
 }  // namespace
 
 inventory::Platform CheckDriver(Examination& exam) {
@@ -155,17 +187,30 @@ inventory::Platform CheckDriver(Examination& exam) {
     exam.Add(Level::kWarning, "driver library",
              "not checked: a GPU is stalled, and a call for it would block all GPUs",
              "`ndp status` names the GPU and the next step");
+    CheckDriverFiles(exam, /*expects_smi=*/false);
     return Platform::kNvml;
   }
   const auto scan = ScanInTime(exam.common());
-  const Platform platform = scan.ok() ? scan->machine.platform : Platform::kUnknown;
+  const bool is_slow =
+      !scan.ok() && scan.error().code() == Code::kDeadlineExceeded && PluginHasWorkingDriver(exam);
+  Platform platform = scan.ok() ? scan->machine.platform : Platform::kUnknown;
+  if (is_slow) platform = driver::PlatformByFiles(exam.common());
   const bool has_module =
-      scan.ok() && platform != Platform::kNvml
+      (scan.ok() || is_slow) && platform != Platform::kNvml
           ? exam.Add(Level::kFine, "driver module",
                      fmt::format("not needed on {}", inventory::PlatformName(platform)))
           : CheckModule(exam);
-  CheckLibrary(exam, scan, has_module);
-  if (platform == Platform::kNvml) CheckNodes(exam, scan->machine);
+  if (is_slow) {
+    exam.Add(
+        Level::kWarning, "driver library",
+        scan.error().message() +
+            ", but the plugin reports that it works. Skipped checks: GPUs, fabric, device nodes",
+        "see `ndp status` for the health of the GPUs, and run this command again later");
+  } else {
+    CheckLibrary(exam, scan, has_module);
+    if (platform == Platform::kNvml) CheckNodes(exam, scan->machine);
+  }
+  CheckDriverFiles(exam, /*expects_smi=*/platform == Platform::kNvml);
   return platform;
 }
 

@@ -6,6 +6,8 @@
 #include <optional>
 #include <utility>
 
+#include "inventory/pci_bus.h"
+
 namespace ndp::observe {
 namespace {
 
@@ -128,8 +130,10 @@ std::string StepWithoutPlugin(const Condition& condition) {
   const Reason& reason = condition.reason;
   std::string reset = ManualResetStep(condition.target.gpu);
   if (reason == Reason::kGpuMissing || reason == Reason::kGpuUnreadable) {
-    return "look for NVRM and PCIe errors in the kernel log; drain and reboot the node; if the GPU "
-           "does not return, reseat or replace it";
+    return fmt::format(
+        "look for NVRM and PCIe errors in the kernel log; drain and reboot the node; if the GPU "
+        "does not return, {}; if that fails too, reseat or replace the GPU",
+        inventory::kPowerCycleStep);
   }
   if (reason == Reason::kNvSwitchError)
     return "read the fabric manager's log; drain and reboot the node";
@@ -138,8 +142,10 @@ std::string StepWithoutPlugin(const Condition& condition) {
     return reset + "; if the errors return, run NVIDIA's field diagnostic";
   if (condition.remedy == Remedy::kReset) return reset;
   if (condition.remedy == Remedy::kReboot || condition.remedy == Remedy::kBusReset) {
-    return "drain and reboot the node; if the fault returns, check the GPU's power, cooling and "
-           "slot";
+    return fmt::format(
+        "drain and reboot the node; if the GPU does not return, {}; if the fault recurs, check the "
+        "GPU's power, cooling and slot",
+        inventory::kPowerCycleStep);
   }
   if (reason == Reason::kNvLinkDown || reason == Reason::kNoFabric ||
       reason == Reason::kNotInFabric) {

@@ -54,10 +54,10 @@ TEST(ObservationTest, OnlyAReadableInstanceProvesThePermissionForMig) {
 TEST(ObservationTest, TheReasonAndTheRemedyChooseTheStep) {
   const std::tuple<Reason, Remedy, std::string_view> steps[] = {
       {Reason::Xid(48), Remedy::kReset, "cordon*pods*stop*observer*--gpu-reset -i GPU-0`*reboot*"},
-      {Reason::Xid(79), Remedy::kReboot, "drain and reboot*"},
+      {Reason::Xid(79), Remedy::kReboot, "drain and reboot*power-cycle*"},
       {Reason::Xid(62), Remedy::kNone, "*delete the observer's pod*"},
       {Reason::Xid(62), Remedy::kWait, "as for the plugin"},
-      {Reason::kGpuMissing, Remedy::kReboot, "*reseat*"},
+      {Reason::kGpuMissing, Remedy::kReboot, "*reboot*power-cycle*reseat*"},
       {Reason::kGpuHangs, Remedy::kWait, "look for NVRM*"},
       {Reason::kNvLinkDown, Remedy::kNone, "*NVLinks*stop*--gpu-reset*"},
       {Reason::kRepeatedFaults, Remedy::kNone, "have the GPU inspected"},

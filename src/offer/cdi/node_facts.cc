@@ -174,7 +174,8 @@ void ReadRoots(const config::Common& common, const std::optional<os::HostFs>& no
   facts.has_driver_root = FactOf(
       files && (IsSameDirectory(*files, driver.root()) || nvml::HasDriver(os::HostFs(*files))));
   if (facts.has_driver_root == Fact::kNo) {
-    facts.found_driver_root = nvml::FindDriverDirectory(*node).value_or("");
+    facts.found_driver_root =
+        nvml::FindDriverDirectory(*node, os::HostFs(common.host_root)).value_or("");
   }
   // If it is nowhere, no setting helps, and DeviceNodeMissing says so.
   const auto has_nodes = [&](const std::string& directory) {
@@ -278,11 +279,8 @@ void NodeFactsReader::ReadLibcuda(const config::Common& common, NodeFacts& facts
     libraries_.reset();
     nvml::DriverSearch search(root);
     const std::string nvml = search.Library(nvml::kNvmlLibrary).value_or("");
-    constexpr std::string_view kPrefix = "libnvidia-ml.so.";
-    std::string_view version = BaseName(nvml);
-    if (!version.starts_with(kPrefix)) return;
-    version.remove_prefix(kPrefix.size());
-    if (!version.contains('.')) return;
+    const std::string version = nvml::VersionInName(nvml);
+    if (version.empty()) return;
     facts.libcuda = fmt::format("libcuda.so.{}", version);
     const std::vector<std::string> found = search.Libraries(facts.libcuda);
     if (found.empty()) {

@@ -221,6 +221,11 @@ void Supervisor::Scan() {
     if (stopping_ || !daemon->running() || without_server_.contains(resource)) continue;
     std::ranges::copy(daemon->spec().gpus, std::back_inserter(in_use));
   }
+  if (!scan_error_.empty()) {
+    // A driver that is installed later can have another root. The watch brings a changed file.
+    auto now = config::LoadDespiteMistakes(deps_.inputs);
+    if (now.ok() && now->text == loaded_.text) loaded_ = *std::move(now);
+  }
   config::Settings settings = loaded_.settings;
   // Then no GPU keeps the mode, even if the program is killed because a client does not end.
   if (stopping_) settings.sharing = {};
