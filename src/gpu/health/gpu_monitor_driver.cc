@@ -113,6 +113,8 @@ void GpuMonitor::OnRegistered(const std::map<std::string, nvml::Failure>& not_re
   for (const auto& [pci, failure] : not_registered) {
     Gpu* gpu = FindPci(pci);
     if (gpu == nullptr || !xids_.watches_events()) continue;
+    // The integrated GPU of a healthy Jetson Orin has no events.
+    if (failure.unsupported() && platform_ == inventory::Platform::kTegra) continue;
     gpu->not_watched = failure.Message();
     if (failure.unsupported()) continue;
     StartProbe(*gpu, Why::kWaitFailed);
