@@ -146,14 +146,18 @@ containerd.default_runtime_name = "{runtime}"
             self.until_settled()
         return self.ndp_pod
 
-    def install_dra(self, config: dict[str, Any] | None = None, **values: Any) -> Dra:
-        """The same with DRA. The test plays the agent and the kubelet's part of DRA."""
+    def install_dra(self, config: dict[str, Any] | None = None, wait: bool = True, **values: Any) -> Dra:
+        """The same with DRA. The test plays the agent and the kubelet's part of DRA.
+
+        Without `wait`, the test also registers the plugin.
+        """
         dra = Dra(self)
         dra.others = set(dra.registry.glob("*.sock"))
         mounts = {"/run/ndp": dra.agent, str(KUBELET_ROOT / "plugins_registry"): dra.registry}
         self.install(config, wait=False, mounts=mounts | values.pop("mounts", {}), api="dra", **values).running()
-        dra.register()
-        eventually(dra.devices, "it offers devices")
+        if wait:
+            dra.register()
+            eventually(dra.devices, "it offers devices")
         return dra
 
     def install_mps(self) -> Pod:
