@@ -6,6 +6,7 @@ import os
 import pathlib
 import shlex
 import shutil
+import subprocess
 
 import pytest
 import yaml
@@ -15,9 +16,11 @@ from support.cluster.cluster import OURS
 from support.cluster.dra import CLAIMS, SLICES, TEMPLATES, remove_pods, request_of
 from support.cluster.mps import MPS, ask, client, clients
 from support.cluster.pods import uuids_in
+from support.containers.mounts import add_to, bind
 from support.containers.node import PROGRAMS, main_container
 from support.manual import blocks, example, upgrade_command
-from support.sim.node import GPU, eventually
+from support.sim.node import GPU, Node, eventually
+from support.sim.node_variants import GKE_WITH_CACHE
 
 LIBRARIES = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-ptxjitcompiler.so.1"]
 
@@ -25,16 +28,17 @@ LIBRARIES = ["libcuda.so.1", "libnvidia-ml.so.1", "libnvidia-ptxjitcompiler.so.1
 class Installation:
     """The Helm release, and the pods, claims, fences and faults that must survive a change of its version."""
 
-    def __init__(self, cluster, folder, api, mps):
+    def __init__(self, cluster, folder, api, mps, values=None):
         self.cluster, self.admin, self.dra, self.mps = cluster, Admin(cluster, folder, None), api == "dra", mps
         self.uuids = [gpu["uuid"] for gpu in cluster.gpus()]
         self.gpu_of = {}  # by pod
         self.reasons = {}  # by the UUID of a fenced or faulty GPU
         self.mps_root = cluster.dir / f"mps-{api}"
-        values = {"api": api, "nvidiaDriverRoot": str(cluster.root), "mps": {"root": str(self.mps_root)},
-                  "devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}},
-                  # What `auto` chooses on a node with NVIDIA's toolkit.
-                  "deviceListStrategy": "cdi-mounts", "cdi": {"nvidiaHookPath": f"{PROGRAMS}/nvidia-cdi-hook"}}
+        values = values or {
+            "api": api, "nvidiaDriverRoot": str(cluster.root), "mps": {"root": str(self.mps_root)},
+            "devicePlugin": {"env": {"HOST_ROOT": "/driver-root"}},
+            # What `auto` chooses on a node with NVIDIA's toolkit.
+            "deviceListStrategy": "cdi-mounts", "cdi": {"nvidiaHookPath": f"{PROGRAMS}/nvidia-cdi-hook"}}
         (folder / "ndp-values.yaml").write_text(yaml.safe_dump(values | (example("mps/values.yaml")[0] if mps else {})))
 
     def ndp(self, command, daemonset=OURS):
@@ -189,3 +193,51 @@ def test_pods_claims_fences_and_faults_survive_an_upgrade_and_a_rollback(last_re
     installation.add_pod()
     remove_pods(cluster)
     eventually(lambda: not installation.prepared_claims(), "the claims of both releases are unprepared")
+
+
+@pytest.fixture
+def gke(cluster, tmp_path):
+    """Gives the node's own / the driver of GKE, and lists it in the loader's cache. The GPUs are the cluster's."""
+    def mount(*args):
+        subprocess.run(["mount", *args], check=True)
+
+    cluster.reset_node()
+    cluster.sim("boot")
+    cluster.sim("set --recovery-action -1")
+    other = Node(cluster.dir / "gke")
+    with contextlib.ExitStack() as undo:
+        undo.callback(shutil.rmtree, other.dir)
+        GKE_WITH_CACHE.up(other)
+        add_to(undo, cluster, pathlib.Path("/home"), [other.root / "home/kubernetes"])
+        # The simulated NVML looks for its machine in the directories above it.
+        bind(undo, cluster.root / ".ndp-sim", "/home/kubernetes/.ndp-sim")
+        add_to(undo, cluster, pathlib.Path("/dev"), list(cluster.root.glob("dev/nvidia*")))
+        config, cache = tmp_path / "ld.so.conf", tmp_path / "ld.so.cache"
+        config.write_text(f"{pathlib.Path('/etc/ld.so.conf').read_text()}\n{GKE_WITH_CACHE.driver_root}/lib64\n")
+        subprocess.run(["/sbin/ldconfig", "-X", "-f", config, "-C", cache], check=True)
+        for file in config, cache:
+            mount("--bind", file, f"/etc/{file.name}")
+            undo.callback(subprocess.run, ["umount", "--lazy", f"/etc/{file.name}"], check=True)
+        # By default our pods mount the node's /, which is a shared mount on real nodes.
+        mount("--make-shared", "/")
+        undo.callback(mount, "--make-private", "/")
+        yield GKE_WITH_CACHE.driver_root
+        remove_pods(cluster)
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+def test_pods_survive_an_upgrade_and_a_rollback_on_gke(last_release, cluster, gke, tmp_path, api):
+    """Release 0.10 takes / for the driver root there, so each change of version also changes the root."""
+    chart, last = last_release
+    installation = Installation(cluster, tmp_path, api, mps=False, values={"api": api})
+    installation.admin.run(upgrade_command().replace("deploy/chart", shlex.quote(str(chart))))
+    installation.wait_until_advertised()
+    installation.add_fence_and_fault(installation.add_pod(claim="old"))
+
+    installation.change_version(upgrade_command(), last, cluster.version)
+    assert installation.status()["settings"]["driver-root"]["value"] == gke
+    new = installation.add_pod(claim="new")
+    assert (new.view().root / "usr/bin/nvidia-smi").samefile(f"{gke}/bin/nvidia-smi")
+
+    installation.change_version(f"helm rollback {OURS} --namespace kube-system", cluster.version, last)
+    installation.add_pod()
