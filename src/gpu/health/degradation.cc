@@ -19,58 +19,28 @@ constexpr int kPollsPerLinkCount = 10;
 // In a minute, for each GT/s of each lane: what a bit error rate of 1e-12 causes.
 constexpr double kAllowedReplays = 0.06;
 
+// Its headline and next step are in the catalogue of reasons.
 struct DegradedCheck {
   Reason::Id reason;
   config::Reaction Reactions::* reaction;
-  const char* next_step;
   Remedy remedy = Remedy::kNone;
 };
-constexpr DegradedCheck kNvLinkDown{
-    Reason::kNvLinkDown, &Reactions::nvlink,
-    "check `nvidia-smi nvlink --status` and the fabric manager's log; try ndp reset <GPU> or a "
-    "reboot; if the links stay down, have the board or the bridge checked"};
-constexpr DegradedCheck kFabricDegraded{
-    Reason::kFabricDegraded, &Reactions::fabric,
-    "read the fabric manager's log, and have the NVLink switches and cables checked"};
-constexpr DegradedCheck kNoNvLinks{
-    Reason::kNoNvLinks, &Reactions::no_nvlinks,
-    "check that nvidia-fabricmanager runs and has the version of the driver; without it CUDA fails "
-    "with error 802"};
-constexpr DegradedCheck kNoFabric{
-    Reason::kNoFabric, &Reactions::no_fabric,
-    "compare the fabric of the GPUs in `nvidia-smi -q`, and read the fabric manager's log; try ndp "
-    "reset <GPU> or a reboot"};
-constexpr DegradedCheck kPcieLinkNarrow{
-    Reason::kPcieLinkNarrow, &Reactions::pcie_width,
-    "drain and power-cycle the node; if the link stays narrow, reseat the GPU and its riser; if "
-    "the slot has no more lanes, set health.degraded.pcieWidth to ignore"};
-constexpr DegradedCheck kPcieReplays{
-    Reason::kPcieReplays, &Reactions::pcie_replays,
-    "look for AER errors in the kernel log; reseat the GPU and its riser"};
-constexpr DegradedCheck kHardwareSlowdown{
-    Reason::kHardwareSlowdown, &Reactions::slowdown,
-    "check the node's power supplies, power cables and cooling, and the log of its BMC"};
-constexpr DegradedCheck kMemoryUnrepairable{
-    Reason::kMemoryUnrepairable, &Reactions::memory,
-    "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
-constexpr DegradedCheck kThermalSlowdown{
-    Reason::kThermalSlowdown, &Reactions::thermal,
-    "check the node's fans, its inlet temperature and the GPU's heat sink"};
-constexpr DegradedCheck kSramThreshold{
-    Reason::kSramThresholdExceeded, &Reactions::sram,
-    "run NVIDIA's field diagnostic; the GPU is due for replacement", Remedy::kReplace};
+constexpr DegradedCheck kNvLinkDown{Reason::kNvLinkDown, &Reactions::nvlink};
+constexpr DegradedCheck kFabricDegraded{Reason::kFabricDegraded, &Reactions::fabric};
+constexpr DegradedCheck kNoNvLinks{Reason::kNoNvLinks, &Reactions::no_nvlinks};
+constexpr DegradedCheck kNoFabric{Reason::kNoFabric, &Reactions::no_fabric};
+constexpr DegradedCheck kPcieLinkNarrow{Reason::kPcieLinkNarrow, &Reactions::pcie_width};
+constexpr DegradedCheck kPcieReplays{Reason::kPcieReplays, &Reactions::pcie_replays};
+constexpr DegradedCheck kHardwareSlowdown{Reason::kHardwareSlowdown, &Reactions::slowdown};
+constexpr DegradedCheck kMemoryUnrepairable{Reason::kMemoryUnrepairable, &Reactions::memory,
+                                            Remedy::kReplace};
+constexpr DegradedCheck kThermalSlowdown{Reason::kThermalSlowdown, &Reactions::thermal};
+constexpr DegradedCheck kSramThreshold{Reason::kSramThresholdExceeded, &Reactions::sram,
+                                       Remedy::kReplace};
 constexpr DegradedCheck kUncorrectableEcc{Reason::kUncorrectableEcc, &Reactions::ecc,
-                                          "reset the GPU when no pod uses it: ndp reset <GPU>; if "
-                                          "the errors recur, run NVIDIA's field diagnostic",
                                           Remedy::kReset};
-constexpr DegradedCheck kLeftoverMemory{
-    Reason::kLeftoverMemory, &Reactions::leftover_memory,
-    "run nvidia-smi on the node to find the process: it runs on the host, or in a pod that has not "
-    "requested this GPU; stop it, or let its pod request a GPU; if there is none: ndp reset <GPU>; "
-    "if it is meant to run, set health.degraded.leftoverMemory to ignore"};
-constexpr DegradedCheck kVgpuUnlicensed{
-    Reason::kVgpuUnlicensed, &Reactions::vgpu_license,
-    "read the log of nvidia-gridd; check its token, and that it reaches the licence server"};
+constexpr DegradedCheck kLeftoverMemory{Reason::kLeftoverMemory, &Reactions::leftover_memory};
+constexpr DegradedCheck kVgpuUnlicensed{Reason::kVgpuUnlicensed, &Reactions::vgpu_license};
 constexpr DegradedCheck kDegradedChecks[] = {
     kMemoryUnrepairable, kSramThreshold,  kUncorrectableEcc, kVgpuUnlicensed,   kNoNvLinks,
     kNvLinkDown,         kNoFabric,       kFabricDegraded,   kHardwareSlowdown, kThermalSlowdown,
@@ -305,7 +275,7 @@ std::vector<Condition> Degradation::conditions(const std::string& uuid,
     all.push_back({.target = {.gpu = uuid},
                    .reason = check.reason,
                    .message = found->second,
-                   .next_step = check.next_step,
+                   .next_step = std::string(Reason(check.reason).properties().next_step),
                    .blocks = reaction == config::Reaction::kBlock,
                    .remedy = check.remedy});
   }

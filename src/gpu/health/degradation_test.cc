@@ -188,6 +188,13 @@ TEST_F(DegradationTest, AnIdleGpuMayUseFewerLanes) {
   EXPECT_EQ(with(0, "8\n", "8.0 GT/s PCIe\n"), "PcieLinkNarrow");
 }
 
+// The selftest prints these conditions without a table that would add the step.
+TEST_F(DegradationTest, AConditionHasTheNextStepOfItsReason) {
+  const Degradation hot({.findings = {{"ThermalSlowdown", "it is hot"}}});
+  EXPECT_EQ(hot.conditions("GPU-a", {}).at(0).next_step,
+            "check the node's fans, its inlet temperature and the GPU's heat sink");
+}
+
 TEST_F(DegradationTest, AfterAResetOneGoodPollEndsAFinding) {
   context_ = {.peer_nvlinks = 18, .switched = true};
   probe_.sample.fabric = {.state = nvml::FabricState::kCompleted};

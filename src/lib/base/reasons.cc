@@ -19,12 +19,12 @@ static_assert(std::size(kSourceNames) == std::to_underlying(ConditionSource::kMp
 constexpr std::string_view kReadKernelLog = "look for NVRM messages in the kernel log";
 constexpr std::string_view kRebootNode = "drain and reboot the node";
 constexpr std::string_view kResetGpu = "reset the GPU: ndp reset <GPU>";
-constexpr std::string_view kReplaceGpu = "replace the GPU";
+constexpr std::string_view kDiagnoseAndReplace =
+    "run NVIDIA's field diagnostic; the GPU is due for replacement";
 constexpr std::string_view kAwaitChange = "none: wait until the change is complete";
 constexpr std::string_view kAwaitPods = "wait until the pods terminate, or delete them";
 constexpr std::string_view kMakeWritable =
     "make the kubelet's device-plugins directory writable, and check the disk";
-constexpr std::string_view kReadFabricLog = "read the fabric manager's log";
 constexpr std::string_view kSetComputeMode = "run `nvidia-smi --compute-mode=0` on the node";
 constexpr std::string_view kReadMpsLog = "read the log of the node's MPS pod";
 constexpr std::string_view kCorrectSharing = "correct `sharing` in the configuration";
@@ -121,7 +121,7 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kRowRemapFailed,
      {.name = "RowRemapFailed",
       .severity = Severity::kNote,
-      .next_step = kReplaceGpu,
+      .next_step = "replace the GPU",
       .of_hardware = true}},
     {Reason::kRowRemapPending,
      {.name = "RowRemapPending",
@@ -145,14 +145,16 @@ constexpr ReasonRow kReasons[] = {
     {Reason::kNotInFabric,
      {.name = "NotInFabric",
       .severity = Severity::kNote,
-      .next_step = kReadFabricLog,
+      .next_step = "read the fabric manager's log",
       .usual_at_boot = true,
       .outlasts_reset = true}},
     {Reason::kNvLinkDown,
      {.name = "NvLinkDown",
       .severity = Severity::kDegraded,
       .headline = "NVLinks are down",
-      .next_step = kReadFabricLog,
+      .next_step =
+          "check `nvidia-smi nvlink --status` and the fabric manager's log; try ndp reset <GPU> or "
+          "a reboot; if the links stay down, have the board or the bridge checked",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -160,7 +162,7 @@ constexpr ReasonRow kReasons[] = {
      {.name = "FabricDegraded",
       .severity = Severity::kDegraded,
       .headline = "The NVLink fabric reports a problem",
-      .next_step = kReadFabricLog,
+      .next_step = "read the fabric manager's log, and have the NVLink switches and cables checked",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -178,7 +180,9 @@ constexpr ReasonRow kReasons[] = {
      {.name = "PcieLinkNarrow",
       .severity = Severity::kDegraded,
       .headline = "A PCIe link has too few lanes",
-      .next_step = "reseat the GPU and its riser",
+      .next_step =
+          "drain and power-cycle the node; if the link stays narrow, reseat the GPU and its riser; "
+          "if the slot has no more lanes, set health.degraded.pcieWidth to ignore",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -186,7 +190,7 @@ constexpr ReasonRow kReasons[] = {
      {.name = "PcieReplays",
       .severity = Severity::kDegraded,
       .headline = "A PCIe link has many errors",
-      .next_step = "reseat the GPU and its riser",
+      .next_step = "look for AER errors in the kernel log; reseat the GPU and its riser",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -194,14 +198,15 @@ constexpr ReasonRow kReasons[] = {
      {.name = "HardwareSlowdown",
       .severity = Severity::kDegraded,
       .headline = "The hardware is throttling a GPU",
-      .next_step = "check the cooling and the power supplies",
+      .next_step =
+          "check the node's power supplies, power cables and cooling, and the log of its BMC",
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
     {Reason::kMemoryUnrepairable,
      {.name = "MemoryUnrepairable",
       .severity = Severity::kDegraded,
       .headline = "GPU memory cannot be repaired",
-      .next_step = kReplaceGpu,
+      .next_step = kDiagnoseAndReplace,
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .of_hardware = true}},
@@ -209,7 +214,8 @@ constexpr ReasonRow kReasons[] = {
      {.name = "NoNvLinks",
       .severity = Severity::kDegraded,
       .headline = "No NVLink is up",
-      .next_step = kReadFabricLog,
+      .next_step = "check that nvidia-fabricmanager runs and has the version of the driver; "
+                   "without it CUDA fails with error 802",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -217,7 +223,8 @@ constexpr ReasonRow kReasons[] = {
      {.name = "NoFabric",
       .severity = Severity::kDegraded,
       .headline = "A GPU has not joined the NVLink fabric",
-      .next_step = kReadFabricLog,
+      .next_step = "compare the fabric of the GPUs in `nvidia-smi -q`, and read the fabric "
+                   "manager's log; try ndp reset <GPU> or a reboot",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
@@ -225,14 +232,14 @@ constexpr ReasonRow kReasons[] = {
      {.name = "ThermalSlowdown",
       .severity = Severity::kDegraded,
       .headline = "The driver is throttling a hot GPU",
-      .next_step = "check the cooling",
+      .next_step = "check the node's fans, its inlet temperature and the GPU's heat sink",
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
     {Reason::kSramThresholdExceeded,
      {.name = "SramThresholdExceeded",
       .severity = Severity::kDegraded,
       .headline = "SRAM errors exceed the threshold",
-      .next_step = kReplaceGpu,
+      .next_step = kDiagnoseAndReplace,
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .of_hardware = true}},
@@ -240,7 +247,8 @@ constexpr ReasonRow kReasons[] = {
      {.name = "UncorrectableEcc",
       .severity = Severity::kDegraded,
       .headline = "GPU memory had uncorrectable errors",
-      .next_step = kResetGpu,
+      .next_step = "reset the GPU when no pod uses it: ndp reset <GPU>; if the errors recur, run "
+                   "NVIDIA's field diagnostic",
       .event = EventRule::kAlways,
       .alert = "NdpGpuDegraded",
       .of_hardware = true}},
@@ -248,13 +256,17 @@ constexpr ReasonRow kReasons[] = {
      {.name = "LeftoverMemory",
       .severity = Severity::kDegraded,
       .headline = "GPU memory is in use without a pod",
-      .next_step = "find the process with nvidia-smi on the node, and stop it",
+      .next_step =
+          "run nvidia-smi on the node to find the process: it runs on the host, or in a pod that "
+          "has not requested this GPU; stop it, or let its pod request a GPU; if there is none: "
+          "ndp reset <GPU>; if it is meant to run, set health.degraded.leftoverMemory to ignore",
       .alert = "NdpGpuDegraded"}},
     {Reason::kVgpuUnlicensed,
      {.name = "VgpuUnlicensed",
       .severity = Severity::kDegraded,
       .headline = "A vGPU has no licence",
-      .next_step = "read the log of nvidia-gridd",
+      .next_step =
+          "read the log of nvidia-gridd; check its token, and that it reaches the licence server",
       .alert = "NdpGpuDegraded",
       .outlasts_reset = true}},
     {Reason::kRepeatedFaults,
