@@ -121,3 +121,14 @@ def test_without_scripts_it_has_the_same_facts(node, serve, browser):
     browser.find_element(By.ID, "t1").click()
     assert "GPU 1" in text(browser, "#g1")
     browser.execute_cdp_cmd("Emulation.setScriptExecutionDisabled", {"value": False})
+
+
+def test_the_longest_time_stays_in_its_column(node, serve, browser):
+    serve()
+    node.ndp("health", "fence", "2", "--reason=slow", "--for=2h")
+    eventually(lambda: "slow" in text(browser, ".changes"), "the change is shown", pause=0.2)
+    assert text(browser, ".todo p").endswith(" UTC")
+    assert browser.execute_script("""
+        const time = document.querySelector('.changes time');
+        time.textContent = '100 seconds ago';
+        return time.scrollWidth - time.clientWidth""") == 0

@@ -53,12 +53,15 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
   // A setting without effect harms no pod, even if it is about the pod's resource.
   const bool is_of_node = (condition.target == Target{} && condition.pod.empty()) ||
                           condition.reason == Reason::kConfigWarning;
+  std::string message = condition.message;
+  if (condition.until)
+    message += " (until " + report::UtcText(report::TimeOf(condition.until)) + ")";
   NodeFinding finding{.impact = impact,
                       .reason = condition.reason,
                       .remedy = condition.remedy,
                       .harms_pods = impact == Impact::kBroken && condition.is_fault(),
                       .is_of_node = is_of_node,
-                      .messages = {condition.message},
+                      .messages = {message},
                       .next_step = report::NextStepOf(node, condition)};
   auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {
     return each.impact == finding.impact && each.reason == finding.reason &&
@@ -66,7 +69,7 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
            (each.waits() || each.messages == finding.messages);
   });
   if (same == findings.end()) same = findings.insert(same, std::move(finding));
-  AddOnce(condition.message, same->messages);
+  AddOnce(message, same->messages);
   if (condition.index) same->gpus.insert(*condition.index);
   if (!condition.target.resource.empty()) same->resources.insert(condition.target.resource);
   return *same;

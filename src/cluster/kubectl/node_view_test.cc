@@ -146,6 +146,15 @@ TEST_P(NodeViewTest, AFaultIsBrokenWhateverItsReason) {
   }
 }
 
+TEST_P(NodeViewTest, AFenceHasItsEnd) {
+  const Shown shown = Show({{.reason = Reason::kFenced,
+                             .message = "fenced: slow",
+                             .blocks = true,
+                             .cause = Cause::kOperator,
+                             .until = ParseWallTime("2026-01-02T03:10:00Z")}});
+  ExpectEverywhere(shown, "until 2026-01-02 03:10:00 UTC)");
+}
+
 TEST_P(NodeViewTest, AChangeIsWaitingWhateverItsReason) {
   for (Condition each : OfEachReason()) {
     for (const bool awaits_pods : {false, true}) {

@@ -56,7 +56,8 @@ std::vector<Condition> Fences::conditions(
                           .next_step = "ndp health unfence <GPU> when the GPU may be used again",
                           .blocks = true,
                           .cause = Cause::kOperator,
-                          .since = fence.changed});
+                          .since = fence.changed,
+                          .until = fence.until < kLatestFenceEnd ? fence.until : std::nullopt});
   }
   return conditions;
 }

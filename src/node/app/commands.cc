@@ -46,6 +46,17 @@ std::string WhyNothingIsUnfenced(const report::NodeReport& before, const std::st
   return why;
 }
 
+// `before` has the fences as they were before the command.
+status::GpusAnswer FenceAnswer(const std::string& uuid, const health::Fence& fence,
+                               const health::FencesByUuid& before) {
+  status::GpusAnswer answer{.gpus = {uuid}, .until = fence.until};
+  const auto replaced = before.find(uuid);
+  if (fence.until && replaced != before.end() && replaced->second.holds(*fence.until)) {
+    answer.shortened.emplace(replaced->second.reason, replaced->second.until);
+  }
+  return answer;
+}
+
 }  // namespace
 
 void Commands::Update() {
@@ -103,8 +114,9 @@ void Commands::OnRequest(const Request& request, const Answer& answer) {
       health::Fence with{.reason = OneLine(request.reason)};
       if (request.for_time) with.until = deps_.clock.Wall() + *request.for_time;
       return deps_.machine.SetFence(
-          request.gpu, std::move(with), [answer](const Result<std::string>& gpu) {
-            return gpu.ok() ? answer(status::GpusAnswer{{*gpu}}) : answer(gpu.error());
+          request.gpu, with,
+          [answer, with, before = deps_.machine.fences()](const Result<std::string>& gpu) {
+            return gpu.ok() ? answer(FenceAnswer(*gpu, with, before)) : answer(gpu.error());
           });
     }
     case Command::kUnfence:

@@ -8,10 +8,13 @@
 #include <future>
 #include <optional>
 #include <thread>
+#include <utility>
 
 #include "base/duration.h"
+#include "base/one_line.h"
 #include "cli/command.h"
 #include "cli/control.h"
+#include "report/advice.h"
 #include "report/json.h"
 
 namespace ndp::cli {
@@ -75,6 +78,28 @@ const Answer* ChangeOrSayNone(const std::vector<Answer>& answers) {
   if (changed != answers.end()) return &*changed;
   fmt::print("nothing has changed: {}\n", args::ForReader(answers.front().unchanged));
   return nullptr;
+}
+
+// During an upgrade, the instance of an earlier release reports neither the end of the new fence
+// nor the fence that it has replaced.
+void PrintFenceEnd(const std::vector<status::GpusAnswer>& answers) {
+  const status::GpusAnswer& answer = *std::ranges::max_element(answers, {}, [](const auto& each) {
+    return std::pair(each.shortened.has_value(), each.until);
+  });
+  if (!answer.until || answer.gpus.empty()) return;
+  fmt::print("the fence ends at {}\n", report::UtcText(report::TimeOf(answer.until)));
+  if (!answer.shortened) return;
+  const std::string reason = OneLine(answer.shortened->reason);
+  std::string end = "without an end";
+  std::string duration;
+  if (const auto until = answer.shortened->until) {
+    end = "that would have ended at " + report::UtcText(report::TimeOf(until));
+    const auto left = std::chrono::ceil<std::chrono::seconds>(*until - SystemClock().Wall());
+    duration = " --for=" + FormatDuration(std::max(left, 1s));
+  }
+  fmt::print("it replaces a fence {}: {}\nto restore that fence, run:\n  {} {} --reason={}{}\n",
+             end, reason, args::ForReader("ndp health fence"), answer.gpus.front(),
+             report::ShellWord(reason), duration);
 }
 
 }  // namespace
@@ -198,6 +223,7 @@ int RunHealth(const std::string& name, const std::vector<std::string>& args) {
     for (const std::string& line : change->outcomes) fmt::print("{}\n", args::ForReader(line));
     if (!change->outcomes.empty()) return kOk;
     for (const std::string& uuid : change->gpus) fmt::print("{} {}\n", done, uuid);
+    PrintFenceEnd(*answers);
   }
   return kOk;
 }

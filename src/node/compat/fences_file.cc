@@ -136,7 +136,8 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
          .message = "fenced: " + fence.reason,
          .next_step = fmt::format("remove the fence from {} when the GPU may be used again", name_),
          .blocks = true,
-         .cause = Cause::kOperator});
+         .cause = Cause::kOperator,
+         .until = fence.expires < health::kLatestFenceEnd ? fence.expires : std::nullopt});
   }
   if (!error_.empty()) {
     warn(fmt::format(

@@ -21,8 +21,14 @@ struct AnswerFormat {
     io("error", head.error, !head.ok);
     io("retry", head.retry, head.retry);
   }
+  static void Fields(auto& io, doc::Is<GpusAnswer::ReplacedFence> auto& fence) {
+    io("reason", fence.reason);
+    io("until", fence.until);
+  }
   static void Fields(auto& io, doc::Is<GpusAnswer> auto& answer) {
     io("gpus", answer.gpus);
+    io("until", answer.until);
+    io("shortened", answer.shortened);
     io("outcomes", answer.outcomes, !answer.outcomes.empty());
     io("unchanged", answer.unchanged, !answer.unchanged.empty());
   }

@@ -24,6 +24,14 @@ TEST(ControlAnswersTest, FenceResumeAndRelease) {
   ExpectOnTheWire(ReleaseAnswer{.mps = true}, R"({"gpus":[],"mps":true,"ok":true})");
 }
 
+TEST(ControlAnswersTest, AFenceThatShortensAnother) {
+  ExpectOnTheWire(GpusAnswer{.gpus = {"GPU-a"},
+                             .until = ParseWallTime("2026-01-02T03:10:00Z"),
+                             .shortened = GpusAnswer::ReplacedFence{.reason = "RMA"}},
+                  R"({"gpus":["GPU-a"],"until":"2026-01-02T03:10:00.000Z",)"
+                  R"("shortened":{"reason":"RMA"},"ok":true})");
+}
+
 TEST(ControlAnswersTest, Reset) {
   const std::string start = R"({"gpu":"GPU-a","index":3,"losesMig":true,"restoresMig":false,)";
   const ResetAnswer taken{.gpu = "GPU-a", .index = 3, .loses_mig = true};

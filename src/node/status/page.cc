@@ -138,6 +138,10 @@ class Page : private Html {
         AddProse(line.condition->message);
         Add(" ");
         AddTime(report::TimeOf(line.condition->since));
+        if (const report::Time until = report::TimeOf(line.condition->until); !until.empty()) {
+          Add("<span class=\"soft\">, until </span><time datetime=\"{}\">{}</time>", until,
+              report::UtcText(until));
+        }
         Add("</p>");
       }
       std::string_view heading = "What to do";

@@ -44,7 +44,7 @@ struct Subject {
 };
 
 bool SaysTheSame(const ConditionReport& a, const ConditionReport& b) {
-  return a.reason == b.reason && a.message == b.message;
+  return a.reason == b.reason && a.message == b.message && a.until == b.until;
 }
 
 void AddPods(const NodeReport& node, const ConditionReport& condition, Problem::Line& line) {

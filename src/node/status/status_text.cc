@@ -227,6 +227,7 @@ class TextWriter {
         if (condition.count != 1 && condition.reason.properties().counts_events)
           text += fmt::format(", {} times", condition.count);
         if (condition.since) text += ", " + Ago(node_, report::TimeOf(condition.since));
+        if (condition.until) text += ", until " + report::UtcText(report::TimeOf(condition.until));
         Add(text + ")", 2);
         if (!line.step.empty()) AddStep(line.step);
         for (const auto& [gpu, command] : line.commands) {

@@ -64,6 +64,15 @@ TEST(SummaryTest, ANodeMayHaveNoGpusOfItsOwn) {
   EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "nvml"}})"), "No GPUs.");
 }
 
+TEST(SummaryTest, DevicesThatPodsHoldDoNotDescribeTheGpus) {
+  const std::string held = R"("resources": [{"capacity": 2}]})";
+  EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "unknown", "error": "no library"},)" + held),
+            "The GPUs are not known yet. The driver cannot be used.");
+  EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "nvml"},)" + held), "No GPUs.");
+  EXPECT_EQ(SummaryOf(R"({"driver": {"platform": "wsl"},)" + held),
+            "All GPUs are one device, which is not healthy.");
+}
+
 constexpr std::string_view kNode = R"({
   "summary": "3 GPUs, 2 healthy. GPU 1 needs a reset.", "time": "2026-01-02T03:10:00.000Z",
   "gpus": [
@@ -109,6 +118,16 @@ recent changes:
   24 hours ago   Driver 580
 )");
   EXPECT_THAT(StatusText(node), HasSubstr("long-name-0, team-a/a-pod-with-a-rather-long-name-1\n"));
+}
+
+TEST(StatusTextTest, FencesWithDifferentEndsAreShownSeparately) {
+  const NodeReport node = TestReport(R"({"conditions": [
+    {"reason": "Fenced", "index": 0, "message": "slow", "until": "2026-01-02T03:10:00.120Z"},
+    {"reason": "Fenced", "index": 1, "message": "slow", "until": "2026-01-02T03:10:00.120Z"},
+    {"reason": "Fenced", "index": 2, "message": "slow"}]})");
+  EXPECT_THAT(StatusText(node),
+              AllOf(HasSubstr("GPUs 0, 1: slow (Fenced, until 2026-01-02 03:10:00 UTC)\n"),
+                    HasSubstr("GPU 2: slow (Fenced)\n")));
 }
 
 TEST(StatusTextTest, BrokenDegradedAndFencedRowsDiffer) {
