@@ -154,17 +154,17 @@ std::string CountSentence(const NodeReport& node) {
   out += '.';
   const report::DriverReport& driver = node.driver;
   const std::vector<report::ResourceReport>& resources = node.resources;
-  if (total == 0 && !resources.empty()) {  // on Tegra and WSL, one device stands for all GPUs
+  const bool has_one_device = driver.platform == "tegra" || driver.platform == "wsl";
+  if (total == 0 && has_one_device && !resources.empty()) {
     out = fmt::format("All GPUs are one device, {}.",
                       resources.front().healthy == 0 ? "which is not healthy" : "which is healthy");
   } else if (total == 0) {
-    const bool is_starting =
-        driver.platform == "unknown" && (driver.error.empty() || node.observer);
+    // Without a driver, a resource lists only the devices that pods hold.
+    const bool is_starting = driver.platform == "unknown" &&
+                             (driver.error.empty() || node.observer || !resources.empty());
     out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
   }
-  if (total > 1 && !node.observer && (driver.platform == "tegra" || driver.platform == "wsl")) {
-    out += " They are advertised as one device.";
-  }
+  if (total > 1 && !node.observer && has_one_device) out += " They are advertised as one device.";
   return out;
 }
 
