@@ -17,6 +17,8 @@ CRASHES = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.S
 # Also behind a shell, `unshare` or `kubectl`.
 OURS = re.compile(r"""(^|[\s/'"])(ndp|ndp-kube|ndp-sim|kubectl-ndp|nvidia-device-plugin|gpu-feature-discovery|"""
                   r"""config-manager|mps-control-daemon)($|[\s'";])""")
+# With this variable, `kubectl ndp` aborts if it reads a field that its query has dropped.
+FIELD_CHECK = {"NDP_TEST_DROPPED_FIELDS": ""}
 REPORT = re.compile(r"(ERROR|WARNING): \w+Sanitizer|:\d+: runtime error:")
 
 _watched: dict[int, "WatchedProcess"] = {}
@@ -49,6 +51,8 @@ class WatchedProcess(subprocess.Popen):
         ours = OURS.search(self.command)
         if ours and how.get("env") is not None:
             how["env"] = _with_sanitizer_status(how["env"])
+        if how.get("env") is not None and (ours or "KUBECONFIG" in how["env"]):
+            how["env"] = FIELD_CHECK | dict(how["env"])
         super().__init__(args, *more, **how)
         if ours:
             _watched[id(self)] = self
@@ -74,7 +78,7 @@ def _note_signal(event: str, args: tuple[Any, ...]) -> None:
 
 def watch() -> None:
     """From now on. `subprocess.run` is covered too."""
-    os.environ.update(_with_sanitizer_status(os.environ))
+    os.environ.update(_with_sanitizer_status(os.environ) | FIELD_CHECK)
     subprocess.Popen = WatchedProcess
     sys.addaudithook(_note_signal)
 

@@ -222,10 +222,11 @@ ResourceKind KindOf(std::string_view resource) {
   return std::ranges::any_of(kGpuResources, matches) ? ResourceKind::kGpu : ResourceKind::kUnknown;
 }
 
-std::string NodeFields() {
+std::string NodeFields(std::string_view another_label) {
   std::string labels = "'nvidia.com/*.count', 'nvidia.com/*.product', nvidia.com/gpu.replicas";
   for (const auto& [label, value] : kGpuNodeLabels) labels.append(", ").append(label);
   labels.append(", ").append(report::kApiLabel).append(", ").append(kConfigLabel);
+  if (!another_label.empty()) labels.append(", ").append(another_label);
   return "{metadata: {name, labels: {" + labels + "}, annotations: {" +
          std::string(kMoveAnnotation) +
          "}}, spec: {unschedulable}, status: {"
@@ -237,13 +238,18 @@ const doc::Value& ConditionOf(const doc::Value& object, std::string_view type) {
   return kube::ItemWith(object.At("status").At("conditions"), "type", type);
 }
 
-NodeGpus::NodeGpus(const doc::Value& node)
-    : name(node.At("metadata").TextAt("name")),
-      ready(ConditionOf(node, "Ready").TextAt("status") == "True"),
-      cordoned(node.At("spec").TextAt("unschedulable") == "true") {
+NodeGpus NodeGpus::OnlyResources(const doc::Value& node) {
+  NodeGpus gpus;
+  gpus.name = node.At("metadata").TextAt("name");
   const doc::Value& status = node.At("status");
   for (const auto& [resource, count] : Devices(status.At("capacity")))
-    resources[resource] = {count, Quantity(status.At("allocatable").TextAt(resource))};
+    gpus.resources[resource] = {count, Quantity(status.At("allocatable").TextAt(resource))};
+  return gpus;
+}
+
+NodeGpus::NodeGpus(const doc::Value& node) : NodeGpus(OnlyResources(node)) {
+  ready = ConditionOf(node, "Ready").TextAt("status") == "True";
+  cordoned = node.At("spec").TextAt("unschedulable") == "true";
   const doc::Value& labels = node.At("metadata").At("labels");
   if (const std::string asked = labels.TextAt(report::kApiLabel);
       asked == kDraApiName || asked == kDevicePluginApiName)

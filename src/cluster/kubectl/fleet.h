@@ -28,7 +28,7 @@ enum class ResourceKind { kGpu, kOther, kUnknown };
 ResourceKind KindOf(std::string_view resource);
 
 // What this file reads of nodes and pods, as Query::fields.
-std::string NodeFields();
+std::string NodeFields(std::string_view another_label = "");
 inline constexpr std::string_view kPodFields =
     "{metadata: {name, namespace, uid, labels: {'app.kubernetes.io/*'}}, status: {phase, "
     "startTime, "
@@ -67,7 +67,11 @@ struct ReportedCounts {
 };
 
 struct NodeGpus {
+  NodeGpus() = default;
+  // Reads NodeFields().
   explicit NodeGpus(const doc::Value& node);
+  // Reads only the name, the capacity and what is allocatable.
+  static NodeGpus OnlyResources(const doc::Value& node);
 
   std::string name;
   std::string model;  // empty: no label tells it

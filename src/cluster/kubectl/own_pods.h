@@ -13,7 +13,8 @@ namespace ndp::kubectl {
 // What this file and its callers read of a pod, as Query::fields.
 inline constexpr std::string_view kOwnPodFields =
     "{metadata: {name, namespace, uid, deletionTimestamp}, "
-    "spec: {nodeName, affinity: {nodeAffinity}, containers: {name, ports}, volumes: {hostPath}}, "
+    "spec: {nodeName, affinity: {nodeAffinity}, restartPolicy, volumes: {hostPath}, "
+    "containers: {name, command, args, ports}}, "
     "status: {phase, conditions: {type, status, message}, "
     "containerStatuses: {name, state, lastState, restartCount}, "
     "initContainerStatuses: {name, state, lastState}}}";

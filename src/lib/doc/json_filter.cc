@@ -97,4 +97,21 @@ void JsonFilter::OnKey() {
   kept_.resize(kept_.find_last_not_of(" \t\r\n") + 1);
 }
 
+// The source text of a map is otherwise unused, so the check makes no value larger. Value::Find
+// reads it.
+void ForbidDroppedReads(const Value& fields, Value& filtered, std::string_view unlisted) {
+  if (fields.is_null()) return;
+  for (Value& item : filtered.items()) ForbidDroppedReads(fields, item, unlisted);
+  if (!filtered.is_map()) return;
+  std::string kept = " ";
+  for (const Value::Entry& field : fields.entries()) {
+    if (field.key != unlisted) kept += field.key + " ";
+    for (Value::Entry& entry : filtered.entries()) {
+      if (WildcardMatch(field.key, entry.key))
+        ForbidDroppedReads(field.value, entry.value, unlisted);
+    }
+  }
+  filtered.set_source_text(std::move(kept));
+}
+
 }  // namespace ndp::doc

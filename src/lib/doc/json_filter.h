@@ -49,4 +49,9 @@ class JsonFilter {
   bool in_string_ = false, escaped_ = false;
 };
 
+// For tests, because a dropped field looks like an absent one. After this call, the program aborts
+// if it looks in `filtered`, or in a copy of any part, for a missing key that `fields` does not
+// keep. `unlisted`: a key that counts as not kept, to show that the check works.
+void ForbidDroppedReads(const Value& fields, Value& filtered, std::string_view unlisted = "");
+
 }  // namespace ndp::doc

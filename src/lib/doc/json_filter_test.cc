@@ -73,5 +73,24 @@ TEST(JsonFilterTest, ABrokenTextStaysBroken) {
   EXPECT_EQ(Filtered(kListFields, std::string(1000, '[') + std::string(1000, ']')), "invalid");
 }
 
+TEST(JsonFilterTest, ReadsOfDroppedFieldsCanBeForbidden) {
+  const Value plain = *ParseJson(R"({"items":[{"a":{},"b":{"n/1":1}},{}]})");
+  Value checked = plain;
+  ForbidDroppedReads(*ParseYaml(kListFields), checked);
+  EXPECT_EQ(checked, plain);
+  EXPECT_EQ(ToJson(checked), ToJson(plain));
+  EXPECT_EQ(checked.Text(), "");
+
+  Value copy = checked.At("items").items().front();
+  EXPECT_EQ(copy.At("b").TextAt("n/1"), "1");
+  EXPECT_EQ(copy.At("b").TextAt("n/2"), "");
+  EXPECT_EQ(copy.At("a").TextAt("any"), "");
+  EXPECT_DEATH(checked.TextAt("z"), "the field z is read, but its query keeps only .items.");
+  EXPECT_DEATH(copy.At("b").TextAt("m"), "the field m is read");
+  EXPECT_DEATH(checked.At("items").items().back().Find("x"), "the field x is read");
+  copy.Set("x", 1);
+  EXPECT_EQ(copy.TextAt("x"), "1");
+}
+
 }  // namespace
 }  // namespace ndp::doc

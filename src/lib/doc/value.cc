@@ -3,11 +3,25 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstdio>
+#include <cstdlib>
 #include <utility>
 
 #include "base/result.h"
+#include "base/text.h"
 
 namespace ndp::doc {
+namespace {
+
+// `kept`: the keys that ForbidDroppedReads has listed.
+[[gnu::cold]] void AbortUnlessKept(std::string_view key, std::string_view kept) {
+  const auto matches = [key](std::string_view pattern) { return WildcardMatch(pattern, key); };
+  if (std::ranges::any_of(Split(kept, ' '), matches)) return;
+  fmt::print(stderr, "the field {} is read, but its query keeps only {{{}}}\n", key, Trim(kept));
+  std::abort();
+}
+
+}  // namespace
 
 std::string_view KindName(Kind kind) {
   static constexpr std::string_view kNames[] = {"nothing", "a boolean", "a number", "a number",
@@ -56,6 +70,7 @@ std::optional<std::string> Value::AsString() const {
 }
 
 std::string Value::Text() const {
+  if (is_map()) return "";
   if (kind_ == Kind::kString || !text_.empty()) return text_;
   if (kind_ == Kind::kBool) return int_ != 0 ? "true" : "false";
   if (kind_ == Kind::kInt) return fmt::to_string(int_);
@@ -71,7 +86,9 @@ void Value::Append(Value value) {
 
 const Value* Value::Find(std::string_view key) const {
   const auto at = std::ranges::find(entries_.rbegin(), entries_.rend(), key, &Entry::key);
-  return at == entries_.rend() ? nullptr : &at->value;
+  if (at != entries_.rend()) return &at->value;
+  if (is_map() && !text_.empty()) AbortUnlessKept(key, text_);
+  return nullptr;
 }
 
 Value* Value::Find(std::string_view key) {
@@ -93,7 +110,8 @@ Value Value::At(std::string_view key) && {
 
 Value& Value::Set(std::string_view key, Value value) {
   NDP_CHECK(is_map());
-  if (Value* found = Find(key)) return *found = std::move(value);
+  const auto at = std::ranges::find(entries_.rbegin(), entries_.rend(), key, &Entry::key);
+  if (at != entries_.rend()) return at->value = std::move(value);
   const int line = value.line();
   return entries_.emplace_back(std::string(key), line, std::move(value)).value;
 }

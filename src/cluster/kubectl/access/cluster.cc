@@ -4,11 +4,13 @@
 
 #include <algorithm>
 #include <cctype>
+#include <cstdlib>
 #include <deque>
 #include <set>
 #include <utility>
 
 #include "doc/json.h"
+#include "doc/json_filter.h"
 #include "doc/yaml.h"
 
 namespace ndp::kubectl {
@@ -142,14 +144,17 @@ class Cluster::Reading {
 
   // Returns whether all are objects.
   bool PassOn(Position& at, const std::vector<std::string>& items) {
+    // Only tests set it. Its value may name a key that then counts as dropped.
+    const char* const check = std::getenv("NDP_TEST_DROPPED_FIELDS");
     for (const std::string& text : items) {
-      const auto object = doc::ParseJson(text);
+      auto object = doc::ParseJson(text);
       if (!object.ok() || !HasName(*object)) return false;
       const doc::Value& metadata = object->At("metadata");
       const std::size_t hash =
           std::hash<std::string>()(metadata.TextAt("namespace") + "/" + metadata.TextAt("name"));
       if (std::binary_search(at.seen.begin(), at.seen.begin() + at.sorted, hash)) continue;
       at.seen.push_back(hash);
+      if (check != nullptr) doc::ForbidDroppedReads(fields_.At("items"), *object, check);
       query_.each(at.index, *object);
       ++objects_;
     }

@@ -302,7 +302,7 @@ class TakeoverPlanner : StepCommands {
       } else if (!report::ServesPlainPods(version)) {
         only_claims.push_back(PathOfObject(*node));
       }
-      if (NodeGpus(*node).allocatable() > 0) both.push_back(PathOfObject(*node));
+      if (NodeGpus::OnlyResources(*node).allocatable() > 0) both.push_back(PathOfObject(*node));
     }
     Problem("ndp needs kubelet 1.34.2 or later for DRA. Upgrade", too_old);
     Problem("ndp allocates no GPUs while a device plugin runs. Remove that plugin from", both);

@@ -20,7 +20,8 @@ constexpr std::string_view kOldDaemonSetFields =
     "spec: {selector, template, updateStrategy}, "
     "status: {desiredNumberScheduled, numberUnavailable}}";
 constexpr std::string_view kOldNodeFields =
-    "{metadata: {name, labels: {'nvidia.com/gpu.deploy.*', nvidia.com/device-plugin.config}}, "
+    "{metadata: {name, namespace, "
+    "labels: {'nvidia.com/gpu.deploy.*', nvidia.com/device-plugin.config}}, "
     "status: {capacity: {'nvidia.com/*'}, allocatable: {'nvidia.com/*'}, "
     "nodeInfo: {kubeletVersion}}}";
 
@@ -66,7 +67,7 @@ Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFact
 void WarnOfWithheldGpus(const MigrationFacts& facts, Migration& plan) {
   std::vector<std::string> names;
   for (const doc::Value& object : facts.nodes) {
-    const NodeGpus node(object);
+    const NodeGpus node = NodeGpus::OnlyResources(object);
     if (node.allocatable() < node.capacity()) names.push_back(node.name);
   }
   if (names.empty()) return;

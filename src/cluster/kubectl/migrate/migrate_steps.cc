@@ -142,7 +142,9 @@ class StepPlanner : StepCommands {
 
   // How many of the old plugin's nodes have Healthy devices, as far as the counts tell.
   std::int64_t NodesWithOffer() const {
-    const auto offers = [](const doc::Value& node) { return NodeGpus(node).allocatable() > 0; };
+    const auto offers = [](const doc::Value& node) {
+      return NodeGpus::OnlyResources(node).allocatable() > 0;
+    };
     return std::min<std::int64_t>(
         std::ranges::count_if(facts_.nodes, offers),
         old_.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0));
@@ -463,7 +465,7 @@ class StepPlanner : StepCommands {
   void CompareOffer() {
     std::map<std::string, std::int64_t> offer;
     for (const doc::Value& node : facts_.nodes) {
-      const NodeGpus gpus(node);
+      const NodeGpus gpus = NodeGpus::OnlyResources(node);
       for (const auto& [name, counts] : gpus.resources) offer[name] += counts.allocatable;
     }
     std::vector<std::string> amounts;

@@ -324,7 +324,9 @@ class ValuesBuilder {
                       node));
     }
 
-    const auto has_gpus = [](const doc::Value& node) { return NodeGpus(node).offers_any(); };
+    const auto has_gpus = [](const doc::Value& node) {
+      return NodeGpus::OnlyResources(node).offers_any();
+    };
     const std::int64_t pods =
         old_.daemon_set.object().At("status").At("desiredNumberScheduled").AsInt().value_or(0);
     const std::int64_t gpu_nodes = std::ranges::count_if(facts_.nodes, has_gpus);

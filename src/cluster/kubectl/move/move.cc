@@ -148,8 +148,7 @@ class Mover {
   Status ForEachNode(std::string_view selector, const Each& each) {
     return StatusOf(
         cluster_.ForEach("nodes", "/api/v1/nodes?limit=500&labelSelector=" + UrlEscaped(selector),
-                         "{metadata: {name, labels, annotations}, status: {capacity, allocatable}}",
-                         each),
+                         NodeFields(), each),
         "read the nodes");
   }
 

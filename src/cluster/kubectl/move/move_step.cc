@@ -54,8 +54,12 @@ bool WillNotStart(const doc::Value& pod) {
   return HasEnded(pod) || !pod.At("metadata").TextAt("deletionTimestamp").empty();
 }
 
+doc::Value RecordOf(const doc::Value& node) {
+  return doc::ParseJson(RecordText(node)).value_or(doc::Value());
+}
+
 Marks MarksOf(const doc::Value& node) {
-  const doc::Value record = doc::ParseJson(RecordText(node)).value_or(doc::Value());
+  const doc::Value record = RecordOf(node);
   return {.label = node.At("metadata").At("labels").TextAt(report::kApiLabel),
           .cordoned = node.At("spec").At("unschedulable").AsBool() == true,
           .to = record.TextAt("to"),
@@ -274,7 +278,7 @@ bool IsMoving(const doc::Value& node) { return !RecordText(node).empty(); }
 std::string_view MovingTo(const doc::Value& node) {
   if (!IsMoving(node)) return "";
   // It becomes part of a command, so it must be one of our words.
-  return MarksOf(node).to == kDraApiName ? kDraApiName : kDevicePluginApiName;
+  return RecordOf(node).TextAt("to") == kDraApiName ? kDraApiName : kDevicePluginApiName;
 }
 
 MoveAction NextMoveAction(std::string_view to, const MoveFacts& facts) {

@@ -138,10 +138,7 @@ Result<std::vector<ObservedNode>> ReadObservedNodes(Cluster& cluster,
     nodes.push_back({.name = name, .advertised = AdvertisedBy(node)});
   };
   const kube::ApiResponse listed =
-      cluster.ForEach("nodes", "/api/v1/nodes?limit=500",
-                      "{metadata: {name, labels: {'nvidia.com/*'}}, status: {capacity: "
-                      "{'nvidia.com/*'}, allocatable: {'nvidia.com/*'}}}",
-                      add);
+      cluster.ForEach("nodes", "/api/v1/nodes?limit=500", NodeFields(kObserveLabel), add);
   if (!listed.ok()) return Error(Code::kUnavailable, "cannot read the nodes: " + listed.error);
   const std::string not_created =
       asked.size() < nodes.size() ? ReadCreateProblem(cluster, name_space, kObserverName) : "";
