@@ -104,10 +104,14 @@ def test_a_retained_device_is_no_wait(node, fleet, fenced):
     put_slice(fleet, "n1", list(dra.devices().values()))
     add_claim(fleet, "a", ["0-share-3"], pods=["pod-a"])
     assert "delete" not in fleet.run()
+    without_report = fleet.nodes()["n1"]
     fleet.add_plugin("n1", **plugin.status())
     row = fleet.nodes()["n1"]
-    assert [row[key] for key in ("waiting", "retained", "broken")] == [0, 1, 2 if fenced else 0]
-    assert "pod-a" not in row["why"]
+    assert [row[key] for key in ("held", "waiting", "retained", "broken")] == [1, 1, 1, 2 if fenced else 0]
+    if not fenced:  # otherwise the taint names only the fence
+        for each in row, without_report:
+            assert [each[key] for key in ("held", "waiting", "waitsFor")] == [1, 1, ["ml/pod-a"]]
+    assert "pod-a" not in row["why"] + fleet.run()
 
 
 @pytest.mark.parametrize("target", [{}, {"resource": GPU}])

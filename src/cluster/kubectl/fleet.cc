@@ -74,7 +74,7 @@ void SortByNeed(std::vector<NodeGpus>& nodes) {
 }
 
 std::vector<std::string> AwaitedPods(const NodeGpus& node) {
-  if (node.held() == 0) return {};
+  if (node.held() + node.retained() == 0) return {};
   const auto names = std::views::values(node.waits_for);
   const std::set<std::string> sorted(names.begin(), names.end());
   return {sorted.begin(), sorted.end()};
@@ -337,14 +337,14 @@ std::int64_t NodeGpus::missing() const {
 
 std::int64_t NodeGpus::broken() const {
   const std::int64_t unhealthy =
-      capacity() - allocatable() + (reported ? reported->left_out - reported->retained : 0);
+      capacity() - allocatable() + (reported ? reported->left_out : 0) - retained();
   return faulty_while_changing.value_or(std::max<std::int64_t>(unhealthy - waiting(), 0)) +
          missing();
 }
 
 std::vector<NodeFinding> NodeGpus::Waits() const {
   std::vector<std::string> pods = AwaitedPods(*this);
-  if (!reported_waits.empty() || pods.empty()) return reported_waits;
+  if (!reported_waits.empty() || held() == 0 || pods.empty()) return reported_waits;
   // A tainted device that a claim holds is only retained. The devices that wait for it have no
   // claim.
   const auto waits = [](const SliceDevice& each) { return each.held && !each.claimed; };
@@ -502,6 +502,7 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
       if (fleet.knows_used) resource.Set("used", counts.used);
     }
     const std::vector<std::string> pods = AwaitedPods(node);
+    // Only a report tells retained devices from held ones, so `held` and `waiting` include both.
     doc::Value json = doc::MapOf({{"name", node.name},
                                   {"model", node.model},
                                   {"gpus", node.gpus()},
@@ -511,15 +512,15 @@ void PrintFleetJson(Fleet& fleet, const Print& print) {
                                   {"resources", std::move(resources)},
                                   {"broken", node.broken()},
                                   {"missing", node.missing()},
-                                  {"held", node.held()},
-                                  {"waiting", node.waiting()},
+                                  {"held", node.held() + node.retained()},
+                                  {"waiting", node.waiting() + node.retained()},
                                   {"reported", node.reported.has_value()},
                                   {"waitsFor", std::vector<doc::Value>(pods.begin(), pods.end())},
                                   {"why", WhyOf(node)}});
     if (fleet.knows_used) json.Set("used", node.used);
     if (node.reported) {
       json.Set("fenced", node.reported->fenced);
-      json.Set("retained", node.reported->retained);
+      json.Set("retained", node.retained());
       json.Set("degraded", node.reported->degraded_gpus);
     }
     if (node.has_other_api()) json.Set("askedApi", node.asked_api);

@@ -114,6 +114,7 @@ struct NodeGpus {
   std::int64_t capacity() const { return Sum(&NodeResource::capacity); }
   std::int64_t allocatable() const { return Sum(&NodeResource::allocatable); }
   std::int64_t held() const { return reported ? reported->held : Sum(&NodeResource::held); }
+  std::int64_t retained() const { return reported ? reported->retained : 0; }
   // Devices that are withheld only for a change, including the held ones.
   std::int64_t waiting() const { return held() + (reported ? reported->changing : 0); }
   // What they wait for. Without a report, the taints and claims may tell it.
