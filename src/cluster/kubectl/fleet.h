@@ -81,7 +81,8 @@ struct NodeGpus {
   std::int64_t offered_gpus = 0, unlisted_gpus = 0;
   std::optional<ReportedCounts> reported;  // set if the plugin has answered
   std::vector<NodeFinding> reported_waits;
-  std::vector<NodeFinding> driver_findings;  // the driver is unusable or released
+  // The driver is unusable or released, or the kubelet does not report the plugin's devices.
+  std::vector<NodeFinding> driver_findings;
   std::string mig_step;                // set if the strategy `none` ignores the MIG mode of a GPU
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get

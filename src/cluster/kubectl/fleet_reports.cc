@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <optional>
 #include <ranges>
 #include <set>
 #include <utility>
@@ -103,11 +104,35 @@ void SetWaits(const NodeView& view, NodeGpus& node) {
   }
 }
 
+bool HindersApi(const NodeFinding& finding) { return finding.reason.properties().hinders_api; }
+
+// Set if the plugin has sent the kubelet more Healthy devices than the Node has allocatable.
+std::optional<NodeFinding> KubeletFinding(const report::NodeReport& said, const NodeGpus& node) {
+  if (node.uses_dra || node.faulty_while_changing || !node.ready || node.broken() == 0)
+    return std::nullopt;
+  for (const report::ResourceReport& resource : said.resources) {
+    const auto counts = node.resources.find(resource.name);
+    const std::int64_t allocatable =
+        counts == node.resources.end() ? 0 : counts->second.allocatable;
+    if (resource.registration.registered != true || allocatable >= resource.healthy ||
+        KindOf(resource.name) == ResourceKind::kOther)
+      continue;
+    return NodeFinding{
+        .messages = {fmt::format("the device plugin advertises {} healthy {} to the kubelet, but "
+                                 "the Node has {} allocatable",
+                                 resource.healthy, resource.name, allocatable)},
+        .next_step =
+            "if this lasts longer than a minute, check the kubelet's log on the node for errors "
+            "of its device manager or of the Node's status, and restart the kubelet"};
+  }
+  return std::nullopt;
+}
+
 // The summary names every GPU that is not healthy. The worst fault and each kind of warning add
 // their next steps. In a stopped rollout, the summary calls the GPUs healthy that the new pod
-// withholds.
+// withholds. `is_explained`: the caller adds why the node needs attention.
 std::string FaultOf(const report::NodeReport& said, const NodeView& view, const NodeGpus& node,
-                    bool has_new_pod) {
+                    bool is_explained) {
   std::vector<std::string> parts;
   std::set<std::string> shown;  // reasons
   std::string summary;
@@ -124,10 +149,8 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
     shown.insert(view.findings.front().reason.name());
   } else if (view.degraded_gpus > 0) {
     summary = said.summary;
-  } else if (node.needs_attention() && !has_new_pod &&
-             std::ranges::none_of(view.findings, [](const NodeFinding& each) {
-               return each.reason.properties().hinders_api;
-             })) {
+  } else if (node.needs_attention() && !is_explained &&
+             std::ranges::none_of(view.findings, HindersApi)) {
     parts.push_back("the device plugin says: " + said.summary);
   }
   for (const NodeFinding& each : view.findings) {
@@ -150,14 +173,14 @@ std::string FaultOf(const report::NodeReport& said, const NodeView& view, const 
 }  // namespace
 
 void AddReport(const PluginStatus& plugin, NodeGpus& node) {
-  const auto add_standby = [&] {
-    if (!plugin.standby.empty()) node.fault += (node.fault.empty() ? "" : "; ") + plugin.standby;
+  const auto add = [&node](const std::string& text) {
+    if (!text.empty()) node.fault += (node.fault.empty() ? "" : "; ") + text;
   };
   node.lacks_plugin = plugin.absent;
   if (!plugin.report) {
     const bool says_more = !plugin.absent || plugin.standby.empty();
     if (node.needs_attention() && node.fault.empty() && says_more) node.fault = plugin.error;
-    add_standby();
+    add(plugin.standby);
     return;
   }
   const report::NodeReport& said = *plugin.report;
@@ -181,8 +204,17 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
           return each.reason == Reason::kGpuMissing && !each.index;
         });
   }
-  node.fault = FaultOf(said, view, node, !plugin.standby.empty());
-  add_standby();
+  // A second plugin, or a new pod, may have sent the list that the Node has.
+  const bool serves_alone = plugin.standby.empty() && !said.HasCondition(Reason::kSecondPlugin) &&
+                            !said.HasCondition(Reason::kOtherPlugin) &&
+                            std::ranges::none_of(view.findings, HindersApi);
+  const auto kubelet = serves_alone ? KubeletFinding(said, node) : std::nullopt;
+  node.fault = FaultOf(said, view, node, !plugin.standby.empty() || kubelet.has_value());
+  add(plugin.standby);
+  if (kubelet) {
+    add(kubelet->Text());
+    node.driver_findings.push_back(*kubelet);
+  }
   if (const auto* unknown = said.FindCondition(Reason::kPodsUnknown);
       unknown != nullptr && (node.needs_attention() || node.waiting() > 0)) {
     if (node.fault.empty()) node.fault = "PodsUnknown: " + unknown->message;
