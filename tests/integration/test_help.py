@@ -43,9 +43,11 @@ def test_each_command_has_a_description_and_its_own_example(program):
     ("ndp observe", "--listen-address --kernel-log", "--kubelet-socket --mig-layout --dra-evict"),
     ("ndp service", "--mig-layout", "--fail-on-init-error --exit-on-stale-injection"),
     ("ndp health clear", "--kubelet-socket", "--reason"),
-    ("kubectl-ndp", "--all -o", "-n"),
+    ("kubectl-ndp", "--all -o -l", "-n"),
+    ("kubectl-ndp top", "-n -o -l", "--all"),
+    ("kubectl-ndp move", "-l --selector", "-n"),
     ("kubectl-ndp observe", "-n -o --context", "--all"),
-    ("kubectl-ndp why", "-n --context", "--all -o"),
+    ("kubectl-ndp why", "-n --context", "--all -o -l"),
 ])
 def test_a_command_lists_only_its_options(command, listed, unlisted):
     assert options_in(help_of(*command.split())) & set(f"{listed} {unlisted}".split()) == set(listed.split())

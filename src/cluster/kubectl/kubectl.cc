@@ -69,11 +69,14 @@ Result<std::optional<Duration>> ParseTimeout(const std::string& text) {
 void ToStdout(std::string_view text) { std::fwrite(text.data(), 1, text.size(), stdout); }
 
 // Returns what could not be read, as PrintTop does.
-Result<std::vector<std::string>> ShowFleet(Cluster& cluster, bool json, bool all) {
-  NDP_TRY(Fleet fleet, ReadFleet(cluster, /*faults=*/true));
+Result<std::vector<std::string>> ShowFleet(Cluster& cluster, const std::string& selector, bool json,
+                                           bool all) {
+  NDP_TRY(Fleet fleet, ReadFleet(cluster, /*faults=*/true, selector));
+  const bool none_matches = fleet.nodes.empty() && !selector.empty();
+  if (none_matches) fmt::print(stderr, "{}\n", NoMatchText(selector));
   if (json) {
     PrintFleetJson(fleet, ToStdout);
-  } else {
+  } else if (!none_matches) {
     PrintFleet(fleet, all, TerminalWidth(), ToStdout);
     const std::string coverage = CoverageText(fleet);
     const bool is_piped = TerminalWidth() == 0;  // then the output has one line for each node
@@ -137,7 +140,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
         kName, fmt::format("{} runs on a node: did you mean `kubectl ndp node NODE {}`?",
                            own_args.front(), OneLine(Join(own_args, " "))));
   }
-  std::string name_space, output, pod, timeout, daemon_set;
+  std::string name_space, selector, output, pod, timeout, daemon_set;
   bool all = false;
   args::Arguments arguments(kName,
                             "Shows the GPUs of all nodes, those that need attention first. It also "
@@ -148,6 +151,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
   arguments.Option("--request-timeout", timeout, "timeout of each request [1m]");
   arguments.Option("-n,--namespace", name_space, "namespace");
   arguments.Hide("--namespace");  // each command that uses it lists it
+  arguments.Option("-l,--selector", selector, "show only the nodes with these labels, e.g. pool=a");
   arguments.Option("-o,--output", output, "output format", {"json"});
   arguments.Flag("-a,--all", all, "list each healthy node, even if there are many");
   bool only_version = false;
@@ -172,6 +176,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
                  {"kubectl ndp node gpu-7 help", "list all commands"}});
   args::Arguments top = arguments.SubCommand("top", "show how much pods use their GPUs");
   top.Inherit("--namespace", "list only the pods of this namespace");
+  top.Inherit("--selector", "list only the pods of the nodes with these labels");
   top.Inherit("--output");
   top.Examples(
       {{"kubectl ndp top -n team", "list the GPU pods of this namespace, idle ones first"}});
@@ -222,6 +227,9 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
     return args::RefuseArguments(kName,
                                  "-o is only for the list of nodes, top, observe and migrate");
   }
+  if (!selector.empty() &&
+      (why.chosen() || node.chosen() || observe.chosen() || migrate.chosen() || check.chosen()))
+    return args::RefuseArguments(kName, "-l is only for the list of nodes, top and move");
   if (node.chosen()) {
     if (!output.empty()) return args::RefuseArguments(kName, "put -o after the command of ndp");
     if (const Status valid = on_node.Check(); !valid.ok())
@@ -234,6 +242,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
         "because any pod can imitate one");
   }
   if (move.chosen()) {
+    moving.selector = selector;
     if (const Status valid = moving.Check(); !valid.ok())
       return args::RefuseArguments(kName, valid.error().message());
     choice.patches = !moving.dry_run;
@@ -262,8 +271,9 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       : check.chosen() ? CheckRelease(cluster, name_space, checking, ToStdout)
       : observe.chosen() ? ShowObservers(cluster, only, json, TerminalWidth(), ToStdout)
       : migrate.chosen() ? ShowMigration(cluster, choice, only, daemon_set, json)
-      : top.chosen()     ? EndList(PrintTop(cluster, only, json, TerminalWidth(), ToStdout), json)
-                         : EndList(ShowFleet(cluster, json, all), json);
+      : top.chosen()
+          ? EndList(PrintTop(cluster, only, selector, json, TerminalWidth(), ToStdout), json)
+          : EndList(ShowFleet(cluster, selector, json, all), json);
   return status.ok() ? *status : args::Fail(kName, status.error());
 }
 

@@ -78,6 +78,10 @@ void PrintJsonLists(const std::vector<JsonList>& lists, const std::vector<std::s
                     nested(std::vector<doc::Value>(unknown.begin(), unknown.end()), "\n  ")));
 }
 
+std::string NoMatchText(std::string_view selector) {
+  return fmt::format("no GPU node matches \"{}\"", OneLine(selector));
+}
+
 std::string WithoutAdvice(std::string_view text) {
   constexpr std::size_t kLongest = 1000;
   std::string line;

@@ -43,6 +43,9 @@ struct JsonList {
 void PrintJsonLists(const std::vector<JsonList>& lists, const std::vector<std::string>& unknown,
                     const Print& print);
 
+// The message for a selector that leaves no node.
+std::string NoMatchText(std::string_view selector);
+
 // `text` and `next_step` have only our own words, and names that the API server has checked.
 struct Answer {
   std::string text;                       // "no node has 4 nvidia.com/gpu free"

@@ -328,29 +328,35 @@ void ReadNodeOfPod(Cluster& cluster, const std::string& name, PodFacts& facts) {
 
 }  // namespace
 
-Result<std::size_t> ReadGpuNodes(Cluster& cluster, const std::function<void(NodeGpus)>& each) {
+Result<std::size_t> ReadGpuNodes(Cluster& cluster, const std::string& selector,
+                                 const std::function<void(NodeGpus)>& each) {
   std::size_t all_nodes = 0;
   const auto pass = [&](const doc::Value& object) {
     ++all_nodes;
     if (NodeGpus node(object); node.has_gpus()) each(std::move(node));
   };
-  const auto list = cluster.ForEach("nodes", "/api/v1/nodes?limit=500", NodeFields(), pass);
+  std::string path = "/api/v1/nodes?limit=500";
+  if (!selector.empty()) path += "&labelSelector=" + UrlEscaped(selector);
+  const auto list = cluster.ForEach("nodes", path, NodeFields(), pass);
   if (!list.ok()) return Error(Code::kUnavailable, list.error);
   return all_nodes;
 }
 
-Result<Fleet> ReadFleet(Cluster& cluster, bool faults) {
+Result<Fleet> ReadFleet(Cluster& cluster, bool faults, const std::string& selector) {
   Fleet fleet;
-  NDP_TRY(const std::size_t all_nodes,
-          ReadGpuNodes(cluster, [&](NodeGpus node) { fleet.nodes.push_back(std::move(node)); }));
+  NDP_TRY(const std::size_t all_nodes, ReadGpuNodes(cluster, selector, [&](NodeGpus node) {
+            fleet.nodes.push_back(std::move(node));
+          }));
   std::ranges::sort(fleet.nodes, {}, &NodeGpus::name);
   fleet.nodes.erase(std::ranges::unique(fleet.nodes, {}, &NodeGpus::name).begin(),
                     fleet.nodes.end());
   fleet.other_devices = DropOtherDevices(cluster, fleet.nodes, fleet.unknown);
   std::erase_if(fleet.nodes, std::not_fn(&NodeGpus::has_gpus));
   ReadDraNodes(cluster, fleet);
-  // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs.
-  const bool one_list = fleet.nodes.size() > kFewNodes && fleet.nodes.size() * 10 >= all_nodes * 9;
+  // One list of all pods needs fewer requests, but pays only if nearly all nodes have GPUs. It
+  // would also have the failed pods of nodes that a selector omits.
+  const bool one_list = selector.empty() && fleet.nodes.size() > kFewNodes &&
+                        fleet.nodes.size() * 10 >= all_nodes * 9;
   DaemonSetSurvey sets;
   if (one_list || (faults && !fleet.nodes.empty())) sets = ReadDaemonSetSurvey(cluster);
   const PodSurvey pods = ReadUsed(cluster, fleet, one_list ? &sets : nullptr);

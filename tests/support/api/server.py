@@ -31,6 +31,13 @@ def merge(old: Any, new: Any) -> Any:
     return new
 
 
+def has_labels(stored: dict[str, Any], selector: str) -> bool:
+    """For a selector such as `a=b,c`."""
+    labels = stored.get("metadata", {}).get("labels") or {}
+    terms = [term.partition("=") for term in selector.split(",") if term]
+    return all(labels.get(key) == value if equals else key in labels for key, equals, value in terms)
+
+
 class Refused(Exception):
     def __init__(self, status: int, message: str, details: dict[str, Any] | None = None) -> None:
         super().__init__(message)
@@ -126,8 +133,10 @@ class FakeApi:
         return self.objects[path]
 
     def selects(self, folder: str, query: dict[str, str], path: str) -> bool:
-        """Whether the object is in the list; of the selectors, only those of the name and the node count."""
+        """Whether the object is in the list; of the selectors, only the name, the node and a Node's labels count."""
         kind = folder.rsplit("/", 1)[1]
+        if kind == "nodes" and not has_labels(self.objects.get(path, {}), query.get("labelSelector", "")):
+            return False
         selector = query.get("fieldSelector", "")
         name = selector.partition("metadata.name=")[2]
         node = selector.partition("spec.nodeName=")[2]

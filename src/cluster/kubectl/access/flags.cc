@@ -31,8 +31,11 @@ constexpr std::string_view kBooleans[] = {"--disable-compression", "--insecure-s
 
 // kubectl takes -v6, -v=6 and -v 6.
 std::string LongForm(const std::string& arg) {
-  static const std::map<std::string, std::string> names = {
-      {"-s", "--server"}, {"-v", "--v"}, {"-n", "--namespace"}, {"-o", "--output"}};
+  static const std::map<std::string, std::string> names = {{"-s", "--server"},
+                                                           {"-v", "--v"},
+                                                           {"-n", "--namespace"},
+                                                           {"-o", "--output"},
+                                                           {"-l", "--selector"}};
   const auto name = names.find(arg.substr(0, 2));
   if (name == names.end()) return arg;
   return name->second + (arg.size() == 2 || arg[2] == '=' ? "" : "=") + arg.substr(2);
@@ -60,8 +63,8 @@ KubectlFlags KubectlFlags::TakeFrom(std::vector<std::string>& args) {
 }
 
 bool KubectlFlags::ValueFollows(const std::string& arg) {
-  constexpr std::string_view kOwn[] = {"--context", "--kubeconfig", "--namespace", "--output",
-                                       "--request-timeout"};
+  constexpr std::string_view kOwn[] = {"--context", "--kubeconfig",      "--namespace",
+                                       "--output",  "--request-timeout", "--selector"};
   const std::string name = LongForm(arg);
   return std::ranges::count(kWithValue, name) + std::ranges::count(kOwn, name) > 0;
 }

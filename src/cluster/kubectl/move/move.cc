@@ -142,7 +142,7 @@ class Mover {
       }));
     }
     if (!names.empty()) return names;
-    return Error(Code::kNotFound, fmt::format("no GPU node matches \"{}\"", options_.selector));
+    return Error(Code::kNotFound, NoMatchText(options_.selector));
   }
 
   Status ForEachNode(std::string_view selector, const Each& each) {
@@ -406,7 +406,7 @@ class Mover {
 
 void MoveOptions::AddTo(args::Arguments& command) {
   command.List("NODE", nodes, "nodes to move, one after the other");
-  command.Option("-l,--selector", selector, "select the GPU nodes by label instead of by name");
+  command.Inherit("--selector", "select the GPU nodes by label instead of by name");
   command.Option("--to", to, "the API that the nodes are to use",
                  {std::string(kDraApiName), std::string(kDevicePluginApiName)});
   command.Flag("--dry-run", dry_run, "only show what prevents the move, and how it affects pods");

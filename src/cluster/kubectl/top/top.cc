@@ -4,6 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <cstdio>
 #include <deque>
 #include <map>
 #include <memory_resource>
@@ -217,9 +218,15 @@ doc::Value JsonOfPod(const PodUse& pod) {
 }  // namespace
 
 Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& name_space,
-                                          bool json, std::size_t width, const Print& print) {
+                                          const std::string& selector, bool json, std::size_t width,
+                                          const Print& print) {
   std::vector<std::string> nodes, unknown;
-  NDP_TRY(ReadGpuNodes(cluster, [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
+  NDP_TRY(ReadGpuNodes(cluster, selector,
+                       [&nodes](const NodeGpus& node) { nodes.push_back(node.name); }));
+  if (nodes.empty() && !selector.empty()) {
+    fmt::print(stderr, "{}\n", NoMatchText(selector));
+    if (!json) return unknown;
+  }
   PodUses uses;
   SharedGpus shared(name_space);
   NodesByError errors;
@@ -241,8 +248,9 @@ Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& n
     const auto item = [&pods](std::size_t i) { return JsonOfPod(pods[i]); };
     PrintJsonLists({{"pods", pods.size(), item}, shared.AsJson()}, unknown, print);
   } else if (pods.empty()) {
-    print(fmt::format("No pod{} {} a GPU.\n",
+    print(fmt::format("No pod{}{} {} a GPU.\n",
                       name_space.empty() ? "" : " in the namespace " + OneLine(name_space),
+                      selector.empty() ? "" : " on the selected nodes",
                       unknown.empty() ? "has" : "is known to have"));
   } else {
     PrintPodTable(pods, width, print);

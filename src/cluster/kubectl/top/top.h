@@ -11,9 +11,10 @@
 
 namespace ndp::kubectl {
 
-// Pods with GPUs that have been idle longest come first. `name_space`: empty for all. Returns what
-// could not be read, and why; an error if that is the nodes.
+// Pods with GPUs that have been idle longest come first. `name_space`, and `selector` of
+// nodes: empty for all. Returns what could not be read, and why; an error if that is the nodes.
 Result<std::vector<std::string>> PrintTop(Cluster& cluster, const std::string& name_space,
-                                          bool json, std::size_t width, const Print& print);
+                                          const std::string& selector, bool json, std::size_t width,
+                                          const Print& print);
 
 }  // namespace ndp::kubectl
