@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that building and testing need, if any is missing.
-# Usage: tools/install-deps.sh [demo|clang|build|dev|arm64|format|lint|release|package|package-test|push|e2e|driver|vm|page|debian-root]...
+# Usage: tools/install-deps.sh [demo|clang|build|dev|arm64|format|lint|release|package|package-test|push|e2e|driver|vm|page|zsh|debian-root]...
 #        tools/install-deps.sh --missing PURPOSE...     only prints the missing ones
 #        tools/install-deps.sh --libraries              prints the libraries that the programs link
 #
@@ -39,6 +39,7 @@ for purpose in "${@:-build}"; do
     package-test) packages+=(lintian rpmlint skopeo) ;;
     push) packages+=(skopeo ca-certificates) ;;
     page) packages+=(chromium chromium-driver fonts-dejavu-core) ;;
+    zsh) packages+=(zsh) ;;
     e2e) packages+=(runc busybox-static iproute2 openssl gcc libc6-dev skopeo ffmpeg libegl1 libyajl2 jq curl) ;;
     driver) packages+=(g++ runc busybox-static iproute2 libtirpc3) ;;
     vm) packages+=(qemu-system-x86 e2fsprogs openssh-client gcc-12 make libelf1) ;;

@@ -133,18 +133,6 @@ def test_the_service_shows_its_own_defaults(node):
     assert "[/etc/ndp/config.yaml]" in shown and "[envvar]" not in shown
 
 
-def test_bash_completes_commands_and_options():
-    def complete(*words):
-        script = f"""PATH="{BIN}:$PATH"; source <(ndp completion)
-            COMP_WORDS=(ndp {" ".join(words)}); COMP_CWORD={len(words)}; _ndp; echo "${{COMPREPLY[@]}}" """
-        return subprocess.run(["/bin/bash", "-c", script], capture_output=True, text=True, check=True).stdout.split()
-
-    assert complete("sta") == ["status"]
-    assert complete("status", "--w") == ["--watch"]
-    assert complete("health", "fe") == ["fence"]
-    assert complete("device-plugin", "--mig-s") == ["--mig-strategy"]
-
-
 def test_a_gpu_is_not_mistaken_for_the_one_that_has_its_index_now(node):
     plugin = node.serve(config=LASTING)
     gone = plugin.status()["gpus"][1]

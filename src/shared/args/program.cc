@@ -40,25 +40,68 @@ std::string Usage(std::string_view program, std::span<const Command> commands) {
   return text + fmt::format(
                     "\n  {0} COMMAND --help    the options of a command\n"
                     "  {0} --version         version and commit\n"
-                    "  {0} completion        for bash: source <({0} completion)\n",
+                    "  {0} completion SHELL  for bash or zsh: source <({0} completion zsh)\n",
                     program);
 }
 
-// For bash. It reads --help, so it knows every command and option.
-std::string Completion(std::string_view program) {
-  return fmt::format(R"(_{0}() {{
+// For both shells. It takes the words up to the cursor, and prints those that can come last. It
+// reads --help, so it knows every command and option.
+constexpr std::string_view kCandidates = R"(_{0}_candidates() {{
+  local listed='/^(commands|Subcommands|SUBCOMMANDS):/,/^$/s/^  ([a-z-]+)( .*)?$/\1/p' help
+  local -a given
+  given=()
+  help=$({0} --help)
+  while [ $# -gt 1 ]; do
+    if [ ${{#given[@]}} = 0 ] || printf '%s\n' "$help" | sed -nE "$listed" | grep -qxF -e "$1"; then
+      given+=("$1")
+      help=$({0} "${{given[@]}}" --help 2>/dev/null)
+    fi
+    shift
+  done
+  case $1 in -*) listed='s/^  (-., *)?(--[a-z0-9-]+).*/\2/p' ;; esac
+  printf '%s\n' "$help" | sed -nE "$listed"
+}}
+)";
+
+constexpr std::string_view kBashCompletion = R"({1}_{0}() {{
   local words
-  if [ "$COMP_CWORD" = 1 ]; then
-    words=$({0} --help | sed -nE '/^commands:/,/^$/s/^  ([a-z-]+) .*/\1/p')
-  else
-    words=$({0} "${{COMP_WORDS[1]}}" --help | sed -nE 's/^  (-.,)?(--[a-z-]+).*/\2/p
-      /^(Subcommands|SUBCOMMANDS):/,/^$/s/^  ([a-z-]+) .*/\1/p')
-  fi
+  words=$(_{0}_candidates "${{COMP_WORDS[@]:1:COMP_CWORD}}")
   COMPREPLY=($(compgen -W "$words" -- "${{COMP_WORDS[COMP_CWORD]}}"))
 }}
 complete -o default -F _{0} {0}
-)",
-                     program);
+)";
+
+// It can be sourced, or be the file _PROGRAM in $fpath.
+constexpr std::string_view kZshCompletion = R"(#compdef {0}
+{1}_{0}() {{
+  compadd -- $(_{0}_candidates "${{(@)words[2,CURRENT]}}") && return
+  compset -P 1 '--*='
+  _files
+}}
+if [[ $funcstack[1] == _{0} ]]; then
+  _{0}
+else
+  (( $+functions[compdef] )) || {{ autoload -Uz compinit && compinit; }}
+  compdef _{0} {0}
+fi
+)";
+
+// `args`: those after "completion".
+int PrintCompletion(std::string_view program, const std::vector<std::string>& args) {
+  const std::string shell = args.empty() ? "bash" : Join(args, " ");
+  const std::string candidates = fmt::format(kCandidates, program);
+  if (shell == "bash") {
+    fmt::print(kBashCompletion, program, candidates);
+  } else if (shell == "zsh") {
+    fmt::print(kZshCompletion, program, candidates);
+  } else if (args.back() == "--help" || args.back() == "-h") {
+    fmt::print("usage: source <({} completion [bash|zsh])\n", program);
+  } else {
+    fmt::print(stderr, "{} completion: unsupported shell \"{}\": expected bash or zsh\n", program,
+               Printable(shell));
+    return kUsage;
+  }
+  return kOk;
 }
 
 // "status" for "stauts", "health fence" for "fence"; empty if nothing is close.
@@ -106,10 +149,7 @@ int RunProgram(std::string_view program, std::span<const Command> commands, int 
     std::fputs(Usage(program, commands).c_str(), stdout);
     return kOk;
   }
-  if (first == "completion") {
-    std::fputs(Completion(program).c_str(), stdout);
-    return kOk;
-  }
+  if (first == "completion") return PrintCompletion(program, {args.begin() + 1, args.end()});
   for (const Command& command : commands) {
     if (first != command.name) continue;
     args.erase(args.begin());
