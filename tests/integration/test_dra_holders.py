@@ -33,6 +33,7 @@ def test_a_device_in_doubt_is_withheld_until_an_operator_forgets_the_claim(node)
     assert "`ndp forget --force old`" in until_condition(plugin, "StaleClaim", "ns/old")["nextStep"]
     eventually(lambda: dra.taints() == {"gpu-0": STALE}, "only its device is withheld")
     assert "it has ns/old" in node.ndp("forget", "other", ok=False)
+    assert "`ndp health forget 0`" in node.ndp("forget", "0", ok=False)
     assert "not known whether the claim ns/old is still in use" in node.ndp("forget", "old", ok=False)
     node.ndp("forget", "--force", "old", f"--cdi-spec-dir={node.dir / 'cdi'}")
     assert call.outcomes() == {"new": prepared("new", "gpu-0")} and not dra.cdi_file("old").exists()
@@ -96,3 +97,11 @@ def test_the_registry_is_found_in_the_root_of_k0s(node):
         folder.mkdir(parents=True)
     dra.serve(f"--kubelet-socket={plugins}/kubelet.sock")
     assert dra.prepare("a", "gpu-0") == prepared("a", "gpu-0")
+
+
+def test_forget_suggests_the_command_for_a_gpu(node):
+    node.up("dgx-h100")
+    for gpu in "3", "all", node.uuid(3), "0000:1b:00.0":
+        assert f"run `ndp health forget {gpu}`" in node.ndp("forget", gpu, ok=False)
+    for claim in "team/train", "12345678-0000-4000-8000-123456789012":
+        assert node.ndp("forget", claim, ok=False).strip() == "ndp forget: this node has no claims"

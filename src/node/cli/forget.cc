@@ -4,7 +4,9 @@
 #include <chrono>
 #include <filesystem>
 
+#include "base/ids.h"
 #include "base/one_line.h"
+#include "base/text.h"
 #include "cli/command.h"
 #include "config/settings.h"
 #include "dra/state.h"
@@ -15,6 +17,14 @@
 namespace ndp::cli {
 namespace {
 
+// `ndp health forget` takes a GPU. Empty if `word` cannot name one.
+std::string HintForGpu(const std::string& word) {
+  const auto index = ParseGpuIndex(word);
+  if (!index && word != "all" && !word.starts_with("GPU-") && !NormalizePciBusId(word)) return "";
+  return fmt::format(". To delete a GPU's fault history, run `ndp health forget {}`",
+                     index ? fmt::to_string(*index) : OneLine(word));
+}
+
 Result<holders::StoredClaim> FindClaim(const std::filesystem::path& plugins,
                                        const std::string& wanted) {
   NDP_TRY(const auto all, holders::ReadClaims(plugins).Context("read the stored claims"));
@@ -24,14 +34,14 @@ Result<holders::StoredClaim> FindClaim(const std::filesystem::path& plugins,
     if (each.claim.uid == wanted || each.claim.Text() == wanted) found.push_back(each);
     names += (names.empty() ? "" : ", ") + OneLine(each.claim.Text());
   }
-  if (names.empty()) return Error(Code::kNotFound, "this node has no claims");
+  if (names.empty()) return Error(Code::kNotFound, "this node has no claims" + HintForGpu(wanted));
   if (found.size() == 1) return found.front();
   if (!found.empty()) {
     return Error(Code::kInvalidArgument,
                  fmt::format("several claims have had the name {}; give the UID", OneLine(wanted)));
   }
-  return Error(Code::kNotFound,
-               fmt::format("this node has no claim {}; it has {}", OneLine(wanted), names));
+  return Error(Code::kNotFound, fmt::format("this node has no claim {}; it has {}{}",
+                                            OneLine(wanted), names, HintForGpu(wanted)));
 }
 
 Status CheckEnded(const holders::StoredClaim& stored) {
