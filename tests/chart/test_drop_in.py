@@ -40,11 +40,21 @@ def test_unknown_keys_are_warnings_with_the_nearest_key():
         "gfd.enable": "gfd.enabled",
         "config.maps": "config.map",
         "image.tga": "image.tag",
+        "image.repo": "image.repository",
+        "imagePullPolicy": "image.pullPolicy",
+        "apy": "api",
         "updateStrategy.maxUnavailable": "updateStrategy.rollingUpdate.maxUnavailable",
     }
     release = Release(nested(nearest, "x"))
     assert dict(re.findall(r'"(.*)": unknown key. The nearest known key is (.*)\.', release.warnings)) == nearest
     assert release.objects == Release({}).objects
+
+
+def test_a_key_of_other_charts_gets_no_unrelated_suggestion():
+    keys = ["serviceMonitor", "rbac", "image.digest", "extraEnv", "serviceAccount", "replicaCount", "commonLabels",
+            "initContainers", "livenessProbe", "cdi.enabled", "mps.replicas", "x"]
+    warnings = Release(nested(keys, "x")).warnings
+    assert set(re.findall(r'"(.*)": unknown key\.$', warnings, re.MULTILINE)) == set(keys)
 
 
 def test_a_configuration_file_among_the_values():

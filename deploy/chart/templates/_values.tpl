@@ -81,8 +81,8 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
     {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. In a file, write each part of the name on its own level." $path | append $root.Ndp.unknown) -}}
   {{- else if not $key -}}
     {{- $nearest := include "ndp.nearestKey" (list $root (trunc 60 $path)) -}}
-    {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary "Keys of the configuration file belong in the text of config.map.default" (print "The nearest known key is " $nearest) -}}
-    {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. %s." $path $hint | append $root.Ndp.unknown) -}}
+    {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary " Keys of the configuration file belong in the text of config.map.default." (and $nearest (printf " The nearest known key is %s." $nearest)) -}}
+    {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key.%s" $path $hint | append $root.Ndp.unknown) -}}
   {{- else if has $path (list "resources" "mps.resources" "devicePlugin.resources" "gfd.resources" "configManager.resources" "test.resources") -}}
     {{- range $other, $_ := omit $value "requests" "limits" "claims" -}}
       {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. Expected requests or limits." (print $path "." $other) | append $root.Ndp.unknown) -}}
@@ -95,12 +95,13 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
 
 {{/*
 list CONTEXT PATH. Compares the letters and pairs of letters of the last part, so that it also finds a key in the wrong
-section. Keys of the same section are preferred, and then those of the top level.
+section. Keys of the same section are preferred, and then those of the top level. Empty if no key is alike.
 */}}
 {{- define "ndp.nearestKey" -}}
 {{- $parts := last . | lower | splitList "." -}}
 {{- $word := printf "<%s>" (last $parts) -}}
-{{- $pieces := concat (splitList "" $word) (regexFindAll ".." $word -1) (regexFindAll ".." (trimPrefix "<" $word) -1) -}}
+{{- $pairs := concat (regexFindAll ".." $word -1) (regexFindAll ".." (trimPrefix "<" $word) -1) -}}
+{{- $pieces := concat (splitList "" $word) $pairs -}}
 {{- $nearest := "" -}}
 {{- $best := -1 -}}
 {{- range $path, $key := (first .).Ndp.keys -}}
@@ -110,9 +111,26 @@ section. Keys of the same section are preferred, and then those of the top level
   {{- range $pieces }}{{ if contains . $other }}{{ $shared = add1 $shared }}{{ end }}{{ end -}}
   {{- $score := div (mul 100 $shared) (add (len $word) (max (len $word) (len $other))) -}}
   {{- $score = add $score (deepEqual (initial $parts) (initial $known) | ternary 12 (sub 3 (len $known))) -}}
-  {{- if and (gt $score $best) (ne $key.kind "ignored") }}{{ $best = $score }}{{ $nearest = $path }}{{ end -}}
+  {{- /* Many sections have `enabled`, and that of another section enables something else. */ -}}
+  {{- $fits := or (not (has (last $parts) (list "enable" "enabled"))) (deepEqual (initial $parts) (initial $known)) -}}
+  {{- if and (gt $score $best) (ne $key.kind "ignored") $fits -}}
+    {{- if include "ndp.isAlike" (list (last $parts) (last $known) $pairs) }}{{ $best = $score }}{{ $nearest = $path }}{{ end -}}
+  {{- end -}}
 {{- end -}}
 {{ $nearest }}
+{{- end }}
+
+{{/* list NAME KNOWN PAIRS_OF_NAME. Not empty if NAME is a misspelling or a part of KNOWN, or mostly consists of it. */}}
+{{- define "ndp.isAlike" -}}
+{{- $name := first . -}}
+{{- $known := index . 1 -}}
+{{- $pairs := add1 (max (len $name) (len $known)) -}}
+{{- $missing := $pairs -}}
+{{- range last . }}{{ if contains . (printf "<%s>" $known) }}{{ $missing = sub $missing 1 }}{{ end }}{{ end -}}
+{{- $misspelt := or (le $missing (max 2 (div $pairs 3))) (deepEqual (splitList "" $name | sortAlpha) (splitList "" $known | sortAlpha)) -}}
+{{- $isPart := and (gt (len $name) 2) (contains $name $known) -}}
+{{- $isLonger := and (contains $known $name) (gt (mul 2 (len $known)) (len $name)) -}}
+{{- if or $misspelt $isPart $isLonger }}true{{ end -}}
 {{- end }}
 
 {{/*
