@@ -6,6 +6,7 @@ import functools
 import json
 import os
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -127,7 +128,8 @@ def test_the_pod_of_the_readme_gets_its_gpu_and_nothing_is_reported(node, name, 
 
 
 def outcome(folder, kind, api):
-    """What a first install on a new node chooses, offers and answers."""
+    """What a first install on a new node chooses, offers and answers. Its UUIDs can depend on the folder's name."""
+    shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     with contextlib.closing(Node(folder)) as node:
         ndp, _, answer = install(node, kind, api)
@@ -140,14 +142,14 @@ def outcome(folder, kind, api):
             "slices": ndp.dra and ndp.dra.devices(),
             "answer": answer,
             "edits": edits_of(node, answer)})
-    return json.loads(re.sub(r"nvidia-device-plugin_[\w-]+", "RANDOM", text.replace(str(folder), "")))
+    return json.loads(re.sub(r"nvidia-device-plugin_[\w-]+", "RANDOM", text))
 
 
 @with_last_release
 @with_each_api(name for name in ALL if name not in WRONG_IN_LAST_RELEASE)
 def test_the_last_release_chooses_the_same_root_and_gives_the_same_answers(node, name, api):
     with last_release():
-        then = outcome(node.dir / "then", ALL[name], api)
-    now = outcome(node.dir / "now", ALL[name], api)
+        then = outcome(node.dir / "new", ALL[name], api)
+    now = outcome(node.dir / "new", ALL[name], api)
     assert now == then
     assert now["roots"][0] == ALL[name].driver_root
