@@ -1,6 +1,9 @@
 """GPUs that work worse than they should, and faults that only the kernel log has."""
 
 import datetime
+import os
+import select
+import time
 
 import pytest
 
@@ -233,6 +236,26 @@ def test_an_earlier_record_dates_its_fault_until_the_gpu_breaks_again(node):
     log_xid(node, 1, 94, "pid=7, Contained: DED CBC (0x1, 0x0). RST: No, D-RST: Yes")
     plugin.until_unhealthy(f"{node.uuid(1)}::0", "Xid94")
     assert since(0) > restarted and since(1) == first[1]
+
+
+@pytest.mark.long
+def test_harmless_xids_during_a_release_hide_no_fault(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    log, address = node.root / "dev/kmsg", node.gpus()[0]["pci"].removesuffix(".0")
+    log.unlink()
+    os.mkfifo(log)  # like the device, it wakes the plugin for each record
+    with log.open("r+b", buffering=0) as kernel:
+        node.start_kubelet()
+        plugin = node.start_plugin(config=config())
+        node.wait_for(allocatable=2)
+        node.ndp("release")
+        for number, xid in enumerate([13] * 150 + [95], 1):
+            time_us = time.monotonic_ns() // 1000
+            kernel.write(f"4,{number},{time_us},-;NVRM: Xid (PCI:{address}): {xid}, pid=7, name=a, b\n".encode())
+            eventually(lambda: not select.select([kernel], [], [], 0)[0] and plugin.status(), "the record is read")
+        node.ndp("resume")
+        until_found(plugin, {(0, "Xid95")})
 
 
 def test_earlier_faults_count_unless_a_reset_came_after_them(node):

@@ -8,6 +8,7 @@
 #include <array>
 #include <cerrno>
 #include <tuple>
+#include <utility>
 
 #include "base/result.h"
 #include "os/file_observer.h"
@@ -18,6 +19,12 @@ namespace {
 constexpr std::size_t kMaxRecordBytes = 8192;  // the kernel refuses a read that is too small
 constexpr int kMaxReadsAtOnce = 20'000;        // a flood must not stop the loop
 constexpr std::ptrdiff_t kMaxFaultsOfDevice = 128;
+
+// Records with the same key are one LoggedFault.
+auto KeyOfLogged(const LoggedFault& f) {
+  return std::tie(f.pci_bus_id, f.code, f.gpu_instance, f.compute_instance, f.earlier,
+                  f.asks_for_reset);
+}
 
 }  // namespace
 
@@ -87,11 +94,8 @@ bool KernelLog::Add(const KernelRecord& record) {
   const auto position = positions_.find(record.pci_bus_id);
   if (position != positions_.end() && record.sequence <= position->second) return false;
   const LoggedFault fault{record, clock_.Now(), !caught_up_};
-  const auto key = [](const LoggedFault& f) {
-    return std::tie(f.pci_bus_id, f.code, f.gpu_instance, f.compute_instance, f.earlier,
-                    f.asks_for_reset);
-  };
-  if (const auto same = std::ranges::find(faults_, key(fault), key); same != faults_.end()) {
+  const auto same = std::ranges::find(faults_, KeyOfLogged(fault), KeyOfLogged);
+  if (same != faults_.end()) {
     same->sequence = record.sequence;
     same->time = record.time;
     return false;
@@ -115,7 +119,17 @@ std::vector<LoggedFault> KernelLog::Take(const std::function<bool(const LoggedFa
 }
 
 void KernelLog::MarkEarlier(const std::function<bool(const LoggedFault&)>& wanted) {
-  for (LoggedFault& fault : faults_) fault.earlier |= wanted(fault);
+  for (LoggedFault& fault : std::exchange(faults_, {})) {
+    fault.earlier |= wanted(fault);
+    // Otherwise a repeated XID would fill the list. The later fault stays, because a reset may have
+    // come between the two.
+    const auto same = std::ranges::find(faults_, KeyOfLogged(fault), KeyOfLogged);
+    if (same == faults_.end()) {
+      faults_.push_back(std::move(fault));
+    } else {
+      *same = std::move(fault);
+    }
+  }
 }
 
 }  // namespace ndp::health

@@ -5,8 +5,11 @@
 #include <gtest/gtest.h>
 #include <sys/stat.h>
 
+#include <fstream>
+
 #include "config/enum_names.h"
 #include "health/xid.h"
+#include "testing/manual_clock.h"
 #include "testing/run_until.h"
 #include "testing/temp_dir.h"
 
@@ -142,6 +145,39 @@ TEST(KernelLogTest, FollowsTheLogWithoutPolls) {
   EXPECT_EQ(log.positions().at("0000:01:00.0"), 3U);
   kernel.Reset();
   EXPECT_TRUE(RunUntil(**loop, [&] { return !log.error().empty(); }, std::chrono::seconds(60)));
+}
+
+TEST(KernelLogTest, RepeatedRecordsOfAnUnwatchedGpuLeaveRoomForOthers) {
+  const TempDir dir;
+  const auto loop = os::EventLoop::Create();
+  ASSERT_TRUE(loop.ok());
+  ManualClock clock;
+  KernelLog log(**loop, clock, [] {});
+  const std::filesystem::path path = dir.Write("kmsg", "");
+  log.Read(path);
+  int sequence = 0;
+  const auto say = [&](int xid) {
+    clock.Advance(std::chrono::seconds(1));
+    std::ofstream(path, std::ios::app)
+        << fmt::format("4,{0},{0},-;NVRM: Xid (PCI:0000:01:00): {1}, a\n", ++sequence, xid);
+    log.Read(path);
+  };
+  for (int i = 0; i < 150; ++i) {
+    say(13);
+    log.MarkAllEarlier();
+  }
+  const MonoTime last = clock.Now();
+  say(95);
+  log.MarkAllEarlier();
+  ASSERT_EQ(log.faults().size(), 2U);
+  EXPECT_EQ(log.faults()[0].sequence, 150U);
+  EXPECT_EQ(log.faults()[0].read, last);
+  EXPECT_EQ(log.faults()[1].code, 95U);
+
+  // A new record of an excluded GPU is discarded, and must not take the earlier one with it.
+  say(95);
+  EXPECT_EQ(log.Take([](const LoggedFault& f) { return !f.earlier; }).size(), 1U);
+  EXPECT_EQ(log.faults().size(), 2U);
 }
 
 }  // namespace
