@@ -29,10 +29,12 @@ bool IsOwnProgram(const fs::path& process, std::string_view name) {
   constexpr std::string_view kLinks[] = {"nvidia-device-p", "gpu-feature-dis", "mps-control-dae"};
   if (std::ranges::count(kOwn, name) > 0) return true;
   std::error_code error;
-  const std::string file = fs::read_symlink(process / "exe", error).filename();
+  // Never follow the link, because it can lead to a network filesystem that hangs.
+  const fs::path program = fs::read_symlink(process / "exe", error);
   if (error) return std::ranges::count(kLinks, name) > 0;
+  const std::string file = program.filename();
   return std::ranges::count(kOwn, file.substr(0, file.find(" (deleted)"))) > 0 ||
-         fs::equivalent(process / "exe", "/proc/self/exe", error);
+         program == fs::read_symlink("/proc/self/exe", error);
 }
 
 std::set<std::string> OpenNodes(const os::HostFs& proc, const std::string& pid,
