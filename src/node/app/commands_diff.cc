@@ -177,6 +177,10 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
             deps_.maintenance.Preview({next.settings, deps_.config.resources(), ledger, names}));
     const maintenance::MigPlan& plan = mig.plan;
     if (!plan.complete) diff.warnings.push_back("the MIG plan lacks GPUs that cannot be read now");
+    // Not a warning, because one file can serve nodes with and without MIG, also with --strict.
+    if (plan.no_gpu_has_mig) {
+      diff.unchecked.emplace_back("the MIG layout, which has no effect, because no GPU has MIG");
+    }
     AddObstacles(mig, selected, diff.warnings);
     diff.mig = MigChanges(plan, ledger, names);
     const inventory::MachineState after = maintenance::MachineAfter(plan, selected);

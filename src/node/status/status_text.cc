@@ -12,6 +12,7 @@
 #include "base/table.h"
 #include "base/text.h"
 #include "report/advice_text.h"
+#include "report/mig_labels.h"
 #include "report/use.h"
 #include "status/problems.h"
 #include "status/summary.h"
@@ -62,6 +63,7 @@ class TextWriter {
     }
     if (!IsRegistered(node_))
       out_ += report::WrapStep(fmt::format("  next: {}", kRegisterStep), 2, prose_);
+    AddUnusedLayout();
     AddDriver();
     if (node_.uses_dra) {
       Add("the GPUs are advertised through Dynamic Resource Allocation", 2);
@@ -278,6 +280,16 @@ class TextWriter {
             "are not advertised anymore, and stay listed until their pods have terminated");
     leaving(Reason::kNotOffered, "are not advertised anymore, and are removed in a few seconds");
     Add(text, 2);
+  }
+
+  void AddUnusedLayout() {
+    const auto& layout = node_.mig_layout;
+    const auto has_mig = [](const GpuReport& gpu) { return gpu.mig.has_value(); };
+    if (!layout || layout->state != report::kMigSuccess || node_.gpus.empty() ||
+        !node_.unreadable_gpus.empty() || std::ranges::any_of(node_.gpus, has_mig)) {
+      return;
+    }
+    Add(fmt::format("the MIG layout {} has no effect, because no GPU has MIG", layout->name), 2);
   }
 
   void AddDriver() {

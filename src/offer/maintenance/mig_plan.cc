@@ -373,6 +373,11 @@ Result<MigPlan> PlanMig(const MigLayout& layout, config::MigStrategy strategy,
                               ProfilesText({*capable, SetupOf(*capable, memory)})));
   }
   NDP_TRY(CheckStrategy(strategy, plan, machine));
+  const auto may_have_mig = [](const inventory::Gpu& gpu) {
+    return gpu.mig_mode || gpu.mig_failure;
+  };
+  plan.no_gpu_has_mig = plan.complete && !machine.gpus.empty() && machine.unreadable.empty() &&
+                        std::ranges::none_of(machine.gpus, may_have_mig);
   return plan;
 }
 

@@ -45,6 +45,7 @@ struct MigPlan {
   std::map<std::string, std::string> unreadable;  // why, by UUID, if only MIG calls fail
   std::map<std::string, std::string> left_out;    // why, by UUID; see Misfits
   std::set<std::string> named;  // the UUIDs of `gpus`, and of those that cannot be read now
+  bool no_gpu_has_mig = false;  // then the layout has no effect
 };
 
 // What ndp has seen earlier.
