@@ -74,6 +74,7 @@ void ModelNode::CheckStart(const Instance& instance, const Job& job) {
   const Gpu& gpu = GpuOf(job.gpu);
   if (instances_.size() > 1) Violate("1: a job begins beside another instance");
   if (released_) Violate("1: a job begins while the driver is released");
+  if (!driver_loaded_) Violate("1: a job begins while the driver is unloaded");
   if (const Reset* reset = std::get_if<Reset>(&job.work)) {
     if (reset->automatic ? gpu.known == ModelFault::kNone || gpu.fenced || !auto_reset_
                          : !IsUnfinished(resets_, gpu.uuid)) {

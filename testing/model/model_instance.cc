@@ -152,6 +152,12 @@ struct ModelNode::Parts {
       node.Note("step", fmt::format("{}{}", is_newest ? "" : "of the older instance",
                                     fmt::join(lines, "")));
     }
+    for (const Condition& each : actions.conditions) {
+      if (node.driver_loaded_ || node.released_) break;
+      if (each.reason == Reason::kResetWaits) ++node.seen_["a reset is due without the driver"];
+      if (each.reason == Reason::kMigChangePending)
+        ++node.seen_["a layout is due without the driver"];
+    }
     node.Carry(instance, actions);
     instance.has_timer = instance.has_timer || has_timer;
     saw_no_round = was_idle && actions.store_results.empty();
@@ -214,8 +220,12 @@ Facts ModelNode::Gather(const Instance& instance) const {
           .choice = instance.layout->choice,
           .resets = resets_,
           .round = lock_owner_ != nullptr || orphan_ != nullptr ? round_file_ : std::nullopt,
-          .driver = {released_, instance.open, instance.scanned, !instance.open && !old_session,
-                     old_session},
+          .driver = {.released = released_,
+                     .open = instance.open,
+                     .scanned = instance.scanned,
+                     .closed = !instance.open && !old_session,
+                     .old_session = old_session,
+                     .failed = !driver_loaded_},
           .others_run = [this] { return instances_.size() > 1; },
           .checked = [&instance](const std::string&) { return instance.scanned; },
           .withheld_from = withheld_from};

@@ -115,8 +115,10 @@ void ModelNode::RandomEvent() {
   } else if (event < 41) {
     if (holders_.empty()) return;
     EndHolder(holders_[Pick(holders_.size())].uid);
-  } else if (event < 63) {
+  } else if (event < 60) {
     GpuEvent(gpu);
+  } else if (event < 64) {
+    LoadOrUnloadDriver();
   } else if (event < 80) {
     Command(newest, gpu);
   } else if (event < 85) {
@@ -165,6 +167,7 @@ void ModelNode::Configure(Instance* instance) {
 
 void ModelNode::Start() {
   Note("start");
+  driver_loaded_ = true;  // an instance that has never seen the driver has no jobs
   for (Instance& other : instances_) other.waits_for_layout = false;
   Instance& instance = instances_.emplace_back(next_id_++ << 32, record_, clock_);
   instance.layout = layout_;
@@ -267,6 +270,18 @@ void ModelNode::GpuEvent(Gpu& gpu) {
   Notify();
 }
 
+// As in an upgrade of the driver whose release ends too early.
+void ModelNode::LoadOrUnloadDriver() {
+  if (lock_owner_ != nullptr || orphan_ != nullptr) return;
+  driver_loaded_ = !driver_loaded_;
+  Note(driver_loaded_ ? "the driver is loaded" : "the driver is unloaded");
+  for (Instance& each : instances_) {
+    CloseDriver(each);
+    each.waits_for_layout = false;
+  }
+  Notify();
+}
+
 void ModelNode::Command(Instance& instance, Gpu& gpu) {
   const unsigned command = Pick(10);
   if (instance.ledger.gpus.empty()) return;
@@ -352,7 +367,7 @@ bool ModelNode::Work(Instance& instance) {
     Notify();
     return true;
   }
-  if (instance.suspended || released_ || instance.scanned) return false;
+  if (instance.suspended || released_ || !driver_loaded_ || instance.scanned) return false;
   instance.open = true;
   ScanGpus(instance);
   return true;
@@ -374,6 +389,7 @@ void ModelNode::Settle() {
   Note("the trouble ends");
   while (instances_.size() > 1) Kill(instances_.front());
   if (instances_.empty()) Start();
+  driver_loaded_ = true;
   bool changed = std::exchange(released_, false) || !holders_.empty();
   // The claims whose Unprepare is lost must go without it.
   for (const Holder& each : std::exchange(holders_, {})) claims_.Remove(each.uid);

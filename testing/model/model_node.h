@@ -4,7 +4,8 @@
 // ledger, gate between the APIs and checks of claims. The model stands in for the driver session,
 // the health monitor, the stored files and the rest of both APIs. It checks:
 //
-//   1. No device that a pod or a claim holds is changed, and none that is offered.
+//   1. No device that a pod or a claim holds is changed, and none that is offered. No change
+//      begins without the driver.
 //   2. Once the first list is sent, a good GPU that needs no change is offered at every step.
 //   3. When the trouble ends, the node reaches the wanted state.
 //   4. No report says that something succeeded or failed unless it did.
@@ -163,6 +164,7 @@ class ModelNode {
   void Advance(Duration time);
   void Notify();
   void GpuEvent(Gpu& gpu);
+  void LoadOrUnloadDriver();
   void Command(Instance& instance, Gpu& gpu);
   void Rest();
   bool Work();
@@ -240,6 +242,7 @@ class ModelNode {
   bool kubelet_knows_gpus_ = false;
 
   std::vector<Gpu> gpus_;
+  bool driver_loaded_ = true;
   std::list<Instance> instances_;  // the oldest first
   std::vector<Holder> holders_;    // the truth, which the stored claims may not show
 

@@ -76,6 +76,8 @@ TEST_F(MaintenanceModelTest, TheInvariantsHoldInRandomSequences) {
                                       "a kill during a job",
                                       "a reset has failed",
                                       "a reset has worked",
+                                      "a reset is due without the driver",
+                                      "a layout is due without the driver",
                                       "a second instance",
                                       "ndp release",
                                       "persistence mode is restored",

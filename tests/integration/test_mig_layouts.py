@@ -198,6 +198,45 @@ def test_gpus_without_mig_do_not_wait_for_the_labels(node):
     node.wait_for(allocatable=1)
 
 
+@pytest.mark.parametrize(("profile", "has_mig"), [("pcie-t4", False), ("dgx-h100", True)])
+def test_status_and_validate_say_that_no_gpu_has_mig(node, profile, has_mig):
+    up(node, profile)
+    plugin = node.start_plugin(config=config("all-7g.80gb"))
+    until_state(plugin, "all-7g.80gb")
+    assert not plugin.conditions()
+    for command in ["status"], ["config", "validate", "--strict", str(node.dir / "config.yaml")]:
+        assert ("has no effect, because no GPU has MIG" in " ".join(node.ndp(*command).split())) != has_mig
+    node.write_config({})
+    eventually(lambda: not plugin.status().get("migLayout"), "the node has no layout")
+    assert "no GPU has MIG" not in node.ndp("status") + node.ndp("config", "validate", str(node.dir / "config.yaml"))
+
+
+def test_a_layout_that_is_due_waits_for_the_driver(node):
+    up(node)
+    plugin = node.start_plugin(config=config("all-disabled"))
+    until_state(plugin, "all-disabled")
+    node.ndp("release")
+    node.write_config(config("all-7g.80gb"))
+    until_condition(plugin, "MigChangePending", "ndp resume")
+    node.sim("driver gone")
+    node.ndp("resume")
+    until_condition(plugin, "MigChangePending", "until the driver is available")
+    node.sim("driver back")
+    until_state(plugin, "all-7g.80gb")
+    assert "MigChangeFailed" not in plugin.log()
+
+
+def test_a_step_that_cannot_open_the_driver_blames_no_monitor(node):
+    up(node)
+    plugin = node.start_plugin(config=config("all-disabled"))
+    until_state(plugin, "all-disabled")
+    node.sim("function --function nvmlInitWithFlags --error driver-not-loaded")
+    node.write_config(config("all-7g.80gb"))
+    assert until_condition(plugin, "MigChangeFailed")["nextStep"] == "ndp tries again"
+    node.sim("function --function nvmlInitWithFlags --ok")
+    until_state(plugin, "all-7g.80gb")
+
+
 def test_what_cannot_work_is_refused_and_changes_nothing(node):
     up(node, gpus=2)
     plugin = node.start_plugin(config=own(node, f"{on('7g.80gb: 1')}, {on('3g.40gb: 2, 1g.10gb: 1', [1])}"))

@@ -261,6 +261,16 @@ def test_a_dry_run_knows_ndp_under_all_its_names(node):
     assert "In the way: - these programs have the GPU open: 44, nvidia-device-p; for " in said(node, "3", "--dry-run")
 
 
+def test_the_program_of_a_process_is_never_accessed(node):
+    """It can be on a network filesystem that hangs. Only an access would show that this link leads to ndp."""
+    serve(node)
+    show_process(node, 2, "kthreadd")
+    show_process(node, 40, "train", "/dev/nvidia3")
+    (node.dir / "train").symlink_to(BIN / "ndp")
+    (node.root / "proc/40/exe").symlink_to(node.dir / "train")
+    assert "these programs have the GPU open: 40, train" in said(node, "3", "--dry-run")
+
+
 def test_the_plugin_holds_the_device_nodes_and_is_not_in_its_own_way(node):
     plugin, _ = serve(node)
     if not (node.root / "dev/nvidiactl").exists():
@@ -458,6 +468,32 @@ def test_a_reset_that_hangs_does_not_stop_that_of_another_gpu(node):
     hold.unlink()
     eventually(lambda: plugin.log().count("GPU was reset") == 2, "the first reset ends too")
     eventually(lambda: not plugin.conditions(reason="Maintenance"), "both are checked")
+
+
+@pytest.mark.parametrize("automatic", [False, True], ids=["requested", "automatic"])
+def test_a_reset_that_is_due_waits_for_the_driver(node, automatic):
+    node.up("pcie-t4", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    plugin, smi = without_kubelet(node, config=quick())
+    node.until_called("nvmlEventSetWait_v2")
+    node.xid(0, 48)
+    until(plugin, reason="Xid48")
+    node.ndp("release")
+    if automatic:
+        node.write_config(quick(recovery={"autoReset": True}))
+        until(plugin, reason="AutoResetSkipped")
+    node.sim("driver gone")
+    node.ndp("resume")
+    until(plugin, reason="DriverUnavailable")
+    assert "it would wait until the driver is available" in said(node, node.uuid(0), "--dry-run")
+    if not automatic:
+        said(node, node.uuid(0), "--no-wait", ok=True)
+    until(plugin, "until the driver is available", reason="ResetWaits")
+    node.until_called("nvmlInitWithFlags")
+    assert not smi.resets() and not plugin.conditions(reason="ResetFailed")
+    node.sim("driver back")
+    eventually(lambda: not plugin.conditions(), "the GPU is repaired")
+    assert all(worked for _, worked in smi.resets()) and (automatic or smi.resets())
 
 
 def test_a_dry_run_and_a_reset_both_name_a_call_that_hangs_first(node):

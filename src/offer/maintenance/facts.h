@@ -33,6 +33,7 @@ struct DriverFacts {
   bool call_hangs = false;     // a call has not returned within health.watchdog
   bool awaits_answer = false;  // no GPU has answered since a call timed out
   bool silent = false;         // all GPUs are stalled or hang
+  bool failed = false;         // the last attempt to open or scan the driver has failed
 };
 
 // The programs that have any GPU open, as last seen.

@@ -110,7 +110,8 @@ Facts Maintenance::Gather(const MaintenanceInputs& in, const MigChoice& choice) 
                      .old_session = session.has_old_session() || of_job,
                      .call_hangs = deps_.machine.call_hangs(),
                      .awaits_answer = deps_.machine.AwaitsAnyAnswer(),
-                     .silent = deps_.machine.NoGpuAnswers()},
+                     .silent = deps_.machine.NoGpuAnswers(),
+                     .failed = !deps_.machine.driver_error().empty()},
           .programs = &programs_,
           .others_run = [this] { return !deps_.instances.IsAlone(); },
           .checked = [this](const std::string& gpu) { return deps_.machine.Checked(gpu); },
@@ -310,9 +311,9 @@ Result<MigPreview> Maintenance::Preview(const MaintenanceInputs& in) const {
   for (const Job& job : copy.Step(facts, state_.rounds, monitors, actions)) {
     if (PausesMonitors(in.settings))
       preview.obstacles.try_emplace(job.what + " would " + PauseText());
-    const std::string for_pods = "for " + HoldersOf(job.targets, in.ledger, in.names);
-    for (const std::string& each : state_.rounds.Obstacles(job, facts, !facts.others_run())) {
-      if (each != for_pods) preview.obstacles[job.what + " waits " + each].insert(job.gpu);
+    for (const Obstacle& each : state_.rounds.Obstacles(job, facts, !facts.others_run())) {
+      if (each.kind == Obstacle::Kind::kPods) continue;
+      preview.obstacles[job.what + " waits " + each.text].insert(job.gpu);
     }
   }
   for (const Condition& each : actions.conditions) {

@@ -40,6 +40,7 @@ class MonitorsTest : public testing::Test {
             .conditions = conditions_,
             .choice = choice_,
             .resets = ResetRecords(),
+            .driver = driver_,
             .programs = &scan_,
             .others_run = [this] { return others_run_; }};
   }
@@ -66,6 +67,7 @@ class MonitorsTest : public testing::Test {
   ledger::PodNames names_;
   Conditions conditions_{clock_};
   MigChoice choice_;
+  DriverFacts driver_{.open = true};
   ProgramScan scan_;
   MonoTime now_{1h};
   bool others_run_ = false;
@@ -87,6 +89,16 @@ TEST_F(MonitorsTest, ThePauseLastsOnlyWhileNothingElseIsInTheWay) {
   EXPECT_EQ(After(1s), "free, paused");
   wanted_ = false;
   EXPECT_EQ(After(3s), "no job");
+}
+
+TEST_F(MonitorsTest, ThePauseOutlastsANewSessionButNotTheDriver) {
+  EXPECT_EQ(After(0s), "waits, paused");
+  driver_ = {};
+  EXPECT_EQ(After(7s), "waits, paused");
+  driver_ = {.failed = true};
+  EXPECT_EQ(After(3s), "waits");
+  driver_ = {.open = true};
+  EXPECT_EQ(After(1s), "waits, paused");
 }
 
 TEST_F(MonitorsTest, WithoutAPauseAResetWaitsBrieflyAndALayoutNotAtAll) {

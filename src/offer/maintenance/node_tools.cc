@@ -168,7 +168,10 @@ Result<std::shared_ptr<nvml::Driver>> NodeTools::OpenDriver() {
   const auto session = std::make_shared<CountedSession>(place_.sessions);
   nvml::DlLoader loader(place_.common.driver_root_ctr_path);
   loader.ReadMigSetups(true);
-  NDP_TRY(session->driver, loader.Open());
+  auto opened = loader.Open();
+  // In the result of a job, kUnavailable means that another program has the GPU open.
+  if (!opened.ok()) return Error(Code::kInternal, opened.error().message());
+  session->driver = *std::move(opened);
   return std::shared_ptr<nvml::Driver>(session, session->driver.get());
 }
 

@@ -236,8 +236,8 @@ std::vector<std::string> ObstaclesToReset(const Facts& facts, const Rounds& roun
                                           const inventory::Gpu& gpu) {
   std::vector<std::string> obstacles;
   const Job reset{.gpu = gpu.uuid, .targets = {{.gpu = gpu.uuid}}};
-  for (const std::string& each : rounds.Obstacles(reset, facts, /*alone=*/!facts.others_run())) {
-    obstacles.push_back("it would wait " + each);
+  for (const Obstacle& each : rounds.Obstacles(reset, facts, /*alone=*/!facts.others_run())) {
+    obstacles.push_back("it would wait " + each.text);
   }
   if (const Status allowed = CheckRequest(facts, gpu); !allowed.ok()) {
     obstacles.push_back(allowed.error().message());

@@ -22,7 +22,7 @@ constexpr Duration kCloseLimit = std::chrono::seconds(30);
 // The check after a round makes several slow calls.
 constexpr int kWatchdogsPerCheck = 5;
 constexpr char kAfterHang[] = "look for NVRM messages in the kernel log; drain and reboot the node";
-constexpr char kUntilAlone[] = "until no other GPU plugin runs on this node";
+constexpr char kUntilDriver[] = "until the driver is available";
 constexpr char kEndOthers[] =
     "this is expected during an upgrade; otherwise remove the other GPU plugin";
 
@@ -98,11 +98,12 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
   // the reset as failed.
   actions.reserve = !alone_ && !in_round() && tasks_.empty();
 
-  std::vector<std::string> obstacles;
+  std::vector<Obstacle> obstacles;
   std::vector<const Job*> free;
   for (const Job& job : jobs) {
-    obstacles.push_back(Obstacle(job, facts, actions));
-    if (obstacles.back().empty()) free.push_back(&job);
+    const std::optional<Obstacle> first = FirstObstacle(job, facts, actions);
+    if (!first) free.push_back(&job);
+    obstacles.push_back(first.value_or(Obstacle{"for other maintenance"}));
   }
   if (!in_round() && !returned_ && !free.empty()) Begin(free, now, actions);
 
@@ -112,16 +113,15 @@ std::vector<std::pair<Job, Status>> Rounds::Step(const Facts& facts, const std::
   for (std::size_t i = 0; i < jobs.size(); ++i) {
     const Job& job = jobs[i];
     if (IsUnderWay(job)) continue;
-    const bool hang = !HangInTheWay(facts, job.gpu, job.needs_closed_driver).empty();
+    const bool hang = obstacles[i].kind == Obstacle::Kind::kHang;
     const bool awaits_pods =
         !hang && !job.step_for_pods.empty() && !facts.ledger.PodsOf(job.targets, {}).empty();
     std::string next_step = awaits_pods ? job.step_for_pods : job.next_step;
     if (MayWaitForEndedPod(job, facts)) next_step += report::kThenPodsUnknown;
     if (hang) next_step = kAfterHang;
-    if (obstacles[i] == kUntilAlone) next_step = kEndOthers;
+    if (obstacles[i].kind == Obstacle::Kind::kOtherPlugin) next_step = kEndOthers;
     AddForTargets({.reason = job.reason,
-                   .message = job.what + " waits " +
-                              (obstacles[i].empty() ? "for other maintenance" : obstacles[i]),
+                   .message = job.what + " waits " + obstacles[i].text,
                    .next_step = std::move(next_step),
                    .cause = Cause::kTransition,
                    .remedy = Remedy::kWait,
@@ -179,34 +179,44 @@ std::string Rounds::HangInTheWay(const Facts& facts, const std::string& gpu,
                      names.empty() ? "" : " of ", fmt::join(names, " or "));
 }
 
-std::vector<std::string> Rounds::Obstacles(const Job& job, const Facts& facts, bool alone) const {
-  std::vector<std::string> all;
+std::vector<Obstacle> Rounds::Obstacles(const Job& job, const Facts& facts, bool alone) const {
+  std::vector<Obstacle> all;
   // First, because it would not help to end pods.
   if (std::string hang = HangInTheWay(facts, job.gpu, job.needs_closed_driver); !hang.empty()) {
-    all.push_back(std::move(hang));
+    all.push_back({std::move(hang), Obstacle::Kind::kHang});
   }
   if (const std::string pods = HoldersOf(job.targets, facts.ledger, facts.names); !pods.empty()) {
-    all.push_back("for " + pods);
+    all.push_back({"for " + pods, Obstacle::Kind::kPods});
   }
   if (!job.targets.empty() && !HoldersAreKnown(job.gpu, facts.ledger)) {
-    all.emplace_back("until it is known which pods hold the GPU");
+    all.push_back({"until it is known which pods hold the GPU"});
   }
-  if (facts.driver.released) all.emplace_back("for `ndp resume`");
-  if (!alone) all.emplace_back(kUntilAlone);
+  if (facts.driver.released) all.push_back({"for `ndp resume`"});
+  if (!alone) {
+    all.push_back({"until no other GPU plugin runs on this node", Obstacle::Kind::kOtherPlugin});
+  }
+  // A session that is only being renewed does not count, because that would end a pause of
+  // monitors.
+  if (facts.driver.failed && !facts.driver.open && !facts.driver.released && !in_round()) {
+    all.push_back({kUntilDriver});
+  }
   return all;
 }
 
-std::string Rounds::Obstacle(const Job& job, const Facts& facts, Actions& actions) {
+std::optional<Obstacle> Rounds::FirstObstacle(const Job& job, const Facts& facts,
+                                              Actions& actions) {
   if (const auto lasting = Obstacles(job, facts, alone_); !lasting.empty()) {
-    waits_for_pods_ |=
-        lasting.front() == "for " + HoldersOf(job.targets, facts.ledger, facts.names);
+    waits_for_pods_ |= lasting.front().kind == Obstacle::Kind::kPods;
     return lasting.front();
   }
+  // Without the driver the job would fail, and that failure would count against the GPU.
+  if (!facts.driver.open && !in_round()) return Obstacle{kUntilDriver};
   if (!AdmissionsAreOver(job, facts, actions)) {
-    return "some seconds, in case the kubelet is admitting a pod";
+    return Obstacle{"some seconds, in case the kubelet is admitting a pod"};
   }
   waits_for_pods_ |= !facts.ledger.MonitorsOf(job.targets, {}).empty();
-  return job.waits;
+  if (job.waits.empty()) return std::nullopt;
+  return Obstacle{job.waits};
 }
 
 bool Rounds::AdmissionsAreOver(const Job& job, const Facts& facts, Actions& actions) const {

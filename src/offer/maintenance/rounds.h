@@ -32,6 +32,13 @@ bool HoldersAreKnown(const std::string& gpu, const ledger::Ledger& ledger);
 void AddForTargets(Condition condition, const std::string& gpu, const std::vector<Target>& targets,
                    std::vector<Condition>& to);
 
+// What a job waits for.
+struct Obstacle {
+  enum class Kind { kHang, kPods, kOtherPlugin, kOther };
+  std::string text;  // only for people: "for pod a/b"
+  Kind kind = Kind::kOther;
+};
+
 class Rounds {
  public:
   explicit Rounds(std::uint64_t first_id) : next_id_(first_id) {}
@@ -57,9 +64,9 @@ class Rounds {
   // The call or job that hangs and keeps a job for this GPU waiting, for people. Empty if none.
   std::string HangInTheWay(const Facts& facts, const std::string& gpu,
                            bool needs_closed_driver) const;
-  // All that the job would wait for, apart from a few seconds: "for pod a/b". Step and dry runs
-  // both ask this. `alone`: no other GPU plugin runs.
-  std::vector<std::string> Obstacles(const Job& job, const Facts& facts, bool alone) const;
+  // All that the job would wait for, apart from a few seconds. Step and dry runs both ask this.
+  // `alone`: no other GPU plugin runs.
+  std::vector<Obstacle> Obstacles(const Job& job, const Facts& facts, bool alone) const;
 
  private:
   enum class Phase {
@@ -79,8 +86,8 @@ class Rounds {
 
   bool Has(Stage stage) const;
   void FollowOtherRound(const std::optional<Round>& round, MonoTime now, Actions& actions);
-  // What the job waits for, for people. Empty if it can run.
-  std::string Obstacle(const Job& job, const Facts& facts, Actions& actions);
+  // Not set if the job can run.
+  std::optional<Obstacle> FirstObstacle(const Job& job, const Facts& facts, Actions& actions);
   bool AdmissionsAreOver(const Job& job, const Facts& facts, Actions& actions) const;
   void Begin(const std::vector<const Job*>& jobs, MonoTime now, Actions& actions);
   void Act(const Facts& facts, const std::vector<const Job*>& free, Actions& actions);

@@ -19,7 +19,7 @@
 namespace ndp::maintenance {
 namespace {
 
-// A machine without a driver. Only the ledger has a GPU, and nvidia-smi is a script.
+// Only the ledger has the GPU, and nvidia-smi is a script.
 class MaintenanceThreadsTest : public testing::Test {
  protected:
   MaintenanceThreadsTest() {
@@ -60,6 +60,8 @@ esac
     std::filesystem::create_directory(root_ / "plugins");
     config::Settings settings;
     settings.common.driver_root_ctr_path = settings.common.host_root = root_.path();
+    // A job waits for a driver session, and that of a Tegra system needs no NVML.
+    settings.common.device_discovery_strategy = config::DiscoveryStrategy::kTegra;
     settings.plugin.socket_dir = root_ / "plugins";
     settings.health.state_file = root_ / "plugins/.ndp-health";
     settings.health.grace = std::chrono::milliseconds(1);  // a round ends only after it
