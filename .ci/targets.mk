@@ -239,8 +239,9 @@ WITH_LAST_RELEASE := NDP_LAST_RELEASE="$$(realpath "$(or $(NDP_LAST_RELEASE),bui
 last-release:
 	$(if $(NDP_LAST_RELEASE),,tools/last-release.sh)
 
-last-release-test: build last-release  ## the integration tests that run the last release's programs too
+last-release-test: build last-release  ## the tests that run the last release's programs too (as root)
 	$(WITH_LAST_RELEASE) NDP_BIN_DIR=$(BIN) tests/run-python.sh -m last_release
+	$(WITH_LAST_RELEASE) NDP_BIN_DIR=$(BIN) tests/driver/run.sh -m last_release
 
 upgrade-test: native-image build/chart/helm last-release  ## the upgrade from the last release, and its rollback (needs Go and root)
 	$(WITH_LAST_RELEASE) tests/e2e/run.sh tests/cluster/upgrade_last_release.py

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests with NVIDIA's real libraries and programs, without a GPU. Arguments go to pytest: run.sh -k 550.
-# `-m release` runs the slow variants instead.
+# `-m release` runs the slow variants instead, and `-m last_release` those that need NDP_LAST_RELEASE.
 # NDP_BIN_DIR names the programs under test; the default is the release build's.
 #
 # Tests with real containers need the programs of `make go-programs`.
@@ -44,4 +44,4 @@ $names_tests || set -- tests/driver "$@"
 # These tests wait even more than others.
 export NDP_TEST_JOBS=${NDP_TEST_JOBS:-$(($(nproc) * 6))}
 # No exec: this shell reaps orphans, and all remaining processes end with it.
-tests/run-python.sh -m "not release" "$@" || exit
+tests/run-python.sh -m "not release and not last_release" "$@" || exit

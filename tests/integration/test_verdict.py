@@ -205,6 +205,29 @@ def test_a_bad_pod_stands_by_through_an_outage(node, api, mistake):
     assert stands_by(new) and old.offered() == 4
 
 
+@pytest.mark.long
+@each_api
+@pytest.mark.parametrize("then", ["the GPU answers", "the old pod ends"])
+def test_a_new_pod_waits_for_its_first_answers_while_the_old_pod_serves(node, api, then):
+    PLAIN.up(node)
+    patient = {"rescanInterval": "1h", "health": {"watchdog": "1h", "polling": {"interval": "1h"}}}
+    old = Instance(node, api, *ARGS, config=patient).serve(4)
+    eventually(lambda: old.plugin.status()["driver"]["linksRead"], "the old pod has no more questions")
+    node.sim("gpu --gpu 3 --state hung")
+    new = Instance(node, api, *ARGS, config=patient)
+    eventually(lambda: new.plugin.status()["unreadableGpus"], "the scan has continued without that GPU")
+    assert new.plugin.get("/readyz") == (503, "the first scan of the GPUs is not done\n")
+    assert old.offered() == 4 and not (new.dra and new.dra.devices())
+    if then == "the GPU answers":
+        node.sim("clear")
+        new.serve(4)
+        eventually(lambda: is_ready(new), "the rollout continues")
+        assert all(each["healthy"] == 4 for each in node.lists())
+    else:
+        old.plugin.stop()
+        new.serve(3)
+
+
 @contextlib.contextmanager
 def frozen(ndp):
     ndp.plugin.signal(signal.SIGSTOP)

@@ -243,6 +243,12 @@ bool Machine::Checked(const std::string& uuid) const {
   return session_.scanned() && !first_poll_ && !monitor_.IsProbing(uuid);
 }
 
+bool Machine::AwaitsFirstAnswers() const {
+  // Also between two sessions, because a slow first scan can make the session be renewed.
+  const bool is_scanning = session_.scan_runs() || !session_.open() || first_poll_;
+  return is_scanning && !state_->unreadable.empty();
+}
+
 void Machine::SaveHealth() {
   files_.SaveNow();
   history_.SaveNow();

@@ -97,6 +97,8 @@ class Machine {
   // Whether the driver is unavailable on a node that has no GPU, remembers none, and may run
   // without a driver. That is no fault.
   bool IsCpuNode() const;
+  // Whether the state has unreadable GPUs that may only be slow to answer.
+  bool AwaitsFirstAnswers() const;
   // See Responsiveness.
   bool NoGpuAnswers() const { return monitor_.responsiveness().NoGpuAnswers(); }
   bool AwaitsAnyAnswer() const { return monitor_.responsiveness().AwaitsAnyAnswer(); }

@@ -46,8 +46,9 @@ void App::ChooseRole() {
   const Findings own = inspector_.OfThisInstance(driver_access_.in_use(), late_driver_.is_awaited(),
                                                  other_.last().has_gpus);
   // An ordinary start touches no socket.
-  const bool other_matters = !apis_->offers() && (!own.lacks.empty() || role_.lack ||
-                                                  role_.state == Role::State::kStandingBy);
+  const bool other_matters =
+      !apis_->offers() && (!own.lacks.empty() || own.awaits_answers_since || role_.lack ||
+                           role_.state == Role::State::kStandingBy);
   if (!other_matters) other_.Forget();
   role_ = NextRole(role_, own, apis_->offers(),
                    other_matters ? other_.Look(instances_) : other_.last(), deps_.clock.Now());

@@ -340,6 +340,7 @@ Findings Inspector::OfThisInstance(const cdi::Delivery& delivery, bool awaits_dr
   const MachineState& machine = *basis_.machine;
   Findings findings{.driver_is_away = DriverIsAway(),
                     .driver_is_late = deps_.machine.driver_is_late()};
+  if (deps_.machine.AwaitsFirstAnswers()) findings.awaits_answers_since = started_;
   AddNeeds(settings, delivery, findings);
   // Without devices, nothing is missing.
   if (machine.platform != Platform::kUnknown || !expects_gpus) {

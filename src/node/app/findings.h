@@ -67,6 +67,7 @@ class Inspector {
   bool DriverIsAway() const;
 
   const Deps deps_;
+  const MonoTime started_ = deps_.clock.Now();
   std::shared_ptr<const cdi::NodeFacts> facts_;
   struct Basis {  // for which they were read
     std::shared_ptr<const inventory::MachineState> machine;

@@ -13,6 +13,8 @@ using Answer = OtherPlugin::Answer;
 
 // The kubelet restarts the other plugin's container within this time.
 constexpr Duration kStandbyGrace = std::chrono::seconds(15);
+// A GPU that hangs must not stop a rollout.
+constexpr Duration kFirstAnswersPatience = std::chrono::minutes(2);
 
 bool IsSame(const Lack& one, const Lack& other) {
   return one.IsAbout(other) && (!one.wanted || !other.wanted || one.wanted == other.wanted);
@@ -110,6 +112,12 @@ std::string StandbyText(const Role& role) {
 Role NextRole(const Role& role, const Findings& own, bool offers, const OtherPlugin& other,
               MonoTime now) {
   if (role.has_offered || offers) return {.state = State::kServing, .has_offered = true};
+  // Our first list would replace that of the other plugin, and withhold the GPUs that are only
+  // slow.
+  if (!role.serves() && other.serves && own.awaits_answers_since &&
+      now < *own.awaits_answers_since + kFirstAnswersPatience) {
+    return role;
+  }
   const Change change = CompareWithOther(role, own, other);
   const Verdict verdict = Judge(change);
   const bool is_unknown = verdict.kind == Kind::kUnknown;

@@ -38,6 +38,8 @@ struct Findings {
   bool uses_mps = false;
   std::vector<Lack> lacks;
   std::vector<Lack> unchecked;  // needs that cannot be seen; those that block may be seen later
+  // The start of the instance, while a slow driver has not yet answered it for all GPUs.
+  std::optional<MonoTime> awaits_answers_since;
 };
 
 struct Change {

@@ -173,6 +173,34 @@ TEST(RoleTest, WaitsForARestartOfTheOtherPlugin) {
   EXPECT_EQ(NextRole(role, own, false, {}, kNow + 16s).state, kServing);
 }
 
+TEST(RoleTest, WaitsTwoMinutesForItsFirstAnswersWhileAnotherPluginServes) {
+  const Findings slow{.awaits_answers_since = kNow};
+  const OtherPlugin fine = Says(Has());
+  const Role serving{.state = kServing};
+  const struct {
+    const char* name;
+    Role role;
+    Findings own;
+    OtherPlugin other;
+    Duration age;
+    Role::State state;
+  } rows[] = {
+      {"a slow driver", {}, slow, fine, 119s, kStarting},
+      {"beside NVIDIA's", {}, slow, Gives(Answer::kNotNdp), 119s, kStarting},
+      {"the driver has opened late", StandsBy(Driver(), false), slow, fine, 119s, kStandingBy},
+      {"all have answered", {}, Has(), fine, 10s, kServing},
+      {"a GPU hangs", {}, slow, fine, 120s, kServing},
+      {"alone", {}, slow, {}, 10s, kServing},
+      {"the other does not serve", {}, slow, {.runs = true}, 10s, kServing},
+      {"it serves already", serving, slow, fine, 10s, kServing},
+  };
+  for (const auto& row : rows) {
+    const Role next = NextRole(row.role, row.own, /*offers=*/false, row.other, kNow + row.age);
+    EXPECT_EQ(next.state, row.state) << row.name;
+    EXPECT_EQ(next.allows_readiness(), row.state == kServing) << row.name;
+  }
+}
+
 TEST(RoleTest, AnOldAnswerOfTheDriverProvesNothing) {
   OtherPlugin other = Says(Has());
   EXPECT_TRUE(NextRole({}, Away({Driver()}), false, other, kNow).is_proven);
