@@ -400,6 +400,31 @@ def test_time_slicing_follows_mps_without_waiting_for_polls(node, daemon):
     node.wait_for(allocatable=6)
 
 
+@pytest.mark.parametrize("by_hand", [False, True], ids=["all by MPS", "one by hand"])
+def test_time_slicing_can_follow_a_step_without_sharing_while_mps_has_a_client(node, daemon, by_hand):
+    """The exclusive compute mode refuses the file only on a GPU that MPS does not hold."""
+    node.up("dgx-h100", "--gpus", "2")
+    plugin = daemon.start_plugin(renamed([0]), capacity=1)
+    daemon.pipe = daemon.root / SHARED / "pipe"
+    daemon.start()
+    node.wait_for(SHARED, allocatable=4)
+    with daemon.client():
+        node.write_config(quick())
+        eventually(lambda: plugin.conditions(reason="HeldByPod", gpu=node.uuid(0)), "MPS waits for its client")
+        if by_hand:
+            node.sim("set --gpu 1 --compute-mode exclusive")
+        node.until_called("nvmlDeviceGetComputeMode", 12)
+        node.write_config(quick() | {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 3}]}}})
+        if by_hand:
+            eventually(lambda: plugin.conditions("compute mode of GPU 1", reason="ConfigInvalid"), "it is refused")
+            node.sim("set --gpu 1 --compute-mode default")
+        node.wait_for(capacity=6, allocatable=3)
+        exclusive = eventually(lambda: plugin.conditions(reason="ComputeExclusive"), "polls see the mode")
+        assert {each["nextStep"] for each in exclusive} == {"none: MPS restores the mode when its pods have terminated"}
+        assert plugin.get("/readyz")[0] == 200
+    node.wait_for(allocatable=6)
+
+
 def test_validate_refuses_what_mps_cannot_share(node, daemon):
     node.up("dgx-h100", "--gpus", "2")
     daemon.start_plugin(mps())

@@ -146,6 +146,7 @@ void AddExclusiveGpus(const config::Settings& settings, const MachineState& mach
       const inventory::Gpu* gpu = machine.FindUuid(device.gpu_uuid);
       if (!device.shared() || gpu == nullptr || !ledger::IsExclusive(*gpu)) continue;
       if (IsLostGpu(*gpu, conditions)) continue;
+      if (ledger::IsHeldByMps(*gpu, conditions.Of(ConditionSource::kDevices))) continue;
       findings.lacks.push_back(
           {.subject = std::string(kComputeModeSubject),
            .gpu = gpu->uuid,

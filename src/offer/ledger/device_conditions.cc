@@ -64,6 +64,7 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
   const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
   if (gpu == nullptr) return;
   constexpr const char* kSetDefault = "nvidia-smi --compute-mode=0";
+  constexpr const char* kAwaitMps = "none: MPS restores the mode when its pods have terminated";
   const Target target = device.target(resource.name);
   if (gpu->compute_mode == kProhibited) {
     conditions.push_back({.target = target,
@@ -77,7 +78,7 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
                           .reason = Reason::kComputeExclusive,
                           .message = "the compute mode allows only one process, but the GPU is "
                                      "shared without MPS",
-                          .next_step = kSetDefault,
+                          .next_step = IsHeldByMps(*gpu, conditions) ? kAwaitMps : kSetDefault,
                           .blocks = true});
   }
   if (gpu->needs_imex_recovery) {
@@ -151,6 +152,12 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
 
 bool IsExclusive(const inventory::Gpu& gpu) {
   return gpu.compute_mode == kExclusiveProcess || gpu.compute_mode == kExclusiveThread;
+}
+
+bool IsHeldByMps(const inventory::Gpu& gpu, const std::vector<Condition>& of_devices) {
+  return std::ranges::any_of(of_devices, [&gpu](const Condition& each) {
+    return each.reason == Reason::kHeldByPod && each.target == Target{.gpu = gpu.uuid};
+  });
 }
 
 std::string ImexChannelNode(int channel) {

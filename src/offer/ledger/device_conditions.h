@@ -18,6 +18,10 @@ std::vector<Condition> FindDeviceConditions(const resources::Inputs& in,
 // Whether its compute mode allows only one process.
 bool IsExclusive(const inventory::Gpu& gpu);
 
+// Whether an MPS control daemon that waits for its last clients holds the GPU. It then restores the
+// compute mode by itself. `of_devices`: conditions of the source "devices".
+bool IsHeldByMps(const inventory::Gpu& gpu, const std::vector<Condition>& of_devices);
+
 // "/dev/nvidia-caps-imex-channels/channel0"
 std::string ImexChannelNode(int channel);
 
