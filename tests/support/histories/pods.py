@@ -10,6 +10,7 @@ import socket
 from typing import Any, NamedTuple
 
 from support.histories.plan import Json
+from support.sim.node import Plugin
 
 
 class Pipe(enum.IntEnum):
@@ -62,6 +63,7 @@ class Pod:
     joining: list[str] = dataclasses.field(default_factory=list)
     stays: bool = False  # after its end, as the pod of a Job
     forced_until: float = 0  # it is deleted by force, and runs until then
+    known_to: set[Plugin] = dataclasses.field(default_factory=set)  # the instances that ran before its deletion
     forgotten: bool = False  # it is deleted by force, and the manual no longer protects it
     given: Json = dataclasses.field(default_factory=dict)  # the state of the node when it was created
 

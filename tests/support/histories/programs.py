@@ -44,6 +44,7 @@ class Programs:
         self.node, self.note, self.env, self.now = k8s.node, k8s.note, clock.env, clock.now
         self.pods: list[NdpPod] = []  # oldest first
         self.service: Service | None = None
+        self.started: dict[Plugin, float] = {}  # of each instance, including the service
         self.releases: dict[str, str] = {}  # of the service and the MPS pod
         self.mps = Mps(self.node, "kubelet/.ndp-config")
         self.mps.env |= self.env
@@ -53,6 +54,11 @@ class Programs:
     @property
     def has_last_plugin(self) -> bool:
         return "last" in [self.releases.get("service"), *(pod.release for pod in self.pods)]
+
+    def serving(self) -> Plugin | None:
+        """The newest instance that runs. On a node with the service, the pods only relay its status."""
+        started = [self.service] if self.settings["service"] == "yes" else [pod.plugin for pod in self.pods]
+        return next((each for each in reversed(started) if each and each.process.poll() is None), None)
 
     def install(self) -> None:
         self.start_rollout()
@@ -118,6 +124,7 @@ class Programs:
             with programs_of(self.settings["release"]):
                 self.service = Service(self.node, self.mps.plugin_args[1:], env, name, True, None)
             self.node.plugins.append(self.service)
+            self.started[self.service] = self.now()
             end = self.now() + 60 * wait
             while self.now() < end:
                 if not select.select([systemd], [], [], 0.05)[0]:
@@ -179,6 +186,8 @@ class Programs:
 
     def _start_plugin(self, folder: pathlib.Path, release: str) -> Plugin:
         with programs_of(release):
-            return self.node.start_plugin(f"--agent-dir={folder}", f"--config-file={self.node.dir / 'config.yaml'}",
-                                          "--device-list-strategy=auto", "--wait-for-driver", *self.mps.plugin_args,
-                                          env=self.env)
+            plugin = self.node.start_plugin(f"--agent-dir={folder}", f"--config-file={self.node.dir / 'config.yaml'}",
+                                            "--device-list-strategy=auto", "--wait-for-driver", *self.mps.plugin_args,
+                                            env=self.env)
+        self.started[plugin] = self.now()
+        return plugin
