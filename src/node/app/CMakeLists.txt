@@ -7,4 +7,4 @@ ndp_library(NAME app
     rollout_guard.h
   DEPS base os doc instances store report config nvml inventory driver health resources labels mps cdi ledger maintenance
     rpc holders draplugin apis status compat
-  TESTS app_test.cc handover_test.cc late_driver_test.cc rollout_guard_test.cc verdict_test.cc)
+  TESTS app_test.cc handover_test.cc late_driver_test.cc live_config_test.cc rollout_guard_test.cc verdict_test.cc)

@@ -142,7 +142,7 @@ Verdict LiveConfig::VerdictOn(const config::Loaded& next) const {
   const auto is_name = [](const doc::Value::Entry& each) { return each.key == "config-file"; };
   if (std::ranges::all_of(changes.entries(), is_name)) return {};
   const bool is_held = held_ && held_->text == next.text;
-  return deps_.inspector.Compare(next, loaded_, is_held ? held_->lack : std::nullopt);
+  return deps_.compare(next, loaded_, is_held ? held_->lack : std::nullopt);
 }
 
 Status LiveConfig::Consider(config::Loaded next) {
@@ -158,7 +158,7 @@ Status LiveConfig::Consider(config::Loaded next) {
     return {};
   }
   held_.reset();
-  Earlier earlier{.loaded = loaded_, .seen = deps_.inspector.sight()};
+  Earlier earlier{.loaded = loaded_, .seen = deps_.sight()};
   NDP_TRY(TakeOver(std::move(next)));
   // A configuration that has never met the driver is not one to go back to.
   if (loaded_.text == earlier.loaded->text || (earlier_ && !earlier_->seen.driver)) return {};
@@ -192,11 +192,11 @@ void LiveConfig::CompareWithEarlier() {
     if (deps_.machine()->platform != inventory::Platform::kUnknown) earlier_.reset();
     return;
   }
-  const Sight seen = Joined(earlier_->seen, deps_.inspector.sight());
+  const Sight seen = Joined(earlier_->seen, deps_.sight());
   if (seen.driver && seen == earlier_->seen) return;
-  const Verdict verdict = deps_.inspector.Compare(loaded_, *earlier_->loaded, std::nullopt);
+  const Verdict verdict = deps_.compare(loaded_, *earlier_->loaded, std::nullopt);
   if (verdict.kind == Verdict::Kind::kWorks) {
-    earlier_->seen = Joined(earlier_->seen, deps_.inspector.sight());
+    earlier_->seen = Joined(earlier_->seen, deps_.sight());
     if (earlier_->seen.is_complete()) earlier_.reset();
     return;
   }

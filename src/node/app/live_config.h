@@ -30,7 +30,11 @@ class LiveConfig {
     std::function<std::shared_ptr<const inventory::MachineState>()> machine;  // null before a scan
     // Gives the next configuration to the other parts. An error refuses it.
     std::function<Status(const config::Loaded& next)> apply;
-    Inspector& inspector;
+    // See Inspector.
+    std::function<Verdict(const config::Loaded& next, const config::Loaded& present,
+                          const std::optional<Lack>& last)>
+        compare;
+    std::function<Sight()> sight;
   };
   LiveConfig(config::Loaded loaded, Deps deps);
   LiveConfig(const LiveConfig&) = delete;
