@@ -182,8 +182,7 @@ TEST(StatusTextTest, ADraDriverIsNotCalledRegistered) {
   const NodeReport node = TestReport(R"({"usesDra": true, "resources": [
     {"name": "a", "registration": {"registered": false}},
     {"name": "b", "registration": {"registered": false}}]})");
-  EXPECT_THAT(Summary(node),
-              testing::EndsWith("healthy. The kubelet has not accepted the DRA driver."));
+  EXPECT_EQ(Summary(node), "No GPUs. The kubelet has not accepted the DRA driver.");
   EXPECT_THAT(StatusText(node), testing::Not(HasSubstr("registered")));
 }
 
