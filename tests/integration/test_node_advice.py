@@ -109,7 +109,8 @@ def test_a_card_before_turing_may_need_an_older_branch(node, config, device, dri
     (put_on_bus(node, node.gpus()[0]["pci"], driver) / "device").write_text(device)
     step = shared_step(node, node.start_plugin("--wait-for-driver", config=config))
     assert "modprobe nvidia" in step and ("may need an older branch" in step) == is_old
-    assert ("not loaded: a GPU is bound to nouveau" if driver else "not loaded, but the node has 1 GPU ") in doctor(node)
+    cause = ": a GPU is bound to nouveau" if driver else ", but the node has 1 GPU "
+    assert f"not loaded{cause}" in doctor(node)
 
 
 def test_a_card_that_the_driver_does_not_list_may_need_the_open_module(node):
