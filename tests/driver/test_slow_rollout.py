@@ -8,7 +8,8 @@ from support.sim.node import eventually
 
 pytestmark = pytest.mark.long
 SINGLE = "--mig-strategy=single"
-DELAY_MS = 15  # of each call to the firmware; the first scan then takes about a minute
+# Of each call to the firmware. The first scan then takes about a minute, and reports without the last GPU.
+DELAYS_MS = [10] * 7 + [80]
 
 
 def is_ready(plugin):
@@ -24,13 +25,13 @@ def test_an_upgrade_on_a_slow_driver_withholds_none_of_56_mig_devices(machine):
     old.until_offered(56)
     eventually(lambda: old.plugin.status()["driver"]["linksRead"], "the links are read", pause=0.1)
     node, before = old.node, len(old.node.lists())
-    for gpu in machine.gpus:
-        gpu.delay_ms = DELAY_MS
+    for gpu, delay_ms in zip(machine.gpus, DELAYS_MS, strict=True):
+        gpu.delay_ms = delay_ms
     new = node.start_plugin(SINGLE)
     eventually(lambda: is_ready(new) and len(node.lists()) > before, "the new pod has taken over", 180, pause=0.1)
     assert "a GPU is slow to answer" in new.log()
     assert old.plugin.stop() == 0
-    machine.until_polled(7)
+    machine.until_polled(0)
     assert {(each["healthy"], len(each["devices"])) for each in node.lists()[before:]} == {(56, 56)}
 
 
