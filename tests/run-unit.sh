@@ -36,6 +36,7 @@ changed() {
   case $1 in
     cdi_test) inputs+=(../../tests/golden) ;;
     config_test) inputs+=(../../docs) ;;
+    kubectl_test) inputs+=(../../tests/golden/kinds.json) ;;
     outputs_test) inputs+=(../../tests/golden/conditions.txt ../../deploy/chart/files/alerts.yaml) ;;
   esac
   [ ! -f "passed/$1" ] || [ -n "$(find "${inputs[@]}" -newer "passed/$1" -print -quit)" ]

@@ -130,7 +130,7 @@ def test_each_of_many_broken_nodes_has_its_reason(fleet):
     ({"containerStatuses": [{"state": {"terminated": {"reason": "OOMKilled", "exitCode": 137}}}]}, "OOMKilled"),
     ({"containerStatuses": [{"state": {"terminated": {
         "reason": "StartError", "exitCode": 128, "message": "nvidia-container-cli: \x1b[2J"}}}]},
-     "toolkit cannot use the driver"),
+     "toolkit has failed on node n1"),
     ({"containerStatuses": [{"allocatedResourcesStatus": [{"name": GPU, "resources": [{"health": "Unhealthy"}]}]}]},
      "its GPU is Unhealthy"),
 ])  # fmt: skip

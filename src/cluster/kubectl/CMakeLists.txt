@@ -25,5 +25,8 @@ ndp_library(NAME kubectl
   LINUX_SRCS access/built_in_client.cc access/platform_linux.cc
   PORTABLE_SRCS access/platform_portable.cc
   DEPS base os doc config args kube report
-  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc node_view_test.cc
+  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc why/steps_test.cc node_view_test.cc
   TEST_DEPS inventory resources ledger dra status)
+if(TARGET kubectl_test)
+  set_source_files_properties(why/steps_test.cc PROPERTIES COMPILE_DEFINITIONS NDP_SOURCE_DIR="${CMAKE_SOURCE_DIR}")
+endif()

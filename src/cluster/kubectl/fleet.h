@@ -60,7 +60,8 @@ struct NodeResource {
 // What the plugin's report says of a node's devices.
 struct ReportedCounts {
   std::int64_t held = 0, changing = 0, fenced = 0;  // of those that are not allocatable
-  std::int64_t retained = 0;  // no longer advertised, and listed only until their pods terminate
+  std::int64_t recovering = 0;  // the part of `changing` that has a fault; only `why` counts it
+  std::int64_t retained = 0;    // no longer advertised, and listed only until their pods terminate
   // Unhealthy devices that its slices omit, because the API server drops taints.
   std::int64_t left_out = 0;
   std::int64_t degraded_gpus = 0;

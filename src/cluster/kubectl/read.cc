@@ -237,17 +237,22 @@ void ReadWithholdingNodes(Cluster& cluster, Fleet& fleet, PodFacts& facts) {
                     node.resources.at(each.first).capacity > 0;
            });
   });
+  const bool lacks_mig = ClaimedCounts(facts).contains(std::string(kMigClass)) &&
+                         std::ranges::none_of(fleet.nodes, [](const NodeGpus& node) {
+                           return node.classes.contains(std::string(kMigClass));
+                         });
   std::vector<std::string> names;
   for (const NodeGpus& node : fleet.nodes) {
     const bool withholds_any = node.allocatable() < node.capacity() || !node.offers_any();
     const bool may_explain =
-        lacks_profile || (fleet.is_large() ? node.Withholds(wanted) : withholds_any);
+        lacks_profile || lacks_mig || (fleet.is_large() ? node.Withholds(wanted) : withholds_any);
     if (node.ready && may_explain && names.size() < kPluginsAtOnce) names.push_back(node.name);
   }
   std::size_t i = 0;
   for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
     NodeGpus& node = *fleet.NodeNamed(names[i++]);
     AddReport(plugin, node);
+    if (plugin.report) facts.reports[node.name] = *plugin.report;
     const auto* unknown =
         plugin.report ? plugin.report->FindCondition(Reason::kPodsUnknown) : nullptr;
     const bool could_serve = facts.claims.empty() ? node.Withholds(wanted) : node.uses_dra;
@@ -378,8 +383,9 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
   facts.pod = std::move(pod.body);
   ReadClaimsOfPod(cluster, facts);
   const bool wants_gpu = !RequestOf(facts.pod).empty() || !facts.claims.empty();
-  // Only events tell why a pod has no sandbox.
-  if (!wants_gpu && facts.pod.At("status").TextAt("phase") != "Pending") return facts;
+  // Only events tell why a pod has no sandbox, or keeps losing it.
+  if (!wants_gpu && !IsOfPlugin(facts.pod) && facts.pod.At("status").TextAt("phase") != "Pending")
+    return facts;
   facts.knows_events =
       ReadEvents(cluster, name_space, name,
                  "involvedObject.uid=" + facts.pod.At("metadata").TextAt("uid"), facts);

@@ -37,18 +37,43 @@ bool IsWorkload(const PodFacts& facts) {
   return !IsOfPlugin(facts.pod) && !RunsObserver(facts.pod);
 }
 
+bool IsOnPlatform(const PodFacts& facts, std::string_view platform) {
+  return facts.plugin.report && facts.plugin.report->driver.platform == platform;
+}
+
+// Tegra and WSL have no strategy that works without NVIDIA's toolkit.
+bool MayUseMounts(const PodFacts& facts) {
+  return !IsOnPlatform(facts, "tegra") && !IsOnPlatform(facts, "wsl");
+}
+
+// If ndp's own pod does not start, there is no report, but the pod has the setting.
+bool UsesAuto(const PodFacts& facts) {
+  return facts.has_setting("device-list-strategy", "auto") ||
+         std::ranges::any_of(ContainersOf(facts.pod), [](const doc::Value& container) {
+           return OwnVariable(container, "DEVICE_LIST_STRATEGY") == "auto";
+         });
+}
+
+std::string If(bool applies, std::string_view text) { return std::string(applies ? text : ""); }
+
+constexpr char kRecreateWithoutVariable[] = "recreate the pod, without NVIDIA_VISIBLE_DEVICES";
+
 // NVIDIA's runtime asks all GPUs in its legacy mode, and for NVIDIA_VISIBLE_DEVICES=all.
 std::string StepBesideLostGpu(const PodFacts& facts) {
-  if (RunsObserver(facts.pod)) return "drain and reboot the node";  // it needs all GPUs
+  // The observer needs all GPUs.
+  if (RunsObserver(facts.pod) || !MayUseMounts(facts)) return "drain and reboot the node";
   // Without the variable, ndp's own new pod would fail in the same way.
-  const std::string values = "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void and <AUTO>";
+  const std::string values =
+      "set devicePlugin.env.NVIDIA_VISIBLE_DEVICES=void" + If(!UsesAuto(facts), " and <AUTO>");
   std::string meanwhile = values + ", and recreate the pod";
   if (IsOfPlugin(facts.pod)) {
     meanwhile = values;
   } else if (RequestOf(facts.pod).empty() && facts.claims.empty()) {
     meanwhile = "give its containers NVIDIA_VISIBLE_DEVICES=void, because it requests no GPU";
-  } else if (facts.strategy() == "cdi-mounts" || facts.strategy() == "driver-mounts") {
-    meanwhile = "recreate the pod, without NVIDIA_VISIBLE_DEVICES: new pods get ndp's mounts";
+  } else if (facts.bypasses_nvidia_runtime()) {
+    meanwhile = fmt::format("{}: new pods get ndp's mounts", kRecreateWithoutVariable);
+  } else if (UsesAuto(facts)) {
+    meanwhile = fmt::format("{}, once ndp reports that GPU as Unhealthy", kRecreateWithoutVariable);
   }
   return "drain and reboot the node. Until then, " + meanwhile;
 }
@@ -58,29 +83,116 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
   const std::string name = facts.pod.At("spec").TextAt("runtimeClassName");
   if (!name.starts_with("nvidia"))
     return "install that runtime on the node, or restrict the pod to nodes that have it";
+  std::string add = facts.delivery(&report::DeviceListReport::has_toolkit)
+                        ? "add NVIDIA's runtime on the node with `nvidia-ctk runtime configure`"
+                        : "install NVIDIA's container toolkit on the node, and add its runtime "
+                          "with `nvidia-ctk runtime configure`";
   if (IsOfPlugin(facts.pod)) {
-    return "remove runtimeClassName from ndp's values, and any securityContext, and set "
-           "deviceListStrategy=auto, which makes the plugin privileged; or install "
-           "NVIDIA's container toolkit on the node, and add its runtime with `nvidia-ctk runtime "
-           "configure`";
+    return fmt::format(
+        "remove runtimeClassName from ndp's values, and any securityContext{}, which "
+        "makes the plugin privileged; or {}",
+        If(!UsesAuto(facts), ", and set deviceListStrategy=auto"), add);
   }
   const std::string strategy = facts.strategy();
-  if (strategy == "driver-mounts" || strategy == "cdi-mounts" || strategy.contains("cdi-cri")) {
-    return "remove runtimeClassName from the pod, because ndp does not need it, or install "
-           "NVIDIA's container toolkit on the node";
-  }
-  return "install NVIDIA's container toolkit on the node, and add its runtime with `nvidia-ctk "
-         "runtime configure`";
+  if (strategy == "driver-mounts" || strategy == "cdi-mounts" || strategy.contains("cdi-cri"))
+    return "remove runtimeClassName from the pod, because ndp does not need it, or " + add;
+  if (facts.delivery(&report::DeviceListReport::nvidia_is_default))
+    return "remove runtimeClassName from the pod, because NVIDIA's runtime is the node's default";
+  return add;
 }
 
 // NVIDIA's runtime can leave out video libraries that the node has.
 std::string StepWithoutVideo(const PodFacts& facts) {
   std::string install = "install the driver's video packages on node <NODE>, and recreate the pod";
-  if (facts.plugin.report && !facts.needs_nvidia_runtime()) return install;
+  const bool has_video = std::ranges::all_of(ContainersOf(facts.pod), [](const doc::Value& each) {
+    const std::string capabilities = OwnVariable(each, "NVIDIA_DRIVER_CAPABILITIES");
+    return capabilities == "all" || capabilities.contains("video");
+  });
+  if (has_video || (facts.plugin.report && !facts.needs_nvidia_runtime())) return install;
   return "add video to the container's NVIDIA_DRIVER_CAPABILITIES, for example "
          "compute,utility,video. If the error remains, " +
          install;
 }
+
+std::string StepForOperatorsRuntime(const PodFacts& facts) {
+  if (facts.bypasses_nvidia_runtime()) return kRecreateWithoutVariable;
+  if (!MayUseMounts(facts)) return "run `kubectl ndp node <NODE> doctor`";
+  return fmt::format("set deviceListStrategy=cdi-mounts {}, and recreate the pod",
+                     UsesAuto(facts) ? "in ndp's chart" : "or <AUTO>");
+}
+
+std::string StepForNodesCdiFile(const PodFacts& facts) {
+  const std::string regenerate = "regenerate the node's file with `nvidia-ctk cdi generate`";
+  if (facts.bypasses_nvidia_runtime())
+    return fmt::format("{}; or {}", kRecreateWithoutVariable, regenerate);
+  return If(!facts.delivery(&report::DeviceListReport::ids_by_index) &&
+                !facts.has_setting("device-id-strategy", "index"),
+            "set deviceIDStrategy=index in ndp's chart, or ") +
+         regenerate + "; then recreate the pod";
+}
+
+std::string StepForTegrasName(const PodFacts& facts) {
+  return If(!facts.delivery(&report::DeviceListReport::ids_by_index) &&
+                !facts.bypasses_nvidia_runtime(),
+            "set deviceIDStrategy=index in ndp's chart, and ") +
+         "recreate the pod";
+}
+
+std::string StepForReadOnlyVolume(const PodFacts& facts, std::string_view hook) {
+  if (facts.has_setting("cdi-disable-hooks", hook))
+    return "mount the volume's files with subPath, and recreate the pod";
+  return fmt::format(
+      "mount the volume's files with subPath, or set devicePlugin.env.CDI_DISABLE_HOOKS={} in "
+      "ndp's chart",
+      hook);
+}
+
+std::string StepForVolumeMounts(const PodFacts& facts) {
+  if (!facts.strategy().empty() && !facts.strategy().contains("volume-mounts"))
+    return "recreate the pod, because new pods do not get these mounts";
+  return UsesAuto(facts) ? "remove hostUsers from the pod" : "set <AUTO>, and recreate the pod";
+}
+
+std::string StepForUserNamespace(const PodFacts& facts) {
+  return "remove hostUsers from the pod" + If(!facts.has_setting("driver-root", "\"/\""),
+                                              ", or install the driver on the node itself");
+}
+
+std::string StepForFailedHook(const PodFacts& facts) {
+  return "reinstall the toolkit; with crun and a read-only root, update crun to 1.28" +
+         If(MayUseMounts(facts) && facts.strategy() != "driver-mounts" &&
+                !facts.has_setting("device-list-strategy", "driver-mounts"),
+            ". A pod without a memory limit needs no hook with deviceListStrategy=driver-mounts");
+}
+
+std::string StepForForwardCompatibility(const PodFacts& facts) {
+  return "if the node's driver was updated, reboot the node. Otherwise remove directories named "
+         "compat from the pod's LD_LIBRARY_PATH" +
+         (MayUseMounts(facts) && !facts.bypasses_nvidia_runtime()
+              ? std::string(". If NVIDIA's runtime serves the pod, set "
+                            "deviceListStrategy=cdi-mounts in ndp's chart, or update the driver")
+              : ", or update the driver");
+}
+
+std::string StepForLostAccess(const PodFacts& facts) {
+  return "run nvidia-smi on node <NODE>. If it fails too, repair the driver. Otherwise recreate "
+         "the pod, and run `kubectl ndp node <NODE> doctor`" +
+         If(!facts.bypasses_nvidia_runtime() && MayUseMounts(facts) && !UsesAuto(facts) &&
+                !facts.delivery(&report::DeviceListReport::passes_nodes),
+            ". With NVIDIA's runtime, compatWithCPUManager=true in ndp's chart prevents the loss");
+}
+
+std::string StepForNccl(const PodFacts& facts) {
+  return "put the directory of the image's NCCL first in the pod's LD_LIBRARY_PATH" +
+         If(!facts.has_setting("cdi-feature-flags", "no-gke-files"),
+            ". On GKE, you can instead add no-gke-files to cdi.featureFlags in ndp's chart, and "
+            "recreate the pod");
+}
+
+constexpr char kFindToolkitsError[] =
+    "run `nvidia-smi -L` on the node. If it fails, repair the driver; after a driver update, "
+    "reboot. If it works, recreate the pod, and then read the log of NVIDIA's runtime, which "
+    "`debug` in the toolkit's config.toml enables";
 
 // The first match wins.
 constexpr KnownError kKnownErrors[] = {
@@ -105,6 +217,10 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "devices unavailable",
      .error = "too few devices were free and Healthy",
      .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
+    {.source = ErrorSource::kAdmission,
+     .pattern = "allocate failed",
+     .error = "the devices could not be allocated",
+     .section = "unexpectedadmissionerror-allocate-failed-no-healthy-devices-present"},
     {.source = ErrorSource::kClaim,
      .pattern = "not supported|maximum request size",
      .error = "node <NODE> has not prepared the devices of its claim",
@@ -125,15 +241,24 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kRuntime,
      .pattern = "unresolvable cdi devices management.nvidia.com",
      .error = "the GPU Operator's runtime cannot find a GPU by NVIDIA_VISIBLE_DEVICES",
-     .next_step = "set deviceListStrategy=cdi-mounts or <AUTO>, and recreate the pod",
+     .step_for = StepForOperatorsRuntime,
      .section = "unresolvable-cdi-devices"},
     {.source = ErrorSource::kRuntime,
-     .pattern = "unresolvable cdi devices nvidia.com/|unresolvable cdi devices runtime.nvidia.com/",
+     .pattern = "unresolvable cdi devices runtime.nvidia.com/gpu=tegra",
+     .error = "NVIDIA's runtime does not know the GPU by the name tegra",
+     .step_for = StepForTegrasName,
+     .section = "unresolvable-cdi-devices"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unresolvable cdi devices runtime.nvidia.com/",
+     .error = "NVIDIA's runtime cannot generate the GPU's CDI specification on node <NODE>",
+     .next_step = kFindToolkitsError,
+     .section = "unresolvable-cdi-devices"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "unresolvable cdi devices nvidia.com/",
      .error = "NVIDIA's runtime does not find the GPU in the CDI file of node <NODE>",
      .likely_cause =
          "that file, which ndp does not write, names the GPUs only by index or is outdated",
-     .next_step = "set deviceIDStrategy=index in ndp's chart, or regenerate the node's file with "
-                  "`nvidia-ctk cdi generate`; then recreate the pod",
+     .step_for = StepForNodesCdiFile,
      .section = "unresolvable-cdi-devices"},
     {.source = ErrorSource::kRuntime,
      .pattern = "unresolvable cdi devices",
@@ -145,14 +270,16 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kRuntime,
      .pattern = "20-ndp.conf&read-only",
      .error = "ndp cannot add its file to the pod's read-only volume at /etc/nvidia",
-     .next_step = "mount the volume's files with subPath, or set "
-                  "devicePlugin.env.CDI_DISABLE_HOOKS=update-application-profile in ndp's chart",
+     .step_for =
+         [](const PodFacts& facts) {
+           return StepForReadOnlyVolume(facts, "update-application-profile");
+         },
      .section = "mount-errors"},
     {.source = ErrorSource::kRuntime,
      .pattern = "00-container-driver.conf&read-only",
      .error = "ndp cannot add its file to the pod's read-only volume at /etc/ld.so.conf.d",
-     .next_step = "mount the volume's files with subPath, or set "
-                  "devicePlugin.env.CDI_DISABLE_HOOKS=update-ldcache in ndp's chart",
+     .step_for =
+         [](const PodFacts& facts) { return StepForReadOnlyVolume(facts, "update-ldcache"); },
      .section = "mount-errors"},
     {.source = ErrorSource::kRuntime,
      .pattern = "nvidia|libcuda&device or resource busy",
@@ -165,25 +292,81 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "idmap&/dev/null",
      .applies = HasUserNamespace,
      .error = "with hostUsers: false, it cannot have the mounts of volume-mounts",
-     .next_step = "set <AUTO>, and recreate the pod",
+     .step_for = StepForVolumeMounts,
      .section = "mount-errors"},
     {.source = ErrorSource::kRuntime,
      .pattern = "nvidia|libcuda&idmap|/dev/nvidia",
      .applies = HasUserNamespace,
      .error = "with hostUsers: false, it cannot use the driver",
-     .likely_cause = "the driver comes from a driver container",
-     .next_step = "remove hostUsers from the pod, or install the driver on the node itself",
+     .likely_cause = "the driver's filesystem has no ID-mapped mounts, as with a driver container",
+     .step_for = StepForUserNamespace,
      .section = "mount-errors"},
     {.source = ErrorSource::kRuntime,
-     .pattern = "driver/library version mismatch",
+     .pattern = "driver/library version mismatch|lib_rm_version_mismatch",
      .error = "the driver's libraries on node <NODE> do not match its kernel module",
      .next_step = "drain and reboot node <NODE>",
      .section = "driver-not-loaded-driverlibrary-version-mismatch"},
     {.source = ErrorSource::kRuntime,
+     .pattern = "nvml&driver not loaded|driver_not_loaded",
+     .error = "the kernel module of NVIDIA's driver is not loaded on node <NODE>",
+     .next_step = "run `modprobe nvidia` on the node; after a kernel update, install the driver's "
+                  "module for the new kernel. If a pod installs the driver, check that pod instead",
+     .section = "driver-not-loaded-driverlibrary-version-mismatch"},
+    {.source = ErrorSource::kRuntime,
+     .pattern =
+         "automatic cdi modifier|nvidia-container-cli&error_library_not_found|load library failed",
+     .error = "NVIDIA's runtime cannot load the driver's libraries on node <NODE>",
+     .next_step = "run nvidia-smi on the node. If it is missing or fails, install the driver, or "
+                  "check the pod that installs it. Otherwise check that `root` in the toolkit's "
+                  "config.toml is the driver's directory",
+     .section = "failed-to-create-the-automatic-cdi-modifier"},
+    {.source = ErrorSource::kRuntime,
+     .pattern =
+         "automatic cdi modifier|nvidia-container-cli&failed to get device handle|unknown device",
+     .error = "NVIDIA's runtime cannot open a GPU of node <NODE>",
+     .likely_cause = "the GPU is lost, or the pod has the ID of a GPU or MIG device that is gone",
+     .step_for =
+         [](const PodFacts& facts) {
+           return "run `nvidia-smi -L` on the node. If it lists all GPUs, recreate the pod. If it "
+                  "reports an error for a GPU, " +
+                  StepBesideLostGpu(facts);
+         },
+     .section = "failed-to-create-the-automatic-cdi-modifier"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvml&insufficient permissions|error_no_permission",
+     .error = "NVIDIA's runtime may not open the GPUs' device nodes on node <NODE>",
+     .next_step = "run `ls -l /dev/nvidia*` on the node. If only a group has access, name that "
+                  "group in `user` in the toolkit's config.toml. Otherwise look for SELinux "
+                  "denials in the node's audit log",
+     .section = "insufficient-permissions"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "automatic cdi modifier",
+     .error = "NVIDIA's runtime cannot generate the GPU's CDI specification on node <NODE>",
+     .next_step = kFindToolkitsError,
+     .section = "failed-to-create-the-automatic-cdi-modifier"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia-persistenced/socket&no such file",
+     .error = "the socket of nvidia-persistenced is missing on node <NODE>",
+     .next_step = "recreate the pod. If the error remains, start nvidia-persistenced on the node, "
+                  "or regenerate the node's own CDI file if that lists the socket",
+     .section = "starterror-runnvidia-persistencedsocket-no-such-file-or-directory"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia-persistenced/socket&no such device or address",
+     .error = "its container already has the socket of nvidia-persistenced",
+     .likely_cause = "it mounts the node's /run or /var/run",
+     .next_step = "mount only the subdirectory that the pod needs",
+     .section = "other-errors-of-nvidia-container-cli"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "nvidia-container-runtime: no such file",
+     .error = "the container runtime of node <NODE> is configured for NVIDIA's runtime, which is "
+              "missing",
+     .next_step = "reinstall NVIDIA's container toolkit, or remove its runtime from the container "
+                  "runtime's configuration",
+     .section = "no-runtime-for-nvidia-is-configured"},
+    {.source = ErrorSource::kRuntime,
      .pattern = "hook&nvidia-ctk|nvidia-cdi-hook",
      .error = "a hook of NVIDIA's container toolkit is missing or has failed",
-     .next_step = "reinstall the toolkit; with crun and a read-only root, update crun to 1.28. A "
-                  "pod without a memory limit needs no hook with deviceListStrategy=driver-mounts",
+     .step_for = StepForFailedHook,
      .section = "error-running-hook"},
     {.source = ErrorSource::kRuntime,
      .pattern = "no runtime for|runtimehandler|failed to find runtime handler",
@@ -197,9 +380,29 @@ constexpr KnownError kKnownErrors[] = {
      .section = "other-errors-of-nvidia-container-cli"},
     {.source = ErrorSource::kRuntime,
      .pattern = "nvidia-container-cli",
-     .error = "NVIDIA's container toolkit cannot use the driver of node <NODE>",
-     .next_step = "run nvidia-smi on the node; if it fails, repair the driver",
+     .error = "NVIDIA's container toolkit has failed on node <NODE>",
+     .next_step = "run nvidia-smi on the node; if it fails, repair the driver. Otherwise update "
+                  "the toolkit, and check its config.toml against the message",
      .section = "other-errors-of-nvidia-container-cli"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "/dev/nvidia|libnvidia|libcuda|_nvidia.so|bin/nvidia-smi|not a device node&no such "
+                "file|not a device node",
+     .applies =
+         [](const PodFacts& facts) {
+           return !RequestOf(facts.pod).empty() || !facts.claims.empty();
+         },
+     .error = "a file or a device node for its container is missing on node <NODE>",
+     .likely_cause = "the driver has changed, or ndp has the wrong directory for it",
+     .next_step = "recreate the pod. If the error remains, run `kubectl ndp node <NODE> doctor`, "
+                  "which checks nvidiaDriverRoot and nvidiaDevRoot",
+     .section = "mount-errors"},
+    {.source = ErrorSource::kRuntime,
+     .pattern = "is not a shared or slave mount",
+     .applies = [](const PodFacts& facts) { return IsOfPlugin(facts.pod); },
+     .error = "a directory that it mounts from node <NODE> is not a shared mount",
+     .next_step = "run `mount --make-rshared /` on the node, or set driverRootPropagation=None in "
+                  "ndp's chart",
+     .section = "ndps-pod-does-not-start-or-is-not-ready"},
     // NCCL's and NVENC's messages come first, because they can include an error number of CUDA.
     {.source = ErrorSource::kProgram,
      .pattern = "nccl&/dev/shm|shared memory segment|posix_fallocate&no space left|while "
@@ -247,9 +450,7 @@ constexpr KnownError kKnownErrors[] = {
      .error = "its program reports CUDA error 804",
      .likely_cause = "a GeForce gets a libcuda that is newer than the kernel module, from the "
                      "image or from an update of the node's driver",
-     .next_step = "if the node's driver was updated, reboot the node. Otherwise remove directories "
-                  "named compat from the pod's LD_LIBRARY_PATH. If NVIDIA's runtime serves the "
-                  "pod, set deviceListStrategy=cdi-mounts in ndp's chart, or update the driver",
+     .step_for = StepForForwardCompatibility,
      .section = "cuda-error-804-forward-compatibility-was-attempted"},
     {.source = ErrorSource::kProgram,
      .pattern = "cuda|cuinit&error 802|failure 802|devicecount returned 802|system not yet "
@@ -303,6 +504,7 @@ constexpr KnownError kKnownErrors[] = {
     {.source = ErrorSource::kProgram,
      .pattern = "cuda|cuinit&error 999|failure 999|devicecount returned 999|cuda unknown "
                 "error|cuda error: unknown error|cuda_error_unknown",
+     .applies = [](const PodFacts& facts) { return !IsOnPlatform(facts, "wsl"); },
      .error = "its program reports CUDA error 999",
      .likely_cause = "the container has no /dev/nvidia-uvm",
      .next_step = "run `nvidia-modprobe -u -c=0` on node <NODE>, and recreate the pod",
@@ -313,6 +515,15 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "if nvidia-smi fails on node <NODE> too, drain and reboot the node. Otherwise "
                   "recreate the pod, with an image that contains no driver",
      .section = "driver-not-loaded-driverlibrary-version-mismatch"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "libcuda.so|libnvidia-&file too short",
+     .applies = IsWorkload,
+     .error = "a library of the driver is empty in its container",
+     .likely_cause = "its image has an empty copy of that library, or the node's file is empty",
+     .next_step = "check the size of that library on node <NODE>. If it is empty, reinstall the "
+                  "driver. If not, remove the library from the image",
+     .may_lack_driver = true,
+     .section = "file-too-short"},
     {.source = ErrorSource::kProgram,
      .pattern = "no kernel image is available|no_binary_for_gpu|nokernelimagefordevice",
      .error = "its image does not support this GPU model",
@@ -342,15 +553,37 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "reduce the GPU memory that it uses. If the GPU is shared, set GPU memory "
                   "limits for the other pods; `kubectl ndp node <NODE> status` lists them",
      .section = "cuda-out-of-memory-on-a-shared-gpu"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "nvml&driver not loaded|driver_not_loaded",
+     .applies = IsWorkload,
+     .error = "NVML in its container does not reach the driver",
+     .next_step = "run nvidia-smi on node <NODE>. If it fails too, load the driver's kernel "
+                  "module. Otherwise check that this container requests a GPU",
+     .may_lack_driver = true,
+     .section = "driver-not-loaded-driverlibrary-version-mismatch"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "nvml&insufficient permissions|error_no_permission",
+     .applies = IsWorkload,
+     .error = "NVML denies its program access",
+     .next_step = "run `ls -l /dev/nvidia*` on node <NODE>. If only a group has access, add it to "
+                  "the pod's supplementalGroups. Otherwise look for SELinux denials in the node's "
+                  "audit log. Some calls, such as those that change a GPU, need privileges",
+     .section = "insufficient-permissions"},
+    {.source = ErrorSource::kProgram,
+     .pattern = "nvml&unknown error|error_unknown",
+     .applies = IsWorkload,
+     .error = "its program reports an unknown error of NVML",
+     .likely_cause = "the container has lost access to its GPU when systemd reloaded or the "
+                     "kubelet changed its CPUs, or the driver has failed",
+     .step_for = StepForLostAccess,
+     .section = "failed-to-initialize-nvml-unknown-error"},
     // Last, because NCCL also logs this for optional plugins, and then continues.
     {.source = ErrorSource::kProgram,
      .pattern = "undefined symbol&nccl",
      .error = "its program cannot find a symbol of NCCL",
      .likely_cause = "it loads another NCCL version than it was built for. On GKE, the node's NCCL "
                      "precedes the image's",
-     .next_step =
-         "put the directory of the image's NCCL first in the pod's LD_LIBRARY_PATH. On GKE, you "
-         "can instead add no-gke-files to cdi.featureFlags in ndp's chart, and recreate the pod",
+     .step_for = StepForNccl,
      .section = "nccl-undefined-symbol"},
 };
 
@@ -380,7 +613,8 @@ std::string FillMarks(const doc::Value& pod, std::string_view text) {
        fmt::format("deviceListStrategy=auto in ndp's chart ({})", config::kWhatAutoNeeds)}};
   std::string out(text);
   for (const auto& [mark, value] : marks) {
-    if (const std::size_t at = out.find(mark); at != std::string::npos)
+    for (std::size_t at = out.find(mark); at != std::string::npos;
+         at = out.find(mark, at + value.size()))
       out.replace(at, mark.size(), value);
   }
   return out;
@@ -407,15 +641,23 @@ std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource sourc
     const std::string class_step = known.may_lack_driver ? RuntimeClassStep(facts) : "";
     if (!class_step.empty())
       answer.next_step = fmt::format("{}. Otherwise {}", class_step, answer.next_step);
+    if (known.may_lack_driver && !DefaultRuntimeStep(facts).empty())
+      answer.next_step += ". " + DefaultRuntimeStep(facts);
     if (!known.likely_cause.empty()) {
       answer.details.push_back(fmt::format(
           "Likely cause: {}{}", class_step.empty() ? "" : "it lacks its runtime class, or ",
           known.likely_cause));
     }
-    answer.details.push_back(fmt::format("See docs/troubleshooting.md#{}", known.section));
+    answer.details.push_back(SeeGuide(known.section));
     return answer;
   }
   return std::nullopt;
+}
+
+std::vector<std::pair<ErrorSource, std::string_view>> KnownErrorPatterns() {
+  std::vector<std::pair<ErrorSource, std::string_view>> patterns;
+  for (const KnownError& known : kKnownErrors) patterns.emplace_back(known.source, known.pattern);
+  return patterns;
 }
 
 }  // namespace ndp::kubectl

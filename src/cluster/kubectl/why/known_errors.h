@@ -3,6 +3,8 @@
 
 #include <optional>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "kubectl/why/why.h"
 
@@ -16,5 +18,8 @@ enum class ErrorSource { kAdmission, kClaim, kRuntime, kProgram };
 // likely cause and the section of docs/troubleshooting.md. Its next step can be empty.
 std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource source,
                                         std::string_view message);
+
+// The source and the pattern of each row, for tests that must reach all rows.
+std::vector<std::pair<ErrorSource, std::string_view>> KnownErrorPatterns();
 
 }  // namespace ndp::kubectl

@@ -36,6 +36,7 @@ struct StartProblem {
   std::string runtime_error = {};  // never what the container has written itself
   std::string last_words = {};     // of the container, or the end of its log
   std::string log_arguments = {};  // of `kubectl logs`; empty unless a container has terminated
+  bool may_be_stopped = false;     // its exit code fits a termination by the kubelet
 
   bool is_of_runtime() const { return !runtime_error.empty(); }
 };

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <iterator>
 
+#include "doc/json.h"
 #include "kube/object.h"
 #include "kubectl/why/pod_on_node.h"
 
@@ -214,6 +215,14 @@ std::string PodFacts::strategy() const {
   return plugin.report && plugin.report->device_list ? plugin.report->device_list->strategy : "";
 }
 
+bool PodFacts::has_setting(std::string_view id, std::string_view word) const {
+  return plugin.report && doc::ToJson(plugin.report->settings.At(id).At("value")).contains(word);
+}
+
+std::string SeeGuide(std::string_view section) {
+  return fmt::format("See docs/troubleshooting.md#{}", section);
+}
+
 Answer ExplainPod(const PodFacts& facts) {
   NodeView view = facts.plugin.report ? ViewOf(*facts.plugin.report, &facts.pod) : NodeView();
   for (NodeFinding& each : view.findings) {
@@ -225,6 +234,13 @@ Answer ExplainPod(const PodFacts& facts) {
     const bool crashes = problem->is_of_runtime() || !problem->log_arguments.empty();
     if (crashes) AddDeliveryHints(facts, answer);
     if (crashes || problem->is_of_claim) PutDriverStepFirst(view, answer);
+  }
+  // A single change is normal after a restart of the node or its container runtime.
+  if (const std::int64_t changes = SandboxChanges(facts.events); changes > (problem ? 0 : 1)) {
+    answer.details.push_back(
+        fmt::format("The event SandboxChanged has the count {}, and says: {}", changes,
+                    Quoted(NewestEvent(facts.events, {"SandboxChanged"}).TextAt("message"))));
+    answer.details.push_back(SeeGuide("sandboxchanged"));
   }
   AddRecentXids(facts, answer);
   AddFindings(facts, view, answer);

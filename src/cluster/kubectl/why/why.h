@@ -45,8 +45,9 @@ struct PodFacts {
   std::map<std::string, ClassNeeds> gpu_classes;  // by name; read only for a pod with claims
   std::vector<doc::Value> events;
   bool knows_events = true;
-  std::optional<Fleet> fleet;    // if the pod has no node
-  std::optional<NodeGpus> node;  // on which it is
+  std::optional<Fleet> fleet;                         // if the pod has no node
+  std::map<std::string, report::NodeReport> reports;  // of some nodes of `fleet`
+  std::optional<NodeGpus> node;                       // on which it is
   std::optional<StuckRollout> rollout;
   bool node_is_gone = false;
   std::optional<StuckNode> stuck_node;   // if the pod has no node: one that has what it asks for
@@ -61,7 +62,17 @@ struct PodFacts {
   bool needs_nvidia_runtime() const {
     return strategy().contains("envvar") || strategy().contains("volume-mounts");
   }
+  // The following are false if the report does not tell.
+  bool bypasses_nvidia_runtime() const { return !strategy().empty() && !needs_nvidia_runtime(); }
+  bool delivery(bool report::DeviceListReport::* fact) const {
+    return plugin.report && plugin.report->device_list && *plugin.report->device_list.*fact;
+  }
+  // Whether the value of the plugin's option `id` includes `word`.
+  bool has_setting(std::string_view id, std::string_view word) const;
 };
+
+// The detail that links to a section of the troubleshooting guide.
+std::string SeeGuide(std::string_view section);
 
 Answer ExplainPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
@@ -86,6 +97,8 @@ bool ExplainDelivery(const PodFacts& facts, Answer& answer);
 void AddDeliveryHints(const PodFacts& facts, Answer& answer);
 // Empty unless the pod may lack the driver because it has no runtime class.
 std::string RuntimeClassStep(const PodFacts& facts);
+// Empty unless the pod gets the driver only if NVIDIA's runtime was the default when it started.
+std::string DefaultRuntimeStep(const PodFacts& facts);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);
@@ -104,7 +117,7 @@ bool ClaimsAreChoosy(const PodFacts& facts);
 // The rest is in why_events.cc. It reads these fields of events.
 inline constexpr std::string_view kEventFields =
     "{metadata: {name}, involvedObject: {kind, name}, type, reason, message, lastTimestamp, "
-    "eventTime, series}";
+    "eventTime, series, count}";
 
 // There is no pod with this name. `events`: of its namespace.
 Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>& events);
@@ -116,6 +129,8 @@ doc::Value NewestEvent(const std::vector<doc::Value>& events,
                        std::initializer_list<std::string_view> reasons);
 // Adds what the agent has last decided about the pod with agent.evict, if anything.
 void AddEviction(const std::vector<doc::Value>& events, Answer& answer);
+// How often the kubelet has replaced the pod's sandbox, as far as the events tell.
+std::int64_t SandboxChanges(const std::vector<doc::Value>& events);
 // For a pod that has ended, only its events still show that its GPU had failed.
 void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer);
 

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <span>
+#include <utility>
 
 #include "base/path.h"
 #include "kubectl/why/why.h"
@@ -81,13 +82,24 @@ void ExplainPrivileges(const std::string& container, Answer& answer) {
 
 std::string RuntimeClassStep(const PodFacts& facts) {
   if (!facts.needs_nvidia_runtime() || std::ranges::count(facts.runtimes, "nvidia") == 0 ||
-      !facts.pod.At("spec").TextAt("runtimeClassName").empty())
+      !facts.pod.At("spec").TextAt("runtimeClassName").empty() ||
+      facts.delivery(&report::DeviceListReport::nvidia_is_default))
     return "";
   return "if it sees no GPU, set `runtimeClassName: nvidia`: this node needs NVIDIA's runtime, "
          "which may not be the default one";
 }
 
+std::string DefaultRuntimeStep(const PodFacts& facts) {
+  if (!facts.needs_nvidia_runtime() || !facts.pod.At("spec").TextAt("runtimeClassName").empty() ||
+      !facts.delivery(&report::DeviceListReport::nvidia_is_default))
+    return "";
+  return "If it lacks the driver, and started before NVIDIA's runtime became the node's default, "
+         "recreate the pod";
+}
+
 bool ExplainDelivery(const PodFacts& facts, Answer& answer) {
+  if (std::string step = DefaultRuntimeStep(facts); !step.empty())
+    answer.details.push_back(std::move(step));
   const std::string class_step = RuntimeClassStep(facts);
   if (!class_step.empty()) answer.next_step = class_step;
   const std::string node = facts.pod.At("spec").TextAt("nodeName");
@@ -112,6 +124,8 @@ void AddDeliveryHints(const PodFacts& facts, Answer& answer) {
   } else if (IsDeliveryUnchecked(facts)) {
     AddUncheckedNeeds(facts, answer);
   }
+  if (std::string step = DefaultRuntimeStep(facts); !answer.next_step.contains(step))
+    answer.details.push_back(std::move(step));
   if (const std::string step = RuntimeClassStep(facts);
       !step.empty() && !answer.next_step.contains(step))
     answer.details.push_back("It has no runtime class; " + step);

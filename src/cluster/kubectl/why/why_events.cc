@@ -69,6 +69,15 @@ void AddEviction(const std::vector<doc::Value>& events, Answer& answer) {
     answer.details.push_back("An event says: " + Quoted(event.TextAt("message")));
 }
 
+std::int64_t SandboxChanges(const std::vector<doc::Value>& events) {
+  std::int64_t changes = 0;
+  for (const doc::Value& event : events) {
+    if (event.TextAt("reason") == "SandboxChanged")
+      changes += std::clamp<std::int64_t>(event.At("count").AsInt().value_or(1), 1, 1'000'000);
+  }
+  return changes;
+}
+
 void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer) {
   for (const doc::Value& event : events) {
     const doc::Value& about = event.At("involvedObject");

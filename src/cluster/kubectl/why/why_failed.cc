@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <iterator>
 
+#include "base/path.h"
 #include "base/text.h"
 #include "config/deployment.h"
 #include "kubectl/why/known_errors.h"
@@ -30,26 +31,48 @@ bool RanBefore(const PodFacts& facts) {
          });
 }
 
+// docs/reboots.md lists the pods that the systemd service cannot save.
+std::string HowToSurviveReboots(const PodFacts& facts) {
+  const auto& plugin = facts.plugin.report;
+  const std::string root = plugin ? plugin->settings.At("driver-root").TextAt("value") : "";
+  const auto uses_mps = [wanted = RequestOf(facts.pod)](const report::GpuReport& gpu) {
+    return std::ranges::any_of(gpu.sharing, [&wanted](const report::SharingReport& each) {
+      return each.strategy == "mps" && wanted.contains(each.resource);
+    });
+  };
+  const char* late = nullptr;
+  if (plugin && std::ranges::any_of(plugin->gpus, uses_mps)) late = "MPS";
+  if (CleanPath(root) == "/run/nvidia/driver" ||
+      (plugin && root != "/" &&
+       config::DeploymentIn(plugin->settings) == config::Deployment::kGpuOperator))
+    late = "The GPU Operator's driver";
+  if (plugin && plugin->uses_dra) return "The node now uses DRA, which prevents this";
+  if (late != nullptr) {
+    return fmt::format(
+        "{} starts after the kubelet, so only an owner such as a Job or a Deployment recreates GPU "
+        "pods after a reboot",
+        late);
+  }
+  if (plugin && plugin->settings_from_pod)
+    return "The node runs ndp's systemd service; docs/reboots.md says which pods it cannot save";
+  // Until the plugin has found a driver, its root is only the default.
+  const bool is_on_host = root == "/" && plugin->driver.open;
+  return fmt::format(
+      "To prevent this, install the package ndp on the node{}: its systemd service starts before "
+      "the kubelet. If the node has it, see docs/reboots.md",
+      is_on_host ? "" : ", unless a pod installs the driver");
+}
+
 void ExplainReboot(const PodFacts& facts, Answer& answer) {
   const bool had_list = facts.pod.At("status").TextAt("message").contains("no longer healthy");
   answer.text = fmt::format(
       "it was lost in a reboot of node {}, or a restart of its kubelet: {}", NodeOf(facts.pod),
       had_list ? "its GPU was Unhealthy, or the driver or the order of the GPUs had changed"
                : "no device plugin advertised a Healthy GPU yet");
-  const auto& plugin = facts.plugin.report;
-  if (!had_list && plugin &&
-      config::DeploymentIn(plugin->settings) == config::Deployment::kGpuOperator &&
-      plugin->settings.At("driver-root").TextAt("value") != "/") {
-    answer.next_step +=
-        ". The GPU Operator's driver starts after the kubelet, so only an owner such as a Job or a "
-        "Deployment recreates GPU pods after a reboot";
-    return;
-  }
   answer.next_step +=
       had_list
           ? ". The plugin's log has the cause; docs/reboots.md says which pods survive such changes"
-          : ". To prevent this, install the package ndp on the node: its service starts before the "
-            "kubelet. If the node has it, see docs/reboots.md";
+          : ". " + HowToSurviveReboots(facts);
 }
 
 // The node's kubelet has refused it. Such a pod never starts.
@@ -67,6 +90,8 @@ Answer Rejected(const PodFacts& facts) {
     if (known) std::ranges::copy(known->details, std::back_inserter(answer.details));
   } else if (reason.starts_with("OutOf")) {
     meaning = fmt::format("it did not have enough {} free", reason.substr(5));
+    if (reason.starts_with("OutOfnvidia.com/"))
+      answer.details.push_back(SeeGuide("outofnvidiacomgpu"));
   } else if (reason == "TopologyAffinityError") {
     meaning = "its topology manager found no devices and CPUs that are close enough together";
   } else {

@@ -20,13 +20,17 @@ std::string EndText(const doc::Value& terminated) {
 
 StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
                             const std::string& reason) {
+  const std::string code = ended.TextAt("exitCode"), how = ended.TextAt("reason");
+  // The second reason is that of cri-dockerd.
+  const bool is_of_runtime = how == "StartError" || how == "ContainerCannotRun";
   return {.reason = reason,
           .detail = fmt::format("{}: {}", container.TextAt("name"),
                                 ended.is_null() ? reason : EndText(ended)),
-          .runtime_error = ended.TextAt("reason") == "StartError" ? ended.TextAt("message") : "",
+          .runtime_error = is_of_runtime ? ended.TextAt("message") : "",
           .last_words = ended.TextAt("message"),
           .log_arguments = fmt::format("-c {}{}", container.TextAt("name"),
-                                       reason == "CrashLoopBackOff" ? " --previous" : "")};
+                                       reason == "CrashLoopBackOff" ? " --previous" : ""),
+          .may_be_stopped = how != "OOMKilled" && (code == "0" || code == "137" || code == "143")};
 }
 
 // For a container that the kubelet keeps restarting although it exits with code 0.
@@ -134,8 +138,17 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
             ? "check that the plugin runs: kubectl ndp"
             : "remove the cause that the event names. The kubelet retries within 90 seconds";
     if (SkippedSchedulerWithClaim(facts)) ExplainNodeName(facts, answer);
+    answer.details.push_back(SeeGuide("failedpreparedynamicresources"));
   } else if (found.reason.contains("Image")) {
     answer.text = "its image cannot be pulled; this is not about GPUs";
+  } else if (found.may_be_stopped && SandboxChanges(facts.events) > 1) {
+    answer.text = "the kubelet keeps replacing its sandbox, which stops its containers";
+    answer.next_step = fmt::format(
+        "run `crictl info` on node {}, and check that SystemdCgroup of the pod's runtime handler "
+        "matches the kubelet's cgroup driver; NVIDIA's handler often lacks that option. If it "
+        "matches, read the logs of the kubelet and the container runtime, and that of the pod: "
+        "`kubectl logs {} {}`",
+        node, PodName(facts.pod), found.log_arguments);
   } else if (const auto loop = FindSuccessLoop(facts.pod);
              loop && loop->log_arguments == found.log_arguments) {
     answer.text = "its program keeps exiting with code 0, and the kubelet restarts it";
@@ -153,6 +166,11 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
           "`terminationMessagePolicy: FallbackToLogsOnError`, this command recognizes such errors");
     }
     answer.next_step = fmt::format("kubectl logs {} {}", PodName(facts.pod), found.log_arguments);
+  }
+  if (IsOfPlugin(facts.pod)) {
+    const bool crashes = !found.log_arguments.empty() && !found.is_of_runtime();
+    answer.details.push_back(SeeGuide(crashes ? "ndps-pod-is-in-crashloopbackoff"
+                                              : "ndps-pod-does-not-start-or-is-not-ready"));
   }
   return answer;
 }

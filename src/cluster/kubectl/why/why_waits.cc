@@ -5,7 +5,9 @@
 #include <algorithm>
 #include <functional>
 #include <ranges>
+#include <utility>
 
+#include "config/deployment.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
@@ -73,7 +75,42 @@ void BlameDriver(const Fleet& fleet, const DeviceCounts& wanted, Answer& answer)
   }
 }
 
-Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCounts& offered) {
+// `name`: a MIG profile's resource, or the class of all MIG devices.
+void AddMigLayouts(const PodFacts& facts, const Fleet& fleet, const std::string& name,
+                   Answer& answer) {
+  constexpr char kLayout[] = "a MIG layout that has the profile (docs/sharing.md#mig-layouts)";
+  bool knows_all = true;
+  for (const NodeGpus& node : fleet.nodes) {
+    const auto found = facts.reports.find(node.name);
+    if (found == facts.reports.end() || !found->second.driver.open ||
+        found->second.HasCondition(Reason::kMigModeUnreadable)) {
+      knows_all = false;
+      continue;
+    }
+    const report::NodeReport& said = found->second;
+    if (std::ranges::none_of(said.gpus, [](const auto& gpu) { return gpu.mig.has_value(); }))
+      continue;
+    const auto& layout = said.mig_layout;
+    answer.details.push_back(fmt::format(
+        "Node {} supports MIG, and has {}", node.name,
+        layout ? fmt::format("the layout {} in the state {}", layout->name, layout->state)
+               : "no layout in ndp's configuration"));
+    answer.next_step += fmt::format(", or partition GPUs with {}", kLayout);
+    const std::string strategy = said.settings.At("mig-strategy").TextAt("value");
+    if (strategy == "none" || (strategy == "single" && name != kMigClass)) {
+      answer.next_step +=
+          " and " + config::HowToSet(config::DeploymentIn(said.settings), "MIG_STRATEGY", "mixed");
+    }
+    return;
+  }
+  if (knows_all) answer.details.emplace_back("No GPU of these nodes supports MIG");
+  answer.next_step += knows_all
+                          ? ", or add a node whose GPUs support MIG"
+                          : fmt::format(". This name needs migStrategy mixed, and {}", kLayout);
+}
+
+Answer NotOffered(const PodFacts& facts, const Fleet& fleet, const std::string& name,
+                  const DeviceCounts& offered) {
   Answer answer{
       .text = fmt::format("no node advertises {}", name),
       .details = {offered.empty() ? "No node advertises GPUs at all"
@@ -110,17 +147,18 @@ Answer NotOffered(const Fleet& fleet, const std::string& name, const DeviceCount
                                                  offered.contains(std::string(kMigClass)))) {
     answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
     answer.next_step = "request a GPU by a resource claim, or upgrade these nodes";
-  } else if (name.starts_with(kMigPrefix)) {
-    answer.next_step += ". This name needs migStrategy mixed, and MIG devices of this profile";
+  } else if (name.starts_with(kMigPrefix) || name == kMigClass) {
+    AddMigLayouts(facts, fleet, name, answer);
   }
   return answer;
 }
 
 // No text if the nodes do not explain it. `refused`: the scheduler has tried.
-Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
-                     const DeviceCounts& wanted, bool refused) {
+Answer Unschedulable(const PodFacts& facts, const Fleet& fleet, const DeviceCounts& wanted,
+                     bool refused) {
+  const std::optional<StuckNode>& stuck = facts.stuck_node;
   DeviceCounts largest;
-  std::int64_t broken = 0, held = 0, changing = 0;
+  std::int64_t broken = 0, held = 0, changing = 0, recovering = 0;
   for (const NodeGpus& node : fleet.nodes) {
     for (const auto& [name, counts] : node.resources) {
       if (counts.capacity > 0) largest[name] = std::max(largest[name], counts.capacity);
@@ -128,9 +166,10 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
     broken += node.broken();
     held += node.held();
     changing += node.waiting() - node.held();
+    if (node.reported) recovering += node.reported->recovering;
   }
   for (const auto& [name, count] : wanted) {
-    if (!largest.contains(name)) return NotOffered(fleet, name, largest);
+    if (!largest.contains(name)) return NotOffered(facts, fleet, name, largest);
     if (largest[name] < count) {
       return {.text = fmt::format("no node has {} {}, even if all are free", count, name),
               .details = {fmt::format("The largest node has {}", largest[name])},
@@ -155,7 +194,8 @@ Answer Unschedulable(const Fleet& fleet, const std::optional<StuckNode>& stuck,
        {std::pair("Nodes with enough that are not ready", dead),
         std::pair("Nodes with enough that are cordoned", cordoned),
         std::pair("Devices that wait for pods from before a change", held),
-        std::pair("Devices that wait for a change", changing),
+        std::pair("Devices that wait for a change", changing - recovering),
+        std::pair("Devices whose faults clear without a repair", recovering),
         std::pair("Broken devices", broken)}) {
     if (count > 0) answer.details.push_back(fmt::format("{}: {}", what, count));
   }
@@ -228,15 +268,86 @@ Answer ClaimsUnschedulable(const PodFacts& facts, Fleet fleet, bool refused) {
   if (answer.text.empty()) answer = ExplainMemory(facts, fleet, refused);
   if (answer.text.empty() && !wanted.empty()) {
     for (NodeGpus& node : fleet.nodes) node.resources = node.classes;
-    answer = Unschedulable(fleet, facts.stuck_node, wanted, refused);
+    answer = Unschedulable(facts, fleet, wanted, refused);
   }
   if (answer.kind == Answer::Kind::kRefused && ClaimsAreChoosy(facts)) {
     answer.text += ", or its claims do not accept them";
     answer.next_step =
         "see what the scheduler says, and compare the claims' selectors and constraints with "
         "`kubectl get resourceslices -o yaml`";
+    if (wanted.contains(std::string(kMigClass)))
+      answer.next_step += ". If no node has the MIG profile, see docs/sharing.md#mig-layouts";
   }
   return answer;
+}
+
+// The GPU's fault, if the GPU needs no repair: all that blocks it clears by itself, or with a reset
+// that is under way or waits only for pods. Otherwise null.
+const Condition* PassingFault(const report::NodeReport& said, const report::GpuReport& gpu) {
+  auto blocking = std::views::filter(said.conditions, [&gpu](const Condition& each) {
+    return each.blocks && each.target.Overlaps({.gpu = gpu.uuid});
+  });
+  const bool gets_reset = std::ranges::any_of(blocking, [](const Condition& each) {
+    return (each.reason == Reason::kResetWaits && each.awaits_pods) ||
+           each.reason == Reason::kMaintenance;
+  });
+  const Condition* fault = nullptr;
+  for (const Condition& each : blocking) {
+    const bool clears = each.remedy == Remedy::kWait || each.reason == Reason::kTooHot ||
+                        (each.remedy == Remedy::kReset && gets_reset);
+    if (!clears) return nullptr;
+    if (!each.is_fault()) continue;
+    if (each.target.gpu.empty() || each.reason == Reason::kDriverUnavailable) return nullptr;
+    if (fault == nullptr || each.remedy == Remedy::kReset) fault = &each;
+  }
+  return fault;
+}
+
+// A copy of the fleet in which the devices of GPUs with a passing fault wait, and are not broken.
+Fleet WithRecovery(const PodFacts& facts, const DeviceCounts& wanted) {
+  Fleet fleet = *facts.fleet;
+  for (const auto& [name, said] : facts.reports) {
+    NodeGpus& node = *fleet.NodeNamed(name);
+    for (const report::GpuReport& gpu : said.gpus) {
+      const Condition* fault = PassingFault(said, gpu);
+      if (fault == nullptr) continue;
+      std::int64_t devices = 0;
+      for (const auto& [resource, count] : gpu.offered)
+        devices += wanted.contains(resource) || !facts.claims.empty() ? count : 0;
+      if (gpu.availability == report::Availability::kSome) {
+        devices = std::min<std::int64_t>(
+            devices, std::ranges::count_if(gpu.mig_devices,
+                                           [](const auto& mig) { return !mig.reason.empty(); }));
+      }
+      devices = std::min(devices, node.broken());
+      node.reported->changing += devices;
+      node.reported->recovering += devices;
+      if (devices == 0 || fault->remedy == Remedy::kReset) continue;  // the reset is a wait already
+      node.reported_waits.push_back(
+          {.impact = Impact::kChanging,
+           .reason = fault->reason,
+           .gpus = {gpu.index},
+           .messages = {fault->message},
+           .next_step = fmt::format("wait until GPU {} recovers. The device plugin's step is: {}",
+                                    gpu.index, fault->next_step)});
+    }
+  }
+  return fleet;
+}
+
+// The scheduler tries all combinations of devices before it gives up, and places no pod meanwhile.
+void ExplainTimeout(Answer& answer) {
+  if (!answer.text.empty()) answer.details.insert(answer.details.begin(), "So far, " + answer.text);
+  answer.details.push_back(SeeGuide("timed-out-trying-to-allocate-devices"));
+  answer.next_step =
+      "delete the pod or suspend its owner, because each attempt delays all other pods. Before you "
+      "recreate it, " +
+      (answer.kind == Answer::Kind::kOther && !answer.text.empty()
+           ? answer.next_step
+           : "check that one node has all its devices free, or split it into pods with fewer "
+             "requests");
+  answer.text = "the scheduler times out while it searches for the pod's devices";
+  answer.kind = Answer::Kind::kOther;
 }
 
 // If some nodes have room, the scheduler's "Insufficient" can come from nodes without GPUs, and
@@ -352,11 +463,22 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
         "correct the selector, or let it check first that the attribute exists; "
         "`kubectl get resourceslices -o yaml` shows the attributes";
   }
+  std::optional<Fleet> recovered;  // set if the pod can only run after a GPU has recovered
   if (answer.text.empty() && facts.fleet) {
-    answer = facts.claims.empty()
-                 ? Unschedulable(*facts.fleet, facts.stuck_node, wanted, !message.empty())
-                 : ClaimsUnschedulable(facts, *facts.fleet, !message.empty());
+    const auto explain = [&](const Fleet& fleet) {
+      return facts.claims.empty() ? Unschedulable(facts, fleet, wanted, !message.empty())
+                                  : ClaimsUnschedulable(facts, fleet, !message.empty());
+    };
+    answer = explain(*facts.fleet);
+    if (answer.kind == Answer::Kind::kOther) {
+      Fleet fleet = WithRecovery(facts, wanted);
+      if (Answer later = explain(fleet); later.kind == Answer::Kind::kShortage) {
+        answer = std::move(later);
+        recovered = std::move(fleet);
+      }
+    }
   }
+  if (message.contains("timed out trying to allocate devices")) ExplainTimeout(answer);
   const std::string scheduler = facts.pod.At("spec").TextAt("schedulerName");
   const bool dra_has_room = answer.kind == Answer::Kind::kRefused && facts.claims.empty() &&
                             facts.fleet &&
@@ -393,13 +515,16 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   const bool needs_devices = answer.kind == Answer::Kind::kShortage ||
                              (answer.kind == Answer::Kind::kRefused && lacks_gpus);
   if (facts.fleet && nominated.empty())
-    AddWaits(facts, *facts.fleet, needs_devices && !facts.stuck_node, answer);
+    AddWaits(facts, recovered ? *recovered : *facts.fleet, needs_devices && !facts.stuck_node,
+             answer);
   if (nominated.empty()) AddAutoscaler(facts, answer);
   if (message.empty()) {
     answer.details.push_back("The scheduler has not said anything about it yet");
   } else {
     answer.details.push_back("The scheduler says: " + WithoutAdvice(message));
   }
+  if (message.contains("Insufficient nvidia.com/"))
+    answer.details.push_back(SeeGuide("pending-insufficient-nvidiacomgpu"));
   return answer;
 }
 
