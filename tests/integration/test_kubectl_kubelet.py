@@ -18,9 +18,9 @@ def report(node):
     return plugin.status()
 
 
-def answers(fleet, report, capacity, allocatable):
+def answers(fleet, report, capacity, allocatable, labelled=True):
     """Of the overview, and of `why` for a pending pod."""
-    fleet.add_node("n1", capacity, allocatable, {f"{GPU}.count": "4"})
+    fleet.add_node("n1", capacity, allocatable, {f"{GPU}.count": "4"} if labelled else {})
     if not capacity:
         fleet.api.objects["/api/v1/nodes/n1"]["status"]["allocatable"].clear()
     fleet.add_plugin("n1", **report)
@@ -28,8 +28,8 @@ def answers(fleet, report, capacity, allocatable):
 
 
 def test_the_kubelet_is_the_suspect(fleet, report):
-    for capacity in 0, 4:
-        for text in answers(fleet, report, capacity, 0):
+    for capacity, labelled in (0, True), (0, False), (4, True):
+        for text in answers(fleet, report, capacity, 0, labelled):
             assert f"advertises 4 healthy {GPU} to the kubelet, but the Node has 0 allocatable" in text
             assert STEP in text and "check that the device plugin runs" not in text
     assert "the Node has 3 allocatable" in answers(fleet, report, 4, 3)[0]

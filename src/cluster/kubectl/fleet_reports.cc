@@ -108,7 +108,8 @@ bool HindersApi(const NodeFinding& finding) { return finding.reason.properties()
 
 // Set if the plugin has sent the kubelet more Healthy devices than the Node has allocatable.
 std::optional<NodeFinding> KubeletFinding(const report::NodeReport& said, const NodeGpus& node) {
-  if (node.uses_dra || node.faulty_while_changing || !node.ready || node.broken() == 0)
+  const bool lacks_devices = node.broken() > 0 || !node.offers_any();
+  if (node.uses_dra || node.faulty_while_changing || !node.ready || !lacks_devices)
     return std::nullopt;
   for (const report::ResourceReport& resource : said.resources) {
     const auto counts = node.resources.find(resource.name);
