@@ -69,17 +69,20 @@ def test_a_pod_without_cdi_files_keeps_running(node, new_container):
 
 
 @pytest.mark.long
-def test_a_pod_finishes_a_reset_before_it_exits(node, new_container):
-    plugin, smi = new_container("device-plugin", "cdi-mounts").plugin, Smi(node)
+@pytest.mark.parametrize("strategy", ["cdi-mounts", "auto"])
+def test_a_pod_finishes_a_reset_before_it_exits(node, new_container, strategy):
+    plugin, smi = new_container("device-plugin", strategy).plugin, Smi(node)
     hold = smi.hold("--gpu-reset")
     eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
     node.ndp("reset", "0", "--no-wait")
     smi.until_held()
     recreate(node, plugin)
+    plugin.signal(signal.SIGHUP)  # so that it examines the node again
     eventually(lambda: plugin.conditions(reason="CdiFileNotWritten"), "it has noticed the deletion")
     hold.unlink()
     assert plugin.process.wait(LIMIT_S) == 1
     assert smi.calls() == ONE_RESET
+    assert plugin.log().count("device list strategy chosen") == 1
 
 
 @pytest.mark.parametrize("strategy", ["cdi-mounts", "auto"])

@@ -124,7 +124,6 @@ void App::Update() {
   if (stopping_) return;
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
-  // This comes first, or `auto` would replace CDI with a strategy that has no memory limits.
   if (HasLostCdiDirectory() && !maintenance_.acting()) {
     log::Error(
         "the CDI directory was deleted on the host; exiting, so that a new container mounts the "

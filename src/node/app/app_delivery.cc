@@ -26,7 +26,13 @@ void App::RefreshFacts() {
 void App::WriteCdiFiles(const resources::Inputs& in) {
   if (inspector_.facts() == nullptr) inspector_.Refresh();  // this update has changed the settings
   const bool uses_dra = apis_->ApiWith(settings(), in.machine->platform) == config::Api::kDra;
-  driver_access_ = driver_access_finder_.Update(in, inspector_.facts(), uses_dra);
+  // The exit waits for the next update, or for the change of a GPU. Until then, `auto` must not
+  // replace CDI with a strategy that has no memory limits.
+  const bool keeps_strategy = driver_access_.delivery.is_auto && !driver_access_.uses_dra &&
+                              !uses_dra && HasLostCdiDirectory();
+  if (!keeps_strategy) {
+    driver_access_ = driver_access_finder_.Update(in, inspector_.facts(), uses_dra);
+  }
 
   const std::string standby = StandbyText(role_);
   ChooseRole();
