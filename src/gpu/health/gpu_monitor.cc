@@ -217,10 +217,11 @@ LackingGpu GpuMonitor::Lacks(const std::string& uuid) const {
   return record.absent || fails || !gpu.scanned ? LackingGpu::kMayReturn : LackingGpu::kNone;
 }
 
-bool GpuMonitor::IsProbing(const std::string& uuid) const {
-  const auto gpu = gpus_.find(uuid);
-  return gpu != gpus_.end() &&
-         (gpu->second->probing || AwaitsPeer(*gpu->second) || responsiveness_.IsUndecided(uuid));
+bool GpuMonitor::AwaitsFirstProbe(const std::string& uuid) const {
+  if (!gpus_.contains(uuid)) return false;
+  const Gpu& gpu = *gpus_.at(uuid);
+  const bool has_result = gpu.probed && gpu.answered;
+  return (gpu.probing && !has_result) || AwaitsPeer(gpu) || responsiveness_.IsUndecided(uuid);
 }
 
 std::optional<std::string> GpuMonitor::FindMissing(std::string_view name) {

@@ -128,7 +128,9 @@ class GpuMonitor {
   void OnMissingCleared(const std::string& pci_bus_id);
   // ndp has reset the GPU at that time. Its earlier faults end; what is still wrong comes back.
   void OnReset(const std::string& uuid, MonoTime time);
-  bool IsProbing(const std::string& uuid) const;
+  // Whether the GPU's first probe of this session, or since it was cleared or reset, is undecided.
+  // Later probes do not count, because with a slow driver one of them is always running.
+  bool AwaitsFirstProbe(const std::string& uuid) const;
   bool Has(const std::string& uuid) const {
     return gpus_.contains(uuid) && !gpus_.at(uuid)->forgotten;
   }
@@ -209,6 +211,7 @@ class GpuMonitor {
     bool probing = false;
     bool reading_action = false;
     bool probed = false;
+    bool answered = false;       // a probe of this round
     std::set<Target> unchecked;  // cleared by an operator, and blocked until the next probe
     WallTime last_poll{};
     std::optional<nvml::Failure> failure;  // of the last probe
@@ -236,7 +239,7 @@ class GpuMonitor {
     // For answers that are outdated before they arrive.
     void DropAnswers() {
       ++round;
-      probing = reading_action = false;
+      probing = reading_action = answered = false;
     }
   };
   enum class Why { kInterval, kPoll, kWaitFailed };  // kPoll: one between the regular ones

@@ -362,6 +362,7 @@ void GpuMonitor::StartProbe(Gpu& gpu, Why why) {
 void GpuMonitor::OnProbed(const std::string& uuid, Why why, const ProbeResult& probe) {
   Gpu& gpu = Track(uuid);
   gpu.probing = false;
+  gpu.answered = true;
   const bool first = !std::exchange(gpu.probed, true) || !gpu.unchecked.empty();
   gpu.failure = probe.failure;
   if (probe.failure) gpu.answers_well = false;

@@ -78,7 +78,8 @@ TEST_F(GpuMonitorTest, AnAnswerFromBeforeARepairDoesNotBringTheFaultBack) {
       [&] { EXPECT_THAT(monitor_->Clear("GPU-a"), IsOk()); },
       [&] { monitor_->OnReset("GPU-a", clock_.Now()); }};
   const auto answered = [&] {
-    return !monitor_->IsProbing("GPU-a") && !monitor_->IsProbing("GPU-b") && worker_->idle();
+    return !monitor_->AwaitsFirstProbe("GPU-a") && !monitor_->AwaitsFirstProbe("GPU-b") &&
+           worker_->idle();
   };
   ASSERT_TRUE(Until(answered));
   for (const auto& repair : repairs) {

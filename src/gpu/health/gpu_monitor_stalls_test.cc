@@ -30,8 +30,9 @@ TEST_F(StallTest, AGpuThatTimesOutIsBlamedAloneAndComesBack) {
 TEST_F(StallTest, IfAllGpusTimeOutNoneIsBlamed) {
   settings_.polling.interval = 1h;
   Start();
-  ASSERT_TRUE(
-      Until([&] { return !monitor_->IsProbing("GPU-a") && !monitor_->IsProbing("GPU-b"); }));
+  ASSERT_TRUE(Until([&] {
+    return !monitor_->AwaitsFirstProbe("GPU-a") && !monitor_->AwaitsFirstProbe("GPU-b");
+  }));
   for (const char* pci : {kA, kB}) SetStatus(pci, nvml::kStalled);
   machine_.Raise({.type = nvml::kEventDoubleBitEcc, .pci_bus_id = kA});  // so that it is probed
   EXPECT_TRUE(Until([&] { return Summary() == "DriverUnavailable/DriverUnavailable"; }));
@@ -72,12 +73,34 @@ TEST_F(StallTest, AnExcludedGpuNeedNotAnswer) {
   EXPECT_EQ(ReasonOf("GPU-a"), "GpuHangs");
 }
 
+TEST_F(StallTest, LaterProbesDoNotMakeAGpuUncheckedAgain) {
+  settings_.polling.interval = 1h;
+  Start();
+  const auto is_checked = [&] { return !monitor_->AwaitsFirstProbe("GPU-a"); };
+  ASSERT_THAT(monitor_->Clear("GPU-a"), IsOk());
+  EXPECT_FALSE(is_checked());
+  ASSERT_TRUE(Until(is_checked));
+
+  machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
+  const int samples = machine_.calls("Sample");
+  settings_.polling.interval = 1ms;
+  monitor_->Configure(settings_);
+  // The polls of the other GPU show that the timer has fired.
+  ASSERT_TRUE(Until([&] { return machine_.calls("Sample") >= samples + 3; }));
+  EXPECT_TRUE(is_checked());
+
+  machine_.Edit(kA, [](auto& gpu) { gpu.hang = false; });
+  OpenDriver();
+  Scan();
+  EXPECT_FALSE(is_checked()) << "the result is from the last session";
+}
+
 TEST_F(StallTest, AGpuWhoseProbeHangsIsNotCheckedUntilItIsBlamed) {
   ShortenWatchdog();
   Start();
   machine_.Edit(kA, [](auto& gpu) { gpu.hang = true; });
   monitor_->OnReset("GPU-a", clock_.Now());
-  EXPECT_TRUE(Until([&] { return !monitor_->IsProbing("GPU-a"); }));
+  EXPECT_TRUE(Until([&] { return !monitor_->AwaitsFirstProbe("GPU-a"); }));
   Update();
   EXPECT_FALSE(Healthy("GPU-a"));
 }

@@ -240,7 +240,7 @@ void Machine::OnGateOpened() {
 
 bool Machine::Checked(const std::string& uuid) const {
   if (!driver_error_.empty() && monitor_.driver_gone() != nullptr) return true;
-  return session_.scanned() && !first_poll_ && !monitor_.IsProbing(uuid);
+  return session_.scanned() && !first_poll_ && !monitor_.AwaitsFirstProbe(uuid);
 }
 
 bool Machine::AwaitsFirstAnswers() const {
