@@ -70,11 +70,18 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
   if (!evidence.module_version && bus.cards > 0) {
     const std::string install = fmt::format(
         "install NVIDIA's driver for the running kernel, or run `modprobe nvidia` on the node and "
-        "read the kernel log; {}if a pod installs the driver, read its log",
-        bus.old_cards > 0 ? fmt::format("{}; ", inventory::kOldCardHint) : "");
-    if (!bus.has_nouveau) return {"", install};
-    return {kNouveau,
-            fmt::format("{}; if NVIDIA's module is still not loaded, {}", kNouveauStep, install)};
+        "read the kernel log{}",
+        bus.old_cards > 0 ? fmt::format("; {}", inventory::kOldCardHint) : "");
+    const std::string usual = install + "; if a pod installs the driver, read its log";
+    if (!bus.has_nouveau) return {"", usual};
+    // nouveau does not keep the module from loading for the other GPUs.
+    if (!bus.gpus.empty()) {
+      return {kNouveau, fmt::format("{}; only if pods need that GPU too: {}", usual, kNouveauStep)};
+    }
+    // The GPU Operator unloads nouveau by itself.
+    return {kNouveau, fmt::format("if a pod installs the driver, read its log first; {}; if "
+                                  "NVIDIA's module is still not loaded, {}",
+                                  kNouveauStep, install)};
   }
   if (bus.has_nouveau && bus.gpus.empty()) return {kNouveau, kNouveauStep};
   if (evidence.error == Code::kNotFound) return {};

@@ -22,7 +22,10 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
       {{.error = Code::kPermissionDenied, .bus = {.cards = 1}}, ".*supplementalGroups.*"},
       {{.bus = {.cards = 1}}, "install .* kernel log; if a pod.*"},
       {{.bus = {.cards = 1, .old_cards = 1}}, "install .* may need an older branch.*"},
-      {{.bus = {.cards = 1, .has_nouveau = true}}, "to disable nouveau.*modprobe nvidia.*"},
+      {{.bus = {.cards = 1, .has_nouveau = true}},
+       "if a pod installs.*to disable nouveau.*modprobe nvidia.*"},
+      {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true}},
+       "install .*modprobe nvidia.*only if pods need.*to disable nouveau.*"},
       {{.bus = {.cards = 1, .has_nouveau = true}, .module_version = "550.90.07"},
        "to disable nouveau.*reboot the node"},
       // The card of the console is not why the driver fails for another one.
