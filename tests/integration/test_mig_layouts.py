@@ -211,6 +211,7 @@ def test_status_and_validate_say_that_no_gpu_has_mig(node, profile, has_mig):
     assert "no GPU has MIG" not in node.ndp("status") + node.ndp("config", "validate", str(node.dir / "config.yaml"))
 
 
+@pytest.mark.long
 def test_a_layout_that_is_due_waits_for_the_driver(node):
     up(node)
     plugin = node.start_plugin(config=config("all-disabled"))
@@ -226,12 +227,13 @@ def test_a_layout_that_is_due_waits_for_the_driver(node):
     assert "MigChangeFailed" not in plugin.log()
 
 
+@pytest.mark.long
 def test_a_step_that_cannot_open_the_driver_blames_no_monitor(node):
     up(node)
     plugin = node.start_plugin(config=config("all-disabled"))
     until_state(plugin, "all-disabled")
     node.sim("function --function nvmlInitWithFlags --error driver-not-loaded")
-    node.write_config(config("all-7g.80gb"))
+    node.write_config(config("all-7g.80gb") | {"health": {"grace": "300ms"}})  # the round ends only after it
     assert until_condition(plugin, "MigChangeFailed")["nextStep"] == "ndp tries again"
     node.sim("function --function nvmlInitWithFlags --ok")
     until_state(plugin, "all-7g.80gb")
