@@ -22,11 +22,11 @@ def new_container(node):
     node.start_kubelet()
     descriptors = []
 
-    def start(api, strategy):
+    def start(api, strategy, **health):
         descriptors.append(os.open(node.root / "run/cdi", os.O_RDONLY))
         (node.dir / "cdi").unlink(missing_ok=True)
         (node.dir / "cdi").symlink_to(f"/proc/{os.getpid()}/fd/{descriptors[-1]}")
-        return Instance(node, api, f"--device-list-strategy={strategy}", config=quick()).serve(4)
+        return Instance(node, api, f"--device-list-strategy={strategy}", config=quick(**health)).serve(4)
 
     yield start
     for descriptor in descriptors:
@@ -83,6 +83,20 @@ def test_a_pod_finishes_a_reset_before_it_exits(node, new_container, strategy):
     assert plugin.process.wait(LIMIT_S) == 1
     assert smi.calls() == ONE_RESET
     assert plugin.log().count("device list strategy chosen") == 1
+
+
+@pytest.mark.long
+def test_auto_offers_the_other_gpus_again_if_the_reset_hangs(node, new_container):
+    plugin, smi = new_container("device-plugin", "auto", watchdog="2s").plugin, Smi(node)
+    hold = smi.hold("--gpu-reset")
+    eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
+    node.ndp("reset", "0", "--no-wait")
+    smi.until_held()
+    recreate(node, plugin)
+    plugin.signal(signal.SIGHUP)  # so that it examines the node again
+    eventually(lambda: plugin.conditions("does not finish", reason="Maintenance"), "the reset is overdue")
+    plugin.until_healthy(node.uuid(1))
+    hold.unlink()
 
 
 @pytest.mark.parametrize("strategy", ["cdi-mounts", "auto"])
