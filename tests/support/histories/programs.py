@@ -49,7 +49,7 @@ class Programs:
         self.mps = Mps(self.node, "kubelet/.ndp-config")
         self.mps.env |= self.env
         (self.node.root / "run/nvidia").mkdir(exist_ok=True)
-        (self.node.root / "run/nvidia/mps").symlink_to(self.mps.root)
+        (self.node.root / "run/nvidia/mps").symlink_to("../../mps")
 
     @property
     def has_last_plugin(self) -> bool:
