@@ -126,11 +126,11 @@ def quotes_of_guide():
 QUOTES = quotes_of_guide()
 
 
-def why(fleet, where, message, code=1, times=5):
+def why(fleet, where, message, code=1, times=5, minute=30):
     """The answer without its next step, and that step. `where`: a reason, after `ndp:` for the plugin's own pod."""
     own, _, reason = where.rpartition(":")
     name = "nvidia-device-plugin-ctr" if own else "c"
-    ended = {"reason": "Error", "exitCode": code}
+    ended = {"reason": "Error", "exitCode": code, "startedAt": "2026-01-01T00:20:00Z"}
     status = {"containerStatuses": [
         {"name": name, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": {"terminated": ended}}]}
     if reason == "scheduler":
@@ -151,6 +151,7 @@ def why(fleet, where, message, code=1, times=5):
     spec["containers"][0]["name"] = name
     if reason.startswith(("Failed", "Sandbox")):
         fleet.api.put("/api/v1/namespaces/ml/events/e", reason=reason, message=message, count=times,
+                      lastTimestamp=f"2026-01-01T00:{minute}:00Z",
                       involvedObject={"kind": "Pod", "name": "p", "uid": "uid-p"})
     return " ".join(fleet.run("why", "ml/p").split()).rsplit("Next step: ", 1)
 
@@ -206,3 +207,9 @@ def test_a_similar_message_is_not_taken_for_a_known_error(fleet, where, line):
 def test_only_a_sandbox_that_keeps_changing_explains_a_stopped_container(fleet, code, times, step):
     said, given = why(fleet, "SandboxChanged", "Pod sandbox changed", code, times)
     assert given.replace("`", "").startswith(step) and "Pod sandbox changed" in said
+
+
+@pytest.mark.parametrize(("code", "step"), [(0, "give it a command"), (137, "kubectl logs")])
+def test_changes_of_the_sandbox_before_the_last_run_are_only_mentioned(fleet, code, step):
+    said, given = why(fleet, "SandboxChanged", "Pod sandbox changed", code, minute=10)
+    assert given.startswith(step) and "keeps replacing" not in said and "SystemdCgroup" in said

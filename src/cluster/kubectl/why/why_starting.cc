@@ -49,6 +49,22 @@ std::optional<StartProblem> FindSuccessLoop(const doc::Value& pod) {
   return std::nullopt;
 }
 
+// Then the changes may be over, as after a reboot. But the kubelet also omits frequent events.
+bool RanAfterLastSandboxChange(const PodFacts& facts) {
+  const std::string changed = NewestEvent(facts.events, {"SandboxChanged"}).TextAt("lastTimestamp");
+  const auto started_later = [&changed](const doc::Value& container) {
+    return container.At("lastState").At("terminated").TextAt("startedAt") > changed;
+  };
+  return !changed.empty() && std::ranges::any_of(StatusesOf(facts.pod), started_later);
+}
+
+std::string StepForSandbox(const std::string& node) {
+  return fmt::format(
+      "run `crictl info` on node {}, and check that SystemdCgroup of the pod's runtime handler "
+      "matches the kubelet's cgroup driver; NVIDIA's handler often lacks that option",
+      node);
+}
+
 std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& found) {
   if (found.is_of_claim) return ExplainKnownError(facts, ErrorSource::kClaim, found.detail);
   if (found.is_of_runtime()) {
@@ -131,6 +147,10 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
   Answer answer{.text = fmt::format("it does not start on node {}", node),
                 .details = {found.detail},
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
+  const bool may_be_sandbox = found.may_be_stopped && SandboxChanges(facts.events) > 1;
+  const bool is_sandbox = may_be_sandbox && !RanAfterLastSandboxChange(facts);
+  if (may_be_sandbox && !is_sandbox)
+    answer.details.push_back("If its sandbox is still being replaced, " + StepForSandbox(node));
   if (found.is_of_claim) {
     answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
     answer.next_step =
@@ -141,14 +161,12 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.details.push_back(SeeGuide("failedpreparedynamicresources"));
   } else if (found.reason.contains("Image")) {
     answer.text = "its image cannot be pulled; this is not about GPUs";
-  } else if (found.may_be_stopped && SandboxChanges(facts.events) > 1) {
+  } else if (is_sandbox) {
     answer.text = "the kubelet keeps replacing its sandbox, which stops its containers";
     answer.next_step = fmt::format(
-        "run `crictl info` on node {}, and check that SystemdCgroup of the pod's runtime handler "
-        "matches the kubelet's cgroup driver; NVIDIA's handler often lacks that option. If it "
-        "matches, read the logs of the kubelet and the container runtime, and that of the pod: "
-        "`kubectl logs {} {}`",
-        node, PodName(facts.pod), found.log_arguments);
+        "{}. If it matches, read the logs of the kubelet and the container runtime, and that of "
+        "the pod: `kubectl logs {} {}`",
+        StepForSandbox(node), PodName(facts.pod), found.log_arguments);
   } else if (const auto loop = FindSuccessLoop(facts.pod);
              loop && loop->log_arguments == found.log_arguments) {
     answer.text = "its program keeps exiting with code 0, and the kubelet restarts it";

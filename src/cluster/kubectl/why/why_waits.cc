@@ -514,9 +514,10 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
     AddRollout(*facts.rollout, answer);
   const bool needs_devices = answer.kind == Answer::Kind::kShortage ||
                              (answer.kind == Answer::Kind::kRefused && lacks_gpus);
-  if (facts.fleet && nominated.empty())
+  if (facts.fleet && nominated.empty()) {
     AddWaits(facts, recovered ? *recovered : *facts.fleet, needs_devices && !facts.stuck_node,
              answer);
+  }
   if (nominated.empty()) AddAutoscaler(facts, answer);
   if (message.empty()) {
     answer.details.push_back("The scheduler has not said anything about it yet");
