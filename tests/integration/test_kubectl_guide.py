@@ -191,6 +191,7 @@ def test_a_generated_device_has_no_file(fleet):
 @pytest.mark.parametrize(("where", "line"), [
     ("Error", "ImportError: /opt/lib/libssl.so.3: file too short"),
     ("Error", "googleapi: Error 403: Insufficient Permissions"),
+    ("Error", "WARNING: pynvml: Insufficient Permissions, so no metrics\nKeyError: 'model'"),
     ("Error", "NVML initialized\nthe upload has failed: Unknown Error"),
     ("Error", "storage driver not loaded"),
     ("Error", GENERATE + "no driver store paths found"),

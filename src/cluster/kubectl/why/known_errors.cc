@@ -553,8 +553,9 @@ constexpr KnownError kKnownErrors[] = {
      .next_step = "reduce the GPU memory that it uses. If the GPU is shared, set GPU memory "
                   "limits for the other pods; `kubectl ndp node <NODE> status` lists them",
      .section = "cuda-out-of-memory-on-a-shared-gpu"},
+    // These need the form of a failure, because programs also warn of NVML and then continue.
     {.source = ErrorSource::kProgram,
-     .pattern = "nvml&driver not loaded|driver_not_loaded",
+     .pattern = "initialize nvml|nvmlerror|nvml_error&driver not loaded|driver_not_loaded",
      .applies = IsWorkload,
      .error = "NVML in its container does not reach the driver",
      .next_step = "run nvidia-smi on node <NODE>. If it fails too, load the driver's kernel "
@@ -562,7 +563,7 @@ constexpr KnownError kKnownErrors[] = {
      .may_lack_driver = true,
      .section = "driver-not-loaded-driverlibrary-version-mismatch"},
     {.source = ErrorSource::kProgram,
-     .pattern = "nvml&insufficient permissions|error_no_permission",
+     .pattern = "initialize nvml|nvmlerror|nvml_error&insufficient permissions|error_no_permission",
      .applies = IsWorkload,
      .error = "NVML denies its program access",
      .next_step = "run `ls -l /dev/nvidia*` on node <NODE>. If only a group has access, add it to "
@@ -570,7 +571,7 @@ constexpr KnownError kKnownErrors[] = {
                   "audit log. Some calls, such as those that change a GPU, need privileges",
      .section = "insufficient-permissions"},
     {.source = ErrorSource::kProgram,
-     .pattern = "nvml&unknown error|error_unknown",
+     .pattern = "initialize nvml|nvmlerror|nvml_error&unknown error|error_unknown",
      .applies = IsWorkload,
      .error = "its program reports an unknown error of NVML",
      .likely_cause = "the container has lost access to its GPU when systemd reloaded or the "
