@@ -152,7 +152,9 @@ TEST_P(NodeViewTest, AFenceHasItsEnd) {
                              .blocks = true,
                              .cause = Cause::kOperator,
                              .until = ParseWallTime("2026-01-02T03:10:00Z")}});
-  ExpectEverywhere(shown, "until 2026-01-02 03:10:00 UTC)");
+  const auto has_end = HasSubstr("GPU 0: fenced: slow (until 2026-01-02 03:10:00 UTC)");
+  EXPECT_THAT(shown.overview.TextAt("why"), has_end);
+  EXPECT_THAT(shown.why, has_end);
 }
 
 TEST_P(NodeViewTest, AChangeIsWaitingWhateverItsReason) {
