@@ -277,6 +277,17 @@ TEST(HandoverTest, OnlyFromPodDecidesWhetherThePodGivesWay) {
   EXPECT_FALSE(pod.trouble().has_value());
 }
 
+TEST(HandoverTest, TheServiceKnowsThatThePodsAgentIsLate) {
+  HandoverNode node;
+  node.pod_env["AGENT_DIR"] = node.dir / "agent";
+  node.pod_env["CONFIG_FILE"] = node.dir / "agent/config.yaml";
+  const auto pod = node.StartPod(node.pod);
+  ServiceSettings settings(HandoverNode::InputsOf(node.service_env), node.paths);
+  settings.Refresh();
+  EXPECT_THAT(config::Load(settings.inputs()),
+              IsErrorThat(config::kAgentIsLate, testing::HasSubstr("has not chosen")));
+}
+
 // The pod's first list comes after its first Sync.
 TEST(HandoverTest, AfterARebootThePodWritesNoFileThatIsSynced) {
   HandoverNode node;

@@ -84,6 +84,8 @@ bool KeepsVariable(const config::Settings& settings, const std::string& name,
          });
 }
 
+bool AwaitsAgent(const FileState& file) { return file.state == FileState::State::kAwaitsAgent; }
+
 constexpr char kWaitsForDriver[] =
     "the changed configuration waits until the driver is available, because it cannot be checked "
     "now";
@@ -93,7 +95,12 @@ constexpr char kWaitsForDriver[] =
 LiveConfig::LiveConfig(config::Loaded loaded, Deps deps)
     : deps_(std::move(deps)),
       loaded_(std::move(loaded)),
-      saved_(deps_, {store::Id::kConfig, {.plugins = settings().plugin.socket_dir}}) {}
+      saved_(deps_, {store::Id::kConfig, {.plugins = settings().plugin.socket_dir}}) {
+  if (loaded_.file_error.empty()) return;
+  const Code code = loaded_.awaits_agent ? config::kAgentIsLate : Code::kInvalidArgument;
+  file_ = NextFileState(file_, {.error = Error(code, loaded_.file_error)});
+  stage_ = Stage::kSaved;
+}
 
 void LiveConfig::Watch() {
   const std::string& file = settings().common.config_file;
@@ -113,11 +120,10 @@ void LiveConfig::Reload(const std::string& why) {
   log::Info("loading the configuration again", {{"why", why}});
   if (watch_ != nullptr) watch_->Update();
   auto next = Load(deps_.inputs);
-  if (!next.ok()) held_.reset();
-  const Status taken = next.ok() ? Consider(*std::move(next)) : Status(next.error());
+  const FileCheck check = next.ok() ? Consider(*std::move(next)) : FileCheck{.error = next.error()};
+  file_ = NextFileState(file_, check);
   deps_.changed();
-  if (taken.ok()) return;
-  error_ = taken.error().message();
+  if (!check.error) return;
   deps_.metrics
       .AddCounter("ndp_config_reload_errors_total", "Configurations that were refused on reload.")
       .Increment();
@@ -141,33 +147,23 @@ Verdict LiveConfig::VerdictOn(const config::Loaded& next) const {
   const doc::Value changes = config::Changes(loaded_, next);
   const auto is_name = [](const doc::Value::Entry& each) { return each.key == "config-file"; };
   if (std::ranges::all_of(changes.entries(), is_name)) return {};
-  const bool is_held = held_ && held_->text == next.text;
-  return deps_.compare(next, loaded_, is_held ? held_->lack : std::nullopt);
+  return deps_.compare(next, loaded_, file_.Holds(next.text) ? file_.lack : std::nullopt);
 }
 
-Status LiveConfig::Consider(config::Loaded next) {
-  const Verdict verdict = VerdictOn(next);
-  if (verdict.kind == Verdict::Kind::kLacks) {
-    held_ = Held{.text = next.text, .lack = verdict.lack};
-    return Refusal(next.settings, *verdict.lack);
-  }
-  if (verdict.kind == Verdict::Kind::kUnknown) {
-    if (held_ && held_->text == next.text) return {};
-    held_ = Held{.text = next.text};
-    error_.clear();
-    return {};
-  }
-  held_.reset();
+FileCheck LiveConfig::Consider(config::Loaded next) {
+  FileCheck check{.text = next.text, .verdict = VerdictOn(next)};
+  if (check.verdict.lack) check.error = Refusal(next.settings, *check.verdict.lack);
+  if (check.verdict.kind != Verdict::Kind::kWorks) return check;
   Earlier earlier{.loaded = loaded_, .seen = deps_.sight()};
-  NDP_TRY(TakeOver(std::move(next)));
+  if (const Status taken = TakeOver(std::move(next)); !taken.ok()) return {.error = taken.error()};
   // A configuration that has never met the driver is not one to go back to.
-  if (loaded_.text == earlier.loaded->text || (earlier_ && !earlier_->seen.driver)) return {};
+  if (loaded_.text == earlier.loaded->text || (earlier_ && !earlier_->seen.driver)) return check;
   earlier_ = earlier.seen.is_complete() ? std::nullopt : std::optional(std::move(earlier));
-  return {};
+  return check;
 }
 
 void LiveConfig::JudgeAgain() {
-  if (held_) TryHeldAgain();
+  if (file_.is_held()) TryHeldAgain();
   if (earlier_) CompareWithEarlier();
 }
 
@@ -175,14 +171,14 @@ void LiveConfig::TryHeldAgain() {
   const auto next = Load(deps_.inputs);
   if (!next.ok()) return;  // the watch reports that
   const Verdict verdict = VerdictOn(*next);
-  const bool is_news = verdict.lack ? !held_->lack || !held_->lack->IsAbout(*verdict.lack)
+  const bool is_news = verdict.lack ? !file_.lack || !file_.lack->IsAbout(*verdict.lack)
                                     : verdict.kind == Verdict::Kind::kWorks;
   if (is_news) Reload("the node has changed");
 }
 
 void LiveConfig::CompareWithEarlier() {
   // Each time, because the driver may have come to a directory of its own.
-  if (earlier_->is_saved_file && is_new_) {
+  if (earlier_->is_saved_file && stage_ == Stage::kNew) {
     auto saved = config::LoadSaved(deps_.inputs, Error(Code::kNotFound, "none is saved"));
     earlier_->loaded.reset();
     if (saved.ok() && saved->text != loaded_.text) earlier_->loaded = *std::move(saved);
@@ -200,24 +196,24 @@ void LiveConfig::CompareWithEarlier() {
     if (earlier_->seen.is_complete()) earlier_.reset();
     return;
   }
-  const bool is_saved = !is_new_;
+  const bool is_saved = stage_ != Stage::kNew;
   if (verdict.kind == Verdict::Kind::kUnknown && is_saved) return;
   config::Loaded earlier = *std::exchange(earlier_, std::nullopt)->loaded;
-  earlier.file_error =
-      verdict.lack ? Refusal(settings(), *verdict.lack).message() : kWaitsForDriver;
-  Held held{.text = loaded_.text, .lack = verdict.lack};
+  FileCheck check{.text = loaded_.text, .verdict = verdict, .was_in_use = true};
+  if (verdict.lack) check.error = Refusal(settings(), *verdict.lack);
+  earlier.file_error = check.error ? check.error->message() : kWaitsForDriver;
   if (!TakeOver(std::move(earlier)).ok()) return;
-  if (!held.lack) error_.clear();
-  if (!held_) held_ = std::move(held);  // otherwise the file has changed again
+  file_ = NextFileState(file_, check);
   if (is_saved) saved_.Save(loaded_.text);
 }
 
 void LiveConfig::FollowDriver() {
   auto next = config::Load(deps_.inputs);
-  const bool is_file_in_use = next.ok() && !held_ && error_.empty();
+  const bool is_file_in_use = next.ok() && file_.state == FileState::State::kInUse;
   if (!is_file_in_use) {
+    const Code code = AwaitsAgent(file_) ? config::kAgentIsLate : Code::kUnavailable;
     next = config::LoadSaved(deps_.inputs,
-                             Error(Code::kUnavailable, error_.empty() ? kWaitsForDriver : error_));
+                             Error(code, file_.error.empty() ? kWaitsForDriver : file_.error));
   }
   if (!next.ok()) return;
   const config::Common& before = settings().common;
@@ -231,18 +227,20 @@ void LiveConfig::FollowDriver() {
   // The watch brings a changed file, which needs a verdict.
   if (is_file_in_use && next->text != loaded_.text) return;
   log::Info("loading the configuration again", {{"why", "the driver is in another directory now"}});
-  const std::string error = error_;  // of the file, which has not changed
   std::ignore = TakeOver(*std::move(next));
-  error_ = error;
 }
 
 Status LiveConfig::TakeOver(config::Loaded next) {
-  const bool is_new = next.file_error.empty() && (is_new_ || next.text != loaded_.text);
+  const bool is_new =
+      next.file_error.empty() && (stage_ == Stage::kNew || next.text != loaded_.text);
   if (auto fits = ResourcesWith(next, is_new); !fits.ok()) return std::move(fits).error();
   NDP_TRY(deps_.apply(next));
   const config::Loaded before = std::exchange(loaded_, std::move(next));
-  is_new_ = is_new;
-  error_ = loaded_.file_error;
+  if (is_new) {
+    stage_ = Stage::kNew;
+  } else if (stage_ == Stage::kNew) {
+    stage_ = Stage::kSaved;  // an earlier configuration has replaced the new one
+  }
   misfit_.clear();
   LogChanges(before, loaded_);
   built_for_ = nullptr;
@@ -314,7 +312,7 @@ bool LiveConfig::BuildResources() {
                        mps::ReadInstalled(settings().plugin.mps_root_ctr_path);
   if (std::exchange(mps_installed_, has_mps) != has_mps) built_for_ = nullptr;
   if (std::exchange(built_for_, machine) == machine) return false;
-  const bool is_new = is_new_ && machine->platform != inventory::Platform::kUnknown;
+  const bool is_new = stage_ == Stage::kNew && machine->platform != inventory::Platform::kUnknown;
   auto built = resources::Build(settings(), *machine,
                                 {.loading = is_new,
                                  .former = &resources_,
@@ -324,10 +322,7 @@ bool LiveConfig::BuildResources() {
     resources_ = *std::move(built);
     misfit_.clear();
     CompareMigLayouts();
-    if (is_new) {
-      is_new_ = false;
-      to_save_ = true;
-    }
+    if (is_new) stage_ = Stage::kAccepted;
     return true;
   }
   Error why = built.error().WithContext("configuration file " + settings().common.config_file);
@@ -349,28 +344,29 @@ Status LiveConfig::UseSaved(const Error& why) {
   NDP_TRY(config::Loaded saved, config::LoadSaved(deps_.inputs, why));
   if (saved.text == loaded_.text) {
     // The same text was accepted before, so the machine has changed. That is only a warning.
-    is_new_ = false;
+    stage_ = Stage::kSaved;
     built_for_ = nullptr;
     return {};
   }
-  return TakeOver(std::move(saved)).Context(why.message() + "; the last accepted configuration");
+  NDP_TRY(TakeOver(std::move(saved)).Context(why.message() + "; the last accepted configuration"));
+  file_ = NextFileState(file_, {.error = why, .was_in_use = true});
+  return {};
 }
 
 // Only a new text is saved, so that an older instance does not overwrite what a newer one has
 // saved.
 void LiveConfig::Save() {
-  if (settings().common.config_file.empty() || is_new_) return;
-  if (std::exchange(to_save_, false) && loaded_.file_error.empty())
-    return saved_.Save(loaded_.text);
+  if (settings().common.config_file.empty() || stage_ == Stage::kNew) return;
+  const bool is_unsaved = stage_ == Stage::kAccepted && loaded_.file_error.empty();
+  stage_ = Stage::kSaved;
+  if (is_unsaved) return saved_.Save(loaded_.text);
   // Also the agent's default on a new node: MPS needs the file.
   saved_.Keep(loaded_.text);
 }
 
-bool LiveConfig::AwaitsAgent() const { return error_.ends_with(config::kAgentHasNotChosen); }
-
 Status LiveConfig::Ready() const {
-  if (AwaitsAgent()) return Error(Code::kUnavailable, config::kAgentHasNotChosen);
-  for (const std::string* error : {&error_, &misfit_}) {
+  if (AwaitsAgent(file_)) return Error(Code::kUnavailable, config::kAgentHasNotChosen);
+  for (const std::string* error : {&file_.error, &misfit_}) {
     if (error->empty()) continue;
     return Error(Code::kUnavailable, "invalid configuration: " + ForPeople(settings(), *error));
   }
@@ -379,9 +375,9 @@ Status LiveConfig::Ready() const {
 
 std::vector<Condition> LiveConfig::conditions() const {
   std::vector<Condition> conditions;
-  for (const std::string* error : {&error_, &misfit_}) {
+  for (const std::string* error : {&file_.error, &misfit_}) {
     if (error->empty()) continue;
-    if (error == &error_ && AwaitsAgent()) {
+    if (error == &file_.error && AwaitsAgent(file_)) {
       conditions.push_back(
           {.reason = Reason::kConfigWarning,
            .message = config::kAgentHasNotChosen,
@@ -394,7 +390,7 @@ std::vector<Condition> LiveConfig::conditions() const {
                           .message = ForPeople(settings(), *error),
                           .next_step = HowToCorrect(settings())});
   }
-  if (held_ && !held_->lack) {
+  if (file_.state == FileState::State::kWaitsForDriver) {
     conditions.push_back({.reason = Reason::kConfigWarning,
                           .message = kWaitsForDriver,
                           .next_step = "none; the last accepted configuration is in use",

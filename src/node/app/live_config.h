@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "app/file_state.h"
 #include "app/findings.h"
 #include "app/verdict.h"
 #include "base/conditions.h"
@@ -78,7 +79,7 @@ class LiveConfig {
   std::vector<Condition> conditions() const;
 
  private:
-  // Uses this configuration if it fits the machine.
+  // Uses this configuration if it fits the machine. The caller updates `file_`.
   Status TakeOver(config::Loaded next);
   // What a configuration would offer on this machine; nullopt if the GPUs are not known yet. An
   // error if it does not fit.
@@ -91,31 +92,26 @@ class LiveConfig {
   Result<config::Loaded> Load(const config::Inputs& inputs) const;
   Result<Preview> PreviewOf(config::Loaded next, Verdict verdict) const;
   Verdict VerdictOn(const config::Loaded& next) const;
-  // An error if the file is refused.
-  Status Consider(config::Loaded next);
+  // Uses the newest file if it works.
+  FileCheck Consider(config::Loaded next);
   void TryHeldAgain();
   // Goes back to the earlier configuration, if only that one gives pods their GPUs.
   void CompareWithEarlier();
-  // Whether the only error is that the agent has not chosen a file yet.
-  bool AwaitsAgent() const;
 
   const Deps deps_;
   config::Loaded loaded_;
   resources::Resources resources_;
   std::shared_ptr<const inventory::MachineState> built_for_;
   bool mps_installed_ = true;
-  std::string error_ = loaded_.file_error;  // why the newest configuration is not in use
-  std::string misfit_;
-  // True until the configuration has fitted this machine once. If it does not fit now, it is wrong.
-  // If it does not fit later, the machine has changed.
-  bool is_new_ = loaded_.file_error.empty();
-  bool to_save_ = false;
-  // A valid file that is not in use.
-  struct Held {
-    std::string text;
-    std::optional<Lack> lack;  // for which it is refused; not set if it waits for the driver
+  FileState file_;
+  // How far the configuration in use has come.
+  enum class Stage {
+    kNew,       // it has never fitted this machine, so it is wrong if it does not fit
+    kAccepted,  // if it does not fit any more, the machine has changed
+    kSaved,     // the same, and Save() has nothing new to write
   };
-  std::optional<Held> held_;
+  Stage stage_ = Stage::kNew;
+  std::string misfit_;
   // The configuration before the present one, until a verdict on that change has seen everything.
   struct Earlier {
     std::optional<config::Loaded> loaded;

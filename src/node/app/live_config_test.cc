@@ -290,6 +290,13 @@ const ConfigStory kConfigStories[] = {
        "uses A, saved A, warning: waits, moved"}}},
 };
 
+TEST(FileStateTest, OnlyTheKindOfAnErrorShowsALateAgent) {
+  EXPECT_EQ(NextFileState({}, {.error = Error(config::kAgentIsLate, "any text")}).state,
+            FileState::State::kAwaitsAgent);
+  EXPECT_EQ(NextFileState({}, {.error = Error(Code::kNotFound, config::kAgentHasNotChosen)}).state,
+            FileState::State::kInvalid);
+}
+
 TEST(LiveConfigTest, SequencesOfEvents) {
   for (const ConfigStory& story : kConfigStories) {
     ConfiguredNode node;

@@ -154,7 +154,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
   if (!loop) return loop.error();
   const os::EventLoop::Handle orphans = os::ReapOrphans(**loop);
   auto loaded = config::Load(inputs);
-  if (!loaded && loaded.error().code() == Code::kNotFound) {
+  if (!loaded && config::IsMissing(loaded.error())) {
     NDP_TRY(const config::Loaded plain, config::LoadWithoutFile(inputs));
     const std::string& file = plain.settings.common.config_file;
     if (config::IsFromAgent(plain.settings) && !os::Identify(file).ok()) {

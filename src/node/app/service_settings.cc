@@ -81,8 +81,11 @@ std::optional<std::string> ServiceSettings::Variable(const std::string& name) co
 
 Result<std::string> ServiceSettings::ReadFile(const std::string& path) const {
   if (handover_ && path == paths_.handover.string()) {
-    if (!handover_->error.empty()) return Error(Code::kUnavailable, handover_->error);
-    return handover_->config;
+    const std::string& error = handover_->error;
+    if (error.empty()) return handover_->config;
+    return Error(
+        error.ends_with(config::kAgentHasNotChosen) ? config::kAgentIsLate : Code::kUnavailable,
+        error);
   }
   // The program was installed without its package.
   if (path == kPackagedConfig && !os::HostFs().Exists(ParentPath(path))) {

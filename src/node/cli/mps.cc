@@ -59,7 +59,7 @@ int RunMps(const std::string& name, const std::vector<std::string>& args) {
   auto loaded = mount ? config::LoadWithoutFile(inputs) : config::LoadDespiteMistakes(inputs);
   // The plugin may write the file only when it has accepted a configuration.
   std::string missing;
-  if (!loaded.ok() && loaded.error().code() == Code::kNotFound) {
+  if (!loaded.ok() && config::IsMissing(loaded.error())) {
     missing = loaded.error().message();
     loaded = config::LoadWithoutFile(inputs);
   }

@@ -36,13 +36,13 @@ Result<std::string> ReadText(const Settings& settings, const Inputs& inputs) {
   // A link to the configuration that the node's label names, even if there is none.
   std::error_code error;
   const std::filesystem::path link = std::filesystem::read_symlink(file, error);
-  const auto missing = [&file](const std::string& what) {
-    return Error(Code::kNotFound, fmt::format("configuration file {}: {}", file, what));
+  const auto missing = [&file](const std::string& what, Code code = Code::kNotFound) {
+    return Error(code, fmt::format("configuration file {}: {}", file, what));
   };
   // An agent that links the default is not slow. It may not read its node, which needs a person.
   if (error == std::errc::no_such_file_or_directory &&
       !os::HostFs().Exists(AbsoluteFrom(AgentDefaultFile(settings)))) {
-    return missing(kAgentHasNotChosen);
+    return missing(kAgentHasNotChosen, kAgentIsLate);
   }
   if (error) return missing("expected a link from `ndp-kube agent`; see its log");
   // The agent has fewer rights than we have. So it must not choose any other file of the host, or
@@ -80,20 +80,21 @@ Result<Loaded> LoadSaved(Inputs inputs, const Error& why) {
   const std::string& file = plain.settings.common.config_file;
   if (file.empty()) return why;
 
+  const bool awaits_agent = why.code() == kAgentIsLate;
   inputs.flags["config-file"] = {SavedFile(plain.settings)};  // so that errors name this file
   auto saved = Load(inputs);
-  if (!saved && saved.error().code() == Code::kNotFound && IsFromAgent(plain.settings)) {
-    const bool awaits_agent = why.message().ends_with(kAgentHasNotChosen);
+  if (!saved && IsMissing(saved.error()) && IsFromAgent(plain.settings)) {
     inputs.flags["config-file"] = {awaits_agent ? OnlyConfigLink(plain.settings)
                                                 : AgentDefaultFile(plain.settings)};
     saved = Load(inputs);
   }
-  if (!saved && saved.error().code() == Code::kNotFound) return why;
+  if (!saved && IsMissing(saved.error())) return why;
   if (!saved) {
     return Error(why.code(), fmt::format("{}; the last accepted configuration: {}", why.message(),
                                          saved.error().message()));
   }
   saved->file_error = why.message();
+  saved->awaits_agent = awaits_agent;
   saved->settings.common.config_file = file;
   saved->origins["config-file"] = plain.origins.at("config-file");
   return saved;
