@@ -3,6 +3,7 @@
 import contextlib
 import http.server
 import json
+import operator
 import pathlib
 import re
 import subprocess
@@ -225,7 +226,7 @@ def rows_of(panel, query, node=".*"):
         frame.sort(key=lambda row, field=order["field"]: row.get(field, ""))
     rows = [[row.get(column) for column in columns] for row in frame]
     for order in panel["options"].get("sortBy", []):
-        rows.sort(key=lambda row, at=titles.index(order["displayName"]): row[at], reverse=order["desc"])
+        rows.sort(key=operator.itemgetter(titles.index(order["displayName"])), reverse=order["desc"])
     for override in panel["fieldConfig"]["overrides"]:
         at = titles.index(override["matcher"]["options"])
         for words in [each["value"][0]["options"] for each in override["properties"] if each["id"] == "mappings"]:
