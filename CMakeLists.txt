@@ -26,6 +26,7 @@ endif()
 include(Options)
 include(ThirdParty)
 include(NdpLibrary)
+include(Units)
 
 if(NDP_PORTABLE)
   add_subdirectory(src)

@@ -105,6 +105,12 @@ driver-release-test: build build/chart/helm  ## driver-test with the other drive
 	tests/e2e/programs.sh
 	tests/driver/run.sh -m release
 
+.PHONY: units
+units: dev-deps  ## the modules that the demo joins have no conflicting names; generates no code
+	cmake --preset demo -B build/units -DCMAKE_CXX_COMPILER=clang++-19 -DNDP_UNITS=ON -DNDP_PCH=OFF \
+	  -DCMAKE_CXX_FLAGS_DEMO='-DNDEBUG -fsyntax-only'
+	ninja -C build/units -j $(JOBS) -k 0 $$(ninja -C build/units -t targets all | grep -o '^[^:]*/units/[a-z]*\.cc\.o')
+
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo
 

@@ -56,15 +56,21 @@ configure_preset() {
 
 # Runs CMake for build/demo, unless it has run with these tools. With new tools, it starts from nothing.
 configure() {
-  local tools
+  local tools options=()
   tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
   if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-19; fi
-  if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
-    configure_preset -DNDP_TESTS=ON || { rm -f build/demo/build.ninja && return 1; }
+  # Large units shorten the first build, but lengthen each build after an edit.
+  if [[ $purpose == check ]]; then
+    if grep -qs '^NDP_UNITS:.*=ON' build/demo/CMakeCache.txt; then options+=(-DNDP_UNITS=OFF); fi
+  elif [[ ! -e build/demo ]]; then
+    options+=("-DNDP_UNITS=$(tools/jobs.sh --units)")
+  fi
+  if [[ $purpose != demo && (! -e build/demo/with-tests || ${#options[@]} != 0) ]]; then
+    configure_preset -DNDP_TESTS=ON "${options[@]}" || { rm -f build/demo/build.ninja && return 1; }
     touch build/demo/with-tests
   elif [[ ! -e build/demo/build.ninja ]]; then
-    configure_preset || return
+    configure_preset "${options[@]}" || return
   fi
   echo "$tools" >build/demo/tools
 }

@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
 # Prints the default of JOBS: one compiler for each processor, but at most one for each GiB of available memory.
 # Usage: tools/jobs.sh [ROOT]     ROOT has /proc and /sys, for tests
+#        tools/jobs.sh --units [ROOT]     prints ON if the memory also suffices for cmake/Units.cmake, or else OFF
 set -euo pipefail
+question=count
+if [[ ${1:-} == --units ]]; then question=units && shift; fi
 root=${1:-}
-jobs=$(nproc)
+gib=$((1 << 30))
 
 # limit BYTES. A cgroup without a limit has the text "max".
 limit() {
-  if [[ $1 =~ ^[0-9]+$ ]] && (($1 >> 30 < jobs)); then jobs=$(($1 >> 30)); fi
+  if [[ $1 =~ ^[0-9]+$ ]] && (($1 >> 30 < gib)); then gib=$(($1 >> 30)); fi
 }
 
 # limit_by_cgroup MOUNT CGROUP FILE. The limits of all ancestors apply too.
@@ -30,4 +33,13 @@ while IFS=: read -r _ controllers cgroup; do
   esac
 done < <(cat "$root/proc/self/cgroup" 2>/dev/null)
 
-echo $((jobs > 0 ? jobs : 1))
+jobs=$(nproc)
+if ((gib < jobs)); then jobs=$((gib > 0 ? gib : 1)); fi
+if [[ $question == count ]]; then
+  echo "$jobs"
+# Each of the four units needs a second GiB.
+elif ((jobs + (jobs < 4 ? jobs : 4) <= gib)); then
+  echo ON
+else
+  echo OFF
+fi

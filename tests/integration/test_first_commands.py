@@ -210,17 +210,35 @@ def test_the_builder_gets_jobs_only_from_the_user(system, given):
     assert set(re.findall(r"--build-arg (\w+)", system.calls)) <= set(declared)
 
 
-@pytest.mark.parametrize(("available_mib", "cgroup", "limits", "jobs"), [
-    (64000, "0::/", {"memory.max": "max"}, 8), (3500, "0::/", {}, 3), (300, "", {}, 1),
-    (64000, "0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 2 << 30}, 2),
-    (64000, "4:memory:/docker/a", {"memory/memory.limit_in_bytes": 4 << 30}, 4)])
-def test_the_default_of_jobs_respects_the_memory(system, available_mib, cgroup, limits, jobs):
+@pytest.mark.parametrize(("available_mib", "cgroup", "limits", "jobs", "units"), [
+    (64000, "0::/", {"memory.max": "max"}, 8, "ON"), (3500, "0::/", {}, 3, "OFF"), (300, "", {}, 1, "OFF"),
+    (12288, "0::/", {}, 8, "ON"), (12287, "0::/", {}, 8, "OFF"),
+    (64000, "0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 2 << 30}, 2, "OFF"),
+    (64000, "4:memory:/docker/a", {"memory/memory.limit_in_bytes": 4 << 30}, 4, "OFF")])
+def test_the_default_of_jobs_respects_the_memory(system, available_mib, cgroup, limits, jobs, units):
     files = {"proc/meminfo": f"MemAvailable: {available_mib * 1024} kB", "proc/self/cgroup": cgroup}
     for name, text in (files | {f"sys/fs/cgroup/{name}": limit for name, limit in limits.items()}).items():
         (system.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (system.folder / name).write_text(f"{text}\n")
     system.has("nproc", "echo 8")
     assert system.run("tools/jobs.sh", system.folder) == f"{jobs}\n"
+    assert system.run("tools/jobs.sh", "--units", system.folder) == f"{units}\n"
+
+
+@pytest.mark.parametrize(("memory_suffices", "purposes", "options"), [
+    ("ON", "demo test demo", ["-DNDP_UNITS=ON", "-DNDP_TESTS=ON", None]),
+    ("OFF", "demo test", ["-DNDP_UNITS=OFF", "-DNDP_TESTS=ON"]),
+    ("ON", "check test", ["-DNDP_TESTS=ON", None]),
+    ("ON", "test check check demo", ["-DNDP_TESTS=ON -DNDP_UNITS=ON", "-DNDP_TESTS=ON -DNDP_UNITS=OFF", None, None])])
+def test_large_units_need_memory_and_end_with_the_first_check(system, memory_suffices, purposes, options):
+    system.describe("ubuntu 24.04", installed=True)
+    (system.clone / "tools/jobs.sh").write_text(f"#!/bin/sh\necho {memory_suffices}\n")
+    system.has("cmake", 'mkdir -p build/demo && cd build/demo && touch build.ninja\n'
+                        'for each; do case $each in -DNDP_UNITS=*) echo "NDP_UNITS:BOOL=${each#*=}" >CMakeCache.txt;; '
+                        "esac; done")
+    for purpose, expected in zip(purposes.split(), options, strict=True):
+        system.run("tools/configure.sh", purpose)
+        assert re.findall(r"cmake --preset demo (.*)", system.calls) == ([expected] if expected else [])
 
 
 @pytest.fixture

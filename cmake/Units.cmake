@@ -1,0 +1,41 @@
+# Most of a module's compile time goes into templates that its neighbours instantiate too. So the demo,
+# which is compiled once, joins several modules into one translation unit. tools/configure.sh decides
+# whether to do so, and tools/jobs.sh knows the number of units and their memory.
+option(NDP_UNITS "Compile several modules together" OFF)
+
+# ndp_unit(<name> <module>...)
+# Moves the modules' sources, except those that are APART, into the library `ndp_unit_<name>`. Each of
+# the modules then links that library. No module outside the unit may both use it and be used by it.
+function(ndp_unit name)
+  if(NOT NDP_UNITS)
+    return()
+  endif()
+  set(unit ndp_unit_${name})
+  set(file ${CMAKE_BINARY_DIR}/units/${name}.cc)
+  add_library(${unit} STATIC ${file})
+  set(includes "")
+  list(TRANSFORM ARGN PREPEND ndp_ OUTPUT_VARIABLE modules)
+  foreach(module IN LISTS modules)
+    get_target_property(directory ${module} SOURCE_DIR)
+    get_target_property(sources ${module} SOURCES)
+    foreach(source IN LISTS sources)
+      get_source_file_property(apart ${directory}/${source} TARGET_DIRECTORY ${module} SKIP_UNITY_BUILD_INCLUSION)
+      if(source MATCHES "\\.cc$" AND NOT apart)
+        string(APPEND includes "#include \"${directory}/${source}\"\n")
+        list(REMOVE_ITEM sources ${source})
+      endif()
+    endforeach()
+    set_target_properties(${module} PROPERTIES SOURCES "${sources}" LINKER_LANGUAGE CXX)
+    get_target_property(libraries ${module} LINK_LIBRARIES)
+    get_target_property(directories ${module} INCLUDE_DIRECTORIES)
+    target_include_directories(${unit} PRIVATE ${directories})
+    target_link_libraries(${unit} PRIVATE ${module} ${libraries})
+    target_link_libraries(${module} PRIVATE ${unit})
+  endforeach()
+  file(CONFIGURE OUTPUT ${file} CONTENT "${includes}" @ONLY)
+  # The other builds show the warnings.
+  target_compile_options(${unit} PRIVATE -w)
+  if(NDP_PCH)
+    target_precompile_headers(${unit} REUSE_FROM ndp_pch)
+  endif()
+endfunction()
