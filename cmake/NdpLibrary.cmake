@@ -26,7 +26,9 @@ function(ndp_check_includes target)
     COMMENT "Checking the includes of ${target}"
     COMMAND ${CMAKE_COMMAND} "-DFILES=${C_FILES}" "-DALLOWED=${C_ALLOWED}" -P ${CMAKE_SOURCE_DIR}/cmake/CheckIncludes.cmake
     COMMAND ${CMAKE_COMMAND} -E touch ${stamp})
-  target_sources(${target} PRIVATE ${stamp})
+  # As a source of the target, the check would make its objects wait for all libraries that it links.
+  add_custom_target(${target}_includes DEPENDS ${stamp})
+  add_dependencies(${target} ${target}_includes)
 endfunction()
 
 # The standard headers and fmt are half of a file's compile time, and gMock is most of a test's. So

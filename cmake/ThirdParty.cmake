@@ -53,10 +53,7 @@ endif()
 # gRPC asks pkg-config for re2. Debian 13's takes minutes to follow its dependencies, which the
 # shared library does not need.
 set(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH} 2)
-# It also reports "Could NOT find c-ares", which is harmless.
-set(CMAKE_MESSAGE_LOG_LEVEL NOTICE)
 find_package(gRPC 1.51 CONFIG REQUIRED)
-unset(CMAKE_MESSAGE_LOG_LEVEL)
 unset(ENV{PKG_CONFIG_MAXIMUM_TRAVERSE_DEPTH})
 find_package(fmt 9 REQUIRED)
 find_package(OpenSSL 3 REQUIRED)

@@ -71,6 +71,9 @@ configure() {
     touch build/demo/with-tests
   elif [[ ! -e build/demo/build.ninja ]]; then
     configure_preset "${options[@]}" || return
+  elif [[ $purpose == demo ]]; then
+    # After an update, the build would run CMake with its output. If this fails, the build shows why.
+    cmake --build build/demo --target build.ninja &>/dev/null || true
   fi
   echo "$tools" >build/demo/tools
 }

@@ -37,8 +37,8 @@ jobs=$(nproc)
 if ((gib < jobs)); then jobs=$((gib > 0 ? gib : 1)); fi
 if [[ $question == count ]]; then
   echo "$jobs"
-# Each of the four units needs a second GiB.
-elif ((jobs + (jobs < 4 ? jobs : 4) <= gib)); then
+# Each of the four units needs a second GiB, and with GCC slightly more.
+elif ((jobs + (jobs < 4 ? jobs : 4) < gib)); then
   echo ON
 else
   echo OFF

@@ -212,7 +212,7 @@ def test_the_builder_gets_jobs_only_from_the_user(system, given):
 
 @pytest.mark.parametrize(("available_mib", "cgroup", "limits", "jobs", "units"), [
     (64000, "0::/", {"memory.max": "max"}, 8, "ON"), (3500, "0::/", {}, 3, "OFF"), (300, "", {}, 1, "OFF"),
-    (12288, "0::/", {}, 8, "ON"), (12287, "0::/", {}, 8, "OFF"),
+    (13312, "0::/", {}, 8, "ON"), (13311, "0::/", {}, 8, "OFF"),
     (64000, "0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 2 << 30}, 2, "OFF"),
     (64000, "4:memory:/docker/a", {"memory/memory.limit_in_bytes": 4 << 30}, 4, "OFF")])
 def test_the_default_of_jobs_respects_the_memory(system, available_mib, cgroup, limits, jobs, units):
@@ -348,11 +348,12 @@ def test_gpu_test_builds_only_with_a_sign_of_a_gpu(system, path, text, builds):
 @pytest.mark.parametrize(("jobs", "minutes"), [(1, 5), (2, 3), (64, 2)])
 def test_the_demo_says_how_long_it_compiles_and_hides_the_output_of_cmake(system, jobs, minutes):
     system.describe("debian 12", installed=True)
-    system.has("cmake", '[ "$1" != --build ] || exec echo Building\n'
+    system.has("cmake", '[ "$3" != -j ] || exec echo Building\n'
                         "echo Could NOT find c-ares; mkdir -p build/demo && touch build/demo/build.ninja")
     system.has("env")
     said = system.run(shutil.which("make"), "demo", f"JOBS={jobs}")
     assert said.endswith(f"about {minutes} minutes.\nBuilding\n") and "c-ares" not in said
+    assert "c-ares" not in system.run(shutil.which("make"), "demo") and "--target build.ninja" in system.calls
 
 
 def test_the_output_of_cmake_is_shown_if_it_fails(system):
