@@ -14,7 +14,7 @@ from support.manual import example
 from support.sim.node import BIN, eventually
 
 MANUAL = (ROOT / "docs/replace.md").read_text()
-_, SHOW, REMOVE = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
+SHOW, REMOVE = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
 AGENT = example("node-repair/values.yaml")[0]["agent"]
 REPAIR = AGENT["repairCondition"]
 VALUES = ["devicePlugin.env.HOST_ROOT=/driver-root", *(f"agent.{key}={value}" for key, value in AGENT.items())]
