@@ -273,13 +273,14 @@ void ModelNode::GpuEvent(Gpu& gpu) {
 // As in an upgrade of the driver whose release ends too early.
 void ModelNode::LoadOrUnloadDriver() {
   if (lock_owner_ != nullptr || orphan_ != nullptr) return;
-  // Without its first scan, a real instance has no GPUs that it could offer.
-  if (driver_loaded_ && !std::ranges::all_of(instances_, &Instance::scanned)) return;
   driver_loaded_ = !driver_loaded_;
   Note(driver_loaded_ ? "the driver is loaded" : "the driver is unloaded");
   for (Instance& each : instances_) {
     CloseDriver(each);
     each.waits_for_layout = false;
+    // As in a release, the GPUs of an interrupted round cannot be checked without the driver.
+    if (!round_file_) continue;
+    for (const Round::Change& change : round_file_->changes) each.changed_lately.insert(change.gpu);
   }
   Notify();
 }
