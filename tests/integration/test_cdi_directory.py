@@ -22,11 +22,11 @@ def new_container(node):
     node.start_kubelet()
     descriptors = []
 
-    def start(api, strategy, **health):
+    def start(api, strategy):
         descriptors.append(os.open(node.root / "run/cdi", os.O_RDONLY))
         (node.dir / "cdi").unlink(missing_ok=True)
         (node.dir / "cdi").symlink_to(f"/proc/{os.getpid()}/fd/{descriptors[-1]}")
-        return Instance(node, api, f"--device-list-strategy={strategy}", config=quick(**health)).serve(4)
+        return Instance(node, api, f"--device-list-strategy={strategy}", config=quick()).serve(4)
 
     yield start
     for descriptor in descriptors:
@@ -71,32 +71,23 @@ def test_a_pod_without_cdi_files_keeps_running(node, new_container):
 @pytest.mark.long
 @pytest.mark.parametrize("strategy", ["cdi-mounts", "auto"])
 def test_a_pod_finishes_a_reset_before_it_exits(node, new_container, strategy):
-    plugin, smi = new_container("device-plugin", strategy).plugin, Smi(node)
-    hold = smi.hold("--gpu-reset")
+    ndp, smi = new_container("device-plugin", strategy), Smi(node)
+    plugin, hold = ndp.plugin, smi.hold("--gpu-reset")
     eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
     node.ndp("reset", "0", "--no-wait")
     smi.until_held()
     recreate(node, plugin)
     plugin.signal(signal.SIGHUP)  # so that it examines the node again
-    eventually(lambda: plugin.conditions(reason="CdiFileNotWritten"), "it has noticed the deletion")
+    if strategy == "auto":
+        eventually(lambda: plugin.status()["deviceList"]["strategy"] == "driver-mounts", "it falls back")
+        plugin.until_healthy(node.uuid(1))
+        assert ndp.admit("meanwhile", "gpu-1")["mounts"]
+    else:
+        eventually(lambda: plugin.conditions(reason="CdiFileNotWritten"), "it has noticed the deletion")
     hold.unlink()
     assert plugin.process.wait(LIMIT_S) == 1
     assert smi.calls() == ONE_RESET
-    assert plugin.log().count("device list strategy chosen") == 1
-
-
-@pytest.mark.long
-def test_auto_offers_the_other_gpus_again_if_the_reset_hangs(node, new_container):
-    plugin, smi = new_container("device-plugin", "auto", watchdog="2s").plugin, Smi(node)
-    hold = smi.hold("--gpu-reset")
-    eventually(lambda: plugin.status()["driver"]["linksRead"], "the links are read")
-    node.ndp("reset", "0", "--no-wait")
-    smi.until_held()
-    recreate(node, plugin)
-    plugin.signal(signal.SIGHUP)  # so that it examines the node again
-    eventually(lambda: plugin.conditions("does not finish", reason="Maintenance"), "the reset is overdue")
-    plugin.until_healthy(node.uuid(1))
-    hold.unlink()
+    assert new_container("device-plugin", strategy).admit("new", "gpu-2")["cdiDevices"]
 
 
 @pytest.mark.parametrize("strategy", ["cdi-mounts", "auto"])

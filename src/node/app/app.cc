@@ -124,7 +124,7 @@ void App::Update() {
   if (stopping_) return;
   if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
   if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
-  if (HasLostCdiDirectory() && !maintenance_.acting()) {
+  if ((needs_new_cdi_mount_ || HasLostCdiDirectory()) && !maintenance_.acting()) {
     log::Error(
         "the CDI directory was deleted on the host; exiting, so that a new container mounts the "
         "new one",

@@ -127,6 +127,7 @@ class App {
 
   bool update_requested_ = false;
   bool start_again_wanted_ = false;
+  bool needs_new_cdi_mount_ = false;  // also after `auto` has fallen back to another strategy
   bool stopping_ = false;
   bool had_claims_ = false;  // since the last poll, so that the last Unprepare gets its answer
   int exit_code_ = 0;

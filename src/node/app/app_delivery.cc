@@ -1,5 +1,4 @@
 // The part of App that knows the node, and whether containers can get their GPUs on it.
-#include <algorithm>
 #include <chrono>
 #include <utility>
 
@@ -11,14 +10,6 @@ namespace {
 
 // An instance that is killed causes no event.
 constexpr Duration kStandbyPoll = std::chrono::seconds(1);
-
-// Whether a reset or a MIG change has passed its deadline.
-bool HasOverdueChange(const Conditions& conditions) {
-  return std::ranges::any_of(
-      conditions.Of(ConditionSource::kMaintenance), [](const Condition& each) {
-        return each.reason == Reason::kMaintenance && each.cause == Cause::kFault;
-      });
-}
 
 }  // namespace
 
@@ -35,12 +26,12 @@ void App::RefreshFacts() {
 void App::WriteCdiFiles(const resources::Inputs& in) {
   if (inspector_.facts() == nullptr) inspector_.Refresh();  // this update has changed the settings
   const bool uses_dra = apis_->ApiWith(settings(), in.machine->platform) == config::Api::kDra;
-  // The exit waits for the next update, or for the change of a GPU. Until then, `auto` must not
-  // replace CDI with a strategy that has no memory limits. But no GPU is allocatable meanwhile, and
-  // a change that hangs may never end.
-  const bool keeps_strategy = driver_access_.delivery.is_auto && !driver_access_.uses_dra &&
-                              !uses_dra && HasLostCdiDirectory() && !HasOverdueChange(conditions_);
-  if (!keeps_strategy) {
+  // `auto` would replace CDI with a strategy that has no memory limits. It does so only while the
+  // exit waits for the change of a GPU, so that the other GPUs stay allocatable.
+  const bool auto_has_lost_cdi = driver_access_.delivery.is_auto && !driver_access_.uses_dra &&
+                                 !uses_dra && HasLostCdiDirectory();
+  if (auto_has_lost_cdi) needs_new_cdi_mount_ = true;
+  if (!auto_has_lost_cdi || maintenance_.acting()) {
     driver_access_ = driver_access_finder_.Update(in, inspector_.facts(), uses_dra);
   }
 
