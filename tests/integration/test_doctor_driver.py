@@ -1,6 +1,7 @@
 """What `ndp doctor` and `ndp status` say about a driver that is incomplete, slow or displaced, and about a lost GPU."""
 
 import os
+import signal
 import subprocess
 
 import pytest
@@ -54,6 +55,20 @@ def test_nvidia_smi_is_not_missed_on_other_platforms_or_without_a_working_driver
         file.unlink()
     said = doctor(node)[1]
     assert "driver module" in said and "nvidia-utils" not in said
+
+
+def test_on_wsl_an_nvml_that_cannot_start_fails_only_if_it_has_worked(node):
+    node.up("wsl-nvml")
+    node.start_kubelet()
+    plugin = node.start_plugin()
+    node.wait_for(allocatable=1)
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    plugin.signal(signal.SIGHUP)
+    (lost,) = eventually(lambda: plugin.conditions(reason="DriverUnavailable"), "it cannot open the driver again")
+    assert f"failure driver library: {lost['message']}" in doctor(node)[1]
+    plugin.stop()
+    said = doctor(node)[1]
+    assert "ok driver library: none" in said and "the driver knows" not in said
 
 
 def test_nvidia_smi_is_not_missed_in_a_root_that_does_not_have_the_driver(node):

@@ -88,7 +88,18 @@ void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool h
                  found.StepOr(config::HowToReachDriver(exam.deployment)));
     return;
   }
-  exam.Add(Level::kFine, what, scan->driver->library().empty() ? "none" : scan->driver->library());
+  if (scan->driver->library().empty()) {
+    // On WSL, only the plugin knows whether an NVML that cannot start has worked before.
+    const Condition* lost =
+        exam.status ? exam.status->FindCondition(Reason::kDriverUnavailable) : nullptr;
+    if (lost != nullptr) {
+      exam.Add(Level::kFailure, what, lost->message, lost->next_step);
+    } else {
+      exam.Add(Level::kFine, what, "none");
+    }
+    return;
+  }
+  exam.Add(Level::kFine, what, scan->driver->library());
   const inventory::MachineState& machine = scan->machine;
   for (const inventory::UnreadableGpu& gpu : machine.unreadable) {
     exam.Add(Level::kFailure, fmt::format("GPU {}", gpu.index), "cannot be read: " + gpu.reason,
