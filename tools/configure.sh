@@ -47,6 +47,12 @@ prefers_clang() {
   command -v clang++-19 >/dev/null
 }
 
+# Whether `make check` will use build/dev. Large units shorten the first build, but lengthen each build after an edit.
+checks_elsewhere() {
+  [[ ${way:-} == apt && $(os_release ID) == debian ]] &&
+    [[ $(id -u) == 0 || -z $(tools/install-deps.sh --missing dev) ]]
+}
+
 # CMake reports each optional library that it does not find, so its output is shown only if it fails.
 configure_preset() {
   local output
@@ -60,13 +66,8 @@ configure() {
   tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
   if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-19; fi
-  # Large units shorten the first build, but lengthen each build after an edit.
-  if [[ $purpose == check ]]; then
-    if grep -qs '^NDP_UNITS:.*=ON' build/demo/CMakeCache.txt; then options+=(-DNDP_UNITS=OFF); fi
-  elif [[ ! -e build/demo ]]; then
-    options+=("-DNDP_UNITS=$(tools/jobs.sh --units)")
-  fi
-  if [[ $purpose != demo && (! -e build/demo/with-tests || ${#options[@]} != 0) ]]; then
+  if [[ ! -e build/demo ]] && checks_elsewhere; then options+=("-DNDP_UNITS=$(tools/jobs.sh --units)"); fi
+  if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
     configure_preset -DNDP_TESTS=ON "${options[@]}" || { rm -f build/demo/build.ninja && return 1; }
     touch build/demo/with-tests
   elif [[ ! -e build/demo/build.ninja ]]; then

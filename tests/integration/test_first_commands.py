@@ -225,20 +225,18 @@ def test_the_default_of_jobs_respects_the_memory(system, available_mib, cgroup, 
     assert system.run("tools/jobs.sh", "--units", system.folder) == f"{units}\n"
 
 
-@pytest.mark.parametrize(("memory_suffices", "purposes", "options"), [
-    ("ON", "demo test demo", ["-DNDP_UNITS=ON", "-DNDP_TESTS=ON", None]),
-    ("OFF", "demo test", ["-DNDP_UNITS=OFF", "-DNDP_TESTS=ON"]),
-    ("ON", "check test", ["-DNDP_TESTS=ON", None]),
-    ("ON", "test check check demo", ["-DNDP_TESTS=ON -DNDP_UNITS=ON", "-DNDP_TESTS=ON -DNDP_UNITS=OFF", None, None])])
-def test_large_units_need_memory_and_end_with_the_first_check(system, memory_suffices, purposes, options):
-    system.describe("ubuntu 24.04", installed=True)
+@pytest.mark.parametrize(("release", "user", "has_mold", "memory_suffices", "units"), [
+    ("debian 12", 1000, True, "ON", True), ("debian 13", 0, False, "ON", True), ("debian 12", 0, True, "OFF", False),
+    ("debian 12", 1000, False, "ON", False), ("ubuntu 24.04", 0, True, "ON", False),
+    ("fedora 42", 0, True, "ON", False)])
+def test_large_units_need_memory_and_another_directory_for_check(system, release, user, has_mold, memory_suffices,
+                                                                 units):
+    system.describe(release, user, installed=True)
+    if not has_mold:
+        system.has("dpkg-query", '[ "$3" = mold ] || echo install ok installed')
     (system.clone / "tools/jobs.sh").write_text(f"#!/bin/sh\necho {memory_suffices}\n")
-    system.has("cmake", 'mkdir -p build/demo && cd build/demo && touch build.ninja\n'
-                        'for each; do case $each in -DNDP_UNITS=*) echo "NDP_UNITS:BOOL=${each#*=}" >CMakeCache.txt;; '
-                        "esac; done")
-    for purpose, expected in zip(purposes.split(), options, strict=True):
-        system.run("tools/configure.sh", purpose)
-        assert re.findall(r"cmake --preset demo (.*)", system.calls) == ([expected] if expected else [])
+    system.run("tools/configure.sh", "demo")
+    assert "cmake --preset demo" in system.calls and ("-DNDP_UNITS=ON" in system.calls) == units
 
 
 @pytest.fixture
