@@ -17,6 +17,7 @@
 #include "mps/driver_turn.h"
 #include "mps/holders_file.h"
 #include "mps/status_files.h"
+#include "nvml/driver_search.h"
 #include "resources/build.h"
 #include "store/table.h"
 
@@ -224,7 +225,10 @@ void Supervisor::Scan() {
   if (!scan_error_.empty()) {
     // A driver that is installed later can have another root. The watch brings a changed file.
     auto now = config::LoadDespiteMistakes(deps_.inputs);
-    if (now.ok() && now->text == loaded_.text) loaded_ = *std::move(now);
+    if (now.ok() && now->text == loaded_.text &&
+        nvml::HasDriver(os::HostFs(now->settings.common.driver_root_ctr_path))) {
+      loaded_ = *std::move(now);
+    }
   }
   config::Settings settings = loaded_.settings;
   // Then no GPU keeps the mode, even if the program is killed because a client does not end.
