@@ -83,7 +83,11 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
                                   "NVIDIA's module is still not loaded, {}",
                                   kNouveauStep, install)};
   }
-  if (bus.has_nouveau && bus.gpus.empty()) return {kNouveau, kNouveauStep};
+  if (bus.has_nouveau && bus.gpus.empty()) {
+    return {kNouveau, fmt::format("if pods used another GPU, look for NVRM messages in the kernel "
+                                  "log first; {}",
+                                  kNouveauStep)};
+  }
   if (evidence.error == Code::kNotFound) return {};
   const std::string& library = evidence.library_version;
   const std::string loaded = evidence.module_version.value_or("");

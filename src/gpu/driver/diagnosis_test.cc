@@ -27,7 +27,7 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
       {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true}},
        "install .*modprobe nvidia.*only if pods need.*to disable nouveau.*"},
       {{.bus = {.cards = 1, .has_nouveau = true}, .module_version = "550.90.07"},
-       "to disable nouveau.*reboot the node"},
+       "if pods used another GPU.*to disable nouveau.*reboot the node"},
       // The card of the console is not why the driver fails for another one.
       {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true},
         .module_version = "550.90.07",
