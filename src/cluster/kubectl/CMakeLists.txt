@@ -11,7 +11,7 @@ ndp_library(NAME kubectl
     top/top.cc top/top_memory.cc
     node/node.cc why/rollout.cc why/why_deleted.cc
     fleet_reports.cc node_view.cc
-    why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
+    why/error_steps.cc why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
   HDRS daemon_sets.h dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     access/built_in_client.h access/platform.h access/posix.h access/transport.h
@@ -20,7 +20,7 @@ ndp_library(NAME kubectl
     move/move.h move/move_check.h move/move_step.h
     node/node.h
     fleet_reports.h node_view.h
-    why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
+    why/error_steps.h why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
     top/top.h top/top_memory.h
   LINUX_SRCS access/built_in_client.cc access/platform_linux.cc
   PORTABLE_SRCS access/platform_portable.cc
