@@ -43,7 +43,7 @@ def test_nvidia_smi_shows_the_gpu_of_the_pod(machine, kind, api, driver, branch)
         printed += f"\nEND {code}"
     else:
         eventually(lambda: len(node.advertised()[GPU]) == 2, "both GPUs are advertised", 120, pause=0.1)
-        # While ndp reopens a late driver below its new root, the kubelet has to retry the container's start.
+        # If a GPU's device node appears after ndp has opened the driver, the kubelet has to retry the start.
         printed, (held,) = node.result(node.job({GPU: 1}).running())
     assert printed.endswith(f"(UUID: {held})\nEND 0") and printed.count("UUID") == 1, printed
 
