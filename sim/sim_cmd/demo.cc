@@ -354,12 +354,13 @@ Status PreparePlugin(const fs::path& dir, const Simulation& simulation,
   const fs::path config = dir / "config.yaml";
   NDP_TRY(os::WriteNamedFile(config, "version: v1\nhealth: {polling: {interval: 1s}}\n"));
   Variables variables = NodeVariables(dir, simulation);
-  variables.emplace_back("CONFIG_FILE", config);
-  variables.emplace_back("CDI_SPEC_DIR", dir / "cdi");
   variables.emplace_back("LISTEN_ADDRESS", address);
   for (const auto& [name, value] : variables) {
     setenv(name, value.c_str(), 1);  // NOLINT(concurrency-mt-unsafe)
   }
+  // The user may set these two.
+  setenv("CONFIG_FILE", config.c_str(), 0);          // NOLINT(concurrency-mt-unsafe)
+  setenv("CDI_SPEC_DIR", (dir / "cdi").c_str(), 0);  // NOLINT(concurrency-mt-unsafe)
   return {};
 }
 

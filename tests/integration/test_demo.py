@@ -95,6 +95,13 @@ def test_a_pods_gpu_fails_and_is_allocatable_again_after_a_reset(start, tmp_path
     assert_nothing_is_left(tmp_path)
 
 
+def test_the_plugin_gets_the_users_configuration_file(start, tmp_path):
+    config = tmp_path / "mine.yaml"
+    config.write_text("version: v1\nflags: {plugin: {deviceIDStrategy: index}}\n")
+    shown = until(start("--profile", "pcie-t4", CONFIG_FILE=str(config)), "NVIDIA_VISIBLE_DEVICES")
+    assert re.search(r"NVIDIA_VISIBLE_DEVICES=\d", shown), shown
+
+
 def test_without_keep_no_port_is_opened(start, tmp_path):
     demo = start("--profile", "pcie-t4", LISTEN_ADDRESS="127.0.0.1:9440")
     until(demo, "Xid48")
