@@ -72,6 +72,24 @@ def test_a_pod_waits_for_a_gpu_only_if_it_recovers_by_itself(node, fleet, fault,
     assert why(fleet)[1].startswith("wait until other pods terminate")
 
 
+def test_the_old_pod_of_a_rollout_keeps_a_gpu_that_has_to_recover(node, fleet):
+    plugin = serve(node, 1, LASTING)
+    node.sim("set --gpu 0 --temperature 120")
+    node.wait_for(allocatable=0)
+    publish(fleet, plugin)
+    fleet.api.put("/apis/apps/v1/namespaces/ml/deployments/web",
+                  spec={"replicas": 1, "strategy": {"rollingUpdate": {"maxSurge": "25%", "maxUnavailable": "25%"}}})
+    fleet.add_pod("ml/old", "n1")
+    fleet.add_pod("ml/new", "", phase="Pending", conditions=[
+        {"type": "PodScheduled", "status": "False", "message": f"0/1 nodes are available: 1 Insufficient {GPU}."}])
+    for name in "old", "new":
+        fleet.api.objects[f"/api/v1/namespaces/ml/pods/{name}"]["metadata"] |= {
+            "labels": {"pod-template-hash": name},
+            "ownerReferences": [{"kind": "ReplicaSet", "name": f"web-{name}", "controller": True}]}
+    said = " ".join(fleet.run("why", "ml/new").split())
+    assert "Next step: node n1: wait until GPU 0 recovers" in said and "let an old pod terminate" not in said
+
+
 def test_a_recovering_gpu_does_not_make_up_for_a_broken_one(node, fleet):
     plugin = serve(node, 2, LASTING)
     node.sim("set --gpu 0 --temperature 120")

@@ -509,9 +509,12 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   }
   const bool lacks_gpus = message.contains("Insufficient nvidia.com/") ||
                           message.contains("cannot allocate all claims");
-  // Free GPUs on nodes that the pod may not use do not help its rollout.
-  if (facts.rollout && lacks_gpus && answer.kind != Answer::Kind::kOther && !facts.stuck_node)
+  // Free GPUs on nodes that the pod may not use do not help its rollout. And an old pod must keep
+  // serving while its GPU cannot be allocated.
+  if (facts.rollout && lacks_gpus && answer.kind != Answer::Kind::kOther && !facts.stuck_node &&
+      !recovered) {
     AddRollout(*facts.rollout, answer);
+  }
   const bool needs_devices = answer.kind == Answer::Kind::kShortage ||
                              (answer.kind == Answer::Kind::kRefused && lacks_gpus);
   if (facts.fleet && nominated.empty()) {
