@@ -72,6 +72,7 @@ LINES = [
      "--make-rshared"),
     ("Error", "Failed to initialize NVML: Unknown Error", "compatWithCPUManager=true"),
     ("Error", "Failed to initialize NVML: Insufficient Permissions", "supplementalGroups"),
+    ("Error", "pynvml.NVMLError_NoPermission: Insufficient Permissions", "if the pod has a MIG device"),
     ("Error", "pynvml.NVMLError_DriverNotLoaded: Driver Not Loaded", "kernel module"),
     ("Error", "Failed to initialize NVML: Driver/library version mismatch", "drain and reboot"),
     ("Error", "Could not load dynamic library 'libcuda.so.1'; dlerror: /usr/lib/x86_64-linux-gnu/libcuda.so.1: file "

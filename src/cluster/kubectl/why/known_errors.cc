@@ -415,9 +415,10 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "initialize nvml|nvmlerror|nvml_error&insufficient permissions|error_no_permission",
      .applies = IsWorkload,
      .error = "NVML denies its program access",
-     .next_step = "run `ls -l /dev/nvidia*` on node <NODE>. If only a group has access, add it to "
-                  "the pod's supplementalGroups. Otherwise look for SELinux denials in the node's "
-                  "audit log. Some calls, such as those that change a GPU, need privileges",
+     .next_step = "if the pod has a MIG device, its program may query only that device, not the "
+                  "whole GPU; its log shows the call. Otherwise run `ls -l /dev/nvidia*` on node "
+                  "<NODE>. If only a group has access, add it to the pod's supplementalGroups. If "
+                  "not, look for SELinux denials in the node's audit log",
      .section = "insufficient-permissions"},
     {.source = ErrorSource::kProgram,
      .pattern = "initialize nvml|nvmlerror|nvml_error&unknown error|error_unknown",
