@@ -92,7 +92,7 @@ void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool h
     // On WSL, only the plugin knows whether an NVML that cannot start has worked before.
     const Condition* lost =
         exam.status ? exam.status->FindCondition(Reason::kDriverUnavailable) : nullptr;
-    if (lost != nullptr) {
+    if (lost != nullptr && lost->target.gpu.empty()) {
       exam.Add(Level::kFailure, what, lost->message, lost->next_step);
     } else {
       exam.Add(Level::kFine, what, "none");
