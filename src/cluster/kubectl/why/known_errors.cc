@@ -415,10 +415,11 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "initialize nvml|nvmlerror|nvml_error&insufficient permissions|error_no_permission",
      .applies = IsWorkload,
      .error = "NVML denies its program access",
-     .next_step = "if the pod has a MIG device, its program may query only that device, not the "
-                  "whole GPU; its log shows the call. Otherwise run `ls -l /dev/nvidia*` on node "
-                  "<NODE>. If only a group has access, add it to the pod's supplementalGroups. If "
-                  "not, look for SELinux denials in the node's audit log",
+     .next_step =
+         "see which call fails in its log. Changing a GPU needs privileges, and if the pod "
+         "has a MIG device, it may not query the whole GPU. For other calls, run `ls -l "
+         "/dev/nvidia*` on node <NODE>. If only a group has access, add it to the pod's "
+         "supplementalGroups. If not, look for SELinux denials in the node's audit log",
      .section = "insufficient-permissions"},
     {.source = ErrorSource::kProgram,
      .pattern = "initialize nvml|nvmlerror|nvml_error&unknown error|error_unknown",

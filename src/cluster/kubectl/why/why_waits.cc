@@ -509,8 +509,8 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
   }
   const bool lacks_gpus = message.contains("Insufficient nvidia.com/") ||
                           message.contains("cannot allocate all claims");
-  // Free GPUs on nodes that the pod may not use do not help its rollout. And an old pod must keep
-  // serving while its GPU cannot be allocated.
+  // Free GPUs on nodes that the pod may not use do not help its rollout. Nor does ending an old
+  // pod, if no node fits before a GPU recovers.
   if (facts.rollout && lacks_gpus && answer.kind != Answer::Kind::kOther && !facts.stuck_node &&
       !recovered) {
     AddRollout(*facts.rollout, answer);
