@@ -80,6 +80,7 @@ def test_a_pod_finishes_a_reset_before_it_exits(node, new_container, strategy):
     plugin.signal(signal.SIGHUP)  # so that it examines the node again
     if strategy == "auto":
         eventually(lambda: plugin.status()["deviceList"]["strategy"] == "driver-mounts", "it falls back")
+        plugin.until_healthy(node.uuid(1))
         node.wait_for(allocatable=3)
         assert ndp.admit("meanwhile", "gpu-1")["mounts"]
     else:
