@@ -14,7 +14,7 @@ import pytest
 from support.privileges import is_root
 from support.sim.mps import Mps
 from support.sim.node import BIN, GPU, Node, eventually, open_files, quick
-from support.sim.reset import ONE_RESET, said, show_process
+from support.sim.reset import ONE_RESET, said, show_process, until, without_kubelet
 from support.sim.smi import Smi
 
 
@@ -22,10 +22,6 @@ def serve(node, profile="dgx-h100", **more):
     plugin = node.serve(profile, **more)
     node.await_events()
     return plugin, Smi(node)
-
-
-def until(plugin, *words, **fields):
-    return eventually(lambda: plugin.conditions(*words, **fields), f"a condition {words} {fields}", pause=0.1)[0]
 
 
 @pytest.mark.long
@@ -434,15 +430,6 @@ def test_only_an_idle_mps_server_is_ended(node):
         node.wait_for(allocatable=8)
 
 
-def without_kubelet(node, *args, **more):
-    """Then a reset waits for no admission."""
-    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
-    node.kubelet_dir.mkdir(exist_ok=True)
-    plugin = node.start_plugin(*args, **more)
-    eventually(lambda: plugin.status()["resources"], "there are devices")
-    return plugin, Smi(node)
-
-
 def test_exit_code_0_of_nvidia_smi_is_not_enough(node):
     node.up("dgx-h100", "--gpus", "2")
     node.partition(1, "3g.40gb*2")
@@ -468,32 +455,6 @@ def test_a_reset_that_hangs_does_not_stop_that_of_another_gpu(node):
     hold.unlink()
     eventually(lambda: plugin.log().count("GPU was reset") == 2, "the first reset ends too")
     eventually(lambda: not plugin.conditions(reason="Maintenance"), "both are checked")
-
-
-@pytest.mark.parametrize("automatic", [False, True], ids=["requested", "automatic"])
-def test_a_reset_that_is_due_waits_for_the_driver(node, automatic):
-    node.up("pcie-t4", "--gpus", "2")
-    node.sim("set --recovery-action -1")
-    plugin, smi = without_kubelet(node, config=quick())
-    node.until_called("nvmlEventSetWait_v2")
-    node.xid(0, 48)
-    until(plugin, reason="Xid48")
-    node.ndp("release")
-    if automatic:
-        node.write_config(quick(recovery={"autoReset": True}))
-        until(plugin, reason="AutoResetSkipped")
-    node.sim("driver gone")
-    node.ndp("resume")
-    until(plugin, reason="DriverUnavailable")
-    assert "it would wait until the driver is available" in said(node, node.uuid(0), "--dry-run")
-    if not automatic:
-        said(node, node.uuid(0), "--no-wait", ok=True)
-    until(plugin, "until the driver is available", reason="ResetWaits")
-    node.until_called("nvmlInitWithFlags")
-    assert not smi.resets() and not plugin.conditions(reason="ResetFailed")
-    node.sim("driver back")
-    eventually(lambda: not plugin.conditions(), "the GPU is repaired")
-    assert all(worked for _, worked in smi.resets()) and (automatic or smi.resets())
 
 
 def test_a_dry_run_and_a_reset_both_name_a_call_that_hangs_first(node):

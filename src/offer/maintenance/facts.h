@@ -34,6 +34,8 @@ struct DriverFacts {
   bool awaits_answer = false;  // no GPU has answered since a call timed out
   bool silent = false;         // all GPUs are stalled or hang
   bool failed = false;         // the last attempt to open or scan the driver has failed
+
+  bool is_away() const { return failed && !open; }
 };
 
 // The programs that have any GPU open, as last seen.

@@ -28,6 +28,8 @@ constexpr char kResetOption[] = "--gpu-reset";
 constexpr int kSmiInvalidArgument = 2;
 constexpr int kSmiNotSupported = 3;
 constexpr int kSmiNoPermission = 4;
+constexpr int kSmiNoDriver = 9;
+constexpr int kSmiNoLibrary = 12;
 // Feature discovery and mps-control-daemon open the driver for a moment now and then.
 constexpr int kResetTries = 3;
 constexpr Duration kResetPause = std::chrono::seconds(2);
@@ -169,8 +171,13 @@ Result<std::string> NvidiaSmi::Run(const std::vector<std::string>& arguments) co
       output.text.contains("GPU Reset couldn't")) {
     return Error(Code::kUnsupported, text + "; drain and reboot the node instead");
   }
-  const bool in_use = ToLower(output.text).contains("in use");
-  return Error(in_use ? Code::kUnavailable : Code::kInternal, text);
+  const std::string said = ToLower(output.text);
+  // A message that names the reset may be from the middle of it.
+  if ((output.status.code == kSmiNoDriver || output.status.code == kSmiNoLibrary) &&
+      !said.contains("reset")) {
+    return Error(Code::kNotFound, text);
+  }
+  return Error(said.contains("in use") ? Code::kUnavailable : Code::kInternal, text);
 }
 
 Result<bool> NvidiaSmi::HasPersistence() const {

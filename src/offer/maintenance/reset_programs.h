@@ -24,8 +24,8 @@ class NvidiaSmi {
   Status SetPersistence(bool on) const;
   // "4711, python3". Without MPS servers. Monitoring programs do not show here.
   std::vector<std::string> Processes() const;
-  // The error is kInternal if the reset may have begun, and kUnavailable if the GPU is in use.
-  // Then it is tried again a few times, unless `once` is set.
+  // The error is kInternal if the reset may have begun, kNotFound if there is no driver, and
+  // kUnavailable if the GPU is in use. Then it is tried again a few times, unless `once` is set.
   Status Reset(bool once = false) const;
   std::string ResetCommand() const;
 

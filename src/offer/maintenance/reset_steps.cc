@@ -76,7 +76,8 @@ Status RunReset(const Reset& reset, GpuTools& tools) {
   }
   const Status restored =
       RestorePersistence(reset.id, tools).Context("turn persistence mode on again");
-  return result.ok() ? restored : result;
+  if (!result.ok() || restored.ok()) return result;
+  return Error(Code::kInternal, restored.error().message());
 }
 
 std::string WithCause(std::string failure, const std::string& cause) {

@@ -24,7 +24,7 @@ struct Reset {
   bool repeats = false;  // it has failed, but is tried again
 };
 
-// The GPU must be free, and the driver closed.
+// The GPU must be free, and the driver closed. After kNotFound, the GPU has not been reset.
 Status RunReset(const Reset& reset, GpuTools& tools);
 // For another action that resets the GPU. If the mode cannot be turned off, it is still tried.
 Status WithoutPersistence(GpuTools& tools, const std::function<Status()>& action);

@@ -383,6 +383,9 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
     pauses_.erase(reset.gpu);
     return Finish(reset, checked, actions);
   }
+  // The driver has left before the reset could begin, which says nothing about the GPU.
+  if (result.error().code() == Code::kNotFound && facts.driver.is_away())
+    return Repeat(reset, result, actions);
   if (reset.automatic) {
     // Such an attempt may not count, and each one closes the driver.
     Pause& pause = pauses_[reset.gpu];

@@ -197,7 +197,7 @@ std::vector<Obstacle> Rounds::Obstacles(const Job& job, const Facts& facts, bool
   }
   // A session that is only being renewed does not count, because that would end a pause of
   // monitors.
-  if (facts.driver.failed && !facts.driver.open && !facts.driver.released && !in_round()) {
+  if (facts.driver.is_away() && !facts.driver.released && !in_round()) {
     all.push_back({kUntilDriver});
   }
   return all;

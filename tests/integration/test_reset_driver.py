@@ -1,0 +1,100 @@
+"""Resets while the driver is unloaded or replaced."""
+
+import json
+
+import pytest
+
+from support.sim.node import eventually, quick
+from support.sim.reset import said, until, without_kubelet
+
+
+@pytest.mark.parametrize("automatic", [False, True], ids=["requested", "automatic"])
+def test_a_reset_that_is_due_waits_for_the_driver(node, automatic):
+    node.up("pcie-t4", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    plugin, smi = without_kubelet(node, config=quick())
+    node.until_called("nvmlEventSetWait_v2")
+    node.xid(0, 48)
+    until(plugin, reason="Xid48")
+    node.ndp("release")
+    if automatic:
+        node.write_config(quick(recovery={"autoReset": True}))
+        until(plugin, reason="AutoResetSkipped")
+    node.sim("driver gone")
+    node.ndp("resume")
+    until(plugin, reason="DriverUnavailable")
+    assert "it would wait until the driver is available" in said(node, node.uuid(0), "--dry-run")
+    if not automatic:
+        said(node, node.uuid(0), "--no-wait", ok=True)
+    until(plugin, "until the driver is available", reason="ResetWaits")
+    node.until_called("nvmlInitWithFlags")
+    assert not smi.resets() and not plugin.conditions(reason="ResetFailed")
+    node.sim("driver back")
+    eventually(lambda: not plugin.conditions(), "the GPU is repaired")
+    assert all(worked for _, worked in smi.resets()) and (automatic or smi.resets())
+
+
+def begin_reset(node, automatic, hold_at, gpus=2):
+    """Resets GPU 0 after XID 48, until nvidia-smi has done the call `hold_at`."""
+    node.up("dgx-h100", "--gpus", str(gpus))
+    node.sim("set --recovery-action -1")
+    plugin, smi = without_kubelet(node, config=quick(recovery={"autoReset": automatic}))
+    node.until_called("nvmlEventSetWait_v2")
+    hold = smi.hold(hold_at)
+    node.xid(0, 48)
+    until(plugin, reason="Xid48")
+    if not automatic:
+        said(node, "0", "--no-wait", ok=True)
+    smi.until_held()
+    return plugin, smi, hold
+
+
+def reset_record(node):
+    (record,) = json.loads(next(node.kubelet_dir.rglob("resets.json")).read_text())["gpus"].values()
+    return record
+
+
+@pytest.mark.parametrize("automatic", [False, True], ids=["requested", "automatic"])
+@pytest.mark.parametrize(("hold_at", "gone", "gpus"), [
+    ("--query-gpu=persistence_mode --format=csv,noheader", "driver gone", 8), ("-pm 0", "driver gone", 1),
+    ("-pm 0", "driver gone --files", 2)], ids=["before the mode", "before the reset", "with its files"])
+def test_a_reset_whose_driver_leaves_as_it_begins_waits_again(node, automatic, hold_at, gone, gpus):
+    plugin, smi, hold = begin_reset(node, automatic, hold_at, gpus)
+    node.sim(gone)
+    if gone.endswith("--files"):
+        smi.script.rename(node.dir / "away")
+    hold.unlink()
+    until(plugin, reason="DriverUnavailable")
+    eventually(lambda: reset_record(node)["state"] != "running", "the round has ended")
+    assert reset_record(node)["state"] == ("none" if automatic else "waiting")
+    assert not reset_record(node).get("automatic") and not plugin.conditions(reason="ResetFailed")
+    if gone.endswith("--files"):
+        (node.dir / "away").rename(smi.script)
+    node.sim("driver back")
+    eventually(lambda: not plugin.conditions() and smi.has_persistence(0), "the GPU is repaired")
+    assert automatic or smi.resets()[-1][1]
+
+
+def test_a_reset_after_which_the_driver_is_gone_has_failed(node):
+    plugin, _, hold = begin_reset(node, False, "--gpu-reset")
+    node.sim("driver gone")
+    hold.unlink()
+    until(plugin, "turn persistence mode on again", reason="ResetFailed")
+
+
+def test_a_reset_that_loses_the_driver_in_the_middle_has_failed(node):
+    plugin, smi, hold = begin_reset(node, False, "-pm 0")
+    broken = node.dir / "broken"
+    broken.write_text('#!/bin/sh\necho "the reset of GPU $2 has lost the driver"\nexit 9\n')
+    broken.chmod(0o755)
+    broken.rename(smi.script)
+    node.sim("driver gone")
+    hold.unlink()
+    until(plugin, "has lost the driver", "does not work after it", reason="ResetFailed")
+
+
+def test_a_reset_fails_if_only_nvidia_smi_finds_no_driver(node):
+    node.up("pcie-t4", "--gpus", "2")
+    _, smi = without_kubelet(node)
+    smi.script.write_text("#!/bin/sh\necho no driver\nexit 9\n")
+    assert "no driver" in said(node, "0")
