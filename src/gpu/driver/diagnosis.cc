@@ -67,6 +67,8 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
             "add it to the pod's supplementalGroups; otherwise look for SELinux denials in the "
             "node's audit log"};
   }
+  // Not bus.gpus, which leaves out an old GPU that has no driver yet.
+  const bool has_card_for_nvidia = bus.cards > bus.passed_through.size();
   if (!evidence.module_version && bus.cards > 0) {
     const std::string install = fmt::format(
         "install NVIDIA's driver for the running kernel, or run `modprobe nvidia` on the node and "
@@ -75,7 +77,7 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
     const std::string usual = install + "; if a pod installs the driver, read its log";
     if (!bus.has_nouveau) return {"", usual};
     // nouveau does not keep the module from loading for the other GPUs.
-    if (!bus.gpus.empty()) {
+    if (has_card_for_nvidia) {
       return {kNouveau, fmt::format("{}; only if pods need that GPU too: {}", usual, kNouveauStep)};
     }
     // The GPU Operator unloads nouveau by itself.
@@ -83,7 +85,7 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
                                   "NVIDIA's module is still not loaded, {}",
                                   kNouveauStep, install)};
   }
-  if (bus.has_nouveau && bus.gpus.empty()) {
+  if (bus.has_nouveau && !has_card_for_nvidia) {
     return {kNouveau, fmt::format("if pods used another GPU, look for NVRM messages in the kernel "
                                   "log first; {}",
                                   kNouveauStep)};

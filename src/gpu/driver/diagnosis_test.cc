@@ -13,6 +13,10 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
                           .library_version = library,
                           .library_is_injected = injected};
   };
+  const auto one_with_nouveau = [](unsigned cards) {
+    return inventory::PciBus{
+        .passed_through = {"0000:01:00.0"}, .cards = cards, .has_nouveau = true};
+  };
   const std::pair<DriverEvidence, const char*> cases[] = {
       {{.error = Code::kDeadlineExceeded}, "a GPU may hang.*"},
       {{.bus = {.only_vfio = true, .cards = 1}}, "exclude this node.*"},
@@ -22,16 +26,13 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
       {{.error = Code::kPermissionDenied, .bus = {.cards = 1}}, ".*supplementalGroups.*"},
       {{.bus = {.cards = 1}}, "install .* kernel log; if a pod.*"},
       {{.bus = {.cards = 1, .old_cards = 1}}, "install .* may need an older branch.*"},
-      {{.bus = {.cards = 1, .has_nouveau = true}},
-       "if a pod installs.*to disable nouveau.*modprobe nvidia.*"},
-      {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true}},
+      {{.bus = one_with_nouveau(1)}, "if a pod installs.*to disable nouveau.*modprobe nvidia.*"},
+      {{.bus = one_with_nouveau(2)},
        "install .*modprobe nvidia.*only if pods need.*to disable nouveau.*"},
-      {{.bus = {.cards = 1, .has_nouveau = true}, .module_version = "550.90.07"},
+      {{.bus = one_with_nouveau(1), .module_version = "550.90.07"},
        "if pods used another GPU.*to disable nouveau.*reboot the node"},
       // The card of the console is not why the driver fails for another one.
-      {{.bus = {.gpus = {"0000:01:00.0"}, .cards = 2, .has_nouveau = true},
-        .module_version = "550.90.07",
-        .library_version = "550.127.05"},
+      {{.bus = one_with_nouveau(2), .module_version = "550.90.07", .library_version = "550.127.05"},
        "drain and reboot.*"},
       {{.error = Code::kNotFound, .bus = {.cards = 1}, .module_version = "550.90.07"}, "unknown"},
       {{.error = Code::kNotFound}, "unknown"},  // Tegra and WSL have no card on the bus
