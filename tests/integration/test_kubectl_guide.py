@@ -70,7 +70,7 @@ LINES = [
     ("ndp:ImagePullBackOff", 'Back-off pulling image "registry.example/ndp:1"', "describe pod"),
     ("ndp:CreateContainerError", SPEC + 'path "/" is mounted on "/" but it is not a shared or slave mount',
      "--make-rshared"),
-    ("Error", "Failed to initialize NVML: Unknown Error", "compatWithCPUManager=true"),
+    ("Error", "Failed to initialize NVML: Unknown Error", "compatWithCPUManager"),
     ("Error", "Failed to initialize NVML: Insufficient Permissions", "supplementalGroups"),
     ("Error", "pynvml.NVMLError_NoPermission: Insufficient Permissions", "if the pod has a MIG device"),
     ("Error", "pynvml.NVMLError_DriverNotLoaded: Driver Not Loaded", "kernel module"),

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "config/deployment.h"
 #include "kubectl/why/pod_on_node.h"
 
 namespace ndp::kubectl {
@@ -149,11 +150,14 @@ std::string StepForForwardCompatibility(const PodFacts& facts) {
 }
 
 std::string StepForLostAccess(const PodFacts& facts) {
+  const config::Deployment deployment =
+      config::DeploymentIn(facts.plugin.report ? facts.plugin.report->settings : doc::Value());
   return "run nvidia-smi on node <NODE>. If it fails too, repair the driver. Otherwise recreate "
          "the pod, and run `kubectl ndp node <NODE> doctor`" +
          If(!facts.bypasses_nvidia_runtime() && MayUseMounts(facts) && !UsesAuto(facts) &&
                 !facts.delivery(&report::DeviceListReport::passes_nodes),
-            ". With NVIDIA's runtime, compatWithCPUManager=true in ndp's chart prevents the loss");
+            ". To prevent the loss with NVIDIA's runtime, " +
+                config::HowToSet(deployment, "PASS_DEVICE_SPECS", "true"));
 }
 
 std::string StepForNccl(const PodFacts& facts) {

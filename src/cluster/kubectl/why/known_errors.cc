@@ -249,8 +249,9 @@ constexpr KnownError kKnownErrors[] = {
      .pattern = "is not a shared or slave mount",
      .applies = [](const PodFacts& facts) { return IsOfPlugin(facts.pod); },
      .error = "a directory that it mounts from node <NODE> is not a shared mount",
-     .next_step = "run `mount --make-rshared /` on the node, or set driverRootPropagation=None in "
-                  "ndp's chart",
+     .next_step =
+         "run `mount --make-rshared /` on the node. If the pod is from ndp's chart, you can "
+         "instead set driverRootPropagation=None",
      .section = "ndps-pod-does-not-start-or-is-not-ready"},
     // NCCL's and NVENC's messages come first, because they can include an error number of CUDA.
     {.source = ErrorSource::kProgram,

@@ -116,6 +116,7 @@ const std::map<std::string_view, std::string_view> kOptionOfName = {
     {"deviceListStrategy", "device-list-strategy"},
     {"deviceIDStrategy", "device-id-strategy"},
     {"compatWithCPUManager", "pass-device-specs"},
+    {"PASS_DEVICE_SPECS", "pass-device-specs"},
     {"MIG_STRATEGY", "mig-strategy"},
     {"devicePlugin.env.CDI_DISABLE_HOOKS", "cdi-disable-hooks"},
     // The report does not have these.
@@ -152,7 +153,8 @@ std::vector<std::string> FaultsOf(std::string_view step, const report::NodeRepor
       {"deviceListStrategy=cdi-mounts", needs_hooks || !uses_runtime},
       {"deviceListStrategy=driver-mounts", needs_hooks},
       {"deviceIDStrategy=index", list.ids_by_index || !uses_runtime},
-      {"compatWithCPUManager=true", list.passes_nodes},
+      {"compatWithCPUManager", list.passes_nodes},
+      {"PASS_DEVICE_SPECS", list.passes_nodes},
       {"add no-gke-files", has("cdi-feature-flags", "no-gke-files")},
       {"set `runtimeClassName: nvidia`", list.nvidia_is_default || !uses_runtime},
       {" install NVIDIA's container toolkit", list.has_toolkit},
@@ -195,6 +197,17 @@ TEST(Steps, KeepTheirConditionsWithoutTheFacts) {
         "set deviceIDStrategy=index", "install NVIDIA's container toolkit",
         "If NVIDIA's runtime serves the pod", "needs migStrategy mixed"})
     EXPECT_TRUE(steps.contains(words)) << words;
+}
+
+TEST(Steps, NameTheOperatorsValuesAgainstLostAccess) {
+  const report::NodeReport node =
+      *report::FromJson(*doc::ParseYaml("{gpus: [{}], deviceList: {strategy: envvar}, settings: "
+                                        "{deployed-by: {value: gpu-operator}}}"));
+  for (PodFacts& facts :
+       ScenesOf(ErrorSource::kProgram, "initialize nvml&unknown error", "nodeName: n1,")) {
+    EXPECT_THAT(AnswerOn(node, facts).next_step,
+                testing::EndsWith("=true in devicePlugin.env of the GPU Operator's values"));
+  }
 }
 
 }  // namespace
