@@ -71,6 +71,20 @@ def test_on_wsl_an_nvml_that_cannot_start_fails_only_if_it_has_worked(node):
     assert "ok driver library: none" in said and "the driver knows" not in said
 
 
+def test_on_wsl_a_gpu_that_awaits_its_probe_is_no_failure_of_the_library(node):
+    node.up("wsl-nvml")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=quick())
+    node.wait_for(allocatable=1)
+    node.sim("gpu --gpu 0 --state lost")
+    eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
+    node.ndp("release")
+    node.ndp("health", "clear", "all")
+    eventually(lambda: plugin.conditions("has not been probed", reason="DriverUnavailable"), "it awaits a probe")
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    assert "ok driver library: none" in doctor(node)[1]
+
+
 def test_nvidia_smi_is_not_missed_in_a_root_that_does_not_have_the_driver(node):
     node.up("pcie-t4")
     (node.root / "usr/bin/nvidia-smi").unlink()

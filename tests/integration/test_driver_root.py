@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -156,3 +157,30 @@ def test_mps_runs_the_programs_of_that_root(node, kind, is_late):
     finally:
         mps.process.terminate()
         mps.process.wait(60)
+
+
+@pytest.mark.long
+def test_mps_keeps_its_root_while_no_directory_has_the_driver(node):
+    OPERATOR_DRIVER.up(node)
+    driver = node.root / OPERATOR_DRIVER.driver_root[1:]
+    node.write_config(quick() | {"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 2}]}}})
+    mps = Mps(node)
+    # As with NVIDIA's runtime, the container has an NVML of its own, so a scan can work in any root.
+    (own := node.root / "own").mkdir()
+    shutil.copy(next(driver.glob("usr/lib*/**/libnvidia-ml.so.1")), own)
+    mps.env["LD_LIBRARY_PATH"] = str(own)
+    try:
+        mps.start()
+        eventually(mps.served, "MPS is ready")
+        node.sim("driver gone")
+        driver.rename(node.dir / "away")
+        node.until_called("nvmlInitWithFlags", 2)
+        node.sim("driver back")
+        node.until_called("nvmlDeviceGetCount_v2")
+        driver.rename(node.dir / "reloaded")  # the simulator has made new device nodes
+        (node.dir / "away").rename(driver)
+        os.kill(old := mps.control(), signal.SIGKILL)
+        eventually(lambda: mps.control() != old and mps.served(), "MPS is ready again")
+        assert os.readlink(f"/proc/{mps.control()}/exe").startswith(f"{driver}/")
+    finally:
+        mps.close()
