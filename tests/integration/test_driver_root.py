@@ -183,4 +183,5 @@ def test_mps_keeps_its_root_while_no_directory_has_the_driver(node):
         eventually(lambda: mps.control() != old and mps.served(), "MPS is ready again")
         assert os.readlink(f"/proc/{mps.control()}/exe").startswith(f"{driver}/")
     finally:
-        mps.close()
+        mps.process.terminate()
+        mps.process.wait(60)
