@@ -49,6 +49,14 @@ def begin_reset(node, automatic, hold_at, gpus=2):
     return plugin, smi, hold
 
 
+def replace_smi(smi, commands):
+    """A call that is held goes on with the old script."""
+    new = smi.folder / "new"
+    new.write_text(f"#!/bin/sh\n{commands}\n")
+    new.chmod(0o755)
+    new.rename(smi.script)
+
+
 def reset_record(node):
     (record,) = json.loads(next(node.kubelet_dir.rglob("resets.json")).read_text())["gpus"].values()
     return record
@@ -75,6 +83,24 @@ def test_a_reset_whose_driver_leaves_as_it_begins_waits_again(node, automatic, h
     assert automatic or smi.resets()[-1][1]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("can_restore", [True, False])
+def test_an_automatic_reset_is_repeated_although_persistence_mode_is_still_off(node, can_restore):
+    plugin, smi, hold = begin_reset(node, True, "-pm 0")
+    working = smi.script.read_text()
+    replace_smi(smi, "exit 9")
+    node.sim("function --function nvmlInitWithFlags --error 9")  # unlike a reload, this keeps the fault
+    hold.unlink()
+    until(plugin, "until the driver is available", reason="ResetWaits")
+    replace_smi(smi, working if can_restore else f'[ "$3" = -pm ] && echo refused && exit 255\n{working}')
+    node.sim("function --function nvmlInitWithFlags --error 0")
+    if can_restore:
+        eventually(lambda: not plugin.conditions() and smi.has_persistence(0), "the GPU is repaired")
+    else:
+        until(plugin, "refused", "persistence mode is still off", reason="ResetFailed")
+    assert [worked for _, worked in smi.resets()] == [True]
+
+
 def test_a_reset_after_which_the_driver_is_gone_has_failed(node):
     plugin, _, hold = begin_reset(node, False, "--gpu-reset")
     node.sim("driver gone")
@@ -84,10 +110,7 @@ def test_a_reset_after_which_the_driver_is_gone_has_failed(node):
 
 def test_a_reset_that_loses_the_driver_in_the_middle_has_failed(node):
     plugin, smi, hold = begin_reset(node, False, "-pm 0")
-    broken = node.dir / "broken"
-    broken.write_text('#!/bin/sh\necho "the reset of GPU $2 has lost the driver"\nexit 9\n')
-    broken.chmod(0o755)
-    broken.rename(smi.script)
+    replace_smi(smi, 'echo "the reset of GPU $2 has lost the driver"; exit 9')
     node.sim("driver gone")
     hold.unlink()
     until(plugin, "has lost the driver", "does not work after it", reason="ResetFailed")
@@ -96,5 +119,5 @@ def test_a_reset_that_loses_the_driver_in_the_middle_has_failed(node):
 def test_a_reset_fails_if_only_nvidia_smi_finds_no_driver(node):
     node.up("pcie-t4", "--gpus", "2")
     _, smi = without_kubelet(node)
-    smi.script.write_text("#!/bin/sh\necho no driver\nexit 9\n")
+    replace_smi(smi, "echo no driver; exit 9")
     assert "no driver" in said(node, "0")

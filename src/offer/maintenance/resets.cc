@@ -300,37 +300,47 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
       const Status possible = CheckGpu(facts, gpu);
       possible.ok() ? AddJob(facts, ResetJob(facts, gpu, reset), monitors, jobs, actions)
                     : Finish(reset, possible, actions);
-    } else if (record.state == ResetState::kRunning || record.restore_persistence) {
-      // nvidia-smi would open the driver during the round, unless that only hangs.
-      if (IsInRound(facts, gpu.uuid) || (facts.round && facts.now < facts.round->deadline))
-        continue;
-      if (record.restore_persistence || !HasWorked(record)) {
-        CleanUp(facts, reset, record, actions);
-      } else if (!just_reset && !facts.driver.released && facts.checked(gpu.uuid)) {
-        Finish(reset, CheckAfterReset(facts, gpu.uuid), actions);
-      }
-    } else if (just_reset || !IsDue(facts, gpu, record)) {
       continue;
-    } else if (const Status allowed = CheckAutomatic(facts, gpu, record, layouts); !allowed.ok()) {
-      conditions.push_back(
-          {.target = {.gpu = gpu.uuid},
-           .reason = Reason::kAutoResetSkipped,
-           .message = "the GPU is not reset automatically: " + allowed.error().message(),
-           .next_step =
-               WasResetTooOften(record, facts.wall)
-                   ? "two resets have not repaired it: run NVIDIA's field diagnostic before "
-                     "you reset the GPU again"
-                   : "see what a reset would do: ndp reset <GPU> --dry-run"});
-    } else {
-      const Reset automatic{.gpu = gpu.uuid,
-                            .id = IdText(next_id_++),
-                            .automatic = true,
-                            .can_wait = FaultOf(facts, gpu.uuid) == nullptr,
-                            .once = GspTimeoutOf(facts, gpu.uuid) != nullptr};
-      AddJob(facts, ResetJob(facts, gpu, automatic), monitors, jobs, actions);
+    }
+    const bool is_unfinished = record.state == ResetState::kRunning || record.restore_persistence;
+    // A try without a result can leave persistence mode off. The next try restores it too.
+    if ((!is_unfinished || record.state == ResetState::kNone) && !just_reset &&
+        IsDue(facts, gpu, record)) {
+      AddAutomatic(facts, gpu, record, layouts, monitors, jobs, actions);
+      if (!jobs.empty() && jobs.back().gpu == gpu.uuid) continue;
+    }
+    if (!is_unfinished) continue;
+    // nvidia-smi would open the driver during the round, unless that only hangs.
+    if (IsInRound(facts, gpu.uuid) || (facts.round && facts.now < facts.round->deadline)) continue;
+    if (record.restore_persistence || !HasWorked(record)) {
+      CleanUp(facts, reset, record, actions);
+    } else if (!just_reset && !facts.driver.released && facts.checked(gpu.uuid)) {
+      Finish(reset, CheckAfterReset(facts, gpu.uuid), actions);
     }
   }
   return jobs;
+}
+
+void Resets::AddAutomatic(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record,
+                          const MigLayouts& layouts, Monitors& monitors, std::vector<Job>& jobs,
+                          Actions& actions) {
+  if (const Status allowed = CheckAutomatic(facts, gpu, record, layouts); !allowed.ok()) {
+    actions.conditions.push_back(
+        {.target = {.gpu = gpu.uuid},
+         .reason = Reason::kAutoResetSkipped,
+         .message = "the GPU is not reset automatically: " + allowed.error().message(),
+         .next_step = WasResetTooOften(record, facts.wall)
+                          ? "two resets have not repaired it: run NVIDIA's field diagnostic before "
+                            "you reset the GPU again"
+                          : "see what a reset would do: ndp reset <GPU> --dry-run"});
+    return;
+  }
+  const Reset automatic{.gpu = gpu.uuid,
+                        .id = IdText(next_id_++),
+                        .automatic = true,
+                        .can_wait = FaultOf(facts, gpu.uuid) == nullptr,
+                        .once = GspTimeoutOf(facts, gpu.uuid) != nullptr};
+  AddJob(facts, ResetJob(facts, gpu, automatic), monitors, jobs, actions);
 }
 
 void Resets::AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector<Job>& jobs,
@@ -383,15 +393,15 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
     pauses_.erase(reset.gpu);
     return Finish(reset, checked, actions);
   }
-  // The driver has left before the reset could begin, which says nothing about the GPU.
-  if (result.error().code() == Code::kNotFound && facts.driver.is_away())
-    return Repeat(reset, result, actions);
   if (reset.automatic) {
     // Such an attempt may not count, and each one closes the driver.
     Pause& pause = pauses_[reset.gpu];
     pause.length = std::clamp(2 * pause.length, kRetryAfter, kLongestPause);
     pause.until = facts.now + pause.length;
   }
+  // The driver has left before the reset could begin, which says nothing about the GPU.
+  if (result.error().code() == Code::kNotFound && facts.driver.is_away())
+    return Repeat(reset, result, actions);
   if (checked.ok() || result.error().code() != Code::kInternal) {
     return Finish(reset, result, actions);
   }

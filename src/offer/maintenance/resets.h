@@ -47,6 +47,10 @@ class Resets {
  private:
   bool IsDue(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record) const;
   void WatchIdleRemap(const Facts& facts, const std::string& uuid, Actions& actions);
+  // Unless something forbids it.
+  void AddAutomatic(const Facts& facts, const inventory::Gpu& gpu, const ResetRecord& record,
+                    const MigLayouts& layouts, Monitors& monitors, std::vector<Job>& jobs,
+                    Actions& actions);
   // Unless a program would make it fail.
   void AddJob(const Facts& facts, Job job, Monitors& monitors, std::vector<Job>& jobs,
               Actions& actions);
