@@ -101,6 +101,21 @@ def test_an_automatic_reset_is_repeated_although_persistence_mode_is_still_off(n
     assert [worked for _, worked in smi.resets()] == [True]
 
 
+@pytest.mark.long
+def test_a_mode_that_stays_off_after_the_driver_has_returned_is_shown(node):
+    plugin, smi, hold = begin_reset(node, True, "-pm 0")
+    node.sim("driver gone")
+    replace_smi(smi, "exit 9")
+    hold.unlink()
+    eventually(lambda: reset_record(node)["state"] == "none", "the round has ended")
+    node.write_config(quick())  # so that no further try can come before the fault has ended
+    replace_smi(smi, "echo refused; exit 255")
+    node.sim("driver back")
+    assert not until(plugin, "refused", "persistence mode is still off", reason="ResetFailed")["blocks"]
+    smi.script.unlink()
+    eventually(lambda: smi.has_persistence(0) and not plugin.conditions("still off"), "the mode is on again")
+
+
 def test_a_reset_after_which_the_driver_is_gone_has_failed(node):
     plugin, _, hold = begin_reset(node, False, "--gpu-reset")
     node.sim("driver gone")

@@ -400,8 +400,10 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
     pause.until = facts.now + pause.length;
   }
   // The driver has left before the reset could begin, which says nothing about the GPU.
-  if (result.error().code() == Code::kNotFound && facts.driver.is_away())
+  if (result.error().code() == Code::kNotFound && facts.driver.is_away()) {
+    if (reset.automatic) interrupted_.insert(reset.gpu + reset.id);
     return Repeat(reset, result, actions);
+  }
   if (checked.ok() || result.error().code() != Code::kInternal) {
     return Finish(reset, result, actions);
   }
@@ -437,6 +439,12 @@ void Resets::CleanUp(const Facts& facts, const Reset& reset, const ResetRecord& 
                     actions);
     }
     if (restored && !restored->ok()) return Finish(reset, *restored, actions);
+  }
+  // The new driver has cured the GPU, so no further try would show that the mode is still off.
+  if (restored && !restored->ok() && facts.driver.open && FaultOf(facts, reset.gpu) == nullptr &&
+      interrupted_.erase(reset.gpu + reset.id) > 0) {
+    return Finish({.gpu = reset.gpu, .id = IdText(next_id_++), .automatic = true}, *restored,
+                  actions);
   }
   if (facts.now < cleanup.next) return;
   cleanup.next = MonoTime::max();
