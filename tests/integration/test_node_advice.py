@@ -120,6 +120,7 @@ def test_the_module_for_an_old_gpu_comes_before_the_consoles_nouveau(node, confi
     (put_on_bus(node, node.gpus()[0]["pci"], None) / "device").write_text("0x1db4")
     (put_on_bus(node, "0000:e1:00.0", "nouveau") / "device").write_text("0x128b")
     assert shared_step(node, node.start_plugin("--wait-for-driver", config=config)).startswith("install NVIDIA's")
+    assert "not loaded, but the node has 2 GPUs" in doctor(node)
 
 
 def test_a_card_that_the_driver_does_not_list_may_need_the_open_module(node):

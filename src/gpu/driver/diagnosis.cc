@@ -78,7 +78,8 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
     if (!bus.has_nouveau) return {"", usual};
     // nouveau does not keep the module from loading for the other GPUs.
     if (has_card_for_nvidia) {
-      return {kNouveau, fmt::format("{}; only if pods need that GPU too: {}", usual, kNouveauStep)};
+      return {"", fmt::format("{}; only if pods need the GPU that is bound to nouveau: {}", usual,
+                              kNouveauStep)};
     }
     // The GPU Operator unloads nouveau by itself.
     return {kNouveau, fmt::format("if a pod installs the driver, read its log first; {}; if "
