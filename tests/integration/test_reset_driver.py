@@ -116,6 +116,26 @@ def test_a_mode_that_stays_off_after_the_driver_has_returned_is_shown(node):
     eventually(lambda: smi.has_persistence(0) and not plugin.conditions("still off"), "the mode is on again")
 
 
+@pytest.mark.parametrize("restarts", [False, True], ids=["same plugin", "new plugin"])
+def test_a_reset_that_waits_for_the_driver_is_cancelled_as_the_status_says(node, restarts):
+    plugin, smi, hold = begin_reset(node, False, "-pm 0")
+    uuid = node.uuid(0)
+    node.sim("driver gone")
+    hold.unlink()
+    eventually(lambda: f"ndp reset {uuid} --cancel" in plugin.conditions(reason="ResetWaits")[0]["nextStep"],
+               "the step names the GPU by its UUID")
+    if restarts:
+        plugin.stop()
+        plugin = node.start_plugin("--wait-for-driver", config=quick())
+        until(plugin, reason="DriverUnavailable")
+        assert "give the GPU's UUID" in said(node, "0", "--cancel")
+        assert "no `ndp reset` waits" in said(node, "GPU-other", "--cancel")
+    assert said(node, uuid, "--cancel", ok=True) == f"{uuid if restarts else 'GPU 0'}: the reset is cancelled"
+    node.sim("driver back")
+    eventually(lambda: not plugin.conditions() and smi.has_persistence(0), "the reload has cured the GPU")
+    assert not any(worked for _, worked in smi.resets())
+
+
 def test_a_reset_after_which_the_driver_is_gone_has_failed(node):
     plugin, _, hold = begin_reset(node, False, "--gpu-reset")
     node.sim("driver gone")

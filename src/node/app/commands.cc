@@ -172,7 +172,14 @@ void Commands::Release(std::optional<Duration> for_time, const Answer& answer) {
 Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
   using Command = Request::Command;
   if (deps_.ledger.gpus.empty()) {
-    return Error(Code::kUnavailable, "the plugin has not found any GPU yet; see `ndp status`");
+    const Error no_gpu(Code::kUnavailable,
+                       "the plugin has not found any GPU yet; see `ndp status`");
+    if (request.command != Command::kResetCancel) return no_gpu;
+    // A reset from before the start may be waiting for the driver.
+    if (!request.gpu.starts_with("GPU-")) return no_gpu.WithContext("give the GPU's UUID");
+    NDP_TRY(deps_.maintenance.Cancel(request.gpu).Context(request.gpu));
+    answer(status::ResetAnswer{});
+    return {};
   }
   const maintenance::MaintenanceInputs in{settings(), deps_.config.resources(), deps_.ledger,
                                           deps_.apis.holders().names};
@@ -196,7 +203,7 @@ Status Commands::OnResetRequest(const Request& request, const Answer& answer) {
   if (request.command == Command::kReset) {
     NDP_TRY(deps_.maintenance.Request(in, *gpu).Context(name + " is not reset"));
   } else if (request.command == Command::kResetCancel) {
-    NDP_TRY(deps_.maintenance.Cancel(*gpu).Context(name));
+    NDP_TRY(deps_.maintenance.Cancel(gpu->uuid).Context(name));
   } else {
     NDP_TRY(const maintenance::ResetProgress progress, deps_.maintenance.Progress(*gpu));
     reply.state = StateToAnswer(progress.state);

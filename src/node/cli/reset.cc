@@ -86,7 +86,7 @@ int RunReset(const std::string& name, const std::vector<std::string>& args) {
   if (!answer.ok()) return Fail(name, answer.error());
   const std::string gpu = fmt::format("GPU {}", answer->index);
   if (cancel) {
-    fmt::print("{}: the reset is cancelled\n", gpu);
+    fmt::print("{}: the reset is cancelled\n", answer->gpu.empty() ? request.gpu : gpu);
     return kOk;
   }
   if (answer->loses_mig) {

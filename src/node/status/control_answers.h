@@ -47,7 +47,7 @@ struct ReleaseAnswer {
 // To reset, reset-plan, reset-progress and reset-cancel.
 struct ResetAnswer {
   enum class State { kUnknown, kNone, kWaiting, kRunning, kDone, kFailed };
-  std::string gpu;  // UUID
+  std::string gpu;  // UUID; empty for reset-cancel while no GPU is known
   unsigned index = 0;
   // If the GPU has MIG devices, one of these is true.
   bool loses_mig = false;

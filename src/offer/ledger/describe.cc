@@ -96,8 +96,8 @@ std::string WithGpu(std::string text, const std::string& uuid,
   constexpr std::string_view kGpu = "<GPU>";
   if (uuid.empty()) return text;
   const inventory::Gpu* gpu = machine.FindUuid(uuid);
-  const bool unique =
-      gpu != nullptr && std::ranges::count(machine.gpus, gpu->index, &inventory::Gpu::index) == 1;
+  const bool unique = gpu != nullptr && machine.indices_valid &&
+                      std::ranges::count(machine.gpus, gpu->index, &inventory::Gpu::index) == 1;
   const std::string name = unique ? fmt::to_string(gpu->index) : uuid;
   for (std::size_t at = 0; (at = text.find(kGpu, at)) != std::string::npos; at += name.size()) {
     text.replace(at, kGpu.size(), name);

@@ -256,9 +256,9 @@ Status Maintenance::Request(const MaintenanceInputs& in, const inventory::Gpu& g
   });
 }
 
-Status Maintenance::Cancel(const inventory::Gpu& gpu) {
+Status Maintenance::Cancel(const std::string& uuid) {
   deps_.changed();
-  return resets_file_.Change(gpu.uuid, CancelReset);
+  return resets_file_.Change(uuid, CancelReset);
 }
 
 Result<ResetProgress> Maintenance::Progress(const inventory::Gpu& gpu) const {

@@ -62,7 +62,7 @@ class Maintenance {
 
   // For `ndp reset`; see reset_steps.h.
   Status Request(const MaintenanceInputs& in, const inventory::Gpu& gpu);
-  Status Cancel(const inventory::Gpu& gpu);
+  Status Cancel(const std::string& uuid);
   Result<ResetProgress> Progress(const inventory::Gpu& gpu) const;
   // The dry run.
   void Plan(const MaintenanceInputs& in, const inventory::Gpu& gpu,
