@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import shutil
+import time
 
 from support.histories.kubernetes import GRACE
 from support.histories.machine import Gpu
 from support.histories.plan import SHAPES
 from support.histories.pods import Device, Pod
 from support.histories.world import World
+from support.sim.released import boot_id
 
 
 class Steps:
@@ -270,8 +272,16 @@ class Steps:
             self.k8s.sync(plugin_runs=bool(self.ndp.service))
         self.ndp.start_pod(folder)  # an emptyDir outlasts a reboot
         self.ndp.start_mps()
+        if how in ("swapped", "renumbered"):
+            self._await_stored_gpus()
 
     # -- their parts --
+    def _await_stored_gpus(self) -> None:
+        """If a GPU is missing after the next boot, the others keep the indices that ndp has last stored."""
+        file, deadline = self.node.kubelet_dir / ".ndp-gpus", time.monotonic() + 10
+        while time.monotonic() < deadline and not (file.exists() and boot_id(self.node) in file.read_text()):
+            time.sleep(0.02)
+
     def _command(self, *args: str, wait: bool = True) -> bool:
         has_worked = "ndp" not in self.outages and self.ndp.command(*args, wait=wait)
         self.counts[args[args[0] == "health"]] += has_worked
