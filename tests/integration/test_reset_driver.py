@@ -102,13 +102,18 @@ def test_an_automatic_reset_is_repeated_although_persistence_mode_is_still_off(n
 
 
 @pytest.mark.long
-def test_a_mode_that_stays_off_after_the_driver_has_returned_is_shown(node):
+@pytest.mark.parametrize("restarts", [False, True], ids=["same plugin", "new plugin"])
+def test_a_mode_that_stays_off_after_the_driver_has_returned_is_shown(node, restarts):
     plugin, smi, hold = begin_reset(node, True, "-pm 0")
     node.sim("driver gone")
     replace_smi(smi, "exit 9")
     hold.unlink()
     eventually(lambda: reset_record(node)["state"] == "none", "the round has ended")
     node.write_config(quick())  # so that no further try can come before the fault has ended
+    if restarts:
+        plugin.stop()
+        plugin = node.start_plugin("--wait-for-driver", config=quick())
+        until(plugin, reason="DriverUnavailable")
     replace_smi(smi, "echo refused; exit 255")
     node.sim("driver back")
     assert not until(plugin, "refused", "persistence mode is still off", reason="ResetFailed")["blocks"]
@@ -128,9 +133,13 @@ def test_a_reset_that_waits_for_the_driver_is_cancelled_as_the_status_says(node,
         plugin.stop()
         plugin = node.start_plugin("--wait-for-driver", config=quick())
         until(plugin, reason="DriverUnavailable")
+        waits = until(plugin, "until the driver is available", reason="ResetWaits", gpu=uuid)
+        assert f"ndp reset {uuid} --cancel" in waits["nextStep"]
+        assert "ResetWaits" in node.ndp("status")
         assert "give the GPU's UUID" in said(node, "0", "--cancel")
         assert "no `ndp reset` waits" in said(node, "GPU-other", "--cancel")
     assert said(node, uuid, "--cancel", ok=True) == f"{uuid if restarts else 'GPU 0'}: the reset is cancelled"
+    eventually(lambda: not plugin.conditions(reason="ResetWaits"), "the reset no longer waits")
     node.sim("driver back")
     eventually(lambda: not plugin.conditions() and smi.has_persistence(0), "the reload has cured the GPU")
     assert not any(worked for _, worked in smi.resets())

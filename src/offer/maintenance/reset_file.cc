@@ -13,6 +13,7 @@ struct ResetFormat {
     io("id", record.id);
     io("state", record.state);
     io("restorePersistence", record.restore_persistence);
+    io("interrupted", record.interrupted, record.interrupted);
     io("error", record.error);
     io("automatic", record.automatic);
     io("resetAt", record.reset_at);

@@ -24,6 +24,7 @@ struct ResetRecord {
   std::string id;
   ResetState state = ResetState::kNone;
   bool restore_persistence = false;  // set before the mode is turned off, until it is on again
+  bool interrupted = false;          // an automatic reset has lost the driver with the mode off
   std::string error;
   std::optional<MonoTime> reset_at;  // when nvidia-smi last succeeded
   std::optional<MonoTime> ended;

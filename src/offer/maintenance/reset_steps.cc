@@ -113,7 +113,7 @@ Status RestorePersistence(const std::string& id, GpuTools& tools) {
   if (!stored.restore_persistence) return {};
   if (!tools.HasPersistence().value_or(false)) NDP_TRY(tools.SetPersistence(true));
   return tools.ChangeRecord([&](ResetRecord& record) {
-    if (record.id == id) record.restore_persistence = false;
+    if (record.id == id) record.restore_persistence = record.interrupted = false;
     return Status();
   });
 }
@@ -134,11 +134,15 @@ Status CancelReset(ResetRecord& record) {
   }
   record.state = ResetState::kNone;
   record.error.clear();
+  record.interrupted = false;
   return {};
 }
 
 void SetResult(const Reset& reset, const Status& result, MonoTime now, ResetRecord& record) {
   if (!Claim(reset, record)) return;
+  const bool lost_driver =
+      reset.repeats && !result.ok() && result.error().code() == Code::kNotFound;
+  record.interrupted = lost_driver && reset.automatic && record.restore_persistence;
   if (reset.repeats) {
     const ResetState before = record.error.empty() ? ResetState::kNone : ResetState::kFailed;
     record.state = reset.automatic ? before : ResetState::kWaiting;

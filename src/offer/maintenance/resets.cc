@@ -21,6 +21,8 @@ constexpr Duration kLongestPause = std::chrono::hours(1);
 constexpr Duration kFailureShown = std::chrono::hours(1);
 // nvidia-smi makes several slow calls.
 constexpr int kWatchdogsPerReset = 5;
+constexpr char kAwaitReset[] = "wait until the reset begins";
+constexpr char kToCancel[] = "; to cancel: ndp reset <GPU> --cancel";
 constexpr char kRepairFile[] =
     "remove resets.json if it is damaged; otherwise make the kubelet's device-plugins directory "
     "writable";
@@ -183,13 +185,13 @@ void AddResetConditions(const Facts& facts, const std::string& uuid, const Reset
 Job ResetJob(const Facts& facts, const inventory::Gpu& gpu, Reset reset) {
   reset.leaves_trace =
       !gpu.mig.empty() || (gpu.mig_mode && gpu.mig_mode->current != gpu.mig_mode->pending);
-  const std::string give_up = reset.automatic ? "" : "; to cancel: ndp reset <GPU> --cancel";
+  const std::string give_up = reset.automatic ? "" : kToCancel;
   return {.id = "reset " + (reset.automatic ? reset.gpu : reset.id),
           .gpu = reset.gpu,
           .targets = {{.gpu = reset.gpu}},
           .reason = Reason::kResetWaits,
           .what = reset.automatic ? "the automatic reset" : "the reset",
-          .next_step = "wait until the reset begins" + give_up,
+          .next_step = kAwaitReset + give_up,
           .step_for_pods = report::kAwaitPodsStep + give_up,
           .limit = kWatchdogsPerReset * facts.settings.health.watchdog,
           .resets_gpu = true,
@@ -280,6 +282,16 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
     return {};
   }
   if (records->empty() && !facts.settings.health.recovery.auto_reset) return {};
+  // A plugin that has started without the driver knows no GPU, and so has no job for it.
+  for (const std::string& uuid : waiting_) {
+    if (!facts.driver.is_away() || facts.machine().FindUuid(uuid) != nullptr) continue;
+    conditions.push_back({.target = {.gpu = uuid},
+                          .reason = Reason::kResetWaits,
+                          .message = "the reset waits until the driver is available",
+                          .next_step = std::string(kAwaitReset) + kToCancel,
+                          .cause = Cause::kTransition,
+                          .remedy = Remedy::kWait});
+  }
   std::vector<Job> jobs;
   const ResetRecord none;
   for (const inventory::Gpu& gpu : facts.machine().gpus) {
@@ -401,7 +413,6 @@ void Resets::OnDone(const Facts& facts, const Reset& reset, const Status& result
   }
   // The driver has left before the reset could begin, which says nothing about the GPU.
   if (result.error().code() == Code::kNotFound && facts.driver.is_away()) {
-    if (reset.automatic) interrupted_.insert(reset.gpu + reset.id);
     return Repeat(reset, result, actions);
   }
   if (checked.ok() || result.error().code() != Code::kInternal) {
@@ -441,8 +452,8 @@ void Resets::CleanUp(const Facts& facts, const Reset& reset, const ResetRecord& 
     if (restored && !restored->ok()) return Finish(reset, *restored, actions);
   }
   // The new driver has cured the GPU, so no further try would show that the mode is still off.
-  if (restored && !restored->ok() && facts.driver.open && FaultOf(facts, reset.gpu) == nullptr &&
-      interrupted_.erase(reset.gpu + reset.id) > 0) {
+  if (record.interrupted && restored && !restored->ok() && facts.driver.open &&
+      FaultOf(facts, reset.gpu) == nullptr) {
     return Finish({.gpu = reset.gpu, .id = IdText(next_id_++), .automatic = true}, *restored,
                   actions);
   }

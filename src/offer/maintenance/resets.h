@@ -70,7 +70,6 @@ class Resets {
   std::uint64_t next_id_;
   std::map<std::string, MonoTime> told_;     // the resets that the machine knows, by UUID
   std::map<std::string, Cleanup> cleanups_;  // by the UUID and the id of the record
-  std::set<std::string> interrupted_;        // of those, automatic resets that the driver has left
   std::map<std::string, Pause> pauses_;      // by UUID: after an automatic reset has failed
   std::map<std::string, MonoTime> idle_at_;  // by UUID: when a GPU with a pending remap is idle
   std::set<std::string> finishing_;          // GPUs whose result is not stored yet
