@@ -164,7 +164,7 @@ spec:
       priorityClassName: system-node-critical
       tolerations:
       - operator: Exists
-      # The plugin stops at once, unless it is changing a GPU.
+      # The plugin stops at once, unless it is changing a GPU, or preparing a claim in an upgrade.
       terminationGracePeriodSeconds: 120
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.

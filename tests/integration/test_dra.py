@@ -12,7 +12,7 @@ import pytest
 from support.sim.claims import prepared, serve
 from support.sim.dra import DRA, Call, Dra, fields, results, text
 from support.sim.mig_layouts import on, own, profiles, until_condition
-from support.sim.node import BIN, eventually, needs_real_root, quick
+from support.sim.node import BIN, LIMIT_S, eventually, needs_real_root, quick
 from support.sim.service import start_service
 from support.sim.smi import Smi
 
@@ -254,6 +254,50 @@ def test_two_instances_share_the_claims(node):
     new.unprepare(winner)
     assert call.outcomes() == {loser: prepared(loser, "gpu-1")}
     eventually(lambda: not old.cdi_file(winner).exists(), "its file is gone")
+
+
+def with_successor(node):
+    old, _ = serve(node)
+    new = Dra(node, "agent2")
+    new.serve()
+    return old, new
+
+
+def stop_during_prepare(dra):
+    call = dra.call("Prepare", "a")
+    dra.question("a")
+    dra.plugin.process.terminate()
+    eventually(lambda: " stopping " in dra.plugin.log(), "the signal has arrived")
+    return call
+
+
+@pytest.mark.parametrize("held", [False, True], ids=["for the agent", "for another claim"])
+def test_a_call_that_waits_at_sigterm_gets_its_answer(node, held):
+    old, new = with_successor(node)
+    if held:
+        new.prepare("before", "gpu-0")
+    stream = old.watch()
+    stream.health()
+    call = stop_during_prepare(old)
+    old.answer(a={"results": results("gpu-0")})
+    if held:
+        new.unprepare("before")
+    assert old.plugin.process.wait(LIMIT_S) == 0 and not old.socket.exists()
+    assert call.outcomes() == {"a": prepared("a", "gpu-0")}
+    assert "without an answer" not in old.plugin.log()
+    assert new.prepare("a") == prepared("a", "gpu-0") and new.nodes("a") == ["/dev/nvidia0"]
+
+
+@pytest.mark.parametrize("scene", ["alone", "the newer one", "the older one", "a second signal"])
+def test_a_call_that_cannot_be_answered_does_not_keep_the_plugin(node, scene):
+    dra = serve(node)[0] if scene == "alone" else with_successor(node)[scene == "the newer one"]
+    call = stop_during_prepare(dra)
+    if scene == "a second signal":
+        dra.plugin.process.terminate()
+    assert dra.plugin.process.wait(LIMIT_S) == 0 and not dra.socket.exists()
+    assert ("without an answer" in dra.plugin.log()) == (scene == "the older one")
+    assert not dra.cdi_file("a").exists()
+    call.socket.close()
 
 
 def test_a_new_instance_takes_no_calls_from_an_old_one_until_it_can_work(node):

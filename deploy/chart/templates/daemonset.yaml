@@ -35,7 +35,7 @@ spec:
       {{- $host_network := ($plugin | ternary .Values.devicePlugin .Values.gfd).enableHostNetwork }}
       {{- include "ndp.podSpec" (list . (dict "hostNetwork" $host_network "hostPID" (and $plugin .Values.devicePlugin.podMetrics))) | nindent 6 }}
       {{- if $plugin }}
-      # The plugin stops at once, unless it is changing a GPU.
+      # The plugin stops at once, unless it is changing a GPU, or preparing a claim in an upgrade.
       terminationGracePeriodSeconds: 120
       {{- end }}
       {{- if or $waits .Ndp.opensDriver }}

@@ -14,7 +14,7 @@ namespace {
 
 // An API server that has just started refuses for a moment. That must not change the node's API.
 constexpr int kRefusalsOfACheck = 3;
-// After SIGTERM. The plugin gets the signal at the same time, and first ends the calls that it has.
+// After SIGTERM. The plugin gets the signal too, and in an upgrade first ends its calls.
 constexpr Duration kShortestFinish = std::chrono::seconds(2);
 constexpr Duration kLongestFinish = std::chrono::seconds(30);
 // A restart of the API server is noticed sooner, by the watch of the slices.

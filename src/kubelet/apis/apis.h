@@ -69,6 +69,8 @@ class Apis {
   Status Ready() const;
   // Calls back when all threads that answer the kubelet have shown that they run.
   void Ping(const std::function<void()>& done);
+  // See DraPlugin. The calls of the device plugin never wait.
+  void HandOverCalls(const std::function<void()>& done) { dra_.HandOverCalls(done); }
 
   // For people: what is offered.
   std::vector<report::ResourceReport> Report(bool with_ids) const;

@@ -252,6 +252,15 @@ void DraPlugin::Ping(const std::function<void()>& done) {
   server_->Ping(done);
 }
 
+// Otherwise new calls would still come when our agent has ended, and the agent could not report
+// that the plugin is down.
+void DraPlugin::HandOverCalls(const std::function<void()>& done) {
+  if (server_ == nullptr) return done();
+  const instances::Instances present(settings_.plugin.socket_dir);
+  if (!present.OtherDraPlugins(socket()).ndp_newer) return done();
+  server_->AwaitAnswers(done);
+}
+
 std::vector<report::ResourceReport> DraPlugin::Report(bool with_ids) const {
   std::vector<report::ResourceReport> all = slices_.Report(with_ids);
   for (report::ResourceReport& resource : all) resource.registration = server_->registration();

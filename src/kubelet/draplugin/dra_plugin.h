@@ -65,6 +65,8 @@ class DraPlugin {
   std::optional<report::MemoryShares> MemorySharesOf(const std::string& uuid) const;
   Status Ready() const;
   void Ping(const std::function<void()>& done);
+  // Calls back when our calls have their answers, or at once if no newer instance takes the next.
+  void HandOverCalls(const std::function<void()>& done);
   std::vector<report::ResourceReport> Report(bool with_ids) const;
   Result<report::Preview> Preview(const std::string& resource, int count) const {
     return slices_.Preview(resource, count);

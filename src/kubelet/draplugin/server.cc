@@ -167,6 +167,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
                          Then([this, rpc](bool started) {
                            if (!started) return;
                            Accept();
+                           ++unanswered_;
                            rpc->stream.Read(&rpc->request, Then([this, rpc](bool read) {
                              if (!read || !Dispatch(rpc)) Refuse(rpc);
                            }));
@@ -206,6 +207,15 @@ class Server::Service : public std::enable_shared_from_this<Service> {
     queue_->Post([loop = context_.loop.poster(), done = std::move(done)] { loop.Post(done); });
   }
 
+  // After a ping, because gRPC's thread may have a call that the loop has not seen yet.
+  void AwaitAnswers(std::function<void()> done) {
+    Ping([this, alive = weak_from_this(), done = std::move(done)] {
+      if (alive.expired()) return;
+      if (unanswered_ == 0) return done();
+      on_answered_ = done;
+    });
+  }
+
   bool listens() const { return listener_ != nullptr; }
   bool is_hidden() const {
     return instances::KindOfDraSocket(registration_.endpoint) == instances::SocketKind::kDraHidden;
@@ -231,13 +241,18 @@ class Server::Service : public std::enable_shared_from_this<Service> {
                        });
   }
 
+  void OnAnswered() {
+    if (--unanswered_ == 0 && on_answered_) std::exchange(on_answered_, nullptr)();
+  }
+
   void Answer(const RpcPointer& rpc, const std::string& bytes) {
-    rpc->stream.WriteAndFinish(BufferOf(bytes), {}, grpc::Status::OK, Then([rpc](bool) {}));
+    rpc->stream.WriteAndFinish(BufferOf(bytes), {}, grpc::Status::OK,
+                               Then([this, rpc](bool) { OnAnswered(); }));
   }
 
   void Refuse(const RpcPointer& rpc, grpc::StatusCode code = grpc::StatusCode::INVALID_ARGUMENT) {
     rpc->stream.Finish({code, "cannot serve " + ForKubelet(rpc->context.method())},
-                       Then([rpc](bool) {}));
+                       Then([this, rpc](bool) { OnAnswered(); }));
   }
 
   // False if the request cannot be parsed.
@@ -294,6 +309,7 @@ class Server::Service : public std::enable_shared_from_this<Service> {
     registration_.streams = streams_.size();
     SendHealth(rpc);
     RepeatHealthIn(kUnknownTime, rpc);
+    OnAnswered();
   }
 
   void RepeatHealthIn(Duration delay, const RpcPointer& rpc) {
@@ -331,6 +347,8 @@ class Server::Service : public std::enable_shared_from_this<Service> {
   report::RegistrationReport registration_{.registered = false};
   std::vector<dra::DeviceHealth> health_;
   std::set<RpcPointer> streams_;
+  int unanswered_ = 0;  // a call counts until gRPC has written its answer
+  std::function<void()> on_answered_;
 };
 
 Server::Server(os::PartContext context, std::function<void(Call)> on_call)
@@ -351,5 +369,6 @@ void Server::SetHealth(std::vector<dra::DeviceHealth> devices) {
 }
 const report::RegistrationReport& Server::registration() const { return service_->registration(); }
 void Server::Ping(std::function<void()> done) { service_->Ping(std::move(done)); }
+void Server::AwaitAnswers(std::function<void()> done) { service_->AwaitAnswers(std::move(done)); }
 
 }  // namespace ndp::draplugin

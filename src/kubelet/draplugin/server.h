@@ -47,6 +47,8 @@ class Server {
   const report::RegistrationReport& registration() const;
   // Calls back when gRPC's thread has shown that it runs.
   void Ping(std::function<void()> done);
+  // Calls back when every call that has arrived has its answer. Streams of health do not count.
+  void AwaitAnswers(std::function<void()> done);
 
  private:
   class Service;

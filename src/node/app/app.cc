@@ -23,6 +23,8 @@ namespace {
 
 // The poll finds changes that cause no event.
 constexpr Duration kPoll = std::chrono::seconds(20);
+// After a signal, for the kubelet's calls. A Prepare may need the Unprepare of another claim.
+constexpr Duration kAnswersPatience = std::chrono::seconds(10);
 
 // A mount of a deleted directory stays empty for ever. Outside of a container, stat fails instead.
 bool IsDeletedOnHost(const std::string& path) {
@@ -81,15 +83,7 @@ void App::Start() {
       [this](const std::string& uuid) { return ledger::MayBeShared(uuid, ledger_, settings()); });
   for (const int signal : {SIGHUP, SIGTERM, SIGINT, SIGQUIT}) {
     signals_.push_back(deps_.loop.OnSignal(signal, [this, signal] {
-      if (signal != SIGHUP) {
-        log::Info("stopping", {{"signal", signal}});
-        if (maintenance_.acting() && !stop_timer_) {
-          stop_timer_ =
-              deps_.loop.After(settings().health.watchdog, [this] { Stop(EXIT_SUCCESS); });
-          return log::Info("finishing the change of a GPU first; a second signal stops at once");
-        }
-        return Stop(EXIT_SUCCESS);
-      }
+      if (signal != SIGHUP) return OnStopSignal(signal);
       RefreshFacts();
       config_.Reload("SIGHUP");
       machine_.Refresh("SIGHUP");
@@ -122,8 +116,8 @@ void App::RequestUpdate() {
 void App::Update() {
   update_requested_ = false;
   if (stopping_) return;
-  if (stop_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
-  if (start_again_wanted_ && !maintenance_.acting()) return Stop(kStartAgain);
+  if (stop_timer_ && !answers_timer_ && !maintenance_.acting()) return Stop(EXIT_SUCCESS);
+  if (start_again_wanted_ && !stop_timer_ && !maintenance_.acting()) return Stop(kStartAgain);
   if ((needs_new_cdi_mount_ || HasLostCdiDirectory()) && !maintenance_.acting()) {
     log::Error(
         "the CDI directory was deleted on the host; exiting, so that a new container mounts the "
@@ -279,6 +273,25 @@ bool App::HasLostCdiDirectory() const {
   // The chart can also mount the directory for a strategy that does not use it.
   const bool uses_cdi = driver_access_.needs_cdi_files || driver_access_.uses_dra;
   return (uses_cdi && !config_.resources().resources.empty()) || !apis_->holders().claims.empty();
+}
+
+// The kubelet repeats a Prepare that was cut off only after a minute or more.
+void App::OnStopSignal(int signal) {
+  log::Info("stopping", {{"signal", signal}});
+  if (stop_timer_ || stopping_) return Stop(EXIT_SUCCESS);
+  stop_timer_ = deps_.loop.After(settings().health.watchdog, [this] { Stop(EXIT_SUCCESS); });
+  if (maintenance_.acting()) {
+    log::Info("finishing the change of a GPU first; a second signal stops at once");
+  }
+  const auto go_on = [this] {
+    answers_timer_.Cancel();
+    if (!maintenance_.acting()) Stop(EXIT_SUCCESS);
+  };
+  answers_timer_ = deps_.loop.After(kAnswersPatience, [go_on] {
+    log::Warning("a call of the kubelet remains without an answer; the kubelet will repeat it");
+    go_on();
+  });
+  apis_->HandOverCalls(go_on);
 }
 
 void App::Stop(int code) {

@@ -81,6 +81,7 @@ class App {
   }
 
  private:
+  void OnStopSignal(int signal);
   void RequestUpdate();
   void Update();
   // The parts of the update. update_order.h has their order.
@@ -166,7 +167,8 @@ class App {
 
   std::vector<os::EventLoop::Handle> signals_;
   os::EventLoop::Handle poll_timer_;
-  os::EventLoop::Handle stop_timer_;  // set while a signal waits for the change of a GPU
+  os::EventLoop::Handle stop_timer_;     // set from a signal until the end
+  os::EventLoop::Handle answers_timer_;  // set while a signal waits for the kubelet's calls
 };
 
 }  // namespace ndp::app

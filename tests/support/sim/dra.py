@@ -70,7 +70,9 @@ class Call:
         self.messages = self.read()
 
     def send(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
-        self.socket.sendall(len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload)
+        # A plugin that has ended may have answered before.
+        with contextlib.suppress(BrokenPipeError):
+            self.socket.sendall(len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload)
 
     def read(self) -> Iterator[bytes]:
         data = b""
