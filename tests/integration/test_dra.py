@@ -281,6 +281,8 @@ def test_a_call_that_waits_at_sigterm_gets_its_answer(node, held):
     call = stop_during_prepare(old)
     old.answer(a={"results": results("gpu-0")})
     if held:
+        eventually(lambda: "a" not in [each["uid"] for each in old.read("asked")["claims"]], "it has read the answer")
+        assert not old.cdi_file("a").exists()
         new.unprepare("before")
     assert old.plugin.process.wait(LIMIT_S) == 0 and not old.socket.exists()
     assert call.outcomes() == {"a": prepared("a", "gpu-0")}

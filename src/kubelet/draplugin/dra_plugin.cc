@@ -252,8 +252,8 @@ void DraPlugin::Ping(const std::function<void()>& done) {
   server_->Ping(done);
 }
 
-// Otherwise new calls would still come when our agent has ended, and the agent could not report
-// that the plugin is down.
+// Without a newer instance, calls would still come when our agent has ended, and the agent could
+// not report that the plugin is down.
 void DraPlugin::HandOverCalls(const std::function<void()>& done) {
   if (server_ == nullptr) return done();
   const instances::Instances present(settings_.plugin.socket_dir);

@@ -289,6 +289,7 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
                           .reason = Reason::kResetWaits,
                           .message = "the reset waits until the driver is available",
                           .next_step = std::string(kAwaitReset) + kToCancel,
+                          .blocks = true,
                           .cause = Cause::kTransition,
                           .remedy = Remedy::kWait});
   }
