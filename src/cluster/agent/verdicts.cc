@@ -60,6 +60,9 @@ bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report
                   const RepairRules& rules) {
   // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
   if (!reset.pods.empty() && report.HasCondition(Reason::kPodsUnknown)) return false;
+  // The plugin has started without the driver. The wait for the driver has its own timeout.
+  if (std::ranges::count(report.gpus, reset.target.gpu, &report::GpuReport::uuid) == 0)
+    return false;
   const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
   return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
 }

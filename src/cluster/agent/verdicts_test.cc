@@ -214,6 +214,20 @@ TEST_F(VerdictsTest, AResetDoesNotWaitForEver) {
   EXPECT_EQ(Repair(), "True NoRepairNeeded") << "the pod may have ended";
 }
 
+TEST_F(VerdictsTest, AResetDoesNotTimeOutInAPluginThatHasNotSeenTheDriver) {
+  plugin_.state.resets_gpus = true;
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
+  node_.gpus.clear();
+  plugin_.state.driver = report::DriverState::kFailed;
+  plugin_.driver_upgrade = true;
+  EXPECT_EQ(Repair(2), "Unknown DriverUpgrade");
+  plugin_.driver_upgrade = false;
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
+  plugin_.driver_stays_away = true;
+  EXPECT_EQ(Repair(2), "False DriverUnavailable");
+}
+
 TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
   for (unsigned gpu = 0; gpu < 3; ++gpu)
     Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;
