@@ -163,6 +163,30 @@ def test_a_claim_keeps_its_pipe_over_a_restart_while_the_daemon_runs(node, daemo
     eventually(lambda: of_mps(dra, share) == later, "the claim follows the configuration")
 
 
+def sharing(kind="mps", **entry):
+    both = {"name": GPU, "replicas": 4, "rename": SHARED, "devices": [0, 1]}
+    return PLAIN | {"sharing": {kind: {"resources": [both | entry]}}}
+
+
+@pytest.mark.parametrize("after", [
+    PLAIN, sharing("timeSlicing"), sharing(rename="nvidia.com/other"), sharing(devices=[0]),
+], ids=["disabled", "time-sliced", "renamed", "one-gpu-leaves"])
+def test_a_claim_is_prepared_again_while_its_gpu_leaves_the_daemon(node, daemon, after):
+    """A kubelet that has restarted does that for the next pod of the claim."""
+    dra = serve(daemon, sharing())
+    daemon.start()
+    call = dra.call("Prepare", "a")
+    dra.answer(a={"results": results("gpu-0-share-0") + results("gpu-1-share-0", request="second")})
+    assert of_mps(dra, call.outcomes()["a"]) == CLIENT
+    with daemon.client():
+        node.write_config(after)
+        eventually(lambda: dra.plugin.conditions("MPS still uses it"), "MPS waits for its client")
+        assert of_mps(dra, dra.prepare("a")) == CLIENT
+        dra.plugin.kill()
+        dra = serve(daemon, after, "agent2")
+        assert of_mps(dra, dra.prepare("a")) == CLIENT
+
+
 def test_mig_devices_are_refused_or_time_sliced(node, daemon):
     node.partition(1, "7g.80gb")
     section = {"resources": [{"name": "nvidia.com/mig-7g.80gb", "replicas": 2}]}

@@ -79,6 +79,24 @@ Status CheckMps(const Claim& claim, const resources::Resources& offered,
   return {};
 }
 
+Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
+                           const Conditions& conditions,
+                           std::span<const ledger::ClaimedDevice> held) {
+  for (const ledger::ClaimedDevice& share : held) {
+    if (share.claim != claim.uid || !share.pipe || share.pipe->empty()) continue;
+    const OfferedDevice found = FindOffered(offered, share.uuid);
+    if (found.has_mps() && found.resource->name == *share.pipe) continue;
+    const auto holds_gpu = [&share](const Condition& each) {
+      return IsOfLeavingDaemon(each) && each.target.gpu == share.uuid;
+    };
+    if (std::ranges::none_of(conditions.Of(ConditionSource::kDevices), holds_gpu)) continue;
+    std::erase_if(claim.devices, [&share](const ClaimDevice& device) {
+      return device.name == share.name && device.uuid == share.uuid;
+    });
+  }
+  return claim;
+}
+
 Status CheckMpsNeighbors(const Claim& claim, const resources::Resources& offered,
                          std::span<const ledger::ClaimedDevice> held) {
   for (const ClaimDevice& device : claim.devices) {

@@ -22,6 +22,12 @@ namespace ndp::dra {
 Status CheckMps(const Claim& claim, const resources::Resources& offered,
                 const Conditions& conditions);
 
+// For a known claim: the claim without the shares that keep the pipe of a daemon that their GPU is
+// leaving. They work as before, and the daemon may be waiting for the claim's own pods.
+Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
+                           const Conditions& conditions,
+                           std::span<const ledger::ClaimedDevice> held);
+
 // For a new claim: kUnavailable while another claim uses the GPU of one of its shares without MPS.
 // The scheduler may not have seen the taint yet.
 Status CheckMpsNeighbors(const Claim& claim, const resources::Resources& offered,

@@ -170,15 +170,17 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   const bool is_new = !dra::Has(deps_.store.state(), claim);
   if (is_new) NDP_TRY(node.takes_claims);
   NDP_TRY(dra::CheckStart(claim, is_new, node.ledger, node.conditions));
-  if (is_new) NDP_TRY(dra::CheckOneReplica(claim, node.offered));
-  if (is_new || !WasPreparedWithoutMps(claim, node.ledger)) {
-    NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
-  }
-  if (is_new) NDP_TRY(dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims));
   if (is_new) {
+    NDP_TRY(dra::CheckOneReplica(claim, node.offered));
+    NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
+    NDP_TRY(dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims));
     const ledger::DraEvictions evictions =
         ledger::FindDraEvictions(node.ledger, node.conditions, deps_.settings, deps_.clock.Wall());
     NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions, evictions.due));
+  } else if (!WasPreparedWithoutMps(claim, node.ledger)) {
+    const dra::Claim rest =
+        dra::WithoutLeavingShares(claim, node.offered, node.conditions, node.ledger.claims);
+    NDP_TRY(dra::CheckMps(rest, node.offered, node.conditions));
   }
   NDP_TRY(deps_.specs.Check(claim));
   NDP_TRY(deps_.store.Change([&](dra::State& state) {
