@@ -94,6 +94,10 @@ PluginFacts PluginWatch::Look() {
     facts.driver_stays_away =
         now - *driver_failed_at_ >= program_.settings.cluster.repair_driver_wait;
   }
+  if (facts.state.driver == report::DriverState::kUnusable && !facts.state.driver_unloaded &&
+      driver_upgrade_ != true) {
+    facts.unusable_since = facts_.unusable_since.value_or(wall);
+  }
   if (facts.life == PluginLife::kDown || !facts.state.driver_error.empty()) {
     facts.trouble_since =
         facts_.trouble_since.empty() ? FormatWallTime(wall) : facts_.trouble_since;

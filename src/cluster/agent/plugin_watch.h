@@ -26,6 +26,8 @@ struct PluginFacts {
   report::PluginState state = {};  // the default if it is not known or too old
   bool driver_stays_away = false;  // it has failed for --repair-driver-wait
   std::string trouble_since = {};  // when the plugin or its driver went; empty if both work
+  // Since when NVML returns an error that no driver upgrade explains.
+  std::optional<WallTime> unusable_since = {};
   // Whether the GPU Operator is upgrading the driver. Not set until the node has been seen.
   std::optional<bool> driver_upgrade = false;
 

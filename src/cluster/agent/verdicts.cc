@@ -60,11 +60,24 @@ bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report
                   const RepairRules& rules) {
   // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
   if (!reset.pods.empty() && report.HasCondition(Reason::kPodsUnknown)) return false;
-  // The plugin has started without the driver. The wait for the driver has its own timeout.
+  // The plugin has started without the driver; see WaitsTooLongForFirstDriver.
   if (std::ranges::count(report.gpus, reset.target.gpu, &report::GpuReport::uuid) == 0)
     return false;
   const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
   return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+}
+
+// A plugin that has started without the driver knows no GPU. So it cannot tell how many are broken,
+// which GPU has a pod's MIG device, or whether an automatic reset is due.
+bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
+                                const RepairRules& rules) {
+  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
+  if (!report.gpus.empty() || rules.least_gpus > 1 || plugin.state.resets_gpus ||
+      std::ranges::any_of(report.conditions, has_pods)) {
+    return false;
+  }
+  const WallTime limit = std::min<WallTime>(rules.overdue_since, rules.now - kUsualResetWait);
+  return plugin.unusable_since && *plugin.unusable_since <= limit;
 }
 
 bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
@@ -81,12 +94,12 @@ bool AsksForRepair(const RepairRules& rules) {
 
 // Whether ndp or an operator is at work on the GPU, so that a reset may still cure it.
 bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool automatically,
-                  const RepairRules& rules) {
+                  const RepairRules& rules, bool has_timed_out = false) {
   bool may_come = automatically && !gpu.empty();
   bool is_under_way = false;
   bool is_fenced = false;
   // Each new try would begin the wait of the repair program again.
-  bool is_hopeless = automatically && AsksForRepair(rules);
+  bool is_hopeless = has_timed_out || (automatically && AsksForRepair(rules));
   for (const ConditionReport& each : report.conditions) {
     if (each.reason == Reason::kResetsNotSaved) may_come = false;
     if (!each.target.Overlaps({.gpu = gpu})) continue;
@@ -148,8 +161,10 @@ bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
     return std::ranges::none_of(report.conditions, blames_driver) &&
            !ResetMayCome(report, fault.target.gpu, /*automatically=*/false, rules);
   }
-  if (fault.remedy == Remedy::kReset)
-    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules);
+  if (fault.remedy == Remedy::kReset) {
+    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules,
+                         WaitsTooLongForFirstDriver(report, plugin, rules));
+  }
   return fault.remedy > Remedy::kReset;
 }
 

@@ -228,6 +228,37 @@ TEST_F(VerdictsTest, AResetDoesNotTimeOutInAPluginThatHasNotSeenTheDriver) {
   EXPECT_EQ(Repair(2), "False DriverUnavailable");
 }
 
+TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
+  node_.gpus.clear();
+  plugin_.state.driver = report::DriverState::kUnusable;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "an upgrade explains it";
+  plugin_.unusable_since = kLimit + std::chrono::seconds(1);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  plugin_.unusable_since = kLimit;
+  EXPECT_EQ(Repair(), "False Xid48");
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
+
+  plugin_.state.resets_gpus = true;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  plugin_.state.resets_gpus = false;
+
+  report::ConditionReport& other = node_.conditions.emplace_back();
+  other.reason = Reason::kDriverUnavailable;
+  other.blocks = true;
+  EXPECT_EQ(Repair(), "False Xid48");
+  other.pods = {"on-a-mig-device"};
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  other = node_.conditions[1];
+  other.reason = Reason::kFenced;
+  other.cause = Cause::kOperator;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  node_.conditions.pop_back();
+  now_ = kLimit + std::chrono::minutes(2);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "each reset has three minutes";
+}
+
 TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
   for (unsigned gpu = 0; gpu < 3; ++gpu)
     Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;

@@ -1,0 +1,58 @@
+#include "agent/plugin_watch.h"
+
+#include <gtest/gtest.h>
+
+#include <chrono>
+#include <optional>
+#include <string>
+
+#include "doc/json.h"
+#include "os/file.h"
+#include "testing/manual_clock.h"
+#include "testing/run_until.h"
+#include "testing/temp_dir.h"
+
+namespace ndp::agent {
+namespace {
+
+TEST(PluginWatch, TheTimeOfAnUnusableDriverBeginsAfterAnUpgrade) {
+  using enum report::DriverState;
+  const TempDir directory;
+  const auto lock = os::FileLock::OfDirectory(directory.path());
+  ASSERT_TRUE(lock.ok());
+  config::Settings settings;
+  settings.cluster.agent_dir = directory.path().string();
+  settings.cluster.repair_condition = "Repair";
+  const auto loop = os::EventLoop::Create().value();
+  ManualClock clock;
+  kube::ApiClient api(*loop, clock, {}, {});
+  const NodeProgram program{settings, *loop, clock, api};
+  PluginWatch watch(program, [] {});
+  const auto since_after = [&](const report::PluginState& state) {
+    clock.Advance(std::chrono::minutes(1));
+    EXPECT_TRUE(os::AtomicWriteFile(directory.path() / report::PluginState::kFile,
+                                    report::PluginStateText(state))
+                    .ok());
+    EXPECT_TRUE(RunUntil(*loop, [&] { return watch.facts().state == state; }));
+    return watch.facts().unusable_since;
+  };
+  const auto since_after_label = [&](const std::string& state) {
+    clock.Advance(std::chrono::minutes(1));
+    watch.OnNode(
+        doc::ParseJson(R"({"labels": {"nvidia.com/gpu-driver-upgrade-state": ")" + state + "\"}}")
+            .value());
+    return watch.facts().unusable_since;
+  };
+
+  EXPECT_EQ(since_after({.driver = kUnusable, .driver_unloaded = true}), std::nullopt);
+  const std::optional<WallTime> first = since_after({.driver = kUnusable});
+  EXPECT_EQ(first, clock.Wall());
+  EXPECT_EQ(since_after({.driver = kUnusable, .driver_error = "another"}), first);
+  EXPECT_EQ(since_after_label("pod-restart-required"), std::nullopt);
+  const std::optional<WallTime> second = since_after_label("upgrade-done");
+  EXPECT_EQ(second, clock.Wall());
+  EXPECT_EQ(since_after({.driver = kWorks}), std::nullopt);
+}
+
+}  // namespace
+}  // namespace ndp::agent
