@@ -71,6 +71,28 @@ def test_the_first_pod_gets_a_driver_that_arrives_after_ndp(node, kind, api, is_
     eventually(lambda: ndp.plugin.conditions() == [], "nothing is reported")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("api", APIS)
+def test_the_first_pod_gets_a_late_driver_whose_last_device_node_reopens_the_session(node, api):
+    def add_node(path, minor):
+        node.add_device(path, 234, minor)
+        # Only root can create the node, and ndp must see the directory change.
+        (node.root / f"{path[1:]}.new").touch()
+
+    GKE_WITH_CACHE.up(node)
+    driver = node.root / GKE_WITH_CACHE.driver_root[1:]
+    away = driver.rename(node.dir / "away")
+    node.sim("function --function nvmlDeviceGetTemperature --latency 1500ms")
+    node.sim("function --function nvmlShutdown --latency 8s")
+    ndp = Instance(node, api, *AS_IN_CHART)
+    eventually(lambda: ndp.plugin.conditions(reason="DriverUnavailable"), "it waits for the driver")
+    away.rename(driver)
+    add_node("/dev/nvidia-nvswitch6", 6)
+    eventually(lambda: "GPUs found" in ndp.plugin.log(), "the first health checks run")
+    add_node("/dev/nvidia-nvswitch7", 7)
+    check_pod(ndp.serve(2), GKE_WITH_CACHE)
+
+
 def test_the_root_of_the_host_can_still_be_configured(node):
     GKE_WITH_CACHE.up(node)
     ndp = Instance(node, APIS[0], *AS_IN_CHART, "--driver-root=/").serve(2)

@@ -79,6 +79,8 @@ class Machine {
   // Why the kernel log is not read; empty if it is.
   const std::string& kernel_log_error() const { return monitor_.kernel_log_error(); }
 
+  // Whether NVML has listed its GPUs in this process.
+  bool has_scanned() const { return !library_.empty(); }
   // Why the driver cannot be used; empty if it can.
   const std::string& driver_error() const { return driver_error_; }
   const driver::Diagnosis& diagnosis() const { return diagnosis_; }  // of that error

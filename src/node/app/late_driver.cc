@@ -61,10 +61,11 @@ bool GrowingPauses::Poll(std::string fingerprint) {
 
 void LateDriver::Update() {
   if (is_done_) return;
-  if (!has_worked_ && machine_.session().open() && machine_.driver_error().empty()) {
-    has_worked_ = true;
-    // The node's loader cache can lead to a new driver before a poll has found its directory.
-    look_();
+  if (!has_worked_ && machine_.driver_error().empty()) {
+    has_worked_ = machine_.session().open();
+    // The node's loader cache can lead to a new driver before a poll has found its directory. Its
+    // GPUs are also offered if a late device node has closed the session again.
+    if (has_worked_ || machine_.has_scanned()) look_();
   }
   const inventory::MachineState& machine = *machine_.state();
   const bool has_nodes = machine.platform != inventory::Platform::kNvml ||
