@@ -168,10 +168,9 @@ def sharing(kind="mps", **entry):
     return PLAIN | {"sharing": {kind: {"resources": [both | entry]}}}
 
 
-@pytest.mark.parametrize("after", [
-    PLAIN, sharing("timeSlicing"), sharing(rename="nvidia.com/other"), sharing(devices=[0]),
-], ids=["disabled", "time-sliced", "renamed", "one-gpu-leaves"])
-def test_a_claim_is_prepared_again_while_its_gpu_leaves_the_daemon(node, daemon, after):
+@pytest.mark.parametrize("after", [PLAIN, sharing("timeSlicing"), sharing(devices=[0])],
+                         ids=["disabled", "time-sliced", "one-gpu-leaves"])
+def test_a_claim_is_prepared_again_while_its_gpu_leaves_mps(node, daemon, after):
     """A kubelet that has restarted does that for the next pod of the claim."""
     dra = serve(daemon, sharing())
     daemon.start()
@@ -185,6 +184,18 @@ def test_a_claim_is_prepared_again_while_its_gpu_leaves_the_daemon(node, daemon,
         dra.plugin.kill()
         dra = serve(daemon, after, "agent2")
         assert of_mps(dra, dra.prepare("a")) == CLIENT
+
+
+def test_a_claim_is_prepared_again_only_with_the_pipe_of_the_daemon_that_its_gpu_moves_to(node, daemon):
+    """With the old pipe, the next pod would have no limits if the old daemon stopped before its first CUDA call."""
+    dra = serve(daemon, sharing())
+    daemon.start()
+    assert of_mps(dra, dra.prepare("a", SHARES[0])) == CLIENT
+    with daemon.client():
+        node.write_config(sharing(rename="nvidia.com/other"))
+        eventually(lambda: dra.plugin.conditions("MPS still uses it"), "MPS waits for its client")
+        assert "waits for MPS" in dra.refusal("a")
+    assert of_mps(dra, dra.prepare("a")) == {each.replace(SHARED, "nvidia.com/other") for each in CLIENT}
 
 
 def test_mig_devices_are_refused_or_time_sliced(node, daemon):

@@ -84,8 +84,8 @@ Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
                            std::span<const ledger::ClaimedDevice> held) {
   for (const ledger::ClaimedDevice& share : held) {
     if (share.claim != claim.uid || !share.pipe || share.pipe->empty()) continue;
-    const OfferedDevice found = FindOffered(offered, share.uuid);
-    if (found.has_mps() && found.resource->name == *share.pipe) continue;
+    // With the old pipe, a pod would escape the next daemon's limits if the old one stopped first.
+    if (FindOffered(offered, share.uuid).has_mps()) continue;
     const auto holds_gpu = [&share](const Condition& each) {
       return IsOfLeavingDaemon(each) && each.target.gpu == share.uuid;
     };

@@ -109,27 +109,28 @@ TEST_F(MpsClaimsTest, WaitsOnlyForItsOwnDaemon) {
   EXPECT_EQ(Check("a:gpu-4-share-0"), "refused: MPS cannot serve gpu-4-share-0: why");
 }
 
-TEST_F(MpsClaimsTest, OnlyAShareWithThePipeOfALeavingDaemonNeedsNoCheck) {
-  Claim claim = Parse("a:gpu-0-share-0 a:gpu-1-share-0");
+TEST_F(MpsClaimsTest, OnlyAShareThatKeepsItsPipeWhileItsGpuLeavesMpsNeedsNoCheck) {
+  Claim claim = Parse("a:gpu-0-share-0 a:gpu-4-share-0");
   claim.uid = "ours";
   const auto checked = [&](const char* uid, const std::optional<std::string>& pipe) {
     const ledger::ClaimedDevice held[] = {
         {.claim = uid, .uuid = "gpu-0", .name = "gpu-0-share-0", .pipe = pipe},
-        {.claim = uid, .uuid = "gpu-1", .name = "gpu-1-share-0", .pipe = pipe}};
+        {.claim = uid, .uuid = "gpu-4", .name = "gpu-4-share-0", .pipe = pipe}};
     const Claim rest = WithoutLeavingShares(claim, offered_, conditions_, held);
     std::vector<std::string> uuids(rest.devices.size());
     std::ranges::transform(rest.devices, uuids.begin(), &ClaimDevice::uuid);
     return Join(uuids, " ");
   };
-  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-1");  // its daemon has ended
-  Block({.resource = "pair", .gpu = "gpu-1"}, Reason::kHeldByPod);
-  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-1");
-  Block({.gpu = "gpu-1"}, Reason::kHeldByPod);
+  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");  // its daemon has ended
+  Block({.resource = "sliced", .gpu = "gpu-4"}, Reason::kHeldByPod);
+  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");
+  Block({.gpu = "gpu-4"}, Reason::kHeldByPod);
   EXPECT_EQ(checked("ours", "old"), "gpu-0");
-  EXPECT_EQ(checked("other", "old"), "gpu-0 gpu-1");
-  EXPECT_EQ(checked("ours", "pair"), "gpu-0 gpu-1");  // that daemon does not have the GPU yet
-  EXPECT_EQ(checked("ours", ""), "gpu-0 gpu-1");
-  EXPECT_EQ(checked("ours", std::nullopt), "gpu-0 gpu-1");  // after a reboot
+  EXPECT_EQ(checked("other", "old"), "gpu-0 gpu-4");
+  EXPECT_EQ(checked("ours", ""), "gpu-0 gpu-4");
+  EXPECT_EQ(checked("ours", std::nullopt), "gpu-0 gpu-4");  // after a reboot
+  Block({.gpu = "gpu-0"}, Reason::kHeldByPod);
+  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");  // it moves to the daemon of "pair"
 }
 
 TEST_F(MpsClaimsTest, OnlySharesGetThePipe) {
