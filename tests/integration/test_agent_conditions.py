@@ -1,5 +1,6 @@
 """The two conditions of the Node, through the real plugin and `ndp-kube agent`."""
 
+import json
 import subprocess
 
 import pytest
@@ -288,6 +289,43 @@ def test_after_a_failed_reset_false_keeps_its_time_until_the_gpu_works(agent, no
     node.start_plugin(f"--agent-dir={agent.link.parent}", config=LASTING)
     until(agent, "False Xid48", "False Xid48")
     node.ndp("reset", "0")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_automatic", [False, True])
+def test_a_reset_that_waits_for_nvml_is_remembered_by_the_next_pod(agent, node, is_automatic):
+    """VerdictsTest has the timeout, which takes at least three minutes."""
+    def written(name):
+        return json.loads((agent.link.parent / name).read_text())
+
+    plugin = agent.serve(quick())
+    node.sim("set --recovery-action -1")
+    Smi(node)
+    node.xid(0, 48)
+    plugin.until_unhealthy(node.uuid(0))
+    node.ndp("release")
+    config = quick(recovery={"autoReset": is_automatic})
+    node.write_config(config)
+    eventually(lambda: written("plugin.json").get("resetsGpus", False) == is_automatic, "the file is in use")
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    node.ndp("resume")
+    if not is_automatic:
+        node.ndp("reset", "0", "--no-wait")
+    eventually(lambda: "ResetWaits" in (agent.link.parent / "node.json").read_text(), "the reset waits")
+    agent.start(*BOTH)
+    until(agent, "False DriverUnavailable", "Unknown ResetWaits")
+
+    plugin.stop()
+    agent.stop()
+    node.start_plugin(f"--agent-dir={agent.link.parent}", "--wait-for-driver", config=config)
+    eventually(lambda: not written("node.json")["gpus"], "it knows no GPU")
+    before = conditions(agent)[REPAIR]["message"]
+    node.sim("function --function nvmlInitWithFlags --error unknown")
+    agent.start(*BOTH)
+    eventually(lambda: conditions(agent)[REPAIR]["message"] != before, "the new agent names the other error")
+    until(agent, "False DriverUnavailable", "Unknown ResetWaits")
+    node.sim("function --function nvmlInitWithFlags --ok")
     until(agent, "True NoFaults", "True NoRepairNeeded")
 
 

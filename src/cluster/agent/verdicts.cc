@@ -67,19 +67,6 @@ bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report
   return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
 }
 
-// A plugin that has started without the driver knows no GPU. So it cannot tell how many are broken,
-// which GPU has a pod's MIG device, or whether an automatic reset is due.
-bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
-                                const RepairRules& rules) {
-  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
-  if (!report.gpus.empty() || rules.least_gpus > 1 || plugin.state.resets_gpus ||
-      std::ranges::any_of(report.conditions, has_pods)) {
-    return false;
-  }
-  const WallTime limit = std::min<WallTime>(rules.overdue_since, rules.now - kUsualResetWait);
-  return plugin.unusable_since && *plugin.unusable_since <= limit;
-}
-
 bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
   return std::ranges::any_of(report.conditions, [&](const Condition& each) {
     return each.reason == reason && each.target.gpu == gpu;
@@ -91,6 +78,38 @@ bool AsksForRepair(const RepairRules& rules) {
   return rules.present.status == "False" &&
          Reason::Named(rules.present.reason) != Reason::kDriverUnavailable;
 }
+
+// Whether the node says that it needs a repair unless the driver returns; see RepairVerdict.
+bool ForeseesRepair(const RepairRules& rules) {
+  return rules.present.status == "Unknown" &&
+         Reason::Named(rules.present.reason) == Reason::kResetWaits;
+}
+
+// A plugin that has started without the driver knows no GPU. So it cannot tell how many are broken,
+// which GPU has a pod's MIG device, or whether an automatic reset is due. The node's condition may
+// still have what its predecessor knew.
+bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
+                                const RepairRules& rules) {
+  if (!report.gpus.empty()) return false;
+  if (AsksForRepair(rules)) return true;
+  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
+  const bool is_in_doubt = rules.least_gpus > 1 || plugin.state.resets_gpus ||
+                           std::ranges::any_of(report.conditions, has_pods);
+  if (is_in_doubt && !ForeseesRepair(rules)) return false;
+  const WallTime limit = std::min<WallTime>(rules.overdue_since, rules.now - kUsualResetWait);
+  return plugin.unusable_since && *plugin.unusable_since <= limit;
+}
+
+// Whether the GPU's reset times out if the driver stays away.
+bool WillTimeOut(const report::NodeReport& report, const std::string& gpu,
+                 const RepairRules& rules) {
+  if (report.gpus.empty()) return ForeseesRepair(rules);
+  return std::ranges::any_of(report.conditions, [&gpu](const ConditionReport& each) {
+    return each.reason == Reason::kResetWaits && each.target.gpu == gpu && each.pods.empty();
+  });
+}
+
+enum class When { kNow, kAfterTimeout };
 
 // Whether ndp or an operator is at work on the GPU, so that a reset may still cure it.
 bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool automatically,
@@ -145,7 +164,7 @@ bool WaitsForDrain(const ConditionReport& fault, const report::NodeReport& repor
 }
 
 bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
-                 const PluginFacts& plugin, const RepairRules& rules) {
+                 const PluginFacts& plugin, const RepairRules& rules, When when) {
   if (!fault.blocks || fault.cause != Cause::kFault || !fault.reason.properties().of_hardware)
     return false;
   if (WaitsForDrain(fault, report, rules)) return false;
@@ -162,8 +181,10 @@ bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
            !ResetMayCome(report, fault.target.gpu, /*automatically=*/false, rules);
   }
   if (fault.remedy == Remedy::kReset) {
-    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules,
-                         WaitsTooLongForFirstDriver(report, plugin, rules));
+    const bool has_timed_out = when == When::kNow
+                                   ? WaitsTooLongForFirstDriver(report, plugin, rules)
+                                   : WillTimeOut(report, fault.target.gpu, rules);
+    return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules, has_timed_out);
   }
   return fault.remedy > Remedy::kReset;
 }
@@ -198,37 +219,8 @@ std::optional<Verdict> KeepDriverFalse(std::optional<Verdict> trouble, const Plu
   return trouble;
 }
 
-}  // namespace
-
-bool CanBecomeOverdue(const ConditionReport& condition) {
-  return NeedsRepairIfItLasts(condition) || MayComeFromDriver(condition) ||
-         condition.reason == Reason::kResetWaits || EndOfDrain(condition).has_value();
-}
-
-Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
-  if (plugin.state.driver_error.empty()) {
-    return {"Unknown", kPluginNotRunning,
-            "the plugin is not running, so nothing watches the GPUs. Next step: see the log of "
-            "ndp's pod on this node. If it does run, it cannot write its report: check the disk"};
-  }
-  return {"False", Reason(Reason::kDriverUnavailable).name(),
-          fmt::format("the plugin has exited, because the driver cannot be reached: {}. Next step: "
-                      "check the driver on the host, as the log of ndp's pod advises",
-                      Printable(plugin.state.driver_error))};
-}
-
-std::optional<Verdict> HealthVerdict(const report::NodeReport& report, const PluginFacts& plugin) {
-  if (plugin.life == PluginLife::kAwaited) return std::nullopt;
-  if (plugin.life == PluginLife::kDown) return VerdictOfDownPlugin(plugin);
-  std::vector<ConditionReport> faults = report.conditions;
-  std::erase_if(faults, [](const Condition& each) { return !each.is_fault(); });
-  if (!faults.empty()) return VerdictOfWorst(std::move(faults));
-  return VerdictOfDriver(report, plugin)
-      .value_or(Verdict{"True", "NoFaults", "no fault keeps pods from the GPUs"});
-}
-
-std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const PluginFacts& plugin,
-                                     const RepairRules& rules) {
+std::optional<Verdict> RepairVerdictAt(When when, const report::NodeReport& report,
+                                       const PluginFacts& plugin, const RepairRules& rules) {
   if (plugin.life == PluginLife::kAwaited || !plugin.driver_upgrade) return std::nullopt;
   const Verdict upgrade{"Unknown", "DriverUpgrade", "the GPU Operator is upgrading the driver"};
   std::optional<Verdict> trouble = plugin.life == PluginLife::kDown
@@ -248,7 +240,7 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   for (const report::GpuReport& gpu : report.gpus) all.insert(gpu.uuid);
   std::vector<ConditionReport> faults = report.conditions;
   std::erase_if(faults, [&](const ConditionReport& each) {
-    return !NeedsRepair(each, report, plugin, rules);
+    return !NeedsRepair(each, report, plugin, rules, when);
   });
   if (*plugin.driver_upgrade && std::erase_if(faults, MayComeFromDriver) > 0) trouble = upgrade;
   if (NoGpuAnswers(report)) {
@@ -284,6 +276,49 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   return Verdict{"True", "FewGpusBroken",
                  fmt::format("{} of {} GPUs are broken, and a repair requires {}", broken.size(),
                              all.size(), rules.least_gpus)};
+}
+
+}  // namespace
+
+bool CanBecomeOverdue(const ConditionReport& condition) {
+  return NeedsRepairIfItLasts(condition) || MayComeFromDriver(condition) ||
+         condition.reason == Reason::kResetWaits || EndOfDrain(condition).has_value() ||
+         (condition.blocks && condition.remedy == Remedy::kReset);
+}
+
+Verdict VerdictOfDownPlugin(const PluginFacts& plugin) {
+  if (plugin.state.driver_error.empty()) {
+    return {"Unknown", kPluginNotRunning,
+            "the plugin is not running, so nothing watches the GPUs. Next step: see the log of "
+            "ndp's pod on this node. If it does run, it cannot write its report: check the disk"};
+  }
+  return {"False", Reason(Reason::kDriverUnavailable).name(),
+          fmt::format("the plugin has exited, because the driver cannot be reached: {}. Next step: "
+                      "check the driver on the host, as the log of ndp's pod advises",
+                      Printable(plugin.state.driver_error))};
+}
+
+std::optional<Verdict> HealthVerdict(const report::NodeReport& report, const PluginFacts& plugin) {
+  if (plugin.life == PluginLife::kAwaited) return std::nullopt;
+  if (plugin.life == PluginLife::kDown) return VerdictOfDownPlugin(plugin);
+  std::vector<ConditionReport> faults = report.conditions;
+  std::erase_if(faults, [](const Condition& each) { return !each.is_fault(); });
+  if (!faults.empty()) return VerdictOfWorst(std::move(faults));
+  return VerdictOfDriver(report, plugin)
+      .value_or(Verdict{"True", "NoFaults", "no fault keeps pods from the GPUs"});
+}
+
+std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const PluginFacts& plugin,
+                                     const RepairRules& rules) {
+  std::optional<Verdict> verdict = RepairVerdictAt(When::kNow, report, plugin, rules);
+  if (!verdict || verdict->status != "Unknown") return verdict;
+  // The node's condition keeps this knowledge for a successor that starts without the driver.
+  if (verdict->reason == kPluginNotRunning && ForeseesRepair(rules)) return rules.present;
+  if (Reason::Named(verdict->reason) != Reason::kDriverUnavailable) return verdict;
+  const std::optional<Verdict> later = RepairVerdictAt(When::kAfterTimeout, report, plugin, rules);
+  if (!later || later->status != "False") return verdict;
+  return Verdict{"Unknown", Reason(Reason::kResetWaits).name(),
+                 "a broken GPU cannot be reset until the driver works: " + verdict->message};
 }
 
 }  // namespace ndp::agent

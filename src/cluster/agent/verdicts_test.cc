@@ -259,6 +259,56 @@ TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "each reset has three minutes";
 }
 
+TEST_F(VerdictsTest, TheConditionForeseesARepairOnlyIfTheTimeoutWouldBringOne) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = now_;
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  plugin_.state.driver = DriverState::kUnusable;
+  EXPECT_EQ(Repair(), "Unknown ResetWaits");
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
+  node_.gpus.resize(1);
+  EXPECT_EQ(Repair(2), "Unknown ResetWaits");
+
+  present_ = {"Unknown", "ResetWaits", ""};
+  node_.conditions[1].pods = {"train"};
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  node_.conditions[1].pods.clear();
+  plugin_.driver_upgrade = true;
+  EXPECT_EQ(Repair(), "Unknown DriverUpgrade");
+  plugin_.driver_upgrade = false;
+  Add(0, Reason::kFenced, Remedy::kNone, Cause::kOperator);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+}
+
+TEST_F(VerdictsTest, ANewPluginWithoutTheDriverAsksForTheRepairThatWasForeseen) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(1, Reason::kDriverUnavailable, Remedy::kNone);
+  node_.conditions.back().pods = {"on-another-gpu"};
+  node_.gpus.clear();
+  present_ = {"Unknown", "ResetWaits", ""};
+  plugin_.life = PluginLife::kDown;
+  EXPECT_EQ(Repair(2), "Unknown ResetWaits");
+  plugin_ = {.state = {.driver = DriverState::kUnusable, .resets_gpus = true}};
+  EXPECT_EQ(Repair(2), "Unknown ResetWaits") << "the module is unloaded";
+  plugin_.unusable_since = kLimit + std::chrono::seconds(1);
+  EXPECT_EQ(Repair(2), "Unknown ResetWaits");
+  plugin_.unusable_since = kLimit;
+  EXPECT_EQ(Repair(2), "False Xid48");
+  EXPECT_TRUE(CanBecomeOverdue(node_.conditions[0]));
+
+  node_.conditions.erase(node_.conditions.begin());
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable") << "a reboot has ended the fault";
+}
+
+TEST_F(VerdictsTest, ANewPluginWithoutTheDriverKeepsTheFalseOfAResetThatTimedOut) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = now_;
+  node_.gpus.clear();
+  plugin_.state.driver = DriverState::kUnusable;
+  present_ = {"False", "Xid48", ""};
+  EXPECT_EQ(Repair(2), "False Xid48");
+}
+
 TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
   for (unsigned gpu = 0; gpu < 3; ++gpu)
     Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;
