@@ -61,10 +61,10 @@ bool GrowingPauses::Poll(std::string fingerprint) {
 
 void LateDriver::Update() {
   if (is_done_) return;
-  if (!has_worked_ && machine_.driver_error().empty()) {
-    has_worked_ = machine_.session().open();
+  if (!has_worked_) {
+    has_worked_ = machine_.session().open() && machine_.driver_error().empty();
     // The node's loader cache can lead to a new driver before a poll has found its directory. Its
-    // GPUs are also offered if a late device node has closed the session again.
+    // GPUs are also offered if the session has ended since the scan, as after a late device node.
     if (has_worked_ || machine_.has_scanned()) look_();
   }
   const inventory::MachineState& machine = *machine_.state();
