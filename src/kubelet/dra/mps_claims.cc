@@ -84,8 +84,9 @@ Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
                            std::span<const ledger::ClaimedDevice> held) {
   for (const ledger::ClaimedDevice& share : held) {
     if (share.claim != claim.uid || !share.pipe || share.pipe->empty()) continue;
-    // With the old pipe, a pod would escape the next daemon's limits if the old one stopped first.
-    if (FindOffered(offered, share.uuid).has_mps()) continue;
+    // With the old pipe, a pod would escape the next limits if the old daemon stopped first.
+    const OfferedDevice next = FindOffered(offered, share.uuid);
+    if (next.has_mps() || (next.device != nullptr && next.device->share_limit_mib > 0)) continue;
     const auto holds_gpu = [&share](const Condition& each) {
       return IsOfLeavingDaemon(each) && each.target.gpu == share.uuid;
     };

@@ -23,7 +23,8 @@ Status CheckMps(const Claim& claim, const resources::Resources& offered,
                 const Conditions& conditions);
 
 // For a known claim: the claim without the shares that keep their pipe while their GPU is leaving
-// MPS. They work as before, and the daemon may be waiting for the claim's own pods.
+// MPS and gets no other limit. They work as before, and the daemon may be waiting for the claim's
+// own pods.
 Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
                            const Conditions& conditions,
                            std::span<const ledger::ClaimedDevice> held);

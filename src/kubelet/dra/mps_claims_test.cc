@@ -129,6 +129,8 @@ TEST_F(MpsClaimsTest, OnlyAShareThatKeepsItsPipeWhileItsGpuLeavesMpsNeedsNoCheck
   EXPECT_EQ(checked("other", "old"), "gpu-0 gpu-4");
   EXPECT_EQ(checked("ours", ""), "gpu-0 gpu-4");
   EXPECT_EQ(checked("ours", std::nullopt), "gpu-0 gpu-4");  // after a reboot
+  offered_.resources.back().devices[0].share_limit_mib = 1000;
+  EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");
   Block({.gpu = "gpu-0"}, Reason::kHeldByPod);
   EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");  // it moves to the daemon of "pair"
 }
