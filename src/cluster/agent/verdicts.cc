@@ -313,7 +313,8 @@ std::optional<Verdict> RepairVerdict(const report::NodeReport& report, const Plu
   std::optional<Verdict> verdict = RepairVerdictAt(When::kNow, report, plugin, rules);
   if (!verdict || verdict->status != "Unknown") return verdict;
   // The node's condition keeps this knowledge for a successor that starts without the driver.
-  if (verdict->reason == kPluginNotRunning && ForeseesRepair(rules)) return rules.present;
+  if (plugin.life == PluginLife::kDown && plugin.driver_upgrade == false && ForeseesRepair(rules))
+    return rules.present;
   if (Reason::Named(verdict->reason) != Reason::kDriverUnavailable) return verdict;
   const std::optional<Verdict> later = RepairVerdictAt(When::kAfterTimeout, report, plugin, rules);
   if (!later || later->status != "False") return verdict;

@@ -288,7 +288,9 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverAsksForTheRepairThatWasForeseen) 
   present_ = {"Unknown", "ResetWaits", ""};
   plugin_.life = PluginLife::kDown;
   EXPECT_EQ(Repair(2), "Unknown ResetWaits");
-  plugin_ = {.state = {.driver = DriverState::kUnusable, .resets_gpus = true}};
+  plugin_.state = {.driver = DriverState::kUnusable, .driver_error = "NVML", .resets_gpus = true};
+  EXPECT_EQ(Repair(2), "Unknown ResetWaits");
+  plugin_.life = PluginLife::kRuns;
   EXPECT_EQ(Repair(2), "Unknown ResetWaits") << "the module is unloaded";
   plugin_.unusable_since = kLimit + std::chrono::seconds(1);
   EXPECT_EQ(Repair(2), "Unknown ResetWaits");
