@@ -284,6 +284,27 @@ def test_an_invalid_fences_file_at_the_start_says_that_nothing_is_fenced(upgrade
     assert plugin.conditions("none of its fences applies", reason="ConfigWarning") and not blocked(plugin)
 
 
+def test_the_fences_file_counts_after_a_restart_without_nvml(node):
+    """The agent asks for no repair because of a fenced GPU that needs a reset."""
+    def fenced():
+        return {each["gpu"] for each in plugin.conditions(reason="Fenced")}
+
+    node.up("dgx-h100", "--gpus", "3")
+    node.start_kubelet()
+    file = node.dir / "fences.yaml"
+    file.write_text(f"- index: 0\n- uuid: {node.uuid(2)}\n- uuid: GPU-of-another-node\n")
+    config = {"health": {"fencesFile": str(file)}}
+    plugin = node.start_plugin(config=config)
+    node.wait_for(capacity=3, allocatable=1)
+    plugin.stop()
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    plugin = node.start_plugin("--wait-for-driver", config=config)
+    assert eventually(fenced, "it reports fences") == {node.uuid(0), node.uuid(2)}
+    assert not plugin.status()["gpus"]
+    replace(file, "- index: 0")
+    eventually(lambda: fenced() == {node.uuid(0)}, "one fence has ended")
+
+
 def test_the_fences_file(upgraded):
     node, file = upgraded, upgraded.dir / "etc/fences.yaml"
     file.parent.mkdir()

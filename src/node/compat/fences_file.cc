@@ -113,6 +113,10 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
   std::chrono::seconds next_expiry = std::chrono::hours(24);
   const health::FencePins& known = deps_.machine.fence_pins();
   health::FencePins pins = error_.empty() ? health::FencePins() : known;
+  // A fence must also keep the agent from asking for a repair after a start without the driver.
+  const inventory::MachineState last_seen{
+      .gpus = machine->gpus.empty() ? deps_.machine.LastSeen() : std::vector<inventory::Gpu>()};
+  const inventory::MachineState& with_gpus = machine->gpus.empty() ? last_seen : *machine;
   int unknown = 0;
   for (const ListedFence& fence : fences_) {
     std::string uuid = fence.gpu;
@@ -127,7 +131,7 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
       }
     }
     // An unknown UUID is not a mistake: one file can serve many nodes.
-    const inventory::Gpu* gpu = machine->FindUuid(uuid);
+    const inventory::Gpu* gpu = with_gpus.FindUuid(uuid);
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
     conditions.push_back(
