@@ -56,6 +56,13 @@ bool NeedsRepairIfItLasts(const Condition& fault) {
           fault.reason == Reason::kDriverError);
 }
 
+// Whether a reset that has waited since then has timed out.
+bool IsOverdue(const std::optional<WallTime>& since, bool waits_for_pods,
+               const RepairRules& rules) {
+  const Duration least = waits_for_pods ? kResetWaitForPods : kUsualResetWait;
+  return since && *since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+}
+
 bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report,
                   const RepairRules& rules) {
   // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
@@ -63,8 +70,7 @@ bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report
   // The plugin has started without the driver; see WaitsTooLongForFirstDriver.
   if (std::ranges::count(report.gpus, reset.target.gpu, &report::GpuReport::uuid) == 0)
     return false;
-  const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
-  return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+  return IsOverdue(reset.since, !reset.pods.empty(), rules);
 }
 
 bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
@@ -83,21 +89,6 @@ bool AsksForRepair(const RepairRules& rules) {
 bool ForeseesRepair(const RepairRules& rules) {
   return rules.present.status == "Unknown" &&
          Reason::Named(rules.present.reason) == Reason::kResetWaits;
-}
-
-// A plugin that has started without the driver knows no GPU. So it cannot tell how many are broken,
-// which GPU has a pod's MIG device, or whether an automatic reset is due. The node's condition may
-// still have what its predecessor knew.
-bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
-                                const RepairRules& rules) {
-  if (!report.gpus.empty()) return false;
-  if (AsksForRepair(rules)) return true;
-  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
-  const bool is_in_doubt = rules.least_gpus > 1 || plugin.state.resets_gpus ||
-                           std::ranges::any_of(report.conditions, has_pods);
-  if (is_in_doubt && !ForeseesRepair(rules)) return false;
-  const WallTime limit = std::min<WallTime>(rules.overdue_since, rules.now - kUsualResetWait);
-  return plugin.unusable_since && *plugin.unusable_since <= limit;
 }
 
 // Whether the GPU's reset times out if the driver stays away.
@@ -133,6 +124,53 @@ bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool
   return is_fenced || (!is_hopeless && (may_come || is_under_way));
 }
 
+bool BlocksForHardware(const Condition& fault) {
+  return fault.blocks && fault.cause == Cause::kFault && fault.reason.properties().of_hardware;
+}
+
+// Whether the requested reset of a GPU that the report lacks has timed out, and leaves it broken.
+bool ResetHasTimedOut(const report::LastSeenGpu& gpu, const report::NodeReport& report,
+                      const RepairRules& rules) {
+  if (gpu.held && report.HasCondition(Reason::kPodsUnknown)) return false;
+  bool needs_reset = false;
+  bool is_overdue = false;
+  for (const Condition& each : report.conditions) {
+    if (each.target.gpu != gpu.uuid) continue;
+    needs_reset |= BlocksForHardware(each) && each.remedy == Remedy::kReset;
+    is_overdue |= each.reason == Reason::kResetWaits && IsOverdue(each.since, gpu.held, rules);
+  }
+  return needs_reset && is_overdue &&
+         !ResetMayCome(report, gpu.uuid, /*automatically=*/false, rules, /*has_timed_out=*/true);
+}
+
+bool EnoughResetsTimedOut(const report::NodeReport& report, const PluginFacts& plugin,
+                          const RepairRules& rules) {
+  std::set<std::string> broken;
+  for (const report::LastSeenGpu& gpu : plugin.state.last_seen) {
+    if (ResetHasTimedOut(gpu, report, rules)) broken.insert(gpu.uuid);
+  }
+  if (broken.empty()) return false;
+  if (broken.size() == plugin.state.last_seen.size()) return true;
+  // A driver that worked has found these missing.
+  for (const Condition& each : report.conditions) {
+    if (each.reason == Reason::kGpuMissing && each.blocks) broken.insert(each.target.gpu);
+  }
+  return std::cmp_greater_equal(broken.size(), rules.least_gpus);
+}
+
+// A plugin that has started without the driver reports no GPU. It may remember them, but cannot
+// tell whether an automatic reset is due. The node's condition may have what its predecessor knew.
+bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
+                                const RepairRules& rules) {
+  if (!report.gpus.empty()) return false;
+  if (AsksForRepair(rules)) return true;
+  if (!IsOverdue(plugin.unusable_since, /*waits_for_pods=*/false, rules)) return false;
+  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
+  const bool is_in_doubt = rules.least_gpus > 1 || plugin.state.resets_gpus ||
+                           std::ranges::any_of(report.conditions, has_pods);
+  return !is_in_doubt || ForeseesRepair(rules) || EnoughResetsTimedOut(report, plugin, rules);
+}
+
 // A reset forgets the GPU's faults, and only its check shows whether they are gone.
 bool RepeatsFailedReset(const report::NodeReport& report) {
   return std::ranges::any_of(report.conditions, [&](const Condition& each) {
@@ -165,9 +203,7 @@ bool WaitsForDrain(const ConditionReport& fault, const report::NodeReport& repor
 
 bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
                  const PluginFacts& plugin, const RepairRules& rules, When when) {
-  if (!fault.blocks || fault.cause != Cause::kFault || !fault.reason.properties().of_hardware)
-    return false;
-  if (WaitsForDrain(fault, report, rules)) return false;
+  if (!BlocksForHardware(fault) || WaitsForDrain(fault, report, rules)) return false;
   if (NeedsRepairIfItLasts(fault)) {
     if (!fault.since || *fault.since > rules.overdue_since) return false;
     // A reset cannot begin beside a call that hangs.

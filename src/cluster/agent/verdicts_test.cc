@@ -5,6 +5,7 @@
 
 #include <set>
 #include <string>
+#include <vector>
 
 #include "agent/node_condition.h"
 
@@ -257,6 +258,60 @@ TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
   node_.conditions.pop_back();
   now_ = kLimit + std::chrono::minutes(2);
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "each reset has three minutes";
+}
+
+TEST_F(VerdictsTest, ANewPluginWithoutTheDriverCountsTheGpusThatItRemembers) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(1, Reason::Xid(48), Remedy::kReset);
+  Add(1, Reason::kFenced, Remedy::kNone, Cause::kOperator);
+  Add(3, Reason::Xid(48), Remedy::kReset);
+  for (unsigned gpu = 0; gpu < 4; ++gpu)
+    Add(gpu, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
+  node_.conditions.back().pods = {"train"};
+  node_.gpus.clear();
+  plugin_ = {.state = {.driver = DriverState::kUnusable}, .unusable_since = kLimit};
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "it remembers none";
+
+  std::vector<report::LastSeenGpu>& gpus = plugin_.state.last_seen;
+  gpus = {{.uuid = "GPU-0"}, {.uuid = "GPU-1"}, {.uuid = "GPU-2"}, {.uuid = "GPU-3", .held = true}};
+  EXPECT_EQ(Repair(), "False Xid48");
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable") << "the others are fenced, healthy and held";
+  gpus[3].held = false;
+  EXPECT_EQ(Repair(2), "False Xid48");
+  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
+  report::ConditionReport& missing = node_.conditions.emplace_back(node_.conditions[0]);
+  missing.target.gpu = "GPU-4";
+  missing.reason = Reason::kGpuMissing;
+  missing.remedy = Remedy::kReboot;
+  EXPECT_EQ(Repair(3), "False Xid48");
+  EXPECT_EQ(Repair(4), "Unknown DriverUnavailable");
+  node_.conditions.pop_back();
+  gpus.resize(1);
+  EXPECT_EQ(Repair(3), "False Xid48") << "it is the only GPU";
+  plugin_.unusable_since = kLimit + std::chrono::seconds(1);
+  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
+  plugin_.unusable_since.reset();
+  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable") << "an upgrade explains it";
+}
+
+TEST_F(VerdictsTest, ANewPluginWithoutTheDriverGivesPodsADay) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition);
+  node_.conditions[1].pods = {"train"};
+  node_.gpus.clear();
+  plugin_.state = {.driver = DriverState::kUnusable,
+                   .resets_gpus = true,
+                   .last_seen = {{.uuid = "GPU-0", .held = true}}};
+  plugin_.unusable_since = now_ - std::chrono::hours(48);
+  node_.conditions[1].since = now_ - std::chrono::hours(23);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  node_.conditions[1].since = now_ - std::chrono::hours(24);
+  EXPECT_EQ(Repair(), "False Xid48");
+
+  node_.conditions.emplace_back().reason = Reason::kPodsUnknown;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "the pod may have terminated";
+  node_.conditions.resize(1);
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "no reset was requested";
 }
 
 TEST_F(VerdictsTest, TheConditionForeseesARepairOnlyIfTheTimeoutWouldBringOne) {

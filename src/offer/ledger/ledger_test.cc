@@ -3,6 +3,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <utility>
+
 #include "ledger/describe.h"
 #include "resources/build.h"
 #include "testing/manual_clock.h"
@@ -138,6 +140,23 @@ TEST_F(LedgerTest, NotToKnowTheHolderIsAStateOfItsOwn) {
   EXPECT_EQ(With({}).gpus[1].occupancy, Occupancy::kUnknown);
   pods_.Add("nvidia.com/gpu", "nvidia0", "uid-a");  // from another device plugin
   EXPECT_EQ(With({}).gpus[0].occupancy, Occupancy::kUnknown);
+}
+
+TEST_F(LedgerTest, WithoutTheDriverPodsAreFoundOnTheGpusThatWereLastSeen) {
+  const std::vector<inventory::Gpu> last_seen = std::exchange(machine_.gpus, {});
+  const auto held = [&](bool pods_known = true) {
+    With({});
+    std::string uuids;
+    for (const report::LastSeenGpu& gpu : DescribeLastSeen(ledger_, pods_known, last_seen))
+      uuids += gpu.held ? gpu.uuid + " " : "";
+    return uuids;
+  };
+  EXPECT_EQ(held(), "");
+  EXPECT_EQ(held(/*pods_known=*/false), "GPU-0 GPU-1 ");
+  pods_.Add("nvidia.com/old", "MIG-1-0::3", "uid-a");
+  EXPECT_EQ(held(), "GPU-1 ");
+  pods_.Add("nvidia.com/mig-1g.5gb", "MIG-never-seen", "uid-b");
+  EXPECT_EQ(held(), "GPU-0 GPU-1 ");
 }
 
 TEST_F(LedgerTest, OnWslAPodHoldsAllGpus) {

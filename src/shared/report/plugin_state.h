@@ -6,6 +6,7 @@
 
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 
@@ -16,6 +17,13 @@ enum class DriverState {
   kWorks,
   kReleased,
   kFailed,  // it hangs, or it is installed and has not been loaded since the boot
+};
+
+struct LastSeenGpu {
+  std::string uuid;
+  bool held = false;  // also if a pod only might hold it
+
+  bool operator==(const LastSeenGpu&) const = default;
 };
 
 struct PluginState {
@@ -29,6 +37,8 @@ struct PluginState {
   bool resets_gpus = false;  // health.recovery.autoReset
   // The driver has worked since the boot, and its kernel module is gone, as in an upgrade.
   bool driver_unloaded = false;
+  // The GPUs of this boot's last scan, while node.json has none.
+  std::vector<LastSeenGpu> last_seen = {};
 
   bool operator==(const PluginState&) const = default;
 };
