@@ -289,20 +289,21 @@ def test_the_fences_file_counts_after_a_restart_without_nvml(node):
     def fenced():
         return {each["gpu"] for each in plugin.conditions(reason="Fenced")}
 
-    node.up("dgx-h100", "--gpus", "3")
-    node.start_kubelet()
     file = node.dir / "fences.yaml"
-    file.write_text(f"- index: 0\n- uuid: {node.uuid(2)}\n- uuid: GPU-of-another-node\n")
     config = {"health": {"fencesFile": str(file)}}
-    plugin = node.start_plugin(config=config)
-    node.wait_for(capacity=3, allocatable=1)
+    plugin = node.serve(config=config)
+    node.await_events()
+    node.xid("0,1,2", 95)
+    node.wait_for(allocatable=5)
+    replace(file, f"- index: 0\n- uuid: {node.uuid(2)}\n- index: 3\n- uuid: GPU-of-another-node\n")
+    node.wait_for(allocatable=4)
     plugin.stop()
     node.sim("function --function nvmlInitWithFlags --error 9")
     plugin = node.start_plugin("--wait-for-driver", config=config)
-    assert eventually(fenced, "it reports fences") == {node.uuid(0), node.uuid(2)}
+    assert eventually(fenced, "it reports the fences of faulty GPUs") == {node.uuid(0), node.uuid(2)}
     assert not plugin.status()["gpus"]
-    replace(file, "- index: 0")
-    eventually(lambda: fenced() == {node.uuid(0)}, "one fence has ended")
+    replace(file, "- index: 1")
+    eventually(lambda: fenced() == {node.uuid(1)}, "the new file counts")
 
 
 def test_the_fences_file(upgraded):

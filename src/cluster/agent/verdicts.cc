@@ -145,17 +145,12 @@ bool ResetHasTimedOut(const report::LastSeenGpu& gpu, const report::NodeReport& 
 
 bool EnoughResetsTimedOut(const report::NodeReport& report, const PluginFacts& plugin,
                           const RepairRules& rules) {
-  std::set<std::string> broken;
-  for (const report::LastSeenGpu& gpu : plugin.state.last_seen) {
-    if (ResetHasTimedOut(gpu, report, rules)) broken.insert(gpu.uuid);
-  }
-  if (broken.empty()) return false;
-  if (broken.size() == plugin.state.last_seen.size()) return true;
-  // A driver that worked has found these missing.
-  for (const Condition& each : report.conditions) {
-    if (each.reason == Reason::kGpuMissing && each.blocks) broken.insert(each.target.gpu);
-  }
-  return std::cmp_greater_equal(broken.size(), rules.least_gpus);
+  const std::vector<report::LastSeenGpu>& gpus = plugin.state.last_seen;
+  const auto has_timed_out = [&](const auto& gpu) { return ResetHasTimedOut(gpu, report, rules); };
+  const auto broken = std::ranges::count_if(
+      gpus, [&](const report::LastSeenGpu& gpu) { return gpu.missing || has_timed_out(gpu); });
+  return std::ranges::any_of(gpus, has_timed_out) &&
+         (broken >= rules.least_gpus || broken == std::ssize(gpus));
 }
 
 // A plugin that has started without the driver reports no GPU. It may remember them, but cannot

@@ -279,13 +279,12 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverCountsTheGpusThatItRemembers) {
   gpus[3].held = false;
   EXPECT_EQ(Repair(2), "False Xid48");
   EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
-  report::ConditionReport& missing = node_.conditions.emplace_back(node_.conditions[0]);
-  missing.target.gpu = "GPU-4";
-  missing.reason = Reason::kGpuMissing;
-  missing.remedy = Remedy::kReboot;
+  gpus.push_back({.uuid = "GPU-4", .missing = true});
   EXPECT_EQ(Repair(3), "False Xid48");
   EXPECT_EQ(Repair(4), "Unknown DriverUnavailable");
-  node_.conditions.pop_back();
+  gpus[0].held = gpus[3].held = true;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "no reset has timed out";
+  gpus[0].held = false;
   gpus.resize(1);
   EXPECT_EQ(Repair(3), "False Xid48") << "it is the only GPU";
   plugin_.unusable_since = kLimit + std::chrono::seconds(1);

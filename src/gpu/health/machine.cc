@@ -233,6 +233,13 @@ std::vector<inventory::Gpu> Machine::LastSeen() const {
   return gpus;
 }
 
+inventory::MachineState Machine::Remembered() const {
+  if (expected_.rebooted()) return {};
+  inventory::MachineState machine = expected_.machine();
+  inventory::ApplySelection(settings_.devices, machine);
+  return machine;
+}
+
 void Machine::OnGateOpened() {
   session_.OnGateOpened();
   if (std::exchange(links_lack_gpu_, false)) links_ = nullptr;  // the scan has them read again

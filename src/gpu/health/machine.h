@@ -61,8 +61,10 @@ class Machine {
   // Null until the first scan and the first polls are done or have failed. If there is no driver,
   // it is an empty state with an unknown platform.
   std::shared_ptr<const inventory::MachineState> state() const { return ready_ ? state_ : nullptr; }
-  // The GPUs that were present at the last scan of this boot.
-  std::vector<inventory::Gpu> LastSeen() const;
+  // For a start without the driver: the GPUs of this boot's last scan, also the missing ones.
+  inventory::MachineState Remembered() const;
+  // Without the driver, only the GPUs with a stored fault are tracked.
+  bool Tracks(const std::string& uuid) const { return monitor_.Has(uuid); }
   // Everything that is wrong, for the sources "fence", "driver" and "gpu".
   void Report(Conditions& conditions) const;
   std::optional<GpuUse> UseOf(const std::string& uuid) const { return monitor_.UseOf(uuid); }
@@ -155,6 +157,8 @@ class Machine {
   void ShowLastSeen();
   // Returns its UUID or address; nullopt if `gpu` does not name a missing GPU.
   std::optional<std::string> ForgetMissing(std::string_view gpu);
+  // The GPUs that were present at the last scan of this boot.
+  std::vector<inventory::Gpu> LastSeen() const;
   // Of the GPUs that have never answered, so that only an address or an index is known.
   LackingGpu LacksUnknownGpu() const;
   SessionRenewal::Facts RenewalFacts() const;

@@ -114,16 +114,17 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
   const health::FencePins& known = deps_.machine.fence_pins();
   health::FencePins pins = error_.empty() ? health::FencePins() : known;
   // A fence must also keep the agent from asking for a repair after a start without the driver.
-  const inventory::MachineState last_seen{
-      .gpus = machine->gpus.empty() ? deps_.machine.LastSeen() : std::vector<inventory::Gpu>()};
-  const inventory::MachineState& with_gpus = machine->gpus.empty() ? last_seen : *machine;
+  inventory::MachineState faulty;
+  if (machine->gpus.empty()) faulty = deps_.machine.Remembered();
+  std::erase_if(faulty.gpus, [this](const auto& gpu) { return !deps_.machine.Tracks(gpu.uuid); });
+  const inventory::MachineState& with_gpus = machine->gpus.empty() ? faulty : *machine;
   int unknown = 0;
   for (const ListedFence& fence : fences_) {
     std::string uuid = fence.gpu;
     // If a GPU drops out later, a fence on its index must not move to the next one.
     if (known.contains(fence.gpu)) {
       uuid = pins[fence.gpu] = known.at(fence.gpu);
-    } else if (const inventory::Gpu* named = machine->Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
+    } else if (const inventory::Gpu* named = with_gpus.Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
       if (named != nullptr) {
         uuid = pins[fence.gpu] = named->uuid;
       } else if (!machine->gpus.empty() && ++unknown <= kMostWarnings) {

@@ -152,8 +152,11 @@ std::vector<report::LastSeenGpu> DescribeLastSeen(const Ledger& ledger, bool pod
   }
   std::vector<report::LastSeenGpu> out;
   out.reserve(gpus.size());
-  for (const inventory::Gpu& gpu : gpus)
-    out.push_back({.uuid = gpu.uuid, .held = !pods_known || held.contains(gpu.uuid)});
+  for (const inventory::Gpu& gpu : gpus) {
+    out.push_back({.uuid = gpu.uuid,
+                   .held = !pods_known || held.contains(gpu.uuid),
+                   .missing = !gpu.present && gpu.excluded.empty()});
+  }
   return out;
 }
 

@@ -159,6 +159,17 @@ TEST_F(LedgerTest, WithoutTheDriverPodsAreFoundOnTheGpusThatWereLastSeen) {
   EXPECT_EQ(held(), "GPU-0 GPU-1 ");
 }
 
+TEST_F(LedgerTest, AnExcludedGpuThatWasLastSeenMissingDoesNotCount) {
+  const auto is_missing = [this] {
+    return DescribeLastSeen(ledger_, /*pods_known=*/true, machine_.gpus)[0].missing;
+  };
+  EXPECT_FALSE(is_missing());
+  machine_.gpus[0].present = false;
+  EXPECT_TRUE(is_missing());
+  machine_.gpus[0].excluded = "by its UUID";
+  EXPECT_FALSE(is_missing());
+}
+
 TEST_F(LedgerTest, OnWslAPodHoldsAllGpus) {
   machine_.platform = inventory::Platform::kWsl;
   pods_.Add("nvidia.com/gpu", "all", "uid-a");

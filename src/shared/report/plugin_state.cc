@@ -19,6 +19,7 @@ struct PluginStateFormat {
   static void Fields(auto& io, doc::Is<LastSeenGpu> auto& gpu) {
     io("uuid", gpu.uuid);
     io("held", gpu.held);
+    io("missing", gpu.missing, gpu.missing);
   }
 };
 

@@ -21,7 +21,8 @@ enum class DriverState {
 
 struct LastSeenGpu {
   std::string uuid;
-  bool held = false;  // also if a pod only might hold it
+  bool held = false;     // also if a pod only might hold it
+  bool missing = false;  // and not excluded
 
   bool operator==(const LastSeenGpu&) const = default;
 };
