@@ -306,6 +306,24 @@ def test_the_fences_file_counts_after_a_restart_without_nvml(node):
     eventually(lambda: fenced() == {node.uuid(1)}, "the new file counts")
 
 
+def test_an_index_that_is_fenced_without_nvml_means_the_gpu_that_the_driver_then_lists(node):
+    file = node.dir / "fences.yaml"
+    config = {"health": {"fencesFile": str(file)}}
+    plugin = node.serve(config=config)
+    broken, successor = node.uuid(1), node.uuid(2)
+    node.await_events()
+    node.xid(1, 95)
+    node.wait_for(allocatable=7)
+    plugin.stop()
+    node.sim("gpu --gpu 1 --remove")
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    replace(file, "- index: 1")
+    plugin = node.start_plugin("--wait-for-driver", config=config)
+    eventually(lambda: plugin.conditions(reason="Xid95"), "it reports the stored fault")
+    node.sim("function --function nvmlInitWithFlags --ok")
+    eventually(lambda: node.unhealthy() == {broken, successor}, "the fence applies to the present GPU 1")
+
+
 def test_the_fences_file(upgraded):
     node, file = upgraded, upgraded.dir / "etc/fences.yaml"
     file.parent.mkdir()

@@ -114,10 +114,9 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
   const health::FencePins& known = deps_.machine.fence_pins();
   health::FencePins pins = error_.empty() ? health::FencePins() : known;
   // A fence must also keep the agent from asking for a repair after a start without the driver.
-  inventory::MachineState faulty;
-  if (machine->gpus.empty()) faulty = deps_.machine.Remembered();
-  std::erase_if(faulty.gpus, [this](const auto& gpu) { return !deps_.machine.Tracks(gpu.uuid); });
-  const inventory::MachineState& with_gpus = machine->gpus.empty() ? faulty : *machine;
+  const bool has_gpus = !machine->gpus.empty();
+  const auto remembered = has_gpus ? inventory::MachineState() : deps_.machine.Remembered();
+  const inventory::MachineState& with_gpus = has_gpus ? *machine : remembered;
   int unknown = 0;
   for (const ListedFence& fence : fences_) {
     std::string uuid = fence.gpu;
@@ -126,14 +125,17 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
       uuid = pins[fence.gpu] = known.at(fence.gpu);
     } else if (const inventory::Gpu* named = with_gpus.Find(fence.gpu); !IsOwnIdForm(fence.gpu)) {
       if (named != nullptr) {
-        uuid = pins[fence.gpu] = named->uuid;
-      } else if (!machine->gpus.empty() && ++unknown <= kMostWarnings) {
+        uuid = named->uuid;
+        // The driver can return with other indices than the remembered ones.
+        if (has_gpus) pins[fence.gpu] = uuid;
+      } else if (has_gpus && ++unknown <= kMostWarnings) {
         warn(fmt::format("{}: line {}: this node has no GPU {}", name_, fence.line, uuid));
       }
     }
     // An unknown UUID is not a mistake: one file can serve many nodes.
     const inventory::Gpu* gpu = with_gpus.FindUuid(uuid);
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
+    if (!has_gpus && !deps_.machine.Tracks(gpu->uuid)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
     conditions.push_back(
         {.target = gpu->TargetOf(uuid),
