@@ -365,6 +365,27 @@ def test_a_plugin_that_starts_without_nvml_tells_the_agent_which_gpus_are_held(n
     eventually(lambda: last_seen() is None, "node.json has the GPUs")
 
 
+def test_a_plugin_that_starts_without_nvml_counts_a_gpu_that_only_the_bus_lists(agent, node):
+    def last_seen():
+        return json.loads((agent.link.parent / "plugin.json").read_text()).get("lastSeen")
+
+    missing, forgotten, excluded, passed_through = (f"0000:f{each}:00.0" for each in range(4))
+    node.up("dgx-a100", "--gpus", "1")
+    for address in missing, forgotten, excluded:
+        put_on_bus(node, address, "nvidia")
+    put_on_bus(node, passed_through, "vfio-pci")
+    node.start_kubelet()
+    args = [f"--agent-dir={agent.link.parent}", "--wait-for-driver"]
+    config = {"devices": {"exclude": [excluded]}}
+    plugin = node.start_plugin(*args, config=config)
+    node.wait_for(allocatable=1)
+    node.ndp("health", "clear", forgotten)
+    plugin.stop()
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    node.start_plugin(*args, config=config)
+    assert [gpu["uuid"] for gpu in eventually(last_seen, "it reports") if gpu.get("missing")] == [missing]
+
+
 @pytest.mark.long
 def test_a_slow_start_is_not_a_dead_plugin(agent, node):
     node.up()

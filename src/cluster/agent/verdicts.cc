@@ -143,9 +143,22 @@ bool ResetHasTimedOut(const report::LastSeenGpu& gpu, const report::NodeReport& 
          !ResetMayCome(report, gpu.uuid, /*automatically=*/false, rules, /*has_timed_out=*/true);
 }
 
+// A plugin that sees only some of the node's GPUs remembers none. Then only the GPUs with a
+// requested reset are known. They count as the whole node, as faults without a reset do.
+std::vector<report::LastSeenGpu> KnownGpus(const report::NodeReport& report,
+                                           const report::PluginState& plugin) {
+  if (!plugin.last_seen.empty() || plugin.resets_gpus) return plugin.last_seen;
+  std::vector<report::LastSeenGpu> gpus;
+  for (const ConditionReport& each : report.conditions) {
+    if (each.reason == Reason::kResetWaits)
+      gpus.push_back({.uuid = each.target.gpu, .held = !each.pods.empty()});
+  }
+  return gpus;
+}
+
 bool EnoughResetsTimedOut(const report::NodeReport& report, const PluginFacts& plugin,
                           const RepairRules& rules) {
-  const std::vector<report::LastSeenGpu>& gpus = plugin.state.last_seen;
+  const std::vector<report::LastSeenGpu> gpus = KnownGpus(report, plugin.state);
   const auto has_timed_out = [&](const auto& gpu) { return ResetHasTimedOut(gpu, report, rules); };
   const auto broken = std::ranges::count_if(
       gpus, [&](const report::LastSeenGpu& gpu) { return gpu.missing || has_timed_out(gpu); });

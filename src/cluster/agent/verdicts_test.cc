@@ -239,18 +239,21 @@ TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
   plugin_.unusable_since = kLimit;
   EXPECT_EQ(Repair(), "False Xid48");
-  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
 
   plugin_.state.resets_gpus = true;
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
   plugin_.state.resets_gpus = false;
+  plugin_.state.last_seen = {{.uuid = "GPU-0"}, {.uuid = "GPU-1"}};
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
 
   report::ConditionReport& other = node_.conditions.emplace_back();
   other.reason = Reason::kDriverUnavailable;
   other.blocks = true;
   EXPECT_EQ(Repair(), "False Xid48");
   other.pods = {"on-a-mig-device"};
+  plugin_.state.last_seen[0].held = true;
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  plugin_.state.last_seen[0].held = false;
   other = node_.conditions[1];
   other.reason = Reason::kFenced;
   other.cause = Cause::kOperator;
@@ -270,7 +273,7 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverCountsTheGpusThatItRemembers) {
   node_.conditions.back().pods = {"train"};
   node_.gpus.clear();
   plugin_ = {.state = {.driver = DriverState::kUnusable}, .unusable_since = kLimit};
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "it remembers none";
+  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable") << "it remembers none";
 
   std::vector<report::LastSeenGpu>& gpus = plugin_.state.last_seen;
   gpus = {{.uuid = "GPU-0"}, {.uuid = "GPU-1"}, {.uuid = "GPU-2"}, {.uuid = "GPU-3", .held = true}};
@@ -291,6 +294,22 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverCountsTheGpusThatItRemembers) {
   EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
   plugin_.unusable_since.reset();
   EXPECT_EQ(Repair(3), "Unknown DriverUnavailable") << "an upgrade explains it";
+}
+
+TEST_F(VerdictsTest, ARequestedResetTimesOutInANewPluginThatRemembersNoGpu) {
+  Add(0, Reason::Xid(48), Remedy::kReset);
+  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
+  Add(1, Reason::kDriverUnavailable, Remedy::kNone);
+  node_.conditions.back().pods = {"on-another-gpu"};
+  node_.gpus.clear();
+  plugin_ = {.state = {.driver = DriverState::kUnusable}, .unusable_since = kLimit};
+  EXPECT_EQ(Repair(), "False Xid48");
+  EXPECT_EQ(Repair(2), "False Xid48") << "it may be the only GPU";
+  node_.conditions[1].pods = {"train"};
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+  node_.conditions[1].pods.clear();
+  plugin_.state.resets_gpus = true;
+  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
 }
 
 TEST_F(VerdictsTest, ANewPluginWithoutTheDriverGivesPodsADay) {

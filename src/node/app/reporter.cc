@@ -309,7 +309,7 @@ Status Reporter::WritePluginState(bool has_record) const {
   // Without a record, the pods may not have been read.
   if (has_record && deps_.ledger.gpus.empty()) {
     state.last_seen = ledger::DescribeLastSeen(deps_.ledger, deps_.apis.holders().known,
-                                               deps_.machine.Remembered().gpus);
+                                               deps_.machine.Remembered());
   }
   if (deps_.machine.session().released()) {
     state.driver = DriverState::kReleased;

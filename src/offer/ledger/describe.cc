@@ -139,7 +139,8 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
 }
 
 std::vector<report::LastSeenGpu> DescribeLastSeen(const Ledger& ledger, bool pods_known,
-                                                  const std::vector<inventory::Gpu>& gpus) {
+                                                  const inventory::MachineState& machine) {
+  const std::vector<inventory::Gpu>& gpus = machine.gpus;
   std::set<std::string> held;
   for (const Holder& holder : ledger.holders) {
     const auto gpu = std::ranges::find_if(
@@ -151,12 +152,14 @@ std::vector<report::LastSeenGpu> DescribeLastSeen(const Ledger& ledger, bool pod
     }
   }
   std::vector<report::LastSeenGpu> out;
-  out.reserve(gpus.size());
+  out.reserve(gpus.size() + machine.unlisted.size());
   for (const inventory::Gpu& gpu : gpus) {
     out.push_back({.uuid = gpu.uuid,
                    .held = !pods_known || held.contains(gpu.uuid),
                    .missing = !gpu.present && gpu.excluded.empty()});
   }
+  for (const std::string& address : machine.unlisted)
+    out.push_back({.uuid = address, .missing = true});
   return out;
 }
 

@@ -12,7 +12,7 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
 
 // For a ledger without GPUs: which of the GPUs that were last seen its pods hold.
 std::vector<report::LastSeenGpu> DescribeLastSeen(const Ledger& ledger, bool pods_known,
-                                                  const std::vector<inventory::Gpu>& gpus);
+                                                  const inventory::MachineState& machine);
 
 // Sets `sharing` of each GPU.
 void DescribeSharing(const resources::Resources& resources, report::NodeReport& node);

@@ -3,8 +3,6 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include <utility>
-
 #include "ledger/describe.h"
 #include "resources/build.h"
 #include "testing/manual_clock.h"
@@ -143,7 +141,8 @@ TEST_F(LedgerTest, NotToKnowTheHolderIsAStateOfItsOwn) {
 }
 
 TEST_F(LedgerTest, WithoutTheDriverPodsAreFoundOnTheGpusThatWereLastSeen) {
-  const std::vector<inventory::Gpu> last_seen = std::exchange(machine_.gpus, {});
+  const inventory::MachineState last_seen = machine_;
+  machine_.gpus.clear();
   const auto held = [&](bool pods_known = true) {
     With({});
     std::string uuids;
@@ -161,7 +160,7 @@ TEST_F(LedgerTest, WithoutTheDriverPodsAreFoundOnTheGpusThatWereLastSeen) {
 
 TEST_F(LedgerTest, AnExcludedGpuThatWasLastSeenMissingDoesNotCount) {
   const auto is_missing = [this] {
-    return DescribeLastSeen(ledger_, /*pods_known=*/true, machine_.gpus)[0].missing;
+    return DescribeLastSeen(ledger_, /*pods_known=*/true, machine_)[0].missing;
   };
   EXPECT_FALSE(is_missing());
   machine_.gpus[0].present = false;

@@ -20,7 +20,7 @@ enum class DriverState {
 };
 
 struct LastSeenGpu {
-  std::string uuid;
+  std::string uuid;      // or the PCI address, if the driver has never listed the GPU
   bool held = false;     // also if a pod only might hold it
   bool missing = false;  // and not excluded
 
