@@ -6,7 +6,6 @@ import subprocess
 import pytest
 
 from support.api.agent import CONFIG, NODE, agent
-from support.sim.dra import Dra
 from support.sim.node import BIN, LASTING, LIMIT_S, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.smi import Smi
@@ -328,62 +327,6 @@ def test_a_reset_that_waits_for_nvml_is_remembered_by_the_next_pod(agent, node, 
     until(agent, "False DriverUnavailable", "Unknown ResetWaits")
     node.sim("function --function nvmlInitWithFlags --ok")
     until(agent, "True NoFaults", "True NoRepairNeeded")
-
-
-@pytest.mark.parametrize("api", ["device-plugin", "dra"])
-def test_a_plugin_that_starts_without_nvml_tells_the_agent_which_gpus_are_held(node, api):
-    """VerdictsTest has what the agent does with that."""
-    def last_seen():
-        return json.loads((dra.agent / "plugin.json").read_text()).get("lastSeen")
-
-    node.up("dgx-a100", "--gpus", "2")
-    node.partition(1, "3g.20gb")
-    node.start_kubelet()
-    dra = Dra(node)
-    args = [f"--api={api}", "--mig-strategy=mixed", "--wait-for-driver"]
-    plugin = dra.start(*args, config=quick())
-    if api == "dra":
-        dra.register()
-        dra.prepare("train", eventually(lambda: [name for name in dra.devices() if "mig" in name], "it is offered")[0])
-    else:
-        node.wait_for("nvidia.com/mig-3g.20gb", allocatable=1)
-        node.allocate(1, "nvidia.com/mig-3g.20gb", pod="train")
-    assert last_seen() is None
-
-    plugin.stop()
-    node.sim("function --function nvmlInitWithFlags --error 9")
-    dra.start(*args, config=quick())
-    assert eventually(last_seen, "it reports") == [{"uuid": node.uuid(0), "held": False},
-                                                   {"uuid": node.uuid(1), "held": True}]
-    if api == "dra":
-        dra.register()
-        dra.unprepare("train")
-    else:
-        node.do("release", pod="train")
-    eventually(lambda: [gpu["held"] for gpu in last_seen()] == [False, False], "no pod holds a GPU")
-    node.sim("function --function nvmlInitWithFlags --ok")
-    eventually(lambda: last_seen() is None, "node.json has the GPUs")
-
-
-def test_a_plugin_that_starts_without_nvml_counts_a_gpu_that_only_the_bus_lists(agent, node):
-    def last_seen():
-        return json.loads((agent.link.parent / "plugin.json").read_text()).get("lastSeen")
-
-    missing, forgotten, excluded, passed_through = (f"0000:f{each}:00.0" for each in range(4))
-    node.up("dgx-a100", "--gpus", "1")
-    for address in missing, forgotten, excluded:
-        put_on_bus(node, address, "nvidia")
-    put_on_bus(node, passed_through, "vfio-pci")
-    node.start_kubelet()
-    args = [f"--agent-dir={agent.link.parent}", "--wait-for-driver"]
-    config = {"devices": {"exclude": [excluded]}}
-    plugin = node.start_plugin(*args, config=config)
-    node.wait_for(allocatable=1)
-    node.ndp("health", "clear", forgotten)
-    plugin.stop()
-    node.sim("function --function nvmlInitWithFlags --error 9")
-    node.start_plugin(*args, config=config)
-    assert [gpu["uuid"] for gpu in eventually(last_seen, "it reports") if gpu.get("missing")] == [missing]
 
 
 @pytest.mark.long

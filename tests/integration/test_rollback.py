@@ -1,11 +1,8 @@
 """The last release reads the stored files that have gained optional keys. Needs NDP_LAST_RELEASE."""
 
-from support.api.agent import NODE, agent
 from support.sim.last_release import last_release, with_last_release
 from support.sim.node import LASTING, eventually
 from support.sim.shares import up
-
-__all__ = ["agent"]
 
 
 @with_last_release
@@ -32,21 +29,3 @@ def test_claims_faults_and_fences_remain(node):
     eventually(lambda: dra.taints().keys() == {"gpu-1", "gpu-2"}, "only the fault and the fence remain")
     # A claim that is restored from its CDI file would have no name.
     eventually(lambda: plugin.status()["gpus"][3].get("claims") == ["ns/a"], "the claim remains")
-
-
-@with_last_release
-def test_the_agent_reads_the_state_of_a_plugin_that_remembers_gpus(agent, node):
-    def reasons():
-        return [each["reason"] for each in agent.api.objects[NODE].get("status", {}).get("conditions", [])]
-
-    state = agent.link.parent / "plugin.json"
-    agent.serve().stop()
-    node.sim("function --function nvmlInitWithFlags --error 9")
-    node.start_plugin(f"--agent-dir={state.parent}", "--wait-for-driver")
-    eventually(lambda: '"lastSeen":' in state.read_text(), "the plugin remembers its GPUs")
-    node.ndp("release")
-    with last_release():
-        agent.start("--repair-condition=AcceleratedHardwareReady")
-    # The agent takes this reason only from plugin.json.
-    eventually(lambda: reasons() == ["DriverReleased"], "the agent has read the file")
-    assert '"lastSeen":' in state.read_text()

@@ -48,7 +48,6 @@ TEST(PluginWatch, TheTimeOfAnUnusableDriverBeginsAfterAnUpgrade) {
   const std::optional<WallTime> first = since_after({.driver = kUnusable});
   EXPECT_EQ(first, clock.Wall());
   EXPECT_EQ(since_after({.driver = kUnusable, .driver_error = "another"}), first);
-  EXPECT_EQ(since_after({.driver = kUnusable, .last_seen = {{"GPU-0", true, true}}}), first);
   EXPECT_EQ(since_after_label("pod-restart-required"), std::nullopt);
   const std::optional<WallTime> second = since_after_label("upgrade-done");
   EXPECT_EQ(second, clock.Wall());

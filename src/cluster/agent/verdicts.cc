@@ -56,21 +56,12 @@ bool NeedsRepairIfItLasts(const Condition& fault) {
           fault.reason == Reason::kDriverError);
 }
 
-// Whether a reset that has waited since then has timed out.
-bool IsOverdue(const std::optional<WallTime>& since, bool waits_for_pods,
-               const RepairRules& rules) {
-  const Duration least = waits_for_pods ? kResetWaitForPods : kUsualResetWait;
-  return since && *since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
-}
-
 bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report,
                   const RepairRules& rules) {
   // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
   if (!reset.pods.empty() && report.HasCondition(Reason::kPodsUnknown)) return false;
-  // The plugin has started without the driver; see WaitsTooLongForFirstDriver.
-  if (std::ranges::count(report.gpus, reset.target.gpu, &report::GpuReport::uuid) == 0)
-    return false;
-  return IsOverdue(reset.since, !reset.pods.empty(), rules);
+  const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
+  return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
 }
 
 bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
@@ -89,6 +80,24 @@ bool AsksForRepair(const RepairRules& rules) {
 bool ForeseesRepair(const RepairRules& rules) {
   return rules.present.status == "Unknown" &&
          Reason::Named(rules.present.reason) == Reason::kResetWaits;
+}
+
+// A plugin that has started without the driver knows no GPU. So it cannot tell whether an automatic
+// reset is due, but the node's condition may still have what its predecessor knew. After a
+// requested reset has timed out, the fault counts like one for which no reset was requested.
+bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const std::string& gpu,
+                                const PluginFacts& plugin, const RepairRules& rules) {
+  if (!report.gpus.empty()) return false;
+  if (AsksForRepair(rules)) return true;
+  const auto waits_for_pods = [&](const ConditionReport& each) {
+    return each.reason == Reason::kResetWaits && each.target.gpu == gpu && !each.pods.empty() &&
+           !WaitsTooLong(each, report, rules);
+  };
+  const bool may_come =
+      plugin.state.resets_gpus || std::ranges::any_of(report.conditions, waits_for_pods);
+  if (may_come && !ForeseesRepair(rules)) return false;
+  const WallTime limit = std::min<WallTime>(rules.overdue_since, rules.now - kUsualResetWait);
+  return plugin.unusable_since && *plugin.unusable_since <= limit;
 }
 
 // Whether the GPU's reset times out if the driver stays away.
@@ -118,65 +127,14 @@ bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool
     if (each.reason == Reason::kMaintenance && each.is_fault()) return false;  // it hangs
     is_under_way |= each.reason == Reason::kResetWaits || each.reason == Reason::kMaintenance;
     is_fenced |= each.blocks && each.cause == Cause::kOperator;
-    is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, report, rules);
+    // WaitsTooLongForFirstDriver has the timeout of a plugin that knows no GPU.
+    const bool is_known =
+        std::ranges::count(report.gpus, each.target.gpu, &report::GpuReport::uuid) > 0;
+    is_hopeless |=
+        each.reason == Reason::kResetWaits && is_known && WaitsTooLong(each, report, rules);
     is_hopeless |= each.reason == Reason::kResetFailed && rules.present.status == "False";
   }
   return is_fenced || (!is_hopeless && (may_come || is_under_way));
-}
-
-bool BlocksForHardware(const Condition& fault) {
-  return fault.blocks && fault.cause == Cause::kFault && fault.reason.properties().of_hardware;
-}
-
-// Whether the requested reset of a GPU that the report lacks has timed out, and leaves it broken.
-bool ResetHasTimedOut(const report::LastSeenGpu& gpu, const report::NodeReport& report,
-                      const RepairRules& rules) {
-  if (gpu.held && report.HasCondition(Reason::kPodsUnknown)) return false;
-  bool needs_reset = false;
-  bool is_overdue = false;
-  for (const Condition& each : report.conditions) {
-    if (each.target.gpu != gpu.uuid) continue;
-    needs_reset |= BlocksForHardware(each) && each.remedy == Remedy::kReset;
-    is_overdue |= each.reason == Reason::kResetWaits && IsOverdue(each.since, gpu.held, rules);
-  }
-  return needs_reset && is_overdue &&
-         !ResetMayCome(report, gpu.uuid, /*automatically=*/false, rules, /*has_timed_out=*/true);
-}
-
-// A plugin that sees only some of the node's GPUs remembers none. Then only the GPUs with a
-// requested reset are known. They count as the whole node, as faults without a reset do.
-std::vector<report::LastSeenGpu> KnownGpus(const report::NodeReport& report,
-                                           const report::PluginState& plugin) {
-  if (!plugin.last_seen.empty() || plugin.resets_gpus) return plugin.last_seen;
-  std::vector<report::LastSeenGpu> gpus;
-  for (const ConditionReport& each : report.conditions) {
-    if (each.reason == Reason::kResetWaits)
-      gpus.push_back({.uuid = each.target.gpu, .held = !each.pods.empty()});
-  }
-  return gpus;
-}
-
-bool EnoughResetsTimedOut(const report::NodeReport& report, const PluginFacts& plugin,
-                          const RepairRules& rules) {
-  const std::vector<report::LastSeenGpu> gpus = KnownGpus(report, plugin.state);
-  const auto has_timed_out = [&](const auto& gpu) { return ResetHasTimedOut(gpu, report, rules); };
-  const auto broken = std::ranges::count_if(
-      gpus, [&](const report::LastSeenGpu& gpu) { return gpu.missing || has_timed_out(gpu); });
-  return std::ranges::any_of(gpus, has_timed_out) &&
-         (broken >= rules.least_gpus || broken == std::ssize(gpus));
-}
-
-// A plugin that has started without the driver reports no GPU. It may remember them, but cannot
-// tell whether an automatic reset is due. The node's condition may have what its predecessor knew.
-bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const PluginFacts& plugin,
-                                const RepairRules& rules) {
-  if (!report.gpus.empty()) return false;
-  if (AsksForRepair(rules)) return true;
-  if (!IsOverdue(plugin.unusable_since, /*waits_for_pods=*/false, rules)) return false;
-  const auto has_pods = [](const ConditionReport& each) { return !each.pods.empty(); };
-  const bool is_in_doubt = rules.least_gpus > 1 || plugin.state.resets_gpus ||
-                           std::ranges::any_of(report.conditions, has_pods);
-  return !is_in_doubt || ForeseesRepair(rules) || EnoughResetsTimedOut(report, plugin, rules);
 }
 
 // A reset forgets the GPU's faults, and only its check shows whether they are gone.
@@ -211,7 +169,9 @@ bool WaitsForDrain(const ConditionReport& fault, const report::NodeReport& repor
 
 bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
                  const PluginFacts& plugin, const RepairRules& rules, When when) {
-  if (!BlocksForHardware(fault) || WaitsForDrain(fault, report, rules)) return false;
+  if (!fault.blocks || fault.cause != Cause::kFault || !fault.reason.properties().of_hardware)
+    return false;
+  if (WaitsForDrain(fault, report, rules)) return false;
   if (NeedsRepairIfItLasts(fault)) {
     if (!fault.since || *fault.since > rules.overdue_since) return false;
     // A reset cannot begin beside a call that hangs.
@@ -225,9 +185,9 @@ bool NeedsRepair(const ConditionReport& fault, const report::NodeReport& report,
            !ResetMayCome(report, fault.target.gpu, /*automatically=*/false, rules);
   }
   if (fault.remedy == Remedy::kReset) {
-    const bool has_timed_out = when == When::kNow
-                                   ? WaitsTooLongForFirstDriver(report, plugin, rules)
-                                   : WillTimeOut(report, fault.target.gpu, rules);
+    const bool has_timed_out =
+        when == When::kNow ? WaitsTooLongForFirstDriver(report, fault.target.gpu, plugin, rules)
+                           : WillTimeOut(report, fault.target.gpu, rules);
     return !ResetMayCome(report, fault.target.gpu, plugin.state.resets_gpus, rules, has_timed_out);
   }
   return fault.remedy > Remedy::kReset;

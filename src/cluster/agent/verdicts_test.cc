@@ -5,7 +5,6 @@
 
 #include <set>
 #include <string>
-#include <vector>
 
 #include "agent/node_condition.h"
 
@@ -239,21 +238,18 @@ TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
   plugin_.unusable_since = kLimit;
   EXPECT_EQ(Repair(), "False Xid48");
+  EXPECT_EQ(Repair(2), "False Xid48") << "it may be the only GPU, or others may be broken";
 
   plugin_.state.resets_gpus = true;
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
   plugin_.state.resets_gpus = false;
-  plugin_.state.last_seen = {{.uuid = "GPU-0"}, {.uuid = "GPU-1"}};
-  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable");
 
   report::ConditionReport& other = node_.conditions.emplace_back();
   other.reason = Reason::kDriverUnavailable;
   other.blocks = true;
   EXPECT_EQ(Repair(), "False Xid48");
-  other.pods = {"on-a-mig-device"};
-  plugin_.state.last_seen[0].held = true;
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
-  plugin_.state.last_seen[0].held = false;
+  other.pods = {"on-another-gpu"};
+  EXPECT_EQ(Repair(), "False Xid48");
   other = node_.conditions[1];
   other.reason = Reason::kFenced;
   other.cause = Cause::kOperator;
@@ -263,73 +259,23 @@ TEST_F(VerdictsTest, ARequestedResetTimesOutIfNvmlKeepsFailingInANewPlugin) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "each reset has three minutes";
 }
 
-TEST_F(VerdictsTest, ANewPluginWithoutTheDriverCountsTheGpusThatItRemembers) {
-  Add(0, Reason::Xid(48), Remedy::kReset);
-  Add(1, Reason::Xid(48), Remedy::kReset);
-  Add(1, Reason::kFenced, Remedy::kNone, Cause::kOperator);
-  Add(3, Reason::Xid(48), Remedy::kReset);
-  for (unsigned gpu = 0; gpu < 4; ++gpu)
-    Add(gpu, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
-  node_.conditions.back().pods = {"train"};
-  node_.gpus.clear();
-  plugin_ = {.state = {.driver = DriverState::kUnusable}, .unusable_since = kLimit};
-  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable") << "it remembers none";
-
-  std::vector<report::LastSeenGpu>& gpus = plugin_.state.last_seen;
-  gpus = {{.uuid = "GPU-0"}, {.uuid = "GPU-1"}, {.uuid = "GPU-2"}, {.uuid = "GPU-3", .held = true}};
-  EXPECT_EQ(Repair(), "False Xid48");
-  EXPECT_EQ(Repair(2), "Unknown DriverUnavailable") << "the others are fenced, healthy and held";
-  gpus[3].held = false;
-  EXPECT_EQ(Repair(2), "False Xid48");
-  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
-  gpus.push_back({.uuid = "GPU-4", .missing = true});
-  EXPECT_EQ(Repair(3), "False Xid48");
-  EXPECT_EQ(Repair(4), "Unknown DriverUnavailable");
-  gpus[0].held = gpus[3].held = true;
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "no reset has timed out";
-  gpus[0].held = false;
-  gpus.resize(1);
-  EXPECT_EQ(Repair(3), "False Xid48") << "it is the only GPU";
-  plugin_.unusable_since = kLimit + std::chrono::seconds(1);
-  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
-  plugin_.unusable_since.reset();
-  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable") << "an upgrade explains it";
-}
-
-TEST_F(VerdictsTest, ARequestedResetTimesOutInANewPluginThatRemembersNoGpu) {
-  Add(0, Reason::Xid(48), Remedy::kReset);
-  Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
-  Add(1, Reason::kDriverUnavailable, Remedy::kNone);
-  node_.conditions.back().pods = {"on-another-gpu"};
-  node_.gpus.clear();
-  plugin_ = {.state = {.driver = DriverState::kUnusable}, .unusable_since = kLimit};
-  EXPECT_EQ(Repair(), "False Xid48");
-  EXPECT_EQ(Repair(2), "False Xid48") << "it may be the only GPU";
-  node_.conditions[1].pods = {"train"};
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
-  node_.conditions[1].pods.clear();
-  plugin_.state.resets_gpus = true;
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
-}
-
 TEST_F(VerdictsTest, ANewPluginWithoutTheDriverGivesPodsADay) {
   Add(0, Reason::Xid(48), Remedy::kReset);
   Add(0, Reason::kResetWaits, Remedy::kWait, Cause::kTransition);
   node_.conditions[1].pods = {"train"};
   node_.gpus.clear();
-  plugin_.state = {.driver = DriverState::kUnusable,
-                   .resets_gpus = true,
-                   .last_seen = {{.uuid = "GPU-0", .held = true}}};
+  plugin_.state.driver = DriverState::kUnusable;
   plugin_.unusable_since = now_ - std::chrono::hours(48);
   node_.conditions[1].since = now_ - std::chrono::hours(23);
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
   node_.conditions[1].since = now_ - std::chrono::hours(24);
   EXPECT_EQ(Repair(), "False Xid48");
-
   node_.conditions.emplace_back().reason = Reason::kPodsUnknown;
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "the pod may have terminated";
-  node_.conditions.resize(1);
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "no reset was requested";
+
+  Add(1, Reason::Xid(95), Remedy::kReset);
+  Add(1, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
+  EXPECT_EQ(Repair(), "False Xid95") << "no pod holds that GPU";
 }
 
 TEST_F(VerdictsTest, TheConditionForeseesARepairOnlyIfTheTimeoutWouldBringOne) {

@@ -234,11 +234,7 @@ std::vector<inventory::Gpu> Machine::LastSeen() const {
 }
 
 inventory::MachineState Machine::Remembered() const {
-  if (expected_.rebooted()) return {};
-  inventory::MachineState machine = expected_.machine();
-  if (!machine.gpus.empty()) machine.unlisted = expected_.ReadUnlisted(host_);
-  inventory::ApplySelection(settings_.devices, machine);
-  return machine;
+  return expected_.rebooted() ? inventory::MachineState() : expected_.machine();
 }
 
 void Machine::OnGateOpened() {

@@ -7,8 +7,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "base/text.h"
-#include "inventory/pci_bus.h"
 
 namespace ndp::inventory {
 namespace {
@@ -92,17 +90,6 @@ ExpectedGpus::ExpectedGpus(const store::File& file) : boot_id_(file.place().boot
     gpu.fabric.reset();
     for (MigDevice& mig : gpu.mig) mig.device_nodes.clear();
   }
-}
-
-std::set<std::string> ExpectedGpus::ReadUnlisted(const os::HostFs& host) const {
-  if (saved_.machine.platform != Platform::kNvml || !SeesAllGpus()) return {};
-  std::set<std::string> unlisted = ReadPciBus(host).gpus;
-  for (const std::string& address : saved_.accepted) unlisted.erase(address);
-  for (const Gpu& gpu : saved_.machine.gpus) {
-    if (!NormalizePciBusId(gpu.pci_bus_id)) return {};  // it could be any GPU on the bus
-    unlisted.erase(gpu.pci_bus_id);
-  }
-  return unlisted;
 }
 
 std::vector<std::string> ExpectedGpus::NoLongerExpected(const MachineState& found) const {

@@ -4,14 +4,12 @@
 
 #include <filesystem>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
 #include "config/settings.h"
 #include "inventory/gpus_file.h"
 #include "inventory/machine_state.h"
-#include "os/host_fs.h"
 #include "store/file.h"
 
 namespace ndp::inventory {
@@ -38,8 +36,6 @@ class ExpectedGpus {
   // The result of the last Update, also that of an earlier process.
   const MachineState& machine() const { return saved_.machine; }
   bool rebooted() const { return saved_.boot_id != boot_id_; }
-  // For a start without the driver: `machine().unlisted`, which the file lacks, from the PCI bus.
-  std::set<std::string> ReadUnlisted(const os::HostFs& host) const;
 
   // After each scan. Returns the UUIDs of GPUs that are no longer expected: they were replaced, or
   // another driver has them.

@@ -108,7 +108,7 @@ void Reporter::Stop() {
   // Without a driver, the program may end before its first record.
   if (!changes_.started() && deps_.machine.state() != nullptr &&
       !settings().cluster.agent_dir.empty()) {
-    if (const Status written = WritePluginState(/*has_record=*/false); !written.ok())
+    if (const Status written = WritePluginState(); !written.ok())
       log::Warning("cannot tell the agent why we end", {{"error", written.error().message()}});
   }
   web_.reset();
@@ -302,15 +302,10 @@ void Reporter::Record() {
   deps_.conditions.Report(ConditionSource::kJournal, deps_.journal.conditions());
 }
 
-Status Reporter::WritePluginState(bool has_record) const {
+Status Reporter::WritePluginState() const {
   using report::DriverState;
   report::PluginState state{.started = FormatWallTime(started_),
                             .resets_gpus = settings().health.recovery.auto_reset};
-  // Without a record, the pods may not have been read.
-  if (has_record && deps_.ledger.gpus.empty()) {
-    state.last_seen = ledger::DescribeLastSeen(deps_.ledger, deps_.apis.holders().known,
-                                               deps_.machine.Remembered());
-  }
   if (deps_.machine.session().released()) {
     state.driver = DriverState::kReleased;
   } else if (!deps_.machine.driver_error().empty()) {
@@ -331,7 +326,7 @@ void Reporter::WriteNodeFile(const report::NodeReport& node) {
   // In standby, the labels and conditions of the node are those of the other instance.
   if (directory.empty() || !deps_.role.serves()) return;
   const Status written = [&]() -> Status {
-    NDP_TRY(WritePluginState(/*has_record=*/true));
+    NDP_TRY(WritePluginState());
     NDP_TRY(os::AtomicWriteFile(directory + "/node.json",
                                 doc::ToJson(report::ToNodeFile(node)) + "\n"));
     return {};

@@ -90,7 +90,7 @@ class Reporter {
   // Adds to the recent changes, and writes node.json.
   void Record();
   void WriteNodeFile(const report::NodeReport& node);
-  Status WritePluginState(bool has_record) const;
+  Status WritePluginState() const;
 
   const Deps deps_;
   std::unique_ptr<status::HttpServer> web_;

@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <set>
 
 namespace ndp::ledger {
 namespace {
@@ -135,31 +134,6 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
       out.conditions.push_back(std::move(entry));
     }
   }
-  return out;
-}
-
-std::vector<report::LastSeenGpu> DescribeLastSeen(const Ledger& ledger, bool pods_known,
-                                                  const inventory::MachineState& machine) {
-  const std::vector<inventory::Gpu>& gpus = machine.gpus;
-  std::set<std::string> held;
-  for (const Holder& holder : ledger.holders) {
-    const auto gpu = std::ranges::find_if(
-        gpus, [&holder](const inventory::Gpu& each) { return each.Has(holder.device.gpu); });
-    if (gpu == gpus.end()) {
-      pods_known = false;  // any GPU may have that device
-    } else {
-      held.insert(gpu->uuid);
-    }
-  }
-  std::vector<report::LastSeenGpu> out;
-  out.reserve(gpus.size() + machine.unlisted.size());
-  for (const inventory::Gpu& gpu : gpus) {
-    out.push_back({.uuid = gpu.uuid,
-                   .held = !pods_known || held.contains(gpu.uuid),
-                   .missing = !gpu.present && gpu.excluded.empty()});
-  }
-  for (const std::string& address : machine.unlisted)
-    out.push_back({.uuid = address, .missing = true});
   return out;
 }
 

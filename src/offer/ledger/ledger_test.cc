@@ -140,35 +140,6 @@ TEST_F(LedgerTest, NotToKnowTheHolderIsAStateOfItsOwn) {
   EXPECT_EQ(With({}).gpus[0].occupancy, Occupancy::kUnknown);
 }
 
-TEST_F(LedgerTest, WithoutTheDriverPodsAreFoundOnTheGpusThatWereLastSeen) {
-  const inventory::MachineState last_seen = machine_;
-  machine_.gpus.clear();
-  const auto held = [&](bool pods_known = true) {
-    With({});
-    std::string uuids;
-    for (const report::LastSeenGpu& gpu : DescribeLastSeen(ledger_, pods_known, last_seen))
-      uuids += gpu.held ? gpu.uuid + " " : "";
-    return uuids;
-  };
-  EXPECT_EQ(held(), "");
-  EXPECT_EQ(held(/*pods_known=*/false), "GPU-0 GPU-1 ");
-  pods_.Add("nvidia.com/old", "MIG-1-0::3", "uid-a");
-  EXPECT_EQ(held(), "GPU-1 ");
-  pods_.Add("nvidia.com/mig-1g.5gb", "MIG-never-seen", "uid-b");
-  EXPECT_EQ(held(), "GPU-0 GPU-1 ");
-}
-
-TEST_F(LedgerTest, AnExcludedGpuThatWasLastSeenMissingDoesNotCount) {
-  const auto is_missing = [this] {
-    return DescribeLastSeen(ledger_, /*pods_known=*/true, machine_)[0].missing;
-  };
-  EXPECT_FALSE(is_missing());
-  machine_.gpus[0].present = false;
-  EXPECT_TRUE(is_missing());
-  machine_.gpus[0].excluded = "by its UUID";
-  EXPECT_FALSE(is_missing());
-}
-
 TEST_F(LedgerTest, OnWslAPodHoldsAllGpus) {
   machine_.platform = inventory::Platform::kWsl;
   pods_.Add("nvidia.com/gpu", "all", "uid-a");

@@ -14,12 +14,6 @@ struct PluginStateFormat {
     io("driverError", state.driver_error, !state.driver_error.empty());
     io("resetsGpus", state.resets_gpus);
     io("driverUnloaded", state.driver_unloaded, state.driver_unloaded);
-    io("lastSeen", state.last_seen, !state.last_seen.empty());
-  }
-  static void Fields(auto& io, doc::Is<LastSeenGpu> auto& gpu) {
-    io("uuid", gpu.uuid);
-    io("held", gpu.held);
-    io("missing", gpu.missing, gpu.missing);
   }
 };
 

@@ -6,7 +6,6 @@
 
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/result.h"
 
@@ -17,14 +16,6 @@ enum class DriverState {
   kWorks,
   kReleased,
   kFailed,  // it hangs, or it is installed and has not been loaded since the boot
-};
-
-struct LastSeenGpu {
-  std::string uuid;      // or the PCI address, if the driver has never listed the GPU
-  bool held = false;     // also if a pod only might hold it
-  bool missing = false;  // and not excluded
-
-  bool operator==(const LastSeenGpu&) const = default;
 };
 
 struct PluginState {
@@ -38,8 +29,6 @@ struct PluginState {
   bool resets_gpus = false;  // health.recovery.autoReset
   // The driver has worked since the boot, and its kernel module is gone, as in an upgrade.
   bool driver_unloaded = false;
-  // The GPUs of this boot's last scan, while node.json has none.
-  std::vector<LastSeenGpu> last_seen = {};
 
   bool operator==(const PluginState&) const = default;
 };

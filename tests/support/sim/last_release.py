@@ -14,6 +14,6 @@ with_last_release = pytest.mark.last_release
 def last_release():
     """The programs that start meanwhile are those of the last release."""
     with pytest.MonkeyPatch.context() as patch:
-        for module in "sim.node", "sim.mps", "api.agent":
-            patch.setattr(f"support.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
+        for module in "node", "mps":
+            patch.setattr(f"support.sim.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
         yield
