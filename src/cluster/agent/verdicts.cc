@@ -56,12 +56,19 @@ bool NeedsRepairIfItLasts(const Condition& fault) {
           fault.reason == Reason::kDriverError);
 }
 
+bool IsOverdue(const ConditionReport& reset, const RepairRules& rules) {
+  const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
+  return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+}
+
 bool WaitsTooLong(const ConditionReport& reset, const report::NodeReport& report,
                   const RepairRules& rules) {
   // Its pods may have ended. Then any new pod ends the wait, and no new machine is needed.
   if (!reset.pods.empty() && report.HasCondition(Reason::kPodsUnknown)) return false;
-  const Duration least = reset.pods.empty() ? kUsualResetWait : kResetWaitForPods;
-  return reset.since && *reset.since <= std::min<WallTime>(rules.overdue_since, rules.now - least);
+  // The plugin has started without the driver; see WaitsTooLongForFirstDriver.
+  if (std::ranges::count(report.gpus, reset.target.gpu, &report::GpuReport::uuid) == 0)
+    return false;
+  return IsOverdue(reset, rules);
 }
 
 bool GpuHas(const report::NodeReport& report, const std::string& gpu, const Reason& reason) {
@@ -91,7 +98,7 @@ bool WaitsTooLongForFirstDriver(const report::NodeReport& report, const std::str
   if (AsksForRepair(rules)) return true;
   const auto waits_for_pods = [&](const ConditionReport& each) {
     return each.reason == Reason::kResetWaits && each.target.gpu == gpu && !each.pods.empty() &&
-           !WaitsTooLong(each, report, rules);
+           !IsOverdue(each, rules);
   };
   const bool may_come =
       plugin.state.resets_gpus || std::ranges::any_of(report.conditions, waits_for_pods);
@@ -127,11 +134,7 @@ bool ResetMayCome(const report::NodeReport& report, const std::string& gpu, bool
     if (each.reason == Reason::kMaintenance && each.is_fault()) return false;  // it hangs
     is_under_way |= each.reason == Reason::kResetWaits || each.reason == Reason::kMaintenance;
     is_fenced |= each.blocks && each.cause == Cause::kOperator;
-    // WaitsTooLongForFirstDriver has the timeout of a plugin that knows no GPU.
-    const bool is_known =
-        std::ranges::count(report.gpus, each.target.gpu, &report::GpuReport::uuid) > 0;
-    is_hopeless |=
-        each.reason == Reason::kResetWaits && is_known && WaitsTooLong(each, report, rules);
+    is_hopeless |= each.reason == Reason::kResetWaits && WaitsTooLong(each, report, rules);
     is_hopeless |= each.reason == Reason::kResetFailed && rules.present.status == "False";
   }
   return is_fenced || (!is_hopeless && (may_come || is_under_way));

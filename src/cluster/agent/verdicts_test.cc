@@ -271,8 +271,9 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverGivesPodsADay) {
   node_.conditions[1].since = now_ - std::chrono::hours(24);
   EXPECT_EQ(Repair(), "False Xid48");
   node_.conditions.emplace_back().reason = Reason::kPodsUnknown;
-  EXPECT_EQ(Repair(), "Unknown DriverUnavailable") << "the pod may have terminated";
+  EXPECT_EQ(Repair(), "False Xid48") << "the reset cannot run even if the pod has terminated";
 
+  node_.conditions[1].since = kLimit;
   Add(1, Reason::Xid(95), Remedy::kReset);
   Add(1, Reason::kResetWaits, Remedy::kWait, Cause::kTransition).since = kLimit;
   EXPECT_EQ(Repair(), "False Xid95") << "no pod holds that GPU";
