@@ -130,3 +130,21 @@ def test_a_lasting_hardware_warning_is_one_event_and_heat_is_none(agent, node):
     agent.fence(7, "later")
     agent.until_event("n1", "Fenced", "later")
     assert {reason: each[0] for (_, reason), each in agent.events().items()} == {"MemoryUnrepairable": 1, "Fenced": 1}
+
+
+def test_a_fence_from_the_file_names_its_gpu_with_and_without_nvml(agent, node):
+    file = node.dir / "fences.yaml"
+    config = {"health": {"fencesFile": str(file)}}
+    plugin = agent.serve(config)
+    uuid = node.uuid(2)
+    node.xid(2, 95)
+    plugin.until_unhealthy(uuid)
+    plugin.stop()
+    file.write_text("- {index: 2, reason: burnt}")
+    node.sim("function --function nvmlInitWithFlags --error 9")
+    node.start_plugin(f"--agent-dir={agent.link.parent}", "--wait-for-driver", config=config)
+    agent.start()
+    agent.until_event("n1", "Fenced", f"fenced: burnt ({uuid})")
+    time.sleep(1)  # the times of events have whole seconds
+    node.sim("function --function nvmlInitWithFlags --ok")
+    agent.until_event("n1", "Fenced", "GPU 2: fenced: burnt. ")

@@ -137,10 +137,13 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
     if (!has_gpus && !deps_.machine.Tracks(gpu->uuid)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
+    // Without the driver, events have no index to name the GPU by. The other text also makes the
+    // agent send the event again when the driver returns.
+    const std::string which = has_gpus ? "" : fmt::format(" ({})", gpu->uuid);
     conditions.push_back(
         {.target = gpu->TargetOf(uuid),
          .reason = Reason::kFenced,
-         .message = "fenced: " + fence.reason,
+         .message = "fenced: " + fence.reason + which,
          .next_step = fmt::format("remove the fence from {} when the GPU may be used again", name_),
          .blocks = true,
          .cause = Cause::kOperator,
