@@ -16,6 +16,8 @@ class StallTest : public GpuMonitorTest {
 
 TEST_F(StallTest, AGpuThatTimesOutIsBlamedAloneAndComesBack) {
   Start();
+  // A GPU that has never answered is withheld before it is blamed.
+  ASSERT_TRUE(Until([&] { return monitor_->WorkingGpus().size() == 2; }));
   SetStatus(kA, nvml::kStalled);
   EXPECT_TRUE(UntilUnhealthy("GPU-a"));
   EXPECT_TRUE(monitor_->AvoidsAnyGpu());
