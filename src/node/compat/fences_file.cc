@@ -137,8 +137,8 @@ std::vector<Condition> FencesFile::Update(const config::Settings& settings) {
     if (gpu == nullptr || (fence.expires && *fence.expires <= now)) continue;
     if (!has_gpus && !deps_.machine.Tracks(gpu->uuid)) continue;
     if (fence.expires) next_expiry = std::min(next_expiry, *fence.expires - now);
-    // Without the driver, events have no index to name the GPU by. The other text also makes the
-    // agent send the event again when the driver returns.
+    // Without the driver, events have no index to name the GPU by. When it returns, the message
+    // changes, which renews `since`. So the agent sends the event again.
     const std::string which = has_gpus ? "" : fmt::format(" ({})", gpu->uuid);
     conditions.push_back(
         {.target = gpu->TargetOf(uuid),
