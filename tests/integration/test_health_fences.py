@@ -31,6 +31,24 @@ def test_a_fence_reaches_both_instances_and_outlasts_restarts(node):
     node.wait_for(capacity=8, allocatable=8)
 
 
+@pytest.mark.parametrize(("command", "after"), [(["fence", "2", "--reason=test"], 6), (["unfence", "1"], 8)])
+def test_an_instance_that_has_missed_a_command_finds_it_in_the_file(node, command, after):
+    """A new pod has read the file, but does not listen yet when the old pod gets the command."""
+    file, later = node.kubelet_dir / ".ndp-health", node.dir / "later"
+    old = node.serve()
+    node.ndp("health", "fence", "1", "--reason=test")
+    earlier = file.read_bytes()
+    node.ndp("health", *command)
+    later.write_bytes(file.read_bytes())
+    old.stop()
+    node.wait_for(allocatable=0)
+    file.write_bytes(earlier)
+    node.start_plugin()
+    node.wait_for(allocatable=7)
+    later.rename(file)
+    node.wait_for(allocatable=after)
+
+
 def test_a_fence_may_end_by_itself_and_an_unknown_gpu_is_an_error(node):
     plugin = node.serve("pcie-t4", 4)
     assert "17" in node.ndp("health", "fence", "17", "--reason", "RMA 4711", ok=False)

@@ -10,6 +10,8 @@ namespace {
 
 // There may be a storm of faults.
 constexpr Duration kSavePause = std::chrono::seconds(1);
+// The time for `ndp health fence` to get from one instance to the next.
+constexpr Duration kCommandDelay = std::chrono::seconds(1);
 
 // Of "DEVICE:INODE".
 std::string InodeOf(const std::string& module) { return module.substr(module.find(':') + 1); }
@@ -119,6 +121,17 @@ void HealthFiles::OnStateFileChanged() {
   if (settings_.recovery.enabled && state.gpus != saved_.gpus)
     on_stored_({.module = ModuleOf(state), .gpus = state.gpus});
   MoveModule(state.module);
+  if (LaterFences(fences_.all(), state.fences) != fences_.all()) TakeFencesSoon();
+}
+
+// A command misses an instance that is just starting. Not at once, because usually the command
+// still arrives, and its answer must name the fence that it replaces.
+void HealthFiles::TakeFencesSoon() {
+  if (take_fences_) return;
+  take_fences_ = loop_.After(kCommandDelay, [this] {
+    take_fences_.Cancel();
+    fences_.Add(FromDoc(state_.file().Read().value_or({})).fences);
+  });
 }
 
 void HealthFiles::MoveModule(const std::string& named) {

@@ -74,6 +74,7 @@ class HealthFiles {
   std::string ModuleOf(const SavedState& state) const;
   void WatchStateFile();
   void OnStateFileChanged();
+  void TakeFencesSoon();
   // If an earlier release has named the module in the state file, moves it to .ndp-module.
   void MoveModule(const std::string& named);
 
@@ -91,7 +92,7 @@ class HealthFiles {
   std::optional<Error> lost_;           // why the state could not be read
   std::shared_ptr<const bool> posted_;  // the posted task runs only while this exists
   std::unique_ptr<os::DirectoryWatch> watch_;
-  os::EventLoop::Handle pause_, read_soon_;
+  os::EventLoop::Handle pause_, read_soon_, take_fences_;
 };
 
 }  // namespace ndp::health
