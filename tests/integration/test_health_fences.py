@@ -31,22 +31,25 @@ def test_a_fence_reaches_both_instances_and_outlasts_restarts(node):
     node.wait_for(capacity=8, allocatable=8)
 
 
-@pytest.mark.parametrize(("command", "after"), [(["fence", "2", "--reason=test"], 6), (["unfence", "1"], 8)])
-def test_an_instance_that_has_missed_a_command_finds_it_in_the_file(node, command, after):
+def test_an_instance_that_has_missed_a_command_finds_it_in_the_file(node):
     """A new pod has read the file, but does not listen yet when the old pod gets the command."""
-    file, later = node.kubelet_dir / ".ndp-health", node.dir / "later"
+    file, fenced, lifted = node.kubelet_dir / ".ndp-health", node.dir / "fenced", node.dir / "lifted"
     old = node.serve()
     node.ndp("health", "fence", "1", "--reason=test")
-    earlier = file.read_bytes()
-    node.ndp("health", *command)
-    later.write_bytes(file.read_bytes())
+    fenced.write_bytes(file.read_bytes())
+    node.ndp("health", "unfence", "1")
+    lifted.write_bytes(file.read_bytes())
     old.stop()
     node.wait_for(allocatable=0)
-    file.write_bytes(earlier)
+    file.unlink()
     node.start_plugin()
+    node.wait_for(allocatable=8)
+    fenced.rename(file)
     node.wait_for(allocatable=7)
-    later.rename(file)
-    node.wait_for(allocatable=after)
+    file.unlink()
+    eventually(lambda: node.uuid(1) in file.read_text(), "the fence is saved again")
+    lifted.rename(file)
+    node.wait_for(allocatable=8)
 
 
 def test_a_fence_may_end_by_itself_and_an_unknown_gpu_is_an_error(node):

@@ -163,6 +163,7 @@ TEST_F(GpuMonitorTest, AWriteKeepsWhatAnotherInstanceHasStored) {
                                 .fences = {{"GPU-b", {.reason = "of the other"}}}})),
               IsOk());
   machine_.RaiseXid(kA, 79);
+  EXPECT_TRUE(Until([&] { return FromDoc(file.Read().value_or({})).gpus.contains("GPU-a"); }));
   EXPECT_TRUE(UntilUnhealthy("GPU-b"));
   const SavedState stored = FromDoc(file.Read().value_or({}));
   EXPECT_THAT(stored.gpus, ElementsAre(testing::Key("GPU-a"), testing::Key("GPU-c")));

@@ -121,16 +121,18 @@ void HealthFiles::OnStateFileChanged() {
   if (settings_.recovery.enabled && state.gpus != saved_.gpus)
     on_stored_({.module = ModuleOf(state), .gpus = state.gpus});
   MoveModule(state.module);
-  if (LaterFences(fences_.all(), state.fences) != fences_.all()) TakeFencesSoon();
+  if (LaterFences(fences_.all(), state.fences) != fences_.all()) TakeFencesSoon(state.fences);
 }
 
 // A command misses an instance that is just starting. Not at once, because usually the command
 // still arrives, and its answer must name the fence that it replaces.
-void HealthFiles::TakeFencesSoon() {
+void HealthFiles::TakeFencesSoon(const FencesByUuid& stored) {
   if (take_fences_) return;
-  take_fences_ = loop_.After(kCommandDelay, [this] {
+  take_fences_ = loop_.After(kCommandDelay, [this, stored] {
     take_fences_.Cancel();
-    fences_.Add(FromDoc(state_.file().Read().value_or({})).fences);
+    fences_.Add(stored);
+    SaveSoon();            // so that a lost file is written again
+    OnStateFileChanged();  // there may have been another command
   });
 }
 

@@ -74,7 +74,7 @@ class HealthFiles {
   std::string ModuleOf(const SavedState& state) const;
   void WatchStateFile();
   void OnStateFileChanged();
-  void TakeFencesSoon();
+  void TakeFencesSoon(const FencesByUuid& stored);
   // If an earlier release has named the module in the state file, moves it to .ndp-module.
   void MoveModule(const std::string& named);
 
