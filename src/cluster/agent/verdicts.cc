@@ -266,8 +266,12 @@ std::optional<Verdict> RepairVerdictAt(When when, const report::NodeReport& repo
     all.insert(each.target.gpu);
     broken.insert(each.target.gpu);
   }
-  if (!faults.empty() &&
-      (is_whole_node || broken == all || std::cmp_greater_equal(broken.size(), rules.least_gpus))) {
+  // A plugin that has started without the driver reports only the GPUs that have a stored fault.
+  // Its predecessor may have counted more, such as a missing GPU, so that verdict stays.
+  const bool others_may_work =
+      broken.size() < report.remembered_gpus && !AsksForRepair(rules) && !ForeseesRepair(rules);
+  if (!faults.empty() && (is_whole_node || (broken == all && !others_may_work) ||
+                          std::cmp_greater_equal(broken.size(), rules.least_gpus))) {
     return VerdictOfWorst(std::move(faults));
   }
   if (was_false && RepeatsFailedReset(report)) return rules.present;

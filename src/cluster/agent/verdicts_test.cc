@@ -331,6 +331,23 @@ TEST_F(VerdictsTest, ANewPluginWithoutTheDriverKeepsTheFalseOfAResetThatTimedOut
   EXPECT_EQ(Repair(2), "False Xid48");
 }
 
+TEST_F(VerdictsTest, ANewPluginWithoutTheDriverDoesNotTakeTheBrokenGpusForAll) {
+  Add(0, Reason::Xid(79), Remedy::kReboot);
+  Add(1, Reason::Xid(95), Remedy::kReset);
+  node_.gpus.clear();
+  node_.remembered_gpus = 4;
+  plugin_.state.driver = DriverState::kUnusable;
+  EXPECT_EQ(Repair(3), "Unknown DriverUnavailable");
+  EXPECT_EQ(Repair(2), "False Xid79");
+  present_ = {"False", "GpuMissing", ""};
+  EXPECT_EQ(Repair(3), "False Xid79") << "its predecessor has counted a missing GPU";
+  present_ = {};
+  node_.remembered_gpus = 2;
+  EXPECT_EQ(Repair(3), "False Xid79");
+  node_.remembered_gpus = 0;
+  EXPECT_EQ(Repair(3), "False Xid79") << "the number of GPUs is not known";
+}
+
 TEST_F(VerdictsTest, IfNoGpuAnswersTheDriverIsToBlame) {
   for (unsigned gpu = 0; gpu < 3; ++gpu)
     Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;

@@ -15,6 +15,7 @@ void DescribeMachine(const health::Machine& machine, const ledger::Ledger& ledge
   node.driver.error = machine.driver_error();
   node.driver.last_answer = report::TimeOf(machine.session().last_answer());
   node.driver.kernel_log_error = machine.kernel_log_error();
+  if (node.gpus.empty()) node.remembered_gpus = machine.Remembered().gpus.size();
   for (report::GpuReport& gpu : node.gpus) {
     for (const auto& [xid, count, last] : machine.RecentXidsOf(gpu.uuid)) {
       gpu.recent_xids.push_back(

@@ -247,6 +247,7 @@ struct ReportFormat {
     io("time", report.time, all);
     io("driver", report.driver, all);
     io("gpus", report.gpus);
+    io("rememberedGpus", report.remembered_gpus, node_file && report.remembered_gpus > 0);
     io("unreadableGpus", report.unreadable_gpus, all);
     io("links", report.links, all && report.driver.links_read);
     io("conditions", report.conditions);

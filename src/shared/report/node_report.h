@@ -235,6 +235,8 @@ struct NodeReport {
   Time time;
   DriverReport driver;
   std::vector<GpuReport> gpus;
+  // Only in node.json, and only if `gpus` is empty: how many GPUs the node has had in this boot.
+  std::size_t remembered_gpus = 0;
   std::vector<UnreadableReport> unreadable_gpus;
   // The words of `nvidia-smi topo -m`, with a row and a column for each of `gpus`. Empty until
   // read.
