@@ -246,6 +246,7 @@ void DriverSession::Close() {
   ++links_round_;
   reading_links_ = false;
   events_.closing();
+  driver_->Abandon();
   DropOnWorker(std::move(driver_));
 }
 

@@ -84,6 +84,7 @@ class DlDriver final : public Driver, public std::enable_shared_from_this<DlDriv
   NvLinkCount CountLinks(const std::string& pci_bus_id, NvLinkCount so_far) override;
   Reply<std::unique_ptr<EventSource>> OpenEvents() override;
   const std::filesystem::path& library() const override { return library_->file(); }
+  void Abandon() override { library_->is_abandoned = true; }
 
   const Library& lib() const { return *library_; }
   // A GPU without PCI info is named "#<index>". Fails as `stalled` if its gate is closed.

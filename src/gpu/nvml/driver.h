@@ -330,6 +330,8 @@ class Driver {
 
   // The file that was loaded; empty if this system has no NVML.
   virtual const std::filesystem::path& library() const = 0;
+  // Makes all further calls for a GPU fail, so that long queries do not keep the session open.
+  virtual void Abandon() {}
   // Expires when the session has closed. A weak pointer to the Driver itself expires when it begins
   // to close, which can take seconds or hang.
   std::weak_ptr<const void> lifetime() const { return lifetime_; }

@@ -8,7 +8,9 @@ Reply<> GpuQuery::CheckReached() const {
 }
 
 Reply<> GpuQuery::CheckGate() {
-  const std::optional<Failure> refusal = gates_.Refusal(pci_bus_id_);
+  const std::optional<Failure> refusal =
+      lib.is_abandoned ? Failure{kUninitialized, "nvml", "the session is closing"}
+                       : gates_.Refusal(pci_bus_id_);
   if (!refusal) return {};
   unreachable_ = refusal;
   return std::unexpected(*refusal);

@@ -5,6 +5,7 @@
 #include <dlfcn.h>
 
 #include <array>
+#include <atomic>
 #include <filesystem>
 #include <memory>
 #include <string>
@@ -200,6 +201,9 @@ class Library {
   Function<abi::Device, int, abi::FieldValue*> field_values{handle_, "nvmlDeviceGetFieldValues"};
   Function<abi::Device, abi::FabricInfo*> fabric_info{handle_, "nvmlDeviceGetGpuFabricInfo"};
   Function<abi::Device, abi::FabricInfoV2*> fabric_info_v{handle_, "nvmlDeviceGetGpuFabricInfoV"};
+
+  // See Driver::Abandon. Each session has its own Library.
+  mutable std::atomic<bool> is_abandoned = false;
 };
 
 // The real file of libnvidia-ml.so.1 below the root, or else the plain name, for the search of our
