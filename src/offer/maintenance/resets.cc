@@ -282,9 +282,12 @@ std::vector<Job> Resets::Step(const Facts& facts, const MigLayouts& layouts, Mon
     return {};
   }
   if (records->empty() && !facts.settings.health.recovery.auto_reset) return {};
-  // A plugin that has started without the driver knows no GPU, and so has no job for it.
+  // A plugin that has started without the driver knows no GPU until its first scan, and so has no
+  // job for it.
+  const bool awaits_driver =
+      facts.driver.is_away() || facts.machine().platform == inventory::Platform::kUnknown;
   for (const std::string& uuid : waiting_) {
-    if (!facts.driver.is_away() || facts.machine().FindUuid(uuid) != nullptr) continue;
+    if (!awaits_driver || facts.machine().FindUuid(uuid) != nullptr) continue;
     conditions.push_back({.target = {.gpu = uuid},
                           .reason = Reason::kResetWaits,
                           .message = "the reset waits until the driver is available",
