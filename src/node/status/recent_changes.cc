@@ -37,11 +37,12 @@ RecentChanges::Facts RecentChanges::FactsOf(const report::NodeReport& status) {
   }
   for (const report::GpuReport& gpu : status.gpus) {
     const std::string layout = MigLayout(gpu);
-    facts["MIG " + gpu.uuid] = {
-        .value = layout,
-        .begun = layout.empty() ? "no MIG devices any more" : "new MIG devices: " + layout,
-        .index = gpu.index,
-        .gpu = gpu.uuid};
+    if (layout.empty()) continue;
+    facts["MIG " + gpu.uuid] = {.value = layout,
+                                .begun = "new MIG devices: " + layout,
+                                .ended = "no MIG devices any more",
+                                .index = gpu.index,
+                                .gpu = gpu.uuid};
   }
   for (const report::ResourceReport& resource : status.resources) {
     const report::RegistrationReport& registration = resource.registration;

@@ -61,6 +61,15 @@ TEST_F(RecentChangesTest, SettingsMigDevicesAndRegistrations) {
                                    "1  ndp 1 started"));
 }
 
+TEST_F(RecentChangesTest, OnlyAGpuThatHadMigDevicesLosesThem) {
+  Update("1", R"("gpus":[])");
+  Update("2", R"("gpus":[{"index":0,"uuid":"GPU-a"},
+                         {"index":1,"uuid":"GPU-b","migDevices":[{"profile":"1g"}]}])");
+  Update("3", R"("gpus":[{"index":0,"uuid":"GPU-a"},{"index":1,"uuid":"GPU-b"}])");
+  EXPECT_THAT(Lines(), ElementsAre("3 1 no MIG devices any more", "2 1 new MIG devices: 1g",
+                                   "1  ndp 1 started"));
+}
+
 TEST_F(RecentChangesTest, ChangesOfAnEarlierInstanceAreNotRepeated) {
   changes_.Add({"1970-01-01T00:00:01.000Z", 5, "GPU-a", "lost"});
   changes_.Add({.time = "9", .text = "from a wrong clock"});

@@ -160,8 +160,12 @@ std::string CountSentence(const NodeReport& node) {
                       resources.front().healthy == 0 ? "which is not healthy" : "which is healthy");
   } else if (total == 0) {
     // Without a driver, a resource lists only the devices that pods hold.
-    const bool is_starting = driver.platform == "unknown" &&
-                             (driver.error.empty() || node.observer || !resources.empty());
+    const bool knows_of_gpu =
+        !resources.empty() || std::ranges::any_of(node.conditions, [](const Condition& each) {
+          return !each.target.gpu.empty();
+        });
+    const bool is_starting =
+        driver.platform == "unknown" && (driver.error.empty() || node.observer || knows_of_gpu);
     out = is_starting ? "The GPUs are not known yet." : "No GPUs.";
   }
   if (total > 1 && !node.observer && has_one_device) out += " They are advertised as one device.";
