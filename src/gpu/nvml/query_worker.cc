@@ -163,7 +163,8 @@ void QueryWorker::CheckTimes() {
   std::list<Item> dropped;
   bool start = false;
   bool deliver = false;
-  Duration next = options_.watchdog;
+  // Never longer, because Run does not move the timer for a new query.
+  Duration next = options_.patience;
   bool any = false;
   {
     MutexLock lock(shared_->mutex);
@@ -193,10 +194,7 @@ void QueryWorker::CheckTimes() {
         if (item->key == key) dropped.splice(dropped.end(), shared_->queue, item);
       }
     }
-    if (!shared_->queue.empty()) {
-      any = true;
-      next = std::min(next, options_.patience);
-    }
+    if (!shared_->queue.empty()) any = true;
     start = shared_->serving == 0 && shared_->NextRunnable() != shared_->queue.end();
     deliver = !shared_->finished.empty();
   }

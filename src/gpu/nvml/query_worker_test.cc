@@ -103,6 +103,20 @@ TEST_F(QueryWorkerTest, ASlowKeyHoldsUpOnlyItself) {
   EXPECT_THAT(log_, ElementsAre("b", "c", "slow", "slow again"));
 }
 
+TEST_F(QueryWorkerTest, ASecondSlowKeyHoldsUpOnlyItself) {
+  auto worker = Worker({.watchdog = 1h, .patience = 5ms});
+  Hang first, second;
+  worker->Run("first", first.Query());
+  const auto later = loop_->After(50ms, [&] {
+    worker->Run("second", second.Query());
+    worker->Run("c", Say("c", true));
+  });
+  loop_->Run();
+  EXPECT_THAT(log_, ElementsAre("c"));
+  first.End();
+  second.End();
+}
+
 TEST_F(QueryWorkerTest, AKeyPastTheWatchdogIsLeftAloneUntilItsCallReturns) {
   auto worker = Worker({.watchdog = 20ms, .patience = 5ms});
   Hang hang;
