@@ -205,9 +205,11 @@ inventory::Platform CheckDriver(Examination& exam) {
   const bool is_slow =
       !scan.ok() && scan.error().code() == Code::kDeadlineExceeded && PluginHasWorkingDriver(exam);
   Platform platform = scan.ok() ? scan->machine.platform : Platform::kUnknown;
-  if (is_slow) platform = driver::PlatformByFiles(exam.common());
+  // WSL never has the module. A Tegra system whose scan fails may need it.
+  const Platform by_files = driver::PlatformByFiles(exam.common());
+  if (is_slow || (!scan.ok() && by_files == Platform::kWsl)) platform = by_files;
   const bool has_module =
-      (scan.ok() || is_slow) && platform != Platform::kNvml
+      platform != Platform::kUnknown && platform != Platform::kNvml
           ? exam.Add(Level::kFine, "driver module",
                      fmt::format("not needed on {}", inventory::PlatformName(platform)))
           : CheckModule(exam);
