@@ -51,7 +51,7 @@ std::set<std::string> OpenNodes(const os::HostFs& proc, const std::string& pid,
   return open;
 }
 
-// The systemd service or login session in which the program runs. Empty if there is none.
+// The systemd service or scope in which the program runs outside of pods. Empty if there is none.
 std::string UnitOf(const GpuProgram& program) {
   // With cgroup v1, some lines of a container name the service of its runtime.
   if (program.cgroup.contains("kubepods") || program.cgroup.contains("/pod")) return "";
@@ -60,8 +60,10 @@ std::string UnitOf(const GpuProgram& program) {
   };
   for (const std::string_view line : Split(program.cgroup, '\n')) {
     const std::string_view unit = line.substr(line.rfind('/') + 1);
-    if ((unit.ends_with(".service") || unit.starts_with("session-")) &&
-        std::ranges::all_of(unit, is_plain)) {
+    // A kubelet without cgroups for pods leaves only these names.
+    if (unit.starts_with("cri-containerd-") || unit.starts_with("crio-")) return "";
+    if (unit.ends_with(".scope") ||
+        (unit.ends_with(".service") && std::ranges::all_of(unit, is_plain))) {
       return std::string(unit);
     }
   }

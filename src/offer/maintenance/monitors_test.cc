@@ -242,6 +242,27 @@ TEST(OpenersTest, TheStepsFitTheProgram) {
               HasSubstr("dcgm=false nvidia.com/gpu.deploy.dcgm-exporter-dra=false"));
   for (const char* cgroup : {"2:cpu:/kubepods/pod1/c\n1:rdma:/a/k3s.service\n", "0::/a;b.service"})
     EXPECT_THAT(steps(TestProgram("agent", cgroup)), testing::StartsWith("for a DaemonSet"));
+  for (const char* cgroup : {
+           "0::/../../kubepods-burstable-pod1.slice/cri-containerd-1.scope\n",
+           "0::/kubepods.slice/kubepods-pod1.slice/docker-1.scope\n",
+           "0::/kubepods.slice/kubepods-pod1.slice/crio-1.scope/container\n",
+           "0::/../../pod1/c/init.scope\n",
+           "0::/system.slice/cri-containerd-1.scope\n",
+           "0::/system.slice/crio-1.scope\n",
+           "0::/k8s.io/1\n",
+           "",
+       }) {
+    EXPECT_FALSE(TestProgram("agent", cgroup).RunsOnHost()) << cgroup;
+  }
+  for (const char* cgroup : {
+           "0::/user.slice/user-0.slice/session-7.scope\n",
+           "0::/../../user.slice/user-0.slice/user@0.service/app.slice/tmux-spawn-1.scope\n",
+           "0::/user.slice/user-1.slice/user@1.service/app.slice/app-a\\x2db-1.scope\n",
+           "0::/system.slice/docker-1.scope\n",
+           "0::/system.slice/a;b.scope\n",
+       }) {
+    EXPECT_EQ(steps(TestProgram("nvtop", cgroup)), "stop process 40 on the node") << cgroup;
+  }
   GpuProgram service = TestProgram("nv-hostengine", "0::/../../system.slice/d.service\n");
   EXPECT_EQ(
       steps(service),
