@@ -131,8 +131,10 @@ Status EnterContainer(const SelftestOptions& options, const fs::path& root,
   sources.insert(answer.device_nodes.begin(), answer.device_nodes.end());
   std::set<std::string> directories;
   for (const std::string& file : ImageLibraries()) {
-    sources.emplace(file, file);
-    directories.emplace(ParentPath(file));
+    // The container has no PREFIX/bin for a path such as PREFIX/bin/../lib.
+    const std::string path = CleanPath(file);
+    sources.emplace(path, file);
+    directories.emplace(ParentPath(path));
   }
   for (const char* path : {"/proc", "/dev/null", "/dev/zero", "/dev/urandom"}) {
     sources.emplace(path, path);
