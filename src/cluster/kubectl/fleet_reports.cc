@@ -191,6 +191,12 @@ void AddReport(const PluginStatus& plugin, NodeGpus& node) {
   SetWaits(view, node);
   node.reported = CountsOf(said, view, node);
   node.config_warning = ConfigWarningOf(said);
+  if (const doc::Value* file = said.settings.Find("config-file");
+      file != nullptr && file->TextAt("value").empty() && !node.config.empty() &&
+      node.config_warning.empty()) {
+    node.config_warning = fmt::format(
+        "the label {} has no effect, because the plugin has no configuration files", kConfigLabel);
+  }
   std::ranges::copy_if(
       view.findings, std::back_inserter(node.driver_findings), [&said](const NodeFinding& each) {
         return !said.driver.cpu_node && (each.is_unusable_driver() || each.reason.empty());

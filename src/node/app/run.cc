@@ -49,9 +49,17 @@ std::string ChangedSettings(const config::Loaded& loaded) {
 // So that the kubelet does not restart a plugin that waits. Null if the address cannot be used,
 // which App reports later.
 std::unique_ptr<status::HttpServer> AnswerProbes(os::EventLoop& loop,
-                                                 const config::ListenAddress& at) {
+                                                 const config::Settings& settings) {
+  const config::ListenAddress& at = settings.web.listen_address;
   if (at.off()) return nullptr;
-  const auto page = [] { return report::NodeReport{.summary = config::kAgentHasNotChosen}; };
+  const auto page = [files = settings.manager] {
+    std::string why = config::kAgentHasNotChosen;
+    if (!files.config_file_srcdir.empty() && !config::ChooseConfig(files, "").ok()) {
+      why +=
+          fmt::format(". No file is the default, so the node needs the label {}", files.node_label);
+    }
+    return report::NodeReport{.summary = why};
+  };
   auto server = status::HttpServer::Open(
       loop, at,
       {.live = [](const std::function<void()>& done) { done(); },
@@ -85,7 +93,7 @@ bool AwaitFile(os::EventLoop& loop, const config::Settings& settings) {
           os::Identify(config::AgentDefaultFile(settings)).ok() ||
           os::Identify(config::OnlyConfigLink(settings)).ok())
         break;
-      if (probes == nullptr) probes = AnswerProbes(loop, settings.web.listen_address);
+      if (probes == nullptr) probes = AnswerProbes(loop, settings);
     }
     loop.RunOnce();
   }
