@@ -267,7 +267,8 @@ class Loader {
     settings.health.xids.moved = ReadMovedXids(root.At("health.xids"));
     if (!naming.ignored.empty()) {
       loaded_.warnings.push_back(
-          fmt::format("ignored without --enable-resource-naming, as in NVIDIA's plugin: {}",
+          fmt::format("ignored without flags.plugin.enableResourceNaming "
+                      "(--enable-resource-naming), as in NVIDIA's plugin: {}",
                       Join(naming.ignored, "; ")));
     }
     for (const char* name : {"sharing", "resources", "devices", "health.xids"}) {
