@@ -243,7 +243,7 @@ void Machine::OnGateOpened() {
 }
 
 bool Machine::Checked(const std::string& uuid) const {
-  if (!driver_error_.empty() && monitor_.driver_gone() != nullptr) return true;
+  if (!driver_error_.empty() && monitor_.driver_gone() != nullptr) return !error_is_outdated_;
   return session_.scanned() && !first_poll_ && !monitor_.AwaitsFirstProbe(uuid);
 }
 
@@ -488,6 +488,7 @@ void Machine::OnDriverFailed(const Error& why) {
   const Error cause = diagnosis_.Explain(why);
   driver_error_ = cause.message();
   driver_error_code_ = cause.code();
+  error_is_outdated_ = false;
   has_no_gpu_hardware_ = !settings_.common.fail_on_init_error && evidence.has_no_gpu_hardware;
   monitor_.OnDriverFailed(cause, diagnosis_.next_step);
   // Even without GPUs we must list the devices that pods still hold.

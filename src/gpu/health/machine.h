@@ -119,7 +119,10 @@ class Machine {
   const driver::DriverSession& session() const { return session_; }
 
   // For maintenance. If the driver is suspended before Start, the state has the GPUs as last seen.
-  void Suspend(bool suspended) { session_.Suspend(suspended); }
+  void Suspend(bool suspended) {
+    error_is_outdated_ |= suspended;
+    session_.Suspend(suspended);
+  }
   std::shared_ptr<const void> CountAsOpen() { return session_.CountAsOpen(); }
   // Whether the state and the conditions of the GPU come from the present driver session, or say
   // that there is none.
@@ -197,6 +200,7 @@ class Machine {
   driver::Diagnosis diagnosis_;
   std::string driver_error_;
   Code driver_error_code_ = Code::kInternal;
+  bool error_is_outdated_ = false;  // it is from before the last maintenance
   bool has_no_gpu_hardware_ = false;  // at the driver's last failure
   std::filesystem::path library_;     // that was loaded last
 
