@@ -122,9 +122,11 @@ class Program {
     mig->add_option("--gpu", o_.gpu, kGpu)->required();
     mig->add_option("--mode", o_.mode, "on or off; fails if a client uses the GPU");
     mig->add_option("--pending", o_.pending, "on or off, at the next reset");
-    mig->add_option("--profiles", o_.layout,
-                    "The new devices, such as 3g.40gb,1g.10gb*4. 1c.2g.20gb*2 are two compute "
-                    "instances in one GPU instance, - leaves an index empty, \"\" removes all");
+    // Newer releases of CLI11 would store "" in a std::optional as no value.
+    mig->add_option_function<std::string>(
+        "--profiles", [this](const std::string& text) { o_.layout = text; },
+        "The new devices, such as 3g.40gb,1g.10gb*4. 1c.2g.20gb*2 are two compute "
+        "instances in one GPU instance, - leaves an index empty, \"\" removes all");
     mig->add_option("--permission", o_.permission,
                     "off: clients may not monitor MIG, as in a container without privileges");
 
