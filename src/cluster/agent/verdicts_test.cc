@@ -25,7 +25,7 @@ class VerdictsTest : public testing::Test {
 
   Condition& Add(unsigned gpu, const Reason& reason, Remedy remedy, Cause cause = Cause::kFault) {
     report::ConditionReport& added = node_.conditions.emplace_back();
-    added.target.gpu = node_.gpus[gpu].uuid;
+    added.target.gpu = "GPU-" + std::to_string(gpu);
     added.index = gpu;
     added.reason = reason;
     added.message = "about " + reason.name();
