@@ -98,7 +98,8 @@ def test_directories_that_may_be_network_mounts_are_never_entered(node, layout, 
     files.ldconfig(f"/shared/lib\n/shared/stubs\n{directory}")
     assert b"/shared/lib/libcudart.so.12" in files.at("/etc/ld.so.cache").read_bytes()
     wires = {mount: tripwire(files.at(mount)) for mount in mounts}
-    Instance(node, api, "--device-list-strategy=auto").serve(4).admit("pod", "gpu-0")
+    # ndp looks for the driver's programs in its PATH, and that of the tests can be below /home.
+    Instance(node, api, "--device-list-strategy=auto", env={"PATH": "/usr/bin:/bin"}).serve(4).admit("pod", "gpu-0")
     assert [mount for mount, is_tripped in wires.items() if is_tripped()] == []
 
 
