@@ -334,7 +334,11 @@ std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
   try {
     app_->parse(reversed);
   } catch (const CLI::ParseError& error) {
-    if (error.get_exit_code() == 0) return app_->exit(error);
+    if (error.get_exit_code() == 0) {
+      // Otherwise newer releases of CLI11 list all options of the parent in the help.
+      for (CLI::App* sub : app_->get_subcommands()) sub->fallthrough(false);
+      return app_->exit(error);
+    }
     const std::string why = ExplainWord(*app_);
     return RefuseArguments(CommandOf(*app_), why.empty() ? error.what() : why);
   }
