@@ -7,6 +7,8 @@ function(ndp_third_party name)
   target_link_libraries(${name} INTERFACE ${ARGN})
 endfunction()
 
+# A dependency of gRPC sets this too, but later. The next run of CMake would then reorder all options.
+set(THREADS_PREFER_PTHREAD_FLAG ON)
 find_package(Threads REQUIRED)
 if(NDP_PORTABLE)
   include(PortableLibraries)
