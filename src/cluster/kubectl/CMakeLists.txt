@@ -11,7 +11,7 @@ ndp_library(NAME kubectl
     top/top.cc top/top_memory.cc
     node/node.cc why/rollout.cc why/why_deleted.cc
     fleet_reports.cc node_view.cc
-    why/error_steps.cc why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
+    why/error_steps.cc why/evidence.cc why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
   HDRS daemon_sets.h dead_pods.h dra.h fleet.h kubectl.h plugin.h print.h quotas.h read.h slices.h
     access/cluster.h access/flags.h access/process.h access/progress.h access/proxy.h access/route.h
     access/built_in_client.h access/platform.h access/posix.h access/transport.h

@@ -229,7 +229,7 @@ std::string NodeFields(std::string_view another_label) {
   if (!another_label.empty()) labels.append(", ").append(another_label);
   return "{metadata: {name, labels: {" + labels + "}, annotations: {" +
          std::string(kMoveAnnotation) +
-         "}}, spec: {unschedulable}, status: {"
+         "}}, spec: {unschedulable, taints: {key, value, effect}}, status: {"
          "capacity: {'nvidia.com/*'}, allocatable: {'nvidia.com/*'}, conditions: {type, status, "
          "message}}}";
 }
@@ -250,6 +250,7 @@ NodeGpus NodeGpus::OnlyResources(const doc::Value& node) {
 NodeGpus::NodeGpus(const doc::Value& node) : NodeGpus(OnlyResources(node)) {
   ready = ConditionOf(node, "Ready").TextAt("status") == "True";
   cordoned = node.At("spec").TextAt("unschedulable") == "true";
+  taints = node.At("spec").At("taints").items();
   const doc::Value& labels = node.At("metadata").At("labels");
   if (const std::string asked = labels.TextAt(report::kApiLabel);
       asked == kDraApiName || asked == kDevicePluginApiName)

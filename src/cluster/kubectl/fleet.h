@@ -86,6 +86,7 @@ struct NodeGpus {
   std::vector<NodeFinding> driver_findings;
   std::string mig_step;                // set if the strategy `none` ignores the MIG mode of a GPU
   std::vector<std::string> described;  // resources that have a label "<resource>.product"
+  std::vector<doc::Value> taints;
   // Those in the node's capacity. With DRA those of its slices; a device that only claims can get
   // counts under the name of its class.
   std::map<std::string, NodeResource> resources;

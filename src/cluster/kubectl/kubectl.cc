@@ -101,7 +101,7 @@ Result<int> ExplainOne(Cluster& cluster, const std::string& name_space, const st
   const bool exists = !facts.pod.is_null();
   const Answer answer = exists ? ExplainPod(facts) : ExplainMissingPod(name, facts.events);
   const std::string subject = fmt::format("{}/{}", name_space, name);
-  ToStdout(AnswerText(subject, answer, facts.unknown, TerminalWidth()));
+  ToStdout(AnswerText(subject, answer, EvidenceOf(facts), facts.unknown, TerminalWidth()));
   return exists ? args::kOk : args::kFailed;
 }
 

@@ -108,11 +108,14 @@ std::string FirstOf(std::span<const std::string> names) {
 }
 
 std::string AnswerText(const std::string& subject, const Answer& answer,
+                       const std::vector<std::string>& evidence,
                        const std::vector<std::string>& unknown, std::size_t width) {
   std::string out = Wrap(fmt::format("{}: {}.", subject, answer.text), 0, width);
   const auto add = [&](const std::string& text) { out += Wrap("  " + text, 2, width); };
   for (const std::string& detail : answer.details) add(detail);
   for (const std::string& part : unknown) add("Not known: " + part);
+  if (!evidence.empty()) out += "Evidence:\n";
+  std::ranges::for_each(evidence, add);
   if (!answer.next_step.empty())
     out += report::WrapAdvice("Next step: " + answer.next_step, 0, width);
   return out;

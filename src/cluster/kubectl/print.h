@@ -69,6 +69,7 @@ std::string Quoted(std::string_view text);
 std::string FirstOf(std::span<const std::string> names);
 
 std::string AnswerText(const std::string& subject, const Answer& answer,
+                       const std::vector<std::string>& evidence,
                        const std::vector<std::string>& unknown, std::size_t width);
 
 }  // namespace ndp::kubectl

@@ -268,15 +268,16 @@ void NoteUnknown(PodFacts& facts, std::string_view what, const std::string& erro
 // Keeps those that may be about the pod `name` or its owner.
 bool ReadEvents(Cluster& cluster, const std::string& name_space, const std::string& name,
                 const std::string& selector, PodFacts& facts) {
-  const kube::ApiResponse events = cluster.ForEach(
-      "events",
-      fmt::format("/api/v1/namespaces/{}/events?limit=500&fieldSelector={}", name_space,
-                  UrlEscaped(selector)),
-      kEventFields, [&](const doc::Value& event) {
-        const doc::Value& about = event.At("involvedObject");
-        if (about.TextAt("name") == name || (facts.pod.is_null() && MayCreate(about, name)))
-          facts.events.push_back(event);
-      });
+  const kube::ApiResponse events =
+      cluster.ForEach("events",
+                      fmt::format("/api/v1/namespaces/{}/events?limit=500&fieldSelector={}",
+                                  name_space, UrlEscaped(selector)),
+                      kEventFields, [&](const doc::Value& event) {
+                        const doc::Value& about = event.At("involvedObject");
+                        const bool may_own = facts.pod.is_null() && about.TextAt("kind") != "Pod";
+                        if (about.TextAt("name") == name || (may_own && MayCreate(about, name)))
+                          facts.events.push_back(event);
+                      });
   NoteUnknown(facts, "events", events.error);
   return events.ok();
 }
@@ -373,6 +374,7 @@ Result<Fleet> ReadFleet(Cluster& cluster, bool faults, const std::string& select
 
 Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const std::string& name) {
   PodFacts facts;
+  facts.now = SystemClock().Wall();
   kube::ApiResponse pod =
       cluster.Get("the pod", fmt::format("/api/v1/namespaces/{}/pods/{}", name_space, name));
   if (pod.status == 404) {

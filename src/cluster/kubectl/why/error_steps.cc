@@ -59,9 +59,11 @@ std::string NextStepWithoutRuntime(const PodFacts& facts) {
   if (!name.starts_with("nvidia"))
     return "install that runtime on the node, or restrict the pod to nodes that have it";
   std::string add = facts.delivery(&report::DeviceListReport::has_toolkit)
-                        ? "add NVIDIA's runtime on the node with `nvidia-ctk runtime configure`"
-                        : "install NVIDIA's container toolkit on the node, and add its runtime "
-                          "with `nvidia-ctk runtime configure`";
+                        ? "add NVIDIA's runtime on the node"
+                        : "install NVIDIA's container toolkit on the node, and add its runtime";
+  add +=
+      " with `nvidia-ctk runtime configure --runtime=containerd` (or crio, or docker), and restart "
+      "that service";
   if (IsOfPlugin(facts.pod)) {
     return fmt::format(
         "remove runtimeClassName from ndp's values, and any securityContext{}, which "
@@ -97,7 +99,9 @@ std::string StepForOperatorsRuntime(const PodFacts& facts) {
 }
 
 std::string StepForNodesCdiFile(const PodFacts& facts) {
-  const std::string regenerate = "regenerate the node's file with `nvidia-ctk cdi generate`";
+  const std::string regenerate =
+      "regenerate the node's file in /var/run/cdi or /etc/cdi with `nvidia-ctk cdi generate "
+      "--output=FILE`";
   if (facts.bypasses_nvidia_runtime())
     return fmt::format("{}; or {}", kRecreateWithoutVariable, regenerate);
   return If(!facts.delivery(&report::DeviceListReport::ids_by_index) &&

@@ -494,8 +494,6 @@ std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource sourc
     const std::string class_step = known.may_lack_driver ? RuntimeClassStep(facts) : "";
     if (!class_step.empty())
       answer.next_step = fmt::format("{}. Otherwise {}", class_step, answer.next_step);
-    if (known.may_lack_driver && !DefaultRuntimeStep(facts).empty())
-      answer.next_step += ". " + DefaultRuntimeStep(facts);
     if (!known.likely_cause.empty()) {
       answer.details.push_back(fmt::format(
           "Likely cause: {}{}", class_step.empty() ? "" : "it lacks its runtime class, or ",

@@ -16,6 +16,8 @@ std::string PodName(const doc::Value& pod);  // as arguments of kubectl: "-n ml 
 std::string NodeOf(const doc::Value& pod);
 bool RunsObserver(const doc::Value& pod);   // `ndp observe`
 bool HasController(const doc::Value& pod);  // which replaces it
+// It has a node, which has not rejected or evicted it, and it is not deleted and has not succeeded.
+bool MayUseGpu(const doc::Value& pod);
 // To put before a step that deletes the pod. Empty if the pod has a controller.
 std::string SaveWorkClause(const doc::Value& pod);
 // Both include the init containers.
@@ -36,11 +38,12 @@ struct StartProblem {
   std::string runtime_error = {};  // never what the container has written itself
   std::string last_words = {};     // of the container, or the end of its log
   std::string log_arguments = {};  // of `kubectl logs`; empty unless a container has terminated
-  bool may_be_stopped = false;     // its exit code fits a termination by the kubelet
 
   bool is_of_runtime() const { return !runtime_error.empty(); }
 };
 
+// "OOMKilled, exit code 137"
+std::string EndText(const doc::Value& terminated);
 // `container`: its status. Nullopt if it runs, is about to start, or has succeeded.
 std::optional<StartProblem> ProblemOf(const doc::Value& container);
 // Why containers do not start now; nullopt if nothing is known to hinder them.
@@ -66,6 +69,10 @@ void PutDriverStepFirst(NodeView& view, Answer& answer);
 void AddRecentXids(const PodFacts& facts, Answer& answer);
 // Adds every finding and the eviction deadline to the details.
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer);
+
+// Adds each mistake of the pod and each lack of its node whose step the answer does not have.
+// In why_running.cc.
+void AddMistakes(const PodFacts& facts, Answer& answer);
 
 Answer ExplainRunningPod(const PodFacts& facts, NodeView& view);        // why_running.cc
 Answer ExplainFailedPod(const PodFacts& facts, NodeView& view);         // why_failed.cc

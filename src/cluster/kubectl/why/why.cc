@@ -42,14 +42,6 @@ std::optional<Answer> AsksOtherScheduler(const doc::Value& pod) {
   return std::nullopt;
 }
 
-// For a pod in which ndp finds no request for a GPU. Its scheduler may know more.
-Answer WithSchedulersMessage(Answer answer, const doc::Value& pod) {
-  const std::string message = ConditionOf(pod, "PodScheduled").TextAt("message");
-  if (NodeOf(pod).empty() && !message.empty())
-    answer.details.push_back("The scheduler says: " + message);
-  return answer;
-}
-
 Answer AsksForNone(const PodFacts& facts) {
   if (RunsObserver(facts.pod)) {
     return {.text = "it runs `ndp observe`, which watches the GPUs and requests none",
@@ -70,7 +62,8 @@ Answer AsksForNone(const PodFacts& facts) {
   Answer answer{
       .text = "no container requests a GPU, so none is allocated to it",
       .next_step =
-          "add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and recreate the pod"};
+          "if it needs a GPU, add `resources: {limits: {nvidia.com/gpu: 1}}` to the container, and "
+          "recreate the pod"};
   if (facts.pod.At("spec").TextAt("runtimeClassName").starts_with("nvidia")) {
     answer.text =
         "no container requests a GPU, but NVIDIA's runtime may still give it the node's GPUs";
@@ -105,17 +98,14 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
     const auto problem = FindStartProblem(facts);
     const bool comes_first =
         problem && (problem->is_of_runtime() || IsOfPlugin(facts.pod) || RunsObserver(facts.pod));
-    return comes_first ? DoesNotStart(facts, *problem)
-                       : WithSchedulersMessage(AsksForNone(facts), facts.pod);
+    return comes_first ? DoesNotStart(facts, *problem) : AsksForNone(facts);
   }
   if (phase == "Failed") return ExplainFailedPod(facts, view);
   std::erase_if(wanted,
                 [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
   if (wanted.empty() && facts.claims.empty()) {
-    return WithSchedulersMessage(
-        {.text = "none of the devices that it requests is known to be a GPU",
-         .next_step = "kubectl describe pod " + PodName(facts.pod)},
-        facts.pod);
+    return {.text = "none of the devices that it requests is known to be a GPU",
+            .next_step = "kubectl describe pod " + PodName(facts.pod)};
   }
   if (NodeOf(facts.pod).empty()) return ExplainWaitingPod(facts, wanted);
   if (facts.node_is_gone) {
@@ -179,6 +169,12 @@ bool HasController(const doc::Value& pod) {
   return kube::ItemWith(pod.At("metadata").At("ownerReferences"), "controller", "true").is_map();
 }
 
+bool MayUseGpu(const doc::Value& pod) {
+  return !NodeOf(pod).empty() && pod.At("metadata").At("deletionTimestamp").is_null() &&
+         pod.At("status").TextAt("phase") != "Succeeded" &&
+         pod.At("status").TextAt("reason").empty();
+}
+
 std::string SaveWorkClause(const doc::Value& pod) {
   if (HasController(pod) || HasEnded(pod)) return "";
   return "save the pod's work before any deletion, and recreate the pod afterwards, because it has "
@@ -232,16 +228,9 @@ Answer ExplainPod(const PodFacts& facts) {
   const auto problem = FindStartProblem(facts);
   if (problem && !view.harms_pods() && facts.pod.At("metadata").At("deletionTimestamp").is_null()) {
     const bool crashes = problem->is_of_runtime() || !problem->log_arguments.empty();
-    if (crashes) AddDeliveryHints(facts, answer);
     if (crashes || problem->is_of_claim) PutDriverStepFirst(view, answer);
   }
-  // A single change is normal after a restart of the node or its container runtime.
-  if (const std::int64_t changes = SandboxChanges(facts.events); changes > (problem ? 0 : 1)) {
-    answer.details.push_back(
-        fmt::format("The event SandboxChanged has the count {}, and says: {}", changes,
-                    Quoted(NewestEvent(facts.events, {"SandboxChanged"}).TextAt("message"))));
-    answer.details.push_back(SeeGuide("sandboxchanged"));
-  }
+  AddMistakes(facts, answer);
   AddRecentXids(facts, answer);
   AddFindings(facts, view, answer);
   return answer;

@@ -5,10 +5,12 @@
 #include <map>
 #include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "doc/value.h"
 #include "kubectl/fleet.h"
 #include "kubectl/plugin.h"
@@ -56,6 +58,7 @@ struct PodFacts {
   std::vector<std::string> unknown;      // what could not be read, and why
   std::set<std::string> other_devices;   // resources of kind kUnknown that do not count
   std::optional<bool> eviction_enabled;  // read only if the pod has a deadline
+  WallTime now = {};
 
   // How the plugin hands out GPUs; empty if that is not known.
   std::string strategy() const;
@@ -74,6 +77,11 @@ struct PodFacts {
 // The detail that links to a section of the troubleshooting guide.
 std::string SeeGuide(std::string_view section);
 
+// These are in evidence.cc. The lines that follow every answer; none for a healthy pod.
+std::vector<std::string> EvidenceOf(const PodFacts& facts);
+// For a step that an event among these lines can contradict.
+std::string UnlessEventsExplain(const PodFacts& facts, const std::string& step);
+
 Answer ExplainPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
@@ -89,16 +97,13 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 std::optional<Answer> ExplainHiddenMps(const PodFacts& facts);
 // Whether it is the plugin's own pod, or that of its MPS daemon or its labels.
 bool IsOfPlugin(const doc::Value& pod);
-void ExplainPrivileges(const std::string& container, Answer& answer);
+std::span<const report::NeedReport> NeedsOfNode(const PodFacts& facts);
+bool IsDeliveryUnchecked(const PodFacts& facts);
 // Changes the answer for a running pod if its node lacks something, or the plugin cannot check
 // that. Returns whether it has changed the answer.
 bool ExplainDelivery(const PodFacts& facts, Answer& answer);
-// The same hints as details, for a pod that crashes.
-void AddDeliveryHints(const PodFacts& facts, Answer& answer);
 // Empty unless the pod may lack the driver because it has no runtime class.
 std::string RuntimeClassStep(const PodFacts& facts);
-// Empty unless the pod gets the driver only if NVIDIA's runtime was the default when it started.
-std::string DefaultRuntimeStep(const PodFacts& facts);
 
 // These are in why_claims.cc. The requests of a claim, with all alternatives, and its GPUs.
 std::vector<doc::Value> RequestsOf(const doc::Value& claim);
@@ -127,11 +132,7 @@ bool MayCreate(const doc::Value& owner, std::string_view name);
 // reason in the list counts as newer.
 doc::Value NewestEvent(const std::vector<doc::Value>& events,
                        std::initializer_list<std::string_view> reasons);
-// Adds what the agent has last decided about the pod with agent.evict, if anything.
-void AddEviction(const std::vector<doc::Value>& events, Answer& answer);
-// How often the kubelet has replaced the pod's sandbox, as far as the events tell.
-std::int64_t SandboxChanges(const std::vector<doc::Value>& events);
-// For a pod that has ended, only its events still show that its GPU had failed.
-void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer);
+// To the second. The two APIs for events fill different fields.
+std::string TimeOf(const doc::Value& event);
 
 }  // namespace ndp::kubectl

@@ -30,7 +30,6 @@ Answer ExplainDeletedPod(const PodFacts& facts, const NodeView& view) {
         "wrong. This pod then terminates";
   } else if (view.harms_pods()) {
     answer.text += ", and its GPU is Unhealthy";
-    AddEviction(facts.events, answer);
     answer.next_step =
         "if it outlasts its grace period, its program may hang in the driver: drain and reboot the "
         "node";

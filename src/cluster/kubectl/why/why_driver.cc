@@ -2,19 +2,12 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <span>
-#include <utility>
 
 #include "base/path.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
 namespace {
-
-std::span<const report::NeedReport> NeedsOfNode(const PodFacts& facts) {
-  if (!facts.plugin.report || !facts.plugin.report->device_list) return {};
-  return facts.plugin.report->device_list->needs;
-}
 
 const report::NeedReport* FindUnmetNeed(const PodFacts& facts) {
   for (const report::NeedReport& need : NeedsOfNode(facts)) {
@@ -23,21 +16,19 @@ const report::NeedReport* FindUnmetNeed(const PodFacts& facts) {
   return nullptr;
 }
 
+}  // namespace
+
+std::span<const report::NeedReport> NeedsOfNode(const PodFacts& facts) {
+  if (!facts.plugin.report || !facts.plugin.report->device_list) return {};
+  return facts.plugin.report->device_list->needs;
+}
+
 // Mounts need nothing of the runtime, and DRA goes by the version that the API server tells.
 bool IsDeliveryUnchecked(const PodFacts& facts) {
   const auto& plugin = facts.plugin.report;
   return !NeedsOfNode(facts).empty() && !plugin->device_list->sees_runtime() && !plugin->uses_dra &&
          facts.strategy() != "driver-mounts";
 }
-
-void AddUncheckedNeeds(const PodFacts& facts, Answer& answer) {
-  for (const report::NeedReport& need : NeedsOfNode(facts)) {
-    if (!need.met)
-      answer.details.push_back(fmt::format("Not checked: {}: {}", need.subject, need.text));
-  }
-}
-
-}  // namespace
 
 bool IsOfPlugin(const doc::Value& pod) {
   return std::ranges::any_of(pod.At("spec").At("containers").items(), [](const doc::Value& each) {
@@ -72,14 +63,6 @@ std::optional<Answer> ExplainHiddenMps(const PodFacts& facts) {
   return std::nullopt;
 }
 
-void ExplainPrivileges(const std::string& container, Answer& answer) {
-  answer.text = fmt::format(
-      "it runs, but container {} is privileged, so it also sees the GPUs of other pods", container);
-  answer.next_step =
-      "remove `privileged`, or begin its command with `export "
-      "CUDA_VISIBLE_DEVICES=${NDP_VISIBLE_DEVICES:?}`; see docs/reference/cdi.md";
-}
-
 std::string RuntimeClassStep(const PodFacts& facts) {
   if (!facts.needs_nvidia_runtime() || std::ranges::count(facts.runtimes, "nvidia") == 0 ||
       !facts.pod.At("spec").TextAt("runtimeClassName").empty() ||
@@ -89,17 +72,7 @@ std::string RuntimeClassStep(const PodFacts& facts) {
          "which may not be the default one";
 }
 
-std::string DefaultRuntimeStep(const PodFacts& facts) {
-  if (!facts.needs_nvidia_runtime() || !facts.pod.At("spec").TextAt("runtimeClassName").empty() ||
-      !facts.delivery(&report::DeviceListReport::nvidia_is_default))
-    return "";
-  return "If it lacks the driver, and started before NVIDIA's runtime became the node's default, "
-         "recreate the pod";
-}
-
 bool ExplainDelivery(const PodFacts& facts, Answer& answer) {
-  if (std::string step = DefaultRuntimeStep(facts); !step.empty())
-    answer.details.push_back(std::move(step));
   const std::string class_step = RuntimeClassStep(facts);
   if (!class_step.empty()) answer.next_step = class_step;
   const std::string node = facts.pod.At("spec").TextAt("nodeName");
@@ -111,24 +84,9 @@ bool ExplainDelivery(const PodFacts& facts, Answer& answer) {
   if (!IsDeliveryUnchecked(facts)) return !class_step.empty();
   answer.text =
       fmt::format("it runs on node {}, but ndp could not check that it gets the driver", node);
-  AddUncheckedNeeds(facts, answer);
   const std::string& step = NeedsOfNode(facts).front().next_step;
   if (!step.empty()) answer.next_step = fmt::format("{}. Meanwhile, {}", step, answer.next_step);
   return true;
-}
-
-void AddDeliveryHints(const PodFacts& facts, Answer& answer) {
-  if (const report::NeedReport* need = FindUnmetNeed(facts)) {
-    answer.details.push_back(
-        fmt::format("It may lack the driver: {}; {}", need->text, need->next_step));
-  } else if (IsDeliveryUnchecked(facts)) {
-    AddUncheckedNeeds(facts, answer);
-  }
-  if (std::string step = DefaultRuntimeStep(facts); !answer.next_step.contains(step))
-    answer.details.push_back(std::move(step));
-  if (const std::string step = RuntimeClassStep(facts);
-      !step.empty() && !answer.next_step.contains(step))
-    answer.details.push_back("It has no runtime class; " + step);
 }
 
 }  // namespace ndp::kubectl

@@ -25,14 +25,13 @@ std::string_view After(std::string_view name, std::string_view stem) {
   return name.starts_with(fmt::format("{}-", stem)) ? name.substr(stem.size() + 1) : "";
 }
 
-// To the second. The two APIs for events fill different fields.
+}  // namespace
+
 std::string TimeOf(const doc::Value& event) {
   return std::max({event.TextAt("lastTimestamp"), event.TextAt("eventTime"),
                    event.At("series").TextAt("lastObservedTime")})
       .substr(0, 19);
 }
-
-}  // namespace
 
 doc::Value NewestEvent(const std::vector<doc::Value>& events,
                        std::initializer_list<std::string_view> reasons) {
@@ -63,31 +62,6 @@ bool MayCreate(const doc::Value& owner, std::string_view name) {
   return end.size() == kRandomLetters && !end.contains('-');
 }
 
-void AddEviction(const std::vector<doc::Value>& events, Answer& answer) {
-  const doc::Value event = NewestEvent(events, {kube::kGpuEvictionSkipped, kube::kGpuEviction});
-  if (!event.is_null())
-    answer.details.push_back("An event says: " + Quoted(event.TextAt("message")));
-}
-
-std::int64_t SandboxChanges(const std::vector<doc::Value>& events) {
-  std::int64_t changes = 0;
-  for (const doc::Value& event : events) {
-    if (event.TextAt("reason") == "SandboxChanged")
-      changes += std::clamp<std::int64_t>(event.At("count").AsInt().value_or(1), 1, 1'000'000);
-  }
-  return changes;
-}
-
-void AddWarnings(const std::vector<doc::Value>& events, const std::string& pod, Answer& answer) {
-  for (const doc::Value& event : events) {
-    const doc::Value& about = event.At("involvedObject");
-    if (event.TextAt("type") == "Warning" && about.TextAt("kind") == "Pod" &&
-        about.TextAt("name") == pod) {
-      answer.details.push_back("Earlier warning: " + Quoted(event.TextAt("message")));
-    }
-  }
-}
-
 Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>& events) {
   std::vector<doc::Value> of_owners;
   std::ranges::copy_if(events, std::back_inserter(of_owners), [&name](const doc::Value& event) {
@@ -110,7 +84,6 @@ Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>&
   Answer answer{
       .text = "there is no such pod",
       .next_step = "check the name with `kubectl get pods`. For another namespace, use -n"};
-  AddWarnings(events, name, answer);
   const bool was_evicted = std::ranges::any_of(events, [&name](const doc::Value& each) {
     return each.TextAt("reason") == kube::kGpuEviction &&
            each.At("involvedObject").TextAt("name") == name;

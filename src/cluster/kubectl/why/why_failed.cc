@@ -140,12 +140,10 @@ Answer ExplainFailedPod(const PodFacts& facts, NodeView& view) {
     if (ExplainKnownError(facts, ErrorSource::kProgram, problem->last_words) ||
         ExplainHiddenMps(facts))
       return DoesNotStart(facts, *problem);
-    answer.details.push_back(problem->detail);
     logs.push_back(problem->log_arguments);
   }
   if (logs.size() == 1)
     answer.next_step = fmt::format("kubectl logs {} {}", PodName(facts.pod), logs.front());
-  AddWarnings(facts.events, facts.pod.At("metadata").TextAt("name"), answer);
   return answer;
 }
 

@@ -138,9 +138,6 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view) {
   } else {
     answer.next_step = fmt::format("{}. If the pod does not work, {}", step, leave);
   }
-  if (const auto problem = FindStartProblem(facts); problem && problem->is_of_runtime())
-    answer.details.insert(answer.details.begin(), problem->detail);
-  AddEviction(facts.events, answer);
   return answer;
 }
 
@@ -170,7 +167,6 @@ std::optional<Answer> HasOutdatedAllocation(const PodFacts& facts, NodeView& vie
                       HasController(facts.pod) ? "" : kSaveWorkFirst, PodName(facts.pod))};
     view.findings.erase(finding);
     PutDriverStepFirst(view, answer);
-    if (problem) answer.details.push_back(problem->detail);
     return answer;
   }
   return std::nullopt;

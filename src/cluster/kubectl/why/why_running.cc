@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <utility>
 
 #include "kubectl/why/pod_on_node.h"
 
@@ -53,43 +54,72 @@ void ExplainNoGpuFound(const PodFacts& facts, Answer& answer) {
   answer.next_step = "if it sees no GPU, recreate it";
 }
 
-// Returns whether the container may see other GPUs than its own. The answer then says so.
-bool ExplainContainer(const PodFacts& facts, const doc::Value& container, bool has_whole_node,
-                      Answer& answer) {
-  const std::string name = container.TextAt("name"), strategy = facts.strategy();
-  const bool asks =
-      !container.At("resources").At("claims").items().empty() ||
-      !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{container}}})}}))
-           .empty();
-  if (!asks) {
-    answer.details.push_back(fmt::format("Container {} requests no GPU", name));
-    return false;
+bool RequestsGpu(const doc::Value& container) {
+  return !container.At("resources").At("claims").items().empty() ||
+         !RequestOf(doc::MapOf({{"spec", doc::MapOf({{"containers", std::vector{container}}})}}))
+              .empty();
+}
+
+// Only NVIDIA's runtime reads them.
+bool IgnoresVariables(const PodFacts& facts) {
+  return facts.strategy() == "cdi-mounts" ||
+         (facts.strategy() == "driver-mounts" &&
+          facts.pod.At("spec").TextAt("runtimeClassName").empty());
+}
+
+void AddNotes(const PodFacts& facts, const doc::Value& container, Answer& answer) {
+  const std::string name = container.TextAt("name");
+  if (!RequestsGpu(container))
+    return answer.details.push_back(fmt::format("Container {} requests no GPU", name));
+  for (const char* variable :
+       {"NVIDIA_VISIBLE_DEVICES", "NVIDIA_IMEX_CHANNELS", "NVIDIA_GDRCOPY"}) {
+    if (!IgnoresVariables(facts) || OwnVariable(container, variable).empty()) continue;
+    answer.details.push_back(
+        fmt::format("Container {} sets {}, which {} ignores; see "
+                    "docs/troubleshooting.md#a-pods-own-nvidia-variables-have-no-effect",
+                    name, variable, facts.strategy()));
   }
-  if (!has_whole_node && container.At("securityContext").TextAt("privileged") == "true") {
-    ExplainPrivileges(name, answer);
-    return true;
+}
+
+std::optional<Answer> IsPrivileged(const PodFacts& facts) {
+  const std::size_t held = GpusOfPod(facts).size();
+  if (HasEnded(facts.pod) || (held > 0 && held == facts.plugin.report->gpus.size()))
+    return std::nullopt;
+  for (const doc::Value& container : ContainersOf(facts.pod)) {
+    if (!RequestsGpu(container) || container.At("securityContext").TextAt("privileged") != "true")
+      continue;
+    return Answer{
+        .text = fmt::format("container {} is privileged, so it also sees the GPUs of other pods",
+                            container.TextAt("name")),
+        .next_step =
+            "remove `privileged`, or begin its command with `export "
+            "CUDA_VISIBLE_DEVICES=${NDP_VISIBLE_DEVICES:?}`; see docs/reference/cdi.md"};
   }
-  // Only NVIDIA's runtime reads these variables.
-  if (strategy == "cdi-mounts" ||
-      (strategy == "driver-mounts" && facts.pod.At("spec").TextAt("runtimeClassName").empty())) {
-    for (const char* variable :
-         {"NVIDIA_VISIBLE_DEVICES", "NVIDIA_IMEX_CHANNELS", "NVIDIA_GDRCOPY"}) {
-      if (OwnVariable(container, variable).empty()) continue;
-      answer.details.push_back(
-          fmt::format("Container {} sets {}, which {} ignores; see "
-                      "docs/troubleshooting.md#a-pods-own-nvidia-variables-have-no-effect",
-                      name, variable, strategy));
-    }
-    return false;
+  return std::nullopt;
+}
+
+std::optional<Answer> SetsOwnVariable(const PodFacts& facts) {
+  for (const doc::Value& container : ContainersOf(facts.pod)) {
+    const std::string own = OwnVariable(container, "NVIDIA_VISIBLE_DEVICES");
+    if (!RequestsGpu(container) || own.empty() || IgnoresVariables(facts)) continue;
+    return Answer{
+        .text = fmt::format(
+            "it may see the wrong GPUs or none: container {} sets "
+            "NVIDIA_VISIBLE_DEVICES{}, which can replace what the device plugin has chosen",
+            container.TextAt("name"),
+            own == "all" || own == "none" || own == "void" ? "=" + own : ""),
+        .next_step = "remove NVIDIA_VISIBLE_DEVICES from the pod"};
   }
-  const std::string own = OwnVariable(container, "NVIDIA_VISIBLE_DEVICES");
-  if (own.empty()) return false;
-  answer.text = fmt::format(
-      "it runs, but may see the wrong GPUs or none: container {} sets "
-      "NVIDIA_VISIBLE_DEVICES{}, which can replace what the device plugin has chosen",
-      name, own == "all" || own == "none" || own == "void" ? "=" + own : "");
-  answer.next_step = "remove NVIDIA_VISIBLE_DEVICES from the pod";
-  return true;
+  return std::nullopt;
+}
+
+// All that the pod's spec proves, the worst first.
+std::vector<Answer> MistakesOf(const PodFacts& facts) {
+  std::vector<Answer> mistakes;
+  for (const auto check : {ExplainHiddenMps, IsPrivileged, SetsOwnVariable}) {
+    if (auto found = check(facts)) mistakes.push_back(*std::move(found));
+  }
+  return mistakes;
 }
 
 bool KnowsHealth(const PodFacts& facts, const std::vector<ReceivedDevice>& devices) {
@@ -103,6 +133,22 @@ bool KnowsHealth(const PodFacts& facts, const std::vector<ReceivedDevice>& devic
 }
 
 }  // namespace
+
+void AddMistakes(const PodFacts& facts, Answer& answer) {
+  if (!MayUseGpu(facts.pod)) return;
+  std::vector<Answer> mistakes = MistakesOf(facts);
+  for (const report::NeedReport& need : NeedsOfNode(facts)) {
+    if (need.met == false)
+      mistakes.push_back(
+          {.text = "it may lack the driver: " + need.text, .next_step = need.next_step});
+  }
+  if (std::string step = RuntimeClassStep(facts); !step.empty())
+    mistakes.push_back({.text = "it has no runtime class", .next_step = std::move(step)});
+  for (const Answer& each : mistakes) {
+    if (!answer.next_step.contains(each.next_step))
+      answer.details.push_back(fmt::format("Also, {}; {}", each.text, each.next_step));
+  }
+}
 
 Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   const std::string pod = PodName(facts.pod), node = NodeOf(facts.pod);
@@ -130,10 +176,6 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
     view.findings.erase(in_mig_mode);
     return answer;
   }
-  if (auto hidden = ExplainHiddenMps(facts)) {
-    hidden->details = answer.details;
-    return *hidden;
-  }
   if (held.empty() && !KnowsHealth(facts, devices))
     answer.text = fmt::format("it runs on node {}; the state of its GPU is not known", node);
   const auto& plugin = facts.plugin.report;
@@ -142,18 +184,15 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
     ExplainNoGpuFound(facts, answer);
     return answer;
   }
-  const bool has_whole_node = plugin && !held.empty() && held.size() == plugin->gpus.size();
-  for (const doc::Value& container : ContainersOf(facts.pod)) {
-    if (ExplainContainer(facts, container, has_whole_node, answer)) return answer;
-  }
+  for (const doc::Value& container : ContainersOf(facts.pod)) AddNotes(facts, container, answer);
+  if (const std::vector<Answer> mistakes = MistakesOf(facts); !mistakes.empty())
+    return {"it runs, but " + mistakes.front().text, answer.details, mistakes.front().next_step};
   const bool may_lack_driver = ExplainDelivery(facts, answer);
   if (view.worst() == Impact::kNote) return answer;
   const NodeFinding& worst = view.findings.front();
   if (may_lack_driver && worst.is_node_warning() && !worst.is_unusable_driver()) return answer;
   Answer found = RunsWithFinding(facts, view);
   found.details = answer.details;
-  if (may_lack_driver)
-    found.details.push_back(fmt::format("Apart from that, {}: {}", answer.text, answer.next_step));
   return found;
 }
 

@@ -10,17 +10,9 @@
 namespace ndp::kubectl {
 namespace {
 
-// "OOMKilled, exit code 137"
-std::string EndText(const doc::Value& terminated) {
-  const std::string message = terminated.TextAt("message");
-  return fmt::format("{}, exit code {}{}", terminated.TextAt("reason"),
-                     terminated.TextAt("exitCode"),
-                     message.empty() ? "" : ", with the message " + Quoted(message));
-}
-
 StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
                             const std::string& reason) {
-  const std::string code = ended.TextAt("exitCode"), how = ended.TextAt("reason");
+  const std::string how = ended.TextAt("reason");
   // The second reason is that of cri-dockerd.
   const bool is_of_runtime = how == "StartError" || how == "ContainerCannotRun";
   return {.reason = reason,
@@ -29,8 +21,7 @@ StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended
           .runtime_error = is_of_runtime ? ended.TextAt("message") : "",
           .last_words = ended.TextAt("message"),
           .log_arguments = fmt::format("-c {}{}", container.TextAt("name"),
-                                       reason == "CrashLoopBackOff" ? " --previous" : ""),
-          .may_be_stopped = how != "OOMKilled" && (code == "0" || code == "137" || code == "143")};
+                                       reason == "CrashLoopBackOff" ? " --previous" : "")};
 }
 
 // For a container that the kubelet keeps restarting although it exits with code 0.
@@ -47,22 +38,6 @@ std::optional<StartProblem> FindSuccessLoop(const doc::Value& pod) {
       return ProblemOfEnded(container, before, "CrashLoopBackOff");
   }
   return std::nullopt;
-}
-
-// Then the changes may be over, as after a reboot. But the kubelet also omits frequent events.
-bool RanAfterLastSandboxChange(const PodFacts& facts) {
-  const std::string changed = NewestEvent(facts.events, {"SandboxChanged"}).TextAt("lastTimestamp");
-  const auto started_later = [&changed](const doc::Value& container) {
-    return container.At("lastState").At("terminated").TextAt("startedAt") > changed;
-  };
-  return !changed.empty() && std::ranges::any_of(StatusesOf(facts.pod), started_later);
-}
-
-std::string StepForSandbox(const std::string& node) {
-  return fmt::format(
-      "run `crictl info` on node {}, and check that SystemdCgroup of the pod's runtime handler "
-      "matches the kubelet's cgroup driver; NVIDIA's handler often lacks that option",
-      node);
 }
 
 std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& found) {
@@ -88,6 +63,13 @@ std::optional<Answer> ExplainProblem(const PodFacts& facts, const StartProblem& 
 }
 
 }  // namespace
+
+std::string EndText(const doc::Value& terminated) {
+  const std::string message = terminated.TextAt("message");
+  return fmt::format("{}, exit code {}{}", terminated.TextAt("reason"),
+                     terminated.TextAt("exitCode"),
+                     message.empty() ? "" : ", with the message " + Quoted(message));
+}
 
 std::optional<StartProblem> ProblemOf(const doc::Value& container) {
   const doc::Value& state = container.At("state");
@@ -139,18 +121,10 @@ std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
 }
 
 Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
-  if (auto known = ExplainProblem(facts, found)) {
-    known->details.insert(known->details.begin(), found.detail);
-    return *known;
-  }
+  if (auto known = ExplainProblem(facts, found)) return *known;
   const std::string node = NodeOf(facts.pod);
   Answer answer{.text = fmt::format("it does not start on node {}", node),
-                .details = {found.detail},
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
-  const bool may_be_sandbox = found.may_be_stopped && SandboxChanges(facts.events) > 1;
-  const bool is_sandbox = may_be_sandbox && !RanAfterLastSandboxChange(facts);
-  if (may_be_sandbox && !is_sandbox)
-    answer.details.push_back("If its sandbox is still being replaced, " + StepForSandbox(node));
   if (found.is_of_claim) {
     answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
     answer.next_step =
@@ -161,12 +135,6 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     answer.details.push_back(SeeGuide("failedpreparedynamicresources"));
   } else if (found.reason.contains("Image")) {
     answer.text = "its image cannot be pulled; this is not about GPUs";
-  } else if (is_sandbox) {
-    answer.text = "the kubelet keeps replacing its sandbox, which stops its containers";
-    answer.next_step = fmt::format(
-        "{}. If it matches, read the logs of the kubelet and the container runtime, and that of "
-        "the pod: `kubectl logs {} {}`",
-        StepForSandbox(node), PodName(facts.pod), found.log_arguments);
   } else if (const auto loop = FindSuccessLoop(facts.pod);
              loop && loop->log_arguments == found.log_arguments) {
     answer.text = "its program keeps exiting with code 0, and the kubelet restarts it";
@@ -178,15 +146,16 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     const bool loops = found.reason == "CrashLoopBackOff";
     answer.text =
         loops ? "its program keeps exiting" : "one of its containers has terminated with an error";
-    if (loops && !IsOfPlugin(facts.pod)) {
+    if (loops && found.last_words.empty() && !IsOfPlugin(facts.pod)) {
       answer.details.emplace_back(
-          "If its log has an error such as CUDA error 35, see docs/troubleshooting.md. With "
-          "`terminationMessagePolicy: FallbackToLogsOnError`, this command recognizes such errors");
+          "With `terminationMessagePolicy: FallbackToLogsOnError`, this command also reads the end "
+          "of its log");
     }
     answer.next_step = fmt::format("kubectl logs {} {}", PodName(facts.pod), found.log_arguments);
   }
+  const bool crashes = !found.log_arguments.empty() && !found.is_of_runtime();
+  if (crashes) answer.next_step = UnlessEventsExplain(facts, answer.next_step);
   if (IsOfPlugin(facts.pod)) {
-    const bool crashes = !found.log_arguments.empty() && !found.is_of_runtime();
     answer.details.push_back(SeeGuide(crashes ? "ndps-pod-is-in-crashloopbackoff"
                                               : "ndps-pod-does-not-start-or-is-not-ready"));
   }

@@ -75,6 +75,27 @@ void BlameDriver(const Fleet& fleet, const DeviceCounts& wanted, Answer& answer)
   }
 }
 
+// Returns whether a node has MIG devices for the resource `name`, but advertises them as GPUs.
+bool AddSingleStrategy(const PodFacts& facts, const std::string& name, Answer& answer) {
+  const auto is_wanted = [&name](report::MigReport mig) {
+    std::ranges::replace(mig.profile, '+', '.');
+    return name == std::string(kMigPrefix) + mig.profile;
+  };
+  for (const auto& [node, said] : facts.reports) {
+    auto devices = said.gpus | std::views::transform(&report::GpuReport::mig_devices);
+    if (said.settings.At("mig-strategy").TextAt("value") != "single" ||
+        std::ranges::none_of(std::views::join(devices), is_wanted))
+      continue;
+    answer.details.push_back(fmt::format(
+        "Node {} has MIG devices of this profile, but migStrategy single advertises them as GPUs",
+        node));
+    answer.next_step +=
+        ", or " + config::HowToSet(config::DeploymentIn(said.settings), "MIG_STRATEGY", "mixed");
+    return true;
+  }
+  return false;
+}
+
 // `name`: a MIG profile's resource, or the class of all MIG devices.
 void AddMigLayouts(const PodFacts& facts, const Fleet& fleet, const std::string& name,
                    Answer& answer) {
@@ -148,7 +169,7 @@ Answer NotOffered(const PodFacts& facts, const Fleet& fleet, const std::string& 
     answer.details.emplace_back("Nodes with DRA serve resource names only from Kubernetes 1.36 on");
     answer.next_step = "request a GPU by a resource claim, or upgrade these nodes";
   } else if (name.starts_with(kMigPrefix) || name == kMigClass) {
-    AddMigLayouts(facts, fleet, name, answer);
+    if (!AddSingleStrategy(facts, name, answer)) AddMigLayouts(facts, fleet, name, answer);
   }
   return answer;
 }
@@ -236,6 +257,7 @@ Answer Unschedulable(const PodFacts& facts, const Fleet& fleet, const DeviceCoun
     }
     answer.next_step = "wait until other pods terminate, or add a node";
     if (broken > 0) answer.next_step += "; `kubectl ndp` shows what is broken";
+    answer.next_step += ". Waiting does not help if the pods in `kubectl ndp top` are servers";
     return answer;
   }
   if (!refused) return {};
@@ -419,15 +441,14 @@ void AddWaits(const PodFacts& facts, const Fleet& fleet, bool needs_step, Answer
 void AddAutoscaler(const PodFacts& facts, Answer& answer) {
   const doc::Value event = NewestEvent(
       facts.events, {"NotTriggerScaleUp", "TriggeredScaleUp", "Nominated", "FailedScaleUp"});
-  if (event.is_null()) return;
   const std::string reason = event.TextAt("reason");
   if (reason == "TriggeredScaleUp" || reason == "Nominated") {
     answer.details.insert(answer.details.begin(), "So far, " + answer.text);
     answer.text = "it waits for a node that the autoscaler is adding";
     answer.next_step =
-        "wait some minutes. If the node has come and advertises no GPUs, `kubectl ndp` says why";
+        "wait some minutes, unless an event says that scaling up has failed. If the node has come "
+        "and advertises no GPUs, `kubectl ndp` says why";
   }
-  answer.details.push_back("An event about scaling says: " + Quoted(event.TextAt("message")));
 }
 
 }  // namespace
@@ -441,12 +462,13 @@ std::string StepForMoreDevices(const Fleet& fleet) {
 }
 
 Answer MayNotRunThere(std::int64_t nodes, std::string_view what) {
-  return {.text = fmt::format("{} {} enough free {}, but the pod may not run there", nodes,
-                              nodes == 1 ? "node has" : "nodes have", what),
-          .next_step =
-              "fix the reason that the scheduler gives: for example, add a toleration for a taint, "
-              "or change the nodeSelector",
-          .kind = Answer::Kind::kRefused};
+  return {
+      .text = fmt::format("{} {} enough free {}, but the pod may not run there", nodes,
+                          nodes == 1 ? "node has" : "nodes have", what),
+      .next_step =
+          "fix the reason that the scheduler gives: for example, add a toleration for a taint that "
+          "an administrator has set, or change the nodeSelector",
+      .kind = Answer::Kind::kRefused};
 }
 
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
@@ -522,11 +544,8 @@ Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted) {
              answer);
   }
   if (nominated.empty()) AddAutoscaler(facts, answer);
-  if (message.empty()) {
-    answer.details.push_back("The scheduler has not said anything about it yet");
-  } else {
-    answer.details.push_back("The scheduler says: " + WithoutAdvice(message));
-  }
+  if (message.empty())
+    answer.details.emplace_back("The scheduler has not said anything about it yet");
   if (message.contains("Insufficient nvidia.com/"))
     answer.details.push_back(SeeGuide("pending-insufficient-nvidiacomgpu"));
   return answer;

@@ -1,0 +1,204 @@
+// What Kubernetes and the device plugin have observed. Nothing here knows the answer.
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <ranges>
+#include <utility>
+
+#include "base/text.h"
+#include "kube/eviction_reasons.h"
+#include "kubectl/why/pod_on_node.h"
+
+namespace ndp::kubectl {
+namespace {
+
+using Lines = std::vector<std::string>;
+
+constexpr std::size_t kMostEvents = 5, kMostTaints = 3;
+constexpr Duration kRecent = std::chrono::hours(1);  // as long as events last
+// Of the scheduler, the Cluster Autoscaler and Karpenter.
+constexpr std::string_view kOfScheduling[] = {"FailedScheduling", "NotTriggerScaleUp",
+                                              "TriggeredScaleUp", "FailedScaleUp", "Nominated"};
+
+std::string_view WithoutPrefix(std::string_view text, std::string_view prefix) {
+  return text.substr(text.starts_with(prefix) ? prefix.size() : 0);
+}
+
+// " (5 times, 2 minutes ago)", without the parts that are not known.
+std::string When(const PodFacts& facts, const std::string& how_often, const std::string& time) {
+  Lines parts;
+  if (!how_often.empty()) parts.push_back(how_often);
+  if (const auto then = ParseWallTime(time)) {
+    const auto minutes = std::chrono::floor<std::chrono::minutes>(facts.now - *then).count();
+    parts.push_back(minutes < 2     ? "just now"
+                    : minutes < 120 ? fmt::format("{} minutes ago", minutes)
+                                    : fmt::format("{} hours ago", minutes / 60));
+  }
+  return parts.empty() ? "" : fmt::format(" ({})", fmt::join(parts, ", "));
+}
+
+Lines ContainerLines(const PodFacts& facts) {
+  Lines lines;
+  for (const doc::Value& container : StatusesOf(facts.pod)) {
+    const doc::Value& before = container.At("lastState").At("terminated");
+    const std::string ended = std::max(container.At("state").At("terminated").TextAt("finishedAt"),
+                                       before.TextAt("finishedAt"));
+    const auto restarts = container.At("restartCount").AsInt().value_or(0);
+    const std::string when =
+        When(facts, restarts > 1 ? fmt::format("{} restarts", restarts) : "", ended);
+    if (const auto problem = ProblemOf(container)) {
+      lines.push_back(fmt::format("Container {}{}", problem->detail, when));
+    } else if (before.is_map() && facts.now - ParseWallTime(ended).value_or(facts.now) < kRecent) {
+      lines.push_back(fmt::format("Container {}: restarted after {}{}", container.TextAt("name"),
+                                  EndText(before), when));
+    }
+  }
+  return lines;
+}
+
+struct EventGroup {
+  const doc::Value* newest = nullptr;
+  std::string time;
+  std::int64_t count = 0;
+};
+
+// An answer can rest on those above 0, so other warnings must not displace them.
+int RankOf(const std::string& reason) {
+  if (reason.starts_with(kube::kGpuEviction)) return 2;
+  return reason.starts_with("Failed") || reason == "NetworkNotReady" ? 1 : 0;
+}
+
+// What the output has already from the pod's status.
+std::string StatusWords(const doc::Value& pod) {
+  std::string words =
+      pod.At("status").TextAt("message") + ConditionOf(pod, "PodScheduled").TextAt("message");
+  for (const doc::Value& container : StatusesOf(pod)) {
+    const auto problem = ProblemOf(container);
+    if (problem) words += problem->reason + problem->runtime_error;
+  }
+  return words;
+}
+
+// One for each reason and first word, which tells a liveness probe from a readiness probe.
+std::vector<EventGroup> EventsThatMatter(const PodFacts& facts) {
+  // What a pod has overcome to get ready is over, unless it may only be between two crashes.
+  const doc::Value& ready = ConditionOf(facts.pod, "Ready");
+  const bool is_settled = ready.TextAt("status") == "True" && ContainerLines(facts).empty();
+  std::map<std::pair<std::string, std::string>, EventGroup> groups;
+  for (const doc::Value& event : facts.events) {
+    // Those of a missing pod include the events of its owners.
+    if (facts.pod.is_null() && event.At("involvedObject").TextAt("kind") != "Pod") continue;
+    const std::string reason = event.TextAt("reason"), time = TimeOf(event);
+    const bool matters = std::ranges::count(kOfScheduling, reason) > 0
+                             ? NodeOf(facts.pod).empty()
+                             : event.TextAt("type") != "Normal" || reason == "SandboxChanged";
+    const bool is_over =
+        is_settled && time <= ready.TextAt("lastTransitionTime") && RankOf(reason) < 2;
+    if (!matters || is_over || reason == "BackOff") continue;  // the container's line has that
+    const std::string message = event.TextAt("message");
+    const std::string_view text = WithoutPrefix(message, "(combined from similar events): ");
+    EventGroup& group =
+        groups[{reason, std::string(text.substr(0, text.find_first_of(" 0123456789")))}];
+    if (time >= group.time) group = {.newest = &event, .time = time, .count = group.count};
+    const auto count =
+        event.At("series").At("count").AsInt().value_or(event.At("count").AsInt().value_or(1));
+    group.count += std::clamp<std::int64_t>(count, 1, 1'000'000);
+  }
+  const std::string status = StatusWords(facts.pod);
+  std::vector<EventGroup> kept;
+  for (const EventGroup& group : std::views::values(groups)) {
+    if (!status.contains(WithoutPrefix(group.newest->TextAt("message"), "Error: ")))
+      kept.push_back(group);
+  }
+  std::ranges::stable_sort(kept, std::greater(), [](const EventGroup& each) {
+    return std::pair(RankOf(each.newest->TextAt("reason")), each.time);
+  });
+  return kept;
+}
+
+void AddEvents(const PodFacts& facts, Lines& lines) {
+  const std::vector<EventGroup> groups = EventsThatMatter(facts);
+  for (const auto& [event, time, count] : groups | std::views::take(kMostEvents)) {
+    const std::string reason = event->TextAt("reason");  // a tenant can write it
+    lines.push_back(
+        fmt::format("Event{}{}: {}",
+                    reason.size() < 64 && IsDns1123Subdomain(ToLower(reason)) ? " " + reason : "",
+                    When(facts, count > 1 ? fmt::format("{} times", count) : "", time + "Z"),
+                    Quoted(event->TextAt("message"))));
+    if (reason != "SandboxChanged" || count == 1) continue;
+    lines.push_back(
+        "If that goes on, and no other event says why, SystemdCgroup of the pod's runtime handler "
+        "may not match the kubelet's cgroup driver. " +
+        SeeGuide("sandboxchanged"));
+  }
+  if (groups.size() > kMostEvents)
+    lines.push_back(fmt::format("`kubectl events` has {} more", groups.size() - kMostEvents));
+}
+
+void AddUncheckedNeeds(const PodFacts& facts, Lines& lines) {
+  if (!MayUseGpu(facts.pod) || NeedsOfNode(facts).empty()) return;
+  // If the plugin sees the runtime, its doubts are about pods that rely on the default runtime.
+  const bool may_matter = facts.plugin.report->device_list->sees_runtime()
+                              ? facts.pod.At("spec").TextAt("runtimeClassName").empty()
+                              : IsDeliveryUnchecked(facts);
+  for (const report::NeedReport& need : NeedsOfNode(facts)) {
+    if (may_matter && !need.met)
+      lines.push_back(fmt::format("Not checked: {}: {}", need.subject, need.text));
+  }
+}
+
+bool Tolerates(const doc::Value& pod, const doc::Value& taint) {
+  return std::ranges::any_of(pod.At("spec").At("tolerations").items(), [&](const doc::Value& each) {
+    const auto fits = [&](const char* field) {
+      return each.TextAt(field).empty() || each.TextAt(field) == taint.TextAt(field);
+    };
+    return fits("key") && fits("effect") &&
+           (each.TextAt("operator") == "Exists" || each.TextAt("value") == taint.TextAt("value"));
+  });
+}
+
+// Those of the nodes with most free devices come first.
+void AddTaints(const PodFacts& facts, Lines& lines) {
+  std::map<std::string, std::pair<std::int64_t, Lines>> by_taint;
+  for (const NodeGpus& node : facts.fleet->nodes) {
+    for (const doc::Value& taint : node.taints) {
+      if (taint.TextAt("effect") == "PreferNoSchedule" || Tolerates(facts.pod, taint)) continue;
+      const std::string value = taint.TextAt("value");
+      auto& [free, names] =
+          by_taint[fmt::format("{}{}{}:{}", taint.TextAt("key"), value.empty() ? "" : "=", value,
+                               taint.TextAt("effect"))];
+      free += node.allocatable() - node.used;
+      names.push_back(node.name);
+    }
+  }
+  std::vector<std::pair<std::string, std::pair<std::int64_t, Lines>>> taints(by_taint.begin(),
+                                                                             by_taint.end());
+  std::ranges::stable_sort(taints, std::greater(), [](const auto& it) { return it.second.first; });
+  for (const auto& [taint, nodes] : taints | std::views::take(kMostTaints))
+    lines.push_back(
+        fmt::format("GPU nodes with the untolerated taint {}: {}", taint, FirstOf(nodes.second)));
+  if (taints.size() > kMostTaints)
+    lines.push_back(fmt::format("Further such taints: {}", taints.size() - kMostTaints));
+}
+
+}  // namespace
+
+std::vector<std::string> EvidenceOf(const PodFacts& facts) {
+  if (facts.pod.At("status").TextAt("phase") == "Succeeded") return {};
+  Lines lines = ContainerLines(facts);
+  const std::string refusal = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
+  if (NodeOf(facts.pod).empty() && !refusal.empty()) {
+    lines.push_back("The scheduler says: " + WithoutAdvice(refusal));
+    if (facts.fleet) AddTaints(facts, lines);
+  }
+  AddEvents(facts, lines);
+  AddUncheckedNeeds(facts, lines);
+  return lines;
+}
+
+std::string UnlessEventsExplain(const PodFacts& facts, const std::string& step) {
+  return EventsThatMatter(facts).empty() ? step : "if the events above do not explain it: " + step;
+}
+
+}  // namespace ndp::kubectl
