@@ -83,7 +83,11 @@ nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver 
 {{- if and (hasKey $nodes "nvidia.com/gpu.deploy.client") (not (hasKey $nodes "nvidia.com/gpu.deploy.device-plugin")) }}
 nodeSelector: the GPU Operator sets nvidia.com/gpu.deploy.client only from 26.7 on, and also on nodes for virtual machines. Add nvidia.com/gpu.deploy.device-plugin. `kubectl ndp migrate` prints complete values.
 {{- end }}
-{{- if and .Ndp.besideOperator .Values.agent.enabled (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
+{{- if and .Values.devicePlugin.waitForOperator .Values.agent.repairCondition }}
+agent.repairCondition: with devicePlugin.waitForOperator, ndp does not start on a node whose driver fails at boot. Its conditions keep their last values, and the node is not repaired. Alert on ndp's pods that are not ready.
+{{- end }}
+{{- /* On the node of a canary, a label stops it. The other nodes still need it. */}}
+{{- if and .Ndp.besideOperator .Values.agent.enabled (ne (get $nodes "nvidia.com/gpu.deploy.device-plugin") "false") (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
 Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is ready, set gfd.enabled=false in the Operator's values.
 {{- end }}
 {{- end }}

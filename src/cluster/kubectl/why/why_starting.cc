@@ -92,6 +92,18 @@ std::optional<StartProblem> ProblemOf(const doc::Value& container) {
 std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   bool any_started = false;
   std::vector<StartProblem> problems;
+  // After a reboot the init containers run again, and the others still show how the reboot ended them.
+  const doc::Value& status = facts.pod.At("status");
+  const auto& inits = status.At("initContainerStatuses").items();
+  const auto is_running = [](const doc::Value& each) {
+    const doc::Value& state = each.At("state").At("running");
+    return each.TextAt("name") == "wait-for-operator" && !state.is_null();
+  };
+  if (std::ranges::any_of(inits, is_running)) {
+    return StartProblem{.reason = {},
+                        .detail = "it waits until the GPU Operator has validated the driver and "
+                                  "the toolkit on its node"};
+  }
   for (const doc::Value& container : StatusesOf(facts.pod)) {
     const doc::Value& state = container.At("state");
     any_started |= !state.At("terminated").is_null() || !state.At("running").is_null();
