@@ -200,6 +200,8 @@ podMonitor:
   enabled: false
   # Labels of the PodMonitor that your Prometheus selects
   labels: {}
+  # Its namespace, if your Prometheus reads only its own. Empty: that of ndp
+  namespace: ""
   # Whether the labels `namespace`, `pod` and `container` name the pod that uses a GPU, as OpenCost and autoscalers expect
   honorLabels: false
 prometheusRule:
@@ -207,6 +209,12 @@ prometheusRule:
   enabled: false
   # Labels of the PrometheusRule that your Prometheus selects
   labels: {}
+  # Its namespace, if your Prometheus reads only its own. Empty: that of ndp
+  namespace: ""
+  # More labels of every alert, for example for Alertmanager's routes
+  additionalRuleLabels: {}
+  # Changes of single alerts by name, with the keys `disabled`, `for` and `labels`: `{NdpGpuMissing: {labels: {severity: critical}}}`
+  overrides: {}
 grafanaDashboard:
   # Whether to create a ConfigMap with a dashboard
   enabled: false

@@ -82,12 +82,13 @@ selectorLabelsOverride, the plugin's DaemonSet would select the other pods too.
 {{ last . | fromYaml | mergeOverwrite (deepCopy (first .).Values.podLabels) | toYaml }}
 {{- end }}
 
-{{/* Of an object whose name ends with a suffix: list CONTEXT SUFFIX */}}
+{{/* Of an object whose name ends with a suffix: list CONTEXT SUFFIX [NAMESPACE] */}}
 {{- define "ndp.metadata" -}}
-{{- $suffix := last . -}}
+{{- $suffix := index . 1 -}}
+{{- $namespace := slice . 2 | first -}}
 {{- with first . -}}
 name: {{ print (include "ndp.fullname" .) $suffix | toYaml }}
-namespace: {{ include "ndp.namespace" . | toYaml }}
+namespace: {{ $namespace | default (include "ndp.namespace" .) | toYaml }}
 labels:
   {{- $chart := printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-._" }}
   {{- dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service "helm.sh/chart" $chart

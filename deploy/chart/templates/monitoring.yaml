@@ -3,11 +3,15 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  {{- include "ndp.metadata" (list . "") | nindent 2 }}
+  {{- include "ndp.metadata" (list . "" .Values.podMonitor.namespace) | nindent 2 }}
   {{- with .Values.podMonitor.labels }}
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  {{- if .Values.podMonitor.namespace }}
+  namespaceSelector:
+    matchNames: [{{ include "ndp.namespace" . | quote }}]
+  {{- end }}
   selector:
     matchLabels:
       {{- include "ndp.selectorLabels" . | nindent 6 }}
@@ -25,12 +29,12 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "ndp.metadata" (list . "") | nindent 2 }}
+  {{- include "ndp.metadata" (list . "" .Values.prometheusRule.namespace) | nindent 2 }}
   {{- with .Values.prometheusRule.labels }}
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- include "ndp.alerts" . | nindent 2 }}
 {{- end }}
 {{- if .Values.grafanaDashboard.enabled }}
 ---

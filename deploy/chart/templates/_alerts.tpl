@@ -1,0 +1,35 @@
+{{/* files/alerts.yaml with the user's labels and overrides. */}}
+{{- define "ndp.alerts" -}}
+{{- $v := .Values.prometheusRule -}}
+{{- $file := .Files.Get "files/alerts.yaml" | fromYaml -}}
+{{- $group := first $file.groups -}}
+{{- $rules := list -}}
+{{- $names := list -}}
+{{- range $rule := $group.rules -}}
+  {{- $names = append $names $rule.alert -}}
+  {{- $override := get $v.overrides $rule.alert | default dict -}}
+  {{- range $labels := list $v.additionalRuleLabels ($override.labels | default dict) -}}
+    {{- range $name, $value := $labels -}}
+      {{- /* With these, the alerts of two nodes or GPUs would be equal, and Prometheus would fail the rule. */ -}}
+      {{- if or (has $name (list "alertname" "job" "node" "gpu" "index" "reason" "resource")) (not (regexMatch "^[a-zA-Z]\\w*$" $name)) -}}
+        {{- fail (printf "prometheusRule: an alert cannot get the label %q. Expected letters, digits and underscores, and none of ndp's own labels" $name) -}}
+      {{- end -}}
+      {{- if not (kindIs "invalid" $value) }}{{ $_ := set $rule.labels $name (include "ndp.text" $value) }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- with $override.for -}}
+    {{- if eq $rule.alert "NdpDevicesUnhealthy" -}}
+      {{- fail "prometheusRule.overrides.NdpDevicesUnhealthy.for: this alert counts 15 of 30 minutes itself, so `for` could only delay it. Remove the key" -}}
+    {{- end -}}
+    {{- $_ := set $rule "for" . -}}
+  {{- end -}}
+  {{- if not $override.disabled }}{{ $rules = append $rules $rule }}{{ end -}}
+{{- end -}}
+{{- range $name, $_ := $v.overrides -}}
+  {{- if not (has $name $names) -}}
+    {{- fail (printf "prometheusRule.overrides: there is no alert %q. Expected one of %s" $name (join ", " $names)) -}}
+  {{- end -}}
+{{- end -}}
+{{- $_ := set $group "rules" $rules -}}
+{{ toYaml $file }}
+{{- end }}
