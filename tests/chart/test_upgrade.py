@@ -177,6 +177,11 @@ def test_other_effects_than_in_3f2e651_are_warnings(upgrade):
     assert "driverRootPropagation:" in upgrade({}, {"containers": [plugin]}).warnings
     warnings = upgrade({"runtimeClassName": "nvidia"}, {"containers": [plugin]}).warnings
     assert "was auto" in warnings and "no longer privileged" in warnings
+    for values, warns in [({"config": {"name": "mine"}}, True), ({}, False),
+                          ({"config": {"name": "mine"}, "deviceListStrategy": "auto"}, False),
+                          ({"config": {"map": {"default": "flags: {plugin: {deviceListStrategy: cdi-cri}}"}}}, False),
+                          ({"devicePlugin": {"enabled": False}}, False)]:
+        assert ("was auto" in upgrade(values, {"containers": [plugin]}).warnings) == warns, values
 
 
 @pytest.mark.parametrize("component", ["device-plugin", "k8s-device-plugin"], ids=["ndp 0.4", "NVIDIA 0.20.1"])

@@ -97,9 +97,9 @@ Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is re
 {{- if not .Ndp.hasPods }}
 devicePlugin.enabled, gfd.enabled: both are false, so this release neither advertises nor labels GPUs.
 {{- end }}
-{{- if and $v.devicePlugin.enabled $v.config.name (not $v.deviceListStrategy) }}
+{{- if and $v.devicePlugin.enabled $v.config.name (not .Ndp.strategies) }}
 {{- if .Ndp.opensDriver }}
-config.name: if a file in ConfigMap {{ $v.config.name }} has no deviceListStrategy, the nodes that use it need NVIDIA's container toolkit. If they do not have it, set deviceListStrategy=auto.
+config.name: a file in ConfigMap {{ $v.config.name }} without deviceListStrategy means envvar, not auto. A GPU pod then starts without its GPU, unless it has runtimeClassName: nvidia or NVIDIA's runtime is the node's default, which it is not on k3s, RKE2, k0s and Talos. If your files name no strategy, set deviceListStrategy=auto.
 {{- else if not .Ndp.driverRoot }}
 config.name: if a file in ConfigMap {{ $v.config.name }} uses CDI or driver-mounts, set nvidiaDriverRoot, usually to /.
 {{- end }}
