@@ -300,6 +300,11 @@ def test_promtool_accepts_the_metrics_and_500_nodes_add_no_line_to_a_chart(plugi
         for panel in panels().values() if panel["type"] != "table" for target in panel["targets"]})
 
 
+def test_queries_name_their_metrics():
+    """Google's managed Prometheus refuses a query that matches `__name__` with a pattern."""
+    assert [file.name for file in FILES.iterdir() if "__name__" in file.read_text()] == []
+
+
 def test_a_node_that_has_lost_its_ndp_pod_is_silent_unless_it_has_left_the_cluster(tmp_path):
     series = {f'up{{app="ndp",node="{node}"}}': "1 stale" for node in ("stays", "left")}
     series |= {'up{app="ndp",node="rolls",pod="old"}': "1x30", 'up{app="ndp",node="rolls",pod="new"}': "0x30"}
