@@ -94,6 +94,10 @@ Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is re
 
 {{- define "ndp.otherWarnings" -}}
 {{- $v := .Values -}}
+{{- $image_version := regexFind `^[0-9]+\.[0-9]+\.[0-9]+` $v.image.tag -}}
+{{- if and $image_version (eq (base $v.image.repository) "ndp") (ne $image_version .Chart.AppVersion) }}
+image.tag: the pods run ndp {{ $image_version }}, but this chart is for {{ .Chart.AppVersion }}. In a clone, run make push. With a published chart, delete image from your values.
+{{- end }}
 {{- if not .Ndp.hasPods }}
 devicePlugin.enabled, gfd.enabled: both are false, so this release neither advertises nor labels GPUs.
 {{- end }}
