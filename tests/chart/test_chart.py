@@ -277,6 +277,19 @@ def test_a_pause_of_monitors_needs_no_new_right_and_never_stops_ndp(render, tmp_
         assert "would stop ndp itself" in run_helm(tmp_path, on | placement, "--kube-version=1.34").stderr
 
 
+@pytest.mark.parametrize(("values", "said"), [
+    ({}, set()),
+    ({"securityContext": {"capabilities": {"drop": ["ALL"]}}}, {"cannot reset"}),
+    ({"runtimeClassName": "nvidia"}, {"cannot reset"}),
+    ({"runtimeClassName": "nvidia", "devicePlugin": {"allowReset": True}}, set()),
+    ({"config": {"map": {"a": "health: {recovery: {autoReset: true}}"}}}, {"dcgm-exporter"}),
+])
+def test_the_notes_say_what_prevents_a_reset(values, said):
+    command = [HELM, "install", "r", CHART, "--namespace=gpus", "--dry-run=client", "--values=-"]
+    notes = subprocess.check_output(command, input=json.dumps(values), text=True).partition("NOTES:")[2]
+    assert {each for each in ("cannot reset", "dcgm-exporter") if each in notes} == said
+
+
 @pytest.mark.parametrize("auto_reset", [False, True])
 def test_the_notes_say_what_one_xid_costs(auto_reset):
     file = json.dumps({"version": "v1", "health": {"recovery": {"autoReset": auto_reset}}})

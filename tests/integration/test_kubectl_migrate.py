@@ -75,6 +75,13 @@ def test_the_operator_with_its_defaults_gives_the_golden_values(fleet):
     assert f"The cluster now has 16 {GPU}." in plan.text and "26.7" not in plan.text
 
 
+@pytest.mark.parametrize("privileged", [False, True])
+def test_the_notes_say_what_prevents_a_reset(fleet, privileged):
+    put(fleet, plain_manifest(securityContext={"privileged": privileged}))
+    notes = Plan(fleet).notes
+    assert "dcgm-exporter" in notes and ("forbids GPU resets" in notes) != privileged
+
+
 def test_an_older_operator_waits_for_another_label(fleet):
     put_operator(fleet, devicePlugin={"env": variables(DEVICE_LIST_STRATEGY="envvar,cdi-annotations",
                                                        CDI_ANNOTATION_PREFIX="nvidia.cdi.k8s.io/")})

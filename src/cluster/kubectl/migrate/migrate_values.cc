@@ -94,6 +94,7 @@ class ValuesBuilder {
     if (!facts_.cluster_policy.is_null()) BesideOperator();
     LeftBehind();
     OtherMounts();
+    Resets();
     plan_.notes.emplace_back(
         "These defaults differ from NVIDIA's: a GPU that has recovered is advertised again, the "
         "pod has a status port, and a second container labels the node and sends events. "
@@ -347,6 +348,15 @@ class ValuesBuilder {
     if (pod_.At("hostNetwork").AsBool().value_or(false))
       Set("devicePlugin.enableHostNetwork", true);
     CopyPodDetails(old_.daemon_set, container_, plan_);
+  }
+
+  void Resets() {
+    const doc::Value& context = container_.At("securityContext");
+    const bool forbidden = !IsUnset(context) && context.At("privileged").AsBool() != true;
+    plan_.notes.push_back(fmt::format(
+        "{}By default, ndp resets no GPU by itself, and a monitor such as dcgm-exporter blocks a "
+        "reset. docs/repair.md#reset-automatically has the steps.",
+        forbidden ? "The securityContext below forbids GPU resets, also by hand. " : ""));
   }
 
   void BesideOperator() {
