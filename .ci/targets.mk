@@ -114,7 +114,7 @@ units: dev-deps  ## the modules that the demo joins have no conflicting names; g
 debian13-test:  ## the demo of the last commit in a new Debian 13 system (as root)
 	tools/in-debian.sh trixie make demo
 
-debian11-test:  ## the demo and the selftest in Debian 11, built from conda-forge by an ordinary user (needs micromamba and root)
+debian11-test:  ## the demo, the selftest and `make test` in Debian 11, built from conda-forge by an ordinary user (needs micromamba and root)
 	tools/in-debian.sh --user bullseye tests/first-commands.sh
 
 .PHONY: portable-build portable-test macos-test workflow-lint

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Runs a command in a minimal Debian system, in a clone of the last commit. Needs root.
 # Usage: tools/in-debian.sh trixie make demo
-#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user who has this machine's micromamba
+#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user with this machine's micromamba, below /home
 #
 # The system stays in build/debian-SUITE, so a second run builds only what has changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-as=(env PATH=/usr/sbin:/usr/bin) owner=0 micromamba=
+as=(env PATH=/usr/sbin:/usr/bin) owner=0 micromamba='' clone=/ndp
 if [[ $1 == --user ]]; then
   micromamba=$(command -v micromamba) || { echo "$0 --user needs micromamba" >&2 && exit 1; }
-  owner=1000 certificates=/etc/ssl/certs/ca-certificates.crt
+  owner=1000 clone=/home/user/ndp certificates=/etc/ssl/certs/ca-certificates.crt
   as=(setpriv "--reuid=$owner" "--regid=$owner" --clear-groups env -i PATH=/usr/local/bin:/usr/bin:/bin HOME=/home/user
     "SSL_CERT_FILE=$certificates" "PIP_CERT=$certificates")
   shift
@@ -18,22 +18,22 @@ suite=$1
 shift
 root=$PWD/build/debian-$suite
 
-if [[ ! -d $root/ndp ]]; then
+if [[ ! -d $root$clone ]]; then
   rm -rf "$root"
   mkdir -p "$root"
   tools/debian-root.sh "$suite" "$root" --variant=apt --include=make,git,mount,ca-certificates
-  git init --quiet "$root/ndp"
+  if [[ -n $micromamba ]]; then
+    install "$micromamba" "$root/usr/local/bin/"
+    chroot "$root" useradd --create-home --uid "$owner" user
+  fi
+  git init --quiet "$root$clone"
 fi
 cp /etc/hosts "$root/etc/"
 cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
-if [[ -n $micromamba && ! -d $root/home/user ]]; then
-  install "$micromamba" "$root/usr/local/bin/"
-  chroot "$root" useradd --create-home --uid "$owner" user
-fi
-git=(git -C "$root/ndp" --git-dir=.git)
+git=(git -C "$root$clone" --git-dir=.git)
 "${git[@]}" fetch --quiet --update-shallow "$PWD" HEAD
 "${git[@]}" checkout --quiet --force FETCH_HEAD
-find "$root/ndp" -path "$root/ndp/build" -prune -o ! -uid "$owner" -exec chown -h "$owner:$owner" {} +
+find "$root$clone" -path "$root$clone/build" -prune -o ! -uid "$owner" -exec chown -h "$owner:$owner" {} +
 # Git must see that the new owner is no change, or the next checkout writes the files again.
 "${git[@]}" update-index -q --refresh
 
@@ -45,7 +45,7 @@ exec unshare --mount --pid --fork --kill-child bash -euc '
   mount --rbind /sys "$0/sys"
   mount -t proc proc "$0/proc"
   pivot_root "$0" "$0/mnt"
-  cd /ndp
+  cd "$1"
   PATH=/usr/bin:/bin
   umount --lazy /mnt
-  "$@" || exit' "$root" "${as[@]}" LC_ALL=C.UTF-8 "$@"
+  "${@:2}" || exit' "$root" "$clone" "${as[@]}" LC_ALL=C.UTF-8 "$@"

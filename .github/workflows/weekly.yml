@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [dra, features, clusters, upgrade, packages, sanitizers, soak, systems, guest]
+        part: [dra, features, clusters, upgrade, packages, sanitizers, soak, systems, conda, guest]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
