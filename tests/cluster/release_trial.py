@@ -9,7 +9,7 @@ from support.cluster.cluster import DAEMONSETS
 from support.cluster.listing_plugin import ListingPlugin
 from support.cluster.nvidias import SYSTEM, image_of_other_plugin
 from support.cluster.observe_guide import GUIDE, follow, follow_twice, printed
-from support.manual import samples, upgrade_command
+from support.manual import install_command, samples
 from support.sim.node import GPU, eventually, quick
 from support.sim.observer import warn_often
 
@@ -83,7 +83,7 @@ def test_the_guide_reports_a_shared_broken_gpu_and_a_fault_that_has_cleared(clus
     follow(admin, "--observer-report")
     recording = gzip.decompress((admin.folder / "ndp-report.jsonl.gz").read_bytes()).decode()
     assert '"Xid48"' in recording and "nvmlDeviceGetUUID" in recording and cluster.uuid(1) not in recording
-    said = admin.run(f"touch ndp-values.yaml; {upgrade_command()} --dry-run=server | grep ^WARNING")
+    said = admin.run(f"touch ndp-values.yaml; {install_command()} --dry-run=server | grep ^WARNING")
     assert "already advertises GPUs on 1 node(s): node." in said
     follow_twice(admin, "delete namespace")
 
@@ -91,7 +91,7 @@ def test_the_guide_reports_a_shared_broken_gpu_and_a_fault_that_has_cleared(clus
 def test_the_overview_names_a_new_pod_that_does_not_start(cluster, admin):
     def upgrade(more="", **values):
         (admin.folder / "ndp-values.yaml").write_text(json.dumps({"deviceListStrategy": "envvar", **values}))
-        return admin.run(f"{upgrade_command()} {more}")
+        return admin.run(f"{install_command()} {more}")
 
     assert "already advertises" not in upgrade()
     cluster.rolled_out()

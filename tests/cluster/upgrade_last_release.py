@@ -18,7 +18,7 @@ from support.cluster.mps import MPS, ask, client, clients
 from support.cluster.pods import uuids_in
 from support.containers.mounts import add_to, bind
 from support.containers.node import PROGRAMS, main_container
-from support.manual import blocks, example, upgrade_command
+from support.manual import blocks, example, install_command, upgrade_command
 from support.sim.node import GPU, Node, eventually
 from support.sim.node_variants import GKE_WITH_CACHE
 
@@ -181,7 +181,7 @@ def installation(cluster, tmp_path, api, mps):
 @pytest.mark.parametrize("mps", [False, True], ids=["whole", "mps"])
 def test_pods_claims_fences_and_faults_survive_an_upgrade_and_a_rollback(last_release, cluster, installation):
     chart, last = last_release
-    installation.admin.run(upgrade_command().replace("deploy/chart", shlex.quote(str(chart))))
+    installation.admin.run(install_command().replace("deploy/chart", shlex.quote(str(chart))))
     installation.wait_until_advertised()
     installation.add_pod(claim="old")
     installation.add_fence_and_fault(installation.add_pod())
@@ -230,7 +230,7 @@ def test_pods_survive_an_upgrade_and_a_rollback_on_gke(last_release, cluster, gk
     """Release 0.10 takes / for the driver root there, so each change of version also changes the root."""
     chart, last = last_release
     installation = Installation(cluster, tmp_path, api, mps=False, values={"api": api})
-    installation.admin.run(upgrade_command().replace("deploy/chart", shlex.quote(str(chart))))
+    installation.admin.run(install_command().replace("deploy/chart", shlex.quote(str(chart))))
     installation.wait_until_advertised()
     installation.add_fence_and_fault(installation.add_pod(claim="old"))
 

@@ -37,10 +37,16 @@ def blocks(page: str | pathlib.Path) -> list[str]:
     return re.findall(r"^```\w*\n(.*?)^```$", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
 
 
-def upgrade_command() -> str:
-    """The README's one command for an installation, a change and an upgrade."""
+def install_command() -> str:
+    """The README's command for a first installation."""
     (command,) = re.findall(r"^helm upgrade .*", (ROOT / "README.md").read_text(), re.MULTILINE)
     return str(command)
+
+
+def upgrade_command() -> str:
+    """The command of the step "Apply your values", for a change or an upgrade of an installed release."""
+    (block,) = [each for each in blocks("docs/install.md") if "-f build/image.yaml\nkubectl" in each]
+    return block.splitlines()[0]
 
 
 def samples(page: str | pathlib.Path) -> list[tuple[str, str]]:
