@@ -36,6 +36,13 @@ CLI::Option* AddNumber(CLI::App* command, const char* name, T& value, const char
   });
 }
 
+// Newer releases of CLI11 would store "" in a std::optional as no value.
+CLI::Option* AddText(CLI::App* command, const char* name, std::optional<std::string>& value,
+                     const char* help) {
+  return command->add_option_function<std::string>(
+      name, [&value](const std::string& text) { value = text; }, help);
+}
+
 CLI::App* ExactlyOne(CLI::App* command) {
   return command->add_option_group("exactly one of")->require_option(1);
 }
@@ -62,8 +69,12 @@ class Program {
         fmt::print(stderr, "ndp-sim: unknown command: did you mean `ndp-sim {}`?\n", *meant);
         return 2;
       }
+      // Newer releases of CLI11 begin some messages with the command's name.
+      std::string_view message = error.what();
+      const std::string prefix = (commands.empty() ? &app_ : commands[0])->get_name() + ": ";
+      if (message.starts_with(prefix)) message.remove_prefix(prefix.size());
       fmt::print(stderr, "ndp-sim{}: {} (--help shows what there is)\n",
-                 commands.empty() ? "" : " " + commands[0]->get_name(), error.what());
+                 commands.empty() ? "" : " " + commands[0]->get_name(), message);
       return 2;
     }
     return exit_status_;
@@ -99,7 +110,7 @@ class Program {
     source->add_option("--profile", o_.profile.profile,
                        "A name that `ndp-sim profiles` lists, or a .yaml file");
     CLI::Option* replay =
-        source->add_option("--replay", o_.replay, "A file from `ndp selftest --record`");
+        AddText(source, "--replay", o_.replay, "A file from `ndp selftest --record`");
     AddNumber(up, "--gpus", o_.profile.gpus, "Use only this many of the profile's GPUs")
         ->check(CLI::Range(1, 32));
     up->add_option("--seed", o_.profile.seed, "Any text: another one gives other UUIDs");
@@ -122,11 +133,9 @@ class Program {
     mig->add_option("--gpu", o_.gpu, kGpu)->required();
     mig->add_option("--mode", o_.mode, "on or off; fails if a client uses the GPU");
     mig->add_option("--pending", o_.pending, "on or off, at the next reset");
-    // Newer releases of CLI11 would store "" in a std::optional as no value.
-    mig->add_option_function<std::string>(
-        "--profiles", [this](const std::string& text) { o_.layout = text; },
-        "The new devices, such as 3g.40gb,1g.10gb*4. 1c.2g.20gb*2 are two compute "
-        "instances in one GPU instance, - leaves an index empty, \"\" removes all");
+    AddText(mig, "--profiles", o_.layout,
+            "The new devices, such as 3g.40gb,1g.10gb*4. 1c.2g.20gb*2 are two compute "
+            "instances in one GPU instance, - leaves an index empty, \"\" removes all");
     mig->add_option("--permission", o_.permission,
                     "off: clients may not monitor MIG, as in a container without privileges");
 

@@ -28,6 +28,19 @@ def test_a_mistake_is_one_line_that_names_it(args):
     assert done.stderr.startswith(f"ndp-sim {args[0]}") and (args[-1] in done.stderr or "--dir" in done.stderr)
 
 
+def test_a_mistake_names_the_command_once():
+    assert run("profiles", "stray").stderr.startswith("ndp-sim profiles: The following argument was not expected")
+
+
+def test_an_empty_argument_is_a_value(node, tmp_path):
+    assert run("up", "--dir", tmp_path / "replayed", "--replay", "").returncode != 0
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "3g.40gb*2")
+    assert json.dumps(node.gpus()).count("MIG-") == 2
+    node.sim("mig --gpu 0", "--profiles", "")
+    assert "MIG-" not in json.dumps(node.gpus())
+
+
 def test_the_kubelet_stand_in_serves_one_folder_and_many_clients(node):
     def ctl(command):
         done = run("kubelet-ctl", "--dir", node.dir, command)

@@ -140,6 +140,17 @@ std::string CommandOf(const CLI::App& app) {
                        : fmt::format("{} {}", app.get_name(), given.front()->get_name());
 }
 
+// Newer releases of CLI11 begin some messages with the command's name, which we print ourselves.
+std::string_view MessageOf(const CLI::App& app, const CLI::ParseError& error) {
+  std::string_view message = error.what();
+  const auto given = app.get_subcommands();
+  for (const CLI::App* each : {&app, given.empty() ? &app : given.front()}) {
+    const std::string prefix = each->get_name() + ": ";
+    if (message.starts_with(prefix)) message.remove_prefix(prefix.size());
+  }
+  return message;
+}
+
 std::vector<std::string_view> SubCommandsOf(const CLI::App& app) {
   std::vector<std::string_view> names;
   for (const CLI::App* sub : app.get_subcommands({})) names.emplace_back(sub->get_name());
@@ -242,7 +253,7 @@ Parsed ParseCommandLine(config::Program program, const std::string& name,
   } catch (const CLI::ParseError& error) {
     if (error.get_exit_code() == 0) return {.exit = app.exit(error)};
     const std::string why = Explain(program, args);
-    return {.exit = RefuseArguments(name, why.empty() ? error.what() : why)};
+    return {.exit = RefuseArguments(name, why.empty() ? MessageOf(app, error) : why)};
   }
   Parsed parsed;
   for (const auto& [option, cli] : made) {
@@ -340,7 +351,7 @@ std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
       return app_->exit(error);
     }
     const std::string why = ExplainWord(*app_);
-    return RefuseArguments(CommandOf(*app_), why.empty() ? error.what() : why);
+    return RefuseArguments(CommandOf(*app_), why.empty() ? MessageOf(*app_, error) : why);
   }
   return std::nullopt;
 }

@@ -3,6 +3,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <cstdlib>
+
 #include "args/program.h"
 #include "testing/captured_output.h"
 
@@ -61,6 +63,16 @@ TEST(CommandLineTest, AnEmptyTextCounts) {
   EXPECT_THAT(Parse({"--kubelet-socket="}).given.at("kubelet-socket"), ElementsAre(""));
 }
 
+TEST(CommandLineTest, AnEmptyValueOfEachOptionCountsInBothForms) {
+  for (const config::Option* option : config::OptionsOf(config::Program::kDevicePlugin)) {
+    if (option->flag.empty() || option->bind.kind == config::Kind::kBool) continue;
+    const std::string flag = "--" + std::string(option->flag);
+    const std::string id(option->id());
+    EXPECT_THAT(Parse({flag + "="}).given[id], ElementsAre("")) << flag;
+    EXPECT_THAT(Parse({flag, ""}).given[id], ElementsAre("")) << flag;
+  }
+}
+
 TEST(CommandLineTest, UnknownOptionsAreRefusedWithTheNearest) {
   CapturedOutput output(stderr);
   EXPECT_EQ(Parse({"--mig-stategy=none"}).exit, kUsage);
@@ -92,6 +104,42 @@ TEST(ArgumentsTest, MistypedWordsGetASuggestion) {
   EXPECT_THAT(Answer({"drain", "3"}), HasSubstr("\"drain\": expected one of fence"));
   EXPECT_THAT(Answer({"fence", "3", "--reasn=x"}), HasSubstr("--reasn: did you mean --reason?"));
   EXPECT_THAT(Answer({"help", "fence"}, stdout), HasSubstr("--reason"));
+}
+
+TEST(ArgumentsTest, AnErrorNamesTheCommandOnce) {
+  EXPECT_THAT(Answer({"fence", "3", "4"}),
+              testing::StartsWith("ndp health fence: The following argument was not expected: 4"));
+  CapturedOutput output(stderr);
+  EXPECT_EQ(Parse({"stray"}).exit, kUsage);
+  EXPECT_THAT(output.Finish(), testing::StartsWith("ndp device-plugin: The following argument"));
+}
+
+// Releases of CLI11 differ in what they store for an empty argument.
+TEST(ArgumentsTest, AnEmptyArgumentReplacesTheDefault) {
+  std::string text = "default";
+  std::string path = "/default";
+  std::string socket = "/default.sock";
+  std::string gpu = "0";
+  std::vector<std::string> list = {"default"};
+  Arguments arguments("ndp test", "Tests.");
+  arguments.Required("GPU", gpu, "which");
+  arguments.Option("--text", text, "a text");
+  arguments.Path("--path", path, "a path");
+  arguments.OptionOrEnv("--socket", "PATH", socket, "a socket");
+  arguments.List("--list", list, "a list");
+  ASSERT_FALSE(arguments.Parse({"", "--text", "", "--path", "", "--socket", "", "--list", ""}));
+  EXPECT_THAT((std::vector{gpu, text, path, socket}), testing::Each(""));
+  EXPECT_THAT(list, ElementsAre(""));
+}
+
+TEST(ArgumentsTest, AnEmptyVariableKeepsTheDefault) {
+  std::string socket = "/default.sock";
+  Arguments arguments("ndp test", "Tests.");
+  arguments.OptionOrEnv("--socket", "NDP_EMPTY_FOR_TEST", socket, "a socket");
+  ASSERT_EQ(::setenv("NDP_EMPTY_FOR_TEST", "", 1), 0);
+  EXPECT_FALSE(arguments.Parse({}));
+  ::unsetenv("NDP_EMPTY_FOR_TEST");
+  EXPECT_EQ(socket, "/default.sock");
 }
 
 }  // namespace
