@@ -38,7 +38,7 @@ after() {
   done
 }
 
-# Readers of a long log often see only its end. Its last line is "N passed, N failed".
+# Readers of a long log often see only its end. Its last line is "N passed, N failed, N skipped".
 report() {
   local name failed
   wait

@@ -33,13 +33,16 @@ def test_passes(pod):
 
 
 @pytest.mark.parametrize("log,summary", [
-    (GOOD + GOOD, "8 passed, 0 failed"), (GOOD + BAD, "8 passed, 1 failed"),
-    (GOOD + "3 passed in 1.0s\n", "7 passed, 0 failed"),
-    (BAD + "20 passed, 1 failed, 0 skipped in 9s\n", "20 passed, 1 failed")], ids=["good", "bad", "mixed", "summed"])
+    (GOOD + GOOD, "8 passed, 0 failed, 2 skipped"), (GOOD + BAD, "8 passed, 1 failed, 1 skipped"),
+    (GOOD + "3 passed, 4 skipped in 1.0s\n", "7 passed, 0 failed, 5 skipped"),
+    (BAD + "20 passed, 1 failed, 2 skipped in 9s\n", "20 passed, 1 failed, 2 skipped"),
+    ("6 skipped in 0.1s\n--- PASS: TestA (0s)\n--- SKIP: TestB (0s)\n", "1 passed, 0 failed, 7 skipped")],
+    ids=["good", "bad", "mixed", "summed", "skipped"])
 def test_the_summary_counts_each_unit_test_once(tmp_path, log, summary):
     (tmp_path / "tsan.log").write_text(log)
     done = subprocess.run([sys.executable, ROOT / ".ci/count.py", tmp_path], capture_output=True, text=True)
     assert done.stdout.splitlines()[0] == f"tsan: {summary}"
+    assert done.stdout.splitlines()[-1] == summary
 
 
 def test_the_logs_of_a_failure_outlast_its_pods_and_the_next_run(tmp_path):

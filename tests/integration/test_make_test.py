@@ -70,7 +70,8 @@ def test_the_last_line_has_all_counts(clone, build, integration, unit, counts):
     assert bool(done.returncode) == bool(counts[1])
     if not done.returncode:
         (clone / "user-test.log").write_text(done.stdout)
-        assert run(clone, sys.executable, ".ci/count.py", ".").stdout.splitlines()[-1] == "8 passed, 0 failed"
+        total = run(clone, sys.executable, ".ci/count.py", ".").stdout.splitlines()[-1]
+        assert total == "8 passed, 0 failed, 3 skipped"
 
 
 @pytest.mark.long
