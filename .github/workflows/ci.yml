@@ -1,4 +1,5 @@
-# The make targets of .ci/run side by side. weekly.yml runs .ci/release.
+# The make targets of .ci/run side by side, and release-integration, because user-test has sanitizers here.
+# tests/integration/test_contributor_scripts.py compares both files. weekly.yml runs .ci/release.
 name: CI
 on:
   push:
@@ -14,10 +15,10 @@ jobs:
       matrix:
         debian: ["12"]
         command:
-          - make -k test page-test
-          - make -k release-test release-integration
+          - make -k user-test root-test page-test
+          - make -k release-test release-integration dumps-test histories
           - make -k chart-test native-image-test driver-test e2e
-          - make -k lint
+          - make -k lint-quick tidy vet units
         include:
           - {debian: "13", command: make -k demo test}
     runs-on: ubuntu-24.04
@@ -42,7 +43,7 @@ jobs:
           cache-dependency-path: tests/**/go.sum
       # As in .ci/run. Debian 13 starts like a new user's machine, where make installs what it needs.
       - if: matrix.debian == '12'
-        run: tools/install-deps.sh dev lint release page e2e driver debian-root
+        run: tools/install-deps.sh dev lint release page zsh e2e driver debian-root
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

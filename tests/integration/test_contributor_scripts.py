@@ -87,3 +87,33 @@ def test_the_parts_of_the_workflow_add_up_to_the_release_tests(clone):
     in_parts = [stage for part in job["strategy"]["matrix"]["part"] for stage in stages(part) - shared]
     assert "vm-test" in in_parts and sorted(in_parts) == sorted(stages("") - shared)
     assert "expected any of: dra " in run(clone, ".ci/release gest", status=2)
+
+
+def test_the_workflow_has_the_targets_and_packages_of_ci_run(clone):
+    def targets(commands):
+        return {word for command in commands for word in re.sub(r"-o \S+|-k\b|\S+=\S*", "", command).split()}
+
+    def packages(commands):
+        return {word for words in re.findall(r"install-deps\.sh (.*)", commands) for word in words.split()}
+
+    stand_in(clone, "bin/make", "bin/sleep", "tests/driver/unpack.sh", ".ci/count.py")
+    said = run(clone, ".ci/run")
+    job = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["make"]
+    in_workflow = targets(command.removeprefix("make") for command in job["strategy"]["matrix"]["command"])
+    prerequisites = {"build", "unit-build", "go-programs"}
+    in_run = targets(re.findall(r"^== \S+: make (.*)", said, re.MULTILINE)) - prerequisites
+    assert in_workflow == in_run | {"release-integration"}
+    # The packages of dev include those of build.
+    assert packages("\n".join(step.get("run", "") for step in job["steps"])) == packages(said) - {"build"}
+
+
+@pytest.mark.parametrize(("after_demo", "options", "status", "error"), [
+    ("true", "-O0", 0, ""), ("touch build/demo/a.o", "-O2", 0, ""), ("exit 2", "-O0", 2, ""),
+    ("touch build/demo/a.o", "-O0", 1, "error: make test has recompiled a.o of the demo")])
+def test_the_first_commands_compile_nothing_twice(clone, after_demo, options, status, error):
+    stand_in(clone, "bin/make", "bin/ninja", "build/demo/bin/kubectl-ndp", "build/demo/bin/ndp-sim")
+    shutil.copy(ROOT / "tests/first-commands.sh", clone / "tests")
+    (clone / "bin/make").write_text(
+        f"#!/bin/sh\ncase $1 in demo) touch -d yesterday build/demo/a.o build/demo/b.o ;; test) {after_demo} ;; esac\n")
+    (clone / "bin/ninja").write_text(f"#!/bin/sh\necho c++ {options} -c a.cc\n")
+    assert "".join(re.findall(r"error: .*", run(clone, "tests/first-commands.sh", status))) == error
