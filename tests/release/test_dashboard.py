@@ -18,7 +18,7 @@ import pytest
 from support import ROOT
 from support.shipped.prometheus import FILES, check_dashboard, check_queries, panels, samples_of
 from support.sim.dra import Dra
-from support.sim.node import LIMIT_S, Node, eventually
+from support.sim.node import LIMIT_S, Node, UnixHttp, eventually
 from support.sim.use import MIB, claim_share, run_process, time_sliced
 
 CONFIG = {"health": {"polling": {"interval": "500ms"}, "recovery": {"holdOff": "1h"}},
@@ -174,11 +174,14 @@ def relay(plugins):
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            with contextlib.suppress(OSError):
-                code, text = plugins[self.path[1:]].get("/metrics")
-                self.send_response_only(code)
+            with contextlib.suppress(OSError), contextlib.closing(UnixHttp(plugins[self.path[1:]].web)) as plugin:
+                plugin.request("GET", "/metrics")
+                answer = plugin.getresponse()
+                self.send_response_only(answer.status)
+                # Prometheus 3 rejects metrics without it.
+                self.send_header("Content-Type", answer.headers["Content-Type"])
                 self.end_headers()
-                self.wfile.write(text.encode())
+                self.wfile.write(answer.read())
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
