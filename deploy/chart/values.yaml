@@ -200,7 +200,7 @@ podMonitor:
   enabled: false
   # Labels of the PodMonitor that your Prometheus selects
   labels: {}
-  # Its namespace, if your Prometheus reads only its own. Empty: that of ndp
+  # The namespace of the PodMonitor, if your Prometheus selects only some namespaces. Empty: that of ndp
   namespace: ""
   # Whether the labels `namespace`, `pod` and `container` name the pod that uses a GPU, as OpenCost and autoscalers expect
   honorLabels: false
@@ -209,12 +209,14 @@ prometheusRule:
   enabled: false
   # Labels of the PrometheusRule that your Prometheus selects
   labels: {}
-  # Its namespace, if your Prometheus reads only its own. Empty: that of ndp
+  # The namespace of the PrometheusRule, if your Prometheus selects only some namespaces. Empty: that of ndp
   namespace: ""
-  # More labels of every alert, for example for Alertmanager's routes
+  # Additional labels of every alert, for example for Alertmanager's routes
   additionalRuleLabels: {}
-  # Changes of single alerts by name, with the keys `disabled`, `for` and `labels`: `{NdpGpuMissing: {labels: {severity: critical}}}`
+  # Changes to individual alerts by name, with the keys `disabled`, `for` and `labels`: `{NdpGpuMissing: {labels: {severity: critical}}}`
   overrides: {}
+  # The URL of your copy of `docs/monitoring.md`. If it is set, each alert links to its entry with the annotation `runbook_url`
+  runbookUrl: ""
 grafanaDashboard:
   # Whether to create a ConfigMap with a dashboard
   enabled: false

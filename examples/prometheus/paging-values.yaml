@@ -1,10 +1,12 @@
 prometheusRule:
   enabled: true
-  additionalRuleLabels: {team: gpu}
+  labels: {release: kube-prometheus-stack}
   overrides:
-    NdpDevicesUnhealthy:  # a fence and a change that waits for pods stay warnings
+    NdpDevicesUnhealthy:
       labels:
-        severity: '{{ if match "^(Fenced|HeldByPod|MigChangePending)$" $labels.reason }}warning{{ else }}critical{{ end }}'
-    NdpGpuMissing: {labels: {severity: critical}}
-    NdpDown: {for: 15m}
-    NdpReleased: {disabled: true}
+        # A fenced or waiting GPU stays a warning. Every other reason is critical.
+        severity: >-
+          {{ if match "^(Fenced|HeldByPod|MigChangePending|ResetWaits|ApiChanging|StaleClaim|OutdatedAllocation|IndicesChanging)$"
+          $labels.reason }}warning{{ else }}critical{{ end }}
+    NdpGpuMissing:
+      labels: {severity: critical}

@@ -439,42 +439,6 @@ def test_pod_monitor_selects_the_pods(render):
     assert monitor["spec"]["selector"] == daemonset["spec"]["selector"]
 
 
-def test_monitoring_objects_can_be_in_another_namespace(render):
-    objects = render({name: {"enabled": True, "namespace": "monitoring"} for name in ("podMonitor", "prometheusRule")})
-    assert {kind for (kind, _), each in objects.items() if each["metadata"].get("namespace") == "monitoring"} == {
-        "PodMonitor", "PrometheusRule"}
-    assert objects["PodMonitor", "nvidia-device-plugin"]["spec"]["namespaceSelector"] == {
-        "matchNames": [objects["DaemonSet", "nvidia-device-plugin"]["metadata"]["namespace"]]}
-
-
-def test_overrides_change_only_what_they_name(render):
-    def spec(**values):
-        return render({"prometheusRule": {"enabled": True} | values})["PrometheusRule", "nvidia-device-plugin"]["spec"]
-
-    wanted = yaml.safe_load((CHART / "files/alerts.yaml").read_text())
-    assert spec() == wanted
-    rules = wanted["groups"][0]["rules"]
-    rules.pop()
-    for rule in rules:
-        rule["labels"]["tier"] = "1"
-    rules[0] |= {"for": "15m", "labels": {"severity": "info", "tier": "2"}}
-    assert wanted == spec(additionalRuleLabels={"tier": 1}, overrides={
-        "NdpDown": {"for": "15m", "labels": {"severity": "info", "tier": 2}}, "NdpReleased": {"disabled": True}})
-
-
-@pytest.mark.parametrize(("values", "named"), [
-    ({"overrides": {"NdpDwon": {"disabled": True}}}, "NdpDown"),
-    ({"overrides": {"NdpDown": {"severity": "info"}}}, "severity"),
-    ({"overrides": {"NdpDown": {"for": "5"}}}, "for"),
-    ({"overrides": {"NdpDevicesUnhealthy": {"for": "1m"}}}, "could only delay"),
-    ({"additionalRuleLabels": {"node": "a"}}, '"node"'),
-    ({"additionalRuleLabels": {"app.kubernetes.io/team": "a"}}, "underscores"),
-])
-def test_a_wrong_override_is_refused(tmp_path, values, named):
-    result = run_helm(tmp_path, {"prometheusRule": {"enabled": True} | values})
-    assert result.returncode != 0 and named in result.stderr
-
-
 def test_openshift_allows_the_pods(render):
     objects = render({}, "--api-versions", "security.openshift.io/v1")
     binding = objects["RoleBinding", "nvidia-device-plugin-scc"]

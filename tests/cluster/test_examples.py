@@ -107,7 +107,7 @@ def test_a_fault_is_the_event_that_the_guide_shows(cluster, reader):
     try:
         cluster.xid(0, 48)
         reader.until_shown("kubectl get events", "docs/monitoring.md")
-        status = next(command for command, _ in samples("docs/repair.md") if command.endswith("NODE status"))
+        status = next(command for command, _ in samples("docs/monitoring.md") if command.endswith("NODE status"))
         said = reader.run(status.replace("NODE", "node"))
         assert "GPU 0 needs a reset" in said and "\n    kubectl ndp node node reset GPU-" in said
     finally:

@@ -88,7 +88,7 @@ def test_time_sliced_pods_have_their_own_figures_also_after_a_fault_and_a_restar
     start_pods(node)
     until_figures(plugin, BOTH)
     assert plugin.metric("ndp_pod_gpu_load_ratio", namespace="default", pod="a", index="0") == 0.3
-    guide = (pathlib.Path(__file__).parents[2] / "docs/monitoring.md").read_text()
+    guide = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
     assert re.findall("(?m)^used .*", node.ndp("status", "0")) == re.findall("(?m)^used .*", guide) != []
     assert top(node, plugin, "default/a", "default/b", "default/c") == [
         "default/b n1 part of 0 - 0% 0.5 GiB - -", "default/a n1 part of 0 - 30% 3.0 GiB - -",

@@ -1,10 +1,13 @@
-{{/* files/alerts.yaml with the user's labels and overrides. */}}
+{{/* files/alerts.yaml with the user's labels, overrides and links. */}}
 {{- define "ndp.alerts" -}}
 {{- $v := .Values.prometheusRule -}}
 {{- $file := .Files.Get "files/alerts.yaml" | fromYaml -}}
 {{- $group := first $file.groups -}}
 {{- $rules := list -}}
 {{- $names := list -}}
+{{- if contains "#" $v.runbookUrl -}}
+  {{- fail "prometheusRule.runbookUrl: the chart appends # and the name of each alert. Remove the # and what follows it" -}}
+{{- end -}}
 {{- range $rule := $group.rules -}}
   {{- $names = append $names $rule.alert -}}
   {{- $override := get $v.overrides $rule.alert | default dict -}}
@@ -12,7 +15,7 @@
     {{- range $name, $value := $labels -}}
       {{- /* With these, the alerts of two nodes or GPUs would be equal, and Prometheus would fail the rule. */ -}}
       {{- if or (has $name (list "alertname" "job" "node" "gpu" "index" "reason" "resource")) (not (regexMatch "^[a-zA-Z]\\w*$" $name)) -}}
-        {{- fail (printf "prometheusRule: an alert cannot get the label %q. Expected letters, digits and underscores, and none of ndp's own labels" $name) -}}
+        {{- fail (printf "prometheusRule: an alert cannot get the label %q. Expected a letter followed by letters, digits and underscores, and none of ndp's own labels (alertname, job, node, gpu, index, reason, resource)" $name) -}}
       {{- end -}}
       {{- if not (kindIs "invalid" $value) }}{{ $_ := set $rule.labels $name (include "ndp.text" $value) }}{{ end -}}
     {{- end -}}
@@ -23,6 +26,7 @@
     {{- end -}}
     {{- $_ := set $rule "for" . -}}
   {{- end -}}
+  {{- with $v.runbookUrl }}{{ $_ := set $rule.annotations "runbook_url" (printf "%s#%s" . (lower $rule.alert)) }}{{ end -}}
   {{- if not $override.disabled }}{{ $rules = append $rules $rule }}{{ end -}}
 {{- end -}}
 {{- range $name, $_ := $v.overrides -}}
