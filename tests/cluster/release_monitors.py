@@ -30,7 +30,7 @@ from support.sim.node import GPU, eventually
 
 __all__ = ["changeable"]
 
-STOP, BRING_BACK, _ = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
+STOP, BRING_BACK = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/monitors.md").read_text(), re.DOTALL)
 LAYOUT = "nvidia.com/mig.config"
 PLUGIN = "nvidia-device-plugin-ctr"
 

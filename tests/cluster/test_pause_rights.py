@@ -40,7 +40,7 @@ def test_the_agent_may_only_begin_and_end_a_pause_on_its_node(cluster):
         eventually(lambda: allowed() == BEGIN | END, "a pause can also begin", 180)
         assert not may(DCGM[0], PAUSED, OTHER)
 
-        (cleanup,) = [block for block in blocks("docs/monitors.md") if block.startswith("for label")]
+        (cleanup,) = [block for block in blocks("docs/reference/repair.md") if block.startswith("for label")]
         print(shell(cluster, cleanup))
         labels = cluster.api("GET", NODE)["metadata"]["labels"]
         assert [labels.get(name) for name in [*DCGM, OWN]] == ["true"] * 4 + [None]
