@@ -117,7 +117,7 @@ def test_a_fault_is_found_and_repaired(node, fleet, monkeypatch):
     fleet.add_pod("ml/large", gpus=4, phase="Pending", conditions=[
         {"type": "PodScheduled", "message": "0/2 nodes are available: 2 Insufficient nvidia.com/gpu."}])
     until_shown(REPAIR, "kubectl ndp", fleet.run)
-    until_shown(REPAIR, "kubectl ndp why ml/large", lambda: fleet.run("why", "ml/large"))
+    until_shown("docs/troubleshooting.md", "kubectl ndp why ml/large", lambda: fleet.run("why", "ml/large"))
 
     until_shown(REPAIR, "ndp reset 0 --dry-run",  # without root, a warning about privileges follows
                 lambda: node.ndp("reset", "0", "--dry-run", ok=False).partition("Warning: ")[0])

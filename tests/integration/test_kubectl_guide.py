@@ -104,7 +104,7 @@ NOT_FROM_A_POD = {
     "kubectl ndp", "hostUsers: false", "CUDA_VISIBLE_DEVICES", "/dev/nvidiactl", "NVIDIA_VISIBLE_DEVICES=void",
     "nvidia.com/gpu", "nvidia_drm", "DESIRED",
     # States without a message.
-    "Terminating", "CrashLoopBackOff", "ContainerCreating",
+    "Terminating", "CrashLoopBackOff", "ContainerCreating", "Init", "wait-for-operator",
     # Messages of ndp and of the kernel.
     "MIG mode is on for GPU 0, and it has no MIG devices", "GpuMissing", "No node has a GPU label",
     "NVIDIA's driver was not found on this node", "in this container", "cannot watch the node's labels",
