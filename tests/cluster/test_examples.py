@@ -46,6 +46,8 @@ def test_time_slicing_and_then_mps(cluster, reader):
     assert len(Applied(cluster, "time-slicing").running().gpu_nodes()) == 1
     row = "…\n… 4 shares, time-slicing … default/sliced\n…"
     eventually(lambda: shows(row, reader.run(STATUS)), "the status shows the pod", pause=0.1)
+    reader.follow("for name in second third")
+    reader.run("kubectl wait --for=condition=Ready --timeout=3m pod second third && kubectl delete pod second third")
     reader.values.take_out(*example("time-slicing/values.yaml"))
     reader.follow("delete -f examples/time-slicing")
     reader.apply()
@@ -83,6 +85,7 @@ def test_mig_and_back(changeable, reader):
         reader.until_shown("apply -f examples/mig")
         check_device(cluster, Applied(cluster, "mig").running(), SMALL)
         eventually(lambda: cluster.api("GET", NODE)["status"]["allocatable"][SMALL] == "32", "all GPUs are divided")
+        reader.follow("--kind mig-layouts")
         reader.follow("apply -f examples/mig/layouts.yaml")
         reader.follow("layout: inference")
         cluster.rolled_out(gpus=14)

@@ -121,11 +121,12 @@ def test_auto_hands_out_only_what_the_node_has(node, kind):
 
 def test_the_manual_has_the_same_table():
     heading = "\n## Platforms\n"
-    section = (ROOT / "docs/reference/install.md").read_text().split(heading)[1].split("\n#")[0]
+    section = (ROOT / "docs/install.md").read_text().split(heading)[1].split("\n#")[0]
     rows = {name: (way, rest) for name, way, rest in re.findall(r"^\| (.*?) \| (.*?) \| (.*?) \|$", section, re.M)[1:]}
     assert {name: way for name, (way, _) in rows.items()} == {
         kind.name: "CDI" if "," in kind.strategy else f"`{kind.strategy}`" for kind in KINDS.values()}
-    assert all(kind.setting in rows[kind.name][1] for kind in KINDS.values()) and "imitate" in section
+    assert all(kind.setting.replace("=", ": ") in rows[kind.name][1] for kind in KINDS.values())
+    assert "imitate" in section
 
 
 def test_the_samples_of_the_manual(node):

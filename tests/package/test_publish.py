@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from support import ROOT
+from support.manual import blocks
 from support.shipped.dist import HELM, VERSION, output
 from support.shipped.registry import PASSWORD, USER, readme_commands, running_registry
 
@@ -44,6 +45,16 @@ def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
         # It goes into the image, and needs no compiler.
         (clone / "LICENSE").write_text("changed")
         assert push() != first
+
+
+def test_the_reference_copies_the_archive_to_an_internal_registry(clone, tmp_path):
+    (copy,) = [each for each in blocks("docs/reference/install.md") if each.startswith("skopeo copy")]
+    with running_registry(tmp_path / "registry") as (host, env):
+        output("make", "-o", "build", "native-image", cwd=clone, env=env)
+        (archive,) = (clone / "build/image").glob(f"ndp-{VERSION}-*.tar")
+        output(*copy.replace("FILE", str(archive)).replace("REGISTRY", host).split(), env=env)
+        pushed = fetch_manifest(f"{host}/ndp:{VERSION}", env)
+    assert pushed == output("skopeo", "inspect", "--raw", f"oci-archive:{archive}")
 
 
 @pytest.mark.parametrize("push", ['echo "$VERSION: digest: $DIGEST size: 528"',

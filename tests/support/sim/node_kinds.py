@@ -1,6 +1,6 @@
 """Kinds of nodes, imitated by the files that ndp reads and a stand-in for the runtime. None of these systems is run.
 
-Each kind names the source of its layout. Its name is that of a row in docs/reference/install.md.
+Each kind names the source of its layout. Its name is that of a row in docs/install.md.
 Recorded answers depend on these kinds, so what else a platform does to a node is in node_variants.py.
 """
 
