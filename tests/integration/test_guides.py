@@ -137,7 +137,8 @@ def test_the_other_commands_of_a_node(node, monkeypatch):
     for command in ["topology --request 2", "health fence 2 --reason RMA-4711", "health unfence 2", "release",
                     "resume"]:
         said = node.ndp(*command.split())
-        until_shown(REPAIR, f"ndp {command}", lambda said=said: said)
+        page = "docs/reference/repair.md" if command.startswith("topology") else REPAIR
+        until_shown(page, f"ndp {command}", lambda said=said: said)
 
 
 def test_the_service(node):
