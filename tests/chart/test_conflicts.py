@@ -1,7 +1,9 @@
 """Values that defeat each other. tests/release/test_advice.py applies the manual's settings to common values."""
 
 import pytest
+import yaml
 
+from support.api.nvidia_shapes import recipe
 from support.shipped.chart import ONE_STRATEGY, Release, env, run_helm
 
 CLASS = {"runtimeClassName": "nvidia"}
@@ -67,6 +69,26 @@ def affinity(**rule):
 ])
 def test_a_pod_that_the_gpu_operator_cannot_stop_gets_a_warning(values, warns):
     assert ("driver upgrades" in Release(values, "--api-versions=nvidia.com/v1/ClusterPolicy").warnings) == warns
+
+
+def test_the_labels_of_a_cluster_policy_are_not_advised_for_a_gpucluster():
+    def warnings(values):
+        return Release(values | {"strictValues": True}, "--api-versions=nvidia.com/v1/ClusterPolicy",
+                       "--kube-version=1.37.0").warnings
+
+    trial = yaml.safe_load(recipe("migrate.md", "dra-driver: ndp"))
+    assert "driver upgrades" not in warnings(trial) and "nodeSelector" not in warnings(trial)
+    # The Operator does not stop a pod that selects the value false.
+    said = warnings(trial | {"nodeSelector": {"nvidia.com/gpu.deploy.dra-driver": "false"}})
+    assert "through a ClusterPolicy, add" in said
+    assert "With a GPUCluster, the Operator deletes these labels, so follow docs/migrate.md#try-ndp-on-nodes" in said
+
+
+@pytest.mark.parametrize(("waits", "condition", "warns"), [
+    (True, "GpuOk", True), (True, "", False), (False, "GpuOk", False)])
+def test_the_wait_for_the_operator_also_holds_back_the_repair_condition(waits, condition, warns):
+    release = Release({"devicePlugin": {"waitForOperator": waits}, "agent": {"repairCondition": condition}})
+    assert ("the node is not repaired" in release.warnings) == warns
 
 
 @pytest.mark.parametrize(("values", "says"), [

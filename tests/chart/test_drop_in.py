@@ -62,6 +62,23 @@ def test_a_configuration_file_among_the_values():
     assert Release({"health": {"recovery": {}}, "autoReset": True}).warnings.count("of config.map.default") == 2
 
 
+@pytest.mark.parametrize(("config", "place"), [
+    ({"map": {"config": MPS}}, "each file of config.map"),
+    ({"name": "mine"}, "each file of the ConfigMap of config.name")])
+def test_nobody_with_a_configuration_file_is_told_to_add_another(config, place):
+    warnings = Release({"config": config, "health": {"recovery": {}}}).warnings
+    assert f"belong in {place} that your nodes use." in warnings and "config.map.default" not in warnings
+
+
+@pytest.mark.parametrize(("more", "warns"), [
+    ({}, True), ({"deviceListStrategy": "auto"}, False), ({"runtimeClassName": "nvidia"}, False),
+    ({"devicePlugin": {"env": {"DEVICE_LIST_STRATEGY": "auto"}}}, False)])
+def test_an_own_config_map_can_take_the_driver_from_pods_without_a_runtime_class(more, warns):
+    release = Release({"config": {"name": "mine"}} | more)
+    assert ("starts without its GPU, unless it has runtimeClassName: nvidia" in release.warnings) == warns
+    assert not warns or "DEVICE_LIST_STRATEGY" not in env(release.pod())
+
+
 def test_the_operators_list_of_variables_is_ignored_as_by_nvidias_chart():
     release = Release({"devicePlugin": {"env": [{"name": "MIG_STRATEGY", "value": "mixed"}]}})
     assert release.objects == Release({}).objects
@@ -161,13 +178,29 @@ def test_nvidias_image_is_replaced(given, used):
 
 @pytest.mark.parametrize(("tag", "kept"), [
     ("v{version}", True), ("v0.12.3-rc.1", True), (f"v0.11.0@sha256:{'a' * 64}", True),
-    ("v0.13.0", False), (f"v0.20.0@sha256:{'a' * 64}", False)])
+    ("v0.12.3-ubi8", False), ("v0.13.0", False), (f"v0.20.0@sha256:{'a' * 64}", False)])
 def test_only_nvidias_tags_are_replaced(tag, kept):
     version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
     tag = tag.format(version=version)
     release = Release({"image": {"repository": "registry.example/ndp", "tag": tag}})
     assert release.pod()["containers"][0]["image"] == f"registry.example/ndp:{tag if kept else version}"
     assert ("image:" not in release.warnings) == kept
+
+
+@pytest.mark.parametrize(("name", "tag", "named"), [
+    ("ndp", "0.10.0", "0.10.0"), ("ndp", "v0.11.0", "0.11.0"), ("ndp", "0.99.1", "0.99.1"),
+    ("ndp", f"0.11.0@sha256:{'a' * 64}", "0.11.0"),
+    ("ndp", "", None), ("ndp", "{version}", None), ("ndp", f"v{{version}}@sha256:{'a' * 64}", None),
+    ("ndp", "v0.17.1", None),  # NVIDIA's tag, which the chart replaces
+    ("ndp", "1.2.3", None), ("ndp", "2027.01.04", None), ("ndp", "0.11.0-patched", None), ("ndp", "0.1.2.3", None),
+    ("ndp", f"sha256:{'0' * 64}", None), ("our-ndp", "0.10.0", None)])
+def test_an_image_of_another_version_is_a_warning(name, tag, named):
+    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+    image = {"repository": f"registry.example/{name}", "tag": tag.format(version=version)}
+    warnings = Release({"image": image}).warnings
+    said = re.findall(r"^image\.tag: names version (\S+), but this chart is for ndp (\S+)\. ", warnings, re.MULTILINE)
+    assert said == ([(named, version)] if named else [])
+    assert ("with a published chart, delete image.tag" in warnings) == bool(named)
 
 
 def test_reused_values_without_pod_labels_and_test_resources(tmp_path):

@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import re
 import shutil
 import threading
 
@@ -9,6 +10,7 @@ import pytest
 import yaml
 
 from support import ROOT
+from support.api.nvidia_shapes import DEPLOY, recipe
 from support.shipped.chart import ANY_NODE, CHART, NAME, Release
 
 
@@ -88,7 +90,9 @@ def upgrade(tmp_path, monkeypatch):
             self.end_headers()
             self.wfile.write(json.dumps(answer).encode())
 
-    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART, files=None, name=NAME):
+    def render(values, pod, nodes=(), claims=None, selector=None, chart=CHART, files=None, name=NAME,
+               objects=None):
+        answers.update(objects or {})
         answers["/api/v1/namespaces/gpus/configmaps/mine"] = {"apiVersion": "v1", "kind": "ConfigMap", "data": files}
         daemonset = {"apiVersion": "apps/v1", "kind": "DaemonSet",
                      "spec": {"selector": {"matchLabels": selector or {}}, "template": {"spec": pod}}}
@@ -217,8 +221,8 @@ def notes(upgrade, tmp_path):
         "apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: notes}\n"
         'notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}\n')
 
-    def render(values, pod, nodes=()):
-        objects = upgrade(values, pod, nodes, chart=chart).objects
+    def render(values, pod, nodes=(), **more):
+        objects = upgrade(values, pod, nodes, chart=chart, **more).objects
         return next(each["notes"] for each in objects if "notes" in each)
 
     return render
@@ -284,3 +288,58 @@ def test_a_canary_is_not_upgraded_without_its_values(upgrade):
     assert "r" in upgrade(selector | {"fullnameOverride": "r"}, POD | selector, name="r").daemonsets
     with pytest.raises(AssertionError, match=r"Add -f canary\.yaml"):
         upgrade({}, POD | selector, name="r")
+
+
+# Advice that reaches beyond the release must be safe on the nodes that it does not select.
+OPERATORS_VALUES = yaml.safe_load((ROOT / "tests/golden/operator-values.yaml").read_text())
+DISCOVERY = {"/apis/apps/v1/namespaces/gpus/daemonsets/gpu-feature-discovery":
+             {"apiVersion": "apps/v1", "kind": "DaemonSet"}}
+TURN_OFF = "set gfd.enabled=false in the Operator's values"
+
+
+def beside_the_operator(upgrade, labels):
+    values = OPERATORS_VALUES | {"nodeSelector": OPERATORS_VALUES["nodeSelector"] | labels}
+    warnings = upgrade(values, {}, objects=DISCOVERY).warnings.splitlines()
+    return "\n".join(each for each in warnings if not each.startswith("Privileges:"))
+
+
+def test_a_canary_beside_the_operator_gets_no_advice_that_affects_other_nodes(upgrade):
+    guide = (ROOT / "docs/observe.md").read_text()
+    labels = dict(re.findall(r'  (nvidia\.com/[a-z.-]+): "(true|false)"', guide))
+    assert labels == {"nvidia.com/ndp.canary": "true", f"{DEPLOY}.device-plugin": "false"}
+    assert beside_the_operator(upgrade, labels) == ""
+    assert beside_the_operator(upgrade, {"nvidia.com/ndp.canary": "true"}) == ""
+
+
+def test_a_release_for_all_nodes_is_told_when_to_turn_off_feature_discovery(upgrade):
+    assert TURN_OFF not in upgrade(OPERATORS_VALUES, {}).warnings
+    said, label = beside_the_operator(upgrade, {}), f"{DEPLOY}.gpu-feature-discovery"
+    assert f"ready on all GPU nodes, {TURN_OFF}. Do not set it while some GPU nodes have no ndp" in said
+    assert f"only ndp's nodes the label {label}=false" in said
+    # That label would remove a pod that selects it.
+    said = beside_the_operator(upgrade, {label: "true"})
+    assert TURN_OFF in said and f"{label}=false" not in said
+
+
+def test_a_trial_in_a_gpucluster_gets_no_advice_that_affects_other_nodes(upgrade):
+    values = yaml.safe_load(recipe("migrate.md", "dra-driver: ndp"))
+    assert TURN_OFF not in upgrade(values, {}, claims=[], objects=DISCOVERY).warnings
+    theirs = {"metadata": {"name": "gpu.nvidia.com"}, "spec": {"extendedResourceName": "nvidia.com/gpu"}}
+    classes = {"/apis/resource.k8s.io/v1/deviceclasss":
+               {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClassList", "items": [theirs]}}
+    assert "such nodes, set dra.classes=false" in upgrade(values, {}, claims=[], objects=classes).warnings
+    cured = upgrade(values | {"dra": values["dra"] | {"classes": False}}, {}, claims=[])
+    assert "dra.classes" not in cured.warnings and not cured.specs("DeviceClass")
+
+
+def test_the_notes_restart_cordon_and_label_only_nodes_that_get_ndp(notes):
+    assert "restart the other plugin's pods only on the nodes that had an ndp pod" in notes({}, {}, LOST)
+    broken = node("broken", {"nvidia.com/gpu.present": "true"}, count="4")
+    broken["status"]["allocatable"] = {"nvidia.com/gpu": "3"}
+    assert "Cordon each of them that gets an ndp pod, until it is repaired" in notes({}, POD, [broken])
+    canary = notes({"updateStrategy": {"type": "OnDelete"}}, POD, [broken])
+    assert "Before you delete the old pod of such a node, cordon the node" in canary and "Cordon" not in canary
+    assert "If a GPU node has no pod, label it" in notes({}, {})
+    some = notes(POOL, {}, LOST)
+    assert "Label each GPU node that nodeSelector selects:" in some and "If a selected node has no pod" in some
+    assert "If a GPU node has no pod" not in some

@@ -113,9 +113,9 @@ may install the agent may also read nodes.
   {{- end -}}
 {{- $caveat := empty .Values.affinity | ternary "" " This list ignores the affinity, so it can include nodes that get no ndp pod." }}
 {{- if and $served (not .Ndp.installed) }}
-Another plugin already advertises GPUs on {{ len $served }} node(s): {{ keys $served | sortAlpha | join " " | abbrev 200 }}.{{ $caveat }} This release takes over every node that it selects, which is expected during a migration. Otherwise, uninstall it, restart the other plugin's pods, and see docs/observe.md.
+Another plugin already advertises GPUs on {{ len $served }} node(s): {{ keys $served | sortAlpha | join " " | abbrev 200 }}.{{ $caveat }} This release takes over every node that it selects, which is expected for a canary or a migration. Otherwise, uninstall this release, restart the other plugin's pods only on the nodes that had an ndp pod, and see docs/observe.md.
 {{- else if and $unhealthy .Ndp.installed }}
-The old plugin withholds devices on {{ len $unhealthy }} node(s): {{ keys $unhealthy | sortAlpha | join " " | abbrev 200 }}.{{ $caveat }} Cordon these nodes until they are repaired. Unless ndp can read the kernel log, it does not know about earlier XIDs, and can advertise these GPUs as healthy.
+The old plugin withholds devices on {{ len $unhealthy }} node(s): {{ keys $unhealthy | sortAlpha | join " " | abbrev 200 }}.{{ $caveat }} {{ eq (toString .Values.updateStrategy.type) "OnDelete" | ternary "Before you delete the old pod of such a node, cordon the node" "Cordon each of them that gets an ndp pod," }} until it is repaired. Unless ndp can read the kernel log, it does not know about earlier XIDs, and can advertise these GPUs as healthy.
 {{- end }}
 {{- end }}
 {{- end }}

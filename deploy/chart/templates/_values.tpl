@@ -81,7 +81,9 @@ values.yaml by that of the old chart. Templates cannot read values.yaml or the s
     {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key. In a file, write each part of the name on its own level." $path | append $root.Ndp.unknown) -}}
   {{- else if not $key -}}
     {{- $nearest := include "ndp.nearestKey" (list $root (trunc 60 $path)) -}}
-    {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary " Keys of the configuration file belong in the text of config.map.default." (and $nearest (printf " The nearest known key is %s." $nearest)) -}}
+    {{- /* A new file `default` would replace the only file on nodes without a label, and config.name forbids config.map. */ -}}
+    {{- $place := or $root.Values.config.map $root.Values.config.name | empty | ternary "the text of config.map.default" (print "each file of " ($root.Values.config.name | empty | ternary "config.map" "the ConfigMap of config.name") " that your nodes use") -}}
+    {{- $hint := has $name (list "version" "flags" "sharing" "timeSlicing" "health" "recovery" "autoReset" "devices" "imex") | ternary (printf " Keys of the configuration file belong in %s." $place) (and $nearest (printf " The nearest known key is %s." $nearest)) -}}
     {{- $_ := set $root.Ndp "unknown" (printf "%q: unknown key.%s" $path $hint | append $root.Ndp.unknown) -}}
   {{- else if has $path (list "resources" "mps.resources" "devicePlugin.resources" "gfd.resources" "configManager.resources" "test.resources") -}}
     {{- range $other, $_ := omit $value "requests" "limits" "claims" -}}
@@ -150,7 +152,7 @@ empty map here: Helm merges the user's own with our default.
 
 {{/*
 Many values name NVIDIA's image, or only its version. That image does not have our programs.
-The range of NVIDIA's tags must begin above ndp's own version.
+The range of NVIDIA's tags must begin above ndp's own version. Below that, only a suffix such as -ubi8 tells them apart.
 */}}
 {{- define "ndp.replaceNvidiaImage" -}}
 {{- $image := .Values.image -}}
@@ -160,7 +162,7 @@ The range of NVIDIA's tags must begin above ndp's own version.
   {{- $_ := set $image "tag" "" -}}
 {{- else if contains "k8s-device-plugin" $image.repository -}}
   {{- include "ndp.warn" (list . (printf "image.repository: %s looks like a copy of NVIDIA's image. The pods start only with ndp's." $image.repository)) -}}
-{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.(1[3-9]|20)\.` $image.tag) -}}
+{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.((1[3-9]|20)\.|12\.[0-3]-ub(i|untu))` $image.tag) -}}
   {{- $_ := set $image "tag" "" -}}
 {{- end -}}
 {{- if ne $given (include "ndp.image" .) -}}

@@ -33,9 +33,9 @@ Privileges: the privileged MPS pods run on all GPU nodes. To restrict them to no
 {{- $labels_node := eq (include "ndp.labelsNode" .) "true" -}}
 {{- if kindIs "bool" $v.nfd.enabled | ternary $v.nfd.enabled $v.gfd.enabled }}
 {{- if not $labels_node }}
-agent.labelNode: nothing in this release finds GPU nodes or labels them. Set agent.labelNode=true (see docs/reference/security.md), or install Node Feature Discovery.
+agent.labelNode: nothing in this release finds GPU nodes or labels them. Set agent.labelNode=true (see docs/reference/security.md), or install Node Feature Discovery unless the cluster has it already.
 {{- else }}
-nfd: ndp finds and labels GPU nodes itself, and does not install Node Feature Discovery. If you need its other labels, rules or taints, install it with its own chart.
+nfd: ndp finds and labels GPU nodes itself, and does not install Node Feature Discovery. If you need its other labels, rules or taints, and nothing else such as the GPU Operator installs it, install it with its own chart.
 {{- end }}
 {{- $selected := regexFindAll `[a-z.]*feature\.node\.kubernetes\.io/[^"]*` (toJson $v.nodeSelector) -1 }}
 {{- if not (regexMatch `nvidia\.com/gpu\.present|/pci-10de\.present` (toJson $v.affinity)) }}
@@ -73,11 +73,14 @@ config.name: MPS runs on nodes with the label nvidia.com/mps.capable=true. If a 
 {{- $has_operator := or (.Capabilities.APIVersions.Has "nvidia.com/v1/ClusterPolicy") .Values.devicePlugin.waitForOperator -}}
 {{- $paused := `"nvidia[.]com/gpu[.]deploy[.](device-plugin|client|gpu-feature-discovery|container-toolkit|operator-validator)"` -}}
 {{- $required := (.Values.affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution -}}
-{{- if and .Ndp.hasPods $has_operator (not (list $nodes $required | toJson | regexMatch (print $paused `(:"true"|,"operator":"In")`))) }}
-{{- if eq (get $nodes "nvidia.com/gpu.deploy.device-plugin") "false" }}
+{{- /* The selector of docs/migrate.md#try-ndp-on-nodes-of-a-gpucluster. The Operator pauses that label too. */ -}}
+{{- $in_gpu_cluster := eq (get $nodes "nvidia.com/gpu.deploy.dra-driver") "ndp" -}}
+{{- $without_plugin := eq (get $nodes "nvidia.com/gpu.deploy.device-plugin") "false" -}}
+{{- if and .Ndp.hasPods $has_operator (not $in_gpu_cluster) (not (list $nodes $required | toJson | regexMatch (print $paused `(:"true"|,"operator":"In")`))) }}
+{{- if $without_plugin }}
 nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. Postpone both on the selected nodes while ndp runs there as a canary.
 {{- else }}
-nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. If the Operator manages either, add nvidia.com/gpu.deploy.device-plugin: "true", and from Operator 26.7 on also nvidia.com/gpu.deploy.client: "true". See docs/install.md#install-beside-the-gpu-operator.
+nodeSelector: ndp keeps the driver open, which blocks the GPU Operator's driver upgrades and MIG changes. If the Operator manages either through a ClusterPolicy, add nvidia.com/gpu.deploy.device-plugin: "true", and from Operator 26.7 on also nvidia.com/gpu.deploy.client: "true". See docs/install.md#install-beside-the-gpu-operator. With a GPUCluster, the Operator deletes these labels, so follow docs/migrate.md#try-ndp-on-nodes-of-a-gpucluster instead.
 {{- end }}
 {{- end }}
 {{- if and (hasKey $nodes "nvidia.com/gpu.deploy.client") (not (hasKey $nodes "nvidia.com/gpu.deploy.device-plugin")) }}
@@ -86,17 +89,20 @@ nodeSelector: the GPU Operator sets nvidia.com/gpu.deploy.client only from 26.7 
 {{- if and .Values.devicePlugin.waitForOperator .Values.agent.repairCondition }}
 agent.repairCondition: with devicePlugin.waitForOperator, ndp does not start on a node whose driver fails at boot. Its conditions keep their last values, and the node is not repaired. Alert on ndp's pods that are not ready.
 {{- end }}
-{{- /* On the node of a canary, a label stops it. The other nodes still need it. */}}
-{{- if and .Ndp.besideOperator .Values.agent.enabled (ne (get $nodes "nvidia.com/gpu.deploy.device-plugin") "false") (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
-Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is ready, set gfd.enabled=false in the Operator's values.
+{{- /* A label stops the Operator's feature discovery on the node of a canary. The other nodes still need it. */}}
+{{- $canary := or $without_plugin $in_gpu_cluster (hasKey $nodes "nvidia.com/ndp.canary") }}
+{{- if and .Ndp.besideOperator .Values.agent.enabled (not $canary) (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
+Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is ready on all GPU nodes, set gfd.enabled=false in the Operator's values. Do not set it while some GPU nodes have no ndp, because they would lose their GPU labels.
+{{- if not (list $nodes $required | toJson | contains "gpu.deploy.gpu-feature-discovery") }} Until then, give only ndp's nodes the label nvidia.com/gpu.deploy.gpu-feature-discovery=false.{{ end }}
 {{- end }}
 {{- end }}
 
 {{- define "ndp.otherWarnings" -}}
 {{- $v := .Values -}}
-{{- $image_version := regexFind `^[0-9]+\.[0-9]+\.[0-9]+` $v.image.tag -}}
+{{- /* Other tags are the user's own, and say nothing about the version. ndp.replaceNvidiaImage has removed NVIDIA's. */ -}}
+{{- $image_version := splitList "@" $v.image.tag | first | trimPrefix "v" | regexFind `^0\.[0-9]+\.[0-9]+$` -}}
 {{- if and $image_version (eq (base $v.image.repository) "ndp") (ne $image_version .Chart.AppVersion) }}
-image.tag: the pods run ndp {{ $image_version }}, but this chart is for {{ .Chart.AppVersion }}. In a clone, run make push. With a published chart, delete image from your values.
+image.tag: names version {{ $image_version }}, but this chart is for ndp {{ .Chart.AppVersion }}. To upgrade the pods, run make push in a clone; with a published chart, delete image.tag from your values. To keep their version, use the chart of that version. See docs/install.md#upgrades.
 {{- end }}
 {{- if not .Ndp.hasPods }}
 devicePlugin.enabled, gfd.enabled: both are false, so this release neither advertises nor labels GPUs.
