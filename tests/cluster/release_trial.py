@@ -80,7 +80,7 @@ def test_the_guide_reports_a_shared_broken_gpu_and_a_fault_that_has_cleared(clus
         trap "kill $!" EXIT
         until grep -qs 'from 127.0.0.1' forwarded; do kill -0 $!; sleep 0.1; done
         {printed("curl")}""")
-    follow(admin, "--observer-report")
+    follow(admin, "--observer-report", page="docs/reference/observe.md")
     recording = gzip.decompress((admin.folder / "ndp-report.jsonl.gz").read_bytes()).decode()
     assert '"Xid48"' in recording and "nvmlDeviceGetUUID" in recording and cluster.uuid(1) not in recording
     said = admin.run(f"touch ndp-values.yaml; {install_command()} --dry-run=server | grep ^WARNING")

@@ -66,7 +66,7 @@ def test_the_guide_adds_the_observer_shows_worn_gpus_and_removes_it(cluster, adm
     for step in "runtimeClassName", 'client":"true"', 'device-plugin":"true"', "observe=true":
         follow(admin, step)
     until_printed(admin, lambda text: shows(SHOWN, text))
-    assert "Findings: 2." in follow(admin, "--observer-report")
+    assert "Findings: 2." in follow(admin, "--observer-report", page="docs/reference/observe.md")
     recording = gzip.decompress((admin.folder / "ndp-report.jsonl.gz").read_bytes()).decode()
     assert all(map(json.loads, recording.splitlines()))
     assert "nvmlDeviceGetRemappedRows" in recording and cluster.uuid(3) not in recording

@@ -8,9 +8,9 @@ from support import ROOT
 GUIDE = "docs/observe.md"
 
 
-def printed(text, **words):
+def printed(text, page=GUIDE, **words):
     """The only shell block that has this text, also in a list. `words`: values of its placeholders."""
-    blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", (ROOT / GUIDE).read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
     (block,) = [textwrap.dedent(each) for each in blocks if text in each]
     for word, value in ({"NODE": "node"} | words).items():
         block = block.replace(word, value)
