@@ -17,6 +17,7 @@ def printed(text, page=REFERENCE):
 
 def test_the_example_shares_only_the_listed_gpus(node):
     node.up()
+    node.start_kubelet()
     node.start_plugin(config=printed("timeSlicing:"))
     node.wait_for(f"{GPU}.dev", allocatable=8)
     node.wait_for(allocatable=6)
@@ -24,6 +25,7 @@ def test_the_example_shares_only_the_listed_gpus(node):
 
 def test_without_resource_naming_it_shares_all_gpus(node):
     node.up()
+    node.start_kubelet()
     plugin = node.start_plugin(config={"sharing": printed("timeSlicing:")["sharing"]})
     node.wait_for(allocatable=32)
     assert "enableResourceNaming" in plugin.log()
@@ -31,12 +33,14 @@ def test_without_resource_naming_it_shares_all_gpus(node):
 
 def test_the_example_names_a_resource(node):
     node.up("dgx-a100")
+    node.start_kubelet()
     node.start_plugin(config=printed("pattern:"))
     node.wait_for("nvidia.com/a100", allocatable=8)
 
 
 def test_the_example_excludes_a_gpu_by_its_uuid(node):
     node.up()
+    node.start_kubelet()
     config = printed("exclude:")
     assert config["devices"]["exclude"] == [node.uuid(0)]
     node.start_plugin(config=config)
@@ -49,7 +53,7 @@ def test_three_pods_share_two_gpus(node):
     (values,) = example("time-slicing/values.yaml")
     node.start_plugin(config=yaml.safe_load(values["config"]["map"]["default"]))
     node.wait_for(allocatable=8)
-    gpus = [node.allocate(1, pod=name)["ids"][0].partition("::")[0] for name in ("sliced", "second", "third")]
+    gpus = [node.allocate(1, pod=name)["devices"][0].partition("::")[0] for name in ("sliced", "second", "third")]
     assert gpus[0] != gpus[1] and gpus[2] in gpus[:2]
 
 
