@@ -19,6 +19,7 @@ from support.api.nvidia_shapes import (
     host,
     mount,
     plain_manifest,
+    recipe,
     variables,
 )
 from support.manual import check_sample
@@ -75,11 +76,29 @@ def test_the_operator_with_its_defaults_gives_the_golden_values(fleet):
     assert f"The cluster now has 16 {GPU}." in plan.text and "26.7" not in plan.text
 
 
-@pytest.mark.parametrize("privileged", [False, True])
-def test_the_notes_say_what_prevents_a_reset(fleet, privileged):
-    put(fleet, plain_manifest(securityContext={"privileged": privileged}))
+@pytest.mark.parametrize(("container", "said"), [
+    ({}, ["forbids GPU resets"]),
+    ({"securityContext": {}}, ["devicePlugin.allowReset"]),
+    ({"securityContext": {"privileged": True}}, ["devicePlugin.allowReset"]),
+    ({"securityContext": {"privileged": True}, "env": variables(NVIDIA_DRIVER_ROOT="/opt/driver")}, []),
+    ({"securityContext": {"privileged": True}, "env": variables(DEVICE_LIST_STRATEGY="cdi-cri")}, [])])
+def test_the_notes_say_what_prevents_a_reset(fleet, container, said):
+    put(fleet, plain_manifest(**container))
     notes = Plan(fleet).notes
-    assert "dcgm-exporter" in notes and ("forbids GPU resets" in notes) != privileged
+    assert [each for each in ("forbids GPU resets", "devicePlugin.allowReset") if each in notes] == said
+    assert "dcgm-exporter" in notes and "docs/repair.md#reset-automatically" in notes
+
+
+def test_the_manual_rollback_changes_the_cluster_policy_first_as_the_generated_one_does(fleet):
+    """In the other order, Helm 4 reports a conflict."""
+    put_operator(fleet)
+    plan = Plan(fleet)
+    assert "enable it again, and restore the Operator's own values" in plan.way_back
+    patch = recipe("reference/migration.md", "kubectl patch")
+    assert patch.strip() in plan.rollback
+    before, after = (ROOT / "docs/reference/migration.md").read_text().split(patch)
+    assert "Operator's values" not in before.rpartition("## Roll back manually")[2]
+    assert "Only then enable both in the Operator's values" in after
 
 
 def test_an_older_operator_waits_for_another_label(fleet):

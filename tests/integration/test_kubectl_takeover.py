@@ -161,7 +161,8 @@ def test_without_helm_no_command_changes_nvidias_driver(fleet, metadata):
     put_driver(fleet, metadata=metadata)
     plan = Takeover(fleet, status=1 if metadata else 0)
     assert [bool(step["command"]) for step in plan.steps] == [True, True, False, True, True]
-    assert ["GPUCluster" in each for each in plan.problems] == [True] * len(metadata)
+    pointer = "docs/migrate.md#try-ndp-on-nodes-of-a-gpucluster"
+    assert [pointer in each for each in plan.problems] == [True] * len(metadata)
     assert "NVIDIAS_CHART" not in json.dumps(plan.steps + plan.way_back)
 
 

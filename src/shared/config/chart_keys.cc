@@ -44,7 +44,8 @@ std::string HintForKey(const std::string& prefix, const std::string& name) {
     return "write each part of the name on its own level";
   }
   constexpr char kInFile[] =
-      "keys of the configuration file belong in the text of config.map.default";
+      "keys of the configuration file belong in the text of config.map.default, or in each "
+      "existing file if you have any";
   if (IsConfigPath(prefix + name)) return kInFile;
   std::vector<std::string_view> siblings;
   std::string elsewhere;

@@ -390,9 +390,9 @@ class TakeoverPlanner : StepCommands {
     if (IsOfOperator()) {
       plan_.problems.emplace_back(
           "The GPU Operator runs this driver for a GPUCluster, which cannot turn off only its "
-          "GPUs. "
-          "ndp has not been tried with that. The nodeSelector is the Operator's, and "
-          "nvidiaDriverRoot is right only if the Operator installs the driver.");
+          "GPUs, so these steps do not work. To try ndp on single nodes, follow "
+          "docs/migrate.md#try-ndp-on-nodes-of-a-gpucluster instead. The nodeSelector below is the "
+          "Operator's, and nvidiaDriverRoot is right only if the Operator installs the driver.");
     } else if (has_operator) {
       FollowOperator();
     }

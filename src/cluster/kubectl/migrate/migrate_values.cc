@@ -8,6 +8,7 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -352,11 +353,20 @@ class ValuesBuilder {
 
   void Resets() {
     const doc::Value& context = container_.At("securityContext");
-    const bool forbidden = !IsUnset(context) && context.At("privileged").AsBool() != true;
+    const bool privileged = context.At("privileged").AsBool().value_or(false);
+    // A reset runs the driver's nvidia-smi, so the chart must also mount the driver root.
+    const bool mounts_driver = plan_.values.Find("nvidiaDriverRoot") != nullptr ||
+                               Option("DEVICE_LIST_STRATEGY").contains("cdi");
+    std::string_view obstacle;
+    if (!privileged && !IsUnset(context)) {
+      obstacle = "The securityContext below forbids GPU resets, also by hand. ";
+    } else if (!privileged || !mounts_driver) {
+      obstacle = "To allow GPU resets, also by hand, add devicePlugin.allowReset: true. ";
+    }
     plan_.notes.push_back(fmt::format(
         "{}By default, ndp resets no GPU by itself, and a monitor such as dcgm-exporter blocks a "
         "reset. docs/repair.md#reset-automatically has the steps.",
-        forbidden ? "The securityContext below forbids GPU resets, also by hand. " : ""));
+        obstacle));
   }
 
   void BesideOperator() {
