@@ -20,12 +20,12 @@ ndp_library(NAME kubectl
     move/move.h move/move_check.h move/move_step.h
     node/node.h
     fleet_reports.h node_view.h
-    why/error_steps.h why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
+    why/error_steps.h why/evidence.h why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
     top/top.h top/top_memory.h
   LINUX_SRCS access/built_in_client.cc access/platform_linux.cc
   PORTABLE_SRCS access/platform_portable.cc
   DEPS base os doc config args kube report
-  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc why/steps_test.cc node_view_test.cc
+  TESTS fleet_test.cc slices_test.cc move/move_test.cc why/why_test.cc why/steps_test.cc why/evidence_test.cc node_view_test.cc
   TEST_DEPS inventory resources ledger dra status)
 if(TARGET kubectl_test)
   set_source_files_properties(why/steps_test.cc PROPERTIES COMPILE_DEFINITIONS NDP_SOURCE_DIR="${CMAKE_SOURCE_DIR}")

@@ -21,6 +21,7 @@
 #include "kubectl/observe/observe.h"
 #include "kubectl/read.h"
 #include "kubectl/top/top.h"
+#include "kubectl/why/evidence.h"
 #include "kubectl/why/why.h"
 #include "report/advice.h"
 
@@ -120,11 +121,11 @@ Result<int> ShowMigration(Cluster& cluster, const RouteChoice& choice,
         "The steps cannot read a kubeconfig from a pipe. Replace KUBECONFIG_FILE with the path of "
         "a kubeconfig file for the same cluster.");
   }
-  ToStdout(json ? MigrationJson(plan) : MigrationYaml(plan));
+  const int printed = args::Print(kName, json ? MigrationJson(plan) : MigrationYaml(plan));
   // The output usually goes to a file.
   for (const std::string& problem : plan.problems)
     fmt::print(stderr, "solve this first: {}\n", OneLine(problem));
-  return plan.problems.empty() ? args::kOk : args::kFailed;
+  return plan.problems.empty() ? printed : args::kFailed;
 }
 
 }  // namespace
@@ -217,10 +218,7 @@ int RunKubectl(const std::string& /*name*/, const std::vector<std::string>& args
       command->Inherit(flag);
   }
   if (const auto status = arguments.Parse(own_args)) return *status;
-  if (only_version || version.chosen()) {
-    ToStdout(args::VersionText() + "\n");
-    return args::kOk;
-  }
+  if (only_version || version.chosen()) return args::Print(kName, args::VersionText() + "\n");
   const auto limit = ParseTimeout(timeout);
   if (!limit.ok()) return args::RefuseArguments(kName, limit.error().message());
   if ((why.chosen() || move.chosen() || check.chosen()) && !output.empty()) {

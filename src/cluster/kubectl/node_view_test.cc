@@ -95,7 +95,7 @@ class NodeViewTest : public testing::TestWithParam<bool> {
     std::string json;
     PrintFleetJson(fleet, [&json](std::string_view text) { json += text; });
     return {.status = status::StatusText(*facts.plugin.report),
-            .why = AnswerText("ml/p", ExplainPod(facts), {}, 0),
+            .why = AnswerText("ml/p", ExplainPod(facts), {}, {}, 0),
             .gpu = said.gpus[0],
             .overview = doc::ParseJson(json).value().At("nodes").items().at(0)};
   }

@@ -68,6 +68,7 @@ std::string Quoted(std::string_view text);
 // "a, b, c, d, e and 2 more"
 std::string FirstOf(std::span<const std::string> names);
 
+// The whole output of `why`. The next step comes last. A `width` of 0 does not wrap.
 std::string AnswerText(const std::string& subject, const Answer& answer,
                        const std::vector<std::string>& evidence,
                        const std::vector<std::string>& unknown, std::size_t width);

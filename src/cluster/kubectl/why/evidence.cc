@@ -1,13 +1,23 @@
-// What Kubernetes and the device plugin have observed. Nothing here knows the answer.
+#include "kubectl/why/evidence.h"
+
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
 #include <ranges>
+#include <string_view>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/text.h"
+#include "doc/value.h"
 #include "kube/eviction_reasons.h"
+#include "kubectl/print.h"
 #include "kubectl/why/pod_on_node.h"
 
 namespace ndp::kubectl {
@@ -40,7 +50,7 @@ std::string When(const PodFacts& facts, const std::string& how_often, const std:
 
 Lines ContainerLines(const PodFacts& facts) {
   Lines lines;
-  for (const doc::Value& container : StatusesOf(facts.pod)) {
+  for (const doc::Value& container : CurrentStatusesOf(facts.pod)) {
     const doc::Value& before = container.At("lastState").At("terminated");
     const std::string ended = std::max(container.At("state").At("terminated").TextAt("finishedAt"),
                                        before.TextAt("finishedAt"));
@@ -63,28 +73,29 @@ struct EventGroup {
   std::int64_t count = 0;
 };
 
-// An answer can rest on those above 0, so other warnings must not displace them.
+// An answer can rest on an event whose rank is above 0, so other warnings must not displace it.
 int RankOf(const std::string& reason) {
   if (reason.starts_with(kube::kGpuEviction)) return 2;
   return reason.starts_with("Failed") || reason == "NetworkNotReady" ? 1 : 0;
 }
 
-// What the output has already from the pod's status.
+// The parts of the pod's status that the output already has, and that events repeat.
 std::string StatusWords(const doc::Value& pod) {
   std::string words =
       pod.At("status").TextAt("message") + ConditionOf(pod, "PodScheduled").TextAt("message");
-  for (const doc::Value& container : StatusesOf(pod)) {
+  for (const doc::Value& container : CurrentStatusesOf(pod)) {
     const auto problem = ProblemOf(container);
     if (problem) words += problem->reason + problem->runtime_error;
   }
   return words;
 }
 
-// One for each reason and first word, which tells a liveness probe from a readiness probe.
+// One group for each reason and first word, which tells a liveness probe from a readiness probe.
 std::vector<EventGroup> EventsThatMatter(const PodFacts& facts) {
   // What a pod has overcome to get ready is over, unless it may only be between two crashes.
   const doc::Value& ready = ConditionOf(facts.pod, "Ready");
-  const bool is_settled = ready.TextAt("status") == "True" && ContainerLines(facts).empty();
+  const bool shows_containers = !ContainerLines(facts).empty();
+  const bool is_settled = ready.TextAt("status") == "True" && !shows_containers;
   std::map<std::pair<std::string, std::string>, EventGroup> groups;
   for (const doc::Value& event : facts.events) {
     // Those of a missing pod include the events of its owners.
@@ -95,7 +106,7 @@ std::vector<EventGroup> EventsThatMatter(const PodFacts& facts) {
                              : event.TextAt("type") != "Normal" || reason == "SandboxChanged";
     const bool is_over =
         is_settled && time <= ready.TextAt("lastTransitionTime") && RankOf(reason) < 2;
-    if (!matters || is_over || reason == "BackOff") continue;  // the container's line has that
+    if (!matters || is_over || (reason == "BackOff" && shows_containers)) continue;
     const std::string message = event.TextAt("message");
     const std::string_view text = WithoutPrefix(message, "(combined from similar events): ");
     EventGroup& group =
@@ -119,6 +130,7 @@ std::vector<EventGroup> EventsThatMatter(const PodFacts& facts) {
 
 void AddEvents(const PodFacts& facts, Lines& lines) {
   const std::vector<EventGroup> groups = EventsThatMatter(facts);
+  bool loses_sandbox = false;
   for (const auto& [event, time, count] : groups | std::views::take(kMostEvents)) {
     const std::string reason = event->TextAt("reason");  // a tenant can write it
     lines.push_back(
@@ -126,18 +138,20 @@ void AddEvents(const PodFacts& facts, Lines& lines) {
                     reason.size() < 64 && IsDns1123Subdomain(ToLower(reason)) ? " " + reason : "",
                     When(facts, count > 1 ? fmt::format("{} times", count) : "", time + "Z"),
                     Quoted(event->TextAt("message"))));
-    if (reason != "SandboxChanged" || count == 1) continue;
-    lines.push_back(
-        "If that goes on, and no other event says why, SystemdCgroup of the pod's runtime handler "
-        "may not match the kubelet's cgroup driver. " +
-        SeeGuide("sandboxchanged"));
+    // A single change is normal after a restart of the node or its container runtime.
+    loses_sandbox |= reason == "SandboxChanged" && count > 1;
   }
   if (groups.size() > kMostEvents)
     lines.push_back(fmt::format("`kubectl events` has {} more", groups.size() - kMostEvents));
+  if (!loses_sandbox) return;
+  lines.push_back(
+      "If the sandbox keeps changing, and no other event says why, SystemdCgroup of the pod's "
+      "runtime handler may not match the kubelet's cgroup driver. " +
+      SeeGuide("sandboxchanged"));
 }
 
 void AddUncheckedNeeds(const PodFacts& facts, Lines& lines) {
-  if (!MayUseGpu(facts.pod) || NeedsOfNode(facts).empty()) return;
+  if (!MayUseGpu(facts) || NeedsOfNode(facts).empty()) return;
   // If the plugin sees the runtime, its doubts are about pods that rely on the default runtime.
   const bool may_matter = facts.plugin.report->device_list->sees_runtime()
                               ? facts.pod.At("spec").TextAt("runtimeClassName").empty()
@@ -158,7 +172,7 @@ bool Tolerates(const doc::Value& pod, const doc::Value& taint) {
   });
 }
 
-// Those of the nodes with most free devices come first.
+// The taints that keep the pod from the most free devices come first.
 void AddTaints(const PodFacts& facts, Lines& lines) {
   std::map<std::string, std::pair<std::int64_t, Lines>> by_taint;
   for (const NodeGpus& node : facts.fleet->nodes) {
@@ -185,7 +199,8 @@ void AddTaints(const PodFacts& facts, Lines& lines) {
 }  // namespace
 
 std::vector<std::string> EvidenceOf(const PodFacts& facts) {
-  if (facts.pod.At("status").TextAt("phase") == "Succeeded") return {};
+  const bool is_deleted = !facts.pod.At("metadata").At("deletionTimestamp").is_null();
+  if (facts.pod.At("status").TextAt("phase") == "Succeeded" && !is_deleted) return {};
   Lines lines = ContainerLines(facts);
   const std::string refusal = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
   if (NodeOf(facts.pod).empty() && !refusal.empty()) {

@@ -473,6 +473,11 @@ std::string FillMarks(const doc::Value& pod, std::string_view text) {
   return out;
 }
 
+bool ReliesOnDefaultRuntime(const PodFacts& facts) {
+  return facts.needs_nvidia_runtime() && facts.pod.At("spec").TextAt("runtimeClassName").empty() &&
+         facts.delivery(&report::DeviceListReport::nvidia_is_default);
+}
+
 }  // namespace
 
 std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource source,
@@ -494,6 +499,11 @@ std::optional<Answer> ExplainKnownError(const PodFacts& facts, ErrorSource sourc
     const std::string class_step = known.may_lack_driver ? RuntimeClassStep(facts) : "";
     if (!class_step.empty())
       answer.next_step = fmt::format("{}. Otherwise {}", class_step, answer.next_step);
+    if (known.may_lack_driver && ReliesOnDefaultRuntime(facts)) {
+      answer.next_step +=
+          ". If it lacks the driver, and started before NVIDIA's runtime became the node's "
+          "default, recreate the pod";
+    }
     if (!known.likely_cause.empty()) {
       answer.details.push_back(fmt::format(
           "Likely cause: {}{}", class_step.empty() ? "" : "it lacks its runtime class, or ",

@@ -16,8 +16,9 @@ std::string PodName(const doc::Value& pod);  // as arguments of kubectl: "-n ml 
 std::string NodeOf(const doc::Value& pod);
 bool RunsObserver(const doc::Value& pod);   // `ndp observe`
 bool HasController(const doc::Value& pod);  // which replaces it
-// It has a node, which has not rejected or evicted it, and it is not deleted and has not succeeded.
-bool MayUseGpu(const doc::Value& pod);
+// It requests a GPU, its node has not rejected or evicted it, and it is not deleted and has not
+// succeeded. False without a node.
+bool MayUseGpu(const PodFacts& facts);
 // To put before a step that deletes the pod. Empty if the pod has a controller.
 std::string SaveWorkClause(const doc::Value& pod);
 // Both include the init containers.
@@ -35,6 +36,7 @@ struct StartProblem {
   std::string reason;
   std::string detail;
   bool is_of_claim = false;
+  bool waits_for_operator = false;
   std::string runtime_error = {};  // never what the container has written itself
   std::string last_words = {};     // of the container, or the end of its log
   std::string log_arguments = {};  // of `kubectl logs`; empty unless a container has terminated
@@ -44,6 +46,9 @@ struct StartProblem {
 
 // "OOMKilled, exit code 137"
 std::string EndText(const doc::Value& terminated);
+// StatusesOf, without the containers that wait for a running init container. After a reboot, those
+// still show how the reboot terminated them.
+std::vector<doc::Value> CurrentStatusesOf(const doc::Value& pod);
 // `container`: its status. Nullopt if it runs, is about to start, or has succeeded.
 std::optional<StartProblem> ProblemOf(const doc::Value& container);
 // Why containers do not start now; nullopt if nothing is known to hinder them.
@@ -70,8 +75,8 @@ void AddRecentXids(const PodFacts& facts, Answer& answer);
 // Adds every finding and the eviction deadline to the details.
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer);
 
-// Adds each mistake of the pod and each lack of its node whose step the answer does not have.
-// In why_running.cc.
+// Adds a line "Also, …" for each mistake of the pod and each doubt about its node, unless the answer
+// already has that step. In why_running.cc.
 void AddMistakes(const PodFacts& facts, Answer& answer);
 
 Answer ExplainRunningPod(const PodFacts& facts, NodeView& view);        // why_running.cc

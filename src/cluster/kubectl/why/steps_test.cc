@@ -123,6 +123,8 @@ const std::map<std::string_view, std::string_view> kOptionOfName = {
     {"devicePlugin.env.NVIDIA_VISIBLE_DEVICES", ""},
     {"NCCL_NVLS_ENABLE", ""},
     {"--compute-mode", ""},
+    {"--output", ""},
+    {"--runtime", ""},
     {"-c", ""}};
 
 // What is wrong with the step on this node.

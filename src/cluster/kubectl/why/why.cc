@@ -87,6 +87,13 @@ Answer AsksForNone(const PodFacts& facts) {
   return answer;
 }
 
+DeviceCounts WantedGpus(const PodFacts& facts) {
+  DeviceCounts wanted = RequestOf(facts.pod);
+  std::erase_if(wanted,
+                [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
+  return wanted;
+}
+
 Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
   const std::string phase = facts.pod.At("status").TextAt("phase");
   DeviceCounts wanted = RequestOf(facts.pod);
@@ -101,8 +108,7 @@ Answer ExplainByPhase(const PodFacts& facts, NodeView& view) {
     return comes_first ? DoesNotStart(facts, *problem) : AsksForNone(facts);
   }
   if (phase == "Failed") return ExplainFailedPod(facts, view);
-  std::erase_if(wanted,
-                [&facts](const auto& each) { return facts.other_devices.contains(each.first); });
+  wanted = WantedGpus(facts);
   if (wanted.empty() && facts.claims.empty()) {
     return {.text = "none of the devices that it requests is known to be a GPU",
             .next_step = "kubectl describe pod " + PodName(facts.pod)};
@@ -169,8 +175,9 @@ bool HasController(const doc::Value& pod) {
   return kube::ItemWith(pod.At("metadata").At("ownerReferences"), "controller", "true").is_map();
 }
 
-bool MayUseGpu(const doc::Value& pod) {
-  return !NodeOf(pod).empty() && pod.At("metadata").At("deletionTimestamp").is_null() &&
+bool MayUseGpu(const PodFacts& facts) {
+  const doc::Value& pod = facts.pod;
+  return (!WantedGpus(facts).empty() || !facts.claims.empty()) && !NodeOf(pod).empty() && pod.At("metadata").At("deletionTimestamp").is_null() &&
          pod.At("status").TextAt("phase") != "Succeeded" &&
          pod.At("status").TextAt("reason").empty();
 }

@@ -58,7 +58,7 @@ struct PodFacts {
   std::vector<std::string> unknown;      // what could not be read, and why
   std::set<std::string> other_devices;   // resources of kind kUnknown that do not count
   std::optional<bool> eviction_enabled;  // read only if the pod has a deadline
-  WallTime now = {};
+  WallTime now = {};  // for the age of events and restarts
 
   // How the plugin hands out GPUs; empty if that is not known.
   std::string strategy() const;
@@ -77,11 +77,6 @@ struct PodFacts {
 // The detail that links to a section of the troubleshooting guide.
 std::string SeeGuide(std::string_view section);
 
-// These are in evidence.cc. The lines that follow every answer; none for a healthy pod.
-std::vector<std::string> EvidenceOf(const PodFacts& facts);
-// For a step that an event among these lines can contradict.
-std::string UnlessEventsExplain(const PodFacts& facts, const std::string& step);
-
 Answer ExplainPod(const PodFacts& facts);
 // The part of it for a pod without a node. In why_waits.cc.
 Answer ExplainWaitingPod(const PodFacts& facts, const DeviceCounts& wanted);
@@ -97,7 +92,9 @@ Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused);
 std::optional<Answer> ExplainHiddenMps(const PodFacts& facts);
 // Whether it is the plugin's own pod, or that of its MPS daemon or its labels.
 bool IsOfPlugin(const doc::Value& pod);
+// Empty without a report.
 std::span<const report::NeedReport> NeedsOfNode(const PodFacts& facts);
+// Whether the pod depends on a container runtime that the plugin cannot see.
 bool IsDeliveryUnchecked(const PodFacts& facts);
 // Changes the answer for a running pod if its node lacks something, or the plugin cannot check
 // that. Returns whether it has changed the answer.

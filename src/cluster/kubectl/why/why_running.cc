@@ -135,7 +135,7 @@ bool KnowsHealth(const PodFacts& facts, const std::vector<ReceivedDevice>& devic
 }  // namespace
 
 void AddMistakes(const PodFacts& facts, Answer& answer) {
-  if (!MayUseGpu(facts.pod)) return;
+  if (!MayUseGpu(facts)) return;
   std::vector<Answer> mistakes = MistakesOf(facts);
   for (const report::NeedReport& need : NeedsOfNode(facts)) {
     if (need.met == false)
@@ -144,6 +144,10 @@ void AddMistakes(const PodFacts& facts, Answer& answer) {
   }
   if (std::string step = RuntimeClassStep(facts); !step.empty())
     mistakes.push_back({.text = "it has no runtime class", .next_step = std::move(step)});
+  if (IsDeliveryUnchecked(facts) && !NeedsOfNode(facts).front().met.has_value()) {
+    mistakes.push_back({.text = "ndp could not check that it gets the driver",
+                        .next_step = NeedsOfNode(facts).front().next_step});
+  }
   for (const Answer& each : mistakes) {
     if (!answer.next_step.contains(each.next_step))
       answer.details.push_back(fmt::format("Also, {}; {}", each.text, each.next_step));
@@ -185,8 +189,11 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
     return answer;
   }
   for (const doc::Value& container : ContainersOf(facts.pod)) AddNotes(facts, container, answer);
-  if (const std::vector<Answer> mistakes = MistakesOf(facts); !mistakes.empty())
-    return {"it runs, but " + mistakes.front().text, answer.details, mistakes.front().next_step};
+  if (const std::vector<Answer> mistakes = MistakesOf(facts); !mistakes.empty()) {
+    answer.text = "it runs, but " + mistakes.front().text;
+    answer.next_step = mistakes.front().next_step;
+    return answer;
+  }
   const bool may_lack_driver = ExplainDelivery(facts, answer);
   if (view.worst() == Impact::kNote) return answer;
   const NodeFinding& worst = view.findings.front();

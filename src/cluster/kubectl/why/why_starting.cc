@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "kube/object.h"
+#include "kubectl/why/evidence.h"
 #include "kubectl/why/known_errors.h"
 #include "kubectl/why/pod_on_node.h"
 
@@ -24,10 +26,22 @@ StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended
                                        reason == "CrashLoopBackOff" ? " --previous" : "")};
 }
 
+// Its name; empty if none runs. A sidecar does not count, because it runs beside the containers.
+std::string RunningInitContainer(const doc::Value& pod) {
+  for (const doc::Value& each : pod.At("status").At("initContainerStatuses").items()) {
+    std::string name = each.TextAt("name");
+    const doc::Value& spec = kube::ItemWith(pod.At("spec").At("initContainers"), "name", name);
+    if (!each.At("state").At("running").is_null() && spec.TextAt("restartPolicy") != "Always")
+      return name;
+  }
+  return "";
+}
+
 // For a container that the kubelet keeps restarting although it exits with code 0.
 std::optional<StartProblem> FindSuccessLoop(const doc::Value& pod) {
   if (pod.At("spec").TextAt("restartPolicy") != "Always" || HasEnded(pod) || IsOfPlugin(pod) ||
-      RunsObserver(pod) || !pod.At("metadata").At("deletionTimestamp").is_null())
+      RunsObserver(pod) || !pod.At("metadata").At("deletionTimestamp").is_null() ||
+      !RunningInitContainer(pod).empty())
     return std::nullopt;
   for (const doc::Value& container : pod.At("status").At("containerStatuses").items()) {
     const doc::Value& state = container.At("state");
@@ -71,6 +85,13 @@ std::string EndText(const doc::Value& terminated) {
                      message.empty() ? "" : ", with the message " + Quoted(message));
 }
 
+std::vector<doc::Value> CurrentStatusesOf(const doc::Value& pod) {
+  const std::string init = RunningInitContainer(pod);
+  std::vector<doc::Value> statuses = StatusesOf(pod);
+  while (!init.empty() && statuses.back().TextAt("name") != init) statuses.pop_back();
+  return statuses;
+}
+
 std::optional<StartProblem> ProblemOf(const doc::Value& container) {
   const doc::Value& state = container.At("state");
   const doc::Value& ended = state.At("terminated");
@@ -92,19 +113,7 @@ std::optional<StartProblem> ProblemOf(const doc::Value& container) {
 std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   bool any_started = false;
   std::vector<StartProblem> problems;
-  // After a reboot the init containers run again, and the others still show how the reboot ended them.
-  const doc::Value& status = facts.pod.At("status");
-  const auto& inits = status.At("initContainerStatuses").items();
-  const auto is_running = [](const doc::Value& each) {
-    const doc::Value& state = each.At("state").At("running");
-    return each.TextAt("name") == "wait-for-operator" && !state.is_null();
-  };
-  if (std::ranges::any_of(inits, is_running)) {
-    return StartProblem{.reason = {},
-                        .detail = "it waits until the GPU Operator has validated the driver and "
-                                  "the toolkit on its node"};
-  }
-  for (const doc::Value& container : StatusesOf(facts.pod)) {
+  for (const doc::Value& container : CurrentStatusesOf(facts.pod)) {
     const doc::Value& state = container.At("state");
     any_started |= !state.At("terminated").is_null() || !state.At("running").is_null();
     if (auto problem = ProblemOf(container)) problems.push_back(*std::move(problem));
@@ -112,6 +121,12 @@ std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   // One container may crash only because the runtime cannot start another.
   std::ranges::stable_partition(problems, &StartProblem::is_of_runtime);
   if (!problems.empty()) return problems.front();
+  if (IsOfPlugin(facts.pod) && RunningInitContainer(facts.pod) == "wait-for-operator") {
+    return StartProblem{
+        .reason = {},
+        .detail = "it waits until the GPU Operator has validated its node's driver and toolkit",
+        .waits_for_operator = true};
+  }
   if (auto loop = FindSuccessLoop(facts.pod)) return loop;
   // Only events tell what fails before that, and they stay when it is over.
   if (any_started || facts.pod.At("status").TextAt("phase") == "Running") return std::nullopt;
@@ -137,7 +152,14 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
   const std::string node = NodeOf(facts.pod);
   Answer answer{.text = fmt::format("it does not start on node {}", node),
                 .next_step = fmt::format("kubectl describe pod {}", PodName(facts.pod))};
-  if (found.is_of_claim) {
+  if (found.waits_for_operator) {
+    answer.text = found.detail;
+    answer.next_step = fmt::format(
+        "wait, because this is normal after a reboot or a driver upgrade. If it does not end, check "
+        "the Operator's driver, toolkit and validator pods on that node: "
+        "`kubectl get pods -A --field-selector spec.nodeName={}`",
+        node);
+  } else if (found.is_of_claim) {
     answer.text = fmt::format("node {} has not prepared the devices of its claim", node);
     answer.next_step =
         facts.plugin.absent

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "doc/yaml.h"
+#include "kubectl/why/evidence.h"
 #include "report/json.h"
 
 namespace ndp::kubectl {
@@ -39,7 +40,7 @@ TEST(Why, NoNodeHasEnough) {
   Answer answer = ExplainPod(facts);
   EXPECT_EQ(answer.text, "no node has 2 nvidia.com/gpu free");
   EXPECT_THAT(answer.details, ElementsAre("Free nvidia.com/gpu: 1 on 1 node, 0 on 2 nodes",
-                                          "Broken devices: 1", "The scheduler says: 0/3 nodes"));
+                                          "Broken devices: 1"));
 
   facts.fleet->nodes.push_back(Node(8, 8, 0));
   EXPECT_EQ(ExplainPod(facts).text, "1 node has enough free GPUs, but the pod may not run there");
@@ -246,21 +247,21 @@ TEST(Why, HealthIsThatOfGpusAndMustBeKnown) {
 }
 
 TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
-  const Answer answer =
-      ExplainPod(Pod("nodeName: n1,", R"(phase: Running, containerStatuses: [{name: c,
+  const PodFacts facts = Pod("nodeName: n1,", R"(phase: Running, containerStatuses: [{name: c,
       state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {reason: Error,
-      exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])"));
-  EXPECT_EQ(answer.text, "its program keeps exiting");
-  EXPECT_THAT(answer.details,
-              ElementsAre("c: Error, exit code 1, with the message \"nvidia-container-cli' …\"",
-                          ::testing::HasSubstr("CUDA error 35")));
+      exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])");
+  EXPECT_THAT(AnswerText("ml/p", ExplainPod(facts), EvidenceOf(facts), {}, 0),
+            StartsWith("ml/p: its program keeps exiting.\nEvidence:\n"
+            "  Container c: Error, exit code 1, with the message \"nvidia-container-cli' …\"\n"
+            "Next step: kubectl logs "));
 }
 
 TEST(Why, Text) {
   EXPECT_EQ(
       AnswerText("ml/p", {.text = "no node", .details = {"one two three"}, .next_step = "wait"},
-                 {"events"}, 12),
-      "ml/p: no\nnode.\n  one two\n  three\n  Not known:\n  events\nNext step:\nwait\n");
+                 {"four five six"}, {"events"}, 12),
+      "ml/p: no\nnode.\n  one two\n  three\n  Not known:\n  events\n"
+      "Evidence:\n  four five\n  six\nNext step:\nwait\n");
 }
 
 }  // namespace
