@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/table.h"
 #include "base/text.h"
 #include "kubectl/access/flags.h"
 #include "kubectl/plugin.h"
@@ -56,9 +57,11 @@ Error RunOnNode(ApiRoute& route, Cluster& cluster, const std::string& name_space
   if (streams || terminal) args.emplace_back("--stdin");
   if (terminal) args.emplace_back("--tty");
   // A variable, because earlier releases would refuse an option.
-  args.insert(
-      args.end(),
-      {"--", "env", fmt::format("{}={}", report::kKubectlNodeVariable, command.node), "ndp"});
+  args.insert(args.end(),
+              {"--", "env", fmt::format("{}={}", report::kKubectlNodeVariable, command.node)});
+  // The container runtime sets TERM=xterm for each terminal.
+  if (terminal && TerminalIsDumb()) args.emplace_back("TERM=dumb");
+  args.emplace_back("ndp");
   args.insert(args.end(), command.words.begin(), command.words.end());
   return route.ExecKubectl(std::move(args));
 }
