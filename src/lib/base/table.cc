@@ -79,6 +79,11 @@ std::size_t TerminalWidth() {
   return columns > 0 ? columns : 100;
 }
 
+bool TerminalIsDumb() {
+  const char* variable = std::getenv("TERM");  // NOLINT(concurrency-mt-unsafe): nobody sets it
+  return variable != nullptr && std::string_view(variable) == "dumb";
+}
+
 std::string InColour(std::string_view text, std::string_view colour) {
   return colour.empty() ? std::string(text) : fmt::format("\x1b[{}m{}\x1b[0m", colour, text);
 }

@@ -10,6 +10,8 @@ namespace ndp {
 
 // The columns of the terminal at standard output. 0 if that is a pipe or a file.
 std::size_t TerminalWidth();
+// Whether TERM says that the terminal understands no escape sequences.
+bool TerminalIsDumb();
 
 inline constexpr std::string_view kRed = "31";
 inline constexpr std::string_view kGreen = "32";

@@ -162,7 +162,7 @@ std::string UsersOfNode(const std::string& node, const std::vector<os::HostFs>& 
 
 bool UsesColour() {
   const auto no_colour = config::ProcessEnv("NO_COLOR");
-  return isatty(STDOUT_FILENO) != 0 && (!no_colour || no_colour->empty());
+  return isatty(STDOUT_FILENO) != 0 && !TerminalIsDumb() && (!no_colour || no_colour->empty());
 }
 
 int RunDoctor(const std::string& name, const std::vector<std::string>& args) {

@@ -30,7 +30,7 @@ std::string UsersOfNode(const std::string& node,
                         const std::vector<os::HostFs>& roots = {
                             os::HostFs(config::Common().driver_root_ctr_path), os::HostFs("/")});
 
-// Whether standard output is a terminal, and NO_COLOR is not set.
+// Whether standard output is a terminal that is not dumb, and NO_COLOR is not set.
 bool UsesColour();
 
 }  // namespace ndp::cli

@@ -3,8 +3,6 @@
 // for it.
 #include <fmt/format.h>
 
-#include <cstdio>
-
 #include "cli/command.h"
 #include "config/load.h"
 #include "config/variables.h"
@@ -122,8 +120,7 @@ int RunInventory(const std::string& name, const std::vector<std::string>& args) 
     driver_root = nvml::DetectDriverRoot(config::Common().driver_root_ctr_path, host);
   const auto document = ReadInventory(driver_root, host);
   if (!document.ok()) return Fail(name, document.error());
-  fmt::print("{}\n", doc::ToJson(*document, 2));
-  return kOk;
+  return args::Print(name, doc::ToJson(*document, 2) + "\n");
 }
 
 }  // namespace ndp::cli

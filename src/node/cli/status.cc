@@ -71,11 +71,11 @@ int RunStatus(const std::string& name, const std::vector<std::string>& args) {
     const auto text = ShowStatus(options);
     if (!watch && !text.ok()) return Fail(name, text.error());
     // Home, and clear the screen.
-    if (watch && isatty(STDOUT_FILENO) != 0) std::fputs("\x1b[H\x1b[J", stdout);
-    std::fputs(text.ok() ? text->c_str() : (OneLine(text.error().message()) + "\n").c_str(),
-               stdout);
-    std::fflush(stdout);
-    if (!watch) return kOk;
+    if (watch && isatty(STDOUT_FILENO) != 0 && !TerminalIsDumb())
+      std::fputs("\x1b[H\x1b[J", stdout);
+    const int printed =
+        args::Print(name, text.ok() ? *text : OneLine(text.error().message()) + "\n");
+    if (!watch || printed != kOk) return printed;
     std::this_thread::sleep_for(kWatchInterval);
   }
 }

@@ -78,7 +78,7 @@ CheckResult CheckFromDoc(const doc::Value& value) {
 }
 
 void Checklist::Begin(const std::string& name) {
-  if (isatty(STDERR_FILENO) == 0) return;
+  if (isatty(STDERR_FILENO) == 0 || TerminalIsDumb()) return;
   EndProgress();
   Show(stderr, fmt::format("{:8} {}", "...", name));
   shows_progress_ = true;

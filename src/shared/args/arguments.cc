@@ -5,7 +5,10 @@
 
 #include <CLI/CLI.hpp>
 #include <algorithm>
+#include <cerrno>
+#include <cstdio>
 #include <cstdlib>
+#include <sstream>
 
 #include "args/program.h"
 #include "base/one_line.h"
@@ -183,6 +186,13 @@ std::string ExplainWord(const CLI::App& app) {
   return "";
 }
 
+// CLI11 reports --help and --version as exceptions.
+int PrintHelpOrVersion(const CLI::App& app, const CLI::ParseError& request) {
+  std::ostringstream text;
+  app.exit(request, text);
+  return Print(CommandOf(app), text.str());
+}
+
 }  // namespace
 
 std::string HelpRow(std::string_view name, std::string_view meaning) {
@@ -200,6 +210,17 @@ std::string ForReader(std::string_view text) {
 
 int Fail(const std::string& name, const Error& error) {
   fmt::print(stderr, "{}: {}\n", name, ForReader(Printable(error.message())));
+  return kFailed;
+}
+
+int Print(std::string_view name, std::string_view text) {
+  if (std::fwrite(text.data(), 1, text.size(), stdout) == text.size() && std::fflush(stdout) == 0) {
+    return kOk;
+  }
+  if (errno == EPIPE) return kOk;
+  const Error error = ErrnoError(errno, "write to standard output");
+  // Not by Fail, which throws if standard error is on the same full disk.
+  std::fputs(fmt::format("{}: {}\n", name, error.message()).c_str(), stderr);
   return kFailed;
 }
 
@@ -251,7 +272,7 @@ Parsed ParseCommandLine(config::Program program, const std::string& name,
   try {
     app.parse(Reversed(args));
   } catch (const CLI::ParseError& error) {
-    if (error.get_exit_code() == 0) return {.exit = app.exit(error)};
+    if (error.get_exit_code() == 0) return {.exit = PrintHelpOrVersion(app, error)};
     const std::string why = Explain(program, args);
     return {.exit = RefuseArguments(name, why.empty() ? MessageOf(app, error) : why)};
   }
@@ -348,7 +369,7 @@ std::optional<int> Arguments::Parse(const std::vector<std::string>& args) {
     if (error.get_exit_code() == 0) {
       // Otherwise newer releases of CLI11 list all options of the parent in the help.
       for (CLI::App* sub : app_->get_subcommands()) sub->fallthrough(false);
-      return app_->exit(error);
+      return PrintHelpOrVersion(*app_, error);
     }
     const std::string why = ExplainWord(*app_);
     return RefuseArguments(CommandOf(*app_), why.empty() ? MessageOf(*app_, error) : why);

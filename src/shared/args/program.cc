@@ -90,18 +90,14 @@ fi
 int PrintCompletion(std::string_view program, const std::vector<std::string>& args) {
   const std::string shell = args.empty() ? "bash" : Join(args, " ");
   const std::string candidates = fmt::format(kCandidates, program);
-  if (shell == "bash") {
-    fmt::print(kBashCompletion, program, candidates);
-  } else if (shell == "zsh") {
-    fmt::print(kZshCompletion, program, candidates);
-  } else if (args.back() == "--help" || args.back() == "-h") {
-    fmt::print("usage: source <({} completion [bash|zsh])\n", program);
-  } else {
-    fmt::print(stderr, "{} completion: unsupported shell \"{}\": expected bash or zsh\n", program,
-               Printable(shell));
-    return kUsage;
+  if (shell == "bash") return Print(program, fmt::format(kBashCompletion, program, candidates));
+  if (shell == "zsh") return Print(program, fmt::format(kZshCompletion, program, candidates));
+  if (args.back() == "--help" || args.back() == "-h") {
+    return Print(program, fmt::format("usage: source <({} completion [bash|zsh])\n", program));
   }
-  return kOk;
+  fmt::print(stderr, "{} completion: unsupported shell \"{}\": expected bash or zsh\n", program,
+             Printable(shell));
+  return kUsage;
 }
 
 // "status" for "stauts", "health fence" for "fence"; empty if nothing is close.
@@ -142,12 +138,10 @@ int RunProgram(std::string_view program, std::span<const Command> commands, int 
   }
   const std::string first = args.empty() ? "" : args[0];
   if (first == "--version" || first == "-v" || first == "version") {
-    std::puts(VersionText().c_str());
-    return kOk;
+    return Print(program, VersionText() + "\n");
   }
   if (first == "--help" || first == "-h" || first == "help") {
-    std::fputs(Usage(program, commands).c_str(), stdout);
-    return kOk;
+    return Print(program, Usage(program, commands));
   }
   if (first == "completion") return PrintCompletion(program, {args.begin() + 1, args.end()});
   for (const Command& command : commands) {

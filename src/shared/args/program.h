@@ -21,6 +21,10 @@ std::string ForReader(std::string_view text);
 // Prints the error; returns kFailed.
 int Fail(const std::string& name, const Error& error);
 
+// Writes to standard output, and flushes it. If that fails, as on a full disk, it prints the error
+// and returns kFailed. Otherwise, and if the reader has closed the pipe, it returns kOk.
+[[nodiscard]] int Print(std::string_view name, std::string_view text);
+
 // "ndp 0.1.0 (commit 1234567)".
 std::string VersionText();
 
