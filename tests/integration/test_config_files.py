@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from support import ROOT
 from support.sim.node import BIN, GPU, eventually
 
 CLEAN = """# shares
@@ -119,6 +120,21 @@ def test_a_saved_file_of_a_newer_release_stays(node):
     node.wait_for(GPU, allocatable=12)
     assert plugin.conditions("v2", reason="ConfigNotSaved")
     assert (node.kubelet_dir / ".ndp-config").read_text() == "version: v2\n"
+
+
+@pytest.mark.parametrize("has_plugin", [False, True])
+def test_a_manifest_gets_one_sentence_and_other_files_keep_their_hints(node, has_plugin):
+    if has_plugin:
+        node.serve("desktop", 1)
+    for name in "layouts.yaml", "values-configmap.yaml", "ndp-values.yaml":
+        file = node.dir / name
+        file.write_text((ROOT / "examples/mig/layouts.yaml").read_text())
+        assert node.ndp("config", "validate", str(file), ok=False) == (
+            f"ndp config: configuration file {file}: this is a Kubernetes manifest (kind ConfigMap); expected a "
+            "configuration file, such as a ConfigMap has below `data`\n")
+    for text in "version: v2\nflgs: {}\n", "version: v2\nflgs: {}\nkind: mine\nsharing: {}\n":
+        status, _, error = check("validate", text, node.kubelet_dir)
+        assert status == 1 and "expected v1; and unknown key flgs" in error and "did you mean flags?" in error
 
 
 def test_an_mps_file_is_valid_away_from_a_node(node):

@@ -102,9 +102,18 @@ bool IsNamed(std::string_view path, std::string_view part) {
   return Split(path, '/').back().contains(part);
 }
 
+bool IsManifest(std::string_view text) {
+  const auto documents = doc::ParseYamlDocuments(text, {});
+  if (!documents.ok()) return false;
+  const doc::Value& root = documents->front();
+  return root.Find("apiVersion") != nullptr && root.Find("kind") != nullptr &&
+         root.Find("metadata") != nullptr;
+}
+
 }  // namespace
 
 bool MayBeValues(const std::string& path, std::string_view text) {
+  if (IsManifest(text)) return false;
   return IsNamed(path, "values") ||
          config::WhoseKeys(doc::ParseYaml(text).value_or({})) == config::KeysOf::kBoth;
 }
@@ -131,6 +140,7 @@ Status CheckIsNoRelease(std::string_view text) {
 }
 
 std::string GuessFileKind(const std::string& path, std::string_view text) {
+  if (IsManifest(text)) return "config";  // whose check says what it is, whatever its name
   // The manual's name for the values, even if a whole configuration was pasted into that file.
   if (IsNamed(path, "ndp-values")) return "values";
   const bool is_named_values = IsNamed(path, "values");

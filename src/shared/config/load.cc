@@ -104,6 +104,7 @@ class Loader {
       if (resolved.ok()) return std::move(loaded_);
       errors_.error = resolved.error();
     }
+    if (is_manifest_) return *errors_.error;
     // A misspelt key may be the reason.
     const std::string& message = errors_.error->message();
     std::erase_if(unknown_, [&](const std::string& key) { return message.contains(key); });
@@ -120,8 +121,9 @@ class Loader {
       return {};
     }
     doc::Value& root = documents->front();
-    if (root.Find("kind") != nullptr && root.Find("flags") == nullptr &&
-        root.Find("sharing") == nullptr) {
+    is_manifest_ = root.Find("kind") != nullptr && root.Find("flags") == nullptr &&
+                   root.Find("sharing") == nullptr;
+    if (is_manifest_) {
       Report({.message = fmt::format("this is a Kubernetes manifest (kind {}); expected a "
                                      "configuration file, such as a ConfigMap has below `data`",
                                      root.TextAt("kind")),
@@ -282,6 +284,7 @@ class Loader {
   const bool despite_mistakes_;
   // The file was accepted once, perhaps by a release with fewer checks, so it must stay usable.
   bool saved_ = false;
+  bool is_manifest_ = false;  // then its keys are not misspelt ones of a configuration
   Loaded loaded_;
   FirstError errors_;
   Texts unknown_;  // the first unknown keys
