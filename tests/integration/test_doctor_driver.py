@@ -1,19 +1,27 @@
 """What `ndp doctor` and `ndp status` say about a driver that is incomplete, slow or displaced, and about a lost GPU."""
 
 import os
+import shutil
 import signal
 import subprocess
 
 import pytest
 
+from support.api.agent import agent
+from support.api.conditions import BOTH, until
 from support.sim.node import BIN, eventually, quick
 from support.sim.node_kinds import KINDS
 from support.sim.pci import put_on_bus
 from support.sim.pods import APIS, Instance
 
+__all__ = ["agent"]
+
 PLAIN = KINDS["kubeadm without the toolkit"]
 AS_IN_CHART = ("--device-list-strategy=auto", "--wait-for-driver")
 POWER_CYCLE = "power-cycle the node, or stop and start the virtual machine"
+# By a driver's name in /sys: its name in messages, and its module.
+RIVALS = {"nouveau": ("nouveau", "nouveau"), "NovaCore": ("Nova", "nova_core"), "nova-core": ("Nova", "nova_core")}
+A100, V100, CONSOLE = "0x20b0", "0x1db8", "0x1d01"  # PCI device IDs; the last is a GeForce GT 1030
 
 
 def flat(text):
@@ -26,6 +34,11 @@ def doctor(node, **env):
                            f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}"],
                           env=os.environ | env, capture_output=True, text=True, timeout=60, check=False)
     return done.returncode, flat(done.stdout)
+
+
+def names_rival(said, driver):
+    name, module = RIVALS[driver]
+    return f"a GPU is bound to {name}," in said and f"blacklist {module}" in said and f"/{module}.conf" in said
 
 
 def ready(node, api=APIS[0], devices=4):
@@ -129,22 +142,120 @@ def test_a_timeout_fails_if_the_plugin_has_no_working_driver(node):
 
 
 @pytest.mark.parametrize("has_files", [True, False], ids=["installed", "not installed"])
-def test_nouveau_is_named_with_the_way_to_disable_it(node, has_files):
+@pytest.mark.parametrize("driver", RIVALS)
+def test_nouveau_or_nova_is_named_with_the_way_to_disable_it(node, driver, has_files):
     node.up("desktop")
     node.sim("driver gone", *[] if has_files else ["--files"])
-    put_on_bus(node, node.gpus()[0]["pci"], "nouveau")
+    put_on_bus(node, node.gpus()[0]["pci"], driver)
     plugin = Instance(node, APIS[0], *AS_IN_CHART).plugin
     eventually(lambda: plugin.conditions(reason="DriverUnavailable"), "it lacks the driver")
     for said in flat(node.ndp("status")), doctor(node)[1]:
-        assert "a GPU is bound to nouveau" in said and "blacklist nouveau" in said and "install NVIDIA's driver" in said
+        assert names_rival(said, driver) and "install NVIDIA's driver" in said
 
 
-def test_a_card_of_nouveau_beside_a_working_driver_is_not_missed(node):
+@pytest.mark.parametrize("driver", ["nouveau", "NovaCore", "vfio-pci"])
+def test_a_card_of_another_driver_beside_a_working_one_is_not_missed(node, driver):
     PLAIN.up(node)
-    put_on_bus(node, "0000:e1:00.0", "nouveau")
+    put_on_bus(node, "0000:e1:00.0", driver)
     plugin = ready(node)
     status, said = doctor(node)
-    assert status == 0 and "nouveau" not in said and plugin.conditions() == []
+    assert status == 0 and "is bound to" not in said and plugin.conditions() == []
+    assert plugin.status()["summary"] == "4 GPUs, 4 healthy, 4 free."
+
+
+def without_listed_gpus(node, cards, api=APIS[0], *args):
+    """The plugin of a node whose module is loaded, as it is for NVSwitches. `cards`: (driver, device ID)."""
+    node.up("desktop")
+    node.sim("gpu --remove --gpu 0")
+    (node.root / "sys/bus/pci/devices").mkdir(parents=True, exist_ok=True)
+    put_on_bus(node, "0000:c4:00.0", "nvidia-nvswitch", "0x068000")
+    for number, (driver, device) in enumerate(cards):
+        (put_on_bus(node, f"0000:e{number}:00.0", driver) / "device").write_text(device)
+    plugin = Instance(node, api, *AS_IN_CHART, *args).plugin
+    eventually(lambda: plugin.status()["driver"]["platform"] == "nvml", "it has scanned")
+    return plugin
+
+
+@pytest.mark.parametrize("api", APIS)
+@pytest.mark.parametrize("cards", [
+    [("nouveau", A100)] * 8, [("NovaCore", A100)], [("nouveau", V100), (None, CONSOLE)],
+    [("nova-core", A100), ("nouveau", CONSOLE), ("vfio-pci", A100)]], ids=["eight", "one", "V100", "mixed"])
+def test_nouveau_or_nova_is_named_although_the_module_is_loaded(node, api, cards):
+    plugin = without_listed_gpus(node, cards, api)
+    status = flat(node.ndp("status"))
+    assert status.startswith("No GPUs. ") and names_rival(status, cards[0][0])
+    assert not plugin.conditions(blocks=True) and not plugin.conditions("is bound to")
+    plugin.stop()
+    said = doctor(node)[1]
+    assert f"warning GPUs: the driver knows 0 of {len(cards)}; " in said and names_rival(said, cards[0][0])
+
+
+def test_the_agents_verdicts_ignore_that_advice(node, agent):
+    agent.start(*BOTH)
+    without_listed_gpus(node, [("nouveau", A100)] * 8, APIS[0], f"--agent-dir={agent.link.parent}")
+    until(agent, "True NoFaults", "Unknown NoGpuOffered")
+    assert names_rival(flat(node.ndp("status")), "nouveau")
+    assert "nouveau" not in (agent.link.parent / "node.json").read_text()
+
+
+@pytest.mark.parametrize("cards", [
+    [("vfio-pci", A100)] * 8, [("nouveau", CONSOLE)], [("vfio-pci", A100), ("nouveau", CONSOLE)],
+    [("nvidia", A100), ("nouveau", A100)]], ids=["passed through", "console", "both", "a GPU has failed"])
+def test_no_driver_is_blamed_for_other_causes_of_an_empty_list(node, cards):
+    without_listed_gpus(node, cards)
+    status, said = flat(node.ndp("status")), doctor(node)[1]
+    assert status.startswith("1 GPU, 0 healthy." if cards[0][0] == "nvidia" else "No GPUs. Node ")
+    assert "GPUs: the driver knows 0" in said and "is bound to" not in status + said
+
+
+def omit_from_nvml(node, *gpus):
+    """Only the kernel module has these GPUs, and their device nodes are missing. Returns their addresses."""
+    addresses = [node.gpus()[gpu]["pci"] for gpu in gpus]
+    files = {file: file.read_text() for file in (node.root / "proc/driver/nvidia/gpus").glob("*/information")}
+    for gpu in gpus:
+        node.sim(f"gpu --remove --gpu {gpu}")
+    for file, text in files.items():
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    (node.root / "sys/bus/pci/devices").mkdir(parents=True, exist_ok=True)
+    for gpu, address in zip(gpus, addresses, strict=True):
+        put_on_bus(node, address, "nvidia")
+        node.remove_device(f"/dev/nvidia{gpu}")
+    return addresses
+
+
+@pytest.mark.parametrize(("profile", "omitted", "says"), [
+    ("desktop", [0], "0 of 1 GPUs on the PCI bus; a possible cause is that /dev/nvidia0 is missing"),
+    ("dgx-h100", [2, 5], "6 of 8 GPUs on the PCI bus; a possible cause is that /dev/nvidia2, /dev/nvidia5 are missing")])
+def test_a_missing_device_node_is_a_possible_cause_of_an_omitted_gpu(node, profile, omitted, says):
+    node.up(profile)
+    addresses = omit_from_nvml(node, *omitted)
+    said = doctor(node)[1]
+    assert f"warning GPUs: the driver knows {says}" in said and "ok device nodes" in said
+    assert f"look for NVRM messages about {', '.join(addresses)} in the kernel log" in said
+
+
+@pytest.mark.parametrize("scene", ["the node exists", "the module lacks the GPU"])
+def test_no_device_node_is_blamed_without_evidence(node, scene):
+    node.up("pcie-t4")
+    (address,) = omit_from_nvml(node, 1)
+    if scene == "the node exists":
+        node.add_device("/dev/nvidia1", 195, 1)
+    else:
+        shutil.rmtree(node.root / "proc/driver/nvidia/gpus" / address)
+    assert f"warning GPUs: the driver knows 3 of 4 GPUs on the PCI bus → look for NVRM messages about {address}" \
+        in doctor(node)[1]
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_an_lxc_node_that_lacks_a_gpu_on_purpose_passes_doctor(node, api):
+    PLAIN.up(node)
+    (address,) = omit_from_nvml(node, 1)
+    plugin = Instance(node, api, *AS_IN_CHART, config={"devices": {"exclude": [address]}}).serve(3).plugin
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "it is ready")
+    status, said = doctor(node)
+    assert status == 0 and "/dev/nvidia1 is missing → unless the node lacks a GPU on purpose" in said
+    assert not plugin.conditions(blocks=True)
 
 
 def test_a_gpu_that_a_reboot_does_not_bring_back_needs_a_power_cycle(node):

@@ -12,10 +12,22 @@
 namespace ndp::driver {
 namespace {
 
-constexpr const char* kNouveau = "a GPU is bound to nouveau, so NVIDIA's driver cannot use it";
-constexpr const char* kNouveauStep =
-    "to disable nouveau, write `blacklist nouveau` to /etc/modprobe.d/nouveau.conf, rebuild the "
-    "initramfs, and drain and reboot the node";
+using inventory::RivalDriver;
+
+std::string_view NameOf(RivalDriver rival) {
+  return rival == RivalDriver::kNova ? "Nova" : "nouveau";
+}
+
+std::string CauseFor(RivalDriver rival) {
+  return fmt::format("a GPU is bound to {}, so NVIDIA's driver cannot use it", NameOf(rival));
+}
+
+std::string HowToDisable(RivalDriver rival) {
+  return fmt::format(
+      "to disable {0}, write `blacklist {1}` to /etc/modprobe.d/{1}.conf, rebuild the initramfs, "
+      "and drain and reboot the node",
+      NameOf(rival), rival == RivalDriver::kNova ? "nova_core" : "nouveau");
+}
 
 }  // namespace
 
@@ -75,21 +87,23 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
         "read the kernel log{}",
         bus.old_cards > 0 ? fmt::format("; {}", inventory::kOldCardHint) : "");
     const std::string usual = install + "; if a pod installs the driver, read its log";
-    if (!bus.has_nouveau) return {"", usual};
-    // nouveau does not keep the module from loading for the other GPUs.
+    if (bus.rival == RivalDriver::kNone) return {"", usual};
+    // That driver does not keep the module from loading for the other GPUs.
     if (has_card_for_nvidia) {
-      return {"", fmt::format("{}; only if pods need the GPU that is bound to nouveau: {}", usual,
-                              kNouveauStep)};
+      return {"", fmt::format("{}; only if pods need the GPU that is bound to {}: {}", usual,
+                              NameOf(bus.rival), HowToDisable(bus.rival))};
     }
     // The GPU Operator unloads nouveau by itself.
-    return {kNouveau, fmt::format("if a pod installs the driver, read its log first; {}; if "
-                                  "NVIDIA's module is still not loaded, {}",
-                                  kNouveauStep, install)};
+    return {CauseFor(bus.rival),
+            fmt::format("if a pod installs the driver, read its log first; {}; if "
+                        "NVIDIA's module is still not loaded, {}",
+                        HowToDisable(bus.rival), install)};
   }
-  if (bus.has_nouveau && !has_card_for_nvidia) {
-    return {kNouveau, fmt::format("if pods used another GPU, look for NVRM messages in the kernel "
-                                  "log first; {}",
-                                  kNouveauStep)};
+  if (bus.rival != RivalDriver::kNone && !has_card_for_nvidia) {
+    return {CauseFor(bus.rival),
+            fmt::format("if pods used another GPU, look for NVRM messages in the kernel "
+                        "log first; {}",
+                        HowToDisable(bus.rival))};
   }
   if (evidence.error == Code::kNotFound) return {};
   const std::string& library = evidence.library_version;
@@ -108,6 +122,12 @@ Diagnosis Diagnose(const DriverEvidence& evidence) {
   return {"",
           "check the driver on the host with nvidia-smi; after a driver update, drain and reboot "
           "the node; devices recover when the driver does"};
+}
+
+std::optional<Diagnosis> DiagnoseNoGpus(const inventory::PciBus& bus) {
+  // If NVIDIA's driver has a GPU and does not list it, that is the fault to look into.
+  if (!bus.rival_has_recent_gpu || !bus.gpus.empty()) return std::nullopt;
+  return Diagnosis{CauseFor(bus.rival), HowToDisable(bus.rival)};
 }
 
 }  // namespace ndp::driver

@@ -41,5 +41,7 @@ struct Diagnosis {
   }
 };
 Diagnosis Diagnose(const DriverEvidence& evidence);
+// For an NVML that works and lists no GPU. Not set unless nouveau or Nova is the cause.
+std::optional<Diagnosis> DiagnoseNoGpus(const inventory::PciBus& bus);
 
 }  // namespace ndp::driver

@@ -14,8 +14,9 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
                           .library_is_injected = injected};
   };
   const auto one_with_nouveau = [](unsigned cards) {
-    return inventory::PciBus{
-        .passed_through = {"0000:01:00.0"}, .cards = cards, .has_nouveau = true};
+    return inventory::PciBus{.passed_through = {"0000:01:00.0"},
+                             .cards = cards,
+                             .rival = inventory::RivalDriver::kNouveau};
   };
   const std::pair<DriverEvidence, const char*> cases[] = {
       {{.error = Code::kDeadlineExceeded}, "a GPU may hang.*"},
@@ -47,6 +48,21 @@ TEST(DiagnosisTest, TheStepFollowsTheEvidence) {
   for (const auto& [evidence, step] : cases) {
     EXPECT_THAT(Diagnose(evidence).StepOr("unknown"), ::testing::MatchesRegex(step))
         << evidence.library_version;
+  }
+}
+
+TEST(DiagnosisTest, NovaIsNamedWhereNouveauIs) {
+  const auto nova = [](unsigned cards) {
+    return inventory::PciBus{
+        .passed_through = {"0000:01:00.0"}, .cards = cards, .rival = inventory::RivalDriver::kNova};
+  };
+  for (const DriverEvidence& evidence :
+       {DriverEvidence{.bus = nova(1)}, DriverEvidence{.bus = nova(2)},
+        DriverEvidence{.bus = nova(1), .module_version = "550.90.07"}}) {
+    const Diagnosis found = Diagnose(evidence);
+    EXPECT_THAT(found.next_step,
+                ::testing::HasSubstr("to disable Nova, write `blacklist nova_core`"));
+    EXPECT_THAT(found.cause + found.next_step, ::testing::Not(::testing::HasSubstr("nouveau")));
   }
 }
 

@@ -14,6 +14,8 @@ constexpr std::string_view kNvidiaVendor = "0x10de";
 constexpr std::string_view kDisplayClasses = "0x03";
 // Device IDs grow with the generations. NVIDIA's open modules support those from Turing on.
 constexpr std::uint64_t kFirstTuringId = 0x1e00;
+// Without a GPU, NVIDIA's module loads only for NVSwitches, which came with Volta.
+constexpr std::uint64_t kFirstVoltaId = 0x1d80;
 
 // The driver that has the device, or for which it is reserved; empty if there is none.
 std::string DriverOf(const os::HostFs& host, const std::string& device) {
@@ -22,6 +24,12 @@ std::string DriverOf(const os::HostFs& host, const std::string& device) {
   if (!unbound) return link.filename();
   const std::string reserved(Trim(host.Read(device + "/driver_override").value_or("")));
   return reserved == "(null)" ? "" : reserved;
+}
+
+RivalDriver RivalNamed(std::string_view driver) {
+  if (driver == "nouveau") return RivalDriver::kNouveau;
+  // Nova's name depends on the kernel's version.
+  return driver == "NovaCore" || driver == "nova-core" ? RivalDriver::kNova : RivalDriver::kNone;
 }
 
 // Of "16" or "32.0 GT/s PCIe". A device that does not know gives 0, all ones or a word.
@@ -53,8 +61,12 @@ PciBus ReadPciBus(const os::HostFs& host) {
     if (pci_class.starts_with(kDisplayClasses)) {
       (ours ? bus.gpus : bus.passed_through).insert(address);
       if (driver.contains("vfio")) ++with_vfio;
-      if (driver == "nouveau") bus.has_nouveau = true;
       const auto id = ParseHex(Trim(host.Read(device + "/device").value_or("")));
+      if (const RivalDriver rival = RivalNamed(driver); rival != RivalDriver::kNone) {
+        // Nova supports no old card, so beside it nouveau has only that of the console.
+        if (bus.rival != RivalDriver::kNova) bus.rival = rival;
+        if (!id || *id >= kFirstVoltaId) bus.rival_has_recent_gpu = true;
+      }
       ++bus.cards;
       if (id && *id < kFirstTuringId && driver != "nvidia" && !driver.contains("vfio"))
         ++bus.old_cards;
@@ -82,6 +94,18 @@ bool BusHasNoGpu(const os::HostFs& host) {
            const auto pci_class = host.Read(all + address + "/class");
            return pci_class.ok() && !pci_class->starts_with(kDisplayClasses);
          });
+}
+
+std::optional<unsigned> ReadDeviceMinor(const os::HostFs& host, const std::string& address) {
+  constexpr std::string_view kKey = "Device Minor:";
+  const auto text = host.Read("/proc/driver/nvidia/gpus/" + address + "/information");
+  if (!text) return std::nullopt;
+  for (const std::string_view line : Split(*text, '\n')) {
+    if (!line.starts_with(kKey)) continue;
+    const auto minor = ParseUnsigned(Trim(line.substr(kKey.size())));
+    if (minor && *minor <= 0xFFFFF) return static_cast<unsigned>(*minor);
+  }
+  return std::nullopt;
 }
 
 PcieLink ReadPcieLink(const os::HostFs& host, const std::string& address) {

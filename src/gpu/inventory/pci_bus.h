@@ -9,6 +9,9 @@
 
 namespace ndp::inventory {
 
+// A driver of Linux itself that takes a GPU before NVIDIA's driver can.
+enum class RivalDriver { kNone, kNouveau, kNova };
+
 struct PciBus {
   std::set<std::string> gpus;            // addresses of the GPUs that NVIDIA's driver should list
   std::set<std::string> passed_through;  // of those that another driver has, such as vfio-pci
@@ -16,7 +19,8 @@ struct PciBus {
   bool only_vfio = false;  // it has GPUs, and all are bound to a vfio driver
   // Only for advice: all GPUs, and those before Turing that neither NVIDIA's driver nor vfio has.
   unsigned cards = 0, old_cards = 0;
-  bool has_nouveau = false;  // a GPU is bound to that driver
+  RivalDriver rival = RivalDriver::kNone;  // that a GPU is bound to
+  bool rival_has_recent_gpu = false;  // Volta or later, so not just an old card for the console
 };
 
 inline constexpr char kOldCardHint[] =
@@ -34,6 +38,10 @@ inline constexpr char kOnlyVfioStep[] =
 PciBus ReadPciBus(const os::HostFs& host);
 // Whether the whole bus is readable and has no NVIDIA GPU, not even one that another driver has.
 bool BusHasNoGpu(const os::HostFs& host);
+
+// The N of a GPU's /dev/nvidiaN; not set if NVIDIA's kernel module does not have the GPU. The
+// module answers this, so it is for worker threads.
+std::optional<unsigned> ReadDeviceMinor(const os::HostFs& host, const std::string& address);
 
 struct PcieLink {
   std::optional<unsigned> lanes;

@@ -27,21 +27,6 @@ std::optional<int> NumaNode(const os::HostFs& host, const std::string& pci_bus_i
   return static_cast<int>(*node);
 }
 
-// If NVML does not report the minor number, the kernel module does.
-std::optional<unsigned> MinorOf(const nvml::Gpu& gpu, const os::HostFs& host) {
-  if (gpu.minor) return gpu.minor;
-  constexpr std::string_view kKey = "Device Minor:";
-  const auto text =
-      host.Read(fmt::format("/proc/driver/nvidia/gpus/{}/information", gpu.pci_bus_id));
-  if (!text) return std::nullopt;
-  for (const std::string_view line : Split(*text, '\n')) {
-    if (!line.starts_with(kKey)) continue;
-    const auto minor = ParseUnsigned(Trim(line.substr(kKey.size())));
-    if (minor && *minor <= 0xFFFFF) return static_cast<unsigned>(*minor);
-  }
-  return std::nullopt;
-}
-
 // NVML reports no size for a GPU without memory of its own. It may also refuse to say that of a GPU
 // with MIG, but those have their own.
 bool UsesSystemMemory(const Gpu& gpu) {
@@ -162,7 +147,8 @@ MachineState Assemble(Platform platform, const ScanResult& scan, const os::HostF
     gpu.numa_node = NumaNode(host, gpu.pci_bus_id);
     gpu.uses_system_memory = UsesSystemMemory(gpu);
     if (gpu.uses_system_memory) gpu.memory_bytes = SystemMemory(host);
-    gpu.minor = MinorOf(*reply, host);
+    // If NVML does not report the minor number, the kernel module does.
+    if (!gpu.minor) gpu.minor = ReadDeviceMinor(host, gpu.pci_bus_id);
     if (gpu.minor) gpu.device_nodes = {fmt::format("/dev/nvidia{}", *gpu.minor)};
     if (gpu.minor && requires_nodes) gpu.required_mig_nodes = AllMigNodes(*gpu.minor, minors);
     for (const nvml::MigDevice& mig : reply->mig_devices) {

@@ -12,10 +12,13 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "doc/json.h"
+#include "driver/diagnosis.h"
+#include "inventory/pci_bus.h"
 #include "ledger/describe.h"
 #include "ledger/evictions.h"
 #include "ledger/young_claims.h"
 #include "os/file.h"
+#include "os/host_fs.h"
 #include "report/awaited_pods.h"
 #include "report/json.h"
 #include "report/mig_labels.h"
@@ -256,6 +259,13 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   out.changed_settings = changed_settings_;
   out.recent_changes = changes_.list();
   out.summary = status::Summary(out);
+  // This is no condition, because the agent's verdicts and the alerts would follow one.
+  if (out.gpus.empty() && out.driver.open && out.driver.platform == "nvml") {
+    const auto bus = inventory::ReadPciBus(os::HostFs(settings().common.host_root));
+    if (const auto found = driver::DiagnoseNoGpus(bus)) {
+      out.summary += " Cause: " + found->cause + ". Next step: " + found->next_step + ".";
+    }
+  }
   return out;
 }
 

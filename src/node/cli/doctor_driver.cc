@@ -3,9 +3,13 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <functional>
 #include <future>
 #include <memory>
+#include <set>
 #include <thread>
+#include <utility>
+#include <vector>
 
 #include "base/text.h"
 #include "cdi/options.h"
@@ -29,17 +33,49 @@ using Level = Finding::Level;
 constexpr auto kDriverLimit = std::chrono::seconds(10);
 
 // A call of a broken driver may never return, so nothing waits for the thread.
-Result<driver::OneScan> ScanInTime(const config::Common& common) {
-  const auto promise = std::make_shared<std::promise<Result<driver::OneScan>>>();
+template <typename T>
+Result<T> AskInTime(std::function<Result<T>()> ask) {
+  const auto promise = std::make_shared<std::promise<Result<T>>>();
   auto answer = promise->get_future();
-  std::thread([promise, common] {
-    const auto scan = driver::ScanOnce(common);
-    promise->set_value(scan);
-    // Keeps the driver open until the process ends, because its shutdown can hang too.
+  std::thread([promise, ask = std::move(ask)] {
+    const Result<T> result = ask();
+    promise->set_value(result);
+    // A scan keeps the driver open until the process ends, because its shutdown can hang too.
     while (true) pause();
   }).detach();
   if (answer.wait_for(kDriverLimit) == std::future_status::ready) return answer.get();
   return Error(Code::kDeadlineExceeded, "the driver does not answer within 10 seconds");
+}
+
+// NVML omits a GPU whose device node it may not create, as in an LXC container.
+std::vector<std::string> MissingNodesOf(const std::set<std::string>& addresses,
+                                        const config::Common& common) {
+  const auto nodes = inventory::ReadDeviceNodes(health::DevicesRoot(common));
+  std::vector<std::string> missing;
+  for (const std::string& address : addresses) {
+    const auto minor = inventory::ReadDeviceMinor(os::HostFs(common.host_root), address);
+    if (!minor) continue;
+    std::string node = fmt::format("/dev/nvidia{}", *minor);
+    if (!nodes.contains(node)) missing.push_back(std::move(node));
+  }
+  return missing;
+}
+
+void WarnOfUnlisted(Examination& exam, const std::set<std::string>& unlisted, std::string text) {
+  std::string step =
+      fmt::format("look for NVRM messages about {} in the kernel log", fmt::join(unlisted, ", "));
+  const auto missing = AskInTime<std::vector<std::string>>(
+      [unlisted, common = exam.common()] { return MissingNodesOf(unlisted, common); });
+  if (missing.ok() && !missing->empty()) {
+    text += fmt::format("; a possible cause is that {} {} missing", Join(*missing, ", "),
+                        missing->size() == 1 ? "is" : "are");
+    step =
+        "unless the node lacks a GPU on purpose, run `nvidia-smi` as root on the host to create "
+        "the device nodes, and pass them to the node if it is an LXC container; if the warning "
+        "remains, " +
+        step;
+  }
+  exam.Add(Level::kWarning, "GPUs", text, step);
 }
 
 driver::Diagnosis DiagnoseError(const Examination& exam, Code error) {
@@ -114,14 +150,16 @@ void CheckLibrary(Examination& exam, const Result<driver::OneScan>& scan, bool h
              fabric.bad[0].next_step);
     break;  // usually all GPUs say the same
   }
+  const inventory::PciBus bus = inventory::ReadPciBus(exam.host());
   const std::size_t known = machine.gpus.size() + machine.unreadable.size();
   if (const std::size_t gpus = machine.gpus.size() + machine.unlisted.size(); gpus > known) {
+    WarnOfUnlisted(exam, machine.unlisted,
+                   fmt::format("the driver knows {} of {} GPUs on the PCI bus", known, gpus));
+  } else if (const auto found = driver::DiagnoseNoGpus(bus); found && known == 0) {
     exam.Add(Level::kWarning, "GPUs",
-             fmt::format("the driver knows {} of {} GPUs on the PCI bus", known, gpus),
-             fmt::format("look for NVRM messages about {} in the kernel log",
-                         fmt::join(machine.unlisted, ", ")));
-  } else if (const auto bus = inventory::ReadPciBus(exam.host());
-             bus.old_cards > 0 && bus.cards > known) {
+             fmt::format("the driver knows 0 of {}; {}", bus.cards, found->cause),
+             found->next_step);
+  } else if (bus.old_cards > 0 && bus.cards > known) {
     exam.Add(
         Level::kFine, "GPUs",
         fmt::format("the driver knows {} of {}; {}", known, bus.cards, inventory::kOldCardHint));
@@ -201,7 +239,8 @@ inventory::Platform CheckDriver(Examination& exam) {
     CheckDriverFiles(exam, /*expects_smi=*/false);
     return Platform::kNvml;
   }
-  const auto scan = ScanInTime(exam.common());
+  const auto scan =
+      AskInTime<driver::OneScan>([common = exam.common()] { return driver::ScanOnce(common); });
   const bool is_slow =
       !scan.ok() && scan.error().code() == Code::kDeadlineExceeded && PluginHasWorkingDriver(exam);
   Platform platform = scan.ok() ? scan->machine.platform : Platform::kUnknown;
