@@ -30,7 +30,8 @@ def shown(page, word):
 
 
 def test_by_default_the_rules_are_those_of_the_file():
-    assert Release(MONITORING).specs("PrometheusRule")[NAME] == yaml.safe_load((CHART / "files/alerts.yaml").read_text())
+    wanted = yaml.safe_load((CHART / "files/alerts.yaml").read_text())
+    assert Release(MONITORING).specs("PrometheusRule")[NAME] == wanted
 
 
 def test_values_that_are_reused_from_0_11_render_the_same(tmp_path):
