@@ -22,6 +22,7 @@ from support.sim.node import GPU, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.record import read, record
 from support.sim.released import ALLOCATED, BOOT_ID, LAST, SHARES, boot_id, machine_for_claims
+from support.sim.reset import without_kubelet
 from support.sim.service import start_service
 from support.sim.smi import Smi
 
@@ -184,6 +185,21 @@ def test_resets(node):
     hold.unlink()
     until_stored(stored / "resets.json", '"done"')
     same(node, "resets.json", (stored / "resets.json").read_text)
+
+
+def test_an_automatic_reset_that_has_lost_the_driver(node):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    _, smi = without_kubelet(node, config=quick(recovery={"autoReset": True}))
+    node.until_called("nvmlEventSetWait_v2")
+    hold = smi.hold("-pm 0")
+    node.xid(0, 48)
+    smi.until_held()
+    node.sim("driver gone")
+    hold.unlink()
+    stored = node.kubelet_dir / ".ndp-maintenance-v1/resets.json"
+    until_stored(stored, "interrupted")
+    same(node, "resets-interrupted.json", stored.read_text)
 
 
 def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):

@@ -37,7 +37,8 @@ from support.sim.smi import Smi
 
 __all__ = ["agent", "agents"]
 
-RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e", "f532d83"]
+RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e", "f532d83",
+            "97d36b6"]
 
 
 def since_release(first):
@@ -556,3 +557,14 @@ def test_a_claim_regains_the_mps_pipe_that_it_lost(node, release):
         daemon.start()
         eventually(lambda: "CUDA_MPS_PIPE_DIRECTORY" in dra.cdi_file("a").read_text(), "the claim has its pipe")
         eventually(lambda: "gpu-0-share-1" in dra.devices() and not dra.taints(), "the other share is allocatable")
+
+
+@since_release("97d36b6")
+def test_the_mode_that_an_interrupted_reset_has_left_off_is_reported(node, release):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    Smi(node).script.write_text("#!/bin/sh\necho refused; exit 255\n")
+    restore(node, release, "resets-interrupted.json", node.kubelet_dir / ".ndp-maintenance-v1/resets.json")
+    plugin = node.start_plugin()
+    eventually(lambda: plugin.conditions("persistence mode is still off", reason="ResetFailed", gpu=node.uuid(0)),
+               "the mode is reported")
