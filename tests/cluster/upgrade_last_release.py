@@ -227,7 +227,6 @@ def gke(cluster, tmp_path):
 
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
 def test_pods_survive_an_upgrade_and_a_rollback_on_gke(last_release, cluster, gke, tmp_path, api):
-    """Release 0.10 takes / for the driver root there, so each change of version also changes the root."""
     chart, last = last_release
     installation = Installation(cluster, tmp_path, api, mps=False, values={"api": api})
     installation.admin.run(install_command().replace("deploy/chart", shlex.quote(str(chart))))

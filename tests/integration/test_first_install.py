@@ -24,11 +24,6 @@ ALL = KINDS | VARIANTS
 # What the values in a kind's row of the manual change in the plugin's environment. None removes a variable.
 OF_ROW = {"Jetson with k3s and containerd 1.7":
           {"DEVICE_LIST_STRATEGY": None, "WAIT_FOR_DRIVER": None, "DEVICE_ID_STRATEGY": "index"}}
-# There, the last release chooses a wrong driver root or offers no GPU.
-WRONG_IN_LAST_RELEASE = {
-    "GKE with Container-Optimized OS and the driver in the cache", "GKE with Ubuntu and the driver in the cache",
-    "GKE with Ubuntu and its link in the cache", "the GPU Operator's driver and a stray NVML",
-    "the GPU Operator's driver in the host's cache", "WSL with its NVML in the cache"}
 # Of the README's image.
 PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"]
 
@@ -146,7 +141,7 @@ def outcome(folder, kind, api):
 
 
 @with_last_release
-@with_each_api(name for name in ALL if name not in WRONG_IN_LAST_RELEASE)
+@with_each_api(ALL)
 def test_the_last_release_chooses_the_same_root_and_gives_the_same_answers(node, name, api):
     with last_release():
         then = outcome(node.dir / "new", ALL[name], api)

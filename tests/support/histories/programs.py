@@ -51,10 +51,6 @@ class Programs:
         (self.node.root / "run/nvidia").mkdir(exist_ok=True)
         (self.node.root / "run/nvidia/mps").symlink_to("../../mps")
 
-    @property
-    def has_last_plugin(self) -> bool:
-        return "last" in [self.releases.get("service"), *(pod.release for pod in self.pods)]
-
     def serving(self) -> Plugin | None:
         """The newest instance that runs. On a node with the service, the pods only relay its status."""
         started = [self.service] if self.settings["service"] == "yes" else [pod.plugin for pod in self.pods]

@@ -121,7 +121,7 @@ class Steps:
         self.outages.begin("release", seconds, resume)
 
     def upgrade(self, seconds: str) -> None:
-        """docs/reboots.md, "Upgrade the driver"."""
+        """docs/repair.md, "Release the driver"."""
         if self.outages or any(gpu.faults & {"lost", "missing"} for gpu in self.gpus):
             return
         self.end("all")
