@@ -104,3 +104,23 @@ def test_a_field_that_this_driver_lacks_is_not_a_failure(machine, branch):
     inventory = subprocess.check_output([BIN / "ndp", "inventory", "--driver-root-ctr-path=/"], timeout=LIMIT_S)
     health = json.loads(inventory)["gpus"][0]["health"]
     assert health["temperature"] == 40 and not health.get("failures")
+
+
+@pytest.mark.long
+def test_a_release_ends_the_slow_queries_of_a_scan(machine, branch):
+    served = DevicePluginApi(machine.boot(branch)).start(config={"health": {"polling": {"interval": "1s"}}})
+    served.until_offered(8)
+    served.node.ndp("release")
+    for gpu in machine.gpus:
+        gpu.delay_ms = 30
+    served.node.ndp("resume")
+    eventually(lambda: served.plugin.log().count("driver session opened") == 2, "the slow scan has begun")
+    assert "released the driver" in served.node.ndp("release")
+    for gpu in machine.gpus:
+        gpu.delay_ms = 0
+    served.node.ndp("resume")
+    machine.until_polled(7, 1)
+    served.until_offered(8)
+    assert not served.plugin.conditions(blocks=True)
+    machine.xid(3, 48)
+    served.until_offered(7)

@@ -6,35 +6,12 @@ import subprocess
 import pytest
 
 from support.api.agent import CONFIG, NODE, agent
+from support.api.conditions import BOTH, REPAIR, conditions, history, until
 from support.sim.node import BIN, LASTING, LIMIT_S, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.smi import Smi
 
 __all__ = ["agent"]
-
-REPAIR = "AcceleratedHardwareReady"
-BOTH = ["--node-condition", f"--repair-condition={REPAIR}"]
-
-
-def conditions(agent):
-    return {each["type"]: each for each in agent.api.objects[NODE].get("status", {}).get("conditions", [])}
-
-
-def until(agent, health, repair):
-    def now():
-        return [f"{conditions(agent)[kind]['status']} {conditions(agent)[kind]['reason']}"
-                for kind in ("GPUHealthy", REPAIR)]
-
-    try:
-        eventually(lambda: now() == [health, repair], "the conditions are set")
-    except pytest.fail.Exception:
-        assert now() == [health, repair]
-
-
-def history(agent, kind):
-    with agent.api.changed:
-        return {each["status"] for _, _, path, node in agent.api.events if path == NODE
-                for each in node.get("status", {}).get("conditions", []) if each["type"] == kind}
 
 
 def without_driver(agent, node, *args, files=False, on_bus=True):

@@ -74,3 +74,13 @@ def test_a_plugin_compares_the_file_with_its_gpus(node):
     file = node.dir / "new.yaml"
     file.write_text(yaml.safe_dump(share(2, devices=[7])))
     assert node.ndp("config", "validate", str(file)) == f"{file}: valid for the GPUs of this node\n"
+
+
+def test_the_warning_for_some_shared_gpus_names_the_key_that_a_values_file_can_set(tmp_path):
+    file = tmp_path / "config.yaml"
+    text = "version: v1\nsharing: {timeSlicing: {resources: [{name: nvidia.com/gpu, replicas: 4, devices: [0, 1]}]}}\n"
+    for more, warns in ("", True), ("flags: {plugin: {enableResourceNaming: true}}\n", False):
+        file.write_text(text + more)
+        done = subprocess.run([BIN / "ndp", "config", "validate", file], capture_output=True, text=True, check=True)
+        said = " ".join((done.stdout + done.stderr).split())
+        assert ("ignored without flags.plugin.enableResourceNaming" in said) == warns

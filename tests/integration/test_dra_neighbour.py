@@ -1,5 +1,6 @@
 """No GPU is changed while NVIDIA's DRA driver runs: it could prepare a claim for that GPU at any moment."""
 
+import json
 import time
 
 import pytest
@@ -59,3 +60,22 @@ def test_after_a_takeover_a_layout_waits_until_the_scheduler_has_had_the_taint(n
     assert profiles(node) == [None]
     dra.say()
     eventually(lambda: profiles(node) == [["3g.40gb", "3g.40gb"]], "the layout changes", pause=0.5)
+
+
+def test_after_leaving_dra_a_restarted_plugin_does_not_answer_for_another_drivers_claim(node):
+    """The other driver has the same name, and is down. Only it may report its claim as unprepared."""
+    node.up("pcie-t4", "--gpus", "2")
+    node.start_kubelet()
+    old = Dra(node)
+    old.serve()
+    old.say(api="device-plugin")
+    node.wait_for(allocatable=2)
+    old.plugin.stop()
+    node.wait_for(allocatable=0)
+    claim = {"ClaimUID": "theirs", "PodUIDs": {"uid-theirs": {}}, "DriverState": {"gpu.nvidia.com": {}}}
+    (node.dir / "pods").mkdir(exist_ok=True)
+    (node.dir / "dra_manager_state").write_text(json.dumps({"Data": json.dumps({"ClaimInfoStateList": [claim]})}))
+    new = Dra(node, "new", api="device-plugin")
+    plugin = new.start("--api=dra")
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "the new pod is ready")
+    assert not list(new.registry.glob("*.sock"))

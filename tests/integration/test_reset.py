@@ -244,6 +244,19 @@ def test_a_dry_run_names_the_programs_that_have_the_gpu_open(node):
     assert "cannot see" not in said(node, "4", "--dry-run", ok=True)
 
 
+@pytest.mark.parametrize("flags", [[], ["--pause-monitors"]], ids=["plain", "with pauseMonitors"])
+def test_a_program_in_tmux_or_docker_is_in_the_way_and_is_no_daemonset(node, flags):
+    node.up("dgx-a100", "--gpus", "2")
+    show_process(node, 2, "kthreadd")
+    show_process(node, 40, "nvtop", "/dev/nvidia0")
+    (node.dir / "agent").mkdir()
+    without_kubelet(node, f"--agent-dir={node.dir}/agent", "--node-name=n1", *flags)
+    for cgroup in "user.slice/user@1000.service/app.slice/tmux-spawn-3b6f.scope", "system.slice/docker-5e5e.scope":
+        (node.root / "proc/40/cgroup").write_text(f"0::/../../../../{cgroup}\n")
+        answer = said(node, "0", "--dry-run")
+        assert "stop process 40 on the node" in answer and "DaemonSet" not in answer
+
+
 def test_a_dry_run_knows_ndp_under_all_its_names(node):
     serve(node)
     show_process(node, 2, "kthreadd")

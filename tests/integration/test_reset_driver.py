@@ -34,6 +34,45 @@ def test_a_reset_that_is_due_waits_for_the_driver(node, automatic):
     assert all(worked for _, worked in smi.resets()) and (automatic or smi.resets())
 
 
+def reset_as_the_driver_returns(node, hold_at=None):
+    """The reset begins during the first scan, so ndp still has the error from before."""
+    node.up("pcie-t4", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    plugin, smi = without_kubelet(node, config=quick(watchdog="5s"))
+    node.until_called("nvmlEventSetWait_v2")
+    eventually(lambda: "GPU links read" in plugin.log(), "the links are read")
+    node.xid(0, 48)
+    until(plugin, reason="Xid48")
+    node.ndp("release")
+    node.sim("driver gone")
+    node.ndp("resume")
+    until(plugin, reason="DriverUnavailable")
+    node.sim("function --function nvmlDeviceGetUUID --latency 300ms")
+    said(node, node.uuid(0), "--no-wait", ok=True)
+    until(plugin, "until the driver is available", reason="ResetWaits")
+    hold = hold_at and smi.hold(hold_at)
+    node.sim("driver back")
+    return plugin, smi, hold
+
+
+@pytest.mark.parametrize("attempt", range(3))  # a race, which the old error won in three of four attempts
+def test_an_error_from_before_a_reset_does_not_fail_it(node, attempt):
+    _, smi, _ = reset_as_the_driver_returns(node)
+    eventually(lambda: reset_record(node)["state"] not in ("waiting", "running"), "the reset has ended")
+    assert reset_record(node)["state"] == "done" and [worked for _, worked in smi.resets()] == [True]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("function", ["nvmlInitWithFlags", "nvmlDeviceGetCount_v2"])
+@pytest.mark.parametrize("how", ["--error 999", "--hang"])
+def test_a_driver_that_returns_and_then_breaks_in_the_reset_fails_it(node, function, how):
+    plugin, smi, hold = reset_as_the_driver_returns(node, hold_at="-pm 1")
+    smi.until_held()
+    node.sim(f"function --function {function} {how}")
+    hold.unlink()
+    until(plugin, "does not work after", reason="ResetFailed")
+
+
 def begin_reset(node, automatic, hold_at, gpus=2):
     """Resets GPU 0 after XID 48, until nvidia-smi has done the call `hold_at`."""
     node.up("dgx-h100", "--gpus", str(gpus))

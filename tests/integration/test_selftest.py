@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -116,6 +117,18 @@ def test_root_can_use_a_program_that_only_its_owner_may_start(node):
     os.chown(program, 1000, 1000)
     os.chmod(program, 0o744)
     assert "in a container" in selftest(node, program=program)["GPU 0 kernel"]
+
+
+@needs_root
+def test_a_library_of_ndp_below_a_path_with_dots_is_in_the_container(node):
+    """conda-forge's compiler sets the run path PREFIX/bin/../lib."""
+    node.up("pcie-t4", "--gpus", "1")
+    for name in "bin", "lib":
+        (node.dir / name).mkdir()
+    needed = subprocess.check_output(["ldd", BIN / "ndp"], text=True)
+    shutil.copy(re.search(r"libm\.so\.6 => (\S+)", needed)[1], node.dir / "lib")
+    kernel = selftest(node, env={"LD_LIBRARY_PATH": f"{node.dir}/bin/../lib"})["GPU 0 kernel"]
+    assert kernel.startswith("passed") and "in a container" in kernel
 
 
 def test_hangs_end_in_a_verdict(node):
