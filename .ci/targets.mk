@@ -182,6 +182,7 @@ dra-test: $(OLD_CONTROL_PLANE)  ## DRA on Kubernetes 1.34, two nodes, MPS, evict
 migration-test: native-image build/chart/helm  ## from NVIDIA's deployments and DRA driver, and between the APIs (needs Go and root)
 	tests/e2e/run.sh $(patsubst %,tests/cluster/release_%.py,migrate move takeover trial)
 	tests/e2e/run.sh tests/cluster/release_canary.py
+	tests/e2e/run.sh tests/cluster/release_team.py
 
 # $(1): Kubernetes, $(2): its patch version, $(3): Helm.
 define older_programs
