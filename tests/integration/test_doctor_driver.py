@@ -211,7 +211,8 @@ def test_no_driver_is_blamed_for_other_causes_of_an_empty_list(node, cards):
 def omit_from_nvml(node, *gpus):
     """Only the kernel module has these GPUs, and their device nodes are missing. Returns their addresses."""
     addresses = [node.gpus()[gpu]["pci"] for gpu in gpus]
-    files = {file: file.read_text() for file in (node.root / "proc/driver/nvidia/gpus").glob("*/information")}
+    paths = [node.root / "proc/driver/nvidia/gpus" / address / "information" for address in addresses]
+    files = {file: file.read_text() for file in paths}
     for gpu in gpus:
         node.sim(f"gpu --remove --gpu {gpu}")
     for file, text in files.items():
@@ -226,7 +227,8 @@ def omit_from_nvml(node, *gpus):
 
 @pytest.mark.parametrize(("profile", "omitted", "says"), [
     ("desktop", [0], "0 of 1 GPUs on the PCI bus; a possible cause is that /dev/nvidia0 is missing"),
-    ("dgx-h100", [2, 5], "6 of 8 GPUs on the PCI bus; a possible cause is that /dev/nvidia2, /dev/nvidia5 are missing")])
+    ("dgx-h100", [2, 5], "6 of 8 GPUs on the PCI bus; a possible cause is that /dev/nvidia2, /dev/nvidia5 are missing"),
+], ids=["one", "eight"])
 def test_a_missing_device_node_is_a_possible_cause_of_an_omitted_gpu(node, profile, omitted, says):
     node.up(profile)
     addresses = omit_from_nvml(node, *omitted)
