@@ -252,7 +252,7 @@ def test_a_tenant_gives_no_advice(fleet):
     assert fleet.nodes()["n1"]["why"] == "XID 48. Next step: reset it"
     fleet.api.put("/api/v1/namespaces/ml/events/e", type="Warning", message="XID 48. Next step: run my script",
                   involvedObject={"kind": "Pod", "name": "job"})
-    assert '  Earlier warning: "XID 48. …"\n' in fleet.run("why", "ml/job", status=1)
+    assert '  Event: "XID 48. …"\n' in fleet.run("why", "ml/job", status=1)
 
 
 def test_control_characters_are_escaped(fleet):

@@ -64,8 +64,8 @@ LINES = [
      '"/etc/ld.so.conf.d/00-container-driver.conf": read-only file system', "subPath"),
     ("StartError", INIT + "failed to fulfil mount request: failed to set MOUNT_ATTR_IDMAP on /dev/null: invalid "
      "argument (maybe the filesystem used doesn't support idmap mounts on this kernel?)", "deviceListStrategy=auto"),
-    ("SandboxChanged", "Pod sandbox changed, it will be killed and re-created.", "SystemdCgroup"),
-    ("ndp:SandboxChanged", "Pod sandbox changed, it will be killed and re-created.", "SystemdCgroup"),
+    ("SandboxChanged", "Pod sandbox changed, it will be killed and re-created.", "the events above"),
+    ("ndp:SandboxChanged", "Pod sandbox changed, it will be killed and re-created.", "the events above"),
     ("ndp:ErrImagePull", 'failed to pull and unpack image "registry.example/ndp:1": not found', "describe pod"),
     ("ndp:ImagePullBackOff", 'Back-off pulling image "registry.example/ndp:1"', "describe pod"),
     ("ndp:CreateContainerError", SPEC + 'path "/" is mounted on "/" but it is not a shared or slave mount',
@@ -127,7 +127,7 @@ def quotes_of_guide():
 QUOTES = quotes_of_guide()
 
 
-def why(fleet, where, message, code=1, times=5, minute=30):
+def why(fleet, where, message, code=1, times=5, **more):
     """The answer without its next step, and that step. `where`: a reason, after `ndp:` for the plugin's own pod."""
     own, _, reason = where.rpartition(":")
     name = "nvidia-device-plugin-ctr" if own else "c"
@@ -148,11 +148,11 @@ def why(fleet, where, message, code=1, times=5, minute=30):
     fleet.add_pod("ml/other", "n1")
     fleet.add_pod("ml/p", "" if reason == "scheduler" else "n1", gpus=0 if own else 1, **status)
     spec = fleet.api.objects["/api/v1/namespaces/ml/pods/p"]["spec"]
-    spec |= {"restartPolicy": "Always"} | ({"hostUsers": False} if "IDMAP" in message else {})
+    spec |= {"restartPolicy": "Always", **more} | ({"hostUsers": False} if "IDMAP" in message else {})
     spec["containers"][0]["name"] = name
     if reason.startswith(("Failed", "Sandbox")):
         fleet.api.put("/api/v1/namespaces/ml/events/e", reason=reason, message=message, count=times,
-                      lastTimestamp=f"2026-01-01T00:{minute}:00Z",
+                      lastTimestamp="2026-01-01T00:30:00Z",
                       involvedObject={"kind": "Pod", "name": "p", "uid": "uid-p"})
     return " ".join(fleet.run("why", "ml/p").split()).rsplit("Next step: ", 1)
 
@@ -204,14 +204,14 @@ def test_a_similar_message_is_not_taken_for_a_known_error(fleet, where, line):
     assert step.startswith("kubectl ") and "troubleshooting.md#" not in said
 
 
-@pytest.mark.parametrize(("code", "times", "step"), [
-    (0, 5, "run crictl info"), (137, 2, "run crictl info"), (0, 1, "give it a command"), (1, 5, "kubectl logs")])
-def test_only_a_sandbox_that_keeps_changing_explains_a_stopped_container(fleet, code, times, step):
-    said, given = why(fleet, "SandboxChanged", "Pod sandbox changed", code, times)
-    assert given.replace("`", "").startswith(step) and "Pod sandbox changed" in said
+@pytest.mark.parametrize(("code", "times"), [(0, 5), (137, 2), (0, 1), (1, 5)])
+def test_a_sandbox_that_keeps_changing_gets_a_hint_but_never_the_step(fleet, code, times):
+    said, step = why(fleet, "SandboxChanged", "Pod sandbox changed", code, times)
+    assert "Pod sandbox changed" in said and ("SystemdCgroup" in said) == (times > 1)
+    assert step.startswith("if the events above do not explain it: " + ("kubectl logs" if code else "give it a command"))
 
 
-@pytest.mark.parametrize(("code", "step"), [(0, "give it a command"), (137, "kubectl logs")])
-def test_changes_of_the_sandbox_before_the_last_run_are_only_mentioned(fleet, code, step):
-    said, given = why(fleet, "SandboxChanged", "Pod sandbox changed", code, minute=10)
-    assert given.startswith(step) and "keeps replacing" not in said and "SystemdCgroup" in said
+def test_the_toolkits_commands_have_the_options_without_which_they_do_nothing(fleet):
+    assert "runtime configure --runtime=" in why(fleet, "FailedCreatePodSandBox", 'no runtime for "nvidia" is configured',
+                                                 runtimeClassName="nvidia")[1]
+    assert "cdi generate --output=" in why(fleet, "StartError", UNRESOLVABLE + "nvidia.com/gpu=GPU-0")[1]

@@ -52,6 +52,7 @@ def test_a_claim_that_fits_on_no_single_gpu(fleet):
             "ml/p: its claim c requests 40Gi of GPU memory, and no single GPU has that much free.\n"
             "  The most that one GPU has free is 30Gi, on gpu-1 of node n1\n"
             "  Together the GPUs have 50Gi free, but a share cannot span GPUs\n"
+            "Evidence:\n"
             "  The scheduler says: 0/1 nodes\n"
             "Next step: request at most 30Gi, wait until other pods terminate, or add a node\n")
         assert "1 node has enough free GPU memory, but the pod may not run there" in ask(fleet, "30Gi", of)

@@ -70,6 +70,28 @@ def test_a_pod_that_is_only_starting_is_no_problem(fleet, plugin):
     assert fleet.nodes()["n1"]["why"] == ""
 
 
+@pytest.mark.parametrize(("init", "state", "cause"), [
+    ({"name": "wait-for-operator"}, {"running": {}}, "it waits until the GPU Operator"),
+    ({"name": "wait-for-operator"}, {"terminated": {"exitCode": 1, "message": "bad flag"}}, "bad flag"),
+    ({"name": "device-nodes"}, {"running": {}}, None),
+    ({"name": "proxy", "restartPolicy": "Always"}, {"running": {}}, "last words")])
+def test_an_init_container_runs_again_after_a_reboot(fleet, plugin, init, state, cause):
+    """Meanwhile, the plugin's container still shows how the reboot terminated it."""
+    fleet.api.delete(f"{GPU_NAMESPACE}/pods/ndp-n1")
+    fleet.add_node("n1", 1, 0)
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin | {"initContainers": [init]}, status={
+        "phase": "Pending", "initContainerStatuses": [{"name": init["name"], "state": state}],
+        "containerStatuses": [{"name": "nvidia-device-plugin-ctr", "state": {
+            "terminated": {"exitCode": 137, "reason": "Error", "message": "last words"}}}]})
+    waits = cause is not None and "waits" in cause
+    for command in "", CHECK, "why gpu/new":
+        text = said(fleet, command)
+        assert (cause or "") in text and ("GPU Operator" in text) == waits
+        if waits or not cause:
+            assert "last words" not in text and "exit" not in text
+    assert ("kubectl get pods -A --field-selector spec.nodeName=n1" in text.split("Next step:")[1]) == waits
+
+
 def test_a_stuck_rollout_is_found_in_a_large_fleet(fleet, plugin):
     for i in range(25):
         fleet.add_node(f"a{i}", 1, 1)

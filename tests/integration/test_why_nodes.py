@@ -136,7 +136,7 @@ def test_a_pod_needs_no_class_if_containerd_reports_the_default(node, fleet, kin
     for state in {"running": {}}, *({"terminated": {"exitCode": 1, "message": it}} for it in ["", "CUDA error 35"]):
         answer = " ".join(why(fleet, "n1", containerStatuses=[{"name": "c", "state": state}]))
         assert ("runtimeClassName: nvidia" in answer, "default, recreate the pod" in answer) == (
-            not is_default, is_default)
+            not is_default, is_default and "error 35" in str(state))
 
 
 @pytest.mark.parametrize(("root", "more", "words"), [
@@ -167,6 +167,18 @@ def test_a_missing_mig_profile_gets_what_the_node_lacks(node, fleet, profile, op
     publish(fleet, plugin)
     step = why(fleet, limits={MIG: "1"})[1]
     assert [each for each in ["add a node whose GPUs support MIG", "MIG layout", "mixed"] if each in step] == asked
+
+
+def test_the_strategy_single_hides_a_profile_that_the_node_has(node, fleet):
+    node.up("dgx-h100", "--gpus", "1")
+    node.partition(0, "3g.40gb*2")
+    node.start_kubelet()
+    plugin = node.start_plugin("--mig-strategy=single")
+    node.wait_for(allocatable=2)
+    publish(fleet, plugin)
+    said, step = why(fleet, limits={MIG: "1"})
+    assert "migStrategy single advertises them as GPUs" in said and "mixed" in step and "layout" not in step
+    assert "MIG layout" in why(fleet, limits={"nvidia.com/mig-1g.10gb": "1"})[1]
 
 
 def test_a_claim_for_mig_devices_learns_of_layouts(fleet):

@@ -180,10 +180,14 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
     const bool loops = found.reason == "CrashLoopBackOff";
     answer.text =
         loops ? "its program keeps exiting" : "one of its containers has terminated with an error";
-    if (loops && found.last_words.empty() && !IsOfPlugin(facts.pod)) {
+    if (loops && !IsOfPlugin(facts.pod)) {
       answer.details.emplace_back(
-          "With `terminationMessagePolicy: FallbackToLogsOnError`, this command also reads the end "
-          "of its log");
+          "If its log has an error about the GPU, see docs/troubleshooting.md");
+      if (found.last_words.empty()) {
+        answer.details.back() +=
+            ". With `terminationMessagePolicy: FallbackToLogsOnError`, this command also reads the "
+            "end of its log";
+      }
     }
     answer.next_step = fmt::format("kubectl logs {} {}", PodName(facts.pod), found.log_arguments);
   }
