@@ -208,10 +208,11 @@ def test_a_similar_message_is_not_taken_for_a_known_error(fleet, where, line):
 def test_a_sandbox_that_keeps_changing_gets_a_hint_but_never_the_step(fleet, code, times):
     said, step = why(fleet, "SandboxChanged", "Pod sandbox changed", code, times)
     assert "Pod sandbox changed" in said and ("SystemdCgroup" in said) == (times > 1)
-    assert step.startswith("if the events above do not explain it: " + ("kubectl logs" if code else "give it a command"))
+    usual = "kubectl logs" if code else "give it a command"
+    assert step.startswith(f"if the events above do not explain it: {usual}")
 
 
 def test_the_toolkits_commands_have_the_options_without_which_they_do_nothing(fleet):
-    assert "runtime configure --runtime=" in why(fleet, "FailedCreatePodSandBox", 'no runtime for "nvidia" is configured',
-                                                 runtimeClassName="nvidia")[1]
+    step = why(fleet, "FailedCreatePodSandBox", 'no runtime for "nvidia" is configured', runtimeClassName="nvidia")[1]
+    assert "runtime configure --runtime=" in step
     assert "cdi generate --output=" in why(fleet, "StartError", UNRESOLVABLE + "nvidia.com/gpu=GPU-0")[1]

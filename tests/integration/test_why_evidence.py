@@ -1,7 +1,7 @@
-"""`kubectl ndp why` prints what it has observed, whichever answer leads. evidence_test.cc has the rules of that block."""
+"""`kubectl ndp why` prints what it has observed, whichever answer leads. evidence_test.cc has the rules."""
 
-import datetime
 import itertools
+import time
 
 import pytest
 
@@ -13,7 +13,7 @@ CONDITIONAL = "Next step: if the events above do not explain it: kubectl logs"
 
 
 def minutes_ago(minutes):
-    return (datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(minutes=minutes)).strftime("%FT%TZ")
+    return time.strftime("%FT%TZ", time.gmtime(time.time() - 60 * minutes))
 
 
 class Scene:
