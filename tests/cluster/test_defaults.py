@@ -10,6 +10,7 @@ import pytest
 
 from support.api.fleet import kubectl
 from support.cluster.cluster import CHART, OURS
+from support.cluster.kubectl import until_printed
 from support.containers.node import PROGRAMS, main_container
 from support.sim.node import BIN, GPU, eventually
 
@@ -102,6 +103,8 @@ def test_a_late_driver_own_users_and_a_bad_upgrade(node, values):
         check_pod(node, own_users)
         assert node.run_in(own_users, "/bin/cat", "/proc/self/uid_map").split()[1] != "0"
     check_pod(node, pod)
+    said = until_printed(node, "nothing is wrong with its GPU", "why", pod.name)
+    assert "Evidence:" not in said and "Also," not in said
 
     node.helm("upgrade", OURS, str(CHART), *values, "--set=nvidiaDevRoot=/wrong")
     eventually(lambda: "does not take over" in (said := fault(node)) and "below /wrong" in said,
@@ -132,6 +135,9 @@ def test_pods_with_claims_end_while_the_operator_keeps_the_plugin_from_running(c
         cluster.label_node({PAUSE: "true"})
         cluster.removed(f"{OURS}-end-claims")
         cluster.until_logged(OURS, "wait-for-operator", "registered")
+        (own,) = cluster.plugin_pods(OURS)
+        said = until_printed(cluster, "waits until the GPU Operator", "why", f"kube-system/{own['metadata']['name']}")
+        assert "spec.nodeName=node" in said
         second.remove()
         ready.touch()
         cluster.rolled_out(gpus=0)

@@ -1,7 +1,10 @@
 """`kubectl ndp`, started by a real kubectl, in states that the real scheduler and kubelet make."""
 
 import contextlib
+import functools
+import itertools
 import re
+import socket
 import subprocess
 
 import yaml
@@ -14,6 +17,7 @@ from support.containers.node import main_container
 from support.sim.node import GPU, eventually
 
 CONFIG_LABEL = "nvidia.com/device-plugin.config"
+RUNTIME_CLASSES = "/apis/node.k8s.io/v1/runtimeclasses"
 
 
 def test_a_pod_that_waits_for_a_node(cluster):
@@ -87,3 +91,55 @@ def test_time_slicing_under_a_deployment_that_holds_the_only_gpu(cluster):
         env = {"PATH": str(kubectl().parent), "HOME": str(cluster.dir), "KUBECONFIG": str(cluster.kubeconfig)}
         subprocess.run(command.split(), env=env, timeout=180, check=True)
         assert server.serving(after=old).gpu_nodes() == second.running().gpu_nodes()
+
+
+def evidence_in(said):
+    return said.partition("\nEvidence:\n")[2].partition("Next step:")[0]
+
+
+def until_evidence(cluster, pod, words):
+    """Waits until the block has these words, and returns the whole answer."""
+    said = until_printed(cluster, words, "why", pod.name)
+    assert words in evidence_in(said)
+    return said
+
+
+def test_the_evidence_has_the_words_of_the_kubelet_and_the_scheduler(cluster):
+    cluster.deploy("install")
+    cluster.rolled_out()
+    with contextlib.ExitStack() as undo:
+        cluster.api("POST", RUNTIME_CLASSES, {"metadata": {"name": "absent"}, "handler": "absent"})
+        undo.callback(cluster.api, "DELETE", f"{RUNTIME_CLASSES}/absent")
+        probe = {"exec": {"command": ["/bin/sh", "-c", "exit 1"]}, "periodSeconds": 1, "failureThreshold": 2}
+        killed = cluster.pod("killed", containers=[main_container({GPU: 1}, livenessProbe=probe, readinessProbe=probe)])
+        registry = undo.enter_context(socket.socket())
+        registry.bind(("127.0.0.1", 0))  # without listening, so it refuses connections
+        sidecar = cluster.pod("sidecar", containers=[
+            main_container({GPU: 1}), {"name": "logs", "image": f"127.0.0.1:{registry.getsockname()[1]}/logs:1"}])
+        no_handler = cluster.pod("no-handler", {GPU: 1}, runtimeClassName="absent")
+
+        until_evidence(cluster, killed, "Liveness probe failed")
+        evidence = evidence_in(until_evidence(cluster, killed, "Container main: "))
+        assert "exit code" in evidence and "Liveness probe failed" in evidence and "Readiness probe failed" in evidence
+        said = until_evidence(cluster, sidecar, "Container logs: ")
+        assert "its image cannot be pulled" in said
+        until_evidence(cluster, sidecar, "connection refused")
+        said = until_evidence(cluster, no_handler, "no runtime for 'absent' is configured")
+        assert "does not have the runtime" in said and "Event FailedCreatePodSandBox" in said
+
+        cluster.api("PATCH", NODE, {"spec": {"taints": [{"key": "team", "value": "a", "effect": "NoSchedule"}]}})
+        undo.callback(cluster.api, "PATCH", NODE, {"spec": {"taints": None}})
+        # The scheduler may still place a pod before it has seen the taint.
+        for attempt in itertools.count():
+            refused = cluster.pod("refused", {GPU: 1})
+            if eventually(functools.partial(scheduled, cluster, refused), "the scheduler decides") == "False":
+                break
+            assert attempt < 5
+        evidence = evidence_in(until_evidence(cluster, refused, "untolerated taint team=a:NoSchedule: node"))
+        assert "The scheduler says: 0/1 nodes are available: 1 node(s) had untolerated taint" in evidence
+        assert "Event FailedScheduling" not in evidence
+
+
+def scheduled(cluster, pod):
+    conditions = cluster.api("GET", f"{PODS}/{pod.name}")["status"].get("conditions", [])
+    return next((each["status"] for each in conditions if each["type"] == "PodScheduled"), None)
