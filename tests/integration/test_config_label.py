@@ -34,4 +34,4 @@ def test_a_node_needs_the_label_if_no_file_is_the_default(node, agent, names, ne
                                f"--config-file={agent.link}", f"--config-file-srcdir={agent.configs}",
                                *([] if needs_label else ["--default-config=default"]))
     summary = eventually(lambda: plugin.status()["summary"], "the plugin answers")
-    assert (f"No file is the default, so the node needs the label {CONFIG}" in summary) == needs_label
+    assert (f"If the node lacks the label {CONFIG}, set it" in summary) == needs_label

@@ -65,13 +65,21 @@ def test_sessions_that_end_in_the_middle_of_slow_queries_cost_no_device(node):
                                        "health": {"polling": {"interval": "1s"}}})
     node.wait_for(allocatable=2)
     node.wait_for(mig, allocatable=4)
+    node.await_events()
     before = {name: len(node.lists(name)) for name in (GPU, mig)}
     node.sim("function --function all --latency 30ms")
-    for function in "DeviceGetUUID", "DeviceGetMigDeviceHandleByIndex", "DeviceGetTemperature", "DeviceRegisterEvents":
-        node.until_called(f"nvml{function}")
+
+    def renew():
         sessions = plugin.log().count("driver session opened")
         plugin.signal(signal.SIGHUP)
-        eventually(lambda old=sessions: plugin.log().count("driver session opened") > old, "the session is renewed")
+        eventually(lambda: plugin.log().count("driver session opened") > sessions, "the session is renewed")
+
+    for name in "UUID", "MigDeviceHandleByIndex", "Temperature", "SupportedEventTypes":
+        function = f"nvmlDeviceGet{name}"
+        calls = node.calls()[function]
+        renew()
+        eventually(lambda each=function, old=calls: node.calls()[each] > old, f"{function} is called", pause=0.1)
+    renew()
     node.sim("function --function all --ok")
     node.until_called("nvmlDeviceGetTemperature", 8)
     for name, count in (GPU, 2), (mig, 4):

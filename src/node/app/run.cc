@@ -55,8 +55,8 @@ std::unique_ptr<status::HttpServer> AnswerProbes(os::EventLoop& loop,
   const auto page = [files = settings.manager] {
     std::string why = config::kAgentHasNotChosen;
     if (!files.config_file_srcdir.empty() && !config::ChooseConfig(files, "").ok()) {
-      why +=
-          fmt::format(". No file is the default, so the node needs the label {}", files.node_label);
+      why += fmt::format(". If the node lacks the label {}, set it, because no file is the default",
+                         files.node_label);
     }
     return report::NodeReport{.summary = why};
   };
