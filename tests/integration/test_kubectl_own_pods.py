@@ -1,5 +1,7 @@
 """`kubectl ndp` names the cause if a pod of ndp is not created, does not start or cannot be reached."""
 
+import time
+
 import pytest
 
 from support.api.fleet import READY, fleet
@@ -70,26 +72,39 @@ def test_a_pod_that_is_only_starting_is_no_problem(fleet, plugin):
     assert fleet.nodes()["n1"]["why"] == ""
 
 
-@pytest.mark.parametrize(("init", "state", "cause"), [
-    ({"name": "wait-for-operator"}, {"running": {}}, "it waits until the GPU Operator"),
-    ({"name": "wait-for-operator"}, {"terminated": {"exitCode": 1, "message": "bad flag"}}, "bad flag"),
-    ({"name": "device-nodes"}, {"running": {}}, None),
-    ({"name": "proxy", "restartPolicy": "Always"}, {"running": {}}, "last words")])
-def test_an_init_container_runs_again_after_a_reboot(fleet, plugin, init, state, cause):
+def runs_after(reason, code, started=0, ended=0):
+    """The status of a container whose last run started and ended this many minutes ago."""
+    times = {key: time.strftime("%FT%TZ", time.gmtime(time.time() - 60 * minutes))
+             for key, minutes in [("startedAt", started), ("finishedAt", ended)]}
+    return {"state": {"running": {}}, "lastState": {"terminated": {"reason": reason, "exitCode": code} | times}}
+
+
+@pytest.mark.parametrize(("init", "failure"), [
+    ({"state": {"running": {}}}, None),
+    (runs_after("Completed", 0), None),
+    (runs_after("Unknown", 255), None),
+    (runs_after("Error", 1, started=30, ended=3), None),  # the reboot came while it waited
+    (runs_after("OOMKilled", 137, started=90, ended=90), None),
+    (runs_after("OOMKilled", 137, started=30), "wait-for-operator: OOMKilled"),
+    (runs_after("Error", 2), "wait-for-operator: Error, exit code 2"),
+    ({"state": {"terminated": {"exitCode": 1, "message": "bad flag"}}}, "bad flag")])
+def test_the_wait_for_the_operator_after_a_reboot(fleet, plugin, init, failure):
     """Meanwhile, the plugin's container still shows how the reboot terminated it."""
     fleet.api.delete(f"{GPU_NAMESPACE}/pods/ndp-n1")
     fleet.add_node("n1", 1, 0)
-    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin | {"initContainers": [init]}, status={
-        "phase": "Pending", "initContainerStatuses": [{"name": init["name"], "state": state}],
+    fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin, status={
+        "phase": "Pending", "initContainerStatuses": [{"name": "wait-for-operator"} | init],
         "containerStatuses": [{"name": "nvidia-device-plugin-ctr", "state": {
             "terminated": {"exitCode": 137, "reason": "Error", "message": "last words"}}}]})
-    waits = cause is not None and "waits" in cause
     for command in "", CHECK, "why gpu/new":
         text = said(fleet, command)
-        assert (cause or "") in text and ("GPU Operator" in text) == waits
-        if waits or not cause:
-            assert "last words" not in text and "exit" not in text
-    assert ("kubectl get pods -A --field-selector spec.nodeName=n1" in text.split("Next step:")[1]) == waits
+        assert ("it waits until the GPU Operator" in text) == (not failure)
+        if failure:
+            assert failure.replace(": ", ": restarted after ") in text or failure in text
+        else:
+            assert "last words" not in text and "exits" not in text
+    step = "kubectl logs -n gpu new -c wait-for" if failure else "kubectl get pods -A --field-selector spec.nodeName=n1"
+    assert step in text.split("Next step:")[1]
 
 
 def test_a_stuck_rollout_is_found_in_a_large_fleet(fleet, plugin):

@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <optional>
 
+#include "base/clock.h"
 #include "base/one_line.h"
 #include "base/text.h"
 #include "kube/object.h"
@@ -69,7 +70,7 @@ std::vector<std::string> ReadStartProblems(Cluster& cluster, const std::vector<d
   std::vector<std::size_t> unexplained;
   Query query{.what = "events", .paths = {}, .fields = kEventFields, .quick = true};
   for (const doc::Value& pod : pods) {
-    problems.push_back(StartProblemText({.pod = pod}));
+    problems.push_back(StartProblemText({.pod = pod, .now = SystemClock().Wall()}));
     const bool pending = pod.At("status").TextAt("phase") == "Pending";
     if (!pending || !problems.back().empty() || unexplained.size() == kMostEventLists) continue;
     unexplained.push_back(problems.size() - 1);

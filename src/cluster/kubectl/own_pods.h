@@ -14,7 +14,7 @@ namespace ndp::kubectl {
 inline constexpr std::string_view kOwnPodFields =
     "{metadata: {name, namespace, uid, deletionTimestamp}, "
     "spec: {nodeName, affinity: {nodeAffinity}, restartPolicy, volumes: {hostPath}, "
-    "containers: {name, command, args, ports}, initContainers: {name, restartPolicy}}, "
+    "containers: {name, command, args, ports}}, "
     "status: {phase, conditions: {type, status, message}, "
     "containerStatuses: {name, state, lastState, restartCount}, "
     "initContainerStatuses: {name, state, lastState}}}";

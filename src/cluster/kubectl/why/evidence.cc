@@ -26,7 +26,6 @@ namespace {
 using Lines = std::vector<std::string>;
 
 constexpr std::size_t kMostEvents = 5, kMostTaints = 3;
-constexpr Duration kRecent = std::chrono::hours(1);  // as long as events last
 // Of the scheduler, the Cluster Autoscaler and Karpenter.
 constexpr std::string_view kOfScheduling[] = {"FailedScheduling", "NotTriggerScaleUp",
                                               "TriggeredScaleUp", "FailedScaleUp", "Nominated"};
@@ -52,14 +51,16 @@ Lines ContainerLines(const PodFacts& facts) {
   Lines lines;
   for (const doc::Value& container : CurrentStatusesOf(facts.pod)) {
     const doc::Value& before = container.At("lastState").At("terminated");
-    const std::string ended = std::max(container.At("state").At("terminated").TextAt("finishedAt"),
-                                       before.TextAt("finishedAt"));
+    std::string ended = std::max(container.At("state").At("terminated").TextAt("finishedAt"),
+                                 before.TextAt("finishedAt"));
+    // A container that the kubelet has lost has no such time.
+    if (ended.empty()) ended = container.At("state").At("running").TextAt("startedAt");
     const auto restarts = container.At("restartCount").AsInt().value_or(0);
     const std::string when =
         When(facts, restarts > 1 ? fmt::format("{} restarts", restarts) : "", ended);
     if (const auto problem = ProblemOf(container)) {
       lines.push_back(fmt::format("Container {}{}", problem->detail, when));
-    } else if (before.is_map() && facts.now - ParseWallTime(ended).value_or(facts.now) < kRecent) {
+    } else if (before.is_map() && facts.now - ParseWallTime(ended).value_or(facts.now) < kRecentRestart) {
       lines.push_back(fmt::format("Container {}: restarted after {}{}", container.TextAt("name"),
                                   EndText(before), when));
     }

@@ -77,10 +77,10 @@ std::string RestartedAt(std::string_view time) {
 }
 
 TEST(Evidence, Containers) {
-  const std::string initializes =
-      "initContainerStatuses: [{name: i, state: {running: {}}}], "
-      "containerStatuses: [{name: c, state: " +
-      KilledAt("09:00") + "}]";
+  const auto lost = [](const std::string& started) {
+    return "containerStatuses: [{name: c, lastState: {terminated: {reason: ContainerStatusUnknown, "
+           "exitCode: 137}}, state: {running: {startedAt: '2026-01-01T" + started + ":00Z'}}}]";
+  };
   CheckEvidence({
       {.name = "running", .status = "containerStatuses: [{name: c, state: {running: {}}}]"},
       {.name = "being created",
@@ -96,10 +96,12 @@ TEST(Evidence, Containers) {
        .lines = {"Container c: restarted after Error, exit code 137 (6 restarts, 59 minutes ago)"}},
       {.name = "restarted an hour ago", .status = RestartedAt("11:00")},
       {.name = "succeeded", .status = "phase: Succeeded, " + RestartedAt("11:30")},
-      {.name = "ended by a reboot, and behind an init container", .status = initializes},
-      {.name = "beside a sidecar",
-       .spec = "nodeName: n1, initContainers: [{name: i, restartPolicy: Always}]",
-       .status = initializes,
+      {.name = "lost long ago", .status = lost("09:00")},
+      {.name = "lost within an hour", .status = lost("11:30"),
+       .lines = {"Container c: restarted after ContainerStatusUnknown, exit code 137 (30 minutes ago)"}},
+      {.name = "behind an init container of a tenant",
+       .status = "initContainerStatuses: [{name: wait-for-operator, state: {running: {}}}], "
+                 "containerStatuses: [{name: c, state: " + KilledAt("09:00") + "}]",
        .lines = {"Container c: Error, exit code 137 (3 hours ago)"}},
   });
 }

@@ -1,15 +1,19 @@
 // What the answers for a pod that has a node share. Each phase has a file. Pure, any thread.
 #pragma once
 
+#include <chrono>
 #include <optional>
 #include <string>
 #include <vector>
 
+#include "base/clock.h"
 #include "doc/value.h"
 #include "kubectl/node_view.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
+
+inline constexpr Duration kRecentRestart = std::chrono::hours(1);  // as long as events last
 
 // These are in why.cc.
 std::string PodName(const doc::Value& pod);  // as arguments of kubectl: "-n ml train"
@@ -46,8 +50,8 @@ struct StartProblem {
 
 // "OOMKilled, exit code 137"
 std::string EndText(const doc::Value& terminated);
-// StatusesOf, without the containers that wait for a running init container. After a reboot, those
-// still show how the reboot terminated them.
+// StatusesOf, without the later containers while ndp's pod waits for the GPU Operator. Those still
+// show how a reboot terminated them.
 std::vector<doc::Value> CurrentStatusesOf(const doc::Value& pod);
 // `container`: its status. Nullopt if it runs, is about to start, or has succeeded.
 std::optional<StartProblem> ProblemOf(const doc::Value& container);

@@ -2,8 +2,11 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <chrono>
+#include <string_view>
 #include <utility>
 
+#include "base/clock.h"
 #include "kube/object.h"
 #include "kubectl/why/evidence.h"
 #include "kubectl/why/known_errors.h"
@@ -11,6 +14,8 @@
 
 namespace ndp::kubectl {
 namespace {
+
+constexpr std::string_view kWaitForOperator = "wait-for-operator";
 
 StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended,
                             const std::string& reason) {
@@ -26,22 +31,32 @@ StartProblem ProblemOfEnded(const doc::Value& container, const doc::Value& ended
                                        reason == "CrashLoopBackOff" ? " --previous" : "")};
 }
 
-// Its name; empty if none runs. A sidecar does not count, because it runs beside the containers.
-std::string RunningInitContainer(const doc::Value& pod) {
-  for (const doc::Value& each : pod.At("status").At("initContainerStatuses").items()) {
-    std::string name = each.TextAt("name");
-    const doc::Value& spec = kube::ItemWith(pod.At("spec").At("initContainers"), "name", name);
-    if (!each.At("state").At("running").is_null() && spec.TextAt("restartPolicy") != "Always")
-      return name;
-  }
-  return "";
+// The status of the init container in which ndp's pod now waits for the GPU Operator, or null.
+doc::Value RunningWaitForOperator(const doc::Value& pod) {
+  const doc::Value& init =
+      kube::ItemWith(pod.At("status").At("initContainerStatuses"), "name", kWaitForOperator);
+  return IsOfPlugin(pod) && !init.At("state").At("running").is_null() ? init : doc::Value();
+}
+
+// That container may also be between two crashes. A reboot leaves an unknown state instead, or an
+// error after a long wait.
+StartProblem ProblemOfWait(const doc::Value& init, WallTime now) {
+  const doc::Value& before = init.At("lastState").At("terminated");
+  const std::string how = before.TextAt("reason");
+  const WallTime end = ParseWallTime(before.TextAt("finishedAt")).value_or(now);
+  const bool was_short =
+      end - ParseWallTime(before.TextAt("startedAt")).value_or(end) < std::chrono::minutes(1);
+  if ((how == "OOMKilled" || (how == "Error" && was_short)) && now - end < kRecentRestart)
+    return ProblemOfEnded(init, before, "CrashLoopBackOff");
+  return {.reason = {},
+          .detail = "it waits until the GPU Operator has validated its node's driver and toolkit",
+          .waits_for_operator = true};
 }
 
 // For a container that the kubelet keeps restarting although it exits with code 0.
 std::optional<StartProblem> FindSuccessLoop(const doc::Value& pod) {
   if (pod.At("spec").TextAt("restartPolicy") != "Always" || HasEnded(pod) || IsOfPlugin(pod) ||
-      RunsObserver(pod) || !pod.At("metadata").At("deletionTimestamp").is_null() ||
-      !RunningInitContainer(pod).empty())
+      RunsObserver(pod) || !pod.At("metadata").At("deletionTimestamp").is_null())
     return std::nullopt;
   for (const doc::Value& container : pod.At("status").At("containerStatuses").items()) {
     const doc::Value& state = container.At("state");
@@ -86,9 +101,9 @@ std::string EndText(const doc::Value& terminated) {
 }
 
 std::vector<doc::Value> CurrentStatusesOf(const doc::Value& pod) {
-  const std::string init = RunningInitContainer(pod);
   std::vector<doc::Value> statuses = StatusesOf(pod);
-  while (!init.empty() && statuses.back().TextAt("name") != init) statuses.pop_back();
+  if (RunningWaitForOperator(pod).is_null()) return statuses;
+  while (statuses.back().TextAt("name") != kWaitForOperator) statuses.pop_back();
   return statuses;
 }
 
@@ -121,12 +136,8 @@ std::optional<StartProblem> FindStartProblem(const PodFacts& facts) {
   // One container may crash only because the runtime cannot start another.
   std::ranges::stable_partition(problems, &StartProblem::is_of_runtime);
   if (!problems.empty()) return problems.front();
-  if (IsOfPlugin(facts.pod) && RunningInitContainer(facts.pod) == "wait-for-operator") {
-    return StartProblem{
-        .reason = {},
-        .detail = "it waits until the GPU Operator has validated its node's driver and toolkit",
-        .waits_for_operator = true};
-  }
+  if (const doc::Value init = RunningWaitForOperator(facts.pod); !init.is_null())
+    return ProblemOfWait(init, facts.now);
   if (auto loop = FindSuccessLoop(facts.pod)) return loop;
   // Only events tell what fails before that, and they stay when it is over.
   if (any_started || facts.pod.At("status").TextAt("phase") == "Running") return std::nullopt;
