@@ -313,12 +313,8 @@ def test_a_canary_beside_the_operator_gets_no_advice_that_affects_other_nodes(up
 
 def test_a_release_for_all_nodes_is_told_when_to_turn_off_feature_discovery(upgrade):
     assert TURN_OFF not in upgrade(OPERATORS_VALUES, {}).warnings
-    said, label = beside_the_operator(upgrade, {}), f"{DEPLOY}.gpu-feature-discovery"
+    said = beside_the_operator(upgrade, {})
     assert f"ready on all GPU nodes, {TURN_OFF}. Do not set it while some GPU nodes have no ndp" in said
-    assert f"only ndp's nodes the label {label}=false" in said
-    # That label would remove a pod that selects it.
-    said = beside_the_operator(upgrade, {label: "true"})
-    assert TURN_OFF in said and f"{label}=false" not in said
 
 
 def test_a_trial_in_a_gpucluster_gets_no_advice_that_affects_other_nodes(upgrade):
@@ -327,7 +323,10 @@ def test_a_trial_in_a_gpucluster_gets_no_advice_that_affects_other_nodes(upgrade
     theirs = {"metadata": {"name": "gpu.nvidia.com"}, "spec": {"extendedResourceName": "nvidia.com/gpu"}}
     classes = {"/apis/resource.k8s.io/v1/deviceclasss":
                {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClassList", "items": [theirs]}}
-    assert "such nodes, set dra.classes=false" in upgrade(values, {}, claims=[], objects=classes).warnings
+    assert "During this trial, set dra.classes=false" in upgrade(values, {}, claims=[], objects=classes).warnings
+    # A mixed fleet needs ndp's other classes.
+    mixed = upgrade({"api": "dra"} | POOL, {}, claims=[]).warnings
+    assert "also serves nvidia.com/gpu" in mixed and "dra.classes=false" not in mixed
     cured = upgrade(values | {"dra": values["dra"] | {"classes": False}}, {}, claims=[])
     assert "dra.classes" not in cured.warnings and not cured.specs("DeviceClass")
 

@@ -174,7 +174,7 @@ Quotas: claims of gpu.nvidia.com and pods that request nvidia.com/gpu are counte
 dra.classes: this release leaves {{ join ", " . | abbrev 200 }} to their present owner. If you remove that, such as NVIDIA's DRA driver, run `helm upgrade` again at once: new claims need the classes.
 {{- end }}
 {{- with .Ndp.rivalClasses }}
-dra.classes: the DeviceClass {{ join ", " . | abbrev 200 }} also serves nvidia.com/gpu, and Kubernetes uses the newest class. ndp's class finds no GPU on nodes with NVIDIA's DRA driver. While you have such nodes, set dra.classes=false. See docs/reference/dra.md#beside-nvidias-dra-driver.
+dra.classes: the DeviceClass {{ join ", " . | abbrev 200 }} also serves nvidia.com/gpu, and Kubernetes uses the newest class. ndp's class finds no GPU on nodes with NVIDIA's DRA driver.{{ if eq (get $.Values.nodeSelector "nvidia.com/gpu.deploy.dra-driver") "ndp" }} During this trial, set dra.classes=false.{{ end }} See docs/reference/dra.md#beside-nvidias-dra-driver.
 {{- end }}
 {{- if and .Ndp.dra (ne (include "ndp.hasPolicies" .) "true") }}
 agent.admissionPolicies: without them, the agent of one node can change the devices of all nodes and of other DRA drivers. It also cannot keep a pod with nodeName from starting without its GPU.

@@ -93,7 +93,6 @@ agent.repairCondition: with devicePlugin.waitForOperator, ndp does not start on 
 {{- $canary := or $without_plugin $in_gpu_cluster (hasKey $nodes "nvidia.com/ndp.canary") }}
 {{- if and .Ndp.besideOperator .Values.agent.enabled (not $canary) (lookup "apps/v1" "DaemonSet" (include "ndp.namespace" .) "gpu-feature-discovery") }}
 Labels: the GPU Operator's feature discovery undoes those of ndp. When ndp is ready on all GPU nodes, set gfd.enabled=false in the Operator's values. Do not set it while some GPU nodes have no ndp, because they would lose their GPU labels.
-{{- if not (list $nodes $required | toJson | contains "gpu.deploy.gpu-feature-discovery") }} Until then, give only ndp's nodes the label nvidia.com/gpu.deploy.gpu-feature-discovery=false.{{ end }}
 {{- end }}
 {{- end }}
 
