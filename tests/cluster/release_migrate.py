@@ -14,6 +14,7 @@ from support.api.nvidia_shapes import (
 from support.cluster.admin import PCI, admin, labels
 from support.cluster.agent import CHOICE
 from support.cluster.cluster import DAEMONSETS, NODE, NVIDIA_DEPLOYMENTS, OURS
+from support.cluster.dra import devices
 from support.cluster.mps import MPS, client, clients
 from support.cluster.nvidias import CHART_CONFIGS, POLICIES, SYSTEM, TOOLKIT_READY, Operator, chart_like_nvidias
 from support.sim.node import GPU, eventually
@@ -158,3 +159,18 @@ def test_from_the_plain_manifest_to_the_chart_and_back_and_to_our_manifest(clust
             cluster.removed(NVIDIAS)
             fourth = cluster.pod("fourth", {GPU: 2}).running()
     assert len(first.gpu_nodes() | second.gpu_nodes() | third.gpu_nodes() | fourth.gpu_nodes()) == 8
+
+
+def test_the_commands_of_a_trial_in_a_gpucluster(cluster, admin):
+    """Without the Operator, whose part is to remove NVIDIA's pod and to pause the label."""
+    (admin.folder / "trial.yaml").write_text(recipe("migrate.md", "dra-driver: ndp") +
+                                             f"nvidiaDriverRoot: {cluster.dir}/root\n")
+    install, label, rollback = (recipe("migrate.md", each).replace("NODE", "node")
+                                for each in ("--install ndp-trial", "dra-driver=ndp", "uninstall ndp-trial"))
+    admin.run(f"{install.strip()} --dry-run=server >/dev/null\n{install}{label}")
+    cluster.rolled_out(f"ndp-trial-{OURS}", gpus=0)
+    eventually(lambda: len(devices(cluster)) == 16, "ndp publishes the GPUs", 180, 0.1)
+    (pod,) = cluster.plugin_pods(f"ndp-trial-{OURS}")
+    assert pod["metadata"]["labels"]["app"] == "nvidia-dra-driver-kubelet-plugin"
+    admin.run(rollback)
+    assert not cluster.names(f"{SYSTEM}/pods") and labels(cluster)[f"{DEPLOY}.dra-driver"] == "true"

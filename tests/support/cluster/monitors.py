@@ -37,23 +37,26 @@ def until_monitoring(cluster, old=frozenset()):
         cluster.until_logged(name, "main", "holding")
 
 
-def start_monitors(cluster, api):
+def monitor_spec(cluster, name, pid=40):
+    """Of a pod that has all GPUs open."""
     root = cluster.dir / "root"
+    container = main_container({}, command=monitor_command(root, pid, name),
+                               volumeMounts=[{"name": "root", "mountPath": str(root)}])
+    return {"hostNetwork": True, "automountServiceAccountToken": False, "containers": [container],
+            # Process 1 would ignore an early SIGTERM, and SIGKILL leaves it in the simulated /proc.
+            "shareProcessNamespace": True, "volumes": [{"name": "root", "hostPath": {"path": str(root)}}]}
+
+
+def start_monitors(cluster, api):
     for pid, (name, placement) in enumerate(MONITORS.items(), 40):
-        container = main_container({}, command=monitor_command(root, pid, name),
-                                   volumeMounts=[{"name": "root", "mountPath": str(root)}])
-        spec = {"hostNetwork": True, "automountServiceAccountToken": False, "containers": [container],
-                # Process 1 would ignore an early SIGTERM, and SIGKILL leaves it in the simulated /proc.
-                "shareProcessNamespace": True,
-                "serviceAccountName": f"{OURS}-service-account",
-                "volumes": [{"name": "root", "hostPath": {"path": str(root)}}], **placement}
+        spec = monitor_spec(cluster, name, pid) | {"serviceAccountName": f"{OURS}-service-account", **placement}
         if api == "dra" and name == "other":
             cluster.api("PATCH", "/api/v1/namespaces/kube-system",
                         {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}})
             template, pod = example("monitor/pod.yaml")
             cluster.api("POST", TEMPLATES, template)
             spec["resourceClaims"] = pod["spec"]["resourceClaims"]
-            container["resources"] = pod["spec"]["containers"][0]["resources"]
+            spec["containers"][0]["resources"] = pod["spec"]["containers"][0]["resources"]
         cluster.api("POST", DAEMONSETS, {"metadata": {"name": name}, "spec": {
             "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}}, "spec": spec}}})

@@ -89,22 +89,29 @@ class Operator:
             self.cluster.api("DELETE", f"{DAEMONSETS}/{name}")
 
 
-def chart_like_nvidias(folder):
-    """With the names that NVIDIA's has in a release `nvdp`, and a ConfigMap that belongs to the release."""
+def chart_like_nvidias(folder, files=CHART_CONFIGS, default="whole"):
+    """With the names that NVIDIA's has in a release `nvdp`, and a ConfigMap that belongs to the release.
+
+    `files` and `default` stand for its values config.map and config.default.
+    """
     if NVIDIA_DEPLOYMENTS:
         return f"{NVIDIA_DEPLOYMENTS}/helm/{OURS}"
     name = f"nvdp-{OURS}"
     selector = {"app.kubernetes.io/name": OURS, "app.kubernetes.io/instance": "nvdp"}
     image = "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
     pod = plain_manifest(image, command=["nvidia-device-plugin"], env=[])["spec"]["template"]["spec"]
-    add_config_manager(pod, {"name": f"{name}-configs", "default": "whole"}, "nvidia-device-plugin")
+    add_config_manager(pod, {"name": f"{name}-configs", "default": default}, "nvidia-device-plugin")
+    if not default:
+        for manager in pod["initContainers"][-1], pod["containers"][-1]:
+            (fallbacks,) = [each for each in manager["env"] if each["name"] == "FALLBACK_STRATEGIES"]
+            fallbacks["value"] = "named,single"
     terms = [{"matchExpressions": [{"key": key, "operator": "In", "values": ["true"]}]}
              for key in [PCI, "nvidia.com/gpu.present"]]
     pod |= {"serviceAccountName": f"{name}-service-account", "affinity": {
         "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}
     objects = [{"apiVersion": "apps/v1", "kind": "DaemonSet"} | daemonset(name, selector, pod),
                {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{name}-configs"},
-                "data": CHART_CONFIGS},
+                "data": files},
                *node_reader(f"{name}-service-account").values()]
     (folder / "templates").mkdir(parents=True)
     (folder / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": OURS, "version": "0.20.0"}))
