@@ -1,5 +1,6 @@
 """How the manual changes the values file and uninstalls ndp, with the real chart, agent and API server."""
 
+import json
 import pathlib
 
 import yaml
@@ -57,8 +58,8 @@ def test_a_setting_goes_into_the_only_file_whatever_its_name(cluster, reader):
     slices = example("time-slicing/values.yaml")[0]["config"]["map"]["default"]
     setting = yaml.safe_load(block("evictionDelay"))["config"]["map"]
     apply({"config": slices + setting["default"].removeprefix("version: v1\n")}, gpus=64)
-    status = yaml.safe_load(reader.run(f"kubectl -n kube-system exec daemonset/{OURS} -- ndp status -o json"))
-    assert status["settings"]["health.evictionDelay"]["value"] == "30m0s"
+    status = json.loads(reader.run(f"kubectl -n kube-system exec daemonset/{OURS} -- ndp status -o json 2>/dev/null"))
+    assert [each["value"] for each in status["settings"] if each["name"] == "health.evictionDelay"] == ["30m0s"]
     apply(setting, gpus=16)
 
 
