@@ -200,7 +200,7 @@ class Machine {
   driver::Diagnosis diagnosis_;
   std::string driver_error_;
   Code driver_error_code_ = Code::kInternal;
-  bool error_is_outdated_ = false;  // it is from before the last maintenance
+  bool error_is_outdated_ = false;    // it is from before the last maintenance
   bool has_no_gpu_hardware_ = false;  // at the driver's last failure
   std::filesystem::path library_;     // that was loaded last
 
