@@ -36,6 +36,8 @@ def first_process(node, *args, script=""):
         (pid,) = eventually(lambda: children(outer.pid), "it has started")
         eventually(lambda: pathlib.Path(f"/proc/{pid}/comm").read_text() == "ndp\n", "it is ndp")
         yield pid
+        # Newer releases of unshare end by the signal that has ended their child.
+        outer.sent.add(signal.SIGKILL)
         os.kill(pid, signal.SIGKILL)
         outer.wait()
     finally:
