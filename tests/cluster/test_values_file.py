@@ -59,7 +59,7 @@ def test_a_setting_goes_into_the_only_file_whatever_its_name(cluster, reader):
     setting = yaml.safe_load(block("evictionDelay"))["config"]["map"]
     apply({"config": slices + setting["default"].removeprefix("version: v1\n")}, gpus=64)
     status = json.loads(reader.run(f"kubectl -n kube-system exec daemonset/{OURS} -- ndp status -o json 2>/dev/null"))
-    assert [each["value"] for each in status["settings"] if each["name"] == "health.evictionDelay"] == ["30m0s"]
+    assert status["settings"]["health.evictionDelay"]["value"] == "30m0s"
     apply(setting, gpus=16)
 
 
