@@ -60,7 +60,8 @@ Lines ContainerLines(const PodFacts& facts) {
         When(facts, restarts > 1 ? fmt::format("{} restarts", restarts) : "", ended);
     if (const auto problem = ProblemOf(container)) {
       lines.push_back(fmt::format("Container {}{}", problem->detail, when));
-    } else if (before.is_map() && facts.now - ParseWallTime(ended).value_or(facts.now) < kRecentRestart) {
+    } else if (before.is_map() &&
+               facts.now - ParseWallTime(ended).value_or(facts.now) < kRecentRestart) {
       lines.push_back(fmt::format("Container {}: restarted after {}{}", container.TextAt("name"),
                                   EndText(before), when));
     }

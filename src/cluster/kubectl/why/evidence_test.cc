@@ -79,7 +79,8 @@ std::string RestartedAt(std::string_view time) {
 TEST(Evidence, Containers) {
   const auto lost = [](const std::string& started) {
     return "containerStatuses: [{name: c, lastState: {terminated: {reason: ContainerStatusUnknown, "
-           "exitCode: 137}}, state: {running: {startedAt: '2026-01-01T" + started + ":00Z'}}}]";
+           "exitCode: 137}}, state: {running: {startedAt: '2026-01-01T" +
+           started + ":00Z'}}}]";
   };
   CheckEvidence({
       {.name = "running", .status = "containerStatuses: [{name: c, state: {running: {}}}]"},
@@ -97,11 +98,14 @@ TEST(Evidence, Containers) {
       {.name = "restarted an hour ago", .status = RestartedAt("11:00")},
       {.name = "succeeded", .status = "phase: Succeeded, " + RestartedAt("11:30")},
       {.name = "lost long ago", .status = lost("09:00")},
-      {.name = "lost within an hour", .status = lost("11:30"),
-       .lines = {"Container c: restarted after ContainerStatusUnknown, exit code 137 (30 minutes ago)"}},
+      {.name = "lost within an hour",
+       .status = lost("11:30"),
+       .lines =
+           {"Container c: restarted after ContainerStatusUnknown, exit code 137 (30 minutes ago)"}},
       {.name = "behind an init container of a tenant",
        .status = "initContainerStatuses: [{name: wait-for-operator, state: {running: {}}}], "
-                 "containerStatuses: [{name: c, state: " + KilledAt("09:00") + "}]",
+                 "containerStatuses: [{name: c, state: " +
+                 KilledAt("09:00") + "}]",
        .lines = {"Container c: Error, exit code 137 (3 hours ago)"}},
   });
 }
@@ -209,9 +213,10 @@ TEST(Evidence, Events) {
 }
 
 TEST(Evidence, RepeatedSandboxChangesGetOneHint) {
-  const PodFacts facts = FactsOfCase({.name = "",
-                                      .events = {EventAt("11:59", "SandboxChanged", "a", "count: 2"),
-                                                 EventAt("11:59", "SandboxChanged", "b", "count: 2")}});
+  const PodFacts facts =
+      FactsOfCase({.name = "",
+                   .events = {EventAt("11:59", "SandboxChanged", "a", "count: 2"),
+                              EventAt("11:59", "SandboxChanged", "b", "count: 2")}});
   EXPECT_THAT(EvidenceOf(facts), testing::Contains(testing::HasSubstr("SystemdCgroup")).Times(1));
 }
 

@@ -79,8 +79,8 @@ void AddRecentXids(const PodFacts& facts, Answer& answer);
 // Adds every finding and the eviction deadline to the details.
 void AddFindings(const PodFacts& facts, const NodeView& view, Answer& answer);
 
-// Adds a line "Also, …" for each mistake of the pod and each doubt about its node, unless the answer
-// already has that step. In why_running.cc.
+// Adds a line "Also, …" for each mistake of the pod and each doubt about its node, unless the
+// answer already has that step. In why_running.cc.
 void AddMistakes(const PodFacts& facts, Answer& answer);
 
 Answer ExplainRunningPod(const PodFacts& facts, NodeView& view);        // why_running.cc

@@ -177,7 +177,8 @@ bool HasController(const doc::Value& pod) {
 
 bool MayUseGpu(const PodFacts& facts) {
   const doc::Value& pod = facts.pod;
-  return (!WantedGpus(facts).empty() || !facts.claims.empty()) && !NodeOf(pod).empty() && pod.At("metadata").At("deletionTimestamp").is_null() &&
+  return (!WantedGpus(facts).empty() || !facts.claims.empty()) && !NodeOf(pod).empty() &&
+         pod.At("metadata").At("deletionTimestamp").is_null() &&
          pod.At("status").TextAt("phase") != "Succeeded" &&
          pod.At("status").TextAt("reason").empty();
 }

@@ -58,7 +58,7 @@ struct PodFacts {
   std::vector<std::string> unknown;      // what could not be read, and why
   std::set<std::string> other_devices;   // resources of kind kUnknown that do not count
   std::optional<bool> eviction_enabled;  // read only if the pod has a deadline
-  WallTime now = {};  // for the age of events and restarts
+  WallTime now = {};                     // for the age of events and restarts
 
   // How the plugin hands out GPUs; empty if that is not known.
   std::string strategy() const;

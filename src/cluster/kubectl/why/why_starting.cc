@@ -166,7 +166,8 @@ Answer DoesNotStart(const PodFacts& facts, const StartProblem& found) {
   if (found.waits_for_operator) {
     answer.text = found.detail;
     answer.next_step = fmt::format(
-        "wait, because this is normal after a reboot or a driver upgrade. If it does not end, check "
+        "wait, because this is normal after a reboot or a driver upgrade. If it does not end, "
+        "check "
         "the Operator's driver, toolkit and validator pods on that node: "
         "`kubectl get pods -A --field-selector spec.nodeName={}`",
         node);

@@ -39,8 +39,8 @@ TEST(Why, NoNodeHasEnough) {
   facts.fleet.emplace().nodes = {Node(8, 8, 8), Node(8, 7, 7), Node(8, 8, 7)};
   Answer answer = ExplainPod(facts);
   EXPECT_EQ(answer.text, "no node has 2 nvidia.com/gpu free");
-  EXPECT_THAT(answer.details, ElementsAre("Free nvidia.com/gpu: 1 on 1 node, 0 on 2 nodes",
-                                          "Broken devices: 1"));
+  EXPECT_THAT(answer.details,
+              ElementsAre("Free nvidia.com/gpu: 1 on 1 node, 0 on 2 nodes", "Broken devices: 1"));
 
   facts.fleet->nodes.push_back(Node(8, 8, 0));
   EXPECT_EQ(ExplainPod(facts).text, "1 node has enough free GPUs, but the pod may not run there");
@@ -250,11 +250,12 @@ TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
   const PodFacts facts = Pod("nodeName: n1,", R"(phase: Running, containerStatuses: [{name: c,
       state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {reason: Error,
       exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])");
-  EXPECT_THAT(AnswerText("ml/p", ExplainPod(facts), EvidenceOf(facts), {}, 0),
-            StartsWith("ml/p: its program keeps exiting.\n"
-"  If its log has an error about the GPU, see docs/troubleshooting.md\nEvidence:\n"
-            "  Container c: Error, exit code 1, with the message \"nvidia-container-cli' …\"\n"
-            "Next step: kubectl logs "));
+  EXPECT_THAT(
+      AnswerText("ml/p", ExplainPod(facts), EvidenceOf(facts), {}, 0),
+      StartsWith("ml/p: its program keeps exiting.\n"
+                 "  If its log has an error about the GPU, see docs/troubleshooting.md\nEvidence:\n"
+                 "  Container c: Error, exit code 1, with the message \"nvidia-container-cli' …\"\n"
+                 "Next step: kubectl logs "));
 }
 
 TEST(Why, Text) {
