@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command in a minimal Debian system, in a clone of the last commit. Needs root.
 # Usage: tools/in-debian.sh trixie make demo
-#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user with this machine's micromamba, below /home
+#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user with micromamba, below /home
 #
 # The system stays in build/debian-SUITE, so a second run builds only what has changed.
 set -euo pipefail
