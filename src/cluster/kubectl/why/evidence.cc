@@ -191,9 +191,10 @@ void AddTaints(const PodFacts& facts, Lines& lines) {
   std::vector<std::pair<std::string, std::pair<std::int64_t, Lines>>> taints(by_taint.begin(),
                                                                              by_taint.end());
   std::ranges::stable_sort(taints, std::greater(), [](const auto& it) { return it.second.first; });
-  for (const auto& [taint, nodes] : taints | std::views::take(kMostTaints))
+  for (const auto& [taint, nodes] : taints | std::views::take(kMostTaints)) {
     lines.push_back(
         fmt::format("GPU nodes with the untolerated taint {}: {}", taint, FirstOf(nodes.second)));
+  }
   if (taints.size() > kMostTaints)
     lines.push_back(fmt::format("Further such taints: {}", taints.size() - kMostTaints));
 }

@@ -138,9 +138,10 @@ void AddMistakes(const PodFacts& facts, Answer& answer) {
   if (!MayUseGpu(facts)) return;
   std::vector<Answer> mistakes = MistakesOf(facts);
   for (const report::NeedReport& need : NeedsOfNode(facts)) {
-    if (need.met == false)
+    if (need.met == false) {
       mistakes.push_back(
           {.text = "it may lack the driver: " + need.text, .next_step = need.next_step});
+    }
   }
   if (std::string step = RuntimeClassStep(facts); !step.empty())
     mistakes.push_back({.text = "it has no runtime class", .next_step = std::move(step)});
