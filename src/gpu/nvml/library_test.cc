@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include <fstream>
+#include <thread>
 
 #include "nvml/dl_driver.h"
 #include "testing/result_matchers.h"
@@ -64,6 +65,26 @@ TEST_F(LibraryTest, AnOldDriverIsOpenedWithoutFlagsAndWatchedForXidsAlone) {
   auto events = (*driver)->OpenEvents();
   ASSERT_TRUE(events) << events.error().Message();
   EXPECT_EQ((*events)->Register("0000:07:00.0", kEventXid | kEventRecoveryAction), kEventXid);
+}
+
+TEST_F(LibraryTest, AbandoningASessionEndsTheQueriesOfAnotherThreadAndOfNoOtherSession) {
+  fs::copy_file(NDP_OLD_NVML, root_ / "usr/lib64/libnvidia-ml.so.1");
+  DlLoader loader(root_);
+  const auto old = loader.Open(), next = loader.Open();
+  ASSERT_THAT(old, IsOk());
+  ASSERT_THAT(next, IsOk());
+  const auto answers = [](Driver& driver) {
+    auto events = driver.OpenEvents();
+    return events && (*events)->Register("0000:07:00.0", kEventXid) == kEventXid;
+  };
+  ASSERT_TRUE(answers(**old));
+  std::thread worker([&] {
+    while (answers(**old)) std::this_thread::yield();
+  });
+  (*old)->Abandon();
+  worker.join();
+  EXPECT_FALSE(answers(**old));
+  EXPECT_TRUE(answers(**next));
 }
 
 }  // namespace
