@@ -84,6 +84,7 @@ def runs_after(reason, code, started=0, ended=0):
     (runs_after("Completed", 0), None),
     (runs_after("Unknown", 255), None),
     (runs_after("Error", 1, started=30, ended=3), None),  # the reboot came while it waited
+    (runs_after("Error", 143, started=40, ended=40), None),  # it has run ever since
     (runs_after("OOMKilled", 137, started=90, ended=90), None),
     (runs_after("OOMKilled", 137, started=30), "wait-for-operator: OOMKilled"),
     (runs_after("Error", 2), "wait-for-operator: Error, exit code 2"),

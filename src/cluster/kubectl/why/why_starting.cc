@@ -46,7 +46,9 @@ StartProblem ProblemOfWait(const doc::Value& init, WallTime now) {
   const WallTime end = ParseWallTime(before.TextAt("finishedAt")).value_or(now);
   const bool was_short =
       end - ParseWallTime(before.TextAt("startedAt")).value_or(end) < std::chrono::minutes(1);
-  if ((how == "OOMKilled" || (how == "Error" && was_short)) && now - end < kRecentRestart)
+  // The kubelet's longest backoff is five minutes, so after that the container has recovered.
+  const bool is_recent = now - end < std::chrono::minutes(6);
+  if (is_recent && (how == "OOMKilled" || (how == "Error" && was_short)))
     return ProblemOfEnded(init, before, "CrashLoopBackOff");
   return {.reason = {},
           .detail = "it waits until the GPU Operator has validated its node's driver and toolkit",
