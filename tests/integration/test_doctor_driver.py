@@ -264,6 +264,7 @@ def test_a_gpu_that_a_reboot_does_not_bring_back_needs_a_power_cycle(node):
     plugin = node.serve("pcie-t4", 4)
     node.until_heard(2)
     lost = plugin.until_unhealthy(node.uuid(2), "Xid79")
+    eventually((node.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
     plugin.kill()
     node.sim("gpu --gpu 2 --remove")
     node.sim("boot")
