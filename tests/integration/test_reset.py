@@ -255,6 +255,9 @@ def test_a_program_in_tmux_or_docker_is_in_the_way_and_is_no_daemonset(node, fla
         (node.root / "proc/40/cgroup").write_text(f"0::/../../../../{cgroup}\n")
         answer = said(node, "0", "--dry-run")
         assert "stop process 40 on the node" in answer and "DaemonSet" not in answer
+    # Another container in ndp's own pod, with cri-dockerd.
+    (node.root / "proc/40/cgroup").write_text("0::/../docker-5e5e.scope\n")
+    assert "stop process" not in said(node, "0", "--dry-run", ok=bool(flags))
 
 
 def test_a_dry_run_knows_ndp_under_all_its_names(node):

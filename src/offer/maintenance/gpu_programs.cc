@@ -55,6 +55,8 @@ std::set<std::string> OpenNodes(const os::HostFs& proc, const std::string& pid,
 std::string UnitOf(const GpuProgram& program) {
   // With cgroup v1, some lines of a container name the service of its runtime.
   if (program.cgroup.contains("kubepods") || program.cgroup.contains("/pod")) return "";
+  // With cri-dockerd, only this is visible of another container in our own pod.
+  if (program.cgroup.contains(":/../docker-")) return "";
   const auto is_plain = [](unsigned char c) {
     return std::isalnum(c) != 0 || std::string_view("@._-").contains(static_cast<char>(c));
   };

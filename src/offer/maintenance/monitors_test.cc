@@ -247,6 +247,7 @@ TEST(OpenersTest, TheStepsFitTheProgram) {
            "0::/kubepods.slice/kubepods-pod1.slice/docker-1.scope\n",
            "0::/kubepods.slice/kubepods-pod1.slice/crio-1.scope/container\n",
            "0::/../../pod1/c/init.scope\n",
+           "0::/../docker-1.scope\n",
            "0::/system.slice/cri-containerd-1.scope\n",
            "0::/system.slice/crio-1.scope\n",
            "0::/k8s.io/1\n",
@@ -259,6 +260,7 @@ TEST(OpenersTest, TheStepsFitTheProgram) {
            "0::/../../user.slice/user-0.slice/user@0.service/app.slice/tmux-spawn-1.scope\n",
            "0::/user.slice/user-1.slice/user@1.service/app.slice/app-a\\x2db-1.scope\n",
            "0::/system.slice/docker-1.scope\n",
+           "0::/../../../../system.slice/docker-1.scope\n",
            "0::/system.slice/a;b.scope\n",
        }) {
     EXPECT_EQ(steps(TestProgram("nvtop", cgroup)), "stop process 40 on the node") << cgroup;
