@@ -135,7 +135,11 @@ bool DirectoryWatcher::Handle(DirectoryWatch& watch, int id, std::uint32_t mask,
   const bool before = watch.watching_;
   if ((mask & IN_IGNORED) != 0) watch.watch_ = -1;  // removed by the kernel
   Begin(watch);
-  return before || watch.watching_;
+  // The directory, or one above it, has come and gone again before we could watch it.
+  const bool missed = watch.watch_ == id && (mask & IN_ISDIR) != 0 &&
+                      (mask & (IN_CREATE | IN_MOVED_TO)) != 0 &&
+                      std::ranges::count(watch.directory_, std::filesystem::path(name)) > 0;
+  return before || watch.watching_ || missed;
 }
 
 void DirectoryWatcher::Read() {

@@ -60,6 +60,13 @@ TEST_F(DirectoryWatcherTest, AMissingDirectoryIsWatchedWhenItAppears) {
   EXPECT_TRUE(Sees(Change::kCreated, "a"));
 }
 
+TEST_F(DirectoryWatcherTest, AMissingDirectoryThatComesAndGoesAtOnceIsReported) {
+  const auto watch = Open(dir_ / "x/y");
+  std::filesystem::create_directories(dir_ / "x/y");
+  std::filesystem::remove_all(dir_ / "x");
+  EXPECT_TRUE(Sees(Change::kLookAgain));
+}
+
 TEST_F(DirectoryWatcherTest, ADirectoryThatIsRemovedAndMadeAgainIsWatchedAgain) {
   std::filesystem::create_directory(dir_ / "x");
   const auto watch = Open(dir_ / "x");
