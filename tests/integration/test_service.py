@@ -47,6 +47,21 @@ def test_is_ready_when_driver_and_fabric_have_come(node):
     assert not service.conditions(blocks=True)
 
 
+def test_after_a_late_driver_it_is_ready_only_when_the_gpus_are_checked(node):
+    node.up("dgx-a100", "--gpus", "2")
+    node.sim("driver gone")
+    node.sim("function --function nvmlDeviceGetRemappedRows --gpu 1 --latency 1s")
+    (node.dir / "service.yaml").write_text("{rescanInterval: 200ms, health: {grace: 1h}}")
+    service = Service(node)
+    eventually(lambda: service.conditions(reason="DriverUnavailable"), "the driver is missed")
+    node.sim("driver back")
+    eventually(lambda: "GPUs found" in service.log(), "the first poll has begun")
+    (node.kubelet_dir / "kubelet_internal_checkpoint").write_text("{}")  # it causes an update
+    service.until_notified("READY=1")
+    status = service.status()
+    assert (len(status["gpus"]), [each["name"] for each in status["resources"]]) == (2, ["nvidia.com/gpu"])
+
+
 def test_a_driver_that_hangs_does_not_keep_it_from_being_ready(node):
     node.up()
     node.sim("function", "--function", "nvmlInitWithFlags", "--hang")

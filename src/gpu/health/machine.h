@@ -61,6 +61,8 @@ class Machine {
   // Null until the first scan and the first polls are done or have failed. If there is no driver,
   // it is an empty state with an unknown platform.
   std::shared_ptr<const inventory::MachineState> state() const { return ready_ ? state_ : nullptr; }
+  // Whether state() still lacks the GPUs of a first scan, because their first polls are running.
+  bool in_first_poll() const { return first_poll_; }
   // For a start without the driver: the GPUs of this boot's last scan, also the missing ones.
   inventory::MachineState Remembered() const;
   // Without the driver, only the GPUs with a stored fault are tracked.

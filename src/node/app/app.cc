@@ -142,6 +142,7 @@ void App::Update() {
 bool App::ReportHealth() {
   conditions_.Report(ConditionSource::kFencesFile, fences_file_.Update(settings()));
   machine_.Report(conditions_);
+  in_first_poll_ = machine_.in_first_poll();
   late_driver_.Update();
   had_claims_ = had_claims_ || !apis_->holders().claims.empty();
   if (MustEnd()) Stop(EXIT_FAILURE);
@@ -327,7 +328,7 @@ Status App::Started() const {
   }
   // Also if something is offered: while the driver was away, that was the devices that pods hold.
   NDP_TRY(MigIsSetUp());
-  if (config_.built_for() == nullptr ||
+  if (in_first_poll_ || config_.built_for() == nullptr ||
       (!apis_->offers() && !config_.resources().resources.empty())) {
     return Error(Code::kUnavailable, "checking the GPUs");
   }

@@ -131,6 +131,8 @@ class App {
   bool needs_new_cdi_mount_ = false;  // also after `auto` has fallen back to another strategy
   bool stopping_ = false;
   bool had_claims_ = false;  // since the last poll, so that the last Unprepare gets its answer
+  // As of the last update, like the conditions.
+  bool in_first_poll_ = false;
   int exit_code_ = 0;
   std::optional<Condition> handover_trouble_;
 
