@@ -62,6 +62,7 @@ def test_without_the_checkpoint_no_gpu_is_called_free(node):
 
 def test_a_release_survives_a_restart(node):
     plugin = serve(node)
+    eventually((node.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
     node.ndp("release")
     since = plugin.status()["driver"]["releasedSince"]
     plugin = restart(node, plugin)
