@@ -73,14 +73,17 @@ def test_a_pod_that_is_only_starting_is_no_problem(fleet, plugin):
 
 
 def runs_after(reason, code, started=0, ended=0):
-    """The status of a container whose last run started and ended this many minutes ago."""
-    times = {key: time.strftime("%FT%TZ", time.gmtime(time.time() - 60 * minutes))
-             for key, minutes in [("startedAt", started), ("finishedAt", ended)]}
-    return {"state": {"running": {}}, "lastState": {"terminated": {"reason": reason, "exitCode": code} | times}}
+    """Makes the status of a container whose last run started and ended this many minutes before the test."""
+    def status():
+        times = {key: time.strftime("%FT%TZ", time.gmtime(time.time() - 60 * minutes))
+                 for key, minutes in [("startedAt", started), ("finishedAt", ended)]}
+        return {"state": {"running": {}}, "lastState": {"terminated": {"reason": reason, "exitCode": code} | times}}
+
+    return status
 
 
 @pytest.mark.parametrize(("init", "failure"), [
-    ({"state": {"running": {}}}, None),
+    (lambda: {"state": {"running": {}}}, None),
     (runs_after("Completed", 0), None),
     (runs_after("Unknown", 255), None),
     (runs_after("Error", 1, started=30, ended=3), None),  # the reboot came while it waited
@@ -88,13 +91,13 @@ def runs_after(reason, code, started=0, ended=0):
     (runs_after("OOMKilled", 137, started=90, ended=90), None),
     (runs_after("OOMKilled", 137, started=30), "wait-for-operator: OOMKilled"),
     (runs_after("Error", 2), "wait-for-operator: Error, exit code 2"),
-    ({"state": {"terminated": {"exitCode": 1, "message": "bad flag"}}}, "bad flag")])
+    (lambda: {"state": {"terminated": {"exitCode": 1, "message": "bad flag"}}}, "bad flag")])
 def test_the_wait_for_the_operator_after_a_reboot(fleet, plugin, init, failure):
     """Meanwhile, the plugin's container still shows how the reboot terminated it."""
     fleet.api.delete(f"{GPU_NAMESPACE}/pods/ndp-n1")
     fleet.add_node("n1", 1, 0)
     fleet.api.put(f"{GPU_NAMESPACE}/pods/new", spec=plugin, status={
-        "phase": "Pending", "initContainerStatuses": [{"name": "wait-for-operator"} | init],
+        "phase": "Pending", "initContainerStatuses": [{"name": "wait-for-operator"} | init()],
         "containerStatuses": [{"name": "nvidia-device-plugin-ctr", "state": {
             "terminated": {"exitCode": 137, "reason": "Error", "message": "last words"}}}]})
     for command in "", CHECK, "why gpu/new":
