@@ -32,6 +32,7 @@ class Gpu:
     resets: int = 0
     noticed: set[str] = dataclasses.field(default_factory=set)  # troubles for which ndp has withheld it
     stalls: bool = False
+    has_stalled: bool = False
     suspect_until: float = 0  # ndp may withhold it until then, after a stall or an XID that needs no reset
 
     @property

@@ -176,7 +176,7 @@ class Steps:
         if (gpu := self._reachable(number)) and not gpu.stalls:
             self.node.sim(f"set --gpu {gpu.uuid} --timeout-ms 6000")
             self.node.sim(f"gpu --gpu {gpu.uuid} --state times-out")
-            gpu.stalls = True
+            gpu.stalls = gpu.has_stalled = True
             self._be_patient("stalls", 300 + 2 * int(seconds or 0), gpu)
             if seconds:
                 self.outages.begin(f"stall {number}", seconds, end)
