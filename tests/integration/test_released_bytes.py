@@ -202,6 +202,22 @@ def test_an_automatic_reset_that_has_lost_the_driver(node):
     same(node, "resets-interrupted.json", stored.read_text)
 
 
+def test_the_report_of_a_plugin_that_starts_without_the_driver(node, tmp_path):
+    node.up("dgx-h100", "--gpus", "2")
+    node.sim("set --recovery-action -1")
+    node.start_kubelet()
+    plugin = node.start_plugin(config=SLOW)
+    node.await_events()
+    node.xid(0, 95)
+    until_stored(node.kubelet_dir / ".ndp-health", "Xid95")
+    until_stored(node.kubelet_dir / ".ndp-gpus", node.uuid(1))
+    plugin.stop()
+    node.sim("function --function nvmlInitWithFlags --error 18")
+    node.start_plugin(f"--agent-dir={tmp_path}", "--wait-for-driver", config=SLOW)
+    until_stored(tmp_path / "node.json", "rememberedGpus")
+    same(node, "node-without-driver.json", (tmp_path / "node.json").read_text)
+
+
 def test_a_mig_layout_from_the_agent_through_the_pod_to_the_service(agent):
     node = agent.node
     node.up("dgx-h100", "--gpus", "1")

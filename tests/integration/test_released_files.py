@@ -12,6 +12,7 @@ import time
 import pytest
 
 from support.api.agent import NODE, agent
+from support.api.conditions import BOTH, REPAIR, conditions
 from support.api.dra_agent import FIRST, agents
 from support.api.labels import labels
 from support.api.labels import start as start_labeler
@@ -38,7 +39,7 @@ from support.sim.smi import Smi
 __all__ = ["agent", "agents"]
 
 RELEASES = ["3f2e651", "fbdd589", "db5c22a", "0864635", "290b952", "3868944", "fdfa626", "c54f39e", "f532d83",
-            "97d36b6"]
+            "97d36b6", "cecc6f1"]
 
 
 def since_release(first):
@@ -568,3 +569,12 @@ def test_the_mode_that_an_interrupted_reset_has_left_off_is_reported(node, relea
     plugin = node.start_plugin()
     eventually(lambda: plugin.conditions("persistence mode is still off", reason="ResetFailed", gpu=node.uuid(0)),
                "the mode is reported")
+
+
+@since_release("cecc6f1")
+@pytest.mark.parametrize(("repair_gpus", "status"), [(1, "False"), (2, "Unknown")])
+def test_a_stored_fault_is_counted_among_the_remembered_gpus(node, agent, release, repair_gpus, status):
+    node.up("dgx-h100", "--gpus", "2")
+    restore(node, release, "node-without-driver.json", agent.link.parent / "node.json")
+    agent.start(*BOTH, f"--repair-gpus={repair_gpus}")
+    assert eventually(lambda: conditions(agent)[REPAIR], "the condition is set")["status"] == status

@@ -149,8 +149,7 @@ def test_false_for_a_fault_and_a_missing_gpu_stays_while_nvml_fails(node, agents
 
 @with_last_release
 @pytest.mark.parametrize("old", ["agent", "plugin"])
-def test_beside_the_last_release_the_stored_faults_count_as_all_gpus(node, agents, monkeypatch, old):
-    """That agent ignores rememberedGpus, and that plugin does not write it."""
+def test_beside_the_last_release_one_broken_gpu_of_eight_asks_for_no_repair(node, agents, monkeypatch, old):
     pod = one_of_eight_broken(node, agents())
     pod.stop()
     node.sim(MISMATCH)
@@ -160,10 +159,10 @@ def test_beside_the_last_release_the_stored_faults_count_as_all_gpus(node, agent
     else:
         with last_release():
             pod.start()
-    eventually(lambda: pod.repair() == "False", "the agent has read the report")
-    assert ("rememberedGpus" in pod.report()) == (old == "agent")
+    eventually(lambda: conditions(pod.agent)[REPAIR]["reason"] == "DriverUnavailable", "the agent misses the driver")
     node.sim(f"{INIT} --ok")
     until(pod.agent, "False Xid95", "True FewGpusBroken")
+    assert "False" not in history(pod.agent, REPAIR)
 
 
 def waiting_reset(node, agent, gpus, *agent_args, outage="driver gone"):
