@@ -1,5 +1,6 @@
 #include "app/journal.h"
 
+#include "mps/client_processes.h"
 #include "report/json.h"
 
 namespace ndp::app {
@@ -31,7 +32,9 @@ void Journal::SaveRelease(const std::optional<Release>& release) {
 }
 
 std::vector<report::Change> Journal::LoadChanges() const {
-  return report::ChangesFromJson(changes_.Load().At("changes"));
+  std::vector<report::Change> changes = report::ChangesFromJson(changes_.Load().At("changes"));
+  for (report::Change& change : changes) change.text = mps::WithoutUnsafeClients(change.text);
+  return changes;
 }
 
 void Journal::SaveChanges(const std::vector<report::Change>& changes) {

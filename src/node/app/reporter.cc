@@ -213,6 +213,7 @@ report::NodeReport Reporter::Report(Audience audience, bool with_ids) {
   const bool hides_names = audience == Audience::kNetwork && settings().web.hide_pod_names;
   const ledger::PodNames names = hides_names ? ledger::PodNames() : deps_.apis.holders().names;
   report::NodeReport out = ledger::Describe(deps_.ledger, deps_.conditions, names);
+  if (audience != Audience::kRecord) ledger::NamePods(names, out);
   ledger::DescribeSharing(deps_.config.resources(), out);
   const std::string& node_name = settings().cluster.node_name;
   out.node_name = node_name.empty() ? host_name_ : node_name;
@@ -298,7 +299,7 @@ std::string Reporter::MetricsText() {
 void Reporter::Record() {
   record_timer_.Cancel();
   toolkit_version_ = cdi::ToolkitVersion(settings().common);
-  const report::NodeReport node = Report(Audience::kNode);
+  const report::NodeReport node = Report(Audience::kRecord);
   WriteNodeFile(node);
   if (!changes_.started()) {
     for (const auto earlier = deps_.journal.LoadChanges();

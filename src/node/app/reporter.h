@@ -73,8 +73,11 @@ class Reporter {
   // For the source kProgram.
   std::vector<Condition> conditions() const;
 
-  // Anyone may read the HTTP port, but only the node the control socket and node.json.
-  enum class Audience { kNetwork, kNode };
+  enum class Audience {
+    kNetwork,  // the HTTP port, which anyone may read
+    kNode,     // the control socket
+    kRecord,   // node.json and the recent changes, whose messages reach other tenants
+  };
   doc::Value StatusJson(Audience audience);
   // A further status server.
   Result<std::unique_ptr<status::HttpServer>> OpenWeb(const config::ListenAddress& at);

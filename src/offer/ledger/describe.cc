@@ -137,6 +137,20 @@ report::NodeReport Describe(const Ledger& ledger, const Conditions& conditions,
   return out;
 }
 
+void NamePods(const PodNames& names, report::NodeReport& node) {
+  constexpr std::size_t kShortestUid = 32;  // of a static pod
+  for (report::ConditionReport& condition : node.conditions) {
+    std::string& text = condition.message;
+    for (const auto& [uid, name] : names) {
+      if (uid.size() < kShortestUid) continue;
+      // Only after a space, because a UID can also be part of a path.
+      for (std::size_t at = 0; (at = text.find(" " + uid, at)) != std::string::npos;) {
+        text.replace(++at, uid.size(), name);
+      }
+    }
+  }
+}
+
 void DescribeSharing(const resources::Resources& resources, report::NodeReport& node) {
   for (const resources::Resource& resource : resources.resources) {
     for (const resources::Device& device : resource.devices) {

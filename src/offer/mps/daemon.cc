@@ -2,7 +2,6 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -14,6 +13,7 @@
 #include "base/duration.h"
 #include "base/log.h"
 #include "base/text.h"
+#include "mps/client_processes.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "os/selinux.h"
@@ -39,26 +39,6 @@ constexpr const char* kServerAdvice =
 Status MakeDirectories(const std::filesystem::path& directory) {
   for (const char* name : {"pipe", "log"}) NDP_TRY(os::MakeDirectory(directory / name));
   return os::LabelForContainers(os::HostFs(), directory / "pipe");
-}
-
-// "2 clients: 4711 (python3 in trainer-0), 4712 (python3 in trainer-1)". A pod's name is the host
-// name of its containers.
-std::string Describe(const std::vector<std::string>& clients) {
-  constexpr std::size_t kMaxShown = 5;
-  std::vector<std::string> texts;
-  for (const std::string& pid : clients) {
-    if (texts.size() == kMaxShown) {
-      texts.emplace_back("…");
-      break;
-    }
-    const os::HostFs process("/proc/" + pid);
-    const std::string command(Trim(process.Read("/comm").value_or("?")));
-    const std::string pod(
-        Trim(os::HostFs("/proc/" + pid + "/root").Read("/etc/hostname").value_or("?")));
-    texts.push_back(fmt::format("{} ({} in {})", pid, command, pod));
-  }
-  return fmt::format("{} client{}: {}", clients.size(), clients.size() == 1 ? "" : "s",
-                     fmt::join(texts, ", "));
 }
 
 }  // namespace
@@ -143,7 +123,7 @@ std::vector<Condition> Daemon::problems() const {
   } else if (!earlier_clients_.empty()) {
     add(Reason::kMpsOldLimits,
         "the limits have changed, but running processes keep those that they started with: " +
-            Describe(earlier_clients_),
+            DescribeClients(earlier_clients_),
         "restart these pods, or wait until they have terminated", false);
   }
   return problems;
@@ -394,7 +374,7 @@ void Daemon::OnStatus(const ControlStatus& status) {
     // An answer from before the change may lack a new client.
     return changed_since_check_ ? Check() : End();
   }
-  const std::string clients = stays && !status.fault ? "" : Describe(status.clients);
+  const std::string clients = stays && !status.fault ? "" : DescribeClients(status.clients);
   waits_for_ = stays ? "" : clients;
   if (!wanted_) {
     SetNotReady(

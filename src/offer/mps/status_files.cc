@@ -7,6 +7,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "config/deployment.h"
+#include "mps/client_processes.h"
 #include "os/host_fs.h"
 
 namespace ndp::mps {
@@ -63,7 +64,7 @@ std::vector<Condition> ReadProblems(const fs::path& directory) {
     if (parts.size() < 4) continue;
     problems.push_back({.target = {.gpu = std::string(parts.size() > 4 ? parts[4] : "")},
                         .reason = Reason::Named(parts[1]),
-                        .message = std::string(parts[2]),
+                        .message = WithoutUnsafeClients(parts[2]),
                         .next_step = std::string(parts[3]),
                         .blocks = parts[0] == "blocks"});
     // The file has no fields for these.

@@ -43,6 +43,15 @@ class StatusFilesTest : public testing::Test {
                                 .devices = {{.uuid = "GPU-a", .mps = resources::MpsShare()}}};
 };
 
+TEST_F(StatusFilesTest, ThePluginDropsWhatAnOldDaemonHasReadInAPod) {
+  const auto lock = LockRoot(dir_.path());
+  const Condition old{.reason = Reason::kMpsOldLimits, .message = "for 1 client: 7 (sh in secret)"};
+  ASSERT_THAT(Write(true, {old}), IsOk());
+  ASSERT_THAT(WriteNodeStatus(dir_.path(), {old}), IsOk());
+  EXPECT_THAT(Read(), ElementsAre(Field(&Condition::message, "for 1 client")));
+  EXPECT_THAT(ReadNodeStatus(dir_.path()), ElementsAre(Field(&Condition::message, "for 1 client")));
+}
+
 TEST_F(StatusFilesTest, ThePluginReadsWhatTheDaemonWrites) {
   EXPECT_THAT(Read(), ElementsAre(Blocks("does not run on this node")));
   auto lock = std::optional(LockRoot(dir_.path()));

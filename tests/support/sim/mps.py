@@ -7,8 +7,38 @@ import pathlib
 import signal
 import socket
 import subprocess
+from collections.abc import Iterator
 
 from support.sim.node import BIN, GPU, LIMIT_S, eventually
+
+
+class Client:
+    """A client with a process of its own. The test has its connection."""
+
+    def __init__(self, pipe: pathlib.Path, command: tuple[str, ...] = ("sh", "-c", "echo; exec cat")) -> None:
+        """The command prints a line when it is ready, and ends with its standard input."""
+        self.connection = socket.socket(socket.AF_UNIX)
+        try:
+            self.connection.connect(str(pipe / "control"))
+        except OSError:
+            self.connection.close()
+            raise
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert self.process.stdout and self.process.stdout.readline()
+        self.pid = self.process.pid
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # the control daemon has just ended
+            self.connection.sendall(f"client {self.pid}\n".encode())
+
+    def exit(self) -> None:
+        """The process stays a zombie until `close`."""
+        assert self.process.stdin
+        self.process.stdin.close()
+        os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT)
+        self.connection.close()
+
+    def close(self) -> None:
+        with self.process, self.connection:
+            pass
 
 
 class Mps:
@@ -66,6 +96,12 @@ class Mps:
             connection.sendall(f"client {os.getpid()} {user}\n".encode())
             eventually(lambda: count() > before, "it is a client")
             yield connection
+
+    @contextlib.contextmanager
+    def client_process(self, *command: tuple[str, ...]) -> Iterator[Client]:
+        with contextlib.closing(Client(self.pipe, *command)) as client:
+            eventually(lambda: f"NEW CLIENT {client.pid} " in self.log_path.read_text(), "it is a client")
+            yield client
 
     def served(self, resource=GPU):
         """The UUIDs of the GPUs; OSError while the resource is not ready."""
