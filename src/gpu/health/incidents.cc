@@ -72,9 +72,8 @@ std::vector<Incident> JoinOverlapping(std::vector<Incident> all) {
 
 bool IsHardwareFault(const Condition& condition) {
   return condition.blocks && condition.since && !condition.boot_unknown &&
-         !condition.target.gpu.empty() && condition.remedy >= Remedy::kReset &&
-         condition.remedy <= Remedy::kReboot && condition.reason != Reason::kGpuMissing &&
-         condition.reason != Reason::kGpuUnreadable;
+         !condition.target.gpu.empty() && IsResetOrReboot(condition.remedy) &&
+         condition.reason != Reason::kGpuMissing && condition.reason != Reason::kGpuUnreadable;
 }
 
 Incidents OpenIncidents(const std::vector<Condition>& conditions, const std::string& boot_id) {

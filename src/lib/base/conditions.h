@@ -48,6 +48,11 @@ enum class Remedy {
   kReplace,
 };
 
+// Whether the remedy is a reset of any kind, or a reboot.
+constexpr bool IsResetOrReboot(Remedy remedy) {
+  return remedy >= Remedy::kReset && remedy <= Remedy::kReboot;
+}
+
 // `message` and `next_step` are only for people. Code decides by the other fields.
 struct Condition {
   Target target;

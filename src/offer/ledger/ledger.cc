@@ -40,8 +40,7 @@ void CheckStart(const Target& device, const Conditions& conditions, DeviceRow& r
     if (each.reason == Reason::kMaintenance) {
       row.in_maintenance = true;
       row.no_start = "is in maintenance: " + each.message;
-    } else if (row.no_start.empty() && each.remedy >= Remedy::kReset &&
-               each.remedy <= Remedy::kReboot) {
+    } else if (row.no_start.empty() && IsResetOrReboot(each.remedy)) {
       row.no_start =
           (each.remedy == Remedy::kReboot ? "needs a reboot: " : "needs a reset: ") + each.message;
     }

@@ -49,7 +49,7 @@ bool BreaksGpu(const Condition& fault) {
   // A degraded GPU may still work, also if it is set to block.
   if (fault.reason == Reason::kUncorrectableEcc) return false;
   return IsConfirmedGpuFault(fault) && fault.reason.properties().of_hardware &&
-         fault.remedy >= Remedy::kReset && fault.remedy <= Remedy::kReboot;
+         IsResetOrReboot(fault.remedy);
 }
 
 Eviction EvictionFor(const Condition& fault, std::span<const Condition> all, bool shared,
