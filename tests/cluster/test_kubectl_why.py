@@ -110,15 +110,18 @@ def test_the_evidence_has_the_words_of_the_kubelet_and_the_scheduler(cluster):
     with contextlib.ExitStack() as undo:
         cluster.api("POST", RUNTIME_CLASSES, {"metadata": {"name": "absent"}, "handler": "absent"})
         undo.callback(cluster.api, "DELETE", f"{RUNTIME_CLASSES}/absent")
-        probe = {"exec": {"command": ["/bin/sh", "-c", "exit 1"]}, "periodSeconds": 1, "failureThreshold": 2}
+        closed = undo.enter_context(socket.socket())
+        closed.bind(("127.0.0.1", 0))  # without listening, so it refuses connections
+        host, port = closed.getsockname()
+        # An exec probe that runs just after the kill has "errored". A TCP probe has always "failed".
+        probe = {"tcpSocket": {"host": host, "port": port}, "periodSeconds": 1, "failureThreshold": 2}
         killed = cluster.pod("killed", containers=[main_container({GPU: 1}, livenessProbe=probe, readinessProbe=probe)])
-        registry = undo.enter_context(socket.socket())
-        registry.bind(("127.0.0.1", 0))  # without listening, so it refuses connections
         sidecar = cluster.pod("sidecar", containers=[
-            main_container({GPU: 1}), {"name": "logs", "image": f"127.0.0.1:{registry.getsockname()[1]}/logs:1"}])
+            main_container({GPU: 1}), {"name": "logs", "image": f"{host}:{port}/logs:1"}])
         no_handler = cluster.pod("no-handler", {GPU: 1}, runtimeClassName="absent")
 
         until_evidence(cluster, killed, "Liveness probe failed")
+        until_evidence(cluster, killed, "Readiness probe failed")
         evidence = evidence_in(until_evidence(cluster, killed, "Container main: "))
         assert "exit code" in evidence and "Liveness probe failed" in evidence and "Readiness probe failed" in evidence
         said = until_evidence(cluster, sidecar, "Container logs: ")
