@@ -49,7 +49,32 @@ TEST(YoungClaimsTest, OnlyADeviceWhoseClaimsAreAllYoungIsExempt) {
     const config::Dra settings{.evict = true, .evict_min_age = seconds(600)};
     EXPECT_EQ(DevicesOfYoungClaims(ledger, conditions, settings), exempt) << name;
     EXPECT_TRUE(DevicesOfYoungClaims(ledger, conditions, {.evict = true}).empty()) << name;
+    EXPECT_TRUE(DevicesOfYoungClaims(ledger, conditions, {.evict_min_age = seconds(600)}).empty())
+        << name;
   }
+}
+
+TEST(YoungClaimsTest, APodIsReportedAsExemptOnlyIfNoneOfItsClaimsEvictsIt) {
+  const SystemClock clock;
+  const WallTime at = WallTime() + std::chrono::days(1);
+  const Condition broken{.target = {.gpu = "GPU-0"},
+                         .reason = Reason::Xid(120),
+                         .blocks = true,
+                         .remedy = Remedy::kReset,
+                         .since = at};
+  Conditions conditions(clock, /*logs=*/false);
+  conditions.Report(ConditionSource::kGpu, {broken});
+  const Ledger ledger{
+      .claims = {{.uuid = "GPU-0", .pods = {"young", "both"}, .name = "a", .prepared_at = at},
+                 {.uuid = "GPU-0", .pods = {"old", "both"}, .name = "b"},
+                 {.uuid = "GPU-1", .pods = {"young"}, .name = "healthy"}}};
+  report::NodeReport node;
+  node.conditions = {{broken}, {{.target = broken.target, .reason = Reason::kTooHot}}};
+  for (report::ConditionReport& each : node.conditions) each.pods = {"young", "both", "old", "new"};
+  DescribeYoungPods(ledger, conditions, {.evict = true, .evict_min_age = std::chrono::minutes(10)},
+                    node);
+  EXPECT_EQ(node.conditions[0].young_pods, std::vector<std::string>{"young"});
+  EXPECT_TRUE(node.conditions[1].young_pods.empty());
 }
 
 }  // namespace
