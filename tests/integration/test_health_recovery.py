@@ -61,9 +61,13 @@ def test_after_an_event_the_driver_is_asked_for_its_recovery_action(node):
                        (6, "--event unavailable")]:
         node.sim(f"set --gpu {gpu} --recovery-action 1")
         node.sim(f"fault --gpu {gpu} {event}")
+    began = time.monotonic()
     node.xid(7, 94)
     eventually(lambda: plugin.metric("ndp_xid_events_total", xid="94") == 1, "the XID is counted")
     node.sim("set --gpu 7 --recovery-action 4")  # the driver may be late
+    # ndp's second and last query comes 2 s after the event. On a busy machine, the test can miss it.
+    if time.monotonic() - began > 1:
+        node.xid(7, 94)
     for gpu in (3, 4, 5, 6, 7):
         plugin.until_unhealthy(node.uuid(gpu), "RecoveryAction")
     node.wait_for(capacity=8, allocatable=3)

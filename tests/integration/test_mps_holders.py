@@ -201,6 +201,8 @@ def test_only_a_change_of_the_waiting_gpus_causes_a_scan_and_sigterm_ignores_hol
     assert scene.waiting() == {0}
     scene.delete("b")
     scene.until_waiting()
+    # GPU 1 has its mode already, so the modes look final before the scan has reached it.
+    eventually(lambda: modes_set() >= before + 2, "the scan has set both modes", pause=0.1)
     assert modes_set() == before + 2
 
     scene.plugin.stop()
