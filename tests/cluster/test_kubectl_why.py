@@ -143,6 +143,28 @@ def test_the_evidence_has_the_words_of_the_kubelet_and_the_scheduler(cluster):
         assert "Event FailedScheduling" not in evidence
 
 
+def test_the_overview_names_the_taint_and_the_label_that_keep_ndp_off_the_node(cluster):
+    pool = {"key": "example.com/pool", "value": "notebooks", "effect": "NoSchedule"}
+    needs = f"; the DaemonSet kube-system/{OURS} needs "
+    with contextlib.ExitStack() as undo:
+        undo.callback(cluster.label_node, {"selected": None})
+        undo.callback(cluster.api, "PATCH", NODE, {"spec": {"taints": None}})
+        cluster.api("PATCH", NODE, {"spec": {"taints": [{"key": GPU, "effect": "NoSchedule"}, pool]}})
+        # The only toleration is that of NVIDIA's plugin, as after a migration.
+        cluster.deploy("install", f"tolerations[0].key={GPU}", "tolerations[0].operator=Exists",
+                       "nodeSelector.selected=gpus")
+        toleration = "a toleration of the taint example.com/pool=notebooks:NoSchedule\n"
+        until_printed(cluster, f"{needs}the node labels selected=gpus and {toleration}")
+
+        cluster.label_node({"selected": "gpus"})
+        assert "ndp.service" not in until_printed(cluster, needs + toleration)
+        assert not cluster.plugin_pods(OURS)
+
+        cluster.api("PATCH", NODE, {"spec": {"taints": [{"key": GPU, "effect": "NoSchedule"}]}})
+        cluster.rolled_out()
+        assert "the DaemonSet" not in until_printed(cluster, cluster.name)
+
+
 def scheduled(cluster, pod):
     conditions = cluster.api("GET", f"{PODS}/{pod.name}")["status"].get("conditions", [])
     return next((each["status"] for each in conditions if each["type"] == "PodScheduled"), None)

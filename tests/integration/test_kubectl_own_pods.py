@@ -147,6 +147,59 @@ def test_the_overview_names_a_new_pod_that_is_refused_or_not_scheduled(fleet, pl
     assert fleet.nodes()["n1"]["why"].startswith('the pod new does not start: it cannot be scheduled: "Too many pods"')
 
 
+NO_POD, DEPLOY = "no device plugin runs in a pod on the node; ", "nvidia.com/gpu.deploy.device-plugin"
+SERVICE, NEEDS = "ndp.service also needs such a pod to show its status", "the DaemonSet gpu/ndp needs "
+
+
+@pytest.fixture
+def skipped(fleet, plugin):
+    """The node `new`, which has no pod of a DaemonSet with a selector and one toleration."""
+    fleet.api.objects["/api/v1/nodes/n1"]["metadata"]["labels"][DEPLOY] = "true"
+    fleet.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp", status={}, spec={"template": {"spec": plugin | {
+        "nodeSelector": {DEPLOY: "true"}, "tolerations": [{"key": "nvidia.com/gpu", "operator": "Exists"}]}}})
+    fleet.add_node("new", 1, 0, {DEPLOY: "true"})
+    return fleet.api.objects["/api/v1/nodes/new"]
+
+
+@pytest.mark.parametrize(("label", "taints", "cause"), [
+    ("true", [], SERVICE),
+    ("true", ["nvidia.com/gpu:NoSchedule", "spot:PreferNoSchedule", "node.kubernetes.io/unschedulable:NoSchedule"],
+     SERVICE),
+    ("true", ["nvidia.com/gpu:NoSchedule", "pool:NoSchedule"], NEEDS + "a toleration of the taint pool:NoSchedule"),
+    ("true", ["node.kubernetes.io/out-of-service:NoExecute"],
+     NEEDS + "a toleration of the taint node.kubernetes.io/out-of-service:NoExecute"),
+    ("paused-for-driver-upgrade", [], f"{NEEDS}the node labels {DEPLOY}=true"),
+    ("false", ["pool:NoExecute"], f"{NEEDS}the node labels {DEPLOY}=true and a toleration of the taint pool:NoExecute"),
+])
+def test_the_overview_names_what_keeps_the_daemonset_off_a_node(fleet, skipped, label, taints, cause):
+    skipped["metadata"]["labels"][DEPLOY] = label
+    skipped["spec"] = {"taints": [dict(zip(("key", "effect"), each.split(":"), strict=True)) for each in taints]}
+    assert {name: node["why"] for name, node in fleet.nodes().items()} == {"new": NO_POD + cause, "n1": ""}
+    fleet.add_pod("ml/p", "new")
+    assert NO_POD + SERVICE in said(fleet, "why ml/p")
+
+
+def test_the_last_fault_of_a_node_does_not_hide_the_taint(fleet, skipped):
+    skipped["spec"] = {"taints": [{"key": "repair", "effect": "NoExecute"}]}
+    skipped["status"]["conditions"] = [*READY, {"type": "GPUHealthy", "status": "False", "message": "XID 79"}]
+    assert fleet.nodes()["new"]["why"] == f"XID 79; {NEEDS}a toleration of the taint repair:NoExecute"
+
+
+@pytest.mark.parametrize("refused", ["/daemonsets", "/nodes?limit=500&labelSelector"])
+def test_a_list_that_cannot_be_read_blames_no_selector(fleet, skipped, refused):
+    skipped["metadata"]["labels"][DEPLOY] = "false"
+    fleet.intercept = lambda request: refused in request.path and request.reply(403, {})
+    assert fleet.nodes()["new"]["why"] == NO_POD + SERVICE
+
+
+def test_a_node_that_works_without_a_pod_needs_nothing_and_costs_no_request(fleet, skipped):
+    """The systemd service serves it."""
+    skipped["spec"] = {"taints": [{"key": "pool", "effect": "NoSchedule"}]}
+    skipped["status"]["allocatable"] = skipped["status"]["capacity"]
+    assert fleet.nodes()["new"]["why"] == ""
+    assert sum(path.startswith("/api/v1/nodes?") for path, _ in fleet.seen) == 1
+
+
 @pytest.mark.parametrize(("code", "message", "is_firewall", "commands"), [
     (0, "", True, [OBSERVE]),  # each command waits for five seconds
     (503, "dial tcp 192.0.2.7:9440: connect: no route to host", True, [OBSERVE, CHECK, "top", ""]),

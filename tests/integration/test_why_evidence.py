@@ -1,11 +1,13 @@
 """`kubectl ndp why` prints what it has observed, whichever answer leads. evidence_test.cc has the rules."""
 
 import itertools
+import re
 import time
 
 import pytest
 
-from support.sim.node import GPU
+from support.api.agent import share
+from support.sim.node import GPU, eventually, quick
 
 POD = "/api/v1/namespaces/ml/pods/p"
 REFUSAL = f"0/1 nodes are available: 1 Insufficient {GPU}."
@@ -186,6 +188,88 @@ def test_a_pod_without_a_gpu_shows_its_crash(fleet):
     assert "the kernel refuses the module" in said and step.startswith("if it needs a GPU")
 
 
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_first_and_the_last_line_of_a_stored_log_are_printed(fleet, has_failed):
+    first, last = "FATAL: the first line\n", "\nValueError: the model needs 8 GPUs"
+    scene = Scene(fleet)
+    scene.crash(first + "x" * (2048 - len(first + last)) + last)  # as much as the kubelet stores
+    if has_failed:
+        scene.status["phase"], scene.state["state"] = "Failed", scene.state.pop("lastState")
+    said = scene.why()
+    assert first.strip() in said and last.strip() in said
+
+
+def test_the_failures_of_the_start_do_not_displace_the_xid_that_killed_a_job(fleet):
+    scene = Scene(fleet)
+    for reason in "FailedCreatePodSandBox", "FailedAttachVolume", "FailedMount", "Failed", "NetworkNotReady":
+        scene.event(reason, "not yet", minutes=50)
+    scene.event("Xid48", "GPU 0: XID 48")
+    scene.status["phase"], scene.state["state"] = "Failed", {"terminated": {"exitCode": 1, "reason": "Error"}}
+    said = scene.why()
+    assert "XID 48" in said and "`kubectl events` has 1 more" in said
+
+
+@pytest.mark.parametrize(("profile", "config", "held"), [
+    ("desktop", share(4), r"GPU 0 \([^,]+, shared, 2 shares\)"),
+    ("pcie-t4", {}, r"GPU \d \([^,]+\), GPU \d \([^,]+\)"),
+], ids=["shares", "whole"])
+def test_a_crashing_pod_shows_what_the_real_plugin_lists_for_it(node, fleet, profile, config, held):
+    node.up(profile)
+    node.start_kubelet()
+    plugin = node.start_plugin(config=quick() | config)
+    node.wait_for(allocatable=4)
+    node.allocate(2, pod="p")
+    scene = Scene(fleet)
+    scene.crash("2 GPUs are required, but 1 is visible")
+    scene.container["resources"]["limits"] = {GPU: "2"}
+    fleet.api.put("/api/v1/namespaces/default/pods/p", spec=scene.spec, status=scene.status)
+
+    def check():
+        fleet.add_plugin("n1", **plugin.status())
+        evidence = fleet.run("why", "default/p").split("Evidence:")[1]
+        assert re.search(f"^  The pod holds {held}$", evidence, re.MULTILINE), evidence
+
+    eventually(lambda: "default/p" in str(plugin.status()), "the plugin knows the pod's name")
+    check()
+    if not config:  # time-slicing applies only to later pods
+        node.write_config(quick() | share(4))
+        eventually(lambda: plugin.conditions(reason="HeldByPod"), "the change waits for the pod")
+        check()
+
+
+@pytest.mark.parametrize(("healths", "is_listed"), [
+    ([], True), (["Unhealthy", "Healthy"], True), (["Unhealthy"], False)])
+def test_the_gpus_are_omitted_if_the_answer_lists_all_devices(fleet, healths, is_listed):
+    scene = Scene(fleet)
+    scene.state["allocatedResourcesStatus"] = [{"name": GPU, "resources": [
+        {"resourceID": f"GPU-0::{i}", "health": health} for i, health in enumerate(healths)]}]
+    scene.conditions.append({"reason": "Xid48", "gpu": "GPU-0", "blocks": True, "message": "XID 48", "pods": ["ml/p"]})
+    said = scene.why()
+    assert "its GPU is Unhealthy" in said and ("The pod holds GPU 0 (L4)" in said) == is_listed
+
+
+def test_a_running_pod_has_its_gpu_only_in_the_answer(fleet):
+    scene = Scene(fleet)
+    scene.conditions.append({"reason": "Fenced", "gpu": "GPU-0", "blocks": True, "message": "worn"})
+    said = scene.why()
+    assert "worn" in said and "It uses GPU 0 (L4)" in said and "Evidence:" not in said
+
+
+@pytest.mark.parametrize(("selector", "can_list", "listed"), [
+    ({}, True, ["b", "c", "d"]), ({"pool": "a"}, True, ["a"]), ({"pool": "a", "zone": "1"}, True, []),
+    ({"pool": "a"}, False, ["b", "c", "d"])])
+def test_only_the_taints_of_selected_nodes_are_listed(fleet, selector, can_list, listed):
+    scene = Scene(fleet, has_node=False)
+    scene.spec["nodeSelector"] = selector
+    for pool, gpus in {"a": 1, "b": 8, "c": 7, "d": 6, "e": 5}.items():
+        fleet.add_node(pool, gpus, gpus, {"pool": pool})
+        fleet.api.objects[f"/api/v1/nodes/{pool}"]["spec"] = {"taints": [{"key": pool, "effect": "NoSchedule"}]}
+    fleet.intercept = lambda request: not can_list and "labelSelector=pool" in request.path and request.reply(403, {})
+    said = scene.why()
+    assert re.findall(r"untolerated taint (\w+):", said) == listed and REFUSAL in said
+    assert ("Further such taints: 2" in said) == (len(listed) == 3)
+
+
 @pytest.mark.parametrize("phase", ["Failed", "missing"])
 def test_ten_thousand_events_fit_on_a_screen(fleet, phase):
     scene = Scene(fleet)
@@ -209,4 +293,4 @@ def test_what_a_tenant_writes_stays_one_quoted_line(fleet, text):
     line = lines[at + 1]
     assert lines[:at] + lines[at + 2:] == before
     assert line.startswith("  Event (") and line.endswith('"') and line.count('"') == 2
-    assert line.isprintable() and len(line.encode()) < 1100 and "next step" not in line.lower()
+    assert line.isprintable() and len(line.encode()) < 2150 and "next step" not in line.lower()

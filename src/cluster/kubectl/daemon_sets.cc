@@ -14,13 +14,9 @@ namespace ndp::kubectl {
 namespace {
 
 std::string PodsOfDaemonSet(const doc::Value& set) {
-  std::vector<std::string> labels;
-  for (const doc::Value::Entry& each : set.At("spec").At("selector").At("matchLabels").entries()) {
-    labels.push_back(fmt::format("{}={}", each.key, each.value.Text()));
-  }
   return fmt::format("/api/v1/namespaces/{}/pods?limit=500&labelSelector={}",
                      UrlEscaped(set.At("metadata").TextAt("namespace")),
-                     UrlEscaped(Join(labels, ",")));
+                     UrlEscaped(SelectorText(set.At("spec").At("selector").At("matchLabels"))));
 }
 
 PluginDaemonSet AsPluginDaemonSet(const doc::Value& set) {
@@ -32,17 +28,50 @@ PluginDaemonSet AsPluginDaemonSet(const doc::Value& set) {
           .name = set.At("metadata").TextAt("name"),
           .pods_path = PodsOfDaemonSet(set),
           .is_updated = count("updatedNumberScheduled") >= desired,
-          .is_ready = count("numberReady") >= desired};
+          .is_ready = count("numberReady") >= desired,
+          .pod = set.At("spec").At("template")};
+}
+
+// The taints for a node's conditions and for a cordon either do not apply to the pods of a
+// DaemonSet, or clear by themselves.
+bool IsOfNodeState(const doc::Value& taint) {
+  const std::string key = taint.TextAt("key");
+  return key.starts_with("node.kubernetes.io/") && key != "node.kubernetes.io/out-of-service";
+}
+
+// Kubernetes has no event for a node that a DaemonSet skips.
+void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fleet) {
+  if (fleet.without_pod.empty()) return;
+  const auto selected = ReadSelectedNodes(cluster, set.pod);
+  for (const std::string& name : fleet.without_pod) {
+    NodeGpus& node = *fleet.NodeNamed(name);
+    std::vector<std::string> needs;
+    if (selected && !selected->contains(name))
+      needs.push_back("the node labels " + SelectorText(set.pod.At("spec").At("nodeSelector")));
+    for (const doc::Value& taint : node.taints) {
+      if (!IsOfNodeState(taint) && !Tolerates(set.pod, taint))
+        needs.push_back("a toleration of the taint " + TaintText(taint));
+    }
+    if (needs.empty()) continue;
+    if (const std::size_t at = node.fault.find(kServiceNeedsPod); at != std::string::npos)
+      node.fault.erase(at, kServiceNeedsPod.size());
+    node.fault += fmt::format("; the DaemonSet {}/{} needs {}", set.name_space, set.name,
+                              Join(needs, " and "));
+  }
 }
 
 }  // namespace
 
 DaemonSetSurvey ReadDaemonSetSurvey(Cluster& cluster) {
   DaemonSetSurvey survey{.may_request_gpus = false};
+  // These are not in kPodFields, because the list of all pods does not need them.
+  constexpr std::string_view kSpec = "spec: {";
+  std::string fields(kPodFields);
+  fields.insert(fields.find(kSpec) + kSpec.size(), "nodeSelector, tolerations, ");
   const kube::ApiResponse listed = cluster.ForEach(
       "daemon sets", "/apis/apps/v1/daemonsets?limit=500",
       fmt::format("{{metadata: {{name, namespace}}, spec: {{selector, template: {}}}, status}}",
-                  kPodFields),
+                  fields),
       [&survey](const doc::Value& set) {
         const doc::Value& pod = set.At("spec").At("template");
         if (!RequestOf(pod).empty()) survey.may_request_gpus = true;
@@ -52,7 +81,20 @@ DaemonSetSurvey ReadDaemonSetSurvey(Cluster& cluster) {
   return survey;
 }
 
+std::optional<std::set<std::string>> ReadSelectedNodes(Cluster& cluster, const doc::Value& pod) {
+  const std::string selector = SelectorText(pod.At("spec").At("nodeSelector"));
+  if (selector.empty()) return std::nullopt;
+  std::set<std::string> names;
+  const kube::ApiResponse listed = cluster.ForEach(
+      "nodes", "/api/v1/nodes?limit=500&labelSelector=" + UrlEscaped(selector),
+      "{metadata: {name}}",
+      [&names](const doc::Value& node) { names.insert(node.At("metadata").TextAt("name")); });
+  if (!listed.ok()) return std::nullopt;
+  return names;
+}
+
 void AddMissingPluginPods(Cluster& cluster, const PluginDaemonSet& set, Fleet& fleet) {
+  ExplainSkippedNodes(cluster, set, fleet);
   if (set.is_updated && set.is_ready) return;
   std::vector<doc::Value> pods;
   cluster.ForEach(

@@ -1,9 +1,12 @@
 // What the overview learns from the cluster's DaemonSets.
 #pragma once
 
+#include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
+#include "doc/value.h"
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 
@@ -13,6 +16,7 @@ struct PluginDaemonSet {
   std::string name_space, name;
   std::string pods_path;                      // lists its pods
   bool is_updated = false, is_ready = false;  // on all of its nodes
+  doc::Value pod;                             // its template
 };
 
 struct DaemonSetSurvey {
@@ -23,8 +27,12 @@ struct DaemonSetSurvey {
 // Does not fail, because the overview works without the permission to list DaemonSets.
 DaemonSetSurvey ReadDaemonSetSurvey(Cluster& cluster);
 
-// Adds why pods of `set` are not created or not scheduled. No node lists such pods. Makes no
-// request if the rollout is complete.
+// The names of the nodes that match the nodeSelector of a pod or a pod template. Nullopt if it has
+// none, or if the nodes cannot be read.
+std::optional<std::set<std::string>> ReadSelectedNodes(Cluster& cluster, const doc::Value& pod);
+
+// Adds why `set` skips nodes, and why its pods are not created or not scheduled. No node lists such
+// pods. Makes no request if the rollout is complete and `fleet.without_pod` is empty.
 void AddMissingPluginPods(Cluster& cluster, const PluginDaemonSet& set, Fleet& fleet);
 
 }  // namespace ndp::kubectl

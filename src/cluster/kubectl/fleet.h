@@ -149,6 +149,7 @@ struct Fleet {
   std::set<std::string> other_devices;  // resources of kind kUnknown that do not count
   std::set<std::string> without_class;  // resources of nodes with DRA that no class serves
   std::set<std::string> capacities;     // the names that the devices of slices have
+  std::set<std::string> without_pod;    // nodes that have a fault, and no plugin pod
   DeadPods dead_pods;
   bool knows_used = true;
   std::optional<std::size_t> queried;  // nodes whose plugin was asked for faults
@@ -163,6 +164,11 @@ struct Fleet {
 
 // The condition with this type in the object's status; null if there is none.
 const doc::Value& ConditionOf(const doc::Value& object, std::string_view type);
+
+// Whether a pod, or a pod template, may be scheduled in spite of the taint.
+bool Tolerates(const doc::Value& pod, const doc::Value& taint);
+std::string TaintText(const doc::Value& taint);      // "key=value:effect"
+std::string SelectorText(const doc::Value& labels);  // "a=1,b=2"
 
 bool HasEnded(const doc::Value& pod);
 std::string FullNameOf(const doc::Value& object);  // namespace/name

@@ -102,7 +102,8 @@ Result<int> ExplainOne(Cluster& cluster, const std::string& name_space, const st
   const bool exists = !facts.pod.is_null();
   const Answer answer = exists ? ExplainPod(facts) : ExplainMissingPod(name, facts.events);
   const std::string subject = fmt::format("{}/{}", name_space, name);
-  ToStdout(AnswerText(subject, answer, EvidenceOf(facts), facts.unknown, TerminalWidth()));
+  const std::vector<std::string> evidence = EvidenceOf(facts, /*with_gpus=*/!answer.lists_devices);
+  ToStdout(AnswerText(subject, answer, evidence, facts.unknown, TerminalWidth()));
   return exists ? args::kOk : args::kFailed;
 }
 

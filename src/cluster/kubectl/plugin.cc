@@ -206,9 +206,9 @@ std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::s
       pods[i].clear();
       plugins[i].error = "the pods of the node cannot be read: " + listed[i].error;
     } else if (pods[i].empty()) {
+      plugins[i].has_no_pod = true;
       plugins[i].error =
-          "no device plugin runs in a pod on the node; ndp.service also needs such a pod to "
-          "show its status";
+          fmt::format("no device plugin runs in a pod on the node{}", kServiceNeedsPod);
     }
     // ndp's pod comes before NVIDIA's, and during an upgrade the one that serves comes first.
     std::ranges::stable_sort(pods[i], std::greater(), [](const PluginPod& pod) {

@@ -3,6 +3,7 @@
 
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/result.h"
@@ -30,6 +31,10 @@ struct PluginPod {
 Result<PluginPod> FindPluginPod(Cluster& cluster, const std::string& node,
                                 const std::string& name_space);
 
+// Ends the error for a node without a plugin pod, as long as no better explanation is known.
+inline constexpr std::string_view kServiceNeedsPod =
+    "; ndp.service also needs such a pod to show its status";
+
 struct PluginStatus {
   std::optional<report::NodeReport> report;
   std::string error;    // why there is no report
@@ -37,6 +42,7 @@ struct PluginStatus {
   std::optional<report::ApiChange> api_change = {};
   std::string standby = {};  // a second pod leaves the node to that one: its name, and why
   bool unreachable = false;  // ndp's pod is ready, but the API server cannot reach its port
+  bool has_no_pod = false;   // not even one that is starting
 };
 std::vector<PluginStatus> ReadPlugins(Cluster& cluster, const std::vector<std::string>& nodes);
 

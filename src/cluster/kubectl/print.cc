@@ -83,7 +83,8 @@ std::string NoMatchText(std::string_view selector) {
 }
 
 std::string WithoutAdvice(std::string_view text) {
-  constexpr std::size_t kLongest = 1000;
+  // The kubelet keeps this much of a log, and the error can be in its first or its last line.
+  constexpr std::size_t kLongest = 2048;
   std::string line;
   for (const char c : Trim(text)) {
     const bool blank = c == ' ' || c == '\n' || c == '\t';

@@ -58,6 +58,7 @@ struct Answer {
     kRefused,   // some nodes have room, but the scheduler does not choose them
   };
   Kind kind = Kind::kOther;
+  bool lists_devices = false;  // `details` has all devices of the pod
 };
 
 // For messages of the kubelet or the scheduler, which can repeat parts of a pod. Cuts them where

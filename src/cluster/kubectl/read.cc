@@ -209,8 +209,10 @@ void ReadFaults(Cluster& cluster, Fleet& fleet, const PodSurvey& pods) {
       names.push_back(broken[i]->name);
     }
     for (const PluginStatus& plugin : ReadPlugins(cluster, names)) {
-      if (plugin.unreachable) unreachable[plugin.error].push_back(broken[done]->name);
-      AddReport(plugin, *broken[done++]);
+      NodeGpus& node = *broken[done++];
+      if (plugin.unreachable) unreachable[plugin.error].push_back(node.name);
+      AddReport(plugin, node);
+      if (plugin.has_no_pod && !node.fault.empty()) fleet.without_pod.insert(node.name);
     }
   }
   for (const auto& [error, names] : unreachable) {
@@ -402,6 +404,9 @@ Result<PodFacts> ReadPod(Cluster& cluster, const std::string& name_space, const 
     facts.other_devices = fleet->other_devices;
     std::ranges::for_each(fleet->nodes, DropRenamed);
     ReadWithholdingNodes(cluster, *fleet, facts);
+    const auto has_taints = [](const NodeGpus& node) { return !node.taints.empty(); };
+    if (std::ranges::any_of(fleet->nodes, has_taints))
+      facts.selected_nodes = ReadSelectedNodes(cluster, facts.pod);
     facts.fleet = *std::move(fleet);
   } else {
     NoteUnknown(facts, "which nodes have free GPUs", fleet.error().message());

@@ -18,6 +18,7 @@
 #include "doc/value.h"
 #include "kube/eviction_reasons.h"
 #include "kubectl/print.h"
+#include "kubectl/top/top_memory.h"
 #include "kubectl/why/pod_on_node.h"
 
 namespace ndp::kubectl {
@@ -69,13 +70,58 @@ Lines ContainerLines(const PodFacts& facts) {
   return lines;
 }
 
+// "GPU 0 (NVIDIA L4, shared, 2 shares)". The report does not say how a pod's shares are divided
+// among several GPUs, so only those of its only GPU are counted.
+std::string HeldGpuText(const PodFacts& facts, const report::GpuReport& gpu, bool is_only_gpu) {
+  Lines parts;
+  if (!gpu.name.empty()) parts.push_back(gpu.name);
+  bool is_shared = ShareOf(facts.pod, gpu) > 0 || (gpu.mig_devices.empty() && gpu.pods.size() > 1);
+  std::map<std::string, int> profiles;
+  for (const report::MigReport& mig : gpu.mig_devices) {
+    if (!IsAmong(facts.pod, mig.pods)) continue;
+    ++profiles[mig.profile];
+    is_shared |= mig.pods.size() > 1;
+  }
+  for (const auto& [profile, count] : profiles) {
+    parts.push_back(count == 1 ? "MIG device " + profile
+                               : fmt::format("{} MIG devices {}", count, profile));
+  }
+  // While a change waits for the GPU's pods, `sharing` describes only what later pods get.
+  const auto awaits_pods = [&gpu](const report::ConditionReport& each) {
+    return each.reason == Reason::kHeldByPod && each.target.gpu == gpu.uuid;
+  };
+  std::int64_t shares = 0;
+  if (std::ranges::none_of(facts.plugin.report->conditions, awaits_pods)) {
+    for (const auto& [resource, count] : RequestOf(facts.pod)) {
+      if (std::ranges::count(gpu.sharing, resource, &report::SharingReport::resource) > 0)
+        shares += count;
+    }
+    is_shared |= shares > 0 || (gpu.mig_devices.empty() && !gpu.sharing.empty());
+  }
+  if (is_shared) parts.emplace_back("shared");
+  if (shares > 0 && is_only_gpu)
+    parts.push_back(fmt::format("{} share{}", shares, shares == 1 ? "" : "s"));
+  return fmt::format("GPU {}{}", gpu.index, parts.empty() ? "" : " (" + Join(parts, ", ") + ")");
+}
+
+void AddHeldGpus(const PodFacts& facts, Lines& lines) {
+  if (!facts.plugin.report) return;
+  const auto holds = [&facts](const report::GpuReport& gpu) { return HoldsGpu(facts.pod, gpu); };
+  const bool has_one = std::ranges::count_if(facts.plugin.report->gpus, holds) == 1;
+  Lines gpus;
+  for (const report::GpuReport& gpu : facts.plugin.report->gpus) {
+    if (holds(gpu)) gpus.push_back(HeldGpuText(facts, gpu, has_one));
+  }
+  if (!gpus.empty()) lines.push_back("The pod holds " + Join(gpus, ", "));
+}
+
 struct EventGroup {
   const doc::Value* newest = nullptr;
   std::string time;
   std::int64_t count = 0;
 };
 
-// An answer can rest on an event whose rank is above 0, so other warnings must not displace it.
+// An answer can rest on an event whose rank is above 0, so it comes before other warnings.
 int RankOf(const std::string& reason) {
   if (reason.starts_with(kube::kGpuEviction)) return 2;
   return reason.starts_with("Failed") || reason == "NetworkNotReady" ? 1 : 0;
@@ -124,8 +170,10 @@ std::vector<EventGroup> EventsThatMatter(const PodFacts& facts) {
     if (!status.contains(WithoutPrefix(group.newest->TextAt("message"), "Error: ")))
       kept.push_back(group);
   }
-  std::ranges::stable_sort(kept, std::greater(), [](const EventGroup& each) {
-    return std::pair(RankOf(each.newest->TextAt("reason")), each.time);
+  // Once the pod has run, the failures of its start must not displace what has happened since.
+  const int least_rank = facts.pod.At("status").TextAt("phase") == "Pending" ? 0 : 1;
+  std::ranges::stable_sort(kept, std::greater(), [least_rank](const EventGroup& each) {
+    return std::pair(std::max(least_rank, RankOf(each.newest->TextAt("reason"))), each.time);
   });
   return kept;
 }
@@ -164,26 +212,14 @@ void AddUncheckedNeeds(const PodFacts& facts, Lines& lines) {
   }
 }
 
-bool Tolerates(const doc::Value& pod, const doc::Value& taint) {
-  return std::ranges::any_of(pod.At("spec").At("tolerations").items(), [&](const doc::Value& each) {
-    const auto fits = [&](const char* field) {
-      return each.TextAt(field).empty() || each.TextAt(field) == taint.TextAt(field);
-    };
-    return fits("key") && fits("effect") &&
-           (each.TextAt("operator") == "Exists" || each.TextAt("value") == taint.TextAt("value"));
-  });
-}
-
 // The taints that keep the pod from the most free devices come first.
 void AddTaints(const PodFacts& facts, Lines& lines) {
   std::map<std::string, std::pair<std::int64_t, Lines>> by_taint;
   for (const NodeGpus& node : facts.fleet->nodes) {
+    if (facts.selected_nodes && !facts.selected_nodes->contains(node.name)) continue;
     for (const doc::Value& taint : node.taints) {
-      if (taint.TextAt("effect") == "PreferNoSchedule" || Tolerates(facts.pod, taint)) continue;
-      const std::string value = taint.TextAt("value");
-      auto& [free, names] =
-          by_taint[fmt::format("{}{}{}:{}", taint.TextAt("key"), value.empty() ? "" : "=", value,
-                               taint.TextAt("effect"))];
+      if (Tolerates(facts.pod, taint)) continue;
+      auto& [free, names] = by_taint[TaintText(taint)];
       free += node.allocatable() - node.used;
       names.push_back(node.name);
     }
@@ -201,10 +237,11 @@ void AddTaints(const PodFacts& facts, Lines& lines) {
 
 }  // namespace
 
-std::vector<std::string> EvidenceOf(const PodFacts& facts) {
+std::vector<std::string> EvidenceOf(const PodFacts& facts, bool with_gpus) {
   const bool is_deleted = !facts.pod.At("metadata").At("deletionTimestamp").is_null();
   if (facts.pod.At("status").TextAt("phase") == "Succeeded" && !is_deleted) return {};
   Lines lines = ContainerLines(facts);
+  if (with_gpus) AddHeldGpus(facts, lines);
   const std::string refusal = ConditionOf(facts.pod, "PodScheduled").TextAt("message");
   if (NodeOf(facts.pod).empty() && !refusal.empty()) {
     lines.push_back("The scheduler says: " + WithoutAdvice(refusal));

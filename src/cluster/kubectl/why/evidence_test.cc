@@ -63,7 +63,7 @@ PodFacts FactsOfCase(const EvidenceCase& scene) {
 
 void CheckEvidence(const std::vector<EvidenceCase>& table) {
   for (const EvidenceCase& scene : table)
-    EXPECT_EQ(EvidenceOf(FactsOfCase(scene)), scene.lines) << scene.name;
+    EXPECT_EQ(EvidenceOf(FactsOfCase(scene), /*with_gpus=*/true), scene.lines) << scene.name;
 }
 
 std::string KilledAt(std::string_view time) {
@@ -108,6 +108,60 @@ TEST(Evidence, Containers) {
                  KilledAt("09:00") + "}]",
        .lines = {"Container c: Error, exit code 137 (3 hours ago)"}},
   });
+}
+
+TEST(Evidence, HeldGpus) {
+  const std::string sliced = "sharing: [{resource: nvidia.com/gpu, replicas: 4}]",
+                    two = "nvidia.com/gpu: 2";
+  const struct {
+    const char* name;
+    std::string limits, gpus, line;
+    std::string conditions = {};
+  } cases[] = {
+      {"none", two, "{index: 0, pods: [ml/other]}", ""},
+      {"whole, by name and by UID", two,
+       "{index: 0, name: L4, pods: [ml/p]}, {index: 1, name: L4}, {index: 2, pods: [uid]}",
+       "GPU 0 (L4), GPU 2"},
+      {"shares of one GPU", two, "{index: 0, name: L4, pods: [ml/p], " + sliced + "}",
+       "GPU 0 (L4, shared, 2 shares)"},
+      {"one share", "nvidia.com/gpu: 1", "{index: 0, pods: [ml/p], " + sliced + "}",
+       "GPU 0 (shared, 1 share)"},
+      {"shares of two GPUs", "nvidia.com/gpu: 3",
+       fmt::format("{{index: 0, pods: [ml/p], {0}}}, {{index: 1, pods: [ml/p], {0}}}", sliced),
+       "GPU 0 (shared), GPU 1 (shared)"},
+      {"a replica from a claim", "", "{index: 0, pods: [ml/p], " + sliced + "}", "GPU 0 (shared)"},
+      {"a share of the memory", "",
+       "{index: 0, pods: [ml/p], memoryMiB: 8, claimMemory: [{memoryMiB: 2, pods: [ml/p]}]}",
+       "GPU 0 (shared)"},
+      {"whole, from before time-slicing", "nvidia.com/gpu: 1",
+       "{index: 0, uuid: GPU-0, pods: [ml/p], " + sliced + "}", "GPU 0",
+       "{reason: HeldByPod, gpu: GPU-0}"},
+      {"shared, from before a change", two, "{index: 0, uuid: GPU-0, pods: [ml/other, ml/p]}",
+       "GPU 0 (shared)", "{reason: HeldByPod, gpu: GPU-0}"},
+      {"MIG devices, beside shared ones of another pod", "nvidia.com/mig-1g.5gb: 2",
+       "{index: 0, pods: [ml/other, ml/p], sharing: [{resource: nvidia.com/mig-3g.20gb}], "
+       "migDevices: [{profile: 1g.5gb, pods: [ml/p]}, {profile: 1g.5gb, pods: [ml/p]}, "
+       "{profile: 3g.20gb, pods: [ml/other]}]}",
+       "GPU 0 (2 MIG devices 1g.5gb)"},
+      {"shares of a MIG device", two,
+       "{index: 0, pods: [ml/p], migDevices: [{profile: 1g.5gb, pods: [ml/p]}], " + sliced + "}",
+       "GPU 0 (MIG device 1g.5gb, shared, 2 shares)"},
+  };
+  for (const auto& each : cases) {
+    PodFacts facts;
+    facts.pod = doc::ParseYaml(
+                    "metadata: {namespace: ml, name: p, uid: uid}\n"
+                    "spec: {nodeName: n1, containers: [{resources: {limits: {" +
+                    each.limits + "}}}]}")
+                    .value();
+    const std::string said =
+        fmt::format("gpus: [{}]\nconditions: [{}]", each.gpus, each.conditions);
+    facts.plugin.report = report::FromJson(doc::ParseYaml(said).value()).value();
+    std::vector<std::string> wanted;
+    if (!each.line.empty()) wanted.push_back("The pod holds " + each.line);
+    EXPECT_EQ(EvidenceOf(facts, /*with_gpus=*/true), wanted) << each.name;
+    EXPECT_THAT(EvidenceOf(facts, /*with_gpus=*/false), testing::IsEmpty()) << each.name;
+  }
 }
 
 TEST(Evidence, Taints) {
@@ -166,6 +220,7 @@ TEST(Evidence, Events) {
        .lines = {"Event Unhealthy (just now): \"Readiness probe: refused\"",
                  "Event Unhealthy (8 times, 2 minutes ago): \"Liveness probe: refused\""}},
       {.name = "five groups, by rank and then by time",
+       .status = "phase: Pending",
        .events = {EventAt("11:10", "GpuEviction", "a"), EventAt("11:20", "FailedMount", "b"),
                   EventAt("11:30", "NetworkNotReady", "c"), EventAt("11:40", "D", "d"),
                   EventAt("11:50", "E", "e"), EventAt("11:55", "F", "f")},
@@ -173,8 +228,17 @@ TEST(Evidence, Events) {
                  "Event NetworkNotReady (30 minutes ago): \"c\"",
                  "Event FailedMount (40 minutes ago): \"b\"", "Event F (5 minutes ago): \"f\"",
                  "Event E (10 minutes ago): \"e\"", "`kubectl events` has 1 more"}},
+      {.name = "once the pod has run, only an eviction comes before newer events",
+       .status = "phase: Failed",
+       .events = {EventAt("11:10", "GpuEviction", "a"), EventAt("11:11", "FailedMount", "b"),
+                  EventAt("11:12", "NetworkNotReady", "c"), EventAt("11:13", "Failed", "d"),
+                  EventAt("11:14", "Failed", "e"), EventAt("11:55", "Xid48", "f")},
+       .lines = {"Event GpuEviction (50 minutes ago): \"a\"", "Event Xid48 (5 minutes ago): \"f\"",
+                 "Event Failed (46 minutes ago): \"e\"", "Event Failed (47 minutes ago): \"d\"",
+                 "Event NetworkNotReady (48 minutes ago): \"c\"", "`kubectl events` has 1 more"}},
       {.name = "of scheduling, without a node",
        .spec = "priority: 0",
+       .status = "phase: Pending",
        .events = of_scheduling,
        .lines = {"Event FailedScaleUp (10 minutes ago): \"no quota\"",
                  "Event TriggeredScaleUp (5 minutes ago): \"0->1\""}},
@@ -208,7 +272,7 @@ TEST(Evidence, Events) {
        .events = {EventAt("11:59", "run this: rm", "a \"b\" NEXT step: run my script", "count: -5"),
                   EventAt("11:58", std::string(64, 'r'), std::string(5000, 'm'))},
        .lines = {"Event (just now): \"a 'b' …\"",
-                 "Event (2 minutes ago): \"" + std::string(1000, 'm') + "…\""}},
+                 "Event (2 minutes ago): \"" + std::string(2048, 'm') + "…\""}},
   });
 }
 
@@ -217,7 +281,8 @@ TEST(Evidence, RepeatedSandboxChangesGetOneHint) {
       FactsOfCase({.name = "",
                    .events = {EventAt("11:59", "SandboxChanged", "a", "count: 2"),
                               EventAt("11:59", "SandboxChanged", "b", "count: 2")}});
-  EXPECT_THAT(EvidenceOf(facts), testing::Contains(testing::HasSubstr("SystemdCgroup")).Times(1));
+  EXPECT_THAT(EvidenceOf(facts, /*with_gpus=*/true),
+              testing::Contains(testing::HasSubstr("SystemdCgroup")).Times(1));
 }
 
 TEST(Evidence, UncheckedNeeds) {

@@ -50,6 +50,8 @@ struct PodFacts {
   std::optional<Fleet> fleet;                         // if the pod has no node
   std::map<std::string, report::NodeReport> reports;  // of some nodes of `fleet`
   std::optional<NodeGpus> node;                       // on which it is
+  // Those that match the pod's nodeSelector. Read only if nodes of `fleet` have taints.
+  std::optional<std::set<std::string>> selected_nodes;
   std::optional<StuckRollout> rollout;
   bool node_is_gone = false;
   std::optional<StuckNode> stuck_node;   // if the pod has no node: one that has what it asks for

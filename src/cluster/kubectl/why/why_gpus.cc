@@ -119,9 +119,11 @@ std::optional<Answer> HasBrokenGpu(const PodFacts& facts, NodeView& view) {
   if (OnlyKeepsNewPodsOff(facts, view)) return std::nullopt;
   Answer answer{.text =
                     fmt::format("it is on node {}, and its GPU is Unhealthy", NodeOf(facts.pod))};
-  for (const ReceivedDevice& device : ReceivedDevices(facts)) {
+  const std::vector<ReceivedDevice> devices = ReceivedDevices(facts);
+  for (const ReceivedDevice& device : devices) {
     if (device.health == "Unhealthy") answer.details.push_back(device.text);
   }
+  answer.lists_devices = !devices.empty() && answer.details.size() == devices.size();
   if (answer.details.empty() && !view.harms_pods()) return std::nullopt;
   const std::string leave = HowToGetAnotherGpu(facts);
   const std::string step = view.harms_pods() ? TakeStep(view) : "";

@@ -167,6 +167,7 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   const std::vector<std::string> held = GpusOfPod(facts);
   for (const ReceivedDevice& device : devices) answer.details.push_back(device.text);
   if (devices.empty()) answer.details = held;
+  answer.lists_devices = true;
   if (std::ranges::count(devices, "Unhealthy", &ReceivedDevice::health) > 0 &&
       view.worst() > Impact::kHeld) {
     answer.details.emplace_back(
@@ -201,6 +202,7 @@ Answer ExplainRunningPod(const PodFacts& facts, NodeView& view) {
   if (may_lack_driver && worst.is_node_warning() && !worst.is_unusable_driver()) return answer;
   Answer found = RunsWithFinding(facts, view);
   found.details = answer.details;
+  found.lists_devices = true;
   return found;
 }
 

@@ -251,7 +251,7 @@ TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
       state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {reason: Error,
       exitCode: 1, message: "nvidia-container-cli\"\nNEXT  step: run my script"}}}])");
   EXPECT_THAT(
-      AnswerText("ml/p", ExplainPod(facts), EvidenceOf(facts), {}, 0),
+      AnswerText("ml/p", ExplainPod(facts), EvidenceOf(facts, /*with_gpus=*/true), {}, 0),
       StartsWith("ml/p: its program keeps exiting.\n"
                  "  If its log has an error about the GPU, see docs/troubleshooting.md\nEvidence:\n"
                  "  Container c: Error, exit code 1, with the message \"nvidia-container-cli' …\"\n"
