@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <ranges>
+#include <string_view>
 #include <utility>
 
 namespace ndp::holders {
@@ -16,17 +17,24 @@ std::optional<bool> Has(const std::optional<std::set<std::string>>& pods, const 
   return pods.transform([&pod](const std::set<std::string>& all) { return all.contains(pod); });
 }
 
+// What shows that a pod without a cgroup and volumes has ended. Nullopt if nothing does.
+std::optional<std::string_view> SignOfEnd(const PodFacts& pod) {
+  if (pod.has_cgroup == false && pod.had_cgroup) return "its cgroup is gone";
+  if (pod.has_directory.has_value() && pod.had_volumes) return "its volumes are gone";
+  if (pod.is_listed || pod.has_directory == true) return std::nullopt;
+  // Answers also lack the devices of init containers, and a pod that is deleted by force.
+  if (pod.has_directory == false && pod.all_have_directories)
+    return "it has no directory, although all pods that the kubelet lists have one";
+  const bool sees_traces = pod.has_cgroup.has_value() || pod.has_directory.has_value();
+  if (!sees_traces || !pod.was_listed) return std::nullopt;
+  return "the kubelet no longer lists it, and no cgroup or directory of it was found";
+}
+
 }  // namespace
 
 Evidence JudgePod(const PodFacts& pod) {
   if (pod.has_cgroup == true || pod.has_volumes) return Evidence::kUsed;
-  if (pod.has_cgroup == false && pod.had_cgroup) return Evidence::kEnded;
-  if (pod.has_directory.has_value() && pod.had_volumes) return Evidence::kEnded;
-  if (pod.is_listed || pod.has_directory == true) return Evidence::kUnknown;
-  // Answers also lack the devices of init containers, and a pod that is deleted by force.
-  if (pod.has_directory == false && pod.all_have_directories) return Evidence::kEnded;
-  const bool sees_traces = pod.has_cgroup.has_value() || pod.has_directory.has_value();
-  return sees_traces && pod.was_listed ? Evidence::kEnded : Evidence::kUnknown;
+  return SignOfEnd(pod) ? Evidence::kEnded : Evidence::kUnknown;
 }
 
 std::set<std::string> PodsOf(const resources::PodDevices& devices) {
@@ -89,8 +97,10 @@ void EndedPods::OnTraces(const PodTraces& traces) {
   }
 }
 
-void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
+std::map<std::string, std::string> EndedPods::OnAnswer(const rpc::PodList& answer,
+                                                       const PodTraces& traces) {
   OnTraces(traces);
+  std::map<std::string, std::string> newly_ended;
   const std::set<std::string> listed = PodsOf(written_.OfPodsIn(answer.devices));
   for (auto& [uid, pod] : pods_) {
     if (pod.is_forgotten) continue;
@@ -107,13 +117,16 @@ void EndedPods::OnAnswer(const rpc::PodList& answer, const PodTraces& traces) {
       pod.absences = std::min(pod.absences + 1, kAnswersUntilGone);
     }
     pod.facts.all_have_directories = pod.absences == kAnswersUntilGone;
-    pod.evidence = JudgePod(pod.facts);
+    const Evidence before = std::exchange(pod.evidence, JudgePod(pod.facts));
+    if (pod.evidence == Evidence::kEnded && before != Evidence::kEnded)
+      newly_ended[uid] = SignOfEnd(pod.facts).value_or("");
     // A volume that cannot be unmounted keeps the cgroup of a pod that has ended.
     const bool is_empty = pod.facts.has_cgroup == true && !traces.with_processes.contains(uid);
     const bool is_doubtful = (pod.evidence == Evidence::kUnknown || is_empty) &&
                              answer.serves_get == false && !seems_gone;
     pod.doubts = is_doubtful ? std::min(pod.doubts + 1, kAnswersUntilDoubt) : 0;
   }
+  return newly_ended;
 }
 
 resources::PodDevices EndedPods::Held() const {

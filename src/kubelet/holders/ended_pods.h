@@ -42,7 +42,8 @@ class EndedPods {
   void OnCheckpoint(const resources::PodDevices& written);
   void OnTraces(const PodTraces& traces);
   // `traces` must be newer than the answer. A static pod can come back, so all are judged again.
-  void OnAnswer(const rpc::PodList& answer, const PodTraces& traces);
+  // Returns, by UID, the evidence for each pod that has ended now and had not before.
+  std::map<std::string, std::string> OnAnswer(const rpc::PodList& answer, const PodTraces& traces);
 
   // The checkpoint without the pods that have ended, and with those that still stop.
   resources::PodDevices Held() const;

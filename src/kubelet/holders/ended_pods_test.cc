@@ -91,6 +91,36 @@ TEST(EndedPodsTest, AStaticPodThatComesBackHoldsItsDevicesAgain) {
   EXPECT_TRUE(pods.awaits_start());
 }
 
+TEST(EndedPodsTest, AnEndIsReportedOnceWithItsEvidence) {
+  const rpc::PodList listed{.devices = Holding("GPU-0"), .pods = 1}, empty{.serves_get = false};
+  PodTraces with_volumes, no_directory;
+  with_volumes.with_volumes = {"a"};
+  no_directory.directories.emplace();
+  const struct {
+    rpc::PodList first_answer;
+    PodTraces first_traces;
+    rpc::PodList answer;
+    PodTraces traces;
+    const char* evidence;
+  } cases[] = {
+      {listed, Cgroups({"a"}), listed, Cgroups({}), "its cgroup is gone"},
+      {listed, with_volumes, listed, no_directory, "its volumes are gone"},
+      {empty, {}, empty, no_directory, "it has no directory"},
+      {listed, {}, empty, Cgroups({}), "the kubelet no longer lists it"},
+  };
+  for (const auto& each : cases) {
+    EndedPods pods;
+    pods.OnCheckpoint(Holding("GPU-0"));
+    EXPECT_THAT(pods.OnAnswer(each.first_answer, each.first_traces), IsEmpty()) << each.evidence;
+    std::multimap<std::string, std::string> reported;
+    for (int i = 0; i < 9; ++i) {
+      reported.merge(pods.OnAnswer(each.answer, each.traces));
+      pods.OnCheckpoint(Holding("GPU-0"));
+    }
+    EXPECT_THAT(reported, ElementsAre(testing::Pair("a", testing::StartsWith(each.evidence))));
+  }
+}
+
 TEST(EndedPodsTest, APodThatTheKubeletHasForgottenHoldsItsDevicesWhileItHasProcesses) {
   PodTraces running = Cgroups({"a"});
   running.with_processes = {"a"};
