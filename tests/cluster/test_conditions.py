@@ -118,6 +118,39 @@ def test_a_driver_that_is_upgraded_fails_at_boot_and_is_missing_on_a_new_node(cl
     uninstall(cluster)
 
 
+def test_false_for_a_missing_gpu_outlasts_reboots_with_a_late_driver(cluster):
+    def reboot_without_driver(*while_off):
+        with cluster.powered_off():
+            for command in "boot", *while_off, "driver gone":
+                cluster.sim(command)
+        until(cluster, "False DriverUnavailable", "False DriverUnavailable")
+
+    remove, add = (f"gpu --gpu {cluster.gpus()[-1]['uuid']} --{change}" for change in ("remove", "add"))
+    cluster.deploy("install", *VALUES)
+    cluster.rolled_out()
+    until(cluster, "True NoFaults", "True NoRepairNeeded")
+    eventually((cluster.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
+    try:
+        with cluster.powered_off():
+            cluster.sim("boot")
+            cluster.sim(remove)
+        until(cluster, "False GpuMissing", "False GpuMissing")
+        # Any other status in between would change this time.
+        since = conditions(cluster)[1]["lastTransitionTime"]
+
+        reboot_without_driver()
+        cluster.sim("driver back")
+        until(cluster, "False GpuMissing", "False GpuMissing")
+        reboot_without_driver(add)
+        assert conditions(cluster)[1]["lastTransitionTime"] == since
+    finally:
+        cluster.sim(add, ok=False)
+        cluster.sim("driver back", ok=False)
+    until(cluster, "True NoFaults", "True NoRepairNeeded")
+    cluster.rolled_out()
+    uninstall(cluster)
+
+
 def test_the_command_of_the_manual_gets_a_recording_out_of_the_pod(cluster):
     manual = (ROOT / "docs/dev/internals.md").read_text()
     (record,) = re.findall(r"^kubectl .* --record - .*$", manual, re.MULTILINE)

@@ -419,6 +419,69 @@ TEST_F(VerdictsTest, FalseStaysUntilTheDriverWorksOrIsUpgraded) {
   EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
 }
 
+TEST_F(VerdictsTest, WithoutTheDriverOnlyAFalseThatOutlastsRebootsStays) {
+  const struct {
+    std::string status, reason, wanted;
+  } rows[] = {
+      {"False", "GpuMissing", "False"},
+      {"False", "RowRemapFailed", "False"},
+      {"False", "MemoryUnrepairable", "False"},
+      {"False", "SramThresholdExceeded", "False"},
+      {"False", "DriverUnavailable", "False"},  // the second reboot, or a new pod
+      {"False", "Xid79", "Unknown"},
+      {"False", "Xid48", "Unknown"},
+      {"False", "RecoveryAction", "Unknown"},
+      {"False", "GpuLost", "Unknown"},
+      {"False", "GpuHangs", "Unknown"},
+      {"False", "GpuUnreadable", "Unknown"},
+      {"False", "DriverError", "Unknown"},
+      {"False", "ResetPending", "Unknown"},
+      {"False", "PageRetirementPending", "Unknown"},
+      {"False", "NvSwitchError", "Unknown"},
+      {"False", "UncorrectableEcc", "Unknown"},
+      {"False", "OfALaterRelease", "Unknown"},
+      {"True", "FewGpusBroken", "Unknown"},
+      {"True", "NoRepairNeeded", "Unknown"},
+      {"Unknown", "DriverUnavailable", "Unknown"},
+      {"Unknown", "DriverUpgrade", "Unknown"},
+      {"", "", "Unknown"},  // a new node
+  };
+  node_.gpus.clear();
+  for (const auto& row : rows) {
+    SCOPED_TRACE(row.status + " " + row.reason);
+    present_ = {row.status, row.reason, ""};
+    for (const PluginLife life : {PluginLife::kRuns, PluginLife::kDown}) {
+      for (const DriverState driver : {DriverState::kFailed, DriverState::kUnusable}) {
+        plugin_ = {.life = life, .state = {.driver = driver, .driver_error = "not loaded"}};
+        EXPECT_EQ(Repair(), row.wanted + " DriverUnavailable");
+        plugin_.driver_upgrade = true;
+        EXPECT_EQ(Repair(), "Unknown DriverUpgrade");
+        plugin_.driver_upgrade = false;
+        plugin_.state.driver_unloaded = true;
+        EXPECT_EQ(Repair(), "Unknown DriverUnavailable");
+      }
+    }
+    plugin_ = {.state = {.driver = DriverState::kReleased}};
+    EXPECT_EQ(Repair(), "Unknown DriverReleased");
+  }
+}
+
+TEST_F(VerdictsTest, AWorkingDriverDecidesAboutAFalseThatWasKept) {
+  for (const char* reason : {"GpuMissing", "RowRemapFailed", "DriverUnavailable"}) {
+    SCOPED_TRACE(reason);
+    present_ = {"False", reason, ""};
+    node_.conditions.clear();
+    EXPECT_EQ(Repair(), "True NoRepairNeeded");
+    Add(0, Reason::kGpuMissing, Remedy::kReboot).since = now_;
+    EXPECT_EQ(Repair(), "False GpuMissing");
+    EXPECT_EQ(Repair(2), "True FewGpusBroken");
+    // A driver that lists no GPU does not work yet.
+    for (unsigned gpu = 1; gpu < 4; ++gpu)
+      Add(gpu, Reason::kGpuMissing, Remedy::kReboot).since = now_;
+    EXPECT_EQ(Repair(), "False DriverUnavailable");
+  }
+}
+
 TEST_F(VerdictsTest, GpusAreCountedOnce) {
   Add(0, Reason::Xid(79), Remedy::kReboot);
   Add(0, Reason::kGpuLost, Remedy::kReboot);
