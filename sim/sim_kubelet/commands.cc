@@ -23,7 +23,8 @@ thread_local bool quits_after_answer = false;
 
 // The fields of all commands.
 struct Request {
-  std::string resource, pod = "pod", stage = "running", stream, message = "registration refused";
+  std::string resource, pod = "pod", name, stage = "running", stream,
+                        message = "registration refused";
   int count = 1, ms = 0, down_ms = 0, timeout_ms = 10'000;
   std::optional<int> capacity, allocatable, endpoints;
   std::vector<std::string> devices, available, must_include;
@@ -36,6 +37,7 @@ const std::map<std::string_view, Field>& Fields() {
   static const std::map<std::string_view, Field> fields = {
       {"resource", &Request::resource},
       {"pod", &Request::pod},
+      {"name", &Request::name},
       {"stage", &Request::stage},
       {"stream", &Request::stream},
       {"message", &Request::message},
@@ -147,6 +149,7 @@ Answer Allocate(Kubelet& kubelet, const Request& request) {
   if (stage > PodStage::kRunning) {
     return Error(Code::kInvalidArgument, "the stage of a new pod must be admitted or running");
   }
+  if (!request.name.empty()) kubelet.NamePod(request.pod, request.name);
   NDP_TRY(const auto admission,
           kubelet.Admit(request.pod, request.resource, request.count, request.init, stage));
   return Object({{"devices", Array(admission.devices)}, {"response", ToJson(admission.response)}});
@@ -206,7 +209,8 @@ constexpr Command kCommands[] = {
     {"status", "", "resources, their devices, and pods", ShowStatus},
     {"wait", "resource* capacity allocatable endpoints timeout_ms", "until the node has so many",
      Wait},
-    {"allocate", "resource* count pod init stage", "admit a pod, or its init container", Allocate},
+    {"allocate", "resource* count pod name init stage",
+     "admit a pod, or its init container; pod is its UID, and name is NAMESPACE/NAME", Allocate},
     {"release", "pod* keep_checkpoint", "the pod ends; its entry in the checkpoint may stay longer",
      [](Kubelet& kubelet, const Request& request) {
        return Done(kubelet.Release(request.pod, request.keep_checkpoint));

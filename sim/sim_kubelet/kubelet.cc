@@ -79,8 +79,11 @@ struct Kubelet::Server {
       }
       for (const Pod& pod : pods) {
         v1::PodResources& entry = *response->add_pod_resources();
-        entry.set_name(pod.name);
-        entry.set_namespace_("default");
+        const auto named = kubelet.pod_names_.find(pod.name);
+        const std::string name =
+            named == kubelet.pod_names_.end() ? "default/" + pod.name : named->second;
+        entry.set_name(name.substr(name.find('/') + 1));
+        entry.set_namespace_(name.substr(0, name.find('/')));
         if (pod.init) continue;
         v1::ContainerResources& container = *entry.add_containers();
         container.set_name("main");
@@ -504,6 +507,11 @@ Error Kubelet::Crash(const std::string& why, Lock& lock) {
   lock.unlock();
   Stop(/*leave_socket=*/true);
   return {Code::kInternal, why + ": the kubelet crashes"};
+}
+
+void Kubelet::NamePod(const std::string& pod, const std::string& name) {
+  const std::lock_guard lock(mutex_);
+  pod_names_[pod] = name;
 }
 
 Status Kubelet::Release(const std::string& pod, bool keep_checkpoint) {

@@ -130,6 +130,8 @@ class Kubelet {
     std::vector<std::string> devices;
     v1beta1::ContainerAllocateResponse response;
   };
+  // `name` is "NAMESPACE/NAME". By default, a pod is named like its UID, in the namespace default.
+  void NamePod(const std::string& pod, const std::string& name);
   Result<Admission> Admit(const std::string& pod, const std::string& resource, int count,
                           bool init = false, PodStage stage = PodStage::kRunning);
   // `keep_checkpoint`: as with a real kubelet, the file keeps the pod until it is written after an
@@ -184,6 +186,7 @@ class Kubelet {
   std::string last_admitted_;    // only with k131
   std::vector<Pod> last_ended_;  // its entries, if it has ended
   bool lists_last_ended_ = false;
+  std::map<std::string, std::string> pod_names_;  // by UID
   // After a restart, a real kubelet learns from the API server that these pods no longer run.
   std::set<std::string> terminated_;
   std::map<std::string, std::pair<int, int>> node_;  // capacity and allocatable, as last reported

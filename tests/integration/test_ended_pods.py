@@ -3,7 +3,7 @@
 import pytest
 
 from support.api.agent import share
-from support.sim.node import GPU, eventually, quick
+from support.sim.node import GPU, eventually, logged, quick
 from support.sim.old_kubelet import TRACES, traces
 
 pytestmark = pytest.mark.long
@@ -60,8 +60,12 @@ def test_a_change_of_the_sharing_ends_with_the_pod(node, seen, end):
         (node.dir / "pods").touch()  # so there can be no directories
     node.allocate(2, pod="job")
     until_it_waits(node, plugin)
+    assert not logged(plugin.log(), evidence="")
     node.do("advance", pod="job", stage=end)
     node.wait_for(capacity=8, allocatable=8)
+    (line,) = logged(plugin.log(), evidence="")
+    assert logged(line, uid="job", evidence="its cgroup is gone" if seen == "cgroups" else "its volumes are gone")
+    assert "default/" not in line
     assert not any(gpu["pods"] for gpu in plugin.status()["gpus"]) and not plugin.conditions(reason="PodsUnknown")
     assert len(node.allocate(8, pod="next")["devices"]) == 8
 
@@ -109,11 +113,12 @@ def test_a_stopping_pod_keeps_its_gpus_although_the_kubelet_has_forgotten_it(nod
 def test_if_ndp_cannot_tell_the_next_step_ends_the_wait(node):
     (node.dir / "pods").touch()
     plugin = start(node, "--no-machine")
-    node.allocate(2, pod="job")
-    node.do("advance", pod="job", stage="completed")
+    job = "a" * 32  # its name and its UID
+    node.allocate(2, pod=job)
+    node.do("advance", pod=job, stage="completed")
     node.ndp("reset", "0", "--no-wait")
     (unknown,) = eventually(lambda: plugin.conditions(reason="PodsUnknown"), "ndp says that it cannot tell")
-    assert "default/job" in unknown["message"] and "start any pod" in unknown["nextStep"]
+    assert f"default/{job}" in unknown["message"] and "start any pod" in unknown["nextStep"]
     eventually(lambda: "PodsUnknown" in plugin.conditions(reason="ResetWaits")[0]["nextStep"], "the reset names it")
 
     node.allocate(0, pod="any")

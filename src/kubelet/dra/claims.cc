@@ -277,7 +277,10 @@ Status AddClaim(const Claim& claim, const inventory::MachineState& machine, Stat
   for (const ClaimDevice& wanted : claim.devices) {
     for (const Claim& other : state.claims) {
       if (other.uid == claim.uid || !Keeps(other, wanted, is_known, machine)) continue;
-      return NotYet(fmt::format("the claim {} still holds {}", other.Text(), wanted.name));
+      // The kubelet copies this into an event of the other tenant's pod.
+      return NotYet(fmt::format("the claim {} still holds {}",
+                                settings.web.hide_pod_names ? other.uid : other.Text(),
+                                wanted.name));
     }
     NDP_TRY(CheckMemory(claim, wanted, machine, state, settings.dra.memory_shares || is_known));
   }

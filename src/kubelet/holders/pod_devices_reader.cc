@@ -1,11 +1,13 @@
 #include "holders/pod_devices_reader.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <tuple>
 #include <vector>
 
+#include "base/log.h"
 #include "base/text.h"
 #include "config/deployment.h"
 
@@ -150,7 +152,10 @@ void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
   if (held_.OfPodsIn(answer->devices) != held_) repeat_list_();
 
   const auto before = std::tuple(held_, names_, DoubtfulPods());
-  if (!written_.ResourceNames().empty()) ended_.OnAnswer(*answer, look_(ended_.All()));
+  if (!written_.ResourceNames().empty()) {
+    for (const auto& [uid, evidence] : ended_.OnAnswer(*answer, look_(ended_.All())))
+      log::Info("a pod in the checkpoint has terminated", {{"uid", uid}, {"evidence", evidence}});
+  }
   held_ = ended_.Held();
   containers_ = answer->devices.containers();
   for (const std::string& resource : held_.ResourceNames()) {
@@ -164,12 +169,7 @@ void PodDevicesReader::OnAnswer(const resources::PodDevices& asked,
 }
 
 std::string PodDevicesReader::DoubtfulPods() const {
-  std::vector<std::string> pods;
-  for (const std::string& uid : ended_.Doubtful()) {
-    const auto name = names_.find(uid);
-    pods.push_back(name == names_.end() ? uid : name->second);
-  }
-  return devices_wait_ ? Join(pods, ", ") : "";
+  return devices_wait_ ? fmt::format("{}", fmt::join(ended_.Doubtful(), ", ")) : "";
 }
 
 std::vector<Condition> PodDevicesReader::conditions(config::Deployment deployment) const {

@@ -103,6 +103,11 @@ class Mps:
             eventually(lambda: f"NEW CLIENT {client.pid} " in self.log_path.read_text(), "it is a client")
             yield client
 
+    def log_as_server(self, line: str) -> None:
+        """Servers write into the output of their control daemon."""
+        with pathlib.Path(f"/proc/{self.control()}/fd/1").open("w") as output:
+            output.write(f"[2026-01-01 00:00:00.000 Server     1] {line}\n")
+
     def served(self, resource=GPU):
         """The UUIDs of the GPUs; OSError while the resource is not ready."""
         return (self.root / resource / ".started").read_text().split()
