@@ -1,6 +1,7 @@
 """NVIDIA's real MPS server, and its clients in containers. Compute modes and GPU faults are those of the stand-in."""
 
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -170,6 +171,64 @@ def test_a_killed_server_is_a_warning_and_a_change_of_user_is_not(machine, branc
     eventually(lambda: node.plugin.conditions("was killed", reason="MpsServerFailed", blocks=False), "it warns")
     assert_has_a_quarter(node, pod, 0)
     eventually(lambda: not node.plugin.conditions(reason="MpsServerFailed"), "the new server clears the warning")
+
+
+def assert_needs_no_repair(node):
+    """Only a fault of the hardware, or one of the driver, can request a repair of the node."""
+    assert {(each["reason"], each["remedy"]) for each in node.plugin.conditions(blocks=True)} == {
+        ("MpsNotReady", "none")}
+
+
+@one_api_in_ci
+def test_a_silent_control_daemon_is_replaced_only_after_its_client(machine, branch, api):
+    config = mps()
+    config["health"] = config["health"] | {"watchdog": "5s"}
+    node = CudaNode(machine.boot(branch, gpus=1), api, config=config)
+    pod = node.admit(f"{uuid(0)}::0")
+    client, _ = node.hold(pod)
+    control = re.findall(r"control daemon started .*pid=(\d+)", MPS_LOG.read_text())[-1]
+    server = eventually(lambda: re.findall(r"NEW SERVER (\d+)", MPS_LOG.read_text()), "ndp knows the server")
+    children = pathlib.Path(f"/proc/{node.mps.pid}/task/{node.mps.pid}/children")
+
+    def stop_control_daemon():
+        os.kill(int(control), signal.SIGSTOP)
+        eventually(lambda: node.plugin.conditions("does not answer", "1 client", blocks=True), "it is reported")
+
+    stop_control_daemon()
+    asked = set()
+    # Each question waits for the whole watchdog.
+    eventually(lambda: asked.update(children.read_text().split()) or len(asked - {control}) >= 3, "ndp keeps asking")
+    assert_needs_no_repair(node)
+    os.kill(int(control), signal.SIGCONT)
+    eventually(node.api.offered, "the shares are Healthy again")
+    assert_has_a_quarter(node, pod, 0)
+    assert client.poll() is None and re.findall(r"NEW SERVER (\d+)", MPS_LOG.read_text()) == server
+
+    stop_control_daemon()
+    node.end(client)
+    eventually(lambda: "did not answer and was killed" in MPS_LOG.read_text(), "the daemon is replaced")
+    eventually(lambda: not node.plugin.conditions(blocks=True), "the new daemon is ready")
+    assert_has_a_quarter(node, pod, 0)
+
+
+@one_api_in_ci
+def test_an_emptied_dev_shm_is_reported_and_ends_no_client(machine, branch, api):
+    node = CudaNode(machine.boot(branch, gpus=1), api, config=mps())
+    pod = node.admit(f"{uuid(0)}::0")
+    client, _ = node.hold(pod)
+    eventually(lambda: "NEW SERVER" in MPS_LOG.read_text(), "ndp knows the server")
+    assert "context:" in node.run(pod, "context")
+    for file in (MPS_ROOT / "shm").iterdir():
+        file.unlink()
+    eventually(lambda: node.plugin.conditions("/dev/shm", "1 client", blocks=True), "it is reported")
+    node.api.until_offered(0)
+    assert_needs_no_repair(node)
+    assert "context:" not in node.run(pod, "context") and "exited with status" not in MPS_LOG.read_text()
+    assert client.poll() is None
+    node.end(client)
+    eventually(node.api.offered, "the shares are Healthy again")
+    assert_has_a_quarter(node, pod, 0)
+    assert "MpsServerFailed" not in MPS_LOG.read_text()
 
 
 @each_branch

@@ -1,17 +1,24 @@
 """What one pod that uses MPS can learn about the node and its neighbours, or do to them."""
 
+import base64
 import json
+import os
+import pathlib
 import shutil
+import signal
 import subprocess
 import sys
 
 import pytest
 
 from support.api.agent import NODE, agent
-from support.api.conditions import BOTH
+from support.api.conditions import BOTH, REPAIR, history, until
+from support.sim.dra import field
 from support.sim.last_release import last_release, with_last_release
 from support.sim.mps import Mps
 from support.sim.node import GPU, eventually, quick
+from support.sim.node_kinds import KINDS
+from support.sim.pods import Instance
 
 __all__ = ["agent"]
 
@@ -36,7 +43,7 @@ def daemon(node, agent):
     node.up("dgx-h100", "--gpus", "2")
     made = Mps(node)
     made.plugin_args.append(f"--agent-dir={agent.link.parent}")
-    agent.start(*BOTH)
+    agent.start(*BOTH, "--repair-gpus=1")
     yield made
     made.close()
 
@@ -120,3 +127,101 @@ def test_the_last_plugin_works_with_the_new_mps_pod(node, agent, daemon):
         assert f"1 client: {client.pid} (pod " in cause_a_fault(node, agent, client)
         assert not places_with_marker(plugin, agent)
     node.wait_for(allocatable=8)
+
+
+def until_polled(daemon):
+    """Waits for a whole poll. Each one corrects the limits."""
+    for _ in range(2):
+        daemon.ask("set_default_active_thread_percentage 10")
+        eventually(lambda: daemon.ask("get_default_active_thread_percentage") == "25.0", "ndp polls", pause=0.1)
+
+
+def until_asked_in_vain(daemon, times):
+    """Waits until ndp has started that many further front ends. Each waits for the whole watchdog."""
+    children = pathlib.Path(f"/proc/{daemon.process.pid}/task/{daemon.process.pid}/children")
+    before, seen = set(children.read_text().split()), set()
+    eventually(lambda: seen.update(children.read_text().split()) or len(seen - before) >= times, "ndp keeps asking")
+
+
+@pytest.mark.parametrize("ending", ["the daemon continues", "the client exits"])
+def test_a_silent_control_daemon_is_replaced_only_after_its_clients(node, agent, daemon, ending):
+    plugin = daemon.start_plugin(mps(watchdog="2s"))
+    daemon.start()
+    node.wait_for(allocatable=8)
+    with daemon.client_process() as older, daemon.client_process() as newer:
+        first = daemon.control()
+        os.kill(first, signal.SIGSTOP)
+        silence = plugin.until_unhealthy(f"{node.uuid(0)}::0", "does not answer", f"2 clients: {newer.pid} ")
+        assert f", {older.pid} " in silence["message"] and "--grace-period=1" in silence["nextStep"]
+        newer.exit()
+        plugin.until_unhealthy(f"{node.uuid(0)}::0", f"1 client: {older.pid} ")
+        until_asked_in_vain(daemon, 2)
+        until(agent, "False MpsNotReady", "Unknown NoGpuOffered")
+        assert daemon.control() == first
+        if ending == "the client exits":
+            older.exit()
+        else:
+            os.kill(first, signal.SIGCONT)
+        node.wait_for(allocatable=8)
+        assert (daemon.control() == first) == (ending == "the daemon continues")
+    assert "False" not in history(agent, REPAIR)
+
+
+@pytest.mark.parametrize("deleted", ["the server's file", "the server's file, for a link", "another file",
+                                     "a file that was not logged"])
+def test_the_shares_are_withheld_while_the_server_lacks_its_shared_memory(node, agent, daemon, deleted):
+    plugin = daemon.start_plugin(mps())
+    daemon.start()
+    node.wait_for(allocatable=8)
+    shared = daemon.root / "shm"
+    shared.mkdir()
+    for name in "cuda.shm.0.1.1", "another":
+        (shared / name).touch()
+    if deleted != "a file that was not logged":
+        daemon.log_as_server("Created named shared memory region /cuda.shm.0.1.1")
+    with daemon.client_process() as client:
+        eventually(lambda: "NEW SERVER" in daemon.log_path.read_text(), "a server runs")
+        until_polled(daemon)
+        server = daemon.ask("get_server_list")
+        (shared / ("another" if deleted == "another file" else "cuda.shm.0.1.1")).unlink()
+        if deleted.endswith("link"):
+            (shared / "cuda.shm.0.1.1").symlink_to("another")
+        is_lost = deleted.startswith("the server's")
+        if is_lost:
+            plugin.until_unhealthy(f"{node.uuid(0)}::0", "/dev/shm was deleted", f"1 client: {client.pid} ")
+            until(agent, "False MpsNotReady", "Unknown NoGpuOffered")
+        until_polled(daemon)
+        assert daemon.ask("get_server_list") == server and bool(plugin.conditions(blocks=True)) == is_lost
+    node.wait_for(allocatable=8)
+    assert daemon.ask("get_server_list") == ("" if is_lost else server)
+    assert "MpsServerFailed" not in daemon.log_path.read_text() and "False" not in history(agent, REPAIR)
+
+
+@pytest.mark.parametrize(("path", "is_outdated"), [(f"/mps/{GPU}/pipe", False), ("/dev/shm", False), ("/opt/a", True)])
+def test_a_read_only_mount_of_mps_is_no_file_of_the_driver(node, path, is_outdated):
+    """A later release may mount the pipe read-only. Its pods must survive a rollback."""
+    kind = KINDS["GKE with Container-Optimized OS"]
+    kind.up(node)
+    daemon = Mps(node)
+    (daemon.root / GPU).mkdir(parents=True)
+    (daemon.root / GPU / ".started").touch()
+
+    def start():
+        return Instance(node, "device-plugin", "--device-list-strategy=driver-mounts", *daemon.plugin_args,
+                        f"--driver-root={kind.driver_root}", config=mps(), driver_root=kind.driver_root.lstrip("/"))
+
+    instance = start().serve(4 * len(node.gpus()))
+    instance.admit("job", "any")
+    instance.plugin.stop()
+    node.do("stop")
+    checkpoint = node.kubelet_dir / "kubelet_internal_checkpoint"
+    content = json.loads(checkpoint.read_text())
+    (entry,) = content["Data"]["PodDeviceEntries"]
+    read_only = bytes([3 << 3, 1])
+    mount = field(2, field(1, path) + field(2, f"/run/nvidia{path}") + read_only)
+    entry["AllocResp"] = base64.b64encode(base64.b64decode(entry["AllocResp"]) + mount).decode()
+    checkpoint.write_text(json.dumps(content))
+    node.do("start")
+    plugin = start().plugin
+    eventually(lambda: plugin.status()["resources"][0]["registration"]["registered"], "the plugin has registered")
+    assert bool(plugin.conditions("no longer has", reason="OutdatedAllocation")) == is_outdated

@@ -18,6 +18,7 @@
 #include "doc/json.h"
 #include "driver/injection.h"
 #include "ledger/ledger.h"
+#include "mps/client.h"
 
 namespace ndp::deviceplugin {
 namespace {
@@ -201,7 +202,9 @@ class AnswerCheck {
     for (const auto& mount : answer.mounts()) {
       const std::string& path = mount.host_path();
       // The directories of MPS and our own links are not files of the driver.
-      if (!mount.read_only() || BaseName(path) == cdi::kCudaLinksDirectory) continue;
+      const bool is_of_mps = mount.container_path() == mps::kSharedMemory ||
+                             !mps::ResourceOfPipe(mount.container_path()).empty();
+      if (is_of_mps || !mount.read_only() || BaseName(path) == cdi::kCudaLinksDirectory) continue;
       if (mounted_.contains(path)) continue;
       if (!path.starts_with(root + "/") || !discovery_.driver().Resolve(path.substr(root.size())))
         return fmt::format("the driver no longer has {}", path);

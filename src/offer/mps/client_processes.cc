@@ -4,7 +4,7 @@
 #include <fmt/ranges.h>
 
 #include <algorithm>
-#include <vector>
+#include <optional>
 
 #include "base/text.h"
 
@@ -42,6 +42,18 @@ bool IsSafeEntry(std::string_view entry) {
   return words[2].ends_with(')') && (uid == kUnknownPod || IsPodUid(uid));
 }
 
+// Not set if the process has exited.
+std::optional<std::string> StartTimeOf(const std::string& pid, const os::HostFs& proc) {
+  // Of the fields after the name, which can contain anything. See proc_pid_stat(5).
+  constexpr std::size_t kState = 0, kThreads = 17, kStartTime = 19;
+  const std::string stat = proc.Read("/" + pid + "/stat").value_or("");
+  const auto fields = Split(Trim(std::string_view(stat).substr(stat.rfind(')') + 1)), ' ');
+  if (fields.size() <= kStartTime) return std::nullopt;
+  // A process whose first thread has exited looks like a zombie while its other threads run.
+  if (fields[kState] == "Z" && fields[kThreads] == "1") return std::nullopt;
+  return std::string(fields[kStartTime]);
+}
+
 }  // namespace
 
 std::string DescribeClients(std::span<const std::string> pids, const os::HostFs& proc) {
@@ -68,6 +80,26 @@ std::string WithoutUnsafeClients(std::string_view message) {
     return std::string(is_safe ? message : head);
   }
   return std::string(message);
+}
+
+void ConnectedClients::Add(const std::string& pid) {
+  std::erase_if(processes_,
+                [&](const Process& each) { return each.pid == pid || HasExited(each); });
+  if (auto start_time = StartTimeOf(pid, proc_)) {
+    processes_.insert(processes_.begin(), {pid, *std::move(start_time)});
+  }
+}
+
+std::vector<std::string> ConnectedClients::Running() const {
+  std::vector<std::string> pids;
+  for (const Process& process : processes_) {
+    if (!HasExited(process)) pids.push_back(process.pid);
+  }
+  return pids;
+}
+
+bool ConnectedClients::HasExited(const Process& process) const {
+  return StartTimeOf(process.pid, proc_) != process.start_time;
 }
 
 }  // namespace ndp::mps

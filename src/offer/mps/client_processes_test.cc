@@ -1,7 +1,10 @@
 #include "mps/client_processes.h"
 
+#include <fmt/format.h>
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <filesystem>
 #include <string>
 #include <utility>
 #include <vector>
@@ -10,6 +13,9 @@
 
 namespace ndp::mps {
 namespace {
+
+using testing::ElementsAre;
+using testing::IsEmpty;
 
 constexpr char kPodUid[] = "0b9c1f6e-5d7a-4c21-9e3f-8a2b4c6d7e90";
 
@@ -82,6 +88,48 @@ TEST(ClientProcessesTest, OtherMessagesAreKept) {
                               "the last MPS server has failed for its clients: out of memory"}) {
     EXPECT_EQ(WithoutUnsafeClients(message), message);
   }
+}
+
+class ConnectedClientsTest : public testing::Test {
+ protected:
+  // The name looks like the fields of a zombie.
+  void Show(const std::string& pid, char state, int threads, int start_time) {
+    proc_.Write(pid + "/stat",
+                fmt::format("{} (a) Z 1) {} 1 7 7 0 -1 4194304 90 0 0 0 0 0 0 0 20 0 {} 0 {} 5 2\n",
+                            pid, state, threads, start_time));
+  }
+
+  const TempDir proc_;
+  ConnectedClients clients_{os::HostFs(proc_.path())};
+};
+
+TEST_F(ConnectedClientsTest, AClientCountsUntilItHasExited) {
+  const struct {
+    const char* what;
+    char state;
+    int threads, start_time;
+    bool counts;
+  } cases[] = {{"it sleeps", 'S', 1, 500, true},
+               {"it is stopped", 'T', 3, 500, true},
+               {"only its first thread has exited", 'Z', 2, 500, true},
+               {"it is a zombie", 'Z', 1, 500, false},
+               {"another process has its PID", 'S', 1, 501, false}};
+  for (const auto& each : cases) {
+    Show("7", 'R', 1, 500);
+    clients_.Add("7");
+    Show("7", each.state, each.threads, each.start_time);
+    EXPECT_EQ(clients_.Running().size(), each.counts ? 1 : 0) << each.what;
+  }
+  clients_.Add("7");
+  EXPECT_THAT(clients_.Running(), ElementsAre("7"));
+  std::filesystem::remove_all(proc_ / "7");
+  EXPECT_THAT(clients_.Running(), IsEmpty());
+}
+
+TEST_F(ConnectedClientsTest, TheNewestIsFirstAndAnInvisibleProcessIsNone) {
+  for (const char* pid : {"7", "9", "8"}) Show(pid, 'S', 1, 500);
+  for (const char* pid : {"9", "7", "0", "9", "8"}) clients_.Add(pid);
+  EXPECT_THAT(clients_.Running(), ElementsAre("8", "9", "7"));
 }
 
 }  // namespace

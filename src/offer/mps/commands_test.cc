@@ -81,6 +81,20 @@ TEST(ControlLogTest, StatusZeroIsOrderlyOnlyIfTheServerAnnouncedItsExit) {
   EXPECT_EQ(end_after({}), LogEvent::Kind::kServerDidNotStart);
 }
 
+TEST(ControlLogTest, TellsOfNewProcessesAndOfTheSharedMemory) {
+  ControlLog log;
+  const auto pid_in = [&](const std::string& line) {
+    return log.Read("[2026-01-01 00:00:00.000 " + line).value().pid;
+  };
+  EXPECT_EQ(pid_in("Control 9] NEW CLIENT 4711 from user 0: Server already exists"), "4711");
+  EXPECT_EQ(pid_in("Control 9] NEW CLIENT ../7 from user 0: Server already exists"), "");
+  EXPECT_EQ(pid_in("Control 9] NEW CLIENT"), "");
+  EXPECT_EQ(log.shared_memory_file(), "");
+  EXPECT_EQ(pid_in("Server 38] Created named shared memory region /../cuda.shm.0.26.1"), "");
+  EXPECT_EQ(pid_in("Control 9] NEW SERVER 38: Ready"), "38");
+  EXPECT_EQ(log.shared_memory_file(), "cuda.shm.0.26.1");
+}
+
 TEST(ControlLogTest, ServersAreHeardDuringCommands) {
   ControlLog log;
   const auto read = [&](const std::string& line) {

@@ -5,6 +5,15 @@
 #include "base/text.h"
 
 namespace ndp::mps {
+namespace {
+
+// "NEW CLIENT 4711 from user 0: …" or "NEW SERVER 5070: Ready"
+std::string NewPid(std::string_view line) {
+  const auto words = Split(line.substr(0, line.find(':')), ' ');
+  return words.size() > 2 && ParseUnsigned(words[2]) ? std::string(words[2]) : "";
+}
+
+}  // namespace
 
 // "[2026-12-17 18:58:59.788 Control  5016] Server 5070 exited with status 1"
 std::optional<LogEvent> ControlLog::Read(std::string_view line) {
@@ -25,10 +34,12 @@ std::optional<LogEvent> ControlLog::Read(std::string_view line) {
   LogEvent event{.text = std::string(line)};
   if (line.starts_with("NEW CLIENT")) {
     event.kind = Kind::kNewClient;
+    event.pid = NewPid(line);
   } else if (line.starts_with("Starting new server")) {
     server_ready_ = false;
   } else if (line.starts_with("NEW SERVER") && line.ends_with("Ready")) {
     event.kind = Kind::kServerReady;
+    event.pid = NewPid(line);
     server_ready_ = true;
   } else if (line.starts_with("Server ") && line.contains("exited with status")) {
     event.cause = std::exchange(cause_, "");
@@ -39,6 +50,8 @@ std::optional<LogEvent> ControlLog::Read(std::string_view line) {
       if (event.cause.empty()) event.cause = "it was killed or has crashed";
     }
     exit_announced_ = false;
+  } else if (line.starts_with("Created named shared memory region /")) {
+    shared_memory_file_ = Trim(line.substr(line.rfind('/') + 1));
   } else if (!from_control && line.starts_with("Exiting")) {
     exit_announced_ = true;
   } else if (line.starts_with("Failed to start") || line.contains("error while loading")) {

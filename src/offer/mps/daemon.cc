@@ -13,7 +13,6 @@
 #include "base/duration.h"
 #include "base/log.h"
 #include "base/text.h"
-#include "mps/client_processes.h"
 #include "os/file.h"
 #include "os/host_fs.h"
 #include "os/selinux.h"
@@ -42,6 +41,12 @@ Status MakeDirectories(const std::filesystem::path& directory) {
 }
 
 }  // namespace
+
+bool Daemon::SharedMemory::Exists() const {
+  // Pods can write there, so the file is not opened and no link is followed.
+  std::error_code ignored;
+  return std::filesystem::is_regular_file(std::filesystem::symlink_status(file, ignored));
+}
 
 Daemon::Daemon(Spec spec, Deps deps, Times times)
     : deps_(std::move(deps)), times_(times), spec_(std::move(spec)) {}
@@ -212,12 +217,16 @@ void Daemon::OnLogLine(std::string_view line) {
   if (!event) return;
   last_line_ = event->text;
   log::Info("MPS log", {{"resource", spec_.resource}, {"line", last_line_}});
+  if (event->kind == LogEvent::Kind::kNewClient && !event->pid.empty()) clients_.Add(event->pid);
   if (ending_ || !wanted_) return;
   switch (event->kind) {
     case LogEvent::Kind::kNewClient:
       failure_counted_ = false;
       return;
     case LogEvent::Kind::kServerReady:
+      shared_memory_ = {event->pid, deps_.shared_memory / control_log_.shared_memory_file()};
+      // Another driver may not log the name, or may not need the file to stay.
+      if (!shared_memory_->Exists()) shared_memory_.reset();
       start_error_.clear();
       server_killed_ = false;
       deps_.changed();
@@ -263,6 +272,8 @@ void Daemon::OnExit(os::ExitStatus status) {
   child_.reset();
   if (question_ != nullptr) question_->then = nullptr;  // it needs the child
   control_log_ = {};
+  clients_ = ConnectedClients();
+  shared_memory_.reset();
   locked_out_ = false;
   earlier_clients_.clear();
   timer_.Cancel();
@@ -311,7 +322,7 @@ void Daemon::SetLimits(const std::vector<std::string>& servers) {
 void Daemon::AskStatus(const std::vector<std::string>& servers) {
   Ask(StatusCommands(spec_, servers), [this, servers](const std::string& text) {
     const ControlStatus status = ParseStatus(text, spec_, servers);
-    if (!limits_verified_ || status.wrong_limit.empty()) return OnStatus(status);
+    if (!limits_verified_ || status.wrong_limit.empty()) return OnStatus(status, servers);
     // Pods can send commands to the control daemon too.
     log::Warning("an MPS limit has changed; setting it again",
                  {{"resource", spec_.resource}, {"found", status.wrong_limit}});
@@ -343,9 +354,20 @@ void Daemon::OnSilence(const Error& error) {
   }
   // Without the program we cannot ask. That is not a reason to kill the daemon and its clients.
   if (!silent_since_ || access(programs_.control.c_str(), X_OK) != 0) silent_since_ = now;
-  if (now - *silent_since_ >= times_.longest_silence) return child_->Signal(SIGKILL);
-  SetNotReady("the MPS control daemon does not answer: " + error.message(),
-              "none: the daemon is restarted if this persists");
+  const std::string why = "the MPS control daemon does not answer: " + error.message();
+  if (const std::vector<std::string> clients = clients_.Running(); !clients.empty()) {
+    // They work without the daemon, but would lose their server with it. A client with CUDA 13.1
+    // blocks the daemon of drivers 535 and 550 until that client exits.
+    silent_since_ = now;
+    SetNotReady(why + "; newest first, it has " + DescribeClients(clients),
+                "delete the newest pod if it hangs: its image probably has a newer CUDA than the "
+                "driver. Otherwise the daemon is restarted when all its clients have exited. "
+                "Deleting the MPS pod with `--grace-period=1` ends them all");
+  } else if (now - *silent_since_ >= times_.longest_silence) {
+    return child_->Signal(SIGKILL);
+  } else {
+    SetNotReady(why, "none: the daemon is restarted if this persists");
+  }
   CheckAfter(kSilencePoll);
 }
 
@@ -363,7 +385,7 @@ void Daemon::UpdateLimits(const ControlStatus& status) {
   limits_verified_ = wrong_limit_.empty();
 }
 
-void Daemon::OnStatus(const ControlStatus& status) {
+void Daemon::OnStatus(const ControlStatus& status, const std::vector<std::string>& servers) {
   silent_since_.reset();
   answered_ = true;
   if (std::exchange(locked_out_, false) || !status.busy) busy_since_.reset();
@@ -385,6 +407,16 @@ void Daemon::OnStatus(const ControlStatus& status) {
         "a GPU fault has stopped MPS; it takes no new clients before the old ones have exited: " +
             clients,
         "delete these pods");
+  } else if (shared_memory_ && std::ranges::count(servers, shared_memory_->server) > 0 &&
+             !shared_memory_->Exists()) {
+    SetNotReady(
+        "the MPS server's file in /dev/shm was deleted, so new CUDA processes fail until the "
+        "server is replaced; it has " +
+            DescribeClients(status.clients),
+        "delete these pods, or wait until their CUDA processes have exited. All pods that use MPS "
+        "share /dev/shm, so none may empty it");
+    // Without -f, the server still waits for processes that have no context yet.
+    if (status.clients.empty()) Ask("shutdown_server " + shared_memory_->server + "\n", nullptr);
   } else {
     if (!std::exchange(ready_, true)) ready_since_ = deps_.clock.Now();
     deps_.changed();

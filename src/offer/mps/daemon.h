@@ -17,6 +17,7 @@
 
 #include "base/clock.h"
 #include "base/conditions.h"
+#include "mps/client_processes.h"
 #include "mps/commands.h"
 #include "mps/control_log.h"
 #include "mps/programs.h"
@@ -32,14 +33,16 @@ class Daemon {
   struct Deps {
     os::EventLoop& loop;
     const Clock& clock;
-    std::filesystem::path directory;  // of the resource
-    std::function<void()> changed;    // ready, ended or problems may have another result
+    std::filesystem::path directory;      // of the resource
+    std::filesystem::path shared_memory;  // the /dev/shm of servers and clients
+    std::function<void()> changed;        // ready, ended or problems may have another result
     // The control daemon must be started again, so Update is wanted: the GPUs may have changed.
     std::function<void()> restart;
   };
   struct Times {
     Duration check_interval = std::chrono::seconds(30);
-    Duration longest_silence = std::chrono::seconds(60);  // then it is killed
+    Duration longest_silence =
+        std::chrono::seconds(60);  // then it is killed, unless it has clients
   };
   Daemon(Spec spec, Deps deps, Times times);
   Daemon(const Daemon&) = delete;
@@ -72,6 +75,13 @@ class Daemon {
     os::EventLoop::Handle limit;
   };
 
+  // Each new client of a server opens that server's file in /dev/shm.
+  struct SharedMemory {
+    std::string server;  // PID
+    std::filesystem::path file;
+    bool Exists() const;
+  };
+
   void Launch();
   void ReadLog();
   void OnLogLine(std::string_view line);
@@ -85,7 +95,7 @@ class Daemon {
   void SetLimits(const std::vector<std::string>& servers);
   void AskStatus(const std::vector<std::string>& servers);
   void UpdateLimits(const ControlStatus& status);
-  void OnStatus(const ControlStatus& status);
+  void OnStatus(const ControlStatus& status, const std::vector<std::string>& servers);
   void End();
   // Without an answer, OnSilence or OnTurnedAway runs instead of `then`, unless that is null.
   void Ask(const std::string& commands, std::function<void(const std::string&)> then);
@@ -107,7 +117,9 @@ class Daemon {
   std::string log_rest_;   // an incomplete line
   std::string last_line_;  // of the log, except for our own commands
   ControlLog control_log_;
-  bool multi_user_known_ = true;  // to this version of the program
+  ConnectedClients clients_;
+  std::optional<SharedMemory> shared_memory_;  // of the last server, if we have seen the file
+  bool multi_user_known_ = true;               // to this version of the program
   MonoTime launched_{};
   bool answered_ = false;  // since then
   std::optional<MonoTime> silent_since_;

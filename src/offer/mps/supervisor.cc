@@ -296,6 +296,7 @@ void Supervisor::OnScan(const Result<ScanResult>& found) {
                                         Daemon::Deps{.loop = deps_.loop,
                                                      .clock = deps_.clock,
                                                      .directory = root_ / spec.resource,
+                                                     .shared_memory = root_ / "shm",
                                                      .changed = [this] { RequestPublish(); },
                                                      .restart = [this] { Scan(); }},
                                         Times());

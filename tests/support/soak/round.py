@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from support.sim.mps import Mps
+from support.sim.mps import Client, Mps
 from support.sim.node import GPU, LIMIT_S, Node, Plugin, eventually, quick
 from support.sim.service import Service
 from support.sim.smi import Smi
@@ -60,7 +60,7 @@ class Round:
         self.clients: list[socket.socket] = []  # of `ndp` commands that may not be answered yet
         self.mps_program = Mps(self.node, "mps.yaml") if plan.machine.uses_mps else None
         self.mps_args = self.mps_program.plugin_args if self.mps_program else []
-        self.mps_clients: list[socket.socket] = []
+        self.mps_clients: list[Client] = []
 
     def play(self) -> None:
         for command in self.plan.machine.up:
@@ -113,7 +113,7 @@ class Round:
         self.told.append(f"{datetime.datetime.now(datetime.UTC):%M:%S.%f}"[:-3] + f"  {what}")
 
     def close(self) -> None:
-        for client in self.clients + self.mps_clients:
+        for client in (*self.clients, *self.mps_clients):
             client.close()
         if self.mps_program:
             self.mps_program.close()
@@ -383,14 +383,12 @@ class Round:
         assert program is not None
         try:
             if what == "client":
-                self.mps_clients.append(socket.socket(socket.AF_UNIX))
-                self.mps_clients[-1].connect(str(program.pipe / "control"))
-                self.mps_clients[-1].sendall(f"client {os.getpid()}\n".encode())
+                self.mps_clients.append(Client(program.pipe))
             elif what == "clients leave":
                 while self.mps_clients:
                     self.mps_clients.pop().close()
             elif what == "fault":
-                self.mps_clients[-1].sendall(b"fault\n")
+                self.mps_clients[-1].connection.sendall(b"fault\n")
             elif what in ("crash", "hang"):
                 os.kill(program.control(), signal.SIGKILL if what == "crash" else signal.SIGSTOP)
             elif what == "kill":
