@@ -1,6 +1,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstring>
 #include <set>
 #include <string_view>
 
@@ -194,6 +195,24 @@ void CheckSystemdReload(Examination& exam, bool passes_nodes,
            "--create-all` after each boot");
 }
 
+// The toolkit runs as root on the files of each image. See docs/reference/security.md.
+void CheckToolkitVersion(Examination& exam) {
+  constexpr char kFixed[] = "1.19.1";
+  std::string version = cdi::ToolkitVersion(exam.common());
+  if (version.empty() && exam.status) version = exam.status->driver.toolkit_version;
+  const auto numbers = Split(version, '.');
+  const bool is_known =
+      numbers.size() >= 3 && ParseUnsigned(numbers[0]) && ParseUnsigned(numbers[1]);
+  if (!is_known || strverscmp(version.c_str(), kFixed) >= 0) return;
+  exam.Add(Level::kWarning, "container toolkit",
+           fmt::format("version {} can let a container run code on the node, according to NVIDIA's "
+                       "security bulletins",
+                       version),
+           fmt::format("install {} or later, unless you trust all images or your distribution has "
+                       "added the fixes",
+                       kFixed));
+}
+
 }  // namespace
 
 void CheckDelivery(Examination& exam, inventory::Platform platform) {
@@ -212,6 +231,7 @@ void CheckDelivery(Examination& exam, inventory::Platform platform) {
   }
   if (list.only_mounts) exam.Add(Level::kNotChecked, "images", cdi::kOwnLibcudaAdvice);
   CheckNeeds(exam, list);
+  CheckToolkitVersion(exam);
   if (platform == inventory::Platform::kNvml) CheckSystemdReload(exam, list.passes_nodes, node);
 }
 
