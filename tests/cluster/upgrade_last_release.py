@@ -7,15 +7,16 @@ import pathlib
 import shlex
 import shutil
 import subprocess
+import urllib.request
 
 import pytest
 import yaml
 
 from support.cluster.admin import SHARING, Admin
-from support.cluster.cluster import OURS
+from support.cluster.cluster import EVENTS, NODE, OURS
 from support.cluster.dra import CLAIMS, SLICES, TEMPLATES, remove_pods, request_of
 from support.cluster.mps import MPS, ask, client, clients
-from support.cluster.pods import uuids_in
+from support.cluster.pods import event_of, uuids_in
 from support.containers.mounts import add_to, bind
 from support.containers.node import PROGRAMS, main_container
 from support.manual import blocks, example, install_command, upgrade_command
@@ -103,6 +104,7 @@ class Installation:
         blocking = sorted([each.get(key, "") for key in ("gpu", "reason", "message", "remedy", "since")]
                           for each in self.status()["conditions"] if each["blocks"])
         assert [(uuid, reason) for uuid, reason, *_ in blocking] == sorted(self.reasons.items())
+        assert "OutdatedAllocation" not in json.dumps(self.status())
         claims = {each["metadata"]["uid"]: each["status"] for each in self.cluster.list(CLAIMS)}
         prepared = {each["uid"]: each for each in self.prepared_claims()}
         assert claims.keys() == prepared.keys() and len(claims) == (len(self.gpu_of) if self.dra else 0)
@@ -149,6 +151,14 @@ class Installation:
                 assert clients(pod) == [pid]
             self.wait_until_advertised(MPS)
 
+    def replace_mps_pod_now(self):
+        (old,) = self.cluster.plugin_pods(MPS)
+        (delete,) = [each for each in blocks(SHARING) if f"name={MPS}" in each]
+        self.admin.run(f"{delete.strip()} --grace-period=1")
+        eventually(lambda: [each["metadata"]["uid"] != old["metadata"]["uid"]
+                            for each in self.cluster.plugin_pods(MPS)] == [True], "only a new MPS pod exists", 180)
+        self.wait_until_advertised(MPS)
+
 
 @pytest.fixture(scope="module")
 def last_release(machine):
@@ -193,6 +203,68 @@ def test_pods_claims_fences_and_faults_survive_an_upgrade_and_a_rollback(last_re
     installation.add_pod()
     remove_pods(cluster)
     eventually(lambda: not installation.prepared_claims(), "the claims of both releases are unprepared")
+
+
+@pytest.mark.parametrize("api", ["device-plugin", "dra"])
+@pytest.mark.parametrize("mps", [True], ids=["mps"])
+def test_the_upgrade_alone_hides_a_file_of_the_node_that_a_pod_has_linked_to(last_release, cluster, installation,
+                                                                            tmp_path):
+    marker, etc = "marker-of-the-node", cluster.dir / f"etc-{tmp_path.name}"
+    (cluster.root / "marker").write_text(marker)
+    etc.mkdir()
+    (etc / "hostname").symlink_to("/driver-root/marker")  # as the MPS container sees the node's file
+
+    def start(name):
+        container = main_container({GPU: 1}, volumeMounts=[{"name": "etc", "mountPath": "/etc"}])
+        return cluster.pod(name, containers=[container],
+                           volumes=[{"name": "etc", "hostPath": {"path": str(etc)}}]).running()
+
+    def on_the_port():
+        (plugin,) = cluster.plugin_pods(OURS)
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        return "".join(direct.open(f"http://{plugin['status']['podIP']}:9440{path}", timeout=60).read().decode()
+                       for path in ("/", "/status.json", "/metrics"))
+
+    def until_on_the_node(words):
+        def message():
+            return next(each["message"] for each in cluster.api("GET", NODE)["status"]["conditions"]
+                        if each["type"] == "GPUHealthy")
+
+        eventually(lambda: words in message(), f"the Node says: {words}", 180, pause=0.5)
+
+    def events_with_marker():
+        return {(each["metadata"]["name"], each["count"]) for each in cluster.list(EVENTS) if marker in each["message"]}
+
+    values = tmp_path / "ndp-values.yaml"
+    values.write_text(yaml.safe_dump(yaml.safe_load(values.read_text()) | {"agent": {"nodeCondition": True}}))
+    installation.admin.run(install_command().replace("deploy/chart", shlex.quote(str(last_release[0]))))
+    installation.wait_until_advertised()
+    pod = start("first")
+    with client(pod, faults=True):
+        until_on_the_node(marker)
+        assert marker in on_the_port() and marker in event_of(cluster, pod, "MpsNotReady")
+        installation.admin.run(upgrade_command())
+        cluster.rolled_out(gpus=0)
+        eventually(lambda: marker not in json.dumps(cluster.api("GET", NODE)), "the Node has lost it", 180, pause=0.5)
+        until_on_the_node("have exited: 1 client")
+        assert marker not in on_the_port()
+    installation.wait_until_advertised()
+    old_events = events_with_marker()
+
+    for mps_pod in "old", "new":
+        pod = start(f"beside-{mps_pod}")
+        with client(pod, faults=True) as pid:
+            listed = f": {pid} (pod {pod.object()['metadata']['uid']})" if mps_pod == "new" else ""
+            assert f"have exited: 1 client{listed}. Next step" in event_of(cluster, pod, "MpsNotReady")
+            until_on_the_node(f"have exited: 1 client{listed}. Next step")
+            assert marker not in on_the_port() + json.dumps(cluster.api("GET", NODE))
+            assert (f"{pid} (pod default/{pod.name})" in json.dumps(installation.status())) == (mps_pod == "new")
+        installation.wait_until_advertised()
+        assert events_with_marker() <= old_events
+        if mps_pod == "old":
+            installation.replace_mps_pod_now()
+    for name, _ in events_with_marker():
+        cluster.api("DELETE", f"{EVENTS}/{name}")
 
 
 @pytest.fixture

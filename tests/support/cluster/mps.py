@@ -4,19 +4,22 @@ import contextlib
 import socket
 
 from support.cluster.cluster import OURS
-from support.sim.node import GPU
+from support.sim.node import GPU, eventually
 
 MPS = f"{OURS}-mps"
 PIPE = f"/mps/{GPU}/pipe"
 
 
 @contextlib.contextmanager
-def client(pod):
-    """Makes the container's process a client of MPS, as its first CUDA call would."""
+def client(pod, faults=False):
+    """Makes the container's process a client of MPS, as its first CUDA call would. It can then cause a GPU fault."""
     view = pod.view()
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(f"{view.root}{PIPE}/control")
         connection.sendall(f"client {view.pid}\n".encode())
+        if faults:
+            eventually(lambda: str(view.pid) in clients(pod), "it is a client", pause=0.1)
+            connection.sendall(b"fault\n")
         yield str(view.pid)
 
 
