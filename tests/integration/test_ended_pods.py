@@ -65,7 +65,7 @@ def test_a_change_of_the_sharing_ends_with_the_pod(node, seen, end):
     node.wait_for(capacity=8, allocatable=8)
     (line,) = logged(plugin.log(), evidence="")
     assert logged(line, uid="job", evidence="its cgroup is gone" if seen == "cgroups" else "its volumes are gone")
-    assert "default/" not in line
+    assert "a pod in the checkpoint has terminated" in line and "default/" not in line
     assert not any(gpu["pods"] for gpu in plugin.status()["gpus"]) and not plugin.conditions(reason="PodsUnknown")
     assert len(node.allocate(8, pod="next")["devices"]) == 8
 

@@ -179,6 +179,12 @@ def test_the_overview_names_what_keeps_the_daemonset_off_a_node(fleet, skipped, 
     assert NO_POD + SERVICE in said(fleet, "why ml/p")
 
 
+def test_an_administrators_taint_is_named_even_with_the_prefix_of_kubernetes(fleet, skipped):
+    skipped["spec"] = {"taints": [{"key": f"node.kubernetes.io/{key}", "effect": "NoSchedule"}
+                                  for key in ("memory-pressure", "gpu")]}
+    assert fleet.nodes()["new"]["why"].endswith(f"{NEEDS}a toleration of the taint node.kubernetes.io/gpu:NoSchedule")
+
+
 def test_the_last_fault_of_a_node_does_not_hide_the_taint(fleet, skipped):
     skipped["spec"] = {"taints": [{"key": "repair", "effect": "NoExecute"}]}
     skipped["status"]["conditions"] = [*READY, {"type": "GPUHealthy", "status": "False", "message": "XID 79"}]

@@ -9,6 +9,7 @@
 #include "doc/value.h"
 #include "kubectl/own_pods.h"
 #include "kubectl/plugin.h"
+#include "kubectl/print.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -35,8 +36,12 @@ PluginDaemonSet AsPluginDaemonSet(const doc::Value& set) {
 // The taints for a node's conditions and for a cordon either do not apply to the pods of a
 // DaemonSet, or clear by themselves.
 bool IsOfNodeState(const doc::Value& taint) {
-  const std::string key = taint.TextAt("key");
-  return key.starts_with("node.kubernetes.io/") && key != "node.kubernetes.io/out-of-service";
+  constexpr std::string_view kStates[] = {"not-ready",          "unreachable",     "unschedulable",
+                                          "disk-pressure",      "memory-pressure", "pid-pressure",
+                                          "network-unavailable"};
+  return std::ranges::any_of(kStates, [key = taint.TextAt("key")](std::string_view state) {
+    return key == fmt::format("node.kubernetes.io/{}", state);
+  });
 }
 
 // Kubernetes has no event for a node that a DaemonSet skips.
@@ -56,7 +61,7 @@ void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fl
     if (const std::size_t at = node.fault.find(kServiceNeedsPod); at != std::string::npos)
       node.fault.erase(at, kServiceNeedsPod.size());
     node.fault += fmt::format("; the DaemonSet {}/{} needs {}", set.name_space, set.name,
-                              Join(needs, " and "));
+                              WithoutAdvice(Join(needs, " and ")));
   }
 }
 
