@@ -197,6 +197,26 @@ def test_the_shares_are_withheld_while_the_server_lacks_its_shared_memory(node, 
     assert "MpsServerFailed" not in daemon.log_path.read_text() and "False" not in history(agent, REPAIR)
 
 
+def test_a_server_without_clients_is_replaced_in_the_poll_that_misses_its_shared_memory(node, daemon):
+    plugin = daemon.start_plugin(mps(polling={"interval": "1h"}))
+    daemon.start()
+    node.wait_for(allocatable=8)
+    file = daemon.root / "shm/cuda.shm.0.1.1"
+    file.parent.mkdir()
+    file.touch()
+    daemon.log_as_server(f"Created named shared memory region /{file.name}")
+    daemon.ask("start_server")
+    eventually(lambda: "NEW SERVER" in daemon.log_path.read_text(), "a server runs")
+    daemon.process.send_signal(signal.SIGHUP)
+    eventually(lambda: "configuration loaded again" in daemon.log_path.read_text(), "ndp has seen the file")
+    file.unlink()
+    daemon.process.send_signal(signal.SIGHUP)  # causes a poll
+    eventually(lambda: "exited with status 0" in daemon.log_path.read_text(), "the server has exited")
+    eventually(lambda: "/dev/shm was deleted" in plugin.log(), "the shares were withheld")
+    node.wait_for(allocatable=8)
+    assert "delete these pods" not in plugin.log()
+
+
 @pytest.mark.parametrize(("path", "is_outdated"), [(f"/mps/{GPU}/pipe", False), ("/dev/shm", False), ("/opt/a", True)])
 def test_a_read_only_mount_of_mps_is_no_file_of_the_driver(node, path, is_outdated):
     """A later release may mount the pipe read-only. Its pods must survive a rollback."""

@@ -409,19 +409,29 @@ void Daemon::OnStatus(const ControlStatus& status, const std::vector<std::string
         "delete these pods");
   } else if (shared_memory_ && std::ranges::count(servers, shared_memory_->server) > 0 &&
              !shared_memory_->Exists()) {
-    SetNotReady(
-        "the MPS server's file in /dev/shm was deleted, so new CUDA processes fail until the "
-        "server is replaced; it has " +
-            DescribeClients(status.clients),
-        "delete these pods, or wait until their CUDA processes have exited. All pods that use MPS "
-        "share /dev/shm, so none may empty it");
-    // Without -f, the server still waits for processes that have no context yet.
-    if (status.clients.empty()) Ask("shutdown_server " + shared_memory_->server + "\n", nullptr);
+    return OnLostSharedMemory(shared_memory_->server, status.clients);
   } else {
     if (!std::exchange(ready_, true)) ready_since_ = deps_.clock.Now();
     deps_.changed();
   }
   CheckAfter(times_.check_interval);
+}
+
+void Daemon::OnLostSharedMemory(const std::string& server,
+                                const std::vector<std::string>& clients) {
+  const std::string why =
+      "the MPS server's file in /dev/shm was deleted, so new CUDA processes fail until the server "
+      "is replaced";
+  const std::string advice = ". All pods that use MPS share /dev/shm, so none may empty it";
+  if (!clients.empty()) {
+    SetNotReady(why + "; it has " + DescribeClients(clients),
+                "delete these pods, or wait until their CUDA processes have exited" + advice);
+    return CheckAfter(times_.check_interval);
+  }
+  SetNotReady(why, "none: wait a few seconds" + advice);
+  // Without -f, the server still waits for processes that have no context yet.
+  Ask("shutdown_server " + server + "\n", nullptr);
+  CheckAfter(kSilencePoll);
 }
 
 void Daemon::End() {

@@ -96,6 +96,7 @@ class Daemon {
   void AskStatus(const std::vector<std::string>& servers);
   void UpdateLimits(const ControlStatus& status);
   void OnStatus(const ControlStatus& status, const std::vector<std::string>& servers);
+  void OnLostSharedMemory(const std::string& server, const std::vector<std::string>& clients);
   void End();
   // Without an answer, OnSilence or OnTurnedAway runs instead of `then`, unless that is null.
   void Ask(const std::string& commands, std::function<void(const std::string&)> then);
