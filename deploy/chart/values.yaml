@@ -144,7 +144,7 @@ devicePlugin:
   enableHostNetwork: false
   # Port of /livez, /readyz, /metrics, /status.json and the status page
   port: 9440
-  # Whether that port leaves out the names and namespaces of pods
+  # Whether that port, and the messages of events, leave out the names and namespaces of pods
   hidePodNames: false
   # Whether the plugin is privileged and sees the node's driver also with NVIDIA's runtime, as `ndp reset` needs. `securityContext` overrides the privileges
   allowReset: false

@@ -70,12 +70,16 @@ class Machine:
     def statuses(self):
         """Those of the repair condition since it was first True, in order and without repetitions.
 
-        With DRA, a healthy node is briefly Unknown while it advertises no GPU yet, which is left out.
+        With DRA, a healthy node is briefly Unknown while it advertises no GPU yet. That is left out, unless it
+        interrupts a False.
         """
         with self.agent.api.changed:
-            seen = [each["status"] for _, _, path, node in self.agent.api.events if path == NODE
-                    for each in node.get("status", {}).get("conditions", [])
-                    if each["type"] == REPAIR and each["reason"] != "NoGpuOffered"]
+            seen = ["NoGpuOffered" if each["reason"] == "NoGpuOffered" else each["status"]
+                    for _, _, path, node in self.agent.api.events if path == NODE
+                    for each in node.get("status", {}).get("conditions", []) if each["type"] == REPAIR]
+        seen = [status for status, _ in itertools.groupby(seen)]
+        seen = [status for at, status in enumerate(seen)
+                if status != "NoGpuOffered" or seen[at - 1:at + 2:2] == ["False", "False"]]
         return [status for status, _ in itertools.groupby(seen[seen.index("True"):])]
 
 
