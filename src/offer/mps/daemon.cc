@@ -361,8 +361,8 @@ void Daemon::OnSilence(const Error& error) {
     silent_since_ = now;
     SetNotReady(why + "; newest first, it has " + DescribeClients(clients),
                 "delete the newest pod if it hangs: its image probably has a newer CUDA than the "
-                "driver. Otherwise the daemon is restarted when all its clients have exited. "
-                "Deleting the MPS pod with `--grace-period=1` ends them all");
+                "driver. Otherwise the daemon is restarted after all its clients have exited. "
+                "Deleting this node's MPS pod with `--grace-period=1` ends them all");
   } else if (now - *silent_since_ >= times_.longest_silence) {
     return child_->Signal(SIGKILL);
   } else {
