@@ -68,6 +68,7 @@ class Kubelet:
         self.active: dict[str, str] = {}  # the namespace of each pod
         self.completed: dict[str, str] = {}
         self.last_admitted = ""
+        self.rejected: set[str] = set()
         self.entries: list[Entry] = []
         self.written: list[Entry] = []
         self.claims: dict[str, Claim] = {}
@@ -126,6 +127,7 @@ class Kubelet:
                     self.entries.append(Entry(pod, name, resource, ids, answer))
                     self._write_checkpoint()
         except NO_ANSWER:
+            self.rejected.add(pod)
             self.end(pod, stays=True)
             return []
         return [entry for entry in self.entries if entry.pod == pod]

@@ -133,6 +133,8 @@ class Steps:
 
     def cure(self) -> None:
         """As gently as possible, because a restart of ndp could hide what is left over."""
+        if self.k8s.kubelet.last_admitted in self.k8s.kubelet.rejected:
+            self.k8s.kubelet.last_admitted = "a pod without a GPU"  # the next step of PodsUnknown
         for gpu in self.gpus:
             if gpu.fenced:
                 self.unfence(str(gpu.number))
