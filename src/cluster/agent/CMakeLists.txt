@@ -6,4 +6,5 @@ ndp_library(NAME agent
        label_batches.h monitor_pause.h node_condition.h plugin_watch.h verdicts.h
        claim_reader.h dra_agent.h eviction.h evictor.h file_for_plugin.h slice_plan.h slice_publisher.h zero_capacity.h
   DEPS base os doc config args nvml inventory driver resources labels report kube
-  TESTS events_test.cc eviction_test.cc evictor_test.cc node_config_test.cc node_feature_test.cc plugin_watch_test.cc verdicts_test.cc)
+  TESTS events_test.cc eviction_test.cc evictor_test.cc node_condition_test.cc node_config_test.cc node_feature_test.cc
+        plugin_watch_test.cc verdicts_test.cc)

@@ -74,7 +74,7 @@ struct EvictorScene {
       auto [request, done] = *std::exchange(pending, std::nullopt);
       const std::string step = StepOf(request);
       const std::string pod = request.path.substr(sizeof "/api/v1/namespaces/ml/pods", 1);
-      steps += (steps.empty() ? "" : ", ") + step + " " + pod;
+      steps.append(steps.empty() ? "" : ", ").append(step).append(" ").append(pod);
       sent[step] = request;
       if (during.contains(step)) during.at(step)();
       done(answers.at(step));

@@ -179,6 +179,21 @@ TEST_F(VerdictsTest, FalseStaysOverNewTriesUntilTheGpuWorks) {
   EXPECT_EQ(Repair(), "False Xid48");
 }
 
+// While a reset runs, the GPU's faults are forgotten until its check.
+TEST_F(VerdictsTest, FalseStaysWhileAnAdministratorRepeatsAFailedReset) {
+  Add(0, Reason::kResetFailed, Remedy::kNone).blocks = false;
+  Add(0, Reason::kMaintenance, Remedy::kWait, Cause::kTransition);
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  present_ = {"True", "FewGpusBroken", ""};
+  EXPECT_EQ(Repair(), "True NoRepairNeeded");
+  present_ = {"False", "Xid48", ""};
+  EXPECT_EQ(Repair(), "False Xid48");
+  node_.conditions.pop_back();
+  EXPECT_EQ(Repair(), "True NoRepairNeeded") << "the GPU works";
+  Add(1, Reason::kMaintenance, Remedy::kWait, Cause::kTransition);
+  EXPECT_EQ(Repair(), "True NoRepairNeeded") << "another GPU is being reset";
+}
+
 TEST_F(VerdictsTest, FalseStaysOverNewPausesOfMonitors) {
   plugin_.state.resets_gpus = true;
   Add(0, Reason::kAutoResetSkipped, Remedy::kNone).blocks = false;
