@@ -4,5 +4,5 @@ ndp_library(NAME holders
   HDRS claim_files.h claim_step.h claim_store.h ended_pods.h evidence.h given_shares.h holders.h
     node_holders.h pod_devices_reader.h pod_resources_socket.h pod_traces.h
   DEPS base os doc instances store report config nvml inventory resources mps cdi ledger dra rpc
-  TESTS claim_step_test.cc ended_pods_test.cc node_holders_test.cc pod_devices_reader_test.cc
-    pod_resources_socket_test.cc)
+  TESTS claim_step_test.cc claim_store_test.cc ended_pods_test.cc evidence_test.cc holders_test.cc
+    node_holders_test.cc pod_devices_reader_test.cc pod_resources_socket_test.cc)

@@ -4,6 +4,9 @@
 #include <gtest/gtest.h>
 
 #include <filesystem>
+#include <map>
+#include <set>
+#include <string>
 #include <utility>
 
 #include "os/unix_socket.h"
@@ -225,6 +228,73 @@ TEST(PodTracesTest, TellsLostVolumesFromThoseThatAPodNeverHad) {
   EXPECT_THAT(traces.directories, Optional(ElementsAre("ended", "none", "runs", "starts")));
   EXPECT_THAT(traces.with_volumes, ElementsAre("runs"));
   EXPECT_THAT(traces.after_volumes, ElementsAre("ended"));
+}
+
+TEST(PodTracesTest, OnlyACgroupThatCountsProcessesShowsARunningPod) {
+  for (const auto& [tree, pids] : {std::pair("sys/fs/cgroup/", "sys/fs/cgroup/"),
+                                   std::pair("sys/fs/cgroup/memory/", "sys/fs/cgroup/pids/")}) {
+    const TempDir dir;
+    for (const char* pod : {"runs", "empty", "uncounted"})
+      dir.Write(std::string(tree) + "kubepods/pod" + pod + "/cgroup.procs", "");
+    dir.Write(std::string(pids) + "kubepods/podruns/pids.current", "10\n");
+    dir.Write(std::string(pids) + "kubepods/podempty/pids.current", "0\n");
+    EXPECT_THAT(
+        ReadPodTraces({}, {"runs", "empty", "uncounted"}, os::HostFs(dir.path())).with_processes,
+        ElementsAre("runs"))
+        << tree;
+  }
+}
+
+TEST(PodTracesTest, ATreeOfCgroupsThatCannotBeListedCompletelyTellsNothing) {
+  const TempDir dir;
+  dir.Write("sys/fs/cgroup/kubepods/poda/cgroup.procs", "");
+  dir.Write("sys/fs/cgroup/kubepods/burstable", "not a directory");
+  EXPECT_FALSE(ReadPodTraces({}, {"a"}, os::HostFs(dir.path())).cgroups);
+}
+
+TEST(PodTracesTest, VolumesThatCannotBeListedCountAsPresent) {
+  const TempDir dir;
+  for (const char* empty :
+       {"pods/all", "pods/one/volumes/kubernetes.io~secret", "pods/none", "pod-resources"})
+    std::filesystem::create_directories(dir / "k" / empty);
+  // Not even root can list a link to itself.
+  std::filesystem::create_symlink("volumes", dir / "k/pods/all/volumes");
+  std::filesystem::create_symlink("csi", dir / "k/pods/one/volumes/csi");
+  const auto socket = os::UnixSocketFile::Open(dir / "k/pod-resources/kubelet.sock", 0600);
+  ASSERT_THAT(socket, IsOk());
+  config::Settings settings;
+  settings.plugin.socket_dir = "/k/device-plugins";
+  EXPECT_THAT(ReadPodTraces(settings, {"all", "one", "none"}, os::HostFs(dir.path())).with_volumes,
+              ElementsAre("all", "one"));
+}
+
+TEST(EndedPodsTest, WithoutCgroupsAForgottenPodKeepsItsDevicesAndItsPipeWhileItHasVolumes) {
+  resources::PodDevices share;
+  share.Add("nvidia.com/gpu", "GPU-0::1", "a", /*has_pipe=*/true);
+  EndedPods pods;
+  pods.OnCheckpoint(share);
+  pods.OnTraces({.with_volumes = {"a"}});
+  EXPECT_EQ(pods.Held(), share);
+  pods.OnCheckpoint({});
+  pods.OnTraces({.with_volumes = {"a"}});
+  EXPECT_EQ(pods.Held(), share);
+  pods.OnTraces({});
+  EXPECT_EQ(pods.Held(), resources::PodDevices());
+}
+
+TEST(EndedPodsTest, APodThatWasNeverSeenToRunLeavesWithTheCheckpoint) {
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  pods.OnCheckpoint({});
+  EXPECT_EQ(pods.Held(), resources::PodDevices());
+}
+
+TEST(EndedPodsTest, APodThatCompletedBeforeTheFirstLookHasEnded) {
+  EndedPods pods;
+  pods.OnCheckpoint(Holding("GPU-0"));
+  pods.OnAnswer({.devices = Holding("GPU-0"), .pods = 1},
+                {.directories = std::set<std::string>{"a"}, .after_volumes = {"a"}});
+  EXPECT_EQ(pods.Held(), resources::PodDevices());
 }
 
 }  // namespace

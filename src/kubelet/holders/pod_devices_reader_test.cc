@@ -175,5 +175,29 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   EXPECT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
 }
 
+TEST_F(PodDevicesReaderTest, AFailedQueryIsReportedOnlyWhileDevicesWait) {
+  Write("GPU-0");
+  Held();
+  AnswerNext(Error(Code::kNotFound, "no socket"));
+  const std::vector<Condition> conditions = reader_.conditions(config::Deployment::kNdp);
+  ASSERT_EQ(conditions.size(), 1U);
+  EXPECT_EQ(conditions[0].reason, Reason::kPodsUnknown);
+  EXPECT_THAT(conditions[0].message, testing::EndsWith("no socket"));
+  reader_.AskWhile(false);
+  EXPECT_THAT(reader_.conditions(config::Deployment::kNdp), IsEmpty());
+}
+
+TEST_F(PodDevicesReaderTest, HoldersAreKnownAgainWhenADamagedFileIsReplacedOrDeleted) {
+  for (const bool is_replaced : {true, false}) {
+    temporary_.Write(resources::kCheckpoint, "{");
+    Held();
+    EXPECT_FALSE(reader_.known());
+    fs::remove(directory_ / resources::kCheckpoint);
+    if (is_replaced) Write("GPU-0");
+    EXPECT_EQ(Held().Holds(kResource, "GPU-0"), is_replaced);
+    EXPECT_TRUE(reader_.known());
+  }
+}
+
 }  // namespace
 }  // namespace ndp::holders
