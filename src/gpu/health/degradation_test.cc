@@ -208,5 +208,12 @@ TEST_F(DegradationTest, AfterAResetOneGoodPollEndsAFinding) {
   EXPECT_EQ(After(1), "FabricDegraded");
 }
 
+TEST_F(DegradationTest, AFindingBlocksOnlyIfTheSettingsSaySo) {
+  const Degradation hot({.findings = {{"ThermalSlowdown", "it is hot"}}});
+  EXPECT_FALSE(hot.conditions("GPU-a", {.thermal = config::Reaction::kWarn}).at(0).blocks);
+  EXPECT_TRUE(hot.conditions("GPU-a", {.thermal = config::Reaction::kBlock}).at(0).blocks);
+  EXPECT_TRUE(hot.conditions("GPU-a", {.thermal = config::Reaction::kIgnore}).empty());
+}
+
 }  // namespace
 }  // namespace ndp::health

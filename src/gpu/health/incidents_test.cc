@@ -33,6 +33,8 @@ TEST(IncidentsTest, WhichFaultsCount) {
   const Reason xid = Reason::Xid(48);
   Condition warning = FaultAt("a", Reason::kRowRemapPending, 0);
   warning.blocks = false;
+  Condition of_unknown_boot = FaultAt("a", xid, 0);
+  of_unknown_boot.boot_unknown = true;
   const struct {
     const char* name;
     std::vector<Condition> conditions;
@@ -44,6 +46,8 @@ TEST(IncidentsTest, WhichFaultsCount) {
       {"ends by itself", {FaultAt("a", Reason::Xid(61), 0, Remedy::kWait)}, 0},
       {"warning", {warning}, 0},
       {"missing", {FaultAt("a", Reason::kGpuMissing, 0, Remedy::kReboot)}, 0},
+      {"unreadable", {FaultAt("a", Reason::kGpuUnreadable, 0, Remedy::kReboot)}, 0},
+      {"perhaps of an earlier boot", {of_unknown_boot}, 0},
       {"queries", {FaultAt("a", Reason::kDriverError, 0, Remedy::kNone)}, 0},
       {"stall", {FaultAt("a", Reason::kGpuHangs, 0, Remedy::kNone)}, 0},
       {"another GPU has it", {FaultAt("a", xid, 9), FaultAt("b", xid, 0)}, 0},
@@ -119,6 +123,23 @@ TEST(IncidentsTest, AtMostOneGpuIsBlocked) {
       said += each.target.gpu + (each.blocks ? " blocks;" : " warns;");
     EXPECT_EQ(said, row.said);
   }
+}
+
+TEST(IncidentsTest, TheOnlyGpuIsNeverBlocked) {
+  const Incidents twice = {{"a", {Ended(0), Ended(10)}}};
+  EXPECT_FALSE(RepeatedFaults(twice, {"a"}, config::Reaction::kBlock, Minute(30)).at(0).blocks);
+}
+
+TEST(IncidentsTest, FaultsOfTheNodeDoNotPushOutThoseOfTheGpu) {
+  std::vector<Incident> all = {Ended(0)};
+  for (int i = 1; i < 20; ++i) all.emplace_back(Ended(5 * i)).shared = {"Xid48"};
+  const Incidents kept = MergeIncidents({}, {{"a", all}}, Minute(999));
+  EXPECT_EQ(CountedIncidents(kept, "a", Minute(999)).size(), 1U);
+}
+
+TEST(IncidentsTest, ACopyThatWasNotClearedDoesNotBlockTheGpuAgain) {
+  const Incidents cleared = {{"a", {Ended(1, &Incident::lifted)}}};
+  EXPECT_TRUE(MergeIncidents({{"a", {Open(0)}}}, cleared, Minute(10)).at("a").at(0).lifted);
 }
 
 }  // namespace

@@ -180,5 +180,21 @@ TEST(KernelLogTest, RepeatedRecordsOfAnUnwatchedGpuLeaveRoomForOthers) {
   EXPECT_EQ(log.faults().size(), 2U);
 }
 
+TEST(KernelLogTest, SkipsWhatAnEarlierProcessHasTakenAndWhatAReloadHasEnded) {
+  const TempDir dir;
+  const auto loop = os::EventLoop::Create();
+  ASSERT_TRUE(loop.ok());
+  const ManualClock clock;
+  KernelLog log(**loop, clock, [] {});
+  log.set_positions({{"0000:01:00.0", 3}});
+  log.Read(dir.Write("kmsg",
+                     "4,1,1,-;NVRM: Xid (PCI:0000:02:00): 48, a\n"
+                     "4,2,2,-;NVRM: loading NVIDIA UNIX x86_64 Kernel Module\n"
+                     "4,3,3,-;NVRM: Xid (PCI:0000:01:00): 62, a\n"
+                     "4,4,4,-;NVRM: Xid (PCI:0000:01:00): 95, a\n"));
+  ASSERT_EQ(log.faults().size(), 1U);
+  EXPECT_EQ(log.faults()[0].code, 95U);
+}
+
 }  // namespace
 }  // namespace ndp::health

@@ -150,5 +150,20 @@ TEST(RecoveryActionTest, EveryValueHasATextAndANextStep) {
   EXPECT_EQ(RecoveryActionText(42), "42: unknown");
 }
 
+TEST(JudgeTest, AFailedRegistrationIsOnlyAWarningIfTheNodeHasNoFabric) {
+  const struct {
+    int status;
+    bool expected, bad;
+  } rows[] = {{nvml::kNotSupported, false, false},
+              {nvml::kNotSupported, true, true},
+              {nvml::kUnknown, false, true}};
+  for (const auto& row : rows) {
+    const nvml::Fabric fabric{.state = nvml::FabricState::kCompleted, .status = row.status};
+    const Judgement judgement = JudgeSample({.fabric = fabric}, {.fabric_expected = row.expected});
+    EXPECT_THAT(row.bad ? judgement.bad : judgement.warnings, SizeIs(1)) << &row - rows;
+    EXPECT_THAT(JudgeSample({.fabric = fabric}, {}, {.fabric = false}).bad, IsEmpty());
+  }
+}
+
 }  // namespace
 }  // namespace ndp::health

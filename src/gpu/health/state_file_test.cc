@@ -104,5 +104,21 @@ TEST(SavedStateTest, AfterARebootOnlyTheFencesCount) {
   EXPECT_EQ(OfBoot(before, "new").fences, before.fences) << "only a person lifts a fence";
 }
 
+TEST(SavedStateTest, RecordsOfTheFirstReleasesKeepTheirNeedForAReset) {
+  const std::pair<std::string, bool> rows[] = {
+      {R"({"causes":[{"class":"fault","xid":61}]})", false},
+      {R"({"causes":[{"class":"fault","xid":61}],"quarantined":true})", true},
+      {R"({"causes":[{"class":"reset","xid":48}]})", true},
+      {R"({"awaitsReset":true})", true}};
+  for (const auto& [record, needs_reset] : rows) {
+    const auto document = doc::ParseJson(R"({"gpus":{"GPU-a":)" + record + "}}");
+    ASSERT_THAT(document, IsOk());
+    const std::vector<Fault> faults = FromDoc(*document).gpus.at("GPU-a").faults;
+    ASSERT_EQ(faults.size(), 1U) << record;
+    EXPECT_TRUE(faults[0].condition.blocks) << record;
+    EXPECT_EQ(faults[0].needs_reset, needs_reset) << record;
+  }
+}
+
 }  // namespace
 }  // namespace ndp::health

@@ -2,16 +2,22 @@
 #include <fmt/format.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <atomic>
+#include <cerrno>
 #include <csignal>
+#include <cstddef>
 #include <list>
 #include <map>
+#include <optional>
 #include <set>
 #include <thread>
 
@@ -49,6 +55,23 @@ std::string WordIn(const File& file) {
 
 Result<bool> WriteWord(const File& file, const std::string& word) {
   return file.Write(ContentOf(file, word));
+}
+
+// Runs `body` on a thread for which the kernel fails every fsync, as with a broken disk. Threads
+// that it starts inherit that. False if the kernel has no seccomp.
+bool WithFailingSync(const std::function<void()>& body) {
+  sock_filter filter[] = {{BPF_LD | BPF_W | BPF_ABS, 0, 0, offsetof(seccomp_data, nr)},
+                          {BPF_JMP | BPF_JEQ | BPF_K, 0, 1, SYS_fsync},
+                          {BPF_RET | BPF_K, 0, 0, SECCOMP_RET_ERRNO | EIO},
+                          {BPF_RET | BPF_K, 0, 0, SECCOMP_RET_ALLOW}};
+  const sock_fprog program{.len = std::size(filter), .filter = filter};
+  bool fails = false;
+  std::thread([&] {
+    fails = prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 &&
+            prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
+    if (fails) body();
+  }).join();
+  return fails;
 }
 
 class StoreTest : public testing::Test {
@@ -355,6 +378,84 @@ TEST_F(StoreTest, KeepDoesNotReplaceWhatASpareHasBroughtBack) {
   ASSERT_TRUE(
       UntilAll([&](const StoredFile& each) { return fs::exists(file.path()) && !each.pending(); }));
   EXPECT_EQ(WordIn(file), "other");
+}
+
+TEST_F(StoreTest, ContentThatIsNotOnTheDiskNeverReplacesTheLastCopyOfALastingFile) {
+  for (const File& file : files_) ASSERT_THAT(WriteWord(file, "synced"), IsOk());
+  SyncAll(plugins_);
+  const bool has_run = WithFailingSync([&] {
+    for (const File& file : files_) {
+      SCOPED_TRACE(file.row().name);
+      const bool lasting = file.row().lifetime == Lifetime::kLasting;
+      const bool is_refused = lasting && !file.row().spare;
+      EXPECT_EQ(WriteWord(file, "new").ok(), !is_refused);
+      EXPECT_EQ(WordIn(file), is_refused ? "synced" : "new");
+      const bool keeps_spare = lasting && file.row().spare;
+      EXPECT_EQ(file.Sync().ok(), !keeps_spare);
+      EXPECT_EQ(file.SpareIsOutdated(), keeps_spare);
+    }
+    const File moved(Id::kHealth, {.plugins = plugins_}, dir_ / "moved");
+    EXPECT_FALSE(WriteWord(moved, "new").ok()) << "it has no spare there";
+  });
+  if (!has_run) GTEST_SKIP() << "needs seccomp";
+}
+
+TEST_F(StoreTest, AFailedSyncIsReportedUntilOneSucceeds) {
+  const File file(Id::kHealth, PlaceOf(plugins_, dir_.path()));
+  StoredFile& stored = stored_.emplace_back(context_, file);
+  const auto sync = [&] {
+    std::optional<bool> ok;
+    stored.WhenSynced([&ok](const Status& status) { ok = status.ok(); });
+    EXPECT_TRUE(RunUntil(*loop_, [&] { return ok.has_value(); }, 60s));
+    return ok;
+  };
+  stored.Save(ContentOf(file, "one"));
+  if (!WithFailingSync([&] { EXPECT_EQ(sync(), false); })) GTEST_SKIP() << "needs seccomp";
+  EXPECT_TRUE(stored.trouble());
+  EXPECT_EQ(sync(), true);
+  EXPECT_FALSE(stored.trouble());
+}
+
+TEST_F(StoreTest, ALockThatStaysTakenIsReported) {
+  const File file(Id::kHealth, PlaceOf(plugins_, dir_.path()));
+  StoredFile& stored = stored_.emplace_back(context_, file);
+  for (const char* word : {"one", "two"}) {
+    {
+      const auto lock = os::FileLock::Acquire(plugins_ / ".ndp-health.lock");
+      ASSERT_THAT(lock, IsOk());
+      stored.Save(ContentOf(file, word));
+      for (int tries = 1; tries <= 5; ++tries) {
+        EXPECT_FALSE(stored.trouble()) << "after " << tries << " tries";
+        stored.Flush();
+      }
+      EXPECT_TRUE(stored.trouble());
+    }
+    stored.Flush();
+    EXPECT_EQ(WordIn(file), word);
+    EXPECT_FALSE(stored.trouble());
+  }
+}
+
+TEST_F(StoreTest, WithoutABootIdNoFileIsOfThisBoot) {
+  for (const Row& row : Table()) {
+    if (row.boot_key.empty()) continue;
+    const File file(row.id, {.plugins = plugins_});
+    ASSERT_THAT(WriteWord(file, "one"), IsOk());
+    EXPECT_EQ(WordIn(file), row.lifetime == Lifetime::kBoot ? "" : "one") << row.name;
+    EXPECT_FALSE(file.IsOfThisBoot(ContentOf(file, "one"))) << row.name;
+  }
+}
+
+TEST_F(StoreTest, RecoveryLeavesAFileOfALaterReleaseAndThoseOfOtherPrograms) {
+  const File file(Id::kHealth, PlaceOf(plugins_, dir_.path()));
+  ASSERT_THAT(WriteWord(file, "one"), IsOk());
+  ASSERT_THAT(file.Sync(), IsOk());
+  Replace(file, R"({"version": 2})");
+  const fs::path other = dir_.Write("kubelet/.kubelet_internal_checkpoint.123", "");
+  fs::last_write_time(other, fs::file_time_type::clock::now() - 1h);
+  Recover(plugins_);
+  EXPECT_THAT(file.Read(), IsError(Code::kUnsupported));
+  EXPECT_TRUE(fs::exists(other));
 }
 
 TEST_F(StoreTest, CleanupKnowsAllThatIsWritten) {
