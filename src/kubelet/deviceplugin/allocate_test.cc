@@ -220,6 +220,35 @@ TEST_F(AllocateTest, WithCdiAloneADeviceWithoutAnEntryIsRefused) {
               IsErrorThat(Code::kUnavailable, HasSubstr("GPU-z has no CDI entry")));
 }
 
+TEST_F(AllocateTest, ADeviceInMaintenanceOrInAClaimIsRefused) {
+  resource_.units[0].in_maintenance = true;
+  resource_.units[1].claimed = true;
+  EXPECT_THAT(Ask(resource_, {"MIG-a"}), IsOk());
+  EXPECT_THAT(Ask(resource_, {"MIG-a", "GPU-z"}),
+              IsErrorThat(Code::kUnavailable, HasSubstr("GPU-z is in maintenance")));
+  EXPECT_THAT(Ask(resource_, {"MIG-a", "GPU-a"}),
+              IsErrorThat(Code::kUnavailable, HasSubstr("GPU-a is held by a ResourceClaim")));
+}
+
+TEST_F(AllocateTest, WithCdiAloneTheImagesVariableAddsNoGpus) {
+  options_.envvar = false;
+  options_.cdi_cri = true;
+  options_.voids_variable = true;
+  const auto answer = Ask(resource_, {"GPU-a"});
+  ASSERT_THAT(answer, IsOk());
+  EXPECT_THAT(answer->envs, ElementsAre(Pair("NVIDIA_VISIBLE_DEVICES", "void")));
+}
+
+TEST_F(AllocateTest, EachAllowedNumberOfLimitedSharesHasItsCdiDevice) {
+  options_.cdi_cri = true;
+  resource_.units[0].replicas = 3;
+  resource_.units[0].limited_cdi_names = {"one", "two"};
+  EXPECT_THAT(Ask(resource_, {"GPU-z::2"}).value_or({}).cdi, ElementsAre("one"));
+  EXPECT_THAT(Ask(resource_, {"GPU-z::0", "GPU-z::2"}).value_or({}).cdi, ElementsAre("two"));
+  EXPECT_THAT(Ask(resource_, {"GPU-z::0", "GPU-z::1", "GPU-z::2"}),
+              IsErrorThat(Code::kInvalidArgument, HasSubstr("at most 2 shares")));
+}
+
 TEST_F(AllocateTest, TheCdiAnnotationHasTheConfiguredPrefix) {
   options_.cdi_annotations = true;
   options_.cdi_annotation_prefix = "example.org/";

@@ -4,4 +4,4 @@ ndp_library(NAME dra
   HDRS api_choice.h claims.h devices.h gate_step.h mps_claims.h retained_devices.h shares.h
     sole_claims.h state.h
   DEPS base doc report config nvml inventory resources mps cdi ledger
-  TESTS sole_claims_test.cc dra_test.cc mps_claims_test.cc shares_test.cc)
+  TESTS sole_claims_test.cc dra_test.cc gate_step_test.cc mps_claims_test.cc shares_test.cc)

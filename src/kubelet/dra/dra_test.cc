@@ -1,7 +1,9 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -275,6 +277,167 @@ TEST_F(DraNodeTest, WhatOneApiHoldsIsBlockedForTheOther) {
   EXPECT_EQ(
       Why(CheckStart(ClaimOf("c", "gpu-2"), true, ledger::BuildLedger(In(), false), conditions_)),
       "it is not known which pods hold gpu-2");
+}
+
+TEST_F(DraNodeTest, WhatDelaysAClaimAndWhatAlsoDelaysAMonitor) {
+  const Target gpu{.gpu = "GPU-0"};
+  const struct {
+    Condition condition;
+    bool claim_starts, monitor_starts;
+  } rows[] = {
+      {{.target = gpu, .reason = Reason::kMaintenance, .blocks = true}, false, false},
+      {{.target = {.gpu = "GPU-1"}, .reason = Reason::kMaintenance, .blocks = true}, true, true},
+      {{.target = gpu, .reason = Reason::kNotInFabric, .blocks = true}, false, true},
+      {{.target = gpu, .reason = Reason::kNotInFabric}, true, true},
+      {{.target = gpu, .reason = Reason::Xid(48), .blocks = true, .remedy = Remedy::kReset},
+       false,
+       true},
+      {{.target = gpu, .reason = Reason::kFenced, .blocks = true}, true, true},
+  };
+  for (int number = 0; const auto& row : rows) {
+    SCOPED_TRACE(number++);
+    conditions_.Report(ConditionSource::kGpu, {row.condition});
+    const ledger::Ledger ledger = ledger::BuildLedger(In(), true);
+    for (const bool admin : {false, true}) {
+      for (const bool is_new : {false, true}) {
+        const Status start = CheckStart(ClaimOf("a", "gpu-0", admin), is_new, ledger, conditions_);
+        EXPECT_EQ(start.ok(), admin ? row.monitor_starts : row.claim_starts) << Why(start);
+        EXPECT_TRUE(start.ok() || start.error().code() == Code::kUnavailable);
+      }
+    }
+  }
+}
+
+TEST_F(DraNodeTest, AClaimWaitsForAMissingDeviceOnlyIfThatMayAppear) {
+  const auto code = [this](bool is_new, const ledger::Ledger& ledger) {
+    const Status start = CheckStart(ClaimOf("a", "gpu-9"), is_new, ledger, conditions_);
+    return start.ok() ? std::nullopt : std::optional(start.error().code());
+  };
+  const ledger::Ledger ledger = ledger::BuildLedger(In(), true);
+  EXPECT_EQ(code(true, ledger), Code::kNotFound);
+  EXPECT_EQ(code(false, ledger), Code::kUnavailable);
+  EXPECT_EQ(code(true, {}), Code::kUnavailable) << "the driver may be late";
+  conditions_.Report(ConditionSource::kMaintenance, {{.reason = Reason::kMigChangePending}});
+  EXPECT_EQ(code(true, ledger), Code::kUnavailable);
+}
+
+TEST_F(DraNodeTest, ANewClaimGetsAFaultyGpuOnlyIfItToleratesThatTaint) {
+  conditions_.Report(ConditionSource::kGpu,
+                     {{.target = {.gpu = "GPU-0"}, .reason = Reason::Xid(48), .blocks = true}});
+  const auto starts = [this](report::DraResult result, const char* device = "gpu-0") {
+    result.device = device;
+    const ledger::Ledger ledger = ledger::BuildLedger(In(), true);
+    return CheckTaints(ClaimOf("a", device), {result}, ledger, conditions_, {}).ok();
+  };
+  const std::string xid = "gpu.nvidia.com/xid";
+  const std::pair<report::DraToleration, bool> rows[] = {
+      {{.exists = true}, true},
+      {{.key = xid, .exists = true}, true},
+      {{.key = xid, .value = "48"}, true},
+      {{.key = xid, .value = "48", .effect = "NoSchedule"}, true},
+      {{.key = xid, .value = "48", .effect = "NoExecute"}, false},
+      {{.key = xid, .value = "79"}, false},
+      {{.key = xid}, false},
+      {{.key = "gpu.nvidia.com/unhealthy", .exists = true}, false},
+      {{.key = "example.com/xid", .value = "48"}, false}};
+  for (int row = 0; const auto& [toleration, expected] : rows) {
+    EXPECT_EQ(starts({.tolerations = {toleration}}), expected) << "row " << row;
+    ++row;
+  }
+  EXPECT_FALSE(starts({}));
+  EXPECT_TRUE(starts({}, "gpu-1"));
+  EXPECT_TRUE(starts({.admin_access = true})) << "a monitor can examine the GPU";
+
+  conditions_.Report(ConditionSource::kFence,
+                     {{.target = {.gpu = "GPU-0"}, .reason = Reason::kFenced, .blocks = true}});
+  EXPECT_FALSE(starts({.tolerations = {{.key = xid, .exists = true}}})) << "each taint counts";
+}
+
+TEST_F(DraNodeTest, AChangeThatWaitsForClaimsInFlightDoesNotRefuseThem) {
+  const auto refuses = [this](ConditionSource source, Cause cause) {
+    Conditions conditions(clock_);
+    conditions.Report(source, {{.reason = Reason::kResetWaits, .blocks = true, .cause = cause}});
+    return FindUntolerated({.gpu = "GPU-0"}, conditions, {}, {}) != nullptr;
+  };
+  EXPECT_FALSE(refuses(ConditionSource::kDevices, Cause::kTransition));
+  EXPECT_FALSE(refuses(ConditionSource::kMaintenance, Cause::kOperator));
+  EXPECT_TRUE(refuses(ConditionSource::kMaintenance, Cause::kFault));
+  EXPECT_TRUE(refuses(ConditionSource::kFence, Cause::kOperator));
+}
+
+TEST_F(DraNodeTest, OnlyAClaimForTheVeryDeviceShowsThatItsHolderHasEnded) {
+  using enum Rivalry;
+  constexpr std::uint64_t kHalf = 20 << 10;
+  const struct {
+    const char* held;
+    std::uint64_t held_mib;
+    const char* wanted;
+    std::uint64_t wanted_mib;
+    Rivalry rivalry;
+  } rows[] = {
+      {"gpu-0", 0, "gpu-0", 0, kOvertakes},
+      {"gpu-0-share-1", 0, "gpu-0-share-1", 0, kOvertakes},
+      {"gpu-0", 0, "gpu-1", 0, kNone},
+      {"gpu-0-share-1", 0, "gpu-0-share-0", 0, kNone},
+      {"gpu-0", 0, "gpu-0-share-0", 0, kWaits},
+      {"gpu-4", 0, "gpu-4-mig-3g20gb-9-4", 0, kWaits},
+      {"gpu-0", 0, "gpu-0", kHalf, kWaits},
+      {"gpu-0", kHalf, "gpu-0", 0, kWaits},
+      {"gpu-0", kHalf, "gpu-0", kHalf, kNone},
+      {"gpu-0", kHalf, "gpu-0", kHalf + 1, kWaits},
+      {"gpu-0", kHalf, "gpu-0", (2 * kHalf) + 1, kNone},  // it never fits
+  };
+  for (int number = 0; const auto& row : rows) {
+    State state{.claims = {ClaimOf("held", row.held), ClaimOf("monitor", row.wanted, true)}};
+    state.claims[0].devices[0].memory_mib = row.held_mib;
+    Claim wanted = ClaimOf("new", row.wanted);
+    wanted.devices[0].memory_mib = row.wanted_mib;
+    Rivals rivals;
+    FindRivals(wanted, machine_, state, rivals);
+    FindRivals(state.claims[0], machine_, state, rivals);  // a claim is not its own rival
+    EXPECT_EQ(rivals, (row.rivalry == kNone ? Rivals() : Rivals{{"held", row.rivalry}}))
+        << "row " << number;
+    ++number;
+  }
+}
+
+TEST_F(DraNodeTest, ARefusalHidesTheOtherClaimsNameOnRequest) {
+  State state{.open = true, .claims = {ClaimOf("a", "gpu-0")}};
+  settings_.web.hide_pod_names = true;
+  EXPECT_EQ(Why(AddClaim(ClaimOf("b", "gpu-0"), machine_, state, settings_)),
+            "the claim a still holds gpu-0");
+}
+
+TEST(CheckAnswerTest, NothingInTheAnswerIsTakenOnTrust) {
+  using Answer = report::DraAnswer;
+  const std::pair<void (*)(Answer&), const char*> cases[] = {
+      {[](Answer&) {}, "ok"},
+      {[](Answer& a) { a.error = "forbidden"; }, "the agent cannot read it"},
+      {[](Answer& a) { a.uid = "successor"; }, "the agent has answered for the UID"},
+      {[](Answer& a) { a.results.clear(); }, "it has no device"},
+      {[](Answer& a) { a.results[0].pool = "n2"; }, "it has a device of the pool"},
+      {[](Answer& a) { a.results[0].device = "../x"; }, "\"../x\" is not the name of a device"},
+      {[](Answer& a) { a.results[0].request = "a b"; }, "\"a b\" is not the name of a request"},
+      {[](Answer& a) { a.results[0].admin_access = true; }, "adminAccess is off"},
+      {[](Answer& a) { a.results[1] = a.results[0]; }, "it has gpu-0 twice"},
+      {[](Answer& a) { a.results.push_back({"gpu", "n1", "gpu-32"}); }, "it has more than"},
+      {[](Answer& a) { a.pods.push_back(a.pods[0]); }, "it has more than"},
+      {[](Answer& a) { a.configs.push_back(a.configs[0]); }, "it has more than"},
+      {[](Answer& a) { a.pods[0].uid = "../x"; }, "\"pod\" with the UID"},
+      {[](Answer& a) { a.pods[0].name = "a b"; }, "\"a b\" with the UID"}};
+  // It is as large as the API allows.
+  Answer largest{.uid = "u"};
+  for (int n = 0; n < 32; ++n) largest.results.push_back({"gpu", "n1", "gpu-" + std::to_string(n)});
+  largest.configs.assign(64, {"FromClaim", {"other"}});
+  report::DraPod pod;
+  pod.name = pod.uid = "pod";
+  largest.pods.assign(256, pod);
+  for (const auto& [change, expected] : cases) {
+    Answer answer = largest;
+    change(answer);
+    EXPECT_THAT(Why(CheckAnswer({"ns", "a", "u"}, answer, "n1", false)),
+                ::testing::StartsWith(expected));
+  }
 }
 
 TEST(CheckAnswerTest, AConfigurationThatIsNotSupportedIsNamed) {

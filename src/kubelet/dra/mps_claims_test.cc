@@ -135,6 +135,29 @@ TEST_F(MpsClaimsTest, OnlyAShareThatKeepsItsPipeWhileItsGpuLeavesMpsNeedsNoCheck
   EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");  // it moves to the daemon of "pair"
 }
 
+TEST_F(MpsClaimsTest, AShareWaitsForOtherClaimsThatHoldItsGpuWithoutMps) {
+  const struct {
+    const char* wanted;
+    ledger::ClaimedDevice held;
+    bool starts;
+  } rows[] = {
+      {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0", .pipe = ""}, false},
+      {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0", .pipe = "pair"}, true},
+      {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0"}, true},  // of an earlier boot
+      {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-1", .pipe = ""}, true},
+      {"a:gpu-0-share-0", {.claim = "ours", .uuid = "gpu-0", .pipe = ""}, true},
+      {"admin:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0", .pipe = ""}, true},
+      {"a:gpu-4-share-0", {.claim = "other", .uuid = "gpu-4", .pipe = ""}, true},
+  };
+  for (int number = 0; const auto& row : rows) {
+    Claim claim = Parse(row.wanted);
+    claim.uid = "ours";
+    EXPECT_EQ(CheckMpsNeighbors(claim, offered_, {&row.held, 1}).ok(), row.starts)
+        << "row " << number;
+    ++number;
+  }
+}
+
 TEST_F(MpsClaimsTest, OnlySharesGetThePipe) {
   const cdi::Edits edits = EditsOfFirst("a:gpu-1-share-3");
   EXPECT_THAT(edits.env, ::testing::ElementsAre("CUDA_MPS_PIPE_DIRECTORY=/mps/pair/pipe"));

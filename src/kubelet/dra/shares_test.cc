@@ -11,6 +11,7 @@
 #include "doc/json.h"
 #include "dra/claims.h"
 #include "dra/devices.h"
+#include "dra/retained_devices.h"
 #include "ledger/describe.h"
 #include "resources/build.h"
 #include "testing/manual_clock.h"
@@ -259,6 +260,31 @@ TEST_F(SharesTest, EachReplicaHasOneClaim) {
               testing::HasSubstr("found 2 (failRequestsGreaterThanOne)"));
   EXPECT_EQ(Add("a", {"gpu-0-share-0", "gpu-0-share-1"}), "ok");
   EXPECT_EQ(Add("b", {"gpu-0-share-2"}), "ok");
+}
+
+TEST_F(SharesTest, AHeldDeviceIsRetainedOnlyIfTheSliceWouldLoseItsName) {
+  using enum ledger::ClaimedDevice::Kind;
+  const struct {
+    const char* name;
+    ledger::ClaimedDevice::Kind kind;
+    int replicas, most_replicas;
+    bool retained;
+  } rows[] = {
+      {"gpu-0", kWhole, 0, 9, false},           {"gpu-0", kWhole, 2, 9, true},
+      {"gpu-0", kAdmin, 2, 9, false},           {"gpu-0-share-0", kReplica, 0, 9, true},
+      {"gpu-0-share-2", kReplica, 3, 9, false}, {"gpu-0-share-2", kReplica, 2, 9, true},
+      {"gpu-0-share-2", kReplica, 9, 3, false}, {"gpu-0-share-2", kReplica, 9, 2, true},
+  };
+  for (int number = 0; const auto& row : rows) {
+    settings_.sharing = {};
+    if (row.replicas > 0) Slice(row.replicas);
+    const ledger::ClaimedDevice held[] = {
+        {.claim = "a", .uuid = "GPU-0", .kind = row.kind, .name = row.name}};
+    const RetainedDevices retained =
+        FindRetainedDevices(In(), held, {}, {.most_replicas = row.most_replicas}, {{}, {}, {}});
+    EXPECT_EQ(retained.contains(row.name), row.retained) << "row " << number;
+    ++number;
+  }
 }
 
 }  // namespace

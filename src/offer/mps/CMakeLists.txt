@@ -4,5 +4,5 @@ ndp_library(NAME mps
   HDRS client.h client_processes.h commands.h compute_mode.h control_log.h daemon.h driver_turn.h
        holders_file.h programs.h spec.h status_files.h supervisor.h
   DEPS base os doc store config nvml inventory driver health resources
-  TESTS client_processes_test.cc commands_test.cc compute_mode_test.cc holders_file_test.cc spec_test.cc
-        status_files_test.cc)
+  TESTS client_processes_test.cc commands_test.cc compute_mode_test.cc daemon_test.cc
+        holders_file_test.cc spec_test.cc status_files_test.cc)

@@ -114,5 +114,20 @@ TEST(ControlLogTest, ServersAreHeardDuringCommands) {
   EXPECT_EQ(second.cause, "");
 }
 
+TEST(ControlLogTest, TheTextOfAClientsCommandIsNoEvent) {
+  ControlLog log;
+  const auto read = [&](const std::string& line) {
+    return log.Read("[2026-01-01 00:00:00.000 Control 9] " + line);
+  };
+  EXPECT_FALSE(read("NEW UI"));
+  for (const std::string text : {"FAULT", "fatal", "error while loading"}) {
+    EXPECT_FALSE(read("Cmd:" + text)) << text;
+    EXPECT_FALSE(read("Unknown command \"" + text + "\"")) << text;
+  }
+  for (const char* line : {"Server encountered a fatal exception", "Status of server 38: FAULT"}) {
+    EXPECT_EQ(read(line).value_or(LogEvent()).kind, LogEvent::Kind::kFault) << line;
+  }
+}
+
 }  // namespace
 }  // namespace ndp::mps

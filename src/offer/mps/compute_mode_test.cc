@@ -37,5 +37,18 @@ TEST(ComputeModeTest, IsGivenBackAlsoWhenTheProgramWasKilled) {
   EXPECT_THAT(set({"0000:01:00.0"}), IsOk());
 }
 
+TEST(ComputeModeTest, AGpuThatIsNotFoundIsAnErrorOnlyIfMpsNeedsIt) {
+  const TempDir dir;
+  FakeMachine machine;
+  const auto& other = machine.AddGpu("GPU-b", "0000:02:00.0");
+  const auto driver = *machine.Open();
+  const Status set = SetExclusive(*driver, dir / "gpus", {"0000:01:00.0", "0000:02:00.0"});
+  ASSERT_FALSE(set.ok());
+  EXPECT_THAT(set.error().message(), HasSubstr("GPU 0000:01:00.0"));
+  EXPECT_EQ(other.sample.compute_mode, 3);
+  EXPECT_THAT(SetExclusive(*driver, dir / "gpus", {}), IsOk());
+  EXPECT_EQ(dir.Read("gpus"), "");
+}
+
 }  // namespace
 }  // namespace ndp::mps
