@@ -39,8 +39,8 @@ class Tenants:
         eventually(lambda: f"{SECRET}-pod-{number}" in self.node.ndp("status"), "the node has the name", pause=0.2)
 
     def serve_dra(self, config, *args):
-        """The test plays the agent's part in DRA."""
-        self.dra = Dra(self.node, self.agent.link.parent)
+        """The test plays the agent's part in DRA. In a shared directory, the real agent would overwrite its files."""
+        self.dra = Dra(self.node)
         self.plugin = self.dra.serve(*args, config=config)
 
     def call_prepare(self, number, device, timeout_s=0, name=SECRET):
@@ -57,13 +57,16 @@ class Tenants:
 
     def look(self, reason):
         """Notes what the port and the agent get while ndp has that condition."""
-        file = self.agent.link.parent / "node.json"
+        file = (self.dra.agent if hasattr(self, "dra") else self.agent.link.parent) / "node.json"
         eventually(lambda: f'"reason":"{reason}"' in file.read_text(), f"the agent gets {reason}", pause=0.1)
         self.readable += [each["message"] + each.get("nextStep", "")
                           for each in json.loads(file.read_text())["conditions"]]
         self.readable += [self.plugin.get(path)[1] for path in ("/", "/status.json", "/metrics", "/readyz")]
         if hasattr(self, "dra"):
             self.readable += [str(self.dra.read("slices")), str(self.dra.watch().health())]
+            copy = self.agent.link.parent / ".copy"  # passes the report on to the real agent
+            copy.write_text(file.read_text())
+            copy.rename(copy.with_name(file.name))
 
     def written_by_the_agent(self):
         """Each version of the Node, and of every event's message."""
@@ -123,6 +126,7 @@ def claims_with_a_fault_sharing_and_reset(tenants):
     node.write_config(HIDDEN)
     tenants.look("HeldByPod")
     node.xid(0, 48)
+    tenants.look("Xid48")
     node.ndp("reset", "0", "--no-wait")
     tenants.look("ResetWaits")
     tenants.agent.until_event(f"{SECRET}-pod-1", "Xid48", "XID 48")
