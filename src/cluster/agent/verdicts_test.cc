@@ -105,7 +105,8 @@ TEST_F(VerdictsTest, AResetHasItsChanceFirst) {
   plugin_.state.resets_gpus = true;
   Add(1, Reason::kResetFailed, Remedy::kNone).blocks = false;
   EXPECT_EQ(Repair(), "True NoRepairNeeded");
-  for (const Reason::Id end : {Reason::kResetFailed, Reason::kAutoResetSkipped}) {
+  for (const Reason::Id end :
+       {Reason::kResetFailed, Reason::kAutoResetSkipped, Reason::kResetsNotSaved}) {
     Add(0, end, Remedy::kNone).blocks = false;
     EXPECT_EQ(Repair(), "False Xid48") << end;
     node_.conditions.pop_back();

@@ -175,6 +175,14 @@ TEST_F(PodDevicesReaderTest, AFileThatCannotBeReadChangesNothing) {
   EXPECT_EQ(reader_.conditions(config::Deployment::kNdp).size(), 1U);
 }
 
+TEST_F(PodDevicesReaderTest, ACheckpointThatCannotBeExaminedIsNotAbsent) {
+  Write("GPU-0");
+  reader_.Read(directory_);
+  fs::create_symlink("loop", directory_ / "loop");
+  EXPECT_TRUE(reader_.Read(directory_ / "loop").Holds(kResource, "GPU-0"));
+  EXPECT_FALSE(reader_.known());
+}
+
 TEST_F(PodDevicesReaderTest, AFailedQueryIsReportedOnlyWhileDevicesWait) {
   Write("GPU-0");
   Held();
