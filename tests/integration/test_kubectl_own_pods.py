@@ -185,6 +185,13 @@ def test_an_administrators_taint_is_named_even_with_the_prefix_of_kubernetes(fle
     assert fleet.nodes()["new"]["why"].endswith(f"{NEEDS}a toleration of the taint node.kubernetes.io/gpu:NoSchedule")
 
 
+def test_many_daemonsets_of_a_tenant_do_not_flood_the_overview(fleet, skipped, plugin):
+    for number in range(30):
+        fleet.api.put(f"/apis/apps/v1/namespaces/tenant/daemonsets/ndp{number}", status={},
+                      spec={"template": {"spec": plugin | {"nodeSelector": {"team": "x" * 63}}}})
+    assert 0 < fleet.nodes()["new"]["why"].count("the DaemonSet tenant/") < 10
+
+
 def test_the_last_fault_of_a_node_does_not_hide_the_taint(fleet, skipped):
     skipped["spec"] = {"taints": [{"key": "repair", "effect": "NoExecute"}]}
     skipped["status"]["conditions"] = [*READY, {"type": "GPUHealthy", "status": "False", "message": "XID 79"}]

@@ -198,7 +198,7 @@ def test_the_shares_are_withheld_while_the_server_lacks_its_shared_memory(node, 
 
 
 def test_a_server_without_clients_is_replaced_in_the_poll_that_misses_its_shared_memory(node, daemon):
-    plugin = daemon.start_plugin(mps(polling={"interval": "1h"}))
+    daemon.start_plugin(mps(polling={"interval": "1h"}))
     daemon.start()
     node.wait_for(allocatable=8)
     file = daemon.root / "shm/cuda.shm.0.1.1"
@@ -212,9 +212,10 @@ def test_a_server_without_clients_is_replaced_in_the_poll_that_misses_its_shared
     file.unlink()
     daemon.process.send_signal(signal.SIGHUP)  # causes a poll
     eventually(lambda: "exited with status 0" in daemon.log_path.read_text(), "the server has exited")
-    eventually(lambda: "/dev/shm was deleted" in plugin.log(), "the shares were withheld")
+    eventually(lambda: "/dev/shm was deleted" in daemon.log_path.read_text(), "the shares were withheld")
+    eventually(daemon.served, "MPS is ready again")
     node.wait_for(allocatable=8)
-    assert "delete these pods" not in plugin.log()
+    assert "delete these pods" not in daemon.log_path.read_text()
 
 
 @pytest.mark.parametrize(("path", "is_outdated"), [(f"/mps/{GPU}/pipe", False), ("/dev/shm", False), ("/opt/a", True)])

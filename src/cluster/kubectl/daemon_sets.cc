@@ -46,6 +46,7 @@ bool IsOfNodeState(const doc::Value& taint) {
 
 // Kubernetes has no event for a node that a DaemonSet skips.
 void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fleet) {
+  constexpr std::size_t kLongestFault = 1000;  // tenants can create any number of DaemonSets
   if (fleet.without_pod.empty()) return;
   const auto selected = ReadSelectedNodes(cluster, set.pod);
   for (const std::string& name : fleet.without_pod) {
@@ -57,7 +58,7 @@ void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fl
       if (!IsOfNodeState(taint) && !Tolerates(set.pod, taint))
         needs.push_back("a toleration of the taint " + TaintText(taint));
     }
-    if (needs.empty()) continue;
+    if (needs.empty() || node.fault.size() > kLongestFault) continue;
     if (const std::size_t at = node.fault.find(kServiceNeedsPod); at != std::string::npos)
       node.fault.erase(at, kServiceNeedsPod.size());
     node.fault += fmt::format("; the DaemonSet {}/{} needs {}", set.name_space, set.name,

@@ -428,7 +428,7 @@ void Daemon::OnLostSharedMemory(const std::string& server,
                 "delete these pods, or wait until their CUDA processes have exited" + advice);
     return CheckAfter(times_.check_interval);
   }
-  SetNotReady(why, "none: wait a few seconds" + advice);
+  SetNotReady(why, "wait a few seconds; if this persists, delete the pods that use MPS" + advice);
   // Without -f, the server still waits for processes that have no context yet.
   Ask("shutdown_server " + server + "\n", nullptr);
   CheckAfter(kSilencePoll);
