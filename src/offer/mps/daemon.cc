@@ -158,6 +158,7 @@ void Daemon::Launch() {
   answered_ = false;
   busy_since_.reset();
   silent_since_.reset();
+  killed_for_silence_ = false;
   waits_for_.clear();
   last_line_.clear();
   if (programs_.control.empty() || programs_.server.empty()) {
@@ -294,7 +295,7 @@ void Daemon::OnExit(os::ExitStatus status) {
     multi_user_known_ = !multi_user_known_;
     if (!multi_user_known_) return Launch();
   }
-  const std::string why = silent_since_ ? "it did not answer and was killed" : status.Text();
+  const std::string why = killed_for_silence_ ? "it did not answer and was killed" : status.Text();
   Withhold(fmt::format("the MPS control daemon has exited ({}){}", why,
                        last_line_.empty() || status.signal != 0 ? "" : ": " + last_line_),
            "restart the pods that used it; the daemon itself is restarted");
@@ -364,6 +365,7 @@ void Daemon::OnSilence(const Error& error) {
                 "driver. Otherwise the daemon is restarted after all its clients have exited. "
                 "Deleting this node's MPS pod with `--grace-period=1` ends them all");
   } else if (now - *silent_since_ >= times_.longest_silence) {
+    killed_for_silence_ = true;
     return child_->Signal(SIGKILL);
   } else {
     SetNotReady(why, "none: the daemon is restarted if this persists");

@@ -124,6 +124,7 @@ class Daemon {
   MonoTime launched_{};
   bool answered_ = false;  // since then
   std::optional<MonoTime> silent_since_;
+  bool killed_for_silence_ = false;
   std::optional<MonoTime> busy_since_;
   bool locked_out_ = false;       // by another front end that stays connected
   bool failure_counted_ = false;  // a server has failed since the last client came

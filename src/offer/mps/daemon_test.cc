@@ -136,6 +136,26 @@ TEST_F(MpsDaemonTest, ASilentDaemonGetsTheWholeTimeoutAfterItsLastClient) {
   EXPECT_THAT(MessageOf(Reason::kMpsNotReady), HasSubstr("did not answer and was killed"));
 }
 
+TEST_F(MpsDaemonTest, ACrashAfterAFailedQuestionIsReportedWithItsSignal) {
+  dir_.Write("silent", "");
+  Poll();
+  Poll(60s);
+  ASSERT_THAT(MessageOf(Reason::kMpsNotReady), HasSubstr("did not answer and was killed"));
+  std::filesystem::remove(dir_ / "silent");
+  dir_.Write("pid", "");
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return restarts_ > 0; }));
+  daemon_.Update(wanted_);
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return daemon_.ready(); }));
+
+  dir_.Write("silent", "");
+  Poll();
+  ASSERT_THAT(MessageOf(Reason::kMpsNotReady), HasSubstr("does not answer"));
+
+  ASSERT_EQ(kill(std::stoi(dir_.Read("pid")), SIGKILL), 0);
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return !daemon_.running(); }));
+  EXPECT_THAT(MessageOf(Reason::kMpsNotReady), HasSubstr("has exited (signal 9"));
+}
+
 TEST_F(MpsDaemonTest, AnAnswerRestartsTheTimeout) {
   for (int round = 0; round < 2; ++round) {
     dir_.Write("silent", "");
