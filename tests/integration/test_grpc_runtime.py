@@ -1,12 +1,11 @@
 """Peers that hang or misbehave cost the plugin limited time and memory."""
 
 import contextlib
-import pathlib
-import re
 import socket
 
 import pytest
 
+from support.sim.memory import MEASURABLE, peak_mib
 from support.sim.node import GPU, eventually
 
 RENAMED = {"version": "v1", "sharing": {"timeSlicing": {
@@ -17,9 +16,7 @@ RENAMED = {"version": "v1", "sharing": {"timeSlicing": {
 def plugin(node):
     node.up()
     node.start_kubelet()
-    # AddressSanitizer would keep freed memory.
-    started = node.start_plugin(config={"version": "v1"},
-                                env={"ASAN_OPTIONS": "detect_container_overflow=0:quarantine_size_mb=0"})
+    started = node.start_plugin(config={"version": "v1"}, env=MEASURABLE)
     node.wait_for(allocatable=8)
     return started
 
@@ -27,10 +24,6 @@ def plugin(node):
 def frame(kind, payload=b""):
     """An HTTP/2 frame of the connection itself."""
     return len(payload).to_bytes(3, "big") + bytes([kind, 0, 0, 0, 0, 0]) + payload
-
-
-def peak_mib(plugin):
-    return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{plugin.process.pid}/status").read_text())[1]) >> 10
 
 
 def test_a_client_that_pings_and_never_reads_costs_little_memory(node, plugin):

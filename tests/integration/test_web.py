@@ -10,6 +10,7 @@ import urllib.request
 
 import pytest
 
+from support.sim.memory import MEASURABLE, peak_mib
 from support.sim.node import GPU, LIMIT_S, eventually, open_files, signal
 
 
@@ -79,15 +80,11 @@ def test_an_address_that_cannot_be_used_costs_no_gpus(node):
     b"GET /status.json HTTP/1.1\r\n\r\n" * 1000, b"GET /livez HTTP/1.1\r\n\r\n",
 ], ids=["silent", "slow", "huge-header", "never-reads", "livez"])
 def test_thousands_of_hostile_clients_cost_little_and_stop_nothing(node, sent):
-    def peak_mib():
-        return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{plugin.process.pid}/status").read_text())[1]) >> 10
-
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    # AddressSanitizer would keep freed memory.
-    plugin = node.serve(env={"ASAN_OPTIONS": "detect_container_overflow=0:quarantine_size_mb=0"})
+    plugin = node.serve(env=MEASURABLE)
     node.await_events()
     plugin.status()
-    before = peak_mib()
+    before = peak_mib(plugin)
     with contextlib.ExitStack() as clients:
         for _ in range(3000):
             client = clients.enter_context(socket.socket(socket.AF_UNIX))
@@ -99,7 +96,7 @@ def test_thousands_of_hostile_clients_cost_little_and_stop_nothing(node, sent):
         node.wait_for(allocatable=7)
         eventually(lambda: plugin.get("/livez")[0] == 200, "the kubelet's probe is answered")
         assert len(open_files(plugin)) < 200
-        assert peak_mib() - before < 8
+        assert peak_mib(plugin) - before < 8
 
 
 def test_the_status_stays_small_with_many_replicas(node):
