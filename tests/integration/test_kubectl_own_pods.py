@@ -149,6 +149,7 @@ def test_the_overview_names_a_new_pod_that_is_refused_or_not_scheduled(fleet, pl
 
 NO_POD, DEPLOY = "no device plugin runs in a pod on the node; ", "nvidia.com/gpu.deploy.device-plugin"
 SERVICE, NEEDS = "ndp.service also needs such a pod to show its status", "the DaemonSet gpu/ndp needs "
+MORE = "; more DaemonSets are not shown"
 
 
 @pytest.fixture
@@ -185,17 +186,20 @@ def test_an_administrators_taint_is_named_even_with_the_prefix_of_kubernetes(fle
     assert fleet.nodes()["new"]["why"].endswith(f"{NEEDS}a toleration of the taint node.kubernetes.io/gpu:NoSchedule")
 
 
-def test_many_daemonsets_of_a_tenant_do_not_flood_the_overview(fleet, skipped, plugin):
+def test_the_needs_of_many_daemonsets_are_cut_visibly(fleet, skipped, plugin):
     for number in range(30):
         fleet.api.put(f"/apis/apps/v1/namespaces/tenant/daemonsets/ndp{number}", status={},
                       spec={"template": {"spec": plugin | {"nodeSelector": {"team": "x" * 63}}}})
-    assert 0 < fleet.nodes()["new"]["why"].count("the DaemonSet tenant/") < 10
+    why = fleet.nodes()["new"]["why"]
+    assert 0 < why.count("the DaemonSet tenant/") < 10
+    assert why.endswith(MORE) and why.count(MORE) == 1
 
 
-def test_the_last_fault_of_a_node_does_not_hide_the_taint(fleet, skipped):
+@pytest.mark.parametrize("fault", ["XID 79", "XID 79, " * 200 + "XID 48"], ids=["short", "long"])
+def test_the_last_fault_of_a_node_does_not_hide_the_taint(fleet, skipped, fault):
     skipped["spec"] = {"taints": [{"key": "repair", "effect": "NoExecute"}]}
-    skipped["status"]["conditions"] = [*READY, {"type": "GPUHealthy", "status": "False", "message": "XID 79"}]
-    assert fleet.nodes()["new"]["why"] == f"XID 79; {NEEDS}a toleration of the taint repair:NoExecute"
+    skipped["status"]["conditions"] = [*READY, {"type": "GPUHealthy", "status": "False", "message": fault}]
+    assert fleet.nodes()["new"]["why"] == f"{fault}; {NEEDS}a toleration of the taint repair:NoExecute"
 
 
 @pytest.mark.parametrize("refused", ["/daemonsets", "/nodes?limit=500&labelSelector"])

@@ -44,9 +44,23 @@ bool IsOfNodeState(const doc::Value& taint) {
   });
 }
 
+void AddNeeds(const PluginDaemonSet& set, const std::vector<std::string>& needs,
+              std::string& fault) {
+  constexpr std::string_view kStart = "; the DaemonSet ", kMore = "; more DaemonSets are not shown";
+  constexpr std::size_t kLongest = 1000;  // tenants can create any number of DaemonSets
+  if (const std::size_t at = fault.find(kServiceNeedsPod); at != std::string::npos)
+    fault.erase(at, kServiceNeedsPod.size());
+  const std::size_t first = fault.find(kStart);
+  if (first == std::string::npos || fault.size() - first <= kLongest) {
+    fault += fmt::format("{}{}/{} needs {}", kStart, set.name_space, set.name,
+                         WithoutAdvice(Join(needs, " and ")));
+  } else if (!fault.contains(kMore)) {
+    fault += kMore;
+  }
+}
+
 // Kubernetes has no event for a node that a DaemonSet skips.
 void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fleet) {
-  constexpr std::size_t kLongestFault = 1000;  // tenants can create any number of DaemonSets
   if (fleet.without_pod.empty()) return;
   const auto selected = ReadSelectedNodes(cluster, set.pod);
   for (const std::string& name : fleet.without_pod) {
@@ -58,11 +72,7 @@ void ExplainSkippedNodes(Cluster& cluster, const PluginDaemonSet& set, Fleet& fl
       if (!IsOfNodeState(taint) && !Tolerates(set.pod, taint))
         needs.push_back("a toleration of the taint " + TaintText(taint));
     }
-    if (needs.empty() || node.fault.size() > kLongestFault) continue;
-    if (const std::size_t at = node.fault.find(kServiceNeedsPod); at != std::string::npos)
-      node.fault.erase(at, kServiceNeedsPod.size());
-    node.fault += fmt::format("; the DaemonSet {}/{} needs {}", set.name_space, set.name,
-                              WithoutAdvice(Join(needs, " and ")));
+    if (!needs.empty()) AddNeeds(set, needs, node.fault);
   }
 }
 
