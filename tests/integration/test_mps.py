@@ -70,24 +70,30 @@ def test_gpus_are_offered_only_while_mps_works(node, daemon):
     assert daemon.modes() == [0, 0] and not (daemon.root / ".ready").exists()
 
 
-@pytest.mark.parametrize(("fault", "says"), [
-    (lambda daemon: os.kill(daemon.control(), signal.SIGKILL), ["has exited (signal 9"]),
-    (lambda daemon: os.kill(daemon.control(), signal.SIGSTOP), ["does not answer", "did not answer and was killed"]),
-    (lambda daemon: (daemon.pipe / "control").unlink(), ["Cannot find MPS control daemon process"])],
+@pytest.mark.parametrize(("fault", "meanwhile", "end"), [
+    (lambda daemon: os.kill(daemon.control(), signal.SIGKILL), None, "signal 9"),
+    (lambda daemon: os.kill(daemon.control(), signal.SIGSTOP), "does not answer", "it did not answer and was killed"),
+    (lambda daemon: (daemon.pipe / "control").unlink(), "Cannot find MPS control daemon process",
+     "it did not answer and was killed")],
     ids=["crash", "hang", "lost pipe"])
-def test_a_control_daemon_that_fails_is_replaced(node, daemon, fault, says):
+def test_a_control_daemon_that_fails_is_replaced(node, daemon, fault, meanwhile, end):
     node.up("dgx-h100", "--gpus", "2")
     plugin = daemon.start_plugin(mps(watchdog="3s"))
     daemon.start()
     node.wait_for(allocatable=8)
     first = daemon.control()
     fault(daemon)
-    for words in says:
-        # In the log, because the status shows it only for a second.
-        eventually(lambda words=words: any(words in line for line in logged(plugin.log(), devices="Unhealthy")), words)
+
+    def withholds(log, words):
+        return any(words in line for line in logged(log, devices="Unhealthy"))
+
+    if meanwhile:
+        eventually(lambda: withholds(plugin.log(), meanwhile), meanwhile)
+    # This state lasts only a second, so a slow plugin can miss it.
+    eventually(lambda: withholds(daemon.log_path.read_text(), f"has exited ({end}"), end)
+    eventually(lambda: daemon.control() != first and daemon.served(), "a new control daemon is ready")
     plugin.until_healthy(f"{node.uuid(0)}::0")
     node.wait_for(allocatable=8)
-    assert daemon.control() != first
 
 
 def test_a_gpu_fault_keeps_new_clients_away_until_the_old_ones_have_ended(node, daemon):
