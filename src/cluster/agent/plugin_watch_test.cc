@@ -15,7 +15,7 @@
 namespace ndp::agent {
 namespace {
 
-TEST(PluginWatch, TheTimeOfAnUnusableDriverBeginsAfterAnUpgrade) {
+TEST(PluginWatch, TheTimeOfAnUnusableOrFailedDriverBeginsAfterAnUpgrade) {
   using enum report::DriverState;
   const TempDir directory;
   const auto lock = os::FileLock::OfDirectory(directory.path());
@@ -52,6 +52,14 @@ TEST(PluginWatch, TheTimeOfAnUnusableDriverBeginsAfterAnUpgrade) {
   const std::optional<WallTime> second = since_after_label("upgrade-done");
   EXPECT_EQ(second, clock.Wall());
   EXPECT_EQ(since_after({.driver = kWorks}), std::nullopt);
+
+  since_after({.driver = kFailed});
+  since_after_label("pod-restart-required");
+  clock.Advance(settings.cluster.repair_driver_wait);
+  since_after_label("upgrade-done");
+  EXPECT_FALSE(watch.facts().driver_stays_away);
+  clock.Advance(settings.cluster.repair_driver_wait);
+  EXPECT_TRUE(RunUntil(*loop, [&] { return watch.facts().driver_stays_away; }));
 }
 
 }  // namespace

@@ -411,6 +411,19 @@ TEST_F(VerdictsTest, ADrainHasItsTimeWhilePodsHoldTheGpu) {
   EXPECT_EQ(Repair(), "False RowRemapFailed") << "the deadline of a suspicion is not a drain";
 }
 
+TEST_F(VerdictsTest, EachGpuHasItsOwnTimeToDrain) {
+  using namespace std::chrono_literals;
+  for (const unsigned gpu : {0U, 1U}) {
+    Add(gpu, Reason::Xid(48), Remedy::kReset).since = now_;
+    node_.conditions.back().pods = {"job"};
+    node_.conditions.back().evict_at = now_ + (gpu + 1) * 1h;
+  }
+  now_ += 1h;
+  EXPECT_EQ(Repair(2), "True FewGpusBroken") << "the second GPU still drains";
+  now_ += 1h;
+  EXPECT_EQ(Repair(2), "False Xid48");
+}
+
 TEST_F(VerdictsTest, FalseStaysUntilTheDriverWorksOrIsUpgraded) {
   present_ = {"False", "DriverUnavailable", ""};
   for (const PluginLife life : {PluginLife::kRuns, PluginLife::kDown}) {

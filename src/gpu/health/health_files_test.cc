@@ -69,6 +69,7 @@ TEST_F(HealthFilesTest, AnOperatorCanLiftAFenceFromAClockThatWasAhead) {
   fences_.Add({{"GPU-a", {.changed = clock_.Wall() + 1h}}});
   ASSERT_THAT(Start().SetFence("GPU-a", {.lifted = true}), IsOk());
   EXPECT_TRUE(Stored().fences.at("GPU-a").lifted);
+  EXPECT_TRUE(fences_.all().at("GPU-a").lifted);
 }
 
 // With our older module beside them, its faults would end at the next start.

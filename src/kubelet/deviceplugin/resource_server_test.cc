@@ -9,6 +9,7 @@
 
 #include "instances/socket_name.h"
 #include "sim_kubelet/kubelet.h"
+#include "sim_kubelet/plugin_connection.h"
 #include "testing/result_matchers.h"
 #include "testing/run_until.h"
 #include "testing/temp_dir.h"
@@ -142,6 +143,23 @@ TEST_F(ResourceServerTest, KnowsSinceWhenTheKubeletHasADeviceAsUnhealthy) {
   EXPECT_TRUE(Until([&] { return server_->unhealthy().Since("GPU-1").has_value(); }));
   EXPECT_FALSE(server_->unhealthy().Since("GPU-0"));
   EXPECT_EQ(server_->shown(), server_->view().get());
+}
+
+// A reset waits until the kubelet has stopped allocating the GPU.
+TEST_F(ResourceServerTest, AListForAnotherClientDoesNotCountAsKnownToTheKubelet) {
+  server_ = Serve(Gpus(1, 1));
+  const auto client = sim::PluginConnection::Open(dir_ / server_->state().endpoint);
+  ASSERT_THAT(client, IsOk());
+  bool has_list = false;
+  const auto watch = std::async(std::launch::async, [&, loop = loop_->poster()] {
+    (*client)->Watch([&](const auto& /*list*/) { loop.Post([&] { has_list = true; }); });
+  });
+  EXPECT_TRUE(Until([&] { return has_list; }));
+  bool answered = false;
+  server_->Ping([&] { answered = true; });
+  EXPECT_TRUE(Until([&] { return answered; }));
+  EXPECT_FALSE(server_->unhealthy().Since("GPU-1"));
+  (*client)->Close();
 }
 
 TEST_F(ResourceServerTest, RegistersWhenAKubeletStartsOrRestarts) {
