@@ -13,6 +13,7 @@ import subprocess
 from support.histories.clock import Clock
 from support.histories.kubernetes import Kubernetes
 from support.histories.outages import Outages
+from support.histories.pods import Pod
 from support.sim.last_release import last_release
 from support.sim.mps import Mps
 from support.sim.node import BIN, Plugin, eventually
@@ -36,6 +37,11 @@ class Service(Plugin):
 
 def programs_of(release: str) -> contextlib.AbstractContextManager[None]:
     return last_release() if release == "last" else contextlib.nullcontext()
+
+
+def may_use_mps(pod: Pod) -> bool:
+    is_new = pod.answer is None or (pod.devices[0].shared and pod.given_pipe is None and not pod.forgotten)
+    return is_new or bool(pod.pipe or pod.given_pipe)
 
 
 class Programs:
@@ -81,8 +87,7 @@ class Programs:
         if len(self.pods) == 1 and not self.outages:
             if self.releases.get("service", self.settings["release"]) != self.settings["release"]:
                 self.stop_service("2")
-            elif self.releases["mps"] != self.settings["release"] and not any(
-                    pod.pipe or pod.given_pipe or pod.answer is None for pod in self.k8s.pods):
+            elif self.releases["mps"] != self.settings["release"] and not any(map(may_use_mps, self.k8s.pods)):
                 if old_mps := self.mps.process:
                     old_mps.terminate()
                     self.k8s.cordoned = True
