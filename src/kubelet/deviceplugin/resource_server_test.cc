@@ -160,6 +160,7 @@ TEST_F(ResourceServerTest, AListForAnotherClientDoesNotCountAsKnownToTheKubelet)
   EXPECT_TRUE(Until([&] { return answered; }));
   EXPECT_FALSE(server_->unhealthy().Since("GPU-1"));
   (*client)->Close();
+  watch.wait();
 }
 
 TEST_F(ResourceServerTest, RegistersWhenAKubeletStartsOrRestarts) {
