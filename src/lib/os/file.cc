@@ -11,6 +11,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <string>
+#include <system_error>
 #include <utility>
 
 #include "os/host_fs.h"
@@ -156,6 +157,19 @@ bool IsLocked(const std::filesystem::path& path) {
   // Closing a file that was opened for writing would send an event to watchers of its directory.
   const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   return fd && flock(fd.get(), LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+}
+
+bool LeadsToDeletedDirectory(const std::filesystem::path& path) {
+  const UniqueFd fd(open(path.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
+  struct stat first{};
+  if (!fd || fstat(fd.get(), &first) != 0 || first.st_nlink != 0) return false;
+  // While rmdir runs, the name of any directory still leads to it after its last link is gone.
+  // rmdir holds the parent's lock until the name is gone too, and a listing waits for that lock.
+  std::error_code ignored;
+  const std::filesystem::directory_iterator listing(path / "..", ignored);
+  struct stat second{};
+  return stat(path.c_str(), &second) == 0 && second.st_dev == first.st_dev &&
+         second.st_ino == first.st_ino;
 }
 
 Result<FileIdentity> Identify(const std::filesystem::path& path) {

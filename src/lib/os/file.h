@@ -52,6 +52,10 @@ class FileLock {
 // Whether a FileLock on this file is held. A killed process holds none.
 bool IsLocked(const std::filesystem::path& path);
 
+// Whether the path still leads to a directory that has been deleted, as a container's mount does.
+// Such a directory stays empty for ever. False if the path leads nowhere.
+bool LeadsToDeletedDirectory(const std::filesystem::path& path);
+
 // Differs if another file was put in the place of a file. The time is needed because inode numbers
 // are used again.
 struct FileIdentity {

@@ -7,6 +7,9 @@
 #include <unistd.h>
 
 #include <array>
+#include <atomic>
+#include <string>
+#include <thread>
 
 #include "testing/result_matchers.h"
 #include "testing/temp_dir.h"
@@ -117,6 +120,40 @@ TEST(FileLockTest, ADirectoryIsLockedWithoutAFile) {
   }
   EXPECT_THAT(FileLock::OfDirectory(dir.path()), IsOk());
   EXPECT_THAT(FileLock::OfDirectory(dir / "none"), IsError(Code::kNotFound));
+}
+
+// An open descriptor stands in for a mount, because both keep a deleted directory.
+TEST(LeadsToDeletedDirectoryTest, AMountKeepsTheDeletedDirectory) {
+  const TempDir dir;
+  std::filesystem::create_directory(dir / "d");
+  const UniqueFd fd(open((dir / "d").c_str(), O_RDONLY | O_CLOEXEC));
+  const std::filesystem::path mount = "/proc/self/fd/" + std::to_string(fd.get());
+  EXPECT_FALSE(LeadsToDeletedDirectory(mount));
+  std::filesystem::remove(dir / "d");
+  if (std::filesystem::hard_link_count(mount) != 0)
+    GTEST_SKIP() << "on this filesystem, a deleted directory keeps its links";
+  EXPECT_TRUE(LeadsToDeletedDirectory(mount));
+  EXPECT_FALSE(LeadsToDeletedDirectory(dir / "d"));
+  std::filesystem::create_directory(dir / "d");
+  EXPECT_TRUE(LeadsToDeletedDirectory(mount));
+  EXPECT_FALSE(LeadsToDeletedDirectory(dir / "d"));
+}
+
+TEST(LeadsToDeletedDirectoryTest, ADirectoryThatIsBeingDeletedIsNoMount) {
+  const TempDir dir;
+  const std::filesystem::path path = dir / "d";
+  std::atomic<bool> is_done = false;
+  std::thread deleter([&] {
+    for (int i = 0; i < 2000; ++i) {
+      std::filesystem::create_directory(path);
+      std::filesystem::remove(path);
+    }
+    is_done = true;
+  });
+  int mistakes = 0;
+  while (!is_done) mistakes += LeadsToDeletedDirectory(path) ? 1 : 0;
+  deleter.join();
+  EXPECT_EQ(mistakes, 0);
 }
 
 TEST(IdentifyTest, AReplacedFileIsAnother) {

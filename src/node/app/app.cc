@@ -1,7 +1,5 @@
 #include "app/app.h"
 
-#include <sys/stat.h>
-
 #include <algorithm>
 #include <csignal>
 #include <cstdlib>
@@ -15,6 +13,7 @@
 #include "ledger/device_conditions.h"
 #include "ledger/evictions.h"
 #include "mps/driver_turn.h"
+#include "os/file.h"
 #include "report/answer_rules.h"
 #include "store/file.h"
 
@@ -25,12 +24,6 @@ namespace {
 constexpr Duration kPoll = std::chrono::seconds(20);
 // After a signal, for the kubelet's calls. A Prepare may need the Unprepare of another claim.
 constexpr Duration kAnswersPatience = std::chrono::seconds(10);
-
-// A mount of a deleted directory stays empty for ever. Outside of a container, stat fails instead.
-bool IsDeletedOnHost(const std::string& path) {
-  struct stat directory{};
-  return stat(path.c_str(), &directory) == 0 && directory.st_nlink == 0;
-}
 
 Status AnswersWork(const Conditions& conditions) {
   // A GPU in MIG mode never has a CDI entry. That costs only this GPU, and no release is to blame.
@@ -257,7 +250,7 @@ bool App::MustEnd() const {
 void App::Poll() {
   reporter_.Poll();
   had_claims_ = false;
-  if (IsDeletedOnHost(settings().plugin.socket_dir)) {
+  if (os::LeadsToDeletedDirectory(settings().plugin.socket_dir)) {
     log::Error(
         "the kubelet's directory was deleted on the host, and this container still has the old "
         "one; exiting, so that a new container gets the new one",
@@ -270,7 +263,7 @@ void App::Poll() {
 }
 
 bool App::HasLostCdiDirectory() const {
-  if (!IsDeletedOnHost(settings().cdi.spec_dir)) return false;
+  if (!os::LeadsToDeletedDirectory(settings().cdi.spec_dir)) return false;
   // The chart can also mount the directory for a strategy that does not use it.
   const bool uses_cdi = driver_access_.needs_cdi_files || driver_access_.uses_dra;
   return (uses_cdi && !config_.resources().resources.empty()) || !apis_->holders().claims.empty();
