@@ -223,6 +223,24 @@ def test_another_writer_is_a_warning(agent, node):
     until(agent, "False Xid79", "False Xid79")
 
 
+def test_an_outdated_verdict_does_not_replace_that_of_the_other_pod(agent, node):
+    """During an upgrade, the new agent reads its plugin's report at once, and the old one after a pause."""
+    agent.serve()
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    healthy = list(conditions(agent).values())
+    agent.fence(0)
+    until(agent, "False Fenced", "True NoRepairNeeded")
+    node.ndp("health", "unfence", "0")
+    eventually(lambda: "Fenced" not in (agent.link.parent / "node.json").read_text(), "the plugin has reported")
+    with agent.api.changed:
+        agent.api.put(NODE, status={"conditions": healthy})
+        start = len(agent.api.events)
+    node.xid(1, 79)
+    until(agent, "False Xid79", "False Xid79")
+    assert "Fenced" not in json.dumps([each for _, _, path, each in agent.api.events[start:] if path == NODE])
+
+
 def test_a_type_of_the_kubelet_is_refused(agent):
     done = subprocess.run([BIN / "ndp-kube", "agent", f"--agent-dir={agent.link.parent}", "--node-name=n1",
                            f"--kubeconfig={agent.api.kubeconfig}", "--namespace=gpu", "--pod-name=ndp-1",

@@ -53,9 +53,10 @@ class Agent {
         plugin_(program, [this] { OnPluginChange(); }),
         dra_(program, directories_, [this] { SendEvents(); }) {
     const config::Cluster& cluster = program.settings.cluster;
-    if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {});
+    const auto refresh = [this] { ReadNodeFile(); };
+    if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {}, refresh);
     if (!cluster.repair_condition.empty())
-      repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); });
+      repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); }, refresh);
     if (cluster.evict) evictor_.emplace(program, [this] { SendEvents(); });
     // Also without --pause-monitors, to end a pause that an earlier agent has left.
     if (cluster.pause_monitors || cluster.label_node) monitors_.emplace(program);
@@ -217,6 +218,9 @@ class Agent {
   void Finish(const std::function<void()>& of_dra) {
     if (of_dra) of_dra();
     if (monitors_) monitors_->End();
+    // From now on, the verdicts do not follow the plugin's reports.
+    if (healthy_) healthy_->StopInsisting();
+    if (repair_) repair_->StopInsisting();
     finish_ = program_.loop.Every(std::chrono::milliseconds(50), [this, waits = of_dra != nullptr,
                                                                   start = program_.clock.Now()] {
       const bool is_done = !plugin_.is_locked() && (!healthy_ || healthy_->is_sent()) &&

@@ -37,11 +37,12 @@ Status CheckRepairType(std::string_view type) {
 }
 
 NodeCondition::NodeCondition(const NodeProgram& program, std::string type,
-                             std::function<void()> changed)
+                             std::function<void()> changed, std::function<void()> refresh)
     : program_(program),
       type_(std::move(type)),
       mark_(type_ == kGpuHealthy ? "" : "ndp: "),
       changed_(std::move(changed)),
+      refresh_(std::move(refresh)),
       turns_(program.loop, program.clock, "", std::chrono::minutes(1), [this] { task_.Start(); }),
       task_(program.loop, fmt::format("the node's condition {} is not set", type_),
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
@@ -85,6 +86,7 @@ void NodeCondition::Send(kube::ApiClient::Done done) {
   if (is_sent()) {
     const bool is_undone = seen_ && seen_ != wanted_ && (insists_ || seen_->status.empty());
     if (!is_undone || !turns_.TakeTurn()) return done({.status = 304});
+    refresh_();
   }
   // What the watch has seen so far is older than this request.
   seen_.reset();

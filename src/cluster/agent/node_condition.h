@@ -21,12 +21,16 @@ Status CheckRepairType(std::string_view type);
 
 class NodeCondition {
  public:
-  // `changed` is called when other_writer_since has changed.
-  NodeCondition(const NodeProgram& program, std::string type, std::function<void()> changed);
+  // `changed` is called when other_writer_since has changed. `refresh` is called before a verdict
+  // is restored, and may call Set: the other agent of an upgrade may have read a newer report.
+  NodeCondition(const NodeProgram& program, std::string type, std::function<void()> changed,
+                std::function<void()> refresh);
 
   // `insists`: put it back if another agent changes it. One whose plugin is down does not, because
   // the other pod of an upgrade may be serving the node.
   void Set(const Verdict& verdict, bool insists);
+  // Until the next Set, as if `insists` had been false.
+  void StopInsisting() { insists_ = false; }
   // Call this with the whole Node whenever it has changed.
   void OnNode(const doc::Value& node);
 
@@ -48,6 +52,7 @@ class NodeCondition {
   const std::string type_;
   const std::string mark_;  // begins each message, if other programs may know the type
   const std::function<void()> changed_;
+  const std::function<void()> refresh_;
   std::optional<Verdict> wanted_, sent_;
   std::optional<Verdict> seen_;  // by the watch; empty texts if the node has none
   Verdict present_;

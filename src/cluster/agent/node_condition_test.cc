@@ -19,7 +19,7 @@ struct ConditionScene {
   static constexpr char kEarlier[] = "2020-01-01T00:00:00Z";
 
   explicit ConditionScene(const std::string& type = "HardwareReady")
-      : condition(program, type, [] {}) {
+      : condition(program, type, [] {}, [this] { Refresh(); }) {
     settings.cluster.node_name = "n1";
   }
 
@@ -30,6 +30,9 @@ struct ConditionScene {
                           {"reason", verdict.reason},
                           {"message", verdict.message},
                           {"lastTransitionTime", kEarlier}})};
+  }
+  void Refresh() {
+    if (newest) condition.Set(*newest, /*insists=*/true);
   }
   doc::Value Node() const {
     return doc::MapOf({{"metadata", doc::MapOf({{"uid", uid}})},
@@ -63,6 +66,7 @@ struct ConditionScene {
   std::unique_ptr<os::EventLoop> loop = os::EventLoop::Create().value();
   std::string uid = "first";
   std::vector<doc::Value> stored;
+  std::optional<Verdict> newest;  // by a report that the agent has not read yet
   std::optional<std::pair<kube::ApiRequest, kube::ApiClient::Done>> pending;
   kube::ApiClient api{*loop,
                       clock,
@@ -125,6 +129,18 @@ TEST(NodeConditionTest, AnAgentWithoutItsPluginRestoresOnlyAConditionThatIsGone)
       {"unchanged", true, [](auto&) {}, false},
       {"changed", true, overwrite, true},
       {"changed by the other pod of an upgrade", false, overwrite, false},
+      {"changed by an agent that has read the newest report", true,
+       [](auto& s) {
+         s.newest = {"True", "NoFaults", ""};
+         s.Put(*s.newest);
+       },
+       false},
+      {"changed while the agent terminates", true,
+       [](auto& s) {
+         s.condition.StopInsisting();
+         s.Put({"True", "NoFaults", ""});
+       },
+       false},
       {"removed", false, [](auto& s) { s.stored.clear(); }, true},
       {"the Node was replaced", false,
        [](auto& s) {
