@@ -33,6 +33,7 @@ class Gpu:
     noticed: set[str] = dataclasses.field(default_factory=set)  # troubles for which ndp has withheld it
     stalls: bool = False
     has_stalled: bool = False
+    keeps_default_mode: bool = False  # a claim with a regained pipe has held it during the present stall of any GPU
     suspect_until: float = 0  # ndp may withhold it until then, after a stall or an XID that needs no reset
 
     @property

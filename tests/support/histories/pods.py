@@ -61,6 +61,9 @@ class Pod:
     containers: dict[str, int] = dataclasses.field(default_factory=dict)  # how many devices each has
     members: list[str] = dataclasses.field(default_factory=list)  # more than itself if pods share the claim
     joining: list[str] = dataclasses.field(default_factory=list)
+    had_members: dict[tuple[str, ...], float] = dataclasses.field(default_factory=dict)  # and until when
+    replaced: list[str] = dataclasses.field(default_factory=list)  # earlier members, which the status may still name
+    replaced_at: float = 0
     stays: bool = False  # after its end, as the pod of a Job
     forced_until: float = 0  # it is deleted by force, and runs until then
     known_to: set[Plugin] = dataclasses.field(default_factory=set)  # the instances that ran before its deletion
