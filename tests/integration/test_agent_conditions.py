@@ -228,17 +228,28 @@ def test_an_outdated_verdict_does_not_replace_that_of_the_other_pod(agent, node)
     agent.serve()
     agent.start(*BOTH)
     until(agent, "True NoFaults", "True NoRepairNeeded")
-    healthy = list(conditions(agent).values())
+    healthy = conditions(agent)["GPUHealthy"]
     agent.fence(0)
     until(agent, "False Fenced", "True NoRepairNeeded")
     node.ndp("health", "unfence", "0")
     eventually(lambda: "Fenced" not in (agent.link.parent / "node.json").read_text(), "the plugin has reported")
     with agent.api.changed:
-        agent.api.put(NODE, status={"conditions": healthy})
+        agent.api.put(NODE, status={"conditions": [healthy | {"message": "of the new pod"}, conditions(agent)[REPAIR]]})
         start = len(agent.api.events)
+    eventually(lambda: conditions(agent)["GPUHealthy"]["message"] == healthy["message"], "it has read the report")
+    assert "Fenced" not in json.dumps([each for _, _, path, each in agent.api.events[start:] if path == NODE])
+
+
+def test_a_false_that_outlasts_the_plugin_is_restored(agent, node):
+    """Only the condition itself remembers the fault."""
+    plugin = agent.serve()
+    agent.start(*BOTH)
     node.xid(1, 79)
     until(agent, "False Xid79", "False Xid79")
-    assert "Fenced" not in json.dumps([each for _, _, path, each in agent.api.events[start:] if path == NODE])
+    plugin.kill()
+    until(agent, "Unknown PluginNotRunning", "False Xid79")
+    agent.api.put(NODE, status={"conditions": [conditions(agent)["GPUHealthy"]]})
+    until(agent, "Unknown PluginNotRunning", "False Xid79")
 
 
 def test_a_type_of_the_kubelet_is_refused(agent):

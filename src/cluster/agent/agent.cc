@@ -53,10 +53,20 @@ class Agent {
         plugin_(program, [this] { OnPluginChange(); }),
         dra_(program, directories_, [this] { SendEvents(); }) {
     const config::Cluster& cluster = program.settings.cluster;
-    const auto refresh = [this] { ReadNodeFile(); };
-    if (cluster.node_condition) healthy_.emplace(program, kGpuHealthy, [] {}, refresh);
-    if (!cluster.repair_condition.empty())
-      repair_.emplace(program, cluster.repair_condition, [this] { SendEvents(); }, refresh);
+    if (cluster.node_condition) {
+      healthy_.emplace(
+          program, kGpuHealthy, [] {},
+          [this](const Verdict&) {
+            return HealthVerdict(NewestReport().value_or(report_), plugin_.Look());
+          });
+    }
+    if (!cluster.repair_condition.empty()) {
+      repair_.emplace(
+          program, cluster.repair_condition, [this] { SendEvents(); },
+          [this](const Verdict& own) {
+            return RepairVerdict(NewestReport().value_or(report_), plugin_.Look(), RulesWith(own));
+          });
+    }
     if (cluster.evict) evictor_.emplace(program, [this] { SendEvents(); });
     // Also without --pause-monitors, to end a pause that an earlier agent has left.
     if (cluster.pause_monitors || cluster.label_node) monitors_.emplace(program);
@@ -143,16 +153,21 @@ class Agent {
     });
   }
 
-  void ReadNodeFile() {
+  std::optional<report::NodeReport> NewestReport() const {
     const auto text = os::HostFs().Read(node_file_.string());
-    if (!text.ok()) return;  // the plugin has not written it yet
+    if (!text.ok()) return std::nullopt;  // the plugin has not written it yet
     const auto json = doc::ParseJson(*text);
     const auto report = json.ok() ? report::FromJson(*json) : json.error();
-    if (!report.ok()) {
-      return log::Warning("cannot read what the plugin has written",
-                          {{"file", node_file_.string()}, {"error", report.error().message()}});
-    }
-    report_ = *report;
+    if (report.ok()) return *report;
+    log::Warning("cannot read what the plugin has written",
+                 {{"file", node_file_.string()}, {"error", report.error().message()}});
+    return std::nullopt;
+  }
+
+  void ReadNodeFile() {
+    std::optional<report::NodeReport> report = NewestReport();
+    if (!report) return;
+    report_ = *std::move(report);
     has_report_ = true;
     PublishLabels();
     SendEvents();
@@ -193,6 +208,14 @@ class Agent {
     faults_.Update(is_down ? report::NodeReport() : report_, own);
   }
 
+  RepairRules RulesWith(const Verdict& present) const {
+    const config::Cluster& cluster = program_.settings.cluster;
+    return {.least_gpus = cluster.repair_gpus,
+            .overdue_since = program_.clock.Wall() - cluster.repair_driver_wait,
+            .now = program_.clock.Wall(),
+            .present = present};
+  }
+
   void SetConditions() {
     const PluginFacts& plugin = plugin_.facts();
     const bool runs = plugin.life == PluginLife::kRuns;
@@ -201,11 +224,7 @@ class Agent {
       if (const auto verdict = HealthVerdict(report_, plugin)) healthy_->Set(*verdict, runs);
     }
     if (!repair_) return;
-    const config::Cluster& cluster = program_.settings.cluster;
-    const RepairRules rules{.least_gpus = cluster.repair_gpus,
-                            .overdue_since = program_.clock.Wall() - cluster.repair_driver_wait,
-                            .now = program_.clock.Wall(),
-                            .present = repair_->present()};
+    const RepairRules rules = RulesWith(repair_->present());
     if (const auto verdict = RepairVerdict(report_, plugin, rules)) repair_->Set(*verdict, runs);
     overdue_poll_.Cancel();
     if (!runs || std::ranges::none_of(report_.conditions, CanBecomeOverdue)) return;
@@ -218,9 +237,6 @@ class Agent {
   void Finish(const std::function<void()>& of_dra) {
     if (of_dra) of_dra();
     if (monitors_) monitors_->End();
-    // From now on, the verdicts do not follow the plugin's reports.
-    if (healthy_) healthy_->StopInsisting();
-    if (repair_) repair_->StopInsisting();
     finish_ = program_.loop.Every(std::chrono::milliseconds(50), [this, waits = of_dra != nullptr,
                                                                   start = program_.clock.Now()] {
       const bool is_done = !plugin_.is_locked() && (!healthy_ || healthy_->is_sent()) &&

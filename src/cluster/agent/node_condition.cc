@@ -37,12 +37,12 @@ Status CheckRepairType(std::string_view type) {
 }
 
 NodeCondition::NodeCondition(const NodeProgram& program, std::string type,
-                             std::function<void()> changed, std::function<void()> refresh)
+                             std::function<void()> changed, Newest newest)
     : program_(program),
       type_(std::move(type)),
       mark_(type_ == kGpuHealthy ? "" : "ndp: "),
       changed_(std::move(changed)),
-      refresh_(std::move(refresh)),
+      newest_(std::move(newest)),
       turns_(program.loop, program.clock, "", std::chrono::minutes(1), [this] { task_.Start(); }),
       task_(program.loop, fmt::format("the node's condition {} is not set", type_),
             [this](kube::ApiClient::Done done) { Send(std::move(done)); }) {}
@@ -86,7 +86,7 @@ void NodeCondition::Send(kube::ApiClient::Done done) {
   if (is_sent()) {
     const bool is_undone = seen_ && seen_ != wanted_ && (insists_ || seen_->status.empty());
     if (!is_undone || !turns_.TakeTurn()) return done({.status = 304});
-    refresh_();
+    if (!seen_->status.empty() && IsOutdated(*wanted_)) return done({.status = 304});
   }
   // What the watch has seen so far is older than this request.
   seen_.reset();
@@ -99,6 +99,11 @@ void NodeCondition::Send(kube::ApiClient::Done done) {
         if (answer.ok() && replaced == node_replaced_) sent_ = std::move(verdict);
         done(std::move(answer));
       });
+}
+
+bool NodeCondition::IsOutdated(const Verdict& verdict) const {
+  const std::optional<Verdict> newest = newest_(verdict);
+  return newest && newest->status != verdict.status;
 }
 
 std::optional<kube::ApiRequest> NodeCondition::Change(const doc::Value& node,

@@ -21,16 +21,18 @@ Status CheckRepairType(std::string_view type);
 
 class NodeCondition {
  public:
-  // `changed` is called when other_writer_since has changed. `refresh` is called before a verdict
-  // is restored, and may call Set: the other agent of an upgrade may have read a newer report.
+  // The verdict by the plugin's newest files if the node had the condition `own`. Not set if there
+  // is none. It must not call Set.
+  using Newest = std::function<std::optional<Verdict>(const Verdict& own)>;
+
+  // `changed` is called when other_writer_since has changed. A verdict that another agent has
+  // replaced is not restored while `newest` has another status, because that agent may know better.
   NodeCondition(const NodeProgram& program, std::string type, std::function<void()> changed,
-                std::function<void()> refresh);
+                Newest newest);
 
   // `insists`: put it back if another agent changes it. One whose plugin is down does not, because
   // the other pod of an upgrade may be serving the node.
   void Set(const Verdict& verdict, bool insists);
-  // Until the next Set, as if `insists` had been false.
-  void StopInsisting() { insists_ = false; }
   // Call this with the whole Node whenever it has changed.
   void OnNode(const doc::Value& node);
 
@@ -44,6 +46,7 @@ class NodeCondition {
 
  private:
   void Send(kube::ApiClient::Done done);
+  bool IsOutdated(const Verdict& verdict) const;
   std::optional<kube::ApiRequest> Change(const doc::Value& node, const Verdict& verdict);
   // The node's condition of our type, or null. Notes whether another program has written it.
   const doc::Value& Inspect(const doc::Value& node);
@@ -52,7 +55,7 @@ class NodeCondition {
   const std::string type_;
   const std::string mark_;  // begins each message, if other programs may know the type
   const std::function<void()> changed_;
-  const std::function<void()> refresh_;
+  const Newest newest_;
   std::optional<Verdict> wanted_, sent_;
   std::optional<Verdict> seen_;  // by the watch; empty texts if the node has none
   Verdict present_;

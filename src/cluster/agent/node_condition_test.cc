@@ -19,7 +19,8 @@ struct ConditionScene {
   static constexpr char kEarlier[] = "2020-01-01T00:00:00Z";
 
   explicit ConditionScene(const std::string& type = "HardwareReady")
-      : condition(program, type, [] {}, [this] { Refresh(); }) {
+      : condition(
+            program, type, [] {}, [this](const Verdict& own) { return newest.value_or(own); }) {
     settings.cluster.node_name = "n1";
   }
 
@@ -30,9 +31,6 @@ struct ConditionScene {
                           {"reason", verdict.reason},
                           {"message", verdict.message},
                           {"lastTransitionTime", kEarlier}})};
-  }
-  void Refresh() {
-    if (newest) condition.Set(*newest, /*insists=*/true);
   }
   doc::Value Node() const {
     return doc::MapOf({{"metadata", doc::MapOf({{"uid", uid}})},
@@ -135,12 +133,12 @@ TEST(NodeConditionTest, AnAgentWithoutItsPluginRestoresOnlyAConditionThatIsGone)
          s.Put(*s.newest);
        },
        false},
-      {"changed while the agent terminates", true,
+      {"changed, and the newest report has another fault", true,
        [](auto& s) {
-         s.condition.StopInsisting();
+         s.newest = {"False", "Xid79", "GPU 1"};
          s.Put({"True", "NoFaults", ""});
        },
-       false},
+       true},
       {"removed", false, [](auto& s) { s.stored.clear(); }, true},
       {"the Node was replaced", false,
        [](auto& s) {
