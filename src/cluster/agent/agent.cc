@@ -57,14 +57,14 @@ class Agent {
       healthy_.emplace(
           program, kGpuHealthy, [] {},
           [this](const Verdict&) {
-            return HealthVerdict(NewestReport().value_or(report_), plugin_.Look());
+            return HealthVerdict(NewestReport().value_or(report_), plugin_.Peek());
           });
     }
     if (!cluster.repair_condition.empty()) {
       repair_.emplace(
           program, cluster.repair_condition, [this] { SendEvents(); },
           [this](const Verdict& own) {
-            return RepairVerdict(NewestReport().value_or(report_), plugin_.Look(), RulesWith(own));
+            return RepairVerdict(NewestReport().value_or(report_), plugin_.Peek(), RulesWith(own));
           });
     }
     if (cluster.evict) evictor_.emplace(program, [this] { SendEvents(); });
@@ -249,9 +249,11 @@ class Agent {
 
   // The next pod may never come, so no True is left behind, unless that pod is here already.
   void SayLastWord() {
+    if (plugin_.facts().life != PluginLife::kDown) return;
+    if (healthy_) healthy_->StopInsisting();
+    if (repair_) repair_->StopInsisting();
     const std::string writer = node_.At("annotations").TextAt(kWriterAnnotation);
-    if (plugin_.facts().life != PluginLife::kDown || (labeler_ && writer > labeler_->name()))
-      return;
+    if (labeler_ && writer > labeler_->name()) return;
     for (std::optional<NodeCondition>* each : {&healthy_, &repair_}) {
       if (!each->has_value() || !(*each)->is_true()) continue;
       (*each)->Set({"Unknown", kPluginNotRunning, "ndp's pod on this node was stopped"},

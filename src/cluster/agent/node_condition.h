@@ -33,6 +33,8 @@ class NodeCondition {
   // `insists`: put it back if another agent changes it. One whose plugin is down does not, because
   // the other pod of an upgrade may be serving the node.
   void Set(const Verdict& verdict, bool insists);
+  // Until the next Set, as if `insists` had been false.
+  void StopInsisting() { insists_ = false; }
   // Call this with the whole Node whenever it has changed.
   void OnNode(const doc::Value& node);
 

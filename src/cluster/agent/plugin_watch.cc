@@ -56,6 +56,13 @@ void PluginWatch::OnNode(const doc::Value& metadata) {
   if (std::exchange(driver_upgrade_, upgrades) != upgrades) Poll();
 }
 
+PluginFacts PluginWatch::Peek() {
+  const bool was_locked = is_locked_;
+  PluginFacts facts = Look();
+  is_locked_ = was_locked;
+  return facts;
+}
+
 PluginFacts PluginWatch::Look() {
   const os::HostFs files(directory_);
   const MonoTime now = program_.clock.Now();

@@ -46,10 +46,11 @@ class PluginWatch {
   void ExpectEnd();
   // Call this with the node's metadata whenever it has changed.
   void OnNode(const doc::Value& metadata);
-  // The facts as they are now. `facts` and `changed` follow at the next poll.
-  PluginFacts Look();
+  // The facts as they are now. `facts`, `is_locked` and `changed` follow at the next poll.
+  PluginFacts Peek();
 
  private:
+  PluginFacts Look();
   void Poll();
 
   const NodeProgram& program_;

@@ -62,5 +62,27 @@ TEST(PluginWatch, TheTimeOfAnUnusableOrFailedDriverBeginsAfterAnUpgrade) {
   EXPECT_TRUE(RunUntil(*loop, [&] { return watch.facts().driver_stays_away; }));
 }
 
+// A terminating agent exits once the lock is gone, and must have said its last word by then.
+TEST(PluginWatch, APeekDoesNotAnticipateThePoll) {
+  const TempDir directory;
+  std::optional lock = os::FileLock::OfDirectory(directory.path()).value();
+  config::Settings settings;
+  settings.cluster.agent_dir = directory.path().string();
+  settings.cluster.node_condition = true;
+  const auto loop = os::EventLoop::Create().value();
+  ManualClock clock;
+  kube::ApiClient api(*loop, clock, {}, {});
+  const NodeProgram program{settings, *loop, clock, api};
+  PluginWatch watch(program, [] {});
+  watch.ExpectEnd();
+  lock.reset();
+
+  EXPECT_EQ(watch.Peek().life, PluginLife::kDown);
+  EXPECT_EQ(watch.facts().life, PluginLife::kRuns);
+  EXPECT_TRUE(watch.is_locked());
+  ASSERT_TRUE(RunUntil(*loop, [&] { return !watch.is_locked(); }));
+  EXPECT_EQ(watch.facts().life, PluginLife::kDown);
+}
+
 }  // namespace
 }  // namespace ndp::agent
