@@ -203,7 +203,7 @@ def test_status_and_validate_say_that_no_gpu_has_mig(node, profile, has_mig):
     up(node, profile)
     plugin = node.start_plugin(config=config("all-7g.80gb"))
     until_state(plugin, "all-7g.80gb")
-    assert not plugin.conditions()
+    eventually(lambda: not plugin.conditions(), "the changed GPU has been checked")
     for command in ["status"], ["config", "validate", "--strict", str(node.dir / "config.yaml")]:
         assert ("has no effect, because no GPU has MIG" in " ".join(node.ndp(*command).split())) != has_mig
     node.write_config({})
