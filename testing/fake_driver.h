@@ -31,6 +31,7 @@ class FakeMachine final : public nvml::Loader {
     std::uint64_t used_memory = 0;
     int status = nvml::kSuccess;  // of every call that names this GPU
     bool hang = false;            // every call that names it waits until this is false again
+    std::map<std::string, int> status_of;  // of single calls, such as "Sample"
     int register_status = nvml::kSuccess;
     std::uint64_t supported_events = ~std::uint64_t{0};
     std::vector<nvml::NvLink> links;
@@ -283,6 +284,7 @@ class FakeMachine final : public nvml::Loader {
       Gpu* gpu = state_->Find(pci);
       if (gpu == nullptr) return Fail(nvml::kNotFound, name);
       if (gpu->status != nvml::kSuccess) return Fail(gpu->status, name);
+      if (gpu->status_of.contains(name)) return Fail(gpu->status_of.at(name), name);
       return answer(*gpu);
     }
 

@@ -7,5 +7,3 @@ podSecurityContext:
 resources:
   requests: {cpu: 10m, memory: 64Mi}
   limits: {memory: 128Mi}
-devicePlugin:
-  hidePodNames: true

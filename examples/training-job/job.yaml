@@ -4,6 +4,7 @@ kind: Job
 metadata: {name: train}
 spec:
   # A pod that crashes before its eviction counts as failed, so do not set this to 0.
+  # A Job with several ranks needs a limit for each index instead: docs/batch.md#keep-a-gang-running
   backoffLimit: 3
   # An eviction does not count as a failure.
   podFailurePolicy:

@@ -6,7 +6,6 @@ agent:
   repairCondition: AcceleratedHardwareReady  # for Karpenter and others: docs/replace.md
 dra:
   evict: true          # pods with claims; this does not turn DRA on
-  evictMinAge: 10m     # a younger claim may have caused the fault, and would break the next GPU too
 config:
   map:
     default: |
@@ -15,8 +14,7 @@ config:
         recovery:
           autoReset: true
         degraded:
-          # Worn GPUs. They also set the repair condition to False.
-          memory: block
+          # Too many SRAM errors. They also set the repair condition to False.
           sram: block
           # A second fault in 30 days. It blocks at most one GPU of a node, and never the only one.
           repeatedFaults: block

@@ -18,6 +18,7 @@
 #include "sim_machine/mig_layout.h"
 #include "sim_machine/simulation.h"
 #include "sim_state/mig.h"
+#include "sim_state/uvm.h"
 
 namespace ndp::sim {
 namespace {
@@ -99,6 +100,11 @@ void SumProcesses(Machine& machine, unsigned slot) {
     gpu.load = std::min<Gpu::Number>(gpu.load + each.load, 100);
     gpu.memory_used_mib += std::max(each.memory_mib, 0);
   }
+}
+
+void EndUvmError(const Simulation& simulation) {
+  std::error_code ignored;
+  std::filesystem::remove(simulation.root() / kUvmFailedPath, ignored);
 }
 
 }  // namespace
@@ -462,6 +468,9 @@ Status ChangeDriver(const SimOptions& options) {
     return Invalid("--version {}: must be a version such as 575.57.08", options.version);
   }
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
+  if (options.action == "uvm-error")
+    return os::WriteNamedFile(simulation.root() / kUvmFailedPath, "");
+  if (options.action != "back") EndUvmError(simulation);
   return simulation.Change([&](Machine& machine) {
     machine.driver_loaded = options.action != "gone";
     if (options.action == "gone") {
@@ -480,6 +489,7 @@ Status ChangeDriver(const SimOptions& options) {
 Status Boot(const SimOptions& options) {
   NDP_TRY(Simulation simulation, Simulation::Open(options.dir));
   NDP_TRY(const auto from, ParseOrder(simulation, options.order));
+  EndUvmError(simulation);
   std::error_code no_log;
   std::filesystem::resize_file(simulation.root() / KernelLogPath(simulation.machine()), 0, no_log);
   return simulation.Change([&](Machine& machine) {

@@ -83,6 +83,7 @@ CUDA_API int cuInit(unsigned flags) {
   if (process.machine->machine().platform != Platform::kWsl) {
     if (!process.machine->HasNode("/dev/nvidiactl", 255)) return kNoDevice;
     if (!process.machine->HasNode("/dev/nvidia-uvm", 0)) return kCudaUnknown;
+    if (process.machine->HasUvmError()) return kCudaUnknown;
   }
   process.devices = process.machine->Devices();
   // As on machines whose nvidia-smi shows "Addressing Mode: Unknown Error".

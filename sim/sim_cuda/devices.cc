@@ -10,6 +10,7 @@
 
 #include "sim_state/mig.h"
 #include "sim_state/pod_state.h"
+#include "sim_state/uvm.h"
 
 namespace ndp::sim {
 
@@ -47,6 +48,8 @@ bool CudaMachine::HasNode(const std::string& path, unsigned minor) const {
   }
   return false;
 }
+
+bool CudaMachine::HasUvmError() const { return UvmHasFailed(dev_root_ + "/dev"); }
 
 std::vector<CudaDevice> CudaMachine::Devices() const {
   std::vector<CudaDevice> devices;

@@ -21,6 +21,7 @@ class CudaMachine {
 
   const Machine& machine() const { return state_->machine(); }
   bool HasNode(const std::string& path, unsigned minor) const;
+  bool HasUvmError() const;
   // Also follows CUDA_VISIBLE_DEVICES, if that has UUIDs.
   std::vector<CudaDevice> Devices() const;
 

@@ -76,8 +76,8 @@ def test_the_class_for_memory_selects_nodes_that_enforce_it_unless_others_are_al
 
 
 def test_released_classes_stay():
-    files = (pathlib.Path(__file__).parents[1] / "integration/released").glob("*/names.txt")
-    released = {name for file in files for name in re.findall("(?m)^class (.*)", file.read_text())}
+    file = pathlib.Path(__file__).parents[1] / "integration/released/names.txt"
+    released = set(re.findall("(?m)^class (.*)", file.read_text()))
     classes = Release({"api": "dra", "dra": {"memoryShares": True}}, NEW).specs("DeviceClass")
     assert released and not released - classes.keys()
 

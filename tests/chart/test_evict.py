@@ -30,19 +30,11 @@ def test_refusals(tmp_path, agent, version, says):
     assert says in run_helm(tmp_path, {"agent": {"evict": True} | agent}, f"--kube-version={version}").stderr
 
 
-@pytest.mark.parametrize(("dra", "file", "warns"), [
-    ({}, "", False),
-    ({"evict": True}, "", True),
-    ({"evict": True, "evictMinAge": "0s"}, "", False),
-    ({"evict": True}, "dra: {evictMinAge: 10m}", False),
-    ({}, "dra: {evict: true}", True),
-    ({"evict": False}, "dra: {evict: true}", False),
-    ({"evictMinAge": "10m"}, "dra: {evict: true}", False),
-])
-def test_dra_evict_without_a_minimum_age_is_a_warning(dra, file, warns):
-    release = Release({"dra": dra, "config": {"map": {"default": f"version: v1\n{file}"} if file else {}}})
-    assert ("without dra.evictMinAge" in release.warnings) == warns
-    assert env(release.pod()).get("NDP_DRA_EVICT_MIN_AGE") == dra.get("evictMinAge")
+@pytest.mark.parametrize("age", [None, "0s", "1h"])
+def test_only_a_given_minimum_age_of_claims_overrides_the_default_and_the_file(age):
+    release = Release({"dra": {"evict": True, "evictMinAge": age}})
+    assert "evictMinAge" not in release.warnings
+    assert env(release.pod()).get("NDP_DRA_EVICT_MIN_AGE") == age
 
 
 @pytest.mark.parametrize("age", [0, 10, "-1m"])

@@ -40,7 +40,6 @@ def test_the_values_for_production_restrict_the_port():
     release = Release(given)
     (policy,) = release.specs("NetworkPolicy").values()
     assert [rule["from"] for rule in policy["ingress"]] == [given["networkPolicy"]["from"]]
-    assert env(release.pod())["HIDE_POD_NAMES"] == "true"
 
 
 def test_a_faster_rollout_still_starts_the_new_pod_first():

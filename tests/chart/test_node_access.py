@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.shipped.chart import NAME, Release, env, host_folders, volumes
+from support.shipped.chart import NAME, Release, host_folders, volumes
 
 PLUGINS = "/var/lib/kubelet/device-plugins"
 SNAP = "/var/snap/microk8s/common"
@@ -56,10 +56,6 @@ def test_resets_get_privileges_and_the_driver_root(values, resets):
     pod = Release({"runtimeClassName": "nvidia"} | values).pod()
     assert pod["containers"][0]["securityContext"].get("privileged", False) == resets
     assert ("/driver-root" in volumes(pod, "nvidia-device-plugin-ctr")) == resets
-
-
-def test_pod_names_can_be_left_out():
-    assert env(Release({"devicePlugin": {"hidePodNames": True}}).pod())["HIDE_POD_NAMES"] == "true"
 
 
 def test_the_plugin_knows_the_name_of_its_node():

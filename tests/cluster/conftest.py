@@ -22,6 +22,7 @@ def machine() -> Iterator[Cluster]:
 @pytest.fixture
 def cluster(machine: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     machine.use_kubelet(getattr(request, "param", "1.37"))
+    machine.until_no_gpus()
     yield machine
     if getattr(request.node, "failed", False):
         print(machine.plugin_logs(), "---- events", machine.warnings(), sep="\n")

@@ -1,6 +1,7 @@
-"""Measures the load of many nodes on one API server. Run it by hand (about 12 minutes):
+"""Measures the load of many nodes on one API server. Run one test at a time, by hand:
 
-  tests/e2e/run.sh tests/cluster/measure_agents.py -s
+  tests/e2e/run.sh tests/cluster/measure_agents.py::test_measure -s       # about 12 minutes
+  tests/e2e/run.sh tests/cluster/measure_agents.py::test_conditions -s    # about 6 minutes
 
 AGENTS sets the number of nodes (500). UPSTREAM_GFD names a gpu-feature-discovery of NVIDIA's to compare with.
 """
@@ -12,9 +13,10 @@ import re
 import subprocess
 import time
 
+from support.api.conditions import BOTH
 from support.cluster.agent import CRD, CRDS, FEATURES
 from support.cluster.api_server import ApiServer, server
-from support.sim.node import BIN, eventually
+from support.sim.node import BIN, Node, eventually
 
 __all__ = ["server"]
 
@@ -51,6 +53,41 @@ def stop(processes: list[subprocess.Popen]) -> None:
         process.terminate()
     for process in processes:
         process.wait(60)
+
+
+def test_conditions(server):
+    """One agent with both node conditions, beside a plugin, while the Node's status changes every second."""
+    node = "/api/v1/nodes/n1"
+    folder = server.dir / "agent"
+    folder.mkdir()
+    server.api("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}})
+
+    def keep_changing(seconds: int) -> dict[str, float]:
+        """The requests since the server started, without those of this function."""
+        nonlocal changes
+        for _ in range(seconds):
+            changes += 1
+            server.api("PATCH", f"{node}/status", {"status": {"nodeInfo": {"bootID": str(changes)}}})
+            time.sleep(1)
+        counts = server.requests()
+        return counts | {"PATCH nodes 200": counts.get("PATCH nodes 200", 0) - changes}
+
+    changes = 0
+    simulated = Node(server.dir / "simulated")
+    simulated.dir.mkdir()
+    at_start = server.requests()
+    try:
+        simulated.serve(env={"AGENT_DIR": str(folder)})
+        agents = start(server, 1, lambda _: ([BIN / "ndp-kube", "agent", *BOTH], {
+            "AGENT_DIR": str(folder), "NODE_NAME": "n1", "POD_NAME": "p", "NAMESPACE": "kube-system",
+            "KUBECONFIG": str(server.kubeconfig)}))  # fmt: skip
+        idle = keep_changing(20)
+        show("requests at the start", at_start, idle, 1)
+        show(f"requests in {IDLE_SECONDS} idle seconds", idle, keep_changing(IDLE_SECONDS), 1)
+        assert [each["status"] for each in server.api("GET", node)["status"]["conditions"]] == ["True"] * 2
+        stop(agents)
+    finally:
+        simulated.close()
 
 
 def test_measure(server):

@@ -10,7 +10,7 @@ from support.cluster.cluster import NODE, OURS
 from support.cluster.dra import SLICES, make_claim, pod_with, remove_pods, request_of
 from support.cluster.dra_guide import shell
 from support.cluster.kubectl import until_printed
-from support.cluster.mps import MPS, PIPE, ask, client, clients
+from support.cluster.mps import MPS, PIPE, ask, can_write_to_pipe_directory, client, clients
 from support.containers.node import main_container
 from support.sim.node import GPU, eventually
 
@@ -44,6 +44,7 @@ def move(cluster, to):
 def check_it_reaches_mps(cluster, pod):
     view, root = pod.view(), cluster.dir / "mps"
     assert view.env["CUDA_MPS_PIPE_DIRECTORY"] == PIPE and len(pod.gpu_nodes()) == 1
+    assert not can_write_to_pipe_directory(pod)
     assert os.stat(view.root / "dev/shm").st_dev == os.stat(root / "shm").st_dev != os.stat(root).st_dev
     cluster.run_in(pod, "/bin/sh", "-c", f"echo {view.pid} > /dev/shm/written")
     assert (root / "shm/written").read_text() == f"{view.pid}\n"

@@ -83,8 +83,8 @@ def test_the_guide_reports_a_shared_broken_gpu_and_a_fault_that_has_cleared(clus
     follow(admin, "--observer-report", page="docs/reference/observe.md")
     recording = gzip.decompress((admin.folder / "ndp-report.jsonl.gz").read_bytes()).decode()
     assert '"Xid48"' in recording and "nvmlDeviceGetUUID" in recording and cluster.uuid(1) not in recording
-    said = admin.run(f"touch ndp-values.yaml; {install_command()} --dry-run=server | grep ^WARNING")
-    assert "already advertises GPUs on 1 node(s): node." in said
+    said = admin.run(f"touch ndp-values.yaml; {install_command()}", ok=False)
+    assert "already advertises GPUs on 1 node(s): node." in said and not cluster.helm("list", "--short")
     follow_twice(admin, "delete namespace")
 
 

@@ -3,10 +3,10 @@
 import json
 import pathlib
 import re
-import urllib.request
 
 from support.cluster.admin import Admin
 from support.cluster.cluster import CHART, OURS, ClusterPod
+from support.cluster.kubectl import until_printed
 from support.cluster.workloads import broken_gpu
 from support.manual import EXAMPLES
 from support.shipped.chart import Release
@@ -58,14 +58,8 @@ def test_a_moved_kubelet_directory(cluster):
     cluster.rolled_out()
     pod = cluster.pod("holder", {GPU: 1}).running()
     assert len(pod.gpu_nodes()) == 1
-    (plugin,) = cluster.plugin_pods(OURS)
-
-    def status() -> str:
-        with urllib.request.urlopen(f"http://{plugin['status']['podIP']}:9440/status.json", timeout=60) as answer:
-            return answer.read().decode()
-
-    # Only the kubelet's pod-resources socket tells the names of pods.
-    eventually(lambda: pod.name in status(), "the plugin knows who holds the GPU")
+    # Only the kubelet's pod-resources socket tells the plugin the names of pods.
+    until_printed(cluster, f"default/{pod.name}", "node", cluster.name, "status")
 
 
 def test_the_least_privilege_example_serves_pods_and_withholds_a_faulty_gpu(cluster):

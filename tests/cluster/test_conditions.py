@@ -1,15 +1,19 @@
 """The node's two conditions and the selftest's recording, with a real kubelet, API server and the chart's policy."""
 
+import itertools
 import json
 import re
 import subprocess
+import threading
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 
 from support import ROOT
 from support.api.fleet import kubectl
 from support.cluster.admin import Reader
 from support.cluster.cluster import NODE, OURS
 from support.cluster.rights import as_pod_of
+from support.cluster.workloads import broken_gpu
 from support.manual import example
 from support.sim.node import BIN, eventually
 
@@ -86,6 +90,35 @@ def test_a_fence_a_lost_gpu_and_uninstalling(cluster, tmp_path):
         uninstall(cluster)
     finally:
         cluster.sim("boot")
+
+
+def test_a_node_whose_status_changes_every_second_gets_its_conditions(cluster):
+    """Each change makes a write of the agent conflict, if it comes after the agent has read the Node."""
+    def set_condition(**fields):
+        cluster.api("PATCH", f"{NODE}/status", {"status": {"conditions": [{"type": "Busy", **fields}]}},
+                    headers=STRATEGIC)
+
+    def keep_changing():
+        for count in itertools.count():
+            set_condition(status="True", message=str(count))
+            if done.wait(1):
+                return set_condition(**{"$patch": "delete"})
+
+    done = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        changes = pool.submit(keep_changing)
+        try:
+            cluster.deploy("install", *VALUES)
+            cluster.rolled_out()
+            until(cluster, "True NoFaults", "True NoRepairNeeded")
+            for _ in range(2):
+                with broken_gpu(cluster, cluster.gpus()[0]["uuid"]):
+                    until(cluster, "False Xid48", "False Xid48")
+                until(cluster, "True NoFaults", "True NoRepairNeeded")
+        finally:
+            done.set()
+        changes.result()
+    uninstall(cluster)
 
 
 def test_a_driver_that_is_upgraded_fails_at_boot_and_is_missing_on_a_new_node(cluster):

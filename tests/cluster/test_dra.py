@@ -216,7 +216,7 @@ class TestKubelet137:
             load = Load(dra, most=4)
             load.one_more()
             # And from now on with eviction and NVIDIA's hooks.
-            upgrade_to_hooks(dra, 17, f"image.tag={dra.version}-next", "dra.evict=true")
+            upgrade_to_hooks(dra, 17, f"image.tag={dra.version}-next", "dra.evict=true", "dra.evictMinAge=0s")
             load.one_more()
             assert not load.rejected()
         assert dra.api("GET", SLICE)["metadata"]["uid"] == uid

@@ -23,6 +23,7 @@ from support.cluster.dra_guide import run_sample, shell, start_example
 from support.cluster.kubectl import until_printed
 from support.cluster.pods import event_of, failure_of, uuids_in
 from support.cluster.quotas import BY_CLASS, exceeds_quota, set_quota, start_counting
+from support.cluster.workloads import broken_gpu
 from support.manual import blocks, example
 from support.sim.node import GPU, eventually
 
@@ -114,6 +115,22 @@ class TestOneInstallation:
         (step,) = [each for each in blocks("docs/reference/dra.md") if each.startswith("kubectl annotate deviceclass")]
         assert "annotated" in shell(dra, step)
         assert runs_through("gpu.ndp.nvidia.com")
+
+    def test_the_monitor_of_the_manual_is_not_evicted_from_a_broken_gpu(self, dra):
+        dra.deploy("upgrade", *VALUES, "dra.adminAccess=true", "dra.evict=true", "dra.evictMinAge=0s")
+        published(dra, 16)
+        label = "resource.kubernetes.io/admin-access"
+        dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: "true"}}})
+        try:
+            monitor = start_example(dra, "monitor").running()
+            make_claim(dra, "worker")
+            worker = pod_with(dra, "worker").running()
+            with dra.untouched(monitor), broken_gpu(dra, min(uuids_in(dra, worker))):
+                worker.gone()
+                assert "deletionTimestamp" not in dra.api("GET", f"{PODS}/{monitor.name}")["metadata"]
+        finally:
+            dra.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {label: None}}})
+        published(dra, 16)
 
     def test_the_monitor_of_the_manual_runs_on_a_faulty_node_with_time_slicing(self, dra):
         sliced = f"version: v1\nsharing: {{timeSlicing: {{resources: [{{name: {GPU}, replicas: 3}}]}}}}"

@@ -7,7 +7,7 @@ import pytest
 
 from support.cluster.admin import reader
 from support.cluster.cluster import EVENTS, OURS
-from support.cluster.dra import VALUES, devices, make_claim, pod_with, remove_pods, request_of
+from support.cluster.dra import CLAIMS, VALUES, devices, make_claim, pod_with, remove_pods, request_of
 from support.cluster.dra_guide import GUIDE, run_sample, start_example
 from support.cluster.pods import uuids_in
 from support.containers.limit_hook import hook
@@ -93,7 +93,8 @@ def test_claims_share_gpus_and_the_driver_gets_each_amount_also_after_a_reboot(s
     expected[both.running()] = {gpus[1]: 17}
     assert {pod: limits_of(shares, pod) for pod in expected} == expected
     assert all(uuids_in(shares, pod) == set(limits) for pod, limits in expected.items() if limits)
-    eventually(lambda: any("2 containers use the claim default/c10" in each["message"] for each in shares.list(EVENTS)
+    reused = shares.api("GET", f"{CLAIMS}/c10")["metadata"]["uid"]
+    eventually(lambda: any(f"2 containers use the claim {reused}" in each["message"] for each in shares.list(EVENTS)
                            if each["reason"] == "MemoryShareReused"), "the node has a warning", 180, pause=0.2)
 
     containers = {pod: pod.reported_container() for pod in expected}

@@ -40,7 +40,7 @@ def test_two_pods_on_one_gpu(cluster, api):
             pids.append(pod.running().view().pid)
             cluster.sim(f"process --gpu 0 --pid {pids[-1]} --memory-used {mib} --load {load}")
             expected[pod.name] = {"memoryUsedMiB": mib, "loadPercent": load}
-        eventually(lambda: memory() == {f"default/{name}": use["memoryUsedMiB"] for name, use in expected.items()},
+        eventually(lambda: memory() == {pod.uid(): expected[pod.name]["memoryUsedMiB"] for pod in pods},
                    "the metrics have each pod", 180, pause=0.1)
         eventually(lambda: top() == expected, "top has each pod", pause=0.1)
     except BaseException:

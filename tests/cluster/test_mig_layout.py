@@ -29,8 +29,8 @@ def test_the_layout_changes_around_running_pods(changeable):
             cluster.label_node({CONFIG: "after"})
             arrivals = [cluster.pod(f"new{i}", {QUARTER: 1}) for i in range(2)]
             until_state(cluster, "pending")
-            eventually(lambda: any(event["reason"] == "MigChangePending" and "default/ends" in event["message"]
-                                   for event in cluster.list("/api/v1/events")), "an event names the pod", pause=0.1)
+            eventually(lambda: any(event["reason"] == "MigChangePending" and ends.uid() in event["message"]
+                                   for event in cluster.list("/api/v1/events")), "an event has the pod", pause=0.1)
             eventually(lambda: sum(mig["profile"] == "1g.10gb" for mig in cluster.gpus()[15]["mig"]) <= 2,
                        "the free instances are gone", pause=0.1)
             check_device(cluster, ends, SMALL)

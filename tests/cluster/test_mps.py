@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from support.cluster.mps import MPS, PIPE, ask, client, clients
+from support.cluster.mps import MPS, PIPE, ask, can_write_to_pipe_directory, client, clients
 from support.sim.node import GPU, eventually
 
 CONFIGS = {"default": "version: v1", "shared": f"sharing: {{mps: {{resources: [{{name: {GPU}, replicas: 4}}]}}}}"}
@@ -20,7 +20,7 @@ def test_containers_share_a_gpu_through_upgrades(cluster):
     cluster.rolled_out(gpus=64)
     pod = cluster.pod("client", {GPU: 1}).running()
     view = pod.view()
-    assert view.env["CUDA_MPS_PIPE_DIRECTORY"] == PIPE
+    assert view.env["CUDA_MPS_PIPE_DIRECTORY"] == PIPE and not can_write_to_pipe_directory(pod)
     assert os.stat(view.root / "dev/shm").st_dev == os.stat(root / "shm").st_dev != os.stat(root).st_dev
     assert ask(pod, "get_default_active_thread_percentage") == "25.0"
 

@@ -49,7 +49,7 @@ def test_the_guide_adds_the_observer_shows_worn_gpus_and_removes_it(cluster, adm
     pod = cluster.pod("runs", {GPU: 2}, runtimeClassName="nvidia").running()
     pod.reported_container()
     cluster.sim("set --gpu 3 --remap-failure 1")
-    cluster.sim("set --gpu 5 --unrepairable 1")
+    cluster.sim("set --gpu 5 --ecc-uncorrected 1")
     before, first_sockets = state(), sockets()
 
     assert "Warning" not in follow(admin, "create namespace")

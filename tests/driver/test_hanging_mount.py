@@ -29,7 +29,7 @@ def test_another_gpu_is_reset(node):
         mount("share", share, "fuse", options=f"fd={fuse.fileno()},rootmode=40000,user_id=0,group_id=0")
         try:
             assert "40, python" in said(node, "1", "--dry-run")
-            assert "reset, checked and Healthy" in said(node, "0", ok=True)
+            assert "the reset has succeeded; the GPU is Healthy" in said(node, "0", ok=True)
         finally:
             subprocess.run(["umount", "--lazy", "--no-canonicalize", share], check=True)
     assert smi.calls() == ONE_RESET

@@ -240,6 +240,57 @@ def test_an_outdated_verdict_does_not_replace_that_of_the_other_pod(agent, node)
     assert "Fenced" not in json.dumps([each for _, _, path, each in agent.api.events[start:] if path == NODE])
 
 
+def test_a_refused_request_for_a_repair_is_not_repeated_after_the_cure(agent, node):
+    def writes():
+        return sum(each.startswith(f"PATCH {NODE}/status") for each in agent.api.requests)
+
+    agent.serve()
+    node.sim("set --recovery-action -1")
+    agent.start(*BOTH)
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    agent.api.refuse["/status"] = 500
+    before = writes()
+    node.xid(0, 48)
+    eventually(lambda: writes() >= before + 2, "the writes are refused")
+    agent.fence(1)
+    node.ndp("health", "clear", "0")
+    eventually(lambda: "Xid48" not in (agent.link.parent / "node.json").read_text(), "the plugin reports the cure")
+    with agent.api.changed:
+        del agent.api.refuse["/status"]
+        agent.api.put(NODE)  # a write that is already on its way now conflicts
+    until(agent, "False Fenced", "True NoRepairNeeded")
+    assert history(agent, REPAIR) == {"True"}
+
+
+def test_a_refused_request_for_a_repair_does_not_shorten_the_drain_of_another_gpu(agent, node):
+    def writes():
+        return sum(each.startswith(f"PATCH {NODE}/status") for each in agent.api.requests)
+
+    agent.serve()
+    (held,) = node.allocate(1, pod="train")["devices"]
+    idle = int(held == node.uuid(0))
+    node.sim(f"set --gpu {idle} --recovery-action -1")
+    agent.start(f"--repair-condition={REPAIR}")
+    eventually(lambda: conditions(agent)[REPAIR]["status"] == "True", "the condition is set")
+    agent.api.refuse["/status"] = 500
+    before = writes()
+    node.xid(idle, 48)
+    eventually(lambda: writes() > before, "the write is refused")
+    node.sim(f"set --gpu {held} --recovery-action 4")
+    report = agent.link.parent / "node.json"
+    eventually(lambda: "RecoveryAction" in report.read_text(), "the plugin reports the drain")
+    node.ndp("health", "clear", str(idle))
+    eventually(lambda: "Xid48" not in report.read_text(), "the plugin reports the cure")
+    agent.fence(idle)
+    agent.until_event("n1", "Fenced", "GPU")
+    with agent.api.changed:
+        del agent.api.refuse["/status"]
+        # The agent's next write shows in the message, and one that is already on its way conflicts.
+        agent.api.put(NODE, status={"conditions": [conditions(agent)[REPAIR] | {"message": "ndp: outdated"}]})
+    eventually(lambda: conditions(agent)[REPAIR]["message"] != "ndp: outdated", "the agent writes again")
+    assert history(agent, REPAIR) == {"True"}
+
+
 def test_a_false_that_outlasts_the_plugin_is_restored(agent, node):
     """Only the condition itself remembers the fault."""
     plugin = agent.serve()

@@ -117,7 +117,7 @@ def test_a_storm_of_faults_is_no_storm_of_requests(agent, node):
 
 
 def test_a_lasting_hardware_warning_is_one_event_and_heat_is_none(agent, node):
-    plugin = agent.serve(quick())
+    plugin = agent.serve(quick(degraded={"memory": "warn"}))
     node.sim("set --gpu 1 --unrepairable 1")
     node.sim("set --gpu 2 --clock-reasons 96")  # both bits for heat
     node.sim("set --gpu 3 --memory-used 9000")

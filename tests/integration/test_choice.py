@@ -58,10 +58,8 @@ def test_two_resources_in_one_container_have_a_warning_if_they_conflict(node, st
     if strategy == "cdi-cri":
         assert plugin.conditions() == []
         return
-    [found] = eventually(lambda: plugin.conditions("container main of pod default/both"), "the pod is named", pause=0.2)
+    [found] = eventually(lambda: plugin.conditions("a container of pod both"), "the conflict is found", pause=0.2)
     assert plugin.conditions() == [found] and found["reason"] == "ResourcesConflict" and not found["blocks"]
     assert f"{SMALL} and {BIG} each set NVIDIA_VISIBLE_DEVICES" in found["message"]
-    node.write_config(config | {"web": {"hidePodNames": True}})
-    eventually(lambda: "default/both" not in plugin.conditions()[0]["message"], "the name is hidden")
     node.do("release", pod="both")
     eventually(lambda: plugin.conditions() == [], "it ends with the pod")

@@ -13,7 +13,7 @@ from support.sim.node import BIN, LIMIT_S
 LINES = {
     "ndp sta": "tus",
     "ndp status --w": "atch",
-    "ndp device-plugin --mig-s": "trategy",
+    "ndp device-plugin --mig-st": "rategy",
     "ndp health fe": "nce",
     "ndp health fence 3 --re": "ason",
     "ndp health fence 3 --kubelet-s": "ocket",

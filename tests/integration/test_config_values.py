@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import textwrap
 
 import pytest
 import yaml
@@ -91,6 +92,29 @@ def test_a_configuration_among_the_values_does_not_pass_in_silence(tmp_path, nam
     done = subprocess.run([BIN / "ndp", "config", "validate", name, f"--kubelet-socket={tmp_path}/kubelet.sock"],
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == status and says in done.stderr, done
+
+
+def below(key, text):
+    return f"{key}:\n{textwrap.indent(text, '  ')}"
+
+
+PARENT = "kind: Deployment\nimage: {name: tools}\nglobal: {config: {map: {}}}\n"
+
+
+@pytest.mark.parametrize("command", ["validate", "diff"])
+def test_the_values_of_a_parent_chart(node, command):
+    node.serve()
+    status, output, notes = config(node, command, PARENT + below("gpus", SLICES + RUNTIME + "enabled: true"))
+    assert status == 0 and "only the values below gpus" in notes and "warning" not in notes, notes
+    assert ("valid Helm values" if command == "validate" else "8 devices → 32") in output
+    for text, says in [
+            (PARENT + below("gpus", TYPO), AT_TYPO.replace("10", "14")),
+            (below("gpus", SLICES + "migStrategy: mixd"), "migStrategy (line 12)"),
+            (below("gpus", SLICES) + below("t4", SLICES), "several keys have config.map, as for a subchart (gpus, t4)"),
+            (below("gpus", SLICES) + "gpus: {api: dra}", "gpus is given twice"),
+            ("x-base: &base {config: {map: {default: ''}}}\n<<: *base\nmigStrategy: mixd", "migStrategy (line 3)")]:
+        status, _, error = config(node, command, text)
+        assert status == 1 and says in error, (text, error)
 
 
 def test_it_says_what_it_has_not_checked(node):

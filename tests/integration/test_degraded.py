@@ -7,6 +7,8 @@ import time
 
 import pytest
 
+from support.sim import claims
+from support.sim.dra import EVICT_ANY_AGE
 from support.sim.node import GPU, eventually, quick
 from support.sim.rebuilt import settle
 from support.sim.smi import Smi
@@ -29,7 +31,7 @@ def log_xid(node, gpu, xid, text="pid=7, name=python3, an error"):
 
 
 def test_degraded_gpus_have_warnings_come_last_and_can_block(node):
-    plugin = node.serve("dgx-b200", config=config())
+    plugin = node.serve("dgx-b200", config=config(degraded={"memory": "warn"}))
     faults = {"NvLinkDown": "--nvlinks-down 2", "FabricDegraded": "--fabric-health 169",
               "PcieLinkNarrow": "--pcie-lanes 4", "PcieReplays": "--pcie-replays 600000",
               "HardwareSlowdown": "--clock-reasons 136", "MemoryUnrepairable": "--unrepairable 1"}
@@ -60,6 +62,15 @@ def test_degraded_gpus_have_warnings_come_last_and_can_block(node):
     node.sim("clear")
     node.sim("set --gpu 2 --pcie-lanes 4")
     until_found(plugin, set())
+
+
+def test_by_default_unrepairable_memory_blocks_but_evicts_no_claim(node):
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, gpus=2, config=config())
+    assert isinstance(dra.prepare("runs", "gpu-0"), list)
+    node.sim("set --gpu 0 --unrepairable 1")
+    plugin.until_unhealthy(node.uuid(0), "MemoryUnrepairable")
+    assert plugin.status()["gpus"][0]["state"] == "needs to be replaced"
+    assert eventually(dra.taints, "it has a taint") == {"gpu-0": ["unhealthy=MemoryUnrepairable:NoSchedule"]}
 
 
 def test_false_alarms_stay_quiet_and_shares_avoid_the_degraded_gpu(node):

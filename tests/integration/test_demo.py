@@ -87,7 +87,8 @@ def test_a_pods_gpu_fails_and_is_allocatable_again_after_a_reset(start, tmp_path
     story = [r"The pod default/train requests", r"NVIDIA_VISIBLE_DEVICES=GPU-", r"GPU (?P<gpu>\d) fails",
              rf"\({gpus - 1} allocatable\)", r"\$ ndp status\n", r"Node gpu-1, ", r"GPU +STATE +LOAD [^\n]* PODS\n",
              r" (?P=gpu)  needs a reset \(Xid48\) +97% [^\n]* default/train\n", r"next: delete its pods, then reset",
-             r"deletes the pod default/train", r"\$ ndp reset (?P=gpu)\n", r"reset, checked and Healthy",
+             r"deletes the pod default/train", r"\$ ndp reset (?P=gpu)\n",
+             r"the reset has succeeded; the GPU is Healthy",
              rf"\({gpus} allocatable\)\.\n\nThe demo completed successfully[^\n]*\n[^\n]*ndp-sim run --keep\n\Z"]
     assert re.search(".*".join(story), shown, re.DOTALL), shown
     assert re.findall(r"\$ (ndp \D*?) ?\d?\n", shown) == ["ndp device-plugin", "ndp status", "ndp reset"]
@@ -148,7 +149,7 @@ def test_the_printed_lines_of_a_kept_node_work_and_its_page_loads(start, tmp_pat
     eventually(lambda: "needs a reset" in page(), "the page shows the fault")
     advised = re.search(r"^ +(ndp reset .*)", run(status), re.MULTILINE)[1]
     assert "would:" in run(f"{advised} --dry-run")
-    assert f"reset, checked and {result}" in run(reset if directory else advised)
+    assert f"the reset has succeeded; the GPU is {result}" in run(reset if directory else advised)
     assert "needs a reset" not in run(status)
     demo.send_signal(signal.SIGINT)
     demo.communicate(timeout=60)

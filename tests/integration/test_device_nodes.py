@@ -4,6 +4,8 @@ import pytest
 
 from support.sim.dra import Dra
 from support.sim.node import GPU, eventually, quick
+from support.sim.node_kinds import KINDS
+from support.sim.pods import APIS, Instance
 
 
 def inject_driver(node):
@@ -133,3 +135,21 @@ def test_the_doctor_names_what_a_reload_of_systemd_endangers(node, option, at_ri
     assert ("set PASS_DEVICE_SPECS=true" in text) == at_risk
     (node.root / "dev/char/236:2").unlink()
     assert "/dev/char has no link to nvidia-cap2." in doctor()
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_a_node_of_uvm_that_has_outlived_its_module_blocks_until_it_is_made_again(node, api):
+    def load_uvm(major):
+        (node.root / "proc/devices").write_text(f"Character devices:\n195 nvidia\n{major} nvidia-uvm\n")
+
+    KINDS["k3s with the toolkit"].up(node)
+    load_uvm(508)
+    ndp = Instance(node, api, "--device-list-strategy=auto", config=quick()).serve(4)
+    load_uvm(507)
+    ndp.serve(0)
+    assert ndp.plugin.conditions("outdated", reason="UvmNodeMissing", blocks=True)
+    said = node.ndp("doctor", f"--driver-root-ctr-path={node.root}", f"--host-root={node.root}", ok=False)
+    assert "/dev/nvidia-uvm (its major number is outdated)" in " ".join(said.split())
+    node.remove_device("/dev/nvidia-uvm")
+    node.add_device("/dev/nvidia-uvm", 507, 0)
+    ndp.serve(4)

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from support.sim.claims import prepared, serve
-from support.sim.dra import DRA, Call, Dra, fields, results, text
+from support.sim.dra import DRA, EVICT_ANY_AGE, Call, Dra, fields, results, text
 from support.sim.mig_layouts import on, own, profiles, until_condition
 from support.sim.node import BIN, LIMIT_S, eventually, needs_real_root, quick
 from support.sim.service import start_service
@@ -56,17 +56,17 @@ def test_a_claim_gets_its_gpus_and_gives_them_back(node):
     assert "/usr/lib64/libcuda.so.1" in [mount["containerPath"] for mount in common["mounts"]]
     assert "/dev/nvidiactl" in [each["path"] for each in common["deviceNodes"]]
 
-    gpu = eventually(lambda: (first := plugin.status()["gpus"][0])["pods"] and first, "the claim is a holder")
+    gpu = eventually(lambda: (first := plugin.named_status()["gpus"][0])["pods"] and first, "the claim is a holder")
     assert (gpu["pods"], gpu["claims"], gpu["inUse"]) == (["ns/pod-a"], ["ns/a"], 1)
-    assert plugin.metric("ndp_gpu_claims", claim="ns/a") == plugin.metric("ndp_prepares_total") == 2
+    assert plugin.metric("ndp_gpu_claims", claim="a") == plugin.metric("ndp_prepares_total") == 2
     assert plugin.status()["resources"][0]["inUse"] == 2 and plugin.metric("ndp_dra") == 1
-    assert "ns/a" in node.ndp("status", "0") and "ns/a" in plugin.get("/")[1]
+    assert "ns/a" in node.ndp("status", "0") and "uid-a" in plugin.get("/")[1]
     assert "Dynamic Resource Allocation" in node.ndp("status")
     assert "free and Healthy: 1" in node.ndp("topology", "--request=2", ok=False)
     doctor = subprocess.run([BIN / "ndp", "doctor", *plugin.command[2:5]], capture_output=True, text=True, check=False)
     assert "prepared claims: 1" in doctor.stdout
 
-    assert "the claim ns/a still holds gpu-2" in dra.refusal("b", "gpu-1", "gpu-2")
+    assert "the claim a still holds gpu-2" in dra.refusal("b", "gpu-1", "gpu-2")
     assert "does not advertise gpu-3; delete the pod" in dra.prepare("b", "gpu-3")
     waiting = dra.call("Prepare", "b")
     dra.answer(b={"results": results("gpu-2")})
@@ -147,7 +147,7 @@ def test_a_bad_answer_fails_only_its_claim(node):
 
 
 def test_a_fault_is_a_taint_and_reaches_the_pods(node):
-    dra, plugin = serve(node, "--dra-evict", config={"health": {"recovery": {"holdOff": "1h"}}})
+    dra, plugin = serve(node, *EVICT_ANY_AGE, config={"health": {"recovery": {"holdOff": "1h"}}})
     node.await_events()
     dra.prepare("a", "gpu-1")
     streams = [dra.watch("v1"), dra.watch("v1alpha1")]
@@ -178,7 +178,7 @@ def test_a_fault_is_a_taint_and_reaches_the_pods(node):
                          [("false", "NoSchedule", "NoExecute"), ("true", "NoExecute", "NoSchedule")])
 def test_a_toleration_counts_only_for_its_effect(node, evicts, effect, other):
     health = {"evictionDelay": "0s", "polling": {"interval": "100ms"}}
-    dra, _ = serve(node, f"--dra-evict={evicts}", config={"health": health})
+    dra, _ = serve(node, f"--dra-evict={evicts}", "--dra-evict-min-age=0s", config={"health": health})
     node.sim("set --gpu 1 --remap-failure 1")
     eventually(lambda: dra.taints() == {"gpu-1": [f"unhealthy=RowRemapFailed:{effect}"]}, "it is tainted")
     assert "takes no new pods" in dra.refusal("wrong", "gpu-1", tolerations=[{"exists": True, "effect": other}])
@@ -331,11 +331,11 @@ def test_the_mig_devices_of_a_missing_gpu_keep_their_names(node):
     node.up("dgx-h100", "--gpus", "2")
     node.partition(1, "1g.10gb*2")
     dra = Dra(node)
-    dra.serve("--dra-evict", config={})
+    dra.serve(*EVICT_ANY_AGE, config={})
     names = set(dra.devices())
     dra.plugin.stop()
     node.sim("gpu", "--gpu", "1", "--remove")
-    dra.serve("--dra-evict", config={})
+    dra.serve(*EVICT_ANY_AGE, config={})
     assert set(dra.devices()) == names and len(names) == 3
     assert dra.taints() == {name: ["gpu-lost=:NoExecute"] for name in names - {"gpu-0"}}
 
@@ -386,7 +386,7 @@ def test_mig_devices_have_nvidias_names_and_a_layout_waits_for_claims(node):
     assert [each.rstrip("0123456789") for each in dra.nodes("a")].count("/dev/nvidia-caps/nvidia-cap") == 2
 
     node.write_config(own(node, on("7g.80gb: 1")))
-    until_condition(plugin, "MigChangePending", "ns/pod-a")
+    until_condition(plugin, "MigChangePending", "pod uid-a")
     assert "1g.10gb" in profiles(node)[0]
     dra.unprepare("a")
     eventually(lambda: list(dra.devices()) == ["gpu-0-mig-7g80gb-0-0"] and not dra.taints(), "the layout changes")
@@ -415,7 +415,7 @@ def test_a_reset_waits_for_a_claim_and_a_claim_for_the_reset(node):
     dra.prepare("a", "gpu-0")
     node.sim("set --gpu 0 --recovery-action -1")
     node.xid(0, 48)
-    until_condition(plugin, "ns/pod-a", "reset")
+    until_condition(plugin, "pod uid-a", "reset")
     assert not smi.calls()
     dra.unprepare("a")
     smi.until_held()
@@ -433,7 +433,7 @@ def test_the_service_serves_and_the_pod_relays(node):
     # The service has offered the GPUs through the device plugin, but no kubelet has heard of them.
     dra.serve()
     assert dra.prepare("a", "gpu-1") == prepared("a", "gpu-1")
-    eventually(lambda: service.status()["gpus"][1].get("claims") == ["ns/a"], "the service has the claim")
+    eventually(lambda: service.status()["gpus"][1].get("claims") == ["a"], "the service has the claim")
 
     # At a boot it needs no pod.
     for each in dra.plugin, service:

@@ -6,7 +6,7 @@ import pytest
 
 from support.api.agent import share
 from support.sim import claims
-from support.sim.dra import Dra
+from support.sim.dra import EVICT_ANY_AGE, Dra
 from support.sim.node import eventually, quick
 
 
@@ -38,7 +38,7 @@ def test_xid_48_with_a_drain_spares_only_a_shared_gpu(node, sharing):
         node.partition(0, "3g.40gb*2")
     more = {"time-slicing": share(2), "memory": {"dra": {"memoryShares": True}}}.get(sharing, {})
     dra = Dra(node)
-    plugin = dra.serve("--dra-evict", "--mig-strategy=single", config=more)
+    plugin = dra.serve(*EVICT_ANY_AGE, "--mig-strategy=single", config=more)
     node.await_events()
     node.sim("set --recovery-action 4")
     node.xid(0, 48)
@@ -47,7 +47,7 @@ def test_xid_48_with_a_drain_spares_only_a_shared_gpu(node, sharing):
     if sharing != "whole":
         assert delay_of(action) == timedelta(hours=1)
         plugin.stop()
-        plugin = dra.serve("--dra-evict", "--mig-strategy=single", config=more)
+        plugin = dra.serve(*EVICT_ANY_AGE, "--mig-strategy=single", config=more)
         assert until_condition(plugin, "Xid48")["evictAt"] == action["evictAt"]
         until_effects(dra, "NoSchedule")
         node.write_config(more | {"health": {"evictionDelay": "1s"}})
@@ -55,7 +55,7 @@ def test_xid_48_with_a_drain_spares_only_a_shared_gpu(node, sharing):
 
 
 def test_xid_48_evicts_a_shared_gpu_if_no_action_follows_but_a_contained_error_waits(node):
-    dra, plugin = claims.serve(node, "--dra-evict", gpus=2, config=config("1h") | share(2))
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, gpus=2, config=config("1h") | share(2))
     node.await_events()
     node.sim("set --recovery-action -1")
     address = node.gpus()[1]["pci"].removesuffix(".0")
@@ -67,7 +67,7 @@ def test_xid_48_evicts_a_shared_gpu_if_no_action_follows_but_a_contained_error_w
 
 def test_a_suspicion_evicts_after_the_delay_and_only_while_probes_fail(node):
     never_recovers = {"recovery": {"holdOff": "1h", "probeInterval": "1h"}}
-    dra, plugin = claims.serve(node, "--dra-evict", config=config("1h", **never_recovers))
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, config=config("1h", **never_recovers))
     node.await_events()
     node.sim("set --gpu 0 --remap-failure 1")
     node.sim("set --gpu 1 --temperature 200")
@@ -84,7 +84,7 @@ def test_a_suspicion_evicts_after_the_delay_and_only_while_probes_fail(node):
 
 def test_a_stall_that_is_over_does_not_evict_even_after_a_restart(node):
     settings = config("1s", recovery={"holdOff": "200ms", "probeInterval": "1h"})
-    dra, plugin = claims.serve(node, "--dra-evict", gpus=2, config=settings)
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, gpus=2, config=settings)
     node.await_events()
     node.sim("set --timeout-ms 1500")
     node.sim("gpu --gpu 0 --state times-out")
@@ -93,13 +93,13 @@ def test_a_stall_that_is_over_does_not_evict_even_after_a_restart(node):
     node.sim("clear")
     until_effects(dra, "NoSchedule")
     plugin.stop()
-    plugin = dra.serve("--dra-evict", config=config("0s"))
+    plugin = dra.serve(*EVICT_ANY_AGE, config=config("0s"))
     assert "evictAt" not in until_condition(plugin, "GpuHangs")
     until_effects(dra, "NoSchedule")
 
 
 def test_a_busy_gpu_that_falls_off_the_bus_evicts_from_all_gpus(node):
-    dra, plugin = claims.serve(node, "--dra-evict", gpus=3, config=config("1h"))
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, gpus=3, config=config("1h"))
     node.await_events()
     node.xid(0, 79)
     node.sim("gpu --gpu 0 --state lost")
@@ -111,7 +111,7 @@ def test_a_busy_gpu_that_falls_off_the_bus_evicts_from_all_gpus(node):
 
 @pytest.mark.parametrize("rebooted", [False, True])
 def test_without_the_boot_id_stored_faults_block_but_do_not_evict(node, rebooted):
-    dra, plugin = claims.serve(node, "--dra-evict", config=config("1h"))
+    dra, plugin = claims.serve(node, *EVICT_ANY_AGE, config=config("1h"))
     node.await_events()
     node.sim("set --recovery-action -1")
     dra.prepare("train", "gpu-2")
@@ -124,7 +124,7 @@ def test_without_the_boot_id_stored_faults_block_but_do_not_evict(node, rebooted
     file.chmod(0o644)
     file.write_text("")
 
-    plugin = dra.serve("--dra-evict", config=config("1h"))
+    plugin = dra.serve(*EVICT_ANY_AGE, config=config("1h"))
     eventually(lambda: plugin.conditions(reason="Xid48") or node.xid(1, 48), "a new fault is seen", pause=0.2)
     until_effects(dra, "NoSchedule", "NoExecute", "NoSchedule")
     assert "pods" not in until_condition(plugin, "Xid119")
@@ -136,5 +136,5 @@ def test_without_the_boot_id_stored_faults_block_but_do_not_evict(node, rebooted
     assert rebooted or until_condition(plugin, "Xid119")["pods"]
     assert not plugin.conditions(reason="StateNotSaved") + plugin.conditions(reason="RepeatedFaults")
     plugin.stop()
-    plugin = dra.serve("--dra-evict", config=config("1h"))
+    plugin = dra.serve(*EVICT_ANY_AGE, config=config("1h"))
     assert plugin.conditions(reason="Xid48") and bool(plugin.conditions(reason="Xid119")) != rebooted

@@ -30,7 +30,7 @@ def test_a_device_in_doubt_is_withheld_until_an_operator_forgets_the_claim(node)
     call = dra.call("Prepare", "new")
     dra.answer(new={"results": results("gpu-0")})
     dra.answer(old={"error": "not found", "absent": "gone"})
-    assert "`ndp forget --force old`" in until_condition(plugin, "StaleClaim", "ns/old")["nextStep"]
+    assert "`ndp forget --force old`" in until_condition(plugin, "StaleClaim", "the claim old ")["nextStep"]
     eventually(lambda: dra.taints() == {"gpu-0": STALE}, "only its device is withheld")
     assert "it has ns/old" in node.ndp("forget", "other", ok=False)
     assert "`ndp health forget 0`" in node.ndp("forget", "0", ok=False)

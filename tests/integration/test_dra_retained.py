@@ -5,6 +5,7 @@ import json
 import pytest
 
 from support.sim.both_apis import HELD
+from support.sim.dra import EVICT_ANY_AGE
 from support.sim.node import GPU, eventually
 from support.sim.shares import limits, prepare, up
 
@@ -31,7 +32,7 @@ def assert_keeps(device, before):
 ], ids=["whole", "memory", "replica", "fewer replicas"])
 def test_a_held_device_stays_in_the_slice_and_a_fault_evicts_its_claim(node, before, name, after, also_held):
     dra = up(node)
-    dra.serve("--dra-evict", config=before)
+    dra.serve(*EVICT_ANY_AGE, config=before)
     assert isinstance(prepare(dra, "a", (name, "1Gi")) if "dra" in before else dra.prepare("a", name), list)
     listed = dra.devices()[name]
     node.write_config(after)
@@ -42,7 +43,7 @@ def test_a_held_device_stays_in_the_slice_and_a_fault_evicts_its_claim(node, bef
 
     dra.plugin.stop()
     (dra.agent / "dra-slices.json").unlink()
-    dra.serve("--dra-evict", config=after)
+    dra.serve(*EVICT_ANY_AGE, config=after)
     until_taints(dra, dict.fromkeys([name, *also_held], HELD))
     assert_keeps(dra.devices()[name], listed)
     # An XID is lost until the new instance listens.
@@ -117,7 +118,7 @@ def test_the_minimum_age_also_exempts_a_device_that_is_no_longer_configured(node
     node.xid(0, 119)
     until_evicting(*shares)
     assert "xid=119:NoSchedule" in dra.taints()["gpu-0"]
-    node.write_config(sliced(2))
+    node.write_config(sliced(2) | {"dra": {"evictMinAge": "0s"}})
     until_evicting("gpu-0", *shares)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from support.sim.both_apis import HELD, healthy, prepare_as_nvidia
 from support.sim.claims import prepared
-from support.sim.dra import Dra
+from support.sim.dra import EVICT_ANY_AGE, Dra
 from support.sim.memory_limits import REASON
 from support.sim.mig_layouts import on, own, until_condition
 from support.sim.node import GPU, eventually
@@ -33,7 +33,7 @@ def test_a_container_gets_the_sum_of_its_shares_of_each_gpu(node):
     assert limits(dra, *a) == {first: 30720, second: 12345}
     assert limits(dra, a[0], *b) == {first: 11264}
     assert limits(dra, *prepare(dra, "whole", ("gpu-2", device["capacity"]["memory"]["value"]))) == {}
-    eventually(lambda: memory(plugin) == {"ns/a": 30720, "ns/b": 1024}, "the status has the amounts")
+    eventually(lambda: memory(plugin) == {"a": 30720, "b": 1024}, "the status has the amounts")
 
     call = dra.call("Prepare", "bad", "good")
     dra.answer(bad=shares(("gpu-0", "-1Gi")), good=shares(("gpu-0", "1Mi")))
@@ -156,7 +156,7 @@ def test_a_mig_layout_and_a_reset_wait_for_the_last_share(node):
     dra.unprepare("a")
     eventually(lambda: until_condition(plugin, "MigChangePending")["pods"] == ["uid-b"], "it still waits")
     node.ndp("reset", "0", "--no-wait")
-    until_condition(plugin, "ResetWaits", "ns/pod-b")
+    until_condition(plugin, "ResetWaits", "pod uid-b")
 
 
 def test_replicas_have_the_limit_and_the_health_of_their_gpu(node):
@@ -204,7 +204,7 @@ def test_a_time_sliced_gpu_changes_its_api_when_its_pods_have_ended(node):
 
 def test_a_claim_for_all_memory_is_evicted_like_that_of_a_whole_gpu(node):
     dra = up(node, 2)
-    plugin = dra.serve("--dra-evict", config=ON)
+    plugin = dra.serve(*EVICT_ANY_AGE, config=ON)
     prepare(dra, "part", ("gpu-0", "1Gi"))
     prepare(dra, "whole", ("gpu-1", dra.devices()["gpu-1"]["capacity"]["memory"]["value"]))
     node.await_events()

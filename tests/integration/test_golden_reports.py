@@ -42,7 +42,7 @@ def faults(node):
     node.wait_for(allocatable=1)
     plugin.until_unhealthy(node.uuid(0), "Xid48")
     plugin.until_unhealthy(node.uuid(0), "RecoveryAction")
-    eventually(lambda: plugin.status()["gpus"][0]["pods"] == ["default/train"], "the pod has its name")
+    eventually(lambda: plugin.named_status()["gpus"][0]["pods"] == ["default/train"], "the pod has its name", pause=0.1)
     return plugin
 
 

@@ -107,8 +107,8 @@ def test_changes_that_cannot_be_stored_are_a_condition(node):
     eventually(lambda: plugin.conditions(reason="JournalNotSaved", blocks=False), "it is reported")
 
 
-def test_pod_names_can_be_kept_off_the_http_port(node):
-    plugin = serve(node, HIDE_POD_NAMES="true")
+def test_pod_names_are_kept_off_the_http_port(node):
+    plugin = serve(node)
     node.allocate(8, pod="secret")
     node.ndp("health", "fence", "1", "--reason", "fan")
     eventually(lambda: "default/secret" in node.ndp("status"), "the operator sees the name", pause=0.1)

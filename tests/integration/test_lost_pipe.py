@@ -220,6 +220,9 @@ def test_the_last_release_reads_a_claim_with_the_key(scene, node):
     scene.until_healed()
     scene.plugin.stop()
     assert scene.marks() == 2
+    for entry in scene.original:  # the last release mounts the pipe directory writable
+        (pipe,) = [each for each in entry["containerEdits"]["mounts"] if each["containerPath"].endswith("/pipe")]
+        pipe["options"] = ["nosuid", "nodev", "rbind", "rprivate", "noexec"]
     with last_release():
         scene.serve(MPS)
     scene.until_healed()

@@ -1,9 +1,13 @@
 """memoryLimit under time-slicing, and the hooks that toolkits of different ages get. tests/e2e runs NVIDIA's hook."""
 
+import dataclasses
 import json
 import signal
 import subprocess
 
+import pytest
+
+from support.sim.dra import EVICT_ANY_AGE
 from support.sim.memory_limits import (
     HOOK,
     HOOKS_1_17,
@@ -15,7 +19,9 @@ from support.sim.memory_limits import (
     install,
     up,
 )
-from support.sim.node import BIN, GPU, eventually
+from support.sim.node import BIN, GPU, eventually, quick
+from support.sim.node_kinds import HOOKS, KINDS, NEW, TOOLKIT
+from support.sim.pods import APIS, Instance, edits_of, has_limit
 
 
 def limits(node, *ids):
@@ -53,19 +59,21 @@ def test_shares_add_up_for_each_gpu_and_held_names_outlive_the_configuration(nod
     assert start.returncode == 1 and "1.20.1" in start.stderr
 
 
-def test_a_node_says_all_that_it_lacks_and_keeps_working(node):
+def test_a_node_says_all_that_it_lacks_and_withholds_the_shares(node):
     node.up("pcie-t4")
     node.start_kubelet()
     controllers = node.root / "sys/fs/cgroup/cgroup.controllers"
     controllers.unlink()
     install(node, "usr/bin/nvidia-ctk", HOOKS_1_20_0)
     plugin = node.start_plugin("--rescan-interval=200ms", config=config("envvar", memoryLimit="1Gi"))
-    node.wait_for(allocatable=16)
 
-    def until_lacks(*words):
-        eventually(lambda: [found for found in plugin.conditions(*words, reason=REASON, blocks=False)
+    def until_lacks(*words, blocks=True):
+        eventually(lambda: [found for found in plugin.conditions(*words, reason=REASON, blocks=blocks)
                             if found["message"].count(";") == len(words) - 1], f"it lacks only {words}")
+        node.wait_for(capacity=16, allocatable=0 if blocks else 16)
+        assert plugin.get("/readyz")[0] == (503 if blocks else 200)
 
+    node.wait_for(capacity=16, allocatable=0)
     node.write_config(config("envvar", "cdi-cri", memoryLimit="1Gi"))
     eventually(node.cdi, "CDI is in use too")
     until_lacks("driver 5", "cgroup v2", "strategy", f"nvidia-ctk lacks the hook {HOOK}", "/bin/sh")
@@ -84,7 +92,7 @@ def test_a_node_says_all_that_it_lacks_and_keeps_working(node):
 
     node.sim("set --gpu 0 --persistence 0")
     plugin.signal(signal.SIGHUP)
-    until_lacks("persistence mode")
+    until_lacks("persistence mode", blocks=False)
     assert limits(node, f"{node.uuid(0)}::0") == {node.uuid(0): 1024}, "it holds while a program has the GPU open"
 
 
@@ -95,11 +103,144 @@ def test_mig_devices_disabled_hooks_and_whole_gpus_get_no_limit(node):
     settings["sharing"]["timeSlicing"]["resources"] += [{"name": "mig-3g.20gb", "replicas": 2, "memoryLimit": "1Gi"},
                                                         {"name": "mig-2g.10gb", "replicas": 1, "memoryLimit": "1Gi"}]
     plugin = node.start_plugin("--mig-strategy=mixed", f"--cdi-disable-hooks={HOOK}", config=settings)
-    node.wait_for("nvidia.com/mig-3g.20gb", allocatable=2)
+    node.wait_for("nvidia.com/mig-3g.20gb", capacity=2, allocatable=0)
+    node.wait_for("nvidia.com/mig-2g.10gb", allocatable=1)
     assert plugin.conditions("MIG devices", reason=REASON, resource="nvidia.com/mig-3g.20gb")
     assert plugin.conditions("is disabled", reason=REASON, resource=GPU)
     assert plugin.conditions("resources[2].memoryLimit", reason="ConfigWarning")
     assert HOOK not in node.cdi_file().read_text()
+
+
+def up_with_toolkit(node, driver):
+    files = NEW | TOOLKIT | {"usr/bin/nvidia-ctk": f"{HOOKS} {HOOK}"}
+    dataclasses.replace(KINDS["k3s with the toolkit"], files=files).up(node)
+    node.sim("driver upgrade", "--version", driver)
+
+
+def shares(**entry):
+    return quick() | config("cdi-mounts", **entry)
+
+
+def is_ready(ndp):
+    return ndp.plugin.get("/readyz")[0] == 200
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_neither_a_file_nor_a_new_pod_takes_the_shares_of_a_node_that_cannot_limit_them(node, api):
+    up_with_toolkit(node, "570.86.15")
+    old = Instance(node, api, *EVICT_ANY_AGE, config=shares()).serve(16)
+    old.admit("runs", "gpu-0-share-0")
+    node.write_config(shares(memoryLimit="3Gi"))
+    eventually(lambda: old.plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "it is refused")
+    assert old.offered() == 16
+
+    node.write_config(shares())
+    file = node.dir / "next.yaml"
+    file.write_text(json.dumps({"version": "v1"} | shares(memoryLimit="3Gi")))
+    new = Instance(node, api, *EVICT_ANY_AGE, f"--config-file={file}")
+    eventually(lambda: new.plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "it is refused")
+    assert not is_ready(new) and old.offered() == 16
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_a_new_pod_that_would_withhold_the_shares_stands_by(node, api):
+    up_with_toolkit(node, "615.20.01")
+    old = Instance(node, api, config=shares(memoryLimit="3Gi")).serve(16)
+    new = Instance(node, api, f"--cdi-disable-hooks={HOOK}", config=shares(memoryLimit="3Gi"))
+    eventually(lambda: "would get no memory limit" in new.way()["standby"], "it stands by")
+    assert not is_ready(new) and old.offered() == 16
+    old.plugin.stop()
+    eventually(lambda: new.plugin.conditions(reason=REASON, blocks=True), "it runs alone")
+    assert not is_ready(new.serve(0))
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_the_shares_follow_the_driver_and_no_pod_is_evicted(node, api):
+    up_with_toolkit(node, "615.20.01")
+    ndp = Instance(node, api, *EVICT_ANY_AGE, config=shares(memoryLimit="3Gi")).serve(16)
+    assert has_limit(edits_of(node, ndp.admit("runs", "gpu-0-share-0")))
+    node.sim("driver upgrade", "--version", "570.86.15")
+    eventually(lambda: ndp.plugin.conditions("driver 570", reason=REASON, blocks=True), "the driver is too old")
+    ndp.serve(0)
+    (condition,) = ndp.plugin.conditions("driver 570", reason=REASON)
+    assert not is_ready(ndp) and "evictAt" not in condition and "remove memoryLimit" in condition["nextStep"]
+    assert not ndp.dra or "NoExecute" not in str(ndp.dra.taints())
+    ndp.end("runs")
+    node.write_config(shares())
+    ndp.serve(16)
+    eventually(lambda: is_ready(ndp), "it is ready")
+
+
+@pytest.mark.parametrize("api", APIS)
+@pytest.mark.parametrize(("driver", "offered"), [("615.20.01", 16), ("570.86.15", 0)])
+def test_the_last_verdict_stays_while_the_driver_is_released_or_unavailable(node, api, driver, offered):
+    def start():
+        return Instance(node, api, config=shares(memoryLimit="3Gi") | quick(grace="1h")).serve(offered)
+
+    def check(pod):
+        assert ndp.offered() == offered and bool(ndp.plugin.conditions(reason=REASON, blocks=True)) == (not offered)
+        assert not offered or has_limit(edits_of(node, ndp.admit(pod, f"gpu-0-share-{len(pod)}")))
+
+    up_with_toolkit(node, driver)
+    ndp = start()
+    node.ndp("release")
+    check("a")
+    ndp.plugin.stop()
+    ndp = start()
+    check("bb")
+    node.sim("function --function nvmlInitWithFlags --error unknown")
+    node.ndp("resume")
+    eventually(lambda: ndp.plugin.conditions(reason="DriverUnavailable"), "the driver is unavailable")
+    check("ccc")
+
+
+def test_a_gpu_without_memory_of_its_own_stays_withheld_after_a_restart_without_the_driver(node):
+    profile = node.dir / "gb10.yaml"
+    profile.write_text("driver: 580.95.05\ncuda: '13.0'\n"
+                       "gpus: [{name: NVIDIA GB10, memoryMiB: 0, computeCapability: '12.1', pci: ['01:00']}]\n")
+    up(node, str(profile))
+    for _ in range(2):
+        plugin = node.start_plugin(config=config(memoryLimit="100Mi"))
+        eventually(lambda now=plugin: now.conditions("no memory of its own", blocks=True), "the shares are withheld")
+        node.ndp("release")
+        plugin.stop()
+
+
+def test_a_limit_that_the_hardware_enforces_withholds_nothing(node):
+    node.up("dgx-a100", "--gpus", "2")
+    node.partition(0, "3g.20gb*1,1g.5gb*1")
+    node.start_kubelet()
+    settings = config("envvar", memoryLimit="40Gi")
+    settings["sharing"]["timeSlicing"]["resources"] += [{"name": "mig-1g.5gb", "replicas": 2, "memoryLimit": "4864Mi"},
+                                                        {"name": "mig-3g.20gb", "replicas": 2, "memoryLimit": "4864Mi"}]
+    plugin = node.start_plugin("--mig-strategy=mixed", config=settings)
+    node.wait_for(allocatable=4)
+    node.wait_for("nvidia.com/mig-1g.5gb", allocatable=2)
+    node.wait_for("nvidia.com/mig-3g.20gb", capacity=2, allocatable=0)
+    assert [each["resource"] for each in plugin.conditions(reason=REASON)] == ["nvidia.com/mig-3g.20gb"]
+
+
+def test_only_the_shares_without_a_limit_are_withheld(node):
+    up(node, "dgx-a100")
+    node.partition(0, "3g.20gb*1")
+    plugin = node.start_plugin(config=config(memoryLimit="1Gi"))
+    node.wait_for(capacity=32, allocatable=28)
+    assert [each["gpu"] for each in plugin.conditions(reason=REASON, blocks=True)] == [node.uuid(0)]
+    eventually(lambda: plugin.get("/readyz")[0] == 200, "it is ready")
+
+
+def test_a_file_may_add_a_limit_together_with_a_layout_that_removes_the_mig_devices(node):
+    up(node, "a30")
+    for gpu in range(len(node.gpus())):
+        node.partition(gpu, "4g.24gb")
+    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
+    count = 4 * len(node.gpus())
+    node.wait_for(allocatable=count)
+    node.write_config(quick() | config(memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    node.write_config(quick() | config(memoryLimit="1Gi") | {"mig": {"layout": "all-disabled"}})
+    eventually(lambda: plugin.status()["gpus"][0]["mig"] == "disabled" and not plugin.conditions(), "it applies")
+    assert limits(node, f"{node.uuid(0)}::0") == {node.uuid(0): 1024}
 
 
 def test_files_have_only_the_hooks_that_the_toolkit_has(node):

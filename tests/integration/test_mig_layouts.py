@@ -316,7 +316,7 @@ def test_labels_choose_the_layout_and_events_name_the_pods(agent):
     eventually(lambda: labels(api)[STATE] == "success", "the state is success")
     assert profiles(node) == [["3g.40gb"] * 2]
     label(api, {"nvidia.com/mig.config": None})
-    eventually(lambda: "default/train" in api.objects[f"{EVENTS}/n1.migchangepending"]["message"], "an event")
+    eventually(lambda: "waits for pod train" in api.objects[f"{EVENTS}/n1.migchangepending"]["message"], "an event")
     eventually(lambda: labels(api)[STATE] == "pending", "the state is pending")
     label(api, {"nvidia.com/mig.config": "nonsense"})
     eventually(lambda: labels(api)[STATE] == "failed" and api.objects[f"{EVENTS}/n1.miglayoutrefused"], "it has failed")

@@ -97,6 +97,25 @@ def test_a_replaced_gpu_is_not_missing(node, slot):
     assert counts(plugin) == (4, 4) and not plugin.conditions(blocks=True)
 
 
+def test_a_fence_stays_with_the_gpu_that_was_replaced(node):
+    plugin = node.serve("pcie-t4", 4)
+    node.ndp("health", "fence", "1", "--reason", "RMA-4711")
+
+    def swap(old, new):
+        """The simulated GPU keeps its UUID, so the stored files get another one."""
+        assert plugin.stop() == 0
+        for name in ".ndp-gpus", ".ndp-health":
+            file = node.kubelet_dir / name
+            file.write_text(file.read_text().replace(old, new))
+        node.sim("boot")
+        return start(node)
+
+    plugin = swap(node.uuid(1), "GPU-broken")
+    assert counts(plugin) == (4, 4) and not plugin.conditions(blocks=True)
+    plugin = swap("GPU-broken", node.uuid(1))
+    assert [each["reason"] for each in plugin.conditions(blocks=True)] == ["Fenced"]
+
+
 def test_a_gpu_that_goes_to_a_virtual_machine_is_not_missing(node):
     plugin = node.serve("pcie-t4", 4, config=quick())
     gpu = node.gpus()[3]

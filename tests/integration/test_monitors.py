@@ -9,9 +9,9 @@ import subprocess
 import pytest
 
 from support.api.agent import NODE, agent
-from support.sim.dra import Dra
+from support.sim.dra import Dra, results
 from support.sim.monitor import Monitor
-from support.sim.node import GPU, eventually, quick
+from support.sim.node import GPU, UIDS, eventually, quick
 from support.sim.node_kinds import KINDS
 from support.sim.pods import Instance
 from support.sim.reset import show_process
@@ -138,7 +138,7 @@ def test_a_pause_begins_after_the_last_pod_and_ends_after_the_reset(agent, node,
     (gpu,) = node.allocate(1, pod="train")["devices"]
     eventually(lambda: any(each["inUse"] for each in plugin.status()["gpus"]), "the plugin sees the pod")
     node.ndp("reset", gpu, "--no-wait")
-    until(plugin, "ResetWaits", "default/train")
+    until(plugin, "ResetWaits", "pod train")
     assert not plugin.conditions(reason="MonitorsPaused")
     node.do("release", pod="train", keep_checkpoint=True)
     until_labels(agent, PAUSED)
@@ -234,7 +234,10 @@ def test_a_claim_with_admin_access_is_a_monitor(node, monitor):
     smi = Smi(node)
     dra = Dra(node)
     plugin = dra.serve("--dra-admin-access", "--dcgm-metrics", config=quick())
-    dra.prepare("monitor", "gpu-0", "gpu-1", adminAccess=True)
+    call = dra.call("Prepare", "monitor")
+    dra.answer(monitor={"results": results("gpu-0", "gpu-1", adminAccess=True),
+                        "pods": [{"name": "pod-monitor", "uid": UIDS[0]}]})
+    assert isinstance(call.outcomes()["monitor"], list)
     dra.prepare("job", "gpu-0")
     eventually(lambda: 'pod="pod-job"' in plugin.get("/metrics")[1], "the load has the job's name")
     assert "pod-monitor" not in plugin.get("/metrics")[1]

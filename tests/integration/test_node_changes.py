@@ -72,7 +72,7 @@ def test_the_entries_of_pods_outlast_a_change_to_mounts_and_a_reboot(node):
     answer = share(old, 0)
     old.plugin.kill()
     node.cdi_file().unlink()
-    Instance(node, "device-plugin", "--device-list-strategy=driver-mounts", config=SHARES).serve(8)
+    Instance(node, "device-plugin", "--device-list-strategy=driver-mounts", config=SHARES).serve(0)
     assert has_limit(edits_of(node, answer))
 
 
@@ -84,11 +84,14 @@ def test_the_entries_of_pods_are_written_before_the_runtime_has_started(node, ap
     stop_runtimes(node.root)
     for file in node.root.glob("run/cdi/*"):
         file.unlink()
-    ndp = Instance(node, api, AUTO, config=SHARES).serve(8)
+    # Until the runtime answers, `auto` gives new pods mounts, which have no limit.
+    ndp = Instance(node, api, AUTO, config=SHARES).serve(8 if api == "dra" else 0)
     assert has_limit(edits_of(node, answer))
-    assert not ndp.plugin.conditions(blocks=True)
+    assert [each["reason"] for each in ndp.plugin.conditions(blocks=True)] == (
+        [] if api == "dra" else ["MemoryLimitNotEnforced"])
     put(node.root, NEW)
     eventually(lambda: ndp.way()["strategy"] == CDI and ndp.way()["needs"][0]["met"], "it asks the new socket")
+    ndp.serve(8)
 
 
 def test_a_runtime_that_hangs_costs_no_gpu(node):
@@ -145,10 +148,10 @@ def test_no_pod_loses_its_limit_silently_with_the_toolkit(node):
     look_again(ndp)
     eventually(lambda: ndp.plugin.conditions("cannot restart", blocks=False), "it says so")
     assert has_limit(edits_of(node, answer))
-    assert not has_limit(edits_of(node, share(ndp, 1)))
+    ndp.serve(0)
     put(node.root, HOOK)
     look_again(ndp)
-    eventually(lambda: [each["message"][-10:] for each in ndp.plugin.conditions()] == ["none: pod1"], "one is left")
+    assert has_limit(edits_of(node, share(ndp.serve(8), 1))) and not ndp.plugin.conditions()
 
 
 @pytest.mark.parametrize(("api", "bad", "words"), [

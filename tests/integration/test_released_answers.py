@@ -1,4 +1,4 @@
-"""Containers get what they got from the last release. See released/README.md."""
+"""Containers get what they got from the last release, and all stored answers still work. See released/README.md."""
 
 import json
 import os
@@ -10,9 +10,18 @@ import pytest
 
 from support.sim.node import GPU
 from support.sim.node_kinds import KINDS, TOOLKIT_CONFIG, put
-from support.sim.released import LAST
+from support.sim.released import LAST, samples
 
 RECORD = os.environ.get("NDP_RECORD_RELEASE")
+
+
+def name_of_sample(strategy):
+    return f"answer-{strategy.replace(',', '-and-')}.json"
+
+
+def stored_answers(strategy):
+    """Those of every release. The kubelet keeps them for running pods."""
+    return {release: json.loads(text) for release, text in samples(name_of_sample(strategy)).items()}
 
 
 def then_and_now(node, strategy, kind="k3s with the toolkit"):
@@ -26,7 +35,7 @@ def then_and_now(node, strategy, kind="k3s with the toolkit"):
     answer = node.do("raw-allocate", resource=GPU, devices=[node.uuid(1)])["response"]
     text = json.dumps({"answer": answer, "cdi": node.cdi()}, sort_keys=True).replace(platform.machine(), "x86_64")
     text = re.sub(r"nvidia-device-plugin_[\w-]+", "nvidia-device-plugin_RANDOM", text)
-    sample = pathlib.Path(RECORD or LAST, f"answer-{strategy.replace(',', '-and-')}.json")
+    sample = pathlib.Path(RECORD or LAST, name_of_sample(strategy))
     if RECORD:
         sample.write_text(text + "\n")
     return json.loads(sample.read_text()), json.loads(text)
@@ -43,15 +52,26 @@ def test_driver_mounts_gives_all_that_it_gave(node):
     assert then["envs"].items() <= now["envs"].items()
     for kind in "mounts", "devices":
         assert {each["containerPath"] for each in then[kind]} <= {each["containerPath"] for each in now[kind]}
+    for release, stored in stored_answers("driver-mounts").items():
+        own = [path for mount in stored["answer"]["mounts"]
+               if (path := mount["hostPath"].partition("/device-plugins/")[2])]
+        assert own and all((node.kubelet_dir / path).exists() for path in own), release
 
 
-@pytest.mark.parametrize("strategy", ["auto", "cdi-mounts"])
-def test_the_cdi_names_still_lead_to_the_same_gpus(node, strategy):
-    then, now = then_and_now(node, strategy)
-    assert now["answer"]["cdiDevices"] == then["answer"]["cdiDevices"] != []
-    before, after = ({each["name"]: each["containerEdits"]["deviceNodes"] for each in it["cdi"]["devices"]}
-                     for it in (then, now))
-    assert after == before
+@pytest.mark.parametrize("strategy", ["auto", "cdi-mounts", "cdi-cri", "cdi-annotations", "volume-mounts,cdi-cri"])
+def test_the_cdi_names_of_every_release_still_lead_to_the_same_gpus(node, strategy):
+    def names(sample):
+        return {*sample["answer"]["cdiDevices"], *sample["answer"]["annotations"].values()}
+
+    def nodes_by_name(sample):
+        return {f"{sample['cdi']['kind']}={each['name']}": each["containerEdits"]["deviceNodes"]
+                for each in sample["cdi"]["devices"]}
+
+    _, now = then_and_now(node, strategy)
+    for release, then in stored_answers(strategy).items():
+        assert now["answer"]["cdiDevices"] == then["answer"]["cdiDevices"], release
+        assert names(now) == names(then) and names(then) & nodes_by_name(now).keys(), release
+        assert nodes_by_name(now) == nodes_by_name(then), release
 
 
 @pytest.mark.parametrize("strategy", ["auto", "cdi-mounts"])
@@ -77,8 +97,8 @@ def test_the_files_that_running_containers_have_mounted_stay(node):
              for path in node.kubelet_dir.glob(".ndp-*-v1/**/*")
              if re.search("/.ndp-(mounts|cuda-links)-v1/", str(path)) and (path.is_symlink() or path.is_file())}
     text = json.dumps(found, sort_keys=True, indent=1).replace(platform.machine(), "x86_64")
-    sample = pathlib.Path(RECORD or LAST, "own-mounts.json")
     if RECORD:
-        sample.write_text(text + "\n")
-    then = json.loads(sample.read_text())
-    assert then and then.items() <= json.loads(text).items()
+        pathlib.Path(RECORD, "own-mounts.json").write_text(text + "\n")
+    for release, stored in samples("own-mounts.json").items():
+        then = json.loads(stored)
+        assert then and then.items() <= json.loads(text).items(), release

@@ -32,6 +32,7 @@ class Machine:
 
     def __init__(self, node, agent, gpus=8, api="device-plugin", agent_args=()):
         self.node, self.agent, self.api, self.agent_args = node, agent, api, agent_args
+        self.settings = SETTINGS
         node.up("dgx-h100", "--gpus", str(gpus))
         self.gpu = node.uuid(0)
         node.start_kubelet()
@@ -42,7 +43,7 @@ class Machine:
         eventually((node.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
 
     def start(self):
-        self.plugin = self.dra.start(f"--api={self.api}", "--wait-for-driver", config=SETTINGS)
+        self.plugin = self.dra.start(f"--api={self.api}", "--wait-for-driver", config=self.settings)
         self.agent.start(*BOTH, *self.agent_args)
 
     def restart(self, *while_off):
@@ -134,6 +135,29 @@ def test_false_for_the_only_gpu_stays_until_it_is_back(node, agents, api):
     machine.reboot(FAULTS["GpuMissing"][1])
     machine.until("True NoRepairNeeded")
     assert machine.statuses()[-2:] == ["False", "True"] and machine.statuses().count("False") == 1
+
+
+@pytest.mark.parametrize(("how", "reason", "gpus", "api"), [
+    ("--error unknown", "DriverError", 8, "dra"), ("--error unknown", "DriverError", 1, "device-plugin"),
+    ("--hang", "GpuHangs", 8, "device-plugin")])
+def test_false_for_a_dead_gpu_that_is_still_listed_gets_no_second_timeout(node, agents, how, reason, gpus, api):
+    query = "function --function nvmlDeviceGetUUID --gpu {}"
+    machine = Machine(node, agents(), gpus, api)
+    if how == "--hang":
+        machine.settings = {"health": {"watchdog": "3s"}}
+    machine.agent.stop()
+    timed_out = conditions(machine.agent)[REPAIR] | {"status": "False", "reason": reason}
+    machine.agent.api.put(NODE, status={"conditions": [timed_out]})
+    for late in [], ["driver gone"]:
+        machine.reboot(f"{query} {how}", *late)
+        if late:
+            node.sim("driver back")
+        eventually(lambda: machine.plugin.conditions(gpu=machine.gpu, reason=reason), "the GPU is still dead", 120)
+        # If no GPU answers, the driver is the first suspect.
+        machine.until(f"False {reason}" if gpus > 1 else "False DriverUnavailable")
+    machine.reboot(f"{query} --ok")
+    machine.until("True NoRepairNeeded")
+    assert machine.statuses() == ["True", "False", "True"]
 
 
 @pytest.mark.parametrize("api", APIS)

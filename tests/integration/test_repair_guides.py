@@ -68,14 +68,14 @@ def test_auto_reset_returns_an_idle_gpu(node):
 
 
 @pytest.mark.parametrize(("blocks_it", "says", "allocatable"), [
-    (False, "reset, checked and advertised; still wrong", 2), (True, "reset and checked, but it remains Unhealthy", 1)])
+    (False, "is advertised; still wrong", 2), (True, "remains Unhealthy", 1)])
 def test_the_reset_after_a_second_fault(node, blocks_it, says, allocatable):
     plugin = start(node, (health_of(REPAIR, "repeatedFaults") if blocks_it else {}) | {"recovery": {"holdOff": "1h"}})
     Smi(node)
     fail(node, plugin, 0, 48)
-    assert "reset, checked and Healthy" in node.ndp("reset", "0")
+    assert "the reset has succeeded; the GPU is Healthy" in node.ndp("reset", "0")
     fail(node, plugin, 0, 64)
-    assert says in node.ndp("reset", "0") and f"`{says}`" in (ROOT / REPAIR).read_text()
+    assert node.ndp("reset", "0").splitlines()[-1].startswith(f"GPU 0: the reset has succeeded; the GPU {says}")
     node.wait_for(allocatable=allocatable)
     assert blocks_it or "GPU 0 is degraded" in node.ndp("status", "0")
 

@@ -151,7 +151,8 @@ def test_the_only_gpu_is_never_blocked(node):
 
 
 def test_a_block_evicts_no_claim(node):
-    dra, plugin = claims.serve(node, "--dra-evict=true", config=quick(grace="30s", **BLOCK))
+    dra, plugin = claims.serve(node, "--dra-evict=true", "--dra-evict-min-age=0s",
+                               config=quick(grace="30s", **BLOCK))
     for _ in range(2):
         fail(node, 1, plugin)
         node.sim("set --gpu 1 --recovery-action 1")

@@ -28,4 +28,4 @@ def test_claims_faults_and_fences_remain(node):
     node.ndp("resume")
     eventually(lambda: dra.taints().keys() == {"gpu-1", "gpu-2"}, "only the fault and the fence remain")
     # A claim that is restored from its CDI file would have no name.
-    eventually(lambda: plugin.status()["gpus"][3].get("claims") == ["ns/a"], "the claim remains")
+    eventually(lambda: plugin.named_status()["gpus"][3].get("claims") == ["ns/a"], "the claim remains", pause=0.1)

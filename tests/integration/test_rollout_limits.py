@@ -22,7 +22,7 @@ def test_the_old_pod_leaves_the_limit_of_a_new_claim_alone(node):
     new.serve(SHARES)
     for uid in "abcde":
         entries = prepare(new, uid, ("gpu-0", "10Gi"))
-        eventually(lambda uid=uid: f"ns/{uid}" in memory(old.plugin), "the old pod knows the claim")
+        eventually(lambda uid=uid: uid in memory(old.plugin), "the old pod knows the claim")
         assert limits(new, *entries) == {node.uuid(0): 10240}
     old.plugin.stop()
     eventually(lambda: limits(new, "before-gpu-1") == {node.uuid(1): 1024}, "a restart would get its limit")
@@ -62,7 +62,7 @@ def test_two_pods_do_not_fight_over_the_file_of_a_missing_gpu(node):
     eventually(lambda: not file.exists(), "alone, the new pod has the last word")
 
 
-def test_the_new_pod_undoes_what_a_pod_of_0_4_writes(node):
+def test_the_new_pod_restores_a_limit_that_another_program_has_removed(node):
     old, new = up(node), Dra(node, "agent2")
     old.serve(SHARES)
     new.serve(SHARES)

@@ -306,19 +306,19 @@ def test_the_file_cache_in_the_memory_of_a_gb200_is_not_a_process(node):
 
 def test_degraded_gpus_are_warnings_also_without_a_plugin(node):
     node.up("dgx-h100", "--gpus", "4")
-    node.sim("set --gpu 0 --unrepairable 1")
+    node.sim("set --gpu 0 --ecc-uncorrected 1")
     node.sim("set --gpu 1 --nvlinks-down 18")
     for gpu in (2, 3):
         node.sim(f"set --gpu {gpu} --pcie-lanes 1")
     assert {name for name, text in selftest(node).items() if text.startswith("warning")} == {
-        "GPU 0 MemoryUnrepairable", "GPU 1 NvLinkDown", "GPU 2 PcieLinkNarrow", "GPU 3 PcieLinkNarrow"}
+        "GPU 0 UncorrectableEcc", "GPU 1 NvLinkDown", "GPU 2 PcieLinkNarrow", "GPU 3 PcieLinkNarrow"}
     lines = start(node).communicate(timeout=10 * LIMIT_S)[0].splitlines()
     assert "warning  GPUs 2, 3 PcieLinkNarrow: the PCIe link has only 1 of 16 lanes" in lines
     assert lines[-1].startswith("selftest passed with warnings: ") and lines[-1].endswith("; 4 warnings")
 
 
 def test_it_fails_for_what_the_plugin_of_the_node_blocks(node):
-    plugin = node.serve("pcie-t4", 4, config=quick(degraded={"memory": "block"}))
+    plugin = node.serve("pcie-t4", 4, config=quick())
     node.ndp("health", "fence", "0", "--reason=new")
     assert set(results(selftest(node), "GPU")) == {"passed"}
     node.sim("set --gpu 2 --unrepairable 1")

@@ -15,7 +15,7 @@ from support.sim.node import GPU, LASTING, eventually, quick
 
 __all__ = ["fleet"]
 
-MIN_AGE = {"dra": {"evict": True, "evictMinAge": "10m"}}
+MIN_AGE = {"dra": {"evict": True}}  # ten minutes by default
 LONG_AGO = "2020-01-01T00:00:00.000Z"
 
 
@@ -63,7 +63,7 @@ def test_a_reboot_restarts_the_age_of_a_claim(node):
     assert isinstance(dra.prepare("again", "gpu-0"), list)
     node.sim("set --recovery-action 1")
     until_spared(dra, "gpu-0")
-    node.write_config(LASTING | {"dra": {"evict": True}})
+    node.write_config(LASTING | {"dra": {"evict": True, "evictMinAge": "0s"}})
     until_spared(dra)
 
 

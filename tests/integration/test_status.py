@@ -10,6 +10,7 @@ import termios
 
 import pytest
 
+from support.sim import memory_limits
 from support.sim.node import BIN, LASTING, eventually
 
 
@@ -47,7 +48,11 @@ def test_a_mistyped_command_gets_a_suggestion(args, says):
 
 def test_the_node_is_named_and_usual_spellings_work(node):
     sharing = {"timeSlicing": {"resources": [{"name": "nvidia.com/gpu", "replicas": 2, "memoryLimit": "3G"}]}}
-    plugin = node.serve("pcie-t4", 6, config=LASTING | {"sharing": sharing, "devices": {"exclude": ["GPU3"]}})
+    memory_limits.up(node, "pcie-t4")
+    node.sim("set --persistence 0")
+    plugin = node.start_plugin("--device-list-strategy=cdi-cri",
+                               config=LASTING | {"sharing": sharing, "devices": {"exclude": ["GPU3"]}})
+    node.wait_for(allocatable=6)
     assert f"\nNode {socket.gethostname().lower()}, 4 × T4\n" in node.ndp("status")
     assert "2 shares, time-slicing, 2861 MiB each (not enforced)" in node.ndp("status", "GPU0")
     assert node.uuid(2) in node.ndp("health", "fence", "gpu2", "--reason=ticket", "--for=2d")

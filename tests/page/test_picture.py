@@ -34,7 +34,7 @@ def test_the_picture_shows_what_the_page_says(node, serve, browser):
     pods = (("llama-finetune-0", 4, 97, 71680, 655), ("inference-7d9f8", 1, 41, 30720, 310),
             ("train-resnet", 1, 0, 12288, 95))
     held = {pod: [indices[uuid] for uuid in node.allocate(count, pod=pod)["devices"]] for pod, count, *_ in pods}
-    eventually(lambda: all(plugin.status()["gpus"][gpus[0]]["pods"] == [f"default/{pod}"]
+    eventually(lambda: all(plugin.named_status()["gpus"][gpus[0]]["pods"] == [f"default/{pod}"]
                            for pod, gpus in held.items()),
                "the pods have names", pause=0.2)
     for pod, _, load, memory, power in pods:
@@ -44,13 +44,13 @@ def test_the_picture_shows_what_the_page_says(node, serve, browser):
     node.xid(held["train-resnet"][0], 48)
 
     def is_complete():
-        status = plugin.status()
+        status = plugin.named_status()
         return (status.get("links") and {each["reason"] for each in status["conditions"]} == {"Xid48", "RecoveryAction"}
                 and all(each.get("podNames") for each in status["conditions"])
                 and all(gpu.get("use") for gpu in status["gpus"])
                 and all(status["gpus"][gpu]["use"]["powerMilliwatts"] == power for gpu, power in busy.items()))
 
-    eventually(is_complete, "the plugin has seen all of it")
+    eventually(is_complete, "the plugin has seen all of it", pause=0.1)
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia",
                             {"features": [{"name": "prefers-color-scheme", "value": "light"}]})
     if os.environ.get("NDP_UPDATE_GOLDEN"):

@@ -59,20 +59,14 @@ class Soak:
         assert {each["healthy"] for each in self.node.lists()[self.checked_lists:]} <= {DEVICES}
         for name, (_, answer) in self.pods.items():
             assert any("libcuda" in each["containerPath"] for each in edits_of(self.node, answer)["mounts"])
-            eventually(lambda name=name, answer=answer: self.is_right(name, answer), f"{name} works, or ndp says why")
+            eventually(lambda answer=answer: self.is_right(answer), f"{name} works, or ndp says why")
             eventually(lambda answer=answer: not missing_sources(self.node, edits_of(self.node, answer)),
                        f"each mount of {name} has its source")
         eventually(lambda: not children_of(self.ndp.plugin.process.pid), "ndp has left no process")
 
-    def is_right(self, name, answer):
-        edits, conditions = edits_of(self.node, answer), self.ndp.plugin.conditions
-        if not has_limit(edits):
-            return can_start(self.node, edits) and (
-                conditions("have none", name) if self.has_toolkit() else conditions("get no memory limit"))
-        return can_start(self.node, edits) or conditions("cannot restart")
-
-    def has_toolkit(self):
-        return (self.node.root / "usr/bin/nvidia-ctk").exists()
+    def is_right(self, answer):
+        edits = edits_of(self.node, answer)
+        return has_limit(edits) and (can_start(self.node, edits) or self.ndp.plugin.conditions("cannot restart"))
 
     def restart_runtime(self):
         before = self.ndp.way()
@@ -83,13 +77,14 @@ class Soak:
         put(self.node.root, NEW)
 
     def change_toolkit(self):
-        if self.has_toolkit():
-            for name in FILES:
-                (self.node.root / name).unlink()
-        else:
-            put(self.node.root, FILES)
-        self.arrive()
-        eventually(lambda: self.ndp.way().get("onlyMounts", False) != self.has_toolkit(), "it follows the toolkit")
+        """Without the toolkit, a new pod would get no limit."""
+        for name in FILES:
+            (self.node.root / name).unlink()
+        eventually(lambda: self.ndp.plugin.conditions("get no memory limit") and self.ndp.offered() == 0,
+                   "the shares are withheld")
+        put(self.node.root, FILES)
+        eventually(lambda: self.ndp.offered() == DEVICES and not self.ndp.way().get("onlyMounts"), "they return")
+        self.checked_lists = len(self.node.lists())
 
     def stop_or_start_daemon(self):
         """It removes its socket when it ends."""
@@ -103,8 +98,7 @@ class Soak:
 
         def is_followed():
             mounts = [edits_of(self.node, answer)["mounts"] for _, answer in self.pods.values()]
-            wanted = not stops and self.has_toolkit()
-            return all(any(each["hostPath"] == f"/{name}" for each in of_pod) == wanted for of_pod in mounts)
+            return all(any(each["hostPath"] == f"/{name}" for each in of_pod) != stops for of_pod in mounts)
         eventually(is_followed, f"the pods follow {name}")
 
     def bad_file(self):

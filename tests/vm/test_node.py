@@ -161,6 +161,7 @@ def test_xids_in_the_kernel_log(node):
     node.shell(f"helm uninstall {OURS} --namespace kube-system")
     node.removed()
     node.log_xid(2, 120)
+    node.until_no_gpus()
     node.install(VALUES)
     node.rolled_out(gpus=WHOLE_GPUS - 2)
     until_faults(node, {1: "Xid119", 2: "Xid120"})

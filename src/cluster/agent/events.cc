@@ -36,8 +36,19 @@ bool IsWorthAnEvent(const report::ConditionReport& condition) {
   return condition.is_fault();
 }
 
+// They come from the plugin's file, and become parts of a URL.
+bool HasValidNames(const FaultEvent& event) {
+  const auto pod = Split(event.pod, '/');
+  // The text of a node condition is that of an event without an object.
+  const bool has_no_object = event.uid.empty() && event.pod.empty();
+  return (has_no_object || IsDns1123Subdomain(event.uid)) &&
+         IsDns1123Subdomain(ToLower(event.reason)) &&
+         (event.pod.empty() || (pod.size() == 2 && std::ranges::all_of(pod, IsDns1123Subdomain)));
+}
+
 void AddToEvents(const report::ConditionReport& condition, FaultEvent about,
                  std::vector<FaultEvent>& events) {
+  if (!HasValidNames(about)) return;
   auto event = std::ranges::find(events, about.Name(), &FaultEvent::Name);
   if (event == events.end()) event = events.insert(event, std::move(about));
   if (condition.since) event->time = std::max(event->time, FormatWallTime(*condition.since));

@@ -59,6 +59,21 @@ TEST(Events, LastingWarningsOfTheConfigurationAreOneShortEvent) {
               ElementsAre("n1.configwarning 00:00:00 a | b | c | d | e"));
 }
 
+TEST(Events, NoInvalidNameReachesAUrl) {
+  report::NodeReport node = FaultyNode();
+  node.conditions.resize(3);
+  node.conditions[1].pod_names = {{"p1", "a/one"},
+                                  {"p2", "../nodes/n2"},
+                                  {"p3", "a?x/b"},
+                                  {"p4", "no-namespace"},
+                                  {"../p5", "a/five"}};
+  node.conditions[2].reason = Reason::Named("Xid79/../x");
+  node.conditions[2].blocks = true;
+  std::vector<std::string> names;
+  for (const FaultEvent& event : EventsOf(node, "n1")) names.push_back(event.Name());
+  EXPECT_THAT(names, ElementsAre("n1.xid79", "p1.xid79"));
+}
+
 TEST(Events, EachGpuKeepsItsOwnNextStep) {
   report::NodeReport node = FaultyNode();
   node.conditions[1].next_step = "reboot";

@@ -182,7 +182,10 @@ Status ApiConnection::Start() {
   NDP_TRY(token_, ReadToken(*server_));
   reader_.reset();
   received_ = 0;
-  const std::size_t longest = request_.fields.is_null() ? AnswerReader::kLongest : kLongestFiltered;
+  failure_ = EVREQ_HTTP_EOF;
+  const std::size_t longest = request_.from_node          ? AnswerReader::kLongestOfNode
+                              : request_.fields.is_null() ? AnswerReader::kLongest
+                                                          : kLongestFiltered;
   evhttp_connection_set_max_body_size(connection_,
                                       static_cast<ssize_t>(part_ ? kLongestPart : longest));
 
@@ -270,14 +273,17 @@ void ApiConnection::OnDone(evhttp_request* answer) {
     if (token.ok() && *token != token_) return Post([](ApiConnection& self) { self.Try(); });
   }
   ApiResponse response = reader_->Finish(server_->access);
-  if (response.retry_after) server_->busy_until = server_->clock.Now() + *response.retry_after;
+  if (response.retry_after && !request_.from_node)
+    server_->busy_until = server_->clock.Now() + *response.retry_after;
   Finish(std::move(response));
 }
 
 void ApiConnection::OnFailed() {
   ApiResponse response =
       TlsProblem(evhttp_connection_get_bufferevent(connection_), server_->access);
-  if (response.error.empty()) {
+  if (request_.from_node && failure_ == EVREQ_HTTP_DATA_TOO_LONG) {
+    response = AnswerReader::TooLongOfNode();
+  } else if (response.error.empty()) {
     if (!closed_ && failed_addresses_ + 1 < addresses_) return TryNextAddress();
     response.error = WhyFailed();
     // A load balancer without a server closes the connection while TLS begins.

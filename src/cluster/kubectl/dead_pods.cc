@@ -8,6 +8,7 @@
 
 #include "base/one_line.h"
 #include "base/text.h"
+#include "kube/names.h"
 #include "kubectl/plugin.h"
 
 namespace ndp::kubectl {
@@ -20,7 +21,8 @@ void DeadPods::Add(const doc::Value& pod) {
     const std::string value = metadata.At("labels").TextAt(label);
     if (!value.empty()) selector.push_back(fmt::format("{}={}", label, value));
   }
-  groups_[{metadata.TextAt("namespace"), Join(selector, ",")}].insert(metadata.TextAt("name"));
+  groups_[{kube::CheckedName(metadata.TextAt("namespace")), Join(selector, ",")}].insert(
+      kube::CheckedName(metadata.TextAt("name")));
 }
 
 std::string DeadPods::CommandFor(const Group& group) const {

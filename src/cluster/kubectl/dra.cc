@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "doc/json.h"
+#include "kube/names.h"
 #include "kube/object.h"
 #include "report/dra_files.h"
 
@@ -231,10 +232,10 @@ void ReadClaimsOfPod(Cluster& cluster, PodFacts& facts) {
           kube::ItemWith(statuses, "name", entry.TextAt("name")).TextAt("resourceClaimName");
     }
     if (!claim.name.empty()) {
-      kube::ApiResponse read =
-          cluster.Get("a claim", fmt::format("{}/v1/namespaces/{}/resourceclaims/{}", kDraApi,
-                                             facts.pod.At("metadata").TextAt("namespace"),
-                                             UrlEscaped(claim.name)));
+      kube::ApiResponse read = cluster.Get(
+          "a claim", fmt::format("{}/v1/namespaces/{}/resourceclaims/{}", kDraApi,
+                                 kube::CheckedName(facts.pod.At("metadata").TextAt("namespace")),
+                                 kube::CheckedName(claim.name)));
       claim.is_missing = read.status == 404;
       if (read.ok()) {
         claim.object = std::move(read.body);
@@ -242,6 +243,10 @@ void ReadClaimsOfPod(Cluster& cluster, PodFacts& facts) {
         facts.unknown.push_back(fmt::format("claim {}: {}", claim.name, read.error));
       }
     }
+    const doc::Value& allocation = claim.object.At("status").At("allocation");
+    facts.may_have_allocated_claim |= claim.object.is_null()
+                                          ? !claim.name.empty() && !claim.is_missing
+                                          : !allocation.At("devices").At("results").items().empty();
     bool of_gpus = claim.object.is_null() || !ResultsOf(claim.object).empty();
     for (const doc::Value& request : RequestsOf(claim.object)) {
       const std::string name = request.TextAt("deviceClassName");

@@ -18,41 +18,66 @@ namespace {
 using report::ConditionReport;
 using report::ImpactOf;
 
-// Nullopt if the condition is not about a GPU of the pod.
-std::optional<Impact> ImpactOnPod(const ConditionReport& condition, const report::NodeReport& node,
-                                  const doc::Value& pod) {
-  if (!condition.pod.empty())
-    return IsAmong(pod, {condition.pod}) ? std::optional(ImpactOf(condition, node)) : std::nullopt;
-  if (IsAmong(pod, condition.pods)) return ImpactOf(condition, node);
-  const Target& target = condition.target;
-  if (target == Target{} && ImpactOf(condition, node) == Impact::kNote) return std::nullopt;
-  // Without a driver, the plugin may not know which pods hold GPUs.
-  if (target == Target{} && condition.reason == Reason::kDriverUnavailable) return Impact::kWarning;
-  // No GPU is advertised under a name that another plugin has taken.
-  const bool is_requested = !condition.blocks && RequestOf(pod).contains(target.resource);
-  const auto is_its_gpu = [&](const report::GpuReport& gpu) {
-    const bool is_target = target.gpu.empty() ? target.resource.empty() || is_requested ||
-                                                    gpu.offered.contains(target.resource)
-                                              : target.gpu == gpu.uuid;
-    return is_target && HoldsGpu(pod, gpu);
-  };
-  if (std::ranges::none_of(node.gpus, is_its_gpu)) return std::nullopt;
-  // A fault lists all pods that it hits.
-  const bool is_of_other_device =
-      condition.is_fault() || (target.gpu_instance && !IsAmong(pod, report::PodsOn(node, target)));
-  return is_of_other_device ? Impact::kNote : ImpactOf(condition, node);
+// A pod, and what many conditions are compared with.
+class PodOnGpus {
+ public:
+  PodOnGpus(const report::NodeReport& node, const doc::Value& pod, DeviceCounts request)
+      : node_(node),
+        name_(FullNameOf(pod)),
+        uid_(pod.At("metadata").TextAt("uid")),
+        request_(std::move(request)) {
+    for (const report::GpuReport& gpu : node.gpus) {
+      if (IsIn(gpu.pods)) gpus_.push_back(&gpu);
+    }
+  }
+
+  const std::string& name() const { return name_; }
+  bool Is(const std::string& pod) const { return pod == name_ || pod == uid_; }
+
+  // Nullopt if the condition is not about a GPU of the pod.
+  std::optional<Impact> ImpactOn(const ConditionReport& condition) const {
+    if (!condition.pod.empty())
+      return Is(condition.pod) ? std::optional(ImpactOf(condition, node_)) : std::nullopt;
+    if (IsIn(condition.pods)) return ImpactOf(condition, node_);
+    const Target& target = condition.target;
+    if (target == Target{} && ImpactOf(condition, node_) == Impact::kNote) return std::nullopt;
+    // Without a driver, the plugin may not know which pods hold GPUs.
+    if (target == Target{} && condition.reason == Reason::kDriverUnavailable)
+      return Impact::kWarning;
+    // No GPU is advertised under a name that another plugin has taken.
+    const bool is_requested = !condition.blocks && request_.contains(target.resource);
+    const auto is_target = [&](const report::GpuReport* gpu) {
+      return target.gpu.empty()
+                 ? target.resource.empty() || is_requested || gpu->offered.contains(target.resource)
+                 : target.gpu == gpu->uuid;
+    };
+    if (std::ranges::none_of(gpus_, is_target)) return std::nullopt;
+    // A fault lists all pods that it hits.
+    const bool is_of_other_device =
+        condition.is_fault() || (target.gpu_instance && !IsIn(report::PodsOn(node_, target)));
+    return is_of_other_device ? Impact::kNote : ImpactOf(condition, node_);
+  }
+
+ private:
+  bool IsIn(const std::vector<std::string>& pods) const {
+    return std::ranges::any_of(pods, [this](const std::string& pod) { return Is(pod); });
+  }
+
+  const report::NodeReport& node_;
+  const std::string name_, uid_;
+  const DeviceCounts request_;
+  std::vector<const report::GpuReport*> gpus_;  // that it holds
+};
+
+// A setting without effect harms no pod, even if it is about the pod's resource.
+bool IsOfNode(const ConditionReport& condition) {
+  return (condition.target == Target{} && condition.pod.empty()) ||
+         condition.reason == Reason::kConfigWarning;
 }
 
-void AddOnce(const std::string& text, std::vector<std::string>& to) {
-  if (std::ranges::count(to, text) == 0) to.push_back(text);
-}
-
-// Returns the finding that the condition has become a part of.
-NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
-                        const report::NodeReport& node, std::vector<NodeFinding>& findings) {
-  // A setting without effect harms no pod, even if it is about the pod's resource.
-  const bool is_of_node = (condition.target == Target{} && condition.pod.empty()) ||
-                          condition.reason == Reason::kConfigWarning;
+// Returns the index of the finding that the condition has become a part of.
+std::size_t AddFinding(const ConditionReport& condition, Impact impact,
+                       const report::NodeReport& node, std::vector<NodeFinding>& findings) {
   std::string message = condition.message;
   if (condition.until)
     message += " (until " + report::UtcText(report::TimeOf(condition.until)) + ")";
@@ -60,7 +85,7 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
                       .reason = condition.reason,
                       .remedy = condition.remedy,
                       .harms_pods = impact == Impact::kBroken && condition.is_fault(),
-                      .is_of_node = is_of_node,
+                      .is_of_node = IsOfNode(condition),
                       .messages = {message},
                       .next_step = report::NextStepOf(node, condition)};
   auto same = std::ranges::find_if(findings, [&finding](const NodeFinding& each) {
@@ -69,10 +94,10 @@ NodeFinding& AddFinding(const ConditionReport& condition, Impact impact,
            (each.waits() || each.messages == finding.messages);
   });
   if (same == findings.end()) same = findings.insert(same, std::move(finding));
-  AddOnce(message, same->messages);
+  if (std::ranges::count(same->messages, message) == 0) same->messages.push_back(message);
   if (condition.index) same->gpus.insert(*condition.index);
   if (!condition.target.resource.empty()) same->resources.insert(condition.target.resource);
-  return *same;
+  return static_cast<std::size_t>(same - findings.begin());
 }
 
 NodeFinding ReleasedDriverFinding(const report::NodeReport& node) {
@@ -90,27 +115,38 @@ NodeFinding ReleasedDriverFinding(const report::NodeReport& node) {
 // comes before the fault that it is for, so the devices of such a GPU move to the worse impact.
 std::map<Impact, std::int64_t> CountUnhealthy(const report::ResourceReport& resource,
                                               const report::NodeReport& node) {
-  std::map<std::string, Impact> mildest;  // by reason
-  for (const ConditionReport& each : node.conditions) {
-    if (!each.blocks || !each.target.Overlaps({.resource = resource.name})) continue;
-    Impact& impact = mildest[each.reason.name()];
-    impact = std::max(impact, ImpactOf(each, node));
+  struct Blocks {
+    std::size_t first = 0;  // of the conditions
+    Impact worst = Impact::kNote;
+  };
+  std::map<std::string, Impact> mildest;      // by reason
+  std::map<std::string_view, Blocks> blocks;  // by GPU; empty: all GPUs
+  const Target devices{.resource = resource.name};
+  for (std::size_t i = 0; i < node.conditions.size(); ++i) {
+    const ConditionReport& each = node.conditions[i];
+    if (!each.blocks || !each.target.Overlaps(devices)) continue;
+    const Impact impact = ImpactOf(each, node);
+    Impact& of_reason = mildest[each.reason.name()];
+    of_reason = std::max(of_reason, impact);
+    Blocks& of_gpu = blocks.try_emplace(each.target.gpu, Blocks{.first = i}).first->second;
+    of_gpu.worst = std::min(of_gpu.worst, impact);
   }
   std::map<std::string, int> left = resource.unhealthy;
   std::map<Impact, std::int64_t> counts;
   for (const report::GpuReport& gpu : node.gpus) {
     if (!gpu.offered.contains(resource.name)) continue;
-    std::string first;
-    Impact worst = Impact::kNote;
-    for (const ConditionReport& each : node.conditions) {
-      if (!each.blocks || !each.target.Overlaps({resource.name, gpu.uuid})) continue;
-      if (first.empty()) first = each.reason.name();
-      worst = std::min(worst, ImpactOf(each, node));
+    Blocks all{.first = node.conditions.size()};
+    for (const std::string_view target : {std::string_view(), std::string_view(gpu.uuid)}) {
+      const auto some = blocks.find(target);
+      if (some == blocks.end()) continue;
+      all = {std::min(all.first, some->second.first), std::min(all.worst, some->second.worst)};
     }
-    if (first.empty() || worst == mildest[first]) continue;
+    if (all.first == node.conditions.size()) continue;
+    const std::string first = node.conditions[all.first].reason.name();
+    if (first.empty() || all.worst == mildest[first]) continue;
     const int moved = std::min(left[first], gpu.offered.at(resource.name));
     left[first] -= moved;
-    counts[worst] += moved;
+    counts[all.worst] += moved;
   }
   for (const auto& [reason, count] : left) {
     // An ID has no condition if it only stays listed for its pod, or is about to leave the list.
@@ -155,16 +191,20 @@ std::int64_t NodeView::Count(Impact impact) const {
 
 NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
   NodeView view;
+  std::optional<PodOnGpus> holder;
+  if (pod != nullptr) holder.emplace(node, *pod, RequestOf(*pod));
+  std::set<std::pair<std::size_t, std::string>> awaited_by_finding;
   if (!node.driver.released_since.empty()) view.findings.push_back(ReleasedDriverFinding(node));
   for (const ConditionReport& condition : node.conditions) {
     const std::optional<Impact> impact =
-        pod == nullptr ? ImpactOf(condition, node) : ImpactOnPod(condition, node, *pod);
+        holder ? holder->ImpactOn(condition) : ImpactOf(condition, node);
     if (!impact) continue;
-    NodeFinding& finding = AddFinding(condition, *impact, node, view.findings);
+    const std::size_t finding = AddFinding(condition, *impact, node, view.findings);
     if (*impact == Impact::kNote) continue;
     for (const std::string& awaited : report::AwaitedPods(node, condition)) {
-      const bool is_this_pod = pod != nullptr && IsAmong(*pod, {awaited});
-      AddOnce(is_this_pod ? FullNameOf(*pod) : awaited, finding.awaited_pods);
+      const std::string& name = holder && holder->Is(awaited) ? holder->name() : awaited;
+      if (awaited_by_finding.emplace(finding, name).second)
+        view.findings[finding].awaited_pods.push_back(name);
     }
     if (condition.evict_at && (!view.evict_at || condition.evict_at < view.evict_at))
       view.evict_at = condition.evict_at;
@@ -183,6 +223,19 @@ NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod) {
     return gpu.degraded && gpu.remedy <= Remedy::kWait && gpu.state != GpuState::kUnhealthy;
   });
   return view;
+}
+
+Impact WorstImpactOn(const report::NodeReport& node, const doc::Value& pod, DeviceCounts request) {
+  const PodOnGpus holder(node, pod, std::move(request));
+  Impact worst = Impact::kNote;
+  for (const ConditionReport& condition : node.conditions) {
+    const Impact impact = holder.ImpactOn(condition).value_or(Impact::kNote);
+    const bool concerns_pod = impact != Impact::kWarning || !IsOfNode(condition) ||
+                              condition.reason == Reason::kDriverUnavailable ||
+                              condition.reason == Reason::kMemoryLimitNotEnforced;
+    if (concerns_pod) worst = std::min(worst, impact);
+  }
+  return worst;
 }
 
 }  // namespace ndp::kubectl

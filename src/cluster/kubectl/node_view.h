@@ -59,4 +59,9 @@ struct NodeView {
 // another device on these GPUs is then a note.
 NodeView ViewOf(const report::NodeReport& node, const doc::Value* pod = nullptr);
 
+// The worst impact in the pod's view, without general warnings about the node. It reads only the
+// pod's metadata. `request`: its RequestOf.
+Impact WorstImpactOn(const report::NodeReport& node, const doc::Value& pod,
+                     std::map<std::string, std::int64_t> request);
+
 }  // namespace ndp::kubectl

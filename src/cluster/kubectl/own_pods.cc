@@ -5,15 +5,18 @@
 #include <algorithm>
 #include <array>
 #include <cstddef>
+#include <memory>
 #include <optional>
 
 #include "base/clock.h"
 #include "base/one_line.h"
 #include "base/text.h"
+#include "kube/names.h"
 #include "kube/object.h"
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/print.h"
+#include "kubectl/report_limits.h"
 #include "kubectl/why/pod_on_node.h"
 #include "kubectl/why/why.h"
 
@@ -31,7 +34,7 @@ std::string AsPlainLine(std::string text) {
 
 std::string EventsPath(const std::string& name_space, const std::string& selector) {
   return fmt::format("/api/v1/namespaces/{}/events?limit=500&fieldSelector={}",
-                     UrlEscaped(name_space), UrlEscaped(selector));
+                     kube::CheckedName(name_space), UrlEscaped(selector));
 }
 
 std::string StartProblemText(const PodFacts& facts) {
@@ -50,6 +53,15 @@ std::string StartProblemText(const PodFacts& facts) {
   return "it exits with " + Quoted(log.substr(log.rfind('\n') + 1));
 }
 
+std::string StartProblemWithStep(const PodFacts& facts) {
+  const std::string problem = StartProblemText(facts);
+  if (problem.empty()) return "";
+  const doc::Value& metadata = facts.pod.At("metadata");
+  return fmt::format("{}; see `kubectl ndp why {}/{}`", AsPlainLine(problem),
+                     kube::CheckedName(metadata.TextAt("namespace")),
+                     kube::CheckedName(metadata.TextAt("name")));
+}
+
 }  // namespace
 
 std::string TargetNodeOf(const doc::Value& pod) {
@@ -65,31 +77,36 @@ std::string TargetNodeOf(const doc::Value& pod) {
   return "";
 }
 
-std::vector<std::string> ReadStartProblems(Cluster& cluster, const std::vector<doc::Value>& pods) {
-  std::vector<std::string> problems;
-  std::vector<std::size_t> unexplained;
-  Query query{.what = "events", .paths = {}, .fields = kEventFields, .quick = true};
-  for (const doc::Value& pod : pods) {
-    problems.push_back(StartProblemText({.pod = pod, .now = SystemClock().Wall()}));
-    const bool pending = pod.At("status").TextAt("phase") == "Pending";
-    if (!pending || !problems.back().empty() || unexplained.size() == kMostEventLists) continue;
-    unexplained.push_back(problems.size() - 1);
-    const doc::Value& metadata = pod.At("metadata");
-    query.paths.push_back(
-        EventsPath(metadata.TextAt("namespace"), "involvedObject.uid=" + metadata.TextAt("uid")));
+std::size_t StartProblems::Add(const doc::Value& pod) {
+  const std::size_t index = texts_.size();
+  texts_.push_back(StartProblemWithStep({.pod = pod, .now = SystemClock().Wall()}));
+  const bool pending = pod.At("status").TextAt("phase") == "Pending";
+  if (pending && texts_.back().empty() && unexplained_.size() < kMostEventLists)
+    unexplained_.emplace_back(index, pod);
+  return index;
+}
+
+void StartProblems::AskEvents(Cluster& cluster, const std::function<void()>& then) {
+  unanswered_ = unexplained_.size();
+  if (unanswered_ == 0) return then();
+  for (auto& [index, pod] : unexplained_) {
+    const auto facts = std::make_shared<PodFacts>(PodFacts{.pod = std::move(pod)});
+    const doc::Value& metadata = facts->pod.At("metadata");
+    cluster.Send({.what = "events",
+                  .path = EventsPath(metadata.TextAt("namespace"),
+                                     "involvedObject.uid=" + metadata.TextAt("uid")),
+                  .each = [facts](const doc::Value& event) { facts->events.push_back(event); },
+                  .fields = kEventFields,
+                  .quick = true},
+                 [this, facts, at = index, then](const kube::ApiResponse&) {
+                   texts_[at] = StartProblemWithStep(*facts);
+                   if (--unanswered_ == 0) then();
+                 });
   }
-  std::vector<std::vector<doc::Value>> events(unexplained.size());
-  query.each = [&events](std::size_t i, const doc::Value& event) { events[i].push_back(event); };
-  if (!unexplained.empty()) cluster.Read(query);
-  for (std::size_t i = 0; i < unexplained.size(); ++i) {
-    problems[unexplained[i]] = StartProblemText({.pod = pods[unexplained[i]], .events = events[i]});
-  }
-  for (std::size_t i = 0; i < pods.size(); ++i) {
-    if (problems[i].empty()) continue;
-    problems[i] =
-        fmt::format("{}; see `kubectl ndp why {}`", AsPlainLine(problems[i]), FullNameOf(pods[i]));
-  }
-  return problems;
+}
+
+void StartProblems::ReadEvents(Cluster& cluster) {
+  cluster.AskEach("events", 1, [&](std::size_t) { AskEvents(cluster, [] {}); });
 }
 
 std::string ReadCreateProblem(Cluster& cluster, const std::string& name_space,
@@ -105,8 +122,25 @@ std::string ReadCreateProblem(Cluster& cluster, const std::string& name_space,
   return "; the DaemonSet cannot create pods: " + AsPlainLine(Quoted(newest.TextAt("message")));
 }
 
+std::string PortNumberOf(const doc::Value& port) {
+  return fmt::to_string(port.At("containerPort").AsInt().value_or(9440));
+}
+
+void AskStatus(Cluster& cluster, const StatusPort& port, Cluster::Then then) {
+  cluster.Send({.what = "a status",
+                .path = fmt::format("/api/v1/namespaces/{}/pods/{}:{}/proxy/status.json",
+                                    kube::CheckedName(port.name_space), kube::CheckedName(port.pod),
+                                    port.port),
+                .node = port.node.empty() ? port.pod : port.node},
+               [then = std::move(then)](kube::ApiResponse answer) {
+                 if (const Status fits = CheckReportLimits(answer.body); !fits.ok())
+                   answer = {.error = fits.error().message(), .too_large = true};
+                 then(std::move(answer));
+               });
+}
+
 bool IsPortUnreachable(const kube::ApiResponse& answer) {
-  if (answer.status == 0) return !answer.ok() && !answer.cut_off;
+  if (answer.status == 0) return !answer.ok() && !answer.cut_off && !answer.too_large;
   // The API server passes on Go's errors only as text.
   const auto is_said = [&answer](const char* words) { return answer.error.contains(words); };
   return answer.status >= 500 &&

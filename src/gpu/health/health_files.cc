@@ -97,7 +97,7 @@ HealthFiles::HealthFiles(const os::PartContext& context, const store::Place& pla
 }
 
 std::string HealthFiles::ModuleOf(const SavedState& state) const {
-  // After an earlier release has run, .ndp-module may be older than the faults.
+  // If the state file names a module, .ndp-module may be older than the faults.
   if (!state.module.empty()) return InodeOf(state.module);
   if (!place_.boot_id.empty()) return module_.Load().TextAt("inode");
   const store::Place of_state{.plugins = place_.plugins, .boot_id = state.boot_id};

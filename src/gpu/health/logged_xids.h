@@ -57,6 +57,7 @@ class LoggedXids {
   EventCount Deduplicate(EventCount event);
   // For a GPU that cannot be probed, so that its records are never taken.
   bool Has(const std::string& gpu, std::uint64_t xid) const;
+  std::vector<Reason> NotTaken(const std::string& gpu) const;
   std::optional<Reason> FindGspTimeout(const std::string& gpu) const;
   // Drops the GPU's records up to that time.
   void Forget(const std::string& gpu, MonoTime until = MonoTime::max());

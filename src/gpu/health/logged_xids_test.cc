@@ -63,11 +63,13 @@ TEST_F(LoggedXidsTest, AnEventAndARecordWithinAMinuteAreOneError) {
   Hear(94);
   clock_.Advance(45s);
   Log("79, a", /*bus=*/2);
+  Log("95, a", /*bus=*/2);
   for (const char* text : {"48, a", "94, Contained: RST: No, D-RST: Yes", "62, a", "95, a"})
     Log(text);
   ASSERT_TRUE(RunUntil(*loop_, [&] { return reported_.contains("x95"); }, 60s));
   EXPECT_EQ(reported_, "0x94 1x62 1x95 ") << "only the record of XID 94 asks for the reset";
   EXPECT_TRUE(xids_.Has("0000:02:00.0", 79)) << "it explains why that GPU is not watched";
+  EXPECT_EQ(Text(xids_.TakeEarlier("0000:02:00.0", {})), "1x79 1x95 ") << "once it is watched";
   EXPECT_EQ(Hear(95), 0U);
   EXPECT_EQ(Hear(95), 1U);
   clock_.Advance(61s);

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "health/advice.h"
+#include "testing/fake_driver.h"
 
 namespace ndp::health {
 namespace {
@@ -162,6 +163,27 @@ TEST(JudgeTest, AFailedRegistrationIsOnlyAWarningIfTheNodeHasNoFabric) {
     const Judgement judgement = JudgeSample({.fabric = fabric}, {.fabric_expected = row.expected});
     EXPECT_THAT(row.bad ? judgement.bad : judgement.warnings, SizeIs(1)) << &row - rows;
     EXPECT_THAT(JudgeSample({.fabric = fabric}, {}, {.fabric = false}).bad, IsEmpty());
+  }
+}
+
+TEST(ProbeTest, OnlyAFailedSampleOrALostGpuFailsTheWholeProbe) {
+  const struct {
+    const char* call;
+    int status;
+    bool fails;
+    std::size_t failed_queries;
+  } rows[] = {{"UsedMemory", nvml::kNotSupported, false, 0},
+              {"UsedMemory", nvml::kNoPermission, false, 1},
+              {"UsedMemory", nvml::kGpuIsLost, true, 0},
+              {"Sample", nvml::kNotSupported, false, 0},
+              {"Sample", nvml::kGpuIsLost, true, 0}};
+  for (const auto& row : rows) {
+    SCOPED_TRACE(testing::Message() << row.call << " " << row.status);
+    FakeMachine machine;
+    machine.AddGpu("GPU-a", "0000:01:00.0").status_of[row.call] = row.status;
+    const ProbeResult result = Probe(*machine.Open().value(), "0000:01:00.0");
+    EXPECT_EQ(result.failure.has_value(), row.fails);
+    EXPECT_THAT(result.sample.failures, SizeIs(row.failed_queries));
   }
 }
 

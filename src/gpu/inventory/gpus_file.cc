@@ -29,6 +29,7 @@ struct GpusFormat {
     io("memoryBytes", it.memory_bytes);
     io("computeCapability", it.compute_capability);
     io("addressingMode", it.addressing_mode);
+    io("usesSystemMemory", it.uses_system_memory, it.uses_system_memory);
     io("numaNode", it.numa_node);
     io("minor", it.minor);
     io("deviceNodes", it.device_nodes);

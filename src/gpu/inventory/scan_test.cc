@@ -113,6 +113,32 @@ TEST_F(AssembleTest, AMissingMinorConcernsOnlyThatDevice) {
   EXPECT_THAT(machine.gpus.at(0).mig.at(0).trouble, HasSubstr("no entry gpu5/gi3/access"));
 }
 
+TEST(LiveDeviceNodesTest, TheNodeOfUvmCountsUnlessTheKernelContradictsIt) {
+  const struct {
+    unsigned major;
+    std::string drivers;
+    bool counts;
+  } rows[] = {
+      {508, "195 nvidia\n508 nvidia-uvm\n", true},
+      {99, " 99 nvidia-uvm\n195 nvidia\n", true},
+      {508, "195 nvidia\n507 nvidia-uvm\n508 other\n", false},
+      {508, "195 nvidia-frontend\n507 nvidia-uvm\n", false},
+      {508, "195 nvidia\n", false},
+      // This is not the list of the node's kernel, or the whole driver is unloaded.
+      {508, "  1 mem\n", true},
+  };
+  for (const auto& [major, drivers, counts] : rows) {
+    FakeNode node;
+    node.Device("/dev/nvidiactl", 195, 255);
+    node.Device("/dev/nvidia-uvm", major, 0);
+    EXPECT_EQ(ReadLiveDeviceNodes(node.fs(), node.fs()).size(), 2U) << "without the list";
+    node.File("/proc/devices", "Character devices:\n" + drivers);
+    const auto nodes = ReadLiveDeviceNodes(node.fs(), node.fs());
+    EXPECT_EQ(nodes.contains("/dev/nvidia-uvm"), counts) << drivers;
+    EXPECT_TRUE(nodes.contains("/dev/nvidiactl")) << drivers;
+  }
+}
+
 TEST(SystemMemoryTest, IsTheMemoryOfAGpuThatHasNone) {
   const TempDir dir;
   dir.Write("proc/meminfo", "MemTotal:       124928000 kB\nMemFree: 1 kB\n");

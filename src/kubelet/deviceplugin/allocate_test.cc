@@ -280,7 +280,7 @@ TEST_F(AllocateTest, CdiAloneSendsNoListAndNoSpecsButTheSwitchesAndMps) {
                                    Pair("CUDA_MPS_PIPE_DIRECTORY", "/mps/nvidia.com/gpu/pipe")));
   EXPECT_THAT(answer->specs, IsEmpty());
   EXPECT_THAT(answer->mounts,
-              ElementsAre("/mps/nvidia.com/gpu/pipe=/run/nvidia/mps/nvidia.com/gpu/pipe",
+              ElementsAre("/mps/nvidia.com/gpu/pipe=/run/nvidia/mps/nvidia.com/gpu/pipe ro",
                           "/dev/shm=/run/nvidia/mps/shm"));
 }
 

@@ -198,6 +198,19 @@ TEST_F(DevicePluginTest, AnAnswerWithAnAddressDoesNotStartUntilChangedGpusAreSca
   EXPECT_FALSE(served().pre_start);
 }
 
+// Before 1.38, a kubelet also makes that call for containers that get the resource through DRA.
+TEST_F(DevicePluginTest, AResourceWithOnlyRetainedIdsRequestsNoPreStartCall) {
+  settings_.health.pre_start_check = true;
+  pods_.Add(kResource, "GPU-0");
+  const auto gpus = machine_.gpus;
+  for (const bool has_gpus : {true, false, true}) {
+    machine_.gpus = gpus;
+    if (!has_gpus) machine_.gpus.clear();
+    Update();
+    EXPECT_EQ(plugin_.servers().at(kResource)->view()->resource().pre_start, has_gpus);
+  }
+}
+
 // A kubelet can crash if an id that a pod holds is missing.
 TEST_F(DevicePluginTest, AnUnknownIdThatAPodHoldsIsInTheFirstList) {
   pods_.Add(kResource, "GPU-gone");

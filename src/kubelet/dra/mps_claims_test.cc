@@ -161,7 +161,7 @@ TEST_F(MpsClaimsTest, AShareWaitsForOtherClaimsThatHoldItsGpuWithoutMps) {
 TEST_F(MpsClaimsTest, OnlySharesGetThePipe) {
   const cdi::Edits edits = EditsOfFirst("a:gpu-1-share-3");
   EXPECT_THAT(edits.env, ::testing::ElementsAre("CUDA_MPS_PIPE_DIRECTORY=/mps/pair/pipe"));
-  EXPECT_EQ(edits.mounts, (std::vector<cdi::Mount>{{"/r/pair/pipe", "/mps/pair/pipe", true},
+  EXPECT_EQ(edits.mounts, (std::vector<cdi::Mount>{{"/r/pair/pipe", "/mps/pair/pipe", false},
                                                    {"/r/shm", "/dev/shm", true}}));
   for (const char* claim : {"a:gpu-0", "a:gpu-3", "a:gpu-4-share-0", "admin:gpu-0-share-0"}) {
     EXPECT_TRUE(EditsOfFirst(claim).empty()) << claim;

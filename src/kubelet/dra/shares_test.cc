@@ -144,11 +144,11 @@ TEST_F(SharesTest, TheSumNeverExceedsTheGpu) {
   EXPECT_EQ(Add("b", {"gpu-0 200Mi", "gpu-0 201Mi"}),
             "it needs 401 MiB of gpu-0, and other claims still hold 600 of its 1000");
   EXPECT_THAT(Add("b", {"gpu-0 1Gi"}), testing::HasSubstr("which has only 1000; delete the pod"));
-  EXPECT_EQ(Add("b", {"gpu-0"}), "the claim ns/a still holds gpu-0");
+  EXPECT_EQ(Add("b", {"gpu-0"}), "the claim a still holds gpu-0");
   EXPECT_EQ(Add("b", {"gpu-0 400Mi"}), "ok");
   // A claim that the node has cannot grow.
   EXPECT_THAT(Add("b", {"gpu-0 400Mi", "gpu-0 400Mi"}), testing::HasSubstr("it needs 800 MiB"));
-  EXPECT_EQ(Add("b", {"gpu-0"}), "the claim ns/a still holds gpu-0");
+  EXPECT_EQ(Add("b", {"gpu-0"}), "the claim a still holds gpu-0");
   EXPECT_EQ(StateFromJson(ToJson(state_)).value_or({}), state_);
 
   const report::GpuReport gpu = ledger::Describe(Ledger(), conditions_, {{"a", "ns/a"}}).gpus[0];
@@ -159,7 +159,7 @@ TEST_F(SharesTest, TheSumNeverExceedsTheGpu) {
   EXPECT_EQ(Add("b", {"gpu-0 400Mi"}), "ok");
   state_.Remove("a");
   EXPECT_EQ(Add("whole", {"gpu-1"}), "ok");
-  EXPECT_EQ(Add("c", {"gpu-1 1Mi"}), "the claim ns/whole still holds gpu-1");
+  EXPECT_EQ(Add("c", {"gpu-1 1Mi"}), "the claim whole still holds gpu-1");
 }
 
 TEST_F(SharesTest, AnAmountIsAPositiveQuantity) {
@@ -198,8 +198,8 @@ TEST_F(SharesTest, AGpuWaitsForHoldersFromAnotherWayOfSharing) {
 
   Slice(2);
   EXPECT_EQ(Blocked(), (Texts{"GPU-0", "GPU-1"}));
-  EXPECT_EQ(Add("r", {"gpu-0-share-0"}), "the claim ns/part still holds gpu-0-share-0");
-  EXPECT_EQ(Add("r", {"gpu-1-share-0"}), "the claim ns/whole still holds gpu-1-share-0");
+  EXPECT_EQ(Add("r", {"gpu-0-share-0"}), "the claim part still holds gpu-0-share-0");
+  EXPECT_EQ(Add("r", {"gpu-1-share-0"}), "the claim whole still holds gpu-1-share-0");
   state_.claims.clear();
   EXPECT_EQ(Add("r", {"gpu-1-share-0"}), "ok");
   EXPECT_EQ(Blocked(), Texts());
@@ -207,7 +207,7 @@ TEST_F(SharesTest, AGpuWaitsForHoldersFromAnotherWayOfSharing) {
   settings_.sharing = {};
   EXPECT_EQ(Blocked(), Texts{"GPU-1"});
   EXPECT_EQ(Add("r", {"gpu-1-share-0"}), "ok");
-  EXPECT_EQ(Add("whole", {"gpu-1"}), "the claim ns/r still holds gpu-1");
+  EXPECT_EQ(Add("whole", {"gpu-1"}), "the claim r still holds gpu-1");
 }
 
 TEST_F(SharesTest, SharesOfAnotherDriverBlockTheirGpuUntilTheirAmountsAreKnown) {
@@ -251,7 +251,7 @@ TEST_F(SharesTest, EachReplicaHasOneClaim) {
   Slice(3);
   EXPECT_EQ(Add("a", {"gpu-0-share-0", "gpu-0-share-1"}), "ok");
   EXPECT_EQ(Ledger().gpus[0].in_use, 2);
-  EXPECT_EQ(Add("b", {"gpu-0-share-1"}), "the claim ns/a still holds gpu-0-share-1");
+  EXPECT_EQ(Add("b", {"gpu-0-share-1"}), "the claim a still holds gpu-0-share-1");
   EXPECT_EQ(Add("b", {"gpu-0-share-2", "gpu-0-share-2"}), "it has gpu-0-share-2 twice");
   EXPECT_THAT(Add("b", {"gpu-0-share-01"}), testing::HasSubstr("does not have"));
   EXPECT_THAT(Add("b", {"gpu-0-share-3"}), testing::HasSubstr("does not advertise"));

@@ -41,9 +41,9 @@ struct ClaimDevice {
   bool admin_access = false;
   std::uint64_t memory_mib = 0;  // 0 unless it is a share of memory
   std::string share_id;
-  // At the claim's first Prepare. Releases up to 0.8 drop it when they write the file.
+  // At the claim's first Prepare. Claims that a release up to 0.8 has stored lack it.
   std::optional<AdvertisedAs> advertised = {};
-  // Its CDI entry has lost an MPS pipe in the claim's boot. Releases up to 0.9 drop it.
+  // Its CDI entry has lost an MPS pipe in the claim's boot.
   bool lost_pipe = false;
   bool operator==(const ClaimDevice&) const = default;
 };
@@ -54,7 +54,7 @@ struct Claim : ClaimName {
   std::vector<ClaimDevice> devices;
   std::vector<report::DraPod> pods;
   bool in_doubt = false;  // another driver has listened since, and may have got its Unprepare
-  // Its first Prepare in the boot `boot_id`. Releases up to 0.8 drop it when they write the file.
+  // Its first Prepare in the boot `boot_id`. Claims that a release up to 0.8 has stored lack it.
   std::optional<WallTime> prepared_at = {};
 
   // Whether all that we know of it is from its CDI file.

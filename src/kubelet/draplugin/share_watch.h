@@ -9,7 +9,6 @@
 #include <vector>
 
 #include "base/conditions.h"
-#include "config/settings.h"
 #include "dra/shares.h"
 #include "dra/state.h"
 #include "inventory/machine_state.h"
@@ -18,8 +17,6 @@ namespace ndp::draplugin {
 
 class ShareWatch {
  public:
-  explicit ShareWatch(const config::Settings& settings) : settings_(settings) {}
-
   // `containers`: how many use each claim, by its UID.
   std::vector<Condition> Update(const std::vector<dra::Claim>& claims,
                                 const std::map<std::string, int>& containers,
@@ -28,7 +25,6 @@ class ShareWatch {
  private:
   void NoteNewClaim(const dra::Claim& claim, const dra::Shares& shares);
 
-  const config::Settings& settings_;
   std::optional<std::set<std::string>> seen_;  // UIDs; not set before the first update
   std::set<std::string> without_share_;        // UIDs of claims that got a shared GPU as a whole
 };

@@ -10,7 +10,9 @@ namespace {
 TEST(PathTest, CleaningEndsAtTheRoot) {
   EXPECT_EQ(CleanPath("/a//b/./c/../d/"), "/a/b/d");
   EXPECT_EQ(CleanPath("../../etc"), "/etc");
-  EXPECT_EQ(CleanPath(""), "/");
+  for (const char* root : {"", ".", "//", "///", "/..", "/a/..", "a/../../"})
+    EXPECT_EQ(CleanPath(root), "/") << root;
+  EXPECT_EQ(CleanPath("//a/.../..b/."), "/a/.../..b");
 }
 
 TEST(PathTest, ARelativePathIsTakenFromTheDirectoryOfTheProcess) {

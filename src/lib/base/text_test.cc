@@ -35,6 +35,12 @@ TEST(TextTest, WildcardIsTheOnlySpecialCharacter) {
   EXPECT_FALSE(WildcardMatch("1g.10gb", "1gx10gb"));
   EXPECT_TRUE(WildcardMatch("a*b*c", "aXbbYc"));
   EXPECT_FALSE(WildcardMatch("a*b", "aXbY"));
+  for (const char* text : {"a?", "a[b]", "a[!c]", "a[", "a[[:alpha:]]", "a\\b", "a\\"}) {
+    EXPECT_TRUE(WildcardMatch(text, text)) << text;
+    EXPECT_FALSE(WildcardMatch(text, "ab")) << text;
+  }
+  EXPECT_TRUE(WildcardMatch("a\\*", "a\\b"));
+  EXPECT_TRUE(WildcardMatch("*", ".a/\xE4\n"));
 }
 
 TEST(TextTest, NearestFindsTypingErrors) {

@@ -32,6 +32,9 @@ struct YamlLimits {
 Result<std::vector<Value>> ParseYamlDocuments(std::string_view text, const YamlLimits& limits);
 
 // Converts a text that begins with the byte order mark of UTF-16. Other texts stay as they are.
+// Helm and NVIDIA's plugin read such files, and nodes have saved them. This function and the
+// repairs around yaml-cpp stay because no parser alone opens all saved files: yaml-cpp lets an
+// unclosed quote swallow the next fence, and libyaml refuses texts such as a comment in Latin-1.
 std::string ToUtf8(std::string_view text);
 
 // In block style. A text that a reader would take for something else is quoted.

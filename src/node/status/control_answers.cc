@@ -33,8 +33,6 @@ struct AnswerFormat {
     io("unchanged", answer.unchanged, !answer.unchanged.empty());
   }
   static void Fields(auto& io, doc::Is<ReleaseAnswer> auto& answer) {
-    std::vector<std::string> always_empty;
-    io("gpus", always_empty);
     io("mps", answer.mps);
     io("unchanged", answer.unchanged, !answer.unchanged.empty());
   }

@@ -1,4 +1,4 @@
-// The lines are those of release fbdd589, which may be on the other side of the socket.
+// The previous release may be on the other side of the socket.
 #include "status/control_answers.h"
 
 #include <gmock/gmock.h>
@@ -21,7 +21,9 @@ void ExpectOnTheWire(const T& answer, const std::string& line) {
 TEST(ControlAnswersTest, FenceResumeAndRelease) {
   ExpectOnTheWire(GpusAnswer{{"GPU-a"}}, R"({"gpus":["GPU-a"],"ok":true})");
   ExpectOnTheWire(GpusAnswer(), R"({"gpus":[],"ok":true})");
-  ExpectOnTheWire(ReleaseAnswer{.mps = true}, R"({"gpus":[],"mps":true,"ok":true})");
+  ExpectOnTheWire(ReleaseAnswer{.mps = true}, R"({"mps":true,"ok":true})");
+  EXPECT_EQ(ReadAnswer<ReleaseAnswer>(doc::MapOf({{"gpus", doc::Value::List()}, {"mps", true}})),
+            ReleaseAnswer{.mps = true});
 }
 
 TEST(ControlAnswersTest, AFenceThatShortensAnother) {

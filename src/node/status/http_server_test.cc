@@ -41,13 +41,16 @@ class HttpServerTest : public testing::Test {
             .metrics = [this] { return registry_.Text(); },
             .status = [] { return doc::MapOf({{"details", true}}); },
             .page = [] { return report::NodeReport{.version = "1.2.3"}; },
+            .local_page = [] { return report::NodeReport{.version = "with-names"}; },
             .live_limit = std::chrono::milliseconds(20)};
   }
 
-  os::UniqueFd Connect() const {
+  os::UniqueFd Connect(std::uint32_t from = INADDR_LOOPBACK) const {
     os::UniqueFd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     sockaddr_in name{};
     name.sin_family = AF_INET;
+    name.sin_addr.s_addr = htonl(from);
+    EXPECT_EQ(bind(fd.get(), reinterpret_cast<sockaddr*>(&name), sizeof name), 0);
     name.sin_port = htons(static_cast<std::uint16_t>(server_->port()));
     name.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     EXPECT_EQ(connect(fd.get(), reinterpret_cast<sockaddr*>(&name), sizeof name), 0);
@@ -91,6 +94,42 @@ TEST_F(HttpServerTest, ReadyzSaysWhyNot) {
   ready_ = Error(Code::kUnavailable, "nvidia.com/gpu is not registered");
   EXPECT_THAT(Get("/readyz?verbose"),
               AllOf(StartsWith("HTTP/1.1 503 "), EndsWith("nvidia.com/gpu is not registered\n")));
+}
+
+TEST_F(HttpServerTest, OnlyALoopbackClientThatAddressesLocalhostGetsTheLocalPage) {
+  struct Row {
+    std::uint32_t from;
+    std::string path, headers;
+    bool is_local;
+  };
+  const Row rows[] = {
+      {INADDR_LOOPBACK, "/", "Host: localhost:9440\r\n", true},
+      {INADDR_LOOPBACK, "/?a", "Accept: */*\r\nHOST:LocalHost\r\n", true},
+      {INADDR_LOOPBACK, "/", "Host: 127.0.0.1:80\r\n", true},
+      {INADDR_LOOPBACK, "/", "Host: [::1]:9440\r\n", true},
+      {INADDR_LOOPBACK, "/", "Host: [::1]\r\n", true},
+      {INADDR_LOOPBACK, "/", "Host: localhost.example:9440\r\n", false},
+      {INADDR_LOOPBACK, "/", "X-Host: localhost:9440\r\nHost: site.example\r\n", false},
+      {INADDR_LOOPBACK, "/?local", "", false},
+      {INADDR_LOOPBACK + 5, "/?local", "Host: localhost:9440\r\n", false}};
+  for (const Row& row : rows) {
+    EXPECT_THAT(Talk(Connect(row.from), "GET " + row.path + " HTTP/1.1\r\n" + row.headers + "\r\n"),
+                HasSubstr(row.is_local ? "with-names" : "1.2.3"))
+        << row.headers;
+  }
+}
+
+TEST_F(HttpServerTest, OnlyARelayGetsTheLocalPageThroughAUnixSocket) {
+  const TempDir directory;
+  const std::string path = directory / "web.sock";
+  const auto server = HttpServer::Open(*loop_, {.unix_path = path}, MakeSources());
+  ASSERT_THAT(server, IsOk());
+  const auto ask = [&](const char* request) {
+    return Talk(os::ConnectUnix(path).value(), request);
+  };
+  EXPECT_THAT(ask("GET /?local HTTP/1.1\r\n\r\n"), HasSubstr("with-names"));
+  EXPECT_THAT(ask("GET / HTTP/1.1\r\n\r\n"), HasSubstr("1.2.3"));
+  EXPECT_THAT(ask("GET /?local HTTP/1.1\r\nHost: localhost:9440\r\n\r\n"), HasSubstr("1.2.3"));
 }
 
 TEST_F(HttpServerTest, LivezWaitsForALateAnswer) {

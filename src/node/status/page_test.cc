@@ -18,7 +18,8 @@ std::string Page(std::string_view json) { return RenderPage(TestReport(json), "n
 TEST(PageTest, TheAnswerComesFirst) {
   EXPECT_THAT(
       Page(R"({"summary":"2 GPUs, 1 healthy, 1 free. GPU 1 needs a reset.",
-                       "gpus":[{"index":0,"state":"available"},
+                       "gpus":[{"index":0,"state":"available","availability":"all",
+                                "occupancy":"free"},
                                {"index":1,"state":"needs a reset"}]})"),
       AllOf(HasSubstr("<title>2 GPUs, 1 healthy, 1 free. GPU 1 needs a reset.</title>"),
             HasSubstr("class=\"bad\">2 GPUs, 1 healthy, 1 free. <em>GPU 1 needs a reset.</em>")));

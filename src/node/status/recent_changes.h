@@ -10,6 +10,10 @@
 
 namespace ndp::status {
 
+// Whether the text has a word like "namespace/name". Releases up to 0.13 stored pods and claims in
+// that form. It is also true for some other texts, such as a fence with the reason "fan/psu".
+bool MayNameAPod(const report::Change& change);
+
 class RecentChanges {
  public:
   static constexpr std::size_t kMaxChanges = 50;

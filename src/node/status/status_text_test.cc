@@ -19,13 +19,15 @@ std::string SummaryOf(std::string_view json) { return Summary(TestReport(json));
 
 TEST(SummaryTest, SaysHowManyGpusAreHealthyAndFreeAndWhatTheOthersNeed) {
   EXPECT_EQ(SummaryOf(R"({"gpus": [
-    {"index": 0, "state": "available"},
-    {"index": 1, "state": "partly available", "inUse": 1, "pods": ["a/b"]}]})"),
+    {"index": 0, "state": "available", "availability": "all", "occupancy": "free"},
+    {"index": 1, "state": "partly available", "availability": "some", "occupancy": "held",
+     "inUse": 1, "pods": ["a/b"]}]})"),
             "2 GPUs, 2 healthy, 1 free. GPU 1 is partly healthy.");
   EXPECT_EQ(
       SummaryOf(R"({
-    "gpus": [{"index": 0, "state": "available"}, {"index": 1, "state": "needs a reset"},
-             {"index": 2, "state": "fenced"}, {"index": 3, "state": "needs a reset"}],
+    "gpus": [{"index": 0, "state": "available", "availability": "all", "occupancy": "free"},
+             {"index": 1, "state": "needs a reset"}, {"index": 2, "state": "fenced", "fenced": true},
+             {"index": 3, "state": "needs a reset"}],
     "unreadableGpus": [{"index": 2}, {"index": 4}]})"),
       "5 GPUs, 1 healthy, 1 free. GPU 4 is unreadable. GPUs 1, 3 need a reset. GPU 2 is fenced.");
 }
@@ -43,7 +45,8 @@ TEST(SummaryTest, NamesWhatConcernsTheWholeNode) {
 
 TEST(SummaryTest, SaysIfTheNodeDoesNotDoWhatIsConfigured) {
   const NodeReport node = TestReport(R"({
-    "gpus": [{"index": 0, "state": "available"}], "resources": [{"healthy": 1}],
+    "gpus": [{"index": 0, "state": "available", "availability": "all", "occupancy": "free"}],
+    "resources": [{"healthy": 1}],
     "conditions": [{"reason": "MemoryLimitNotEnforced"}, {"reason": "MigLayoutRefused"}]})");
   EXPECT_EQ(Summary(node),
             "1 GPU, 1 healthy, 1 free. Memory limits are not enforced. The MIG layout is refused.");
@@ -77,10 +80,13 @@ constexpr std::string_view kNode = R"({
   "summary": "3 GPUs, 2 healthy. GPU 1 needs a reset.", "time": "2026-01-02T03:10:00.000Z",
   "gpus": [
     {"index": 0, "uuid": "GPU-a", "name": "NVIDIA H100 80GB HBM3", "state": "available",
+     "availability": "all", "occupancy": "held",
      "offered": {"nvidia.com/gpu": 1}, "pods": ["default/train-0"], "numaNode": 0},
     {"index": 1, "uuid": "GPU-b", "name": "NVIDIA H100 80GB HBM3", "state": "needs a reset",
+     "availability": "none", "occupancy": "free", "faulty": true,
      "reason": "Xid79", "offered": {"nvidia.com/gpu": 1}, "pods": [], "numaNode": 0},
     {"index": 3, "uuid": "GPU-c", "name": "NVIDIA H100 80GB HBM3", "state": "available",
+     "availability": "all", "occupancy": "held",
      "offered": {"nvidia.com/mig-1g.10gb": 7}, "numaNode": 1,
      "pods": ["team-a/a-pod-with-a-rather-long-name-0", "team-a/a-pod-with-a-rather-long-name-1"]}],
   "links": [["X", "NV18", "SYS"], ["NV18", "X", "SYS"], ["SYS", "SYS", "X"]],
@@ -133,8 +139,9 @@ TEST(StatusTextTest, FencesWithDifferentEndsAreShownSeparately) {
 TEST(StatusTextTest, BrokenDegradedAndFencedRowsDiffer) {
   const NodeReport node = TestReport(R"({"gpus": [
     {"index": 0, "state": "needs a reboot", "reason": "GpuLost", "fenced": true},
-    {"index": 1, "state": "available", "degraded": true}, {"index": 2, "state": "fenced"},
-    {"index": 3, "state": "fenced", "degraded": true}]})");
+    {"index": 1, "state": "available", "availability": "all", "degraded": true},
+    {"index": 2, "state": "fenced", "fenced": true},
+    {"index": 3, "state": "fenced", "fenced": true, "degraded": true}]})");
   EXPECT_THAT(
       StatusText(node, {.colour = true}),
       AllOf(HasSubstr("[31m  0  needs a reboot (GpuLost, fenced)"), HasSubstr("[33m  1  degraded"),

@@ -187,7 +187,7 @@ Status AddGkeFiles(const OwnFiles& files, const config::Settings& settings, bool
       !driver.IsDirectory("/lib64") || driver.Exists("/dev")) {
     return {};
   }
-  // Without the final slash, 0.7 would report the answer as outdated after a rollback.
+  // The check of stored answers takes only a path with this slash for one in the driver root.
   links.mounts.push_back({CleanPath(settings.common.driver_root) + "/",
                           (with_hooks ? kGkeWithHooks : kGkeWithoutHooks).mount_point});
   if (with_hooks) {

@@ -28,8 +28,8 @@
 
 namespace ndp::cdi {
 
-// All that an answer to Allocate can mount has this name. Up to 0.5, ndp takes any other mount for
-// a file of the driver, and would call the answer outdated after a rollback.
+// All that an answer to Allocate can mount has this name. The check of the kubelet's stored answers
+// takes any other mount for a file of the driver.
 inline constexpr std::string_view kCudaLinksDirectory = ".ndp-cuda-links-v1";
 inline constexpr std::string_view kOwnMountsDirectory = ".ndp-mounts-v1";
 inline constexpr std::string_view kCachedLinks = "/usr/local/ndp/lib64";

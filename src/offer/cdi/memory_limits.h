@@ -24,8 +24,8 @@ std::string_view WithoutShares(std::string_view entry);
 // Whether the bytes of an answer to Allocate have such a name for this GPU.
 bool NamesShares(std::string_view answer, std::string_view uuid);
 
-// The limits that this node can set. Adds a condition for each resource with others, or with limits
-// that the driver may forget.
+// The limits that this node can set. Adds conditions that withhold the shares with other limits,
+// unless a limit is at least the device's memory. Adds a warning if the driver may forget limits.
 MemoryLimits PlanMemoryLimits(const config::Settings& settings,
                               const inventory::MachineState& machine,
                               const resources::Resources& offered, const Delivery& delivery,

@@ -46,9 +46,9 @@ TEST(YoungClaimsTest, OnlyADeviceWhoseClaimsAreAllYoungIsExempt) {
   };
   for (const auto& [name, claims, exempt] : cases) {
     const Ledger ledger{.claims = claims};
-    const config::Dra settings{.evict = true, .evict_min_age = seconds(600)};
-    EXPECT_EQ(DevicesOfYoungClaims(ledger, conditions, settings), exempt) << name;
-    EXPECT_TRUE(DevicesOfYoungClaims(ledger, conditions, {.evict = true}).empty()) << name;
+    EXPECT_EQ(DevicesOfYoungClaims(ledger, conditions, {.evict = true}), exempt) << name;
+    const config::Dra any_age{.evict = true, .evict_min_age = seconds(0)};
+    EXPECT_TRUE(DevicesOfYoungClaims(ledger, conditions, any_age).empty()) << name;
     EXPECT_TRUE(DevicesOfYoungClaims(ledger, conditions, {.evict_min_age = seconds(600)}).empty())
         << name;
   }

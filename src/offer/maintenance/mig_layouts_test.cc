@@ -397,7 +397,10 @@ TEST(MigLayoutsTest, TheLastLayoutThatWorkedReplacesARefusedOneButNotARemovedOne
     EXPECT_FALSE(scene.layouts.Ready().ok()) << row.what;
     EXPECT_EQ(scene.layouts.Restores("GPU-0"), !scene.jobs.empty()) << row.what;
     EXPECT_NE(scene.layouts.record().name, "nonsense") << row.what;
-    for (const Job& job : scene.jobs) EXPECT_EQ(job.step_for_pods, "") << row.what;
+    for (const Job& job : scene.jobs) {
+      EXPECT_EQ(job.step_for_pods, "") << row.what;
+      EXPECT_EQ(job.what, "the return to the last MIG layout that worked (all-7g.40gb)");
+    }
   }
 }
 

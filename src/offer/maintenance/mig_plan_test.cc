@@ -275,6 +275,15 @@ TEST(MigPlanTest, AGpuGetsItsDevicesWithTheFewestChanges) {
          s.layout = "all-disabled";
        },
        "destroy 7g.40gb at 0; turn MIG off"},
+      {"MIG is turned off beside a GPU instance without a device",
+       [](auto& s) {
+         s.gpu() = TestA100(0, GpuInstances{{0, 0, {0, 8}, {}}});
+         s.layout = "all-disabled";
+       },
+       "destroy empty 7g.40gb at 0; turn MIG off"},
+      {"the driver's profiles replace those that were remembered",
+       [](auto& s) { s.memory.profiles[s.gpu().pci_id] = A30Profiles(); },
+       "turn MIG on; create 7g.40gb at 0"},
       {"MIG stays off without privileges",
        [](auto& s) {
          s.FailSetup(nvml::kNoPermission);

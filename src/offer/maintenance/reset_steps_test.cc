@@ -108,6 +108,14 @@ TEST(ResetStepsTest, AFailedStepStopsTheResetAndPersistenceModeIsRestored) {
   }
 }
 
+TEST(ResetStepsTest, TheErrorOfAResetIsNotHiddenByThatOfPersistenceMode) {
+  RecordingTools tools;
+  tools.failures = {{"reset", Code::kUnavailable}, {"on", Code::kInternal}};
+  const Status result = RunReset({.id = "a", .automatic = true}, tools);
+  ASSERT_FALSE(result.ok());
+  EXPECT_EQ(result.error().code(), Code::kUnavailable);
+}
+
 TEST(ResetStepsTest, PersistenceModeThatWasOffStaysOff) {
   RecordingTools tools;
   tools.persistence = false;

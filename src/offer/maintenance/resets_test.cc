@@ -449,6 +449,19 @@ TEST(ResetsTest, AnInterruptedResetFailsIfPersistenceModeCannotBeRestored) {
   }
 }
 
+TEST(ResetsTest, AnInterruptedResetStillNeedsItsCheckAfterPersistenceModeIsRestored) {
+  ResetScene scene;
+  scene.checked = false;
+  scene.record = {.id = "a",
+                  .state = ResetState::kRunning,
+                  .restore_persistence = true,
+                  .reset_at = scene.clock.Now()};
+  ASSERT_EQ(scene.After(0s), "restore persistence mode");
+  scene.resets.OnRestored(scene.actions.restore_persistence[0], {}, scene.clock.Now());
+  scene.After(0s);
+  EXPECT_TRUE(scene.actions.store_results.empty());
+}
+
 TEST(ResetsTest, AResetDoesNotBeginBesideAMonitorThatStays) {
   for (const bool requested : {false, true}) {
     ResetScene scene;
@@ -472,9 +485,9 @@ TEST(ResetsTest, TheCommandSaysHealthyOnlyIfTheGpuIs) {
     ResetState shown;
     const char* message = "";
   } rows[] = {
-      {kDone, [](auto&) {}, kDone, "checked and Healthy"},
-      {kDone, [](auto& s) { s.Warn(Reason::kNoPermission); }, kDone, "checked and Healthy"},
-      {kDone, [](auto& s) { s.Fence("GPU-1"); }, kDone, "checked and Healthy"},
+      {kDone, [](auto&) {}, kDone, "the GPU is Healthy"},
+      {kDone, [](auto& s) { s.Warn(Reason::kNoPermission); }, kDone, "the GPU is Healthy"},
+      {kDone, [](auto& s) { s.Fence("GPU-1"); }, kDone, "the GPU is Healthy"},
       {kDone, [](auto& s) { s.Warn(Reason::kNvLinkDown); }, kDone, "advertised; still wrong"},
       {kDone, [](auto& s) { s.Fence("GPU-0"); }, kDone, "not advertised yet"},
       {kDone, [](auto& s) { s.Warn(Reason::kNotOffered); }, kDone, "not advertised yet"},
@@ -492,6 +505,7 @@ TEST(ResetsTest, TheCommandSaysHealthyOnlyIfTheGpuIs) {
     const ResetProgress progress = ProgressOf("GPU-0", {.state = row.stored}, scene.conditions);
     EXPECT_EQ(progress.state, row.shown);
     EXPECT_THAT(progress.message, HasSubstr(row.message));
+    EXPECT_EQ(progress.message.starts_with("the reset has succeeded; "), row.shown == kDone);
   }
 }
 

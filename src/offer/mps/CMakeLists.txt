@@ -5,4 +5,8 @@ ndp_library(NAME mps
        holders_file.h programs.h spec.h status_files.h supervisor.h
   DEPS base os doc store config nvml inventory driver health resources
   TESTS client_processes_test.cc commands_test.cc compute_mode_test.cc daemon_test.cc
-        holders_file_test.cc spec_test.cc status_files_test.cc)
+        holders_file_test.cc spec_test.cc status_files_test.cc supervisor_test.cc
+  TEST_DEPS sim_machine)
+if(TARGET mps_test)
+  add_dependencies(mps_test sim_nvml sim_cuda sim_mps)
+endif()

@@ -34,12 +34,12 @@ using testing::Not;
 constexpr char kScriptedControl[] = R"sh(#!/bin/sh
 cd "${0%/*}" || exit
 [ $# = 0 ] || { echo $$ >pid; exec sleep 3600; }
-[ ! -e turns-away ] || exit 0
+[ ! -e turns-away ] || { printf x >>turns-away; exit 0; }
 [ -s pid ] && [ ! -e silent ] || { echo Cannot find MPS control daemon process; exit 1; }
 commands=$(cat)
 echo "$commands" >>commands
 case $commands in
-  quit*) kill "$(cat pid)" ;;
+  quit*) [ ! -e last-words ] || cat last-words >"/proc/$(cat pid)/fd/1"; kill "$(cat pid)" ;;
   *get_server_list*) cat servers ;;
   *set_*) echo 25.0 ;;
   *get_*) cat status; [ ! -e next-status ] || mv next-status status ;;
@@ -249,6 +249,62 @@ TEST_F(MpsDaemonTest, ADriverMayKeepNoFileInSharedMemory) {
   StartServerWithFile(false);
   Poll();
   EXPECT_TRUE(daemon_.ready());
+}
+
+TEST_F(MpsDaemonTest, ConnectionsThatAreClosedOnlyBrieflyWithholdNothing) {
+  dir_.Write("turns-away", "");
+  daemon_.Update(wanted_);
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return dir_.Read("turns-away").size() >= 2; }));
+  EXPECT_TRUE(daemon_.ready());
+}
+
+TEST_F(MpsDaemonTest, EachEndOfAServerHasItsWarning) {
+  const struct {
+    bool was_ready, announced;
+    const char* warning;
+  } rows[] = {{true, true, ""},
+              {true, false, "the last MPS server was killed or has crashed"},
+              {false, false, "the last MPS server did not start"}};
+  for (const auto& row : rows) {
+    WriteLog("Control 1] Starting new server 7 for user 0");
+    if (row.was_ready) WriteLog("Control 1] NEW SERVER 7: Ready");
+    if (row.announced) WriteLog("Server 7] Exiting");
+    WriteLog("Control 1] Server 7 exited with status 0");
+    Poll();
+    const std::string message = MessageOf(Reason::kMpsServerFailed);
+    EXPECT_EQ(message.substr(0, message.find(',')), row.warning);
+  }
+}
+
+TEST_F(MpsDaemonTest, AServerThatExitsWithItsControlDaemonHasNotFailed) {
+  WriteLog("Control 1] Starting new server 7 for user 0");
+  dir_.Write("last-words", "[2026-01-01 00:00:00.000 Control 1] Server 7 exited with status 1\n");
+  wanted_ = Serving({"GPU-a"});
+  daemon_.Update(wanted_);
+  ASSERT_TRUE(RunUntil(*loop_, [this] { return restarts_ > 0; }));
+  EXPECT_EQ(MessageOf(Reason::kMpsServerFailed), "");
+}
+
+TEST_F(MpsDaemonTest, AClientWithoutAPidDoesNotProtectASilentDaemon) {
+  WriteLog("Control 1] NEW CLIENT");
+  dir_.Write("silent", "");
+  Poll();
+  Poll(60s);
+  EXPECT_THAT(MessageOf(Reason::kMpsNotReady), HasSubstr("did not answer and was killed"));
+}
+
+TEST_F(MpsDaemonTest, BeforeItsStartItOnlyWarnsOfWhatItsGpusCannotDo) {
+  for (const bool volta : {true, false}) {
+    Spec spec = Serving({"GPU-a"});
+    spec.volta = volta;
+    const Daemon fresh(spec, {*loop_, clock_, dir_ / "other", dir_ / "shm", [] {}, [] {}}, {});
+    std::string messages;
+    for (const Condition& each : fresh.problems()) {
+      EXPECT_FALSE(each.blocks) << each.reason;
+      messages += each.message;
+    }
+    EXPECT_EQ(messages.contains("GPUs before Volta have no limits"), !volta);
+  }
 }
 
 }  // namespace

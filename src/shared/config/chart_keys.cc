@@ -135,10 +135,38 @@ void CheckSection(const Node& section, const std::string& prefix, FirstError& er
   }
 }
 
+std::vector<std::string> SubchartKeys(const doc::Value& root) {
+  const doc::Value& own_files = root.At("config").At("map");
+  std::vector<std::string> keys;
+  for (const doc::Value::Entry& entry : root.entries()) {
+    const doc::Value* files = entry.value.At("config").Find("map");
+    if (files == nullptr || !TypeOfValue(entry.key).empty()) continue;
+    const bool is_anchor = !IsUnset(own_files) && *files == own_files;
+    if (!is_anchor) keys.push_back(entry.key);
+  }
+  return keys;
+}
+
 }  // namespace
 
+Result<std::string> FindSubchartKey(const doc::Value& root) {
+  const std::vector<std::string> keys = SubchartKeys(root);
+  if (keys.empty()) return std::string();
+  FirstError errors;
+  CheckRepeatedKeys(root, "", errors);
+  if (keys.size() > 1) {
+    errors.Add(fmt::format(
+        "several keys have config.map, as for a subchart ({}); expected one: check the values "
+        "below each of ndp's keys in a file of their own",
+        OneLine(Join(keys, ", "))));
+  }
+  if (errors.error) return *errors.error;
+  return keys.front();
+}
+
 KeysOf WhoseKeys(const doc::Value& root) {
-  if (root.At("config").Find("map") != nullptr) return KeysOf::kChart;
+  if (root.At("config").Find("map") != nullptr || !SubchartKeys(root).empty())
+    return KeysOf::kChart;
   if (root.Find("kind") != nullptr) return KeysOf::kConfiguration;
   const bool has_version = root.Find("version") != nullptr;
   bool of_chart = false, of_file = has_version, of_both = false;

@@ -14,6 +14,11 @@ namespace ndp::config {
 enum class KeysOf { kConfiguration, kChart, kBoth };
 KeysOf WhoseKeys(const doc::Value& root);
 
+// In the values of a parent chart, the top-level key below which ndp's values are: one that ndp's
+// chart does not know, and that has `config.map`. Empty for other files. kInvalidArgument if there
+// are several.
+Result<std::string> FindSubchartKey(const doc::Value& root);
+
 struct ChartKeys {
   std::vector<std::string> given;  // the paths of the known values that are set
   std::vector<std::string> warnings;

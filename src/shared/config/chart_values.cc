@@ -240,7 +240,8 @@ class ValuesReader {
 
 Result<ChartValues> ReadChartValues(std::string_view text) {
   NDP_TRY(const std::vector<doc::Value> documents, doc::ParseYamlDocuments(text, {}));
-  const doc::Value& root = documents.front();
+  NDP_TRY(const std::string subchart, FindSubchartKey(documents.front()));
+  const doc::Value& root = subchart.empty() ? documents.front() : documents.front().At(subchart);
   NDP_TRY(ChartKeys keys, CheckChartKeys(root));
   if (documents.size() > 1) {
     return Error(Code::kInvalidArgument,

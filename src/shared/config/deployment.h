@@ -18,7 +18,7 @@ inline constexpr std::string_view kWhatAutoNeeds =
 // From the variables and mounts of the plugin's container. `files`: the root of this process.
 Deployment DetectDeployment(const Inputs& inputs, const os::HostFs& files);
 
-// From the settings in a status document. An earlier release does not say it, and counts as kNdp.
+// From the settings in a status document. kNdp if they do not name a known deployment.
 Deployment DeploymentIn(const doc::Value& settings);
 
 // "set mig.strategy=mixed in the GPU Operator's values" for MIG_STRATEGY and "mixed".

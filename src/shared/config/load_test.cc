@@ -363,6 +363,21 @@ TEST(LoadTest, DisablingHealthChecksTurnsPollsOffUnlessTheFileSaysOtherwise) {
               ElementsAre(HasSubstr("DP_DISABLE_HEALTHCHECKS: invalid value \"abc\"")));
 }
 
+TEST(LoadTest, PodNamesAreHiddenUnlessTheyOrDcgmMetricsAreRequested) {
+  const auto hides = [](const std::string& file, const std::string& variable = "UNRELATED",
+                        const std::string& value = "") {
+    return MustLoad(From(file, {}, {{variable, value}})).settings.web.hide_pod_names;
+  };
+  EXPECT_TRUE(hides("{}"));
+  EXPECT_TRUE(hides("web: {podMetrics: true}"));
+  EXPECT_FALSE(hides("web: {hidePodNames: false}"));
+  EXPECT_FALSE(hides("{}", "HIDE_POD_NAMES", "false"));
+  EXPECT_FALSE(hides("web: {dcgmMetrics: true}"));
+  EXPECT_FALSE(hides("{}", "DCGM_METRICS", "true"));
+  EXPECT_TRUE(hides("web: {hidePodNames: true}", "DCGM_METRICS", "true"));
+  EXPECT_TRUE(hides("web: {dcgmMetrics: true}", "HIDE_POD_NAMES", "true"));
+}
+
 TEST(LoadTest, UnknownCdiFeaturesAndHooksWarnOnly) {
   const Loaded loaded =
       MustLoad(From("{}", {{"cdi-feature-flags", {"disable-nvsandbox-utils,no-such"}}},

@@ -4,4 +4,4 @@ ndp_library(NAME report
   HDRS advice.h advice_text.h awaited_pods.h eviction_rule.h impact.h
     answer_rules.h api_change.h dra_files.h dra_rules.h json.h mig_labels.h monitor_labels.h node_report.h observer_history.h plugin_state.h use.h
   DEPS base doc
-  TESTS advice_test.cc eviction_rule_test.cc json_test.cc)
+  TESTS advice_test.cc awaited_pods_test.cc eviction_rule_test.cc json_test.cc)

@@ -57,8 +57,12 @@ bool IsAdvised(std::string_view before, std::string_view code) {
 std::string WrapClauses(std::string_view text, std::size_t indent, std::size_t width) {
   std::string out;
   std::string line;
-  while (!text.empty()) {
-    const std::size_t end = std::min({text.find(": "), text.find("; "), text.size() - 1}) + 1;
+  // Each clause wraps the line again, and another node may have written the text.
+  constexpr int kMostClauses = 16;
+  for (int count = 1; !text.empty(); ++count) {
+    const std::size_t end = count == kMostClauses
+                                ? text.size()
+                                : std::min({text.find(": "), text.find("; "), text.size() - 1}) + 1;
     const std::string_view clause = text.substr(0, end);
     text.remove_prefix(end);
     // A clause that needs several lines anyway may as well begin in this one.

@@ -14,6 +14,8 @@ bool SpoilsAnswers(const Condition& condition) {
     case Reason::kDeviceNodeMissing:
     case Reason::kUvmNodeMissing:
       return condition.blocks;
+    case Reason::kMemoryLimitNotEnforced:  // only if it withholds a whole resource
+      return condition.blocks && condition.target.gpu.empty();
     default:
       return false;
   }

@@ -124,8 +124,8 @@ struct DraAnswer {
   std::vector<DraResult> results;
   std::vector<DraConfig> configs;
   std::vector<DraPod> pods;
-  // With an error, if the API server has said so: kClaimGone or kClaimReplaced. Any other error,
-  // and each one of an agent before 0.5, tells nothing about the claim.
+  // With an error, if the API server has said so: kClaimGone or kClaimReplaced. Any other error
+  // tells nothing about the claim.
   std::string absent;
 
   bool operator==(const DraAnswer&) const = default;

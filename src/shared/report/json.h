@@ -15,9 +15,9 @@ doc::Value ToNodeFile(const NodeReport& report);
 // One GPU with its conditions.
 doc::Value ToJson(const NodeReport& report, const GpuReport& gpu);
 
-// Reads /status.json or node.json, also of older and newer releases: unknown keys are ignored, and
-// missing ones and unknown names of enums get defaults. kInvalidArgument names a key whose value is
-// of the wrong kind.
+// Reads /status.json or node.json, also of the previous or next release: unknown keys are ignored,
+// and missing ones and unknown names of enums get defaults. kInvalidArgument names a key whose
+// value is of the wrong kind.
 Result<NodeReport> FromJson(const doc::Value& json);
 // For people, a summary or conditions are worth showing even without a list of GPUs.
 Result<NodeReport> FromPartialJson(doc::Value json);

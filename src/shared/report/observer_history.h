@@ -33,7 +33,7 @@ struct ObserverHistory {
 
 // Adds the history to the JSON of a NodeReport, or of a node of `kubectl ndp observe`.
 void AddHistory(const ObserverHistory& history, doc::Value& json);
-// Nullopt if the report has no valid history, as is the case up to 0.8.
+// Nullopt if the report has no valid history.
 std::optional<ObserverHistory> HistoryIn(const doc::Value& json);
 // The same data as flat objects, for the lines of a recording.
 std::vector<doc::Value> HistoryLines(const ObserverHistory& history);

@@ -67,7 +67,7 @@ void StoredFile::Watch() {
 }
 
 void StoredFile::OnDirectoryChange() {
-  // Not every writer renews the spare: a person does not, nor do the first releases.
+  // A person who replaces the file does not renew the spare.
   if (file_.SpareIsOutdated()) SyncIn(kSyncDelay);
   if (!change_ || !IsMissing(file_.path())) return;
   write_timer_ = context_.loop.After(kRewriteDelay, [this] {

@@ -332,6 +332,8 @@ class Cluster(RealNode):
     def deploy(self, command: str, *values: str, release: str = OURS, ok: bool = True,
                configs: dict[str, str] | None = None) -> str:
         """`helm install` or `helm upgrade` with this chart; `configs`: the value config.map."""
+        if command == "install":
+            self.until_no_gpus()
         values = (f"nvidiaDriverRoot={self.dir}/root", *values)
         return self.helm(command, release, str(CHART), *(f"--set={value}" for value in values),
                          f"--set-json=config.map={json.dumps(configs or {})}", ok=ok)
@@ -364,6 +366,15 @@ class Cluster(RealNode):
 
     def offered_gpus(self) -> int:
         return int(self.api("GET", NODE)["status"]["allocatable"].get(GPU, 0))
+
+    def until_no_gpus(self) -> None:
+        """Helm refuses an installation while the Node still lists the GPUs of a removed plugin."""
+
+        def allocatable() -> dict[str, str]:
+            return self.api("GET", NODE)["status"].get("allocatable", {})
+
+        eventually(lambda: all(count == "0" for name, count in allocatable().items() if name.startswith("nvidia.com/")),
+                   "the node has no allocatable GPUs", 180)
 
     def removed(self, daemonset: str = OURS) -> None:
         eventually(lambda: not self.plugin_pods(daemonset), f"{daemonset} has no pods")

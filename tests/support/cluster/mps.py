@@ -1,6 +1,7 @@
 """Pods that are clients of MPS."""
 
 import contextlib
+import os
 import socket
 
 from support.cluster.cluster import OURS
@@ -30,3 +31,7 @@ def ask(pod, command):
 
 def clients(pod):
     return ask(pod, f"get_client_list {ask(pod, 'get_server_list')}").split()
+
+
+def can_write_to_pipe_directory(pod) -> bool:
+    return not os.statvfs(f"{pod.view().root}{PIPE}").f_flag & os.ST_RDONLY

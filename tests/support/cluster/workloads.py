@@ -1,6 +1,7 @@
 """Deployments whose program exits while its GPU is broken, as one with CUDA does."""
 
 import contextlib
+import urllib.error
 
 from support.cluster.cluster import EVENTS, PODS, ClusterPod
 from support.cluster.pods import uuids_in
@@ -57,7 +58,8 @@ def deployment_controllers(cluster):
         cluster.api("DELETE", f"{JOBS}?propagationPolicy=Background")
         # Only the Job controller would remove its finalizer.
         for name in cluster.names(f"{PODS}?labelSelector=job-name"):
-            cluster.api("PATCH", f"{PODS}/{name}", {"metadata": {"finalizers": None}})
+            with contextlib.suppress(urllib.error.HTTPError):  # a pod that has terminated may be gone by now
+                cluster.api("PATCH", f"{PODS}/{name}", {"metadata": {"finalizers": None}})
 
 
 def break_gpu_of(cluster, pod):

@@ -51,6 +51,9 @@ class Pod:
                 return pod
         raise LookupError(f"the kubelet does not know pod {self.full_name}")
 
+    def uid(self) -> str:
+        return self.object()["metadata"]["uid"]
+
     def status(self) -> dict[str, Any]:
         return self.object()["status"]
 

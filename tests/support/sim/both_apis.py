@@ -39,4 +39,5 @@ def prepare_as_nvidia(dra, uid, device):
 
 
 def claims(plugin):
-    return [gpu.get("claims", []) for gpu in plugin.status()["gpus"]]
+    """With their names, which a claim that is known only from its CDI file lacks."""
+    return [gpu.get("claims", []) for gpu in plugin.named_status()["gpus"]]

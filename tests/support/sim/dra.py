@@ -19,6 +19,8 @@ DRA = "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/"
 REGISTRATION = "/pluginregistration.Registration/"
 CLUSTER = {"nodeName": "n1", "api": "", "usable": True, "kubeletVersion": "v1.37.2", "serverVersion": "v1.37.2",
            "containerRuntimeVersion": "containerd://2.1.4"}
+# The claims of a test are young, and would be spared by default.
+EVICT_ANY_AGE = ("--dra-evict", "--dra-evict-min-age=0s")
 DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 END_STREAM = ACK = 1
 END_HEADERS = 4

@@ -95,7 +95,7 @@ class SceneRun:
         self.agent.api.answer = answer
 
     def start_plugin(self):
-        config = {"rescanInterval": "2s", "health": HEALTH, "dra": {"evict": True}}
+        config = {"rescanInterval": "2s", "health": HEALTH, "dra": {"evict": True, "evictMinAge": "0s"}}
         if self.scene.kind == "shared":
             config["sharing"] = {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}
         flags = "--mig-strategy=single", "--fail-on-init-error=false"

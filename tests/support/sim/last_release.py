@@ -11,9 +11,9 @@ with_last_release = pytest.mark.last_release
 
 
 @contextlib.contextmanager
-def last_release():
-    """The programs that start meanwhile are those of the last release."""
+def last_release(modules=("sim.node", "sim.mps")):
+    """The programs that these modules of `support` start meanwhile are those of the last release."""
     with pytest.MonkeyPatch.context() as patch:
-        for module in "node", "mps":
-            patch.setattr(f"support.sim.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
+        for module in modules:
+            patch.setattr(f"support.{module}.BIN", pathlib.Path(LAST_RELEASE, "build/release/bin"))
         yield

@@ -11,6 +11,8 @@ itself is read from its status document:
 
     plugin.until_unhealthy(node.uuid(3), "Xid79")
     assert plugin.conditions(reason="RowRemapPending", gpu=node.uuid(4), blocks=False)
+
+The port identifies pods and claims by UID. `plugin.named_status()` and `node.ndp("status")` have their names.
 """
 
 from __future__ import annotations
@@ -35,6 +37,8 @@ from support import ROOT, endings, privileges
 
 BIN = pathlib.Path(os.environ.get("NDP_BIN_DIR", ROOT / "build/dev/bin"))
 GPU = "nvidia.com/gpu"
+# Names replace only UIDs of a realistic length in messages.
+UIDS = [f"{number:08}-aaaa-bbbb-cccc-dddddddddddd" for number in range(1, 10)]
 # Sanitized builds on a busy machine are slow; only a failing test waits this long.
 LIMIT_S = 60.0
 # Multiplies the limits of waits, for an emulated machine.
@@ -102,12 +106,13 @@ class Plugin:
     def __init__(self, node: "Node", args: list[str], env: dict[str, str], name: str, listen: bool,
                  driver_root: str | None) -> None:
         self.web = node.dir / f"{name}.web"
+        self.kubelet_socket = node.kubelet_dir / "kubelet.sock"
         self.log_path = node.dir / f"{name}.log"
         command = [
             str(BIN / "ndp"), self.subcommand,
             *([] if driver_root is None else [f"--driver-root-ctr-path={node.root / driver_root}"]),
             f"--host-root={node.root}",
-            f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}",
+            f"--kubelet-socket={self.kubelet_socket}",
             *([f"--listen-address={self.web}"] if listen else []), f"--cdi-spec-dir={node.dir / 'cdi'}", *args,
         ]  # fmt: skip
         self.command = command
@@ -129,6 +134,12 @@ class Plugin:
         code, text = self.get("/status.json")
         assert code == 200, text
         return json.loads(text)
+
+    def named_status(self) -> dict[str, Any]:
+        """The document of `ndp status`, which has the names of pods and claims. The serving instance answers."""
+        done = subprocess.run([BIN / "ndp", "status", "-o", "json", f"--kubelet-socket={self.kubelet_socket}"],
+                              capture_output=True, text=True, timeout=LIMIT_S * SLOWDOWN, check=False)
+        return json.loads(done.stdout)
 
     def conditions(self, *words: str, **fields: Any) -> list[dict[str, Any]]:
         """The current conditions that have these words and fields, most important first."""

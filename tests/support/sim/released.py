@@ -18,6 +18,21 @@ RELEASED = ROOT / "tests/integration/released"
 LAST = RELEASED / (RELEASED / "LAST").read_text().strip()
 
 
+def released(kind: str) -> set[str]:
+    """The names of this kind that the last release offers."""
+    lines = (line.split(" ", 1) for line in (RELEASED / "names.txt").read_text().splitlines())
+    names = {name for each, name in lines if each == kind}
+    assert names
+    return names
+
+
+def samples(name: str) -> dict[str, str]:
+    """The text of this sample, for each release that has it."""
+    found = {file.parent.name: file.read_text() for file in sorted(RELEASED.glob(f"*/{name}"))}
+    assert LAST.name in found
+    return found
+
+
 def boot_id(node):
     return (node.root / "proc/sys/kernel/random/boot_id").read_text().strip()
 

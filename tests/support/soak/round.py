@@ -477,7 +477,7 @@ class Round:
         if withheld or {resource["registration"]["registered"] for resource in status["resources"]} != {True}:
             return withheld
         lists = self.lists()
-        claims = [{"pod": each.name, "devices": each.devices} for each in self.claims.holders()]
+        claims = [{"pod": f"uid-{each.name}", "devices": each.devices} for each in self.claims.holders()]
         indices_changed = any("--order" in told or "--remove" in told for told in self.told)
         return [*status_differences(lists, self.node.do("status")["pods"] + claims, status),
                 *metrics_differences(lists, status, self.serving().get("/metrics")[1]),

@@ -21,10 +21,10 @@ class BuiltInClient final : public Transport {
     const auto connection = IdleConnection(limits);
     connection->busy = true;
     auto on_answer = [this, connection, done = std::move(done)](kube::ApiResponse answer) {
-      // A request that `done` sends reuses the connection, which saves a TLS handshake.
       connection->busy = false;
       done(std::move(answer));
-      if (!connection->busy) connections_.erase(connection);
+      // Until then, further requests reuse the connections, which saves their TLS handshakes.
+      if (std::ranges::none_of(connections_, &Connection::busy)) connections_.clear();
     };
     connection->client->Send(std::move(request), std::move(on_answer));
   }
@@ -58,8 +58,11 @@ class BuiltInClient final : public Transport {
       return !each.busy && each.limits == limits && each.logins == logins_;
     });
     if (idle != connections_.end()) return idle;
-    const kube::ApiClient::Limits of_client{
-        .per_second = 0, .answer = limits.answer, .compressed = true, .retries = limits.retries};
+    const kube::ApiClient::Limits of_client{.per_second = 0,
+                                            .answer = limits.answer,
+                                            .compressed = true,
+                                            .retries = limits.retries,
+                                            .idle = std::chrono::seconds(10)};
     connections_.push_front(
         {.client = std::make_unique<kube::ApiClient>(*loop_, clock_, access_, of_client),
          .limits = limits,

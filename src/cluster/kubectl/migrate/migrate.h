@@ -34,7 +34,8 @@ struct Migration {
   std::vector<MigrationStep> steps;
   std::vector<MigrationStep> way_back;  // the rollback; every plan has one
   std::vector<std::string> notes;       // what else is not carried over, or changes
-  bool knows_image = false;             // the values name it
+  std::string caution;       // if the old DaemonSet may be an imitation; also the first of `notes`
+  bool knows_image = false;  // the values name it
 };
 
 // The name under which the steps expect the output.

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "kube/names.h"
 
 namespace ndp::kubectl {
 
@@ -49,7 +50,7 @@ std::string StepCommands::Tool(std::string_view program, const std::string& name
     command +=
         fmt::format(" --{}context={}", program == "helm" ? "kube-" : "", ShellWord(facts_.context));
   }
-  return name_space.empty() ? command : command + " -n " + ShellWord(name_space);
+  return name_space.empty() ? command : command + " -n " + kube::CheckedName(name_space);
 }
 
 std::string StepCommands::Helm(std::string_view verb, const std::string& release,
@@ -59,7 +60,7 @@ std::string StepCommands::Helm(std::string_view verb, const std::string& release
 }
 
 std::string StepCommands::Rollout(const std::string& daemon_set) const {
-  return fmt::format("{} rollout status daemonset/{}", Kubectl(), ShellWord(daemon_set));
+  return fmt::format("{} rollout status daemonset/{}", Kubectl(), kube::CheckedName(daemon_set));
 }
 
 std::string StepCommands::Uninstall(const std::string& release) const {
@@ -88,6 +89,14 @@ std::string StepCommands::CheckPods(const std::string& release, std::string_view
 }
 
 void StepCommands::CheckCircumstances() {
+  // Pod Security refuses the pods of a tenant's imitation, but not its DaemonSet.
+  if (old_.wanted_pods() > 0 && old_.object().At("status").At("numberReady").AsInt() == 0) {
+    plan_.caution = fmt::format(
+        "The DaemonSet {}/{} has no ready pod. A tenant can imitate NVIDIA's DaemonSet, so use "
+        "these values only if you have installed it.",
+        old_.name_space(), old_.name());
+    plan_.notes.insert(plan_.notes.begin(), plan_.caution);
+  }
   if (old_.name_space() == "default") plan_.values.Set("allowDefaultNamespace", true);
   for (const doc::Value& object : facts_.daemon_sets) {
     if (const DaemonSet each(object); each.IsOfOurChart()) {

@@ -91,13 +91,8 @@ class TakeoverPlanner : StepCommands {
   TakeoverPlanner(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects,
                   Migration& plan)
       : StepCommands(driver, facts, plan), objects_(objects), container_(driver.DraContainer()) {
-    std::set<std::string> names;
-    for (const doc::Value& slice : objects.slices) {
-      const doc::Value& spec = slice.At("spec");
-      if (spec.TextAt("driver") == report::kDraDriver) names.insert(spec.TextAt("nodeName"));
-    }
     for (const doc::Value& node : facts.nodes) {
-      if (names.contains(PathOfObject(node))) nodes_.push_back(&node);
+      if (objects.nodes.contains(PathOfObject(node))) nodes_.push_back(&node);
     }
   }
 
@@ -229,14 +224,9 @@ class TakeoverPlanner : StepCommands {
 
   // The chart has one for each usual profile. Only those that have devices can open a gap.
   void AddMigClasses(GpuClasses& classes) const {
-    for (const doc::Value& slice : objects_.slices) {
-      if (slice.At("spec").TextAt("driver") != report::kDraDriver) continue;
-      for (const doc::Value& device : slice.At("spec").At("devices").items()) {
-        std::string profile = device.At("attributes").At("profile").TextAt("string");
-        if (profile.empty()) continue;
-        std::ranges::replace(profile, '+', '.');
-        classes[fmt::format("mig-{}.ndp.nvidia.com", profile)] = "nvidia.com/mig-" + profile;
-      }
+    for (std::string profile : objects_.mig_profiles) {
+      std::ranges::replace(profile, '+', '.');
+      classes[fmt::format("mig-{}.ndp.nvidia.com", profile)] = "nvidia.com/mig-" + profile;
     }
   }
 
@@ -320,18 +310,13 @@ class TakeoverPlanner : StepCommands {
   // ndp knows the claims of running pods only from their CDI files, which have just the devices.
   void CheckClaims() {
     std::vector<std::string> refused, admins, shares, kept_shares, later;
-    for (const doc::Value& claim : objects_.claims) {
-      const doc::Value& devices = claim.At("status").At("allocation").At("devices");
-      const std::vector<report::DraResult> results = report::ReadResults(devices.At("results"));
-      if (const std::string what = RefusedConfig(devices.At("config")); !what.empty())
-        refused.push_back(fmt::format("{} ({})", PathOfObject(claim), what));
-      if (std::ranges::any_of(results, &report::DraResult::admin_access))
-        admins.push_back(PathOfObject(claim));
-      if (std::ranges::any_of(results, IsShare)) {
-        const bool is_kept =
-            SharesMode() == "memory" && std::ranges::none_of(results, IsRefusedShare);
-        (is_kept ? kept_shares : shares).push_back(PathOfObject(claim));
-      }
+    const bool shares_memory = SharesMode() == "memory";
+    for (const DraObjects::Claim& claim : objects_.claims) {
+      if (!claim.refused_config.empty())
+        refused.push_back(fmt::format("{} ({})", claim.name, claim.refused_config));
+      if (claim.has_admin_access) admins.push_back(claim.name);
+      if (claim.has_share)
+        (shares_memory && !claim.has_refused_share ? kept_shares : shares).push_back(claim.name);
     }
     for (const auto* list : {&objects_.templates, &objects_.classes}) {
       for (const doc::Value& each : *list) {
@@ -503,6 +488,27 @@ class TakeoverPlanner : StepCommands {
 };
 
 }  // namespace
+
+void DraObjects::AddSlice(const doc::Value& slice) {
+  const doc::Value& spec = slice.At("spec");
+  if (spec.TextAt("driver") != report::kDraDriver) return;
+  nodes.insert(spec.TextAt("nodeName"));
+  for (const doc::Value& device : spec.At("devices").items()) {
+    std::string profile = device.At("attributes").At("profile").TextAt("string");
+    if (!profile.empty()) mig_profiles.insert(std::move(profile));
+  }
+}
+
+void DraObjects::AddClaim(const doc::Value& claim) {
+  const doc::Value& devices = claim.At("status").At("allocation").At("devices");
+  const std::vector<report::DraResult> results = report::ReadResults(devices.At("results"));
+  claims.push_back(
+      {.name = PathOfObject(claim),
+       .refused_config = RefusedConfig(devices.At("config")),
+       .has_admin_access = std::ranges::any_of(results, &report::DraResult::admin_access),
+       .has_share = std::ranges::any_of(results, IsShare),
+       .has_refused_share = std::ranges::any_of(results, IsRefusedShare)});
+}
 
 Migration PlanTakeover(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects) {
   Migration plan;

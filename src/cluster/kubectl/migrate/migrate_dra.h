@@ -1,6 +1,8 @@
 // `kubectl ndp migrate` from NVIDIA's DRA driver. Pure.
 #pragma once
 
+#include <set>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -9,9 +11,19 @@
 
 namespace ndp::kubectl {
 
-// Of the whole cluster.
+// Of the whole cluster. It has too many slices and claims to keep them.
 struct DraObjects {
-  std::vector<doc::Value> slices, classes, claims, templates, quotas;
+  struct Claim {
+    std::string name;
+    std::string refused_config;  // what ndp refuses; empty if nothing
+    bool has_admin_access = false, has_share = false, has_refused_share = false;
+  };
+  void AddSlice(const doc::Value& slice);
+  void AddClaim(const doc::Value& claim);
+
+  std::set<std::string> nodes, mig_profiles;  // in the slices of NVIDIA's driver
+  std::vector<Claim> claims;
+  std::vector<doc::Value> classes, templates, quotas;
 };
 
 // What PlanTakeover reads of each of them, as Query::fields.

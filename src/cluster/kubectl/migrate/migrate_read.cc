@@ -1,10 +1,12 @@
 // The requests of `kubectl ndp migrate`. All of them only read.
 #include <fmt/format.h>
 
+#include <functional>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "kube/names.h"
 #include "kubectl/access/cluster.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate.h"
@@ -18,7 +20,7 @@ constexpr std::string_view kOldDaemonSetFields =
     "{metadata: {name, namespace, labels, ownerReferences, "
     "annotations: {'meta.helm.sh/*', argocd.argoproj.io/tracking-id}}, "
     "spec: {selector, template, updateStrategy}, "
-    "status: {desiredNumberScheduled, numberUnavailable}}";
+    "status: {desiredNumberScheduled, numberReady, numberUnavailable}}";
 constexpr std::string_view kOldNodeFields =
     "{metadata: {name, namespace, "
     "labels: {'nvidia.com/gpu.deploy.*', nvidia.com/device-plugin.config}}, "
@@ -40,20 +42,25 @@ Status ReadAll(Cluster& cluster, std::string_view what, const std::string& path,
 Result<doc::Value> ReadOne(Cluster& cluster, std::string_view kind, const std::string& list,
                            const std::string& name) {
   if (name.empty()) return doc::Value();
-  kube::ApiResponse answer = cluster.Get(kind, fmt::format("{}/{}", list, UrlEscaped(name)));
+  kube::ApiResponse answer = cluster.Get(kind, fmt::format("{}/{}", list, kube::CheckedName(name)));
   if (!answer.ok()) return CannotRead(fmt::format("the {} {}", kind, name), answer);
   return std::move(answer.body);
 }
 
 Result<Migration> ReadTakeover(Cluster& cluster, DaemonSet driver, MigrationFacts& facts) {
   DraObjects objects;
-  for (const auto& [kind, list] : {std::pair{"resourceslices", &objects.slices},
-                                   {"deviceclasses", &objects.classes},
-                                   {"resourceclaims", &objects.claims},
-                                   {"resourceclaimtemplates", &objects.templates}}) {
-    NDP_TRY(ReadAll(cluster, kind, fmt::format("/apis/resource.k8s.io/v1/{}", kind),
-                    kTakeoverFields, *list)
-                .Context("to replace NVIDIA's DRA driver, which needs Kubernetes 1.34"));
+  const std::pair<const char*, std::function<void(const doc::Value&)>> lists[] = {
+      {"resourceslices", [&](const doc::Value& each) { objects.AddSlice(each); }},
+      {"deviceclasses", [&](const doc::Value& each) { objects.classes.push_back(each); }},
+      {"resourceclaims", [&](const doc::Value& each) { objects.AddClaim(each); }},
+      {"resourceclaimtemplates",
+       [&](const doc::Value& each) { objects.templates.push_back(each); }}};
+  for (const auto& [kind, add] : lists) {
+    const kube::ApiResponse answer = cluster.ForEach(
+        kind, fmt::format("/apis/resource.k8s.io/v1/{}?limit=500", kind), kTakeoverFields, add);
+    if (answer.ok()) continue;
+    return CannotRead(fmt::format("the {}", kind), answer)
+        .WithContext("to replace NVIDIA's DRA driver, which needs Kubernetes 1.34");
   }
   NDP_TRY(ReadAll(cluster, "nodes", "/api/v1/nodes", kOldNodeFields, facts.nodes));
   const auto quotas = ReadQuotas(cluster);
@@ -89,7 +96,7 @@ Result<Migration> ReadMigration(Cluster& cluster, MigrationFacts facts, std::str
   if (!daemon_set.DraContainer().is_null()) return ReadTakeover(cluster, daemon_set, facts);
   const OldPlugin old(daemon_set);
   const std::string config_maps =
-      fmt::format("/api/v1/namespaces/{}/configmaps", UrlEscaped(daemon_set.name_space()));
+      fmt::format("/api/v1/namespaces/{}/configmaps", kube::CheckedName(daemon_set.name_space()));
   NDP_TRY(facts.config_map, ReadOne(cluster, "ConfigMap", config_maps, old.config.config_map));
   NDP_TRY(facts.cluster_policy,
           ReadOne(cluster, "ClusterPolicy", "/apis/nvidia.com/v1/clusterpolicies",

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/text.h"
+#include "kube/names.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/migrate/migrate_commands.h"
@@ -57,7 +58,7 @@ class StepPlanner : StepCommands {
  private:
   std::string Delete(const DaemonSet& daemon_set) const {
     return fmt::format("{} delete daemonset {} --cascade=foreground", Kubectl(),
-                       ShellWord(daemon_set.name()));
+                       kube::CheckedName(daemon_set.name()));
   }
 
   // Argo CD can write its Application's name into this label of the DaemonSet, but not of its pods.
@@ -167,8 +168,8 @@ class StepPlanner : StepCommands {
         .text = fmt::format("{}, restart its pods. On Kubernetes 1.36 and earlier, a node on which "
                             "both plugins have run otherwise has no allocatable GPUs.",
                             when),
-        .command =
-            fmt::format("{} rollout restart daemonset/{}", Kubectl(), ShellWord(old_.name()))};
+        .command = fmt::format("{} rollout restart daemonset/{}", Kubectl(),
+                               kube::CheckedName(old_.name()))};
     if (old_.object().At("spec").At("updateStrategy").TextAt("type") == "OnDelete") {
       step.text += " Its update strategy is OnDelete, so delete the pods yourself.";
       step.command.clear();
@@ -197,7 +198,7 @@ class StepPlanner : StepCommands {
       plan_.way_back.push_back(
           {.text = "Remove ndp's MPS pods.",
            .command = fmt::format("{} delete daemonset {} --cascade=foreground --ignore-not-found",
-                                  Kubectl(), ShellWord(old_.name() + "-mps"))});
+                                  Kubectl(), kube::CheckedName(old_.name()) + "-mps")});
     }
     plan_.way_back.push_back(std::move(restore));
     const doc::Value& strategy = old_.object().At("spec").At("updateStrategy");

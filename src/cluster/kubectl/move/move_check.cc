@@ -44,16 +44,19 @@ GpuPods SortPods(const std::vector<doc::Value>& pods) {
   return sorted;
 }
 
+bool IsLongInStarting(const doc::Value& pod, WallTime now) {
+  const WallTime since = ParseWallTime(pod.At("status").TextAt("startTime")).value_or(now);
+  return !HasEnded(pod) && pod.At("status").TextAt("phase") != "Running" &&
+         now - since > std::chrono::minutes(1);
+}
+
 // Those that wait for something else, such as a volume. The kubelet prepares claims after that.
 std::vector<std::string> StuckPods(const MoveFacts& facts, WallTime now) {
   const auto claims = UnpreparedClaims(facts);
   std::vector<std::string> names;
   for (const doc::Value& pod : facts.pods) {
-    const WallTime since = ParseWallTime(pod.At("status").TextAt("startTime")).value_or(now);
-    if (claims.contains(pod.At("metadata").TextAt("uid")) &&
-        now - since > std::chrono::minutes(1)) {
+    if (claims.contains(pod.At("metadata").TextAt("uid")) && IsLongInStarting(pod, now))
       names.push_back(FullNameOf(pod));
-    }
   }
   return names;
 }
@@ -131,10 +134,11 @@ constexpr std::string_view kAutoscalerGpuLabels[] = {
     "k8s.amazonaws.com/accelerator", "kubernetes.azure.com/accelerator",
     "cloud.google.com/gke-accelerator", "cluster-api/accelerator"};
 
+constexpr std::string_view kExporterReadsClaims = "KUBERNETES_ENABLE_DRA";
+
 bool IsExporterThatBreaks(const doc::Value& container, const MoveSurroundings& around) {
   const bool reads_claims =
-      kube::ItemWith(container.At("env"), "name", "KUBERNETES_ENABLE_DRA").TextAt("value") ==
-      "true";
+      kube::ItemWith(container.At("env"), "name", kExporterReadsClaims).TextAt("value") == "true";
   return container.TextAt("image").contains("dcgm-exporter") &&
          !(reads_claims && around.serves_v1beta1);
 }
@@ -219,6 +223,23 @@ GpuClasses ClassesFor(const std::set<std::string>& resources,
     }
   }
   return found;
+}
+
+doc::Value WithoutUnreadVariables(doc::Value pod) {
+  doc::Value* const spec = pod.Find("spec");
+  doc::Value* const containers = spec != nullptr ? spec->Find("containers") : nullptr;
+  if (containers == nullptr) return pod;
+  for (doc::Value& container : containers->items()) {
+    if (doc::Value* const env = container.Find("env"))
+      *env = std::vector<doc::Value>(1, kube::ItemWith(*env, "name", kExporterReadsClaims));
+  }
+  return pod;
+}
+
+bool CheckNeedsClaims(std::string_view to, const MoveFacts& facts, WallTime now) {
+  return to != kDraApiName && std::ranges::any_of(facts.pods, [now](const doc::Value& pod) {
+           return IsLongInStarting(pod, now);
+         });
 }
 
 MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around) {

@@ -32,6 +32,10 @@ struct MoveCheck {
   std::vector<std::string> warnings;  // what could end pods, or break other programs
 };
 
+// For MoveFacts::pods. The environment variables are the largest part of a pod.
+doc::Value WithoutUnreadVariables(doc::Value pod);
+// Whether the result of CheckMove can depend on `facts.claims`.
+bool CheckNeedsClaims(std::string_view to, const MoveFacts& facts, WallTime now);
 MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurroundings& around);
 
 // Those that give out the devices of nodes with these resource names.

@@ -298,11 +298,10 @@ std::multimap<std::string, std::string> UnpreparedClaims(const MoveFacts& facts)
     }
   }
   std::multimap<std::string, std::string> claims;
-  for (const doc::Value& claim : facts.claims) {
-    const std::string name = FullNameOf(claim);
-    if (prepared.contains(name) || prepared.contains(claim.At("metadata").TextAt("uid"))) continue;
-    for (const doc::Value& pod : claim.At("status").At("reservedFor").items()) {
-      if (!served.contains(pod.TextAt("uid"))) claims.emplace(pod.TextAt("uid"), name);
+  for (const AllocatedClaim& claim : facts.claims) {
+    if (prepared.contains(claim.name) || prepared.contains(claim.uid)) continue;
+    for (const std::string& pod : claim.pods) {
+      if (!served.contains(pod)) claims.emplace(pod, claim.name);
     }
   }
   return claims;

@@ -22,12 +22,17 @@ std::string_view MovingTo(const doc::Value& node);
 // The `fieldManager` of a move's patches. It tells our cordon from one that has replaced it.
 inline constexpr std::string_view kMoveManager = "kubectl-ndp";
 
+struct AllocatedClaim {
+  std::string name, uid;          // the name has the namespace
+  std::vector<std::string> pods;  // the UIDs of those for which it is reserved
+};
+
 struct MoveFacts {
   PluginStatus plugin;
   bool has_slices = false;
-  std::vector<doc::Value> claims;  // with devices of this node; up to date if `settled`
-  std::vector<doc::Value> pods;    // bound to it or nominated for it
-  doc::Value node;                 // must be read after the plugin's status
+  std::vector<AllocatedClaim> claims;  // with devices of this node; up to date if `settled`
+  std::vector<doc::Value> pods;        // bound to it or nominated for it
+  doc::Value node;                     // must be read after the plugin's status
   // Before all this was read, the scheduler has had the time to see our last change.
   bool settled = false;
 };

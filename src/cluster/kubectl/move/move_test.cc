@@ -25,9 +25,8 @@ doc::Value GpuPod(const std::string& name, const std::string& status,
                 spec + "}}");
 }
 
-doc::Value Claim(const std::string& name) {
-  return Object("{metadata: {namespace: ml, name: " + name + ", uid: uid-" + name +
-                "}, status: {reservedFor: [{uid: " + name + "}]}}");
+AllocatedClaim Claim(const std::string& name) {
+  return {.name = "ml/" + name, .uid = "uid-" + name, .pods = {name}};
 }
 
 void Merge(const doc::Value& patch, doc::Value& into) {

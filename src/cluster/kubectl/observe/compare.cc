@@ -23,8 +23,9 @@ ObserverComparison CountObservedGpus(const report::NodeReport& observed,
   ObserverComparison counts{.gpus = std::ssize(gpus)};
   for (const std::string& gpu : gpus) {
     bool partly = false, withheld = false, warned = false;
+    const Target target{.gpu = gpu};
     for (const Condition& each : observed.conditions) {
-      if (!each.target.Overlaps({.gpu = gpu})) continue;
+      if (!each.target.Overlaps(target)) continue;
       if (each.reason == Reason::kPartlyObserved) {
         partly = true;
       } else if (each.blocks) {

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <set>
 #include <utility>
 
 #include "base/quantity.h"
@@ -28,6 +29,8 @@ std::uint64_t ShareOf(const doc::Value& pod, const report::GpuReport& gpu) {
 
 void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
                      std::span<const doc::Value> pods) {
+  std::set<std::string> own;
+  for (const doc::Value& pod : pods) own.insert(FullNameOf(pod));
   for (const report::GpuReport& gpu : said.gpus) {
     const auto is_share = [&gpu](const auto& claim) { return IsShare(claim, gpu); };
     if (!gpu.memory_shares && std::ranges::none_of(gpu.claim_memory, is_share)) continue;
@@ -40,11 +43,7 @@ void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
     for (report::ClaimMemoryReport claim : gpu.claim_memory) {
       shared.free_mib -= std::min(shared.free_mib, claim.memory_mib);
       bool wanted = name_space_.empty() || claim.claim.starts_with(name_space_ + "/");
-      for (const doc::Value& pod : pods) {
-        if (!IsAmong(pod, claim.pods)) continue;
-        wanted = true;
-        std::ranges::replace(claim.pods, pod.At("metadata").TextAt("uid"), FullNameOf(pod));
-      }
+      wanted |= std::ranges::any_of(claim.pods, [&](const auto& pod) { return own.contains(pod); });
       if (wanted) {
         shared.claims.push_back(std::move(claim));
       } else {
@@ -54,6 +53,8 @@ void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
     if (!shared.claims.empty()) gpus_.push_back(std::move(shared));
   }
 }
+
+void SharedGpus::SortByNode() { std::ranges::stable_sort(gpus_, {}, &Gpu::node); }
 
 void SharedGpus::PrintText(std::size_t width, const Print& print) const {
   if (gpus_.empty()) return;

@@ -23,9 +23,12 @@ class SharedGpus {
   // Only claims in `name_space` are named; empty: all.
   explicit SharedGpus(std::string name_space) : name_space_(std::move(name_space)) {}
 
-  // `pods`: those of the node in that namespace. They give the names that the plugin hides.
+  // `said` has the names of pods. `pods`: those of the node in that namespace.
   void Add(const std::string& node, const report::NodeReport& said,
            std::span<const doc::Value> pods);
+
+  // After the last Add.
+  void SortByNode();
 
   // Prints nothing if no GPU is shared.
   void PrintText(std::size_t width, const Print& print) const;

@@ -126,8 +126,8 @@ struct Supply {
   bool could_ever_fit = false, has_room = false;
   std::set<std::string> unenforced, unenforced_with_room, unshared_with_room;  // nodes
 
-  Supply(const Ask& ask, const Fleet& fleet) {
-    for (const NodeGpus& node : fleet.nodes) {
+  Supply(const Ask& ask, const NodeRefs& nodes) {
+    for (const NodeGpus& node : nodes) {
       for (const SliceDevice& device : node.devices) {
         if (ask.HasKindOf(device)) Add(ask, node.name, device);
       }
@@ -240,16 +240,17 @@ Answer ExplainAsk(const Ask& ask, const Supply& supply, bool knows_used, const A
 }
 
 // The scheduler compares the names as they are, so one with a domain is another name.
-Answer ExplainCapacityNames(const PodFacts& facts, const Fleet& fleet) {
+Answer ExplainCapacityNames(const PodFacts& facts) {
   for (const PodClaim& claim : facts.claims) {
     for (const doc::Value& request : claim.object.At("spec").At("devices").At("requests").items()) {
       const doc::Value& exactly = request.At("exactly");
       if (!facts.gpu_classes.contains(exactly.TextAt("deviceClassName"))) continue;
       for (const auto& [name, line, value] : exactly.At("capacity").At("requests").entries()) {
-        if (fleet.capacities.empty() || fleet.capacities.contains(name)) continue;
+        if (facts.fleet->capacities.empty() || facts.fleet->capacities.contains(name)) continue;
         return {.text = fmt::format("its claim {} requests the capacity {}, which no device has",
                                     claim.name, name),
-                .details = {fmt::format("The devices have {}", fmt::join(fleet.capacities, ", "))},
+                .details = {fmt::format("The devices have {}",
+                                        fmt::join(facts.fleet->capacities, ", "))},
                 .next_step = "recreate the claim with one of these names"};
       }
     }
@@ -259,29 +260,30 @@ Answer ExplainCapacityNames(const PodFacts& facts, const Fleet& fleet) {
 
 }  // namespace
 
-Answer ExplainMemory(const PodFacts& facts, const Fleet& fleet, bool refused) {
-  if (Answer answer = ExplainCapacityNames(facts, fleet); !answer.text.empty()) return answer;
+Answer ExplainMemory(const PodFacts& facts, const NodeRefs& nodes, bool refused) {
+  if (Answer answer = ExplainCapacityNames(facts); !answer.text.empty()) return answer;
   const std::vector<Ask> asks = AsksOf(facts);
   const auto is_share = [](const Ask& ask) {
     return ask.bytes || ask.needs != ClassNeeds::kNothing;
   };
   if (std::ranges::none_of(asks, is_share)) return {};
   const bool waiting_helps = std::ranges::any_of(
-      fleet.nodes, [&asks](const NodeGpus& node) { return FitsWhenIdle(asks, node); });
+      nodes, [&asks](const NodeGpus& node) { return FitsWhenIdle(asks, node); });
   const Answer shortage{.next_step = waiting_helps
                                          ? "wait until other pods terminate, or add a node"
-                                         : StepForMoreDevices(fleet),
+                                         : StepForMoreDevices(nodes),
                         .kind = waiting_helps ? Answer::Kind::kShortage : Answer::Kind::kOther};
   for (const Ask& ask : asks) {
-    const Supply supply(ask, fleet);
+    const Supply supply(ask, nodes);
     if (supply.of_kind == 0) return {};
     if (!is_share(ask)) continue;
-    if (Answer answer = ExplainAsk(ask, supply, fleet.knows_used, shortage); !answer.text.empty())
+    if (Answer answer = ExplainAsk(ask, supply, facts.fleet->knows_used, shortage);
+        !answer.text.empty())
       return answer;
   }
-  if (!fleet.knows_used) return {};
+  if (!facts.fleet->knows_used) return {};
   std::int64_t usable = 0, closed = 0;
-  for (const NodeGpus& node : fleet.nodes) {
+  for (const NodeGpus& node : nodes) {
     if (Packing(asks, node.devices).Fits()) ++(node.ready && !node.cordoned ? usable : closed);
   }
   if (usable + closed == 0) {

@@ -122,6 +122,8 @@ TEST(Why, AdvisesToRemoveOnlyARuntimeClassThatIsNotNeeded) {
   EXPECT_THAT(next_step("nvidia", "cdi-cri"), StartsWith("remove runtimeClassName"));
   EXPECT_THAT(next_step("nvidia", "envvar"), StartsWith("install NVIDIA's"));
   EXPECT_THAT(next_step("nvidia", ""), StartsWith("install NVIDIA's"));
+  EXPECT_THAT(next_step("nvidia", ""),
+              HasSubstr("k3s and RKE2 find the runtime when they restart"));
   EXPECT_THAT(next_step("gvisor", "driver-mounts"), StartsWith("install that runtime"));
 }
 
@@ -256,6 +258,74 @@ TEST(Why, TheLastWordsOfAContainerAreOnlyQuoted) {
                  "  If its log has an error about the GPU, see docs/troubleshooting.md\nEvidence:\n"
                  "  Container c: Error, exit code 1, with the message \"nvidia-container-cli' …\"\n"
                  "Next step: kubectl logs "));
+}
+
+TEST(Why, NamesTheInitContainerThatItAwaits) {
+  const auto explain = [](const std::string& sidecar, const std::string& state) {
+    PodFacts facts =
+        Pod("nodeName: n1, initContainers: [{name: mesh, restartPolicy: Always}, {name: wait}],",
+            "phase: Pending, initContainerStatuses: [{name: mesh, state: {running: {}}, started: " +
+                sidecar + "}, {name: wait, state: {" + state + ": {}}}]");
+    facts.knows_events = state != "running";
+    return ExplainPod(facts);
+  };
+  EXPECT_THAT(explain("true", "running").text, HasSubstr("init container wait has not finished"));
+  EXPECT_THAT(explain("true", "running").next_step, testing::EndsWith(" p -c wait"));
+  EXPECT_THAT(explain("false", "waiting").text, HasSubstr("mesh has not passed its startup probe"));
+  EXPECT_EQ(explain("true", "waiting").text, "it is starting on node n1");
+}
+
+TEST(Why, NamesTheVariableThatHidesGpusFromCuda) {
+  PodFacts facts = Pod("nodeName: n1,", "phase: Running");
+  EXPECT_THAT(ExplainPod(facts).details, testing::IsEmpty());
+  facts.pod.Find("spec")
+      ->Find("containers")
+      ->items()[0]
+      .Set("env", std::vector<doc::Value>{doc::MapOf({{"name", "CUDA_VISIBLE_DEVICES"}})});
+  EXPECT_THAT(ExplainPod(facts).details,
+              ElementsAre(StartsWith("Container c sets CUDA_VISIBLE_DEVICES")));
+}
+
+TEST(Why, NamesARuntimeClassThatMayBypassNvidiasRuntime) {
+  const auto evidence = [](const std::string& runtime, const char* strategy) {
+    PodFacts facts = Pod("nodeName: n1, runtimeClassName: " + runtime + ",", "phase: Running");
+    report::DeviceListReport& list = facts.plugin.report.emplace().device_list.emplace();
+    list.strategy = strategy;
+    list.needs.emplace_back().met = true;
+    return EvidenceOf(facts, /*with_gpus=*/true);
+  };
+  EXPECT_THAT(evidence("sandbox", "envvar"), ElementsAre(HasSubstr("its runtime class sandbox")));
+  EXPECT_THAT(evidence("nvidia", "envvar"), testing::IsEmpty());
+  EXPECT_THAT(evidence("sandbox", "driver-mounts"), testing::IsEmpty());
+}
+
+TEST(Why, AFailedPodGetsTheFaultsFromTheTimeInWhichItRan) {
+  const auto explain = [](const std::string& device, const std::string& time) {
+    PodFacts facts = Pod("nodeName: n1,",
+                         "phase: Failed, startTime: '2026-01-01T08:00:00Z', containerStatuses: [{"
+                         "state: {terminated: {exitCode: 1, finishedAt: '2026-01-01T09:00:00Z'}}, "
+                         "allocatedResourcesStatus: [{name: nvidia.com/gpu, resources: [" +
+                             device + "]}]}]");
+    facts.plugin.report = Report("gpus: [{index: 0, uuid: GPU-a}, {index: 1, uuid: GPU-b}]");
+    report::GpuReport& gpu = facts.plugin.report->gpus[1];
+    gpu.mig_devices.emplace_back().uuid = "MIG-b";
+    gpu.past_faults = {{"2026-01-01T" + time + "Z", {"Xid48"}}};
+    return ExplainPod(facts);
+  };
+  const auto has_line = [](const std::string& line) { return testing::Contains(line); };
+  const auto has_no_fault = testing::Each(testing::Not(HasSubstr("Xid48")));
+  const std::string fault = "GPU 1 had a fault at 2026-01-01T09:00:30Z: Xid48";
+  const Answer answer = explain("{resourceID: GPU-b, health: Unhealthy}", "09:00:30");
+  EXPECT_EQ(answer.text, "it has failed on node n1, where its GPU was Unhealthy");
+  EXPECT_THAT(answer.details, has_line("Its " + fault));
+  EXPECT_THAT(explain("{resourceID: 'MIG-b::1'}", "09:00:30").details, has_line("Its " + fault));
+  for (const char* device : {"", "{resourceID: gpu.nvidia.com/n1/gpu-1}"}) {
+    EXPECT_THAT(explain(device, "09:00:30").details,
+                has_line(fault + ". The pod may have had another GPU"));
+  }
+  EXPECT_THAT(explain("{resourceID: GPU-a}", "09:00:30").details, has_no_fault);
+  EXPECT_THAT(explain("{resourceID: GPU-b}", "07:59:59").details, has_no_fault);
+  EXPECT_THAT(explain("{resourceID: GPU-b}", "09:01:01").details, has_no_fault);
 }
 
 TEST(Why, Text) {

@@ -1,0 +1,36 @@
+// In a program that preloads this library, /dev/nvidia-uvm of a simulated machine opens as the
+// kernel module's node would.
+#include <linux/fcntl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdarg>
+#include <string_view>
+
+#include "sim_state/uvm.h"
+
+// NOLINTBEGIN(readability-identifier-naming, cert-dcl50-cpp): the C library's functions.
+
+extern "C" [[gnu::visibility("default")]] int open(const char* path, int flags, ...) {
+  unsigned mode = 0;
+  if ((flags & O_CREAT) != 0 || (flags & O_TMPFILE) == O_TMPFILE) {
+    va_list more;
+    va_start(more, flags);
+    mode = va_arg(more, unsigned);  // NOLINT(clang-analyzer-valist.Uninitialized): it is started
+    va_end(more);
+  }
+  if ((flags & O_PATH) == 0 && std::string_view(path).ends_with("/dev/nvidia-uvm")) {
+    if (ndp::sim::UvmHasFailed(path)) {
+      errno = EIO;
+      return -1;
+    }
+    path = "/dev/null";
+  }
+  return static_cast<int>(syscall(SYS_openat, AT_FDCWD, path, flags, mode));
+}
+
+extern "C" [[gnu::visibility("default"), gnu::alias("open")]] int open64(const char* path,
+                                                                         int flags, ...);
+
+// NOLINTEND(readability-identifier-naming, cert-dcl50-cpp)

@@ -1,0 +1,110 @@
+"""Each program works beside a plugin of the other release. Needs NDP_LAST_RELEASE."""
+
+import contextlib
+import json
+
+import pytest
+
+from support.api.agent import agent
+from support.api.conditions import BOTH, until
+from support.api.dra_agent import CLAIMS, DRIVER, agents
+from support.sim.claims import prepared
+from support.sim.dra import Dra
+from support.sim.last_release import last_release, with_last_release
+from support.sim.mps import Mps
+from support.sim.node import GPU, LASTING, eventually
+
+__all__ = ["agent", "agents"]
+
+pytestmark = with_last_release
+
+
+@pytest.fixture(params=["old plugin", "new plugin"])
+def old_plugin(request):
+    return request.param == "old plugin"
+
+
+def release(old, module):
+    return last_release([module]) if old else contextlib.nullcontext()
+
+
+def test_kubectl_ndp(node, fleet, old_plugin):
+    with release(old_plugin, "sim.node"):
+        plugin = node.serve(config=LASTING)
+    node.await_events()
+    assert node.allocate(1, pod="train")["devices"] == [node.uuid(0)]
+    node.xid(0, 48)
+    node.ndp("health", "fence", "1", "--reason=RMA 4711")
+    node.wait_for(allocatable=6)
+    eventually(lambda: plugin.status()["gpus"][0]["pods"], "the plugin knows the pod")
+    fleet.add_node("n1", healthy=6)
+    fleet.add_plugin("n1", **plugin.status())
+    fleet.add_pod("default/train", "n1")
+    fleet.api.objects["/api/v1/namespaces/default/pods/train"]["metadata"]["uid"] = "train"
+    with release(not old_plugin, "api.fleet"):
+        row, why, top = fleet.nodes()["n1"], fleet.run("why", "default/train"), fleet.run("top", "-A", "-o", "json")
+    assert (row["broken"], row["fenced"]) == (2, 1) and "XID 48" in row["why"]
+    assert "XID 48" in why
+    assert [(pod["name"], pod["state"]) for pod in json.loads(top)["pods"]] == [("train", "broken")]
+
+
+def test_the_agent(node, agent, old_plugin):
+    with release(old_plugin, "sim.node"):
+        agent.serve()
+    with release(not old_plugin, "api.agent"):
+        agent.start(*BOTH, "--repair-gpus=1")
+    eventually(lambda: agent.published()["gpu.count"] == "8", "the node has its labels")
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    assert node.allocate(1, pod="train")["devices"] == [node.uuid(0)]
+    node.xid(0, 79)
+    agent.until_event("train", "Xid79", "GPU 0")
+    until(agent, "False Xid79", "False Xid79")
+
+
+def test_the_agent_with_dra(node, agents, old_plugin):
+    node.up("dgx-h100", "--gpus", "2")
+    agent, dra = agents(), Dra(node)
+    dra.agent = agent.link.parent
+    agent.api.put(f"{CLAIMS}/a".replace("/default/", "/ns/"), metadata={"uid": "a"}, status={
+        "allocation": {"devices": {"results": [{"request": "gpu", "driver": DRIVER, "pool": "n1", "device": "gpu-0"}]}},
+        "reservedFor": [{"resource": "pods", "name": "pod-a", "uid": "uid-a"}]})
+    with release(not old_plugin, "api.agent"):
+        agent.start()
+    with release(old_plugin, "sim.node"):
+        dra.serve(config=LASTING)
+    assert dra.prepare("a") == prepared("a", "gpu-0")
+    node.await_events()
+    node.xid(1, 48)
+    eventually(lambda: agent.api.devices() == {"gpu-0": [], "gpu-1": ["gpu.nvidia.com/xid"]}, "the slice has the taint")
+
+
+def test_the_mps_pod(node, old_plugin):
+    node.up("dgx-h100", "--gpus", "2")
+    with contextlib.closing(Mps(node)) as daemon:
+        with release(old_plugin, "sim.node"):
+            plugin = daemon.start_plugin({"sharing": {"mps": {"resources": [{"name": GPU, "replicas": 4}]}}})
+        with release(not old_plugin, "sim.mps"):
+            daemon.start()
+        node.wait_for(allocatable=8)
+        assert "CUDA_MPS_PIPE_DIRECTORY" in node.allocate(1)["response"]["envs"]
+        assert not plugin.conditions(reason="MpsLimitsUnchecked")
+
+
+def test_a_rollout_keeps_faults_and_fences(node, old_plugin):
+    """From the old plugin it is the upgrade, and from the new one the rollback. Each uses the other's commands."""
+    with release(old_plugin, "sim.node"):
+        first = node.serve(config=LASTING)
+    node.await_events()
+    node.xid(0, 61)
+    first.until_unhealthy(node.uuid(0), "Xid61")
+    with release(not old_plugin, "sim.node"):
+        node.ndp("health", "fence", "1", "--reason=RMA 4711")
+        assert "released the driver" in node.ndp("release")
+        node.ndp("resume")
+        second = node.start_plugin(config=LASTING)
+        eventually(lambda: second.status()["resources"], "the second plugin has its devices")
+        assert first.stop() == 0
+    node.wait_for(capacity=8, allocatable=6)
+    eventually(lambda: {each["index"]: each["reason"] for each in second.conditions(blocks=True)} == {
+        0: "Xid61", 1: "Fenced"}, "only the fault and the fence block")
+    assert second.conditions("RMA 4711")
