@@ -6,8 +6,9 @@
 OTHER is another device plugin, and OTHER_GFD its gpu-feature-discovery. A column with a plus has the sums of
 a plugin and the program that publishes its labels, here to a simulated API server.
 
-It needs root. All machines run side by side, with default settings. The rest lasts ten polls, because ndp
-counts links in every tenth. Processor time includes the stand-in's.
+It needs root. All machines run side by side, with default settings. Each has the tests' simulated containerd with
+CDI, stand-ins for NVIDIA's toolkit, and eight pods with a device each. Only ndp gets the probes of its chart. The
+rest lasts ten polls, because ndp counts links in every tenth. Processor time includes the stand-in's.
 """
 
 import concurrent.futures
@@ -17,7 +18,9 @@ import pathlib
 import re
 import subprocess
 import sys
+import threading
 import time
+import urllib.request
 
 import harness
 
@@ -25,12 +28,17 @@ from support.api.agent import Agent  # type: ignore[import-not-found]
 from support.realnvml import isolation  # type: ignore[import-not-found]
 from support.realnvml.machine import WORK, Machine, has_real_driver, write  # type: ignore[import-not-found]
 from support.sim.node import BIN, eventually  # type: ignore[import-not-found]
+from support.sim.node_kinds import CONTAINERD, TOOLKIT, put  # type: ignore[import-not-found]
+from support.sim.runtime import Runtime, config_in_force  # type: ignore[import-not-found]
 
 GPUS = 8
 INTERVAL_S = 30
 START_S = 15
 # The first three polls count the links too.
 EARLY_POLLS_S = 90
+PODS = 8
+ADDRESS = "127.0.0.1:9440"
+PROBE_PERIODS_S = {"/readyz": 5, "/livez": 20}  # as in the chart
 
 
 @dataclasses.dataclass
@@ -42,6 +50,7 @@ class Run:
     layout: bool = False
     agent: bool = False
     gfd: str = ""
+    is_ndp: bool = True
 
 
 def processor_s(pids: list[int]) -> float:
@@ -58,14 +67,28 @@ def start(program: str, env: dict[str, str]) -> int:
         return subprocess.Popen([program], env=os.environ | env, stdout=log, stderr=log).pid
 
 
+def probe(path: str, period_s: int, failures: list[str]) -> None:
+    while True:
+        time.sleep(period_s)
+        try:
+            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{ADDRESS}{path}") as answer:
+                answer.read()
+        except OSError as error:
+            failures.append(f"{path}: {error}")
+
+
 def measure(run: Run) -> dict[str, str]:
     machine = Machine().boot("550", GPUS)
     if run.mig:
         machine.partition(",".join(map(str, range(GPUS))), ",".join(["1g.10gb"] * 7))
+    put(pathlib.Path("/"), TOOLKIT)
+    Runtime(pathlib.Path("/", CONTAINERD), "containerd", "v2.4.0", config_in_force("2.4", {}))
     node = machine.node()
     os.makedirs("/var/lib/kubelet")
     os.symlink(node.kubelet_dir, "/var/lib/kubelet/device-plugins")
     env = {"DRIVER_ROOT_CTR_PATH": "/", "CONTAINER_DRIVER_ROOT": "/", "MIG_STRATEGY": "single" if run.mig else "none"}
+    if run.is_ndp:
+        env |= {"HOST_ROOT": "/", "LISTEN_ADDRESS": ADDRESS, "DEVICE_LIST_STRATEGY": "auto"}
     if run.layout:
         env["CONFIG_FILE"] = str(write(WORK / "config.yaml", "version: v1\nmig: {layout: all-1g.10gb}\n"))
 
@@ -78,7 +101,7 @@ def measure(run: Run) -> dict[str, str]:
     elif agent:
         agent.start_as_in_chart("--label-node", "--config-file-srcdir=")
         pids.append(agent.process.pid)
-        env |= {"AGENT_DIR": str(agent.link.parent), "LISTEN_ADDRESS": "127.0.0.1:9440"}
+        env["AGENT_DIR"] = str(agent.link.parent)
     pids.append(start(run.program, env))
     try:
         node.wait_for(allocatable=GPUS * (7 if run.mig else 1))
@@ -90,16 +113,26 @@ def measure(run: Run) -> dict[str, str]:
         raise
     time.sleep(START_S)
     start_calls, start_s = machine.kernel.calls - before, processor_s(pids)
+    before = machine.kernel.calls
+    node.allocate(4, pod="first")
+    pod_calls = machine.kernel.calls - before
+    node.do("release", pod="first")
+    for i in range(PODS):
+        node.allocate(1, pod=f"pod-{i}")
+    failures: list[str] = []
+    for path, period_s in PROBE_PERIODS_S.items() if run.is_ndp else []:
+        threading.Thread(target=probe, args=(path, period_s, failures), daemon=True).start()
     time.sleep(EARLY_POLLS_S)
     before, before_s = machine.kernel.calls, processor_s(pids)
     time.sleep(run.seconds)
     rested, rest_s = machine.kernel.calls, processor_s(pids) - before_s
-    node.allocate(4)
+    assert not failures, failures
+    assert not run.is_ndp or list(pathlib.Path("/run/cdi").glob("*.json")), "ndp does not use CDI"
     return {"kernel calls at the start": f"{start_calls:,}",
             "processor time of the start": f"{start_s * 1000:,.0f} ms",
             f"kernel calls in {INTERVAL_S} s at rest": f"{(rested - before) * INTERVAL_S / run.seconds:,.0f}",
             "share of one processor at rest": f"{100 * rest_s / run.seconds:.3f} %",
-            "kernel calls for a pod with 4 devices": f"{machine.kernel.calls - rested:,}",
+            "kernel calls for a pod with 4 devices": f"{pod_calls:,}",
             "peak memory": f"{sum(map(peak_mib, pids)):.1f} MiB"}
 
 
@@ -122,9 +155,10 @@ def main() -> int:
             Run("ndp, layout", ndp, seconds, mig=True, layout=True), Run("ndp + agent", ndp, seconds, agent=True)]
     if other := os.environ.get("OTHER"):
         other = os.path.abspath(other)
-        runs += [Run("other", other, seconds), Run("other, 56 MIG", other, seconds, mig=True)]
+        runs += [Run("other", other, seconds, is_ndp=False),
+                 Run("other, 56 MIG", other, seconds, mig=True, is_ndp=False)]
         if gfd := os.environ.get("OTHER_GFD"):
-            runs.append(Run("other + GFD", other, seconds, gfd=os.path.abspath(gfd)))
+            runs.append(Run("other + GFD", other, seconds, gfd=os.path.abspath(gfd), is_ndp=False))
     with concurrent.futures.ProcessPoolExecutor(len(runs)) as pool:
         columns = list(pool.map(isolated, runs))
     print(" " * 38 + "".join(f"{run.title:>15}" for run in runs))
