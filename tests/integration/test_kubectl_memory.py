@@ -162,6 +162,9 @@ n1    1    (free)        71319 MiB  -         -
     assert [each["index"] for each in shown["sharedGpus"]] == [0, 1]
     assert shown["sharedGpus"][0] == {"node": "n1", "index": 0, "memoryMiB": 81559, "freeMiB": 29405, "enforced": True,
                                       "claims": [{"claim": "ml/large", "memoryMiB": 51200, "pods": ["ml/llm"]}]}
+    # The claim stays prepared for a while after its pod has terminated.
+    fleet.add_pod("ml/new", "n1", phase="Succeeded", uid=uid_of(fleet, "new"))
+    assert "1 uid-of-claim 10 GiB no ml/new" in " ".join(fleet.run("top", "-n", "ml").split())
 
 
 def test_a_claim_does_not_wait_for_memory_of_broken_gpus(fleet):

@@ -7,6 +7,7 @@ import json
 import re
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -225,27 +226,58 @@ def test_move_prints_its_checks_in_order(fleet):
     assert re.findall(r"(\w+): in the way: XID", shown) == ["n0", "n1"] and "n2: cannot read the pods: 403" in shown
 
 
-def test_move_prints_no_check_while_requests_are_pending(fleet, tmp_path):
-    """A pager can block the output for longer than a node may take."""
-    names = [f"n{i}" for i in range(21)]
+def test_move_prints_a_check_while_later_nodes_are_pending(fleet):
+    for name in "n0", "n1":
+        add_broken_node(fleet, name)
+    first_is_printed, in_time = threading.Event(), []
+    fleet.intercept = lambda r: r.path.endswith("/nodes/n1/proxy/configz") and in_time.append(first_is_printed.wait(4))
+    with subprocess.Popen([BIN / "kubectl-ndp", "move", "n0", "n1", "--to", "dra", "--dry-run"], env=fleet.env,
+                          stdout=subprocess.PIPE, text=True) as move:
+        first = move.stdout.readline()
+        first_is_printed.set()
+        rest = move.stdout.read()
+    assert first.startswith("n0: ") and "n1: in the way: XID" in rest and all(in_time)
+
+
+@pytest.mark.long
+def test_a_pager_that_blocks_move_costs_no_node_its_report(fleet):
+    names = [f"n{i}" for i in range(5)]
     for name in names:
         add_broken_node(fleet, name)
-    output, early, first_is_checked = tmp_path / "output", [], threading.Event()
+    set_report(fleet, "n0", report("p", apiChange={"chosen": "device-plugin", "obstacles": ["x" * 1000] * 200}))
+    is_blocked = threading.Event()
+    fleet.intercept = lambda request: re.search(r"/ndp-n[1-9]:9440/", request.path) and not is_blocked.wait(LIMIT_S)
+    with subprocess.Popen([BIN / "kubectl-ndp", "move", *names, "--to", "dra", "--dry-run"], env=fleet.env,
+                          stdout=subprocess.PIPE, text=True) as move:
+        move.stdout.readline()
+        is_blocked.set()
+        time.sleep(11)  # longer than a node may take
+        shown = move.stdout.read()
+    assert re.findall(r"(\w+): in the way: XID", shown) == names[1:]
+    assert sum("/configz" in path for path, _ in fleet.seen) == len(names)
 
-    # Only n0 can end, and that lets the last node begin.
+
+@pytest.mark.long
+def test_a_slow_login_costs_no_node_its_report(fleet):
+    for i in range(5):
+        add_broken_node(fleet, f"n{i}")
+    version, token = "client.authentication.k8s.io/v1beta1", fleet.folder / "token"
+    credential = json.dumps({"apiVersion": version, "kind": "ExecCredential", "status": {"token": "%s"}})
+    login = f"printf x >>~/token; read -r t <~/token; [ $t = x ] || /bin/sleep 11; printf '{credential}' $t"
+    fleet.use_tls({"exec": {"apiVersion": version, "command": "/bin/sh", "args": ["-c", login]}})
+
+    # The token expires for n0's report, and the other reports arrive during the second login.
     def intercept(request):
-        listed = re.search(r"resourceVersion=0&.*%3D(n\d+)$", request.path)
-        if listed and listed[1] == names[-1]:
-            early.append(output.read_text())
-            first_is_checked.set()
-        elif listed and listed[1] != names[0]:
-            first_is_checked.wait(LIMIT_S)
+        if "/proxy/" not in request.path or request.headers["Authorization"] != "Bearer x":
+            return False
+        if "/ndp-n0:" not in request.path:
+            eventually(lambda: token.read_text() == "xx", "the second login has begun")
+            return False
+        eventually(lambda: all(requests_to(fleet, f"n{i}") for i in range(5)), "all reports are requested")
+        return request.reply(401, {"kind": "Status"})
 
     fleet.intercept = intercept
-    with output.open("w") as file:
-        subprocess.run([BIN / "kubectl-ndp", "move", *names, "--to", "dra", "--dry-run"], stdout=file, env=fleet.env,
-                       timeout=LIMIT_S, check=False)
-    assert early == [""] and re.findall(r"(\w+): in the way: XID", output.read_text()) == names
+    assert fleet.run("top").count("97%") == 5
 
 
 def test_a_check_of_move_lists_all_claims_only_if_a_pod_may_wait_for_one(fleet):

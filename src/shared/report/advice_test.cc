@@ -39,5 +39,16 @@ TEST(AdviceTest, CommandsCanBePasted) {
   for (const auto& row : rows) EXPECT_EQ(WrapAdvice(row.text, 0, 15), row.printed);
 }
 
+TEST(AdviceTest, AStepBreaksBetweenAnyNumberOfClauses) {
+  std::string text = "next:", printed = "next:";
+  for (int i = 0; i < 20; ++i) {
+    text += " do this now;";
+    printed += "\n  do this now;";
+  }
+  EXPECT_EQ(WrapStep(text, 2, 17), printed + "\n");
+  EXPECT_EQ(WrapStep("a: this clause needs two; b; and more", 2, 17),
+            "a: this clause\n  needs two; b;\n  and more\n");
+}
+
 }  // namespace
 }  // namespace ndp::report

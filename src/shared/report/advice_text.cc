@@ -54,26 +54,35 @@ bool IsAdvised(std::string_view before, std::string_view code) {
                              [&](std::string_view each) { return code.starts_with(each); });
 }
 
+// The column at which `text` ends if it is wrapped from `column` on.
+std::size_t ColumnAfter(std::size_t column, std::string_view text, std::size_t indent,
+                        std::size_t width) {
+  if (column + TextWidth(text) <= width) return column + TextWidth(text);
+  std::string lines = Wrap(std::string(std::min(column, width), '.').append(text), indent, width);
+  lines.pop_back();
+  return TextWidth(lines.substr(lines.rfind('\n') + 1));
+}
+
+// Takes linear time, because another node may have written the text.
 std::string WrapClauses(std::string_view text, std::size_t indent, std::size_t width) {
+  if (width == 0) return Wrap(text, indent, width);
+  const auto ends_clause = [](char a, char b) { return (a == ':' || a == ';') && b == ' '; };
   std::string out;
   std::string line;
-  // Each clause wraps the line again, and another node may have written the text.
-  constexpr int kMostClauses = 16;
-  for (int count = 1; !text.empty(); ++count) {
-    const std::size_t end = count == kMostClauses
-                                ? text.size()
-                                : std::min({text.find(": "), text.find("; "), text.size() - 1}) + 1;
-    const std::string_view clause = text.substr(0, end);
-    text.remove_prefix(end);
+  std::size_t column = 0;
+  while (!text.empty()) {
+    const auto last = std::ranges::adjacent_find(text, ends_clause) - text.begin();
+    const std::string_view clause = text.substr(0, static_cast<std::size_t>(last) + 1);
+    text.remove_prefix(clause.size());
     // A clause that needs several lines anyway may as well begin in this one.
-    const bool fits_alone = indent + TextWidth(Trim(clause)) <= width;
-    const std::string wrapped = Wrap(line + std::string(clause), indent, width);
-    if (fits_alone &&
-        std::ranges::count(wrapped, '\n') > std::ranges::count(Wrap(line, indent, width), '\n')) {
+    const std::size_t alone = indent + TextWidth(Trim(clause));
+    if (alone <= width && column > indent && column + TextWidth(clause) > width) {
       out += Wrap(line, indent, width);
-      line = std::string(indent, ' ').append(Trim(clause));
+      line.assign(indent, ' ').append(Trim(clause));
+      column = alone;
     } else {
       line += clause;
+      column = ColumnAfter(column, clause, indent, width);
     }
   }
   return out + Wrap(line, indent, width);

@@ -124,9 +124,6 @@ Error ApiRoute::ExecKubectl(std::vector<std::string> args) {
   return ErrnoError(error, "start " + program_);
 }
 
-bool ApiRoute::LogInAgain() {
-  progress_.Clear();
-  return transport_->LogInAgain();
-}
+bool ApiRoute::LogInAgain() { return transport_->LogInAgain(); }
 
 }  // namespace ndp::kubectl

@@ -11,6 +11,7 @@
 #include "doc/json.h"
 #include "kubectl/fleet.h"
 #include "kubectl/print.h"
+#include "report/answer_rules.h"
 #include "report/dra_files.h"
 
 namespace ndp::kubectl {
@@ -113,6 +114,13 @@ class Step {
     }
     if (!asked) return LeaveDra(plugin->takes_claims);
     if (plugin->takes_claims) return AwaitGate();
+    // Otherwise all further nodes would lose their shares too.
+    for (const Condition& each : Report().conditions) {
+      if (IsMoving(facts_.node) && each.reason == Reason::kMemoryLimitNotEnforced &&
+          report::SpoilsAnswers(each)) {
+        return Wait(fmt::format("for its shares: {}. Next step: {}", each.message, each.next_step));
+      }
+    }
     for (const report::ResourceReport& resource : Report().resources) {
       if (IsMoving(facts_.node) && resource.healthy > 0 && !IsAllocatable(resource.name)) {
         return Wait("for the kubelet to report the GPUs");

@@ -209,6 +209,21 @@ TEST(MoveStepTest, APluginThatRefusesDraEndsTheMove) {
   EXPECT_FALSE(node.cordoned() || IsMoving(node.facts.node));
 }
 
+TEST(MoveStepTest, AMoveDoesNotFinishWhileAllSharesLackTheirLimit) {
+  MovingNode node(kDraApiName);
+  node.said.conditions = {{Condition{.target = {.resource = kGpu},
+                                     .reason = Reason::kMemoryLimitNotEnforced,
+                                     .message = "no limit",
+                                     .next_step = "use CDI",
+                                     .blocks = true}}};
+  EXPECT_THAT(node.Run(kDevicePluginApiName),
+              ElementsAre("withdrawing its GPUs from DRA", "opening the device plugin"));
+  EXPECT_EQ(node.Next(kDevicePluginApiName).text,
+            "waiting for its shares: no limit. Next step: use CDI");
+  node.said.conditions.front().target.gpu = "GPU-0";
+  EXPECT_THAT(node.Run(kDevicePluginApiName), ElementsAre("finishing"));
+}
+
 TEST(MoveStepTest, DraStaysOpenForClaimsOnTheirWay) {
   MovingNode node(kDraApiName);
   for (const char* name : {"unbound", "slow", "pulls", "hidden", "ended"}) {

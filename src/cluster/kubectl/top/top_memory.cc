@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <set>
 #include <utility>
 
 #include "base/quantity.h"
@@ -27,10 +26,10 @@ std::uint64_t ShareOf(const doc::Value& pod, const report::GpuReport& gpu) {
   return mib;
 }
 
-void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
-                     std::span<const doc::Value> pods) {
-  std::set<std::string> own;
-  for (const doc::Value& pod : pods) own.insert(FullNameOf(pod));
+void SharedGpus::Add(const std::string& node, const report::NodeReport& said) {
+  const auto is_own = [this](const std::string& name) {
+    return name_space_.empty() || name.starts_with(name_space_ + "/");
+  };
   for (const report::GpuReport& gpu : said.gpus) {
     const auto is_share = [&gpu](const auto& claim) { return IsShare(claim, gpu); };
     if (!gpu.memory_shares && std::ranges::none_of(gpu.claim_memory, is_share)) continue;
@@ -42,9 +41,7 @@ void SharedGpus::Add(const std::string& node, const report::NodeReport& said,
                .shares = gpu.memory_shares};
     for (report::ClaimMemoryReport claim : gpu.claim_memory) {
       shared.free_mib -= std::min(shared.free_mib, claim.memory_mib);
-      bool wanted = name_space_.empty() || claim.claim.starts_with(name_space_ + "/");
-      wanted |= std::ranges::any_of(claim.pods, [&](const auto& pod) { return own.contains(pod); });
-      if (wanted) {
+      if (is_own(claim.claim) || std::ranges::any_of(claim.pods, is_own)) {
         shared.claims.push_back(std::move(claim));
       } else {
         shared.others_mib += claim.memory_mib;

@@ -5,7 +5,6 @@
 #include <cstdint>
 #include <deque>
 #include <optional>
-#include <span>
 #include <string>
 #include <vector>
 
@@ -23,9 +22,8 @@ class SharedGpus {
   // Only claims in `name_space` are named; empty: all.
   explicit SharedGpus(std::string name_space) : name_space_(std::move(name_space)) {}
 
-  // `said` has the names of pods. `pods`: those of the node in that namespace.
-  void Add(const std::string& node, const report::NodeReport& said,
-           std::span<const doc::Value> pods);
+  // `said` has the names of pods, which tell the namespace of a claim that has only a UID.
+  void Add(const std::string& node, const report::NodeReport& said);
 
   // After the last Add.
   void SortByNode();
