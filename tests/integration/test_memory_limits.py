@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 
-from support.sim.dra import EVICT_ANY_AGE
+from support.sim import mig_layouts
+from support.sim.dra import EVICT_ANY_AGE, Dra
 from support.sim.memory_limits import (
     HOOK,
     HOOKS_1_17,
@@ -150,7 +151,9 @@ def test_a_new_pod_that_would_withhold_the_shares_stands_by(node, api):
     eventually(lambda: "would get no memory limit" in new.way()["standby"], "it stands by")
     assert not is_ready(new) and old.offered() == 16
     old.plugin.stop()
-    eventually(lambda: new.plugin.conditions(reason=REASON, blocks=True), "it runs alone")
+    assert {gpu["health"] for gpu in new.plugin.status()["gpus"]} == {"Unhealthy"}
+    assert new.plugin.conditions(reason=REASON, blocks=True)
+    eventually(lambda: "standby" not in new.way(), "it runs alone")
     assert not is_ready(new.serve(0))
 
 
@@ -227,6 +230,22 @@ def test_only_the_shares_without_a_limit_are_withheld(node):
     node.wait_for(capacity=32, allocatable=28)
     assert [each["gpu"] for each in plugin.conditions(reason=REASON, blocks=True)] == [node.uuid(0)]
     eventually(lambda: plugin.get("/readyz")[0] == 200, "it is ready")
+    (node.dir / "next.yaml").write_text(json.dumps(config(memoryLimit="2Gi")))
+    assert "get no memory limit" in node.ndp("config", "validate", str(node.dir / "next.yaml")), "nothing gets worse"
+
+
+def test_a_file_is_validated_with_the_api_that_it_selects(node):
+    up_with_toolkit(node, "615.20.01")
+    (node.dir / "cdi").symlink_to(node.root / "run/cdi")
+    node.start_kubelet()
+    envvar = {"flags": {"plugin": {"deviceListStrategy": ["envvar"]}}}
+    Dra(node, "agent", containerRuntimeVersion="containerd://1.7.28").start(config=envvar | {"api": "device-plugin"})
+    node.wait_for(allocatable=len(node.gpus()))
+    file = node.dir / "next.yaml"
+    file.write_text(json.dumps(shares(memoryLimit="3Gi") | envvar | {"api": "dra"}))
+    assert "get no memory limit" not in node.ndp("config", "validate", str(file))
+    file.write_text(json.dumps(shares(memoryLimit="3Gi") | envvar | {"api": "device-plugin"}))
+    assert "get no memory limit" in node.ndp("config", "validate", str(file), ok=False)
 
 
 def test_a_file_may_add_a_limit_together_with_a_layout_that_removes_the_mig_devices(node):
@@ -241,6 +260,55 @@ def test_a_file_may_add_a_limit_together_with_a_layout_that_removes_the_mig_devi
     node.write_config(quick() | config(memoryLimit="1Gi") | {"mig": {"layout": "all-disabled"}})
     eventually(lambda: plugin.status()["gpus"][0]["mig"] == "disabled" and not plugin.conditions(), "it applies")
     assert limits(node, f"{node.uuid(0)}::0") == {node.uuid(0): 1024}
+
+
+def with_layout(layout, **entry):
+    return quick() | config(**entry) | {"mig": {"layout": layout}}
+
+
+@pytest.mark.parametrize("hides_profiles", [0, 1])
+def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profiles):
+    up(node, "a30")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    node.sim(f"set --hide-mig-profiles {hides_profiles}")
+    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
+    gpus = len(node.gpus())
+    node.wait_for(allocatable=4 * gpus)
+    node.write_config(with_layout("all-2g.12gb", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("would get no memory limit", reason="MigLayoutRefused"), "it is refused")
+    eventually(lambda: mig_layouts.profiles(node) == [None] * gpus, "the GPUs are whole")
+    node.wait_for(capacity=4 * gpus, allocatable=4 * gpus)
+    assert plugin.get("/readyz")[0] == 503
+
+    node.write_config(with_layout("all-2g.12gb", memoryLimit="12Gi"))  # the hardware enforces it
+    node.wait_for(allocatable=8 * gpus)
+    node.write_config(with_layout("all-1g.6gb", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
+    node.wait_for(capacity=8 * gpus, allocatable=8 * gpus)
+
+
+def test_a_layout_that_the_node_has_returns_although_some_of_its_shares_are_withheld(node):
+    mig_layouts.up(node)
+    settings = mig_layouts.config("all-balanced")
+    plugin = node.start_plugin(config=settings)
+    mig_layouts.until_state(plugin, "all-balanced")
+    plugin.stop()
+    node.partition(0, "7g.80gb")
+    (node.kubelet_dir / ".ndp-config").unlink()
+    plugin = node.start_plugin(config=settings | config(name="mig-3g.40gb", memoryLimit="1Gi"))
+    node.wait_for("nvidia.com/mig-3g.40gb", capacity=4, allocatable=0)
+    node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
+    assert "MigLayoutRefused" not in plugin.log()
+
+
+def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
+    mig_layouts.up(node)
+    node.partition(0, "7g.80gb")
+    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
+    node.wait_for(allocatable=4)
+    node.write_config(with_layout("all-disabled", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("has no memory limits", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=4)
 
 
 def test_files_have_only_the_hooks_that_the_toolkit_has(node):

@@ -165,7 +165,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     diff.resources.emplace();
     return diff;
   }
-  const auto api = deps_.apis.uses_dra() ? config::Api::kDra : config::Api::kDevicePlugin;
+  const config::Api api = deps_.apis.ApiWith(next.settings, deps_.ledger.machine->platform);
   const cdi::NodeFacts facts = deps_.node.Read(next.settings, deps_.ledger.machine->platform);
   if (offered && next.settings.mig.on()) {
     inventory::MachineState selected = *deps_.ledger.machine;
@@ -195,10 +195,12 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
     const std::vector<Condition>& known = deps_.config.resources().conditions;
     for (const Condition& condition : offered->conditions) {
       if (std::ranges::count(known, condition) == 0) diff.warnings.push_back(condition.message);
-      diff.blocks |= condition.blocks && std::ranges::none_of(known, [&](const Condition& each) {
-                       return each.blocks && each.reason == condition.reason &&
-                              each.target == condition.target;
-                     });
+      const auto withholds_the_same = [&](const Condition& each) {
+        return each.blocks && each.reason == condition.reason && each.target == condition.target;
+      };
+      diff.blocks |=
+          condition.blocks && std::ranges::none_of(known, withholds_the_same) &&
+          std::ranges::none_of(deps_.conditions.Of(ConditionSource::kCdi), withholds_the_same);
     }
   }
   return diff;

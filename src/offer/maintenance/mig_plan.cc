@@ -393,6 +393,10 @@ inventory::MachineState MachineAfter(const MigPlan& plan, inventory::MachineStat
         inventory::MigDevice mig;
         while (std::ranges::count(gpu.mig, mig.slot, &inventory::MigDevice::slot) > 0) ++mig.slot;
         mig.uuid = fmt::format("MIG-new-{}-{}", gpu.index, mig.slot);
+        for (const GpuInstanceProfile& profile : each.setup.profiles) {
+          if (name.ends_with(DeviceName(gpu, profile)))
+            mig.attributes = {.memory_mib = profile.memory_mib};
+        }
         mig.profile = std::move(name);
         gpu.mig.push_back(std::move(mig));
       }
