@@ -151,7 +151,7 @@ def test_a_new_pod_that_would_withhold_the_shares_stands_by(node, api):
     eventually(lambda: "would get no memory limit" in new.way()["standby"], "it stands by")
     assert not is_ready(new) and old.offered() == 16
     old.plugin.stop()
-    assert {gpu["health"] for gpu in new.plugin.status()["gpus"]} == {"Unhealthy"}
+    assert {gpu["availability"] for gpu in new.plugin.status()["gpus"]} == {"none"}
     assert new.plugin.conditions(reason=REASON, blocks=True)
     eventually(lambda: "standby" not in new.way(), "it runs alone")
     assert not is_ready(new.serve(0))
@@ -285,16 +285,13 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     node.write_config(with_layout("all-1g.6gb", memoryLimit="1Gi"))
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
     node.wait_for(capacity=8 * gpus, allocatable=8 * gpus)
+    node.write_config(with_layout("all-1g.6gb", memoryLimit="6Gi"))
+    node.wait_for(allocatable=16 * gpus)
 
 
-def test_a_layout_that_the_node_has_returns_although_some_of_its_shares_are_withheld(node):
+def test_a_layout_applies_although_some_of_its_shares_are_withheld(node):
     mig_layouts.up(node)
     settings = mig_layouts.config("all-balanced")
-    plugin = node.start_plugin(config=settings)
-    mig_layouts.until_state(plugin, "all-balanced")
-    plugin.stop()
-    node.partition(0, "7g.80gb")
-    (node.kubelet_dir / ".ndp-config").unlink()
     plugin = node.start_plugin(config=settings | config(name="mig-3g.40gb", memoryLimit="1Gi"))
     node.wait_for("nvidia.com/mig-3g.40gb", capacity=4, allocatable=0)
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)

@@ -200,7 +200,8 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
       };
       diff.blocks |=
           condition.blocks && std::ranges::none_of(known, withholds_the_same) &&
-          std::ranges::none_of(deps_.conditions.Of(ConditionSource::kCdi), withholds_the_same);
+          std::ranges::none_of(deps_.conditions.Of(ConditionSource::kCdi), withholds_the_same) &&
+          std::ranges::none_of(deps_.conditions.Of(ConditionSource::kDra), withholds_the_same);
     }
   }
   return diff;
