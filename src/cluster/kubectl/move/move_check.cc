@@ -10,6 +10,7 @@
 #include "kube/object.h"
 #include "kubectl/fleet.h"
 #include "kubectl/print.h"
+#include "report/answer_rules.h"
 #include "report/dra_files.h"
 #include "report/dra_rules.h"
 
@@ -210,6 +211,22 @@ void WarnOfNeighbours(const MoveFacts& facts, const MoveSurroundings& around,
   }
 }
 
+bool OnlyDraLimitsMemory(const report::NodeReport& node) {
+  const auto has_limit = [](const report::GpuReport& gpu) {
+    return gpu.mig_devices.empty() && std::ranges::any_of(gpu.sharing, [&gpu](const auto& each) {
+             return each.strategy != "mps" && each.memory_limit_mib &&
+                    each.memory_limit_mib < gpu.memory_mib;
+           });
+  };
+  const auto withholds_all = [](const Condition& each) {
+    return each.reason == Reason::kMemoryLimitNotEnforced && report::SpoilsAnswers(each);
+  };
+  const std::string strategies = doc::ToJson(node.settings.At("device-list-strategy").At("value"));
+  return std::ranges::any_of(node.gpus, has_limit) &&
+         std::ranges::none_of(node.conditions, withholds_all) &&
+         (strategies.contains("envvar") || strategies.contains("volume-mounts"));
+}
+
 }  // namespace
 
 GpuClasses ClassesFor(const std::set<std::string>& resources,
@@ -279,6 +296,11 @@ MoveCheck CheckMove(std::string_view to, const MoveFacts& facts, const MoveSurro
   const GpuPods pods = SortPods(facts.pods);
   if (to != kDraApiName) {
     check.losses.emplace_back("claims: a new pod that has one gets no GPU here");
+    if (OnlyDraLimitsMemory(node)) {
+      check.obstacles.emplace_back(
+          "the device plugin could not enforce memoryLimit, and would withhold the shares. Next "
+          "step: set deviceListStrategy to cdi-mounts, or remove memoryLimit");
+    }
     if (const auto stuck = StuckPods(facts, around.now); !stuck.empty()) {
       check.warnings.push_back(
           "the move would wait, and the node would advertise no GPUs, until these pods start or "

@@ -118,6 +118,8 @@ class Step {
     for (const Condition& each : Report().conditions) {
       if (IsMoving(facts_.node) && each.reason == Reason::kMemoryLimitNotEnforced &&
           report::SpoilsAnswers(each)) {
+        if (now_.uncordon)
+          return Patch("uncordoning", now_.Moving(kDevicePluginApiName).Uncordoned());
         return Wait(fmt::format("for its shares: {}. Next step: {}", each.message, each.next_step));
       }
     }

@@ -222,6 +222,11 @@ TEST(MoveStepTest, AMoveDoesNotFinishWhileAllSharesLackTheirLimit) {
             "waiting for its shares: no limit. Next step: use CDI");
   node.said.conditions.front().target.gpu = "GPU-0";
   EXPECT_THAT(node.Run(kDevicePluginApiName), ElementsAre("finishing"));
+
+  node.said.conditions.front().target.gpu.clear();
+  EXPECT_THAT(node.Run(kDraApiName, 1), ElementsAre("cordoning"));
+  node.Run(kDevicePluginApiName);
+  EXPECT_FALSE(node.cordoned());
 }
 
 TEST(MoveStepTest, DraStaysOpenForClaimsOnTheirWay) {
@@ -255,6 +260,27 @@ class MoveCheckTest : public testing::Test {
   MovingNode node_{kDevicePluginApiName};
   MoveSurroundings around_{.server_version = "v1.36.0", .preempts = false};
 };
+
+TEST_F(MoveCheckTest, SharesStayWithDraIfOnlyItCanLimitTheirMemory) {
+  const struct {
+    std::string list, sharing;
+    unsigned limit_mib;
+    bool stays;
+  } rows[] = {{"envvar", "time-slicing", 1024, true},
+              {"volume-mounts", "time-slicing", 1024, true},
+              {"cdi-mounts", "time-slicing", 1024, false},
+              {"envvar", "mps", 1024, false},
+              {"envvar", "time-slicing", 16384, false}};
+  for (const auto& row : rows) {
+    node_ = MovingNode(kDraApiName);
+    node_.said.settings = Object("{device-list-strategy: {value: [" + row.list + "]}}");
+    report::GpuReport& gpu = node_.said.gpus.emplace_back();
+    gpu.memory_mib = 16384;
+    gpu.sharing = {{.strategy = row.sharing, .memory_limit_mib = row.limit_mib}};
+    EXPECT_EQ(Check(kDevicePluginApiName).obstacles.size(), row.stays ? 1U : 0U)
+        << row.list << ' ' << row.sharing << ' ' << row.limit_mib;
+  }
+}
 
 TEST_F(MoveCheckTest, NamesAllObstacles) {
   AddClass("a", "gpu.nvidia.com");
