@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from support.api.fleet import READY, fleet
+from support.api.fleet import READY, fleet, linux_only
 from support.api.migration import put
 from support.api.nvidia_shapes import dra_driver, plain_manifest
 from support.sim.node import BIN, GPU, LIMIT_S, eventually
@@ -257,6 +257,7 @@ def test_a_pager_that_blocks_move_costs_no_node_its_report(fleet):
     assert sum("/configz" in path for path, _ in fleet.seen) == len(names)
 
 
+@linux_only
 @pytest.mark.long
 def test_a_slow_login_costs_no_node_its_report(fleet):
     for i in range(5):
