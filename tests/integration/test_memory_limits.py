@@ -238,13 +238,13 @@ def test_a_file_is_validated_with_the_api_that_it_selects(node):
     up_with_toolkit(node, "615.20.01")
     (node.dir / "cdi").symlink_to(node.root / "run/cdi")
     node.start_kubelet()
-    envvar = {"flags": {"plugin": {"deviceListStrategy": ["envvar"]}}}
-    Dra(node, "agent", containerRuntimeVersion="containerd://1.7.28").start(config=envvar | {"api": "device-plugin"})
+    mounts = {"flags": {"plugin": {"deviceListStrategy": ["driver-mounts"]}}}
+    Dra(node, "agent", containerRuntimeVersion="containerd://1.7.28").start(config=mounts | {"api": "device-plugin"})
     node.wait_for(allocatable=len(node.gpus()))
     file = node.dir / "next.yaml"
-    file.write_text(json.dumps(shares(memoryLimit="3Gi") | envvar | {"api": "dra"}))
+    file.write_text(json.dumps(shares(memoryLimit="3Gi") | mounts | {"api": "dra"}))
     assert "get no memory limit" not in node.ndp("config", "validate", str(file))
-    file.write_text(json.dumps(shares(memoryLimit="3Gi") | envvar | {"api": "device-plugin"}))
+    file.write_text(json.dumps(shares(memoryLimit="3Gi") | mounts | {"api": "device-plugin"}))
     assert "get no memory limit" in node.ndp("config", "validate", str(file), ok=False)
 
 
