@@ -295,6 +295,8 @@ TEST(EndedPodsTest, APodThatCompletedBeforeTheFirstLookHasEnded) {
   pods.OnAnswer({.devices = Holding("GPU-0"), .pods = 1},
                 {.directories = std::set<std::string>{"a"}, .after_volumes = {"a"}});
   EXPECT_EQ(pods.Held(), resources::PodDevices());
+  pods.OnCheckpoint({});
+  EXPECT_EQ(pods.Held(), resources::PodDevices()) << "also when the kubelet forgets it";
 }
 
 }  // namespace

@@ -6,7 +6,9 @@
 #include <string>
 #include <vector>
 
+#include "mps/status_files.h"
 #include "testing/manual_clock.h"
+#include "testing/temp_dir.h"
 #include "testing/test_machine.h"
 
 namespace ndp::ledger {
@@ -95,6 +97,18 @@ TEST_F(DeviceConditionsTest, TheComputeModeMustAllowWhatTheGpuIsOfferedFor) {
     device_.replicas = row.sharing == kNone ? 0 : 2;
     EXPECT_EQ(Found(), row.wanted) << row.mode;
   }
+}
+
+TEST_F(DeviceConditionsTest, TheProblemsOfTheMpsProgramCountOnlyWithAnMpsRoot) {
+  const TempDir dir;
+  const auto lock = mps::LockRoot(dir.path());
+  ASSERT_TRUE(lock.ok());
+  const Condition problem{.reason = Reason::kMpsScanFailed, .message = "no driver"};
+  ASSERT_TRUE(mps::WriteNodeStatus(dir.path(), {problem}).ok());
+  settings_.plugin.mps_root_ctr_path = dir.path();
+  EXPECT_EQ(Found(), "");
+  settings_.plugin.mps_root = "/run/nvidia/mps";
+  EXPECT_EQ(Found(), "MpsScanFailed (warning)");
 }
 
 TEST_F(DeviceConditionsTest, UncertainIndicesBlockDevicesOnlyIfContainersGetThemByIndex) {

@@ -180,6 +180,7 @@ TEST(MigLayoutsTest, OnlyALayoutThatNoLabelCanReplaceStopsWaitingForTheLabels) {
     EXPECT_EQ(scene.After(0s), "MigChangePending");
     EXPECT_EQ(scene.After(14s), "MigChangePending");
     EXPECT_TRUE(scene.layouts.delays_first_list());
+    EXPECT_TRUE(scene.actions.wake_at.has_value()) << "or the delay could outlast its limit";
     EXPECT_EQ(scene.After(1s), from_label ? "MigChangePending" : kFirstGpuChanges);
     scene.choice.lacks_labels = false;
     EXPECT_EQ(scene.After(0s), kFirstGpuChanges);

@@ -284,6 +284,14 @@ TEST(MigPlanTest, AGpuGetsItsDevicesWithTheFewestChanges) {
       {"the driver's profiles replace those that were remembered",
        [](auto& s) { s.memory.profiles[s.gpu().pci_id] = A30Profiles(); },
        "turn MIG on; create 7g.40gb at 0"},
+      {"the driver's count of instances is corrected only for the A30",
+       [](auto& s) {
+         nvml::MigSetup setup{A100Profiles()};
+         setup.profiles[0].max_instances = 2;
+         s.gpu().mig_setup = setup;
+         s.layout = "all-1g.5gb";
+       },
+       "turn MIG on; create 1g.5gb at 0, 1g.5gb at 1"},
       {"MIG stays off without privileges",
        [](auto& s) {
          s.FailSetup(nvml::kNoPermission);

@@ -114,6 +114,11 @@ TEST(ResetStepsTest, TheErrorOfAResetIsNotHiddenByThatOfPersistenceMode) {
   const Status result = RunReset({.id = "a", .automatic = true}, tools);
   ASSERT_FALSE(result.ok());
   EXPECT_EQ(result.error().code(), Code::kUnavailable);
+
+  tools.persistence = true;
+  const Status changed = WithoutPersistence(tools, [&tools] { return tools.ResetGpu(); });
+  ASSERT_FALSE(changed.ok());
+  EXPECT_EQ(changed.error().code(), Code::kUnavailable);
 }
 
 TEST(ResetStepsTest, PersistenceModeThatWasOffStaysOff) {

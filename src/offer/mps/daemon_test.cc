@@ -38,6 +38,7 @@ cd "${0%/*}" || exit
 [ -s pid ] && [ ! -e silent ] || { echo Cannot find MPS control daemon process; exit 1; }
 commands=$(cat)
 echo "$commands" >>commands
+[ ! -e hangs-at-quit ] || [ "${commands%% *}" != quit ] || exec sleep 3600
 case $commands in
   quit*) [ ! -e last-words ] || cat last-words >"/proc/$(cat pid)/fd/1"; kill "$(cat pid)" ;;
   *get_server_list*) cat servers ;;
@@ -220,6 +221,27 @@ TEST_F(MpsDaemonTest, ItTakesNoNewClientsAndHoldsAllGpusUntilItHasExited) {
   daemon_.Update(wanted_);
   ASSERT_TRUE(RunUntil(*loop_, [this] { return daemon_.ended(); }));
   EXPECT_EQ(restarts_, 0);
+}
+
+TEST_F(MpsDaemonTest, ItIsKilledIfItHangsAtItsEnd) {
+  dir_.Write("hangs-at-quit", "");
+  daemon_.set_times({.check_interval = 1h, .longest_silence = 500ms});
+  daemon_.Update(std::nullopt);
+  EXPECT_TRUE(RunUntil(*loop_, [this] { return daemon_.ended(); }, 60s));
+}
+
+TEST_F(MpsDaemonTest, OnlyAWrongLimitIsSetAgainAndReported) {
+  const struct {
+    const char* status;
+    bool is_wrong;
+  } rows[] = {{"25.0\n25.0\nACTIVE\n", false}, {"25.0\n50.0\nACTIVE\n", true}};
+  for (const auto& row : rows) {
+    dir_.Write("commands", "");
+    dir_.Write("status", row.status);
+    Poll();
+    EXPECT_EQ(dir_.Read("commands").contains("set_"), row.is_wrong);
+    EXPECT_EQ(MessageOf(Reason::kMpsLimitRefused).contains("instead of 25 %"), row.is_wrong);
+  }
 }
 
 TEST_F(MpsDaemonTest, AServerWithoutItsSharedMemoryIsReplacedAfterItsClients) {

@@ -67,6 +67,13 @@ struct SupervisorScene {
   SupervisorScene(const SupervisorScene&) = delete;
   SupervisorScene& operator=(const SupervisorScene&) = delete;
 
+  static std::string Sharing(int gpu) {
+    return fmt::format(
+        "version: v1\nflags: {{plugin: {{enableResourceNaming: true}}}}\n"
+        "sharing: {{mps: {{resources: [{{name: nvidia.com/gpu, rename: share, "
+        "replicas: 4, devices: [{}]}}]}}}}",
+        gpu);
+  }
   static void SetPath(const std::string& path) { setenv("PATH", path.c_str(), 1); }
   void Start() {
     supervisor = std::make_unique<Supervisor>(config::Load(inputs).value(),
@@ -80,6 +87,14 @@ struct SupervisorScene {
   // Returns when the plugin has been told.
   bool Terminates() {
     return raise(SIGTERM) == 0 && Until([this] { return !Exists(".ready"); });
+  }
+  // A broken file comes first, so that the end of its warning shows the reload.
+  bool Accepts(const std::string& text, const char* file = "config.yaml") const {
+    const auto refuses = [this] { return NodeStatus().contains("keeps its old configuration"); };
+    dir.Write(file, "{");
+    if (!Until(refuses)) return false;
+    dir.Write(file, text);
+    return Until([&] { return !refuses(); });
   }
   void BeginMaintenance() {
     dir.Write("plugins/.ndp-maintenance-v1/round.json", R"({"deadline": 4611686018427387904})");
@@ -95,18 +110,18 @@ struct SupervisorScene {
   sigset_t old_mask{};
   const std::unique_ptr<os::EventLoop> loop = os::EventLoop::Create().value();
   ManualClock clock;
-  const config::Inputs inputs{.program = config::Program::kMpsControlDaemon,
-                              .flags = {{"config-file", {dir / "config.yaml"}}},
-                              .env = [](const std::string&) { return std::nullopt; },
-                              .adjust =
-                                  [this](config::Loaded& loaded) {
-                                    config::Settings& settings = loaded.settings;
-                                    settings.common.host_root =
-                                        settings.common.driver_root_ctr_path = dir / "node/root";
-                                    settings.plugin.socket_dir = dir / "plugins";
-                                    settings.plugin.mps_root_ctr_path = dir / "mps";
-                                    settings.health.state_file = dir / "plugins/.ndp-health";
-                                  }};
+  config::Inputs inputs{.program = config::Program::kMpsControlDaemon,
+                        .flags = {{"config-file", {dir / "config.yaml"}}},
+                        .env = [](const std::string&) { return std::nullopt; },
+                        .adjust =
+                            [this](config::Loaded& loaded) {
+                              config::Settings& settings = loaded.settings;
+                              settings.common.host_root = settings.common.driver_root_ctr_path =
+                                  dir / "node/root";
+                              settings.plugin.socket_dir = dir / "plugins";
+                              settings.plugin.mps_root_ctr_path = dir / "mps";
+                              settings.health.state_file = dir / "plugins/.ndp-health";
+                            }};
   os::UniqueFd round;
   std::unique_ptr<Supervisor> supervisor;
 };
@@ -123,6 +138,47 @@ constexpr SupervisorRow kSupervisorRows[] = {
        std::filesystem::remove_all(s.dir / "node");
        EXPECT_TRUE(s.BecomesReady());
        EXPECT_EQ(s.NodeStatus(), "");
+     }},
+    {"ThatMpsIsNotUsedIsLoggedOnce",
+     [](SupervisorScene& s) {
+       CapturedOutput output(stderr);
+       s.dir.Write("config.yaml", "version: v1");
+       std::filesystem::remove_all(s.dir / "node");
+       ASSERT_TRUE(s.BecomesReady());
+       // The end of this warning shows that another scan has finished.
+       s.dir.Write("config.yaml", SupervisorScene::Sharing(0));
+       ASSERT_TRUE(s.Until([&] { return s.NodeStatus().contains("cannot scan the GPUs"); }));
+       s.dir.Write("config.yaml", "version: v1");
+       ASSERT_TRUE(s.Until([&] { return s.NodeStatus().empty(); }));
+       const std::string text = output.Finish();
+       EXPECT_THAT(text, testing::HasSubstr("no resource is shared"));
+       EXPECT_EQ(text.find("no resource is shared"), text.rfind("no resource is shared")) << text;
+     }},
+    {"TheConfigurationInUseNeedNotFitTheGpus",
+     [](SupervisorScene& s) {
+       s.dir.Write("config.yaml", SupervisorScene::Sharing(99));
+       ASSERT_TRUE(s.BecomesReady());
+       EXPECT_TRUE(s.Accepts(SupervisorScene::Sharing(99)));
+     }},
+    {"AConfigurationThatThePluginHasAcceptedNeedNotFitTheGpus",
+     [](SupervisorScene& s) {
+       std::filesystem::rename(s.dir / "config.yaml", s.dir / ".ndp-config");
+       s.inputs.flags["config-file"] = {s.dir / ".ndp-config"};
+       ASSERT_TRUE(s.BecomesReady());
+       EXPECT_TRUE(s.Accepts(SupervisorScene::Sharing(99), ".ndp-config"));
+     }},
+    {"APodWithoutMpsGetsTheDefaultComputeModeAtOnce",
+     [](SupervisorScene& s) {
+       s.dir.Write("config.yaml", SupervisorScene::Sharing(0));
+       ASSERT_TRUE(s.BecomesReady());
+       ASSERT_TRUE(s.Exists(kExclusiveGpus));
+       s.dir.Write("plugins/.ndp-claims", R"({"version": 1, "claims": [{"uid": "claim"}]})");
+       s.dir.Write("plugins/.ndp-holders",
+                   fmt::format(R"({{"version": 1, "bootId": "{}", "holders": [
+                                   {{"uid": "claim", "gpu": "{}", "pipe": ""}}]}})",
+                               Trim(s.dir.Read("node/root/proc/sys/kernel/random/boot_id")),
+                               Trim(s.dir.Read("mps/nvidia.com/share/.started"))));
+       EXPECT_TRUE(s.Until([&] { return !s.Exists(kExclusiveGpus); }));
      }},
     {"ItIsNotReadyWhileThePluginChangesAGpu",
      [](SupervisorScene& s) {
