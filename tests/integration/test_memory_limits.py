@@ -298,6 +298,16 @@ def test_a_layout_applies_although_some_of_its_shares_are_withheld(node):
     assert "MigLayoutRefused" not in plugin.log()
 
 
+def test_a_first_layout_does_not_excuse_a_limit_for_the_devices_that_it_keeps(node):
+    mig_layouts.up(node)
+    node.partition(0, "7g.80gb")
+    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
+    node.wait_for(allocatable=4)
+    node.write_config(with_layout("all-7g.80gb", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=4)
+
+
 def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
     mig_layouts.up(node)
     node.partition(0, "7g.80gb")

@@ -224,7 +224,8 @@ bool OnlyDraLimitsMemory(const report::NodeReport& node) {
   const std::string strategies = doc::ToJson(node.settings.At("device-list-strategy").At("value"));
   return std::ranges::any_of(node.gpus, has_limit) &&
          std::ranges::none_of(node.conditions, withholds_all) &&
-         (strategies.contains("envvar") || strategies.contains("volume-mounts"));
+         (strategies.contains("envvar") || strategies.contains("volume-mounts") ||
+          strategies.contains("driver-mounts"));
 }
 
 }  // namespace

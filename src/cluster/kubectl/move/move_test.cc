@@ -268,6 +268,7 @@ TEST_F(MoveCheckTest, SharesStayWithDraIfOnlyItCanLimitTheirMemory) {
     bool stays;
   } rows[] = {{"envvar", "time-slicing", 1024, true},
               {"volume-mounts", "time-slicing", 1024, true},
+              {"driver-mounts", "time-slicing", 1024, true},
               {"cdi-mounts", "time-slicing", 1024, false},
               {"envvar", "mps", 1024, false},
               {"envvar", "time-slicing", 16384, false}};
