@@ -90,7 +90,11 @@ class Step {
       return Patch("cordoning", now_.Moving(kDraApiName).Cordoned());
     // A plugin that has just been killed also leaves the node without GPUs, but only for a moment.
     if (!follows) return Wait("for the plugin to see the label");
-    if (is_offered) return Wait("for the kubelet to report that the device plugin has no GPUs");
+    // A plugin that has just started knows its resources only after its first scan.
+    const bool may_be_offered = now_.uncordon && plugin->resources.empty() &&
+                                NodeGpus::OnlyResources(facts_.node).allocatable() > 0;
+    if (is_offered || may_be_offered)
+      return Wait("for the kubelet to report that the device plugin has no GPUs");
     if (now_.uncordon) return Patch("uncordoning", now_.Moving(kDraApiName).Uncordoned());
     if (!plugin->takes_claims) return AwaitGate();
     if (!facts_.has_slices) return Wait("for the node's ResourceSlices");

@@ -197,6 +197,16 @@ TEST(MoveStepTest, APluginThatWasKilledDoesNotEndTheCordon) {
   EXPECT_TRUE(wait.patch.is_null());
 }
 
+TEST(MoveStepTest, APluginThatHasNotScannedItsGpusDoesNotEndTheCordon) {
+  MovingNode node(kDevicePluginApiName);
+  Merge(Object("{status: {capacity: {nvidia.com/gpu: '8'}}}"), node.facts.node);
+  node.Run(kDraApiName, 3);
+  node.plugin = {.label = "dra", .chosen = "dra"};
+  EXPECT_EQ(node.Next(kDraApiName).kind, Kind::kWait);
+  node.facts.node.Find("status")->Find("allocatable")->Set(kGpu, "0");
+  EXPECT_EQ(node.Next(kDraApiName).text, "uncordoning");
+}
+
 TEST(MoveStepTest, APluginThatRefusesDraEndsTheMove) {
   MovingNode node(kDevicePluginApiName);
   node.Run(kDraApiName, 3);
