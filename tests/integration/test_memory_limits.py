@@ -280,19 +280,24 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     node.wait_for(capacity=4 * gpus, allocatable=4 * gpus)
     assert plugin.get("/readyz")[0] == 503
 
+    # Only root can create the nodes of MIG devices, so their shares may be withheld for that.
+    def until_offers(shares):
+        node.wait_for(capacity=shares)
+        assert not plugin.conditions(reason=REASON, blocks=True)
+
     node.write_config(with_layout("all-2g.12gb", memoryLimit="12Gi"))  # the hardware enforces it
-    node.wait_for(allocatable=8 * gpus)
+    until_offers(8 * gpus)
     node.write_config(with_layout("all-1g.6gb", memoryLimit="1Gi"))
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
-    node.wait_for(capacity=8 * gpus, allocatable=8 * gpus)
+    until_offers(8 * gpus)
     node.write_config(with_layout("all-1g.6gb", memoryLimit="6Gi"))
-    node.wait_for(allocatable=16 * gpus)
+    until_offers(16 * gpus)
 
 
 def test_a_layout_applies_although_some_of_its_shares_are_withheld(node):
     mig_layouts.up(node)
     settings = mig_layouts.config("all-balanced")
-    plugin = node.start_plugin(config=settings | config(name="mig-3g.40gb", memoryLimit="1Gi"))
+    plugin = node.start_plugin(config=settings | config("envvar", name="mig-3g.40gb", memoryLimit="1Gi"))
     node.wait_for("nvidia.com/mig-3g.40gb", capacity=4, allocatable=0)
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=2)
     assert "MigLayoutRefused" not in plugin.log()
