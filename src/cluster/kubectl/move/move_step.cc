@@ -91,8 +91,8 @@ class Step {
     // A plugin that has just been killed also leaves the node without GPUs, but only for a moment.
     if (!follows) return Wait("for the plugin to see the label");
     // A plugin that has just started knows its resources only after its first scan.
-    const bool may_be_offered = now_.uncordon && plugin->resources.empty() &&
-                                NodeGpus::OnlyResources(facts_.node).allocatable() > 0;
+    const bool may_be_offered =
+        now_.uncordon && plugin->resources.empty() && HasGpusForContainers();
     if (is_offered || may_be_offered)
       return Wait("for the kubelet to report that the device plugin has no GPUs");
     if (now_.uncordon) return Patch("uncordoning", now_.Moving(kDraApiName).Uncordoned());
@@ -242,6 +242,15 @@ class Step {
   bool IsAllocatable(const std::string& resource) const {
     const std::string count = facts_.node.At("status").At("allocatable").TextAt(resource);
     return !count.empty() && count != "0";
+  }
+  // KubeVirt's GPUs stay allocatable. They are called pgpu or vgpu, or after their model.
+  bool HasGpusForContainers() const {
+    const auto resources = facts_.node.At("status").At("allocatable").entries();
+    return std::ranges::any_of(resources, [this](const auto& resource) {
+      const auto& [name, line, count] = resource;
+      return KindOf(name) == ResourceKind::kGpu && name != "nvidia.com/pgpu" &&
+             name != "nvidia.com/vgpu" && IsAllocatable(name);
+    });
   }
 
   MoveAction AwaitPlugin(const doc::Value& undo = {}) const {

@@ -207,6 +207,18 @@ TEST(MoveStepTest, APluginThatHasNotScannedItsGpusDoesNotEndTheCordon) {
   EXPECT_EQ(node.Next(kDraApiName).text, "uncordoning");
 }
 
+TEST(MoveStepTest, TheGpusOfVirtualMachinesDoNotKeepTheCordon) {
+  for (const char* name : {"nvidia.com/pgpu", "nvidia.com/vgpu", "nvidia.com/GA102GL_A10"}) {
+    MovingNode node(kDevicePluginApiName);
+    Merge(Object(std::string("{status: {capacity: {") + name + ": '2'}}}"), node.facts.node);
+    node.Run(kDraApiName, 3);
+    node.plugin = {.label = "dra", .chosen = "dra"};
+    node.facts.node.Find("status")->Find("allocatable")->Set(kGpu, "0");
+    node.facts.node.Find("status")->Find("allocatable")->Set(name, "2");
+    EXPECT_EQ(node.Next(kDraApiName).text, "uncordoning") << name;
+  }
+}
+
 TEST(MoveStepTest, APluginThatRefusesDraEndsTheMove) {
   MovingNode node(kDevicePluginApiName);
   node.Run(kDraApiName, 3);
