@@ -294,6 +294,37 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     until_offers(16 * gpus)
 
 
+@pytest.mark.parametrize("strategy", ["single", "mixed"])
+def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_others(node, strategy):
+    def settings(profile, limit):
+        name = GPU if strategy == "single" else f"nvidia.com/mig-{profile}"
+        return with_layout(f"all-{profile}", name=name, memoryLimit=limit)
+
+    up(node, "a30")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    plugin = node.start_plugin(f"--mig-strategy={strategy}", config=settings("2g.12gb", "12Gi"))
+    mig_layouts.until_state(plugin, "all-2g.12gb")
+    node.sim("gpu --gpu 1 --state lost")
+    eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
+    node.write_config(settings("1g.6gb", "1Gi"))
+    eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
+    node.write_config(settings("1g.6gb", "6Gi"))
+    eventually(lambda: not plugin.conditions(reason="ConfigInvalid"), "the hardware enforces this limit")
+    eventually(lambda: mig_layouts.profiles(node)[0] == ["1g.6gb"] * 4, "the layout applies")
+
+
+def test_a_lost_gpu_does_not_excuse_a_limit_for_a_gpu_that_the_layout_leaves_alone(node):
+    mig_layouts.up(node, gpus=3)
+    layout = quick() | mig_layouts.own(node, mig_layouts.on("3g.40gb: 2", gpus=[0, 1]))
+    plugin = node.start_plugin("--mig-strategy=mixed", config=layout | config())
+    mig_layouts.until_state(plugin, "mine")
+    node.sim("gpu --gpu 1 --state lost")
+    eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
+    node.write_config(layout | config(memoryLimit="4Gi"))
+    eventually(lambda: plugin.conditions("has no memory limits", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=4)
+
+
 def test_a_layout_applies_although_some_of_its_shares_are_withheld(node):
     mig_layouts.up(node)
     settings = mig_layouts.config("all-balanced")

@@ -245,7 +245,7 @@ class Step {
   }
   // KubeVirt's GPUs stay allocatable. They are called pgpu or vgpu, or after their model.
   bool HasGpusForContainers() const {
-    const auto resources = facts_.node.At("status").At("allocatable").entries();
+    const auto& resources = facts_.node.At("status").At("allocatable").entries();
     return std::ranges::any_of(resources, [this](const auto& resource) {
       const auto& [name, line, count] = resource;
       return KindOf(name) == ResourceKind::kGpu && name != "nvidia.com/pgpu" &&
