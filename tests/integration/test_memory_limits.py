@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from support.privileges import needs_root
 from support.sim import mig_layouts
 from support.sim.dra import EVICT_ANY_AGE, Dra
 from support.sim.memory_limits import (
@@ -294,6 +295,7 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     until_offers(16 * gpus)
 
 
+@needs_root  # to create the nodes of MIG devices
 @pytest.mark.parametrize("strategy", ["single", "mixed"])
 def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_others(node, strategy):
     def settings(profile, limit):
@@ -313,6 +315,7 @@ def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_o
     eventually(lambda: mig_layouts.profiles(node)[0] == ["1g.6gb"] * 4, "the layout applies")
 
 
+@needs_root
 def test_a_lost_gpu_does_not_excuse_a_limit_for_a_gpu_that_the_layout_leaves_alone(node):
     mig_layouts.up(node, gpus=3)
     layout = quick() | mig_layouts.own(node, mig_layouts.on("3g.40gb: 2", gpus=[0, 1]))
