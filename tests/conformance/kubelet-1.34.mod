@@ -1,6 +1,6 @@
 module ndp.test/conformance
 
-go 1.26
+go 1.27
 
 require (
 	github.com/NVIDIA/go-nvml v0.13.3-1

@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-readonly least_go=1.26
+readonly least_go=1.27
 
 skip() {
   if [[ "${CI:-}" == true ]]; then

@@ -11,7 +11,7 @@ set -euo pipefail
 source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 
-readonly least_go=1.26
+readonly least_go=1.27
 
 skip() {
   if [[ "${CI:-}" == true ]]; then

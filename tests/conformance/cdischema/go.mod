@@ -1,6 +1,6 @@
 module ndp/tests/conformance/cdischema
 
-go 1.24
+go 1.27
 
 require tags.cncf.io/container-device-interface v0.8.1
 

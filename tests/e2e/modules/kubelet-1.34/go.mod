@@ -1,6 +1,6 @@
 module ndp.test/e2e/kubelet-1.34
 
-go 1.26
+go 1.27
 
 require (
 	cel.dev/expr v0.24.0 // indirect
