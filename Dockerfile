@@ -1,11 +1,13 @@
-# The image of `make native-image`, for machines without Debian 12. `make push` runs it there.
+# The image of `make native-image`, for machines without Debian 12 and the toolchain. `make push` runs it there.
 # It needs a git clone.
 FROM debian:12 AS build
 WORKDIR /ndp
-COPY tools/install-deps.sh tools/
+COPY --from=docker.io/mambaorg/micromamba:2 /bin/micromamba /usr/local/bin/
+COPY .python-version .
+COPY tools/install-deps.sh tools/install-toolchain.sh tools/
 # `make push` sets it to the date, so that a cached layer does not keep outdated libraries.
 ARG PACKAGES_OF
-RUN tools/install-deps.sh
+RUN tools/install-deps.sh && tools/install-toolchain.sh
 COPY . .
 # How many compilers run at once. The default respects the builder's processors and memory.
 ARG JOBS

@@ -1,6 +1,7 @@
 # `make demo` shows what the program does. If you change it, run `make check` after each edit and
 # `make test` before a commit. `make help` lists the rest. The targets demo, gpu-test, kubectl-ndp, check
-# and test work on any Linux (tools/configure.sh). The others install the Debian packages they need (as root, by apt).
+# and test work on any Linux (tools/configure.sh). The others need GCC 16, CMake 4.4 and Python 3.15,
+# and install the Debian packages they need (as root, by apt).
 # On macOS, make 3.81 must be able to read this file and .ci/targets.mk.
 
 PREFIX ?= /usr
@@ -10,8 +11,10 @@ JOBS ?= $(shell tools/jobs.sh)
 BIN := build/release/bin
 # What the release preset builds; empty: everything.
 RELEASE_TARGETS ?=
-# The program that runs the Dockerfile for `make push`. Debian 12 needs none, unless PLATFORM (linux/arm64) is given.
-BUILDER := $(if $(PLATFORM),auto,$(shell grep -qs '^12' /etc/debian_version || echo auto))
+# The program that runs the Dockerfile for `make push`. Debian 12 with the toolchain needs none,
+# unless PLATFORM (linux/arm64) is given.
+needs_builder = grep -qs '^12' /etc/debian_version && tools/has-toolchain.sh 2>/dev/null || echo auto
+BUILDER := $(if $(filter push%,$(MAKECMDGOALS)),$(if $(PLATFORM),auto,$(shell $(needs_builder))))
 NATIVE = $$(dpkg --print-architecture)=build/release
 # CI shows all errors of the compiler, not only the first.
 KEEP_GOING := $(if $(CI),-- -k 0)
@@ -72,13 +75,15 @@ push-simulator: registry $(if $(BUILDER),,skopeo native-simulator-image)  ## the
 
 dist: image  ## all that users download, for amd64 and arm64: build/dist
 	tools/install-deps.sh package
-	deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" amd64=build/release arm64=build/arm64
+	tests/setup-venv.sh
+	build/venv/bin/python deploy/dist.py --registry="$(REGISTRY)" --downloads="$(DOWNLOADS)" amd64=build/release arm64=build/arm64
 
 publish: registry skopeo dist  ## pushes the images and the chart of `make dist` to REGISTRY; DOWNLOADS: the URL that its files will have
 	deploy/push.sh dist "$(REGISTRY)"
 
 chart: deps build/chart/helm  ## the table of the chart's values, and the manifests without Helm
-	/usr/bin/python3 deploy/generate.py build/chart/helm
+	tests/setup-venv.sh
+	build/venv/bin/python deploy/generate.py build/chart/helm
 
 gpu-test:  ## builds ndp, and tests this machine's real GPUs with it (docs/selftest.md)
 	@tools/gpu-test.sh --check

@@ -13,6 +13,7 @@ rest lasts ten polls, because ndp counts links in every tenth. Processor time in
 
 import concurrent.futures
 import dataclasses
+import multiprocessing
 import os
 import pathlib
 import re
@@ -159,7 +160,7 @@ def main() -> int:
                  Run("other, 56 MIG", other, seconds, mig=True, is_ndp=False)]
         if gfd := os.environ.get("OTHER_GFD"):
             runs.append(Run("other + GFD", other, seconds, gfd=os.path.abspath(gfd), is_ndp=False))
-    with concurrent.futures.ProcessPoolExecutor(len(runs)) as pool:
+    with concurrent.futures.ProcessPoolExecutor(len(runs), multiprocessing.get_context("fork")) as pool:
         columns = list(pool.map(isolated, runs))
     print(" " * 38 + "".join(f"{run.title:>15}" for run in runs))
     for row in columns[0]:

@@ -1,5 +1,5 @@
 # Fails if one of FILES includes a header of a module that is not in ALLOWED. ndp_library runs it.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 foreach(file IN LISTS FILES)
   file(STRINGS ${file} lines REGEX "^#include \"[a-z_.]+/")
   foreach(line IN LISTS lines)

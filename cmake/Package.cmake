@@ -1,5 +1,8 @@
 # The .deb, .rpm and tar archive.
 
+# The SBOM names the version of the linked libstdc++.
+file(CONFIGURE OUTPUT compiler-version.txt CONTENT ${CMAKE_CXX_COMPILER_VERSION})
+
 # deploy/package/build.sh writes the packages' texts and runs CPack.
 set(files ${CMAKE_SOURCE_DIR}/deploy/package)
 set(packaged COMPONENT package EXCLUDE_FROM_ALL)

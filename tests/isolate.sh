@@ -35,7 +35,7 @@ hide_driver() {
 
 # In new namespaces: makes the root, and runs the command as the user who has called the script.
 enter() {
-  local user=$1 group=$2 directory=$PWD path as_user=()
+  local user=$1 group=$2 directory=$PWD path toolchain as_user=()
   shift 2
   # The simulator makes nodes with the numbers of real GPUs. With nodev, they cannot be opened.
   root=/sys
@@ -57,6 +57,8 @@ enter() {
   done
   hide_driver
   bind "$clone" nodev
+  IFS=: read -ra toolchain <<<"$NDP_TOOLCHAIN"
+  for path in "${toolchain[@]}"; do [[ -e $root$path ]] || bind "$path" ro; done
   for path in "$clone"/build "$clone"/build/* "${NDP_BIN_DIR:-}" "${NDP_DUMPS:-}" "${NDP_KUBECTL:-}" \
     "${NVIDIA_DEPLOYMENTS:-}" "${NDP_LAST_RELEASE:-}"; do
     [[ ! -e $path || -e $root$(realpath "$path") ]] || bind "$(realpath "$path")" nodev
@@ -81,7 +83,11 @@ if [[ ${1:-} == --enter ]]; then
   exit
 fi
 
-variables=("PATH=${conda_env:+$conda_env/bin:}/usr/sbin:/usr/bin:/sbin:/bin" HOME=/nonexistent LANG=C.UTF-8)
+# Python, CMake and the compiler's libstdc++ may be installed outside /usr.
+interpreter=$(real_python) cmake=$(realpath "$(command -v cmake)")
+runtime=$(realpath -m "/$("${CXX:-c++}" -print-file-name=libstdc++.so)")
+variables=("PATH=${conda_env:+$conda_env/bin:}${interpreter%/*}:${cmake%/*}:/usr/sbin:/usr/bin:/sbin:/bin"
+  "NDP_TOOLCHAIN=${interpreter%/*/*}:${cmake%/*/*}:${runtime%/*}" HOME=/nonexistent LANG=C.UTF-8)
 [[ -z $conda_env ]] || variables+=("CC=$CC" "CXX=$CXX")
 for name in $(compgen -e); do
   case $name in

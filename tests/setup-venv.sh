@@ -6,9 +6,9 @@ cd "$(dirname "$0")/.."
 # shellcheck source=tools/environment.sh
 source tools/environment.sh
 venv=${1:-build/venv}
-wanted=$(sha256sum tests/python/requirements.txt | cut -c1-64)
+wanted=$(cat .python-version tests/python/requirements.txt | sha256sum | cut -c1-64)
 if [ -f "$venv/complete" ] && [ "$(cat "$venv/complete")" = "$wanted" ]; then exit 0; fi
 mkdir -p "$(dirname "$venv")"
-"$python" -m venv --system-site-packages "$venv"
+"$(real_python)" -m venv --clear "$venv"
 "$venv/bin/pip" install --quiet --disable-pip-version-check -r tests/python/requirements.txt
 echo "$wanted" > "$venv/complete"

@@ -2,7 +2,7 @@
 # Decides where the compiler and the libraries come from, gets them, and runs CMake.
 # Usage: tools/configure.sh demo|test|check
 #
-#   apt      Debian 12, Ubuntu 24.04 or later, if the packages are installed or we are root
+#   apt      Debian 12, Ubuntu 24.04 or later with the toolchain, if the packages are installed or we are root
 #   system   any other system on which CMake finds all that it needs
 #   conda    build/conda, made from conda-forge; once it exists, it stays in use
 #
@@ -10,6 +10,8 @@
 # the tests once that directory exists.
 set -euo pipefail
 cd -P "$(dirname "$0")/.."
+# shellcheck source=tools/environment.sh
+source tools/environment.sh
 purpose=$1
 if [[ $purpose == test && (-n ${CI:-} || -e build/dev/build.ninja) ]]; then purpose=check; fi
 log=build/system-check.log
@@ -19,14 +21,12 @@ fail() {
   exit 1
 }
 
-# at_least VERSION LEAST
-at_least() { [[ $(printf '%s\n' "$1" "$2" | sort -V | sed -n 1p) == "$2" ]]; }
-
 os_release() { sed -n "s/^$1=//p" "${NDP_OS_RELEASE:-/etc/os-release}" 2>/dev/null | tr -d '"' || true; }
 
-# The purpose for tools/install-deps.sh, or nothing if apt's packages are too old.
+# The purpose for tools/install-deps.sh, or nothing if the toolchain or apt's packages are too old.
 apt_packages() {
   local version
+  tools/has-toolchain.sh 2>/dev/null || return 0
   version=$(os_release VERSION_ID)
   case $(os_release ID)-$purpose in
     # Debian's next release has no number.
@@ -41,10 +41,11 @@ apt_packages() {
 # Whether a new build/demo uses Clang, which compiles faster than GCC (docs/adr/0012). As root, installs it.
 prefers_clang() {
   [[ -z ${CXX:-} && -n $packages && $(os_release ID) == debian ]] || return
-  if ! command -v clang++-19 >/dev/null && [[ $(id -u) == 0 ]]; then
-    tools/install-deps.sh clang || { echo "Could not install Clang 19. Using the default compiler." && return 1; }
+  if ! command -v clang++-22 >/dev/null && [[ $(id -u) == 0 ]]; then
+    tools/install-deps.sh clang || { echo "Could not install Clang 22. Using the default compiler." && return 1; }
   fi
-  command -v clang++-19 >/dev/null
+  # Clang may have found the library of an older GCC.
+  [[ $(clang++-22 -E -P -include version -x c++ - <<<_GLIBCXX_RELEASE 2>/dev/null | tail -n 1) -ge 16 ]]
 }
 
 # Whether `make check` will use build/dev. Large units shorten the first build, but lengthen each build after an edit.
@@ -65,7 +66,7 @@ configure() {
   local tools options=()
   tools=$(command -v cmake "${CXX:-c++}" && cat build/conda/packages.txt 2>/dev/null) || true
   [[ $(cat build/demo/tools 2>/dev/null) == "$tools" ]] || rm -rf build/demo
-  if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-19; fi
+  if [[ ! -e build/demo ]] && prefers_clang; then local -x CXX=clang++-22; fi
   if [[ ! -e build/demo ]] && checks_elsewhere; then options+=("-DNDP_UNITS=$(tools/jobs.sh --units)"); fi
   if [[ $purpose != demo && ! -e build/demo/with-tests ]]; then
     configure_preset -DNDP_TESTS=ON "${options[@]}" || { rm -f build/demo/build.ninja && return 1; }
@@ -80,12 +81,9 @@ configure() {
 }
 
 system_serves() {
-  if [[ $purpose != demo ]]; then
-    # The isolated tests see no other programs.
-    local -x PATH=/usr/bin:/bin
-    python3 -c 'import sys, ensurepip, pytest, xdist, yaml; assert sys.version_info >= (3, 11)' || return
-    openssl version || return
-  fi
+  tools/has-toolchain.sh || return
+  # The isolated tests see no other programs.
+  [[ $purpose == demo ]] || PATH=/usr/bin:/bin openssl version || return
   configure
 }
 
@@ -104,7 +102,7 @@ make_environment() {
 
 glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) || glibc="glibc 0"
 at_least "${glibc#* }" 2.28 ||
-  fail "This needs Linux with glibc 2.28 or later. On other systems, run it in a container of Debian 12."
+  fail "This needs Linux with glibc 2.28 or later. On other systems, run it in a Linux container."
 mkdir -p build
 packages=$(apt_packages)
 missing=$([[ -z $packages ]] || tools/install-deps.sh --missing "$packages")
@@ -120,7 +118,7 @@ elif system_serves >$log 2>&1; then
 elif [[ -n $conda ]]; then
   way=conda
 else
-  fail "This system lacks a compiler or libraries that ndp needs ($log says which)." \
+  fail "This system lacks tools or libraries that ndp needs ($log says which)." \
     "Put micromamba, mamba or conda in PATH and run this again. That needs no root." \
     ${missing:+"Or: sudo apt-get update && sudo apt-get install --no-install-recommends $missing"}
 fi

@@ -3,6 +3,6 @@
 # Usage: tools/format.sh OPTION OF CLANG-FORMAT...
 set -euo pipefail
 cd "$(dirname "$0")/.."
-command -v clang-format-19 >/dev/null || tools/install-deps.sh format
+command -v clang-format-22 >/dev/null || tools/install-deps.sh format
 git ls-files --cached --others --exclude-standard '*.h' '*.cc' | grep -vxFf <(git ls-files --deleted) |
-  xargs -d '\n' clang-format-19 "$@"
+  xargs -d '\n' clang-format-22 "$@"

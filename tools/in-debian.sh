@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Runs a command in a minimal Debian system, in a clone of the last commit. Needs root.
-# Usage: tools/in-debian.sh trixie make demo
-#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user with micromamba, below /home
+# Runs a command in a minimal Debian system, in a clone of the last commit. Needs root and micromamba.
+# Usage: tools/in-debian.sh trixie sh -c 'tools/install-toolchain.sh && make demo'
+#        tools/in-debian.sh --user bullseye make demo test     as an ordinary user, below /home
 #
 # The system stays in build/debian-SUITE, so a second run builds only what has changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-as=(env PATH=/usr/sbin:/usr/bin) owner=0 micromamba='' clone=/ndp
+micromamba=$(command -v micromamba) || { echo "$0 needs micromamba" >&2 && exit 1; }
+as=(env PATH=/usr/local/bin:/usr/sbin:/usr/bin) owner=0 clone=/ndp
 if [[ $1 == --user ]]; then
-  micromamba=$(command -v micromamba) || { echo "$0 --user needs micromamba" >&2 && exit 1; }
   owner=1000 clone=/home/user/ndp certificates=/etc/ssl/certs/ca-certificates.crt
   as=(setpriv "--reuid=$owner" "--regid=$owner" --clear-groups env -i PATH=/usr/local/bin:/usr/bin:/bin HOME=/home/user
     "SSL_CERT_FILE=$certificates" "PIP_CERT=$certificates")
@@ -22,10 +22,8 @@ if [[ ! -d $root$clone ]]; then
   rm -rf "$root"
   mkdir -p "$root"
   tools/debian-root.sh "$suite" "$root" --variant=apt --include=make,git,mount,ca-certificates
-  if [[ -n $micromamba ]]; then
-    install "$micromamba" "$root/usr/local/bin/"
-    chroot "$root" useradd --create-home --uid "$owner" user
-  fi
+  install "$micromamba" "$root/usr/local/bin/"
+  ((owner == 0)) || chroot "$root" useradd --create-home --uid "$owner" user
   git init --quiet "$root$clone"
 fi
 cp /etc/hosts "$root/etc/"

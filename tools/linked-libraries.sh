@@ -7,7 +7,6 @@ set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 read -ra libraries <<<"$(tools/install-deps.sh --libraries)"
-native=("${libraries[@]}" libstdc++-12-dev)
 cross_runtime=libstdc++-12-dev-arm64-cross
 sysroot=build/arm64-libraries
 
@@ -28,7 +27,7 @@ outdated() {
   done <<<"$present"
 }
 
-outdated_on_host() { outdated "$(dpkg --print-architecture)" "" "${native[@]}" "$@"; }
+outdated_on_host() { outdated "$(dpkg --print-architecture)" "" "${libraries[@]}" "$@"; }
 
 explain() {
   printf '%s\n%s\nTo update them, run: sudo apt-get update && sudo apt-get install %s\n' \
@@ -64,7 +63,7 @@ case ${1:-} in
     if [[ $2 == */arm64 ]]; then
       versions=$(installed "$sysroot" "${libraries[@]}" && installed "" "$cross_runtime")
     else
-      versions=$(installed "" "${native[@]}")
+      versions=$(installed "" "${libraries[@]}" && { c++ -dumpfullversion 2>/dev/null || true; })
     fi
     if [[ -n $versions && $versions != "$(cat "$2/libraries.txt" 2>/dev/null)" ]]; then
       cmake --build "$2" --target clean

@@ -48,6 +48,7 @@ jobs:
         with:
           init-shell: none
           generate-run-shell: false
+      - run: tools/install-toolchain.sh
       - run: ${{ matrix.command }}
 
   dockerfile:

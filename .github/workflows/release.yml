@@ -20,6 +20,11 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+          generate-run-shell: false
+      - run: tools/install-toolchain.sh
       - run: deploy/github-release.sh ghcr.io
         env:
           REGISTRY_TOKEN: ${{ github.token }}
@@ -49,7 +54,8 @@ jobs:
         run: |
           create() { micromamba create --quiet --yes --override-channels --channel conda-forge "$@"; }
           create --prefix "$PWD/build/libraries" --no-deps --file deploy/macos-libraries.txt
-          create --prefix "$PWD/build/tools" kubernetes-client python=3.12 pytest pyyaml
+          create --prefix "$PWD/build/tools" kubernetes-client "python=$(cat .python-version)" pip
+          build/tools/bin/python -m pip install --quiet -r tests/python/requirements.txt
       - name: Build
         run: >-
           tools/portable-plugin.sh -DCMAKE_BUILD_TYPE=Release -DCMAKE_OSX_DEPLOYMENT_TARGET=14.0

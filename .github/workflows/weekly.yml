@@ -38,4 +38,5 @@ jobs:
         with:
           init-shell: none
           generate-run-shell: false
+      - run: tools/install-toolchain.sh
       - run: .ci/release ${{ matrix.part }}

@@ -48,6 +48,7 @@ INSTALLED = {
     "libgcc-s1": GCC_LICENCE,
     "pci.ids": "BSD-3-Clause",
 }
+RUNTIME = pathlib.Path("usr/share/doc/libstdc++")
 # The packages whose code is in our programs.
 LINKED = {
     "libabsl-dev": "Apache-2.0",
@@ -105,7 +106,7 @@ def lay_out(arch: str, build: str) -> pathlib.Path:
     (root / "etc/passwd").write_text("root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n")
     (root / "etc/group").write_text("root:x:0:\nnogroup:x:65534:\n")
 
-    add_linked_packages(root, arch)
+    add_linked_packages(root, arch, build)
     (root / "usr/share/doc/ndp").mkdir()
     (root / "usr/share/doc/ndp/packages.spdx.json").write_text(json.dumps(list_packages(root, arch), indent=1))
     if LICENSE.exists():
@@ -113,11 +114,14 @@ def lay_out(arch: str, build: str) -> pathlib.Path:
     return root
 
 
-def add_linked_packages(root: pathlib.Path, arch: str) -> None:
+def add_linked_packages(root: pathlib.Path, arch: str, build: str) -> None:
     """Adds them to dpkg's status file, which security scanners read, and their licences."""
     libraries = ROOT / f"build/{arch}-libraries"  # only there if compiled on another architecture
     packages = dict.fromkeys(LINKED, libraries) if libraries.exists() else dict.fromkeys(LINKED, "/")
-    packages["libstdc++-12-dev" + (f"-{arch}-cross" if libraries.exists() else "")] = "/"
+    if libraries.exists():
+        packages[f"libstdc++-12-dev-{arch}-cross"] = "/"
+    else:
+        add_runtime(root, (ROOT / build / "compiler-version.txt").read_text().strip())
     with (root / "var/lib/dpkg/status").open("a") as status:
         for package, origin in packages.items():
             status.write(dpkg_query(origin, "-s", package) + "\n")
@@ -125,8 +129,15 @@ def add_linked_packages(root: pathlib.Path, arch: str) -> None:
             shutil.copy(f"/usr/share/doc/{package}/copyright", root / "usr/share/doc" / package)
 
 
+def add_runtime(root: pathlib.Path, version: str) -> None:
+    """GCC 16 is no package of Debian 12, but its libstdc++ has the licence that Debian's GCC has."""
+    (root / RUNTIME).mkdir()
+    (root / RUNTIME / "version").write_text(version + "\n")
+    shutil.copy(root / "usr/share/doc/gcc-12-base/copyright", root / RUNTIME)
+
+
 def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> dict:
-    """The SPDX document about what dpkg's status file names, or about the part that is in our programs."""
+    """The SPDX document about the image's packages and libraries, or about the part that is in our programs."""
     suffix = "-programs" if only_linked else ""
     packages = [{"name": "ndp", "SPDXID": "SPDXRef-ndp", "versionInfo": VERSION, "downloadLocation": "NOASSERTION"}]
     # Debian's advisories name a release and a source package. Trivy finds the release by the prefix of this ID,
@@ -157,6 +168,20 @@ def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> d
         relationships.append((system, "CONTAINS", packages[-1]["SPDXID"]))
         if name not in INSTALLED:
             relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
+    if (root / RUNTIME).exists():
+        version = (root / RUNTIME / "version").read_text().strip()
+        packages.append({
+            "name": RUNTIME.name,
+            "SPDXID": "SPDXRef-libstdcxx",
+            "versionInfo": version,
+            "supplier": "Organization: Free Software Foundation",
+            "downloadLocation": "NOASSERTION",
+            "licenseDeclared": GCC_LICENCE,
+            "sourceInfo": f"built package from: gcc {version}",
+            "externalRefs": [{"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl",
+                              "referenceLocator": f"pkg:generic/gcc@{version}"}],
+        })  # fmt: skip
+        relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
     return {
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",

@@ -57,7 +57,7 @@ ModelNode::ModelNode(unsigned seed, mps::StatusReader& mps, bool traces)
   const bool ampere = Pick(2) == 0;
   const bool hides_profiles = Pick(6) == 0;
   gpus_.resize(Pick(6) == 0 ? 3 : 2);
-  for (unsigned index = 0; Gpu & gpu : gpus_) {
+  for (unsigned index = 0; Gpu& gpu : gpus_) {
     static_cast<ModelGpu&>(gpu) = {index, TestGpu(index).uuid, ampere, hides_profiles};
     ++index;
   }

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """The plugin's processor time on a busy node, as a ratio to that of another release.
 
     PYTHONPATH=tests NDP_BIN_DIR=$PWD/build/release/bin tests/bench/busy_node.py OTHER_BIN [pods] [mounts] [processes]

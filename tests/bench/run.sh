@@ -6,7 +6,7 @@ set -euo pipefail
 other=${OTHER:+$(realpath -m "$OTHER")}
 cd "$(dirname "$0")"
 
-readonly least_go=1.26
+readonly least_go=1.27
 
 skip() {
   if [[ "${CI:-}" == true ]]; then

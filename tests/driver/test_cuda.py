@@ -31,7 +31,7 @@ def test_our_declarations_are_those_of_the_header(tmp_path):
     def compiles(header):
         (tmp_path / "selftest").mkdir(exist_ok=True)
         (tmp_path / "selftest/cuda_abi.h").write_text(header)
-        return subprocess.run(["c++", "-std=c++20", "-fsyntax-only", f"-I{tmp_path}", f"-I{CUDA}/cuda_runtime/include",
+        return subprocess.run(["c++", "-std=c++23", "-fsyntax-only", f"-I{tmp_path}", f"-I{CUDA}/cuda_runtime/include",
                                ROOT / "tests/driver/cuda_abi_check.cc"], check=False).returncode == 0
 
     assert compiles(ABI)

@@ -107,7 +107,7 @@ def test_lists_every_package_with_its_licence(image):
     spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
     listed = {package["name"]: package for package in spdx["packages"]}
     status = (image.root / "var/lib/dpkg/status").read_text()
-    assert listed.keys() == {"ndp", "debian", *re.findall(r"^Package: (.*)$", status, re.MULTILINE)}
+    assert listed.keys() - {"libstdc++"} == {"ndp", "debian", *re.findall(r"^Package: (.*)$", status, re.MULTILINE)}
     for name in listed.keys() - {"ndp", "debian"}:
         assert listed[name]["versionInfo"] and listed[name]["licenseDeclared"], name
         assert (image.root / "usr/share/doc" / name / "copyright").read_text(), name
@@ -121,7 +121,13 @@ def test_the_sbom_names_the_release_and_the_source_packages_as_trivy_reads_them(
     sources = {each["name"]: re.fullmatch(r"built package from: (\S+) \d\S*", each["sourceInfo"])[1]
                for each in spdx["packages"] if each["name"] not in ("ndp", "debian")}
     assert sources.items() >= {"libssl-dev": "openssl", "libc6": "glibc", "libgrpc++-dev": "grpc"}.items()
-    assert [source for name, source in sources.items() if name.startswith("libstdc++")] == ["gcc-12"]
+
+
+def test_the_sbom_names_the_libstdcxx_of_the_compiler(image):
+    spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
+    (runtime,) = [each for each in spdx["packages"] if each["name"].startswith("libstdc++")]
+    source = "gcc-12 12." if image.arch == "arm64" else "gcc " + subprocess.getoutput("c++ -dumpfullversion")
+    assert runtime["sourceInfo"].startswith(f"built package from: {source}")
 
 
 @pytest.mark.skipif(len(ARCHITECTURES) > 1, reason="one name has one architecture in Docker")

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 ROOT = pathlib.Path(__file__).parents[2]
-PROJECT = """cmake_minimum_required(VERSION 3.25)
+PROJECT = """cmake_minimum_required(VERSION 4.4)
 project(tiny LANGUAGES CXX)
 add_library(ndp_options INTERFACE)
 include(cmake/NdpLibrary.cmake)

@@ -17,9 +17,9 @@ def clone(tmp_path):
         shutil.copytree(ROOT / name, tmp_path / name)
     (tmp_path / "tests/integration").mkdir(parents=True)
     (tmp_path / "tests/integration/test_use.py").touch()
-    for name in "Makefile", "tests/run-python.sh", "tests/arguments.sh", "tests/go-flags.sh":
+    for name in "Makefile", ".python-version", "tests/run-python.sh", "tests/arguments.sh", "tests/go-flags.sh":
         shutil.copy(ROOT / name, tmp_path / name)
-    stand_in(tmp_path, "tests/setup-venv.sh", "tools/install-deps.sh", "tools/kubectl.sh")
+    stand_in(tmp_path, "tests/setup-venv.sh", "tools/install-deps.sh", "tools/has-toolchain.sh", "tools/kubectl.sh")
     run(tmp_path, "git init -q")
     return tmp_path
 
@@ -52,9 +52,9 @@ def test_only_the_named_tests_run(clone, command, passed):
 
 
 def test_format_covers_new_files_and_installs_no_linter(clone):
-    stand_in(clone, "bin/clang-format-19")
+    stand_in(clone, "bin/clang-format-22")
     run(clone, "touch old.cc deleted.cc; git add *.cc; rm deleted.cc; touch new.h other.h; echo other.h >.gitignore")
-    assert run(clone, "make -s format") == "clang-format-19 -i new.h old.cc\n"
+    assert run(clone, "make -s format") == "clang-format-22 -i new.h old.cc\n"
 
 
 def test_the_linters_need_no_history(clone):

@@ -20,22 +20,27 @@ BASICS = "bash cat cmp cp cut date dirname echo grep mkdir nproc rm sed sort tai
 
 
 class System:
+    cmake = "4.4.0"
+
     def __init__(self, folder):
         self.folder, self.clone = folder, folder / "clone"
         for name in "tools", ".ci", "examples/simulator":
             shutil.copytree(ROOT / name, self.clone / name)
         (self.clone / "deploy").mkdir()
-        for name in "Makefile", "CMakeLists.txt", "deploy/push.sh":
+        for name in "Makefile", "CMakeLists.txt", ".python-version", "deploy/push.sh":
             shutil.copy(ROOT / name, self.clone / name)
         (folder / "bin").mkdir()
         for name in BASICS.split():
             (folder / "bin" / name).symlink_to(shutil.which(name))
         self.has("getconf", "echo glibc 2.28")
+        self.has("g++", "echo 16.2.0")
+        self.has("python3.15")
 
     def has(self, name, script=""):
         program = self.folder / "bin" / name
         program.unlink(missing_ok=True)
-        program.write_text(f'#!/bin/sh\necho {name} "$@" >>{self.folder}/calls\n{script}\n')
+        version = f'[ "$1" != --version ] || {{ echo cmake version {self.cmake}; exit; }}\n' * (name == "cmake")
+        program.write_text(f'#!/bin/sh\n{version}echo {name} "$@" >>{self.folder}/calls\n{script}\n')
         program.chmod(0o755)
 
     def describe(self, release, user=1000, installed=False, serves=False, conda=""):
@@ -84,6 +89,21 @@ def test_the_system_comes_first_and_conda_forge_second(system, release, facts, i
     assert system.installers() == installers and (system.clone / "build/demo/build.ninja").exists()
 
 
+@pytest.mark.parametrize(("gcc", "cmake", "python", "missing"), [
+    ("15.2.0", "4.4.0", "", "GCC 16"), ("16.1.0", "4.3.9", "", "CMake 4.4"),
+    ("17.1.0", "4.10.0", "exit 127", "Python 3.15"), ("12.2.0", "3.25.1", "", "GCC 16, CMake 4.4")])
+def test_an_older_toolchain_is_named_and_conda_forge_replaces_it(system, gcc, cmake, python, missing):
+    system.cmake = cmake
+    system.describe("debian 12", user=0, installed=True)
+    system.has("g++", f"echo {gcc}")
+    system.has("python3.15", python)
+    assert "micromamba" in system.run("tools/configure.sh", "demo", status=1)
+    assert (system.clone / "build/system-check.log").read_text().endswith(f"not in PATH: {missing}.\n")
+    system.has("micromamba", "mkdir build/conda")
+    system.run("tools/configure.sh", "demo")
+    assert system.installers() == {"micromamba"}
+
+
 def configured_compiler(system, *variables, purpose="demo"):
     """CMake reads CXX only in a new directory."""
     system.has("cmake", 'mkdir -p build/demo && cd build/demo && touch build.ninja\n'
@@ -93,9 +113,10 @@ def configured_compiler(system, *variables, purpose="demo"):
 
 
 @pytest.mark.parametrize(("release", "user", "clang", "variables", "compiler", "calls_apt"), [
-    ("debian 12", 1000, "installed", [], "clang++-19", False),
+    ("debian 12", 1000, "installed", [], "clang++-22", False),
+    ("debian 12", 1000, "with GCC 12", [], "c++", False),
     ("debian 12", 1000, "available", [], "c++", False),
-    ("debian 13", 0, "available", [], "clang++-19", True),
+    ("debian 13", 0, "available", [], "clang++-22", True),
     ("debian 12", 0, "unavailable", [], "c++", True),
     ("debian 12", 0, "available", ["CXX=g++"], "g++", False),
     ("debian 12", 0, "installed", ["CXX=g++"], "g++", False),
@@ -103,10 +124,11 @@ def configured_compiler(system, *variables, purpose="demo"):
 ])
 def test_the_demo_prefers_clang_on_debian(system, release, user, clang, variables, compiler, calls_apt):
     system.describe(release, user)
-    system.has("dpkg-query", '[ "$3" = clang-19 ] || echo install ok installed')
-    system.has("apt-get", "exit 100" if clang == "unavailable" else "cp ../bin/id ../bin/clang++-19")
-    if clang == "installed":
-        system.has("clang++-19")
+    system.has("dpkg-query", '[ "$3" = clang-22 ] || echo install ok installed')
+    system.has("apt-get", "exit 100" if clang == "unavailable" else "cp ../bin/offered ../bin/clang++-22")
+    system.has("offered", "echo 16")
+    if clang in ("installed", "with GCC 12"):
+        system.has("clang++-22", "echo 16" if clang == "installed" else "echo 12")
     assert configured_compiler(system, *variables) == compiler
     assert bool(system.installers()) == calls_apt
 
@@ -116,7 +138,7 @@ def test_an_existing_build_directory_keeps_its_compiler(system):
     assert configured_compiler(system) == "c++"
     system.has("id", "echo 0")
     assert configured_compiler(system) == "c++" and "clang" not in system.calls
-    system.has("clang++-19")
+    system.has("clang++-22", "echo 16")
     assert configured_compiler(system, purpose="test") == "c++"
 
 
@@ -198,6 +220,14 @@ def test_a_push_names_its_architecture(system, kernel, machine, given, platform)
         (platform, "ndp", "image"), (platform, "ndp-simulator", "simulator-image")]
     pod = yaml.safe_load((system.clone / "build/simulator.yaml").read_text())["spec"]["template"]["spec"]
     assert re.fullmatch(rf"r.example/ndp-simulator:\S+@{DIGEST}", pod["containers"][0]["image"])
+
+
+def test_a_push_uses_the_dockerfile_if_the_compiler_is_too_old(system):
+    system.has("g++", "echo 12.2.0")
+    system.has("git")
+    system.has("docker", f'echo "1: digest: {DIGEST} size: 528"')
+    system.run(shutil.which("make"), "push", "REGISTRY=r.example")
+    assert "docker build" in system.calls
 
 
 @pytest.mark.parametrize("given", [[], ["JOBS=3"]])

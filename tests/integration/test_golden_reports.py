@@ -88,7 +88,7 @@ def without_added_keys(now, golden):
     if isinstance(now, dict) and isinstance(golden, dict) and golden:
         return {key: without_added_keys(now[key], golden[key]) for key in golden if key in now}
     if isinstance(now, list) and isinstance(golden, list) and len(now) == len(golden):
-        return list(map(without_added_keys, now, golden))
+        return list(map(without_added_keys, now, golden, strict=True))
     return now
 
 

@@ -39,7 +39,8 @@ def clone(tmp_path):
     for name in "tools", ".ci":
         shutil.copytree(ROOT / name, clone / name)
     (clone / "tests").mkdir()
-    for name in "Makefile", ".gitignore", "tests/run-all.sh", "tests/run-unit.sh", "tests/conftest.py":
+    for name in ("Makefile", ".gitignore", ".python-version", "tests/run-all.sh", "tests/run-unit.sh",
+                 "tests/conftest.py"):
         shutil.copy(ROOT / name, clone / name)
     for name in "tools/configure.sh", "tools/build.sh", "tests/isolate.sh":
         script(clone / name, "")

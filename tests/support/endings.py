@@ -21,8 +21,6 @@ OURS = re.compile(r"""(^|[\s/'"])(ndp|ndp-kube|ndp-sim|kubectl-ndp|nvidia-device
 FIELD_CHECK = {"NDP_TEST_DROPPED_FIELDS": ""}
 REPORT = re.compile(r"(ERROR|WARNING): \w+Sanitizer|:\d+: runtime error:")
 
-_watched: dict[int, "WatchedProcess"] = {}
-
 
 def crash_in(status: int | None) -> str:
     """How a program has crashed, from its exit status as a shell or a runtime gives it. Empty if it has not."""
@@ -67,6 +65,9 @@ class WatchedProcess(subprocess.Popen):
         if self.returncode >= 0:
             return crash_in(self.returncode)
         return "" if -self.returncode in self.sent - CRASHES else signal.Signals(-self.returncode).name
+
+
+_watched: dict[int, WatchedProcess] = {}
 
 
 def _note_signal(event: str, args: tuple[Any, ...]) -> None:

@@ -1,6 +1,6 @@
 """ndp on a booted Machine with a simulated kubelet. Both APIs have the same methods, which speak of UUIDs."""
 
-from typing import Any
+from typing import Any, Self
 
 from support.realnvml.machine import Machine
 from support.sim.dra import Dra
@@ -23,7 +23,7 @@ class Served:
 
 
 class DevicePluginApi(Served):
-    def start(self, *args: str, **more: Any) -> "DevicePluginApi":
+    def start(self, *args: str, **more: Any) -> Self:
         self.plugin = self.node.start_plugin(*args, **more)
         return self
 
@@ -39,7 +39,7 @@ class DevicePluginApi(Served):
 
 
 class DraApi(Served):
-    def start(self, *args: str, **more: Any) -> "DraApi":
+    def start(self, *args: str, **more: Any) -> Self:
         self.dra = Dra(self.node)
         self.plugin = self.dra.start("--api=dra", *args, **more)
         self.dra.register()
