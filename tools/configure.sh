@@ -83,7 +83,7 @@ configure() {
 system_serves() {
   tools/has-toolchain.sh || return
   # The isolated tests see no other programs.
-  [[ $purpose == demo ]] || PATH=/usr/bin:/bin openssl version || return
+  [[ $purpose == demo ]] || PATH=/usr/bin:/bin type cc c++ ninja openssl || return
   configure
 }
 

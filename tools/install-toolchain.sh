@@ -15,7 +15,9 @@ ln -sf -t /usr/local/bin $tools/bin/{cmake,cpack,python3,"python$version"}
 
 # The programs must use Debian's glibc and libraries, and must not name this directory.
 directory=$(dirname "$("$gcc/bin/$machine-conda-linux-gnu-g++" -print-libgcc-file-name)")
-sed -i "s| *-rpath $gcc/lib||" "$directory/specs"
+cp "$directory/builtin.specs" "$directory/specs"
+# tests/isolate.sh finds the loader's directory through this link.
+ln -sf $gcc/lib/libstdc++.so.6 "$directory/libstdc++.so"
 for name in cc c++ gcc g++; do
   printf '#!/bin/sh\nexec %s --sysroot=/ "$@"\n' "$gcc/bin/$machine-conda-linux-gnu-$name" >/usr/local/bin/$name
   chmod 755 /usr/local/bin/$name

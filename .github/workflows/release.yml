@@ -54,10 +54,11 @@ jobs:
         run: |
           create() { micromamba create --quiet --yes --override-channels --channel conda-forge "$@"; }
           create --prefix "$PWD/build/libraries" --no-deps --file deploy/macos-libraries.txt
-          create --prefix "$PWD/build/tools" kubernetes-client "python=$(cat .python-version)" pip
+          create --prefix "$PWD/build/tools" cmake=4.4 ninja kubernetes-client "python=$(cat .python-version)" pip
           build/tools/bin/python -m pip install --quiet -r tests/python/requirements.txt
       - name: Build
         run: >-
+          PATH="$PWD/build/tools/bin:$PATH"
           tools/portable-plugin.sh -DCMAKE_BUILD_TYPE=Release -DCMAKE_OSX_DEPLOYMENT_TARGET=14.0
           "-DCMAKE_PREFIX_PATH=$PWD/build/libraries"
       - name: Smoke test

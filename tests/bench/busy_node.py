@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """The plugin's processor time on a busy node, as a ratio to that of another release.
 
-    PYTHONPATH=tests NDP_BIN_DIR=$PWD/build/release/bin tests/bench/busy_node.py OTHER_BIN [pods] [mounts] [processes]
+    PYTHONPATH=tests NDP_BIN_DIR=$PWD/build/release/bin build/venv/bin/python \\
+        tests/bench/busy_node.py OTHER_BIN [pods] [mounts] [processes]
 
 Both releases run at the same time, so the machine's load affects them alike. It takes about seven minutes, of
 which "processes" waits five. "mounts" needs root or user namespaces. A bad ratio does not fail it.
