@@ -12,7 +12,7 @@ rm -rf "$out"
 tools/unpack-debs.sh --non-free bookworm "$(dpkg --print-architecture)" "$out/graphics" \
   libegl-nvidia0 libnvidia-eglcore libnvidia-glvkspirv libnvidia-allocator1 nvidia-egl-common libnvidia-encode1 libnvcuvid1
 build/venv/bin/pip install --quiet --disable-pip-version-check --no-deps --no-compile --target "$out/wheels" \
-  nvidia-cuda-runtime==13.0.96 triton==3.5.1
+  nvidia-cuda-runtime==13.0.96 triton==3.9.0
 mv "$out/wheels/nvidia/cu13/lib/libcudart.so.13" "$out"
 mv "$out/wheels/triton/backends/nvidia/driver.py" "$out/triton_driver.py"
 rm -r "$out/wheels"
