@@ -57,7 +57,9 @@ def make_base(root: pathlib.Path) -> pathlib.Path:
                for name in ["libEGL.so.1", "libffi.so.8", "libdl.so.2", "libpthread.so.0", "librt.so.1",
                             "libresolv.so.2"])]
     for file in {*files, *re.findall(r"(/\S+) \(0x", run("ldd", *files)), "/sbin/ldconfig", "/etc/debian_version"}:
-        copy(file, root / file[1:])
+        # The machine's loader may prefer the libraries of a compiler outside /usr/lib.
+        is_debians = file.startswith(("/lib", "/usr/lib", "/usr/bin", "/sbin", "/etc"))
+        copy(file, root / file[1:] if is_debians else root / LIB / os.path.basename(file))
     copy("/bin/busybox", root / "bin/sh")
     for name in "libcudart.so.13", "triton_driver.py":
         copy(CLIENTS / name, root / "opt" / name)
