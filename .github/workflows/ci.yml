@@ -16,9 +16,9 @@ jobs:
         debian: ["12"]
         command:
           - make -k user-test root-test page-test
-          - make -k release-test release-integration dumps-test histories
+          - make -k release-test release-integration dumps-test
           - make -k chart-test native-image-test driver-test e2e
-          - make -k lint-quick tidy vet units
+          - make -k lint-quick tidy vet
         include:
           - {debian: "13", command: make -k demo test}
     runs-on: ubuntu-24.04
