@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Succeeds if PATH has GCC 16 and CMake 4.4 or later, and Python 3.15. Otherwise it says what is missing.
 set -euo pipefail
+path=$PATH
 # shellcheck source=tools/environment.sh
 source "$(dirname "$0")/environment.sh"
+# A release does not use the programs in build/conda.
+PATH=$path
 
 missing=''
 gcc=$(g++ -dumpfullversion 2>/dev/null) || true

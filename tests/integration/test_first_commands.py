@@ -104,6 +104,15 @@ def test_an_older_toolchain_is_named_and_conda_forge_replaces_it(system, gcc, cm
     assert system.installers() == {"micromamba"}
 
 
+def test_the_tools_of_the_demos_environment_do_not_count_for_a_release(system):
+    system.has("cmake")
+    programs = system.clone / "build/conda/bin"
+    programs.mkdir(parents=True)
+    (programs.parent / "packages.txt").touch()
+    (system.folder / "bin/cmake").rename(programs / "cmake")
+    assert "CMake 4.4" in system.run("tools/has-toolchain.sh", status=1)
+
+
 def configured_compiler(system, *variables, purpose="demo"):
     """CMake reads CXX only in a new directory."""
     system.has("cmake", 'mkdir -p build/demo && cd build/demo && touch build.ninja\n'
