@@ -337,14 +337,39 @@ def test_a_layout_applies_although_some_of_its_shares_are_withheld(node):
     assert "MigLayoutRefused" not in plugin.log()
 
 
-def test_a_first_layout_does_not_excuse_a_limit_for_the_devices_that_it_keeps(node):
-    mig_layouts.up(node)
+def only_on_gpu_0(node, devices):
+    return mig_layouts.own(node, mig_layouts.on(devices, gpus=[0]) + ", {devices: [1], mig-enabled: false}")
+
+
+@pytest.mark.parametrize("kind", ["whole", "partly", "label"])
+def test_a_first_layout_does_not_excuse_a_limit_for_the_devices_that_it_keeps(node, kind):
+    mig_layouts.up(node, gpus=2)
     node.partition(0, "7g.80gb")
-    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
-    node.wait_for(allocatable=4)
-    node.write_config(with_layout("all-7g.80gb", memoryLimit="1Gi"))
+    name = "nvidia.com/mig-7g.80gb"
+    plugin = node.start_plugin("--mig-strategy=mixed", config=quick() | config(name=name))
+    node.wait_for(name, allocatable=4)
+    layout = {"whole": mig_layouts.config("all-7g.80gb"), "partly": only_on_gpu_0(node, "7g.80gb: 1"),
+              "label": mig_layouts.config("all-7g.80gb", fromLabel=True)}[kind]
+    node.write_config(quick() | config(name=name, memoryLimit="1Gi") | layout)
     eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
-    node.wait_for(allocatable=4)
+    node.wait_for(name, allocatable=4)
+
+
+@needs_root
+def test_a_layout_for_some_gpus_is_judged_by_the_devices_that_it_creates(node):
+    def settings(profile, limit):
+        layout = only_on_gpu_0(node, f"{profile}: 1")
+        file = (node.dir / "layouts.yaml").rename(node.dir / f"{profile}.yaml")
+        layout["mig"]["configFile"] = str(file)
+        return quick() | config(name=f"nvidia.com/mig-{profile}", memoryLimit=limit) | layout
+
+    mig_layouts.up(node, gpus=2)
+    plugin = node.start_plugin("--mig-strategy=mixed", config=settings("7g.80gb", "80Gi"))
+    node.wait_for("nvidia.com/mig-7g.80gb", allocatable=4)
+    node.write_config(settings("1g.10gb", "1Gi"))
+    eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
+    node.write_config(settings("1g.10gb", "10Gi"))
+    node.wait_for("nvidia.com/mig-1g.10gb", allocatable=4)
 
 
 def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
