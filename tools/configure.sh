@@ -87,16 +87,26 @@ system_serves() {
   configure
 }
 
+# create PREFIX: with the packages on standard input.
+create() {
+  local specs
+  mapfile -t specs
+  "$conda" create --yes --override-channels --channel conda-forge --prefix "$PWD/$1" "${specs[@]}" &>build/conda.log ||
+    fail "$conda could not make build/conda (build/conda.log says why). It needs access to conda-forge, and 3 GB of space."
+}
+
 # An environment is never updated, because its files are older than the objects that were built with the last one.
 make_environment() {
-  local specs
+  local specs program
   cmp -s tools/conda-packages.txt build/conda/packages.txt && return
   [[ -n $conda ]] || fail "tools/conda-packages.txt has changed. Put micromamba, mamba or conda in PATH."
-  mapfile -t specs < <(sed -e '/^#/d; /^$/d' -e "s/ARCH/$(uname -m | sed s/x86_//)/" tools/conda-packages.txt)
+  specs=$(sed -e '/^#/d; /^$/d' -e "s/ARCH/$(uname -m | sed s/x86_//)/" tools/conda-packages.txt)
   echo "The system's packages do not serve. Getting the compiler and the libraries from conda-forge, into build/conda."
   rm -rf build/conda build/venv
-  "$conda" create --quiet --yes --override-channels --channel conda-forge --prefix "$PWD/build/conda" "${specs[@]}" ||
-    fail "$conda could not make build/conda. It needs access to conda-forge, and 3 GB of space."
+  create build/conda < <(grep -v ^util-linux <<<"$specs")
+  # That package depends on an older Python.
+  create build/conda/opt/util-linux < <(grep ^util-linux <<<"$specs")
+  for program in mount umount unshare; do ln -s "../opt/util-linux/bin/$program" build/conda/bin/; done
   cp tools/conda-packages.txt build/conda/packages.txt
 }
 

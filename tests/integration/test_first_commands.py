@@ -16,7 +16,7 @@ from support import ROOT
 from support.sim.node import BIN, LIMIT_S
 
 DIGEST = "sha256:" + 64 * "a"
-BASICS = "bash cat cmp cp cut date dirname echo grep mkdir nproc rm sed sort tail tee touch tr uname xargs"
+BASICS = "bash cat cmp cp cut date dirname echo grep ln mkdir nproc rm sed sort tail tee touch tr uname xargs"
 
 
 class System:
@@ -53,7 +53,7 @@ class System:
         if serves or installed:
             (self.clone / "served").touch()
         if conda:
-            self.has(conda, "mkdir build/conda && touch served")
+            self.has(conda, "mkdir -p build/conda/bin && touch served")
 
     def run(self, *command, status=0):
         (self.folder / "calls").write_text("")
@@ -99,7 +99,7 @@ def test_an_older_toolchain_is_named_and_conda_forge_replaces_it(system, gcc, cm
     system.has("python3.15", python)
     assert "micromamba" in system.run("tools/configure.sh", "demo", status=1)
     assert (system.clone / "build/system-check.log").read_text().endswith(f"not in PATH: {missing}.\n")
-    system.has("micromamba", "mkdir build/conda")
+    system.has("micromamba", "mkdir -p build/conda/bin")
     system.run("tools/configure.sh", "demo")
     assert system.installers() == {"micromamba"}
 
