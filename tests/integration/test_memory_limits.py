@@ -341,15 +341,16 @@ def only_on_gpu_0(node, devices):
     return mig_layouts.own(node, mig_layouts.on(devices, gpus=[0]) + ", {devices: [1], mig-enabled: false}")
 
 
-@pytest.mark.parametrize("kind", ["whole", "partly", "label"])
+@pytest.mark.parametrize("kind", ["whole", "partly", "other-gpu"])
 def test_a_first_layout_does_not_excuse_a_limit_for_the_devices_that_it_keeps(node, kind):
     mig_layouts.up(node, gpus=2)
     node.partition(0, "7g.80gb")
     name = "nvidia.com/mig-7g.80gb"
     plugin = node.start_plugin("--mig-strategy=mixed", config=quick() | config(name=name))
     node.wait_for(name, allocatable=4)
-    layout = {"whole": mig_layouts.config("all-7g.80gb"), "partly": only_on_gpu_0(node, "7g.80gb: 1"),
-              "label": mig_layouts.config("all-7g.80gb", fromLabel=True)}[kind]
+    layout = {"whole": lambda: mig_layouts.config("all-7g.80gb"),
+              "partly": lambda: only_on_gpu_0(node, "7g.80gb: 1"),
+              "other-gpu": lambda: mig_layouts.own(node, "{devices: [1], mig-enabled: false}")}[kind]()
     node.write_config(quick() | config(name=name, memoryLimit="1Gi") | layout)
     eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
     node.wait_for(name, allocatable=4)
@@ -370,6 +371,37 @@ def test_a_layout_for_some_gpus_is_judged_by_the_devices_that_it_creates(node):
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
     node.write_config(settings("1g.10gb", "10Gi"))
     node.wait_for("nvidia.com/mig-1g.10gb", allocatable=4)
+
+
+@needs_root
+def test_a_lost_whole_gpu_does_not_excuse_its_limit(node):
+    mig_layouts.up(node, gpus=2)
+    layout = quick() | only_on_gpu_0(node, "7g.80gb: 1")
+    plugin = node.start_plugin("--mig-strategy=mixed", config=layout | config())
+    mig_layouts.until_state(plugin, "mine")
+    node.wait_for(allocatable=4)
+    node.sim("gpu --gpu 1 --state lost")
+    eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
+    node.write_config(layout | config(memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("has no memory limits", reason="ConfigInvalid"), "it is refused")
+
+
+@needs_root
+@pytest.mark.parametrize(("label", "default", "shares"), [
+    (None, "all-1g.10gb", 28), (None, "all-disabled", None), ("all-7g.80gb", "all-1g.10gb", None)])
+def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, shares):
+    mig_layouts.up(node)
+    agent = node.dir / "agent"
+    agent.mkdir()
+    (agent / "mig.json").write_text(
+        json.dumps({"version": 1, "labels": {"nvidia.com/mig.config": label} if label else {}}))
+    plugin = node.start_plugin("--mig-strategy=single", "--mig-from-label", f"--agent-dir={agent}",
+                               config=with_layout("all-7g.80gb", memoryLimit="80Gi"))
+    mig_layouts.until_state(plugin, "all-7g.80gb")
+    node.write_config(with_layout(default, memoryLimit="10Gi"))
+    if shares is None:
+        eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=shares or 4)
 
 
 def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
